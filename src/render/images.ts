@@ -1,7 +1,9 @@
 import type { Cluster } from '../config/cluster.ts';
+import { allNodes } from '../config/cluster.ts';
 import { fullImageName, imagesIn } from '../kubernetes/api/manifest.ts';
 import { guessImages } from '../kubernetes/values/image-references.ts';
 import type { OfflineBundle } from '../offline/bundle.ts';
+import { placedError } from '../util/errors.ts';
 import { groupByKey } from '../util/text.ts';
 import type { Addon } from './cluster/addons.ts';
 import { workloads } from './cluster/cluster-objects.ts';
@@ -23,12 +25,20 @@ export interface UsedImage {
   readonly isGuessed?: boolean;
 }
 
-/** The images that the cluster file and `addons/` require, once for each use. */
+/**
+ * The images that the cluster file and `addons/` require, once for each use.
+ * @throws BootstrapError if the manifest of a static pod was not decrypted
+ */
 export function usedImages(
   cluster: Cluster,
   context: RenderContext,
   addons: readonly Pick<Addon, 'objects'>[] = [],
 ): readonly UsedImage[] {
+  const sources = allNodes(cluster).flatMap(({ staticPods }) => staticPods.map(({ source }) => source));
+  const locked = sources.find(({ encrypted }) => encrypted?.state === 'locked');
+  if (locked)
+    throw placedError(locked.at, 'its images are unknown, because it is encrypted', 'set BOOTSTRAP_AGE_IDENTITY=FILE');
+
   const addonObjects = addons.flatMap((each) => each.objects);
   const ofNodes = draftCluster(cluster, context, true).flatMap(staticPodImages);
   const objects = hasApi(cluster) ? [...workloads(cluster, context), ...addonObjects] : addonObjects;

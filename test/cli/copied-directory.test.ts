@@ -4,7 +4,9 @@ import { cpSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:f
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { beforeAll, expect, test } from 'vitest';
-import { bootstrap, emptyDir, snapshot } from '../support/cli.ts';
+import { newIdentity } from '../../src/pki/age/age.ts';
+import { bootstrap, bootstrapWith, emptyDir, snapshot } from '../support/cli.ts';
+import { repository } from '../support/repository.ts';
 
 // @module-tag slow: 6 s
 
@@ -46,6 +48,14 @@ function stderrOf(dir: string, ...args: readonly string[]): string {
   return stderr;
 }
 
+function refusalOf(dir: string, ...args: readonly string[]): string {
+  const before = snapshot(dir);
+  const { status, stderr } = bootstrap(dir, ...args, '-q');
+  expect(status, stderr).toBe(76);
+  expect(snapshot(dir)).toEqual(before);
+  return stderr;
+}
+
 /** Runs the command of the advice that begins with this word. */
 function follow(dir: string, advice: string, program: string): void {
   const [, command = 'false'] = new RegExp(`\`(${program} [^\`]+)\``).exec(advice) ?? [];
@@ -57,16 +67,12 @@ function trusts(dir: string, other: string): boolean {
   return read(other, 'pki/super-admin.crt').verify(read(dir, 'pki/ca.crt').publicKey);
 }
 
-test('every command warns about a copy for another cluster, and the advice separates the clusters', () => {
+test('a copy for another cluster gets no files with the same keys, and the advice separates the clusters', () => {
   const dir = copyOfProd([NAME, ADDRESSES, ENDPOINT]);
-  for (const command of ['render', 'init', 'user-data']) {
-    const { status, stdout, stderr } = bootstrap(dir, command, '-q', '-o', 'json');
-    expect([status, stderr]).toEqual([0, expect.stringMatching(WARNING)]);
-    expect(JSON.parse(stdout).warnings).toContainEqual(expect.stringMatching(WARNING));
-  }
-  expect(trusts(prod, dir)).toBe(true);
+  writeFileSync(join(dir, '.bootstrap-version'), '0.8.0\n');
+  for (const command of ['render', 'init', 'user-data']) expect(refusalOf(dir, command)).toMatch(WARNING);
 
-  follow(dir, stderrOf(dir, 'init'), 'mkdir');
+  follow(dir, refusalOf(dir, 'init'), 'mkdir');
   expect(readFileSync(join(dir, 'old-keys/pki/ca.key'))).toEqual(readFileSync(join(prod, 'pki/ca.key')));
   const stageable = execFileSync('sh', ['-c', 'git init -q && git status --porcelain -uall'], { cwd: dir });
   expect(String(stageable)).not.toContain('old-keys');
@@ -82,11 +88,13 @@ test.each<[string, readonly Edit[], readonly string[]]>([
   ['has other node names', [NAME, ADDRESSES, NODE_NAMES], []],
   ['has only cluster.yaml and pki/', [NAME, ADDRESSES], GENERATED],
   ['is a clone from an earlier release', [NAME, ADDRESSES], [RECORD, 'admin.conf', 'super-admin.conf']],
-])('a copy that %s is noticed, also by the next command', (_, edits, without) => {
+])('a copy that %s is rejected, also after a renewal', (_, edits, without) => {
   const dir = copyOfProd(edits, without);
 
-  expect(stderrOf(dir, 'init')).toMatch(WARNING);
-  expect(stderrOf(dir, 'init')).toMatch(WARNING);
+  expect(refusalOf(dir, 'init')).toMatch(WARNING);
+  // a renewal replaces the certificates that show the previous addresses
+  expect(stderrOf(dir, 'certs', 'renew')).toMatch(WARNING);
+  expect(refusalOf(dir, 'init')).toMatch(WARNING);
 });
 
 test.each<[string, readonly Edit[], readonly string[]]>([
@@ -101,9 +109,8 @@ test.each<[string, readonly Edit[], readonly string[]]>([
 
 test('without the previous name, a new endpoint and new addresses are reported, but not called a copy', () => {
   const dir = copyOfProd([ADDRESSES, ENDPOINT], [RECORD, ...GENERATED]);
-  stderrOf(dir, 'init');
 
-  const stderr = stderrOf(dir, 'init');
+  const stderr = refusalOf(dir, 'init');
   expect(stderr).toMatch(/were used with another endpoint[^`]*if it is the same cluster[^`]*`echo /);
   expect(stderr).not.toMatch(/copy|rm -rf/);
   follow(dir, stderr, 'echo');
@@ -121,22 +128,22 @@ test('a cluster that is renamed, and moved later, is not taken for a copy', () =
 test('the user can confirm that it is the same cluster, which keeps its keys and generations', () => {
   const dir = copyOfProd([NAME, ADDRESSES]);
 
-  follow(dir, stderrOf(dir, 'init'), 'echo');
+  follow(dir, refusalOf(dir, 'init'), 'echo');
 
   expect(stderrOf(dir, 'init')).not.toMatch(WARNING);
   for (const file of ['pki/ca.key', 'pki/generations'])
     expect(readFileSync(join(dir, file))).toEqual(readFileSync(join(prod, file)));
 });
 
-test('the warning stays until all CAs and the service-account key are replaced', () => {
+test('a copy is rejected until all CAs and the service-account key are replaced', () => {
   const dir = copyOfProd([NAME, ADDRESSES]);
   const other = emptyDir();
   stderrOf(other, 'init', '--node', 'cp1=10.0.0.11');
   const replace = (...files: readonly string[]) => {
     for (const file of files) cpSync(join(other, 'pki', file), join(dir, 'pki', file));
-    return stderrOf(dir, 'init');
+    return bootstrap(dir, 'init').stderr;
   };
-  stderrOf(dir, 'init');
+  stderrOf(dir, 'certs', 'renew');
 
   expect(replace(...['ca', 'etcd/ca', 'front-proxy-ca'].flatMap((ca) => [`${ca}.crt`, `${ca}.key`]))).toMatch(WARNING);
   expect(replace('sa.key', 'sa.pub')).not.toMatch(WARNING);
@@ -147,8 +154,23 @@ test('neither a dry run in a copy nor an unchanged directory of an earlier relea
   const unchanged = copyOfProd([], [RECORD]);
   const before = [snapshot(copy), snapshot(unchanged)];
 
-  expect(stderrOf(copy, 'init', '--dry-run')).toMatch(WARNING);
+  expect(refusalOf(copy, 'init', '--dry-run')).toMatch(WARNING);
   expect(stderrOf(unchanged, 'init')).toBe('');
 
   expect([snapshot(copy), snapshot(unchanged)]).toEqual(before);
+});
+
+test('the review of a copy names it as a prerequisite, without any key', async () => {
+  const env = { BOOTSTRAP_AGE_IDENTITY: (await newIdentity()).secret.reveal() };
+  const { root, commit } = repository({});
+  cpSync(prod, join(root, 'prod'), { recursive: true });
+  expect(bootstrapWith(env, root, 'pki', 'encrypt', '--dir', 'prod').status).toBe(0);
+  commit();
+  cpSync(join(root, 'prod'), join(root, 'staging'), { recursive: true });
+  edit(join(root, 'staging'), [NAME, ADDRESSES]);
+
+  const { stdout } = bootstrap(root, 'plan', '--base', 'HEAD', '--dir', 'staging', '-o', 'json');
+  expect(JSON.parse(stdout).prerequisites).toEqual([
+    { reason: expect.stringMatching(WARNING), command: 'bootstrap render --dir staging' },
+  ]);
 });

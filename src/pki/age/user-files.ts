@@ -5,7 +5,7 @@ import { removeFiles, writeFilesAtomic } from '../../util/atomic-file.ts';
 import { BootstrapError } from '../../util/errors.ts';
 import { AGE_SUFFIX } from '../store.ts';
 import { encryptBytes } from './age.ts';
-import { type IdentitySource, readDecrypted } from './stream.ts';
+import { type IdentitySource, isAgeFile, readDecrypted } from './stream.ts';
 
 /** The user's encrypted files: addons, values files, and the sources of files and static pods. */
 
@@ -42,6 +42,7 @@ export async function openUserFiles(paths: readonly string[], identities: Identi
 
   for (const path of paths) {
     try {
+      if (!isAgeFile(path)) throw new BootstrapError('failed', `${path}: is not an encrypted file`);
       opened.set(path, await buffer(readDecrypted(path, once)));
     } catch (error) {
       if (!(error instanceof BootstrapError)) throw error;

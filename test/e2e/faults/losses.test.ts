@@ -37,7 +37,8 @@ describe('a cluster with keepalived and a bucket', { timeout: 30 * 60_000 }, () 
     needNetworkImages(['haproxy', 'keepalived']);
     await newHosts('--endpoint', ADDRESS, '--load-balancer', 'haproxy-keepalived');
     bucket = await startBucket();
-    edit({ 'spec.etcd.backup': bucket.settings, 'spec.packages': {} });
+    // the profile would require three nodes
+    edit({ 'spec.etcd.backup': bucket.settings, 'spec.packages': {}, 'spec.profiles': [] });
     must(await bootstrap('apply', '--yes'));
     await kubectl('create', 'configmap', 'kept');
   });

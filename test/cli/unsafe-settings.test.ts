@@ -1,0 +1,110 @@
+import { existsSync, rmSync } from 'node:fs';
+import { join } from 'node:path';
+import { describe, expect, test } from 'vitest';
+import { bootstrap, snapshot } from '../support/cli.ts';
+import { clusterText, repository, THREE_NODES } from '../support/repository.ts';
+
+// @module-tag slow: 8 s
+
+const etcd = (extraArgs: object, more = {}) => ({ etcd: { local: { extraArgs, ...more } } });
+const said = (dir: string, status: number, command: string) => {
+  const ran = bootstrap(dir, ...command.split(' '));
+  expect(ran.status, ran.stderr).toBe(status);
+  return ran.stderr;
+};
+
+describe('`init` writes nothing for', () => {
+  const emptyDir = {
+    op: 'replace',
+    path: '/spec/volumes',
+    value: ['etcd-certs', 'etcd-data'].map((name) => ({ name, emptyDir: {} })),
+  };
+  test.for<[string, object, string]>([
+    ['a data directory in the container', etcd({ 'data-dir': '/data/etcd' }), 'set spec.etcd.local.dataDir'],
+    ['a log of etcd in the container', etcd({ 'wal-dir': '/data/wal' }), 'add to spec.etcd.local.extraVolumes'],
+    [
+      'data in an emptyDir',
+      { patches: [{ target: 'etcd', type: 'json', patch: [emptyDir] }] },
+      'use a hostPath volume',
+    ],
+    ['three members that each start a new cluster', etcd({ 'force-new-cluster': true }), 'bootstrap recover'],
+    [
+      'an audit log in the container',
+      { apiServer: { extraArgs: { 'audit-log-path': '/var/log/a/a.log' } } },
+      'is lost',
+    ],
+  ])('%s', ([, spec, advice]) => {
+    const { root } = repository({ 'cluster.yaml': clusterText(spec) });
+    expect(said(root, 65, 'init')).toContain(advice);
+    expect(existsSync(join(root, 'pki'))).toBe(false);
+  });
+});
+
+test('a log of etcd on its own volume, and a single member that starts a new cluster, are accepted', () => {
+  const extraVolumes = [{ name: 'wal', hostPath: '/wal', mountPath: '/wal', pathType: 'DirectoryOrCreate' }];
+  const spec = {
+    nodes: THREE_NODES.slice(0, 1),
+    ...etcd({ 'wal-dir': '/wal', 'force-new-cluster': true }, { extraVolumes }),
+  };
+  said(repository({ 'cluster.yaml': clusterText(spec) }).root, 0, 'init');
+});
+
+describe('an audit policy that logs Secrets', () => {
+  const DIR = '/etc/kubernetes/audit';
+  const ALL = { level: 'RequestResponse' };
+  const LOGS = 'writes the content of Secrets';
+  const policy = (...rules: readonly object[]) =>
+    JSON.stringify({ apiVersion: 'audit.k8s.io/v1', kind: 'Policy', rules });
+  const files = (...rules: readonly object[]) => ({
+    'cluster.yaml': clusterText({
+      files: [{ path: `${DIR}/policy.yaml`, source: 'policy.yaml' }],
+      apiServer: {
+        extraArgs: { 'audit-policy-file': `${DIR}/policy.yaml`, 'audit-log-path': '-' },
+        extraVolumes: [{ name: 'audit', hostPath: DIR, mountPath: DIR, readOnly: true }],
+      },
+    }),
+    'policy.yaml': policy(...rules),
+  });
+
+  function runningWith(...rules: readonly object[]) {
+    const repo = repository(files({ level: 'Metadata' }));
+    said(repo.root, 0, 'init');
+    repo.commit({ 'policy.yaml': policy(...rules) });
+    // without nodes/, a command cannot tell that the policy is new
+    rmSync(join(repo.root, 'nodes'), { recursive: true });
+    expect(said(repo.root, 0, 'render')).toContain(LOGS);
+    return repo;
+  }
+
+  test('is rejected for a new cluster, unless a rule names Secrets', () => {
+    expect(said(repository(files(ALL)).root, 65, 'init')).toContain(LOGS);
+    const onPurpose = { ...ALL, resources: [{ group: '', resources: ['secrets'] }] };
+    expect(said(repository(files(onPurpose)).root, 0, 'init')).toContain(LOGS);
+  });
+
+  test('stays in a cluster that has it, also with other changes', () => {
+    const { root } = runningWith(ALL);
+    for (const command of ['certs renew', 'user-data', 'render --set spec.scheduler.extraArgs.v=3', 'config validate'])
+      expect(said(root, 0, command)).toContain(LOGS);
+  });
+
+  test('cannot be changed into another such policy, and a renewal does not install that', () => {
+    const { root, write } = runningWith(ALL);
+    const installed = () => snapshot(root)[`nodes/cp1${DIR}/policy.yaml`];
+    const before = installed();
+    write({ 'policy.yaml': policy({ level: 'Request' }) });
+
+    said(root, 0, 'certs renew');
+    for (const command of ['render', 'user-data', 'config validate']) expect(said(root, 65, command)).toContain(LOGS);
+    expect(installed()).toBe(before);
+  });
+
+  test('fails the review of a checkout without nodes/ only if it is new', () => {
+    const { root, write, plan } = runningWith(ALL);
+    rmSync(join(root, 'nodes'), { recursive: true });
+
+    expect(plan('--set', 'spec.scheduler.extraArgs.v=3').status).toBe(2);
+    write({ 'policy.yaml': policy({ level: 'Request' }) });
+    expect(plan()).toMatchObject({ status: 65, stderr: expect.stringContaining(LOGS) });
+  });
+});
