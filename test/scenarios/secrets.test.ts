@@ -88,12 +88,7 @@ const AFTER_APPLY = [
   ...['rollback --dry-run', 'history', 'preflight', 'audit --live', 'export kubeadm', 'recover --dry-run'],
   ...['pods list', 'pods show web', 'pods show agent', 'pods remove web --dry-run', 'pods start web --dry-run'],
   ...['nodes list', 'nodes add w1=127.0.0.1 --role worker --no-apply --dry-run', 'nodes remove cp1 --dry-run'],
-  ...[
-    'nodes replace cp1 --dry-run',
-    'nodes drain cp1 --dry-run',
-    'nodes uncordon cp1 --dry-run',
-    'nodes reboot cp1 --dry-run',
-  ],
+  ...['nodes replace cp1 --dry-run', 'nodes drain cp1', 'nodes uncordon cp1', 'nodes reboot cp1 --dry-run'],
   ...[
     'nodes update --dry-run',
     'reset --all --dry-run',
@@ -107,7 +102,7 @@ const AFTER_APPLY = [
     'certs rotate-sa-key --status',
     'certs csr',
     'encryption status',
-    'encryption rotate --status',
+    'encryption rotate',
   ],
   ...['etcd members', 'etcd alarms', 'etcd snapshots', 'profiles list', 'profiles show team', 'templates list'],
   ...['templates show files/b', 'render', 'pki rekey'],
@@ -165,7 +160,7 @@ describe.runIf(needTool('etcd') && needTool('sshd'))('random secrets', { timeout
   function leaksOf(command: string, formats = ['--verbose', '--output=json']): readonly string[] {
     return formats.flatMap((format) => {
       const { stdout, stderr } = run(given().dir, [...command.split(' '), format], { env });
-      expect(stderr, command).not.toMatch(/unknown (option|command)/);
+      expect.soft(stderr, command).not.toMatch(/unknown (option|command)/);
       return leaksIn(`${command} ${format}`, stdout + stderr);
     });
   }

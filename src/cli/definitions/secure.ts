@@ -59,7 +59,10 @@ export function pkiCommand(root: CliCommand): void {
   // `[], true`: no extra output formats, and the command has positional arguments
   pki
     .forClusters('encrypt', 'encrypt all current and future keys; run it again to resume', RECIPIENT, [], true)
-    .argument('[file...]', 'instead, encrypt these manifests in addons/ or values files in charts/')
+    .argument(
+      '[file...]',
+      'instead, encrypt these sources of files or static pods, manifests in addons/ or values files in charts/',
+    )
     .runs(async () => (await import('../commands/pki/encryption.ts')).encrypt)
     .examples('bootstrap pki encrypt', 'BOOTSTRAP_AGE_IDENTITY=~/age.txt bootstrap pki encrypt --recipient age1…');
 

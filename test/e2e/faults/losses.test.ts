@@ -118,6 +118,9 @@ describe('an unfinished upgrade', { timeout: 30 * 60_000 }, () => {
     expect(await emulates()).toBe(true);
 
     must(await bootstrap('upgrade', '--finish', '--yes'));
-    expect([await emulates(), readdirSync(snapshots).join()]).toEqual([false, expect.stringContaining('.db')]);
+    expect([await emulates(), readdirSync(join(snapshots, 'automatic')).join()]).toEqual([
+      false,
+      expect.stringContaining('.db'),
+    ]);
   });
 });
