@@ -58,6 +58,11 @@ export function digestOfRendered(root: string): string | undefined {
   return files.length ? sha256(files.map(String).sort().join('\n')) : undefined;
 }
 
+/** Returns how many secrets a file had when it was rendered, by its path: `cp1/etc/kubernetes/…`. */
+export const recordedSecrets = (root: string) => secretsIn(readIndex(root));
+
+const secretsIn = (index: Index) => (path: string) => Number(index[SECRETS_PREFIX + path]) || undefined;
+
 /** The paths on the nodes of files that were rendered without secrets, or have kept their mode since then. */
 export function recordedOpenFiles(root: string): ReadonlySet<string> {
   const index = readIndex(root);
@@ -231,8 +236,7 @@ function stateOf(
 
 function planWrite(path: string, file: NodeFile, before: Buffer | undefined, index: Index): DirectoryChange {
   const { content: after } = file;
-  const recorded = index[SECRETS_PREFIX + path];
-  const sensitive = file.sensitive || hasUnknownSecrets(before, recorded === undefined ? undefined : Number(recorded));
+  const sensitive = file.sensitive || (before !== undefined && hasUnknownSecrets(before, secretsIn(index)(path)));
   if (!before) return { kind: 'create', path, sensitive, after, edited: false };
 
   const edited = index[path] !== undefined && index[path] !== sha256(before);

@@ -12,7 +12,7 @@ import { run, sharedWorld, TIMEOUT_MS } from '../world/commands.ts';
 import type { JsonMap } from '../world/json.ts';
 import type { World } from '../world/world.ts';
 
-// @module-tag slow: 90 s
+// @module-tag slow: 70 s
 
 const env = { BOOTSTRAP_AGE_IDENTITY: (await newIdentity()).secret.reveal() };
 const random = seededRandom();

@@ -20,6 +20,7 @@ import { clusterKubeconfigs, renderCluster } from '../../render/render.ts';
 import { apiPlace, hasApi } from '../../render/view/common.ts';
 import { type AtomicFile, removeStaleTemps, writeFilesAtomic } from '../../util/atomic-file.ts';
 import { BootstrapError, type Diagnostic, errorAt, warningAt } from '../../util/errors.ts';
+import { git } from '../../util/git.ts';
 import { gitStates, rejectMissingFilter } from '../../util/git-secrets.ts';
 import { listed } from '../../util/text.ts';
 import type { ClusterDirectory, RenderedDirectory } from '../cluster-directory.ts';
@@ -124,13 +125,9 @@ export async function renderFiles(
   };
 }
 
-/**
- * Keeps files of the control plane out of git if they get secret values. Those that git tracks stay tracked, unless a secret comes from
- * the command line, and so is not in git anyway.
- * @throws BootstrapError `refused`
- */
+/** With encrypted keys, `nodes/` is committed. Files of the control plane that get secret values stay in it, but leave git. */
 async function ignoreSecretSettings(
-  { space, loaded }: ClusterDirectory,
+  { space }: ClusterDirectory,
   fileSets: readonly NodeFiles[],
   { changes }: DirectoryPlan,
 ) {
@@ -143,14 +140,12 @@ async function ignoreSecretSettings(
   );
   if (!paths.length || !isEncrypted(join(space.dir, 'pki'))) return;
 
-  const isOnlyHere = loaded.cluster.secrets.some(({ origin }) => origin.kind === 'option');
-  const states = (await gitStates(paths)).filter(
-    ({ isIgnored, isTracked }) => !isIgnored && (isOnlyHere || !isTracked),
-  );
-  await prepareSecretFiles(
-    space.dir,
-    states.map(({ path }) => path),
-  );
+  const staged = (await gitStates(paths))
+    .filter(({ isIgnored, choice }) => !isIgnored && !choice)
+    .map(({ path }) => path);
+  if (staged.length)
+    await git(space.dir, ['update-index', '--force-remove', '-z', '--stdin'], `${staged.join('\0')}\0`);
+  await prepareSecretFiles(space.dir, staged);
 }
 
 /**

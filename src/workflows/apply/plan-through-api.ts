@@ -19,6 +19,7 @@ import { observePoolsAsReader } from '../../operation/observe-pools.ts';
 import { type ReaderContext, type ReaderInput, withReader } from '../../operation/reader.ts';
 import type { Run } from '../../operation/run.ts';
 import { listPki } from '../../pki/list.ts';
+import { recordedSecrets } from '../../publish/directory.ts';
 import { keepingFirstFlags } from '../../render/etcd/initial-cluster.ts';
 import { etcdDataDir } from '../../render/manifests/process.ts';
 import { INPUTS_DIGEST } from '../../render/manifests/stamp.ts';
@@ -51,9 +52,11 @@ async function compareCluster({ signal, warn }: Run, input: ApiPlanRequest, cont
   const diff = await loadUnifiedDiff();
   const reissued = findCertificateRenewals(input, context);
   const nodesSeen = fileSets.map((fileSet) => buildNodeApiView(fileSet, context));
+  const secretsOf = recordedSecrets(join(space.dir, 'nodes'));
+  const withSecrets = (node: string) => (file: NodeFile) => ({ ...file, secrets: secretsOf(node + file.path) });
   const plans = nodesSeen
     .filter(({ wanted }) => chosen.has(wanted.node))
-    .map((seen) => planNodeFromApi(seen, reissued, diff));
+    .map((seen) => planNodeFromApi({ ...seen, files: seen.files.map(withSecrets(seen.wanted.node)) }, reissued, diff));
   const emulationEnd = outdated ? undefined : await rejectHarmfulChanges(nodesSeen, chosen, context);
 
   // removed nodes. pki/nodes lists the previous ones, but a git checkout lacks it if the keys are not encrypted

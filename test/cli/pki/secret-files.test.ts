@@ -263,7 +263,6 @@ describe('a file with a secret value', () => {
 
     edit({ patches: [{ target: 'kube-scheduler', source: 'patch.yaml.hbs' }] });
     appendFileSync(join(root, 'patch.yaml.hbs'), patch);
-    execSync(/`(git rm .*)`/.exec(run(root, render, 76))?.[1] ?? 'false', { cwd: root });
     run(root, render);
     expect(staged()).toBe('');
   });
