@@ -97,7 +97,8 @@ describe.runIf(HAS_TOOLS && hasBucketTools())('a bucket that accepts each name o
     backUp();
     const [[kept], real] = [onNode(), bucket.list('empty/')];
     await reinstall(world.node('cp1'));
-    expect(bootstrap(0, 'apply', '--yes').stderr).toMatch(/creates a new, empty cluster.*`bootstrap recover`/s);
+    expect(bootstrap(76, 'apply', '--yes').stderr).toMatch(/creates a new, empty cluster.*`bootstrap recover`/s);
+    bootstrap(0, 'apply', '--yes', '--accept-losses');
     // names have whole seconds
     for (let i = 0; i < 3; i++) await delay(1000).then(backUp);
     expect(bootstrap(0, 'etcd', 'prune', '--older-than', '0s', '--yes').stdout).toMatch(/deleted \d/);

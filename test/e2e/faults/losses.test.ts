@@ -52,7 +52,7 @@ describe('a cluster with keepalived and a bucket', { timeout: 30 * 60_000 }, () 
     mkdirSync(snapshots, { recursive: true });
     onTestFinished(mountDisk(snapshots, '8k'));
 
-    for (const command of ['nodes remove cp3 --yes', 'reset --all --confirm kubernetes'])
+    for (const command of ['nodes remove cp2 cp3 --yes', 'reset --all --confirm kubernetes'])
       expect(await refused(...command.split(' '))).toMatch(/no snapshot .*no space left/i);
     expect(await etcdMembers()).toMatchObject({ healthy: 3 });
     await kubectl('get', 'configmap', 'kept');
@@ -88,8 +88,9 @@ describe('a cluster with keepalived and a bucket', { timeout: 30 * 60_000 }, () 
 
   test('takes the API address from a removed node, also after that machine restarts', async () => {
     const [holder = 'cp1'] = await nodesWithAddress();
-    must(await bootstrap('nodes', 'remove', holder, '--yes'));
-    expect(await nodesWithAddress()).toEqual([expect.not.stringMatching(holder)]);
+    const [kept, other = ''] = NAMES.filter((name) => name !== holder);
+    must(await bootstrap('nodes', 'remove', holder, other, '--yes'));
+    expect(await nodesWithAddress()).toEqual([kept]);
     await kubectl('get', 'configmap', 'kept');
 
     await rig('kill', holder);
@@ -98,7 +99,7 @@ describe('a cluster with keepalived and a bucket', { timeout: 30 * 60_000 }, () 
       'disabled\ninactive\n',
     );
     expect(await inHost(holder, 'pgrep -c keepalived; true')).toBe('0\n');
-    expect(await nodesWithAddress()).toEqual([expect.not.stringMatching(holder)]);
+    expect(await nodesWithAddress()).toEqual([kept]);
   });
 });
 

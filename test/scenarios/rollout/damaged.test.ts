@@ -162,7 +162,7 @@ describe.runIf(HAS_TOOLS)('a single node', { timeout: TIMEOUT_MS }, () => {
     await damage([given().node('cp1')], 'log');
     writeFileSync(join(given().dir, 'snapshots/other.db.age'), 'age-encryption.org/v1\n');
     const { stderr } = bootstrap(76, 'recover', '--yes');
-    const [, advice = ''] = /without that data:\s+`bootstrap (.*?)`/s.exec(stderr) ?? [];
+    const [, advice = ''] = /choose the data yourself:\s+`bootstrap (.*?)`/s.exec(stderr) ?? [];
     expect(stderr).toContain('other.db.age: cannot be read');
     expect(bootstrap(0, ...advice.split(/\s+/), '--yes').stderr).toMatch(/returns to its state at .* UTC, .* ago/);
     expect(await marksOn(given())).toEqual(['a', 'kept']);
