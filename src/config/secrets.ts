@@ -1,7 +1,7 @@
 import { HIDDEN, hideSecrets } from '../util/known-secrets.ts';
 import type { Cluster } from './cluster.ts';
 import { isNamedLikeSecret, settingWithoutSecrets } from './edit/hide-secrets.ts';
-import { maskSecrets } from './edit/masked.ts';
+import { maskSecrets, withoutLogin } from './edit/masked.ts';
 import { isSecretValue } from './profiles/secret-values.ts';
 import type { ValuesSchema } from './profiles/values-schema.ts';
 import { asText, at, fromJson, mapValues, type ScalarTree, type Segment, type Tree } from './tree.ts';
@@ -41,26 +41,32 @@ function hasSecretName(path: readonly Segment[], parent: Tree | undefined): bool
   return name !== undefined && isNamedLikeSecret(name);
 }
 
+/** Whether a setting is one of our own fields with a name, an address or an image, and no template has filled it. */
+const isPublicField = ({ origin }: ScalarTree, path: readonly Segment[]): boolean =>
+  !(origin.kind === 'profile' && origin.uses) &&
+  !path.some((segment) => [...FREE_FORM, 'content', 'value', 'labels', 'annotations'].includes(String(segment)));
+
 /**
  * @param spec need not be valid
- * @returns `values`: those that templates can insert
+ * @returns `values`: those that templates can insert. Both lists lack texts that public fields have too, because no output could do
+ * without those. `all` has them
  */
 export function findSecrets(spec: Tree, schemas: readonly ValuesSchema[]) {
   const values: ScalarTree[] = [];
   const others: ScalarTree[] = [];
-  const names = new Set<unknown>();
+  const publicTexts: string[] = [];
   mapScalars(spec, (scalar, path, parent) => {
     const below = belowValues(path);
     if (below && isSecretValue(below, schemas)) values.push(scalar);
     else if (!below && hasSecretName(path, parent) && !/^(?:true|false)$/.test(scalar.source)) others.push(scalar);
-    else if (!below && /^(?:nodes,\d+,(?:name|addresses)|controlPlaneEndpoint)\b/.test(path.join()))
-      names.add(scalar.value);
+    else if (scalar.origin.kind !== 'default' && isPublicField(scalar, path)) publicTexts.push(String(scalar.value));
     return scalar;
   });
 
-  // no output could do without the names and addresses of the machines
-  const isSecret = ({ value }: ScalarTree) => !names.has(value);
-  return { values: values.filter(isSecret), others: others.filter(isSecret) };
+  const all = [...values, ...others];
+  const known = all.length ? withoutLogin(publicTexts.join(' ')) : '';
+  const isSearched = ({ value }: ScalarTree) => !known.includes(String(value));
+  return { all, values: values.filter(isSearched), others: others.filter(isSearched) };
 }
 
 /** A number as templates insert it, and as the user has written it: `7` and `007`. */
@@ -73,8 +79,8 @@ export const schemasOf = (
 
 /** Replaces the secrets in settings, or in the manifest of a pod, by `[secret]`. */
 export function withHiddenSecrets(tree: Tree, { layers }: Pick<Cluster, 'layers'>): Tree {
-  const { values, others } = findSecrets(tree, schemasOf(layers));
-  const paths = new Set([...values, ...others].map(({ path }) => path));
+  const { all, values } = findSecrets(tree, schemasOf(layers));
+  const paths = new Set(all.map(({ path }) => path));
   const copies = new Set(values.map(({ value }) => String(value)).filter(({ length }) => length >= MIN_COPY_LENGTH));
 
   return mapScalars(maskSecrets(tree), (scalar, path) => {

@@ -200,6 +200,8 @@ interface Disruptions {
    * @param address the API's virtual IP, which the machine must release
    */
   leave(address: string | undefined): Promise<void>;
+  /** Only removes keepalived, and waits until the machine has released this address. */
+  releaseAddress(address: string): Promise<void>;
   /**
    * Terminates the processes of these static pods in this order. Then restarts the kubelet, which ends its back-off.
    * @param pods `POD:OTHER` is only terminated if the node finds, at that moment, that OTHER is frozen or has exited

@@ -48,6 +48,7 @@ const TIMEOUT_SECONDS = {
   // half a minute for each pod that the kubelet has not terminated
   reset: 600,
   leave: STOPPING_SECONDS,
+  'release-address': STOPPING_SECONDS,
   pods: 30,
   runtime: 60,
   ends: 60,
@@ -278,6 +279,7 @@ export function openAgent(transport: Transport, options: AgentOptions): Complete
     },
 
     leave: (address = '') => change('leave', address),
+    releaseAddress: (address) => change('release-address', address),
 
     async pods() {
       const records = recordsIn(await call('pods', []));

@@ -112,6 +112,11 @@ function overruledLines(lines: readonly string[], choices: Choices): readonly st
 
 const hasOnlyOurLines = (lines: readonly string[]): boolean => lines.every((line) => RULES.includes(line));
 
+const DECRYPTED_IN_GIT = warning(
+  'git keeps the earlier, encrypted keys, and gets no new ones while pki/ is decrypted',
+  'run `bootstrap pki encrypt` before you commit',
+);
+
 /** @param protection the result of {@link protectKeysFromCheckouts} */
 export async function warningsAboutGit(
   space: Pick<Workspace, 'dir' | 'show'>,
@@ -119,6 +124,7 @@ export async function warningsAboutGit(
 ): Promise<readonly Diagnostic[]> {
   if (!protection) return [];
   const ignored = [...(await warnOfIgnoredKeys(space, protection)), ...warnOfMissingFilter(space, protection)];
+  if (protection.pki.commits === 'encrypted' && !isEncrypted(join(space.dir, 'pki'))) ignored.push(DECRYPTED_IN_GIT);
   if (!protection.removedRules.length) return ignored;
 
   const files = `${space.show(join(space.dir, '.gitignore'))} or .git/info/exclude`;

@@ -11,6 +11,7 @@ import { AGE_SUFFIX, isEncrypted } from '../pki/store.ts';
 import { type Addon, MAX_ADDON_BYTES, readAddon, readValues } from '../render/cluster/addons.ts';
 import { ciliumValues, type LoadedChart, lockedFiles, mergeValues, type OwnAddons } from '../render/cluster/charts.ts';
 import { checkNetworkAddons } from '../render/cluster/network-addons.ts';
+import { objectName } from '../render/cluster/object.ts';
 import {
   BootstrapError,
   type Diagnostic,
@@ -93,18 +94,15 @@ function readFile({ dir }: Workspace, name: string, path: string, file: string):
 const secretsIn = ({ objects }: Addon) =>
   objects.filter(({ kind, data }) => kind === 'Secret' && (data['data'] || data['stringData']));
 
-/** The paths of the unencrypted files in `addons/` that have Secrets. Invalid files are left out. */
-export function plainSecretAddons(space: Workspace): readonly string[] {
-  return filesIn(space, 'addons', /\.(?:ya?ml|json)$/).flatMap(({ name, path, file }) => {
-    try {
-      const content = readBytes(path, file, MAX_ADDON_BYTES);
-      // most files need not be parsed
-      const hasSecret = /kind["']?: *["']?Secret\b/.test(lenientText(content));
-      return hasSecret && secretsIn(readAddon(name, file, content)).length ? path : [];
-    } catch (error) {
-      return unlessRejected(error) ?? [];
-    }
-  });
+/** The namespaces and names of the Secrets in an unencrypted addon; none if it is invalid. */
+export function secretsInAddon(content: Buffer | undefined): readonly string[] {
+  // most files need not be parsed
+  if (!content || !/kind["']?: *["']?Secret\b/.test(lenientText(content))) return [];
+  try {
+    return secretsIn(readAddon('', '', content)).map(objectName);
+  } catch (error) {
+    return unlessRejected(error) ?? [];
+  }
 }
 
 /**

@@ -20,7 +20,7 @@ import { loadCatalogue } from '../kubernetes/catalogue.ts';
 import { openOfflineBundle } from '../offline/bundle.ts';
 import type { IdentitySource } from '../pki/age/stream.ts';
 import type { KeyPool } from '../pki/x509/keys.ts';
-import { recordedOpenFiles, renderedFile, wasRendered } from '../publish/directory.ts';
+import { readerOfRendered, wasRendered } from '../publish/directory.ts';
 import { withNewSettingsAsErrors } from '../render/check/new-settings.ts';
 import { type Addon, addonWarnings } from '../render/cluster/addons.ts';
 import { lockedFiles, type OwnAddons, type RenderedChart } from '../render/cluster/charts.ts';
@@ -46,6 +46,7 @@ import { shellQuoted } from '../util/posix-quote.ts';
 import { HelmMissing, hasHelm } from '../util/run-helm.ts';
 import { checkArchives, storeCharts } from './chart-archives.ts';
 import { hasKeysElsewhere } from './directory/guard-pki.ts';
+import { readOpenFiles } from './directory/open-files.ts';
 import { type ValuesEditor, withEditedValues } from './edit-values.ts';
 import { inputDigest } from './input-digest.ts';
 import { loadAddons, loadCharts } from './load-addons.ts';
@@ -185,9 +186,10 @@ export function checkNewSettings({ dir }: Workspace, diagnostics: readonly Diagn
   const root = join(dir, 'nodes');
   if (!wasRendered(root) && (existsSync(join(dir, 'pki/sa.pub')) || hasKeysElsewhere(dir))) return diagnostics;
   const nodes = wasRendered(root) ? readdirSync(root) : [];
+  const read = readerOfRendered(root);
   return withNewSettingsAsErrors(
     diagnostics,
-    nodes.map((node) => (path) => renderedFile(root, node, path)?.toString()),
+    nodes.map((node) => (path) => read(node, path)?.toString()),
   );
 }
 
@@ -239,6 +241,7 @@ export async function loadUnchecked(
     broken.push({ kind: 'bundle', changesFiles: false, diagnostics: diagnosticsOf(error), error });
   }
 
+  const input = inputDigest(space, document, unfilled);
   const isValid = !broken.length && ![...diagnostics, ...warnings].some(({ severity }) => severity === 'error');
   const ofPools = isValid ? await findPoolBypasses(space, { cluster, context }) : [];
 
@@ -248,7 +251,7 @@ export async function loadUnchecked(
       ...context,
       sourceNames: [...(context.sourceNames ?? []), ...templateNames],
       onlyWorkers: options.onlyWorkers,
-      openFiles: hasSecrets(cluster) ? recordedOpenFiles(join(space.dir, 'nodes')) : undefined,
+      openFiles: readOpenFiles(space.dir, cluster, input),
     },
     diagnostics: [
       ...warnAboutOtherSpelling(space),
@@ -259,7 +262,7 @@ export async function loadUnchecked(
       ...warnings,
       ...ofPools.map(({ warning }) => warning),
     ],
-    input: inputDigest(space, document, unfilled),
+    input,
     inputOfBytes: () => inputDigest(space, document, unfilled, (bytes) => bytes),
     omitted,
     hasInvalidValues,
@@ -267,9 +270,6 @@ export async function loadUnchecked(
     ...lazyAddons(space, cluster, options),
   };
 }
-
-const hasSecrets = ({ secrets, sources }: Cluster): boolean =>
-  secrets.length > 0 || sources.some(({ state }) => state !== 'plain');
 
 /** Most commands need neither `addons/` nor charts, so they are read on first use. */
 function lazyAddons(space: Workspace, cluster: Cluster, options: ClusterOptions): OwnAddons {

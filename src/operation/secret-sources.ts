@@ -1,14 +1,17 @@
+import { existsSync, readFileSync, statSync } from 'node:fs';
 import { join } from 'node:path';
 import type { Cluster } from '../config/cluster.ts';
 import { openUserFiles } from '../pki/age/user-files.ts';
 import { AGE_SUFFIX, isEncrypted } from '../pki/store.ts';
 import { BootstrapError, type Diagnostic, errorAt, warning, warningAt } from '../util/errors.ts';
+import { git } from '../util/git.ts';
 import { gitStates } from '../util/git-secrets.ts';
 import { shellQuoted } from '../util/posix-quote.ts';
 import { listed } from '../util/text.ts';
 import { ignoreSecretFiles, stopIgnoring } from './gitignore.ts';
-import { plainSecretAddons } from './load-addons.ts';
+import { secretsInAddon } from './load-addons.ts';
 import type { Workspace } from './load-cluster.ts';
+import { filesIn } from './own-files.ts';
 
 /** The sources of `files` and `staticPods` that are secret: encrypted like the keys, or kept out of git. */
 
@@ -22,12 +25,8 @@ export const encryptedSources = ({ sources }: Cluster): readonly string[] => [
  * @returns why files cannot be decrypted, by their paths; undefined if nothing was tried
  */
 export async function decryptSources(space: Workspace, cluster: Cluster | undefined) {
-  const paths = cluster?.sources.flatMap(({ path, state }) =>
-    /locked|decrypted/.test(state) ? path + AGE_SUFFIX : [],
-  );
-  return paths?.length && space.decryptsSources?.()
-    ? openUserFiles([...new Set(paths)], space.ageIdentities)
-    : undefined;
+  const paths = cluster ? encryptedSources(cluster) : [];
+  return paths.length && space.decryptsSources?.() ? openUserFiles(paths, space.ageIdentities) : undefined;
 }
 
 /** @param failures the result of {@link decryptSources} */
@@ -40,6 +39,8 @@ export function checkEncryptedSources(
     const file = show(path + AGE_SUFFIX);
     const encrypt = `run \`bootstrap pki encrypt ${shellQuoted(show(path))}\`, or delete it`;
     if (state === 'copy') return warningAt(at, `the decrypted copy ${show(path)} is used instead of ${file}`, encrypt);
+    if (state === 'decrypted' && existsSync(path))
+      return warningAt(at, `${show(path)} is older than ${file}, and is not used`, 'delete it');
     if (state !== 'locked') return [];
 
     const failure = failures?.get(path + AGE_SUFFIX);
@@ -58,11 +59,28 @@ export function rejectLockedSources({ show }: Workspace, { sources }: Cluster): 
   throw new BootstrapError('usage', `${listed([...new Set(locked)], 3)} must be decrypted for this command`, { hint });
 }
 
+/** A file with a Secret of the last commit must stay in git: after a rename, a pipeline would otherwise prune them. */
+async function addonsWithNewSecrets(space: Workspace): Promise<readonly string[]> {
+  const files = filesIn(space, 'addons', /\.(?:ya?ml|json)$/).flatMap(({ path }) => {
+    const content = statSync(path, { throwIfNoEntry: false })?.isFile() ? readFileSync(path) : undefined;
+    const secrets = secretsInAddon(content);
+    return secrets.length ? [{ path, secrets }] : [];
+  });
+  if (!files.length) return [];
+
+  const names = String((await git(space.dir, ['grep', '-lz', 'Secret', 'HEAD', '--', 'addons'])) ?? '').split('\0');
+  const contents = await Promise.all(
+    names.filter(Boolean).map((name) => git(space.dir, ['show', name.replace(':', ':./')])),
+  );
+  const committed = new Set(contents.flatMap(secretsInAddon));
+  return files.filter(({ secrets }) => !secrets.some((name) => committed.has(name))).map(({ path }) => path);
+}
+
 /** Makes git ignore the unencrypted secrets of the user, unless it tracks them or the user has chosen to commit them. */
 export async function ignorePlainSources(space: Workspace, { sources }: Cluster): Promise<readonly Diagnostic[]> {
   const hasRecipients = isEncrypted(join(space.dir, 'pki'));
   const plain = sources.filter(({ state, isSecret }) => isSecret && state === 'plain').map(({ path }) => path);
-  const addons = hasRecipients ? plainSecretAddons(space) : [];
+  const addons = hasRecipients ? await addonsWithNewSecrets(space) : [];
   const states = await gitStates([...new Set([...plain, ...addons])]);
 
   const filtered = states.filter(({ choice, isIgnored }) => choice === 'filter' && isIgnored);

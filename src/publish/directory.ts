@@ -43,6 +43,8 @@ const OBJECT_PREFIX = 'api:';
 const SECRETS_PREFIX = 'secrets:';
 /** With a path on the nodes, the key for a file that has secrets, and keeps the mode 0644. */
 const OPEN_PREFIX = 'open:';
+/** With the path of a file that git ignores for its secrets, the key for its text without them. */
+const TEXT_PREFIX = 'text:';
 /** The key for the digest of the input. */
 const INPUT_KEY = 'input:';
 
@@ -62,6 +64,9 @@ export function digestOfRendered(root: string): string | undefined {
 export const recordedSecrets = (root: string) => secretsIn(readIndex(root));
 
 const secretsIn = (index: Index) => (path: string) => Number(index[SECRETS_PREFIX + path]) || undefined;
+
+/** Among the open files, it shows that the record is from a release that knows about secret values. */
+export const KNOWS_SECRETS = '/';
 
 /** The paths on the nodes of files that were rendered without secrets, or have kept their mode since then. */
 export function recordedOpenFiles(root: string): ReadonlySet<string> {
@@ -85,6 +90,8 @@ export interface DirectoryChange {
   readonly sensitive: boolean;
   readonly before?: Buffer;
   readonly after?: Buffer;
+  /** For a file that a clone lacks: what it had, without its secrets. Only for comparisons. */
+  readonly recorded?: Buffer | undefined;
   /** The file was changed after it was rendered. */
   readonly edited: boolean;
 }
@@ -119,10 +126,13 @@ export function wasRendered(root: string): boolean {
 export const renderedFile = (root: string, node: string, path: string): Buffer | undefined =>
   contentOf(join(root, node, path));
 
-/** Returns a function like {@link renderedFile} that undoes git's conversion of line ends. */
+const textIn = (index: Index, path: string) =>
+  index[TEXT_PREFIX + path] === undefined ? undefined : Buffer.from(index[TEXT_PREFIX + path] ?? '');
+
+/** Returns a function like {@link renderedFile} for comparisons. It undoes git's conversion of line ends, and uses recorded texts. */
 export function readerOfRendered(root: string): (node: string, path: string) => Buffer | undefined {
   const index = readIndex(root);
-  return (node, path) => asRendered(renderedFile(root, node, path), index[node + path]);
+  return (node, path) => asRendered(renderedFile(root, node, path), index[node + path]) ?? textIn(index, node + path);
 }
 
 /** The content with LF, if it was rendered so. */
@@ -237,7 +247,7 @@ function stateOf(
 function planWrite(path: string, file: NodeFile, before: Buffer | undefined, index: Index): DirectoryChange {
   const { content: after } = file;
   const sensitive = file.sensitive || (before !== undefined && hasUnknownSecrets(before, secretsIn(index)(path)));
-  if (!before) return { kind: 'create', path, sensitive, after, edited: false };
+  if (!before) return { kind: 'create', path, sensitive, after, edited: false, recorded: textIn(index, path) };
 
   const edited = index[path] !== undefined && index[path] !== sha256(before);
   return { kind: 'change', path, sensitive, before, after, edited };
@@ -296,6 +306,8 @@ interface Records {
   readonly input?: string | undefined;
   /** See {@link recordedOpenFiles}. */
   readonly open?: ReadonlySet<string> | undefined;
+  /** By path, for the files that git ignores for their secrets. */
+  readonly texts?: ReadonlyMap<string, string>;
 }
 
 /**
@@ -309,7 +321,7 @@ export async function writeDirectory(
   root: string,
   fileSets: readonly NodeFiles[],
   plan: DirectoryPlan,
-  { objects, input, open }: Records = {},
+  records: Records = {},
 ): Promise<void> {
   await makeDirectory(root, 0o700);
   const changedNodes = new Set([...plan.changes, ...plan.restored].map(({ path }) => nodeOf(path)));
@@ -327,10 +339,18 @@ export async function writeDirectory(
     if (isRemoved) removeEmptyDirectories(join(root, node));
   }
 
-  const index = nextIndex(readIndex(root), fileSets, plan, objects);
-  for (const key of open ? Object.keys(index) : []) if (key.startsWith(OPEN_PREFIX)) delete index[key];
-  for (const path of open ?? []) index[OPEN_PREFIX + path] = '';
-  await writeIndex(root, input === undefined ? index : { ...index, [INPUT_KEY]: input });
+  const index = nextIndex(readIndex(root), fileSets, plan, records.objects);
+  await writeIndex(root, withRecords(index, records));
+}
+
+function withRecords(index: Index, { input, open, texts = new Map() }: Records): Index {
+  const kept = Object.entries(index).filter(([key]) => !open || !key.startsWith(OPEN_PREFIX));
+  return Object.fromEntries([
+    ...kept,
+    ...[...texts].map(([path, text]) => [TEXT_PREFIX + path, text]),
+    ...[...(open ?? [])].map((path) => [OPEN_PREFIX + path, '']),
+    ...(input === undefined ? [] : [[INPUT_KEY, input]]),
+  ]);
 }
 
 async function recordNewFiles(root: string, fileSets: readonly NodeFiles[], { changes }: DirectoryPlan): Promise<void> {
@@ -412,12 +432,13 @@ function nextIndex(
   for (const { path } of plan.changes.filter(({ kind }) => kind === 'remove')) {
     delete next[path];
     delete next[SECRETS_PREFIX + path];
+    delete next[TEXT_PREFIX + path];
   }
   for (const { node, files } of fileSets) {
     for (const { path, content, secrets } of files) {
       next[node + path] = sha256(content);
       if (secrets) next[SECRETS_PREFIX + node + path] = String(secrets);
-      else delete next[SECRETS_PREFIX + node + path];
+      else for (const prefix of [SECRETS_PREFIX, TEXT_PREFIX]) delete next[prefix + node + path];
     }
   }
   return next;

@@ -58,7 +58,7 @@ export const BUCKET_LOGIN_FILE = `${BUCKET_DIR}/login`;
 /** Revisions, locks and the state of unfinished changes, managed by node.sh. */
 export const NODE_STATE = '/var/lib/bootstrap';
 /** The snapshots that `apply --frozen` takes before a change, unless the cluster directory keeps them. */
-export const AUTOMATIC_SNAPSHOTS = `${NODE_STATE}/automatic`;
+export const AUTOMATIC_SNAPSHOTS = '/var/lib/bootstrap-snapshots';
 
 /**
  * Ports that kubeadm does not change (cmd/kubeadm/app/constants), those of kube-proxy with default settings, of HAProxy on

@@ -17,7 +17,7 @@ const MAX_LENGTH = 4000;
 /** False for texts that output has for other reasons too: `admin`, `kube-system`, `8080`, `/etc/ssl`. */
 function isDistinctive(text: string): boolean {
   if (text.length < 6) return false;
-  const isLong = text.length >= 20 || /^(?:[a-z]{12,}|\d{8,})$/i.test(text);
+  const isLong = text.length >= 12 || /^\d{8,}$/.test(text);
   return isLong || !/^(?:[a-z_./:-]+|[A-Z][a-z]+|[\d.:/]+)$/.test(text);
 }
 
@@ -34,7 +34,7 @@ function spellingsOf(secret: string): readonly string[] {
 }
 
 /**
- * `everywhere` matches the distinctive secrets. `asValues` also matches the others, where they are the complete value of a setting.
+ * `everywhere` matches the distinctive secrets. `asValues` also matches the others, where they are a complete word.
  */
 export function secretPatterns(secrets: Iterable<string>) {
   const texts = [...new Set(secrets)]
@@ -49,7 +49,7 @@ export function secretPatterns(secrets: Iterable<string>) {
     ),
   ];
   const words = texts.filter((text) => !isDistinctive(text)).map(escaped);
-  const asValue = words.length ? [`(?<=^|[=:"' \\t])(?:${words.join('|')})(?=$|["',;@]|\\s+[-#→])`] : [];
+  const asValue = words.length ? [`(?<![\\w./-])(?:${words.join('|')})(?![\\w/-]|\\.\\w|: )`] : [];
 
   // `(?!)` matches nothing
   const patternOf = (parts: readonly string[]) => new RegExp(parts.join('|') || '(?!)', 'gm');

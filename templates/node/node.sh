@@ -24,7 +24,7 @@
 #   repairs            those that did not help: boot ID and revision at that time, action, problem, time
 #   held-back          etcd's manifest was removed at boot because the data was missing
 #   snapshots/SHA256/  an etcd snapshot while it is verified or restored
-#   automatic/         the snapshots from before changes that a pipeline has made
+#   left               the machine has left the cluster, and `leave` has disabled its kubelet
 #   backup             scheduled snapshots: time and size of the newest, deadline for the next, error of the last run
 #   extended           the certificate files that the node has extended: an earlier SHA-256, the later one, and the path
 #   extension          the error of the last run that extends them

@@ -158,6 +158,7 @@ export function fakeCluster(names: readonly string[] = ['cp1', 'cp2', 'cp3']) {
     keepSnapshot: () => act(node, 'keep-snapshot', undefined),
     uploadOnce: () => act(node, 'upload-once', true),
     leave: () => act(node, 'leave', undefined),
+    releaseAddress: () => act(node, 'releaseAddress', undefined),
     takeSnapshot: () => act(node, 'take-snapshot', undefined),
     trySnapshot: () => act(node, 'try-snapshot', { revision: 1, keys: 0 }),
     awaitRestore: () => act(node, 'await-restore', undefined),

@@ -250,6 +250,7 @@ export function fakeHost(name: string, wanted: NodeFiles, current?: NodeFiles) {
       keepSnapshot: () => act('keep-snapshot', () => undefined),
       uploadOnce: () => act('upload-once', () => true),
       leave: () => act('leave', () => undefined),
+      releaseAddress: () => act('releaseAddress', () => undefined),
       takeSnapshot: () => act('take-snapshot', () => undefined),
       trySnapshot: () => act('try-snapshot', () => ({ revision: 1, keys: 0 })),
       awaitRestore: () => act('await-restore', () => undefined),

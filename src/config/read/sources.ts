@@ -1,4 +1,4 @@
-import { existsSync, lstatSync } from 'node:fs';
+import { existsSync, lstatSync, readFileSync, statSync } from 'node:fs';
 import { resolve } from 'node:path';
 import { type Diagnostic, placedError } from '../../util/errors.ts';
 import type { SourceFile, SourceTemplate, StaticPodSource } from '../cluster.ts';
@@ -164,11 +164,12 @@ function readEncrypted(name: Tree, reading: Reading): SourceFile | undefined {
 
   const path = file.replace(/\.age$/, '');
   const read = (): Pick<SourceFile, 'state' | 'content'> => {
+    const content = finder?.decrypted?.(file);
     // a link must not lead to a file that the cluster file may not read
-    if (finder?.decrypted && existsSync(path) && !lstatSync(path).isSymbolicLink())
+    const hasCopy = finder?.decrypted && lstatSync(path, { throwIfNoEntry: false })?.isFile();
+    if (hasCopy && !(content && isOutdatedCopy(path, content)))
       return { state: 'copy', content: readBytes(path, plainName, MAX_FILE_BYTES) };
 
-    const content = finder?.decrypted?.(file);
     if (content) checkSize(content.length, source, MAX_FILE_BYTES);
     return content
       ? { state: 'decrypted', content }
@@ -179,6 +180,10 @@ function readEncrypted(name: Tree, reading: Reading): SourceFile | undefined {
   reading.sources.push(found);
   return found;
 }
+
+/** Whether the encrypted file has got other content since this copy was last written, as by a colleague's commit. */
+export const isOutdatedCopy = (path: string, decrypted: Buffer): boolean =>
+  statSync(path).mtimeMs < statSync(`${path}.age`).mtimeMs && !readFileSync(path).equals(decrypted);
 
 function templateIn({ path, state, content, at: name }: SourceFile, isOwn: (text: string) => boolean) {
   if (!path.endsWith('.hbs') || state === 'locked') return undefined;

@@ -19,6 +19,7 @@ import {
   rosterEntry,
   type Trust,
   trustOf,
+  withCaKeys,
 } from '../../pki/records/generation.ts';
 import type { Undelivered } from '../../pki/records/undelivered.ts';
 import { currentRecord } from '../../pki/rotation/journal.ts';
@@ -51,6 +52,7 @@ import { LossError } from '../losses.ts';
 import { rejectOutsidePaths } from '../own-files.ts';
 import { rejectLockedSources } from '../secret-sources.ts';
 import { forgottenEndpoint, type KnownEndpoints, knownEndpoints, mayHaveMachines } from './endpoints.ts';
+import { removedNodeNames } from './files.ts';
 import { guardPki } from './guard-pki.ts';
 import { trackNewKeys } from './new-keys.ts';
 import { trackRenewals } from './renewals.ts';
@@ -86,6 +88,8 @@ interface CertificatePlan {
   readonly inventory: PkiInventory;
   readonly known: KnownEndpoints;
   readonly onDisk: PkiStore;
+  /** The nodes that had certificates of the control plane before this run. */
+  readonly earlierRoster: readonly string[];
 }
 
 /** The state of `pki/` after a run. */
@@ -139,7 +143,11 @@ export async function planCertificates(
   guardPki(space, cluster, inventory, trial, founding);
   rejectOutsidePaths(space, join(space.dir, 'nodes'));
 
-  return { options, inventory, known, onDisk };
+  const names = [...cluster.controlPlaneNodes.map(({ name }) => name), ...removedNodeNames(space, cluster)];
+  const earlierRoster = names
+    .filter((name) => existsSync(onDisk.shown(`nodes/${name}/apiserver.crt`)))
+    .map(rosterEntry);
+  return { options, inventory, known, onDisk, earlierRoster };
 }
 
 /** Imports, issues and renews certificates and keys. Except in a dry run, the caller must hold the lock of the directory. */
@@ -218,12 +226,18 @@ function differsFromRecord(store: PkiStore, state: Trust): boolean {
  */
 function checkCaKeys(
   { space, loaded }: ClusterDirectory,
-  { onDisk, inventory, options }: CertificatePlan,
+  { onDisk, inventory, options, earlierRoster }: CertificatePlan,
   trust: Trust,
 ) {
   const state = new Set([...trust, ...rosterOf(loaded.cluster)]);
   const isExpected = options.importFrom || readJournal(onDisk);
-  const { names, before } = newlyExternal(readGenerations(onDisk.read(GENERATIONS)?.text ?? ''), state);
+  const generations = readGenerations(onDisk.read(GENERATIONS)?.text ?? '');
+  // a generation is only a hash, and the same run may also have added a first encryption key, or changed the nodes
+  const trusts = [[...trust], [...trust].filter((line) => !line.startsWith('encryption '))];
+  const roster = rosterOf(loaded.cluster);
+  const rosters = [roster, earlierRoster, roster.filter((line) => earlierRoster.includes(line))];
+  const earlier = trusts.flatMap((lines) => rosters.map((each) => new Set([...lines, ...each])));
+  const names = earlier.map((each) => newlyExternal(generations, each)).find(({ length }) => length) ?? [];
   const suffix = isEncrypted(onDisk.directory) ? AGE_SUFFIX : '';
   const missing = inventory.authorities.filter(({ name }) => !isExpected && names.includes(name));
   const removedKeys = missing.map(({ path }) => `pki/${path}.key${suffix}`);
@@ -233,7 +247,7 @@ function checkCaKeys(
   const save = `restore it with git, or from a backup. If it is lost: \`bootstrap certs rotate-ca ${names.join()} --lost-key --apply\``;
   if (installsSettings(loaded.context))
     throw new LossError([{ what, save }], 'if you keep it elsewhere on purpose: `bootstrap render --accept-losses`');
-  return { state: before, removedKeys: [], warnings: [warning(what, save)] };
+  return { state: withCaKeys(state, names), removedKeys: [], warnings: [warning(what, save)] };
 }
 
 async function saveEndpoints(

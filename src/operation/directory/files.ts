@@ -3,7 +3,7 @@ import { join } from 'node:path';
 import { withCertificates } from '../../changes/renewal.ts';
 import { allNodes, type Cluster } from '../../config/cluster.ts';
 import { makeNodeFiles, type NodeFiles } from '../../node-files/node-files.ts';
-import { isOmitted, openFilesIn } from '../../node-files/secret-files.ts';
+import { isOmitted } from '../../node-files/secret-files.ts';
 import type { Pki } from '../../pki/pki.ts';
 import { markDelivered } from '../../pki/records/undelivered.ts';
 import { isEncrypted, openPlainStore } from '../../pki/store.ts';
@@ -17,6 +17,7 @@ import {
 } from '../../publish/directory.ts';
 import { findExpiring, warnOfExpiredExternalCas } from '../../render/credentials/expiring.ts';
 import { clusterKubeconfigs, renderCluster } from '../../render/render.ts';
+import { withSecretDigests } from '../../render/secret-values.ts';
 import { apiPlace, hasApi } from '../../render/view/common.ts';
 import { type AtomicFile, removeStaleTemps, writeFilesAtomic } from '../../util/atomic-file.ts';
 import { BootstrapError, type Diagnostic, errorAt, warningAt } from '../../util/errors.ts';
@@ -33,6 +34,7 @@ import { writeDeliveryFiles } from './delivery-files.ts';
 import { markApplied, recordUnapplied } from './endpoints.ts';
 import { forgetInstalled, keepInstalled } from './installed-settings.ts';
 import { warnAboutMountedCertificates } from './mounted-certificates.ts';
+import { openFilesToRecord } from './open-files.ts';
 
 export interface FileOptions extends Pick<CertificateOptions, 'renewal' | 'renewBefore'> {
   /** Render in memory only. */
@@ -93,7 +95,7 @@ export async function renderFiles(
 
   const secrets = nodesPlan.changes.filter(({ sensitive, after }) => sensitive && after);
   await rejectMissingFilter([...secrets.map(({ path }) => join(root, path)), ...kubeconfigs.map(({ path }) => path)]);
-  await ignoreSecretSettings(directory, toWrite, nodesPlan);
+  const texts = await ignoreSecretSettings(directory, toWrite, nodesPlan);
   const ofSources = await ignorePlainSources(space, cluster);
 
   removeStaleTemps(space.dir);
@@ -103,10 +105,9 @@ export async function renderFiles(
 
   // the input digest is recorded only if the input was checked and rendered completely
   const input = objects && !context.keepsSettings ? loaded.input : undefined;
-  const automatic = fileSets.flatMap(({ files }) => files.filter(({ hasAutomaticMode }) => hasAutomaticMode));
-  const open = isComplete ? openFilesIn(automatic) : undefined;
+  const open = isComplete ? openFilesToRecord(loaded, fileSets) : undefined;
   if (!context.onlyCertificates || nodesPlan.changes.length || nodesPlan.restored.length)
-    await writeDirectory(root, toWrite, nodesPlan, { objects, input, open });
+    await writeDirectory(root, toWrite, nodesPlan, { objects, input, open, texts });
   const chosen = placed.filter(({ node }) => options.nodes?.has(node) ?? true);
   await writeDeliveryFiles(directory, chosen);
   await writeFilesAtomic(kubeconfigs, { durable: false });
@@ -125,27 +126,30 @@ export async function renderFiles(
   };
 }
 
-/** With encrypted keys, `nodes/` is committed. Files of the control plane that get secret values stay in it, but leave git. */
+/**
+ * With encrypted keys, `nodes/` is committed. Files of the control plane that get secret values stay in it, but leave git.
+ * @returns their texts without the secrets, with which clones compare
+ */
 async function ignoreSecretSettings(
-  { space }: ClusterDirectory,
+  { space, loaded }: ClusterDirectory,
   fileSets: readonly NodeFiles[],
   { changes }: DirectoryPlan,
 ) {
-  const root = join(space.dir, 'nodes');
   const written = new Set(changes.map(({ path }) => path));
-  const paths = fileSets.flatMap(({ node, files }) =>
-    files.flatMap(({ path, secrets, isOfUser }) =>
-      secrets && !isOfUser && written.has(node + path) ? join(root, node, path) : [],
-    ),
-  );
-  if (!paths.length || !isEncrypted(join(space.dir, 'pki'))) return;
+  const texts = new Map<string, string>();
+  for (const { node, files } of isEncrypted(join(space.dir, 'pki')) ? fileSets : []) {
+    for (const { path, content } of files.filter((file) => file.secrets && written.has(node + file.path)))
+      texts.set(node + path, withSecretDigests(loaded.cluster, content.toString()));
+  }
 
+  const paths = [...texts.keys()].map((path) => join(space.dir, 'nodes', path));
   const staged = (await gitStates(paths))
     .filter(({ isIgnored, choice }) => !isIgnored && !choice)
     .map(({ path }) => path);
   if (staged.length)
     await git(space.dir, ['update-index', '--force-remove', '-z', '--stdin'], `${staged.join('\0')}\0`);
-  await prepareSecretFiles(space.dir, staged);
+  if (staged.length) await prepareSecretFiles(space.dir, staged);
+  return texts;
 }
 
 /**

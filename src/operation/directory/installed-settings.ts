@@ -85,7 +85,7 @@ export function previousSettings(source: RenderedCluster): InstalledSettings {
   const settingsOf = (node: string) =>
     readSettings((path) => {
       const change = changes.get(node + path);
-      return change ? change.before : readRendered(node, path);
+      return change ? (change.before ?? change.recorded) : readRendered(node, path);
     });
   const names = new Set([...rendered.placed.filter(isControlPlane).map(({ node }) => node), ...changedNodes(source)]);
 

@@ -54,21 +54,20 @@ export function withPresent(
 export const endsWithState = (generations: readonly Generation[], trust: Trust): boolean =>
   generations.at(-1)?.id === idAfter(generations.at(-2), trust);
 
-/**
- * Finds CAs whose keys were here in the last generation, if their absence is the only difference of this state.
- * @returns `before`: the state with those keys
- */
-export function newlyExternal(generations: readonly Generation[], trust: Trust) {
+/** The CAs whose keys were here in the last generation, if their absence is the only difference of this state. */
+export function newlyExternal(generations: readonly Generation[], trust: Trust): readonly string[] {
   // a generation is only a hash, so each combination is tried
   let combinations: (readonly string[])[] = [[]];
   for (const line of trust)
-    if (line.endsWith(EXTERNAL)) combinations = combinations.flatMap((lines) => [lines, [...lines, line]]);
-
-  const withKeys = (lines: readonly string[]): Trust =>
-    new Set([...trust].map((line) => (lines.includes(line) ? line.replace(EXTERNAL, '') : line)));
-  const changed = combinations.find((lines) => endsWithState(generations, withKeys(lines))) ?? [];
-  return { names: changed.map((line) => line.slice(0, line.indexOf(' '))), before: withKeys(changed) };
+    if (line.endsWith(EXTERNAL)) combinations = combinations.flatMap((names) => [names, [...names, subjectOf(line)]]);
+  return combinations.find((names) => endsWithState(generations, withCaKeys(trust, names))) ?? [];
 }
+
+const subjectOf = (line: string): string => line.slice(0, line.indexOf(' '));
+
+/** The state if the keys of these CAs were here. */
+export const withCaKeys = (trust: Trust, names: readonly string[]): Trust =>
+  new Set([...trust].map((line) => (names.includes(subjectOf(line)) ? line.replace(EXTERNAL, '') : line)));
 
 function idAfter(before: Generation | undefined, trust: Trust): string {
   const state = [before?.id ?? '', ...[...trust].sort()];

@@ -122,7 +122,7 @@ export function reset(run: Run, request: ResetRequest): Promise<ResetResult> {
     };
     if (dryRun) return result;
     if (!toReset.length) {
-      if (isAll) await giveUpData(request);
+      if (isAll && !result.unreachable.size) await giveUpData(request);
       return result;
     }
 

@@ -11,7 +11,7 @@ tell_kubelet() {
     restart) restart_kubelet ;;
     reload) systemd daemon-reload && restart_kubelet ;;
     # a running kubelet has to restart, too
-    start) { was_disabled || systemd --no-reload enable kubelet.service; } && systemd daemon-reload && restart_kubelet ;;
+    start) { was_disabled || enable_kubelet; } && systemd daemon-reload && restart_kubelet ;;
   esac
 }
 
@@ -22,8 +22,12 @@ restart_kubelet() {
   case $said in *NRestarts=[1-9]*) systemd reset-failed kubelet.service || : ;; esac
 }
 
-# Before the first revision, a disabled kubelet is normal.
-was_disabled() { [ -f "$state/current" ] && ! systemd is-enabled kubelet.service && [ "$said" = disabled ]; }
+# Whether the user has disabled the kubelet. It is normal before the first revision, and after `leave`.
+was_disabled() {
+  [ -f "$state/current" ] && [ ! -f "$state/left" ] && ! systemd is-enabled kubelet.service && [ "$said" = disabled ]
+}
+
+enable_kubelet() { systemd --no-reload enable kubelet.service && rm -f -- "$state/left"; }
 
 # The kubelet writes its state again until it has stopped. The caller starts it.
 remove_stale_state() {

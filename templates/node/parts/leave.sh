@@ -18,10 +18,22 @@ do_leave() {
     set_hidden "$manifest"
     try rm -f -- "$hidden" || fail "$(describe_error 'the manifests cannot be removed' "$root/etc")"
   done
+  : >"$state/left" || fail "$(describe_error 'the kubelet cannot be stopped' "$state")"
   systemd disable --now kubelet.service || fail "the kubelet cannot be stopped: $said"
   how=in-order
   ! find_crictl || stop_containers || :
   [ -z "$address" ] || release_address "$address" "$address_pod"
+}
+
+# TOKEN ADDRESS: stops keepalived on a machine that is about to leave.
+do_release_address() {
+  [ $# = 2 ] || usage
+  begin_change "$1"
+  manifest=$root/etc/kubernetes/manifests/keepalived.yaml
+  pod_of "$manifest"
+  address_pod=$pod
+  try rm -f -- "$manifest" || fail "$(describe_error 'the manifest cannot be removed' "$root/etc")"
+  release_address "$2" "$address_pod"
 }
 
 # ADDRESS POD. A kubelet that was down has not terminated the pod, and a process that was killed leaves the address on its interface.

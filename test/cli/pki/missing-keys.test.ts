@@ -81,9 +81,19 @@ test('a missing key of one CA does not delay the renewal of other certificates, 
   expect(existsSync(join(root, 'pki/rotation.json'))).toBe(true);
 });
 
+test('a missing key is also noticed by a run that adds an encryption key', () => {
+  const { root } = committed('init');
+  rmSync(join(root, 'pki/etcd/ca.key'));
+  for (const _ of [1, 2]) {
+    const { status, stderr } = bootstrapWith(env, root, 'render', '--set', 'spec.encryption.provider=secretbox');
+    expect([status, stderr]).toEqual([76, expect.stringContaining('pki/etcd/ca.key')]);
+  }
+});
+
 test('a commit after `pki decrypt` keeps the encrypted keys, and git sees their changes again afterwards', () => {
   const { root, git, commit, clone } = committed('pki encrypt', 'init');
   run(root, 'pki decrypt');
+  expect(run(root, 'render')).toContain('run `bootstrap pki encrypt` before you commit');
   commit();
   expect(git('grep', '-c', 'BEGIN AGE', 'HEAD', '--', 'pki/ca.key.age')).toMatch(/:1$/);
   expect(git('ls-files')).not.toMatch(/\.key$/m);

@@ -1,5 +1,5 @@
 import { execSync } from 'node:child_process';
-import { appendFileSync, existsSync, readFileSync, rmSync, statSync } from 'node:fs';
+import { appendFileSync, existsSync, readFileSync, renameSync, rmSync, statSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { describe, expect, test } from 'vitest';
 import { newIdentity } from '../../../src/pki/age/age.ts';
@@ -95,6 +95,21 @@ describe('an encrypted source', () => {
     },
   );
 
+  test("is not replaced by a decrypted copy from before a colleague's change", () => {
+    const { root, commit, clone, git } = cluster(token('files/token'), { 'files/token': 'old' });
+    run(root, 'pki encrypt files/token');
+    commit();
+    const colleague = repository({}, clone());
+    run(root, 'pki decrypt files/token');
+    colleague.write({ 'files/token': 'new' });
+    run(colleague.root, 'pki encrypt files/token');
+    colleague.commit();
+    git('pull', '-q', colleague.root, 'main');
+
+    expect(delivered(root)('cp1/etc/token').text).toBe('new');
+    expect(run(root, 'pki encrypt files/token', 76)).toContain('has changed since');
+  });
+
   test('keeps every byte', () => {
     const { root } = cluster(token('keytab'), {});
     const bytes = Buffer.from([0xff, 0xfe, 0, 13, 10, 0x80]);
@@ -180,6 +195,14 @@ describe('an unencrypted secret of the user', () => {
     expect(git('ls-files', 'files', 'addons')).toBe('addons/db.yaml.age\nfiles/token.age');
   });
 
+  test('stays in git if it moves to another addon', () => {
+    const { root, staged, commit } = cluster({}, { 'addons/db.yaml': ADDON });
+    commit();
+    renameSync(join(root, 'addons/db.yaml'), join(root, 'addons/10-db.yaml'));
+    run(root, 'render');
+    expect(staged()).toBe('addons/10-db.yaml');
+  });
+
   test.for([
     ['a ! line', "echo '!/files/token' >>.gitignore"],
     ['a filter', "echo 'files/** filter=crypt' >.gitattributes && git config filter.crypt.clean cat"],
@@ -252,6 +275,53 @@ describe('a file with a secret value', () => {
 
     for (const read of [delivered(root), delivered(root)])
       expect(['old', 'new', 'own'].map((name) => read(`cp1/etc/${name}`).mode)).toEqual([0o644, 0o600, 0o640]);
+  });
+
+  test('of a pool keeps the mode that an earlier release gave it', () => {
+    const { root, edit } = cluster({ values, nodeGroups: { pool: {}, more: { files: files('old') } } }, template);
+    run(root, 'render');
+    const index = join(root, 'nodes/.rendered.json');
+    writeFileSync(
+      index,
+      readFileSync(index, 'utf8')
+        .replace(/^ "open:.*\n/gm, '')
+        .replace(/,\n\}/, '}'),
+    );
+    run(root, 'render');
+
+    const worker = { name: 'w2', role: 'worker', group: 'more', addresses: ['10.0.0.22'] };
+    edit({ values, nodes: [...NODES, worker], nodeGroups: { pool: {}, more: { files: files('old', 'new') } } });
+    const read = delivered(root);
+    expect([read('w2/etc/old').mode, read('w2/etc/new').mode]).toEqual([0o644, 0o600]);
+  });
+
+  test.for(['purple-monkey-dish', 'hunter', SECRET])('is recognized in any format, for the password %s', (password) => {
+    const xml = { 'templates/files/a.hbs': '<password>{{word values.password}}</password>' };
+    const { root } = cluster({ values: { password }, files: files('a') }, xml);
+    expect(delivered(root)('cp1/etc/a').mode).toBe(0o600);
+    run(root, 'pki decrypt');
+    expect(run(root, 'render --dry-run --set spec.values.password=another-one-2')).not.toMatch(
+      new RegExp(`${password}|another-one`),
+    );
+  });
+
+  test('is no reason to hide the name of a registry that a value repeats', () => {
+    const { root } = cluster(
+      { values: { pullSecret: 'harbor-eu1' }, imageRepository: 'harbor-eu1.example.com/k8s' },
+      {},
+    );
+    expect(run(root, 'images list')).toContain('harbor-eu1.example.com/k8s/etcd');
+  });
+
+  test('of the control plane is still compared in a clone, which lacks it', () => {
+    const spec = { values, apiServer: { extraEnvs: [{ name: 'DSN', value: SECRET }] } };
+    const { root, commit, clone, staged } = cluster(spec, {});
+    run(root, 'render');
+    expect(staged()).toBe('cluster.yaml');
+    commit({ '.bootstrap-version': '0.8.0' });
+    expect(run(clone(), 'render --set spec.networking.serviceSubnet=10.200.0.0/16')).toContain(
+      'cannot change spec.networking.serviceSubnet',
+    );
   });
 
   test('does not reach git from the command line', () => {

@@ -5,11 +5,12 @@ import { mountDisk } from '../../support/small-disk.ts';
 import { bootstrap } from '../support/bootstrap.ts';
 import { backUp, shelveAge, startBucket } from '../support/bucket.ts';
 import { edit, must, NAMES, newHosts, reinstallHosts, waitUntilHealthy } from '../support/cluster.ts';
+import { figure } from '../support/figures.ts';
 import { etcdMembers, kubectl } from '../support/kube.ts';
 import { needNetworkImages } from '../support/network-images.ts';
 import { CLUSTER, OLDER, OLDER_BIN, VERSION } from '../support/places.ts';
 import { inHost, rig } from '../support/rig.ts';
-import { ADDRESS, nodesWithAddress } from '../support/virtual-ip.ts';
+import { ADDRESS, longestOutage, nodesWithAddress } from '../support/virtual-ip.ts';
 import { addWorker, newHost } from '../support/worker.ts';
 
 const VOLUME = `apiVersion: v1
@@ -89,7 +90,10 @@ describe('a cluster with keepalived and a bucket', { timeout: 30 * 60_000 }, () 
   test('takes the API address from a removed node, also after that machine restarts', async () => {
     const [holder = 'cp1'] = await nodesWithAddress();
     const [kept, other = ''] = NAMES.filter((name) => name !== holder);
-    must(await bootstrap('nodes', 'remove', holder, other, '--yes'));
+    const outage = await longestOutage(8443, async () =>
+      must(await bootstrap('nodes', 'remove', holder, other, '--yes')),
+    );
+    figure('losses', 'longest outage of the API address while its holder is removed', outage.address, 's');
     expect(await nodesWithAddress()).toEqual([kept]);
     await kubectl('get', 'configmap', 'kept');
 

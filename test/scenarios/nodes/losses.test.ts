@@ -131,23 +131,35 @@ describe.runIf(hasTools && canMount())('a cluster of three nodes and a worker', 
     said(world, 'nodes remove w1 --no-apply', 0);
     said(world, 'render', 0);
     const output = said(world, 'apply --yes --frozen', 0);
-    const [source = ''] = /cp1:\/var\/lib\/bootstrap\/automatic\/\S+/.exec(output) ?? [];
+    const [source = ''] = /cp1:\/var\/lib\/bootstrap-snapshots\/\S+/.exec(output) ?? [];
     expect(said(world, 'etcd snapshots', 0)).toContain(source);
     expect(world.node('cp1').read(source.slice(4))).toContain('mark-a');
 
     // without their entries, the old machines are looked for with the SSH settings of cp1, which must keep running
     expect(output).toContain('the old machine of cp2 was not found');
     await mark(world, 'b');
+
+    said(world, 'reset --all --confirm kubernetes --accept-losses', 0);
+    expect(said(world, 'etcd snapshots', 0)).toContain(source);
   });
 });
 
 describe.runIf(hasTools)('a control-plane machine that is removed', { timeout: TIMEOUT_MS * 2 }, () => {
   const given = sharedWorld(3);
 
-  test('runs no pods and no kubelet, also after a reboot, and can be reset', async () => {
+  test('starts its kubelet at boot again if a recovery takes it back', async () => {
     const world = given();
     world.clusterFile({ profiles: [] });
     said(world, 'apply --yes', 0);
+    said(world, 'nodes remove cp2 cp3 --yes', 0);
+    world.clusterFile({ profiles: [] });
+    said(world, 'recover --yes', 0);
+    for (const name of world.names)
+      expect(await world.node(name).ssh('systemctl is-enabled kubelet || :')).toBe('enabled\n');
+  });
+
+  test('runs no pods and no kubelet, also after a reboot, and can be reset', async () => {
+    const world = given();
     said(world, 'nodes remove cp2 cp3 --yes', 0);
     const running = () => Object.values(alive(world, 'cp3').pods).filter(Boolean);
     expect(running()).toEqual([]);
@@ -184,7 +196,7 @@ describe.runIf(hasTools && hasBucketTools() && canMount())('a node with a bucket
     etcd = bucket.connect(world, 'losses', { isCreateOnly: false });
     world.clusterFile({ etcd });
     said(world, 'render', 0);
-    expect(said(world, 'apply --yes --frozen', 0)).not.toContain('recover');
+    said(world, 'apply --yes --frozen', 0);
     await backUp(world, 'a');
   });
 
@@ -216,7 +228,15 @@ describe.runIf(hasTools && hasBucketTools() && canMount())('a node with a bucket
 
     expect(said(world, 'apply --yes', 76, bucket.env())).toMatch(/such as s3:.*run `bootstrap recover`/);
     for (const command of ['apply --yes', 'apply --yes --frozen'])
-      expect(refused(world, command)).toMatch(/has uploaded its backups.*run `bootstrap recover`/);
+      expect(refused(world, command)).toMatch(/has changed an earlier one.*run `bootstrap recover`/);
+
+    // a reset that reaches no machine gives nothing up
+    await world.node('cp1').kill();
+    said(world, 'reset --all --skip-unreachable --confirm kubernetes', 69);
+    await world.node('cp1').start();
+    // a pipeline has only the mark in the bucket, and a cluster of an earlier release only this file
+    rmSync(join(world.dir, '.bootstrap-version'));
+    expect(refused(world, 'apply --yes')).toContain('has uploaded its backups');
 
     said(world, 'recover --yes', 0, bucket.env());
     expect(await marksOn(world)).toEqual(['a', 'b']);

@@ -101,7 +101,7 @@ describe.runIf(needTool('etcd') && needTool('sshd') && needTool('openssl'))(
       expect(change(finished, 76).stderr).toContain('cp1 does not run v1.37.4 yet');
       const { stderr } = change({ kubernetesVersion: 'v1.37.4', upgrade: { finished: 'v1.36.2' } });
       expect(stderr).toContain('a downgrade to v1.36.2 stays possible until spec.upgrade.finished is v1.37.4');
-      expect(stderr).toContain('snapshot of etcd: cp1:/var/lib/bootstrap/automatic/');
+      expect(stderr).toContain('snapshot of etcd: cp1:/var/lib/bootstrap-snapshots/');
       expect(apply(0).stdout).toContain('nothing to do');
       expect(change({ kubernetesVersion: 'v1.36.2' }).stdout).toContain('cp1 is at revision');
 

@@ -6,6 +6,7 @@ import type { Run } from '../../../operation/run.ts';
 import { BootstrapError, type Diagnostic, EXIT_STATUS, replaceHint } from '../../../util/errors.ts';
 import { count, listed } from '../../../util/text.ts';
 import { editTasks, replaceTask } from '../../../workflows/apply/edit-tasks.ts';
+import { createAddressReleaseTask, releaseApiAddress } from '../../../workflows/apply/finish/old-machines.ts';
 import { createNodeRemovalTask, deleteRemovedNodes } from '../../../workflows/apply/finish/removed-nodes.ts';
 import { requireHealthyClusterAtEnd } from '../../../workflows/apply/verify/result.ts';
 import { applyChange, type Change, type ChangeInput, checkChange } from '../../../workflows/change-cluster-file.ts';
@@ -159,7 +160,8 @@ export async function remove(options: RemoveOptions, ...names: readonly string[]
   const applyRemoval: typeof applyChange = async (run, request, change) => {
     if (willReset) await awaitMachines(run, targets, options);
     const removal = createNodeRemovalTask({ removed: targets, willReset });
-    const tasks = editTasks(request.tasks, replaceTask(deleteRemovedNodes, removal));
+    const release = replaceTask(releaseApiAddress, createAddressReleaseTask(targets));
+    const tasks = editTasks(request.tasks, release, replaceTask(deleteRemovedNodes, removal));
     const applied = await apply(run, { ...request, force, tasks }, change);
     if (willReset) await resetMachines(run, { ...request, io, yes: options.yes }, targets);
     return applied;

@@ -124,6 +124,8 @@ export async function decrypt(options: CommonOptions, ...fileNames: readonly str
   const warnings = await keepEncryptedKeysInGit(space);
   reportDiagnostics(warnings, io);
   io.result({ files: all, warnings: warnings.map(({ message }) => message) }, () => `${done}: do not add them to git`);
+  const stillEncrypted = encryptedUserFiles(space, loaded?.cluster).map(space.show);
+  if (stillEncrypted.length) io.note(`still encrypted, so commands need your identity: ${listed(stillEncrypted, 5)}`);
   const kept = join(space.dir, 'pki', KEPT_RECIPIENTS);
   if (existsSync(kept)) io.note(`${space.show(kept)} keeps the recipients for the next \`bootstrap pki encrypt\``);
   return 0;

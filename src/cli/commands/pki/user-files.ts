@@ -3,6 +3,7 @@ import { join, resolve, sep } from 'node:path';
 import type { Cluster } from '../../../config/cluster.ts';
 import { pathBelow, realPath } from '../../../config/read/allowed-paths.ts';
 import { readBytes, textOf } from '../../../config/read/read-file.ts';
+import { isOutdatedCopy } from '../../../config/read/sources.ts';
 import { prepareSecretFiles } from '../../../operation/gitignore.ts';
 import { inputPaths } from '../../../operation/input-digest.ts';
 import { loadUnchecked, type Workspace } from '../../../operation/load-cluster.ts';
@@ -19,6 +20,7 @@ import { AGE_SUFFIX, readRecipients } from '../../../pki/store.ts';
 import { MAX_ADDON_BYTES } from '../../../render/cluster/addons.ts';
 import { writeFileAtomic } from '../../../util/atomic-file.ts';
 import { BootstrapError } from '../../../util/errors.ts';
+import { shellQuoted } from '../../../util/posix-quote.ts';
 import type { CommonOptions, OptionsOf } from '../../command-parts.ts';
 import type { RECIPIENT } from '../../definitions/secure.ts';
 import { processIo } from '../../io.ts';
@@ -40,6 +42,7 @@ export async function encryptFiles(options: OptionsOf<typeof RECIPIENT>, names: 
 
   const isAlreadyEncrypted = (path: string) => !existsSync(path) && existsSync(path + AGE_SUFFIX);
   const unencrypted = paths.filter((path) => !isAlreadyEncrypted(path));
+  await rejectOutdatedCopies(space, unencrypted);
   // read all files first, so that an unreadable one changes nothing
   const contents = unencrypted.map((path) => {
     const bytes = readBytes(path, space.show(path), MAX_ADDON_BYTES);
@@ -53,6 +56,23 @@ export async function encryptFiles(options: OptionsOf<typeof RECIPIENT>, names: 
   const files = paths.map((path) => space.show(path + AGE_SUFFIX));
   io.result({ files, recipients: [...recipients] }, () => `encrypted: ${files.join(', ')}`);
   return 0;
+}
+
+/** @throws BootstrapError `refused` if a forgotten copy would replace a newer secret */
+async function rejectOutdatedCopies({ ageIdentities, show }: Workspace, paths: readonly string[]): Promise<void> {
+  const copies = paths.filter((path) => existsSync(path) && existsSync(path + AGE_SUFFIX));
+  await openUserFiles(
+    copies.map((path) => path + AGE_SUFFIX),
+    ageIdentities,
+  );
+  for (const path of copies) {
+    const current = openedUserFile(path + AGE_SUFFIX);
+    if (!current || !isOutdatedCopy(path, current)) continue;
+    const hint = `delete the copy; or, to replace the newer content, run \`touch ${shellQuoted(show(path))}\` first`;
+    throw new BootstrapError('refused', `${show(path)}${AGE_SUFFIX} has changed since ${show(path)} was written`, {
+      hint,
+    });
+  }
 }
 
 /** `pki decrypt FILE…`: writes copies for editing, which git ignores. */

@@ -1,5 +1,8 @@
+import { existsSync } from 'node:fs';
+import { join } from 'node:path';
 import { s3Of } from '../../../config/cluster.ts';
 import { type Loss, rejectLosses } from '../../../operation/losses.ts';
+import { VERSION_FILE } from '../../../operation/own-files.ts';
 import { readLastReset } from '../../../pki/records/last-reset.ts';
 import { openPlainStore } from '../../../pki/store.ts';
 import { unlessRejected } from '../../../util/errors.ts';
@@ -16,7 +19,7 @@ const LISTING_SECONDS = 10;
 
 const earlierCluster = (evidence: string): Loss => ({
   what: `this creates a new, empty cluster, although ${evidence}`,
-  save: 'to get its data back, run `bootstrap recover` instead. If it was reset from another copy of this directory, get pki/ from there',
+  save: 'to get its data back, run `bootstrap recover` instead',
 });
 
 /** False for a first `apply` that is resumed: it has passed these checks, and has recorded its instance. */
@@ -39,13 +42,18 @@ export const checkForEarlierCluster: Task = async (input) => {
 
   const lastReset = lastResetOf(input);
   const newest = snapshots.findLast((snapshot) => !wasRemoved(snapshot, lastReset));
-  if (newest) {
-    const loss = earlierCluster(`there are snapshots of an earlier one, such as ${newest.source}`);
-    return { losses: [loss], warnings: input.space.acceptsLosses ? [loss.what] : [] };
-  }
+  const stop = (loss: Loss) => ({ losses: [loss], warnings: input.space.acceptsLosses ? [loss.what] : [] });
+  if (newest) return stop(earlierCluster(`there are snapshots of an earlier one, such as ${newest.source}`));
 
   if (!failures.length || !s3Of(input.loaded.cluster)) return undefined;
+  if (!lastReset && existsSync(join(input.space.dir, VERSION_FILE)))
+    return stop(earlierCluster('this directory has changed an earlier one, whose backups may be in the bucket'));
+
+  // earlier releases left no mark, and some providers cannot report one
+  const doubt =
+    'this creates a new, empty cluster. The bucket cannot be read: to get a lost cluster back, run `bootstrap recover` instead';
   return {
+    warnings: lastReset ? [] : [doubt],
     run: async ({ change }) => {
       change.isBucketUnread = true;
     },

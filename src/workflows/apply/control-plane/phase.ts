@@ -1,3 +1,4 @@
+import { releaseApiAddress } from '../finish/old-machines.ts';
 import { grantKubeVipServiceAccess } from '../objects/kube-vip.ts';
 import { pullNetworkImages } from '../prepare/images.ts';
 import { runDeferredRestarts } from '../repair/tasks.ts';
@@ -16,6 +17,7 @@ export const CONTROL_PLANE_PHASE = definePhase('control-plane', [
   grantKubeVipServiceAccess,
   pullNetworkImages,
   startCreatingObjects,
+  releaseApiAddress,
   updateControlPlane,
   finishCreatingObjects,
   runDeferredRestarts,

@@ -16,6 +16,7 @@ import { withoutGates } from '../../../rollout/disrupt-node.ts';
 import { BootstrapError, replaceHint, unlessRejected } from '../../../util/errors.ts';
 import { shellQuoted } from '../../../util/posix-quote.ts';
 import type { TaskInput } from '../input.ts';
+import type { Task } from '../task.ts';
 
 /** `removed`: the nodes that were just removed from the cluster file, with their SSH settings. */
 type Input = TaskInput & { readonly removed: readonly ClusterNode[] };
@@ -99,6 +100,33 @@ export function stopOldMachine(run: Run, input: TaskInput, machine: ClusterNode)
     return true;
   });
 }
+
+/**
+ * Stops keepalived on the leaving machines while it still has its peers, so that a remaining node takes over the address. After their
+ * update, both would hold it, and the ARP caches of clients could keep the leaving machine.
+ */
+export const createAddressReleaseTask =
+  (removed: Input['removed']): Task =>
+  (input) => {
+    const { loadBalancer, endpoint, controlPlaneNodes } = input.loaded.cluster;
+    const { leaving = [], joining = [] } = input.controlPlane?.members ?? {};
+    const hasSuccessor = controlPlaneNodes.length > joining.length;
+    if (loadBalancer.type !== 'haproxy-keepalived' || !endpoint || !leaving.length || !hasSuccessor) return undefined;
+
+    const release = (run: Run, machine: ClusterNode) =>
+      withOldMachine(run, input, machine, async (agent) => {
+        if (!agent || !(await isStillThatMachine(agent, input, machine))) return;
+        await withNodeLocks([{ agent }], run.who, () => withoutGates('reset').use(agent).releaseAddress(endpoint.host));
+      });
+    const machines = leaving.flatMap((member) => machineOfMember({ ...input, removed }, member) ?? []);
+    return {
+      step: 'moving the API address to a remaining node',
+      // `stopOldMachine` tries it again, and reports a failure
+      run: ({ run }) => Promise.all(machines.map((machine) => release(run, machine).catch(unlessRejected))),
+    };
+  };
+
+export const releaseApiAddress = createAddressReleaseTask([]);
 
 /** Its address may now belong to a node of this cluster, or of another cluster with the same node names. */
 async function isStillThatMachine(agent: NodeAgent, { loaded, rendered }: TaskInput, { name }: ClusterNode) {
