@@ -225,13 +225,16 @@ export function openAgent(transport: Transport, options: AgentOptions): Complete
       revision,
       { kubelet, later, isLearner, onlyRuntime, confirmSeconds, staleFiles = [], guards, keptPaths = [] },
     ) {
-      const action = `${kubelet}${later ? '-later' : ''}`;
-      const args = [token, String(revision), String(Math.ceil(confirmSeconds)), action];
-      if (onlyRuntime) args.push('runtime');
-      else if (isLearner) args.push('learner');
-      args.push(...staleFiles, ...formatGuards(guards), ...keptPaths.map((path) => `keep:${path}`));
-
-      const records = recordsIn(await call('activate', args));
+      const options = [
+        `--confirm=${Math.ceil(confirmSeconds)}`,
+        `--kubelet=${kubelet}`,
+        ...(later ? ['--kubelet-later'] : []),
+        ...(onlyRuntime ? ['--only-runtime'] : isLearner ? ['--learner'] : []),
+        ...staleFiles.map((path) => `--stale=${path}`),
+        ...formatGuards(guards).map((guard) => `--guard=${guard}`),
+        ...keptPaths.map((path) => `--keep=${path}`),
+      ];
+      const records = recordsIn(await call('activate', [token, String(revision), ...options]));
       return { placed: records('placed').flat(), removed: records('removed').flat() };
     },
 

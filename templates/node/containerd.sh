@@ -55,7 +55,7 @@ setting() { printf '%s\n' "$settings" | sed -n "/\.$1\]\$/,/^ *\[/s/^ *$2 = //p"
 # Whether pods already run with the cgroup driver that containerd 2 has reported to the kubelet (KEP 4033): they would be lost.
 keeps_driver() {
   set -- /var/lib/kubelet
-  set -- "$(kubelet_dir)" # if root-dir
+  set -- "$(kubelet_dir "$root")" # if root-dir
   case $settings in *io.containerd.cri.v1.runtime*) [ -n "$(ls -A "$root$1/pods" 2>/dev/null)" ] ;; *) return 1 ;; esac
 }
 

@@ -42,7 +42,7 @@ do_install() {
   : >"$state/$program.begun" || exit 1
   rm -f -- "$state/$program.reverted"
   [ "$program" != kubelet ] || [ "${before%.*}" = "${wanted%.*}" ] || end_apiserver
-  [ "$program" = kubelet ] || regroup_containers
+  [ "$program" = kubelet ] || regroup_containers "$root"
   case $kind in
     repository)
       if has_apt; then

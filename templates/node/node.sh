@@ -1,7 +1,7 @@
 #!/bin/sh
 # Reads and changes a node. Each call over SSH sends this file with the parts that its verb needs (src/machines/node-script.ts).
 # The complete script is stored in every revision, and installed as /var/lib/bootstrap/node.sh for the verbs that systemd starts: `recover`
-# at boot, `expire`, `backup`, `upload-backups` and `upload-directory`. Requires a POSIX shell, coreutils, tar and systemd.
+# at boot, `expire`, `backup`, `upload-backups` and `upload-directory`. Requires dash or bash, coreutils, tar and systemd.
 #
 # /var/lib/bootstrap:
 #   revisions/N/       meta (digest, time, user), index, files/<path>, node.sh; `unproven` until it is committed, `taken-back` if it was
@@ -41,7 +41,14 @@
 #   restore-step       the time of that restore, and how far it has come on this node: prepared, stopping or placing
 # Output: lines with tab-separated fields. Exit status: 0 success, 1 failed, 64 usage, 69 etcd's programs are missing, 75 locked by
 # another process, 76 rejected.
-# shellcheck source-path=SCRIPTDIR disable=SC2015,SC2317,SC2329 # `a && b || c` runs c also if b fails; functions are called by name
+#
+# The name of a variable shows its scope:
+#   lower_case    is `local`. Declare it without a value, and assign it before it is read: dash and bash differ otherwise.
+#   Capitalized   is a value that a function returns, which saves the process of a command substitution. It is valid until the next call
+#                 that returns the same name. Functions get their input as arguments; only $Said, the last error, is passed on.
+#   UPPER_CASE    belongs to the whole script, and is declared at the top of this file or of a part.
+# `a && b || c` runs c also if b fails; functions are called by name; each shell on a node has `local`.
+# shellcheck source-path=SCRIPTDIR disable=SC2015,SC2317,SC2329,SC3043
 set -u
 umask 077
 unset CDPATH IFS
@@ -49,66 +56,72 @@ LC_ALL=C
 PATH=${PATH:+$PATH:}/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin
 export LC_ALL PATH
 
-root=${BOOTSTRAP_NODE_ROOT:-} # set by tests, instead of /
-root=${root%/}
-state=$root/var/lib/bootstrap
-units=$root/etc/systemd/system
-identity=$root/var/lib/kubelet/pki/kubelet-client-current.pem
-tx=$state/transaction
+ROOT=${BOOTSTRAP_NODE_ROOT:-} && ROOT=${ROOT%/} # set by tests, instead of /
+STATE=$ROOT/var/lib/bootstrap
+UNITS=$ROOT/etc/systemd/system
+KUBELET_IDENTITY=$ROOT/var/lib/kubelet/pki/kubelet-client-current.pem
+TX=$STATE/transaction
 # The settings of spec.etcd.backup.s3 (src/render/etcd/etcd-backup.ts).
-BUCKET=$root/etc/kubernetes/backup
-tab='	'
-nl='
+BUCKET=$ROOT/etc/kubernetes/backup
+TAB='	'
+NL='
 '
 # Directories of node_exporter's textfile collector: Debian's and the usual one.
 METRICS='/var/lib/prometheus/node-exporter /var/lib/node_exporter'
-user='' held='' staging='' said='' failure='' at_exit='' at_boot='' has_script='' is_learner=''
-verb=${1:-}
+# What `clean_up` undoes: the held links, a temporary directory, and functions to call. These can read the error and the exit status.
+HELD='' STAGING='' AT_EXIT='' FAILURE='' EXIT_STATUS=''
+# The last committed revision, and the open transaction (see `read_state`).
+CURRENT='' TX_STATE='' TX_TO='' TX_FROM='' TX_DIGEST='' TX_ACTION='' TX_CONFIRM=''
+# Whether the kubelet has not started yet, and whether the node's etcd member is a learner.
+AT_BOOT='' IS_LEARNER=''
+EFFECTIVE_UID='' Said=''
+VERB=${1:-}
 [ $# = 0 ] || shift
 
 say() { printf '%s\n' "$*" >&2; }
-fail() { failure=$*; say "$*"; exit 1; }
+fail() { FAILURE=$*; say "$*"; exit 1; }
 refuse() { say "$*"; exit 76; }
-usage() { say "node.sh: wrong usage of '$verb'"; exit 64; }
+usage() { say "node.sh: wrong usage of '$VERB'"; exit 64; }
 
 # PATH: without the root directory of a test.
-shown() { printf '%s' "${1#"$root"}"; }
+shown() { printf '%s' "${1#"$ROOT"}"; }
 
-# Keeps the output in $said. To save processes, several commands can be combined in a function.
-try() { said=$("$@" 2>&1); }
+# COMMAND…: returns its output as $Said. To save processes, several commands can be combined in a function.
+try() { Said=$("$@" 2>&1); }
 
 # For `for line in $text`: splits unquoted text into lines, without globbing. The shell reads files byte by byte, so long texts and those
 # that are used more than once are read by `cat` first.
-lines() { set -f; IFS=$nl; }
+lines() { set -f; IFS=$NL; }
 
 # Restores normal word splitting.
 words() { set +f; unset IFS; }
 
-# Splits $line of an index into its fields.
+# LINE of an index: returns its fields.
 index_fields() {
   set -f
-  IFS=$tab
+  IFS=$TAB
   # shellcheck disable=SC2086
-  set -- $line
+  set -- $1
   words
-  type=${1:-} sha=${2:-} mode=${3:-} owner=${4:-} kind=${5:-} path=${6:-}
+  Type=${1:-} Sha=${2:-} Mode=${3:-} Owner=${4:-} Kind=${5:-} Path=${6:-}
 }
 
-# WHAT DIRECTORY: prints an error message with the first line of $said.
+# WHAT DIRECTORY: prints an error message with the first line of $Said.
 describe_error() {
-  case $said in
+  local free
+  case $Said in
     *'No space left'* | *'quota exceeded'*)
-      # shellcheck disable=SC2046
-      set -- "$1" "$2" $(stat -f -c '%f %S %d' -- "$2" 2>/dev/null || echo 0 1 0)
+      free=$(stat -f -c '%f*%S %d' -- "$2" 2>/dev/null || echo 0 0)
       printf '%s: no space left on the file system of %s (%s KiB and %s inodes free): %s' \
-        "$1" "$(shown "$2")" "$(($3 * $4 / 1024))" "$5" "${said%%"$nl"*}" ;;
-    *) printf '%s: %s' "$1" "${said%%"$nl"*}" ;;
+        "$1" "$(shown "$2")" "$((${free% *} / 1024))" "${free#* }" "${Said%%"$NL"*}" ;;
+    *) printf '%s: %s' "$1" "${Said%%"$NL"*}" ;;
   esac
 }
 
+# Returns $Uptime in seconds.
 now() {
-  read -r uptime _ </proc/uptime
-  uptime=${uptime%%.*}
+  read -r Uptime _ </proc/uptime
+  Uptime=${Uptime%%.*}
 }
 
 utc() { date -u +%Y-%m-%dT%H:%M:%SZ; }
@@ -116,14 +129,14 @@ is_number() { case $1 in '' | *[!0-9]*) return 1 ;; esac; }
 
 one_line() {
   case $1 in
-    *"$tab"* | *"$nl"*) printf '%s' "$1" | tr '\t\n' '??' ;;
+    *"$TAB"* | *"$NL"*) printf '%s' "$1" | tr '\t\n' '??' ;;
     *) printf '%s' "$1" ;;
   esac
 }
 
 # FILE TEXT. Shells do not report why a write failed, so `cat` repeats it and does.
 write() {
-  { printf '%s' "$2" >"$1"; } 2>/dev/null || said=$({ printf '%s' "$2" | cat >"$1"; } 2>&1)
+  { printf '%s' "$2" >"$1"; } 2>/dev/null || Said=$({ printf '%s' "$2" | cat >"$1"; } 2>&1)
 }
 
 rename() { mv -fT -- "$1" "$2" && sync -- "${2%/*}"; }
@@ -132,7 +145,7 @@ rename() { mv -fT -- "$1" "$2" && sync -- "${2%/*}"; }
 replace() { sync -- "$1" && rename "$1" "$2"; }
 
 # FILE TEXT: replaces the file atomically.
-put() { write "${1%/*}/.${1##*/}.new" "$2$nl" && try replace "${1%/*}/.${1##*/}.new" "$1"; }
+put() { write "${1%/*}/.${1##*/}.new" "$2$NL" && try replace "${1%/*}/.${1##*/}.new" "$1"; }
 
 # FILE…: prints a line with the SHA-256 of each, without escaping names.
 sums() {
@@ -144,6 +157,7 @@ sums() {
 
 # FILE…: prints their lines. If `paste` fails, for example because a file was just removed, the shell reads each file.
 print_files() {
+  local file line
   [ $# -gt 0 ] || return 0
   # unlike `cat`, this ends the last line of each file
   paste -s -d '\n' -- "$@" 2>/dev/null || for file; do
@@ -151,65 +165,71 @@ print_files() {
   done 2>/dev/null
 }
 
-set_hidden() { hidden=${1%/*}/.${1##*/}.bootstrap-new; }
+# FILE: returns $Hidden, the name of its next version. The kubelet ignores dot files.
+set_hidden() { Hidden=${1%/*}/.${1##*/}.bootstrap-new; }
 
-# Sets $current and, if there is a transaction, tx_*.
+# Sets $CURRENT and, if there is a transaction, TX_*.
 read_state() {
-  current='' tx_state='' tx_to='' tx_from='' tx_digest='' tx_action='' tx_confirm=''
-  [ ! -f "$state/current" ] || read -r current <"$state/current" || fail "$(shown "$state/current") cannot be read"
-  [ -d "$tx" ] || return 0
-  for word in preparing placing placed committed; do [ ! -e "$tx/state-$word" ] || tx_state=$word; done
-  { IFS=$tab read -r tx_to tx_from tx_digest tx_action tx_confirm <"$tx/meta"; } 2>/dev/null
-  [ -n "$tx_confirm" ] || tx_state=
+  local word
+  CURRENT='' TX_STATE='' TX_TO='' TX_FROM='' TX_DIGEST='' TX_ACTION='' TX_CONFIRM=''
+  [ ! -f "$STATE/current" ] || read -r CURRENT <"$STATE/current" || fail "$(shown "$STATE/current") cannot be read"
+  [ -d "$TX" ] || return 0
+  for word in preparing placing placed committed; do [ ! -e "$TX/state-$word" ] || TX_STATE=$word; done
+  { IFS=$TAB read -r TX_TO TX_FROM TX_DIGEST TX_ACTION TX_CONFIRM <"$TX/meta"; } 2>/dev/null
+  [ -n "$TX_CONFIRM" ] || TX_STATE=
 }
 
+# NAME: returns its path as $Tool.
 find_program() {
-  tool=
+  local folder
+  Tool=
   set -f
   IFS=:
   for folder in $PATH; do
-    tool=$folder/$1
-    [ ! -f "$tool" ] || [ ! -x "$tool" ] || break
-    tool=
+    Tool=$folder/$1
+    [ ! -f "$Tool" ] || [ ! -x "$Tool" ] || break
+    Tool=
   done
   words
-  if [ -n "$root" ]; then
-    case $tool in /usr/* | /bin/* | /sbin/*) tool= ;; esac
-    [ ! -x "$root/usr/bin/$1" ] || tool=$root/usr/bin/$1
+  if [ -n "$ROOT" ]; then
+    case $Tool in /usr/* | /bin/* | /sbin/*) Tool= ;; esac
+    [ ! -x "$ROOT/usr/bin/$1" ] || Tool=$ROOT/usr/bin/$1
   fi
-  [ -n "$tool" ]
+  [ -n "$Tool" ]
 }
 
-# PROGRAM of systemd
+# NAME of a program of systemd: returns its path as $Tool.
 find_tool() {
   find_program "$1" || return 1
-  [ -n "$root" ] || [ -d /run/systemd/system ] || tool= # sd_booted(3)
-  [ -n "$tool" ]
+  [ -n "$ROOT" ] || [ -d /run/systemd/system ] || Tool= # sd_booted(3)
+  [ -n "$Tool" ]
 }
 
 systemd() {
-  find_tool systemctl || { said='systemd is not running'; return 1; }
-  try "$tool" "$@"
+  find_tool systemctl || { Said='systemd is not running'; return 1; }
+  try "$Tool" "$@"
 }
 
 may_chown() {
-  [ -z "$root" ] || return 1
-  [ -n "$user" ] || while read -r key _ user _ && [ "$key" != Uid: ]; do :; done </proc/self/status
-  [ "$user" = 0 ]
+  local key
+  [ -z "$ROOT" ] || return 1
+  [ -n "$EFFECTIVE_UID" ] || while read -r key _ EFFECTIVE_UID _ && [ "$key" != Uid: ]; do :; done </proc/self/status
+  [ "$EFFECTIVE_UID" = 0 ]
 }
 
-# Functions in $at_exit can use $status.
-leave() {
-  status=$?
+# Functions in $AT_EXIT can use $EXIT_STATUS.
+clean_up() {
+  EXIT_STATUS=$?
+  local cleanup name
   trap '' HUP INT TERM
   words
-  for cleanup in $at_exit; do "$cleanup"; done
-  [ -z "$staging" ] || rm -rf -- "$staging" 2>/dev/null
-  for name in $held; do rm -f -- "$state/$name" 2>/dev/null; done
-  exit "$status"
+  for cleanup in $AT_EXIT; do "$cleanup"; done
+  [ -z "$STAGING" ] || rm -rf -- "$STAGING" 2>/dev/null
+  for name in $HELD; do rm -f -- "$STATE/$name" 2>/dev/null; done
+  exit "$EXIT_STATUS"
 }
 
-trap leave EXIT
+trap clean_up EXIT
 trap 'exit 143' HUP INT TERM
 
 . "${0%/*}/parts/lock.sh"
@@ -247,9 +267,14 @@ trap 'exit 143' HUP INT TERM
 . "${0%/*}/parts/repair.sh"
 . "${0%/*}/parts/extend.sh"
 
-# do_await_restore runs the verb `await-restore`.
-run=do_$verb
-while :; do case $run in *-*) run=${run%%-*}_${run#*-} ;; *) break ;; esac; done
-command -v "$run" >/dev/null || usage
-"$run" "$@"
+# The verb `await-restore` is the function do_await_restore.
+run_verb() {
+  local handler
+  handler=do_$VERB
+  while :; do case $handler in *-*) handler=${handler%%-*}_${handler#*-} ;; *) break ;; esac; done
+  command -v "$handler" >/dev/null || usage
+  "$handler" "$@"
+}
+
+run_verb "$@"
 exit 0

@@ -350,7 +350,7 @@ recheck() { # SOCKET NAME PEERS DATA IP
   of_ufw &
   case $socket in *containerd*) service=containerd ;; *crio*) service=crio ;; *) service= ;; esac
   [ -z "$service" ] || { unit "$service" && say runtime-unit "$service" "$load" "$active" "$([ "$active" != inactive ] || "$tool" is-enabled "$service.service" 2>/dev/null)"; }
-  of_kubelet=$(kubelet_dir)
+  of_kubelet=$(kubelet_dir "$root")
   say kubelet-dir "$of_kubelet"
   file_systems ${4:+"$4"} "$of_kubelet" ${service:+"/var/lib/$service"} /var/lib/bootstrap
   of_kernel

@@ -19,13 +19,12 @@ export const RELEASES = [
 export const LAST_RELEASE = RELEASES.at(-1) ?? '';
 
 /** An entry of known-differences.yaml. */
-export interface Known {
+interface Known {
   readonly changelog: string;
   readonly differences: readonly string[];
 }
 
-export const KNOWN: readonly Known[] =
-  parse(readFileSync(new URL('known-differences.yaml', import.meta.url), 'utf8')) ?? [];
+const KNOWN: readonly Known[] = parse(readFileSync(new URL('known-differences.yaml', import.meta.url), 'utf8')) ?? [];
 
 /** `*` matches text without spaces, `**` any text, and `{a,b}` one of the alternatives. */
 function matches(pattern: string, difference: string): boolean {

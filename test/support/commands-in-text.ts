@@ -47,7 +47,7 @@ export const problemsIn = (where: string, text: string, pattern: RegExp, isCompl
     return problem === undefined ? [] : [`${where}: bootstrap ${line}: ${problem}`];
   });
 
-export const IN_SHELL = /(?:^ *|\$ |\$\(|[|&] |sudo )bootstrap (.*)/gm;
+const IN_SHELL = /(?:^ *|\$ |\$\(|[|&] |sudo )bootstrap (.*)/gm;
 
 /** The commands of a page that the program would reject. */
 export const problemsInPage = (page: string, text: string) => [

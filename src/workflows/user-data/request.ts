@@ -58,7 +58,7 @@ export const isNoCloudSeed = ({ output, settings }: UserDataRequest): boolean =>
   output !== 'stdout' && settings.provider === 'nocloud' && settings.format === 'cloud-config';
 
 /** Whether the files give access to the keys in `pki/`. A group of workers gets none of them. */
-export const storesKeys = ({ output, group, settings }: UserDataRequest): boolean =>
+const storesKeys = ({ output, group, settings }: UserDataRequest): boolean =>
   output !== 'stdout' && !group && settings.secrets.kind !== 'none';
 
 export const storesDecryptedKeys = ({ dir }: ClusterDirectory['space'], request: UserDataRequest): boolean =>

@@ -2,17 +2,18 @@
 # ENDPOINT of the container runtime; images on standard input. Pulls missing images in parallel, and prints those that failed with the
 # reason. Does nothing without crictl.
 do_pull() {
+  local image
   [ $# = 1 ] || usage
   if find_crictl; then
-    endpoint=$1
+    ENDPOINT=$1
     if try crictl version; then
       while IFS= read -r image; do
         try crictl inspecti "$image" || try crictl pull "$image" ||
-          printf 'missing\t%s\t%s\n' "$image" "$(one_line "${said##*"$nl"}")" &
+          printf 'missing\t%s\t%s\n' "$image" "$(one_line "${Said##*"$NL"}")" &
       done
       wait
     else
-      printf 'runtime\t%s\n' "$(one_line "${said##*"$nl"}")"
+      printf 'runtime\t%s\n' "$(one_line "${Said##*"$NL"}")"
     fi
   fi
   printf 'end\n'
@@ -21,13 +22,14 @@ do_pull() {
 # ENDPOINT of the container runtime, then REGISTRY=URL… of mirrors, or `proxy`; images on standard input. Prints those that are not on this node, and their
 # registries to which it cannot connect.
 do_images() {
+  local present registries image registry mirror entry
   [ $# -ge 1 ] || usage
   present= registries=' '
   if find_crictl; then
-    endpoint=$1
-    present=$(crictl images -o json 2>&1) || printf 'runtime\t%s\n' "$(one_line "${present##*"$nl"}")"
+    ENDPOINT=$1
+    present=$(crictl images -o json 2>&1) || printf 'runtime\t%s\n' "$(one_line "${present##*"$NL"}")"
   elif find_program ctr; then
-    present=$("$tool" -n k8s.io images ls -q | sed 's/.*/"&"/')
+    present=$("$Tool" -n k8s.io images ls -q | sed 's/.*/"&"/')
   fi
   while IFS= read -r image; do
     case $present in *"\"$image\""*) continue ;; esac
@@ -48,12 +50,13 @@ do_images() {
 # REGISTRY URLS: whether one of these mirrors, one in the configuration of containerd, or the registry itself accepts connections. With a proxy,
 # this cannot be known.
 can_connect() {
+  local host url place port
   find_program bash && find_program timeout || return 0
-  ! find_tool systemctl || case $("$tool" show -p Environment containerd.service 2>/dev/null) in *[Pp][Rr][Oo][Xx][Yy]=*) return 0 ;; esac
+  ! find_tool systemctl || case $("$Tool" show -p Environment containerd.service 2>/dev/null) in *[Pp][Rr][Oo][Xx][Yy]=*) return 0 ;; esac
   host=$1
   [ "$host" != docker.io ] || host="registry-1.docker.io"
-  for url in $2 $(sed -n "s/^ *\[host\.[\"']\(.*\)[\"']\].*/\1/p" "$root/etc/containerd/certs.d/$1/hosts.toml" \
-    "$root/etc/containerd/certs.d/_default/hosts.toml" 2>/dev/null) "https://$host"; do
+  for url in $2 $(sed -n "s/^ *\[host\.[\"']\(.*\)[\"']\].*/\1/p" "$ROOT/etc/containerd/certs.d/$1/hosts.toml" \
+    "$ROOT/etc/containerd/certs.d/_default/hosts.toml" 2>/dev/null) "https://$host"; do
     place=${url#*://}
     place=${place%%/*}
     port=443

@@ -6,13 +6,15 @@ root_dirs_in() {
     -e "s|.*--root[-_]dir[= ][\"']?(/[^ \"'\\\\]*).*|\\1|p" -- "$@" 2>/dev/null
 }
 
-# Prints the root directory of the kubelet. Our drop-in overrides the files of kubeadm.
+# ROOT of a test: prints the root directory of the kubelet. Our drop-in overrides the files of kubeadm.
 kubelet_dir() {
-  set -- "$root/etc/systemd/system/kubelet.service"
-  if [ -f "$1.d/20-bootstrap.conf" ]; then
-    set -- "$1.d/20-bootstrap.conf"
+  # shellcheck disable=SC3043
+  local unit
+  unit=$1/etc/systemd/system/kubelet.service
+  if [ -f "$unit.d/20-bootstrap.conf" ]; then
+    set -- "$unit.d/20-bootstrap.conf"
   else
-    set -- "$1" "$1".d/*.conf "$root/var/lib/kubelet/kubeadm-flags.env" "$root/etc/default/kubelet" "$root/etc/sysconfig/kubelet"
+    set -- "$unit" "$unit".d/*.conf "$1/var/lib/kubelet/kubeadm-flags.env" "$1/etc/default/kubelet" "$1/etc/sysconfig/kubelet"
   fi
   root_dirs_in "$@" | tail -n 1 | grep . || echo /var/lib/kubelet
 }

@@ -2,101 +2,104 @@
 
 # [ETCD_DATA_DIR]: prints what `reset` would remove.
 do_remains() {
+  local line place size
   [ $# -le 1 ] || usage
-  wanted_data=${1:-}
-  if [ -d "$state" ] || [ -n "$wanted_data" ]; then
+  if [ -d "$STATE" ] || [ -n "${1:-}" ]; then
     read_state
-    [ "$tx_state" != preparing ] || tx_to=
+    [ "$TX_STATE" != preparing ] || TX_TO=
     # shellcheck disable=SC2086
-    find_installed $current $tx_to
+    find_installed "${1:-}" $CURRENT $TX_TO
     lines
-    for line in $installed; do printf 'file\t%s\n' "$line"; done
-    for place in $data; do
-      size=$(du -sk -- "$root$place" 2>/dev/null)
-      printf 'data\t%s\t%s\n' "$place" "${size%%"$tab"*}"
+    for line in $Installed; do printf 'file\t%s\n' "$line"; done
+    for place in $Data_dirs; do
+      size=$(du -sk -- "$ROOT$place" 2>/dev/null)
+      printf 'data\t%s\t%s\n' "$place" "${size%%"$TAB"*}"
     done
-    for line in $own_units; do printf 'unit\t%s\n' "$line"; done
+    for line in $Own_units; do printf 'unit\t%s\n' "$line"; done
     words
-    [ -z "$own_kubelet" ] || do_kubelet
-    [ ! -d "$state" ] || printf 'records\t%s\n' "$(shown "$state")"
+    [ -z "$Own_kubelet" ] || do_kubelet
+    [ ! -d "$STATE" ] || printf 'records\t%s\n' "$(shown "$STATE")"
   fi
   printf 'end\n'
 }
 
-# REVISION…: sets $installed to their existing files (kind, tab, path), $folders to directories that they have created or need, $data to
-# the directories of etcd members that we have started, $own_units to their systemd units, $own_kubelet if the kubelet has our
-# configuration, and $generated to files that the kubelet and our timers have created. $wanted_data is checked for our data too,
+# DATA_DIR REVISION…: returns $Installed, their existing files (kind, tab, path); $Folders, which they have created or need; $Data_dirs of
+# the etcd members that we have started; $Own_units of systemd; $Own_kubelet if the kubelet has our configuration; and $Generated, the
+# files that the kubelet and our timers have created. DATA_DIR is checked for our data too,
 # because `apply` rejects existing data, and a disk can outlive the operating system.
 find_installed() {
-  installed='' folders='' data='' own_units='' own_kubelet='' generated=''
+  local wanted_data revision line file known manifest place entry config
+  wanted_data=$1
+  shift
+  Installed='' Folders='' Data_dirs='' Own_units='' Own_kubelet='' Generated=''
   for revision; do
     lines
-    for line in $(print_files "$state/revisions/$revision/index"); do
-      index_fields
-      case $type in
-        d) folders=$folders$path$nl ;;
+    for line in $(print_files "$STATE/revisions/$revision/index"); do
+      index_fields "$line"
+      case $Type in
+        d) Folders=$Folders$Path$NL ;;
         f)
-          case $path in /etc/kubernetes/*/*) case $nl$folders in *"$nl${path%/*}$nl"*) ;; *) folders=$folders${path%/*}$nl ;; esac ;; esac
-          case $installed in *"$tab$path$nl"*) continue ;; esac
-          [ ! -f "$root$path" ] && [ ! -L "$root$path" ] || installed=$installed$kind$tab$path$nl ;;
+          case $Path in /etc/kubernetes/*/*) case $NL$Folders in *"$NL${Path%/*}$NL"*) ;; *) Folders=$Folders${Path%/*}$NL ;; esac ;; esac
+          case $Installed in *"$TAB$Path$NL"*) continue ;; esac
+          [ ! -f "$ROOT$Path" ] && [ ! -L "$ROOT$Path" ] || Installed=$Installed$Kind$TAB$Path$NL ;;
       esac
     done
   done
   words
   # the script shows that the keys are ours, and is removed after them
-  if [ $# -gt 0 ] && [ -f "$root/etc/kubernetes/extend-certificates.sh" ]; then
-    for path in $(extension_files); do
-      case $installed in *"$tab/etc/$path$nl"*) continue ;; esac
-      [ ! -f "$root/etc/$path" ] || installed=${installed}none$tab/etc/$path$nl
+  if [ $# -gt 0 ] && [ -f "$ROOT/etc/kubernetes/extend-certificates.sh" ]; then
+    for file in $(extension_files); do
+      case $Installed in *"$TAB/etc/$file$NL"*) continue ;; esac
+      [ ! -f "$ROOT/etc/$file" ] || Installed=${Installed}none$TAB/etc/$file$NL
     done
   fi
-  places=$nl
+  known=$NL
   manifest=/etc/kubernetes/manifests/etcd.yaml
-  case $installed in *"$tab$manifest$nl"*) manifest= ;; esac
+  case $Installed in *"$TAB$manifest$NL"*) manifest= ;; esac
   # the data of a member whose manifest is not ours is kept
-  if [ -n "$wanted_data" ] && { [ -z "$manifest" ] || [ ! -e "$root$manifest" ]; }; then
-    ! is_our_data "$wanted_data" || places=$nl$wanted_data$nl
+  if [ -n "$wanted_data" ] && { [ -z "$manifest" ] || [ ! -e "$ROOT$manifest" ]; }; then
+    ! is_our_data "$wanted_data" || known=$NL$wanted_data$NL
   fi
-  find_data_dirs "$state"/revisions/[0-9]*/files/etc/kubernetes/manifests/etcd.*
+  find_data_dirs "$known" "$STATE"/revisions/[0-9]*/files/etc/kubernetes/manifests/etcd.*
   lines
-  for place in $places; do
+  for place in $Places; do
     words
     # the WAL may be in a different directory
-    for entry in "$root$place"/member "$root$place"/*.wal; do
-      [ ! -e "$entry" ] || { data=$data$place$nl && break; }
+    for entry in "$ROOT$place"/member "$ROOT$place"/*.wal; do
+      [ ! -e "$entry" ] || { Data_dirs=$Data_dirs$place$NL && break; }
     done
   done
   lines
-  for line in $installed; do
+  for line in $Installed; do
     case $line in
-      *"$tab/etc/systemd/system/kubelet.service" | *"$tab/etc/systemd/system/"*/*) ;;
-      *"$tab/etc/systemd/system/"*.service | *"$tab/etc/systemd/system/"*.timer) own_units=$own_units${line##*/}$nl ;;
+      *"$TAB/etc/systemd/system/kubelet.service" | *"$TAB/etc/systemd/system/"*/*) ;;
+      *"$TAB/etc/systemd/system/"*.service | *"$TAB/etc/systemd/system/"*.timer) Own_units=$Own_units${line##*/}$NL ;;
     esac
   done
   words
-  for file in "$units"/bootstrap-confirm.timer "$units"/bootstrap-confirm.service "$units"/bootstrap-recover.service \
-    "$units"/bootstrap-user-data.service "$units"/bootstrap-etcd-data.service; do
-    [ ! -f "$file" ] || own_units=$own_units${file##*/}$nl
+  for file in "$UNITS"/bootstrap-confirm.timer "$UNITS"/bootstrap-confirm.service "$UNITS"/bootstrap-recover.service \
+    "$UNITS"/bootstrap-user-data.service "$UNITS"/bootstrap-etcd-data.service; do
+    [ ! -f "$file" ] || Own_units=$Own_units${file##*/}$NL
   done
   for place in $METRICS; do
-    [ ! -f "$root$place/etcd_backup.prom" ] || generated=$generated$root$place/etcd_backup.prom$nl
+    [ ! -f "$ROOT$place/etcd_backup.prom" ] || Generated=$Generated$ROOT$place/etcd_backup.prom$NL
   done
   # those of a stopped API server
-  for file in "$root"/etc/kubernetes/manifests/.*.bootstrap-new; do
-    [ ! -f "$file" ] || generated=$generated$file$nl
+  for file in "$ROOT"/etc/kubernetes/manifests/.*.bootstrap-new; do
+    [ ! -f "$file" ] || Generated=$Generated$file$NL
   done
-  set -- /var/lib/kubelet/config.yaml
-  case $(print_files "$state"/revisions/[0-9]*/index) in *"$tab$1$nl"*) ;; *) return 0 ;; esac
-  [ ! -e "$root$1" ] || case $installed in *"$tab$1$nl"*) ;; *) return 0 ;; esac # it was replaced by a different program
-  own_kubelet=yes
-  for file in "$root"/var/lib/kubelet/pki/kubelet* "$root"/var/lib/kubelet/*_manager_state; do
-    [ ! -f "$file" ] && [ ! -L "$file" ] || generated=$generated$file$nl
+  config=/var/lib/kubelet/config.yaml
+  case $(print_files "$STATE"/revisions/[0-9]*/index) in *"$TAB$config$NL"*) ;; *) return 0 ;; esac
+  [ ! -e "$ROOT$config" ] || case $Installed in *"$TAB$config$NL"*) ;; *) return 0 ;; esac # it was replaced by a different program
+  Own_kubelet=yes
+  for file in "$ROOT"/var/lib/kubelet/pki/kubelet* "$ROOT"/var/lib/kubelet/*_manager_state; do
+    [ ! -f "$file" ] && [ ! -L "$file" ] || Generated=$Generated$file$NL
   done
   # from the revisions, because an interrupted reset may have removed the installed file
   lines
-  for place in $(words && root_dirs_in "$state"/revisions/[0-9]*/files/etc/systemd/system/kubelet.service.d/20-bootstrap.conf | sort -u); do
-    for file in "$root$place/cpu_manager_state" "$root$place/memory_manager_state"; do
-      [ ! -f "$file" ] || generated=$generated$file$nl
+  for place in $(words && root_dirs_in "$STATE"/revisions/[0-9]*/files/etc/systemd/system/kubelet.service.d/20-bootstrap.conf | sort -u); do
+    for file in "$ROOT$place/cpu_manager_state" "$ROOT$place/memory_manager_state"; do
+      [ ! -f "$file" ] || Generated=$Generated$file$NL
     done
   done
   words
@@ -104,100 +107,108 @@ find_installed() {
 
 # DIRECTORY: whether it contains the database of a cluster that `bootstrap` has managed, and no etcd uses it.
 is_our_data() {
-  grep -qsF /configmaps/kube-system/bootstrap "$root$1/member/snap/db" && ! is_in_use "$1"
+  grep -qsF /configmaps/kube-system/bootstrap "$ROOT$1/member/snap/db" && ! is_in_use "$1"
 }
 
-is_in_use() (cd -- "$root$1" && has_etcd any)
+is_in_use() (cd -- "$ROOT$1" && has_etcd any)
 
 # TOKEN pods|all|keep-data [ETCD_DATA_DIR]: removes everything that was installed, and nothing else. `pods` only removes the manifests. `all`
 # removes the rest, the records last, so that an interrupted reset can be repeated. The suffix `+flannel` or `+cilium` also removes the pod
 # network, and `+everywhere` after that means that all control-plane nodes are reset.
 do_reset() {
+  local what how short_grace
   [ $# = 2 ] || [ $# = 3 ] || usage
-  wanted_data=${3:-}
   begin_change "$1"
   roll_back_uncommitted reset 'this machine is reset'
   read_state
   # shellcheck disable=SC2086
-  find_installed $current
-  how=in-order short_grace=0
-  case $2 in keep-data*) short_grace=5 ;; esac # that of etcd's manifest
-  case $2 in *+everywhere) how=together && set -- "$1" "${2%+everywhere}" ;; esac
-  case ${2%+*} in
-    pods) remove_manifests ;;
+  find_installed "${3:-}" $CURRENT
+  what=${2%+everywhere} how=in-order short_grace=0
+  [ "$what" = "$2" ] || how=together
+  case $what in keep-data*) short_grace=5 ;; esac # that of etcd's manifest
+  case ${what%+*} in
+    pods) remove_manifests "$Installed" "$how" "$Own_kubelet" ;;
     all | keep-data)
-      [ -z "$own_kubelet" ] || end_kubelet
-      case $own_kubelet,$2 in
+      [ -z "$Own_kubelet" ] || end_kubelet "$how" "$short_grace"
+      case $Own_kubelet,$what in
         yes,*+flannel) remove_flannel ;;
-        yes,*+cilium) remove_cilium || fail "$(describe_error 'the files of Cilium cannot be removed' "$root/etc")" ;;
+        yes,*+cilium) remove_cilium || fail "$(describe_error 'the files of Cilium cannot be removed' "$ROOT/etc")" ;;
       esac
       # systemctl fails for a unit whose file is gone
-      remove_installed manifest && remove_units && remove_installed && reload_units && remove_generated ||
-        fail "$(describe_error 'the installed files cannot be removed' "$root/etc")"
-      case $nl$installed in *"${nl}runtime$tab"*) restart_runtime || say "containerd could not be restarted: $said" ;; esac
-      [ "${2%+*}" = keep-data ] || remove_data || fail "$(describe_error "the etcd data cannot be removed" "$root/var/lib")"
-      remove_folders
+      remove_installed "$Installed" manifest && remove_units "$Own_units" && remove_installed "$Installed" &&
+        { [ -z "$Own_units$Own_kubelet" ] || reload_units; } && remove_files "$Generated" ||
+        fail "$(describe_error 'the installed files cannot be removed' "$ROOT/etc")"
+      case $NL$Installed in *"${NL}runtime$TAB"*) restart_runtime || say "containerd could not be restarted: $Said" ;; esac
+      [ "${what%+*}" = keep-data ] || remove_data "$Data_dirs" || fail "$(describe_error "the etcd data cannot be removed" "$ROOT/var/lib")"
+      remove_folders "$Folders"
       unmount_images
       # sync before the records are removed
-      try sync -f -- "$root/etc" "$root/var/lib" && remove_records ||
-        fail "$(describe_error "$(shown "$state") cannot be removed" "$root/var/lib")" ;;
+      try sync -f -- "$ROOT/etc" "$ROOT/var/lib" && remove_records ||
+        fail "$(describe_error "$(shown "$STATE") cannot be removed" "$ROOT/var/lib")" ;;
     *) usage ;;
   esac
 }
 
-# An API server with a shutdown delay leaves service before its etcd member stops. The other pods are not awaited.
+# INSTALLED HOW OWN_KUBELET. An API server with a shutdown delay leaves service before its etcd member stops. The other pods are not
+# awaited.
 remove_manifests() {
-  if [ -n "$own_kubelet" ] && is_kubelet_waiting_for_api; then
+  local manifest
+  if [ -n "$3" ] && is_kubelet_waiting_for_api; then
     # it would terminate nothing; `end_kubelet` does
-    systemd stop kubelet.service || fail "the kubelet cannot be stopped: $said"
-  elif is_installed "$API_SERVER" && ! skip_useless_shutdown_delay "$how"; then
+    systemd stop kubelet.service || fail "the kubelet cannot be stopped: $Said"
+  elif is_installed "$1" "$API_SERVER" && ! skip_useless_shutdown_delay "$2"; then
     for manifest in "$KUBE_VIP" "$API_SERVER"; do
-      ! is_installed "$manifest" || try stop_pod "$manifest" || fail "the API server cannot be stopped: $said"
+      ! is_installed "$1" "$manifest" || try stop_pod "$manifest" || fail "the API server cannot be stopped: $Said"
     done
   fi
-  remove_installed manifest || fail "$(describe_error 'the manifests cannot be removed' "$root/etc")"
+  remove_installed "$1" manifest || fail "$(describe_error 'the manifests cannot be removed' "$ROOT/etc")"
 }
 
-is_installed() { case $installed in *"$tab${1#"$root"}$nl"*) ;; *) return 1 ;; esac; }
+# INSTALLED FILE
+is_installed() { case $1 in *"$TAB${2#"$ROOT"}$NL"*) ;; *) return 1 ;; esac; }
 
-# ['manifest']: removes all installed files, or only manifests.
+# INSTALLED ['manifest']: removes all installed files, or only manifests.
 remove_installed() {
-  only=${1:-}
+  local files only line
+  files=$1 only=${2:-}
   set --
   lines
-  for line in $installed; do
-    case $line in "manifest$tab"*) ;; *) [ -z "$only" ] || continue ;; esac
-    set -- "$@" "$root${line#*"$tab"}"
+  for line in $files; do
+    case $line in "manifest$TAB"*) ;; *) [ -z "$only" ] || continue ;; esac
+    set -- "$@" "$ROOT${line#*"$TAB"}"
   done
   words
   [ $# = 0 ] || try rm -f -- "$@"
 }
 
-# Stops the kubelet and its pods, which nothing would manage without it.
+# HOW GRACE: stops the kubelet and its pods, which nothing would manage without it.
 end_kubelet() {
-  ! find_tool systemctl || systemd --no-reload disable --now kubelet.service || case $said in
+  local ids group
+  ! find_tool systemctl || systemd --no-reload disable --now kubelet.service || case $Said in
     *'does not exist'*) ;; # its package was removed
-    *) fail "the kubelet cannot be stopped: $said" ;;
+    *) fail "the kubelet cannot be stopped: $Said" ;;
   esac
   # shellcheck disable=SC2086
-  find_crictl && stop_containers && ids=$(crictl pods -q 2>/dev/null) && { [ -z "$ids" ] || try crictl rmp -f $ids; }
+  find_crictl && stop_containers "$@" && ids=$(crictl pods -q 2>/dev/null) && { [ -z "$ids" ] || try crictl rmp -f $ids; }
   pod_cgroups ''
   lines
-  for group in $groups; do
+  for group in $Groups; do
     words
     ! has_processes "$group" || fail "pods still run here and cannot be stopped: restart this machine, then run the same command again"
   done
   words
 }
 
-# Stops them in parallel, which crictl does not. If the whole cluster ends, etcd and CoreDNS would only wait for their clients.
+# in-order|together GRACE: stops them in parallel, which crictl does not. If the whole cluster ends, etcd and CoreDNS would only wait for
+# their clients, so they get only GRACE seconds.
 stop_containers() {
+  local running waiting stopping id grace
   # without /etc/crictl.yaml, crictl prints a warning
   running=$(crictl ps -q 2>/dev/null) || return 1
   waiting='' stopping=''
-  [ "$how" = in-order ] || waiting=$(crictl ps -q --name '^(etcd|coredns)$' --label io.kubernetes.pod.namespace=kube-system 2>/dev/null)
+  [ "$1" = in-order ] || waiting=$(crictl ps -q --name '^(etcd|coredns)$' --label io.kubernetes.pod.namespace=kube-system 2>/dev/null)
   for id in $running; do
-    case $waiting in *"$id"*) grace=$short_grace ;; *) grace=30 ;; esac
+    case $waiting in *"$id"*) grace=$2 ;; *) grace=30 ;; esac
     crictl stop --timeout="$grace" "$id" >/dev/null 2>&1 &
     stopping="$stopping $!"
   done
@@ -207,49 +218,54 @@ stop_containers() {
 
 # In the next cluster, this node may get a different subnet. Pods would not start while the bridge has an address of the old one.
 remove_flannel() {
-  try remove_policy_rules || fail "the rules of NetworkPolicies cannot be removed ($said): restart this machine, then run the same command again"
-  [ -f "$root/etc/cni/net.d/10-flannel.conflist" ] || return 0
+  local link
+  try remove_policy_rules || fail "the rules of NetworkPolicies cannot be removed ($Said): restart this machine, then run the same command again"
+  [ -f "$ROOT/etc/cni/net.d/10-flannel.conflist" ] || return 0
   if find_program ip; then
-    for link in cni0 flannel.1 flannel-v6.1; do "$tool" link delete "$link" 2>/dev/null; done
+    for link in cni0 flannel.1 flannel-v6.1; do "$Tool" link delete "$link" 2>/dev/null; done
   fi
-  try rm -rf -- "$root/run/flannel" "$root/var/lib/cni/flannel" "$root/var/lib/cni/networks/cbr0" \
-    "$root/etc/cni/net.d/10-flannel.conflist" || fail "$(describe_error 'the files of flannel cannot be removed' "$root/etc")"
+  try rm -rf -- "$ROOT/run/flannel" "$ROOT/var/lib/cni/flannel" "$ROOT/var/lib/cni/networks/cbr0" \
+    "$ROOT/etc/cni/net.d/10-flannel.conflist" || fail "$(describe_error 'the files of flannel cannot be removed' "$ROOT/etc")"
 }
 
+# UNITS, one in each line, like the arguments of the next functions.
 remove_units() {
-  set --
-  lines
-  for line in $own_units; do set -- "$@" "$line"; done
-  words
-  if [ $# -gt 0 ] && find_tool systemctl; then systemd --no-reload disable --now "$@" || return 1; fi
-  for line; do try rm -f -- "$units/$line" || return 1; done
-}
-
-reload_units() { [ -z "$own_units$own_kubelet" ] || ! find_tool systemctl || systemd daemon-reload; }
-
-remove_generated() {
+  local line
   lines
   # shellcheck disable=SC2086
-  set -- $generated
+  set -- $1
+  words
+  if [ $# -gt 0 ] && find_tool systemctl; then systemd --no-reload disable --now "$@" || return 1; fi
+  for line; do try rm -f -- "$UNITS/$line" || return 1; done
+}
+
+reload_units() { ! find_tool systemctl || systemd daemon-reload; }
+
+remove_files() {
+  lines
+  # shellcheck disable=SC2086
+  set -- $1
   words
   [ $# = 0 ] || try rm -f -- "$@"
 }
 
 remove_data() {
+  local place
   lines
-  for place in $data; do
+  for place in $1; do
     words
-    ! is_in_use "$place" || { said="an etcd that bootstrap has not started uses $place: stop it, or add --keep-data"; return 1; }
-    try rm -rf -- "$root$place/member" "$root$place"/*.wal "$root$place"/*.tmp || return 1
+    ! is_in_use "$place" || { Said="an etcd that bootstrap has not started uses $place: stop it, or add --keep-data"; return 1; }
+    try rm -rf -- "$ROOT$place/member" "$ROOT$place"/*.wal "$ROOT$place"/*.tmp || return 1
   done
   words
 }
 
 # Removes empty directories.
 remove_folders() {
+  local line
   lines
-  for line in $folders /etc/systemd/system/kubelet.service.d; do
-    while [ ! -d "$root$line" ] || rmdir -- "$root$line" 2>/dev/null; do
+  for line in $1 /etc/systemd/system/kubelet.service.d; do
+    while [ ! -d "$ROOT$line" ] || rmdir -- "$ROOT$line" 2>/dev/null; do
       case $line in /etc/kubernetes/*) line=${line%/*} ;; *) break ;; esac
     done
   done
@@ -258,5 +274,5 @@ remove_folders() {
 
 # Repeats it if the lock was renewed at the same time.
 remove_records() {
-  try rm -rf -- "$state" || try rm -rf -- "$state"
+  try rm -rf -- "$STATE" || try rm -rf -- "$STATE"
 }

@@ -2,157 +2,169 @@
 
 # TOKEN DIGEST BY; a tar on standard input: index, files/<path>, node.sh. Files that are not in it are copied from this node.
 do_stage() {
+  local highest revision number
   [ $# = 3 ] || usage
   begin_change "$1"
-  try mktemp -d "$state/revisions/.staging-XXXXXX" || fail "$(describe_error 'the files cannot be stored on this node' "$state")"
-  staging=$said
-  try tar -x -f - -m --no-same-owner --no-same-permissions -C "$staging" ||
-    fail "$(describe_error 'the files cannot be stored on this node' "$state")"
+  try mktemp -d "$STATE/revisions/.staging-XXXXXX" || fail "$(describe_error 'the files cannot be stored on this node' "$STATE")"
+  STAGING=$Said
+  try tar -x -f - -m --no-same-owner --no-same-permissions -C "$STAGING" ||
+    fail "$(describe_error 'the files cannot be stored on this node' "$STATE")"
   check_staged
   read_journal
   highest=0
-  for revision in "$state"/revisions/[0-9]*; do
+  for revision in "$STATE"/revisions/[0-9]*; do
     revision=${revision##*/}
     is_number "$revision" && [ "$revision" -gt "$highest" ] && highest=$revision
   done
   number=$((highest + 1))
-  if is_same_revision "$highest" "$2"; then
+  if is_same_revision "$highest" "$2" "$Index"; then
     number=$highest
   else
-    write "$staging/meta" "$2$tab$(utc)$tab$(one_line "$3")$nl" && write "$staging/unproven" '' &&
-      try sync_staged && try rename "$staging" "$state/revisions/$number" ||
-      fail "$(describe_error 'the files cannot be stored on this node' "$state")"
-    staging=
+    write "$STAGING/meta" "$2$TAB$(utc)$TAB$(one_line "$3")$NL" && write "$STAGING/unproven" '' &&
+      try sync_lines "$Below$Folders$STAGING/meta" && try rename "$STAGING" "$STATE/revisions/$number" ||
+      fail "$(describe_error 'the files cannot be stored on this node' "$STATE")"
+    STAGING=
   fi
   printf 'revision\t%s\n' "$number"
 }
 
-# Checks that the tar contains exactly the files in its index.
+# Checks that the tar contains exactly the files in its index. Returns $Index, and the values of `list_staged`.
 check_staged() {
-  [ -f "$staging/index" ] && [ ! -L "$staging/index" ] || fail 'the received files have no index'
-  below='' folders='' copied=''
-  list_staged "$staging"
-  expected=$nl$staging/index$nl
-  read_index "$staging"
+  local is_completed expected line
+  [ -f "$STAGING/index" ] && [ ! -L "$STAGING/index" ] || fail 'the received files have no index'
+  is_completed=
+  list_staged
+  expected=$NL$STAGING/index$NL
+  read_index "$STAGING"
   lines
-  for line in $index; do
-    index_fields
-    case $type in
+  for line in $Index; do
+    index_fields "$line"
+    case $Type in
       f | d)
-        case $path in
-          "${state#"$root"}" | "${state#"$root"}"/*) refuse "$path: bootstrap keeps its own records there" ;;
-          */../* | */.. | */./* | */. | *//* | */) refuse "$path: is not a plain path" ;;
+        case $Path in
+          "${STATE#"$ROOT"}" | "${STATE#"$ROOT"}"/*) refuse "$Path: bootstrap keeps its own records there" ;;
+          */../* | */.. | */./* | */. | *//* | */) refuse "$Path: is not a plain path" ;;
           /*) ;;
-          *) refuse "$path: is not an absolute path" ;;
+          *) refuse "$Path: is not an absolute path" ;;
         esac
-        [ "$type" = f ] || continue
-        expected=$expected$staging/files$path$nl
-        copy_unsent "$sha" "$path" ;;
-      s) expected=$expected$staging/$path$nl ;;
+        [ "$Type" = f ] || continue
+        expected=$expected$STAGING/files$Path$NL
+        ! copy_unsent "$Sha" "$Path" || is_completed=yes ;;
+      s) expected=$expected$STAGING/$Path$NL ;;
       x | end) ;;
       *) fail 'the received index is invalid' ;;
     esac
   done
   words
-  [ -z "$copied" ] || { below='' folders='' && list_staged "$staging"; }
+  [ -z "$is_completed" ] || list_staged
   lines
-  for line in $below; do
-    case $expected in *"$nl$line$nl"*) ;; *) fail "the received files contain one that is not in the index: ${line#"$staging"/}" ;; esac
+  for line in $Below; do
+    case $expected in *"$NL$line$NL"*) ;; *) fail "the received files contain one that is not in the index: ${line#"$STAGING"/}" ;; esac
   done
   words
-  verify_revision "$staging" || fail "the received files are incomplete: $bad"
+  verify_revision "$STAGING" "$Index" || fail "the received files are incomplete: $Bad"
 }
 
-# DIRECTORY: adds the files in it to $below, and its directories to $folders.
+# Returns the received files as $Below, and their directories as $Folders.
 list_staged() {
-  folders=$folders$1$nl
+  Below='' Folders=''
+  add_staged "$STAGING"
+}
+
+# DIRECTORY: the recursion of `list_staged`.
+add_staged() {
+  local entry
+  Folders=$Folders$1$NL
   for entry in "$1"/* "$1"/.[!.]* "$1"/..?*; do
     if [ -d "$entry" ] && [ ! -L "$entry" ]; then
-      list_staged "$entry"
+      add_staged "$entry"
     elif [ -f "$entry" ] && [ ! -L "$entry" ]; then
-      below=$below$entry$nl
+      Below=$Below$entry$NL
     elif [ -e "$entry" ] || [ -L "$entry" ]; then
-      fail "the received files contain something other than files: ${entry#"$staging"/}"
+      fail "the received files contain something other than files: ${entry#"$STAGING"/}"
     fi
   done
 }
 
-# SHA256 PATH: if the file was not sent, copies it from this node. The secrets of a node never leave it.
+# SHA256 PATH: copies a file that was not sent from this node, or fails. The secrets of a node never leave it.
 copy_unsent() {
-  unsent=$staging/files$2
-  [ -n "$current" ] && [ ! -e "$unsent" ] || return 0
-  for place in "$root$2" "$state/revisions/$current/files$2"; do
+  local unsent place
+  unsent=$STAGING/files$2
+  [ -n "$CURRENT" ] && [ ! -e "$unsent" ] || return 1
+  for place in "$ROOT$2" "$STATE/revisions/$CURRENT/files$2"; do
     [ -f "$place" ] && [ "$(sha256sum <"$place")" = "$1  -" ] || continue
     try mkdir -p -- "${unsent%/*}" && try cp -- "$place" "$unsent" ||
-      fail "$(describe_error 'the files cannot be stored on this node' "$state")"
-    copied=yes
+      fail "$(describe_error 'the files cannot be stored on this node' "$STATE")"
     return 0
   done
+  return 1
 }
 
-# NUMBER DIGEST: whether that revision is the same, complete, and was never committed. The index line of node.sh (`s`) may differ, so that a
-# newer release can finish what an older one has started.
+# NUMBER DIGEST INDEX: whether that revision is the same, complete, and was never committed. The index line of node.sh (`s`) may differ, so
+# that a newer release can finish what an older one has started.
 is_same_revision() {
-  [ "$1" != 0 ] && [ "$1" != "$current" ] || return 1
-  { IFS=$tab read -r digest line <"$state/revisions/$1/meta"; } 2>/dev/null || return 1
+  local digest
+  [ "$1" != 0 ] && [ "$1" != "$CURRENT" ] || return 1
+  { IFS=$TAB read -r digest _ <"$STATE/revisions/$1/meta"; } 2>/dev/null || return 1
   [ "$digest" = "$2" ] || return 1
-  staged_index=$index
-  read_index "$state/revisions/$1"
-  [ "${index%"$nl"s"$tab"*}" = "${staged_index%"$nl"s"$tab"*}" ] || return 1
-  verify_revision "$state/revisions/$1"
+  read_index "$STATE/revisions/$1"
+  [ "${Index%"$NL"s"$TAB"*}" = "${3%"$NL"s"$TAB"*}" ] || return 1
+  verify_revision "$STATE/revisions/$1" "$Index"
 }
 
-sync_staged() {
+# PATHS, one in each line.
+sync_lines() {
   lines
   # shellcheck disable=SC2086
-  sync -- $below $folders "$staging/meta"
+  sync -- $1
 }
 
-# DIRECTORY of a revision: sets $index, or returns 1 if there is none. An unreadable index is an error.
+# DIRECTORY of a revision: returns $Index, or fails if there is none. An unreadable index is an error.
 read_index() {
-  index=
+  Index=
   [ -f "$1/index" ] || return 1
   try cat -- "$1/index" || fail "$(describe_error "$(shown "$1/index") cannot be read" "$1")"
-  index=$said
+  Index=$Said
 }
 
-# DIRECTORY: whether all files match $index. Otherwise sets $bad to the reason.
+# DIRECTORY INDEX: whether all files match the index. Otherwise returns the reason as $Bad.
 verify_revision() {
-  dir=$1
+  local dir entries wanted complete line file
+  dir=$1 entries=$2
   set --
-  bad='its index is incomplete' wanted='' complete=''
+  Bad='its index is incomplete' wanted='' complete=''
   lines
-  for line in $index; do
-    index_fields
-    case $type in
-      f) file=files$path ;;
-      s) file=$path ;;
+  for line in $entries; do
+    index_fields "$line"
+    case $Type in
+      f) file=files$Path ;;
+      s) file=$Path ;;
       end) complete=yes; continue ;;
       *) continue ;;
     esac
     set -- "$@" "$file"
-    wanted=$wanted$sha'  '$file$nl
+    wanted=$wanted$Sha'  '$file$NL
   done
   words
   [ -n "$complete" ] && [ $# -gt 0 ] || return 1
-  found=$(cd "$dir" && sums "$@" 2>/dev/null)
-  compare_sums
-  [ -n "$unlike" ] || return 0
-  bad="${unlike%%"$nl"*} is missing, damaged or cannot be read"
+  compare_sums "$wanted" "$(cd "$dir" && sums "$@" 2>/dev/null)"
+  [ -n "$Unlike" ] || return 0
+  Bad="${Unlike%%"$NL"*} is missing, damaged or cannot be read"
   return 1
 }
 
-# Sets $unlike to the files of $wanted that are different in $found. Both are output of `sums`, in the same order.
+# WANTED FOUND: returns $Unlike, the files of WANTED that are different in FOUND. Both are output of `sums`, in the same order.
 compare_sums() {
-  unlike=
-  [ "$found$nl" != "$wanted" ] || return 0
+  local wanted line name
+  Unlike='' wanted=$1
+  [ "$2$NL" != "$wanted" ] || return 0
   lines
   # shellcheck disable=SC2086
-  set -- $found
+  set -- $2
   for line in $wanted; do
     [ "$line" != "${1:-}" ] || { shift && continue; }
     name=${line#*  }
-    unlike=$unlike$name$nl
+    Unlike=$Unlike$name$NL
     case ${1:-} in *"  $name") shift ;; esac
   done
   words
@@ -160,15 +172,16 @@ compare_sums() {
 
 # TOKEN N…: deletes revisions with the keys in them, but never the current one.
 do_forget() {
+  local number
   [ $# -ge 2 ] || usage
   begin_change "$1"
   shift
   for number; do
     is_number "$number" || usage
-    [ "$number" != "$current" ] || refuse "revision $number is the current one"
-    [ -z "$tx_state" ] || [ "$number" != "$tx_to" ] || refuse "revision $number is being installed"
-    [ ! -d "$state/revisions/$number" ] || trash "$state/revisions/$number" ||
-      fail "$(describe_error "revision $number cannot be removed" "$state")"
+    [ "$number" != "$CURRENT" ] || refuse "revision $number is the current one"
+    [ -z "$TX_STATE" ] || [ "$number" != "$TX_TO" ] || refuse "revision $number is being installed"
+    [ ! -d "$STATE/revisions/$number" ] || trash "$STATE/revisions/$number" ||
+      fail "$(describe_error "revision $number cannot be removed" "$STATE")"
   done
-  try sync -- "$state/revisions"
+  try sync -- "$STATE/revisions"
 }

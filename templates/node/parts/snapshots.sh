@@ -1,83 +1,88 @@
 # Uses: lock etcd-programs
 
+# The process ID of the etcd that verifies a snapshot.
+SCRATCH_ETCD=
+
 # SHA256 OFFSET SIZE; on standard input the bytes from OFFSET of a snapshot with SIZE bytes.
 do_take_snapshot() {
+  local dir today old
   [ $# = 3 ] && is_number "$2" && is_number "$3" || usage
-  dir=$state/snapshots/$1
-  staging=$dir
+  dir=$STATE/snapshots/$1
+  STAGING=$dir
   if [ "$2" = 0 ]; then
     make_state
-    try mkdir -p -- "$dir" || fail "$(describe_error 'the snapshot cannot be stored on this node' "$state")"
+    try mkdir -p -- "$dir" || fail "$(describe_error 'the snapshot cannot be stored on this node' "$STATE")"
     today=$(date +%s)
-    for old in "$state"/snapshots/*/; do
+    for old in "$STATE"/snapshots/*/; do
       [ "$((today - $(stat -c %Y -- "$old")))" -lt 86400 ] || rm -rf -- "$old" # from an interrupted run
     done
-    has_room "$3" "$3" || fail "$said"
+    has_room "$3" "$3" || fail "$Said"
   fi
-  try truncate -s "$2" -- "$dir/db" && said=$({ cat >>"$dir/db"; } 2>&1) ||
-    fail "$(describe_error 'the snapshot cannot be stored on this node' "$state")"
-  staging=
+  try truncate -s "$2" -- "$dir/db" && Said=$({ cat >>"$dir/db"; } 2>&1) ||
+    fail "$(describe_error 'the snapshot cannot be stored on this node' "$STATE")"
+  STAGING=
 }
 
 # BYTES MORE: whether a snapshot of this size can be restored here, in addition to MORE bytes.
 has_room() {
-  free=$(stat -f -c '%a %S' -- "$state") || exit 1
+  local free need
+  free=$(stat -f -c '%a %S' -- "$STATE") || exit 1
   # the restored data is as large as the snapshot, plus its log
   need=$((200 + ($1 + $2) / 1048576)) free=$((${free% *} * ${free#* } / 1048576))
   [ "$free" -ge "$need" ] && return
-  said="its disk has $free MiB free, and $need are needed to restore the snapshot there"
+  Said="its disk has $free MiB free, and $need are needed to restore the snapshot there"
   return 1
 }
 
 # PATH OFFSET BYTES [optional]: prints a part of a snapshot or a database.
 do_give_snapshot() {
   [ $# -ge 3 ] && is_number "$2" && is_number "$3" || usage
-  [ -f "$root$1" ] || [ $# = 4 ] || refuse "$1 does not exist"
-  [ -f "$root$1" ] || return 0
-  dd if="$root$1" bs=1M iflag=skip_bytes,count_bytes skip="$2" count="$3" status=none || exit 1
+  [ -f "$ROOT$1" ] || [ $# = 4 ] || refuse "$1 does not exist"
+  [ -f "$ROOT$1" ] || return 0
+  dd if="$ROOT$1" bs=1M iflag=skip_bytes,count_bytes skip="$2" count="$3" status=none || exit 1
 }
 
 # SHA256 [stopped]: verifies a snapshot. Restores it with the etcd programs of this node, and starts a temporary etcd on it that only root
 # can connect to. Prints its revision and the number of keys. Everything is deleted afterwards. With `stopped`,
 # it uses only programs that are also available while etcd is down.
 do_try_snapshot() {
+  local peer patience line
   [ $# -ge 1 ] || usage
-  as_stopped=${2:-}
-  staging=$state/snapshots/$1
-  cd "$state/snapshots/$1" || exit 1
+  STAGING=$STATE/snapshots/$1
+  cd "$STATE/snapshots/$1" || exit 1
   case $(sums db) in "$1 "*) ;; *) fail 'the received snapshot is incomplete' ;; esac
-  find_restorer
+  find_restorer "${2:-}"
   peer='tried=unix://peer:0'
-  try gently "$restorer" snapshot restore db --data-dir=data --name=tried --initial-cluster="$peer" \
+  try gently "$Restorer" snapshot restore db --data-dir=data --name=tried --initial-cluster="$peer" \
     --initial-advertise-peer-urls="${peer#*=}" || fail "it cannot be restored: $(reason)"
-  GOMAXPROCS=1 nice "$programs/etcd" --data-dir=data --name=tried --initial-cluster="$peer" --unsafe-no-fsync \
+  GOMAXPROCS=1 nice "$ETCD_PROGRAMS/etcd" --data-dir=data --name=tried --initial-cluster="$peer" --unsafe-no-fsync \
     --initial-advertise-peer-urls="${peer#*=}" --listen-peer-urls="${peer#*=}" --heartbeat-interval=20 --election-timeout=200 \
     --listen-client-urls=unix://client:0 --advertise-client-urls=unix://client:0 >log 2>&1 &
-  scratch_etcd=$!
-  at_exit="end_scratch_etcd $at_exit"
+  SCRATCH_ETCD=$!
+  AT_EXIT="end_scratch_etcd $AT_EXIT"
   now
-  patience=$((uptime + 300)) # etcd reads every key before it responds
+  patience=$((Uptime + 300)) # etcd reads every key before it responds
   until [ -S client:0 ] && query_restored '' --from-key --keys-only --limit=1 -w fields; do
-    set_start_time "$scratch_etcd"
+    set_start_time "$SCRATCH_ETCD"
     now
-    [ -n "$start" ] && [ "$uptime" -lt "$patience" ] || fail "it was restored, but etcd does not work with it: $(tail -n 1 log)"
+    [ -n "$Start" ] && [ "$Uptime" -lt "$patience" ] || fail "it was restored, but etcd does not work with it: $(tail -n 1 log)"
     sleep 0.1
   done
   lines
-  for line in $said; do
+  for line in $Said; do
     case $line in '"Revision"'* | '"Count"'*) printf '%s\n' "$line" ;; esac
   done
   words
 }
 
 end_scratch_etcd() {
-  kill -KILL "$scratch_etcd" 2>/dev/null
-  wait "$scratch_etcd" 2>/dev/null
+  kill -KILL "$SCRATCH_ETCD" 2>/dev/null
+  wait "$SCRATCH_ETCD" 2>/dev/null
 }
 
-query_restored() { said=$("$programs/etcdctl" --endpoints=unix://client:0 get "$@" 2>/dev/null); }
+query_restored() { Said=$("$ETCD_PROGRAMS/etcdctl" --endpoints=unix://client:0 get "$@" 2>/dev/null); }
 
 # Gives disk writes of the running etcd priority.
 gently() {
-  if find_program ionice; then "$tool" -c 3 nice "$@"; else nice "$@"; fi
+  if find_program ionice; then "$Tool" -c 3 nice "$@"; else nice "$@"; fi
 }

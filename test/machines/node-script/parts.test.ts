@@ -34,3 +34,29 @@ test('no two parts define a function or constant with the same name', () => {
   const names = definedIn(complete);
   expect(names.filter((name, i) => names.indexOf(name) !== i)).toEqual([]);
 });
+
+const code = complete.replace(/^ *#.*| # .*/gm, '');
+const functions = [...code.matchAll(/^(\w+)\(\) (\{ [^\n]*\}$|[{(]\n.*?^[})]$)/gms)];
+
+/** The variables that this code reads. ShellCheck finds those that are only assigned. */
+function readIn(text: string): readonly string[] {
+  const bare = text.replace(/'[^'\n]*'/g, '');
+  const inArithmetic = (bare.match(/\$\(\([\w +*/-]+\)\)/g) ?? []).flatMap((sum) => sum.match(/\w+/g) ?? []);
+  return [...new Set([...(bare.match(/(?<=\$\{?#?)\w+/g) ?? []), ...inArithmetic])];
+}
+
+test('a function declares its lower-case variables as local, and reads no others', () => {
+  expect(functions.length).toBeGreaterThan(300);
+  const undeclared = functions.flatMap(([, name, body = '']) => {
+    const locals = /\blocal ([\w ]+)/.exec(body)?.[1]?.split(' ') ?? [];
+    const others = readIn(body).filter((variable) => /^[a-z]/.test(variable) && !locals.includes(variable));
+    return others.map((variable) => `${name}: ${variable}`);
+  });
+  expect(undeclared).toEqual([]);
+});
+
+test('upper-case variables are declared outside of functions', () => {
+  const topLevel = functions.reduce((text, [definition]) => text.replace(definition, ''), code);
+  const declared = new Set(['PWD', ...(topLevel.match(/\w+(?==)/g) ?? [])]);
+  expect(readIn(code).filter((name) => /^(?!BOOTSTRAP_)[A-Z][A-Z_]+$/.test(name) && !declared.has(name))).toEqual([]);
+});

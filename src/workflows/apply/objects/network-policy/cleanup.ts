@@ -20,7 +20,7 @@ export function buildCleanupDaemonSet(live: JsonMap, packageDir: string): Cluste
   const image = { image: textAt(template, 'spec', 'containers', 0, 'image'), imagePullPolicy: 'IfNotPresent' };
   // policy-rules.sh defines `remove_policy_rules`. It needs `find_program`, which it otherwise gets from the node script
   const script = [
-    'find_program() { tool=$(command -v "$1"); }',
+    'find_program() { Tool=$(command -v "$1"); }',
     readScript(join(packageDir, 'templates/node/parts/policy-rules.sh')),
     'remove_policy_rules',
   ].join('\n');
