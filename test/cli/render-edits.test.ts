@@ -16,7 +16,7 @@ const VALUES = {
   sshUser: ['root', 'ubuntu', '"a b"'],
   repository: ['https://a.example.com', 'https://b.example.com', '7'],
   inProfile: ['30', '40', 'many'],
-  policy: ['Metadata', 'Request', 'request'],
+  policy: ['Metadata', 'None', 'request'],
   patch: [
     '{op: add, path: /metadata/labels/a, value: b}',
     '{op: add, path: /metadata/labels/a, value: c}',

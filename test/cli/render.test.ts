@@ -130,7 +130,8 @@ pki: {certValidity: 9000h}`),
       expect.stringContaining('nodes/cp1/etc/kubernetes/pki/ca.key is still there'),
     ]);
     for (const node of ['cp1', 'cp2', 'cp3']) rmSync(join(dir, 'nodes', node, 'etc/kubernetes/pki/ca.key'));
-    expect(bootstrap(dir, 'render').status).toBe(0);
+    expect(bootstrap(dir, 'render').status).toBe(76);
+    expect(bootstrap(dir, 'render', '--accept-losses').status).toBe(0);
     const ran = bootstrap(dir, 'render', '--set', 'spec.apiServer.certSANs=[a.example.com]');
     expect(ran.status).not.toBe(0);
     expect(ran.stderr).toMatch(/pki\/ca\.key/);

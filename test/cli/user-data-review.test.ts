@@ -154,6 +154,7 @@ describe('a review of user-data', { timeout: 120_000 }, () => {
 
     edit({});
     for (const name of ['pki', 'admin.conf', 'super-admin.conf']) rmSync(join(dir, name), { recursive: true });
+    mkdirSync(join(dir, 'pki'));
     run('init');
     expect(compare({}, 76)).toContain('other CAs or keys');
 
@@ -164,7 +165,7 @@ describe('a review of user-data', { timeout: 120_000 }, () => {
   test('for a pool without the key of the cluster CA recommends listed workers, and no signing request', () => {
     const { dir, run } = cluster();
     for (const path of ['pki/ca.key', 'nodes']) rmSync(join(dir, path), { recursive: true });
-    run('render');
+    run('render --accept-losses');
     const { stderr } = run('user-data --workers pool1 --dry-run', 1);
     expect(stderr.replace(/\s+/g, ' ')).toMatch(/pki\/ca\.key is missing.*list each worker in spec\.nodes/);
     expect(stderr).not.toContain('certs csr');

@@ -27,7 +27,7 @@ describe.runIf(needTool('etcd') && needTool('kube-apiserver'))('`nodes replace -
     const plan = await replace(2, '--dry-run');
     expect(plan).toMatch(/loses w2 has the only copy of the claim default\/data .* default\/unused/);
     expect(plan).not.toContain('zonal');
-    expect(await replace(76, '--force')).toMatch(/would destroy data: .*default\/data.*--accept-losses/);
+    expect(await replace(76, '--force')).toMatch(/would destroy data .*default\/data.*--accept-losses/);
     expect([world.calls, await world.nodes()]).toEqual([[], ['w1', 'w2']]);
 
     // the claim still points to the old machine
@@ -42,7 +42,9 @@ describe.runIf(needTool('etcd') && needTool('kube-apiserver'))('`nodes replace -
       await world.addVolume('late', 'w2', 'local');
       await keepsName(name);
     };
-    expect(await replace(76, '--accept-losses', '--skip-work-checks')).toMatch(/not in the plan: w2 .* default\/late/);
+    expect(await replace(76, '--accept-losses', '--skip-work-checks')).toMatch(
+      /w2 .* default\/late .* not in the plan/,
+    );
     expect([world.calls, await world.nodes()]).toEqual([['w1'], ['w1', 'w2']]);
   });
 

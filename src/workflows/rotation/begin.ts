@@ -254,7 +254,8 @@ function rejectWithoutControlPlane({ controlPlaneNodes }: Cluster): void {
   if (controlPlaneNodes.length) return;
 
   const message = 'this cluster has no control-plane nodes, so there is nothing to rotate';
-  const hint = 'for a new CA, remove pki/ and nodes/, then run `bootstrap init` and `bootstrap apply`';
+  const hint =
+    'for a new CA, remove pki/, nodes/ and .bootstrap-version, run `mkdir pki`, then `bootstrap init` and `bootstrap apply`';
   throw new BootstrapError('refused', message, { hint });
 }
 

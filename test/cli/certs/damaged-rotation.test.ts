@@ -27,7 +27,10 @@ async function rotating(command: readonly string[], runs: number, spec: object =
     while (existsSync(join(dir, 'pki/rotation.json')) && outputs.length < 5)
       outputs.push(run(0, ...command, ...options));
     expect(outputs.at(-1)).toContain('is finished');
-    expect(run(0, 'render')).toContain('nothing to change');
+    // the new key may be the lost one
+    expect(run(0, 'render', ...(options.includes('--lost-key') ? ['--accept-losses'] : []))).toContain(
+      'nothing to change',
+    );
     return outputs.join(' ');
   };
   const remove = (path: string) => rmSync(join(dir, path), { recursive: true });

@@ -190,8 +190,10 @@ describe('rotations', () => {
     const ca = read(dir, 'pki/ca.crt');
     const { status, stderr } = bootstrap(dir, 'certs', 'rotate-ca', 'kubernetes');
     expect(status).toBe(76);
-    expect(stderr).toContain('remove pki/ and nodes/, then run `bootstrap init` and `bootstrap apply`');
-    for (const each of ['pki', 'nodes']) rmSync(join(dir, each), { recursive: true });
+    expect(stderr).toContain('remove pki/, nodes/ and .bootstrap-version, run `mkdir pki`, then `bootstrap init`');
+    for (const each of ['pki', 'nodes', '.bootstrap-version'])
+      rmSync(join(dir, each), { recursive: true, force: true });
+    mkdirSync(join(dir, 'pki'));
     const again = bootstrap(dir, 'init', '--quiet');
     expect(again.status, again.stderr).toBe(0);
     expect(read(dir, 'pki/ca.crt')).not.toBe(ca);

@@ -67,7 +67,7 @@ function stagedSecrets(dir: string): readonly string[] {
     .split('\0')
     .filter((path) => path && path !== 'cluster.yaml')
     .filter((path) => {
-      const text = readFileSync(join(dir, path), 'latin1');
+      const text = git(dir, 'show', `:./${path}`);
       return holdsKey(text) || text.includes(PASSWORD) || /\.(key|token|login)$/.test(path);
     });
 }
@@ -216,7 +216,7 @@ describe('`pki encrypt` after `pki decrypt`', () => {
   ])('restores all files byte for byte, with %s in between', (_, between) => {
     const dir = committed();
     const before = git(dir, 'rev-parse', 'HEAD').trim();
-    expect(run(dir, 'pki decrypt -q').stderr).toMatch(/a commit now would remove them[\s\S]*`bootstrap pki encrypt`/);
+    expect(run(dir, 'pki decrypt -q').stderr).toMatch(/git keeps the earlier, encrypted keys.*`bootstrap pki encrypt`/);
     between(dir);
     run(dir, 'pki encrypt');
     git(dir, 'add', '-A');
@@ -289,12 +289,14 @@ describe('user-data with encrypted keys', () => {
   });
 });
 
-test('user-data with unencrypted keys warns if it replaces a file that git tracks', () => {
+test('user-data with unencrypted keys replaces no file that git tracks', () => {
   const dir = committed({ encrypted: false });
   write(dir, 'seed/cp1.yaml', 'without secrets');
   commit(dir);
-  const { stderr } = run(dir, 'user-data -q --out seed');
+  const { stderr } = run(dir, 'user-data -q --out seed', 76);
   execSync(/`(git rm [^`]+)`/.exec(stderr)?.[1] ?? 'false', { cwd: dir });
+  git(dir, 'commit', '-qm', 'untrack');
+  run(dir, 'user-data -q --out seed');
   git(dir, 'add', '-A');
   expect(git(dir, 'ls-files', 'seed')).not.toContain('cp1.yaml');
 });

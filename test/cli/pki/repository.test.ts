@@ -58,9 +58,9 @@ describe('a cluster directory in git', { timeout: 300_000 }, () => {
 
   test('needs a rotation only when a recipient is removed', async () => {
     const { dir, read, pki } = await sharedCluster();
-    expect(pki(ann, 'rekey', '--recipient', eve.recipient)).not.toContain('rotate');
+    expect(pki(ann, 'rekey', '--recipient', eve.recipient)).not.toContain('theft');
     writeFileSync(join(dir, 'pki/recipients.txt'), read('pki/recipients.txt').replace(eve.recipient, ''));
-    expect(pki(ann, 'rekey', '-q')).toContain('rotate-ca');
+    expect(pki(ann, 'rekey', '-q')).toContain('after-a-theft');
   });
 
   test('ignores the CA keys that it has imported', async () => {
@@ -89,7 +89,7 @@ describe('a cluster directory in git', { timeout: 300_000 }, () => {
     for (const file of inGit(dir)) cpSync(join(dir, file), join(clone, file));
     for (const command of ['user-data', 'certs check', 'certs rotate-ca all'])
       expect(bootstrap(clone, ...command.split(' ')).stderr).toContain('if the cluster already exists, copy pki/');
-    expect(bootstrap(clone, 'init', '-q').stderr).toContain('no existing cluster trusts its new CAs');
+    expect(bootstrap(clone, 'init', '-q').stderr).toContain('its machines and clients would not trust new ones');
   });
 
   test('is not changed by a rotation that is rejected', async () => {

@@ -196,7 +196,7 @@ describe('prerequisites', () => {
   test('a new name needs a signing request if the CA is external', () => {
     const repo = withKeys();
     for (const path of ['pki/ca.key', 'nodes']) rmSync(join(repo.root, 'eu', path), { recursive: true });
-    expect(bootstrap(repo.root, 'render', '--dir', 'eu').status).toBe(0);
+    expect(bootstrap(repo.root, 'render', '--dir', 'eu', '--accept-losses').status).toBe(0);
     repo.commit();
     expect(repo.commands()).toEqual([]);
 

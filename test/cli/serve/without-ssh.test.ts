@@ -1,4 +1,4 @@
-import { existsSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
+import { existsSync, mkdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { expect, onTestFinished, test } from 'vitest';
 import { parse } from 'yaml';
@@ -119,6 +119,7 @@ test('the server keeps its certificate if kubelets might reject the new one', as
   const moved = await renewIn(dir, 'spec.serve.endpoint=192.0.2.9');
   expect(moved.warnings[0]?.message).toContain('spec.serve.endpoint has changed');
   for (const name of ['pki', 'nodes']) rmSync(join(dir, name), { recursive: true });
+  mkdirSync(join(dir, 'pki'));
   await run('init');
   expect((await renewIn(dir)).warnings[0]?.message).toContain('the cluster CA has changed');
   expect(snapshot(folder)).toEqual(before);

@@ -94,7 +94,7 @@ describe.runIf(needTool('etcd') && needTool('sshd') && needTool('openssl') && ne
       );
       const folder = join(given().dir, 'snapshots/automatic');
       writeFileSync(folder, '');
-      expect(said(`${replace} --yes`, 1)).toContain('snapshots/automatic');
+      expect(said(`${replace} --yes`, 76)).toContain('snapshots/automatic');
       rmSync(folder);
       expect(state()).toEqual(before);
     });

@@ -89,7 +89,8 @@ describe.runIf(needTool('etcd') && needTool('etcdctl') && needTool('sshd') && ne
 
     test('a different cluster at the same addresses is not used', () => {
       const copy = mkdtempSync(join(given().dir, '../other-'));
-      const isGenerated = (path: string) => /^(pki|nodes|user-data|.*admin\.conf)$/.test(basename(path));
+      const isGenerated = (path: string) =>
+        /^(pki|nodes|user-data|.*admin\.conf|\.bootstrap-version|\.gitignore)$/.test(basename(path));
       cpSync(given().dir, copy, { recursive: true, filter: (path) => !isGenerated(path) });
       bootstrap('init', 0, copy);
       expect(bootstrap('token list', 69, copy).stderr).toMatch(/its certificate.*SSH fails too/s);

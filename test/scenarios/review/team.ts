@@ -258,7 +258,7 @@ function readPods(world: World, node: string): ReadonlyMap<string, string> {
 
 /** Programs, their data, the revisions, and the units that roll them back. */
 const NOT_RENDERED =
-  /^\/(?:etc\/systemd\/system\/bootstrap-(?:confirm|recover)\.\w+|proc|sys|run|tmp|usr\/bin|var\/(?:log|lib\/(?:bootstrap|etcd|kubelet[^/]*\/(?:pods|pki))))$/;
+  /^\/(?:etc\/systemd\/system\/bootstrap-(?:confirm|recover)\.\w+|proc|sys|run|tmp|usr\/bin|var\/(?:log|lib\/(?:bootstrap[^/]*|etcd|kubelet[^/]*\/(?:pods|pki))))$/;
 
 function readFiles(root: string, folder = ''): ReadonlyMap<string, string> {
   const paths = readdirSync(root + folder).map((name) => `${folder}/${name}`);

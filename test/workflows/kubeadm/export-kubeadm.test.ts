@@ -18,7 +18,7 @@ const open = async (spec: string) => {
 };
 
 test('the configuration for kubeadm contains the flags and directories that the components need', async () => {
-  const spec = `profiles: [ha, hardened]\nleastPrivilege: false\nencryption: {provider: secretbox}\n${THREE}`;
+  const spec = `profiles: [ha, hardened]\nleastPrivilege: false\napiServer: {extraArgs: {audit-log-path: '-'}}\nencryption: {provider: secretbox}\n${THREE}`;
   const { loaded, rendered } = await open(spec);
   const object = objectsOf(loaded, rendered).objects.find(({ name }) => name === 'kubeadm-config');
   if (!object) throw new Error('kubeadm-config is missing');

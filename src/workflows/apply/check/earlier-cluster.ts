@@ -26,6 +26,8 @@ const earlierCluster = (evidence: string): Loss => ({
 async function createsCluster({ controlPlane, loaded, connections, surveyed }: TaskInput): Promise<boolean> {
   if (controlPlane?.plan.mode !== 'first-boot' || loaded.cluster.etcd.kind !== 'local') return false;
   const facts = await recordsOn(connections.controlPlane, surveyed);
+  // `reset --keep-data` has left the data, which etcd uses again
+  if ([...surveyed.values()].some((each) => each.facts.etcdData.length)) return false;
   return !beganEmpty(instanceIn([...facts.values()]) ?? '');
 }
 
