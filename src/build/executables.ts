@@ -3,7 +3,6 @@ import { createHash } from 'node:crypto';
 import { existsSync, mkdirSync, readdirSync, readFileSync, writeFileSync } from 'node:fs';
 import { join, relative } from 'node:path';
 import { build } from 'esbuild';
-import { RECIPES } from '../util/assets.ts';
 import { options } from './build.ts';
 import { signProgram, withoutSignature } from './mach-o.ts';
 
@@ -95,7 +94,7 @@ function packageFiles(root: string): readonly string[] {
       .filter((entry) => entry.isFile() && !/\.cache$|^bootstrap\.cjs$/.test(entry.name))
       .map((entry) => relative(root, join(entry.parentPath, entry.name))),
   );
-  return ['package.json', ...RECIPES, ...files.sort()];
+  return ['package.json', ...files.sort()];
 }
 
 /**

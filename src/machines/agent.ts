@@ -322,7 +322,7 @@ export interface ContainerLogsOptions {
   readonly after?: readonly ContainerLog[];
 }
 
-interface ActivateOptions {
+export interface ActivateOptions {
   readonly kubelet: KubeletAction;
   /** Do not restart the kubelet yet. The revision can be committed only after activating it again without this option. */
   readonly later?: boolean;

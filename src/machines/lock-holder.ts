@@ -12,28 +12,22 @@ export interface Holder {
 /**
  * This process, according to /proc. The token identifies it, so that a later run on the same machine can take over its lock
  * immediately if the process has exited.
+ * @param pid of a delivery script, which holds the lock between its calls of this program
  */
-export function thisHolder(): Holder {
+export function thisHolder(pid = process.pid): Holder {
   const machine = thisMachine();
   const ownHost = stripSeparators(machine.host);
   const ownBoot = stripSeparators(machine.boot);
   const ownNamespace = stripSeparators(machine.namespace);
-  const parts = [
-    ownHost,
-    ownBoot,
-    ownNamespace,
-    String(process.pid),
-    startTime(process.pid),
-    randomBytes(6).toString('hex'),
-  ];
+  const parts = [ownHost, ownBoot, ownNamespace, String(pid), startTime(pid), randomBytes(6).toString('hex')];
 
   return {
     token: parts.join('~'),
     isDead(token: string): boolean {
-      const [host, boot, namespace, pid = '', started = ''] = token.split('~');
+      const [host, boot, namespace, other = '', started = ''] = token.split('~');
       // processes on other machines and in other containers are not visible
       if (host !== ownHost || !boot || boot !== ownBoot || namespace !== ownNamespace) return false;
-      return /^\d+$/.test(pid) && started !== '' && !isRunning(Number(pid), started);
+      return /^\d+$/.test(other) && started !== '' && !isRunning(Number(other), started);
     },
   };
 }

@@ -7,7 +7,7 @@ import { BootstrapError, errorText } from '../util/errors.ts';
 import { logAction } from '../util/log.ts';
 import { MEBIBYTE } from '../util/run-program.ts';
 import { packFiles, unpackFiles } from '../util/tar.ts';
-import type { CompleteAgent, InstalledFiles, TriedSnapshot } from './agent.ts';
+import type { ActivateOptions, CompleteAgent, InstalledFiles, TriedSnapshot } from './agent.ts';
 import { parseContainerLogs } from './container-logs.ts';
 import { type Holder, thisHolder } from './lock-holder.ts';
 import { type LockFacts, parseFacts, readLock } from './node-facts.ts';
@@ -221,20 +221,8 @@ export function openAgent(transport: Transport, options: AgentOptions): Complete
       return callAndParse('stage', parseRevisionNumber, [token, digest, by], tar);
     },
 
-    async activate(
-      revision,
-      { kubelet, later, isLearner, onlyRuntime, confirmSeconds, staleFiles = [], guards, keptPaths = [] },
-    ) {
-      const options = [
-        `--confirm=${Math.ceil(confirmSeconds)}`,
-        `--kubelet=${kubelet}`,
-        ...(later ? ['--kubelet-later'] : []),
-        ...(onlyRuntime ? ['--only-runtime'] : isLearner ? ['--learner'] : []),
-        ...staleFiles.map((path) => `--stale=${path}`),
-        ...formatGuards(guards).map((guard) => `--guard=${guard}`),
-        ...keptPaths.map((path) => `--keep=${path}`),
-      ];
-      const records = recordsIn(await call('activate', [token, String(revision), ...options]));
+    async activate(revision, options) {
+      const records = recordsIn(await call('activate', [token, String(revision), ...activationOptions(options)]));
       return { placed: records('placed').flat(), removed: records('removed').flat() };
     },
 
@@ -410,7 +398,21 @@ export function openAgent(transport: Transport, options: AgentOptions): Complete
   };
 }
 
-const unpackNodeFiles = async (tar: Buffer): Promise<ReadonlyMap<string, Buffer>> =>
+/** The options of the verb `activate`. */
+export function activationOptions(options: ActivateOptions): readonly string[] {
+  const { kubelet, later, isLearner, onlyRuntime, confirmSeconds, staleFiles = [], guards, keptPaths = [] } = options;
+  return [
+    `--confirm=${Math.ceil(confirmSeconds)}`,
+    `--kubelet=${kubelet}`,
+    ...(later ? ['--kubelet-later'] : []),
+    ...(onlyRuntime ? ['--only-runtime'] : isLearner ? ['--learner'] : []),
+    ...staleFiles.map((path) => `--stale=${path}`),
+    ...formatGuards(guards).map((guard) => `--guard=${guard}`),
+    ...keptPaths.map((path) => `--keep=${path}`),
+  ];
+}
+
+export const unpackNodeFiles = async (tar: Buffer): Promise<ReadonlyMap<string, Buffer>> =>
   new Map([...(await unpackFiles(tar))].map(([path, content]) => [`/${path}`, content]));
 
 function parseRevisionNumber(output: Buffer): number {
@@ -474,14 +476,14 @@ const lockOwner = ({ status, stdout }: CommandResult): LockFacts | undefined =>
 /** Converts a failed run of the script to an error for the user. */
 function failure(node: string, verb: Verb, outcome: CommandResult): BootstrapError {
   const held = lockOwner(outcome);
-  if (!held) return scriptError(node, verb, TIMEOUT_SECONDS[verb], outcome);
+  return held ? lockedError(node, held) : scriptError(node, verb, TIMEOUT_SECONDS[verb], outcome);
+}
 
-  const { who, since, secondsLeft } = held;
-  return new BootstrapError('locked', `another command is changing this node: ${who}, since ${since}`, {
+export const lockedError = (node: string, { who, since, secondsLeft }: LockFacts): BootstrapError =>
+  new BootstrapError('locked', `another command is changing this node: ${who}, since ${since}`, {
     node,
     hint: `wait for it to finish; if it was killed, its lock expires in ${secondsLeft} s`,
   });
-}
 
 /** Arguments of the verb `images`: `proxy`, or `REGISTRY=URL` for each place that the images of a registry can come from. */
 function imageSources(settings: Pick<Cluster, 'registries' | 'httpProxy'> | undefined): readonly string[] {

@@ -43,7 +43,7 @@ export const RESOLV_CONF = '/run/kubelet-resolv.conf';
 /** The service that takes etcd snapshots, and its timer; managed by templates/node/node.sh. */
 export const BACKUP_SERVICE = '/etc/systemd/system/bootstrap-backup.service';
 export const BACKUP_TIMER = '/etc/systemd/system/bootstrap-backup.timer';
-/** The files of spec.pki.extendOnNodes. templates/node/parts/timers.sh and templates/node/delivery.sh start the timer. */
+/** The files of spec.pki.extendOnNodes. templates/node/parts/timers.sh starts the timer. */
 export const EXTENSION_SCRIPT = `${KUBERNETES}/extend-certificates.sh`;
 export const EXTENSION_SERVICE = '/etc/systemd/system/bootstrap-extend.service';
 export const EXTENSION_TIMER = '/etc/systemd/system/bootstrap-extend.timer';

@@ -8,7 +8,7 @@ import { keepStep, withRetries } from './end-transaction.ts';
 import type { NodeChecks, RevisionStep, StepContext, StepWithPermit } from './step.ts';
 
 /** Timeout in seconds for a node to become healthy after a rollback. */
-const ROLLBACK_TIMEOUT_SECONDS = scaled(120);
+export const ROLLBACK_TIMEOUT_SECONDS = scaled(120);
 
 /** Timeout in seconds for its Node to become ready after that. It may never do so, for example without a pod network. */
 const NODE_READY_TIMEOUT_SECONDS = scaled(60);

@@ -235,7 +235,10 @@ export function buildTestAction(tests: NodeTests, node: ManagedNode): Action {
 }
 
 /** The additional seconds for `--shutdown-delay-duration` of the old kube-apiserver, or of the new one after an interruption. */
-const getShutdownDelaySeconds = ({ node: { fileSet }, plan: { pods } }: Pick<RevisionStep, 'node' | 'plan'>): number =>
+export const getShutdownDelaySeconds = ({
+  node: { fileSet },
+  plan: { pods },
+}: Pick<RevisionStep, 'node' | 'plan'>): number =>
   Math.ceil(Math.max(shutdownDelay(manifestsOf(fileSet)), ...pods.map((pod) => pod.shutdownDelay ?? 0)));
 
 /** The error for a node that became unreachable during its step. */
@@ -297,7 +300,10 @@ type RestartScope = 'pods' | 'kubelet' | 'all';
  * they fail because their ports are in use (observed with 1.36.2). So the kubelet is restarted after the pods are replaced, or
  * after half of the timeout, since the old kubelet may be why they are not ready.
  */
-function listRestartScopes({ plan, hasBefore }: RevisionStep): readonly RestartScope[] {
+export function listRestartScopes({
+  plan,
+  hasBefore,
+}: Pick<RevisionStep, 'plan' | 'hasBefore'>): readonly RestartScope[] {
   // pods that only start may depend on pods that the restarted kubelet stops
   const replacesPods = hasBefore && (hasActivationStarted(plan) || plan.pods.some(({ kind }) => kind !== 'start'));
   const restartsKubelet = plan.kubelet === 'restart' || plan.kubelet === 'reload';
@@ -334,7 +340,11 @@ export function buildContainerdActions(
 }
 
 /** What the node records with the first activation of a revision. */
-async function buildJournalOptions({ node, plan, findGuards }: RevisionStep) {
+export async function buildJournalOptions({
+  node,
+  plan,
+  findGuards,
+}: Pick<RevisionStep, 'node' | 'plan' | 'findGuards'>) {
   const guards = { ...guardRenewals(plan.changes), ...(await findGuards?.()) };
   const { files = [], podDirs = [] } = plan.staleState ?? {};
   return { guards, keptPaths: node.keptPaths, ...(plan.staleState && { staleFiles: [...files, ...podDirs] }) };

@@ -51,7 +51,7 @@ export interface Surveyed {
  */
 export async function survey(
   { controlPlane, nodes: allNames, hasOwnEtcd, trust = new Map() }: Surveyed,
-  observer: Observer,
+  observer: Pick<Observer, 'learn' | 'cluster'>,
   state?: ClusterState,
 ): Promise<Survey> {
   const surveys = controlPlane.map(async (node) => {

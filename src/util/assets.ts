@@ -9,9 +9,6 @@ import { getAsset, getRawAsset, isSea } from 'node:sea';
 
 const ROOT = `${process.execPath}${sep}`;
 
-/** The only files of `docs/` that the executable contains. `render` copies them to `nodes/.delivery/`. */
-export const RECIPES = ['deliver.sh', 'deliver.yaml', 'deliver.mjs'].map((name) => `docs/deploy/${name}`);
-
 export const isEmbedded = (path: string): boolean => isSea() && path.startsWith(ROOT);
 
 const keyOf = (path: string): string => path.slice(ROOT.length).replaceAll(sep, '/');

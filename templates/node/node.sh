@@ -265,6 +265,7 @@ trap 'exit 143' HUP INT TERM
 . "${0%/*}/parts/damage.sh"
 . "${0%/*}/parts/cgroups.sh"
 . "${0%/*}/parts/repair.sh"
+. "${0%/*}/parts/health.sh"
 . "${0%/*}/parts/extend.sh"
 
 # The verb `await-restore` is the function do_await_restore.

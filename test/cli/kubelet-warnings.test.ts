@@ -6,6 +6,7 @@ import { KUBELET_CONFIG } from '../../src/render/layout.ts';
 import { checkCopy } from '../../src/workflows/delivery/check-copy.ts';
 import { sourceOnDisk } from '../../src/workflows/delivery/source.ts';
 import { bootstrap, emptyDir } from '../support/cli.ts';
+import { reportsIn } from '../workflows/delivery/copies.ts';
 
 test('render and the recipes warn of more reserved CPUs and fewer sysctls, but do not demand `apply`', async () => {
   const dir = emptyDir();
@@ -32,7 +33,7 @@ test('render and the recipes warn of more reserved CPUs and fewer sysctls, but d
 
   const warn = vi.fn();
   const space = workspace({ dir });
-  const reports = `file ${installed} ${KUBELET_CONFIG}\npod 0\nend w1 0`;
+  const reports = reportsIn(`file ${installed} ${KUBELET_CONFIG}\npod 0\nend w1 0`);
   await checkCopy({ warn } as never, { space, source: sourceOnDisk(space), kubeconfig: '', chosen: ['w1'], reports });
   expect(warn.mock.calls.join()).toMatch(/reserved CPUs.*allowedUnsafeSysctls/);
 });

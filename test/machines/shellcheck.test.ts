@@ -19,14 +19,10 @@ function findings(args: readonly string[], input = ''): string {
   return status === 0 ? '' : `${stdout}${stderr}` || `status ${status}`;
 }
 
-const FILES = spawnSync(
-  'find',
-  ['.ci', 'docs/deploy/deliver.sh', 'docs/deploy/terraform', 'src', 'templates', 'test', '-type', 'f'],
-  {
-    cwd: ROOT,
-    encoding: 'utf8',
-  },
-)
+const FILES = spawnSync('find', ['.ci', 'docs/deploy/terraform', 'src', 'templates', 'test', '-type', 'f'], {
+  cwd: ROOT,
+  encoding: 'utf8',
+})
   .stdout.split('\n')
   .filter((path) => path.endsWith('.sh') || (/\/[^/.]+$/.test(path) && /^#!\/bin\/(ba)?sh/.test(read(path))));
 

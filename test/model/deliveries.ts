@@ -1,18 +1,16 @@
-import { join } from 'node:path';
 import { parse } from 'yaml';
+import type { NodeReport } from '../../src/workflows/delivery/reports.ts';
 import type { Ran } from '../support/cli.ts';
 import { AUTHENTICATION, publishCas } from './api.ts';
 import { type Copy, readIn } from './directories.ts';
 import type { Purpose } from './invariants.ts';
 import { type Machine, reinstall, timeOn } from './machines.ts';
-import { recordGenerations, reportOf } from './node-script.ts';
+import { claim, reportOf, unpack, update } from './node-script.ts';
 import { changeNode, recordingNewest, run, type Team } from './team.ts';
 
 /** A step that `--next-phase -o json` prints. */
 interface PrintedStep {
-  readonly action: string;
-  readonly nodes: readonly string[];
-  readonly files: readonly string[];
+  readonly targets: readonly string[];
   readonly commands: readonly string[];
 }
 
@@ -66,117 +64,63 @@ export function deliverOverSsh(team: Team, copy: Copy, command: string, stopsAft
   });
 }
 
-/** The files that a recipe copies. */
-interface Source {
-  /** For the checks. */
-  readonly folder: string;
-  read(path: string): string | undefined;
-}
-
-/** With encrypted keys, rsync and Ansible copy from a named directory, and the zx script reads from a pipe. */
-async function openSource(team: Team, copy: Copy, out: 'with-keys' | '-'): Promise<Source | Ran> {
-  const inFolder = (folder: string): Source => ({ folder, read: (path) => readIn(copy, join(folder, path)) });
-  if (readIn(copy, 'pki/recipients.txt') === undefined) return inFolder('nodes');
-
-  const rendered = await run(team, copy, `render --out ${out}`);
-  // the advice of releases without this option
-  if (rendered.stderr.includes('unknown option')) {
-    const decrypted = await run(team, copy, 'pki decrypt');
-    return decrypted.status ? decrypted : inFolder('nodes');
-  }
-  if (rendered.status) return rendered;
-  if (out !== '-') return inFolder(out);
-
-  const { files } = JSON.parse(rendered.stdout);
-  return { folder: 'nodes', read: (path) => files[path] && Buffer.from(files[path], 'base64').toString() };
-}
-
-/** `check.sh` with the reports of all nodes. */
-async function check(team: Team, copy: Copy, { folder, read }: Source, when: string): Promise<Ran> {
-  const lines: string[] = [];
-  for (const [node, machine] of team.machines) {
-    const script = read(`.delivery/${node}.script`);
-    if (script === undefined) return failed(team, copy, `${folder}/ lacks its scripts: run \`bootstrap render\``);
-    lines.push(...reportOf(machine, script, timeOn(team, node)), `end ${node} 0`);
-  }
-
-  const from = folder === 'nodes' ? [] : [`--from ${folder}`];
-  const options = [when, ...from, ...[...team.machines.keys()].map((node) => `--node ${node}`)].join(' ');
-  return run(team, copy, `plan --kubeconfig super-admin.conf ${options}`, { stdin: `${lines.join('\n')}\n` });
-}
-
-/** Runs a recipe if its first check passes. */
-function runRecipe(
+/** With encrypted keys, rsync copies from a named directory, and the zx script gets the keys from `bootstrap`. */
+async function runScript(
   team: Team,
   copy: Copy,
-  out: 'with-keys' | '-',
-  deliver: (source: Source) => Promise<Ran>,
-): Promise<Ran> {
-  return recordingNewest(team, copy, async () => {
-    const source = await openSource(team, copy, out);
-    if ('status' in source) return source;
+  nodes: readonly string[],
+  tool: 'rsync' | 'zx',
+  stopsAfter: () => boolean,
+) {
+  const needsCopy = tool === 'rsync' && readIn(copy, 'pki/recipients.txt') !== undefined;
+  const rendered = needsCopy ? await run(team, copy, 'render --out with-keys') : DONE;
+  if (rendered.status) return rendered;
 
-    const checked = await check(team, copy, source, '--before-copy');
-    return checked.status ? checked : deliver(source);
-  });
-}
+  const options = [...(needsCopy ? ['--from with-keys'] : []), ...nodes.map((node) => `--node ${node}`)].join(' ');
+  const command = `plan --kubeconfig super-admin.conf --before-copy -o json ${options}`;
+  const reports = new Map<string, NodeReport>();
+  for (;;) {
+    const ran = await run(team, copy, command, { stdin: reports.size ? '' : 'begin', reports });
+    if (ran.status) return ran;
 
-function failed(team: Team, copy: Copy, stderr: string): Ran {
-  team.story.push(`${copy.name}: the recipe fails: ${stderr}`);
-  return { status: 1, stdout: '', stderr };
-}
+    const { scripts, turn, result } = JSON.parse(ran.stdout);
+    for (const { node, files, summary } of turn) {
+      if (stopsAfter()) return interrupted(team, copy);
+      team.story.push(`${copy.name}: the script for ${tool}: ${node} ${summary}`);
+      claim(machineOf(team, node), unpack(scripts[node]));
+      changeNode(team, node, excuseOf(copy), () => update(machineOf(team, node), unpack(scripts[node]), files));
+    }
+    if (result) return DONE;
 
-/** @returns the error of the recipe if a file is missing */
-function copyFiles(team: Team, copy: Copy, source: Source, node: string, paths: readonly string[]): Ran | undefined {
-  const missing = paths.find((path) => source.read(node + path) === undefined);
-  if (missing) return failed(team, copy, `${node}${missing}: no such file`);
-
-  recordGenerations(machineOf(team, node), source.read(`.delivery/${node}.script`) ?? '');
-  changeNode(team, node, excuseOf(copy), () => {
-    for (const path of paths) machineOf(team, node).set(path, source.read(node + path) ?? '');
-  });
-  return undefined;
+    for (const node of Object.keys(scripts))
+      reports.set(node, reportOf(node, machineOf(team, node), unpack(scripts[node]), timeOn(team, node)));
+  }
 }
 
 const machineOf = ({ machines }: Team, node: string): Machine => machines.get(node) ?? new Map();
 
-/** A recipe for all nodes, such as `deliver.mjs files`. */
-export function deliverFiles(team: Team, copy: Copy, stopsAfter = Infinity): Promise<Ran> {
-  return runRecipe(team, copy, 'with-keys', async (source) => {
-    for (const [i, node] of [...team.machines.keys()].entries()) {
-      if (i >= stopsAfter) return interrupted(team, copy);
-      team.story.push(`${copy.name}: the recipe copies the files of ${node}`);
-      const lists = ['files', 'manifests'].map((list) => source.read(`.delivery/${node}.${list}`) ?? '');
-      const failure = copyFiles(team, copy, source, node, lists.join('').split('\n').filter(Boolean));
-      if (failure) return failure;
-    }
-    const recordsDelivery = source.read('.delivery/check.sh')?.includes('--after-copy');
-    return recordsDelivery ? check(team, copy, source, '--after-copy') : DONE;
-  });
-}
+/** True from the call after this many. */
+const after = (calls: number) => () => calls-- <= 0;
 
-/** `deliver.mjs steps`. An interruption comes before the first step of a node. */
+/** `deliver.sh` for all nodes. */
+export const deliverFiles = (team: Team, copy: Copy, stopsAfter = Infinity): Promise<Ran> =>
+  recordingNewest(team, copy, () => runScript(team, copy, [...team.machines.keys()], 'rsync', after(stopsAfter)));
+
+/** `deliver.mjs steps`. An interruption comes before the turn of a node. */
 export function deliverSteps(
   team: Team,
   copy: Copy,
   steps: readonly PrintedStep[],
   stopsAfter = Infinity,
 ): Promise<Ran> {
-  return runRecipe(team, copy, '-', async (source) => {
-    const begun = new Set<string>();
-    for (const { action, nodes, files, commands } of steps) {
+  const stops = after(stopsAfter);
+  return recordingNewest(team, copy, async () => {
+    for (const { targets, commands } of steps) {
       if (commands.some((command) => command.includes('apply --objects'))) recordInApi(team, copy);
       if (commands.some((command) => command.includes(`delete configmap ${AUTHENTICATION}`))) deleteConfigMap(team);
 
-      for (const node of nodes) {
-        if (!begun.has(node) && begun.size >= stopsAfter) return interrupted(team, copy);
-        if (!begun.has(node)) team.story.push(`${copy.name}: the recipe carries out the steps of ${node}`);
-        begun.add(node);
-
-        if (action === 'remove') for (const path of files) machineOf(team, node).delete(path);
-        const failure = action === 'copy' && copyFiles(team, copy, source, node, files);
-        if (failure) return failure;
-      }
+      const ran = targets.length ? await runScript(team, copy, targets, 'zx', stops) : DONE;
+      if (ran.status) return ran;
     }
     team.deliveredJournal = readIn(copy, JOURNAL);
     return DONE;

@@ -13,6 +13,7 @@ import { emptyPlan } from '../../src/rollout/plan/make-plan.ts';
 import { findBlockers } from '../../src/rollout/survey.ts';
 import { BootstrapError } from '../../src/util/errors.ts';
 import * as tasks from '../../src/workflows/apply/run-tasks.ts';
+import * as reports from '../../src/workflows/delivery/reports.ts';
 import { bootstrapHere, type Ran } from '../support/cli.ts';
 import { blocksIn, json, type Request, type Scratch, serveObject } from './api.ts';
 import { type Backup, backUp, type Copy, entriesOf, restore } from './directories.ts';
@@ -23,6 +24,8 @@ import { agentOf, type Cluster, factsOf, installRevision, type Machine, PKI, tim
 
 export interface Conditions {
   readonly stdin?: string;
+  /** For `plan --before-copy`. */
+  readonly reports?: ReadonlyMap<string, reports.NodeReport>;
   /** The command is killed before it renames or deletes a file for the nth time. */
   readonly killAt?: number | undefined;
   /** Called for each node that gets its files over SSH, with the function that installs them. False loses the connection. */
@@ -41,6 +44,7 @@ export async function runCommand(
   let atKill: Backup | undefined;
   const spies = [
     vi.spyOn(io, 'readStdin').mockResolvedValue(Buffer.from(conditions.stdin ?? '')),
+    vi.spyOn(reports, 'parseReports').mockResolvedValue(conditions.reports ?? new Map()),
     ...simulateSsh(cluster, conditions),
     ...simulateNetwork(cluster),
     ...beforeDiskChange(conditions.killAt, () => {

@@ -18,7 +18,7 @@ export interface Need {
 export const TOOLS = {
   actionlint: { install: 'actionlint', from: 'conda-forge', tests: 'the workflows of GitHub Actions' },
   age: { install: 'age', tests: 'encrypted keys with age', also: ['age-keygen'] },
-  'ansible-inventory': { install: 'ansible-core', tests: 'inventories of Ansible' },
+  'ansible-inventory': { install: 'ansible-core', tests: 'inventories and the playbook of Ansible' },
   'apt-get': { install: 'apt', tests: 'Debian packages on nodes', also: ['dpkg-deb'] },
   bash: { install: 'bash', tests: 'completion in bash' },
   busybox: { install: 'busybox', tests: 'the first boot with busybox as the shell' },
@@ -48,7 +48,7 @@ export const TOOLS = {
   dpkg: { install: 'dpkg', tests: 'the packages of a release' },
   openssl: { install: 'openssl', tests: 'keys and certificates with OpenSSL' },
   promtool: { install: 'prometheus', tests: 'the alerts in docs/monitoring' },
-  rsync: { install: 'rsync', tests: 'the recipe for rsync' },
+  rsync: { install: 'rsync', tests: 'the delivery script for rsync' },
   script: { install: 'bsdutils', tests: 'prompts in a terminal' },
   setpriv: { install: 'util-linux', tests: 'actions without root permissions' },
   shellcheck: { install: 'shellcheck', tests: 'the shell scripts' },

@@ -2,14 +2,17 @@ import { join, resolve } from 'node:path';
 import type { Workspace } from '../../operation/load-cluster.ts';
 import { isEncrypted } from '../../pki/store.ts';
 import { BootstrapError } from '../../util/errors.ts';
-import { checkCopy } from '../../workflows/delivery/check-copy.ts';
+import { scaled } from '../../util/timeouts.ts';
 import { readCompleteFiles } from '../../workflows/delivery/complete-files.ts';
-import { recordCopy } from '../../workflows/delivery/record-copy.ts';
+import { type Decision, decide } from '../../workflows/delivery/decide.ts';
 import { type DeliverySource, isComplete, sourceInMemory, sourceOnDisk } from '../../workflows/delivery/source.ts';
 import type { OptionsOf } from '../command-parts.ts';
 import type { PLAN_OPTIONS } from '../definitions/change.ts';
 import { processIo, readStdin } from '../io.ts';
+import { parseTime } from '../output/format.ts';
+import { rolloutTimes } from '../rollout/rollout-times.ts';
 import { withRun } from '../run.ts';
+import { printCompletely } from '../streams.ts';
 import { unlock } from '../unlock.ts';
 import { openForRenewal, workspace } from '../workspace.ts';
 
@@ -17,31 +20,56 @@ type CopyOptions = OptionsOf<typeof PLAN_OPTIONS>;
 
 const MAX_REPORT_BYTES = 256 * 1024 * 1024;
 
-/** `plan --before-copy` and `--after-copy`, which the recipes run: prints the pods that they must wait for. */
+/** `plan --before-copy`, which the delivery scripts run before each turn. Its output can contain keys. */
 export async function planCopy(options: CopyOptions): Promise<number> {
-  const { node: chosen = [], kubeconfig, afterCopy } = options;
-  if (kubeconfig === undefined || !chosen.length || process.stdin.isTTY) {
-    const message = `--${afterCopy ? 'after' : 'before'}-copy needs --kubeconfig, --node and the reports of the nodes`;
-    throw new BootstrapError('usage', message, { hint: 'the scripts in docs/guides/deliver-files.md run it for you' });
-  }
+  const { node: chosen = [], kubeconfig } = options;
+  if (kubeconfig === undefined || !chosen.length || process.stdin.isTTY || process.stdout.isTTY)
+    throw new BootstrapError('usage', '--before-copy needs --kubeconfig, --node and the reports of the nodes', {
+      hint: 'the scripts in docs/guides/deliver-files.md run it for you',
+    });
 
   const io = processIo(options);
   const space = workspace(options);
-  const reports = String(await readStdin(MAX_REPORT_BYTES));
+  const input = String(await readStdin(MAX_REPORT_BYTES));
   await unlock(io, space);
 
-  const request = { space, source: await openSource(space, options), kubeconfig, chosen, reports };
-  const workflow = afterCopy ? recordCopy : checkCopy;
-  const pods = await withRun(io, { command: 'bootstrap plan' }, (run) => workflow(run, request));
-  const lines = pods.map(({ node, digest, name = '' }) => `${node} ${digest} ${name}`.trimEnd());
-  io.result({ pods: pods.map((pod) => ({ ...pod })) }, () => lines);
+  const request = { space, source: await openSource(space, options), kubeconfig, chosen, input, timesFor };
+  const decision = await withRun(io, { command: 'bootstrap plan' }, (run) => decide(run, request));
+  await printCompletely(() => io.document(Buffer.from(`${io.isData ? asJson(decision) : asLines(decision)}\n`)));
   return 0;
 }
+
+/** A node rolls back five minutes after the timeout, as with the defaults of `apply`. */
+function timesFor(timeout: string | undefined) {
+  const confirmTimeout = timeout && `${Math.ceil(parseTime('--timeout', timeout) / 1000) + scaled(300)}s`;
+  return rolloutTimes(timeout && confirmTimeout ? { timeout, confirmTimeout } : {});
+}
+
+function asJson({ scripts, turn, ...rest }: Decision): string {
+  const withContents = turn.map(({ node, summary, files }) => ({
+    node,
+    summary,
+    files: files.map(({ path, content }) => ({ path, content: content.toString('base64') })),
+  }));
+  return JSON.stringify({ ...rest, scripts: Object.fromEntries(scripts), turn: withContents });
+}
+
+/** For deliver.sh. */
+const asLines = ({ library, scripts, turn, result }: Decision): string =>
+  [
+    `library ${library}`,
+    ...[...scripts].map(([node, script]) => `script ${node} ${script}`),
+    ...turn.flatMap(({ node, summary, inbox, files }) => [
+      `update ${node} ${summary}`,
+      `inbox ${node} ${inbox}`,
+      ...files.map(({ path }) => `file ${node} ${path}`),
+    ]),
+    `done ${result}`,
+  ].join('\n');
 
 async function openSource(space: Workspace, options: CopyOptions): Promise<DeliverySource> {
   const root = options.from === undefined ? join(space.dir, 'nodes') : resolve(options.from);
   if (isComplete(root) || !isEncrypted(join(space.dir, 'pki'))) return sourceOnDisk(space, root);
 
-  // the recipe has got the same files from `render --out -`
   return sourceInMemory(await readCompleteFiles(await openForRenewal(options)));
 }

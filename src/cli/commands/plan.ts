@@ -33,8 +33,8 @@ type PlanOptions = ApplyOptions & Pick<PlanClusterRequest, 'kept'> & Parsed<type
 /** `plan`: shows what `apply` would change. Returns 2 if there are changes. */
 export async function plan({ kubeconfig, ...options }: PlanOptions): Promise<number> {
   if (options.base !== undefined) return (await import('./plan-base.ts')).planBase(options.base, options);
-  if (options.beforeCopy || options.afterCopy) return planCopy({ ...options, kubeconfig });
-  if (options.from !== undefined) throw new BootstrapError('usage', '--from needs --before-copy or --after-copy');
+  if (options.beforeCopy) return planCopy({ ...options, kubeconfig });
+  if (options.from !== undefined) throw new BootstrapError('usage', '--from needs --before-copy');
   if (kubeconfig !== undefined) return planWithKubeconfig(kubeconfig, options);
 
   const opened = await openCluster(options);

@@ -52,7 +52,7 @@ function noteWithoutKeys({ space }: Rendered): string {
   return `${text}. Without nodes/, all files are new; \`bootstrap plan --base HEAD\` shows the effect of an edit`;
 }
 
-/** `render --out -`: the files of `nodes/` with their keys, for the zx recipe. */
+/** `render --out -`: the files of `nodes/` with their keys. */
 async function printFiles(options: OptionsOf<typeof RENDER_OPTIONS>): Promise<number> {
   if (process.stdout.isTTY)
     throw new BootstrapError('usage', '--out - prints private keys, and stdout is a terminal', {

@@ -10,14 +10,12 @@ export const PLAN_OPTIONS = {
   ...THROUGH_API,
   '--base <revision>': {
     text: 'compare the working tree with this git revision, such as origin/main; needs no keys, cluster or network',
-    conflicts: ['kubeconfig', 'out', 'beforeCopy', 'afterCopy', 'from'],
+    conflicts: ['kubeconfig', 'out', 'beforeCopy', 'from'],
   },
   '--before-copy': {
-    text: 'with --kubeconfig: check that nodes/ can be copied to the nodes; reads their reports from stdin (docs/guides/deliver-files.md)',
+    text: 'with --kubeconfig: decide the next turn of a delivery script; reads the reports of the nodes from stdin (docs/guides/deliver-files.md)',
     conflicts: ['prune'],
   },
-  // the two other options of templates/node/delivery-check.sh
-  '--after-copy': { text: 'record that the files were copied', conflicts: ['prune', 'beforeCopy'], hidden: true },
   '--from <dir>': { text: 'the directory of `render --out`, instead of nodes/', hidden: true },
 } as const satisfies OptionTable;
 

@@ -303,6 +303,15 @@ export function revisionTrustPaths(revisions: readonly number[]): readonly strin
   ]);
 }
 
+/** What the files of a node trust. With the key of the cluster CA, the node also signs. */
+export function trustOfFiles(
+  read: (path: string) => Buffer | undefined,
+  hasKey = read(SIGNING.key) !== undefined,
+): Trust {
+  const signers = trustIn((path) => (hasKey && path === SIGNING.certificate ? read(path) : undefined));
+  return new Set([...trustIn(read), ...[...signers].map((line) => line.replace(' trusts ', ' signs '))]);
+}
+
 /**
  * Stored revisions that trust a CA or key that the cluster no longer trusts, or contain the key of a CA that no longer signs.
  * Nodes must never return to them.
@@ -317,11 +326,8 @@ export function revisionsWithRemovedTrust(
   return revisions.filter((revision) => {
     const stored = (path: string) => files.get(revisionPath(revision, `files${path}`));
     const index = files.get(revisionPath(revision, 'index'))?.toString() ?? '';
-    const hasKey = index.includes(`\t${SIGNING.key}\n`);
-    // A revision that contains the CA's key can sign with that CA, so the cluster must still have a `signs` line for it.
-    const signers = trustIn((path) => (hasKey && path === SIGNING.certificate ? stored(path) : undefined));
-    const signing = [...signers].map((line) => line.replace(' trusts ', ' signs '));
-    return [...trustIn(stored), ...signing].some((line) => !trust.has(line));
+    const trusted = trustOfFiles(stored, index.includes(`\t${SIGNING.key}\n`));
+    return [...trusted].some((line) => !trust.has(line));
   });
 }
 

@@ -79,14 +79,18 @@ export async function passGates(context: ApplyContext, node: string, gates: Gate
   if (pending.length) throw unsafe(node, pending);
 }
 
-function risksToQuorum(etcd: ClusterView['etcd'], node: string, gates: Gates): readonly string[] {
+export function risksToQuorum(etcd: ClusterView['etcd'], node: string, gates: Gates): readonly string[] {
   const { joining, isStuck, keepsMembers, raisesQuota } = gates;
   if (joining) return etcd.mayNotAdd(joining.peerUrls);
   if (isStuck && !etcd.answering.has(node)) return [];
   return etcd.mayNotLose(node, keepsMembers, raisesQuota);
 }
 
-function risksToApi(readyApis: ReadonlySet<string>, node: string, { nodes, needsOtherApi }: Gates): readonly string[] {
+export function risksToApi(
+  readyApis: ReadonlySet<string>,
+  node: string,
+  { nodes, needsOtherApi }: Gates,
+): readonly string[] {
   const isReadyElsewhere = [...readyApis].some((name) => name !== node);
   if (nodes.length <= 1 || isReadyElsewhere) return [];
   if (readyApis.has(node)) return [`the apiserver of ${node} is the only one that is ready`];

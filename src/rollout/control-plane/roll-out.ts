@@ -85,11 +85,7 @@ async function stageRevisions(
     changingNodes.map(async (planned, i): Promise<ControlPlaneStep> => {
       const { name } = planned.node;
       const staged = await stageNodeRevision(context, planned, request.deliver);
-      // whether there is a previous state that is worth rolling back to
-      const hasBefore =
-        (await replacesExistingFiles(staged, 'manifest')) &&
-        !onlyReplacesExpired(planned) &&
-        !onlyRestoresFiles(planned);
+      const hasBefore = await hasWorkingFiles(planned);
       const joining = members.joining.find(({ node }) => node === name);
       const isStuck = survey.stuck.has(name) && planned.plan.recorded;
       const raisesQuota = relievesAlarm(survey.view.etcd, planned.running, runningWith(planned.node.fileSet));
@@ -127,6 +123,10 @@ async function findKeptFailures(
   if (scheduler) failing.push('kube-scheduler');
   return failing;
 }
+
+/** Whether the node has a previous state that is worth rolling back to. */
+export const hasWorkingFiles = async (planned: PlannedNode): Promise<boolean> =>
+  (await replacesExistingFiles(planned, 'manifest')) && !onlyReplacesExpired(planned) && !onlyRestoresFiles(planned);
 
 /** A step that only replaces expired certificates. Rolling it back would not help. */
 const onlyReplacesExpired = ({ plan, expired }: PlannedNode): boolean =>
@@ -294,8 +294,8 @@ async function rollBackUnlessHarmful(
 }
 
 /** Reads only what can still change the resolution, because each request can fail. The other fields are false. */
-async function inspectUnwanted(
-  observer: Observer,
+export async function inspectUnwanted(
+  observer: Pick<Observer, 'cluster'>,
   planned: PlannedNode,
   isRolling: boolean,
   minorUpgrade: EtcdMinorUpgrade | undefined,

@@ -10,7 +10,7 @@ import { removeFiles } from '../../util/atomic-file.ts';
 import { BootstrapError } from '../../util/errors.ts';
 import { withSlowHint } from '../../util/timeouts.ts';
 import { clusterIdOf } from './bucket.ts';
-import { instanceOn, originText } from './instances.ts';
+import { type BackupOrigin, instanceOn, originText } from './instances.ts';
 import {
   type ApiSnapshotInput,
   noteFile,
@@ -25,7 +25,11 @@ import {
 } from './snapshot.ts';
 import { AUTOMATIC, FOLDER } from './snapshot-files.ts';
 
-const KEPT_SNAPSHOTS = 5;
+export const KEPT_SNAPSHOTS = 5;
+
+/** Where a node keeps a snapshot that is taken now. */
+export const automaticSnapshotPath = (origin: BackupOrigin): string =>
+  `${AUTOMATIC_SNAPSHOTS}/before-${originText(origin)}-${timeInName(Date.now())}.db`;
 
 /**
  * Takes an etcd snapshot before a change that could damage the data, and keeps the newest five.
@@ -82,11 +86,10 @@ async function saveInDirectory(run: Run, input: SnapshotInput | ApiSnapshotInput
 /** If the best member has no room for it, the next one is tried. */
 async function saveOnNode(run: Run, input: SnapshotInput): Promise<string> {
   const { connections, rendered } = input;
-  const origin = originText({
+  const path = automaticSnapshotPath({
     clusterId: clusterIdOf(rendered),
     instance: (await instanceOn(connections.controlPlane)) ?? '',
   });
-  const path = `${AUTOMATIC_SNAPSHOTS}/before-${origin}-${timeInName(Date.now())}.db`;
 
   for (let reports = await reportsOverSsh(input); ; ) {
     const source = sourceOf(reports);

@@ -1,7 +1,7 @@
 import { existsSync, readFileSync } from 'node:fs';
 import { subnetRejections } from '../../changes/network.ts';
 import { rejectAll } from '../../changes/reject-changes.ts';
-import { type NodeSettings, readSettings } from '../../changes/settings.ts';
+import { readSettings } from '../../changes/settings.ts';
 import {
   asProcessChange,
   type ComparedNode,
@@ -15,7 +15,6 @@ import { servedCertificate } from '../../clients/https-client.ts';
 import { ignoreProbeError, ProbeError } from '../../clients/probe-error.ts';
 import { type GenerationRecord, readApiRecord } from '../../health/state/generations.ts';
 import { type ApiView, lookThroughApi } from '../../health/state/through-api.ts';
-import { readManifest } from '../../kubernetes/api/manifest.ts';
 import { describeRestartRisks } from '../../kubernetes/kubelet/restart-risks.ts';
 import { CONTROL_PLANE_LIST } from '../../operation/directory/delivery-files.ts';
 import { markApplied } from '../../operation/directory/endpoints.ts';
@@ -28,25 +27,15 @@ import { retiredIn } from '../../pki/secrets/encryption.ts';
 import { openPkiStore, openPlainStore, type PkiStore } from '../../pki/store.ts';
 import { type ClusterTrust, isRemoved, originOf, readClusterTrust } from '../../pki/trust/retired.ts';
 import { certificatesIn, isIssuedBy } from '../../pki/x509/certificate.ts';
-import { factsIn } from '../../pki/x509/facts.ts';
 import { serverIn } from '../../render/credentials/kubeconfig.ts';
-import { MANIFESTS, PKI } from '../../render/layout.ts';
-import { MANIFEST_DIGEST } from '../../render/manifests/stamp.ts';
 import { nothingChanged } from '../../util/changed.ts';
 import { BootstrapError } from '../../util/errors.ts';
-import { textAt } from '../../util/json.ts';
 import { listed } from '../../util/text.ts';
 import { etcdNodesIn, kubeletVersionsIn } from '../apply/needs-apply.ts';
 import { olderCertificateRejections, outdatedTrustRejections } from './outdated.ts';
-import { type NodeReport, parseReports } from './reports.ts';
+import type { InstalledFiles } from './reports.ts';
 import { type DeliverySource, readList } from './source.ts';
-import { rejectStaleFiles } from './stale-files.ts';
-import {
-  invalidCertificateRejections,
-  isOldMember,
-  kubeletIdentityRejections,
-  oldQuorumRejections,
-} from './unusable.ts';
+import { invalidCertificateRejections, isOldMember, oldQuorumRejections } from './unusable.ts';
 
 export interface CopyRequest {
   readonly space: Workspace;
@@ -54,17 +43,7 @@ export interface CopyRequest {
   readonly kubeconfig: string;
   /** The nodes that get their files. */
   readonly chosen: readonly string[];
-  /** See `parseReports`. */
-  readonly reports: string;
-}
-
-/** A line for templates/node/delivery-wait.sh. */
-export interface AwaitedPod {
-  readonly node: string;
-  /** Of its manifest. */
-  readonly digest: string;
-  /** For a static pod that is not part of the control plane: `default/static-web-w1`. */
-  readonly name?: string;
+  readonly reports: ReadonlyMap<string, InstalledFiles>;
 }
 
 interface ApiFacts {
@@ -74,15 +53,11 @@ interface ApiFacts {
 
 /**
  * Checks that copying the files does not harm the cluster. It does not read the cluster file, which may differ from what is copied.
- * @returns the pods to wait for before the next node is changed
  * @throws BootstrapError `refused` for a change that copying cannot make; `unreachable` if a necessary report is missing
  */
-export async function checkCopy(run: Run, request: CopyRequest): Promise<readonly AwaitedPod[]> {
-  const { space, source, chosen } = request;
+export async function checkCopy(run: Run, request: CopyRequest): Promise<void> {
+  const { space, source, chosen, reports } = request;
   const store = openPkiStore(space.dir);
-  rejectStaleFiles(space, source, store, chosen);
-
-  const reports = parseReports(request.reports);
   const nodes = compareNodes(request, reports);
   const trust = readClusterTrust(openPlainStore(space.dir));
   const hasControlPlane = nodes.some(({ wanted }) => wanted.processes.size);
@@ -90,23 +65,24 @@ export async function checkCopy(run: Run, request: CopyRequest): Promise<readonl
   const api = answer instanceof ProbeError ? undefined : answer;
   rejectMissingReports(nodes, api);
 
+  const pods = [...reports.values()].flatMap((each) => each.pods);
   const comparison: FileComparison = {
     nodes,
     members: listMembers(nodes, api),
-    isInstalled: Boolean(api?.record.generations.length) || [...reports.values()].some((each) => each.hasWorkloads),
+    isInstalled: Boolean(api?.record.generations.length) || pods.some((uid) => uid.includes('-')),
     kubelets: api && kubeletVersionsIn(api.view),
     endpointAnswers: async () => api !== undefined,
     endpointHost: hasControlPlane ? serverIn(readFileSync(request.kubeconfig, 'utf8'))?.host : undefined,
     retired: new Set(retiredIn(store).map(({ provider }) => provider)),
   };
   // only kubelets that have run are protected from changes, so that a setting with which one never started can be corrected
-  const inUse = nodes.filter(({ node }) => reports.get(node)?.hasPods || api?.view.nodes.has(node.toLowerCase()));
+  const inUse = nodes.filter(({ node }) => reports.get(node)?.pods.length || api?.view.nodes.has(node.toLowerCase()));
   const ofChosen = new Map([...reports].filter(([node]) => chosen.includes(node)));
   const outdated = outdatedTrustRejections(source, store, nodes, api?.record);
   const old = nodes.map(({ node }) => node).filter((node) => isOldMember(reports.get(node), trust));
   const members = readList(source, CONTROL_PLANE_LIST);
   rejectAll([
-    ...(outdated.length ? outdated : certificateRejections(source, ofChosen, trust)),
+    ...(outdated.length ? outdated : certificateRejections(source, ofChosen)),
     ...oldQuorumRejections(members, old, chosen),
     ...(await findHarmfulChanges(comparison)),
     ...subnetRejections(asProcessChange(comparison), api && [...api.view.nodes.values()]),
@@ -117,28 +93,19 @@ export async function checkCopy(run: Run, request: CopyRequest): Promise<readonl
   for (const risk of describeRestartRisks(inUse)) run.warn(risk);
   if (answer instanceof ProbeError && nodes.some(({ now }) => now?.processes.size))
     run.warn(`only the files on the nodes were compared, because the API cannot be used: ${answer.seen}`);
-  else if (!api && nodes.some(({ isChosen, wanted }) => isChosen && wanted.processes.size))
-    run.note('the pods of an installation are not checked; `bootstrap apply --objects` waits for the API');
 
   markApplied(space);
   if (nodes.some(({ isChosen, wanted }) => isChosen && wanted.processes.size)) forgetInstalled(space);
-  // the first member with the current CA cannot become ready before the second has it, although their API still responds
-  if (old.length === members.length) return [];
-  return podsToAwait(nodes, reports, api, old);
 }
 
-function certificateRejections(source: DeliverySource, reports: ReadonlyMap<string, NodeReport>, trust: ClusterTrust) {
-  const older = olderCertificateRejections(source, reports);
-  const unusable = [...reports].flatMap(([node, report]) => [
-    ...invalidCertificateRejections(source, node, report),
-    ...kubeletIdentityRejections(source, node, report, trust),
-  ]);
-  return [...older, ...unusable];
-}
+const certificateRejections = (source: DeliverySource, reports: CopyRequest['reports']) => [
+  ...olderCertificateRejections(source, reports),
+  ...[...reports].flatMap(([node, report]) => invalidCertificateRejections(source, node, report)),
+];
 
 function compareNodes(
   { source, chosen }: CopyRequest,
-  reports: ReadonlyMap<string, NodeReport>,
+  reports: ReadonlyMap<string, InstalledFiles>,
 ): readonly ComparedNode[] {
   const controlPlane = readList(source, CONTROL_PLANE_LIST);
   return [...new Set([...controlPlane, ...chosen])].map((node) => ({
@@ -211,47 +178,15 @@ function rejectMissingReports(nodes: readonly ComparedNode[], api: ApiFacts | un
   );
   const needsAllReports = startsEtcd && !api;
   const missing = nodes.filter(({ now, isChosen }) => !now && (isChosen || needsAllReports));
-  if (!missing.length) return;
+  rejectUnreadable(missing.map(({ node }) => node));
+}
 
-  const message = `cannot read the files on ${listed(missing.map(({ node }) => node))}, so ${nothingChanged()}`;
-  throw new BootstrapError('unreachable', message, {
+/** @param updated the nodes that have got their files already */
+export function rejectUnreadable(nodes: readonly string[], updated: readonly string[] = []): void {
+  if (!nodes.length) return;
+
+  const done = updated.length ? `only ${listed(updated, 7)} got the files` : nothingChanged();
+  throw new BootstrapError('unreachable', `cannot read the files on ${listed(nodes)}, so ${done}`, {
     hint: 'check the connection. An installation needs all control-plane nodes, because any of them may already run the cluster',
   });
 }
-
-/** The pods that must be ready before the next node is changed. At its end, a recipe also waits for all pods that it has changed. */
-function podsToAwait(
-  nodes: readonly ComparedNode[],
-  reports: ReadonlyMap<string, NodeReport>,
-  api: ApiFacts | undefined,
-  old: readonly string[],
-): readonly AwaitedPod[] {
-  const isCutOff = (each: ComparedNode) => hasExpired(each) || old.includes(each.node);
-  const chosen = nodes.filter(({ isChosen, wanted }) => isChosen && wanted.processes.size);
-  // a new member is not awaited, because it becomes ready only after the others have their files
-  const running = chosen.filter(({ now }) => now?.processes.size);
-  // the same applies to members with expired certificates, or with those of a removed CA
-  const needsOthers = running.length < chosen.length || running.some(isCutOff);
-
-  // Without a restart, an API that is down will not come back. But a change that has failed on one node must not reach the next
-  const isUnconfirmed = ({ node }: ComparedNode) => Boolean(reports.get(node)?.changed.size);
-  const isAwaited = (each: ComparedNode) =>
-    restartsPods(each) ? !isCutOff(each) : isUnconfirmed(each) && !needsOthers && running.some(restartsPods);
-
-  return running
-    .filter((each) => api || isAwaited(each))
-    .flatMap(({ node, wanted }) =>
-      manifestsIn(wanted).map(([, content]) => ({
-        node,
-        digest: textAt(readManifest(content), 'metadata', 'annotations', MANIFEST_DIGEST),
-      })),
-    );
-}
-
-const manifestsIn = ({ contents }: NodeSettings) => [...contents].filter(([path]) => path.startsWith(`${MANIFESTS}/`));
-
-const restartsPods = ({ now, wanted }: ComparedNode): boolean =>
-  manifestsIn(wanted).some(([path, content]) => now?.contents.get(path)?.equals(content) === false);
-
-const hasExpired = ({ now }: ComparedNode): boolean =>
-  factsIn(now?.contents.get(`${PKI}/apiserver.crt`)?.toString()).some(({ notAfter }) => notAfter < Date.now());

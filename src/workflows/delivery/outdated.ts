@@ -8,7 +8,6 @@ import {
   outdatedDirectoryLines,
   recordInFiles,
 } from '../../health/state/generations.ts';
-import { generationsInScript } from '../../operation/directory/delivery-files.ts';
 import { findRenewed, judgeInstalled } from '../../pki/checks/newer.ts';
 import { AUTHORITY_PATHS } from '../../pki/inventory.ts';
 import { NODE_LEAVES } from '../../pki/pki.ts';
@@ -31,7 +30,7 @@ import { DELIVERY } from '../../publish/directory.ts';
 import { certificatePath } from '../../render/credentials/pki-files.ts';
 import { KUBELET_CONFIG, PKI } from '../../render/layout.ts';
 import { listed } from '../../util/text.ts';
-import type { NodeReport } from './reports.ts';
+import type { InstalledFiles } from './reports.ts';
 import type { DeliverySource } from './source.ts';
 import { renderedCertificates } from './stale-files.ts';
 
@@ -42,10 +41,9 @@ export function outdatedTrustRejections(
   nodes: readonly ComparedNode[],
   ofApi: GenerationRecord | undefined,
 ): readonly Rejection[] {
-  // without pki/generations, the scripts show what the files were rendered with
+  // without pki/generations, .delivery/ shows what the files were rendered with
   const stored = readGenerations(store.read(GENERATIONS)?.text ?? '');
-  const script = source.read(DELIVERY, `${nodes.find(({ isChosen }) => isChosen)?.node}.script`);
-  const generations = stored.length ? stored : generationsInScript(String(script));
+  const generations = stored.length ? stored : readGenerations(String(source.read(DELIVERY, GENERATIONS) ?? ''));
   const hasControlPlane = nodes.some(({ now }) => now?.processes.size);
   const ofNodes = nodes.flatMap(({ node, now }) => {
     // a wiped machine may still have the generations of its previous cluster
@@ -107,7 +105,7 @@ const CA_FILES = [...Object.values(AUTHORITY_PATHS).map((path) => `${path}-bundl
 /** Rejects certificates that would replace newer ones. */
 export function olderCertificateRejections(
   source: DeliverySource,
-  reports: ReadonlyMap<string, NodeReport>,
+  reports: ReadonlyMap<string, InstalledFiles>,
 ): readonly Rejection[] {
   const { renderCommand } = source;
   const getNewer = `copy pki/ from the directory that has renewed them (for example with \`git pull\`), and run \`${renderCommand}\``;

@@ -1,56 +1,81 @@
 import { type NodeSettings, readSettings } from '../../changes/settings.ts';
+import { KUBELET_OWN } from '../../health/certificates/inventory.ts';
+import { type NodeFacts, parseFacts } from '../../machines/node-facts.ts';
+import { type RecordLookup, recordsIn } from '../../machines/node-script.ts';
+import { unpackNodeFiles } from '../../machines/open-agent.ts';
 import { type Certificate, certificatesIn } from '../../pki/x509/certificate.ts';
 import { ADMIN_KUBECONFIG } from '../../render/node-files.ts';
 
-/** What a node has installed, according to `report` of templates/node/delivery.sh. */
-export interface NodeReport {
+/** The files and the state of a node that the checks before a delivery need. */
+export interface InstalledFiles {
   readonly settings: NodeSettings;
-  /** Also for admin.conf. The scripts of release 0.6.0 report only the CAs and the certificate of the API server. */
+  /** Also for admin.conf, and for the kubelet's own certificate. */
   certificatesIn(path: string): readonly Certificate[];
-  /** The time on the node, in milliseconds since 1970. The scripts of release 0.7.0 do not report it, so it is this machine's. */
+  /** The time on the node, in milliseconds since 1970. */
   readonly clock: number;
-  /** The manifests that this delivery changes, and those whose pods an earlier one has not seen ready. */
-  readonly changed: ReadonlySet<string>;
-  /** Its kubelet has run pods, including static ones. */
-  readonly hasPods: boolean;
-  /** Its kubelet has run pods from the API. */
-  readonly hasWorkloads: boolean;
+  /** The UIDs of the pods that its kubelet has run. Only those from the API have dashes. */
+  readonly pods: readonly string[];
 }
 
-/** Parses the input of templates/node/delivery-check.sh. Nodes whose report has failed are left out. */
-export function parseReports(text: string): ReadonlyMap<string, NodeReport> {
+/** What `bootstrap` remembers during a delivery. It is part of the script of each node, whose report returns it. */
+export interface Progress {
+  /** Of the locks. */
+  readonly token: string;
+  readonly timeout?: string | undefined;
+  /** The nodes that have had their turn. */
+  readonly updated: readonly string[];
+  /** The warnings were shown. */
+  readonly isChecked?: boolean;
+  readonly hasSnapshot?: boolean;
+  /** The last report has allowed no decision. */
+  readonly wasIncomplete?: boolean;
+  /** Since when the next node has waited for the rest of the cluster, in milliseconds since 1970. */
+  readonly waitingSince?: number | undefined;
+}
+
+/** The output of `report` in templates/delivery/steps.sh. */
+export interface NodeReport extends InstalledFiles {
+  readonly progress: Progress;
+  /** The directory that receives the changed files. */
+  readonly inbox: string;
+  readonly facts: NodeFacts;
+  readonly contents: ReadonlyMap<string, Buffer>;
+  readonly kubeletIdentity: string;
+  /** When a file was last changed, by the node's clock. */
+  modifiedAt(path: string): number;
+  /** The output of the verbs `processes` and `requests`. */
+  readonly records: RecordLookup;
+}
+
+/** Parses the reports of several nodes. Incomplete ones are left out. */
+export async function parseReports(text: string): Promise<ReadonlyMap<string, NodeReport>> {
   const reports = new Map<string, NodeReport>();
-  let lines: string[][] = [];
-
-  for (const line of text.split(/\r?\n/)) {
-    const words = line.split(' ');
-    const [kind, node = '', exitStatus] = words;
-    // lines are collected until `end NODE EXIT_STATUS` says which node they belong to
-    if (kind !== 'end') {
-      lines.push(words);
-      continue;
-    }
-
-    if (exitStatus === '0') reports.set(node, reportOf(lines));
-    lines = [];
+  for (const part of text.replaceAll('\r', '').split(/^(?=report )/m)) {
+    const sections = new Map(part.split('\n').map((line) => [line.split(' ', 1)[0], line.replace(/^\S* ?/, '')]));
+    const read = (name: string) => Buffer.from(sections.get(name) ?? '', 'base64');
+    if (sections.has('end') && String(read('facts')).endsWith('\nend\n'))
+      reports.set(sections.get('report') ?? '', await reportOf(read));
   }
   return reports;
 }
 
-/** @param lines `file BASE64 PATH`, `admin BASE64`, `clock SECONDS`, `changed PATH` and `pod UID`, as words */
-function reportOf(lines: readonly (readonly string[])[]): NodeReport {
-  const valuesOf = (wanted: string) => lines.filter(([kind]) => kind === wanted).map((words) => words.slice(1));
-  const files = new Map(valuesOf('file').map(([data = '', ...path]) => [path.join(' '), Buffer.from(data, 'base64')]));
-  const admin = Buffer.from(valuesOf('admin').flat().join(''), 'base64');
-  const pods = valuesOf('pod').flat();
+async function reportOf(read: (section: string) => Buffer): Promise<NodeReport> {
+  const facts = parseFacts(String(read('facts')));
+  const contents = await unpackNodeFiles(read('files'));
+  const withCertificates = new Map([...contents, [ADMIN_KUBECONFIG, read('admin')], [KUBELET_OWN, read('identity')]]);
+  const times = String(read('modified')).split('\n');
 
   return {
-    settings: readSettings((path) => files.get(path)),
-    certificatesIn: (path) => certificatesIn(String((path === ADMIN_KUBECONFIG ? admin : files.get(path)) ?? '')),
-    clock: Number(valuesOf('clock')[0]?.[0]) * 1000 || Date.now(),
-    changed: new Set(valuesOf('changed').map((path) => path.join(' '))),
-    hasPods: pods.length > 0,
-    // only pods from the API have dashes in their UIDs
-    hasWorkloads: pods.some((uid) => uid.includes('-')),
+    progress: JSON.parse(String(read('progress'))),
+    inbox: String(read('inbox')),
+    facts,
+    clock: facts.clock,
+    contents,
+    settings: readSettings((path) => contents.get(path)),
+    certificatesIn: (path) => certificatesIn(String(withCertificates.get(path) ?? '')),
+    kubeletIdentity: String(read('identity')),
+    modifiedAt: (path) => 1000 * Number.parseInt(times.find((line) => line.endsWith(`\t.${path}`)) ?? '0', 10),
+    pods: String(read('pods')).match(/^[\w-]+$/gm) ?? [],
+    records: recordsIn(`${read('processes')}${read('responses')}`),
   };
 }

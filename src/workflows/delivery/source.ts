@@ -1,5 +1,6 @@
 import { existsSync } from 'node:fs';
 import { join } from 'node:path';
+import { makeNodeFiles, type NodeFiles } from '../../node-files/node-files.ts';
 import { CONTROL_PLANE_LIST } from '../../operation/directory/delivery-files.ts';
 import type { Workspace } from '../../operation/load-cluster.ts';
 import { DELIVERY, recordedDigests, renderedFile } from '../../publish/directory.ts';
@@ -47,14 +48,21 @@ export const sourceInMemory = (files: ReadonlyMap<string, Buffer>): DeliverySour
   isAsRendered: () => true,
 });
 
-/**
- * Reads a list in `.delivery/`, such as `cp1.files`.
- * @throws BootstrapError `usage` if it does not exist
- */
-export function readList(source: DeliverySource, name: string): readonly string[] {
-  const list = source.read(DELIVERY, name);
-  if (list) return String(list).split('\n').filter(Boolean);
+/** @throws BootstrapError `usage` if `.delivery/` lacks the file */
+function readText(source: DeliverySource, name: string): string {
+  const content = source.read(DELIVERY, name);
+  if (content) return String(content);
   throw new BootstrapError('usage', `${source.shown}${DELIVERY}/${name} does not exist`, {
     hint: `check the names of the nodes, and run \`${source.renderCommand}\``,
   });
+}
+
+export const readList = (source: DeliverySource, name: string): readonly string[] =>
+  readText(source, name).split(/\s+/).filter(Boolean);
+
+/** The files of a node. One that is missing has no content; `rejectStaleFiles` reports it. */
+export function readFileSet(source: DeliverySource, node: string): NodeFiles {
+  const { directories, files }: NodeFiles = JSON.parse(readText(source, `${node}.json`));
+  const withContents = files.map((file) => ({ ...file, content: source.read(node, file.path) ?? Buffer.alloc(0) }));
+  return makeNodeFiles(node, directories, withContents);
 }

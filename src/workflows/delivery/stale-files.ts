@@ -1,12 +1,12 @@
 import { join } from 'node:path';
 import { isDeepStrictEqual } from 'node:util';
 import { isOfPki } from '../../changes/renewal.ts';
-import { COPY_OF, generationsLine } from '../../operation/directory/delivery-files.ts';
+import { COPY_OF, generationsIn } from '../../operation/directory/delivery-files.ts';
 import type { Workspace } from '../../operation/load-cluster.ts';
 import { AUTHORITY_PATHS } from '../../pki/inventory.ts';
 import { NODE_LEAVES } from '../../pki/pki.ts';
 import { GENERATIONS } from '../../pki/records/generation.ts';
-import type { PkiStore } from '../../pki/store.ts';
+import { openPkiStore, type PkiStore } from '../../pki/store.ts';
 import { trustedIn } from '../../pki/trust/retired.ts';
 import { type Certificate, certificatesIn } from '../../pki/x509/certificate.ts';
 import { pemBlocks, unlessDamaged } from '../../pki/x509/pem-blocks.ts';
@@ -17,30 +17,28 @@ import { ADMIN_KUBECONFIG } from '../../render/node-files.ts';
 import { nothingChanged } from '../../util/changed.ts';
 import { BootstrapError } from '../../util/errors.ts';
 import { listed } from '../../util/text.ts';
-import { type DeliverySource, readList } from './source.ts';
+import { type DeliverySource, readFileSet } from './source.ts';
 
 /**
  * Rejects files that were not rendered from the present `pki/`: it was pulled or restored afterwards, a command was killed, or a file was
  * lost or damaged. Also rejects an outdated directory of `render --out`.
  * @throws BootstrapError `refused`
  */
-export function rejectStaleFiles(space: Workspace, source: DeliverySource, store: PkiStore, nodes: readonly string[]) {
+export function rejectStaleFiles(space: Workspace, source: DeliverySource, nodes: readonly string[]): void {
+  const store = openPkiStore(space.dir);
   const hint = `run \`${source.renderCommand}\`, and repeat the delivery`;
   if (isOutdatedCopy(space, source)) {
     const message = `nodes/ has changed since ${source.shown} was written, so ${nothingChanged()}`;
     throw new BootstrapError('refused', message, { hint });
   }
 
-  const generations = store.read(GENERATIONS) ? generationsLine(space) : '';
   const stale = nodes.flatMap((node) => {
-    const paths = [...readList(source, `${node}.files`), ...readList(source, `${node}.manifests`)];
-    const files = paths.filter((path) => !isCurrent(source, store, node, path)).map((path) => node + path);
-
-    // the generations also cover the keys that encrypt Secrets. The scripts of release 0.6.0 have none
-    const script = String(source.read(DELIVERY, `${node}.script`));
-    const isOfOtherKeys = /^generations=/m.test(script) && !script.includes(generations);
-    return isOfOtherKeys && !files.length ? [`${DELIVERY}/${node}.script`] : files;
+    const { files } = readFileSet(source, node);
+    return files.filter(({ path }) => !isCurrent(source, store, node, path)).map(({ path }) => node + path);
   });
+  // the generations also cover the keys that encrypt Secrets
+  const isOfOtherKeys = store.read(GENERATIONS) && generationsIn(space) !== String(source.read(DELIVERY, GENERATIONS));
+  if (isOfOtherKeys && !stale.length) stale.push(`${DELIVERY}/${GENERATIONS}`);
   if (!stale.length) return;
 
   const message = `${source.shown} does not match pki/, so ${nothingChanged()}: ${listed(stale, 3)}`;

@@ -1,13 +1,12 @@
 import type { Rejection } from '../../changes/rejection.ts';
 import { findUntrusted, type Held, hasOldMember, heldInFiles } from '../../health/certificates/held.ts';
-import { certificateName, KUBELET_OWN } from '../../health/certificates/inventory.ts';
+import { certificateName } from '../../health/certificates/inventory.ts';
 import { quorumOf } from '../../health/etcd/quorum.ts';
 import { lifeState } from '../../pki/checks/life.ts';
 import type { ClusterTrust } from '../../pki/trust/retired.ts';
 import { hasCertificate } from '../../pki/x509/certificate.ts';
-import { KUBELET_CLIENT_CERTIFICATE, PKI } from '../../render/layout.ts';
 import { isoSeconds, listed } from '../../util/text.ts';
-import type { NodeReport } from './reports.ts';
+import type { InstalledFiles } from './reports.ts';
 import type { DeliverySource } from './source.ts';
 import { renderedCertificates } from './stale-files.ts';
 
@@ -20,7 +19,7 @@ const heldInSource = (source: DeliverySource, node: string): readonly Held[] =>
 export function invalidCertificateRejections(
   source: DeliverySource,
   node: string,
-  { clock, certificatesIn }: NodeReport,
+  { clock, certificatesIn }: InstalledFiles,
 ): readonly Rejection[] {
   // a bundle may list a CA that is not in use
   const added = heldInSource(source, node).filter(
@@ -43,31 +42,8 @@ export function invalidCertificateRejections(
   });
 }
 
-/**
- * Finds a kubelet whose own client certificate is from a CA that the delivered files do not trust. It prefers that to the delivered one.
- * If the node has missed an entire rotation, this is reported only after the copy: before, the kubelet would restart with an old certificate.
- */
-export function kubeletIdentityRejections(
-  source: DeliverySource,
-  node: string,
-  report: NodeReport,
-  trust: ClusterTrust,
-): readonly Rejection[] {
-  const trusted = renderedCertificates('', source.read(node, `${PKI}/ca-bundle.crt`));
-  if (!trusted.length) return [];
-
-  const delivered = { retired: [], unrecordedUntil: 0, ...trust.get('kubernetes'), trusted };
-  const untrusted = findUntrusted(heldInFiles(report.certificatesIn), new Map([['kubernetes', delivered]]));
-  const isUntrusted = (path: string) => untrusted.some(({ place }) => place === path);
-  if (!isUntrusted(KUBELET_OWN) || isUntrusted(KUBELET_CLIENT_CERTIFICATE)) return [];
-
-  const what = `the kubelet of ${node} uses ${KUBELET_OWN}, which is from a CA that these files do not trust`;
-  const way = `run \`rm ${KUBELET_OWN} && systemctl restart kubelet\` on ${node}, and repeat the delivery`;
-  return [{ field: 'pki/', what, way }];
-}
-
 /** Whether the etcd member of this node is from before a rotation of its CA. */
-export const isOldMember = (report: NodeReport | undefined, trust: ClusterTrust): boolean =>
+export const isOldMember = (report: InstalledFiles | undefined, trust: ClusterTrust): boolean =>
   report !== undefined && hasOldMember(findUntrusted(heldInFiles(report.certificatesIn), trust));
 
 /** Old members that have had their own quorum must get the current CA together, and must not meet members with other data. */

@@ -1,6 +1,5 @@
 import { summarizeRejections } from '../../changes/reject-changes.ts';
-import type { Rejection } from '../../changes/rejection.ts';
-import { type FileComparison, findMachineSteps } from '../../changes/without-apply.ts';
+import { findMachineSteps } from '../../changes/without-apply.ts';
 import { describeRestartRisks } from '../../kubernetes/kubelet/restart-risks.ts';
 import type { RenderedCluster } from '../../operation/cluster-directory.ts';
 import {
@@ -15,7 +14,6 @@ import {
 } from '../../operation/directory/installed-settings.ts';
 import { KUBELET_CONFIG, KUBELET_DROP_IN } from '../../render/layout.ts';
 import { type Diagnostic, warning } from '../../util/errors.ts';
-import { listed } from '../../util/text.ts';
 
 /** Warns of changes since the last rendering that copying `nodes/` cannot make on a running cluster. */
 export async function warnOfCopying(source: RenderedCluster): Promise<readonly Diagnostic[]> {
@@ -30,8 +28,6 @@ export async function warnOfCopying(source: RenderedCluster): Promise<readonly D
     ...(await findClusterObstacles(source, comparison, previous.objects)),
     ...findMachineSteps(comparison),
   ];
-  // a rejected containerd change needs no second warning about its restart
-  if (!found.some(({ field }) => field === 'spec.containerd')) found.push(...containerdRestarts(source, comparison));
   return summarizeRejections(found).map((text) => asWarning('copying files', text));
 }
 
@@ -71,18 +67,3 @@ const hasChanges = ({ loaded, rendered }: RenderedCluster): boolean =>
 
 const asWarning = (means: string, text: string, hint?: string): Diagnostic =>
   warning(`if the cluster is running, ${means} cannot change ${text}`, hint);
-
-/** New settings of containerd need a restart. Copying them does no harm, so this is only a warning, and `checkCopy` accepts them. */
-function containerdRestarts({ rendered }: RenderedCluster, { nodes }: FileComparison): readonly Rejection[] {
-  const rewritten = rendered.nodes.changes.filter(({ before, after }) => after && !before?.equals(after));
-  const paths = new Set(rewritten.map(({ path }) => path));
-  const existing = new Set(nodes.filter(({ now }) => now?.contents.size).map(({ node }) => node));
-  const names = rendered.placed
-    .filter(({ node, files }) => files.some(({ path, effect }) => effect.kind === 'runtime' && paths.has(node + path)))
-    .map(({ node }) => node)
-    .filter((node) => existing.has(node));
-  if (!names.length) return [];
-
-  const what = `containerd on ${listed(names)} would keep running with the old ones`;
-  return [{ field: 'the settings of containerd', what, way: 'run `bootstrap apply`, which restarts and checks it' }];
-}

@@ -90,7 +90,7 @@ add_staged() {
 copy_unsent() {
   local unsent place
   unsent=$STAGING/files$2
-  [ -n "$CURRENT" ] && [ ! -e "$unsent" ] || return 1
+  [ ! -e "$unsent" ] || return 1
   for place in "$ROOT$2" "$STATE/revisions/$CURRENT/files$2"; do
     [ -f "$place" ] && [ "$(sha256sum <"$place")" = "$1  -" ] || continue
     try mkdir -p -- "${unsent%/*}" && try cp -- "$place" "$unsent" ||

@@ -75,10 +75,13 @@ set_deadline() {
   put "$TX/deadline" "$BOOT $((Uptime + TX_CONFIRM))"
 }
 
-# Starts, restarts or stops the timer of spec.etcd.backup if its files have changed.
+# Starts, restarts or stops the timer of spec.etcd.backup if its files have changed, or were copied before the first revision.
 schedule_backup() {
   local place
-  case $CHANGES in *"$TAB/etc/systemd/system/bootstrap-backup."*) ;; *) return 0 ;; esac
+  case $CHANGES in
+    *"$TAB/etc/systemd/system/bootstrap-backup."*) ;;
+    *) [ -z "$CURRENT" ] && [ -f "$UNITS/bootstrap-backup.timer" ] || return 0 ;;
+  esac
   find_tool systemctl || return 0
   if [ -f "$UNITS/bootstrap-backup.timer" ]; then
     # waiting would block the boot

@@ -9,6 +9,7 @@ import { emptyDir, filesOf, snapshot } from '../../support/cli.ts';
 import { companyPki } from '../../support/company-ca.ts';
 import { offlineCluster } from '../../support/offline-cluster.ts';
 import { needTool } from '../../support/tools.ts';
+import { reportsIn } from '../../workflows/delivery/copies.ts';
 
 const PKI = '/etc/kubernetes/pki';
 const withOpenSsl = test.runIf(needTool('openssl'));
@@ -147,7 +148,7 @@ withOpenSsl(
     const checkRecipe = () =>
       checkCopy({ warn() {}, note() {} } as never, {
         ...{ space, source: sourceOnDisk(space), kubeconfig: join(dir, 'super-admin.conf'), chosen: ['cp1'] },
-        reports: [...installed, 'pod 0', 'end cp1 0'].join('\n'),
+        reports: reportsIn([...installed, 'pod 0', 'end cp1 0'].join('\n')),
       });
     company.issue('root');
     company.issue('public', { by: 'root', extensions: ['subjectAltName=DNS:localhost'] });

@@ -1,7 +1,6 @@
 import { existsSync, mkdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { describe, expect, test } from 'vitest';
-import { read } from '../../support/manual.ts';
 import { bootstrap } from '../support/bootstrap.ts';
 import { servedCertificate } from '../support/certificates.ts';
 import { edit, must, NAMES, NODE_ADDRESSES, newHosts, toggleLogLevel } from '../support/cluster.ts';
@@ -15,9 +14,8 @@ import { until } from '../support/until.ts';
 
 const BIN = join(HOME, 'recipes');
 
-/** Saves the playbook of release 0.6.0, and lets ssh find the nodes by their names. */
-function saveRecipes(): void {
-  writeFileSync(join(CLUSTER, 'deliver.yaml'), read('test/compat/recipes-0.6.0/deliver.yaml.txt'));
+/** Lets ssh find the nodes by their names. */
+function nameHosts(): void {
   mkdirSync(BIN, { recursive: true });
   writeFileSync(
     join(BIN, 'config'),
@@ -48,16 +46,12 @@ const RECIPES = [
   ['zx', `${ROOT}node_modules/.bin/zx nodes/.delivery/deliver.mjs --via 'ssh root@{}' files cp1 cp2 cp3`],
 ] as const;
 
-describe.each(RECIPES)('the recipe for %s', { timeout: 20 * 60_000 }, (_, command) => {
+describe.each(RECIPES)('the script for %s', { timeout: 20 * 60_000 }, (_, command) => {
   const deliver = () => run(command);
 
   test('installs a cluster', async () => {
     await newHosts();
-    saveRecipes();
-    // never ready, which must not stop a delivery
-    const spec = { hostNetwork: true, containers: [{ name: 'idle', image: 'missing:1', imagePullPolicy: 'Never' }] };
-    const manifest = { apiVersion: 'v1', kind: 'Pod', metadata: { name: 'idle' }, spec };
-    edit({ 'spec.staticPods': [{ manifest, nodes: ['cp1'] }] });
+    nameHosts();
     must(await bootstrap('render'));
     // like a copy from git or an archive
     await asUser(CLUSTER, 'find nodes -type d -exec chmod 750 {} + -o -exec chmod 644 {} +');
@@ -103,7 +97,7 @@ describe.each(RECIPES)('the recipe for %s', { timeout: 20 * 60_000 }, (_, comman
 describe('a running cluster with one node', { timeout: 20 * 60_000 }, () => {
   test('grows to three nodes in its cluster file, and render warns', async () => {
     await newHosts();
-    saveRecipes();
+    nameHosts();
     const nodes = NAMES.map((name) => ({ name, addresses: [NODE_ADDRESSES[name]] }));
     for (const name of ['pki', 'nodes', 'admin.conf', 'super-admin.conf'])
       rmSync(join(CLUSTER, name), { recursive: true });
@@ -119,14 +113,10 @@ describe('a running cluster with one node', { timeout: 20 * 60_000 }, () => {
     expect(planned).toMatchObject({ status: 2, stderr: expect.stringContaining(SPLIT) });
   });
 
-  test.each([...RECIPES, ['Ansible of release 0.6.0', `${ANSIBLE} deliver.yaml`] as const])(
-    'is not split by the recipe for %s',
-    async (_, command) => {
-      const installed = () => Promise.all(NAMES.map((node) => inHost(node, 'cat /etc/kubernetes/manifests/* | cksum')));
-      const before = await installed();
-      for (const each of [command, command.replace(/cp1[ ,]/, '')])
-        expect(await run(`! ${each} 2>&1`)).toContain(SPLIT);
-      expect(await installed()).toEqual(before);
-    },
-  );
+  test.each(RECIPES)('is not split by the script for %s', async (_, command) => {
+    const installed = () => Promise.all(NAMES.map((node) => inHost(node, 'cat /etc/kubernetes/manifests/* | cksum')));
+    const before = await installed();
+    for (const each of [command, command.replace(/cp1[ ,]/, '')]) expect(await run(`! ${each} 2>&1`)).toContain(SPLIT);
+    expect(await installed()).toEqual(before);
+  });
 });

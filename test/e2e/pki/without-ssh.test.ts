@@ -23,7 +23,7 @@ const ROTATE_CAS = ['certs', 'rotate-ca', 'all', '--settle', '15s'];
 const ROTATE_KEY = ['certs', 'rotate-sa-key', '--tokens-last', '0s'];
 
 /** The script reaches the hosts through their consoles. */
-const DELIVER = `${ROOT}node_modules/.bin/zx ${ROOT}docs/deploy/deliver.mjs --via '${RIG_SCRIPTS}/rig exec {}'`;
+const DELIVER = `${ROOT}node_modules/.bin/zx ${ROOT}templates/delivery/deliver.mjs --via '${RIG_SCRIPTS}/rig exec {}'`;
 
 async function install(nodes: readonly string[]) {
   await asUser(CLUSTER, `${DELIVER} files ${nodes.join(' ')}`);
@@ -57,7 +57,8 @@ async function expectRejection(command: readonly string[], reason: RegExp) {
 }
 
 const restartsScheduler = ({ nodes, text }: DeliveryStep) => nodes.includes('cp3') && text.includes('second-scheduler');
-const isForWorker = ({ nodes }: DeliveryStep) => nodes.includes('w1');
+const isApproval = ({ text }: DeliveryStep) => text.includes('approved');
+const isForWorker = ({ nodes, targets }: DeliveryStep) => [...nodes, ...targets].includes('w1');
 
 describe('a cluster whose files the user delivers', { timeout: 40 * 60_000 }, () => {
   test('is installed with the zx script', async () => {
@@ -95,17 +96,12 @@ describe('a cluster whose files the user delivers', { timeout: 40 * 60_000 }, ()
       const issue = await next(ROTATE_CAS);
       expect(issue.unverified.join()).not.toContain('respond');
       await expectRejection(ROTATE_CAS, /still has the certificate of the previous phase/);
-      await follow(
-        issue.steps.filter((step) => !restartsScheduler(step) && (!isForWorker(step) || step.action !== 'remove')),
-      );
+      await follow(issue.steps.filter((step) => !restartsScheduler(step) && !isForWorker(step) && !isApproval(step)));
       await expectRejection(
         ROTATE_CAS,
         /Node w1: the serving certificate .* old CA.* static pod second-scheduler on cp3: has not restarted/,
       );
-      await expectRejection(ROTATE_CAS, /Node w1: the client certificate of its kubelet was issued by the old CA/);
-      await follow(
-        issue.steps.filter((step) => isForWorker(step) || restartsScheduler(step) || step.text.includes('approved')),
-      );
+      await follow(issue.steps.filter((step) => isForWorker(step) || restartsScheduler(step) || isApproval(step)));
 
       const distrust = await next(ROTATE_CAS);
       await expectRejection(ROTATE_CAS, /apiserver of cp1: still trusts the removed CA kubernetes/);
@@ -130,13 +126,8 @@ describe('a cluster whose files the user delivers', { timeout: 40 * 60_000 }, ()
     const trust = await next(ROTATE_KEY);
     await expectRejection(ROTATE_KEY, /does not have the sa.pub of this phase/);
     await follow(trust.steps);
-    const { steps } = await next(ROTATE_KEY);
-    await follow(
-      steps.slice(
-        0,
-        steps.findIndex(({ nodes }) => nodes.includes('cp2')),
-      ),
-    );
+    await next(ROTATE_KEY);
+    await asUser(CLUSTER, `${DELIVER} files cp1`);
     edit({ 'spec.ssh': sshToRig() });
     must(await bootstrap(...ROTATE_KEY, '--apply', '--yes', '--restart-workloads'));
     expect(existsSync(join(CLUSTER, 'pki/rotation.json'))).toBe(false);

@@ -58,7 +58,7 @@ test('the steps of a phase restart the pods that mount its files, and renew requ
   const restarted = (steps: DeliveryStep[]) => steps.flatMap(({ text }) => /static pod (\w+)/.exec(text)?.[1] ?? []);
   const renewed = (steps: DeliveryStep[]) =>
     steps
-      .filter(({ files }) => files.includes('/var/lib/kubelet/pki/kubelet-server-current.pem'))
+      .filter(({ commands }) => commands.includes('rm -f /var/lib/kubelet/pki/kubelet-server-current.pem'))
       .flatMap(({ nodes }) => nodes);
   const phases = [json(...NEXT).steps, json(...NEXT).steps];
   expect(phases.map(restarted)).toEqual([

@@ -2,8 +2,7 @@ import { copyFileSync, cpSync, readFileSync, renameSync } from 'node:fs';
 import { dirname, join } from 'node:path';
 import { expect, test } from 'vitest';
 import { AUTHENTICATION_PATH } from '../../../src/health/certificates/held.ts';
-import type { DeliveryStep } from '../../../src/workflows/rotation/manual/steps.ts';
-import { bootstrap, emptyDir } from '../../support/cli.ts';
+import { bootstrap, emptyDir, filesOf } from '../../support/cli.ts';
 import { done, HAS_TOOLS } from '../../support/rollout-faults.ts';
 import { now, rotate } from '../../support/rotation.ts';
 import { madeAuthority } from '../../workflows/rotation/authorities.ts';
@@ -13,16 +12,17 @@ import { eventually, startWorld, type World } from '../../world/world.ts';
 // @module-tag slow: 70 s
 const COMMAND = ['rotate-ca', 'etcd,front-proxy'];
 
-/** @returns all steps of the phase */
-function copyFilesOfPhase(world: World): readonly DeliveryStep[] {
-  const { root } = world.node('cp1');
-  const { steps } = JSON.parse(bootstrap(world.dir, 'certs', 'rotate-ca', '--status', '-o', 'json').stdout);
-  for (const path of steps.flatMap(({ action, files }: DeliveryStep) => (action === 'copy' ? files : []))) {
-    const hidden = join(root, dirname(path), '.new');
-    copyFileSync(join(world.dir, 'nodes/cp1', path), hidden);
-    renameSync(hidden, join(root, path));
+/** Copies the changed files as a user's own tool would: without a revision, and without a restart of the kubelet. */
+function copyFilesOfPhase(world: World): void {
+  const node = world.node('cp1');
+  const rendered = join(world.dir, 'nodes/cp1');
+  const isManifest = (path: string) => Number(path.includes('/manifests/'));
+  for (const path of filesOf(rendered).toSorted((a, b) => isManifest(a) - isManifest(b))) {
+    if (node.read(path) === readFileSync(join(rendered, path), 'utf8')) continue;
+    const hidden = join(node.root, dirname(path), '.new');
+    copyFileSync(join(rendered, path), hidden);
+    renameSync(hidden, join(node.root, path));
   }
-  return steps;
 }
 
 test.runIf(HAS_TOOLS)('a rotation keeps the CA that a user has added to the API', { timeout: 600_000 }, async () => {
@@ -37,7 +37,8 @@ test.runIf(HAS_TOOLS)('a rotation keeps the CA that a user has added to the API'
   const next = () => bootstrap(world.dir, 'certs', 'rotate-ca', 'front-proxy', '--next-phase', '--yes').status === 0;
   for (const phase of ['trust', 'issue', 'distrust']) {
     await eventually(`the phase ${phase} begins`, next);
-    expect(JSON.stringify(copyFilesOfPhase(world))).not.toContain('delete configmap');
+    copyFilesOfPhase(world);
+    expect(bootstrap(world.dir, 'certs', 'rotate-ca', '--status').stdout).not.toContain('delete configmap');
     await eventually('the record', () => bootstrap(world.dir, 'apply', '--objects', '--yes').status === 0);
   }
   await eventually('the end of the rotation', next);

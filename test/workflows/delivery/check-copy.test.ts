@@ -3,9 +3,6 @@ import { createServer } from 'node:https';
 import { join } from 'node:path';
 import { setTimeout } from 'node:timers/promises';
 import { afterEach, describe, expect, onTestFinished, test, vi } from 'vitest';
-import { workspace } from '../../../src/cli/workspace.ts';
-import { checkCopy } from '../../../src/workflows/delivery/check-copy.ts';
-import { sourceOnDisk } from '../../../src/workflows/delivery/source.ts';
 import { emptyDir } from '../../support/cli.ts';
 import { companyPki } from '../../support/company-ca.ts';
 import { needTool } from '../../support/tools.ts';
@@ -221,31 +218,4 @@ describe('the check accepts', () => {
       expect(readFileSync(join(job, trusted), 'utf8').match(/BEGIN/g)).toHaveLength(1);
     },
   );
-});
-
-describe('without an API, a recipe waits between nodes', () => {
-  const nodes = [1, 2, 3].map((i) => ({ name: `cp${i}`, addresses: [`192.0.2.1${i}`] }));
-  const UNCONFIRMED = 'changed /etc/kubernetes/manifests/etcd.yaml\n';
-
-  async function awaited(dir: string, reports: readonly string[]) {
-    const space = workspace({ dir });
-    const chosen = nodes.map(({ name }) => name);
-    const request = { space, source: sourceOnDisk(space), kubeconfig: join(dir, 'super-admin.conf'), chosen };
-    const pods = await checkCopy({ warn() {}, note() {} } as never, { ...request, reports: reports.join('\n') });
-    return [...new Set(pods.map(({ node }) => node))];
-  }
-
-  test('for the node on which a change has failed', async () => {
-    const { ann, job, run } = await copies({ nodes });
-    await run(ann, 'render --set spec.scheduler.extraArgs.v=3');
-    const reports = [UNCONFIRMED + reportOf(ann), reportOf(job, 'cp2'), reportOf(job, 'cp3')];
-    expect(await awaited(ann, reports)).toEqual(['cp1', 'cp2', 'cp3']);
-  });
-
-  test('but not while the others need new certificates', async () => {
-    const { ann, job, onDay, run } = await copies({ nodes });
-    onDay(400);
-    await run(ann, 'render --set spec.scheduler.extraArgs.v=3');
-    expect(await awaited(ann, [UNCONFIRMED + reportOf(ann), reportOf(job, 'cp2'), reportOf(job, 'cp3')])).toEqual([]);
-  });
 });

@@ -1,10 +1,15 @@
 import { cpSync, existsSync, readFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { expect, vi } from 'vitest';
+import { readSettings } from '../../../src/changes/settings.ts';
 import { workspace } from '../../../src/cli/workspace.ts';
+import { certificatesIn } from '../../../src/pki/x509/certificate.ts';
+import { ADMIN_KUBECONFIG } from '../../../src/render/node-files.ts';
 import { BootstrapError } from '../../../src/util/errors.ts';
 import { checkCopy } from '../../../src/workflows/delivery/check-copy.ts';
+import type { InstalledFiles } from '../../../src/workflows/delivery/reports.ts';
 import { sourceOnDisk } from '../../../src/workflows/delivery/source.ts';
+import { rejectStaleFiles } from '../../../src/workflows/delivery/stale-files.ts';
 import { bootstrapHere, emptyDir, filesOf } from '../../support/cli.ts';
 import { offlineCluster } from '../../support/offline-cluster.ts';
 
@@ -31,13 +36,31 @@ export function reportOf(dir: string, node = 'cp1'): string {
   return [...files, `admin ${admin?.[1] ?? ''}`, `end ${node} 0`].join('\n');
 }
 
+/** @param text lines `file BASE64 PATH`, `admin BASE64`, `clock SECONDS` and `pod UID`, and after those of each node `end NODE 0` */
+export function reportsIn(text: string): ReadonlyMap<string, InstalledFiles> {
+  const ofNodes = [...text.matchAll(/(.*?)^end (\S+) 0/gms)].map(([, lines = '', node = '']) => {
+    const valuesOf = (kind: string) => [...lines.matchAll(new RegExp(`^${kind} (\\S*) ?(.*)`, 'gm'))];
+    const files = new Map(valuesOf('file').map(([, data = '', path]) => [path, Buffer.from(data, 'base64')]));
+    files.set(ADMIN_KUBECONFIG, Buffer.from(valuesOf('admin')[0]?.[1] ?? '', 'base64'));
+    const report: InstalledFiles = {
+      settings: readSettings((path) => files.get(path)),
+      certificatesIn: (path) => certificatesIn(String(files.get(path) ?? '')),
+      clock: Number(valuesOf('clock')[0]?.[1]) * 1000 || Date.now(),
+      pods: valuesOf('pod').map(([, uid = '']) => uid),
+    };
+    return [node, report] as const;
+  });
+  return new Map(ofNodes);
+}
+
 /** @param node several names are separated by spaces */
 export async function verdict(dir: string, reports: string, node = 'cp1', from = 'nodes'): Promise<string> {
   const space = workspace({ dir });
   const source = sourceOnDisk(space, join(dir, from));
   const request = { space, source, kubeconfig: join(dir, 'super-admin.conf'), chosen: node.split(' ') };
   try {
-    await checkCopy({ warn() {}, note() {} } as never, { ...request, reports });
+    rejectStaleFiles(space, source, request.chosen);
+    await checkCopy({ warn() {}, note() {} } as never, { ...request, reports: reportsIn(reports) });
     return 'accepted';
   } catch (error) {
     if (!(error instanceof BootstrapError) || error.code !== 'refused') throw error;

@@ -31,6 +31,7 @@ import { bootstrap, emptyDir } from '../../support/cli.ts';
 import { changed } from '../../support/field-changes.ts';
 import { DANGERS, SITES } from '../../support/field-samples.ts';
 import { freePorts } from '../../world/ports.ts';
+import { reportsIn } from './copies.ts';
 
 // @module-tag slow: 30 s
 const node = (i: number) => ({ name: `cp${i}`, addresses: [`10.0.0.1${i}`] });
@@ -213,7 +214,7 @@ const PATHS: Readonly<Record<Path, (before: State, after: State) => Promise<unkn
       source: sourceOnDisk(space),
       kubeconfig,
       chosen,
-      reports: lines.join('\n'),
+      reports: reportsIn(lines.join('\n')),
     });
   },
 };

@@ -1,7 +1,7 @@
 import { expect, test } from 'vitest';
 import { needTool } from '../../support/tools.ts';
 import { play } from './play.ts';
-import { FAULTS, type Step, seedsIn, sequenceOf, shorten, stepText } from './sequence.ts';
+import { FAULTS, mixedSequenceOf, type Step, seedsIn, sequenceOf, shorten, stepText } from './sequence.ts';
 
 // @module-tag slow: 605 s
 const HAS_TOOLS = needTool('etcd') && needTool('sshd') && needTool('openssl');
@@ -52,11 +52,15 @@ if (!SEEDS.length)
       throw new Error(['failed after:', ...failure.steps.map(stepText)].join('\n  '), { cause: failure.error });
   });
 
-test.runIf(HAS_TOOLS).each(SEEDS)(`with seed %i, ${PROMISE}`, { timeout: STEPS * 15 * 60_000 }, async (seed) => {
-  const failure = await play(sequenceOf(seed, STEPS));
+test.runIf(HAS_TOOLS).each(SEEDS)(`with seed %i, ${PROMISE}`, { timeout: (STEPS + 1) * 15 * 60_000 }, async (seed) => {
+  const { steps: all, installedBy } = mixedSequenceOf(seed, STEPS);
+  const failure = await play(all, installedBy);
   if (!failure) return;
-  const steps = await shorten(failure.steps, async (fewer) => (await play(fewer)) !== undefined);
-  const message = [`\`npm run faults -- ${seed}\` fails; these steps are enough:`, ...steps.map(stepText)];
+  const steps = await shorten(failure.steps, async (fewer) => (await play(fewer, installedBy)) !== undefined);
+  const message = [
+    `\`npm run faults -- ${seed}\` fails; after an installation by ${installedBy}, these steps are enough:`,
+    ...steps.map(stepText),
+  ];
   throw new Error(message.join('\n  '), { cause: failure.error });
 });
 

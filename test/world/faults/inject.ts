@@ -11,7 +11,7 @@ import type { MemberWatch } from './observers.ts';
 import { CHANGE, type Step } from './sequence.ts';
 
 /** How long a member stays down while the command runs: long enough to stop another one. */
-const DOWN_MS = 8000;
+export const DOWN_MS = 8000;
 
 const NOT_HAPPENED = 'the fault did not happen';
 

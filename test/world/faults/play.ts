@@ -10,7 +10,8 @@ import { membersOf, PREPARE, type TestCluster } from './commands.ts';
 import { outdatedCopy, rebuildDamaged, runWithFault } from './inject.ts';
 import { recoverFrom } from './losses.ts';
 import { type Ledger, ledger, type MemberWatch, watchMembers } from './observers.ts';
-import type { Step } from './sequence.ts';
+import { deliver, deliverWithFault } from './scripts.ts';
+import type { Step, Way } from './sequence.ts';
 
 export interface Failure {
   /** Up to the step that failed. */
@@ -19,7 +20,7 @@ export interface Failure {
 }
 
 /** Runs the steps on a new cluster. @returns undefined if all checks pass */
-export async function play(steps: readonly Step[]): Promise<Failure | undefined> {
+export async function play(steps: readonly Step[], installedBy: Way = 'apply'): Promise<Failure | undefined> {
   const world = await startWorld({ nodes: 4 });
   const cluster: TestCluster = { world, spare: 'cp4', changes: 0, flags: {}, distrusted: [] };
   try {
@@ -27,7 +28,7 @@ export async function play(steps: readonly Step[]): Promise<Failure | undefined>
     await done(running(world.dir, 'init'));
     cpSync(world.dir, outdatedCopy(cluster), { recursive: true });
     world.clusterFile({ nodes: { cp4: null } });
-    await done(running(world.dir, 'apply', '--yes'));
+    await deliver(cluster, installedBy);
     const writes = ledger(world);
     for (const [index, step] of steps.entries()) {
       try {
@@ -55,6 +56,7 @@ async function playStep(cluster: TestCluster, writes: Ledger, step: Step): Promi
   const before = membersOf(cluster);
   const { args, verify } = await PREPARE[step.command](cluster, step.variant);
   const work = async (watch: MemberWatch) => {
+    if (step.ways) return deliverWithFault(cluster, step, watch);
     if (await runWithFault(cluster, args, step, watch)) return;
     // some users repeat the command at once, others ask `status` first
     const advised = step.call % 2 ? [] : await followAdvice(world.dir);

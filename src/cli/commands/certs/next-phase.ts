@@ -135,13 +135,12 @@ function describeDelivery(context: PhaseContext, io: Io, isDetailed: boolean) {
   const next = `${command}${isRollback(journal) ? ' --rollback' : ''} --next-phase`;
   const phases = phasesOf(journal.subjects);
   const progress = isRollback(journal) ? 'rollback' : `run ${phases.indexOf(phase)} of ${phases.length}`;
-  const order = isRollback(journal) ? 'begin with a control-plane node that is down' : 'stop if a step fails';
 
   const lines = [
     ...wrap(`Phase "${phase}" (${progress}): ${currentPhaseText(journal)}.`, io),
     ...wrap(regeneratedText(changes, directory), io),
     '',
-    `Next, deliver them (docs/guides/deliver-files.md); ${order}:`,
+    'Next, deliver them (docs/guides/deliver-files.md); stop if a step fails:',
     ...(isDetailed ? detailedStepLines(steps, io) : shortStepLines(steps, io)),
   ];
   if (!nextPhase(journal)) lines.push('The next run deletes the keys that are no longer trusted.');
@@ -150,7 +149,7 @@ function describeDelivery(context: PhaseContext, io: Io, isDetailed: boolean) {
   if (isDetailed && canRollBack(journal) && !isRollback(journal))
     lines.push(`Roll back:  ${command} --rollback --next-phase`);
 
-  const stepData = steps.map((step) => pick(step, 'action', 'text', 'nodes', 'files', 'commands'));
+  const stepData = steps.map((step) => pick(step, 'action', 'text', 'nodes', 'targets', 'commands'));
   return { lines, data: { ...rotationData(journal), directory, steps: stepData, next } };
 }
 

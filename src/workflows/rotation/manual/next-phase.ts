@@ -78,7 +78,6 @@ export async function advanceOnePhase(run: RotationRun, from: Journal, confirm: 
   const rendered = await renderClusterDirectory(run.space, run.loaded, { dryRun: true });
   const context = { run, journal: from, rendered };
   rejectOutdatedFiles(context);
-  rejectUndeliveredTimer(context);
   const { journal, unverified } = await checkDelivery(context);
   if (!isNotDeployed(from)) await confirm(from, unverified);
   if (run.signal.aborted) throw new BootstrapError('failed', 'interrupted');
@@ -136,24 +135,12 @@ export async function recordPrinted({ run, journal }: PhaseContext): Promise<voi
   if (!currentRecord(journal).printed) await writeJournal(run.store, markPrinted(journal, new Date()));
 }
 
-/** The steps list only the files of the phase, but its manifests would also contain other changes. */
+/** The delivery of the phase would also make other changes. */
 function rejectOutdatedFiles({ rendered: { nodes } }: PhaseContext): void {
   if (!nodes.changes.length) return;
   const message = `nodes/ is not up to date, and a rotation does not deliver other changes: ${listed(nodes.changes.map(({ path }) => path))}`;
   throw new BootstrapError('refused', message, {
     hint: 'run `bootstrap render`, deliver the files that the nodes lack, and run the same command again',
-  });
-}
-
-/** The new certificates would show that these nodes extend them, although the steps of a rotation deliver no timer. */
-function rejectUndeliveredTimer({ run: { loaded }, rendered }: PhaseContext): void {
-  const { pki, controlPlaneNodes } = loaded.cluster;
-  const nodes = controlPlaneNodes.filter(({ name }) => rendered.undelivered.some(({ node }) => node === name));
-  if (!pki.extendOnNodes || !nodes.length) return;
-
-  const message = `the files of spec.pki.extendOnNodes were not delivered to ${listed(nodes.map(({ name }) => name))}`;
-  throw new BootstrapError('refused', message, {
-    hint: 'deliver them, or turn the field off until the rotation has finished and run `bootstrap render`. Then run the same command again. If the nodes have them, `bootstrap certs check --live` records that',
   });
 }
 

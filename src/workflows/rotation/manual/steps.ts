@@ -1,25 +1,15 @@
 import { join } from 'node:path';
 import { replaceAdvice } from '../../../changes/pools.ts';
-import { type ClusterNode, s3Of } from '../../../config/cluster.ts';
+import { s3Of } from '../../../config/cluster.ts';
 import { AUTHENTICATION } from '../../../health/certificates/held.ts';
-import { KUBELET_OWN } from '../../../health/certificates/inventory.ts';
-import { ETCD_MANIFEST } from '../../../health/connect/managed-node.ts';
-import { type DesiredPod, desiredPods } from '../../../health/pods/desired.ts';
-import type { NodeFile, NodeFiles } from '../../../node-files/node-files.ts';
-import { isOmitted } from '../../../node-files/secret-files.ts';
-import { nodeNamed } from '../../../operation/nodes.ts';
 import { changesSigner, currentRecord, isRollback, removesTrust } from '../../../pki/rotation/journal.ts';
 import { isEncrypted } from '../../../pki/store.ts';
+import { DELIVERY } from '../../../publish/directory.ts';
 import { clusterObjects } from '../../../render/cluster/cluster-objects.ts';
 import { isCoreDns } from '../../../render/cluster/object.ts';
-import { manifestPath } from '../../../render/draft-node.ts';
-import { MANIFEST_DIGEST } from '../../../render/manifests/stamp.ts';
-import { ROOT } from '../../../render/node-files.ts';
 import { type MountingPod, restartCommandOf, runtimeNameOf } from '../../../render/static-pods/mounting-pods.ts';
-import { nameOnNode, parsePodName } from '../../../render/static-pods/static-pod.ts';
-import { securePort } from '../../../render/view/common.ts';
 import { shellQuoted } from '../../../util/posix-quote.ts';
-import { count, groupByKey, isoSeconds, listed } from '../../../util/text.ts';
+import { groupByKey, isoSeconds, listed } from '../../../util/text.ts';
 import type { PhaseContext } from '../context.ts';
 import type { PhaseChanges } from '../phase-changes.ts';
 import { pollingNodes } from '../pod-server.ts';
@@ -31,12 +21,12 @@ import { describeUserKubeconfigs } from '../user-kubeconfigs.ts';
 /** One thing that the user does to deliver a phase. */
 export interface DeliveryStep {
   /** `manual` has no command, because it depends on the user's environment. */
-  readonly action: 'copy' | 'remove' | 'restart' | 'wait' | 'run' | 'manual';
+  readonly action: 'deliver' | 'restart' | 'wait' | 'run' | 'manual';
   readonly text: string;
   /** Where it is done; empty for the machine with the cluster directory. */
   readonly nodes: readonly string[];
-  /** Paths on the node. Files are copied from the same paths below `nodes/NAME`. */
-  readonly files: readonly string[];
+  /** For `deliver`: the nodes that get their files. */
+  readonly targets: readonly string[];
   /** For a POSIX shell. */
   readonly commands: readonly string[];
 }
@@ -51,7 +41,7 @@ const step = (action: DeliveryStep['action'], text: string, parts: Partial<Plann
   action,
   text,
   nodes: [],
-  files: [],
+  targets: [],
   commands: [],
   summary: text,
   ...parts,
@@ -69,8 +59,8 @@ export function listDeliverySteps(
   const { run, journal } = context;
   const controlPlaneNames = run.loaded.cluster.controlPlaneNodes.map(({ name }) => name);
   const pods = listAffectedPods(context, () => changes);
-  const controlPlane = changes.filter(({ fileSet }) => controlPlaneNames.includes(fileSet.node));
-  const workers = changes.filter((each) => each.changed.length && !controlPlane.includes(each));
+  const changed = changes.filter((each) => each.changed.length).map(({ fileSet }) => fileSet.node);
+  const workers = changed.filter((name) => !controlPlaneNames.includes(name));
   const needsKubeletRenewal = journal.subjects.includes('kubernetes') && changesSigner(journal);
   const isFirstPhase = currentRecord(journal).phase === 'trust' && !isRollback(journal);
 
@@ -82,14 +72,11 @@ export function listDeliverySteps(
       step('manual', 'Store a copy of pki/ with your backups: without SSH, the copy in the bucket is not updated'),
     );
 
-  steps.push(...controlPlane.flatMap((each) => updateControlPlaneNode(context, each, pods)));
-  steps.push(...updateWorkers(context, workers, pods));
-  if (needsKubeletRenewal) {
-    // before the controller-managers have reloaded the key, a kubelet would get its new certificate from the previous CA
-    steps.push(...awaitReload(context, 'every controller-manager signs with the copied key'));
-    const workerNames = workers.map(({ fileSet }) => fileSet.node);
-    steps.push(...renewKubelets(context, controlPlaneNames), ...renewKubelets(context, workerNames));
-  }
+  steps.push(...deliverTo(context, controlPlaneNames), ...deliverTo(context, workers));
+  steps.push(...pods.flatMap((pod) => [restartStaticPod(pod), ...awaitStaticPod(context, pod)]));
+  // before the controller-managers have reloaded the key, a kubelet would get its new certificate from the previous CA
+  if (needsKubeletRenewal)
+    steps.push(...awaitReload(context, 'every controller-manager signs with the new key'), ...renewServing(context));
 
   steps.push(...updateObjects(context, applyFlags));
   if (needsKubeletRenewal) steps.push(...approveServingCertificates(context, applyFlags));
@@ -104,93 +91,14 @@ export function listDeliverySteps(
 const kubectlOf = ({ run: { space } }: PhaseContext): string =>
   `kubectl --kubeconfig ${shellQuoted(space.show(join(space.dir, 'super-admin.conf')))}`;
 
-const isManifest = ({ effect }: NodeFile): boolean => effect.kind === 'manifest';
-const pathsOf = (files: readonly NodeFile[]): readonly string[] => files.map(({ path }) => path);
-const isReadByKubelet = ({ effect }: NodeFile): boolean =>
-  effect.kind === 'kubelet' || (effect.kind === 'pods' && effect.kubelet === true);
-
-const API_SERVER_MANIFEST = manifestPath('kube-apiserver');
-
-function updateControlPlaneNode(
-  context: PhaseContext,
-  { fileSet, changed, removed }: PhaseChanges,
-  pods: readonly MountingPod[],
-): readonly PlannedStep[] {
-  const nodes = [fileSet.node];
-  const manifests = changed.filter(isManifest);
-  const steps = [...copyCertificates(context, nodes, changed)];
-
-  const node = nodeNamed(context.run.loaded.cluster, fileSet.node);
-  const stopsApiServer = [ETCD_MANIFEST, API_SERVER_MANIFEST].every((path) => pathsOf(manifests).includes(path));
-  if (stopsApiServer) steps.push(...stopApiServer(fileSet));
-  if (manifests.length) {
-    const commands = desiredPods({ ...fileSet, files: manifests }).map((pod) => awaitPod(context, pod));
-    if (stopsApiServer) commands.push(awaitApiServer(context, node));
-    steps.push(
-      {
-        ...copyManifests(nodes, manifests),
-        summary: `Copy ${count(manifests.length, 'manifest')}, and wait until the new pods are ready`,
-      },
-      step('wait', `Wait until the new pods of ${fileSet.node} are ready`, { commands, summary: '' }),
-    );
-  }
-
-  for (const pod of pods.filter((each) => each.node === fileSet.node))
-    steps.push(restartStaticPod(pod), ...awaitStaticPod(context, pod));
-  if (removed.length) steps.push(step('remove', 'Remove the files that are no longer used', { nodes, files: removed }));
-  // the kubelet restarts after the pods: a kubelet that has just started gives removed pods no time to shut down
-  if (changed.some(isReadByKubelet)) steps.push(restartKubelet(nodes));
-  return steps;
+function deliverTo({ run: { space } }: PhaseContext, targets: readonly string[]): readonly PlannedStep[] {
+  const script = shellQuoted(space.show(join(space.dir, 'nodes', DELIVERY, 'deliver.mjs')));
+  const dir = space.show(space.dir) === '.' ? '' : ` --dir ${shellQuoted(space.show(space.dir))}`;
+  const commands = [`npx zx ${script} --via 'ssh root@{}' files ${targets.join(' ')}${dir}`];
+  return targets.length
+    ? [step('deliver', `Run a delivery script for ${listed(targets, 7)}`, { targets, commands })]
+    : [];
 }
-
-function updateWorkers(
-  context: PhaseContext,
-  workers: readonly PhaseChanges[],
-  pods: readonly MountingPod[],
-): readonly PlannedStep[] {
-  // workers with the same changed files share their steps
-  const groups = groupByKey(workers.map((each) => [pathsOf(each.changed).join(), each]));
-  return [...groups.values()].flatMap((group) => {
-    const nodes = group.map(({ fileSet }) => fileSet.node);
-    const changed = group[0]?.changed ?? [];
-    const steps = [...copyCertificates(context, nodes, changed)];
-    if (changed.some(isManifest)) steps.push(copyManifests(nodes, changed.filter(isManifest)));
-    for (const pod of pods.filter(({ node }) => nodes.includes(node)))
-      steps.push(restartStaticPod(pod), ...awaitStaticPod(context, pod));
-    if (changed.some(isReadByKubelet)) steps.push(restartKubelet(nodes));
-    return steps;
-  });
-}
-
-function copyCertificates(
-  { run }: PhaseContext,
-  nodes: readonly string[],
-  changed: readonly NodeFile[],
-): readonly PlannedStep[] {
-  const files = changed.filter((file) => !isManifest(file));
-  const lacksKeys = isEncrypted(run.store.directory) && files.some(isOmitted);
-  // keys come first, so that a script that copies from nodes/ fails before it has installed a certificate without its key
-  if (lacksKeys) files.sort((a, b) => Number(b.sensitive) - Number(a.sensitive));
-
-  const from = lacksKeys ? ' from the directory of `bootstrap render --out DIR`, because nodes/ lacks the keys' : '';
-  const summary = `Copy ${count(files.length, 'certificate file')}${from}`;
-  const steps = [step('copy', `Copy these files${from}`, { nodes, files: pathsOf(files), summary })];
-
-  const byOwner = groupByKey(files.filter(({ owner }) => owner !== ROOT).map(({ owner, path }) => [owner, path]));
-  const commands = [...byOwner].map(([owner, paths]) => `chown ${owner} ${paths.join(' ')}`);
-  if (commands.length) steps.push(step('run', 'Set their owner', { nodes, commands }));
-  return steps;
-}
-
-const copyManifests = (nodes: readonly string[], manifests: readonly NodeFile[]): PlannedStep =>
-  step('copy', 'Copy these manifests; the kubelet restarts their pods', {
-    nodes,
-    files: pathsOf(manifests),
-    summary: `Copy ${count(manifests.length, 'manifest')}`,
-  });
-
-const restartKubelet = (nodes: readonly string[]): PlannedStep =>
-  step('restart', 'Restart the kubelet; its pods keep running', { nodes, commands: ['systemctl restart kubelet'] });
 
 const restartStaticPod = (pod: MountingPod): PlannedStep =>
   step('restart', `Restart the static pod ${pod.name}, which mounts changed files`, {
@@ -215,63 +123,20 @@ function awaitStaticPod(context: PhaseContext, pod: MountingPod): readonly Plann
   return [step('wait', `Wait until the new pod ${name} is ready`, { commands, summary: '' })];
 }
 
-/**
- * Stops the API server before its etcd member restarts, because it uses only the member of its own node. The wait looks for its process,
- * because a request also fails for other reasons. `--advertise-address` distinguishes that process from the API servers of other clusters,
- * which can run in pods.
- */
-function stopApiServer({ node, files }: NodeFiles): readonly PlannedStep[] {
-  const manifest = String(files.find(({ path }) => path === API_SERVER_MANIFEST)?.content);
-  const processArgument = /--advertise-address=[\w.:]+/.exec(manifest)?.[0] ?? 'kube-apiserver';
-  return [
-    step('remove', 'Remove this manifest, so that the API server stops before etcd', {
-      nodes: [node],
-      files: [API_SERVER_MANIFEST],
-      summary: 'Remove kube-apiserver.yaml, and wait until the API server has stopped',
-    }),
-    step('wait', 'Wait until the API server has stopped', {
-      nodes: [node],
-      commands: [`while grep -qsz '^${processArgument}$' /proc/[0-9]*/cmdline; do sleep 1; done`],
-      summary: '',
-    }),
-  ];
-}
-
-/** Queries /readyz, because the mirror pod is not enough: after repeated or reverted steps, a stale one can look like the new pod. */
-function awaitApiServer(context: PhaseContext, node: ClusterNode): string {
-  const pod = `https:${nameOnNode('kube-apiserver', node.name)}:${securePort(node)}`;
-  return `until ${kubectlOf(context)} get --raw /api/v1/namespaces/kube-system/pods/${pod}/proxy/readyz; do sleep 2; done`;
-}
-
-/**
- * A command that waits until the pod has the digest of the new manifest, and all its containers are ready. `kubectl wait` would accept the
- * old pod, and fails while the API is down.
- */
-function awaitPod(context: PhaseContext, { name: podName, digest = '' }: DesiredPod): string {
-  const { namespace, name } = parsePodName(podName);
-  const read = `${kubectlOf(context)} get pod ${name} -n ${namespace} -o jsonpath='{..${MANIFEST_DIGEST}} {..ready}'`;
-  return `until ${read} | grep -qx '${digest.slice(0, 8)}\\w*\\( true\\)\\+'; do sleep 2; done`;
-}
-
 function awaitReload({ run }: PhaseContext, condition: string): readonly PlannedStep[] {
   const seconds = Math.ceil(run.settings.settleMs / 1000);
   const summary = `Wait ${seconds} s, until ${condition}`;
   return seconds ? [step('wait', `Wait until ${condition}`, { commands: [`sleep ${seconds}`], summary })] : [];
 }
 
-function renewKubelets(context: PhaseContext, nodes: readonly string[]): readonly PlannedStep[] {
-  if (!nodes.length) return [];
-
-  const remove = (text: string, file: string, on: readonly string[]) =>
-    step('remove', text, { nodes: on, files: [file], summary: `Remove ${file}` });
-  const steps = [
-    remove("Remove the kubelet's own certificate if it exists, so that it uses the copied one", KUBELET_OWN, nodes),
-  ];
-
-  const requesting = listRequestingKubelets(context).filter(({ node }) => nodes.includes(node));
-  for (const [file, on] of groupByKey(requesting.map((each) => [each.file, each.node])))
-    steps.push(remove("Remove the kubelet's serving certificate, so that it requests a new one", file, on));
-  return [...steps, restartKubelet(nodes)];
+function renewServing(context: PhaseContext): readonly PlannedStep[] {
+  const byFile = groupByKey(listRequestingKubelets(context).map(({ file, node }) => [file, node]));
+  return [...byFile].map(([file, nodes]) =>
+    step('restart', 'Restart the kubelet without its serving certificate, so that it requests a new one', {
+      nodes,
+      commands: [`rm -f ${shellQuoted(file)}`, 'systemctl restart kubelet'],
+    }),
+  );
 }
 
 /** A kubelet without a serving certificate accepts no connection. It may send its request only after the first `apply`. */

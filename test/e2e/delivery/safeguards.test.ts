@@ -1,0 +1,228 @@
+import { writeFileSync } from 'node:fs';
+import { join } from 'node:path';
+import { describe, expect, test } from 'vitest';
+import { LAST_RELEASE } from '../../compat/known-differences.ts';
+import { bootstrap, earlierRelease } from '../support/bootstrap.ts';
+import { ENDPOINT, edit, initAgainWith, must, NAMES, newHosts, waitUntilHealthy } from '../support/cluster.ts';
+import { figure } from '../support/figures.ts';
+import { apiServerStatus, keepCredentials } from '../support/old-credentials.ts';
+import { CLUSTER, HOME, RIG_SCRIPTS, ROOT } from '../support/places.ts';
+import { restarted, runningInstances } from '../support/processes.ts';
+import { inHost } from '../support/rig.ts';
+import { asUser } from '../support/shell.ts';
+import { withoutRetries, withTestClients } from '../support/test-clients.ts';
+import { until } from '../support/until.ts';
+
+const SCENARIO = 'the zx script beside apply';
+const ALL = NAMES.join(' ');
+const zx = (via = `${RIG_SCRIPTS}/rig exec {}`) =>
+  `${ROOT}node_modules/.bin/zx nodes/.delivery/deliver.mjs --via '${via}'`;
+
+const onAll = (command: string) => Promise.all(NAMES.map((node) => inHost(node, command)));
+
+/** Runs shell commands while no node has an sshd. */
+async function script(commands: string) {
+  await onAll('systemctl stop ssh.socket 2>/dev/null; systemctl stop ssh');
+  const output = await asUser(CLUSTER, `(set +e; ${commands}) 2>&1 && echo status 0 || echo status $?`);
+  await onAll('systemctl start ssh');
+  return { status: Number(/status (\d+)\s*$/.exec(output)?.[1]), output };
+}
+
+async function apply(...options: readonly string[]) {
+  const { status, stdout, stderr } = await bootstrap('apply', '--yes', ...options);
+  return { status, output: stdout + stderr };
+}
+
+/** Runs a delivery while clients write, and records its figures. */
+async function measure(what: string, work: () => ReturnType<typeof script>) {
+  const { did, watched } = await withTestClients(() =>
+    withoutRetries([ENDPOINT], async () => {
+      const began = performance.now();
+      return { ...(await work()), seconds: Math.round((performance.now() - began) / 1000) };
+    }),
+  );
+  figure(SCENARIO, what, `${did.did.seconds} s; ${did.summary}; at least ${watched.fewestMembers} members`);
+  expect(watched.fewestMembers, did.did.output).toBeGreaterThanOrEqual(2);
+  return did.did;
+}
+
+const succeeds = ({ status, output }: Awaited<ReturnType<typeof script>>) => expect(status, output).toBe(0);
+
+let value = 9000;
+async function change(extraArgs: object = { 'snapshot-count': ++value }) {
+  edit({ 'spec.etcd.local.extraArgs': extraArgs });
+  must(await bootstrap('render'));
+}
+
+async function expectNothingToChange() {
+  must(await bootstrap('apply', '--objects', '--yes'));
+  await waitUntilHealthy();
+  must(await bootstrap('plan'));
+}
+
+const ROTATE = ['certs', 'rotate-ca', 'all', '--settle', '15s'];
+const PHASE = join(HOME, 'phase.json');
+
+/** Continues after each manual step. */
+const FOLLOW = `from=1; until ${zx()} steps ${PHASE} --from $from >${PHASE}.out; do
+  [ $? = 2 ] || { cat ${PHASE}.out; exit 1; }; from=$(sed -n 's/.*--from //p' ${PHASE}.out); done`;
+
+const nextPhase = (release = bootstrap) =>
+  until(
+    'the next phase begins',
+    async () => must(await release(...ROTATE, '--next-phase', '--yes', '-o', 'json')).stdout,
+    120,
+  );
+
+describe('the zx script, without sshd,', { timeout: 40 * 60_000 }, () => {
+  const earlier = earlierRelease(LAST_RELEASE);
+  const withEarlier = `mkdir -p ../old; ln -sf ${HOME}/${LAST_RELEASE}/dist/bootstrap.cjs ../old/bootstrap; PATH=$PWD/../old:$PATH`;
+
+  test(`takes over the nodes of the script of ${LAST_RELEASE} without a restart`, async () => {
+    await newHosts();
+    await initAgainWith(earlier);
+    succeeds(await script(`${withEarlier}; ${zx()} files ${ALL} && bootstrap apply --objects --yes`));
+    await until('all processes run', async () => (await onAll('pgrep -x kube-scheduler')) && true);
+
+    const before = await runningInstances();
+    must(await bootstrap('render'));
+    succeeds(await script(`${zx()} files ${ALL}`));
+    await expectNothingToChange();
+    expect(restarted(before, await runningInstances())).toEqual([]);
+  });
+
+  test('changes a flag of etcd in a healthy cluster', async () => {
+    for (const round of [1, 2]) {
+      await change();
+      succeeds(await measure(`D1 ${round}: script`, () => script(`${zx()} files ${ALL}`)));
+      await expectNothingToChange();
+      await change();
+      succeeds(await measure(`D1 ${round}: apply`, apply));
+    }
+    must(await bootstrap('rollback', '--yes'));
+    expect(await onAll(`pgrep -axc etcd; pgrep -ax etcd | grep -c count=${value - 1}`)).toEqual(
+      Array(3).fill('1\n1\n'),
+    );
+  });
+
+  test('stops no member while another one is down, and repairs that one first', async () => {
+    const stop = async () => {
+      await inHost('cp3', 'systemctl stop kubelet; kill -KILL $(pgrep -x etcd)');
+      await change();
+    };
+    await stop();
+    const refused = await measure('D2: script for cp1 and cp2', () => script(`${zx()} files cp1 cp2`));
+    expect(refused).toMatchObject({ status: 1, output: expect.stringContaining('cp3 is not healthy') });
+    succeeds(await measure('D2: script for all', () => script(`${zx()} files ${ALL}`)));
+    await expectNothingToChange();
+    await stop();
+    succeeds(await measure('D2: apply', apply));
+  });
+
+  test('rolls back a node whose member cannot reach its peers', async () => {
+    await change({ 'snapshot-count': value, 'peer-cert-allowed-cn': 'nobody' });
+    const failed = await measure('D3: script', () => script(`${zx()} --timeout 60s files ${ALL}`));
+    expect(failed).toMatchObject({ status: 1, output: expect.stringContaining('was rolled back') });
+    expect((await onAll('pgrep -ax etcd')).join()).not.toContain('nobody');
+    expect((await measure('D3: apply', () => apply('--timeout', '60s'))).status).toBe(1);
+    await change();
+    succeeds(await script(`${zx()} files ${ALL}`));
+  });
+
+  /** A command for --via that kills the script this many seconds after the nth start of a step. */
+  function killing(step: string, nth: number, seconds: number): string {
+    const via = join(HOME, 'killing');
+    const text = `input=$(cat)
+if printf '%s\\n' "$input" | tail -n 2 | grep -qx ${step}; then
+  echo >>$0.calls
+  [ "$(wc -l <$0.calls)" != ${nth} ] || { sleep ${seconds}; kill -KILL 0; } &
+fi
+printf '%s\\n' "$input" | ${RIG_SCRIPTS}/rig exec "$@"`;
+    writeFileSync(via, `#!/bin/sh\n${text}\n`, { mode: 0o755 });
+    writeFileSync(`${via}.calls`, '');
+    return `setsid -w ${zx(`${via} {}`)}`;
+  }
+
+  test.for([
+    ['stage', 1, 0.3],
+    ['activate', 1, 3],
+    ['await_health', 2, 1],
+    ['commit', 2, 0],
+    ['report', 10, 0],
+  ] as const)('is finished after a kill during %s', async ([step, nth, seconds]) => {
+    await change();
+    const both = `${killing(step, nth, seconds)} files ${ALL} && exit 9; ${zx()} files ${ALL}`;
+    succeeds(await measure(`killed during ${step}, and run again`, () => script(both)));
+    await expectNothingToChange();
+  });
+
+  test('leaves a node that rolls itself back if it is killed', async () => {
+    await change({ 'snapshot-count': value, 'peer-cert-allowed-cn': 'nobody' });
+    expect((await script(`${killing('await_health', 1, 2)} --timeout 10s files ${ALL}`)).status).not.toBe(0);
+    const hasFlag = async () => (await onAll('cat /etc/kubernetes/manifests/etcd.yaml || :')).join().includes('nobody');
+    expect(await hasFlag()).toBe(true);
+    await until('the node rolls back', async () => !(await hasFlag()) || undefined, 420);
+    await change({ 'snapshot-count': value });
+    await expectNothingToChange();
+  });
+
+  test('restarts nothing for a renewal', async () => {
+    const before = await runningInstances();
+    must(await bootstrap('certs', 'renew'));
+    succeeds(await measure('renewal: script', () => script(`${zx()} files ${ALL}`)));
+    expect(restarted(before, await runningInstances())).toEqual([]);
+    must(await bootstrap('certs', 'renew'));
+    succeeds(await measure('renewal: apply', apply));
+  });
+
+  test('rotates all CAs', async () => {
+    const old = await keepCredentials('by-script');
+    const rotate = async () => {
+      for (const _ of ['trust', 'issue', 'distrust']) {
+        writeFileSync(PHASE, await nextPhase());
+        succeeds(await script(FOLLOW));
+      }
+      return { status: JSON.parse(await nextPhase()).outcome === 'done' ? 0 : 1, output: '' };
+    };
+    const began = performance.now();
+    const { did, watched, written } = await withTestClients(rotate);
+    figure(
+      SCENARIO,
+      'rotation: script',
+      `${Math.round((performance.now() - began) / 1000)} s; ${JSON.stringify(written).slice(0, 200)}`,
+    );
+    succeeds(did);
+    expect(watched.fewestMembers).toBeGreaterThanOrEqual(2);
+    for (const node of NAMES) expect(await apiServerStatus(node, old)).toBe('401');
+    await expectNothingToChange();
+
+    const next = performance.now();
+    const overSsh = await withTestClients(async () => must(await bootstrap(...ROTATE, '--apply', '--yes')));
+    figure(
+      SCENARIO,
+      'rotation: apply',
+      `${Math.round((performance.now() - next) / 1000)} s; ${JSON.stringify(overSsh.written).slice(0, 200)}`,
+    );
+  });
+
+  test(`finishes a phase that the script of ${LAST_RELEASE} has left half way`, async () => {
+    await newHosts();
+    await initAgainWith(earlier);
+    succeeds(await script(`${withEarlier}; ${zx()} files ${ALL} && bootstrap apply --objects --yes`));
+    const { steps, ...phase } = JSON.parse(await nextPhase(earlier));
+    // up to the point at which the API server of cp2 is stopped
+    const last = steps.findIndex(
+      ({ action, nodes }: { action: string; nodes: string[] }) => action === 'remove' && nodes[0] === 'cp2',
+    );
+    writeFileSync(PHASE, JSON.stringify({ ...phase, steps: steps.slice(0, last + 1) }));
+    succeeds(await script(`${withEarlier}; ${FOLLOW}`));
+
+    const before = await runningInstances();
+    must(await bootstrap('render'));
+    expect((await script(FOLLOW)).output).toContain('is outdated');
+    writeFileSync(PHASE, must(await bootstrap(...ROTATE, '--status', '-o', 'json')).stdout);
+    succeeds(await script(FOLLOW));
+    expect(restarted(before, await runningInstances()).filter((name) => name.includes('cp1'))).toEqual([]);
+    expect(JSON.parse(await nextPhase()).rotation.phase).toBe('issue');
+  });
+});
