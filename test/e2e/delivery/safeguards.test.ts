@@ -30,7 +30,7 @@ async function script(commands: string) {
 
 async function apply(...options: readonly string[]) {
   const { status, stdout, stderr } = await bootstrap('apply', '--yes', ...options);
-  return { status, output: stdout + stderr };
+  return { status: status ?? 1, output: stdout + stderr };
 }
 
 /** Runs a delivery while clients write, and records its figures. */
