@@ -8,7 +8,7 @@ import { BootstrapError } from '../../util/errors.ts';
 import { shellQuoted } from '../../util/posix-quote.ts';
 import { sha256 } from '../../util/sha256.ts';
 
-/** The files that a recipe copies: those of `nodes/` or `render --out`, or with encrypted keys, in memory. */
+/** The files that a script delivers: those of `nodes/` or `render --out`, or with encrypted keys, in memory. */
 export interface DeliverySource {
   /** For messages: `nodes/`. */
   readonly shown: string;

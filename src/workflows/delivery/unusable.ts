@@ -10,7 +10,7 @@ import type { InstalledFiles } from './reports.ts';
 import type { DeliverySource } from './source.ts';
 import { renderedCertificates } from './stale-files.ts';
 
-/** Checks that a node can use its certificates after a recipe has copied its files. */
+/** Checks that a node can use its certificates after a delivery. */
 
 const heldInSource = (source: DeliverySource, node: string): readonly Held[] =>
   heldInFiles((path) => renderedCertificates(path, source.read(node, path)));

@@ -43,7 +43,7 @@ export function compareSettings(
 
 /**
  * @param previousObject the text that a changed API object has in the revision
- * @returns `rejected`: by `apply`. `needsApply`: by the recipes that copy files
+ * @returns `rejected`: by `apply`. `needsApply`: by the delivery scripts
  */
 export async function checkRules(
   comparison: FileComparison,

@@ -135,7 +135,7 @@ install_extended() {
   set_hidden "$1"
   put "$STATE/extended" "$record" && try cp -pT -- "$1" "$Hidden" && try cp -T -- "$2" "$Hidden" && try sync -- "$Hidden" ||
     { rm -f -- "$Hidden"; return 1; }
-  # a recipe takes no lock, and may have replaced the certificate and its key since they were read
+  # a copy by hand takes no lock, and may have replaced the certificate and its key since they were read
   [ "$(sha256sum <"$1")" = "$old_sum  -" ] || { rm -f -- "$Hidden"; return 0; }
   try rename "$Hidden" "$1" && say "$file: extended until $(date -u -d "@$4" +%Y-%m-%dT%H:%M:%SZ)"
 }
