@@ -31,14 +31,14 @@
       <<: *quiet
       vars: *plain
 
-- when: not decision.result and not (ansible_check_mode and decision.turn)
-  block:
-    - name: Ask the nodes for their facts
-      command: {cmd: sh -s, stdin: "{{ decision.library }}\n{{ decision.scripts[item] }}\nreport </dev/null"}
-      loop: "{{ decision.scripts | list }}"
-      delegate_to: "{{ item }}"
-      ignore_unreachable: true
-      <<: *read
-      register: asked
-    - {set_fact: {reports: "{{ asked.results | map(attribute='stdout', default='') | join('\n') }}"}, no_log: true}
-    - {include_tasks: deliver-turn.yaml}
+# The next turn would inherit the condition of a block.
+- name: Ask the nodes for their facts
+  command: {cmd: sh -s, stdin: "{{ decision.library }}\n{{ decision.scripts[item] }}\nreport </dev/null"}
+  loop: "{{ decision.scripts | list }}"
+  delegate_to: "{{ item }}"
+  ignore_unreachable: true
+  <<: *read
+  register: asked
+  when: &continues not decision.result and not (ansible_check_mode and decision.turn)
+- {set_fact: {reports: "{{ asked.results | map(attribute='stdout', default='') | join('\n') }}"}, no_log: true, when: *continues}
+- {include_tasks: deliver-turn.yaml, when: *continues}

@@ -33,7 +33,7 @@ finish() {
   exit $((status > 0))
 }
 
-decision=$(echo "begin $$" | decide)
+decision=$(echo "begin $$" | decide) || exit 1
 trap finish EXIT
 trap 'exit 130' HUP INT TERM
 while [ -z "$(lines 'done')" ]; do

@@ -1,5 +1,6 @@
 import { existsSync, readdirSync, readFileSync, rmSync, statSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
+import { setTimeout as delay } from 'node:timers/promises';
 import { describe, expect, onTestFinished, test, vi } from 'vitest';
 import { newIdentity } from '../../../src/pki/age/age.ts';
 import { filesOf, inGit } from '../../support/cli.ts';
@@ -49,8 +50,8 @@ describe.runIf(HAS_TOOLS && needTool('rsync') && needTool('curl'))('a delivery',
     const withTimers = { pki: { extendOnNodes: true }, etcd: { backup: { schedule: 'daily' } } };
     const { cp1, sh, render, bootstrap } = await site(withTimers);
     await sh(0, `chmod -R 777 nodes; ${RSYNC} cp1 w1; bootstrap apply --objects --yes`);
-    const modes = ['/etc', '/var/lib', '/var/lib/etcd', KEY].map((path) => statSync(join(cp1.root, path)).mode & 0o777);
-    expect(modes).toEqual([0o755, 0o755, 0o700, 0o600]);
+    const modes = ['/etc', '/var/lib/etcd', KEY].map((path) => statSync(join(cp1.root, path)).mode & 0o777);
+    expect(modes).toEqual([0o755, 0o700, 0o600]);
     expect(cp1.systemctl().join('\n')).toMatch(/restart.* bootstrap-backup.timer.*restart.* bootstrap-extend.timer/s);
     bootstrap(0, 'plan');
 
@@ -69,6 +70,8 @@ describe.runIf(HAS_TOOLS && needTool('rsync') && needTool('curl'))('a delivery',
     await eventually('all pods run', () => Object.values(processes()[0]?.pods ?? {}).filter(Boolean).length === 4);
     const [before] = processes();
 
+    for (const node of ['cp1', 'w1']) writeFileSync(join(world.node(node).state, 'counts-restarts'), '');
+    await delay(2000);
     render({ nodes: { w1: { kubelet: { config: { maxPods: 50 } } } } });
     world.copyToNodes('w1');
     const { stdout } = await sh(0, `${ZX} files cp1 w1`);

@@ -1,5 +1,6 @@
 import { spawn } from 'node:child_process';
 import { appendFileSync, existsSync, rmSync } from 'node:fs';
+import { uptime } from 'node:os';
 import { join } from 'node:path';
 import { recorded, SYSTEMCTL } from '../../recorded/recorded.ts';
 import { type Kubelet, startKubelet } from './kubelet.ts';
@@ -33,6 +34,7 @@ export function createSystemd(settings: MachineSettings, runtime: Runtime) {
   const timers = new Map<string, ReturnType<typeof setTimeout>>();
   const states = new Map<string, State>();
   let kubelet: Kubelet | undefined;
+  let kubeletStart = 0;
   let again: ReturnType<typeof setTimeout> | undefined;
   const log = (line: string) =>
     appendFileSync(join(settings.state, 'kubelet.log'), `${new Date().toISOString()} ${line}\n`);
@@ -45,6 +47,7 @@ export function createSystemd(settings: MachineSettings, runtime: Runtime) {
 
   function runKubelet(unit: Unit): void {
     clearTimeout(again);
+    kubeletStart = Math.round(uptime() * 1e6);
     const flags = new Map<string, string>();
     for (const word of wordsOf(unit.get('ExecStart')?.[0] ?? '').slice(1)) {
       const [, name = '', value = ''] = /^--([^=]+)=?(.*)$/s.exec(word) ?? [];
@@ -139,6 +142,9 @@ export function createSystemd(settings: MachineSettings, runtime: Runtime) {
         ActiveState: active,
         SubState: { active: 'running', inactive: 'dead', failed: 'failed', activating: 'auto-restart' }[active],
         UnitFileState: unit ? (isEnabled(settings, name) ? 'enabled' : 'disabled') : '',
+        ExecMainStartTimestampMonotonic: String(kubeletStart),
+        // with this property, commands watch each restarted kubelet for some seconds
+        ...(existsSync(join(settings.state, 'counts-restarts')) && { NRestarts: '0' }),
       };
       const asked = properties.length ? properties : Object.keys(all);
       return asked.flatMap((key) => (all[key] === undefined ? [] : [valueOnly ? all[key] : `${key}=${all[key]}`]));
