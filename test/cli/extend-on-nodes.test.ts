@@ -79,14 +79,6 @@ describe('spec.pki.extendOnNodes', { timeout: 180_000 }, () => {
     expect(await later(400, added.dir, 'certs', 'check')).toMatchObject({ status: 2 });
   });
 
-  test('a rotation without SSH does not start before the timer is delivered', async () => {
-    const { run, set } = await cluster({});
-    run(0, 'user-data');
-    set(ON);
-    run(0, 'user-data');
-    expect(run(76, 'certs', 'rotate-ca', 'all', '--next-phase', '--yes')).toContain('were not delivered to cp1');
-  });
-
   describe('turned on during a rotation without SSH', () => {
     const NEXT = ['certs', 'rotate-ca', 'etcd', '--next-phase', '--yes'];
 
@@ -99,14 +91,11 @@ describe('spec.pki.extendOnNodes', { timeout: 180_000 }, () => {
       return made;
     }
 
-    test('it stops the rotation, which finishes once the field is off again', async () => {
-      const { dir, run, set } = await turnedOnAfter(1);
-      expect(run(76, ...NEXT)).toMatch(/were not delivered to cp1.*turn\s+the\s+field\s+off/s);
-
-      set({ pki: {} });
-      run(0, 'render');
+    test('the rotation continues, and delivers the timer with its next phase', async () => {
+      const { dir, run } = await turnedOnAfter(1);
       for (let left = 3; left > 0; left--) run(0, ...NEXT);
       expect(existsSync(join(dir, 'pki', JOURNAL))).toBe(false);
+      expect(readFileSync(join(dir, 'nodes/.delivery/cp1.json'), 'utf8')).toContain('bootstrap-extend.timer');
     });
 
     test('`certs check` still reports the node without a timer after a rollback of the phase', async () => {

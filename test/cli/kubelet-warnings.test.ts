@@ -3,9 +3,9 @@ import { join } from 'node:path';
 import { expect, test, vi } from 'vitest';
 import { workspace } from '../../src/cli/workspace.ts';
 import { KUBELET_CONFIG } from '../../src/render/layout.ts';
-import { checkCopy } from '../../src/workflows/delivery/check-copy.ts';
 import { sourceOnDisk } from '../../src/workflows/delivery/source.ts';
 import { bootstrap, emptyDir } from '../support/cli.ts';
+import { checkCopy } from '../support/delivery.ts';
 import { reportsIn } from '../workflows/delivery/copies.ts';
 
 test('render and the recipes warn of more reserved CPUs and fewer sysctls, but do not demand `apply`', async () => {

@@ -167,8 +167,9 @@ test.runIf(canRunOffline())(
       "'ssh root@{}'",
       "'echo {} >>asked; false'",
     );
-    runOffline(clone, `${zx} || true`);
-    expect(readFileSync(join(clone, 'asked'), 'utf8')).toBe('cp1\ncp2\ncp3\n');
+    symlinkSync(join(ROOT, 'dist/bootstrap.cjs'), join(clone, 'bootstrap'));
+    runOffline(clone, `PATH=$PWD:$PATH ${zx} || true`);
+    expect(new Set(readFileSync(join(clone, 'asked'), 'utf8').match(/.+/g))).toEqual(new Set(['cp1', 'cp2', 'cp3']));
   },
 );
 

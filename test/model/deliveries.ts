@@ -1,6 +1,6 @@
 import { parse } from 'yaml';
-import type { NodeReport } from '../../src/workflows/delivery/reports.ts';
 import type { Ran } from '../support/cli.ts';
+import type { NodeReport } from '../support/delivery.ts';
 import { AUTHENTICATION, publishCas } from './api.ts';
 import { type Copy, readIn } from './directories.ts';
 import type { Purpose } from './invariants.ts';

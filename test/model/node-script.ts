@@ -3,7 +3,7 @@ import { recordsIn } from '../../src/machines/node-script.ts';
 import { makeNodeFiles } from '../../src/node-files/node-files.ts';
 import { readIndex } from '../../src/node-files/revision-index.ts';
 import { certificatesIn } from '../../src/pki/x509/certificate.ts';
-import type { NodeReport } from '../../src/workflows/delivery/reports.ts';
+import type { NodeReport } from '../support/delivery.ts';
 import { factsOf, installRevision, type Machine, STATE } from './machines.ts';
 
 // What templates/delivery/steps.sh does for certificates, without the hundred processes that each of its steps starts.

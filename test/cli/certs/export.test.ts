@@ -73,9 +73,7 @@ describe('certs export', () => {
     run(dir, ['import', safe]);
     expect(bootstrap(dir, 'render').status).toBe(0);
     const after = snapshot(dir);
-    for (const path of Object.keys(before).filter(
-      (each) => !/\.rendered\.json$|^pki\/generations$|^nodes\/\.delivery\/.*\.script$/.test(each),
-    ))
+    for (const path of Object.keys(before).filter((each) => !/\.rendered\.json$|\/generations$/.test(each)))
       expect(after[path], path).toBe(before[path]);
   });
 

@@ -10,7 +10,7 @@ import { CLUSTER, HOME, RIG_SCRIPTS, ROOT } from '../support/places.ts';
 import { restarted, runningInstances } from '../support/processes.ts';
 import { inHost } from '../support/rig.ts';
 import { asUser } from '../support/shell.ts';
-import { withoutRetries, withTestClients } from '../support/test-clients.ts';
+import { startWatcher, withoutRetries } from '../support/test-clients.ts';
 import { until } from '../support/until.ts';
 
 const SCENARIO = 'the zx script beside apply';
@@ -35,15 +35,15 @@ async function apply(...options: readonly string[]) {
 
 /** Runs a delivery while clients write, and records its figures. */
 async function measure(what: string, work: () => ReturnType<typeof script>) {
-  const { did, watched } = await withTestClients(() =>
-    withoutRetries([ENDPOINT], async () => {
-      const began = performance.now();
-      return { ...(await work()), seconds: Math.round((performance.now() - began) / 1000) };
-    }),
-  );
-  figure(SCENARIO, what, `${did.did.seconds} s; ${did.summary}; at least ${watched.fewestMembers} members`);
-  expect(watched.fewestMembers, did.did.output).toBeGreaterThanOrEqual(2);
-  return did.did;
+  const watcher = await startWatcher();
+  const { did, summary } = await withoutRetries([ENDPOINT], async () => {
+    const began = performance.now();
+    return { ...(await work()), seconds: Math.round((performance.now() - began) / 1000) };
+  });
+  const { fewestMembers } = await watcher.found();
+  figure(SCENARIO, what, `${did.seconds} s; ${summary}; at least ${fewestMembers} members`);
+  expect(fewestMembers, did.output).toBeGreaterThanOrEqual(2);
+  return did;
 }
 
 const succeeds = ({ status, output }: Awaited<ReturnType<typeof script>>) => expect(status, output).toBe(0);
@@ -184,25 +184,12 @@ printf '%s\\n' "$input" | ${RIG_SCRIPTS}/rig exec "$@"`;
       }
       return { status: JSON.parse(await nextPhase()).outcome === 'done' ? 0 : 1, output: '' };
     };
-    const began = performance.now();
-    const { did, watched, written } = await withTestClients(rotate);
-    figure(
-      SCENARIO,
-      'rotation: script',
-      `${Math.round((performance.now() - began) / 1000)} s; ${JSON.stringify(written).slice(0, 200)}`,
-    );
-    succeeds(did);
-    expect(watched.fewestMembers).toBeGreaterThanOrEqual(2);
+    succeeds(await measure('rotation: script', rotate));
     for (const node of NAMES) expect(await apiServerStatus(node, old)).toBe('401');
     await expectNothingToChange();
 
-    const next = performance.now();
-    const overSsh = await withTestClients(async () => must(await bootstrap(...ROTATE, '--apply', '--yes')));
-    figure(
-      SCENARIO,
-      'rotation: apply',
-      `${Math.round((performance.now() - next) / 1000)} s; ${JSON.stringify(overSsh.written).slice(0, 200)}`,
-    );
+    const overSsh = async () => ({ status: 0, output: must(await bootstrap(...ROTATE, '--apply', '--yes')).stdout });
+    await measure('rotation: apply', overSsh);
   });
 
   test(`finishes a phase that the script of ${LAST_RELEASE} has left half way`, async () => {

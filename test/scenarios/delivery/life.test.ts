@@ -62,7 +62,7 @@ describe.runIf(HAS_TOOLS && needTool('rsync') && needTool('curl'))('a delivery',
   });
 
   test('takes over copied files without a restart, unless the kubelet has not read them', async () => {
-    const { world, w1, sh, bootstrap, processes, render } = await site();
+    const { world, w1, sh, bootstrap, processes } = await site();
     world.copyToNodes('cp1', 'w1');
     for (const node of ['cp1', 'w1'])
       await world.node(node).ssh('systemctl daemon-reload; systemctl enable --now kubelet');
@@ -72,13 +72,14 @@ describe.runIf(HAS_TOOLS && needTool('rsync') && needTool('curl'))('a delivery',
 
     for (const node of ['cp1', 'w1']) writeFileSync(join(world.node(node).state, 'counts-restarts'), '');
     await delay(2000);
-    render({ nodes: { w1: { kubelet: { config: { maxPods: 50 } } } } });
+    const setting = ['--set', 'spec.nodes[1].kubelet.config.maxPods=50'];
+    bootstrap(0, 'render', ...setting);
     world.copyToNodes('w1');
     const { stdout } = await sh(0, `${ZX} files cp1 w1`);
     expect(stdout).toMatch(/^cp1: .*restarts nothing$.*^w1: .*restarts kubelet$/ms);
     expect(processes()[0]).toEqual(before);
     expect(w1.systemctl().filter((call) => call.startsWith('restart kubelet'))).toHaveLength(1);
-    bootstrap(0, 'plan');
+    bootstrap(0, 'plan', ...setting);
   });
 
   test('records a renewal, and stops in a copy from before it', async () => {

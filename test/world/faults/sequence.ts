@@ -10,7 +10,7 @@ export type Command = keyof typeof CHANGES;
 const REBUILD_CHANGES = 7;
 
 /** The ways in which files reach the nodes. */
-export const WAYS = ['apply', 'zx', 'rsync', 'Ansible'] as const;
+const WAYS = ['apply', 'zx', 'rsync', 'Ansible'] as const;
 export type Way = (typeof WAYS)[number];
 
 export const FAULTS = [
