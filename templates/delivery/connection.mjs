@@ -1,8 +1,11 @@
 // How deliver.mjs talks to `bootstrap` and to the nodes.
 
 /** @typedef {{ node: string, summary: string, files: { path: string, content: string }[] }} Update */
-/** @typedef {{ library: string, scripts: Record<string, string>, turn: Update[], result: string }} Decision */
+/** @typedef {{ library: string, scripts: Record<string, string>, turn: Update[], asked: string[], result: string }} Decision */
 /** @typedef {Awaited<ReturnType<typeof openDelivery>>} Delivery */
+
+/** A jump host may reject more at once. */
+const CONNECTIONS = 8;
 
 /** @type {(text: string) => string} */
 export const quoted = (text) => `'${text.replaceAll("'", "'\\''")}'`;
@@ -36,9 +39,16 @@ export async function openDelivery({ via, dir, nodes, timeout }) {
   /** @type {(node: string, step: string, before?: string[]) => Promise<string>} Runs a step of steps.sh. */
   const on = (node, step, before = []) =>
     runOn(via, node, [decision.library, decision.scripts[node], ...before, step].join('\n'), `the step ${step}`);
-  /** @type {(step: string) => Promise<string[]>} `bootstrap` decides whether a node that is down matters. */
-  const onAll = (step) => Promise.all(Object.keys(decision.scripts).map((node) => on(node, step).catch(() => '')));
-  const finish = () => onAll('finish');
+  /** @type {(nodes: string[], step: string) => Promise<string[]>} `bootstrap` decides whether a node that is down matters. */
+  async function onAll(nodes, step) {
+    const outputs = [];
+    for (let i = 0; i < nodes.length; i += CONNECTIONS)
+      outputs.push(
+        ...(await Promise.all(nodes.slice(i, i + CONNECTIONS).map((node) => on(node, step).catch(() => '')))),
+      );
+    return outputs;
+  }
+  const finish = () => onAll(Object.keys(decision.scripts), 'finish');
   for (const signal of ['SIGINT', 'SIGTERM']) process.once(signal, () => void finish().then(() => process.exit(130)));
 
   return {
@@ -47,7 +57,7 @@ export async function openDelivery({ via, dir, nodes, timeout }) {
     /** The last line of the output; '' until all nodes have their files. */
     result: () => decision.result,
     async nextTurn() {
-      decision = await decide((await onAll('report')).join('\n'));
+      decision = await decide((await onAll(decision.asked, 'report')).join('\n'));
       return decision.turn;
     },
   };

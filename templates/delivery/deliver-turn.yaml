@@ -34,7 +34,7 @@
 # The next turn would inherit the condition of a block.
 - name: Ask the nodes for their facts
   command: {cmd: sh -s, stdin: "{{ decision.library }}\n{{ decision.scripts[item] }}\nreport </dev/null"}
-  loop: "{{ decision.scripts | list }}"
+  loop: "{{ decision.asked }}"
   delegate_to: "{{ item }}"
   ignore_unreachable: true
   <<: *read

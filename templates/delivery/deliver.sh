@@ -29,6 +29,8 @@ update() {
 
 finish() {
   status=$?
+  # Ctrl-C does not end the updates in the background
+  wait
   for node in $(names script); do on "$node" finish || :; done
   exit $((status > 0))
 }
@@ -37,7 +39,7 @@ decision=$(echo "begin $$" | decide) || exit 1
 trap finish EXIT
 trap 'exit 130' HUP INT TERM
 while [ -z "$(lines 'done')" ]; do
-  next=$(for node in $(names script); do on "$node" report || :; done | decide)
+  next=$(for node in $(names ask); do on "$node" report || :; done | decide)
   decision=$next jobs=''
   for node in $(names update); do update "$node" & jobs="$jobs $!"; done
   status=0

@@ -73,7 +73,7 @@ revert() {
 claim() { printf '%s' "$1" | node claim "$TOKEN" 2>/dev/null || :; }
 
 # The steps of a node that has nothing to do in them.
-lock() { :; }
+lock() { false; }
 stage() { :; }
 activate() { :; }
 await_health() { :; }

@@ -83,7 +83,7 @@ async function runScript(
     const ran = await run(team, copy, command, { stdin: reports.size ? '' : 'begin', reports });
     if (ran.status) return ran;
 
-    const { scripts, turn, result } = JSON.parse(ran.stdout);
+    const { scripts, turn, asked, result } = JSON.parse(ran.stdout);
     for (const { node, files, summary } of turn) {
       if (stopsAfter()) return interrupted(team, copy);
       team.story.push(`${copy.name}: the script for ${tool}: ${node} ${summary}`);
@@ -92,7 +92,8 @@ async function runScript(
     }
     if (result) return DONE;
 
-    for (const node of Object.keys(scripts))
+    reports.clear();
+    for (const node of asked)
       reports.set(node, reportOf(node, machineOf(team, node), unpack(scripts[node]), timeOn(team, node)));
   }
 }

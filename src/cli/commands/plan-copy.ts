@@ -55,7 +55,7 @@ function asJson({ scripts, turn, ...rest }: Decision): string {
 }
 
 /** For deliver.sh. */
-const asLines = ({ library, scripts, turn, result }: Decision): string =>
+const asLines = ({ library, scripts, turn, asked, result }: Decision): string =>
   [
     `library ${library}`,
     ...[...scripts].map(([node, script]) => `script ${node} ${script}`),
@@ -64,6 +64,7 @@ const asLines = ({ library, scripts, turn, result }: Decision): string =>
       `inbox ${node} ${inbox}`,
       ...files.map(({ path }) => `file ${node} ${path}`),
     ]),
+    ...asked.map((node) => `ask ${node}`),
     `done ${result}`,
   ].join('\n');
 

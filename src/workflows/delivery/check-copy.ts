@@ -177,8 +177,7 @@ function rejectMissingReports(nodes: readonly ComparedNode[], api: ApiFacts | un
     ({ isChosen, now, wanted }) => isChosen && wanted.processes.has('etcd') && !now?.processes.has('etcd'),
   );
   const needsAllReports = startsEtcd && !api;
-  const missing = nodes.filter(({ now, isChosen }) => !now && (isChosen || needsAllReports));
-  rejectUnreadable(missing.map(({ node }) => node));
+  if (needsAllReports) rejectUnreadable(nodes.filter(({ now }) => !now).map(({ node }) => node));
 }
 
 /** @param updated the nodes that have got their files already */

@@ -1,5 +1,5 @@
 import { readerOf } from '../../changes/settings.ts';
-import { ETCD_MANIFEST, type ManagedNode } from '../../health/connect/managed-node.ts';
+import { ETCD_MANIFEST } from '../../health/connect/managed-node.ts';
 import { revisionsWithExtension, revisionsWithRemovedTrust, trustOfFiles } from '../../health/state/generations.ts';
 import { thisHolder } from '../../machines/lock-holder.ts';
 import { LEASE_SECONDS, lockedError } from '../../machines/open-agent.ts';
@@ -28,10 +28,18 @@ import { automaticSnapshotPath, KEPT_SNAPSHOTS } from '../backup/automatic-snaps
 import { instanceIn } from '../backup/instances.ts';
 import { recordDelivery } from '../certs/confirm-delivery.ts';
 import { type CopyRequest, checkCopy, rejectUnreadable } from './check-copy.ts';
-import { type NodeUpdate, nextTurn, type Turn } from './next-turn.ts';
-import { etcdProbe, etcdUrlIn, installedManifests, reportedNode, reportProbes, wasRequested } from './observe.ts';
+import { type NodeUpdate, nextTurn, type Turn, WORKERS_AT_ONCE } from './next-turn.ts';
+import {
+  etcdProbe,
+  etcdUrlIn,
+  healthProbes,
+  installedManifests,
+  reportedNode,
+  reportProbes,
+  wasRequested,
+} from './observe.ts';
 import { type NodeReport, type Progress, parseReports } from './reports.ts';
-import { command, library, probeWords, type Steps, scriptOf, updateSteps, verb } from './scripts.ts';
+import { awaitRollback, command, library, probeWords, type Steps, scriptOf, updateSteps, verb } from './scripts.ts';
 import { readFileSet, readList } from './source.ts';
 import { rejectStaleFiles } from './stale-files.ts';
 
@@ -50,7 +58,7 @@ interface NodeTurn {
   readonly files?: NodeFiles['files'];
 }
 
-/** What a delivery script does next: the steps of the nodes in `turn`, and then `report` on all nodes, until there is a result. */
+/** What a delivery script does next: the steps of the nodes in `turn`, and then `report` on those in `asked`, until there is a result. */
 export type Decision = Awaited<ReturnType<typeof decide>>;
 
 /**
@@ -70,6 +78,7 @@ export async function decide(run: Run, request: DeliveryRequest) {
   const outcome =
     first && (await decideTurn(run, request, { fileSets, reports, controlPlane, locked, progress: before }));
   const { progress = before, turn = [], result = '' } = outcome ?? {};
+  const { asked = names } = progress;
   const scripts = fileSets.map((fileSet): [string, string] => {
     const report = reports.get(fileSet.node);
     const steps = {
@@ -86,7 +95,7 @@ export async function decide(run: Run, request: DeliveryRequest) {
     files,
     inbox: reports.get(node)?.inbox,
   }));
-  return { library: library(space.packageDir), scripts: new Map(scripts), turn: withInbox, result };
+  return { library: library(space.packageDir), scripts: new Map(scripts), turn: withInbox, asked, result };
 }
 
 function begin({ space, source, chosen, input, timesFor }: DeliveryRequest): Progress {
@@ -132,38 +141,46 @@ interface Outcome {
 
 async function decideTurn(run: Run, request: DeliveryRequest, observed: Observed): Promise<Outcome> {
   const { space, source, chosen, timesFor } = request;
-  const { fileSets, reports, progress } = observed;
+  const { fileSets, reports, controlPlane, progress } = observed;
   rejectStaleFiles(space, source, chosen);
-  rejectUnreadable(
-    chosen.filter((name) => !reports.has(name)),
-    progress.updated,
-  );
-
-  const nodes: ManagedNode[] = [];
-  for (const fileSet of fileSets) {
+  const needed = chosen.filter((name) => (progress.asked ?? chosen).includes(name) && !progress.updated.includes(name));
+  const missing = needed.filter((name) => !reports.has(name));
+  const reported = fileSets.flatMap((fileSet) => {
     const report = reports.get(fileSet.node);
-    if (report) nodes.push(reportedNode(fileSet, report));
-    if (!report || isComplete(observed, fileSet, report)) continue;
-    if (!progress.wasIncomplete) return { progress: { ...progress, wasIncomplete: true } };
+    return report ? [{ fileSet, report }] : [];
+  });
+  const incomplete = reported.find(({ fileSet, report }) => !isComplete(observed, fileSet, report))?.fileSet.node;
+  // a connection may fail once
+  if ((missing.length || incomplete) && !progress.wasIncomplete)
+    return { progress: { ...progress, wasIncomplete: true } };
+  rejectUnreadable(missing, progress.updated);
+  if (incomplete)
     throw new BootstrapError('failed', 'cannot be locked: is /var/lib/bootstrap full or read-only?', {
-      node: fileSet.node,
+      node: incomplete,
     });
-  }
+  const nodes = reported.map(({ fileSet, report }) => reportedNode(fileSet, report));
 
   // a change that was accepted is finished, as after an interruption
   const check = async (skipped: readonly string[]) => {
-    const others = chosen.filter((name) => !skipped.includes(name));
+    const others = chosen.filter((name) => reports.has(name) && !skipped.includes(name));
     const quiet = progress.isChecked && { warn() {}, note() {} };
     if (!progress.updated.length) await checkCopy({ ...run, ...quiet }, { ...request, chosen: others, reports });
   };
   const trust = readClusterTrust(openPlainStore(space.dir));
-  const turn = await nextTurn({ ...observed, nodes, chosen, trust, times: timesFor(progress.timeout) }, check);
-  return describeTurn(
-    run,
-    request,
-    { ...observed, progress: { ...progress, isChecked: true, wasIncomplete: false } },
-    turn,
-  );
+  const { turn, due } = await nextTurn({ ...observed, nodes, chosen, trust, times: timesFor(progress.timeout) }, check);
+
+  const isWorker = (name: string) => !controlPlane.includes(name);
+  const isForMembers = !due.every(isWorker);
+  const pending = [...due, ...(progress.pending ?? []).filter((name) => !reports.has(name))].filter(isWorker);
+  const decided = { ...progress, pending, isChecked: true, wasIncomplete: false };
+  // the quorum is checked with reports that have not waited for those of workers, and the last turn needs all reports
+  const mustAskAgain = isForMembers ? [...reports.keys()].some(isWorker) : !due.length && progress.asked;
+  const outcome = mustAskAgain ? {} : await describeTurn(run, request, { ...observed, progress: decided }, turn);
+
+  const next = outcome.progress ?? decided;
+  const workers = isForMembers ? [] : pending.filter((name) => !next.updated.includes(name)).slice(0, WORKERS_AT_ONCE);
+  const asksAll = !chosen.some(isWorker) || (!isForMembers && !workers.length);
+  return { ...outcome, progress: { ...next, asked: asksAll ? undefined : [...controlPlane, ...workers] } };
 }
 
 /**
@@ -199,13 +216,14 @@ async function describeTurn(run: Run, request: DeliveryRequest, observed: Observ
     }
     case 'keep':
     case 'roll-back': {
-      const { kind, node, revision } = turn;
+      const { kind, node, revision, checked } = turn;
       const revert = `${command('revert', revision, 'not-desired', 'a different revision is desired')} || :`;
       const summary = `${kind === 'keep' ? 'keeps' : 'rolls back'} revision ${revision}, which was never confirmed`;
-      return {
-        progress,
-        turn: [{ node, summary, steps: { activate: [kind === 'keep' ? `keep ${revision}` : revert] } }],
+      const steps = {
+        activate: [kind === 'keep' ? `keep ${revision}` : revert],
+        await_health: checked ? [awaitRollback(checked.nodeName, healthProbes(checked.fileSet))] : [],
       };
+      return { progress: { ...progress, hasCleanedUp: true }, turn: [{ node, summary, steps }] };
     }
     case 'snapshot': {
       const { node } = turn;
@@ -286,8 +304,8 @@ function summaryOf(plan: NodePlan): string {
   );
 }
 
-function resultText({ reports, controlPlane, progress: { updated } }: Observed): string {
-  if (!updated.length) return 'Nothing to change.';
+function resultText({ reports, controlPlane, progress: { updated, hasCleanedUp } }: Observed): string {
+  if (!updated.length) return `Nothing ${hasCleanedUp ? 'else ' : ''}to change.`;
   const waiting = updated.filter((name) => reports.get(name)?.facts.transaction);
   const missing = controlPlane.filter((name) => !reports.get(name)?.facts.files.has(ETCD_MANIFEST));
   const delivered = `Delivered to ${listed(updated, 7)}.`;

@@ -29,6 +29,7 @@ import {
 } from '../../rollout/survey.ts';
 import { atOnce } from '../../rollout/workers/plan.ts';
 import { BootstrapError } from '../../util/errors.ts';
+import { listed } from '../../util/text.ts';
 import { reportedObserver } from './observe.ts';
 import type { NodeReport, Progress } from './reports.ts';
 import type { Update } from './scripts.ts';
@@ -57,16 +58,21 @@ export type NodeUpdate = Omit<Update, 'report'> & {
 export type Turn =
   | { readonly kind: 'update'; readonly updates: readonly NodeUpdate[] }
   /** Ends an unconfirmed revision that is no longer desired. */
-  | { readonly kind: 'roll-back' | 'keep'; readonly node: string; readonly revision: number }
+  | {
+      readonly kind: 'roll-back' | 'keep';
+      readonly node: string;
+      readonly revision: number;
+      readonly checked?: ManagedNode;
+    }
   | { readonly kind: 'snapshot'; readonly node: string }
   | { readonly kind: 'wait'; readonly node: string; readonly reasons: readonly string[] }
   | { readonly kind: 'done' };
 
-/** @param check rejects harmful changes. The files of an unwanted revision are rolled back before, so they do not count */
-export async function nextTurn(
-  delivery: Delivery,
-  check: (skipped: readonly string[]) => Promise<void>,
-): Promise<Turn> {
+/**
+ * @param check rejects harmful changes. The files of an unwanted revision are rolled back before, so they do not count
+ * @returns also the names of all reported nodes that need an update
+ */
+export async function nextTurn(delivery: Delivery, check: (skipped: readonly string[]) => Promise<void>) {
   const { nodes, reports, controlPlane, chosen, progress } = delivery;
   const members = nodes.filter(({ name }) => controlPlane.includes(name));
   const hasOwnEtcd = members.some(({ fileSet }) => fileSet.files.some(({ path }) => path === ETCD_MANIFEST));
@@ -90,10 +96,14 @@ export async function nextTurn(
     if (blocker) throw new BootstrapError('refused', blocker, { node: node.name });
   }
 
-  if (unwanted[0]) return endUnwanted(delivery, found, unwanted[0]);
   const dueMembers = due.filter(({ node }) => members.includes(node));
-  if (dueMembers.length) return controlPlaneTurn(delivery, found, dueMembers);
-  return due.length ? workerTurn(delivery, due) : { kind: 'done' };
+  // the control plane comes first
+  const [toEnd] = unwanted.filter((each) => !dueMembers.length || dueMembers.includes(each));
+  let turn: Turn = { kind: 'done' };
+  if (toEnd) turn = await endUnwanted(delivery, found, toEnd);
+  else if (dueMembers.length) turn = await controlPlaneTurn(delivery, found, dueMembers);
+  else if (due.length) turn = await workerTurn(delivery, due);
+  return { turn, due: due.map(({ node }) => node.name) };
 }
 
 async function planNode({ reports }: Delivery, node: ManagedNode, seen: SurveyedNode): Promise<PlannedNode> {
@@ -123,7 +133,8 @@ async function endUnwanted(delivery: Delivery, found: Survey, planned: PlannedNo
     return { kind: 'keep', node: name, revision };
 
   const reasons = isRolling ? risksOfStopping(delivery, found, name) : [];
-  return reasons.length ? { kind: 'wait', node: name, reasons } : { kind: 'roll-back', node: name, revision };
+  if (reasons.length) return { kind: 'wait', node: name, reasons };
+  return { kind: 'roll-back', node: name, revision, ...(isRolling && { checked: planned.node }) };
 }
 
 function risksOfStopping({ controlPlane: nodes }: Delivery, { view }: Survey, node: string): readonly string[] {
@@ -157,8 +168,15 @@ async function controlPlaneTurn(delivery: Delivery, found: Survey, due: readonly
 
 /** With expired certificates, etcd must not restart. Its renewal then comes first, and the other changes follow in later turns. */
 function decideMode({ situation }: Survey, due: readonly PlannedNode[]): { mode: Mode; plans: readonly PlannedNode[] } {
-  // `checkCopy` has rejected the nodes that would start a member without a place in etcd
-  const joining = new Set(situation.nodes.filter(({ facts }) => !facts.etcdData.length).map(({ node }) => node));
+  const isDue = (name: string) => due.some(({ node }) => node.name === name);
+  // Only a new machine may start without data, and only if it finds a quorum. `checkCopy` has verified that etcd expects it.
+  const hasQuorum = Boolean(situation.etcd?.healthy.size);
+  const isNew = ({ facts: { current, files, transaction } }: PlannedNode) =>
+    current === undefined && (!files.has(ETCD_MANIFEST) || transaction !== undefined);
+  const mayLackData = situation.nodes.filter(({ node }) =>
+    due.every((each) => each.node.name !== node || (hasQuorum && isNew(each))),
+  );
+  const joining = new Set(mayLackData.map(({ node }) => node));
   const modeFor = (plans: readonly PlannedNode[]) =>
     modeOf(
       situation,
@@ -169,7 +187,12 @@ function decideMode({ situation }: Survey, due: readonly PlannedNode[]): { mode:
     return { mode: modeFor(due), plans: due };
   } catch (error) {
     const renewals = due.map(onlyRenewal);
-    if (!situation.nodes.some(({ expired }) => expired.etcd) || modeFor(renewals) !== 'renewal') throw error;
+    const expired = situation.nodes.filter((each) => each.expired.etcd).map(({ node }) => node);
+    if (!expired.length || modeFor(renewals) !== 'renewal') throw error;
+    if (!expired.some(isDue))
+      throw new BootstrapError('refused', `etcd cannot restart: its certificates on ${listed(expired)} have expired`, {
+        hint: 'run the delivery script for all control-plane nodes',
+      });
     return { mode: 'renewal', plans: renewals };
   }
 }
@@ -239,6 +262,7 @@ async function rollingTurn(
     readySeconds: hasBefore ? times.readySeconds : times.bootSeconds,
     // the previous version of the last member would not start
     confirmSeconds: hasBefore && !minorUpgrade?.isLast ? times.confirmSeconds : 0,
+    rollBackRisks: plan.unfinished?.state === 'placed' ? risksOfStopping(delivery, found, node.name) : [],
     checks: isLearner ? 'none' : restartsNothing ? 'as-before' : 'all',
     nextLeader: stopsLeader
       ? etcd.members.find(({ healthy, voter, leader }) => healthy && voter && !leader)?.id
@@ -258,14 +282,20 @@ const WITHOUT_API = {
   api: async () => undefined,
 };
 
+/** sshd starts to reject connections if ten of them have not logged in yet. */
+export const WORKERS_AT_ONCE = 8;
+
 /** The first worker goes alone. */
 async function workerTurn({ controlPlane, progress, times }: Delivery, due: readonly PlannedNode[]): Promise<Turn> {
   const done = progress.updated.filter((name) => !controlPlane.includes(name)).length;
+  const waiting = Math.max(due.length, progress.pending?.length ?? 0);
   const isOneByOne = !done || due.some(({ plan }) => restartsRuntime(plan) && plan.currentRevision !== undefined);
-  const updates = due.slice(0, isOneByOne ? 1 : atOnce(done + due.length, undefined)).map(async (planned) => {
-    const hasBefore = await replacesExistingFiles(planned, 'file');
-    const confirmSeconds = hasBefore ? times.confirmSeconds : 0;
-    return { ...planned, hasBefore, confirmSeconds, readySeconds: times.readySeconds, checks: 'all' } as const;
-  });
+  const updates = due
+    .slice(0, isOneByOne ? 1 : Math.min(WORKERS_AT_ONCE, atOnce(done + waiting, undefined)))
+    .map(async (planned) => {
+      const hasBefore = await replacesExistingFiles(planned, 'file');
+      const confirmSeconds = hasBefore ? times.confirmSeconds : 0;
+      return { ...planned, hasBefore, confirmSeconds, readySeconds: times.readySeconds, checks: 'all' } as const;
+    });
   return { kind: 'update', updates: await Promise.all(updates) };
 }

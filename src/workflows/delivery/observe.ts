@@ -68,28 +68,33 @@ export function healthProbes(fileSet: NodeFiles, manifests = manifestsOf(fileSet
   ];
 }
 
-/** The URL of an API path: at the node's own API server, or at the one that its kubelet uses. */
-export function apiUrl(fileSet: NodeFiles, path: string): string | undefined {
-  const { apiServer } = nodeEndpoints(manifestsOf(fileSet));
+/**
+ * The URL of an API path: at the node's own API server, or at the one that its kubelet uses.
+ * @param installed use its files instead of the desired ones
+ */
+export function apiUrl(fileSet: NodeFiles, path: string, installed?: NodeReport): string | undefined {
+  const { apiServer } = nodeEndpoints(installed ? installedManifests(installed) : manifestsOf(fileSet));
   if (apiServer) return urlOf(apiServer) + path;
 
-  const server = serverIn(String(readerOf(fileSet)(KUBELET_KUBECONFIG) ?? ''));
+  const kubeconfig = installed ? installed.contents.get(KUBELET_KUBECONFIG) : readerOf(fileSet)(KUBELET_KUBECONFIG);
+  const server = serverIn(String(kubeconfig ?? ''));
   return server && `https://${formatHostPort(server)}${path}`;
 }
 
-export const leaseUrl = (fileSet: NodeFiles) => apiUrl(fileSet, leasePath(fileSet.node));
+export const leaseUrl = (fileSet: NodeFiles, installed?: NodeReport) =>
+  apiUrl(fileSet, leasePath(fileSet.node), installed);
 
 export const installedManifests = ({ contents }: NodeReport) => fileTexts(COMPONENT_MANIFESTS, contents);
 
 /** What a node requests for its report: at the addresses of its desired manifests, and of those in its previous report. */
 export function reportProbes(fileSet: NodeFiles, previous: NodeReport | undefined): readonly Probe[] {
-  const lease = leaseUrl(fileSet);
   const probes = [manifestsOf(fileSet), previous ? installedManifests(previous) : []].flatMap((manifests) => {
     const etcd = etcdUrlIn(manifests);
     const ofEtcd = etcd ? ['maintenance/status', 'cluster/member/list'].map((method) => etcdProbe(etcd, method)) : [];
     return [...healthProbes(fileSet, manifests), ...ofEtcd];
   });
-  if (lease) probes.push({ component: 'kubelet', client: 'kubelet', url: lease });
+  for (const url of [leaseUrl(fileSet), leaseUrl(fileSet, previous)])
+    if (url) probes.push({ component: 'kubelet', client: 'kubelet', url });
   return [...new Map(probes.map((probe) => [probe.url, probe])).values()];
 }
 

@@ -24,6 +24,12 @@ export interface Progress {
   readonly timeout?: string | undefined;
   /** The nodes that have had their turn. */
   readonly updated: readonly string[];
+  /** The workers that still need theirs. */
+  readonly pending?: readonly string[];
+  /** The nodes that report next. Default: all. */
+  readonly asked?: readonly string[] | undefined;
+  /** It has ended a revision of an earlier run. */
+  readonly hasCleanedUp?: boolean;
   /** The warnings were shown. */
   readonly isChecked?: boolean;
   readonly hasSnapshot?: boolean;

@@ -108,6 +108,8 @@ export interface Update extends Pick<RevisionStep, 'node' | 'plan' | 'hasBefore'
   readonly readySeconds: number;
   /** 0 if the node must not roll back. */
   readonly confirmSeconds: number;
+  /** Why the rollback of a revision that an earlier run has activated would endanger the cluster now. */
+  readonly rollBackRisks?: readonly string[];
   /** `none` if the node cannot become healthy yet; `as-before` if what has failed before may still fail. */
   readonly checks: 'all' | 'as-before' | 'none';
 }
@@ -146,16 +148,19 @@ export async function updateSteps(packageDir: string, update: Update): Promise<S
     activate: [...runtime, ...pull, activate({ later }), ...(plan.givesUpIdentity ? [verb('renew-kubelet')] : [])],
     await_health: update.checks === 'none' ? [] : [...podsFirst, awaitHealth(update.readySeconds, true)],
     commit: [`${verb('commit')} ${revision}`],
-    roll_back: update.confirmSeconds
-      ? rollBackSteps(update, revision)
-      : [say(`${node.name} was not rolled back, because it has no working revision to return to`)],
+    roll_back: rollBackSteps(update, revision),
   };
 }
 
+export const awaitRollback = (nodeName: string, probes: readonly Probe[]): string =>
+  verb('await-health', nodeName, ROLLBACK_TIMEOUT_SECONDS, 0, ...probes.map(responseCheck));
+
 function rollBackSteps(update: Update, revision: string): readonly string[] {
   const { name, nodeName } = update.node;
-  const checks = passedBefore(update, installedManifests(update.report));
-  const isHealthy = verb('await-health', nodeName, ROLLBACK_TIMEOUT_SECONDS, 0, ...checks.map(responseCheck));
+  const [obstacle] = update.confirmSeconds ? (update.rollBackRisks ?? []) : ['it has no working revision to return to'];
+  if (obstacle) return [say(`${name} was not rolled back, because ${obstacle}`)];
+
+  const isHealthy = awaitRollback(nodeName, passedBefore(update, installedManifests(update.report)));
   const rolledBack = `${isHealthy} && ${say(`${name} was rolled back. Correct the change, run \`bootstrap render\`, and deliver again`)}`;
   return [`if revert ${revision} not-ready 'it did not become healthy'; then ${rolledBack}; fi`];
 }
@@ -175,7 +180,7 @@ function healthChecks(update: Update, withKubelet: boolean) {
 
   // a worker that could not use the API before may wait for a load balancer, or for its control plane
   const lease = leaseUrl(fileSet);
-  const hadApi = hasPassed(report, lease);
+  const hadApi = [lease, leaseUrl(fileSet, report)].some((url) => hasPassed(report, url));
   const hasApi = hadApi || probes.some(({ component }) => component === 'kube-apiserver');
   // the plan does not list what an earlier run has activated
   const started = desiredPods(fileSet).filter(
@@ -188,6 +193,8 @@ function healthChecks(update: Update, withKubelet: boolean) {
     const { namespace, name } = parsePodName(fullName);
     // the mirror pods of these two kinds can show that they are ready a minute late
     const isChecked = COMPONENTS.includes(component) || component === 'kube-vip';
+    // in a new cluster, other pods may wait for the pod network
+    if (!isChecked && !update.hasBefore) return [];
     const state = isChecked ? 'started' : namespace === 'kube-system' ? 'ready' : 'optional';
     const url = apiUrl(fileSet, PATHS.pods.named(namespace, name));
     const mirror = hasApi && url ? [`${component} mirror ${url} ${digest} ${state}`] : [];

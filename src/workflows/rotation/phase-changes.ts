@@ -22,7 +22,6 @@ import type { PhaseContext } from './context.ts';
 export interface PhaseChanges {
   readonly fileSet: NodeFiles;
   readonly changed: readonly NodeFile[];
-  readonly removed: readonly string[];
 }
 
 /** Compares the files of the current phase with those of the previous one. It needs only the journal, so it can be repeated at any time. */
@@ -58,7 +57,6 @@ function compareWith(context: PhaseContext, other: Pki): readonly PhaseChanges[]
     return {
       fileSet,
       changed: fileSet.files.filter(({ path, content }) => !fileAt(before, path)?.content.equals(content)),
-      removed: before.files.map(({ path }) => path).filter((path) => !fileAt(fileSet, path)),
     };
   });
 }

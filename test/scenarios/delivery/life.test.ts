@@ -107,6 +107,16 @@ describe.runIf(HAS_TOOLS && needTool('rsync') && needTool('curl'))('a delivery',
     expect(w1.manifests()).toEqual(before);
   });
 
+  test('rolls back a worker that cannot reach the new endpoint', async () => {
+    const { world, w1, sh, install, render } = await site({ loadBalancer: { type: 'local' } });
+    await install();
+    const before = w1.manifests();
+    world.endLoadBalancer();
+    render({});
+    expect((await sh(1, `${ZX} --timeout 15s files w1`)).stderr).toMatch(/its Lease.*w1 was rolled back/s);
+    expect(w1.manifests()).toEqual(before);
+  });
+
   test('starts no second etcd cluster, and names a node that it cannot reach', async () => {
     const { world, sh, install } = await site();
     await install();

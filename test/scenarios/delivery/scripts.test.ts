@@ -1,3 +1,5 @@
+import { existsSync, renameSync } from 'node:fs';
+import { join } from 'node:path';
 import { describe, expect, test } from 'vitest';
 import { HAS_TOOLS } from '../../support/rollout-faults.ts';
 import { needTool } from '../../support/tools.ts';
@@ -137,11 +139,17 @@ describe.runIf(HAS_TOOLS && needTool('rsync') && needTool('curl'))('the delivery
     expect(await first.ended).toMatchObject({ status: 0 });
   });
 
-  test('start a cluster whose members are all down', async () => {
+  test('start a cluster whose members are all down, but no member without its data', async () => {
     for (const name of given().names) {
       await given().node(name).ssh('systemctl stop kubelet');
       process.kill(given().node(name).pods()['etcd']?.pid ?? Number.NaN, 'SIGKILL');
     }
+    const disks = ['cp2', 'cp3'].map((name) => join(given().node(name).root, 'var/lib/etcd'));
+    for (const disk of disks) renameSync(disk, `${disk}.unmounted`);
+    expect((await deliver(1, `${ZX} files cp2 cp3`)).stderr).toContain('cp2, cp3 have no etcd data');
+    expect(disks.filter((disk) => existsSync(disk))).toEqual([]);
+
+    for (const disk of disks) renameSync(`${disk}.unmounted`, disk);
     await deliver(0);
     await eventually('the cluster is healthy', () => run(given().dir, ['status']).status === 0);
   });
@@ -151,6 +159,7 @@ describe.runIf(HAS_TOOLS && needTool('rsync') && needTool('curl'))('the delivery
     given().clusterFile(withFlag(9005));
     bootstrap(0, 'certs', 'renew');
     bootstrap(0, 'render');
+    expect((await deliver(1, `${ZX} files cp1`)).stderr).toContain('for all control-plane nodes');
     await deliver(0);
     expect(manifests().filter((text) => text?.includes('9005'))).toHaveLength(3);
     expectNothingToChange();
