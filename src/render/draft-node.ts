@@ -107,7 +107,7 @@ function draftParts(
   const runtime = plan(() => containerdFiles(input)) ?? [];
   const files = [
     ...pki,
-    ...extensionFiles(cluster, extendedPaths(cluster, node, pki), input.extensionScript),
+    ...extensionFiles(cluster, node, extendedPaths(cluster, node, pki), input.extensionScript),
     ...configurationFiles(input, pods, documents, balancer.files, kubelet, unit),
     ...runtime,
   ];

@@ -3,6 +3,7 @@ import { locate } from '../config/tree.ts';
 import type { Component } from '../kubernetes/component.ts';
 import { valuesByName } from '../kubernetes/flags/command-line.ts';
 import { pathsInFlag, readsFileOnlyAtStart } from '../kubernetes/flags/file-flags.ts';
+import { readGates } from '../kubernetes/flags/gates.ts';
 import { minorFacts } from '../kubernetes/versions/facts.ts';
 import {
   type FileEffect,
@@ -14,11 +15,12 @@ import {
 import { keepOpen, OPEN_MODE, PRIVATE_MODE } from '../node-files/secret-files.ts';
 import type { Pki } from '../pki/pki.ts';
 import { type Diagnostic, errorAt } from '../util/errors.ts';
-import type { Json, JsonMap } from '../util/json.ts';
+import { below, type Json, type JsonMap } from '../util/json.ts';
 import { emitYaml } from '../util/yaml-emit.ts';
 import { type Mount, mountsOf, onHost } from './check/mounts.ts';
 import type { PlannedPod } from './context.ts';
 import { extendedPaths } from './credentials/extension.ts';
+import { certificatePath } from './credentials/pki-files.ts';
 import { manifestPath, type NodeDraft } from './draft-node.ts';
 import { etcdOwner } from './etcd/etcd-user.ts';
 import {
@@ -79,6 +81,12 @@ function startFilesOf(plan: NodeDraft) {
   return { byPod, ofKubelet };
 }
 
+function reloadsServingCertificate({ kubelet }: NodeDraft): boolean {
+  const gate = 'ReloadKubeletServerCertificateFile';
+  const ofFlags = readGates(valuesByName(kubelet?.flags ?? []).get('feature-gates') ?? []);
+  return (ofFlags.get(gate) ?? below(kubelet?.config, 'featureGates', gate)) !== false;
+}
+
 /** Rejects spec.pki.extendOnNodes if a process would not notice that its certificate was extended. */
 export function checkExtension(plan: NodeDraft): readonly Diagnostic[] {
   const { cluster, node } = plan.input;
@@ -88,13 +96,16 @@ export function checkExtension(plan: NodeDraft): readonly Diagnostic[] {
   const { byPod, ofKubelet } = startFilesOf(plan);
   // a bind mount of a single file never shows the file that has replaced it
   const mounted = plan.pods.map((pod) => [pod.component, new Set(mountsOf(pod).map((each) => each.hostPath))] as const);
+  const ofServing = reloadsServingCertificate(plan) ? [] : [certificatePath('kubelet-server')];
   return paths.flatMap((path) => {
-    const readsOnce = [...byPod, ['kubelet', ofKubelet] as const].filter(([, files]) => isStartFile(files, path));
+    const readsOnce = [...byPod, ['kubelet', new Set([...ofKubelet, ...ofServing])] as const].filter(([, files]) =>
+      isStartFile(files, path),
+    );
     const [process] = [...readsOnce, ...mounted.filter(([, files]) => files.has(path))].map(([name]) => name);
     if (process === undefined) return [];
 
     const message = `${process} reads ${path} only at startup, and nodes restart nothing when they extend a certificate`;
-    const hint = 'change the flag or volume that names this file, or use `bootstrap certs schedule` instead';
+    const hint = 'change the flag, volume or feature gate that causes this, or use `bootstrap certs schedule` instead';
     return [errorAt(locate(cluster.spec, ['pki', 'extendOnNodes']), message, hint)];
   });
 }

@@ -1,4 +1,4 @@
-# shellcheck shell=sh disable=SC2015,SC3043
+# shellcheck shell=sh disable=SC2012,SC2015,SC3043
 # What the delivery scripts run on a node. `bootstrap` puts node.sh before this file as $NODE_SCRIPT, and after it the variables of the
 # node and the steps that it has planned (src/workflows/delivery/scripts.ts). A script adds the name of one step.
 umask 077

@@ -120,6 +120,9 @@ of_upload_programs() {
   )
 }
 
+# For spec.pki.extendOnNodes.
+of_openssl() { say openssl "$(openssl version 2>/dev/null)"; }
+
 of_kubelet() {
   unit kubelet
   version=
@@ -272,6 +275,7 @@ look() { # SOCKET NAME PORTS PEERS DATA
   firewalls &
   resolves "$name" &
   of_upload_programs &
+  of_openssl &
   of_hardware
   of_kernel
   advertised_routes

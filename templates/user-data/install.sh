@@ -257,6 +257,8 @@ read -r boot </proc/sys/kernel/random/boot_id
 [ ! -d "${retry%/*}" ] || ln -sf "$here/install.sh" "$retry"
 wait_for_lock
 if [ ! -f "$state/current" ]; then
+  # with expired certificates, neither etcd nor `check_learner` could see that this machine's member exists already
+  [ "$(date +%s)" -lt "$expires" ] || untouched "this user-data has expired: generate it again" # if expires
   # after an interrupted run, the data may come from a kubelet that the image has started
   [ -f "$here/begun" ] || [ ! -d "$root$etcd/member" ] ||
     untouched "$etcd already contains etcd data: run \`bootstrap apply\`"

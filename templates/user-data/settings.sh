@@ -7,6 +7,7 @@ etcd=''     # the data directory, or ''
 prepare=''  # the arguments of prepare_machine
 sha256=''   # of the unpacked payload
 by=''       # the author of the revision
+expires=''  # the end of the first certificate, in seconds since 1970
 restart=''  # units with new files
 
 # fetch.sh

@@ -135,6 +135,14 @@ describe('spec.pki.extendOnNodes', { timeout: 180_000 }, () => {
     expect(run(1, 'render')).toContain(reason);
   });
 
+  test('is rejected if a kubelet would not reload its serving certificate; `init` says when those of workers expire', async () => {
+    const kubelet = { serverCertificates: true };
+    const { said, run, set } = await cluster({ ...ON, kubelet });
+    expect(said).toMatch(/serving certificates of workers expire on \d{4}-.*certs renew/s);
+    set({ kubelet: { ...kubelet, config: { featureGates: { ReloadKubeletServerCertificateFile: false } } } });
+    expect(run(65, 'config', 'validate')).toContain(`kubelet reads ${PKI}/kubelet/server.crt only at startup`);
+  });
+
   test.for([
     ['a flag', { extraArgs: { 'peer-ca-file': `${PKI}/apiserver.crt` } }],
     ['a mounted file', { extraVolumes: [{ name: 'own', hostPath: `${PKI}/apiserver.crt`, mountPath: '/own.crt' }] }],
@@ -164,6 +172,21 @@ describe.runIf(needTool('openssl') && process.platform === 'linux')(
       const daysLeft = (name?: string) => Math.round((Date.parse(certificate(name).validTo) - Date.now()) / DAY);
       return { dir, box, certificate, daysLeft, extend: (days: number, env = {}) => runExtension(box.root, days, env) };
     }
+
+    test('accepts a CA with a name constraint that Kubernetes ignores, and reports another CA at once', async () => {
+      const { box, extend, daysLeft } = await machine();
+      const cwd = box.at(`${PKI}/etcd`);
+      const id = /(\w\w:)+\w\w/.exec(
+        String(execSync('openssl x509 -in ca.crt -noout -ext subjectKeyIdentifier', { cwd })),
+      )?.[0];
+      box.write('/ext', `subjectKeyIdentifier=${id}\nnameConstraints=permitted;dirName:n\n[n]\nO=Example\n`);
+      execSync(`openssl x509 -in ca.crt -key ca.key -days 3000 -extfile ${box.at('/ext')} -out new`, { cwd });
+      renameSync(join(cwd, 'new'), join(cwd, 'ca.crt'));
+      expect([extend(351).status, daysLeft()]).toEqual([0, 351 + 365]);
+
+      for (const name of ['ca.crt', 'ca.key']) cpSync(box.at(`${PKI}/${name}`), join(cwd, name));
+      expect(extend(0)).toMatchObject({ status: 1, stderr: expect.stringContaining('was not issued by') });
+    });
 
     test('extends all certificates once their renewal is overdue, and keeps key, names, issuer and start', async () => {
       const { dir, box, extend } = await machine({ ...ON, leastPrivilege: true }, /./);

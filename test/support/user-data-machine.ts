@@ -81,7 +81,7 @@ export function machineOf(fileSet: NodeFiles, more: Partial<UserDataMachine> = {
 /** The files for a machine's first boot, from the complete bundle or, with `none`, without secrets. */
 export function bootFiles(machine: UserDataMachine, secrets: Secrets = { kind: 'inline' }): readonly FirstBootFile[] {
   const payload = packPayload(secrets.kind === 'none' ? withoutSecretFiles(machine.fileSet) : machine.fileSet);
-  return firstBootFiles(machine, secrets, payload, SCRIPTS);
+  return firstBootFiles(machine, secrets, payload, SCRIPTS.only({ expires: machine.expires !== undefined }, 'packed'));
 }
 
 export async function userDataFor(

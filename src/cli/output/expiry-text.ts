@@ -10,19 +10,29 @@ export function expiryLines({ dir }: Workspace, cluster: Cluster, flags = ''): r
   const [node] = cluster.controlPlaneNodes;
   if (!node) return [];
 
-  const { extendOnNodes } = cluster.pki;
   const store = openPlainStore(dir);
-  const paths = extendOnNodes
-    ? pkiInventory(cluster).authorities.map(({ path }) => path)
-    : [`nodes/${node.name}/apiserver`];
-  const ends = paths.flatMap((path) => certificatesIn(store.read(`${path}.crt`)?.text ?? '')[0]?.notAfter ?? []);
-  if (!ends.length) return [];
+  const firstEnd = (paths: readonly string[]) => {
+    const ends = paths.flatMap((path) => certificatesIn(store.read(`${path}.crt`)?.text ?? '')[0]?.notAfter ?? []);
+    return ends.length ? day(Math.min(...ends)) : undefined;
+  };
+  const renew = `run \`bootstrap certs renew --apply${flags}\` before`;
 
-  const date = day(Math.min(...ends));
-  if (extendOnNodes) return ['', `The control-plane nodes extend their certificates until a CA expires, on ${date}.`];
+  const { extendOnNodes } = cluster.pki;
+  const date = firstEnd(
+    extendOnNodes ? pkiInventory(cluster).authorities.map(({ path }) => path) : [`nodes/${node.name}/apiserver`],
+  );
+  if (!date) return [];
+  if (!extendOnNodes)
+    return [
+      '',
+      `Certificates expire on ${date}: ${renew},`,
+      'or let the nodes extend them: set spec.pki.extendOnNodes to true.',
+    ];
+
+  const ofWorkers = firstEnd(cluster.workers.map(({ name }) => `nodes/${name}/kubelet-server`));
   return [
     '',
-    `Certificates expire on ${date}: run \`bootstrap certs renew --apply${flags}\` before,`,
-    'or let the nodes extend them: set spec.pki.extendOnNodes to true.',
+    `The control-plane nodes extend their certificates until a CA expires, on ${date}.`,
+    ...(ofWorkers ? [`The serving certificates of workers expire on ${ofWorkers}: ${renew}.`] : []),
   ];
 }

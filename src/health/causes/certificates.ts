@@ -28,6 +28,11 @@ const externalAdvice = ({ external }: Certificates): string | undefined =>
 
 const needsExternalCa = ({ external }: Certificates): boolean => external !== undefined && external.renewal !== 'apply';
 
+const restartCommand = (component: string | undefined): string =>
+  component === 'kubelet'
+    ? '`systemctl restart kubelet`'
+    : `\`crictl stop $(crictl ps -q --name ${component})\` (the kubelet restarts it)`;
+
 /** The parts that fail with an invalid certificate. */
 const CERTIFICATE_USERS: readonly Part[] = [
   'kubelet',
@@ -74,6 +79,12 @@ export const CERTIFICATE_CAUSES = {
     repair: () => '`bootstrap apply` installs what the cluster file says',
     action: 'plan',
   }),
+  'loopback-ending': cause<{ readonly date: string }>({
+    code: 'certificate-in-memory',
+    what: ({ date }) => `it fails on ${date}, when the certificate that it has issued for itself at its start expires`,
+    repair: (_, { node }) =>
+      `while the other API servers are ready, run ${restartCommand('kube-apiserver')} on ${node}`,
+  }),
   'certificate-not-yet-valid': cause<Certificates>({
     code: 'certificate-not-yet-valid',
     what: (evidence) => `${subject(evidence)} ${evidence.names.length === 1 ? 'is' : 'are'} not valid yet`,
@@ -98,13 +109,8 @@ export const CERTIFICATE_CAUSES = {
       const end = leftMs <= 0 ? `expired ${lifeInWords(-leftMs)} ago` : `expires in ${lifeInWords(leftMs)}`;
       return `on port ${port}, it still uses an old certificate, which ${end}; ${path} contains a different one`;
     },
-    repair: (_, { node, component }) => {
-      const restart =
-        component === 'kubelet'
-          ? '`systemctl restart kubelet`'
-          : `\`crictl stop $(crictl ps -q --name ${component})\` (the kubelet restarts it)`;
-      return `it reloads the file within a minute; if it does not, ${restart} on ${node}`;
-    },
+    repair: (_, { node, component }) =>
+      `it reloads the file within a minute; if it does not, ${restartCommand(component)} on ${node}`,
   }),
   'kubelet-certificate': cause<{ readonly why: string; readonly hint: string }>({
     code: 'kubelet-certificate',

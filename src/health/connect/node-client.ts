@@ -57,7 +57,7 @@ export interface NodeClient {
    * The certificate that a server presents; undefined without a server or TLS.
    * @param kubeletPort HTTPS port of the kubelet
    */
-  certificate(server: Server, kubeletPort?: number): Promise<ServedCertificate | undefined>;
+  certificate(server: Server, kubeletPort?: number, name?: string): Promise<ServedCertificate | undefined>;
   close(): void;
 }
 
@@ -186,7 +186,7 @@ export function openNodeClient(transport: Transport, pki: Pki, signal: AbortSign
       return etcdClientAt({ address: host, port }, host, scheme === 'https', `etcd at ${clientUrl}`);
     },
 
-    certificate: async (server, kubeletPort) => {
+    certificate: async (server, kubeletPort, name = '') => {
       const endpoint = tlsEndpoint(endpoints, server, kubeletPort);
       if (!endpoint) return undefined;
 
@@ -194,7 +194,9 @@ export function openNodeClient(transport: Transport, pki: Pki, signal: AbortSign
       const pair = server.startsWith('etcd') ? etcdCredentials : undefined;
       const client = pair && { client: { certificate: pair.cert, key: pair.key } };
       const certificate = await reach(endpoint)
-        .then((connection) => servedCertificate(`${server} of ${node}`, { reach: connection, ...options, ...client }))
+        .then((connection) =>
+          servedCertificate(`${server} of ${node}`, { reach: connection, name, ...options, ...client }),
+        )
         .catch((error: unknown) => (error instanceof ProbeError ? error.seen : errorTextOn(node, error)));
       return { server, port: endpoint.port, certificate };
     },

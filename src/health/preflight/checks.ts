@@ -15,7 +15,13 @@ import { checkHardware, findDuplicates } from './hardware.ts';
 import { checkCgroupVersion, checkKernel } from './kernel.ts';
 import { checkLeftovers } from './leftovers.ts';
 import { checkConnections, checkEndpointName, checkFirewalls, opensFirewalld } from './network.ts';
-import { checkKubeletVersion, checkPrograms, checkUploadPrograms, unsupportedRuntime } from './programs.ts';
+import {
+  checkKubeletVersion,
+  checkOpenSsl,
+  checkPrograms,
+  checkUploadPrograms,
+  unsupportedRuntime,
+} from './programs.ts';
 
 /** A problem of a machine that prevents a cluster from starting, or will cause errors later. */
 export interface PreflightFinding extends ClusterProblem {
@@ -32,6 +38,7 @@ export function isUnprovisioned({ current, transaction, manifests, files }: Node
 const CHECKS = [
   checkPrograms,
   checkUploadPrograms,
+  checkOpenSsl,
   checkKernel,
   checkEndpointName,
   checkLeftovers,

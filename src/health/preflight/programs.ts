@@ -79,3 +79,8 @@ export function checkUploadPrograms({ cluster, node, has, value, error }: CheckC
       `install curl ${MIN_CURL} or later, for example in /usr/local/bin`,
     );
 }
+
+export function checkOpenSsl({ cluster, node, value, error }: CheckContext): void {
+  if (!cluster.pki.extendOnNodes || node.role !== 'control-plane' || /^OpenSSL [3-9]/.test(value('openssl'))) return;
+  error('spec.pki.extendOnNodes needs OpenSSL 3', 'install it, or turn the field off');
+}

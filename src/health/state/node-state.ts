@@ -15,6 +15,7 @@ import { requireFact, toFact } from '../../util/fact.ts';
 import { below } from '../../util/json.ts';
 import { oneLine } from '../../util/text.ts';
 import { KUBELET_OWN } from '../certificates/inventory.ts';
+import { LOOPBACK_NAME } from '../certificates/loopback.ts';
 import { type ServedCertificate, servedToClients } from '../certificates/served.ts';
 import { type Drift, findUnwantedDrift, unmanagedManifests } from '../checks/drift.ts';
 import { keepsExiting } from '../checks/work/kubelet.ts';
@@ -61,6 +62,8 @@ export interface NodeState {
   readonly certificates: readonly CertificateSeen[];
   /** Certificates presented in TLS handshakes. */
   readonly served: readonly ServedCertificate[];
+  /** The certificate that its API server presents for `LOOPBACK_NAME`. */
+  readonly loopback?: Certificate | undefined;
   readonly drift: readonly Drift[];
   /** Files in the manifests directory that bootstrap does not manage. */
   readonly strays: readonly string[];
@@ -144,8 +147,9 @@ export async function readNodeState(node: ManagedNode, parts: NodeParts = {}): P
 
   const paths = [...new Set(parts.contents?.(facts))];
   const { nodeClient } = parts.processes ?? {};
-  const [served, runtime, { contents, kubeletIdentity }, processes] = await Promise.all([
+  const [served, loopback, runtime, { contents, kubeletIdentity }, processes] = await Promise.all([
     nodeClient && parts.identity ? servedToClients(fileSet, nodeClient) : [],
+    parts.identity ? nodeClient?.certificate('kube-apiserver', undefined, LOOPBACK_NAME) : undefined,
     parts.runtime ? runtimeOf(node) : undefined,
     readFiles(node, paths, parts),
     parts.processes && pendingReport ? checkProcesses(node, facts, parts.processes, pendingReport) : undefined,
@@ -163,6 +167,7 @@ export async function readNodeState(node: ManagedNode, parts: NodeParts = {}): P
     kubeletIdentity,
     runtime,
     served,
+    loopback: typeof loopback?.certificate === 'string' ? undefined : loopback?.certificate,
     certificates: certificatesSeen(new Map([...used, [KUBELET_OWN, Buffer.from(kubeletIdentity)]])),
     drift: findUnwantedDrift(fileSet, facts),
     strays: unmanagedManifests(fileSet, facts),

@@ -119,6 +119,7 @@ function settings(machine: UserDataMachine, secrets: Secrets, payload: Payload |
     prepare: machine.prepare,
     sha256: payload.sha256,
     by: BY,
+    ...(machine.expires && { expires: String(machine.expires) }),
     ...(readers.length > 0 && { restart: readers.map(([, unit]) => unit).join(' ') }),
     ...machine.offline,
     ...machine.packages?.settings,
@@ -179,6 +180,7 @@ WantedBy=multi-user.target
 /** Optional parts of the first-boot scripts. A line that ends with `# if FEATURE` is included only for machines with that feature. */
 type Feature =
   | 'no-secrets'
+  | 'expires'
   | 'fetch'
   | 'bundle'
   | 'unit'
@@ -199,7 +201,7 @@ type Feature =
  * @param configuresContainerd false: containerd keeps the configuration of the image
  */
 export function featuresOf(
-  { fileSet, prepare, offline }: UserDataMachine,
+  { fileSet, prepare, offline, expires }: UserDataMachine,
   secrets: Secrets['kind'],
   configuresContainerd: boolean,
 ): Readonly<Record<Feature, boolean>> {
@@ -209,6 +211,7 @@ export function featuresOf(
 
   return {
     'no-secrets': secrets === 'none',
+    expires: expires !== undefined,
     fetch: secrets === 'fetch',
     bundle: offline !== undefined,
     unit: fileSet.files.some(({ path }) => path.endsWith('/system/kubelet.service')),

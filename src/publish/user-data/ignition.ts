@@ -112,7 +112,7 @@ function nodeFileContents(
   }
 
   // `scripts.machine` defines `prepare_machine`; after a successful call, the script deletes its directory
-  const prepare = `${scripts.machine}prepare_machine ${machine.prepare} && rm -r "$root"${FIRST_BOOT_DIR}\n`;
+  const prepare = `${scripts.machine}${expiryCheck(machine)}prepare_machine ${machine.prepare} && rm -r "$root"${FIRST_BOOT_DIR}\n`;
   fileEntries.push(fileEntry({ path: PREPARE_SCRIPT, content: Buffer.from(prepare), mode: 0o600 }));
 
   if (includesSecrets) {
@@ -126,6 +126,14 @@ function nodeFileContents(
       units: [kubeletEntry(files, includesSecrets), { name: PREPARE_SERVICE, enabled: true, contents: PREPARE_UNIT }],
     },
   };
+}
+
+/** Like the check in install.sh. `stop` cancels the start of the kubelet, which waits for this script. With logs of pods, it has run before. */
+function expiryCheck({ expires }: UserDataMachine): string {
+  const stop = `systemctl stop --no-block kubelet.service; echo 'bootstrap: this user-data has expired: generate it again' | tee /dev/console`;
+  return expires
+    ? `[ "$(date +%s)" -lt ${expires} ] || ls /var/log/pods/* >/dev/null 2>&1 || { ${stop}; exit 1; }\n`
+    : '';
 }
 
 /** The first-boot script, its files, and a unit that runs it. */

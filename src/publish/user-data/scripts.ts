@@ -57,6 +57,7 @@ export function readInstallScripts(packageDir: string): InstallScripts {
     const { tests = layout === 'packed' } = wanted;
     const features: Features = {
       learner: false,
+      expires: false,
       extension: false,
       ufw: false,
       'old-runtime': false,

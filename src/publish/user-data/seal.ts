@@ -102,6 +102,8 @@ function urlProblem(url: string): Pick<Diagnostic, 'message' | 'hint'> | undefin
 export interface UserDataMachine {
   readonly fileSet: NodeFiles;
   readonly digest: string;
+  /** When the first of its certificates expires, in seconds since 1970; undefined if it has none. */
+  readonly expires?: number | undefined;
   /** The desired host name; undefined: the one that the cloud sets. */
   readonly hostname: string | undefined;
   /** The etcd data directory; undefined if etcd does not run on this machine. */

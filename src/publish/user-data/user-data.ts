@@ -2,7 +2,10 @@ import { dirname } from 'node:path/posix';
 import type { Cluster, ClusterNode } from '../../config/cluster.ts';
 import { makeNodeFiles, type NodeFile, type NodeFiles, nodeFilesDigest } from '../../node-files/node-files.ts';
 import { CHECKSUMS_FILE, openOfflineBundle } from '../../offline/bundle.ts';
+import { NODE_LEAVES } from '../../pki/pki.ts';
 import type { Generation } from '../../pki/records/generation.ts';
+import { certificatesIn } from '../../pki/x509/certificate.ts';
+import { certificatePath } from '../../render/credentials/pki-files.ts';
 import { BACKUP_SERVICE, BACKUP_TIMER, BUCKET_DIR, EXTENSION_TIMER } from '../../render/layout.ts';
 import { prepareArguments, rejectsSwap } from '../../render/machine/machine-options.ts';
 import { hasApi } from '../../render/view/common.ts';
@@ -149,7 +152,8 @@ export async function buildUserData(
   const included = makeNodeFiles(fileSet.node, fileSet.directories, files);
   const hasProviderId = findsProviderId(cluster, settings);
   const installed = hasProviderId ? withProviderIdVariable(included) : included;
-  const withoutAdditions = machineOf(cluster, node, installed, settings.isGroup);
+  const expires = settings.secrets.kind === 'none' ? undefined : firstExpiry(fileSet);
+  const withoutAdditions = { ...machineOf(cluster, node, installed, settings.isGroup), expires };
   const ownLines = settings.own.flatMap(({ lines }) => lines);
   const ufw = ufwScript(cluster, node, ownLines, addressesOf(node, settings.isGroup));
   const replacesRuntime = mayReplaceContainerd(ownLines);
@@ -193,6 +197,14 @@ export async function buildUserData(
     layout: layout === 'readable' ? layout : 'packed',
     digest: machine.digest,
   };
+}
+
+function firstExpiry({ files }: NodeFiles): number | undefined {
+  const paths = NODE_LEAVES.map(certificatePath);
+  const leaves = files
+    .filter(({ path }) => paths.includes(path))
+    .flatMap(({ content }) => certificatesIn(String(content)));
+  return leaves.length ? Math.min(...leaves.map(({ notAfter }) => notAfter)) / 1000 : undefined;
 }
 
 const hasEtcdFlag = ({ files }: NodeFiles, flag: string): boolean =>

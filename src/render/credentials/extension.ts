@@ -1,6 +1,7 @@
 import { join } from 'node:path';
 import { relative } from 'node:path/posix';
 import type { Cluster, ClusterNode } from '../../config/cluster.ts';
+import { formatHostPort } from '../../kubernetes/values/addresses.ts';
 import { extensionSchedule } from '../../pki/checks/life.ts';
 import { AUTHORITY_PATHS, leavesOfNode } from '../../pki/inventory.ts';
 import { readAsset } from '../../util/assets.ts';
@@ -17,6 +18,7 @@ import {
 } from '../layout.ts';
 import { emitUnit } from '../machine/systemd-unit.ts';
 import { ADMIN_KUBECONFIG, type DraftFile, draftFile } from '../node-files.ts';
+import { advertiseAddress } from '../view/common.ts';
 import { leafPath } from './pki-files.ts';
 import { originalOf } from './pki-parts.ts';
 
@@ -51,11 +53,15 @@ export function extendedPaths(
   return byKey;
 }
 
+const apiServerOf = (node: ClusterNode): string =>
+  formatHostPort({ host: advertiseAddress(node), port: node.apiServer.bindPort });
+
 const HEADER = '# Made by bootstrap; the next apply overwrites what is changed here.';
 
 /** @param paths from `extendedPaths` */
 export function extensionFiles(
-  { pki }: Cluster,
+  { pki, controlPlaneNodes }: Cluster,
+  node: ClusterNode,
   paths: ReadonlyMap<string, readonly string[]>,
   script: string | undefined,
 ): readonly DraftFile[] {
@@ -66,6 +72,10 @@ export function extensionFiles(
   const { margin, interval } = extensionSchedule(validity);
   const seconds = (milliseconds: number) => String(Math.floor(milliseconds / 1000));
   const files = [...paths].flat(2).map((path) => relative(KUBERNETES, path));
+
+  const others = controlPlaneNodes.filter(({ name }) => name !== node.name);
+  const position = others.filter(({ name }) => name < node.name).length;
+  const apiServers = [position, others.length + 1, ...[node, ...others].map(apiServerOf)];
 
   const service = emitUnit({
     before: [
@@ -79,6 +89,7 @@ export function extensionFiles(
       '[Service]',
       'Type=oneshot',
       'TimeoutStartSec=5min',
+      `Environment="API_SERVERS=${apiServers.join(' ')}"`,
     ],
     command: ['/bin/sh', EXTENSION_SCRIPT, 'extend', seconds(validity), seconds(margin), ...files],
     after: [],

@@ -1,10 +1,12 @@
 import { join } from 'node:path';
 import type { ReadingApi } from '../../clients/api-client.ts';
 import type { ObjectApi } from '../../clients/api-retry.ts';
+import { servedCertificate } from '../../clients/https-client.ts';
 import { ignoreProbeError } from '../../clients/probe-error.ts';
 import { type Cluster, nodeNames, s3Of } from '../../config/cluster.ts';
 import { type Finding, finding } from '../../health/causes/table.ts';
 import { findRemovedInApi } from '../../health/certificates/held.ts';
+import { LOOPBACK_NAME } from '../../health/certificates/loopback.ts';
 import { addonFindings } from '../../health/checks/addons.ts';
 import { checkAggregatedApis } from '../../health/checks/api-checks.ts';
 import { readAgentNotes } from '../../health/checks/network/cilium.ts';
@@ -230,9 +232,15 @@ export function observeThroughApi(run: Run, input: ReaderInput & Pick<NodeSelect
     const { api, place, view, fileSets, outdated, unseen, queryEtcd } = context;
     const members = cluster.controlPlaneNodes.map(({ name }) => name);
     const isThroughEndpoint = cluster.endpoint && sameEndpoint(place, cluster.endpoint);
-    const [served, probeFailures] = await run.step('looking at the endpoint', () =>
+    const [served, loopback, probeFailures] = await run.step('looking at the endpoint', () =>
       Promise.all([
         servedThroughApi(place, members, run.signal),
+        // with several API servers, it would be unknown which one has answered
+        members.length === 1
+          ? servedCertificate('the API', { reach: place, name: LOOPBACK_NAME, signal: run.signal }).catch(
+              ignoreProbeError,
+            )
+          : undefined,
         // One connection per control-plane node, because the load balancer may choose a different API server each time.
         isThroughEndpoint ? Promise.all(members.map(() => probeConnection(api, run.signal))) : [],
       ]),
@@ -241,6 +249,7 @@ export function observeThroughApi(run: Run, input: ReaderInput & Pick<NodeSelect
     const states = fileSets.map((fileSet) => ({
       ...nodeThroughApi(view, fileSet),
       isWorker: !members.includes(fileSet.node),
+      loopback: members.includes(fileSet.node) ? loopback : undefined,
       certificates: served
         .filter(({ node }) => node === fileSet.node)
         .map(({ certificate }) => ({ ...certificate, path: API_SERVER_CERTIFICATE })),

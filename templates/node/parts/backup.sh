@@ -1,4 +1,4 @@
-# Uses: lock etcd-data timers snapshots
+# Uses: lock etcd-data timers snapshots kubelet-dir
 
 # For `end_backup`: the first fields of the record `backup`, and the beginning of the paths of this member's snapshots.
 BACKUP_RECORD='' BACKUP_PREFIX=''
@@ -32,11 +32,13 @@ do_backup() {
     *) fail "its member of etcd does not answer, or is not part of a quorum: $Said" ;;
   esac
   ! query_member "$url" alarm list || case $Said in *CORRUPT*) fail 'etcd has raised the alarm CORRUPT' ;; esac
-  try mkdir -p -- "${own%/*}" && try rm -f -- "$new" "$new.part" && query_member "$url" snapshot save "$new" ||
-    fail "$(describe_error 'no snapshot could be taken' "${own%/*}")"
+  try mkdir -p -- "${own%/*}" && try rm -f -- "$new" "$new.part" || fail "$(describe_error 'no snapshot could be taken' "${own%/*}")"
+  read_database_size "$url"
+  make_room "$own" "$Bytes" || fail "no snapshot was taken: $Said"
+  query_member "$url" snapshot save "$new" || fail "$(describe_error 'no snapshot could be taken' "${own%/*}")"
   bytes=$(stat -c %s -- "$new")
   untried='' note=''
-  if has_room "$bytes" 0; then verify_backup "$new"; note=$Remark; else untried=$Said; fi
+  if can_spare "$STATE" $((bytes + RESTORE_BYTES)); then verify_backup "$new"; note=$Remark; else untried=$Said; fi
   file=$own-$(date -u +%Y-%m-%dT%H%M%SZ).db
   # it must not replace a verified snapshot
   [ -z "$untried" ] || file=$own-untried.db
@@ -53,6 +55,50 @@ do_backup() {
     try "$@" "$file" || { say "$Said"; fail "the snapshot was saved, but $program has failed"; }
   fi
   [ -z "$untried" ] || fail "the snapshot was saved, but not verified: $untried"
+}
+
+# URL: returns $Bytes, the size of a snapshot.
+read_database_size() {
+  query_member "$1" endpoint status -w fields || fail "its member of etcd does not answer: $Said"
+  Bytes=$(printf '%s\n' "$Said" | sed -n 's/^"DBSize" : //p')
+  Bytes=${Bytes:-0}
+}
+
+# DIRECTORY BYTES: whether that much can be written there without reaching a threshold at which the kubelet evicts pods.
+can_spare() {
+  local free size settings threshold reserve
+  free=$(($(stat -f -c '%a * %S' -- "$1"))) size=$(($(stat -f -c '%b * %S' -- "$1"))) reserve=0
+  if stat -Lc %d -- "$ROOT$(kubelet_dir "$ROOT")" "$ROOT/var/lib/containerd" 2>/dev/null | grep -qx "$(stat -Lc %d -- "$1")"; then
+    settings=$(cat -- "$ROOT/var/lib/kubelet/config.yaml" "$UNITS"/kubelet.service.d/*.conf 2>/dev/null)
+    # the kubelet's highest default
+    case $settings in *evictionHard* | *eviction-hard*) ;; *) settings="$settings imagefs.available<15%" ;; esac
+    for threshold in $(printf '%s\n' "$settings" | tr -d "\"' " | grep -oE '(node|image)fs\.available[:<][0-9.]+(%|[kKMGT]i?)?' | sed 's/.*[:<]//'); do
+      case $threshold in
+        100%) continue ;; # turns it off
+        *.*%) threshold=$((size * (${threshold%.*} + 1) / 100)) ;;
+        *%) threshold=$((size * ${threshold%?} / 100)) ;;
+        *) threshold=$(echo "$threshold" | tr k K | numfmt --from=auto) ;;
+      esac
+      [ "${threshold:-0}" -le "$reserve" ] || reserve=$threshold
+    done
+  fi
+  [ "$free" -ge $((reserve + $2)) ] && return
+  Said="the disk of $(shown "$1") has $((free >> 20)) MiB free; $((($2 >> 20) + 1)) are needed, and $((reserve >> 20)) must remain so that the kubelet evicts no pods"
+  return 1
+}
+
+# PREFIX BYTES: deletes the oldest snapshots, except for the last one, until a new one can be saved and tested. Fails if it cannot be saved.
+make_room() {
+  local prefix bytes needed left
+  prefix=$1 bytes=$2 needed=$2
+  [ "$(stat -Lc %d -- "${prefix%/*}")" != "$(stat -Lc %d -- "$STATE")" ] || needed=$((2 * bytes + RESTORE_BYTES))
+  set -- "$prefix"-????-??-??T??????Z.db
+  left=$#
+  while [ "$left" -gt 1 ] && ! can_spare "${prefix%/*}" "$needed"; do
+    left=$((left - 1))
+    prune_backups "$prefix" "$left"
+  done
+  can_spare "${prefix%/*}" "$bytes"
 }
 
 # URL ARGUMENT…: runs etcdctl after `find_etcd`.
@@ -143,17 +189,16 @@ start_upload() {
 
 # TOKEN URL FILE KEEP: takes a snapshot before a change, and then deletes the oldest files next to it.
 do_keep_snapshot() {
-  local url file keep new bytes
+  local url file keep new
   [ $# = 4 ] && is_number "$4" || usage
   begin_change "$1"
   url=$2 file=$ROOT$3 keep=$4
   STAGING=${file%/*}/.new
   new=$STAGING/db
   find_etcd
-  query_member "$url" endpoint status -w fields || fail "its member of etcd does not answer: $Said"
-  bytes=$(printf '%s\n' "$Said" | sed -n 's/^"DBSize" : //p')
-  # a full disk would stop etcd
-  has_room "${bytes:-0}" "${bytes:-0}" || fail "$Said"
+  read_database_size "$url"
+  # etcd may need as much again
+  can_spare "$STATE" $((2 * Bytes + RESTORE_BYTES)) || fail "$Said"
   try mkdir -p -- "$STAGING" && query_member "$url" snapshot save "$new" || fail "$(describe_error 'no snapshot could be taken' "$STATE")"
   ends_with_checksum "$new" || discard_backup "$new" 'it does not end with its SHA-256'
   try replace "$new" "$file" || fail "$(describe_error 'the snapshot cannot be kept' "$STATE")"

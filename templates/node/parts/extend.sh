@@ -4,6 +4,8 @@
 
 # The arguments; the path of the current CA without its extension, its end, and whether it has signed; the end of the wait for the lock.
 VALIDITY='' MARGIN='' CA='' CA_END='' IS_CA_TESTED='' GIVE_UP_AT=''
+# From the unit: the arguments of `renew_loopback`.
+API_SERVERS=${API_SERVERS:-}
 
 # VALIDITY MARGIN KEY FILE… [KEY FILE…]…: makes each certificate that expires within MARGIN seconds valid for VALIDITY seconds from now.
 # KEY belongs to the CA of the files after it. All paths are below /etc/kubernetes.
@@ -22,6 +24,8 @@ do_extend() {
     case $file in *.key) CA=$ROOT${file%.key} CA_END='' && continue ;; esac
     extend_file "$ROOT$file" || { say "$file: $Said" && problem=${problem:-$file: $Said}; }
   done
+  # shellcheck disable=SC2086 # words
+  [ -z "$API_SERVERS" ] || renew_loopback $API_SERVERS || { say "$Said" && problem=${problem:-$Said}; }
   problem=$(one_line "$problem")
   [ "$(cat -- "$STATE/extension" 2>/dev/null)" = "$problem" ] || put "$STATE/extension" "$problem" || fail "$Said"
   [ -z "$problem" ] || exit 1
@@ -44,10 +48,12 @@ extend_file() {
   [ $((Ends - today)) -lt "$MARGIN" ] && [ "$new_end" -gt "$Ends" ] || new_end=$Ends is_due=
   [ -n "$is_due" ] || [ -z "$IS_CA_TESTED" ] || return 0
 
-  # while the files of a rotation's phase are copied, the node can have the signer of one phase and a certificate of another
-  if ! try openssl verify -no_check_time -partial_chain -trusted "$CA.crt" old.crt; then
-    Said="was not issued by $(shown "$CA").crt; finish the rotation, or deliver the node's files again"
-    [ -z "$is_due" ]
+  # name constraints (47 to 53) are checked after the signature, and more strictly than by Kubernetes
+  if ! try openssl verify -no_check_time -partial_chain -trusted "$CA.crt" old.crt &&
+    ! printf '%s\n' "$Said" | grep -qE '^error (4[789]|5[123]) at'; then
+    Said="was not issued by $(shown "$CA").crt ($(printf '%s\n' "$Said" | sed -n '/^error [0-9]* at/{s/.*: //p;q;}')); deliver the node's files again"
+    # while a command changes the node, it can have the signer of one phase of a rotation and a certificate of another
+    [ -z "$is_due" ] && read_lock && [ "$LOCK_LEFT" -gt 0 ]
     return
   fi
   IS_CA_TESTED=yes
@@ -138,4 +144,35 @@ install_extended() {
   # a copy by hand takes no lock, and may have replaced the certificate and its key since they were read
   [ "$(sha256sum <"$1")" = "$old_sum  -" ] || { rm -f -- "$Hidden"; return 0; }
   try rename "$Hidden" "$1" && say "$file: extended until $(date -u -d "@$4" +%Y-%m-%dT%H:%M:%SZ)"
+}
+
+# POSITION COUNT OWN [OTHER…]: the position of this node among the control-plane nodes, and their API servers as HOST:PORT.
+# kube-apiserver issues the certificate for its requests to itself only at its start, and fails when that expires. It is restarted after two
+# thirds of that time (src/health/certificates/loopback.ts).
+renew_loopback() {
+  local today turn own other process
+  today=$(date +%s)
+  # each node has its own hours, with one hour between them for clocks that differ
+  turn=$((today / 3600 % (2 * $2) - 2 * $1)) own=$3
+  shift 3
+  timeout 10 openssl s_client -connect "$own" -servername apiserver-loopback-client </dev/null >loopback 2>&1
+  grep -q '^subject=.*apiserver-loopback-client' loopback && read_dates loopback || return 0
+  [ "$today" -ge $((Ends - (Ends - Begins) / 3)) ] || return 0
+
+  # an API server is ready only if its etcd has a quorum
+  for other; do
+    printf 'GET /readyz HTTP/1.0\r\n\r\n' | timeout 10 openssl s_client -quiet -connect "$other" \
+      -cert "$ROOT/etc/kubernetes/pki/kubelet/client.crt" -key "$ROOT/etc/kubernetes/pki/kubelet/client.key" 2>/dev/null |
+      grep -q '^HTTP/1.[01] 200' && continue
+    Said="kube-apiserver must restart before $(date -u -d "@$Ends" +%F), but the one at $other is not ready"
+    return 1
+  done
+  { [ $# = 0 ] || [ "$turn" = 0 ]; } && await_node "$ROOT/etc/kubernetes/manifests/kube-apiserver.yaml" || return 0
+
+  # pods of other clusters' API servers have their own network
+  for process in "$ROOT"/proc/[0-9]*; do
+    grep -qsx kube-apiserver "$process/comm" && [ "$(readlink "$process/ns/net")" = "$(readlink /proc/self/ns/net)" ] || continue
+    say 'restarting kube-apiserver, which renews its loopback certificate'
+    try kill -TERM "${process##*/}" || return 1
+  done
 }

@@ -19,7 +19,7 @@ do_open() {
     refuse "a snapshot is already open there: end that command, or wait $ABANDONED s if it was killed, or choose another node with --node"
   bytes=$2
   is_number "$2" || { [ -f "$ROOT$2" ] && bytes=$(stat -L -c %s -- "$ROOT$2"); } || refuse "$2 does not exist"
-  has_room "$bytes" "$bytes" || refuse "$Said"
+  has_room "$bytes" || refuse "$Said"
   while read -r word free _ && [ "$word" != MemAvailable: ]; do :; done <"$ROOT/proc/meminfo"
   free=$((free / 1024)) need=$((RESERVED_MIB + PROCESSES_MIB + bytes * 2 / 1048576))
   [ "$free" -ge "$need" ] || refuse "it has $free MiB of memory available, and $need are needed to open this snapshot there"

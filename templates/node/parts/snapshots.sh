@@ -2,6 +2,8 @@
 
 # The process ID of the etcd that verifies a snapshot.
 SCRATCH_ETCD=
+# What a restore needs in addition to the size of its snapshot, mainly for the log.
+RESTORE_BYTES=$((200 << 20))
 
 # SHA256 OFFSET SIZE; on standard input the bytes from OFFSET of a snapshot with SIZE bytes.
 do_take_snapshot() {
@@ -16,19 +18,18 @@ do_take_snapshot() {
     for old in "$STATE"/snapshots/*/; do
       [ "$((today - $(stat -c %Y -- "$old")))" -lt 86400 ] || rm -rf -- "$old" # from an interrupted run
     done
-    has_room "$3" "$3" || fail "$Said"
+    has_room "$3" || fail "$Said"
   fi
   try truncate -s "$2" -- "$dir/db" && Said=$({ cat >>"$dir/db"; } 2>&1) ||
     fail "$(describe_error 'the snapshot cannot be stored on this node' "$STATE")"
   STAGING=
 }
 
-# BYTES MORE: whether a snapshot of this size can be restored here, in addition to MORE bytes.
+# BYTES: whether a snapshot of this size can be stored and restored here. Unlike `can_spare`, it lets a recovery use the whole disk.
 has_room() {
   local free need
   free=$(stat -f -c '%a %S' -- "$STATE") || exit 1
-  # the restored data is as large as the snapshot, plus its log
-  need=$((200 + ($1 + $2) / 1048576)) free=$((${free% *} * ${free#* } / 1048576))
+  need=$(((2 * $1 + RESTORE_BYTES) >> 20)) free=$((${free% *} * ${free#* } >> 20))
   [ "$free" -ge "$need" ] && return
   Said="its disk has $free MiB free, and $need are needed to restore the snapshot there"
   return 1

@@ -188,7 +188,10 @@ printf '%s\\n' "$input" | ${RIG_SCRIPTS}/rig exec "$@"`;
     for (const node of NAMES) expect(await apiServerStatus(node, old)).toBe('401');
     await expectNothingToChange();
 
-    const overSsh = async () => ({ status: 0, output: must(await bootstrap(...ROTATE, '--apply', '--yes')).stdout });
+    const overSsh = async () => ({
+      status: 0,
+      output: must(await bootstrap(...ROTATE, '--apply', '--restart-workloads', '--yes')).stdout,
+    });
     await measure('rotation: apply', overSsh);
   });
 

@@ -22,6 +22,7 @@ function nodeWithEtcd() {
     `for last; do :; done
 case "$*" in
   *unix://*) echo '"Revision" : 7' ;;
+  *'endpoint status'*) echo '"DBSize" : 104857600' ;;
   *'snapshot save'*) echo data >"$last" ;;
   *) cat '${box.dir}/answer' >&2; [ ! -s '${box.dir}/answer' ] ;;
 esac`,
@@ -87,6 +88,37 @@ test('learners, members without a quorum and corrupted data produce no snapshot,
   set('bad', '');
   expect(await said()).toMatch(/no good: it cannot be restored: Error: expected sha256$/);
   expect(kept().filter((name) => !name.startsWith('.'))).toEqual([]);
+});
+
+/** A disk of 10,000 MiB, on which each snapshot takes 100. @param free in MiB, without the snapshots */
+function withDisk(free: number, kubeletConfig: string) {
+  const node = nodeWithEtcd();
+  const { box } = node;
+  box.write('/var/lib/kubelet/config.yaml', kubeletConfig);
+  for (const day of [18, 19]) box.write(`${FOLDER}/cp1-2020-12-${day}T000000Z.db`, '');
+  program(
+    join(box.dir, 'bin/stat'),
+    `case $1$3 in
+  '-f%a * %S') echo "$((${free} - 100 * $(ls '${box.at(FOLDER)}' | wc -l))) * 1048576" ;;
+  '-f%b * %S') echo '10000 * 1048576' ;;
+  *) command -p stat "$@" ;;
+esac`,
+  );
+  return node;
+}
+
+test.for([
+  ['there is room', 2200, '', 0, ['19', 'new']],
+  ['the oldest one makes room', 2050, '', 0, ['19', 'new']],
+  ['it can be saved, but not tested', 1750, '', 1, ['19', 'untried']],
+  ['it would reach the default threshold', 1650, '', 1, ['19']],
+  ['the threshold is lower', 1650, 'evictionHard:\n  nodefs.available: 7.5%\n', 0, ['19', 'new']],
+  ['a soft one is higher', 2200, 'evictionHard: {}\nevictionSoft: {"imagefs.available": "2Gi"}\n', 1, ['19']],
+] as const)('a snapshot causes no eviction if %s', async ([, free, config, status, expected]) => {
+  const { box, backup, kept } = withDisk(free, config);
+  expect(await backup()).toMatchObject({ status });
+  expect(kept().map((name) => /2020-12-(\d+)|(untried)/.exec(name)?.slice(1).join('') ?? 'new')).toEqual(expected);
+  expect((await facts(box.agent())).backup?.problem).toMatch(status ? 'so that the kubelet evicts no pods' : /^$/);
 });
 
 test('the backup timer is removed with its files, and the snapshots are kept', async () => {

@@ -518,3 +518,12 @@ describe('a first boot and an apply at the same time', () => {
     }
   });
 });
+
+test('expired user-data installs nothing, and starts no kubelet', () => {
+  const boot = scratchBoot();
+  boots.push(boot);
+  boot.deliver(bootFiles({ ...machineOf(SMALL), expires: Math.floor(Date.now() / 1000) - 1 }));
+  const before = rest(boot);
+  expect(boot.run()).toMatchObject({ status: 1, stderr: expect.stringContaining('has expired: generate it again') });
+  expect([rest(boot), boot.systemctl()]).toEqual([before, []]);
+});

@@ -1,5 +1,5 @@
 import { rmSync } from 'node:fs';
-import { resolve } from 'node:path';
+import { join, resolve } from 'node:path';
 import { BootstrapError } from '../../../util/errors.ts';
 import { noteFile, saveSnapshot, snapshotFile, snapshotText } from '../../../workflows/backup/snapshot.ts';
 import type { OptionsOf } from '../../command-parts.ts';
@@ -13,22 +13,24 @@ export async function etcdSnapshot(options: OptionsOf<typeof ETCD_SNAPSHOT_OPTIO
   const { out } = options;
   const isPiped = out === '-';
   const io = processIo(options);
-  const { show } = workspace(options);
+  const { dir, show } = workspace(options);
   if (isPiped && (process.stdout.isTTY || io.isData)) {
     const why = io.isData ? 'stdout is already used for the snapshot' : 'stdout is a terminal';
     throw new BootstrapError('usage', `--out -: ${why}`, { hint: 'use a file, or a pipe: `… --out - | restic …`' });
   }
 
-  const { file, note } = await onEtcd(
+  const { file, note, hasEncryptionKeys } = await onEtcd(
     options,
     'etcd snapshot',
     { isChange: false, fallsBackToApi: true },
-    async (run, etcd) => {
+    async (run, etcd, { loaded }) => {
       const to = out === undefined || isPiped ? snapshotFile(etcd) : resolve(out);
-      return { file: to, note: await run.step('taking a snapshot of etcd', () => saveSnapshot(run, etcd, to)) };
+      const saved = await run.step('taking a snapshot of etcd', () => saveSnapshot(run, etcd, to));
+      return { file: to, note: saved, hasEncryptionKeys: loaded.cluster.encryption.length > 0 };
     },
   );
 
+  if (hasEncryptionKeys) io.note(`back up ${show(join(dir, 'pki'))}/ with it: only its keys can decrypt the Secrets`);
   if (isPiped) {
     // write only complete and verified snapshots to stdout
     await io.copy(file).finally(() => rmSync(file, { force: true }));

@@ -136,6 +136,7 @@ function fileTable({ space, draft, loaded: { cluster }, rendered }: InitResult):
   let certificates = authorities.size + 2;
   for (const leaves of nodes.values()) certificates += leaves.size;
 
+  const why = cluster.encryption.length ? '; snapshots need it' : '';
   const isInside = dirname(space.clusterFile) === space.dir;
   const rows = [
     [isInside ? basename(space.clusterFile) : space.show(space.clusterFile), 'your cluster file'],
@@ -143,7 +144,7 @@ function fileTable({ space, draft, loaded: { cluster }, rendered }: InitResult):
       `  ${field}`,
       `${range}, chosen for the addresses of the nodes`,
     ]),
-    ['pki/', `${count(certificates, 'certificate')} and keys (${cluster.pki.algorithm}): back this up`],
+    ['pki/', `${count(certificates, 'certificate')} and keys (${cluster.pki.algorithm}): back this up${why}`],
     ['nodes/', `${nodeNames(cluster)}: ${filesPerNode(rendered)}, with the same paths as on the node`],
   ];
 

@@ -6,6 +6,7 @@ import { isoSeconds, oneLine } from '../../../util/text.ts';
 import type { ProblemPlace } from '../../causes/cause.ts';
 import { type Advice, diagnose, type Surroundings } from '../../causes/diagnose.ts';
 import { type Finding, finding } from '../../causes/table.ts';
+import { loopbackFindings, loopbackNotes } from '../../certificates/loopback.ts';
 import { ETCD_MANIFEST } from '../../connect/managed-node.ts';
 import { outdatedDirectoryHint, outdatedDirectoryLines } from '../../state/generations.ts';
 import { isReached, type NodeState } from '../../state/node-state.ts';
@@ -61,6 +62,7 @@ export function statusOf(
     ...portFindings(observed),
     ...(applied ? externalEtcdFindings(observed, certificates) : []),
     ...certificateFindings(certificates, observed.nodes, now),
+    ...observed.nodes.flatMap((each) => loopbackFindings(each, now)),
     ...clockFindings(nodes),
     ...directory.findings,
     ...apiFindings(observed),
@@ -112,6 +114,8 @@ function notesOf(observed: ClusterObservation, advice: Advice, now: number): rea
   if (directServer(observed))
     notes.push({ topic: 'endpoint', text: `until it works again, use \`${advice(undefined).kubectl} get nodes\`` });
   notes.push(...(observed.notes ?? []), ...olderKubeletNotes(observed));
+  const restarts = observed.members.length === 1 ? observed.nodes.flatMap((node) => loopbackNotes(node, now)) : [];
+  notes.push(...restarts.map((text): Note => ({ topic: 'restart', text })));
 
   const endOfLife = endOfLifeNote(observed.kubernetesVersion, now);
   if (endOfLife) notes.push({ topic: 'version', text: endOfLife });

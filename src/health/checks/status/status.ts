@@ -58,7 +58,7 @@ export interface Status {
 }
 
 export interface Note {
-  readonly topic: 'endpoint' | 'admission' | 'policies' | 'version' | 'pool' | 'update' | 'cilium';
+  readonly topic: 'endpoint' | 'admission' | 'policies' | 'version' | 'pool' | 'update' | 'cilium' | 'restart';
   readonly text: string;
 }
 

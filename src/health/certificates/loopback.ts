@@ -1,0 +1,31 @@
+import { day } from '../../pki/checks/life.ts';
+import type { Certificate } from '../../pki/x509/certificate.ts';
+import { DAY_MS } from '../../util/time-units.ts';
+import { type Finding, finding } from '../causes/table.ts';
+import type { NodeState } from '../state/node-state.ts';
+
+/** For this server name, kube-apiserver presents the certificate that it has issued at its start, for its requests to itself. */
+export const LOOPBACK_NAME = 'apiserver-loopback-client';
+
+/** How long before the restart or the expiration it is reported. */
+const NOTICE_MS = 60 * DAY_MS;
+
+/** False if a proxy has answered instead. */
+const isLoopback = (certificate: Certificate | undefined): certificate is Certificate =>
+  certificate?.x509.subject.includes(LOOPBACK_NAME) === true;
+
+export function loopbackFindings({ node, loopback }: NodeState, now: number): readonly Finding[] {
+  if (!isLoopback(loopback) || loopback.notAfter - now > NOTICE_MS) return [];
+  return [
+    finding('warning', 'loopback-ending', { date: day(loopback.notAfter) }, { node, component: 'kube-apiserver' }),
+  ];
+}
+
+/** Announces the restart of a cluster's only API server by `renew_loopback` (templates/node/parts/extend.sh). */
+export function loopbackNotes({ node, loopback, certificates }: NodeState, now: number): readonly string[] {
+  if (!isLoopback(loopback) || !certificates.some(({ isExtendable }) => isExtendable)) return [];
+
+  const restart = loopback.notAfter - (loopback.notAfter - loopback.notBefore) / 3;
+  const text = `kube-apiserver on ${node} restarts on ${day(restart)} to renew its loopback certificate, unless you restart it before`;
+  return restart - now > NOTICE_MS ? [] : [text];
+}
