@@ -20,3 +20,17 @@ export function onlyFunctions(script: string, entries: readonly string[]): strin
   for (const name of used) for (const word of wordsOf(bodies.get(name))) used.add(word);
   return script.replace(FUNCTION, (body, name: string) => (used.has(name) ? body : ''));
 }
+
+/** A line that only sets variables of the whole script. */
+const DECLARATIONS = /^(?:[A-Z_]+=(?:'[^']*'|\$\(\(.*\)\)|[^\s'"]*) ?)+\n/gm;
+
+/** A script for nodes with only these functions and their variables, and without comments. */
+export function reducedTo(script: string, entries: readonly string[]): string {
+  const code = onlyFunctions(script, entries).replace(/^ *(?:#(?!!).*)?\n/gm, '');
+  const used = new Set(code.replace(DECLARATIONS, (line) => line.replace(/[A-Z_]+=/g, '')).match(/\w+/g));
+  // the shell and other programs read these
+  for (const name of ['LC_ALL', 'PATH']) used.add(name);
+  return code.replace(DECLARATIONS, (line) =>
+    line.match(/[A-Z_]+(?==)/g)?.some((name) => used.has(name)) ? line : '',
+  );
+}

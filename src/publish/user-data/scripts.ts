@@ -1,6 +1,6 @@
 import { join } from 'node:path';
 import { getOrCreate } from '../../util/cache.ts';
-import { onlyFunctions, readScript } from '../../util/shell-script.ts';
+import { onlyFunctions, readScript, reducedTo } from '../../util/shell-script.ts';
 
 /**
  * `readable`: files as text, and scripts with their lines and comments. `packed`: one compressed payload, and minified scripts.
@@ -47,7 +47,7 @@ export function readInstallScripts(packageDir: string): InstallScripts {
     getOrCreate(texts, name, () => readScript(join(packageDir, 'templates', `${name}.sh`)));
   // node.sh and node/packages.sh have multi-line strings, so they only lose their comments, and are not minified
   const stripped = (name: string) => withoutComments(select(read(name), {})).replace(/^#!.*\n/, '');
-  const backup = onlyFunctions(stripped('node/node'), ['do_backup', 'do_try_snapshot']);
+  const backup = reducedTo(stripped('node/node'), ['do_backup', 'do_try_snapshot']);
 
   const buildScripts = (wanted: Features, layout: Layout): InstallScripts => {
     const isReadable = layout === 'readable';

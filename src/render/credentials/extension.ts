@@ -5,7 +5,7 @@ import { formatHostPort } from '../../kubernetes/values/addresses.ts';
 import { extensionSchedule } from '../../pki/checks/life.ts';
 import { AUTHORITY_PATHS, leavesOfNode } from '../../pki/inventory.ts';
 import { readAsset } from '../../util/assets.ts';
-import { INCLUDE, onlyFunctions } from '../../util/shell-script.ts';
+import { INCLUDE, reducedTo } from '../../util/shell-script.ts';
 import { HOUR_MS } from '../../util/time-units.ts';
 import {
   EXTENSION_SCRIPT,
@@ -30,7 +30,7 @@ export function readExtensionScript(packageDir: string): string {
   const script = read('node.sh').replace(INCLUDE, (_, name: string) =>
     /\/(lock|extend)\.sh$/.test(name) ? read(name) : '',
   );
-  return onlyFunctions(script, ['do_extend']).replace(/^ *(?:#(?!!).*)?\n/gm, '');
+  return reducedTo(script, ['do_extend']);
 }
 
 /**
