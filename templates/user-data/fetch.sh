@@ -8,7 +8,7 @@
 # shellcheck shell=sh
 
 for tool in curl openssl; do
-  command -v $tool >/dev/null || untouched "$tool not found: install it in the image"
+  command -v $tool >/dev/null || fail_unchanged "$tool not found: install it in the image"
 done
 
 file=$here/encrypted
@@ -18,7 +18,7 @@ what="cannot download the payload from $(sed 's,^[^/]*//\([^/?"]*\).*,\1,' "$her
 fetched() {
   [ ! -f "$file" ] || ! has_sum "$file" "$encrypted" || return 0
   rm -f "$file"
-  left=$((end - $(uptime)))
+  left=$((end - $(time_since_boot)))
   [ $left -gt 0 ] || left=1
   curl -gfsSL --connect-timeout 10 -Y 1 -y "${BOOTSTRAP_FETCH_STALL:-20}" -m $left \
     -K "$here/fetch" -o "$file" 2>"$here/said" && code=0 || code=$?
@@ -35,11 +35,11 @@ fetched() {
 }
 
 # The network may start later, the clock may be wrong, and the payload may not be uploaded yet: S3 returns 403 until then.
-end=$(($(uptime) + ${BOOTSTRAP_FETCH_FOR:-600}))
+end=$(($(time_since_boot) + ${BOOTSTRAP_FETCH_FOR:-600}))
 told=
 until fetched; do
-  [ "$(uptime)" -lt $end ] || untouched "$what: $why; the next boot retries, or run \`sh $here/install.sh\`"
-  [ "$code" = "$told" ] || say "$what: $why; retrying for $((end - $(uptime))) s"
+  [ "$(time_since_boot)" -lt $end ] || fail_unchanged "$what: $why; the next boot retries, or run \`sh $here/install.sh\`"
+  [ "$code" = "$told" ] || say "$what: $why; retrying for $((end - $(time_since_boot))) s"
   told=$code
   sleep "${BOOTSTRAP_FETCH_PAUSE:-5}"
 done
@@ -51,5 +51,5 @@ if ! {
     gzip -t <"$here/payload"
 } 2>"$here/said"; then
   rm -f "$here/payload"
-  untouched "the file cannot be decrypted with the key in this user-data: $(grep -m 1 . "$here/said")"
+  fail_unchanged "the file cannot be decrypted with the key in this user-data: $(grep -m 1 . "$here/said")"
 fi

@@ -43,17 +43,17 @@ fail() {
   exit 1
 }
 
-untouched() { fail "$*; nothing was changed"; }
+fail_unchanged() { fail "$*; nothing was changed"; }
 
 # shellcheck disable=SC2317,SC2329 # a trap calls it
 on_exit() {
   status=$?
-  unlock || :
+  release_lock || :
   [ "$status" = 0 ] || [ ! "$what" ] || say "$what; the next boot retries, or run \`sh $here/install.sh\`"
   exit "$status"
 }
 trap on_exit EXIT
-trap 'what=interrupted; exit 143' HUP INT TERM
+trap 'what=interrupted;exit 143' HUP INT TERM
 
 systemd() {
   # never the systemctl of the machine that runs the test
@@ -61,18 +61,18 @@ systemd() {
   systemctl "$@"
 }
 
-# Time since boot, because the clock may change.
-uptime() { cut -d. -f1 /proc/uptime; }
+# The clock may change.
+time_since_boot() { cut -d. -f1 /proc/uptime; }
 
 # The lock file is the same as that of `bootstrap apply`.
 has_lock() { grep -q ^user-data "$state/lock" 2>/dev/null; }
-unlock() { ! has_lock || rm -f "$state/lock"; }
+release_lock() { ! has_lock || rm -f "$state/lock"; }
 
 # Waits for other processes that change this machine: an `apply` may be faster than the user-data.
 wait_for_lock() {
   told=
   while [ -f "$state/lock" ] && IFS=$tab read -r token since of end who <"$state/lock" &&
-    [ "$token" != user-data ] && [ "$of" = "$boot" ] && [ "$end" -gt "$(uptime)" ]; do
+    [ "$token" != user-data ] && [ "$of" = "$boot" ] && [ "$end" -gt "$(time_since_boot)" ]; do
     [ "$told" ] || say "waiting for ${who#*"$tab"}, since $since"
     told=1
     sleep 2
@@ -83,7 +83,7 @@ wait_for_lock() {
 lock() {
   wait_for_lock
   printf 'user-data\t%s\t%s\t%s\t300\tits user-data\n' "$(date -u +%Y-%m-%dT%H:%M:%SZ)" "$boot" \
-    $(($(uptime) + 300)) >"$state/.lock.user-data"
+    $(($(time_since_boot) + 300)) >"$state/.lock.user-data"
   mv -fT "$state/.lock.user-data" "$state/lock"
   has_lock || lock
 }
@@ -93,7 +93,7 @@ has_sum() {
   [ "${sum%% *}" = "$2" ]
 }
 
-take() { [ "$1" = 0 ] || dd bs="$1" count=1 iflag=fullblock status=none; }
+take_bytes() { [ "$1" = 0 ] || dd bs="$1" count=1 iflag=fullblock status=none; }
 
 pem() {
   echo "-----BEGIN $1-----"
@@ -112,17 +112,17 @@ read_payload() {
           out=files$path
           mkdir -p "${out%/*}"
           : >"$out" ;;
-        text) take "$one" >>"$out" ;;
-        pem) take "$one" | pem "$two" >>"$out" ;;
-        part) take "$one" | pem "$two" >>part ;;
-        data) take "$one" | pem "$two" >>part; base64 -w 0 part >>"$out"; rm part ;;
+        text) take_bytes "$one" >>"$out" ;;
+        pem) take_bytes "$one" | pem "$two" >>"$out" ;;
+        part) take_bytes "$one" | pem "$two" >>part ;;
+        data) take_bytes "$one" | pem "$two" >>part; base64 -w 0 part >>"$out"; rm part ;;
       esac
     done
   } 3<list
 }
 
 # Copies the files into the new revision, writes its index, and verifies their checksum.
-unpack() {
+unpack_files() {
   what='the payload cannot be unpacked; nothing was changed'
   read_payload # if payload
   cp -R "$here/list" "$here/files" . # if files
@@ -137,8 +137,8 @@ unpack() {
       *) [ "$op" != end ] || echo end ;;
     esac
   done <list >index
-  has_sum all "$sha256" || untouched 'the payload is damaged' # if payload
-  has_sum all "$sha256" || untouched 'the files in the user-data are damaged or were edited: generate it again' # if files
+  has_sum all "$sha256" || fail_unchanged 'the payload is damaged' # if payload
+  has_sum all "$sha256" || fail_unchanged 'the files in the user-data are damaged or were edited: generate it again' # if files
   rm all
 }
 
@@ -150,7 +150,7 @@ check_user() {
   chown "$uid" owner
   who=$(stat -c %U owner)
   rm owner
-  case $who in "$name" | UNKNOWN) ;; *) untouched "UID $uid belongs to $who, who could read the etcd data; see docs/hardening.md to change the UID" ;; esac
+  case $who in "$name" | UNKNOWN) ;; *) fail_unchanged "UID $uid belongs to $who, who could read the etcd data; see docs/hardening.md to change the UID" ;; esac
 }
 
 etcd_flag() { tr -d '"' <files/etc/kubernetes/manifests/etcd.yaml | sed -n "s/.* --$1=//p"; }
@@ -165,13 +165,13 @@ check_learner() {
       --key "files$(etcd_flag peer-key-file)" "${peer#*=}/members" || :
   done >members
   [ ! -s members ] || tr '{' '\n' <members | grep -F "$(etcd_flag initial-advertise-peer-urls | cut -d, -f1)" | grep -q 'isLearner.:true' ||
-    untouched "etcd has no learner for this machine: run \`bootstrap nodes replace $(etcd_flag name) --user-data\`"
+    fail_unchanged "etcd has no learner for this machine: run \`bootstrap nodes replace $(etcd_flag name) --user-data\`"
   rm members
 }
 
 # Installs the files in the order of the list: certificates and configuration first, manifests last. Each file gets its name only
 # when it is complete and has its permissions, so that no process ever reads an incomplete one.
-place() {
+place_files() {
   what='not all files were installed'
   while IFS=$tab read -r op mode owner kind path; do
     [ "$op" != d ] || path=$kind
@@ -218,9 +218,9 @@ save_provider_id() {
 }
 
 # Afterwards plan, apply and rollback know the files of this machine.
-record() {
+record_revision() {
   what='the revision cannot be recorded'
-  printf '%s\t%s\t%s\n' "$digest" "$(date -u +%Y-%m-%dT%H:%M:%SZ)" "$by" >meta
+  printf '%s\t%s\tuser-data\n' "$digest" "$(date -u +%Y-%m-%dT%H:%M:%SZ)" >meta
   rm -rf list "$state/revisions/1"
   mv -T "$work" "$state/revisions/1"
   for name in last-known-good current; do
@@ -232,22 +232,23 @@ record() {
 }
 
 # Deletes secrets first. The per-boot script comes last, because it would resume an interrupted deletion.
-finish() {
+delete_user_data() {
   what="$here cannot be deleted"
-  unlock
+  release_lock
   rm -rf "$here/files" # if files
-  rm -rf "$work" "$here/payload" "$here/key" "$here" "$retry"
+  rm -f "$here/key" # if fetch
+  rm -rf "$work" "$here/payload" "$here" "$retry"
 }
 
 wait_for_secrets() {
   systemd disable kubelet.service
-  finish
+  delete_user_data
   say "the kubelet waits for the secrets: run \`bootstrap apply\`"
   exit 0
 }
 
 [ -f "$here/settings" ] || {
-  finish
+  delete_user_data
   exit 0
 }
 # shellcheck source=settings.sh
@@ -258,17 +259,17 @@ read -r boot </proc/sys/kernel/random/boot_id
 wait_for_lock
 if [ ! -f "$state/current" ]; then
   # with expired certificates, neither etcd nor `check_learner` could see that this machine's member exists already
-  [ "$(date +%s)" -lt "$expires" ] || untouched "this user-data has expired: generate it again" # if expires
+  [ "$(date +%s)" -lt "$expires" ] || fail_unchanged "this user-data has expired: generate it again" # if expires
   # after an interrupted run, the data may come from a kubelet that the image has started
   [ -f "$here/begun" ] || [ ! -d "$root$etcd/member" ] ||
-    untouched "$etcd already contains etcd data: run \`bootstrap apply\`"
+    fail_unchanged "$etcd already contains etcd data: run \`bootstrap apply\`"
   : >"$here/begun"
   # shellcheck disable=SC2086 # words
   cause=$(load_bridge_filter $prepare 2>&1) || fail "$cause; the next boot retries"
   (umask 022 && add_dhcp_fallback) || say 'the private network may get no address' # if late-network
   (umask 022 && sh "$here/ufw.sh") || say 'ufw has rejected a rule, and may block the cluster' # if ufw
   # shellcheck source=fetch.sh
-  [ "$secrets" != fetch ] || . "$here/fetch.sh" # if fetch
+  [ "${secrets:-}" != fetch ] || . "$here/fetch.sh" # if fetch
   # shellcheck source=packages.sh
   [ ! -f "$here/packages.sh" ] || . "$here/packages.sh" # if packages
 fi
@@ -279,36 +280,36 @@ if [ -f "$state/current" ]; then
   read -r number <"$state/current"
   IFS=$tab read -r found at who <"$state/revisions/$number/meta"
   [ "$found" = "$digest" ] || {
-    finish
-    untouched "this machine already has revision $number, installed at $at by $who"
+    delete_user_data
+    fail_unchanged "this machine already has revision $number, installed at $at by $who"
   }
 else
-  [ ! -d "$state/transaction" ] || untouched "a revision installed by \`bootstrap apply\` is not confirmed yet"
+  [ ! -d "$state/transaction" ] || fail_unchanged "a revision installed by \`bootstrap apply\` is not confirmed yet"
   # shellcheck source=bundle.sh
   [ ! -f "$here/bundle.sh" ] || . "$here/bundle.sh" # if bundle
   case $(systemd show -p LoadState kubelet.service) in
     *not-found)
       gzip -dc "$here/payload" | grep -aq '/system/kubelet.service$' || # if unit payload
         grep -q '/system/kubelet.service$' "$here/list" || # if unit files
-        untouched 'kubelet.service not found: install the kubelet in the image' ;;
+        fail_unchanged 'kubelet.service not found: install the kubelet in the image' ;;
     *) systemd stop kubelet.service ;;
   esac
   rm -rf "$work"
   mkdir "$work"
   cd "$work"
-  unpack
+  unpack_files
   check_user # if etcd-user
-  openssl version 2>&1 | grep -q '^OpenSSL [3-9]' || untouched 'spec.pki.extendOnNodes needs OpenSSL 3: install it in the image' # if extension
+  openssl version 2>&1 | grep -q '^OpenSSL [3-9]' || fail_unchanged 'spec.pki.extendOnNodes needs OpenSSL 3: install it in the image' # if extension
   check_learner # if learner
-  place
+  place_files
   save_provider_id # if provider-id
   # shellcheck disable=SC2086 # words
   { prepare_machine $prepare || :; } 2>&1 | while read -r line; do say "$line"; done
   # shellcheck disable=SC2086 # words
   [ ! "${restart:-}" ] || { systemd daemon-reload && systemd restart $restart; } || say "$restart cannot be restarted" # if restart
-  [ "$secrets" != none ] || wait_for_secrets # if no-secrets
+  [ "${secrets:-}" != none ] || wait_for_secrets # if no-secrets
   [ ! -d "$here/root" ] || cp -R "$here/root/." "$root/"
-  record
+  record_revision
 fi
 what='the kubelet cannot be started'
 # only with SELinux
@@ -317,6 +318,6 @@ systemd daemon-reload
 systemd enable kubelet.service
 # --no-block, because units that the kubelet waits for may wait for this script (cloud-final.service has no timeout)
 systemd restart --no-block kubelet.service
-finish
+delete_user_data
 say 'all files are installed, the kubelet is starting'
 exit 0

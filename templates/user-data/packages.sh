@@ -181,7 +181,7 @@ is_supported() {
 
 what='containerd and the kubelet cannot be installed'
 umask 022
-command -v "$manager" >/dev/null || untouched "$manager not found: this user-data is for a different --distribution" # if distribution
+command -v "$manager" >/dev/null || fail_unchanged "$manager not found: this user-data is for a different --distribution" # if distribution
 # a machine keeps its own containerd, but one that an earlier boot has installed may not be held or enabled yet
 find_program containerd || : >"$here/new"
 # the file of --merge has installed it

@@ -1,12 +1,11 @@
 # The variables of /etc/bootstrap/settings, which first-boot.ts writes. Only ShellCheck reads this file.
 # shellcheck shell=sh
 
-secrets=''  # inline, none or fetch
+secrets=''  # none or fetch; not set if they are inline
 digest=''   # of the node's files
 etcd=''     # the data directory, or ''
 prepare=''  # the arguments of prepare_machine
 sha256=''   # of the unpacked payload
-by=''       # the author of the revision
 expires=''  # the end of the first certificate, in seconds since 1970
 restart=''  # units with new files
 

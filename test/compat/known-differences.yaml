@@ -11,3 +11,11 @@
 #   api/RESOURCE/[NAMESPACE/]NAME  objects that `apply` sends to a new cluster
 #   values/RELEASE                 the values of a chart in a new cluster
 #   update/values/RELEASE          its values after `apply` in the cluster of the last release
+
+- changelog: The bytes of user-data change
+  differences:
+    - "*: user-data/*/etc/bootstrap/{install.sh,machine.sh,packages.sh,fetch.sh,root/*.sh} bytes: **"
+    - "*: user-data/*/etc/bootstrap/settings {by,secrets}: removed**"
+- changelog: Expired user-data no longer starts a kubelet
+  differences:
+    - "*: user-data/*/etc/bootstrap/settings expires: added *"

@@ -11,7 +11,7 @@ import { posixQuoted } from '../../util/posix-quote.ts';
 import { compressFully } from './gzip.ts';
 import type { Payload, PlainFiles } from './payload.ts';
 import type { InstallScripts } from './scripts.ts';
-import { BY, type Secrets, type UserDataMachine } from './seal.ts';
+import type { Secrets, UserDataMachine } from './seal.ts';
 
 /** The directory for the files of the first boot. Only root can read it, and the machine deletes it at the end. */
 export const FIRST_BOOT_DIR = '/etc/bootstrap';
@@ -113,12 +113,11 @@ const READERS = [
 function settings(machine: UserDataMachine, secrets: Secrets, payload: Payload | PlainFiles): string {
   const readers = READERS.filter(([file]) => machine.fileSet.files.some(({ path }) => path === file));
   const values = {
-    secrets: secrets.kind,
+    ...(secrets.kind !== 'inline' && { secrets: secrets.kind }),
     digest: machine.digest,
     etcd: machine.etcdDataDir ?? '',
     prepare: machine.prepare,
     sha256: payload.sha256,
-    by: BY,
     ...(machine.expires && { expires: String(machine.expires) }),
     ...(readers.length > 0 && { restart: readers.map(([, unit]) => unit).join(' ') }),
     ...machine.offline,

@@ -183,4 +183,8 @@ const joinLines = (script: string): string =>
     .replace(/(?<!^#!.*|awk .*)\n(?!\w+\(\) |' |$)/g, ';')
     // spaces around operators, and before keywords
     .replace(/ (\|\||&&|\||;;) /g, '$1')
-    .replace(/; (?=(?:then|do|done|else|fi|esac)\b|\})/g, ';');
+    .replace(/; (?=(?:then|do|done|else|fi|esac)\b|\})/g, ';')
+    // spaces before redirections, bodies of functions and common commands
+    .replace(/(?<=["a-z}]) (?=>>?["a-z$]|<["a-z/])/g, '')
+    .replace(/\(\) \{/g, '(){')
+    .replace(/; (?=(?:return|exit|base64|rm|cat|sleep|false|update)\b)/g, ';');

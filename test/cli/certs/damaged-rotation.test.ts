@@ -52,7 +52,7 @@ test('the printed command restores the old CA, and the last phase works without 
 
   run(0, ...CAS);
   remove('pki/ca.crt');
-  expect(JSON.stringify(json('certs', 'rotate-ca', '--status').steps)).toContain('pki/ca-bundle.crt');
+  expect(JSON.stringify(json('certs', 'rotate-ca', '--status').steps)).toContain('Run a delivery script for cp1');
   finish();
   expect(read(`${ON_NODE}/ca-bundle.crt`)).not.toContain(before.ca);
 });

@@ -124,7 +124,7 @@ describe('the zx script, without sshd,', { timeout: 40 * 60_000 }, () => {
     const failed = await measure('D3: script', () => script(`${zx()} --timeout 60s files ${ALL}`));
     expect(failed).toMatchObject({ status: 1, output: expect.stringContaining('was rolled back') });
     expect((await onAll('pgrep -ax etcd')).join()).not.toContain('nobody');
-    expect((await measure('D3: apply', () => apply('--timeout', '60s'))).status).toBe(1);
+    expect((await measure('D3: apply', () => apply('--retry', '--timeout', '60s'))).status).toBe(1);
     await change();
     succeeds(await script(`${zx()} files ${ALL}`));
   });
