@@ -49,7 +49,7 @@ async function updateNode({ on }, { node, files, summary }) {
     await on(node, 'activate');
     await on(node, 'await_health');
   } catch (error) {
-    await on(node, 'roll_back');
+    await on(node, 'roll_back').catch(() => {});
     throw error;
   }
   await on(node, 'commit');

@@ -69,6 +69,19 @@ revert() {
   return 1
 }
 
+# Follows a step that has not succeeded. A signal, such as that of a lost connection, says nothing about the revision.
+record_failure() {
+  local status=$?
+  [ "$status" -gt 128 ] || { mkdir -p -- "$INBOX" && : >"$INBOX/failed"; }
+  return "$status"
+}
+
+has_failed() {
+  [ ! -e "$INBOX/failed" ] || return 0
+  echo "$NODE: the update was interrupted. Deliver again; otherwise the node rolls back by itself" >&2
+  return 1
+}
+
 # GENERATIONS: from now on, older copies of the cluster directory are rejected. A worker may have missed the rollback of a rotation.
 claim() { printf '%s' "$1" | node claim "$TOKEN" 2>/dev/null || :; }
 

@@ -94,7 +94,10 @@ export function scriptOf(fileSet: NodeFiles, report: NodeReport | undefined, pro
   const functions = Object.entries(steps).filter(([, commands]) => commands.length);
   return packed([
     ...Object.entries(variables).map(([name, value]) => `${name}=${command(value)}`),
-    ...functions.map(([name, commands]) => `${name}() {\n${commands.map((each) => `{ ${each}; }`).join(' &&\n')}\n}`),
+    ...functions.map(([name, commands]) => {
+      const body = commands.map((each) => `{ ${each}; }`).join(' &&\n');
+      return `${name}() {\n${body}${name === 'activate' || name === 'await_health' ? ' || record_failure' : ''}\n}`;
+    }),
   ]);
 }
 
@@ -162,7 +165,7 @@ function rollBackSteps(update: Update, revision: string): readonly string[] {
 
   const isHealthy = awaitRollback(nodeName, passedBefore(update, installedManifests(update.report)));
   const rolledBack = `${isHealthy} && ${say(`${name} was rolled back. Correct the change, run \`bootstrap render\`, and deliver again`)}`;
-  return [`if revert ${revision} not-ready 'it did not become healthy'; then ${rolledBack}; fi`];
+  return ['has_failed', `if revert ${revision} not-ready 'it did not become healthy'; then ${rolledBack}; fi`];
 }
 
 const passedBefore = ({ node, report }: Update, manifests?: ReturnType<typeof installedManifests>) =>

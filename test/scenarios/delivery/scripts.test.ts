@@ -120,6 +120,13 @@ describe.runIf(HAS_TOOLS && needTool('rsync') && needTool('curl'))('the delivery
     expectNothingToChange();
   });
 
+  test('roll back nothing for a lost connection, so that `apply` can finish the change', async () => {
+    render({ ...withFlag(9001), scheduler: { extraArgs: { 'kube-api-burst': '77' } } });
+    const { stderr } = await deliver(1, undefined, '! tail -n 2 "$input" | grep -qw await_health || exit 255');
+    expect(stderr).toContain('the update was interrupted');
+    bootstrap(0, 'apply', '--yes');
+  });
+
   test('roll back what a killed run has left, if it is no longer desired', async () => {
     render(withFlag(9002));
     await deliver(137, undefined, killBefore('commit'));
