@@ -99,7 +99,7 @@ describe('a running cluster with one node', { timeout: 20 * 60_000 }, () => {
     await newHosts();
     nameHosts();
     const nodes = NAMES.map((name) => ({ name, addresses: [NODE_ADDRESSES[name]] }));
-    for (const name of ['pki', 'nodes', 'admin.conf', 'super-admin.conf'])
+    for (const name of ['pki', 'nodes', 'admin.conf', 'super-admin.conf', '.bootstrap-version'])
       rmSync(join(CLUSTER, name), { recursive: true });
     edit({ 'spec.profiles': ['single'], 'spec.nodes': nodes.slice(0, 1) });
     must(await bootstrap('init'));

@@ -25,7 +25,7 @@ function writeUserData(): void {
   const [program = '', ...words] = PROGRAM;
   const inThePast = (...args: string[]) =>
     execFileSync('faketime', ['-f', '-51m', program, ...words, ...args], { cwd: CLUSTER, stdio: 'pipe' });
-  for (const name of ['pki', 'nodes', 'admin.conf', 'super-admin.conf'])
+  for (const name of ['pki', 'nodes', 'admin.conf', 'super-admin.conf', '.bootstrap-version'])
     rmSync(join(CLUSTER, name), { recursive: true });
   inThePast('init');
 

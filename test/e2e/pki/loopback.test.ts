@@ -41,5 +41,7 @@ test('an API server restarts for its loopback certificate, but not while another
     await waitUntilHealthy();
   });
   figure('loopback certificate', 'restart', summary);
-  expect(restarted(before, await runningInstances()).filter((name) => name.includes('apiserver'))).toHaveLength(1);
+  expect(restarted(before, await runningInstances()).filter((name) => name.endsWith('apiserver'))).toEqual([
+    'cp1 kube-apiserver',
+  ]);
 });

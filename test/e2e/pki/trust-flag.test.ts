@@ -22,7 +22,7 @@ test('a rotation waits until client-ca-file has both CAs, and keeps the worker',
   await newHosts();
   await rig('kill', 'cp2', 'cp3');
   await newHost(WORKER);
-  for (const name of ['pki', 'nodes', 'admin.conf', 'super-admin.conf'])
+  for (const name of ['pki', 'nodes', 'admin.conf', 'super-admin.conf', '.bootstrap-version'])
     rmSync(join(CLUSTER, name), { recursive: true });
   edit({
     ...NO_SHUTDOWN_DELAY,

@@ -186,7 +186,7 @@ describe("a single node with a company's CA whose files the user delivers", { ti
     company.concat('ca-bundle.crt', 'ca.crt', 'root.crt');
     await newHosts();
     await rig('kill', 'cp2', 'cp3');
-    for (const name of ['pki', 'nodes', 'admin.conf', 'super-admin.conf'])
+    for (const name of ['pki', 'nodes', 'admin.conf', 'super-admin.conf', '.bootstrap-version'])
       rmSync(join(CLUSTER, name), { recursive: true });
     edit({ 'spec.profiles': ['single'], 'spec.nodes': [{ name: 'cp1', addresses: ['10.99.0.11'] }] });
     must(await bootstrap('init', '--pki', company.path('')));
