@@ -1,6 +1,6 @@
 import { execSync, spawn } from 'node:child_process';
 import { once } from 'node:events';
-import { cpSync, mkdirSync, readFileSync, symlinkSync } from 'node:fs';
+import { cpSync, mkdirSync, readFileSync, readlinkSync, symlinkSync } from 'node:fs';
 import { join } from 'node:path';
 import { describe, expect, onTestFinished, test } from 'vitest';
 import { runExtension } from '../support/extension.ts';
@@ -36,7 +36,7 @@ async function machine() {
   const own = await apiServer(200);
   box.write(`/proc/${own.pid}/comm`, 'kube-apiserver\n');
   mkdirSync(box.at(`/proc/${own.pid}/ns`));
-  symlinkSync(execSync('readlink /proc/self/ns/net', { encoding: 'utf8' }).trim(), box.at(`/proc/${own.pid}/ns/net`));
+  symlinkSync(readlinkSync('/proc/self/ns/net'), box.at(`/proc/${own.pid}/ns/net`));
 
   /** @param hour of the day, in its middle */
   function timer(day: number, hour: number, position: number, others: readonly string[]) {
