@@ -115,7 +115,9 @@ describe('spec.pki.extendOnNodes', { timeout: 180_000 }, () => {
     expect(run(2, 'plan', '--base', 'HEAD')).toContain(
       'installs the keys of the etcd CA and the front-proxy CA on cp1',
     );
-    expect(run(0, 'user-data', '--node', 'cp1', '--readable', '--out', '-')).toMatch(/openssl version.*\|\| untouched/);
+    expect(run(0, 'user-data', '--node', 'cp1', '--readable', '--out', '-')).toMatch(
+      /openssl version.*\|\| fail_unchanged/,
+    );
   });
 
   test('is rejected for an external CA, and no CA becomes external while it is on', async () => {
