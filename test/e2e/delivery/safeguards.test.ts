@@ -5,6 +5,7 @@ import { LAST_RELEASE } from '../../compat/known-differences.ts';
 import { bootstrap, earlierRelease } from '../support/bootstrap.ts';
 import { ENDPOINT, edit, initAgainWith, must, NAMES, newHosts, waitUntilHealthy } from '../support/cluster.ts';
 import { figure } from '../support/figures.ts';
+import { kubectl } from '../support/kube.ts';
 import { apiServerStatus, keepCredentials } from '../support/old-credentials.ts';
 import { CLUSTER, HOME, RIG_SCRIPTS, ROOT } from '../support/places.ts';
 import { restarted, runningInstances } from '../support/processes.ts';
@@ -124,6 +125,7 @@ describe('the zx script, without sshd,', { timeout: 40 * 60_000 }, () => {
     const failed = await measure('D3: script', () => script(`${zx()} --timeout 60s files ${ALL}`));
     expect(failed).toMatchObject({ status: 1, output: expect.stringContaining('was rolled back') });
     expect((await onAll('pgrep -ax etcd')).join()).not.toContain('nobody');
+    await until('all Nodes are ready', () => kubectl('wait', 'nodes', '--all', '--for=condition=Ready'));
     expect((await measure('D3: apply', () => apply('--retry', '--timeout', '60s'))).status).toBe(1);
     await change();
     succeeds(await script(`${zx()} files ${ALL}`));
