@@ -101,14 +101,14 @@ const DAY = 864e5;
 
 const SITUATIONS: Readonly<Record<string, Situation>> = {
   'no cluster file exists': {
-    given: (dir) => execFileSync('sh', ['-c', 'rm -r ./*'], { cwd: dir }),
+    given: (dir) => execFileSync('sh', ['-c', 'rm -r ./* .gitignore'], { cwd: dir }),
     typed: 'bootstrap init',
     says: /the cluster file does not exist yet/,
     advises: /^bootstrap init --profile ha/,
     after: isValid,
   },
   'the cluster file exists, but `init` has not been run': {
-    given: (dir) => execFileSync('sh', ['-c', 'rm -r pki nodes *.conf'], { cwd: dir }),
+    given: (dir) => execFileSync('sh', ['-c', 'rm -r pki nodes *.conf .gitignore'], { cwd: dir }),
     typed: 'bootstrap render',
     says: /pki does not contain a PKI yet/,
     advises: /^bootstrap init$/,
@@ -130,7 +130,7 @@ const SITUATIONS: Readonly<Record<string, Situation>> = {
   },
   'the cluster file is a kubeadm configuration': {
     given: (dir) => {
-      execFileSync('sh', ['-c', 'rm -r ./*'], { cwd: dir });
+      execFileSync('sh', ['-c', 'rm -r ./* .gitignore'], { cwd: dir });
       writeFileSync(join(dir, CLUSTER), KUBEADM);
     },
     typed: 'bootstrap render',

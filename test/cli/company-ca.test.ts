@@ -149,7 +149,7 @@ describe.runIf(needTool('openssl'))("with a company's CA", { timeout: 120_000 },
   });
 
   test('a rotation to an external CA waits for its certificates, and then removes the key from the nodes', async () => {
-    const { init, pki, run, json, signAll } = await company();
+    const { dir, init, pki, run, json, signAll } = await company();
     init();
     expect(run(0, ...NEXT, '--new-ca', `kubernetes=${pki.concat('chain.crt', 'root.crt', 'next.crt')}`)).toContain(
       'has no key here',
@@ -160,7 +160,8 @@ describe.runIf(needTool('openssl'))("with a company's CA", { timeout: 120_000 },
     run(0, 'render');
     const { rotation, steps } = json(...NEXT);
     expect(rotation.phase).toBe('issue');
-    expect(steps).toContainEqual(expect.objectContaining({ action: 'remove', files: ['/etc/kubernetes/pki/ca.key'] }));
+    expect(steps[0]).toMatchObject({ action: 'deliver', targets: ['cp1'] });
+    expect(readFileSync(join(dir, 'nodes/.delivery/cp1.json'), 'utf8')).not.toContain('/pki/ca.key');
   });
 
   test('init, --new-ca, certs import and certs check give the same reason for an unusable CA', async () => {

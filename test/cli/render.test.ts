@@ -85,7 +85,6 @@ pki: {certValidity: 9000h}`),
     expect(bootstrap(dir, 'render', '--node', 'cp2', '--set', 'spec.scheduler.extraArgs.v=4').status).toBe(0);
     const after = snapshot(join(dir, 'nodes'));
     expect(Object.keys(after).filter((path) => after[path] !== before[path] && path !== '.rendered.json')).toEqual([
-      '.delivery/cp2.script',
       'cp2/etc/kubernetes/manifests/kube-scheduler.yaml',
     ]);
     const wrong = bootstrap(dir, 'render', '--node', 'cp9');

@@ -124,7 +124,7 @@ const ROWS: readonly Row[] = [
     NEEDS_MACHINE,
     'spec.kubelet.extraArgs.root-dir',
   ],
-  ['one', 'spec.httpProxy.url', 'http://proxy.example.com:3128', ['render'], 'containerd'],
+  ['one', 'spec.httpProxy.url', 'http://proxy.example.com:3128', []],
   ['encrypted', 'spec.apiServer.extraArgs.v', 3, []],
   ['plain', 'spec.etcd.local.extraArgs.quota-backend-bytes', 8_000_000_000, []],
   ['one', 'spec.kubelet.config.maxPods', 200, []],
