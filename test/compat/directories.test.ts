@@ -22,7 +22,7 @@ function directory(env: NodeJS.ProcessEnv) {
     expect(ran.status, ran.stderr).toBe(0);
     return ran.stdout;
   };
-  earlier('init', ...HA_OPTIONS, '--kubernetes-version', 'v1.36.2');
+  earlier('init', ...HA_OPTIONS, '--set', 'spec.kubernetesVersion=v1.36.2');
   return { dir, earlier, current };
 }
 
@@ -38,10 +38,12 @@ describe(`the files of commit ${COMMIT}`, { timeout: 900_000 }, () => {
   });
 
   test.runIf(needTool('unshare'))('keep the new CA of a rotation that was only prepared', () => {
-    const { dir, earlier } = directory({});
+    const { dir, earlier, current } = directory({});
     earlier('certs', 'rotate-ca', 'etcd');
     const prepared = snapshot(join(dir, 'pki/rotation'));
 
+    // the manifests of the oldest releases differ
+    current('render');
     // the addresses are made up
     const nextPhase = [BOOTSTRAP, 'certs', 'rotate-ca', 'etcd', '--next-phase', '--yes'];
     execFileSync('unshare', ['-rn', process.execPath, ...nextPhase], { cwd: dir, stdio: 'pipe' });
