@@ -45,7 +45,7 @@ async function updateNode({ on }, { node, files, summary }) {
   const copies = files.map(({ path, content }) => `receive ${quoted(path)} '${content}'`);
   await on(node, 'stage', copies);
   try {
-    // From here until the commit, the node rolls back by itself if this script dies.
+    // From here until the commit, the node rolls back automatically if this script is killed.
     await on(node, 'activate');
     await on(node, 'await_health');
   } catch (error) {

@@ -78,7 +78,7 @@ record_failure() {
 
 has_failed() {
   [ ! -e "$INBOX/failed" ] || return 0
-  echo "$NODE: the update was interrupted. Deliver again; otherwise the node rolls back by itself" >&2
+  echo "$NODE: the update was interrupted. Deliver again; otherwise the node rolls back automatically" >&2
   return 1
 }
 

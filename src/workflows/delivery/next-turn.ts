@@ -57,7 +57,7 @@ export type NodeUpdate = Omit<Update, 'report'> & {
 
 export type Turn =
   | { readonly kind: 'update'; readonly updates: readonly NodeUpdate[] }
-  /** Ends an unconfirmed revision that is no longer desired. */
+  /** Ends an unconfirmed revision that differs from the rendered files. */
   | {
       readonly kind: 'roll-back' | 'keep';
       readonly node: string;
@@ -168,7 +168,6 @@ async function controlPlaneTurn(delivery: Delivery, found: Survey, due: readonly
 
 /** With expired certificates, etcd must not restart. Its renewal then comes first, and the other changes follow in later turns. */
 function decideMode({ situation }: Survey, due: readonly PlannedNode[]): { mode: Mode; plans: readonly PlannedNode[] } {
-  const isDue = (name: string) => due.some(({ node }) => node.name === name);
   // Only a new machine may start without data, and only if it finds a quorum. `checkCopy` has verified that etcd expects it.
   const hasQuorum = Boolean(situation.etcd?.healthy.size);
   const isNew = ({ facts: { current, files, transaction } }: PlannedNode) =>
@@ -189,7 +188,7 @@ function decideMode({ situation }: Survey, due: readonly PlannedNode[]): { mode:
     const renewals = due.map(onlyRenewal);
     const expired = situation.nodes.filter((each) => each.expired.etcd).map(({ node }) => node);
     if (!expired.length || modeFor(renewals) !== 'renewal') throw error;
-    if (!expired.some(isDue))
+    if (!due.some(({ node }) => expired.includes(node.name)))
       throw new BootstrapError('refused', `etcd cannot restart: its certificates on ${listed(expired)} have expired`, {
         hint: 'run the delivery script for all control-plane nodes',
       });

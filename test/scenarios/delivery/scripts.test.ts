@@ -127,7 +127,7 @@ describe.runIf(HAS_TOOLS && needTool('rsync') && needTool('curl'))('the delivery
     bootstrap(0, 'apply', '--yes');
   });
 
-  test('roll back what a killed run has left, if it is no longer desired', async () => {
+  test('roll back what a killed run has left, if the files have changed since', async () => {
     render(withFlag(9002));
     await deliver(137, undefined, killBefore('commit'));
     render(withFlag(9003));
