@@ -61,9 +61,12 @@ remove_pods() {
   [ "$how" != together ] || [ -z "$uids" ] || await_removal $uids || is_stuck=yes
   # a kubelet that does not terminate a pod forgets it only by a restart
   [ -z "$is_stuck" ] || systemd restart kubelet.service || { say "$Said"; return 1; }
-  find_crictl || return 0
   for uid in $uids; do
-    for id in $(crictl pods -q --label "io.kubernetes.pod.uid=$uid"); do crictl rmp -f "$id" || :; done
+    if find_crictl; then
+      for id in $(crictl pods -q --label "io.kubernetes.pod.uid=$uid"); do crictl rmp -f "$id" || :; done
+    else
+      [ -z "$is_stuck" ] || stop_sandbox "$uid" || :
+    fi
   done >/dev/null 2>&1
 }
 

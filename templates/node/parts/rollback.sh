@@ -147,6 +147,8 @@ restore_manifests() {
     set -- "$@" "$ROOT$Path"
   done
   words
+  # if the revision has broken the API server, a kubelet that has started since then would keep its pods running
+  [ $# = 0 ] || [ -n "$AT_BOOT" ] || ! is_kubelet_waiting_for_api || try remove_pods in-order "$@" || return 1
   try replace_manifests "$@"
 }
 

@@ -131,6 +131,18 @@ describe('the zx script, without sshd,', { timeout: 40 * 60_000 }, () => {
     succeeds(await script(`${zx()} files ${ALL}`));
   });
 
+  test('rolls back a member whose kubelet has restarted, and cannot reach its API server', async () => {
+    await change({ 'snapshot-count': value, 'peer-cert-allowed-cn': 'nobody' });
+    const delivery = script(`${zx()} --timeout 60s files ${ALL}`);
+    const restartKubelet = 'if pgrep -ax etcd | grep -q nobody; then systemctl restart kubelet; echo done; fi';
+    await until('a member has the flag', async () => (await onAll(restartKubelet)).join('') || undefined, 120);
+
+    expect(await delivery).toMatchObject({ status: 1, output: expect.stringContaining('was rolled back') });
+    expect((await onAll('pgrep -ax etcd')).join()).not.toContain('nobody');
+    await change({ 'snapshot-count': value });
+    await expectNothingToChange();
+  });
+
   /** A command for --via that kills the script this many seconds after the nth start of a step. */
   function killing(step: string, nth: number, seconds: number): string {
     const via = join(HOME, 'killing');
