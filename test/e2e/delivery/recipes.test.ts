@@ -101,6 +101,7 @@ describe('a running cluster with one node', { timeout: 20 * 60_000 }, () => {
     const nodes = NAMES.map((name) => ({ name, addresses: [NODE_ADDRESSES[name]] }));
     for (const name of ['pki', 'nodes', 'admin.conf', 'super-admin.conf', '.bootstrap-version'])
       rmSync(join(CLUSTER, name), { recursive: true, force: true });
+    mkdirSync(join(CLUSTER, 'pki'));
     edit({ 'spec.profiles': ['single'], 'spec.nodes': nodes.slice(0, 1) });
     must(await bootstrap('init'));
     await run('sh nodes/.delivery/deliver.sh cp1');
