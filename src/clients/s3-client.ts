@@ -1,3 +1,4 @@
+import { createHash } from 'node:crypto';
 import { once } from 'node:events';
 import { type IncomingMessage, request as requestHttp } from 'node:http';
 import { request as requestHttps } from 'node:https';
@@ -44,6 +45,9 @@ export async function listObjects(bucket: Bucket, prefix: string) {
 export const readS3Object = <T>(bucket: Bucket, key: string, read: (body: AsyncIterable<Buffer>) => Promise<T>) =>
   send(bucket, 'GET', key, read);
 
+export const putS3Object = (bucket: Bucket, key: string, body: Buffer): Promise<unknown> =>
+  send(bucket, 'PUT', key, text, body);
+
 /** @returns whether the bucket keeps the object as a noncurrent version */
 export const deleteS3Object = (bucket: Bucket, key: string): Promise<boolean> =>
   send(bucket, 'DELETE', key, async (response) => {
@@ -54,11 +58,19 @@ export const deleteS3Object = (bucket: Bucket, key: string): Promise<boolean> =>
 /** Timeout in seconds without any data. */
 const IDLE_SECONDS = 30;
 
-async function send<T>(bucket: Bucket, method: string, path: string, read: (body: IncomingMessage) => Promise<T>) {
+async function send<T>(
+  bucket: Bucket,
+  method: string,
+  path: string,
+  read: (response: IncomingMessage) => Promise<T>,
+  body?: Buffer,
+) {
   const { region, ca, accessKeyId, secretAccessKey, sessionToken, signal } = bucket;
   const url = new URL(`${bucket.url}/${path}`);
+  // buckets with Object Lock require the MD5
+  const content = body && { body, headers: { 'Content-MD5': createHash('md5').update(body).digest('base64') } };
   const { headers } = aws4.sign(
-    { service: 's3', region, method, host: url.host, path: url.pathname + url.search },
+    { service: 's3', region, method, host: url.host, path: url.pathname + url.search, ...content },
     { accessKeyId, secretAccessKey: secretAccessKey.reveal(), ...(sessionToken && { sessionToken }) },
   );
 
@@ -69,7 +81,7 @@ async function send<T>(bucket: Bucket, method: string, path: string, read: (body
     // the empty listener prevents an unhandled 'error' event; the error is thrown where the response or its body is awaited
     sent.on('error', () => undefined).on('timeout', () => sent.destroy(new Error('no response')));
 
-    const [response] = (await once(sent.end(), 'response')) as [IncomingMessage];
+    const [response] = (await once(sent.end(body), 'response')) as [IncomingMessage];
     const { statusCode: status = 0 } = response;
     if (status < 300) return read(response);
     throw responseError(method, url, status, await text(response));

@@ -141,6 +141,7 @@ export function buildCluster(
       dnsDomain: text('networking', 'dnsDomain'),
       plugin: (text('networking', 'plugin') || 'none') as Cluster['networking']['plugin'],
       networkPolicy: asBoolean(at(spec, ['networking', 'networkPolicy'])),
+      ...(asBoolean(at(spec, ['networking', 'blockMetadata'])) && { blockMetadata: true as const }),
       vxlanPort: asNumber(at(spec, ['networking', 'vxlanPort'])),
     },
     imageRepository: text('imageRepository'),

@@ -52,6 +52,8 @@ export interface Cluster {
     readonly dnsDomain: string;
     /** The pod network that `apply` installs. */
     readonly plugin: 'flannel' | 'cilium' | 'none';
+    /** Whether the user-data of workers keeps their pods from the metadata service. */
+    readonly blockMetadata?: true;
     /** Whether kube-router enforces NetworkPolicies next to flannel. */
     readonly networkPolicy: boolean;
     /** Undefined = flannel's default, 8472. */

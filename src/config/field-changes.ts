@@ -213,6 +213,7 @@ export const FIELD_CHANGES = {
     note: 'a Node that already has a provider ID keeps it. To change that ID, run `bootstrap nodes replace`',
   },
   'spec.loadBalancer.services': { restarts: ['load balancer'] },
+  'spec.networking.blockMetadata': { restarts: [], note: 'only machines that boot from new user-data get the change' },
   'spec.networking.networkPolicy': {
     restarts: [],
     note: 'the existing NetworkPolicies begin or cease to apply, and the plan lists them. Turning it off removes the rules of kube-router from the nodes',

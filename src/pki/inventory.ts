@@ -160,7 +160,12 @@ export function checkExternalCa({ leaves }: PkiInventory, name: AuthorityName, f
   if (!leaves.some(({ authority, isExtendable }) => authority === name && isExtendable)) return [];
 
   const message = `${file}: spec.pki.extendOnNodes needs the key of the ${name} CA, with which the nodes sign`;
-  return [error(message, 'keep that key in pki/, or turn the field off and apply that')];
+  return [
+    error(
+      message,
+      'keep that key in pki/. Otherwise, first set the field to false, and run `bootstrap apply`; without SSH or nodes, `bootstrap render`',
+    ),
+  ];
 }
 
 function nodeLeaves(

@@ -300,6 +300,7 @@ else
   unpack_files
   check_user # if etcd-user
   openssl version 2>&1 | grep -q '^OpenSSL [3-9]' || fail_unchanged 'spec.pki.extendOnNodes needs OpenSSL 3: install it in the image' # if extension
+  { curl -V && openssl version; } >/dev/null || fail_unchanged 'curl or openssl not found: install it in the image' # if upkeep
   check_learner # if learner
   place_files
   save_provider_id # if provider-id

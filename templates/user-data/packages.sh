@@ -2,7 +2,7 @@
 # cloud-init's own modules cannot download a key or hold a package.
 
 # It writes the same files as templates/node/packages.sh, which is too large for user-data. /etc/bootstrap/packages.asc is the key of
-# the repository, if the cluster file has one. Lines for `stock` images replace those for `custom` ones if space is short.
+# the repository, if the cluster file has one.
 # shellcheck shell=sh
 
 # shellcheck source=../node/package-common.sh source-path=SCRIPTDIR
@@ -31,9 +31,9 @@ save_key() {
   mkdir -p "${keys%/*}" "${list%/*}"
   get_keys "$1" || fail "cannot download $url; the next boot retries" # if no-key
   # if the key of the cluster file has expired, the repository may have extended it
-  { gpg --homedir "$here" --show-keys --with-colons "$here/packages.asc" | grep ^.ub:e && # if key custom
-    get_keys "$1" && { echo; cat "$here/own"; } >>"$here/pgp" && # if key custom
-    keep_trusted_keys "$here/packages.asc" "$here/pgp"; } >/dev/null 2>&1 || # if key custom
+  { gpg --homedir "$here" --show-keys --with-colons "$here/packages.asc" | grep ^.ub:e && # if key
+    get_keys "$1" && { echo; cat "$here/own"; } >>"$here/pgp" && # if key
+    keep_trusted_keys "$here/packages.asc" "$here/pgp"; } >/dev/null 2>&1 || # if key
     cp "$here/packages.asc" "$here/pgp" # if key
   cat "$here/pgp" >"$keys"
 }
@@ -42,8 +42,7 @@ save_key() {
 find_package() {
   for each; do
     for name in $runtime; do
-      spec="$name$op$each*" # if stock
-      wanted=${each%.} && exact_spec "$name" # if custom
+      wanted=${each%.} && exact_spec "$name"
       [ "$each" != - ] || spec=$name
       has_package "$spec" && return
     done
@@ -74,7 +73,6 @@ apt_spec() {
 
 # Defines the steps for Debian and Ubuntu.
 use_apt() {
-  op='=' # if stock
   keys=$root/etc/apt/keyrings/kubernetes-apt-keyring.asc list=$root/etc/apt/sources.list.d/kubernetes.list
   export DEBIAN_FRONTEND=noninteractive
   # after a power failure
@@ -98,7 +96,7 @@ use_apt() {
     retry read_sources || :
   }
   has_package() { apt-get -s install "$1" >/dev/null 2>&1; }
-  exact_spec() { apt_spec "$1"; } # if custom
+  exact_spec() { apt_spec "$1"; }
   add_kubelet() {
     if [ "$repository" ]; then
       save_key deb/Release.key
@@ -107,8 +105,7 @@ use_apt() {
       echo "deb [signed-by=$keys] $repository/v1.$minor/deb/ /" >"$list"
     fi
     update
-    spec="$kubelet=$kubelet_version-*" # if stock
-    wanted=$kubelet_version && exact_spec "$kubelet" # if custom
+    wanted=$kubelet_version && exact_spec "$kubelet"
     add "$spec" && retry apt-mark hold "$kubelet"
   }
   add_repository() {
@@ -130,14 +127,13 @@ use_apt() {
 
 # Defines the steps for the Red Hat family.
 use_dnf() {
-  op=- # if stock
   keys=$root/etc/pki/rpm-gpg/RPM-GPG-KEY-kubernetes list=$root/etc/yum.repos.d/kubernetes.repo
   # PACKAGE [main]: an earlier boot may have held it in dnf.conf
   add() { dnf -y --setopt=disable_excludes="${2:-kubernetes}" install "$1"; }
-  update() { :; } # if custom
+  update() { :; }
   # only a missing package is a reason to take another version
   has_package() { said=$(add "$1" main 2>&1) || case $said in *' match'*) false ;; *) fail "$said; the next boot retries" ;; esac; }
-  exact_spec() { dnf_spec "$1"; } # if custom
+  exact_spec() { dnf_spec "$1"; }
   add_kubelet() {
     if [ "$repository" ]; then
       save_key rpm/repodata/repomd.xml.key
@@ -145,22 +141,21 @@ use_dnf() {
         'exclude=kubelet kubeadm kubectl' >"$list"
     fi
     add "$kubelet-$kubelet_version" && return
-    [ "$repository" ] && reimport_keys "$keys" && add "$kubelet-$kubelet_version" && return # if custom
+    [ "$repository" ] && reimport_keys "$keys" && add "$kubelet-$kubelet_version" && return
     [ "$repository" ] && use_keys own && reimport_keys "$keys" && add "$kubelet-$kubelet_version" && return # if no-key
     false
   }
   add_repository() {
     url=$runtime_repo each=$root/etc/yum.repos.d/${runtime_repo##*/}
     # the file of the image may refer to a mirror
-    [ ! -s "$each" ] || return 0 # if custom
+    [ ! -s "$each" ] || return 0
     ! grep -qsx ID=fedora "$root/etc/os-release" || url=$(echo "$url" | sed s,/linux/rhel/,/linux/fedora/,)
     # `makecache` succeeds where dnf skips unavailable repositories, as on Amazon Linux 2023
     get "$each" && list=$each && dnf -y list containerd.io
   }
   add_runtime() {
     find_runtime "$runtime_repo"
-    dnf_exclude "$name" # if custom
-    sed -i "/main]/aexclude=$name" "$root/etc/dnf/dnf.conf" || : # if stock
+    dnf_exclude "$name"
   }
 }
 
@@ -189,9 +184,9 @@ is_supported || : >"$here/new" # if old-runtime
 [ -e "$here/new" ] || [ ! "$any" ] || runtime=
 use_dnf # if dnf
 ! command -v apt-get >/dev/null || [ ! -d "$root/etc/apt" ] || use_apt # if apt
-keep_kubelet || # if custom
-  add_kubelet
+keep_kubelet || add_kubelet
 [ ! "$runtime" ] || add_runtime
 add cri-tools 2>/dev/null || :
+command -v curl >/dev/null || add curl # if upkeep
 [ ! "$runtime" ] || systemd enable --now containerd.service
 umask 077

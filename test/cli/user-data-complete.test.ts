@@ -1,6 +1,6 @@
 import { execFileSync } from 'node:child_process';
 import { createHash } from 'node:crypto';
-import { chmodSync, mkdirSync, readFileSync, rmSync, symlinkSync, writeFileSync } from 'node:fs';
+import { chmodSync, existsSync, mkdirSync, readFileSync, rmSync, symlinkSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { describe, expect, onTestFinished, test } from 'vitest';
 import { parse } from 'yaml';
@@ -57,7 +57,7 @@ function readableMachineFor(dir: string, ...args: readonly string[]): ScratchBoo
   return boot;
 }
 
-function nodesOf(dir: string, ...args: readonly string[]): { file: string; layout: string; leftOut: string[] }[] {
+function nodesOf(dir: string, ...args: readonly string[]): { file: string; layout: string; upkeep: string }[] {
   const { status, stdout, stderr } = bootstrap(dir, 'user-data', '-o', 'json', ...args);
   expect(status, stderr).toBe(0);
   return JSON.parse(stdout).nodes;
@@ -326,22 +326,15 @@ describe('spec.packages in user-data', () => {
     expect(warnings(cluster(old))).toContain('containerd 2.1.9 is not supported');
   });
 
-  test('if it has no room, the last lines say what the image needs and how to make room', () => {
-    const dir = emptyDir();
-    expect(bootstrap(dir, 'init', ...HA_OPTIONS, '--profile', 'hardened', '--install-packages').status).toBe(0);
-    const last = (...args: readonly string[]) =>
-      bootstrap(dir, 'user-data', '--provider', 'aws', ...args)
-        .stderr.split('\n\n')
-        .at(-1)
-        ?.replaceAll(/\s+/g, ' ');
-    expect(last()).toMatch(
-      /^Before you start cp1.* the image must contain containerd and the kubelet.* --secrets fetch/,
-    );
-    expect(last(...FETCH)).toMatch(/^Next /);
-  });
-
-  test('causes a warning if the format cannot install it', () => {
-    expect(warnings(cluster('packages: {}'), '--format', 'ignition')).toContain('does not install spec.packages');
+  test.each([
+    ['packages: {}', '--format', 'ignition'],
+    ['packages: {}', '--format', 'tar'],
+  ])('is rejected with %s %s %s, which cannot install it, and the advice works', (spec, ...args) => {
+    const dir = cluster(spec);
+    const { status, stderr } = bootstrap(dir, 'user-data', ...args);
+    expect([status, stderr]).toEqual([64, expect.stringContaining('cannot install spec.packages')]);
+    const advice = /add (--set \S+)/.exec(stderr.replaceAll(/\s+/g, ' '))?.[1]?.split(' ') ?? [];
+    expect(bootstrap(dir, 'user-data', ...args, ...advice).status).toBe(0);
   });
 });
 
@@ -379,24 +372,46 @@ describe('user-data for AWS', () => {
     expect(script('profiles: [hardened]').match(/\bcheck_user\b/g)).toHaveLength(2);
   });
 
-  test('has space for the defaults and spec.packages; with backups, it says what to do', () => {
+  const upkeepOf = (dir: string, ...args: readonly string[]) =>
+    nodesOf(dir, '--provider', 'aws', ...args).map((each) => each.upkeep);
+  const filler = (bytes: number) => createHash('shake256', { outputLength: bytes }).digest('base64');
+
+  test("has room for the README's cluster, also for a replacement, and Hetzner for 1,000 more bytes", () => {
     const dir = emptyDir();
     bootstrap(dir, 'init', ...HA_OPTIONS, '--install-packages');
     expect(machineFor(dir).read('/etc/bootstrap/install.sh')).toContain('firewall-cmd');
-    expect(warnings(dir, '--provider', 'aws')).toBe('');
-    // If this fails, cluster files that use the room of earlier releases lose their packages
-    const filler = createHash('shake256', { outputLength: 720 }).digest('base64');
-    const full = ['--set', `spec.files=[{path: /etc/filler, content: "${filler}"}]`];
-    expect(warnings(dir, '--provider', 'aws', ...full)).not.toContain('spec.packages');
-    const backup = ['--provider', 'aws', '--set', 'spec.etcd.backup.schedule=daily'];
-    expect(warnings(dir, ...backup)).toMatch(
-      /^warning: cp1, cp2 and cp3: .* spec\.etcd\.backup.*use --secrets fetch.*\n$/,
-    );
-    expect(warnings(dir, ...backup, ...FETCH)).toBe('');
+    expect(upkeepOf(dir, '--require', 'packages,backup')).toEqual(['api', 'api', 'api']);
+    writeFileSync(join(dir, 'own.sh'), `#!/bin/sh\n# ${filler(1000)}\n`);
+    expect(warnings(dir, '--provider', 'hetzner', '--merge', 'own.sh')).toBe('');
+
+    const initialCluster = [1, 2, 3].map((i) => `cp${i}=https://10.0.0.1${i}:2380`);
+    writeFileSync(join(dir, 'pki/replacement.json'), JSON.stringify({ node: 'cp2', oldMemberId: '', initialCluster }));
+    expect(upkeepOf(dir, '--node', 'cp2')).toEqual(['api']);
   });
 
-  const leftOut = (dir: string, ...args: readonly string[]): string[][] =>
-    nodesOf(dir, '--provider', 'aws', ...args).map((each) => each.leftOut);
+  test('contains everything for a cluster file of an earlier release that had room for it', () => {
+    const dir = emptyDir();
+    const off = ['encryption=null', 'pki.extendOnNodes=false', 'etcd.backup=null'].flatMap((each) => [
+      '--set',
+      `spec.${each}`,
+    ]);
+    bootstrap(dir, 'init', ...HA_OPTIONS, '--install-packages', ...off);
+    const full = ['--set', `spec.files=[{path: /etc/filler, content: "${filler(250)}"}]`];
+    expect(upkeepOf(dir, ...full)).toEqual(['included', 'included', 'included']);
+  });
+
+  test('is rejected for `hardened` with RSA, with a command that fits', () => {
+    const dir = emptyDir();
+    const options = ['--profile', 'hardened', '--install-packages', '--set', 'spec.pki.algorithm=RSA-2048'];
+    expect(bootstrap(dir, 'init', '--dir', 'prod', ...HA_OPTIONS, ...options).status).toBe(0);
+    writeFileSync(join(dir, 'own.sh'), `#!/bin/sh\n# ${filler(1000)}\n`);
+    const { status, stderr } = bootstrap(dir, 'user-data', '--dir', 'prod', '--provider', 'aws', '--merge', 'own.sh');
+    expect([status, existsSync(join(dir, 'prod/user-data'))]).toEqual([65, false]);
+
+    const advice = /`bootstrap (user-data .*?)`/s.exec(stderr)?.[1]?.split(/\s+/) ?? [];
+    expect(advice).toEqual(expect.arrayContaining(['fetch', 'aws', 'own.sh']));
+    expect(bootstrap(dir, ...advice).status).toBe(0);
+  });
 
   test('is described on one screen, also after a review, and the last line is a command', () => {
     const dir = emptyDir();
@@ -409,14 +424,13 @@ describe('user-data for AWS', () => {
     expect(lines.at(-1)).toMatch(/^ {4}bootstrap apply --objects --dir demo$/);
   });
 
-  test.runIf(needTool('unshare'))('keeps the packages during a rotation of all CAs', () => {
+  test.runIf(needTool('unshare'))('has the bundles of a rotation of all CAs', () => {
     const dir = emptyDir();
     bootstrap(dir, 'init', ...HA_OPTIONS, '--install-packages');
     // a rotation looks for an API at the example addresses
     const rotate = [process.execPath, BOOTSTRAP, 'certs', 'rotate-ca', 'all', '--next-phase'];
     execFileSync('unshare', ['-rn', ...rotate], { cwd: dir, stdio: 'pipe' });
-    expect(leftOut(dir).flat()).not.toContain('packages');
-    expect(leftOut(dir, '--distribution', 'debian').flat()).not.toContain('custom-images');
+    expect(upkeepOf(dir, '--distribution', 'debian')).toHaveLength(3);
     const boot = machineFor(dir, undefined, '--set', 'spec.packages=null');
     expect(boot.run().status).toBe(0);
     expect(boot.read('/etc/kubernetes/admin.conf')).toBe(
@@ -424,24 +438,14 @@ describe('user-data for AWS', () => {
     );
   });
 
-  test.runIf(needTool('openssl'))("keeps the packages with a company's ECDSA CA", () => {
+  test.runIf(needTool('openssl'))("has room for a company's ECDSA CA with --distribution", () => {
     const [dir, company] = [emptyDir(), companyPki(emptyDir())];
     company.issue('root');
     company.issue('team', { by: 'root' });
     company.concat('pki/ca.crt', 'team.crt', 'root.crt');
     company.concat('pki/ca.key', 'team.key');
     expect(bootstrap(dir, 'init', ...HA_OPTIONS, '--install-packages', '--pki', company.path('pki')).status).toBe(0);
-    expect(leftOut(dir).flat()).not.toContain('packages');
-  });
-
-  test('leaves out the same parts on all control-plane nodes, also if only one is selected', () => {
-    const dir = emptyDir();
-    bootstrap(dir, 'init', ...HA_OPTIONS, '--install-packages');
-    const filler = createHash('shake256', { outputLength: 1200 }).digest('base64');
-    const larger = ['--set', `spec.nodes[2].scheduler.extraEnvs=[{name: FILLER, value: "${filler}"}]`];
-    const lost = ['packages', 'custom-images'];
-    expect(leftOut(dir, ...larger)).toEqual([lost, lost, lost]);
-    expect(leftOut(dir, ...larger, '--node', 'cp1')).toEqual([lost]);
+    expect(upkeepOf(dir, '--distribution', 'debian')).toHaveLength(3);
   });
 
   test('causes a warning for a virtual IP address', () => {
@@ -460,7 +464,7 @@ test('Ignition causes a warning while kube-controller-manager needs a writable /
 });
 
 describe('the metadata service', () => {
-  test('is blocked for pods where the user-data has the keys of a control-plane node', () => {
+  test('is blocked for the pods of control-plane nodes, and of workers if the cluster file says so', () => {
     const dir = cluster();
     const blocks = (node: string, ...args: readonly string[]) => {
       const out = emptyDir();
@@ -476,5 +480,8 @@ describe('the metadata service', () => {
     for (const args of [['--allow-metadata'], ['--secrets', 'none'], ['--provider', 'azure']])
       expect(blocks('cp1', ...args)).toBeNull();
     expect(blocks('w1')).toBeNull();
+    const ofNewCluster = ['--set', 'spec.networking.blockMetadata=true'];
+    expect(blocks('w1', ...ofNewCluster)).toEqual([`iptables ${rule('169.254.169.254')}`]);
+    expect(blocks('w1', ...ofNewCluster, '--allow-metadata')).toBeNull();
   });
 });

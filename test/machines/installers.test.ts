@@ -1,7 +1,6 @@
 import { copyFileSync, mkdtempSync, readFileSync, rmSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
-import { gunzipSync } from 'node:zlib';
 import { afterAll, beforeAll, describe, expect, onTestFinished, test } from 'vitest';
 import { parse } from 'yaml';
 import { workspace } from '../../src/cli/workspace.ts';
@@ -9,7 +8,6 @@ import type { Cluster } from '../../src/config/cluster.ts';
 import { openPackages } from '../../src/machines/packages.ts';
 import type { Transport } from '../../src/machines/transport.ts';
 import { load } from '../../src/operation/load-cluster.ts';
-import { ADDITIONS } from '../../src/publish/user-data/parts.ts';
 import { buildUserData } from '../../src/publish/user-data/user-data.ts';
 import { clusterDir } from '../support/cli.ts';
 import { file } from '../support/spec.ts';
@@ -133,7 +131,7 @@ async function installOverSsh(machine: Machine, { packages: settings }: Cluster)
   }
 }
 
-/** @param smallestFor leaves out all code that stock images with this package manager do not need */
+/** @param smallestFor leaves out the code for the other package manager */
 async function installAtFirstBoot(machine: Machine, cluster: Cluster, smallestFor?: Manager): Promise<void> {
   const [[node], [fileSet]] = [cluster.controlPlaneNodes, await realBundles(SINGLE)];
   if (!node || !fileSet) throw new Error('no node');
@@ -146,17 +144,14 @@ async function installAtFirstBoot(machine: Machine, cluster: Cluster, smallestFo
     own: [],
     distribution,
   } as const;
-  const additions = ADDITIONS.filter((each) => !smallestFor || each !== 'custom-images');
   const { document } = await buildUserData(
     { cluster, settings, scripts: SCRIPTS },
     { node, fileSet },
-    additions,
-    smallestFor ? 'packed' : 'compressed',
+    'included',
+    'packed',
   );
-  for (const { path, content, encoding } of parse(String(document.content)).write_files) {
-    const bytes = Buffer.from(content, encoding ? 'base64' : 'utf8');
-    machine.write(path, encoding === 'gz+b64' ? gunzipSync(bytes) : bytes);
-  }
+  for (const { path, content, encoding } of parse(String(document.content)).write_files)
+    machine.write(path, Buffer.from(content, encoding ? 'base64' : 'utf8'));
   machine.sh('sh /etc/bootstrap/install.sh; test -f /etc/kubernetes/manifests/etcd.yaml');
 }
 

@@ -334,6 +334,7 @@ export const SAMPLES: Readonly<Record<Site, Block>> = {
     'spec.transport': 'local',
     'spec.nodes[0].addresses': ['10.0.0.19'],
     'spec.networking.vxlanPort': 8472,
+    'spec.networking.blockMetadata': true,
     'spec.networking.networkPolicy': true,
   },
   held: {

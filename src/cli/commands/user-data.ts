@@ -1,16 +1,14 @@
 import { join, resolve } from 'node:path';
-import { s3Of } from '../../config/cluster.ts';
 import { readBytes } from '../../config/read/read-file.ts';
 import { load } from '../../operation/load-cluster.ts';
 import { chosenNodes } from '../../operation/nodes.ts';
 import { USER_DATA } from '../../operation/own-files.ts';
 import { type Own, readOwn, readOwnBytes } from '../../publish/user-data/merge.ts';
-import { ADDITIONS, type Addition } from '../../publish/user-data/parts.ts';
 import type { UserDataSettings } from '../../publish/user-data/user-data.ts';
 import { groupEntry } from '../../publish/user-data/worker-group.ts';
 import { BootstrapError, systemErrorReason } from '../../util/errors.ts';
 import { parseJson, textAt } from '../../util/json.ts';
-import { oneOf } from '../../util/text.ts';
+import { shellQuoted } from '../../util/posix-quote.ts';
 import { decodeSettings, type FirstSettings } from '../../workflows/user-data/first-settings.ts';
 import { generateUserData, type UserDataHooks, type UserDataResult } from '../../workflows/user-data/generate.ts';
 import { checkRequest, type UserDataRequest } from '../../workflows/user-data/request.ts';
@@ -21,14 +19,7 @@ import { type Io, MAX_INPUT_BYTES, readStdin } from '../io.ts';
 import { parseTime, reportDiagnostics, wrap } from '../output/format.ts';
 import { noteRendered } from '../output/render-text.ts';
 import { reportRenewal, warnOfUndelivered } from '../output/undelivered-text.ts';
-import {
-  adviceText,
-  NEEDS_RUN,
-  newTokenText,
-  userDataData,
-  userDataText,
-  withoutPackages,
-} from '../output/user-data-text.ts';
+import { adviceText, NEEDS_RUN, newTokenText, userDataData, userDataText } from '../output/user-data-text.ts';
 import { withRun } from '../run.ts';
 import { requireCompleteOutput } from '../streams.ts';
 import { keyProgress, type OpenedCluster, openCluster, withLockInTurn, workspace } from '../workspace.ts';
@@ -114,8 +105,8 @@ function hooksOf(
   };
 }
 
-function print(result: UserDataResult, { settings, output }: UserDataRequest, { io, cluster }: OpenedCluster): void {
-  const { made, written, contents } = result;
+function print(result: UserDataResult, { settings, output }: UserDataRequest, { io }: OpenedCluster): void {
+  const { made, written } = result;
   reportDiagnostics(result.warnings, io);
 
   if (output === 'stdout') requireCompleteOutput();
@@ -128,10 +119,6 @@ function print(result: UserDataResult, { settings, output }: UserDataRequest, { 
     return;
   }
   for (const line of adviceText(result, settings, io)) io.note(line);
-  if (contents.controlPlane && s3Of(cluster))
-    io.note('Uploads to the bucket start after the first `bootstrap apply` over SSH.');
-  const lacking = made.filter(({ leftOut }) => leftOut.includes('packages'));
-  if (lacking.length) io.note(['', ...wrap(withoutPackages(lacking), io, '', 2)].join('\n'));
 }
 
 /** For `--workers GROUP`: adds a placeholder worker named like the group with `--set`, and selects it. The file is not changed. */
@@ -188,8 +175,28 @@ function settingsOf(options: UserDataOptions, own: readonly Own[]): UserDataSett
     own,
     layout,
     distribution: options.distribution,
-    required: options.require?.map(partNamed) ?? [],
+    expectsPackages: options.require?.includes('packages') ?? false,
+    command: commandOf(options),
   };
+}
+
+/** The command with the options that a run with `--secrets fetch` keeps. Messages add those that select the cluster. */
+function commandOf({
+  provider,
+  format,
+  distribution,
+  node = [],
+  merge = [],
+  out,
+  allowMetadata,
+}: UserDataOptions): string {
+  const words = ['--provider', provider];
+  if (format !== 'cloud-config') words.push('--format', format);
+  if (distribution) words.push('--distribution', distribution);
+  if (out) words.push('--out', out);
+  if (allowMetadata) words.push('--allow-metadata');
+  words.push(...node.flatMap((name) => ['--node', name]), ...merge.flatMap((file) => ['--merge', file]));
+  return `${COMMAND} ${words.map(shellQuoted).join(' ')}`;
 }
 
 function checkUrl({ secrets, url }: UserDataOptions): void {
@@ -228,13 +235,4 @@ function requireCloudConfig(option: string, { format }: UserDataOptions): void {
 
 function reject(message: string, hint: string): never {
   throw new BootstrapError('usage', message, { hint });
-}
-
-/** @throws BootstrapError `usage` if user-data has no such part */
-function partNamed(name: string): Addition {
-  const part = ADDITIONS.find((each) => each === name);
-  if (part) return part;
-  throw new BootstrapError('usage', `--require ${name}: is not a feature of user-data`, {
-    hint: `use ${oneOf(ADDITIONS)}`,
-  });
 }

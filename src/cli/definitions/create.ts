@@ -1,5 +1,4 @@
 import { COMPRESS, USER_DATA_FORMATS } from '../../publish/user-data/encode.ts';
-import { ADDITIONS } from '../../publish/user-data/parts.ts';
 import {
   type Distribution,
   PACKAGE_MANAGERS,
@@ -138,8 +137,8 @@ export const USER_DATA_OPTIONS = {
       choices: Object.keys(PACKAGE_MANAGERS) as readonly Distribution[],
     },
     '--require <name>': {
-      text: 'fail if this feature does not fit, instead of leaving it out (repeatable)',
-      choices: ADDITIONS,
+      text: 'not needed: user-data has every feature, or the command fails',
+      choices: ['metadata', 'containerd', 'packages', 'learner-check', 'backup', 'custom-images', 'etcd-check'],
       list: collectList,
     },
     '--compress <how>': { text: 'compression; auto: if the provider supports it', choices: COMPRESS, default: 'auto' },
@@ -152,7 +151,7 @@ export const USER_DATA_OPTIONS = {
       default: 'inline',
     },
     '--url <address>': 'URL for --secrets fetch; a final / gets the file name; {node} and {file} are replaced',
-    '--allow-metadata': 'let pods on control-plane nodes connect to the metadata service, which returns the keys',
+    '--allow-metadata': 'let pods connect to the metadata service, which returns the keys or the token of their node',
   }),
 } as const satisfies OptionTable;
 
@@ -163,7 +162,7 @@ export function userDataCommand(root: CliCommand): void {
     .runs(async () => (await import('../commands/user-data.ts')).userData)
     .examples(
       'bootstrap user-data --readable',
-      'bootstrap user-data --provider aws --require packages',
+      'bootstrap user-data --provider aws',
       'bootstrap user-data --format ignition --node cp1 --out - > cp1.ign',
       'bootstrap user-data --workers pool1',
     );

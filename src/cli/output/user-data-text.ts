@@ -1,5 +1,4 @@
 import { KEPT_ON_THE_MACHINE, PROVIDERS } from '../../publish/user-data/providers.ts';
-import { shortfallOf } from '../../publish/user-data/shortfall.ts';
 import type { UserData, UserDataSettings } from '../../publish/user-data/user-data.ts';
 import type { CreatedToken } from '../../rollout/token.ts';
 import { describeDiagnostic } from '../../util/errors.ts';
@@ -37,7 +36,7 @@ export function userDataData(
     undelivered: undeliveredData(undelivered),
     warnings: [...warnings, ...needsApply].map(describeDiagnostic),
     ...review,
-    nodes: written.map(({ made: { node, document, upload, layout, leftOut }, file, metaData, iso, ...files }) => ({
+    nodes: written.map(({ made: { node, document, upload, layout, upkeep }, file, metaData, iso, ...files }) => ({
       node,
       file,
       metaData,
@@ -46,7 +45,8 @@ export function userDataData(
       bytes: document.counted,
       limit,
       layout: format === 'cloud-config' ? layout : undefined,
-      leftOut,
+      leftOut: [],
+      upkeep,
       upload: upload && { file: files.upload, sha256: upload.sealed.sha256 },
       ...(file === TO_STDOUT && { base64: document.content.toString('base64') }),
     })),
@@ -95,12 +95,11 @@ function* aboutSecrets(contents: Contents, settings: UserDataSettings, io: TextO
 }
 
 function aboutInlineKeys(
-  { authority, allAuthorities }: Contents,
+  { keys }: Contents,
   { provider, format }: UserDataSettings,
   { verbose }: TextOptions,
 ): readonly string[] {
-  const ofCas = allAuthorities ? 'the keys of all CAs' : 'the key of the cluster CA';
-  const sentences = [`The user-data contains private keys${authority ? `, including ${ofCas}` : ''}.`];
+  const sentences = [`The user-data contains private keys${keys.length ? `, including ${listed(keys, 9)}` : ''}.`];
   if (format === 'tar') return sentences;
 
   sentences.push('--secrets fetch or none leaves them out.');
@@ -120,11 +119,11 @@ function* aboutImages({ provider, format, distribution }: UserDataSettings): Gen
 }
 
 function* aboutContents(made: readonly UserData[], { format, layout }: UserDataSettings): Generator<string> {
-  const added = new Set(made.flatMap((each) => each.added));
-  if (added.has('packages')) yield 'The machines install containerd and the kubelet at first boot.';
-  if (added.has('backup')) yield 'Control-plane nodes take the scheduled snapshots of spec.etcd.backup.';
-  if (added.has('metadata'))
-    yield 'Control-plane nodes use iptables to block pods without hostNetwork from the metadata service. If such pods need it, use --allow-metadata.';
+  if (made.some(({ packages }) => packages)) yield 'The machines install containerd and the kubelet at first boot.';
+  if (format === 'ignition')
+    yield 'Nodes with an etcd member do not reboot for updates, unless their files say so. Use `bootstrap nodes reboot`.';
+  if (made.some(({ blocksMetadata }) => blocksMetadata))
+    yield 'The machines use iptables to block pods without hostNetwork from the metadata service. If such pods need it, use --allow-metadata.';
   if (format !== 'cloud-config' || layout || made.every((each) => each.layout === 'readable')) return;
   yield 'The files are packed. To review them, use `--readable --out review` without --provider.';
 }
@@ -144,6 +143,8 @@ function* nextSteps({ written, contents }: UserDataResult, settings: UserDataSet
   if (settings.secrets.kind === 'none') yield [`${when}, install the secrets:`, `bootstrap apply${flags}`];
   else if (contents.replacement)
     yield ['wait for the new machine, and finish the replacement:', `bootstrap apply --objects${flags}`];
+  else if (written.some(({ made }) => made.upkeep === 'api'))
+    yield [`${when}, install their timers and the API objects:`, `bootstrap apply --objects${flags}`];
   else if (contents.controlPlane)
     yield [`${when}, create RBAC objects, CoreDNS and kube-proxy:`, `bootstrap apply --objects${flags}`];
   else
@@ -156,7 +157,12 @@ function handOver({ made, iso, file }: Written, { format, provider, isGroup }: U
   if (format === 'tar')
     return ['on the machine, as root:', `tar -xpf ${shellQuoted(file)} -C / && systemctl enable --now kubelet`];
 
-  const how = PROVIDERS[provider].handOver({ file: iso ?? file, form: made.document.form, format });
+  const how = PROVIDERS[provider].handOver({
+    file: iso ?? file,
+    form: made.document.form,
+    format,
+    blocksMetadata: made.blocksMetadata,
+  });
   // the provider returns either `COMMAND … OPTIONS` for its own tool, or a plain description
   const [command, options] = how.split(' … ');
   if (options === undefined) return [how];
@@ -164,10 +170,4 @@ function handOver({ made, iso, file }: Written, { format, provider, isGroup }: U
     ? 'create the machines'
     : `create each machine with its address from the cluster file and its own user-data`;
   return [`${what}; for ${made.node}, add this to your \`${command}\` command:`, options];
-}
-
-/** The last lines of the output if packages are left out, because a stock image would start without a kubelet. */
-export function withoutPackages(lacking: readonly UserData[]): string {
-  const { ways } = shortfallOf(lacking, ['packages']);
-  return `Before you start ${listed(lacking.map(({ node }) => node))}: the image must contain containerd and the kubelet, because the user-data has no room for spec.packages. To make room, ${ways}.`;
 }

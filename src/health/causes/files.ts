@@ -124,6 +124,11 @@ export const FILE_CAUSES = {
     action: 'plan',
     follows: ['files'],
   }),
+  'upkeep-pending': cause({
+    code: 'not-applied',
+    what: () => 'its user-data had no room for the timers for snapshots and certificates, and they are not set up yet',
+    repair: () => '`bootstrap apply --objects` installs them',
+  }),
   'pods-differ': cause({
     code: 'not-applied',
     // the API does not show whether the cluster file or the node was changed

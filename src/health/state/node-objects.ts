@@ -1,6 +1,7 @@
 import type { ApiClient, CallOptions } from '../../clients/api-client.ts';
 import { nameOf } from '../../kubernetes/api/manifest.ts';
 import { type Lease, type Node, PATHS } from '../../kubernetes/api/objects.ts';
+import { UPKEEP_LABEL } from '../../render/layout.ts';
 
 /**
  * All code reads Nodes and Leases through these functions, except for locks and for code that changes these objects. With a client of
@@ -55,3 +56,6 @@ export const readLease = (
 /** The Leases of all kubelets. */
 export const listKubeletLeases = (api: Pick<ApiClient, 'list'>): Promise<readonly Lease[]> =>
   api.list(PATHS.leases.in('kube-node-lease'));
+
+/** Whether its user-data had no room for its timers, and it has not confirmed that it has them. */
+export const lacksUpkeep = (node: Node): boolean => Object.hasOwn(node.metadata?.labels ?? {}, UPKEEP_LABEL);

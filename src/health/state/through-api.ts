@@ -93,6 +93,7 @@ export function nodeThroughApi(view: ApiView, fileSet: NodeFiles): NodeState {
         'kube-apiserver': { ok: apiServer.ready, failing: [], seen: apiServer.ready ? 'ok' : 'its pod is not ready' },
       }),
     },
+    object: view.nodes.get(name),
     kubeletVersion: view.nodes.get(name)?.status?.nodeInfo?.kubeletVersion || undefined,
   };
 }

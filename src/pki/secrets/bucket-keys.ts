@@ -27,3 +27,12 @@ export function readBucketKeys(cluster: Cluster, store: PkiStore): BucketKeys | 
     recipients: [...new Set([...(readRecipients(store.directory) ?? []), ...s3.recipients])],
   };
 }
+
+/** What the nodes lack for their uploads, and how to add it. */
+export function missingBucketKeys({ login, recipients }: BucketKeys): readonly string[] {
+  const missing: string[] = [];
+  if (!login) missing.push(`pki/${BUCKET_LOGIN} is missing or invalid: run \`bootstrap etcd login\``);
+  if (!recipients.length)
+    missing.push('no age recipient: set spec.etcd.backup.recipients, or run `bootstrap pki encrypt`');
+  return missing;
+}

@@ -14,11 +14,10 @@ import {
   needsWritableUsr,
   usesContainerd,
 } from '../../render/machine/machine-options.ts';
-import { type Diagnostic, warning } from '../../util/errors.ts';
+import { BootstrapError, type Diagnostic, warning } from '../../util/errors.ts';
 import { posixQuoted } from '../../util/posix-quote.ts';
 import type { Format } from './encode.ts';
 import { NODE_IP_SCRIPT, nodeIpLines } from './node-ip.ts';
-import type { Addition } from './parts.ts';
 import type { RecordFile } from './payload.ts';
 import { PROVIDER_ID_LINE } from './provider-id.ts';
 import { type Distribution, PACKAGE_MANAGERS, PROVIDERS, type ProviderName } from './providers.ts';
@@ -26,16 +25,14 @@ import type { InstallScripts } from './scripts.ts';
 
 /** Selects the parts of templates/user-data/packages.sh to include. If the distribution is unknown, both package managers are included. */
 export function packageFeatures(
-  { packages }: Cluster,
-  added: readonly Addition[],
+  { packages, bundle }: Cluster,
+  format: Format,
   distribution: Distribution | undefined,
 ): Readonly<Record<string, boolean>> {
   const manager = distribution && PACKAGE_MANAGERS[distribution];
   const hasKey = packages?.kubelet.kind === 'repository' && packages.kubelet.key !== '';
   return {
-    packages: added.includes('packages'),
-    custom: added.includes('custom-images'),
-    stock: !added.includes('custom-images'),
+    packages: packages !== undefined && !bundle && format === 'cloud-config',
     key: hasKey,
     'no-key': !hasKey,
     distribution: manager !== undefined,
@@ -157,6 +154,8 @@ interface FileAdditions {
   /** Set if the node takes etcd snapshots: the cluster's history, whose first generation is used in the names of snapshots. */
   readonly backup: readonly Generation[] | undefined;
   readonly extendsCertificates?: boolean;
+  /** The name of its Node, if the machine gets its timers from `apply --objects`. */
+  readonly awaitingNode?: string | undefined;
   /** Addresses that pods must not connect to. */
   readonly blocked: readonly string[];
   /** Pods have IPv6 addresses. */
@@ -169,18 +168,28 @@ interface FileAdditions {
   readonly hasProviderId?: boolean;
 }
 
+const UPKEEP_SERVICE = 'bootstrap-upkeep.service';
+const UPKEEP_SCRIPT = `${NODE_STATE}/upkeep.sh`;
 const ETCD_DATA_SERVICE = 'bootstrap-etcd-data.service';
 const ETCD_DATA_SCRIPT = `${NODE_STATE}/etcd-data.sh`;
 
 /** The files that start the timers and the check for etcd data with the kubelet, block the metadata service, forward IPv6, and find the address. */
-export function additionalFiles(
-  { backup, extendsCertificates, blocked, forwardsIpv6, etcdData, nodeSubnets, hasProviderId }: FileAdditions,
-  scripts: InstallScripts,
-): readonly RecordFile[] {
+export function additionalFiles(additions: FileAdditions, scripts: InstallScripts): readonly RecordFile[] {
+  const { backup, extendsCertificates, awaitingNode, blocked, forwardsIpv6, etcdData, nodeSubnets, hasProviderId } =
+    additions;
   const texts = new Map<string, string>();
   const dropIn: string[] = [];
 
-  if (backup || etcdData || extendsCertificates) dropIn.push('[Unit]');
+  if (backup || etcdData || extendsCertificates || awaitingNode) dropIn.push('[Unit]');
+  // it runs at each start of the kubelet, because a restored snapshot can bring the label back
+  if (awaitingNode) {
+    dropIn.push(`Wants=${UPKEEP_SERVICE}`);
+    texts.set(UPKEEP_SCRIPT, scripts.awaitUpkeep);
+    texts.set(
+      `/etc/systemd/system/${UPKEEP_SERVICE}`,
+      `[Service]\nExecStart=/bin/sh ${UPKEEP_SCRIPT} ${awaitingNode}\n`,
+    );
+  }
   // the first boot has begun before the drop-in that starts the timer was installed
   if (extendsCertificates) dropIn.push('Wants=bootstrap-extend.timer');
   if (backup) {
@@ -264,9 +273,10 @@ const IPV6_FORWARDING_LINE = `ExecStartPre=-/bin/sh -c '${[
 
 /** Warnings about settings of the cluster that do not work with this format or provider. */
 export function unsupportedSettings(cluster: Cluster, format: Format, name: ProviderName): readonly Diagnostic[] {
-  const { loadBalancer } = cluster;
+  const { loadBalancer, packages, bundle } = cluster;
   const { title, virtualIp } = PROVIDERS[name];
-  const warnings = [...packageWarnings(cluster, format)];
+  const warnings =
+    packages && !bundle && format === 'cloud-config' ? [...oldContainerdWarnings(cluster, packages)] : [];
 
   if (format === 'ignition' && cluster.controlPlaneNodes.some((node) => needsWritableUsr(cluster, node))) {
     const message = 'kube-controller-manager does not start if /usr is read-only, as on Flatcar and Fedora CoreOS';
@@ -282,22 +292,27 @@ export function unsupportedSettings(cluster: Cluster, format: Format, name: Prov
   return warnings;
 }
 
-function packageWarnings(cluster: Cluster, format: Format): readonly Diagnostic[] {
-  const { packages, bundle } = cluster;
-  if (bundle) return bundle.url ? [] : [notInstalled('spec.bundle.file', 'upload it, and set spec.bundle.url')];
-  if (!packages) return [];
-  if (format !== 'cloud-config')
-    return [notInstalled(`spec.packages with --format ${format}`, 'use --format cloud-config')];
+/** @throws BootstrapError `usage` if the cluster file asks for packages that this user-data cannot install */
+export function checkPackages({ packages, bundle }: Cluster, { format }: { readonly format: Format }): void {
+  const reject = (what: string, instead: string, field: string) => {
+    const hint = `${instead}. If the image has containerd and the kubelet, add --set ${field}=null`;
+    throw new BootstrapError('usage', `the user-data cannot install ${what}`, { hint });
+  };
 
-  const warnings: Diagnostic[] = [];
-  if (packages.kubelet.kind === 'file' || packages.containerd.kind === 'file')
-    warnings.push(notInstalled('packages from files on this machine', 'use a URL as their source'));
-  return [...warnings, ...oldContainerdWarnings(cluster, packages)];
-}
-
-function notInstalled(what: string, instead: string): Diagnostic {
-  const hint = `${instead}; otherwise the image must have containerd and the kubelet`;
-  return warning(`the user-data does not install ${what}`, hint);
+  if (bundle) {
+    if (!bundle.url)
+      reject('spec.bundle.file', 'upload it, and set spec.bundle.url', 'spec.bundle=null --set spec.packages');
+    else if (format !== 'cloud-config')
+      reject(
+        `spec.bundle with --format ${format}`,
+        'use --format cloud-config',
+        'spec.bundle=null --set spec.packages',
+      );
+  } else if (packages && format !== 'cloud-config') {
+    reject(`spec.packages with --format ${format}`, 'use --format cloud-config', 'spec.packages');
+  } else if (packages?.kubelet.kind === 'file' || packages?.containerd.kind === 'file') {
+    reject('packages from files on this machine', 'use a URL as their source', 'spec.packages');
+  }
 }
 
 /** The version of containerd in Debian 13. */

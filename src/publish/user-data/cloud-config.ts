@@ -47,10 +47,10 @@ export function cloudConfig(
   };
 }
 
-function writeFile({ path, content, mode, isText, isCompressed }: FirstBootFile): Json {
+function writeFile({ path, content, mode, isText }: FirstBootFile): Json {
   const permissions = `0${mode.toString(8)}`;
   if (isText) return { path, permissions, content: content.toString() };
-  return { path, permissions, encoding: isCompressed ? 'gz+b64' : 'b64', content: content.toString('base64') };
+  return { path, permissions, encoding: 'b64', content: content.toString('base64') };
 }
 
 /** The first line by which cloud-init recognizes a cloud-config (cloudinit/handlers/__init__.py, INCLUSION_TYPES_MAP). */

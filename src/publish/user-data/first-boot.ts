@@ -1,5 +1,4 @@
 import { isUtf8 } from 'node:buffer';
-import { relative } from 'node:path/posix';
 import {
   CONTAINERD_DROP_IN,
   EXTENSION_TIMER,
@@ -8,7 +7,6 @@ import {
   SYSCTLS_FILE,
 } from '../../render/layout.ts';
 import { posixQuoted } from '../../util/posix-quote.ts';
-import { compressFully } from './gzip.ts';
 import type { Payload, PlainFiles } from './payload.ts';
 import type { InstallScripts } from './scripts.ts';
 import type { Secrets, UserDataMachine } from './seal.ts';
@@ -22,12 +20,9 @@ export interface FirstBootFile {
   readonly mode: number;
   /** Readable text; anything else must be encoded. */
   readonly isText: boolean;
-  /** cloud-init must decompress it. */
-  readonly isCompressed?: boolean;
 }
 
 export const INSTALL = `${FIRST_BOOT_DIR}/install.sh`;
-const SETTINGS = `${FIRST_BOOT_DIR}/settings`;
 
 /**
  * The files in {@link FIRST_BOOT_DIR} when a machine boots for the first time (templates/user-data/install.sh).
@@ -70,35 +65,6 @@ export function firstBootFiles(
     text('fetch', `url = "${secrets.url.replace(/["\\]/g, '\\$&')}"\n`),
     text('key', `${secrets.sealed.key.reveal()}\n`),
   ];
-}
-
-/** Ends a here-document. */
-const END = '_EOF';
-
-/**
- * Embeds the other text files in install.sh as here-documents, and compresses it. On the machine, install.sh writes these files first.
- * This saves about 1 KiB, because gzip works better on user-data that does not mix text and base64.
- */
-export function withCompressedScripts(files: readonly FirstBootFile[]): readonly FirstBootFile[] {
-  const texts = files.filter(({ path, isText }) => isText && path !== INSTALL);
-  const embedded = texts.filter(({ content }) => content.toString().endsWith('\n') && !content.includes(END));
-  const head = [
-    '#!/bin/sh',
-    'set -eu;umask 077',
-    // `put` does nothing if the settings file is missing: the installation has then finished, and its files are being deleted
-    `put() { set -- ${FIRST_BOOT_DIR}/$1;[ -f ${SETTINGS} ]||return 0;mkdir -p "\${1%/*}";cat >"$1";}`,
-    ...embedded.map(({ path, content }) => `put ${relative(FIRST_BOOT_DIR, path)} <<\\${END}\n${content}${END}`),
-  ];
-
-  return files.flatMap((file) => {
-    if (file.path === INSTALL) {
-      const content = compressFully(Buffer.from([...head, file.content].join('\n')));
-      return { ...file, content, isText: false, isCompressed: true };
-    }
-    if (!embedded.includes(file)) return file;
-    // embedded files are left out, except for an empty settings file, without which `put` would write nothing
-    return file.path === SETTINGS ? { ...file, content: Buffer.alloc(0) } : [];
-  });
 }
 
 /**
@@ -195,18 +161,14 @@ type Feature =
   | 'permissive'
   | 'port';
 
-/**
- * The features that a machine uses.
- * @param configuresContainerd false: containerd keeps the configuration of the image
- */
+/** The features that a machine uses. */
 export function featuresOf(
   { fileSet, prepare, offline, expires }: UserDataMachine,
   secrets: Secrets['kind'],
-  configuresContainerd: boolean,
 ): Readonly<Record<Feature, boolean>> {
   const has = (path: string) => fileSet.files.some((file) => file.path.includes(path));
   const prepares = (name: string) => prepare.split(' ').some((word) => word.replace(/=.*/, '') === name);
-  const containerd = configuresContainerd && !prepares('other-runtime');
+  const containerd = !prepares('other-runtime');
 
   return {
     'no-secrets': secrets === 'none',

@@ -1,5 +1,5 @@
 import { basename } from 'node:path/posix';
-import type { ClusterNode } from '../../config/cluster.ts';
+import type { Cluster, ClusterNode } from '../../config/cluster.ts';
 import type { NodeDirectory, NodeFile } from '../../node-files/node-files.ts';
 import { inPlacingOrder } from '../../node-files/revision-index.ts';
 import { KUBELET_DROP_IN, KUBELET_UNIT } from '../../render/layout.ts';
@@ -64,16 +64,28 @@ function contentsOf({ machine, secrets, scripts, payload, packed }: IgnitionInpu
 /** The files that configure locksmithd of Flatcar, or Zincati of Fedora CoreOS. */
 const REBOOT_SETTINGS = /^\/etc\/(?:flatcar\/update\.conf$|zincati\/|systemd\/system\/(?:locksmithd|zincati)\.service)/;
 
-/**
- * Warns about nodes that keep the automatic reboots of their image. They are not turned off, because the machines would then get no
- * security updates unless the user knows about it.
- */
-export function rebootWarnings(nodes: readonly ClusterNode[]): readonly Diagnostic[] {
-  const rebooting = nodes.filter(({ files }) => !files.some(({ path }) => REBOOT_SETTINGS.test(path)));
+const NO_REBOOTS = {
+  '/etc/flatcar/update.conf': 'REBOOT_STRATEGY=off\n',
+  '/etc/zincati/config.d/90-off.toml': '[updates]\nenabled = false\n',
+};
+
+const decidesReboots = (files: readonly { readonly path: string }[]) =>
+  files.some(({ path }) => REBOOT_SETTINGS.test(path));
+
+/** Machines that were created together get their updates together, so etcd would lose its quorum. */
+function rebootEntries({ fileSet, etcdDataDir }: UserDataMachine): readonly Entry[] {
+  if (etcdDataDir === undefined || decidesReboots(fileSet.files)) return [];
+  return Object.entries(NO_REBOOTS).map(([path, text]) => fileEntry({ path, content: Buffer.from(text), mode: 0o644 }));
+}
+
+/** Warns about other nodes, which keep the reboots of their image: without them, they would get no security updates. */
+export function rebootWarnings({ etcd }: Cluster, nodes: readonly ClusterNode[]): readonly Diagnostic[] {
+  const hasMember = ({ role }: ClusterNode) => role === 'control-plane' && etcd.kind === 'local';
+  const rebooting = nodes.filter((node) => !hasMember(node) && !decidesReboots(node.files));
   if (!rebooting.length) return [];
 
   const names = listed(rebooting.map(({ name }) => name));
-  const message = `${names}: Flatcar (locksmithd) and Fedora CoreOS (Zincati) reboot after each update, without a drain or a check of the etcd quorum`;
+  const message = `${names}: Flatcar (locksmithd) and Fedora CoreOS (Zincati) reboot after each update, without a drain`;
   const hint =
     'add /etc/flatcar/update.conf with REBOOT_STRATEGY=off, or a file in /etc/zincati/config.d, to the files of these nodes: see docs/guides/user-data.md#automatic-reboots';
   return [warning(message, hint)];
@@ -104,6 +116,7 @@ function nodeFileContents(
   const hasHostnameFile = files.some(({ path }) => path === HOSTNAME);
   const fileEntries = hasHostnameFile ? [] : [...hostnameEntries(machine.hostname)];
   const directoryEntries = directories.map(directoryEntry);
+  fileEntries.push(...rebootEntries(machine));
 
   // each file is followed by its copy for the revision, because gzip only finds repetitions within 32 KiB
   for (const file of inPlacingOrder(files)) {
@@ -137,13 +150,18 @@ function expiryCheck({ expires }: UserDataMachine): string {
 }
 
 /** The first-boot script, its files, and a unit that runs it. */
-function firstBootContents(files: readonly FirstBootFile[], { hostname, fileSet }: UserDataMachine): IgnitionContents {
+function firstBootContents(files: readonly FirstBootFile[], machine: UserDataMachine): IgnitionContents {
+  const { hostname, fileSet } = machine;
   // the update services read these before the script has installed them
   const early = fileSet.files.filter(({ path, sensitive }) => REBOOT_SETTINGS.test(path) && !sensitive);
   return {
     storage: {
       directories: [directoryEntry({ path: FIRST_BOOT_DIR, mode: 0o700, owner: ROOT })],
-      files: [...hostnameEntries(hostname), ...[...early, ...files].map((file) => fileEntry(file))],
+      files: [
+        ...hostnameEntries(hostname),
+        ...rebootEntries(machine),
+        ...[...early, ...files].map((file) => fileEntry(file)),
+      ],
     },
     systemd: {
       units: [kubeletEntry([], false), { name: FIRST_BOOT_SERVICE, enabled: true, contents: FIRST_BOOT_UNIT }],

@@ -15,6 +15,7 @@ interface Handed {
   readonly file: string;
   readonly form: Form;
   readonly format: Format;
+  readonly blocksMetadata?: boolean;
 }
 
 export interface CloudProvider {
@@ -55,6 +56,9 @@ export const KEPT_ON_THE_MACHINE = 'cloud-init keeps a copy on the disk.';
 const METADATA_IP = '169.254.169.254';
 const READABLE_BY_PROCESSES = `Every process on the machine that can connect to ${METADATA_IP} can read it`;
 
+/** With it, the metadata service of AWS responds to no pod without hostNetwork, also if that bypasses iptables. */
+const ONE_HOP = '--metadata-options HttpTokens=required,HttpPutResponseHopLimit=1';
+
 /** The `virtualIp` of providers whose networks deliver packets by their own tables, and ignore ARP announcements. */
 const NO_ARP = 'does not support';
 
@@ -71,10 +75,10 @@ export const PROVIDERS: Readonly<Record<ProviderName, CloudProvider>> = {
     gzip: 'binary',
     auto: 'smaller',
     // with file:// it would be read as text: aws/aws-cli#814, boto/botocore#416
-    handOver: ({ file }) => `aws ec2 run-instances … --user-data ${posixQuoted(`fileb://${file}`)}`,
+    handOver: ({ file, blocksMetadata }) =>
+      `aws ec2 run-instances … --user-data ${posixQuoted(`fileb://${file}`)}${blocksMetadata ? ` \\\n    ${ONE_HOP}` : ''}`,
     readBy: `Processes on the machine can read it at ${METADATA_IP}, and so can users with ec2:DescribeInstanceAttribute or access to the launch template.`,
-    narrow:
-      'Restrict these permissions, and require IMDSv2 with a hop limit of 1 (`--metadata-options HttpTokens=required,HttpPutResponseHopLimit=1`).',
+    narrow: `Restrict these permissions, and require IMDSv2 with a hop limit of 1 (\`${ONE_HOP}\`).`,
     metadata: [METADATA_IP, 'fd00:ec2::254'],
     virtualIp: NO_ARP,
   },

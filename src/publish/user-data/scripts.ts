@@ -2,11 +2,8 @@ import { join } from 'node:path';
 import { getOrCreate } from '../../util/cache.ts';
 import { onlyFunctions, readScript, reducedTo } from '../../util/shell-script.ts';
 
-/**
- * `readable`: files as text, and scripts with their lines and comments. `packed`: one compressed payload, and minified scripts.
- * `compressed`: like `packed`, and the scripts are compressed too.
- */
-export type Layout = 'readable' | 'packed' | 'compressed';
+/** `readable`: files as text, and scripts with their lines and comments. `packed`: one compressed payload, and minified scripts. */
+export type Layout = 'readable' | 'packed';
 
 /** A line that ends with `# if FEATURE…` is removed if one of its features is false. */
 type Features = Readonly<Record<string, boolean>>;
@@ -28,6 +25,8 @@ export interface InstallScripts {
   readonly backup: string;
   /** Checks for missing etcd data at boot. */
   readonly etcdData: string;
+  /** Waits for the files that `apply --objects` sends. */
+  readonly awaitUpkeep: string;
   /** Finds the address of a pool's worker. */
   readonly nodeIp: string;
   /** The same scripts with only the code for these features. */
@@ -57,6 +56,7 @@ export function readInstallScripts(packageDir: string): InstallScripts {
     const { tests = layout === 'packed' } = wanted;
     const features: Features = {
       learner: false,
+      upkeep: false,
       expires: false,
       extension: false,
       ufw: false,
@@ -90,6 +90,7 @@ export function readInstallScripts(packageDir: string): InstallScripts {
       installer: isReadable ? tidy(select(read('node/packages'), {})) : stripped('node/packages'),
       backup,
       etcdData: formatKeepingNames(code('user-data/etcd-data')),
+      awaitUpkeep: formatKeepingNames(code('user-data/await-upkeep')).replace(/^#!.*\n/, ''),
       nodeIp: formatKeepingNames(code('user-data/node-ip')),
       only,
     };

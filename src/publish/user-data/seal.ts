@@ -29,12 +29,15 @@ export function sealPayload(payload: Buffer): SealedPayload {
   const derived = (label: string, length: number): Buffer =>
     Buffer.from(hkdfSync('sha256', payload, '', `bootstrap user-data ${label}`, length));
   const key = derived('key', KEY_BYTES).toString('base64url');
-  const salt = derived('salt', SALT_BYTES);
-
-  const stretched = pbkdf2Sync(key, salt, ROUNDS, KEY_BYTES + IV_BYTES, 'sha256');
-  const cipher = createCipheriv('aes-256-cbc', stretched.subarray(0, KEY_BYTES), stretched.subarray(KEY_BYTES));
-  const content = Buffer.concat([Buffer.from('Salted__'), salt, cipher.update(payload), cipher.final()]);
+  const content = encryptForOpenssl(payload, key, derived('salt', SALT_BYTES));
   return { content, sha256: sha256(content), key: new SealKey(key) };
+}
+
+/** The input of `openssl enc -d -aes-256-cbc -pbkdf2 -md sha256`. It is not authenticated. */
+export function encryptForOpenssl(plain: Buffer, password: string, salt: Buffer): Buffer {
+  const stretched = pbkdf2Sync(password, salt, ROUNDS, KEY_BYTES + IV_BYTES, 'sha256');
+  const cipher = createCipheriv('aes-256-cbc', stretched.subarray(0, KEY_BYTES), stretched.subarray(KEY_BYTES));
+  return Buffer.concat([Buffer.from('Salted__'), salt, cipher.update(plain), cipher.final()]);
 }
 
 /** The name of the file to upload. It depends on the content, so an old file is never confused with it and may be kept. */

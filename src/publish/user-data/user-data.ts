@@ -1,26 +1,24 @@
-import { dirname } from 'node:path/posix';
 import type { Cluster, ClusterNode } from '../../config/cluster.ts';
-import { makeNodeFiles, type NodeFile, type NodeFiles, nodeFilesDigest } from '../../node-files/node-files.ts';
+import { type NodeFiles, nodeFilesDigest } from '../../node-files/node-files.ts';
 import { CHECKSUMS_FILE, openOfflineBundle } from '../../offline/bundle.ts';
 import { NODE_LEAVES } from '../../pki/pki.ts';
 import type { Generation } from '../../pki/records/generation.ts';
 import { certificatesIn } from '../../pki/x509/certificate.ts';
 import { certificatePath } from '../../render/credentials/pki-files.ts';
-import { BACKUP_SERVICE, BACKUP_TIMER, BUCKET_DIR, EXTENSION_TIMER } from '../../render/layout.ts';
+import { BACKUP_TIMER, EXTENSION_TIMER } from '../../render/layout.ts';
 import { prepareArguments, rejectsSwap } from '../../render/machine/machine-options.ts';
 import { hasApi } from '../../render/view/common.ts';
 import { BootstrapError } from '../../util/errors.ts';
 import { sha256 } from '../../util/sha256.ts';
-import { additionalFiles, packageFeatures, packageInstaller } from './additions.ts';
+import { additionalFiles, checkPackages, packageFeatures, packageInstaller } from './additions.ts';
 import { cloudConfig, cloudConfigText } from './cloud-config.ts';
 import { type Compress, type Encoded, encode, type Format, fits } from './encode.ts';
-import { featuresOf, firstBootFiles, withCompressedScripts } from './first-boot.ts';
+import { featuresOf, firstBootFiles } from './first-boot.ts';
 import { ignitionConfig } from './ignition.ts';
 import { checkOwn, mergeOwn, type Own } from './merge.ts';
 import { mayReplaceContainerd } from './merge-containerd.ts';
 import { ufwScript } from './merge-firewall.ts';
 import { withNodeIpVariable } from './node-ip.ts';
-import { ADDITIONS, type Addition } from './parts.ts';
 import { packPayload, plainFiles, tarOf } from './payload.ts';
 import { findsProviderId, withProviderIdVariable } from './provider-id.ts';
 import { type Distribution, PROVIDERS, type ProviderName } from './providers.ts';
@@ -34,7 +32,7 @@ import {
   urlFor,
   withoutSecretFiles,
 } from './seal.ts';
-import type { Shortfalls } from './shortfall.ts';
+import { awaitingUpkeep, isForBucket, withoutUpkeep } from './upkeep.ts';
 
 export interface UserDataSettings {
   readonly format: Format;
@@ -46,14 +44,16 @@ export interface UserDataSettings {
   readonly own: readonly Own[];
   /** The same user-data is used for any number of machines, which keep their own host names. */
   readonly isGroup?: boolean;
-  /** Pods on control-plane nodes can connect to the metadata service, although it returns their keys. */
+  /** Pods can connect to the metadata service, although it returns the keys of their node. */
   readonly allowsMetadata?: boolean | undefined;
   /** The history of the cluster's keys; scheduled snapshots need its first entry for their names. */
   readonly generations?: readonly Generation[];
   /** Default: readable if that fits a named provider. */
   readonly layout?: Layout | undefined;
-  /** The additions that must not be left out. */
-  readonly required?: readonly Addition[];
+  /** `--require packages`. */
+  readonly expectsPackages?: boolean;
+  /** The command with the user's options, except for those about secrets. */
+  readonly command?: string;
   /** The Linux distribution of the machines. Default: any. */
   readonly distribution?: Distribution | undefined;
 }
@@ -66,15 +66,17 @@ export interface UserData {
   readonly upload: { readonly name: string; readonly url: string; readonly sealed: SealedPayload } | undefined;
   /** See {@link UserDataMachine}. */
   readonly hostname: string | undefined;
-  /** What the machine should get, but the provider has no space for. */
-  readonly leftOut: readonly Addition[];
-  /** For each of `leftOut`; set by `userDataOf`. */
-  readonly shortfalls?: Shortfalls;
-  readonly added: readonly Addition[];
-  readonly layout: 'readable' | 'packed';
+  readonly upkeep: Upkeep;
+  /** `repositories`: both programs come from there. Undefined if the machine does not install spec.packages. */
+  readonly packages: 'repositories' | 'files' | undefined;
+  readonly blocksMetadata: boolean;
+  readonly layout: Layout;
   /** The digest of the node's files in the user-data. */
   readonly digest: string;
 }
+
+/** How the machine gets its timers (upkeep.ts): in its user-data, from `apply --objects`, or from `apply` with its secrets. */
+type Upkeep = 'included' | 'api' | 'ssh';
 
 /** What the user-data of all nodes is generated from. */
 export interface UserDataInput {
@@ -90,66 +92,55 @@ export interface RenderedNode {
 
 /** @throws BootstrapError `usage` if the format or the user's own part conflicts with the cluster */
 export function checkSettings({ cluster, settings }: UserDataInput, { node, fileSet }: RenderedNode): void {
-  const { format, own, isGroup } = settings;
-  if (cluster.bundle?.url && format !== 'cloud-config')
-    throw new BootstrapError('usage', `spec.bundle.url has no effect with --format ${format}`, {
-      hint: 'add the packages and images to the image of the machines, and use --set spec.bundle.url=null',
-    });
+  const { own, isGroup } = settings;
+  checkPackages(cluster, settings);
   for (const file of own)
     checkOwn(file, hostnameOf(node, isGroup), new Set(fileSet.files.map(({ path }) => path)), isGroup);
 }
 
-const isBackup = ({ path }: NodeFile) => path === BACKUP_SERVICE || path === BACKUP_TIMER;
-
-/** The additions that a machine gets if the provider has space for all. */
-function additionsOf(
-  { cluster, settings, scripts }: UserDataInput,
+/**
+ * The possible ways, the better one first.
+ * @throws BootstrapError `usage` if there is none
+ */
+export function upkeepChoices(
+  { cluster, settings }: UserDataInput,
   { node, fileSet }: RenderedNode,
-): readonly Addition[] {
-  const { format, secrets, provider, allowsMetadata } = settings;
-  const installer = format === 'cloud-config' ? packageInstaller(cluster, node, scripts) : undefined;
-  // user-data without secrets needs fewer additions, because `apply` must complete the node anyway
-  const isComplete = secrets.kind !== 'none';
-  const exposesKeysInMetadata = node.role === 'control-plane' && isComplete && format !== 'tar';
+): readonly [Upkeep, Upkeep?] {
+  if (settings.secrets.kind === 'none') return ['ssh'];
 
-  const applies: Readonly<Record<Addition, boolean>> = {
-    metadata: exposesKeysInMetadata && PROVIDERS[provider].metadata !== undefined && !allowsMetadata,
-    containerd: true,
-    packages: installer !== undefined,
-    'learner-check':
-      isComplete && format === 'cloud-config' && hasEtcdFlag(fileSet, '--initial-cluster-state=existing'),
-    backup: isComplete && fileSet.files.some(isBackup),
-    'etcd-check': isComplete && etcdDataDirOf(cluster, node) !== undefined,
-    'custom-images': installer !== undefined && !('installer.sh' in installer.files),
-  };
-  return ADDITIONS.filter((each) => applies[each]);
+  // uploads must begin with the cluster directory, and with the ID of the running cluster
+  const hasBucket = fileSet.files.some(isForBucket);
+  if (awaitingUpkeep(cluster, node, fileSet)) return hasBucket ? ['api'] : ['included', 'api'];
+  if (!hasBucket) return ['included'];
+  throw new BootstrapError('usage', `${node.name}: user-data cannot set up the uploads of spec.etcd.backup.s3`, {
+    hint: 'they need a kubelet with the generated command, its Node, and sa.key on the machine. Use --secrets none, and `bootstrap apply`',
+  });
 }
 
-/**
- * Generates the user-data of one node, whatever its size. The same input results in the same bytes.
- * @param allowed the additions that it may contain
- */
+function filesFor(upkeep: Upkeep, cluster: Cluster, node: ClusterNode, fileSet: NodeFiles): NodeFiles {
+  if (upkeep === 'included') return fileSet;
+  return (upkeep === 'api' && awaitingUpkeep(cluster, node, fileSet)) || withoutUpkeep(fileSet);
+}
+
+function blockedAddresses({ cluster, settings }: UserDataInput, node: ClusterNode): readonly string[] {
+  const { format, secrets, provider, allowsMetadata } = settings;
+  const hasSecrets = secrets.kind !== 'none' && format !== 'tar';
+  const isWanted = node.role === 'control-plane' || cluster.networking.blockMetadata;
+  return hasSecrets && isWanted && !allowsMetadata ? (PROVIDERS[provider].metadata ?? []) : [];
+}
+
+/** Generates the user-data of one node, whatever its size. The same input results in the same bytes. */
 export async function buildUserData(
   input: UserDataInput,
-  target: RenderedNode,
-  allowed: readonly Addition[],
+  { node, fileSet }: RenderedNode,
+  upkeep: Upkeep,
   layout: Layout,
 ): Promise<UserData> {
   const { cluster, settings } = input;
-  const { node, fileSet } = target;
-  const { distribution, generations = [] } = settings;
-  const { metadata = [] } = PROVIDERS[settings.provider];
+  const { format, distribution, generations = [] } = settings;
 
-  const wanted = additionsOf(input, target);
-  const added = wanted.filter((each) => allowed.includes(each));
-  const has = (addition: Addition) => added.includes(addition);
-
-  const files = fileSet.files
-    .filter((file) => has('backup') || !isBackup(file))
-    // without these files, snapshots are not uploaded before the first `apply`. That tests the bucket, and uploads the keys that a restore
-    // needs
-    .filter((file) => dirname(file.path) !== BUCKET_DIR);
-  const included = makeNodeFiles(fileSet.node, fileSet.directories, files);
+  const included = filesFor(upkeep, cluster, node, fileSet);
+  const has = (wanted: string) => included.files.some(({ path }) => path === wanted);
   const hasProviderId = findsProviderId(cluster, settings);
   const installed = hasProviderId ? withProviderIdVariable(included) : included;
   const expires = settings.secrets.kind === 'none' ? undefined : firstExpiry(fileSet);
@@ -159,42 +150,39 @@ export async function buildUserData(
   const replacesRuntime = mayReplaceContainerd(ownLines);
 
   const features = {
-    ...featuresOf(withoutAdditions, settings.secrets.kind, has('containerd')),
-    ...packageFeatures(cluster, added, distribution),
-    learner: has('learner-check'),
+    ...featuresOf(withoutAdditions, settings.secrets.kind),
+    ...packageFeatures(cluster, format, distribution),
+    learner: upkeep !== 'ssh' && format === 'cloud-config' && hasEtcdFlag(fileSet, '--initial-cluster-state=existing'),
+    upkeep: upkeep === 'api',
     ufw: ufw !== undefined,
     'old-runtime': replacesRuntime,
     'provider-id': hasProviderId,
-    'late-network': settings.provider === 'hetzner' && settings.format === 'cloud-config',
+    'late-network': settings.provider === 'hetzner' && format === 'cloud-config',
   };
   const scripts = input.scripts.only(features, layout);
 
   const additional = {
-    backup: has('backup') ? generations : undefined,
-    extendsCertificates: files.some(({ path }) => path === EXTENSION_TIMER),
-    blocked: has('metadata') ? metadata : [],
+    backup: has(BACKUP_TIMER) ? generations : undefined,
+    extendsCertificates: has(EXTENSION_TIMER),
+    awaitingNode: upkeep === 'api' ? node.name.toLowerCase() : undefined,
+    blocked: blockedAddresses(input, node),
     forwardsIpv6: hasApi(cluster) && cluster.networking.podSubnets.some((subnet) => subnet.includes(':')),
-    etcdData: has('etcd-check') ? etcdDataMarkerOf(withoutAdditions) : undefined,
+    etcdData: upkeep === 'included' && withoutAdditions.etcdDataDir ? etcdDataMarkerOf(withoutAdditions) : undefined,
     nodeSubnets: settings.isGroup ? node.nodeSubnets : [],
     hasProviderId,
   };
-  const machine = {
-    ...withoutAdditions,
-    packages: has('packages') ? packageInstaller(cluster, node, scripts, { distribution, replacesRuntime }) : undefined,
-    additional: additionalFiles(additional, scripts),
-    ufw,
-  };
+  const installer = packageInstaller(cluster, node, scripts, { distribution, replacesRuntime });
+  const packages = format === 'cloud-config' ? installer : undefined;
+  const machine = { ...withoutAdditions, packages, additional: additionalFiles(additional, scripts), ufw };
 
-  const { document, upload } = await documentOf(machine, settings, scripts, layout);
-  const leftOut = wanted.filter((each) => !has(each));
   return {
+    ...(await documentOf(machine, settings, scripts, layout)),
     node: node.name,
-    document,
-    upload,
     hostname: machine.hostname,
-    leftOut,
-    added,
-    layout: layout === 'readable' ? layout : 'packed',
+    upkeep,
+    packages: packages && ('installer.sh' in packages.files ? 'files' : 'repositories'),
+    blocksMetadata: additional.blocked.length > 0,
+    layout,
     digest: machine.digest,
   };
 }
@@ -234,8 +222,7 @@ async function documentOf(
   switch (settings.format) {
     case 'cloud-config': {
       const files = layout === 'readable' && secrets.kind !== 'fetch' ? plainFiles(fileSet) : payload;
-      const all = firstBootFiles(machine, secrets, files, scripts);
-      const ours = cloudConfig(machine.hostname, layout === 'compressed' ? withCompressedScripts(all) : all);
+      const ours = cloudConfig(machine.hostname, firstBootFiles(machine, secrets, files, scripts));
       return encoded(Buffer.from(settings.own.length ? mergeOwn(ours, settings.own) : cloudConfigText(ours)));
     }
     case 'ignition': {

@@ -35,6 +35,8 @@ export interface ChangeProgress {
   readonly rejectingNodes: Set<string>;
   /** Why changes of workloads have not reached their pods. The run fails only at its end, so that they block nothing else. */
   readonly undelivered: string[];
+  /** The nodes that were sent their timers through the API. */
+  awaitedUpkeep?: readonly string[];
   /** Why the new machine of a node has not joined. That also fails the run only at its end. */
   failedReplacement?: { readonly node: string; readonly error: BootstrapError };
 }

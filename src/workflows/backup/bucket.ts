@@ -99,6 +99,11 @@ export async function listBackups(
   return { address, bucket, chosen, backups, keys: objects.map(({ key }) => key) };
 }
 
+/** The bucket with the login of the nodes. */
+export function nodesBucket(s3: S3Settings, login: SecretText | undefined, signal: AbortSignal): Bucket {
+  return bucketFor(s3.bucket, s3, login, signal, {});
+}
+
 /**
  * The AWS_* variables override the login of the nodes, which usually may only upload. For the region, the endpoint and the CA,
  * the cluster file takes precedence.
@@ -108,8 +113,9 @@ function bucketFor(
   s3: S3Settings | undefined,
   nodeLogin: SecretText | undefined,
   signal: AbortSignal,
+  variables = process.env,
 ): Bucket {
-  const env = (key: string) => process.env[`AWS_${key}`] || undefined;
+  const env = (key: string) => variables[`AWS_${key}`] || undefined;
   const id = env('ACCESS_KEY_ID');
   const secret = env('SECRET_ACCESS_KEY');
   const caFile = env('CA_BUNDLE');

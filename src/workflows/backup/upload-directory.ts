@@ -1,11 +1,15 @@
+import { randomUUID } from 'node:crypto';
 import { existsSync, readFileSync } from 'node:fs';
 import { join } from 'node:path';
+import type { Cluster } from '../../config/cluster.ts';
 import { factsRequest, type ManagedNode, readReachable } from '../../health/connect/managed-node.ts';
 import type { NodeFacts } from '../../machines/node-facts.ts';
 import type { RenderedCluster } from '../../operation/cluster-directory.ts';
 import type { ConnectedCluster } from '../../operation/open-cluster.ts';
 import type { Run } from '../../operation/run.ts';
 import { OWN_IDENTITY } from '../../pki/age/identities.ts';
+import { readLastReset } from '../../pki/records/last-reset.ts';
+import { openPlainStore } from '../../pki/store.ts';
 import { BUCKET_DIR } from '../../render/layout.ts';
 import { BootstrapError, errorText } from '../../util/errors.ts';
 import type { TarFile } from '../../util/tar.ts';
@@ -14,7 +18,7 @@ import { withSlowHint } from '../../util/timeouts.ts';
 import { clusterIdOf } from './bucket.ts';
 import { packDirectory } from './directory.ts';
 import { fieldsOfOptions } from './directory-files.ts';
-import { instanceIn, originText } from './instances.ts';
+import { type Instance, instanceIn, originText } from './instances.ts';
 import { timeInName } from './snapshot.ts';
 
 /** The settings of the bucket in the desired files of a node. */
@@ -45,6 +49,37 @@ export async function recordsOn(
   return new Map(found);
 }
 
+export interface BackupSource extends Pick<RenderedCluster, 'space' | 'loaded'> {
+  readonly rendered: Pick<RenderedCluster['rendered'], 'identities' | 'trust'>;
+}
+
+/** The object with which a node tests its uploads. Some buckets accept each name only once. */
+export const testObject = (node: string) => ({
+  name: `test/${node}-${randomUUID()}.age`,
+  content: Buffer.from('bootstrap apply has tested this bucket.\n'),
+});
+
+/** The object whose name depends only on the cluster directory and its last reset. */
+export function markObject({ space, rendered }: BackupSource) {
+  const lastReset = readLastReset(openPlainStore(space.dir))?.replaceAll(':', '');
+  const name = ['test/cluster', clusterIdOf(rendered), lastReset].filter(Boolean).join('-');
+  return { name, content: Buffer.from('A cluster keeps its backups here.\n') };
+}
+
+/** @returns `files`: each `path` is the suffix that is appended to `name` in the bucket. `copy`: what the nodes record */
+export async function copyDirectory({ space, loaded, rendered }: BackupSource, instance: Instance, time: number) {
+  const { archive, missing } = await packDirectory(space, loaded.cluster, rendered.identities.bucket?.recipients ?? []);
+  const name = `directory-${originText({ clusterId: clusterIdOf(rendered), instance })}-${timeInName(time)}`;
+
+  const identity = join(space.dir, 'pki', OWN_IDENTITY);
+  const files: TarFile[] = [];
+  if (existsSync(identity)) files.push({ path: 'identity.age', content: readFileSync(identity) });
+  files.push({ path: 'tar.gz.age', content: archive });
+
+  const generation = rendered.trust.generations.at(-1)?.id ?? '';
+  return { name, files, copy: { time, generation, missing: oneLine(missing, 1000) } };
+}
+
 /**
  * Uploads the cluster directory through a control-plane node. If that fails, it only warns: the nodes keep the encrypted copy, repeat
  * the upload, and upload no snapshot before it.
@@ -52,27 +87,16 @@ export async function recordsOn(
  */
 export async function uploadDirectory(
   run: Run,
-  { space, loaded: { cluster }, rendered, connections }: RenderedCluster & Pick<ConnectedCluster, 'connections'>,
+  source: RenderedCluster & Pick<ConnectedCluster, 'connections'>,
   orFail?: (problem: string) => BootstrapError,
 ): Promise<void> {
-  const nodes = connections.controlPlane;
+  const nodes = source.connections.controlPlane;
   const facts = [...(await recordsOn(nodes)).values()];
-  const { archive, missing } = await packDirectory(space, cluster, rendered.identities.bucket?.recipients ?? []);
-
-  const time = timeOfNextCopy(facts);
-  const origin = originText({ clusterId: clusterIdOf(rendered), instance: instanceIn(facts) ?? '' });
-  const name = `directory-${origin}-${timeInName(time)}`;
-
-  const identity = join(space.dir, 'pki', OWN_IDENTITY);
-  // each `path` is the suffix that is appended to `name` in the bucket
-  const files: TarFile[] = [];
-  if (existsSync(identity)) files.push({ path: 'identity.age', content: readFileSync(identity) });
-  files.push({ path: 'tar.gz.age', content: archive });
+  const { name, files, copy } = await copyDirectory(source, instanceIn(facts) ?? '', timeOfNextCopy(facts));
   const problem = await sendFiles(run, nodes, name, files);
   if (problem !== undefined && orFail) throw orFail(problem);
 
   // every node records the copy, and keeps the files if their upload is still pending
-  const copy = { time, generation: rendered.trust.generations.at(-1)?.id ?? '', missing: oneLine(missing, 1000) };
   const pending = problem === undefined ? undefined : { name, files, problem };
   const recordResults = await Promise.allSettled(nodes.map(({ agent }) => agent.noteDirectory(copy, pending)));
   run.signal.throwIfAborted();
@@ -86,7 +110,7 @@ export async function uploadDirectory(
       : 'the nodes repeat it every five minutes, and upload no snapshots before it';
     run.warn([`the cluster directory was not uploaded: ${problem}`, ...unrecorded].join('\n  '), hint);
   }
-  warnOfIncompleteCopy(run, missing, fieldsOfOptions(cluster.spec));
+  warnOfIncompleteCopy(run, source.loaded.cluster, copy.missing);
 }
 
 /**
@@ -101,7 +125,8 @@ function timeOfNextCopy(facts: readonly NodeFacts[]): number {
   return Math.max(Date.now(), ...earlier.map((time) => time + 1000));
 }
 
-function warnOfIncompleteCopy(run: Run, missing: string, fields: readonly string[]): void {
+export function warnOfIncompleteCopy(run: Run, { spec }: Cluster, missing: string): void {
+  const fields = fieldsOfOptions(spec);
   if (missing)
     run.warn(
       `the copy of the cluster directory for the bucket lacks ${missing}`,

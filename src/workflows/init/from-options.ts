@@ -18,14 +18,26 @@ import { chooseRanges } from './ranges.ts';
 import { type Setting, setsOf, settingsOf } from './settings.ts';
 import type { ClusterDescription } from './source.ts';
 
+export interface CommentedLine {
+  /** Below `spec`. */
+  readonly path: string;
+  readonly value: string | boolean;
+  readonly comment: string;
+}
+
 /**
  * Generates the cluster file of a new cluster.
  * @param mayBeRunning keeps the default ranges, because a running cluster cannot change them
  * @throws BootstrapError if it would be too large
  */
-export function draftFromOptions(space: Workspace, description: ClusterDescription, mayBeRunning = false): Draft {
+export function draftFromOptions(
+  space: Workspace,
+  description: ClusterDescription,
+  mayBeRunning = false,
+  lines: readonly CommentedLine[] = [],
+): Draft {
   const shown = space.show(space.clusterFile);
-  const text = clusterFileText(space, description);
+  const text = clusterFileText(space, description, lines);
   // the size is checked first, because the next steps would take long for a text that is too large
   checkNewClusterFile(text, shown);
 
@@ -77,7 +89,7 @@ const COMMENTS = {
 };
 
 /** Fields that are undefined are left out. */
-function clusterFileText(space: Workspace, description: ClusterDescription): string {
+function clusterFileText(space: Workspace, description: ClusterDescription, lines: readonly CommentedLine[]): string {
   const name = description.name ?? nameInFleet(space);
   const inherited = inheritedSpec(space, description);
   const spec = specOf(space, description, inherited);
@@ -91,6 +103,13 @@ function clusterFileText(space: Workspace, description: ClusterDescription): str
   const repositories = 'packages' in spec ? notInProfiles(PUBLIC_REPOSITORIES, inherited) : [];
   for (const { field, value } of repositories)
     document.setIn(parsePath(`spec.packages.${field}`), document.createNode(value));
+
+  for (const { path, value, comment } of lines)
+    document.setIn(parsePath(`spec.${path}`), Object.assign(document.createNode(value), { comment: ` ${comment}` }));
+  // the list of nodes stays last, where `nodes add` and users append to it
+  const nodes: unknown = document.getIn(['spec', 'nodes']);
+  document.deleteIn(['spec', 'nodes']);
+  document.setIn(['spec', 'nodes'], nodes);
 
   document.commentBefore = FILE_HEAD.map((line) => ` ${line}`).join('\n');
   const inlineLists = [['spec', 'profiles'], ...spec.nodes.map((_, i) => ['spec', 'nodes', i, 'addresses'])];

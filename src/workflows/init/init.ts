@@ -15,6 +15,7 @@ import { pkiDirectory } from '../../pki/import.ts';
 import { AUTHORITY_PATHS } from '../../pki/inventory.ts';
 import type { AuthorityName } from '../../pki/pki.ts';
 import { makeDirectory } from '../../util/atomic-file.ts';
+import { draftWithDefaults } from './defaults.ts';
 import { type Draft, loadDraft, saveDraft } from './draft.ts';
 import { draftFromFile, keepExistingFile } from './from-file.ts';
 import { draftFromKubeadm } from './from-kubeadm.ts';
@@ -47,10 +48,8 @@ export async function initCluster(
   const { dryRun, pkiDir } = request;
 
   // configuration
-  const draft = await draftClusterFile(space, request);
+  const { draft, loaded } = await loadClusterFile(space, request);
   const keys = keysToImport(draft, request);
-  const isRunning = pkiDir === undefined ? keys.importFrom !== undefined : hasKeysOfCluster(space, pkiDir);
-  const loaded = await loadDraft(space, draft, isRunning);
   const directory = { space, loaded };
   const originalKeys = pkiDir === undefined ? [] : keysIn(pkiDir);
   await access.decryptKeys(loaded.cluster);
@@ -71,10 +70,20 @@ export async function initCluster(
   });
 }
 
-async function draftClusterFile(space: Workspace, { source, dryRun, pkiDir }: InitRequest): Promise<Draft> {
+async function loadClusterFile(space: Workspace, request: InitRequest) {
+  const { source, pkiDir } = request;
+  if (source.kind === 'options' && !hasKeysOfCluster(space, pkiDir))
+    return draftWithDefaults(space, source.description, pkiDir ?? resolve(space.dir, 'pki'));
+
+  const draft = await draftClusterFile(space, request);
+  const isRunning = pkiDir === undefined ? draft.origin.kind !== 'created' : hasKeysOfCluster(space, pkiDir);
+  return { draft, loaded: await loadDraft(space, draft, isRunning) };
+}
+
+async function draftClusterFile(space: Workspace, { source, dryRun }: InitRequest): Promise<Draft> {
   switch (source.kind) {
     case 'options':
-      return draftFromOptions(space, source.description, hasKeysOfCluster(space, pkiDir));
+      return draftFromOptions(space, source.description, true);
     case 'file':
       return draftFromFile(space, source.description);
     case 'kubeadm':

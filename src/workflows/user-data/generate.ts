@@ -1,5 +1,6 @@
 import { poolLabels } from '../../changes/pools.ts';
 import { allNodes } from '../../config/cluster.ts';
+import type { NodeFile } from '../../node-files/node-files.ts';
 import type { ClusterDirectory, RenderedCluster, RenderedDirectory } from '../../operation/cluster-directory.ts';
 import { desiredPools } from '../../operation/pools.ts';
 import { userDataOf } from '../../publish/user-data/fit.ts';
@@ -16,7 +17,6 @@ import { warnOfPoolOverrides } from './pool-overrides.ts';
 import { limitToApi } from './pool-version.ts';
 import { needsSaving, renderForUserData, type UserDataRendering } from './render.ts';
 import type { UserDataRequest } from './request.ts';
-import { checkRequired } from './required.ts';
 import { type Review, reviewOf } from './review.ts';
 import { userDataWarnings } from './warnings.ts';
 import { type Written, writeUserData } from './write-files.ts';
@@ -41,10 +41,8 @@ export interface Contents {
   /** User-data of the node that is being replaced. */
   readonly replacement: boolean;
   readonly secrets: boolean;
-  /** The key of the cluster CA. */
-  readonly authority: boolean;
-  /** The keys of the other CAs too. */
-  readonly allAuthorities?: boolean;
+  /** The most valuable of them, as text. */
+  readonly keys: readonly string[];
   /** The bootstrap token with which any number of workers can join. */
   readonly token: CreatedToken | undefined;
   /** The files with secrets that these workers get in addition to the token. */
@@ -86,7 +84,6 @@ export async function generateUserData(
   const { token, isDue = false, oldestApi } = group === undefined ? NO_GROUP : await hooks.openGroup(group, desired);
   const { source, warnings: ofVersion } = await limitToApi(desired, request.clusterOptions, oldestApi);
   const made = await documentsOf(source, request, token);
-  checkRequired(source.loaded.cluster, request.settings, made);
 
   if (!dryRun) rendered.markApplied?.();
   const replaced = replacedFiles(space, request, made);
@@ -96,7 +93,7 @@ export async function generateUserData(
   return {
     made,
     written,
-    contents: contentsOf(source, nodes, token),
+    contents: contentsOf(source, nodes, token, made),
     renewed: (saved?.pki ?? []).filter(({ kind }) => kind !== 'created').map(({ path }) => path),
     undelivered: rendered.undelivered,
     needsApply,
@@ -140,13 +137,7 @@ async function documentsOf(
   const isChosen = ({ node }: RenderedNode) => request.nodes.has(node.name);
   const controlPlane = all.filter(({ node }) => node.role === 'control-plane');
 
-  const made: UserData[] = [];
-  if (controlPlane.some(isChosen)) {
-    // all control-plane nodes must get the same optional parts, so the size of the others counts too
-    const peers = controlPlane.filter((each) => !isChosen(each));
-    made.push(...(await userDataOf(input, controlPlane.filter(isChosen), peers)));
-  }
-
+  const made = [...(await userDataOf(input, controlPlane.filter(isChosen)))];
   for (const { node, fileSet } of all.filter(isChosen)) {
     if (node.role === 'control-plane') continue;
     const pool = token && (await desiredPools({ space, loaded }, rendered.identities, [node.name])).get(node.name);
@@ -161,15 +152,28 @@ function contentsOf(
   { loaded, rendered }: RenderedCluster,
   nodes: ReadonlySet<string>,
   token: CreatedToken | undefined,
+  made: readonly UserData[],
 ): Contents {
   const files = rendered.fileSets.filter(({ node }) => nodes.has(node)).flatMap((fileSet) => fileSet.files);
   return {
     controlPlane: loaded.cluster.controlPlaneNodes.some(({ name }) => nodes.has(name)),
     replacement: nodes.has(rendered.identities.replacement?.node ?? ''),
     secrets: files.some(({ sensitive }) => sensitive),
-    authority: files.some(({ path }) => path === `${PKI}/ca.key`),
-    allAuthorities: files.some(({ path }) => path === `${PKI}/front-proxy-ca.key`),
+    keys: describeKeys(files, made),
     token,
     sharedSecrets: token ? secretPaths(files) : [],
   };
+}
+
+function describeKeys(files: readonly NodeFile[], made: readonly UserData[]): readonly string[] {
+  const has = (prefix: string) => files.some(({ path, sensitive }) => sensitive && path.startsWith(prefix));
+  const hasAllCas = has(`${PKI}/front-proxy-ca.key`) && made.some(({ upkeep }) => upkeep === 'included');
+
+  const keys: string[] = [];
+  if (has(`${PKI}/ca.key`)) keys.push(hasAllCas ? 'the keys of all CAs' : 'the key of the cluster CA');
+  if (has(`${PKI}/sa.key`)) keys.push('the service-account key');
+  if (has(`${PKI}/encryption/`)) keys.push('the key for Secrets');
+  if (!keys.length && has(`${PKI}/kubelet/`)) keys.push("the kubelet's key");
+  if (has('/etc/containerd/')) keys.push('registry logins');
+  return keys;
 }

@@ -1,5 +1,5 @@
 import { existsSync, readdirSync, readFileSync } from 'node:fs';
-import { dirname, join, relative, resolve } from 'node:path';
+import { join, relative, resolve } from 'node:path';
 import { desiredMembers } from '../../changes/desired-members.ts';
 import { poolLabels } from '../../changes/pools.ts';
 import { allNodes } from '../../config/cluster.ts';
@@ -11,10 +11,10 @@ import { ignoreWholeFolder } from '../../operation/gitignore.ts';
 import { type ClusterOptions, loadChecked, type Workspace } from '../../operation/load-cluster.ts';
 import { USER_DATA } from '../../operation/own-files.ts';
 import { desiredPools } from '../../operation/pools.ts';
+import { isForBucket } from '../../publish/user-data/upkeep.ts';
 import type { UserDataSettings } from '../../publish/user-data/user-data.ts';
 import { groupEntry, withToken } from '../../publish/user-data/worker-group.ts';
 import { joining } from '../../render/etcd/initial-cluster.ts';
-import { BUCKET_DIR } from '../../render/layout.ts';
 import { prepareArguments, rejectsSwap } from '../../render/machine/machine-options.ts';
 import { makeDirectory, writeFileAtomic } from '../../util/atomic-file.ts';
 import { BootstrapError } from '../../util/errors.ts';
@@ -149,14 +149,15 @@ function sourceDigest(
   const initialCluster = members.flatMap(({ entries }) => entries);
   fileSet = joining(fileSet, initialCluster);
 
-  // user-data does not contain the files for the bucket
-  const files = fileSet.files.filter(({ path }) => dirname(path) !== BUCKET_DIR);
+  // `apply --objects` installs the current files for the bucket
+  const files = fileSet.files.filter((file) => !isForBucket(file));
   const parts: unknown[] = [
     nodeFilesDigest({ ...fileSet, files }),
     node.hostname,
     prepareArguments(cluster, node, rejectsSwap(node)),
   ];
   if (isGroup) parts.push(...node.nodeSubnets);
+  if (node.role !== 'control-plane' && cluster.networking.blockMetadata) parts.push('blockMetadata');
   const { bundle } = cluster;
   if (bundle?.url && existsSync(bundle.file))
     parts.push(bundle.url, sha256(openOfflineBundle(bundle.file).read(CHECKSUMS_FILE)));

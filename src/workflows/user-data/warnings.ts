@@ -11,16 +11,13 @@ import { rebootWarnings } from '../../publish/user-data/ignition.ts';
 import { ownWarnings } from '../../publish/user-data/merge.ts';
 import { containerdWarnings } from '../../publish/user-data/merge-containerd.ts';
 import { firewallWarnings } from '../../publish/user-data/merge-firewall.ts';
-import type { Addition } from '../../publish/user-data/parts.ts';
 import { providerIdWarnings } from '../../publish/user-data/provider-id.ts';
 import { PROVIDERS } from '../../publish/user-data/providers.ts';
-import { shortfallOf } from '../../publish/user-data/shortfall.ts';
 import type { UserData } from '../../publish/user-data/user-data.ts';
 import { checkGroupTemplates } from '../../publish/user-data/worker-group.ts';
 import { serverIn } from '../../render/credentials/kubeconfig.ts';
 import { apiPlace, hasApi } from '../../render/view/common.ts';
 import { type Diagnostic, warning } from '../../util/errors.ts';
-import { groupByKey, listed } from '../../util/text.ts';
 import { olderFiles } from './earlier-files.ts';
 import type { UserDataRequest } from './request.ts';
 
@@ -42,7 +39,6 @@ export function userDataWarnings(
     ...loaded.warnings,
     ...rendered.warnings,
     ...unsupportedSettings(cluster, settings.format, settings.provider),
-    ...tooLargeFor(made),
   ];
 
   if (group) warnings.push(...checkGroupTemplates(cluster, loaded.context, group), ...unsetLabels(cluster, group));
@@ -51,7 +47,7 @@ export function userDataWarnings(
   if (request.output !== 'stdout') warnings.push(...olderFiles(made, request.folder, space));
   const nodes = allNodes(cluster).filter(({ name }) => request.nodes.has(name));
   warnings.push(...bootWarnings(cluster, nodes, request, made), ...providerIdWarnings(cluster, settings, nodes));
-  if (settings.required?.includes('packages') && !cluster.packages && !cluster.bundle) warnings.push(NO_PACKAGES);
+  if (settings.expectsPackages && !cluster.packages && !cluster.bundle) warnings.push(NO_PACKAGES);
 
   const images = PROVIDERS[settings.provider].unfitImages;
   if (images && images.distribution === settings.distribution) warnings.push(warning(images.problem, images.fix));
@@ -66,13 +62,10 @@ function bootWarnings(
   made: readonly UserData[],
 ): readonly Diagnostic[] {
   const { own, format } = request.settings;
-  if (format === 'ignition') return rebootWarnings(nodes);
+  if (format === 'ignition') return rebootWarnings(cluster, nodes);
   if (!own.length) return [];
 
-  // `custom-images` applies only to user-data that installs packages from repositories
-  const installsPackages = made.every(
-    ({ added, leftOut }) => added.includes('packages') && [...added, ...leftOut].includes('custom-images'),
-  );
+  const installsPackages = made.every(({ packages }) => packages === 'repositories');
   const lines = own.flatMap((file) => file.lines);
   return [
     ...ownWarnings(own),
@@ -104,32 +97,4 @@ function unsetLabels({ workers }: Cluster, group: string): readonly Diagnostic[]
         `kubectl label node NAME ${key}=${value}, for each new machine; pods should select a label that the kubelet can set`,
       ),
     );
-}
-
-/** What the user-data does not do, and the alternative. */
-const LEFT_OUT: Readonly<Record<Addition, readonly [what: string, otherwise: string]>> = {
-  backup: ['install the timer of spec.etcd.backup', 'snapshots start after the first `bootstrap apply` over SSH'],
-  packages: ['install spec.packages', 'the image must have containerd and the kubelet'],
-  containerd: ['configure containerd', 'the image must enable its CRI plugin, SystemdCgroup and /opt/cni/bin'],
-  metadata: ['block pods from the metadata service', 'pods can read its keys'],
-  'learner-check': ['check that etcd expects a new machine', 'never create a second machine from it'],
-  'etcd-check': [
-    'check for missing etcd data at boot',
-    'the check starts when `bootstrap apply` changes the node over SSH',
-  ],
-  'custom-images': ['support images with their own kubelet, package keys, versions or excludes', 'use a stock image'],
-};
-
-function tooLargeFor(made: readonly UserData[]): readonly Diagnostic[] {
-  // `custom-images` is a part of `packages`, so it gets no separate warning if both are left out
-  const reported = ({ leftOut }: UserData) =>
-    leftOut.filter((each) => each !== 'custom-images' || !leftOut.includes('packages'));
-  const nodes = groupByKey(made.flatMap((data) => reported(data).map((each) => [each, data.node] as const)));
-
-  return [...nodes].map(([addition, names]) => {
-    const [what, otherwise] = LEFT_OUT[addition];
-    const { bytes, ways } = shortfallOf(made, [addition]);
-    const message = `${listed(names)}: the user-data does not ${what}, because it would be too large for the provider: that needs ${bytes}`;
-    return warning(message, `${ways}; otherwise ${otherwise}`);
-  });
 }

@@ -78,7 +78,7 @@ find_installed() {
   done
   words
   for file in "$UNITS"/bootstrap-confirm.timer "$UNITS"/bootstrap-confirm.service "$UNITS"/bootstrap-recover.service \
-    "$UNITS"/bootstrap-user-data.service "$UNITS"/bootstrap-etcd-data.service; do
+    "$UNITS"/bootstrap-user-data.service "$UNITS"/bootstrap-etcd-data.service "$UNITS"/bootstrap-upkeep.service; do
     [ ! -f "$file" ] || Own_units=$Own_units${file##*/}$NL
   done
   for place in $METRICS; do

@@ -26,12 +26,16 @@ export async function bareHosts(): Promise<void> {
   needNetworkImages(['flannel', 'flannel-cni-plugin']);
   await rig('down');
   await rig('up', '0');
+  for (const name of NAMES) await bareHost(name);
+}
+
+/** Gives a stopped host the disk of `bareHosts`. */
+export async function bareHost(name: string): Promise<void> {
   process.env['RIG_NO_CNI'] = '1';
   try {
-    for (const name of NAMES) {
-      await rig('guise', name, 'cloud-image', 'stock-containerd', 'docker-apt', 'no-containerd');
-      shelveContainerd(join(RIG, 'hosts', name, 'upper/srv/debian'), 'trixie-containerd');
-    }
+    await rig('fresh', name);
+    await rig('guise', name, 'cloud-image', 'stock-containerd', 'docker-apt', 'no-containerd');
+    shelveContainerd(join(RIG, 'hosts', name, 'upper/srv/debian'), 'trixie-containerd');
   } finally {
     delete process.env['RIG_NO_CNI'];
   }

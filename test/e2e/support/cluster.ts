@@ -17,8 +17,8 @@ export function edit(changes: Readonly<Record<string, unknown>>, file = FILE): v
   const document = parseDocument(readFileSync(file, 'utf8'));
   for (const [path, value] of Object.entries(changes)) {
     const keys = path.split('.');
-    if (value === undefined) document.deleteIn(keys);
-    else document.setIn(keys, document.createNode(value));
+    if (value !== undefined) document.setIn(keys, document.createNode(value));
+    else if (document.hasIn(keys)) document.deleteIn(keys);
   }
   writeFileSync(file, String(document));
 }
@@ -71,9 +71,21 @@ export function sshToRig() {
   return { user: 'root', identityFile: join(RIG, 'id_ed25519'), configFile: 'ssh_config' };
 }
 
-/** Adds the settings that the rig's hosts need to the cluster file. */
+/** Removes the lines with which `init` turns features on. */
+export const WITHOUT_DEFAULTS = {
+  'spec.networking.networkPolicy': undefined,
+  'spec.networking.blockMetadata': undefined,
+  'spec.encryption': undefined,
+  'spec.pki.extendOnNodes': undefined,
+  'spec.etcd.backup': undefined,
+};
+
+/** Adds the settings that the rig's hosts need to the cluster file. Each scenario turns on the features that it tests. */
 export function addRigSettings(): void {
+  const { profiles = [], encryption } = parse(readFileSync(FILE, 'utf8')).spec;
   edit({
+    ...WITHOUT_DEFAULTS,
+    ...(profiles.includes('hardened') && { 'spec.encryption': encryption }),
     'spec.ssh': sshToRig(),
     // the hosts already have a pod network
     'spec.networking.plugin': 'none',

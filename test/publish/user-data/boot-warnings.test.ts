@@ -1,5 +1,6 @@
 import { expect, test } from 'vitest';
 import { parse } from 'yaml';
+import { allNodes, type Cluster } from '../../../src/config/cluster.ts';
 import { rebootWarnings } from '../../../src/publish/user-data/ignition.ts';
 import { readOwn } from '../../../src/publish/user-data/merge.ts';
 import { containerdWarnings } from '../../../src/publish/user-data/merge-containerd.ts';
@@ -32,14 +33,26 @@ test.each([
   'runcmd: [install -m 755 containerd /usr/bin, systemctl restart containerd, pip install docker]',
 ])('a merged file with %s causes no warning about containerd', (body) => expect(warningsFor(body)).toEqual([]));
 
-test('with Ignition, automatic reboots cause a warning until the files of the guide turn them off', async () => {
-  const [warning] = rebootWarnings(clusterOf(specOf(1)).controlPlaneNodes);
-  expect(warning?.message).toMatch(/^cp1: .*locksmithd.*Zincati.*quorum/);
+test('with Ignition, the automatic reboots of a worker cause a warning until the files of the guide turn them off', () => {
+  const withWorker = (more = {}) =>
+    clusterOf(
+      specOf(1, {
+        nodes: [
+          { name: 'cp1', addresses: ['10.0.0.1'] },
+          { name: 'w1', role: 'worker', addresses: ['10.0.0.2'], ...more },
+        ],
+      }),
+    );
+  const messages = (cluster: Cluster) => rebootWarnings(cluster, allNodes(cluster)).map(({ message }) => message);
+  expect(messages(withWorker())).toEqual([expect.stringMatching(/^w1: .*locksmithd.*Zincati.*drain/)]);
 
   const example = /### Automatic reboots.*?```yaml\n(.*?)```/s.exec(read('docs/guides/user-data.md'))?.[1];
-  const spec = specOf(1, parse(example ?? '').spec);
+  expect(messages(withWorker(parse(example ?? '').spec))).toEqual([]);
+});
+
+test('with Ignition, the machine of an etcd member does not reboot for updates', async () => {
+  const spec = specOf(1);
   const cluster = clusterOf(spec);
-  expect(rebootWarnings(cluster.controlPlaneNodes)).toEqual([]);
 
   // the services start before a download has finished
   const [node] = cluster.controlPlaneNodes;

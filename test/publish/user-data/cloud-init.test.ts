@@ -215,11 +215,11 @@ function expectClosedFirst(events: ReturnType<CloudMachine['boot']>['events'], n
 }
 
 describe.runIf(canBoot())('a machine with the real cloud-init', { timeout: 240_000 }, () => {
-  test.each(['readable', 'packed', 'compressed'] as const)(
+  test.each(['readable', 'packed'] as const)(
     'gets the same files as from apply from %s user-data, and only once',
     async (layout) => {
       const machine = machineWith(await userData({ layout }));
-      const isTraced = layout !== 'compressed' && needTool('strace');
+      const isTraced = needTool('strace');
       const first = machine.boot(isTraced);
       if (isTraced)
         expectClosedFirst(

@@ -5,7 +5,7 @@ import { SCRIPTS } from '../../support/user-data-machine.ts';
 /** The `case` patterns for arguments such as `source=10.244.0.0/16`. */
 const argumentPatterns = (layout: Layout) => SCRIPTS.only({}, layout).install.match(/\w+=\*\)/g);
 
-test.each(['packed', 'compressed'] as const)('the %s script recognizes all arguments for firewalld', (layout) => {
-  expect(argumentPatterns(layout)).toEqual(argumentPatterns('readable'));
-  expect(argumentPatterns(layout)).toContain('source=*)');
+test('the packed script recognizes all arguments for firewalld', () => {
+  expect(argumentPatterns('packed')).toEqual(argumentPatterns('readable'));
+  expect(argumentPatterns('packed')).toContain('source=*)');
 });

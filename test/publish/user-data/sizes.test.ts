@@ -65,7 +65,6 @@ async function refused(keys: Keys, wish: Partial<UserDataSettings> = {}): Promis
 }
 
 const ALGORITHM = 'spec.pki.algorithm: ECDSA-P256';
-const FETCH = '--secrets fetch --url URL: the machine downloads its files';
 const fetch = { kind: 'fetch', url: 'https://files.example.com/' } as const;
 
 describe('user-data that is too large', () => {
@@ -75,7 +74,7 @@ describe('user-data that is too large', () => {
       /^cp1: (\d+) bytes of user-data, (\d+) more than the limit of AWS EC2: 16384$/.exec(message) ?? [];
     expect(code).toBe('cluster-file');
     expect(Number(bytes) - 16_384).toBe(Number(over));
-    expect(hint).toBe(`most effective: ${ALGORITHM}, or ${FETCH}`);
+    expect(hint).toContain('`bootstrap user-data --secrets fetch --url https://files.example.com/`');
   });
 
   test('reports if the limit applies to base64, and what else it includes', async () => {
@@ -86,8 +85,8 @@ describe('user-data that is too large', () => {
 
   test('is small enough after following the advice', async () => {
     for (const provider of ['aws', 'oracle'] as const) {
-      expect((await made('ecdsa', { provider })).leftOut).toEqual([]);
-      expect((await made('rsa', { provider, secrets: fetch })).leftOut).toEqual([]);
+      expect((await made('ecdsa', { provider })).upkeep).toBe('included');
+      expect((await made('rsa', { provider, secrets: fetch })).upkeep).toBe('included');
     }
   });
 

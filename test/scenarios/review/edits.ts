@@ -74,6 +74,7 @@ const VALUES: Readonly<Record<keyof typeof FIELD_CHANGES, Edit | string | number
   'spec.cloudProvider': 'external',
   'spec.nodes[].providerID': { 'w1.providerID': 'fake://1' },
   'spec.loadBalancer.services': true,
+  'spec.networking.blockMetadata': true,
   'spec.networking.networkPolicy': { ...FLANNEL, 'spec.networking.networkPolicy': true },
   'spec.networking.vxlanPort': { ...FLANNEL, 'spec.networking.vxlanPort': 8473 },
   'spec.networking.dnsDomain': 'other.local',

@@ -10,6 +10,7 @@ import { type Finding, finding } from '../../causes/table.ts';
 import { ETCD_MANIFEST } from '../../connect/managed-node.ts';
 import { kubeletConfigIn } from '../../pods/desired.ts';
 import { lastError } from '../../pods/problems.ts';
+import { lacksUpkeep } from '../../state/node-objects.ts';
 import { isReached, type NodeState, type ReachedNode } from '../../state/node-state.ts';
 import { type Drift, isOnNode } from '../drift.ts';
 import { reportFindings } from '../work/kubelet.ts';
@@ -33,9 +34,13 @@ export function nodeFindings(
   const found = [
     ...ownFindings(status, seen, observed, desired),
     ...versionFindings(status, observed.kubernetesVersion),
+    ...upkeepFindings(seen),
   ];
   return found.map((each) => ({ ...each, node: status.node }));
 }
+
+const upkeepFindings = ({ object }: NodeState): readonly Finding[] =>
+  typeof object === 'object' && lacksUpkeep(object) ? [finding('warning', 'upkeep-pending', undefined)] : [];
 
 function ownFindings(
   status: NodeStatus,

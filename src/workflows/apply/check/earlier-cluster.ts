@@ -7,10 +7,9 @@ import { readLastReset } from '../../../pki/records/last-reset.ts';
 import { openPlainStore } from '../../../pki/store.ts';
 import { unlessRejected } from '../../../util/errors.ts';
 import { scaled } from '../../../util/timeouts.ts';
-import { clusterIdOf } from '../../backup/bucket.ts';
 import { beganEmpty, instanceIn, wasRemoved } from '../../backup/instances.ts';
 import { listOwnSnapshots } from '../../backup/list-snapshots.ts';
-import { bucketSettings, recordsOn } from '../../backup/upload-directory.ts';
+import { bucketSettings, markObject, recordsOn } from '../../backup/upload-directory.ts';
 import type { TaskInput } from '../input.ts';
 import type { Task } from '../task.ts';
 
@@ -73,16 +72,15 @@ export const checkMarkInBucket: Task = (input) => ({
   },
 });
 
-/** Leaves an object in the bucket whose name depends only on the cluster directory and its last reset. */
+/** Leaves the mark of this cluster in the bucket. */
 export async function markBucket(input: TaskInput): Promise<'exists' | undefined> {
   const [node] = input.connections.controlPlane;
   if (!node) return undefined;
 
-  const name = ['cluster', clusterIdOf(input.rendered), lastResetOf(input)?.replaceAll(':', '')]
-    .filter(Boolean)
-    .join('-');
-  const data = { path: 'data', content: Buffer.from('A cluster keeps its backups here.\n') };
+  const { name, content } = markObject(input);
   // the uploads of backups report a bucket that does not work
-  const isNew = await node.agent.uploadOnce(`test/${name}`, [...bucketSettings(node), data]).catch(unlessRejected);
+  const isNew = await node.agent
+    .uploadOnce(name, [...bucketSettings(node), { path: 'data', content }])
+    .catch(unlessRejected);
   return isNew === false ? 'exists' : undefined;
 }

@@ -20,6 +20,7 @@ import { deleteRemovedNodes } from './removed-nodes.ts';
 import { resetRestoredNetwork } from './restored-network.ts';
 import { removeRetiredCas } from './retired-cas.ts';
 import { storeDirectoryInSecret } from './stored-directory.ts';
+import { sendUpkeep } from './upkeep.ts';
 /** Everything that needs the new revisions on all nodes. */
 export const FINISH_PHASE = definePhase('finish', [
   testNetworkPodsOnWorkers,
@@ -35,6 +36,7 @@ export const FINISH_PHASE = definePhase('finish', [
   finishReplacement,
   finishReplacementOverSsh,
   forgetFinishedReplacement,
+  sendUpkeep,
   deleteRevisionsWithOldKeys,
   publishStaticPods,
   storeDirectoryInSecret,

@@ -1,9 +1,8 @@
-import { randomUUID } from 'node:crypto';
 import { s3Of } from '../../../config/cluster.ts';
 import type { ManagedNode } from '../../../health/connect/managed-node.ts';
 import { openOfflineBundle } from '../../../offline/bundle.ts';
 import { checkRecipients } from '../../../pki/age/age.ts';
-import { BUCKET_LOGIN } from '../../../pki/secrets/bucket-keys.ts';
+import { missingBucketKeys } from '../../../pki/secrets/bucket-keys.ts';
 import { BY as BY_USER_DATA } from '../../../publish/user-data/seal.ts';
 import { BUCKET_DIR } from '../../../render/layout.ts';
 import { nothingChanged } from '../../../util/changed.ts';
@@ -11,7 +10,7 @@ import { mapConcurrent } from '../../../util/concurrency.ts';
 import { BootstrapError, errorText, isTimeout } from '../../../util/errors.ts';
 import { withSlowHint } from '../../../util/timeouts.ts';
 import { instanceIn, newInstance } from '../../backup/instances.ts';
-import { recordsOn, upload, uploadDirectory } from '../../backup/upload-directory.ts';
+import { recordsOn, testObject, upload, uploadDirectory } from '../../backup/upload-directory.ts';
 import { markBucket } from '../check/earlier-cluster.ts';
 import type { TaskContext } from '../context.ts';
 import type { TaskInput } from '../input.ts';
@@ -45,14 +44,9 @@ export async function planBucketTest(input: TaskInput, isAdvice: boolean): Promi
     throw new BootstrapError('refused', message, { hint, timedOut });
   };
 
-  const missing: string[] = [];
-  if (!keys.login) missing.push(`pki/${BUCKET_LOGIN} is missing or invalid: run \`bootstrap etcd login\``);
-  if (!keys.recipients.length)
-    missing.push('no age recipient: set spec.etcd.backup.recipients, or run `bootstrap pki encrypt`');
-
   return {
     step: 'testing the bucket',
-    obstacles: missing.map((text) => `${s3.bucket}: ${text}`),
+    obstacles: missingBucketKeys(keys).map((text) => `${s3.bucket}: ${text}`),
     run,
   };
 }
@@ -61,9 +55,8 @@ export async function planBucketTest(input: TaskInput, isAdvice: boolean): Promi
 async function tryUpload(node: ManagedNode, input: TaskInput): Promise<readonly unknown[]> {
   try {
     await installPrograms(node, input);
-    // some buckets accept each name only once
-    const name = `test/${node.name}-${randomUUID()}.age`;
-    await upload(node, name, Buffer.from('bootstrap apply has tested this bucket.\n'), 'encrypt');
+    const { name, content } = testObject(node.name);
+    await upload(node, name, content, 'encrypt');
     return [];
   } catch (error) {
     return [error];

@@ -1,5 +1,6 @@
 import { failIfNotReplaced } from '../control-plane/replacement.ts';
 import { verifyRestoredNetwork } from '../finish/restored-network.ts';
+import { awaitUpkeep } from '../finish/upkeep.ts';
 import { awaitPolicyEnforcement } from '../objects/network-policy/tasks.ts';
 import { finishRollouts } from '../objects/workloads/tasks.ts';
 import type { Phase } from '../task.ts';
@@ -20,6 +21,7 @@ export const VERIFY_PHASE: Phase = {
     testAfterChange,
     checkRemainingProblems,
     failIfNotReplaced,
+    awaitUpkeep,
   ],
   onPlanError: deferRejectedWriteError,
 };

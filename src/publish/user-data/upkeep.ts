@@ -1,0 +1,68 @@
+import { dirname } from 'node:path/posix';
+import type { Cluster, ClusterNode } from '../../config/cluster.ts';
+import { makeNodeFiles, type NodeFile, type NodeFiles } from '../../node-files/node-files.ts';
+import {
+  BACKUP_SERVICE,
+  BACKUP_TIMER,
+  BUCKET_DIR,
+  EXTENSION_SCRIPT,
+  EXTENSION_SERVICE,
+  EXTENSION_START,
+  EXTENSION_TIMER,
+  KUBELET_DROP_IN,
+  PKI,
+  UPKEEP_LABEL,
+} from '../../render/layout.ts';
+import { ADMIN_KUBECONFIG } from '../../render/node-files.ts';
+import { hasApi } from '../../render/view/common.ts';
+
+/**
+ * Upkeep is what a control-plane node needs for its life, but not for its first boot: the timers for snapshots and certificates, with
+ * their scripts and keys. If user-data has no room for it, the kubelet registers its Node with a label. `apply --objects` then sends the
+ * files through that Node (upkeep-script.ts), and the node removes the label when it has installed them.
+ */
+
+/** Signs and encrypts the files. It is the only key that the directory and all its nodes always have. */
+export const UPKEEP_KEY = `${PKI}/sa.key`;
+
+/** Sorts directly after the kubelet's drop-in. The next revision removes it (templates/user-data/upkeep.sh). */
+const PENDING_DROP_IN = KUBELET_DROP_IN.replace(/\.conf$/, '_upkeep.conf');
+
+const UNITS = [BACKUP_SERVICE, BACKUP_TIMER, EXTENSION_SCRIPT, EXTENSION_SERVICE, EXTENSION_TIMER, EXTENSION_START];
+const KEYS = [`${PKI}/etcd/ca.key`, `${PKI}/front-proxy-ca.key`, ADMIN_KUBECONFIG];
+
+export const isForBucket = ({ path }: NodeFile): boolean => dirname(path) === BUCKET_DIR;
+
+/** All files that user-data can leave to `apply --objects`. */
+export const isUpkeep = (file: NodeFile): boolean =>
+  UNITS.includes(file.path) || KEYS.includes(file.path) || isForBucket(file);
+
+/** The files for the first boot. They include a key that one of them refers to, as a user's static pod can. */
+export function withoutUpkeep({ node, directories, files }: NodeFiles): NodeFiles {
+  const others = files.filter((file) => !isUpkeep(file));
+  const isUsed = ({ path }: NodeFile) => KEYS.includes(path) && others.some(({ content }) => content.includes(path));
+  return makeNodeFiles(node, directories, [...others, ...files.filter(isUsed)]);
+}
+
+const COMMAND = /^ExecStart=.(?:.*\\\n)*.*/gm;
+
+/**
+ * The files for the first boot, with a kubelet that sets the label.
+ * @returns undefined if the node could not get its upkeep through the API
+ */
+export function awaitingUpkeep(cluster: Cluster, node: ClusterNode, fileSet: NodeFiles): NodeFiles | undefined {
+  const { files, directories } = withoutUpkeep(fileSet);
+  const hasNode =
+    hasApi(cluster) && !files.some(({ content }) => /registerNode: false|register-node=false/.test(`${content}`));
+  if (node.role !== 'control-plane' || !hasNode || !files.some(({ path }) => path === UPKEEP_KEY)) return undefined;
+
+  // a later drop-in of the user would override the label
+  const dropIn = files.findLast(
+    ({ path, content }) => dirname(path) === dirname(KUBELET_DROP_IN) && content.includes('ExecStart='),
+  );
+  if (dropIn?.path !== KUBELET_DROP_IN) return undefined;
+
+  const command = String(dropIn.content).match(COMMAND)?.at(-1);
+  const content = Buffer.from(`[Service]\nExecStart=\n${command} --node-labels=${UPKEEP_LABEL}=pending\n`);
+  return makeNodeFiles(fileSet.node, directories, [...files, { ...dropIn, path: PENDING_DROP_IN, content }]);
+}

@@ -1,0 +1,136 @@
+import { type ApiClient, isSuccess } from '../../../clients/api-client.ts';
+import { patchObject, pendingIfSilent, rejection, retryFor } from '../../../clients/api-retry.ts';
+import { ignoreProbeError } from '../../../clients/probe-error.ts';
+import { lacksUpkeep, listNodes, readNode } from '../../../health/state/node-objects.ts';
+import { hasStoppedReporting } from '../../../health/state/through-api.ts';
+import { nameOf } from '../../../kubernetes/api/manifest.ts';
+import { type Node, PATHS } from '../../../kubernetes/api/objects.ts';
+import { generationsText } from '../../../pki/records/generation.ts';
+import { UPKEEP_LABEL } from '../../../render/layout.ts';
+import { renderCluster } from '../../../render/render.ts';
+import type { ObjectChange } from '../../../rollout/plan/types.ts';
+import { BootstrapError } from '../../../util/errors.ts';
+import { type Pending, pendingText } from '../../../util/failed-check.ts';
+import type { JsonMap } from '../../../util/json.ts';
+import { thisUser } from '../../../util/lock.ts';
+import { listed, oneLine, secondsText } from '../../../util/text.ts';
+import { scaled } from '../../../util/timeouts.ts';
+import { checkResult, waitFor } from '../../../util/wait.ts';
+import { prepareUploads } from '../../backup/first-upload.ts';
+import type { ApiTaskContext } from '../context.ts';
+import type { ApiTaskInput } from '../input.ts';
+import { openApiWithObjectLock } from '../objects/api-objects.ts';
+import { alwaysRun, defineApiTask } from '../task.ts';
+
+/** Completes control-plane nodes whose user-data had no room for their timers (src/publish/user-data/upkeep.ts). */
+
+/** What a node reports, in base64, if it cannot install the files. */
+const ERROR = 'bootstrap/upkeep-error';
+
+/** The chosen control-plane nodes among these that still have the label. A node that is down is reported as such. */
+function waitingAmong(input: ApiTaskInput, objects: readonly (Node | undefined)[]): readonly string[] {
+  const waiting = objects.flatMap((each) =>
+    each && lacksUpkeep(each) && !hasStoppedReporting(each) ? nameOf(each) : [],
+  );
+  const names = input.loaded.cluster.controlPlaneNodes.map(({ name }) => name);
+  return names.filter(
+    (name) => waiting.includes(name.toLowerCase()) && (input.access !== 'ssh' || input.chosen.has(name)),
+  );
+}
+
+const changeOf = (name: string): ObjectChange => ({
+  kind: 'change',
+  object: `Node ${name.toLowerCase()}`,
+  fields: ['metadata.labels'],
+  removed: [`label ${UPKEEP_LABEL}=pending`],
+});
+
+export const sendUpkeep = defineApiTask(async (input) => {
+  const objects = input.api && (await listNodes(input.api).catch(ignoreProbeError));
+  const planned = waitingAmong(input, objects ?? []);
+  // without SSH, nodes can still register after the plan
+  if (!planned.length && input.access !== 'api') return undefined;
+
+  const run = async (context: ApiTaskContext) => {
+    if (input.access === 'api') return sendFiles(context, input, input.api);
+
+    // over SSH, the nodes have got all their files
+    const api = await openApiWithObjectLock(input);
+    const annotations = { [ERROR]: null, 'bootstrap/upkeep-script': null, 'bootstrap/upkeep-sum': null };
+    for (const name of planned) await patchNode(context, api, name, { labels: { [UPKEEP_LABEL]: null }, annotations });
+  };
+
+  if (!planned.length) return { when: alwaysRun, run };
+  const notes = [`${listed(planned)}: the timers and scripts that the user-data had no room for will be installed`];
+  return { objects: planned.map(changeOf), notes, when: alwaysRun, run };
+});
+
+async function sendFiles(context: ApiTaskContext, input: ApiTaskInput, direct: ApiClient): Promise<void> {
+  const { space, loaded, rendered, signal } = input;
+  const { cluster } = loaded;
+  const waiting = waitingAmong(
+    input,
+    await Promise.all(cluster.controlPlaneNodes.map(({ name }) => readNode(direct, name, { signal }))),
+  );
+  if (!waiting.length) return;
+
+  const api = await openApiWithObjectLock(input);
+  const { upkeepAnnotations } = await import('../../../publish/user-data/upkeep-script.ts');
+  const { fileSets } = renderCluster(cluster, rendered.identities, loaded.context);
+  const uploads = await prepareUploads(context.run, input, direct);
+  const common = { BY: thisUser(), GENERATIONS: generationsText(rendered.trust.generations) };
+
+  for (const fileSet of fileSets.filter(({ node }) => waiting.includes(node))) {
+    const { settings, files = [] } = uploads?.(fileSet.node) ?? {};
+    const annotations = await upkeepAnnotations(space.packageDir, fileSet, {
+      settings: { ...common, ...settings },
+      files,
+    });
+    await patchNode(context, api, fileSet.node, { annotations: { ...annotations, [ERROR]: null } });
+  }
+  context.change.awaitedUpkeep = waiting;
+}
+
+async function patchNode({ signal }: ApiTaskContext, api: ApiClient, name: string, metadata: JsonMap): Promise<void> {
+  const answer = await patchObject(
+    api,
+    PATHS.nodes.named(name.toLowerCase()),
+    { metadata },
+    retryFor(scaled(60), signal),
+  );
+  if (!isSuccess(answer)) throw rejection(answer, `change the node ${name}`);
+}
+
+/** The last task, so that a node that fails blocks nothing else. */
+export const awaitUpkeep = defineApiTask((input) => {
+  if (input.access !== 'api') return undefined;
+
+  const run = async ({ run, change, readySeconds, signal }: ApiTaskContext) => {
+    const names = change.awaitedUpkeep ?? [];
+    const errors = new Map<string, string>();
+    const isPending = async (name: string) => {
+      const object = await readNode(input.api, name, { signal });
+      const error = object?.metadata?.annotations?.[ERROR];
+      if (error) errors.set(name, oneLine(Buffer.from(error, 'base64').toString(), 600));
+      return !error && (!object || lacksUpkeep(object)) ? [name] : [];
+    };
+
+    const seconds = Math.max(readySeconds, scaled(60));
+    const look = () => Promise.all(names.map(isPending)).then((all) => checkResult(all.flat()), pendingIfSilent);
+    const onPending = (pending: readonly string[]) => run.waiting(`waiting for the timers of ${listed(pending)}`);
+    const late = await waitFor<Pending>(look, { seconds, signal, onPending });
+
+    const lines = [...errors].map(([name, error]) => `${name}: ${error}`);
+    for (const each of late) lines.push(`${pendingText(each)}: no response within ${secondsText(seconds)}`);
+    if (lines.length)
+      throw new BootstrapError(
+        'failed',
+        ['the timers for snapshots and certificates are not set up:', ...lines].join('\n  '),
+        {
+          hint: '`journalctl -u bootstrap-upkeep` on the node has details. Then run this command again; with SSH, `bootstrap apply` installs them too',
+        },
+      );
+    for (const name of names) run.note('its timers and scripts are installed', name);
+  };
+  return { when: alwaysRun, run };
+});

@@ -1,0 +1,58 @@
+import { join } from 'node:path';
+import type { ReadingApi } from '../../clients/api-client.ts';
+import { putS3Object } from '../../clients/s3-client.ts';
+import { s3Of } from '../../config/cluster.ts';
+import { PATHS } from '../../kubernetes/api/objects.ts';
+import type { Run } from '../../operation/run.ts';
+import { missingBucketKeys } from '../../pki/secrets/bucket-keys.ts';
+import type { UpkeepExtras } from '../../publish/user-data/upkeep-script.ts';
+import { BootstrapError, errorText } from '../../util/errors.ts';
+import { readScript } from '../../util/shell-script.ts';
+import { nodesBucket } from './bucket.ts';
+import { newInstance } from './instances.ts';
+import { type BackupSource, copyDirectory, markObject, testObject, warnOfIncompleteCopy } from './upload-directory.ts';
+
+/**
+ * Begins the backups in the bucket without SSH. This machine uploads the cluster directory, which is too large for the way through the API.
+ * @returns what a node needs for its own uploads; undefined without a bucket
+ */
+export async function prepareUploads(run: Run, source: BackupSource, api: ReadingApi) {
+  const { space, loaded, rendered } = source;
+  const { cluster } = loaded;
+  const s3 = s3Of(cluster);
+  const keys = rendered.identities.bucket;
+  if (!s3) return undefined;
+
+  // each later machine finds the same time
+  const created = (await api.get(PATHS.namespaces.named('kube-system')))?.metadata?.creationTimestamp;
+  const instance = newInstance('created', created ? Date.parse(created) : Date.now());
+  const settings: Record<string, string> = { INSTANCE: instance };
+
+  // without the bucket, the nodes still get their timers, and then report this error
+  try {
+    const [missing] = keys ? missingBucketKeys(keys) : [];
+    if (missing) throw new BootstrapError('failed', missing);
+
+    const { name, files, copy } = await copyDirectory(source, instance, Date.now());
+    const bucket = nodesBucket(s3, keys?.login, run.signal);
+    for (const { path, content } of files)
+      await putS3Object(bucket, `${s3.prefix}/directories/${name}.${path}`, content);
+    warnOfIncompleteCopy(run, cluster, copy.missing);
+    const time = String(Math.floor(copy.time / 1000));
+    Object.assign(settings, { COPY_TIME: time, COPY_GENERATION: copy.generation, COPY_MISSING: copy.missing });
+  } catch (error) {
+    run.signal.throwIfAborted();
+    settings['COPY_ERROR'] = errorText(error);
+  }
+
+  const installer = () => Buffer.from(readScript(join(space.packageDir, 'templates/node/packages.sh')));
+  const programs = cluster.packages && !cluster.bundle ? [{ path: 'packages.sh', content: installer() }] : [];
+  const mark = markObject(source);
+  return (node: string): UpkeepExtras => {
+    const test = testObject(node);
+    return {
+      settings: { ...settings, TEST: test.name, MARK: mark.name },
+      files: [...programs, { path: 'test', content: test.content }, { path: 'mark', content: mark.content }],
+    };
+  };
+}

@@ -1,0 +1,188 @@
+import { createHash } from 'node:crypto';
+import { existsSync, readFileSync, writeFileSync } from 'node:fs';
+import { join } from 'node:path';
+import fc from 'fast-check';
+import { describe, expect, onTestFinished, test } from 'vitest';
+import { parse } from 'yaml';
+import type { NodeFiles } from '../../../src/node-files/node-files.ts';
+import { decode } from '../../../src/publish/user-data/encode.ts';
+import { readOwn } from '../../../src/publish/user-data/merge.ts';
+import { upkeepAnnotations } from '../../../src/publish/user-data/upkeep-script.ts';
+import type { UserData, UserDataSettings } from '../../../src/publish/user-data/user-data.ts';
+import { BootstrapError } from '../../../src/util/errors.ts';
+import { needTool } from '../../support/tools.ts';
+import {
+  filesOf,
+  PACKAGE,
+  realCluster,
+  type ScratchBoot,
+  scratchBoot,
+  userDataFor,
+} from '../../support/user-data-machine.ts';
+
+// @module-tag slow: 40 s
+
+const FEATURES = { pki: { extendOnNodes: true }, encryption: { provider: 'secretbox' }, etcd: { backup: {} } };
+const NODES = [1, 2, 3].map((i) => ({ name: `cp${i}`, addresses: [`10.0.0.1${i}`] }));
+const AWS = {
+  format: 'cloud-config',
+  provider: 'aws',
+  compress: 'auto',
+  secrets: { kind: 'inline' },
+  own: [],
+} as const;
+const MANIFEST = '/etc/kubernetes/manifests/kube-scheduler.yaml';
+
+async function firstNode(more: object) {
+  const spec = { kubernetesVersion: 'v1.36.2', controlPlaneEndpoint: '10.0.0.10', nodes: NODES, ...more };
+  const lines = Object.entries(spec).map(([field, value]) => `${field}: ${JSON.stringify(value)}`);
+  const { cluster, fileSets } = await realCluster(lines.join('\n'));
+  const [[node], [fileSet]] = [cluster.controlPlaneNodes, fileSets];
+  if (!node || !fileSet) throw new Error('no node');
+  return { fileSet, userData: (settings: UserDataSettings) => userDataFor(cluster, node, fileSet, settings) };
+}
+
+/** A machine after its first boot. Its curl stands for the API server: it returns the file `node`, and saves a patch as `patch`. */
+function booted({ document }: UserData): ScratchBoot {
+  const boot = scratchBoot();
+  onTestFinished(() => boot.remove());
+  const text = String(decode(document.content, `.${document.extension}`));
+  const { write_files: files } = parse(text.replace(/^MIME.*\n\n(?=#cloud-config\n)|\n--bootstrap--\n$/gs, ''));
+  for (const { path, content, encoding } of files)
+    boot.write(path, Buffer.from(content, encoding ? 'base64' : 'utf8'), 0o600);
+
+  const curl = `cd '${boot.beside}'; for last; do :; done
+case $* in -V) ;; *PATCH*) printf %s "$last" >patch ;; *) cat node; echo {} >node ;; esac`;
+  writeFileSync(join(boot.beside, 'instead/curl'), `#!/bin/sh\n${curl}\n`, { mode: 0o755 });
+  expect(boot.run()).toMatchObject({ status: 0 });
+  return boot;
+}
+
+const annotationsFor = async (fileSet: NodeFiles) =>
+  (await upkeepAnnotations(PACKAGE, fileSet, { settings: { BY: 'ann', GENERATIONS: '' }, files: [] })) ?? {};
+
+/** Runs the unit that waits on the machine. @returns what it has changed in its Node */
+function send(boot: ScratchBoot, annotations: object) {
+  const node = { metadata: { labels: { 'bootstrap/upkeep': 'pending' }, annotations } };
+  writeFileSync(join(boot.beside, 'node'), JSON.stringify(node, undefined, 2));
+  const [, command = ''] = boot.read('/etc/systemd/system/bootstrap-upkeep.service').trim().split('=');
+  expect(boot.run({}, command.replace(' /var', ` ${boot.root}/var`).split(' ')).status).toBe(0);
+  const patch = join(boot.beside, 'patch');
+  return existsSync(patch) ? JSON.parse(readFileSync(patch, 'utf8')).metadata : undefined;
+}
+
+const CONFIRMED = { labels: { 'bootstrap/upkeep': null }, annotations: { 'bootstrap/upkeep-error': null } };
+const hasTimer = (boot: ScratchBoot) => boot.has('/etc/systemd/system/bootstrap-backup.timer');
+
+describe.runIf(needTool('openssl'))('a node whose user-data has no room for its timers', { timeout: 120_000 }, () => {
+  async function waiting() {
+    const { fileSet, userData } = await firstNode(FEATURES);
+    const made = await userData(AWS);
+    expect(made.upkeep).toBe('api');
+    return { fileSet, boot: booted(made) };
+  }
+
+  test('gets them through its Node, keeps a manifest that was edited, and can be sent them again', async () => {
+    const { fileSet, boot } = await waiting();
+    expect(hasTimer(boot)).toBe(false);
+    boot.write(MANIFEST, 'edited', 0o600);
+    boot.systemctl();
+
+    const annotations = await annotationsFor(fileSet);
+    expect(send(boot, annotations)).toMatchObject(CONFIRMED);
+    expect(boot.tree()).toMatchObject({ ...filesOf(fileSet), [MANIFEST]: 'file 600 edited' });
+    const calls = boot.systemctl().join('\n');
+    expect(calls).toMatch(/restart --no-block bootstrap-backup.timer.*restart --no-block bootstrap-extend.timer/s);
+    expect(calls).not.toContain('kubelet');
+
+    expect(send(boot, annotations)).toMatchObject(CONFIRMED);
+    expect(boot.read('/var/lib/bootstrap/current')).toBe('2\n');
+  });
+
+  test('is sent no key in plain text', async () => {
+    const { fileSet } = await waiting();
+    const script = Buffer.from(Object.values(await annotationsFor(fileSet))[0] ?? '', 'base64').toString();
+    const archive = Buffer.from(script.trimEnd().split('\n').at(-1) ?? '', 'base64');
+    expect([script.includes('PRIVATE KEY'), archive.toString('latin1', 0, 8)]).toEqual([false, 'Salted__']);
+    // the limit for all annotations of an object is 256 KiB
+    expect(script.length).toBeLessThan(128 * 1024);
+  });
+
+  test('runs no script that was changed, or that is for another cluster or node', async () => {
+    const { fileSet, boot } = await waiting();
+    const changed = {
+      ...(await annotationsFor(fileSet)),
+      'bootstrap/upkeep-script': btoa('touch "$BOOTSTRAP_NODE_ROOT/ran"'),
+    };
+    const ofOthers = [(await firstNode(FEATURES)).fileSet, { ...fileSet, node: 'cp2' }].map(annotationsFor);
+    for (const annotations of [changed, ...(await Promise.all(ofOthers))])
+      expect(send(boot, annotations)).toBeUndefined();
+    expect([boot.has('/ran'), hasTimer(boot)]).toEqual([false, false]);
+  });
+
+  test('reports an error in its Node, keeps the label, and succeeds at the next attempt', async () => {
+    const { fileSet, boot } = await waiting();
+    boot.breakSystemctl();
+    const { labels, annotations } = send(boot, await annotationsFor(fileSet));
+    expect([labels, hasTimer(boot)]).toEqual([{}, false]);
+    expect(atob(annotations['bootstrap/upkeep-error'])).toContain('timer cannot be started');
+
+    boot.breakSystemctl(false);
+    expect(send(boot, await annotationsFor(fileSet))).toMatchObject(CONFIRMED);
+    expect(hasTimer(boot)).toBe(true);
+  });
+
+  test('has a key from its first boot if a static pod uses it', async () => {
+    const volumes = [{ name: 'admin', hostPath: { path: '/etc/kubernetes/admin.conf' } }];
+    const files = [{ path: '/etc/own.json', content: JSON.stringify(volumes) }];
+    const { userData } = await firstNode({ ...FEATURES, files });
+    const boot = booted(await userData(AWS));
+    expect([boot.has('/etc/kubernetes/admin.conf'), hasTimer(boot)]).toEqual([true, false]);
+  });
+});
+
+const inputs = fc.record({
+  provider: fc.constantFrom('aws', 'hetzner', 'oracle', 'gcp'),
+  profiles: fc.constantFrom(['ha'], ['ha', 'small'], ['ha', 'hardened']),
+  features: fc.subarray(Object.entries(FEATURES)),
+  balancer: fc.constantFrom('external', 'kube-vip'),
+  mergedBytes: fc.constantFrom(0, 300, 1500, 6000),
+});
+
+test.runIf(needTool('openssl'))(
+  'user-data is rejected, or its node ends with all files and timers',
+  { timeout: 300_000 },
+  async () => {
+    const outcomes = new Set<string>();
+    const property = fc.asyncProperty(inputs, async ({ provider, profiles, features, balancer, mergedBytes }) => {
+      const { fileSet, userData } = await firstNode({
+        profiles,
+        loadBalancer: { type: balancer },
+        ...Object.fromEntries(features),
+      });
+      const filler = createHash('shake256', { outputLength: mergedBytes }).digest('base64');
+      const own = mergedBytes ? [readOwn('own.sh', Buffer.from(`#!/bin/sh\n# ${filler}\n`))] : [];
+      const made = await userData({ ...AWS, provider, own, layout: 'packed' }).catch((error: unknown) => {
+        if (error instanceof BootstrapError && error.message.includes('more than the limit')) return undefined;
+        throw error;
+      });
+      outcomes.add(made?.upkeep ?? 'rejected');
+      if (!made) return;
+
+      const boot = booted(made);
+      if (made.upkeep === 'api') expect(send(boot, await annotationsFor(fileSet))).toMatchObject(CONFIRMED);
+      expect(boot.tree()).toMatchObject(filesOf(fileSet));
+      expect(Object.keys(boot.tree('/etc/systemd/system/kubelet.service.d'))).toHaveLength(2);
+
+      const dropIn = boot.read('/etc/systemd/system/kubelet.service.d/30-user-data.conf');
+      const started = `${boot.systemctl().join()}${dropIn}`;
+      for (const { path } of fileSet.files)
+        if (path.endsWith('.timer')) expect(started).toContain(path.split('/').at(-1));
+      expect(dropIn).toContain('-I FORWARD -d 169.254.169.254');
+      // either unit checks for etcd's data at boot
+      expect(started).toMatch(/bootstrap-etcd-data.service|enable bootstrap-recover.service/);
+    });
+    await fc.assert(property, { seed: 1, numRuns: Number(process.env['RUNS'] ?? 12), endOnFailure: true });
+    expect([...outcomes].sort()).toEqual(['api', 'included', 'rejected']);
+  },
+);
