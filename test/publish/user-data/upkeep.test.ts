@@ -58,7 +58,7 @@ case $* in -V) ;; *PATCH*) printf %s "$last" >patch ;; *) cat node; echo {} >nod
   return boot;
 }
 
-const annotationsFor = async (fileSet: NodeFiles) =>
+const annotationsFor = async (fileSet: NodeFiles): Promise<Record<string, string>> =>
   (await upkeepAnnotations(PACKAGE, fileSet, { settings: { BY: 'ann', GENERATIONS: '' }, files: [] })) ?? {};
 
 /** Runs the unit that waits on the machine. @returns what it has changed in its Node */
