@@ -187,6 +187,7 @@ test('only node-objects.ts reads Nodes and Leases, except for locks and for chan
       'src/rollout/objects/apply-objects.ts',
       'src/rollout/objects/mark-nodes.ts',
       'src/workflows/apply/control-plane/provider-ids.ts',
+      'src/workflows/apply/finish/upkeep.ts',
       'src/workflows/kubeadm/export-kubeadm.ts',
       'src/workflows/nodes/pool/old-machine.ts',
       'src/workflows/smoke-test/update-records.ts',

@@ -6,7 +6,7 @@ import { describe, expect, onTestFinished, test } from 'vitest';
 import { parse } from 'yaml';
 import { replay } from '../recorded/recorded.ts';
 import { makeAptBox, sha256Of } from '../support/apt-box.ts';
-import { BOOTSTRAP, bootstrap, clusterDir, emptyDir, HA_OPTIONS } from '../support/cli.ts';
+import { BOOTSTRAP, bootstrap, clusterDir, emptyDir, HA_OPTIONS, WITHOUT_DEFAULTS } from '../support/cli.ts';
 import { companyPki } from '../support/company-ca.ts';
 import { file } from '../support/spec.ts';
 import { needTool } from '../support/tools.ts';
@@ -391,11 +391,7 @@ describe('user-data for AWS', () => {
 
   test('contains everything for a cluster file of an earlier release that had room for it', () => {
     const dir = emptyDir();
-    const off = ['encryption=null', 'pki.extendOnNodes=false', 'etcd.backup=null'].flatMap((each) => [
-      '--set',
-      `spec.${each}`,
-    ]);
-    bootstrap(dir, 'init', ...HA_OPTIONS, '--install-packages', ...off);
+    bootstrap(dir, 'init', ...HA_OPTIONS, '--install-packages', ...WITHOUT_DEFAULTS);
     const full = ['--set', `spec.files=[{path: /etc/filler, content: "${filler(250)}"}]`];
     expect(upkeepOf(dir, ...full)).toEqual(['included', 'included', 'included']);
   });

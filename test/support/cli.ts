@@ -181,6 +181,15 @@ export function snapshot(dir: string): Readonly<Record<string, string>> {
   );
 }
 
+/** Options of `init` for a cluster file without the features that it turns on, as earlier releases wrote it. */
+export const WITHOUT_DEFAULTS = [
+  'networking.networkPolicy',
+  'networking.blockMetadata',
+  'encryption',
+  'pki.extendOnNodes',
+  'etcd.backup',
+].flatMap((field) => ['--set', `spec.${field}=null`]);
+
 export const HA_OPTIONS = [
   '--profile',
   'ha',

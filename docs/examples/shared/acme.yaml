@@ -4,7 +4,14 @@ description: the clusters of Acme, with an audit log
 extends: [ha]
 spec:
   kubernetesVersion: v1.36.6
-  networking: {plugin: flannel}
+  networking:
+    plugin: flannel
+    networkPolicy: true # enforce NetworkPolicies
+    blockMetadata: true # with user-data, block the pods of workers from the cloud's metadata service
+  encryption: {provider: secretbox} # encrypt Secrets in etcd
+  pki: {extendOnNodes: true} # control-plane nodes extend their certificates
+  etcd:
+    backup: {schedule: daily} # each member takes snapshots
   apiServer:
     extraArgs:
       # filled from acme/templates/policy/audit.yaml.hbs

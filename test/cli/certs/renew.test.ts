@@ -1,7 +1,16 @@
 import { existsSync, readFileSync, rmSync } from 'node:fs';
 import { join } from 'node:path';
 import { describe, expect, test } from 'vitest';
-import { bootstrap, clusterDir, emptyDir, filesOf, HA_OPTIONS, type Ran, snapshot } from '../../support/cli.ts';
+import {
+  bootstrap,
+  clusterDir,
+  emptyDir,
+  filesOf,
+  HA_OPTIONS,
+  type Ran,
+  snapshot,
+  WITHOUT_DEFAULTS,
+} from '../../support/cli.ts';
 import { file } from '../../support/spec.ts';
 
 const ONE = 'nodes: [{name: cp1, addresses: [10.0.0.11]}]';
@@ -49,7 +58,7 @@ describe('certs renew', () => {
 
   test('renews only the selected certificates of one node, and changes no other file', () => {
     const dir = emptyDir();
-    succeeds(bootstrap(dir, 'init', ...HA_OPTIONS));
+    succeeds(bootstrap(dir, 'init', ...HA_OPTIONS, ...WITHOUT_DEFAULTS));
     const before = snapshot(dir);
     succeeds(renew(dir, 'apiserver', 'etcd/server', '--node', 'cp2', '--keep-keys'));
     expect(changed(dir, before).filter((path) => !path.startsWith('nodes/.'))).toEqual([

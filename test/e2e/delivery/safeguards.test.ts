@@ -139,7 +139,8 @@ describe('the zx script, without sshd,', { timeout: 40 * 60_000 }, () => {
 
     expect(await delivery).toMatchObject({ status: 1, output: expect.stringContaining('was rolled back') });
     expect((await onAll('pgrep -ax etcd')).join()).not.toContain('nobody');
-    await change({ 'snapshot-count': value });
+    await change();
+    succeeds(await script(`${zx()} files ${ALL}`));
     await expectNothingToChange();
   });
 

@@ -34,15 +34,11 @@ test.each([
 ])('a merged file with %s causes no warning about containerd', (body) => expect(warningsFor(body)).toEqual([]));
 
 test('with Ignition, the automatic reboots of a worker cause a warning until the files of the guide turn them off', () => {
-  const withWorker = (more = {}) =>
-    clusterOf(
-      specOf(1, {
-        nodes: [
-          { name: 'cp1', addresses: ['10.0.0.1'] },
-          { name: 'w1', role: 'worker', addresses: ['10.0.0.2'], ...more },
-        ],
-      }),
-    );
+  const nodes = [
+    { name: 'cp1', addresses: ['10.0.0.1'] },
+    { name: 'w1', role: 'worker', group: 'pool1', addresses: ['10.0.0.2'] },
+  ];
+  const withWorker = (more = {}) => clusterOf(specOf(1, { nodes, nodeGroups: { pool1: {} }, ...more }));
   const messages = (cluster: Cluster) => rebootWarnings(cluster, allNodes(cluster)).map(({ message }) => message);
   expect(messages(withWorker())).toEqual([expect.stringMatching(/^w1: .*locksmithd.*Zincati.*drain/)]);
 

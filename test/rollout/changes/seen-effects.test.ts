@@ -66,6 +66,7 @@ const UNSEEN: Readonly<Record<string, readonly Field[]>> = {
   'a change does not affect nodes that are running or registered': [
     'spec.pki.encryption',
     'spec.cloudProvider',
+    'spec.networking.blockMetadata',
     'spec.packages.permissiveSelinux',
     'spec.kubelet.extraArgs.node-labels',
     'spec.kubelet.config.registerWithTaints',

@@ -64,7 +64,7 @@ variable "applied_objects" {
 
 locals {
   bootstrap = ["sh", "${path.module}/bootstrap-json.sh"]
-  user_data = concat(local.bootstrap, ["user-data", "--dir=${var.dir}", "--out=-", "--require=packages"], var.options)
+  user_data = concat(local.bootstrap, ["user-data", "--dir=${var.dir}", "--out=-"], var.options)
   nothing   = ["echo", "{}"]
 
   has_pool = var.autoscaling || length(var.workers) > 0

@@ -96,7 +96,7 @@ test.runIf(needTool('openssl'))(
     expect(await bootstrapHere(dir, 'init', '--node', 'cp1=10.0.0.11', ...settings)).toMatchObject({ status: 0 });
     expect(await bootstrapHere(dir, 'certs', 'check')).toMatchObject({
       status: 0,
-      stdout: expect.stringContaining('none is due for renewal: the first one expires in 19 days'),
+      stdout: expect.stringMatching(/none is due for renewal.*\sfirst one expires in 19 days/s),
     });
 
     const ran = await bootstrapHere(dir, 'certs', 'check', '--expires-within', '90d', '-o', 'json');
