@@ -151,6 +151,7 @@ describe("the README's cluster from user-data for AWS, without sshd,", { timeout
     // the first certificates expire in eight minutes
     const age = YEAR_SECONDS - 8 * 60;
     await bareHosts();
+    await rig('lb', ...NAMES);
     init(age);
     earlier(age, 'user-data', '--provider', 'aws', '--out', OLD);
     figure(SCENARIO, 'user-data for AWS', readFileSync(join(OLD, 'cp1.yaml.gz')).length, 'bytes');
