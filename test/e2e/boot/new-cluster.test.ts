@@ -191,7 +191,7 @@ describe("the README's cluster from user-data for AWS, without sshd,", { timeout
 
     expect(await labelled()).toBe('');
     expect(await manifests()).toEqual(before);
-    expect(await onAll('grep -c "newer release" /var/lib/bootstrap/node.sh')).toEqual(Array(3).fill('1\n'));
+    expect(await onAll('grep -cx ": newer release" /var/lib/bootstrap/node.sh')).toEqual(Array(3).fill('1\n'));
     expect(await kubectl('get', 'nodes', '-o', 'yaml')).not.toContain('upkeep');
   });
 
