@@ -9,8 +9,11 @@ root=${BOOTSTRAP_NODE_ROOT:-} # if tests
 pki=$root/etc/kubernetes/pki
 cd "$root/var/lib/bootstrap" || exit 0
 while sleep 1; do
+  # a kubelet does not add the label to the Node of an earlier machine
+  patch='{"metadata":{"labels":{"bootstrap/upkeep":"pending"}}}'
+  [ -f "$root/etc/systemd/system/kubelet.service.d/20-bootstrap_upkeep.conf" ] || patch={}
   node=$(curl -gsf -m 5 --noproxy '*' --cacert "$pki/ca-bundle.crt" --cert "$pki/kubelet/client.crt" --key "$pki/kubelet/client.key" \
-    "$(grep -o 'https[^"]*' "$pki/../kubelet.conf")/api/v1/nodes/$1") || continue
+    "$(grep -o 'https[^"]*' "$pki/../kubelet.conf")/api/v1/nodes/$1" -X PATCH -H Content-Type:application/merge-patch+json -d "$patch") || continue
   case $node in *bootstrap/upkeep\"*) ;; *) exit 0 ;; esac
   for file in upkeep-script upkeep-sum; do
     echo "$node" | sed -n "s/.*$file\": *\"\([^\"]*\).*/\1/p" | base64 -d >$file

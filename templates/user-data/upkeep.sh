@@ -71,10 +71,10 @@ upload() {
 
 begin_uploads() {
   [ -n "$TEST" ] || return 0
-  [ ! -f "$WORK/packages.sh" ] || sh "$WORK/packages.sh" upload-programs '' >/dev/null || return 1
-  upload test upload "$TEST" encrypt || return 1
+  { [ ! -f "$WORK/packages.sh" ] || sh "$WORK/packages.sh" upload-programs '' >/dev/null; } && upload test upload "$TEST" encrypt ||
+    { echo 'The timers run, but snapshots cannot be uploaded.' >&2; return 1; }
   upload mark upload-once "$MARK" 2>/dev/null
-  [ -z "$COPY_ERROR" ] || { echo "the cluster directory was not uploaded: $COPY_ERROR" >&2; return 1; }
+  [ -z "$COPY_ERROR" ] || { echo "The timers run, but this command could not upload the cluster directory: $COPY_ERROR" >&2; return 1; }
   node note-directory "$COPY_TIME" "$COPY_GENERATION" "$COPY_MISSING"
 }
 

@@ -82,3 +82,10 @@ test('`certs export --remove-key` says what to change first, and then works', as
   await bootstrapHere(dir, 'render');
   expect(await remove()).toMatchObject({ status: 0 });
 });
+
+test('a second `init` without the cluster file writes the lines again', async () => {
+  const dir = emptyDir();
+  const all = await linesOf(dir, ...HA_OPTIONS);
+  rmSync(join(dir, 'cluster.yaml'));
+  expect(await linesOf(dir, ...HA_OPTIONS)).toEqual(all);
+});

@@ -69,4 +69,12 @@ describe.runIf(needTool('openssl') && process.platform === 'linux')('the timer',
     expect(timer(201, 2, 1, [ready, ready]).stderr).toContain('restarting kube-apiserver');
     expect(await once(own.child, 'exit')).toEqual([null, 'SIGTERM']);
   });
+
+  test('restarts it in the last two weeks although another one is gone', async () => {
+    const { own, timer } = await machine();
+    expect(timer(280, 2, 1, ['127.0.0.1:1']).status).toBe(1);
+    expect(timer(290, 1, 1, ['127.0.0.1:1']).stderr).not.toContain('restarting');
+    expect(timer(290, 2, 1, ['127.0.0.1:1']).stderr).toContain('restarting kube-apiserver');
+    expect(await once(own.child, 'exit')).toEqual([null, 'SIGTERM']);
+  });
 });

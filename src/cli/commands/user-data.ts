@@ -176,7 +176,8 @@ function settingsOf(options: UserDataOptions, own: readonly Own[]): UserDataSett
     layout,
     distribution: options.distribution,
     expectsPackages: options.require?.includes('packages') ?? false,
-    command: commandOf(options),
+    // the value of --set can be a secret
+    command: options.set?.length || options.profile?.length ? undefined : commandOf(options),
   };
 }
 

@@ -126,8 +126,9 @@ export const FILE_CAUSES = {
   }),
   'upkeep-pending': cause({
     code: 'not-applied',
-    what: () => 'its user-data had no room for the timers for snapshots and certificates, and they are not set up yet',
-    repair: () => '`bootstrap apply --objects` installs them',
+    what: () =>
+      'its user-data has left the setup of snapshots, uploads or certificates for later, and that is incomplete',
+    repair: () => '`bootstrap apply --objects` completes it, or says what fails',
   }),
   'pods-differ': cause({
     code: 'not-applied',

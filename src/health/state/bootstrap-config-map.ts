@@ -35,6 +35,8 @@ export type RecordAnnotation =
   | 'network-policy'
   /** `pending` from a restore until `resetNetwork` has run. */
   | 'restored'
+  /** With a bucket: the `Instance` of the control-plane nodes, for machines from user-data. `none` stands for ''. */
+  | 'instance'
   /** The ID of the last finished replacement of a control-plane node. */
   | 'finished-replacement'
   /** The UIDs of the workers for which a phase of a rotation waits, and the time at which it began. */

@@ -94,9 +94,10 @@ async function tooLarge(input: UserDataInput, nodes: readonly RenderedNode[], ov
   const maximum = limitNote ? `${limit} (${limitNote})` : limit;
   const message = `${oversized.node}: ${size}, ${counted - limit} more than the limit of ${title}: ${maximum}`;
 
-  const { command = 'bootstrap user-data' } = settings;
+  const options = `--secrets fetch --url ${EXAMPLE_URL}`;
+  const advice = settings.command ? `run\n  \`${settings.command} ${options}\`` : `add \`${options}\` to this command`;
   const hint = (await fitsWithFetch(input, nodes))
-    ? `it fits if the machines download their files, encrypted, from a web server or a bucket. With its address as the URL, run\n  \`${command} --secrets fetch --url ${EXAMPLE_URL}\``
+    ? `it fits if the machines download their files, encrypted, from a web server or a bucket. With its address as the URL, ${advice}`
     : `most effective: ${waysToFit(cluster, settings).slice(0, 2).join(', or ')}`;
   return new BootstrapError('cluster-file', message, { hint });
 }

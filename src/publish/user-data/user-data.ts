@@ -53,7 +53,7 @@ export interface UserDataSettings {
   /** `--require packages`. */
   readonly expectsPackages?: boolean;
   /** The command with the user's options, except for those about secrets. */
-  readonly command?: string;
+  readonly command?: string | undefined;
   /** The Linux distribution of the machines. Default: any. */
   readonly distribution?: Distribution | undefined;
 }

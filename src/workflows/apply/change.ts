@@ -37,6 +37,10 @@ export interface ChangeProgress {
   readonly undelivered: string[];
   /** The nodes that were sent their timers through the API. */
   awaitedUpkeep?: readonly string[];
+  /** Why none were sent. The run fails only at its end. */
+  unsentUpkeep?: BootstrapError;
+  /** The instance that the control-plane nodes have recorded. */
+  instance?: string;
   /** Why the new machine of a node has not joined. That also fails the run only at its end. */
   failedReplacement?: { readonly node: string; readonly error: BootstrapError };
 }

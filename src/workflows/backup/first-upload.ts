@@ -1,31 +1,45 @@
 import { join } from 'node:path';
-import type { ReadingApi } from '../../clients/api-client.ts';
+import type { ObjectApi } from '../../clients/api-retry.ts';
 import { putS3Object } from '../../clients/s3-client.ts';
 import { s3Of } from '../../config/cluster.ts';
-import { PATHS } from '../../kubernetes/api/objects.ts';
+import { annotateRecord, recordAnnotation } from '../../health/state/bootstrap-config-map.ts';
 import type { Run } from '../../operation/run.ts';
 import { missingBucketKeys } from '../../pki/secrets/bucket-keys.ts';
 import type { UpkeepExtras } from '../../publish/user-data/upkeep-script.ts';
 import { BootstrapError, errorText } from '../../util/errors.ts';
 import { readScript } from '../../util/shell-script.ts';
 import { nodesBucket } from './bucket.ts';
-import { newInstance } from './instances.ts';
+import { type Instance, newInstance } from './instances.ts';
 import { type BackupSource, copyDirectory, markObject, testObject, warnOfIncompleteCopy } from './upload-directory.ts';
+
+export const storeInstance = (api: ObjectApi, instance: Instance) =>
+  annotateRecord(api, 'instance', instance || 'none');
+
+/**
+ * The instance under which a machine from user-data uploads its snapshots; undefined if only the other nodes know it.
+ * @param isFirst no control-plane node can have uploaded anything
+ */
+export async function instanceThroughApi(api: ObjectApi, isFirst: boolean): Promise<Instance | undefined> {
+  const stored = await recordAnnotation(api, 'instance');
+  if (stored) return stored === 'none' ? '' : stored;
+  if (!isFirst) return undefined;
+
+  const instance = newInstance('created', Date.now());
+  await storeInstance(api, instance);
+  return instance;
+}
 
 /**
  * Begins the backups in the bucket without SSH. This machine uploads the cluster directory, which is too large for the way through the API.
  * @returns what a node needs for its own uploads; undefined without a bucket
  */
-export async function prepareUploads(run: Run, source: BackupSource, api: ReadingApi) {
+export async function prepareUploads(run: Run, source: BackupSource, instance: Instance) {
   const { space, loaded, rendered } = source;
   const { cluster } = loaded;
   const s3 = s3Of(cluster);
   const keys = rendered.identities.bucket;
   if (!s3) return undefined;
 
-  // each later machine finds the same time
-  const created = (await api.get(PATHS.namespaces.named('kube-system')))?.metadata?.creationTimestamp;
-  const instance = newInstance('created', created ? Date.parse(created) : Date.now());
   const settings: Record<string, string> = { INSTANCE: instance };
 
   // without the bucket, the nodes still get their timers, and then report this error

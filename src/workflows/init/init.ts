@@ -7,6 +7,7 @@ import {
   planCertificates,
 } from '../../operation/directory/certificates.ts';
 import { withCopyCheck } from '../../operation/directory/copied.ts';
+import { mayHaveMachines } from '../../operation/directory/endpoints.ts';
 import { renderFiles } from '../../operation/directory/files.ts';
 import { rejectSecondPki } from '../../operation/directory/guard-pki.ts';
 import { ignoreImportedKeys } from '../../operation/gitignore.ts';
@@ -72,7 +73,8 @@ export async function initCluster(
 
 async function loadClusterFile(space: Workspace, request: InitRequest) {
   const { source, pkiDir } = request;
-  if (source.kind === 'options' && !hasKeysOfCluster(space, pkiDir))
+  const isUnused = pkiDir === undefined && !mayHaveMachines(space);
+  if (source.kind === 'options' && (isUnused || !hasKeysOfCluster(space, pkiDir)))
     return draftWithDefaults(space, source.description, pkiDir ?? resolve(space.dir, 'pki'));
 
   const draft = await draftClusterFile(space, request);

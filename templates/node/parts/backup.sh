@@ -89,11 +89,15 @@ can_spare() {
 
 # PREFIX BYTES: deletes the oldest snapshots, except for the last one, until a new one can be saved and tested. Fails if it cannot be saved.
 make_room() {
-  local prefix bytes needed left
+  local prefix bytes needed left spare
   prefix=$1 bytes=$2 needed=$2
   [ "$(stat -Lc %d -- "${prefix%/*}")" != "$(stat -Lc %d -- "$STATE")" ] || needed=$((2 * bytes + RESTORE_BYTES))
   set -- "$prefix"-????-??-??T??????Z.db
-  left=$#
+  left=$# spare=0
+  while [ $# -gt 1 ]; do spare=$((spare + $(stat -c %s -- "$1"))) && shift; done
+  # none is deleted in vain
+  can_spare "${prefix%/*}" $((needed - spare)) || needed=$bytes
+  can_spare "${prefix%/*}" $((needed - spare)) || left=1
   while [ "$left" -gt 1 ] && ! can_spare "${prefix%/*}" "$needed"; do
     left=$((left - 1))
     prune_backups "$prefix" "$left"

@@ -159,7 +159,8 @@ renew_loopback() {
   grep -q '^subject=.*apiserver-loopback-client' loopback && read_dates loopback || return 0
   [ "$today" -ge $((Ends - (Ends - Begins) / 3)) ] || return 0
 
-  # an API server is ready only if its etcd has a quorum
+  # an API server is ready only if its etcd has a quorum. In the last two weeks that must do: another node may have left, or moved
+  [ $# = 0 ] || [ "$today" -lt $((Ends - 14 * 86400)) ] || set -- "$own"
   for other; do
     printf 'GET /readyz HTTP/1.0\r\n\r\n' | timeout 10 openssl s_client -quiet -connect "$other" \
       -cert "$ROOT/etc/kubernetes/pki/kubelet/client.crt" -key "$ROOT/etc/kubernetes/pki/kubelet/client.key" 2>/dev/null |

@@ -232,6 +232,8 @@ describe("the README's cluster from user-data for AWS, without sshd,", { timeout
     edit({ 'spec.packages': undefined });
     must(await bootstrap('plan', '--node', 'cp2'));
     await expectSnapshotRestores();
+    // the other nodes lack the edit of the cluster file
+    must(await bootstrap('apply', '--yes'));
     await waitUntilHealthy();
   });
 });

@@ -101,6 +101,7 @@ function withDisk(free: number, kubeletConfig: string) {
     `case $1$3 in
   '-f%a * %S') echo "$((${free} - 100 * $(ls '${box.at(FOLDER)}' | wc -l))) * 1048576" ;;
   '-f%b * %S') echo '10000 * 1048576' ;;
+  -c--) case $2$4 in %s*/cp1-2020-*) echo 104857600 ;; *) command -p stat "$@" ;; esac ;;
   *) command -p stat "$@" ;;
 esac`,
   );
@@ -111,9 +112,9 @@ test.for([
   ['there is room', 2200, '', 0, ['19', 'new']],
   ['the oldest one makes room', 2050, '', 0, ['19', 'new']],
   ['it can be saved, but not tested', 1750, '', 1, ['19', 'untried']],
-  ['it would reach the default threshold', 1650, '', 1, ['19']],
+  ['it would reach the default threshold', 1650, '', 1, ['18', '19']],
   ['the threshold is lower', 1650, 'evictionHard:\n  nodefs.available: 7.5%\n', 0, ['19', 'new']],
-  ['a soft one is higher', 2200, 'evictionHard: {}\nevictionSoft: {"imagefs.available": "2Gi"}\n', 1, ['19']],
+  ['a soft one is higher', 2200, 'evictionHard: {}\nevictionSoft: {"imagefs.available": "2Gi"}\n', 1, ['18', '19']],
 ] as const)('a snapshot causes no eviction if %s', async ([, free, config, status, expected]) => {
   const { box, backup, kept } = withDisk(free, config);
   expect(await backup()).toMatchObject({ status });

@@ -42,7 +42,7 @@ async function firstNode(more: object) {
   return { fileSet, userData: (settings: UserDataSettings) => userDataFor(cluster, node, fileSet, settings) };
 }
 
-/** A machine after its first boot. Its curl stands for the API server: it returns the file `node`, and saves a patch as `patch`. */
+/** A machine after its first boot. Its curl stands for the API server: it returns the file `node`, and saves a report as `patch`. */
 function booted({ document }: UserData): ScratchBoot {
   const boot = scratchBoot();
   onTestFinished(() => boot.remove());
@@ -52,7 +52,7 @@ function booted({ document }: UserData): ScratchBoot {
     boot.write(path, Buffer.from(content, encoding ? 'base64' : 'utf8'), 0o600);
 
   const curl = `cd '${boot.beside}'; for last; do :; done
-case $* in -V) ;; *PATCH*) printf %s "$last" >patch ;; *) cat node; echo {} >node ;; esac`;
+case $* in -V) ;; *annotations*) printf %s "$last" >patch ;; *) echo "$last" >>polls; cat node; echo {} >node ;; esac`;
   writeFileSync(join(boot.beside, 'instead/curl'), `#!/bin/sh\n${curl}\n`, { mode: 0o755 });
   expect(boot.run()).toMatchObject({ status: 0 });
   return boot;
@@ -97,6 +97,13 @@ describe.runIf(needTool('openssl'))('a node whose user-data has no room for its 
 
     expect(send(boot, annotations)).toMatchObject(CONFIRMED);
     expect(boot.read('/var/lib/bootstrap/current')).toBe('2\n');
+  });
+
+  test('adds the label to a Node that exists already, but only until it has them', async () => {
+    const { fileSet, boot } = await waiting();
+    send(boot, await annotationsFor(fileSet));
+    const [first = '', last] = readFileSync(join(boot.beside, 'polls'), 'utf8').split('\n');
+    expect([JSON.parse(first).metadata.labels, last]).toEqual([{ 'bootstrap/upkeep': 'pending' }, '{}']);
   });
 
   test('is sent no key in plain text', async () => {

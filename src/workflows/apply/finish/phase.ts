@@ -8,7 +8,7 @@ import { removePolicyEnforcement } from '../objects/network-policy/tasks.ts';
 import { restartPodsWithUnusableCa } from '../objects/restored-trust.ts';
 import { testCoreDnsCanaryPod, testNetworkPodsOnWorkers } from '../objects/workloads/tasks.ts';
 import { upgradeInstalledPackages } from '../prepare/packages.ts';
-import { uploadDirectoryAfterChange } from '../record/bucket.ts';
+import { storeInstanceInApi, uploadDirectoryAfterChange } from '../record/bucket.ts';
 import { definePhase } from '../task.ts';
 import { failIfChartsSkipped, installAddons } from './addons.ts';
 import { addNoExecuteTaints } from './evicting-taints.ts';
@@ -40,6 +40,7 @@ export const FINISH_PHASE = definePhase('finish', [
   deleteRevisionsWithOldKeys,
   publishStaticPods,
   storeDirectoryInSecret,
+  storeInstanceInApi,
   uploadDirectoryAfterChange,
   // late: a problem with them must not prevent the tasks above
   removeRetiredCas,

@@ -1,6 +1,7 @@
 import { type ApiClient, isSuccess } from '../../../clients/api-client.ts';
 import { patchObject, pendingIfSilent, rejection, retryFor } from '../../../clients/api-retry.ts';
 import { ignoreProbeError } from '../../../clients/probe-error.ts';
+import { s3Of } from '../../../config/cluster.ts';
 import { lacksUpkeep, listNodes, readNode } from '../../../health/state/node-objects.ts';
 import { hasStoppedReporting } from '../../../health/state/through-api.ts';
 import { nameOf } from '../../../kubernetes/api/manifest.ts';
@@ -16,7 +17,7 @@ import { thisUser } from '../../../util/lock.ts';
 import { listed, oneLine, secondsText } from '../../../util/text.ts';
 import { scaled } from '../../../util/timeouts.ts';
 import { checkResult, waitFor } from '../../../util/wait.ts';
-import { prepareUploads } from '../../backup/first-upload.ts';
+import { instanceThroughApi, prepareUploads } from '../../backup/first-upload.ts';
 import type { ApiTaskContext } from '../context.ts';
 import type { ApiTaskInput } from '../input.ts';
 import { openApiWithObjectLock } from '../objects/api-objects.ts';
@@ -68,16 +69,23 @@ export const sendUpkeep = defineApiTask(async (input) => {
 async function sendFiles(context: ApiTaskContext, input: ApiTaskInput, direct: ApiClient): Promise<void> {
   const { space, loaded, rendered, signal } = input;
   const { cluster } = loaded;
-  const waiting = waitingAmong(
-    input,
-    await Promise.all(cluster.controlPlaneNodes.map(({ name }) => readNode(direct, name, { signal }))),
-  );
+  const objects = await Promise.all(cluster.controlPlaneNodes.map(({ name }) => readNode(direct, name, { signal })));
+  const waiting = waitingAmong(input, objects);
   if (!waiting.length) return;
 
   const api = await openApiWithObjectLock(input);
+  const isFirst = objects.every((each) => !each || lacksUpkeep(each));
+  const instance = s3Of(cluster) ? await instanceThroughApi(api, isFirst) : '';
+  if (instance === undefined) {
+    const message = `${listed(waiting)}: the timers are not set up, because only the other nodes know under which name this cluster uploads its snapshots`;
+    const hint = 'run `bootstrap apply` over SSH; after that, `bootstrap apply --objects` is enough for new machines';
+    context.change.unsentUpkeep = new BootstrapError('failed', message, { hint });
+    return;
+  }
+
   const { upkeepAnnotations } = await import('../../../publish/user-data/upkeep-script.ts');
   const { fileSets } = renderCluster(cluster, rendered.identities, loaded.context);
-  const uploads = await prepareUploads(context.run, input, direct);
+  const uploads = await prepareUploads(context.run, input, instance);
   const common = { BY: thisUser(), GENERATIONS: generationsText(rendered.trust.generations) };
 
   for (const fileSet of fileSets.filter(({ node }) => waiting.includes(node))) {
@@ -106,6 +114,8 @@ export const awaitUpkeep = defineApiTask((input) => {
   if (input.access !== 'api') return undefined;
 
   const run = async ({ run, change, readySeconds, signal }: ApiTaskContext) => {
+    if (change.unsentUpkeep) throw change.unsentUpkeep;
+
     const names = change.awaitedUpkeep ?? [];
     const errors = new Map<string, string>();
     const isPending = async (name: string) => {
@@ -125,7 +135,7 @@ export const awaitUpkeep = defineApiTask((input) => {
     if (lines.length)
       throw new BootstrapError(
         'failed',
-        ['the timers for snapshots and certificates are not set up:', ...lines].join('\n  '),
+        ['the setup of snapshots and certificates is incomplete:', ...lines].join('\n  '),
         {
           hint: '`journalctl -u bootstrap-upkeep` on the node has details. Then run this command again; with SSH, `bootstrap apply` installs them too',
         },

@@ -1,6 +1,9 @@
+import { ignoreProbeError } from '../../../clients/probe-error.ts';
 import { s3Of } from '../../../config/cluster.ts';
 import type { ManagedNode } from '../../../health/connect/managed-node.ts';
+import { firstAnswer } from '../../../health/connect/node-client.ts';
 import { openOfflineBundle } from '../../../offline/bundle.ts';
+import { apisOf } from '../../../operation/connections.ts';
 import { checkRecipients } from '../../../pki/age/age.ts';
 import { missingBucketKeys } from '../../../pki/secrets/bucket-keys.ts';
 import { BY as BY_USER_DATA } from '../../../publish/user-data/seal.ts';
@@ -9,6 +12,7 @@ import { nothingChanged } from '../../../util/changed.ts';
 import { mapConcurrent } from '../../../util/concurrency.ts';
 import { BootstrapError, errorText, isTimeout } from '../../../util/errors.ts';
 import { withSlowHint } from '../../../util/timeouts.ts';
+import { storeInstance } from '../../backup/first-upload.ts';
 import { instanceIn, newInstance } from '../../backup/instances.ts';
 import { recordsOn, testObject, upload, uploadDirectory } from '../../backup/upload-directory.ts';
 import { markBucket } from '../check/earlier-cluster.ts';
@@ -95,8 +99,9 @@ export function instanceTask(how: 'created' | 'recovered'): Task {
     const isFromUserData = recorded === '' && revisions.every(({ by }) => by === BY_USER_DATA);
     const beginsUploads = isFromUserData && s3Of(loaded.cluster) !== undefined;
 
-    const run = async () => {
+    const run = async ({ change }: TaskContext) => {
       const instance = isNewCluster || beginsUploads ? newInstance(how, Date.now()) : recorded;
+      if (instance !== undefined) change.instance = instance;
       if (!instance) return;
 
       const lacking = connections.controlPlane.filter(({ name }) => facts.get(name)?.instance !== instance);
@@ -107,6 +112,17 @@ export function instanceTask(how: 'created' | 'recovered'): Task {
 }
 
 export const recordInstance = instanceTask('created');
+
+/** A machine that replaces a node from user-data gets the instance through the API. */
+export const storeInstanceInApi: Task = ({ loaded, connections }) => {
+  if (!s3Of(loaded.cluster)) return undefined;
+
+  const run = async ({ change: { instance } }: TaskContext) => {
+    if (instance !== undefined)
+      await firstAnswer(apisOf(connections), (api) => storeInstance(api, instance)).catch(ignoreProbeError);
+  };
+  return { when: alwaysRun, run };
+};
 
 /** Snapshots are useless without the cluster directory, so each run uploads it once. */
 function planUpload(input: TaskInput): PlannedTask | undefined {
