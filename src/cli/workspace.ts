@@ -5,6 +5,7 @@ import type { Cluster } from '../config/cluster.ts';
 import { commonDir } from '../config/read/allowed-paths.ts';
 import type { ClusterDirectory, DirectoryAccess } from '../operation/cluster-directory.ts';
 import { type ClusterOptions, checkProfileNames, loadChecked, type Workspace } from '../operation/load-cluster.ts';
+import { readerOfRendered } from '../publish/directory.ts';
 import { hasAsset, readAsset } from '../util/assets.ts';
 import { BootstrapError } from '../util/errors.ts';
 import { acquireLock, acquireLockInTurn } from '../util/lock.ts';
@@ -116,7 +117,8 @@ export async function openForRenewal(options: CommonOptions) {
   const io = processIo(options);
   const space = workspace(options);
   const found = forRenewal(await loadForCertificates(space, options));
-  const loaded = { ...found, context: { ...found.context, isRenewal: true } };
+  const readRendered = readerOfRendered(join(space.dir, 'nodes'));
+  const loaded = { ...found, context: { ...found.context, isRenewal: true, readRendered } };
   await unlock(io, space, loaded.cluster);
   return { io, space, loaded, cluster: loaded.cluster };
 }

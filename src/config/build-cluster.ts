@@ -434,6 +434,7 @@ function extraArgs(tree: Tree | undefined): readonly ExtraArg[] {
   return [...tree.entries].map(([name, value]) => ({
     name,
     values: argValues(value),
+    ...(value.kind === 'list' && value.form === 'replace' && { isComplete: true }),
     at: { path: value.path, origin: value.origin },
   }));
 }

@@ -332,6 +332,8 @@ export interface Taint {
 export interface ExtraArg {
   readonly name: string;
   readonly values: readonly string[] | null;
+  /** Written as `{replace: […]}`, so no protections are added. */
+  readonly isComplete?: true;
   readonly at: Located;
 }
 

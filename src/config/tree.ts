@@ -143,7 +143,7 @@ export function mergeTrees(base: Tree | undefined, over: Tree | undefined): Tree
   const overriding = base.kind === 'list' ? (readListForm(over) ?? over) : over;
   if (overriding.kind === 'list' && overriding.form === 'append' && !isNull(base)) {
     // appending to a flag with a single value turns it into a list, which repeats the flag
-    if (base.kind !== 'list') return { ...overriding, form: 'replace', items: [base, ...overriding.items] };
+    if (base.kind !== 'list') return { ...overriding, form: undefined, items: [base, ...overriding.items] };
     return { ...overriding, form: base.form, items: [...base.items, ...overriding.items] };
   }
 

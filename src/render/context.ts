@@ -25,6 +25,8 @@ export interface RenderContext {
   readonly openFiles?: ReadonlySet<string> | undefined;
   /** The user has asked for a renewal. */
   readonly isRenewal?: boolean;
+  /** For a renewal: the files that were rendered before. */
+  readonly readRendered?: (node: string, path: string) => Buffer | undefined;
   /** Invalid static pods of the user are warnings, because the command must work despite them, as a recovery must. */
   readonly keepsPods?: boolean;
   /** All errors are warnings, because the command uses only the rendered certificates and keys. Other files may be wrong. */
@@ -70,3 +72,9 @@ export interface PlannedPod {
   readonly data: JsonMap;
   readonly flags: readonly FlagUse[];
 }
+
+/** Whether this file of the node gets the protection with this name. A renewal adds none: it must restart nothing, and evict no pod. */
+export const getsProtection =
+  ({ readRendered, node }: NodeInput, path: string) =>
+  (name: string): boolean =>
+    readRendered?.(node.name, path)?.includes(name) ?? true;

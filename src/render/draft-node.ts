@@ -1,4 +1,5 @@
 import { allNodes, type Cluster } from '../config/cluster.ts';
+import { argsWithProtections, configWithProtections } from '../config/merge/protections.ts';
 import type { Diagnostic } from '../util/errors.ts';
 import { below, type JsonMap } from '../util/json.ts';
 import { type Policy, policiesOf, policyTemplates } from './api-server/policies.ts';
@@ -22,12 +23,19 @@ import { checkOtherNodes } from './check/other-nodes.ts';
 import { checkPodUrl } from './check/pod-url.ts';
 import { checkKubeletRules, checkPodRules, knownFiles } from './check/rules.ts';
 import { findTrustBypasses, type TrustBypass } from './check/trust.ts';
-import { inSettings, type NodeInput, narrowWorkers, type PlannedPod, type RenderContext } from './context.ts';
+import {
+  getsProtection,
+  inSettings,
+  type NodeInput,
+  narrowWorkers,
+  type PlannedPod,
+  type RenderContext,
+} from './context.ts';
 import { extendedPaths, extensionFiles } from './credentials/extension.ts';
 import { type ProcessKubeconfig, processKubeconfigs } from './credentials/kubeconfig.ts';
 import { pkiFiles } from './credentials/pki-files.ts';
 import { pkiParts } from './credentials/pki-parts.ts';
-import { MANIFESTS, PKI } from './layout.ts';
+import { KUBELET_CONFIG, KUBELET_DROP_IN, MANIFESTS, PKI } from './layout.ts';
 import { balancerListeners, type PlannedBalancer, planBalancer } from './load-balancer/load-balancer.ts';
 import { containerdFiles } from './machine/containerd.ts';
 import { kubeletListeners, PROXY_LISTENERS, podListeners } from './machine/listeners.ts';
@@ -184,13 +192,20 @@ export interface PlannedKubelet {
 
 /** Plans a node's kubelet with the same steps as the manifests. */
 function planKubelet(input: NodeInput): Checked<PlannedKubelet> {
-  const { extraArgs } = input.node.kubelet;
+  const { kubelet } = input.node;
+  const extraArgs = argsWithProtections(
+    input.cluster,
+    'kubelet',
+    kubelet.extraArgs,
+    getsProtection(input, KUBELET_DROP_IN),
+  );
   const template = templateOf(input, 'kubelet/20-bootstrap.conf');
   const text = template.fill(kubeletDropInView(input.cluster, input.node), input);
   const dropIn = overlayUnit(parseUnit(text, template), extraArgs);
 
   const filled = fillAndParse(input, 'kubelet/config.yaml', kubeletConfigView(input, text));
-  const { unpatched, config, diagnostics } = buildKubeletConfig(input, filled);
+  const { unpatched, config: merged, diagnostics } = buildKubeletConfig(input, filled);
+  const config = configWithProtections(merged, kubelet.config, getsProtection(input, KUBELET_CONFIG));
 
   const flags = flagUses(dropIn.command.slice(1), extraArgs);
   const value: PlannedKubelet = { component: 'kubelet', config, unpatched, dropIn, flags };

@@ -1,6 +1,7 @@
 import { Document, isNode, isScalar, visit } from 'yaml';
 import { describeOrigin, errorAt, type Located, warningAt } from '../../util/errors.ts';
 import { clusterFileError } from '../load.ts';
+import { withoutNewProtections } from '../merge/protections.ts';
 import { applySet, parsePath, parseSet, withSets } from '../merge/set-option.ts';
 import { wordAsText } from '../read/read-yaml.ts';
 import { FILE_HEAD } from '../schema/editor-schema.ts';
@@ -38,7 +39,8 @@ export function convertKubeadm(input: KubeadmInput) {
   const outcome: Conversion = { notCarried: [...documents.notCarried], diagnostics: [...documents.diagnostics], setBy };
 
   const placed = [...resolveDocuments(documents, input, start, outcome), ...running];
-  const tree = fitToSchema(assemble(placed, documents.cluster?.at ?? start), CLUSTER_SCHEMA, outcome);
+  const assembled = assemble(placed, documents.cluster?.at ?? start);
+  const tree = withoutNewProtections(fitToSchema(assembled, CLUSTER_SCHEMA, outcome));
   const notOverridden = placed.filter(({ path }) => setBy(path) === undefined);
 
   return {

@@ -1,7 +1,6 @@
 import { below, isList, type Json, type JsonMap, listAt, sameJson, textAt, textsAt } from '../../util/json.ts';
-import { listed, quote } from '../../util/text.ts';
+import { quote } from '../../util/text.ts';
 import { normalizeSysctl } from '../kubelet/admission.ts';
-import { EVICTION_DEFAULTS } from '../kubelet/allocatable.ts';
 import type { ValueProblem } from '../problem.ts';
 import { parseDuration } from '../values/duration.ts';
 import { isLabelValue, isQualifiedName } from '../values/names.ts';
@@ -170,7 +169,6 @@ export const KUBELET_FIELDS: FieldRules = {
   },
   'cmd/kubelet/app/server.go, InitializeTLS; pkg/kubelet/server/server.go': { '': tlsViolations },
   'pkg/kubelet/sysctl/allowlist.go, NewAllowlist': { 'allowedUnsafeSysctls[]': sysctlProblem },
-  'cmd/kubelet/app/server.go, loadConfigFile': { evictionHard: warns(lostThresholdsProblem) },
   'pkg/kubelet/eviction/helpers.go, ParseThresholdConfig': {
     evictionSoft: (thresholds, _, config) =>
       Object.entries(textsAt(thresholds)).map(
@@ -306,19 +304,4 @@ function sysctlProblem(item: Json | undefined): ValueProblem {
     !NAMESPACED.test(normalizeSysctl(name).replace(/\*.*$/, '')) &&
     `${quote(name)} applies to the whole machine, not to single pods; remove it`
   );
-}
-
-/**
- * Setting one threshold turns off all default thresholds, unless mergeDefaultEvictionSettings is true. That field has no effect on
- * --eviction-hard. An empty map is taken as deliberate.
- */
-function lostThresholdsProblem(thresholds: Json | undefined, settings: Settings, config: JsonMap): ValueProblem {
-  const given = Object.keys(textsAt(thresholds));
-  const isFlag = settings.has('eviction-hard');
-  const isMerged = config['mergeDefaultEvictionSettings'] === true && !isFlag;
-  const lost = Object.keys(EVICTION_DEFAULTS).filter((signal) => !given.includes(signal));
-  if (isMerged || !given.length || !lost.length) return undefined;
-
-  const advice = isFlag ? 'list them too' : 'set mergeDefaultEvictionSettings: true, or list them too';
-  return `turns off the default thresholds for ${listed(lost)}, so no pod is evicted when these run out; ${advice} (0% for none)`;
 }

@@ -1,4 +1,5 @@
 import { type Cluster, hasKubeVip } from '../../config/cluster.ts';
+import { configWithProtections } from '../../config/merge/protections.ts';
 import { API_KINDS, apiKind, apiVersionOf, applyRank } from '../../kubernetes/api/api-kinds.ts';
 import { isProtectedKind } from '../../kubernetes/api/protected-kinds.ts';
 import { kubeVipUser } from '../../pki/inventory.ts';
@@ -44,7 +45,9 @@ export function clusterObjects(
       mergePatch(config, cluster.common.kubelet.config),
     ) as JsonMap;
     // on workers that join with kubeadm, the kubelet itself must set the kernel parameters
-    return withEntries(merged, { protectKernelDefaults: undefined });
+    return withEntries(configWithProtections(merged, cluster.common.kubelet.config), {
+      protectKernelDefaults: undefined,
+    });
   };
 
   const kubeVip = (services: boolean) =>

@@ -1,4 +1,5 @@
 import type { Cluster, ComponentSettings, ExtraArg, ExtraEnv, ExtraVolume } from '../../config/cluster.ts';
+import { argsWithProtections } from '../../config/merge/protections.ts';
 import { familyOf, formatHostPort } from '../../kubernetes/values/addresses.ts';
 import { canonicalDuration } from '../../kubernetes/values/duration.ts';
 import { etcdImageTag, minorFacts } from '../../kubernetes/versions/facts.ts';
@@ -120,6 +121,7 @@ export function kubeadmConfigView(cluster: Cluster) {
     algorithm: pki.algorithm,
     apiServer: withoutUndefined({
       ...componentFields(common.apiServer),
+      extraArgs: args(argsWithProtections(cluster, 'apiServer', common.apiServer.extraArgs)),
       certSANs: unlessEmpty(common.apiServer.certSANs),
     }),
     caValidity: hours(pki.caValidityHours),
@@ -153,7 +155,8 @@ function dnsFields({
   });
 }
 
-function etcdFields({ common, etcd: topology, imageRepository, version }: Cluster): JsonMap {
+function etcdFields(cluster: Cluster): JsonMap {
+  const { common, etcd: topology, imageRepository, version } = cluster;
   if (topology.kind === 'external') {
     const { endpoints, caFile, certFile, keyFile } = topology;
     return { external: { caFile, certFile, endpoints, keyFile } };
@@ -163,7 +166,7 @@ function etcdFields({ common, etcd: topology, imageRepository, version }: Cluste
   return {
     local: withoutUndefined({
       dataDir,
-      extraArgs: args(own.extraArgs),
+      extraArgs: args(argsWithProtections(cluster, 'etcd', own.extraArgs)),
       extraEnvs: envs(own.extraEnvs),
       imageRepository: unlessDefault(imageRepository, own.imageRepository),
       imageTag: unlessDefault(etcdImageTag(version.minor), own.imageTag),

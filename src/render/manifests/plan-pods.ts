@@ -1,13 +1,13 @@
 import type { Patch } from '../../config/cluster.ts';
+import { argsWithProtections } from '../../config/merge/protections.ts';
 import { BootstrapError, type Diagnostic, warningAt } from '../../util/errors.ts';
 import type { JsonMap } from '../../util/json.ts';
-import { checkAdmissionPlugins } from '../check/admission-plugins.ts';
 import { checkFlags } from '../check/flags.ts';
 import { checkMounts } from '../check/mounts.ts';
 import { blamePatches, checkCover, checkEnvs, checkRequests, checkSources } from '../check/pod.ts';
 import { checkProbePorts } from '../check/probes.ts';
-import { inSettings, type NodeInput, type PlannedPod } from '../context.ts';
-import { BLOCK_OF, POD_COMPONENTS, type PodComponent } from '../layout.ts';
+import { getsProtection, inSettings, type NodeInput, type PlannedPod } from '../context.ts';
+import { BLOCK_OF, MANIFESTS, POD_COMPONENTS, type PodComponent } from '../layout.ts';
 import { fillAndParse } from '../template/parse.ts';
 import { VIEWS } from '../view/control-plane.ts';
 import { podFlags } from './flag-use.ts';
@@ -58,7 +58,10 @@ export function attempt<T>(plan: () => Checked<T>): Checked<T | undefined> {
 }
 
 function planPod(input: NodeInput, component: PodComponent, signs: boolean): Checked<PatchedPod> {
-  const settings = input.node[BLOCK_OF[component]];
+  const block = BLOCK_OF[component];
+  const own = input.node[block];
+  const mayAdd = getsProtection(input, `${MANIFESTS}/${component}.yaml`);
+  const settings = { ...own, extraArgs: argsWithProtections(input.cluster, block, own.extraArgs, mayAdd) };
   const filled = fillAndParse(input, `manifests/${component}.yaml`, VIEWS[component]({ ...input, signs }));
   const overlaid = overlayPod(filled, component, settings);
   const { data, applied, diagnostics } = applyPatches(overlaid, component, input.node.patches);
@@ -93,7 +96,6 @@ function checkPod(input: NodeInput, pod: PlannedPod): readonly Diagnostic[] {
   const ofValues = checkValues(input, pod).filter(({ field }) => !ofRequests.length || !field?.includes('requests'));
   return inSettings(input, [
     ...checkFlags(input, pod.component, pod.flags, input.node[BLOCK_OF[pod.component]].extraArgs),
-    ...checkAdmissionPlugins(input, pod),
     ...checkMounts(input, pod),
     ...checkCover(input, pod),
     ...checkSources(input, pod),
