@@ -25,6 +25,9 @@ jobs:
       # GitHub checks out a merge commit, whose first parent is the target branch
       - name: Plan
         run: bootstrap plan --base HEAD^ --dir 'clusters/*' --prune >plan.txt 2>&1 || test $? -eq 2
+      - name: Print
+        if: always()
+        run: cat plan.txt
       - name: Prerequisites    # fails if the list of any cluster is not empty
         run: |
           bootstrap plan --base HEAD^ --dir 'clusters/*' -o json >plan.json || test $? -eq 2
@@ -37,8 +40,9 @@ jobs:
         with:
           script: |
             const title = '`bootstrap plan`\n';
-            const plan = require('fs').readFileSync('plan.txt', 'utf8').slice(0, 60000);
-            const body = title + '```\n' + plan + '\n```';
+            const plan = require('fs').readFileSync('plan.txt', 'utf8');    // a long one begins with its summary
+            const cut = plan.length > 60000 ? '\n**The plan was cut here.** The step "Print" has all of it.' : '';
+            const body = title + '```\n' + plan.slice(0, 60000) + '\n```' + cut;
             const { repo, issue } = context;
             const comments = await github.paginate(github.rest.issues.listComments, { ...repo, issue_number: issue.number });
             const last = comments.find((comment) => comment.body.startsWith(title));
@@ -78,9 +82,11 @@ jobs:
           mkdir -p /root/.ssh
           (umask 077; echo "$SSH_KEY" >/root/.ssh/id_ed25519)
           echo "$SSH_KNOWN_HOSTS" >/root/.ssh/known_hosts
-          for file in clusters/*/cluster.yaml; do
-            mkdir -p "${file%/*}/snapshots"
-            bootstrap apply --dir "${file%/*}" --frozen --prune --yes
+          # first the clusters in the file clusters/order, then the others
+          for name in $({ cat clusters/order || :; ls clusters; } | awk '!seen[$0]++'); do
+            [ -f "clusters/$name/cluster.yaml" ] || continue
+            mkdir -p "clusters/$name/snapshots"
+            bootstrap apply --dir "clusters/$name" --frozen --prune --yes
           done
       - if: always()
         uses: actions/upload-artifact@v6

@@ -35,7 +35,8 @@ comment:
     entrypoint: ['']
   script:
     - |
-      { echo '```'; head -c 60000 plan.txt; echo '```'; } >comment.txt
+      { echo '```'; head -c 60000 plan.txt; echo '```'; } >comment.txt    # a long plan begins with its summary
+      [ "$(wc -c <plan.txt)" -le 60000 ] || echo '**The plan was cut here.** The artifact plan.txt has all of it.' >>comment.txt
       echo "PRIVATE-TOKEN: $COMMENT_TOKEN" | curl --fail --silent --show-error --header @- --data-urlencode body@comment.txt \
         "$CI_API_V4_URL/projects/$CI_PROJECT_ID/merge_requests/$CI_MERGE_REQUEST_IID/notes"
 
@@ -62,9 +63,11 @@ apply:
     - (umask 077; { cat "$SSH_KEY"; echo; } >/root/.ssh/id_ed25519)
     - cat "$SSH_KNOWN_HOSTS" >/root/.ssh/known_hosts
     - |
-      for file in clusters/*/cluster.yaml; do
-        mkdir -p "${file%/*}/snapshots"
-        bootstrap apply --dir "${file%/*}" --frozen --prune --yes || exit
+      # first the clusters in the file clusters/order, then the others
+      for name in $({ cat clusters/order || :; ls clusters; } | awk '!seen[$0]++'); do
+        [ -f "clusters/$name/cluster.yaml" ] || continue
+        mkdir -p "clusters/$name/snapshots"
+        bootstrap apply --dir "clusters/$name" --frozen --prune --yes || exit
       done
     - test -z "$failed"
   artifacts:    # snapshots from before risky changes, encrypted

@@ -20,7 +20,7 @@ import { loadCatalogue } from '../kubernetes/catalogue.ts';
 import { openOfflineBundle } from '../offline/bundle.ts';
 import type { IdentitySource } from '../pki/age/stream.ts';
 import type { KeyPool } from '../pki/x509/keys.ts';
-import { readerOfRendered, wasRendered } from '../publish/directory.ts';
+import { readerOfRendered, recordedWrongSettings, wasRendered } from '../publish/directory.ts';
 import { withNewSettingsAsErrors } from '../render/check/new-settings.ts';
 import { type Addon, addonWarnings } from '../render/cluster/addons.ts';
 import { lockedFiles, type OwnAddons, type RenderedChart } from '../render/cluster/charts.ts';
@@ -160,8 +160,10 @@ export async function loadChecked(
     ...diagnostics,
     ...checkCluster(loaded.cluster, loaded.context),
   ];
+  const judge = (each: readonly Diagnostic[]) =>
+    purpose === 'keep' || options.isRunning ? each : checkNewSettings(space, each);
   const all = uniqueDiagnostics(
-    (purpose === 'keep' || options.isRunning ? found : checkNewSettings(space, found)).map((diagnostic) =>
+    judge(found).map((diagnostic) =>
       purpose === 'validate' && diagnostic.dependsOnNode ? { ...diagnostic, severity: 'error' } : diagnostic,
     ),
   );
@@ -171,9 +173,11 @@ export async function loadChecked(
     throw clusterFileError(space.show(space.clusterFile), [...causes, ...all]);
   }
 
-  const templateDiagnostics = checkUserTemplates(loaded.cluster, loaded.context);
+  const templateDiagnostics = judge(checkUserTemplates(loaded.cluster, loaded.context));
   // other commands only warn here, and fail later if they need the API objects of these templates
-  if (purpose === 'validate' && templateDiagnostics.some(({ severity }) => severity === 'error'))
+  const isFatal = ({ severity, isErrorIfNew }: Diagnostic) =>
+    severity === 'error' && (purpose === 'validate' || isErrorIfNew);
+  if (templateDiagnostics.some(isFatal))
     throw clusterFileError(space.show(space.clusterFile), [...all, ...templateDiagnostics]);
 
   return { ...loaded, warnings: [...all, ...asWarnings(templateDiagnostics)] };
@@ -181,7 +185,7 @@ export async function loadChecked(
 
 /** Makes errors of the unsafe settings that `nodes/` lacks. A checkout with keys, but without `nodes/`, cannot tell which are new. */
 export function checkNewSettings({ dir }: Workspace, diagnostics: readonly Diagnostic[]): readonly Diagnostic[] {
-  if (!diagnostics.some(({ isInstalledBy }) => isInstalledBy)) return diagnostics;
+  if (!diagnostics.some(({ isInstalledBy, isErrorIfNew }) => isInstalledBy || isErrorIfNew)) return diagnostics;
 
   const root = join(dir, 'nodes');
   if (!wasRendered(root) && (existsSync(join(dir, 'pki/sa.pub')) || hasKeysElsewhere(dir))) return diagnostics;
@@ -190,6 +194,7 @@ export function checkNewSettings({ dir }: Workspace, diagnostics: readonly Diagn
   return withNewSettingsAsErrors(
     diagnostics,
     nodes.map((node) => (path) => read(node, path)?.toString()),
+    wasRendered(root) ? recordedWrongSettings(root) : [],
   );
 }
 

@@ -88,7 +88,12 @@ export interface Diagnostic {
   readonly dependsOnNode?: true;
   /** For an unsafe setting, which is an error unless a node already has it: whether these earlier files of a node do. */
   readonly isInstalledBy?: (read: (path: string) => string | undefined) => boolean;
+  /** For a wrong setting that the files of a node do not show: it is an error, unless the cluster had the same message before. */
+  readonly isErrorIfNew?: true;
 }
+
+/** After a change of a message with this mark, or for a new one, raise `WRONG_SETTINGS_KEY` in src/publish/directory.ts. */
+export const asErrorIfNew = (warning: Diagnostic): Diagnostic => ({ ...warning, isErrorIfNew: true });
 
 /** The message of anything that was thrown. */
 export const errorText = (error: unknown): string => (error instanceof Error ? error.message : String(error));

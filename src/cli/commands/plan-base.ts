@@ -43,7 +43,7 @@ export async function planBase(base: string, options: BaseOptions): Promise<numb
     reviewSummary(review, base, { prunes: options.prune === true, isBrief: false }),
     io.columns,
   ).join('\n');
-  io.result(reviewData(review, revision), () => [...sections, summary].join('\n\n'));
+  io.result(reviewData(review, revision), () => withSummary(sections, summary));
   return hasChanges(review) ? EXIT_STATUS.difference : 0;
 }
 
@@ -69,8 +69,17 @@ export async function planBaseForEach(base: string, given: readonly string[], op
   reportDiagnostics(findTwins(outcomes), io);
   const details = detailsOf(outcomes, io, options);
   const clusters = outcomes.map(({ dir, exitStatus, data }) => ({ dir, exitStatus, ...data }));
-  io.result({ clusters }, () => [...details, clusterTable(outcomes, io)].join('\n\n'));
+  io.result({ clusters }, () => withSummary(details, clusterTable(outcomes, io)));
   return worstStatus(outcomes.map(({ exitStatus }) => exitStatus));
+}
+
+/** More than this many characters may be cut, as in the comment of a pull request. */
+const LONG_TEXT = 20_000;
+
+/** A long text also begins with its summary. */
+function withSummary(details: readonly string[], summary: string): string {
+  const text = [...details, summary].join('\n\n');
+  return text.length > LONG_TEXT ? `${summary}\n\n${text}` : text;
 }
 
 type Outcome = Awaited<ReturnType<typeof outcomeOf>>;

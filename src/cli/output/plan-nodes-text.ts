@@ -41,7 +41,7 @@ function shownParts(plan: NodePlan, verbose = false): readonly unknown[] {
 function revisionText(plan: NodePlan, isThroughApi: boolean): string {
   const { currentRevision, changes } = plan;
   if (isThroughApi && !nodeChanges(plan)) return 'nothing to change';
-  if (isThroughApi && !changes.every(isNew)) return 'changes';
+  if (isThroughApi && !(changes.every(isNew) && plan.kubelet === 'start')) return 'changes';
   if (currentRevision === undefined) return 'first revision';
   return `revision ${currentRevision}${nodeChanges(plan) ? ' → new' : ', nothing to change'}`;
 }

@@ -2,7 +2,7 @@ import { certificateName } from '../../health/certificates/inventory.ts';
 import { outdatedDirectoryHint, outdatedDirectoryLines } from '../../health/state/generations.ts';
 import { nodeChanges, planChanges, plansInFileOrder, processChanges } from '../../rollout/plan/has-changes.ts';
 import type { NodePlan, ObjectChange, Plan } from '../../rollout/plan/types.ts';
-import { count, groupByKey } from '../../util/text.ts';
+import { count, groupByKey, oneLine } from '../../util/text.ts';
 import type { TextOptions } from '../io.ts';
 import { endpointLines } from './endpoint-text.ts';
 import { wrap } from './format.ts';
@@ -261,8 +261,8 @@ export function objectLines(
       const restarts = fields.some((field) => field.startsWith('spec.template.'));
       return [
         `  ${mark} ${object}${what}${restarts ? '; its pods are replaced in a rolling update' : ''}`,
-        ...removed.map((name) => `      ${color.red('-')} ${name}`),
-        ...added.map((name) => `      ${color.green('+')} ${name}`),
+        ...removed.map((name) => `      ${color.red('-')} ${oneLine(name, 500)}`),
+        ...added.map((name) => `      ${color.green('+')} ${oneLine(name, 500)}`),
       ];
     }),
   ];

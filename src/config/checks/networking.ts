@@ -8,7 +8,7 @@ import {
   overlaps,
   unusableAddress,
 } from '../../kubernetes/values/addresses.ts';
-import { type Diagnostic, errorAt, warningAt } from '../../util/errors.ts';
+import { asErrorIfNew, type Diagnostic, errorAt, warningAt } from '../../util/errors.ts';
 import { asBoolean, asList, asStrings, asText, at, entriesOf, type MapTree, type Tree } from '../tree.ts';
 
 /** Service and pod networks: large enough, apart from each other and the nodes, with matching IP families. */
@@ -102,7 +102,7 @@ function* checkNetworkPolicy(spec: MapTree, pods: readonly Cidr[]): Generator<Di
   const setting = at(spec, ['networking', 'networkPolicy']);
   if (!setting || !asBoolean(setting)) return;
   if (asText(at(spec, ['networking', 'plugin'])) !== 'flannel') {
-    const hint = 'add `plugin: flannel`, or remove the field: Cilium and Calico enforce policies themselves';
+    const hint = 'remove the field, because Cilium and Calico enforce policies themselves, or set `plugin: flannel`';
     yield errorAt(setting, 'has no effect without flannel', hint);
     return;
   }
@@ -193,9 +193,10 @@ function* checkNode(node: Tree, services: readonly Cidr[], pods: readonly Cidr[]
     if (!clash) continue;
 
     const network = `the ${services.includes(clash) ? 'service' : 'pod'} subnet ${clash.text}`;
-    // only a warning: it works until a service or pod gets this address, which can take years
+    // a running cluster works until a service or pod gets this address, which can take years
     const effect = 'a service or pod can get the same address, which makes the node unreachable';
-    yield warningAt(tree, `${JSON.stringify(text)} is in ${network}: ${effect}`);
+    const hint = 'use other ranges in spec.networking';
+    yield asErrorIfNew(warningAt(tree, `${JSON.stringify(text)} is in ${network}: ${effect}`, hint));
   }
 
   // a node with one IP family in a dual-stack cluster works, but is seldom intended: its pods have only that family

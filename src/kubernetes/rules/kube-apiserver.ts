@@ -6,6 +6,7 @@ import { goRegexpProblem, parseGoBool } from '../values/go-values.ts';
 import { holds, isKeyOf } from './pem.ts';
 import {
   atFlag,
+  breaksCluster,
   eachItem,
   excludes,
   type FlagCheck,
@@ -368,7 +369,7 @@ export const API_SERVER_RULES: FlagRules = {
     'apiserver-count': within(1),
   },
   'pkg/apis/core/validation/validation.go, ValidateSecurityContext': {
-    'allow-privileged': warns(
+    'allow-privileged': breaksCluster(
       (_, settings, flag) =>
         !settings.isOn(flag, true) && `--${flag}=false: the pods of kube-proxy and most network plugins are rejected`,
     ),

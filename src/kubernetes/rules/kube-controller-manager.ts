@@ -2,7 +2,7 @@ import { listed } from '../../util/text.ts';
 import { type Cidr, type Family, parseCidr } from '../values/addresses.ts';
 import { isControllerEnabled, listDisabledControllers } from './disabled-work.ts';
 import { holds, isKeyOf, keyPair } from './pem.ts';
-import { atFlag, type FlagRules, REQUIRED, required, type Violation, warns, within } from './rule.ts';
+import { atFlag, breaksCluster, type FlagRules, REQUIRED, required, type Violation, warns, within } from './rule.ts';
 import type { Settings } from './settings.ts';
 import { clientBurst } from './shared.ts';
 
@@ -16,7 +16,7 @@ const SIGNERS = ['kube-apiserver-client', 'kubelet-client', 'kubelet-serving', '
 /** The outer keys cite the place in the source of Kubernetes that has the rule. The inner keys are flag names, separated by spaces. */
 export const CONTROLLER_MANAGER_RULES: FlagRules = {
   'staging/src/k8s.io/controller-manager/app/helper.go, IsControllerEnabled': {
-    controllers: warns((_, settings) => {
+    controllers: breaksCluster((_, settings) => {
       const disabled = listDisabledControllers(controllersOf(settings));
       return (
         disabled.length > 0 &&

@@ -19,7 +19,7 @@ export interface Violation extends Pick<Diagnostic, 'message' | 'hint' | 'depend
   readonly at: Path;
   /** The program starts anyway. */
   readonly isHarmless?: boolean;
-  /** It starts, but loses or leaks data. Only clusters that already have this setting may keep it. */
+  /** It starts, but loses or leaks data, or the cluster cannot work. Only clusters that already have this setting may keep it. */
   readonly isUnsafe?: true;
   /** The flag where it is reported, if it is not the checked one. */
   readonly flag?: string;
@@ -96,6 +96,12 @@ export const warns =
   <Value, Place>(check: Check<Value, Place>): Check<Value, Place> =>
   (value, settings, place) =>
     violationsOf([check(value, settings, place)].flat()).map((violation) => ({ ...violation, isHarmless: true }));
+
+/** A rule for settings with which the program starts, but the cluster cannot work. */
+export const breaksCluster =
+  <Value, Place>(check: Check<Value, Place>): Check<Value, Place> =>
+  (value, settings, place) =>
+    violationsOf([check(value, settings, place)].flat()).map((violation) => ({ ...violation, isUnsafe: true }));
 
 export function checkFields(checks: FieldChecks, root: JsonMap, settings: Settings): readonly Violation[] {
   return Object.entries(checks).flatMap(([path, checksOfPath]) =>

@@ -64,8 +64,6 @@ export interface CertificateOptions {
   readonly dryRun?: boolean;
   /** Certificates to renew although they are still valid. */
   readonly renewal?: Renewal | undefined;
-  /** The run generates user-data, so running nodes do not get what it renews. */
-  readonly byUserData?: boolean;
   /** The user has asked to remove the keys of CAs. */
   readonly removesKeys?: boolean;
   /** Allow the creation of CAs. */

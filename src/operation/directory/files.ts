@@ -15,6 +15,7 @@ import {
   wasRendered,
   writeDirectory,
 } from '../../publish/directory.ts';
+import { wrongSettingsIn } from '../../render/check/new-settings.ts';
 import { findExpiring, warnOfExpiredExternalCas } from '../../render/credentials/expiring.ts';
 import { clusterKubeconfigs, renderCluster } from '../../render/render.ts';
 import { withSecretDigests } from '../../render/secret-values.ts';
@@ -106,8 +107,9 @@ export async function renderFiles(
   // the input digest is recorded only if the input was checked and rendered completely
   const input = objects && !context.keepsSettings ? loaded.input : undefined;
   const open = isComplete ? openFilesToRecord(loaded, fileSets) : undefined;
+  const wrongSettings = input === undefined ? undefined : wrongSettingsIn(loaded.warnings);
   if (!context.onlyCertificates || nodesPlan.changes.length || nodesPlan.restored.length)
-    await writeDirectory(root, toWrite, nodesPlan, { objects, input, open, texts });
+    await writeDirectory(root, toWrite, nodesPlan, { objects, input, open, wrongSettings, texts });
   const chosen = placed.filter(({ node }) => options.nodes?.has(node) ?? true);
   await writeDeliveryFiles(directory, chosen);
   await writeFilesAtomic(kubeconfigs, { durable: false });

@@ -18,7 +18,6 @@ interface TrackingOptions {
   readonly dryRun?: boolean | undefined;
   /** The user has asked for a renewal. */
   readonly isRequested: boolean;
-  readonly byUserData?: boolean | undefined;
   /** No files have left the cluster directory yet. */
   readonly isNew?: boolean;
 }
@@ -38,7 +37,7 @@ const AUTHORITY_KEY = '551d23';
  * use an overwritten certificate
  */
 export function trackRenewals(store: PkiStore, loaded: CheckedCluster, options: TrackingOptions) {
-  const { now, dryRun, byUserData = false } = options;
+  const { now, dryRun } = options;
   const nodes = new Set(allNodes(loaded.cluster).map(({ name }) => name));
   const replaced = new Map(
     readReplaced(store)
@@ -60,7 +59,7 @@ export function trackRenewals(store: PkiStore, loaded: CheckedCluster, options: 
     if (replaced.has(key) || !isRenewal(overwritten, options)) return;
     if (name === 'kubelet' && renewsItself(node, loaded, store)) return;
 
-    replaced.set(key, { node, name, notBefore: before.notBefore, notAfter: before.notAfter, byUserData });
+    replaced.set(key, { node, name, notBefore: before.notBefore, notAfter: before.notAfter });
   };
 
   const write = async (files: readonly PkiFile[]) => {

@@ -1,5 +1,5 @@
 import { isDeepStrictEqual } from 'node:util';
-import { below, parseJson, textAt } from '../../util/json.ts';
+import { parseJson, textAt } from '../../util/json.ts';
 import { groupByKey } from '../../util/text.ts';
 import { type Life, type LifeState, lifeState } from '../checks/life.ts';
 import type { PkiStore } from '../store.ts';
@@ -12,8 +12,6 @@ export interface ReplacedCertificate extends Life {
   readonly node: string;
   /** `etcd/server`. */
   readonly name: string;
-  /** It was renewed as a side effect of `bootstrap user-data`, which does not copy certificates to running nodes. */
-  readonly byUserData: boolean;
 }
 
 /** A node that has not been seen with its renewed certificates. */
@@ -25,7 +23,6 @@ export interface Undelivered {
   /** When that certificate became valid. */
   readonly notBefore: number;
   readonly state: Exclude<LifeState, 'not-yet-valid'>;
-  readonly byUserData: boolean;
 }
 
 export function readReplaced(store: PkiStore): readonly ReplacedCertificate[] {
@@ -38,7 +35,6 @@ export function readReplaced(store: PkiStore): readonly ReplacedCertificate[] {
       name: textAt(entry, 'name'),
       notBefore: Date.parse(textAt(entry, 'notBefore')),
       notAfter: Date.parse(textAt(entry, 'notAfter')),
-      byUserData: below(entry, 'byUserData') === true,
     }))
     .filter(({ node, notBefore, notAfter }) => node && notBefore <= notAfter);
 }
@@ -76,7 +72,6 @@ export function undeliveredByNode(
       notAfter: firstToExpire.notAfter,
       notBefore: firstToExpire.notBefore,
       state: state === 'not-yet-valid' ? 'ok' : state,
-      byUserData: ofNode.some(({ byUserData }) => byUserData),
     };
   });
 }

@@ -12,7 +12,7 @@ import {
 } from '../../kubernetes/values/addresses.ts';
 import { parseDuration } from '../../kubernetes/values/duration.ts';
 import { parseGoBool } from '../../kubernetes/values/go-values.ts';
-import type { Diagnostic } from '../../util/errors.ts';
+import { asErrorIfNew, type Diagnostic } from '../../util/errors.ts';
 import { below, type JsonMap, jsonText, listAt, numberAt, textAt } from '../../util/json.ts';
 import type { NodeInput, PlannedPod } from '../context.ts';
 import type { NodeDraft } from '../draft-node.ts';
@@ -31,8 +31,8 @@ interface Kubelet {
 }
 
 /**
- * Reports settings of one component that contradict those of another. These are only warnings: every process starts, and
- * something outside of the cluster file may resolve the contradiction.
+ * Reports settings of one component that contradict those of another. Every process starts, and in most cases something outside of the
+ * cluster file may resolve the contradiction.
  */
 export function* checkContradictions(cluster: Cluster, drafts: readonly NodeDraft[]): Generator<Diagnostic> {
   const pods = drafts.flatMap((draft) => draft.pods);
@@ -116,9 +116,11 @@ function* checkDns(cluster: Cluster, { config, warn }: Kubelet): Generator<Diagn
 
   const { dnsDomain } = cluster.networking;
   if (textAt(config, 'clusterDomain').toLowerCase().replace(/\.$/, '') !== dnsDomain)
-    yield warn(
-      'clusterDomain',
-      `CoreDNS serves the domain ${dnsDomain}, so pods cannot resolve the short names of Services; remove it, and set spec.networking.dnsDomain`,
+    yield asErrorIfNew(
+      warn(
+        'clusterDomain',
+        `CoreDNS serves the domain ${dnsDomain}, so pods cannot resolve the short names of Services; remove it, and set spec.networking.dnsDomain`,
+      ),
     );
 }
 
@@ -127,10 +129,8 @@ function* checkKubeletAccess(apiServer: readonly FlagUse[], { config }: Kubelet)
   const hasSignedCertificate = below(config, 'tlsCertFile') || below(config, 'serverTLSBootstrap');
   if (!flag?.at || !flag.value || hasSignedCertificate) return;
 
-  yield warningFrom(
-    flag.at,
-    `--${flag.name}: kubelets serve self-signed certificates, so \`kubectl logs\` and \`kubectl exec\` fail; remove the flag, and set spec.kubelet.serverCertificates: true`,
-  );
+  const problem = `--${flag.name}: kubelets serve self-signed certificates, so \`kubectl logs\` and \`kubectl exec\` fail; remove the flag, and set spec.kubelet.serverCertificates: true`;
+  yield asErrorIfNew(warningFrom(flag.at, problem));
 }
 
 /** flannel uses the range that the controller-manager assigns to each Node. Other pod networks may assign their own. */
@@ -140,7 +140,7 @@ function* checkPodRanges(cluster: Cluster, managerFlags: readonly FlagUse[], kub
   const allocates = lastFlag(managerFlags, 'allocate-node-cidrs');
   if (allocates?.at && parseGoBool(allocates.value ?? '') === false) {
     const problem = `--${allocates.name}: flannel does not start on a Node without a pod range; remove the flag, or change spec.networking.plugin`;
-    yield warningFrom(allocates.at, problem);
+    yield asErrorIfNew(warningFrom(allocates.at, problem));
     return;
   }
 
@@ -152,9 +152,11 @@ function* checkPodRanges(cluster: Cluster, managerFlags: readonly FlagUse[], kub
   const rangeCount = 2 ** (mask - subnet.bits);
   const nodeCount = cluster.controlPlaneNodes.length + cluster.workers.length;
   if (rangeCount < nodeCount)
-    yield warningFrom(
-      flag?.at ?? locate(cluster.spec, ['networking', 'podSubnet']),
-      `${subnet.text} has a /${mask} range for only ${rangeCount} of ${nodeCount} nodes, so the others cannot run pods; use a larger spec.networking.podSubnet, or raise node-cidr-mask-size in spec.controllerManager.extraArgs`,
+    yield asErrorIfNew(
+      warningFrom(
+        flag?.at ?? locate(cluster.spec, ['networking', 'podSubnet']),
+        `${subnet.text} has a /${mask} range for only ${rangeCount} nodes, so the others cannot run pods; use a larger spec.networking.podSubnet, or raise node-cidr-mask-size in spec.controllerManager.extraArgs`,
+      ),
     );
 
   // three addresses of a range are reserved, but are not subtracted: pods on the host network count as pods and need no address

@@ -2,6 +2,7 @@ import type { Component } from '../../kubernetes/component.ts';
 import { readDocument } from '../../kubernetes/rules/documents.ts';
 import type { Diagnostic } from '../../util/errors.ts';
 import { type Json, sameJson } from '../../util/json.ts';
+import { sha256 } from '../../util/sha256.ts';
 import { KUBELET_DROP_IN, MANIFESTS } from '../layout.ts';
 import type { FlagUse } from '../manifests/flag-use.ts';
 
@@ -31,11 +32,24 @@ export function errorIfNew(
   return { ...warning, isInstalledBy };
 }
 
-/** Turns the warnings about unsafe settings that none of these nodes had into errors. */
-export const withNewSettingsAsErrors = (
+const idOf = ({ message }: Diagnostic): string => sha256(message).slice(0, 16);
+
+/** Identifies the findings with `isErrorIfNew`, whose messages may contain secrets. */
+export const wrongSettingsIn = (diagnostics: readonly Diagnostic[]): readonly string[] =>
+  [...new Set(diagnostics.filter(({ isErrorIfNew }) => isErrorIfNew).map(idOf))].sort();
+
+/**
+ * Turns the warnings about settings that the cluster did not have into errors.
+ * @param wrongSettings the result of `wrongSettingsIn` for these nodes; undefined if it is unknown
+ */
+export function withNewSettingsAsErrors(
   diagnostics: readonly Diagnostic[],
   nodes: readonly EarlierFiles[],
-): readonly Diagnostic[] =>
-  diagnostics.map((each) =>
-    each.isInstalledBy && !nodes.some(each.isInstalledBy) ? { ...each, severity: 'error' } : each,
-  );
+  wrongSettings: readonly string[] | undefined,
+): readonly Diagnostic[] {
+  const isNew = (each: Diagnostic) =>
+    each.isInstalledBy
+      ? !nodes.some(each.isInstalledBy)
+      : each.isErrorIfNew && wrongSettings?.includes(idOf(each)) === false;
+  return diagnostics.map((each) => (isNew(each) ? { ...each, severity: 'error' } : each));
+}

@@ -2,7 +2,7 @@ import type { Patch } from '../../config/cluster.ts';
 import { at, locate } from '../../config/tree.ts';
 import { containerOf } from '../../kubernetes/api/manifest.ts';
 import { compareQuantities } from '../../kubernetes/values/quantity.ts';
-import { type Diagnostic, errorAt, warningAt } from '../../util/errors.ts';
+import { asErrorIfNew, type Diagnostic, errorAt, warningAt } from '../../util/errors.ts';
 import { below, isMap } from '../../util/json.ts';
 import type { NodeInput, PlannedPod } from '../context.ts';
 import { pkiFiles } from '../credentials/pki-files.ts';
@@ -97,7 +97,7 @@ export function checkSources(input: NodeInput, pod: PlannedPod): readonly Diagno
     const isDataDir = component === 'etcd' && use.name === 'data-dir' && path === node.etcd.dataDir;
     if (!isDataDir || source === path) return undefined;
     const message = `etcd: its data would be in ${source}, but spec.etcd.local.dataDir is ${path}`;
-    return warningAt(at, message, `set spec.etcd.local.dataDir to ${source}`);
+    return asErrorIfNew(warningAt(at, message, `set spec.etcd.local.dataDir to ${source}`));
   };
 
   // only the first problem of each volume is reported

@@ -74,7 +74,7 @@ export function compileTemplate(file: string, source: string, kind: TemplateKind
   const flags = flagLines(parsed);
   const names = [...new Set(parsed.flatMap(({ ast }) => usedNames(ast)))];
   const isOld = isOldTemplate(parsed, names);
-  const warnings = parsed.flatMap((each) => (isOld ? keepOldResults(each, kind) : []));
+  const warnings = isOld && kind === 'yaml' ? parsed.flatMap(warnOfShiftedLines) : [];
   if (!isOld) parsed.forEach(trimClosingTags);
 
   const functions = Object.fromEntries([...FUNCTIONS].map(([name, { run }]) => [name, run]));
@@ -166,22 +166,12 @@ function trimClosingTags({ text, ast }: Parsed): void {
   for (const block of callsIn(ast)) if (keepsIndentation(block, lines)) trimClosingTag(block);
 }
 
-/** Removes the `else` of each loop, and warns about results that are probably not intended. */
-function keepOldResults({ file, text, ast }: Parsed, kind: TemplateKind): readonly Diagnostic[] {
+function warnOfShiftedLines({ file, text, ast }: Parsed): readonly Diagnostic[] {
   const lines = text.split('\n');
-  const warnings: Diagnostic[] = [];
-  for (const block of callsIn(ast)) {
-    if (kind === 'yaml' && keepsIndentation(block, lines)) {
-      const message = 'after {{else if}}, the indentation of this tag can shift the next line';
-      warnings.push(warningAt(templatePlace(file, block.loc.end.line, 1), message, 'remove the spaces before it'));
-    }
-    if (nameOf(block.path) !== 'each' || !block.inverse) continue;
-
-    block.inverse = { ...block.inverse, body: [], chained: false };
-    const hint = 'to render it for an empty list, add "as |item|" to the end of the opening tag';
-    warnings.push(warningAt(placeOf(file, block), 'the {{else}} of this {{#each}} is never rendered', hint));
-  }
-  return warnings;
+  const message = 'after {{else if}}, the indentation of this tag can shift the next line';
+  return callsIn(ast)
+    .filter((block) => keepsIndentation(block, lines))
+    .map(({ loc }) => warningAt(templatePlace(file, loc.end.line, 1), message, 'remove the spaces before it'));
 }
 
 function compileOptions(helpers: readonly string[]): CompileOptions {

@@ -1,6 +1,14 @@
 import { readKubernetesYaml } from '../../config/read/read-yaml.ts';
 import { child, type Segment, type Tree } from '../../config/tree.ts';
-import { BootstrapError, errorAt, type Located, type Origin, type Place, warningAt } from '../../util/errors.ts';
+import {
+  asErrorIfNew,
+  BootstrapError,
+  errorAt,
+  type Located,
+  type Origin,
+  type Place,
+  warningAt,
+} from '../../util/errors.ts';
 import {
   type Argument,
   type Context,
@@ -81,9 +89,10 @@ export function fillTemplate(template: Fillable, view: object, scope: Scope | Ea
     const { text, lines, files } = readLineMarks(marked.replace(OPEN_LINE_MARKS, ''), fileOf);
     const quoted = insertValues(template, text, state);
     // the warnings are collected after `insertValues`, because quoting adds some
-    const warnings = [...state.warnings.values()].map(([argument, problem]) =>
-      warningAt(placeOf(argument), `${subjectOf(argument)} ${problem}`),
-    );
+    const warnings = [...state.warnings.values()].map(([argument, problem, isWrong]) => {
+      const warning = warningAt(placeOf(argument), `${subjectOf(argument)} ${problem}`);
+      return isWrong ? asErrorIfNew(warning) : warning;
+    });
     return { file, text: quoted, lines, files, warnings };
   } catch (error) {
     if (!(error instanceof FillError)) throw error;
@@ -108,7 +117,7 @@ function warnOfJoinedLines(marked: string, state: FillState, sources: readonly T
     const name = call.of.replace(/^\{\{> (?:partials\/)?|(?:\.hbs)?\}\}$/g, '');
     const partial = sources.find(({ file }) => file.endsWith(`partials/${name}.hbs`))?.file ?? 'the partial';
     const problem = `is joined with the next line, because ${partial} does not end with a newline`;
-    warn(state, call, `${problem}; add one, or end the tag with ~}} to join the lines on purpose`);
+    warn(state, call, `${problem}; add one, or end the tag with ~}} to join the lines on purpose`, true);
   }
 }
 

@@ -82,7 +82,7 @@ export interface FillState {
   /** The value for each {@link SLOT}. */
   readonly insertions: Argument[];
   /** One for each line of the template. */
-  readonly warnings: Map<string, readonly [argument: Argument, problem: string]>;
+  readonly warnings: Map<string, readonly [argument: Argument, problem: string, isWrong: boolean]>;
   /** The tag for each {@link openLineMark}. */
   readonly openLines: Argument[];
   steps: number;
@@ -92,8 +92,9 @@ export interface FillState {
   size: number;
 }
 
-export function warn(state: FillState, argument: Argument, problem: string): void {
-  state.warnings.set(`${argument.source}:${argument.line}`, [argument, problem]);
+/** @param isWrong the result cannot be intended, so only a cluster that already has it may keep it */
+export function warn(state: FillState, argument: Argument, problem: string, isWrong = false): void {
+  state.warnings.set(`${argument.source}:${argument.line}`, [argument, problem, isWrong]);
 }
 
 /**
@@ -218,7 +219,7 @@ export function checkBrackets(state: FillState, argument: Argument, next: unknow
   if (!isBeforePort || !/^[\da-f]*:[\da-f]*:/i.test(String(argument.value))) return;
 
   const hint = WITH_BRACKETS.get(argument.of.replace(/.*[./]/, ''));
-  if (hint) warn(state, argument, `is an IPv6 address, which needs brackets before a port; ${hint}`);
+  if (hint) warn(state, argument, `is an IPv6 address, which needs brackets before a port; ${hint}`, true);
 }
 
 const oneValue = (state: FillState, given: Arguments) => (given.length > 1 ? joinTexts(state, '', given) : given[0]);
@@ -279,6 +280,11 @@ export function isTrue(state: FillState, argument: Argument): boolean {
     throw new FillError(argument, `is 0, which can mean "off" or be a real value; ${forms}`);
   }
   if (typeof value === 'string' && /^(?:false|no|off)$/i.test(value))
-    warn(state, argument, `is the text "${value}", which counts as true; write false without quotes`);
+    warn(
+      state,
+      argument,
+      `is the text "${value}", which counts as true; write false without quotes, or test for text with (ne ${of || 'VALUE'} "")`,
+      true,
+    );
   return Array.isArray(value) ? value.length > 0 : Boolean(value);
 }

@@ -11,6 +11,7 @@ import { INPUTS_DIGEST, withoutDigests } from '../../render/manifests/stamp.ts';
 import { podOfFile } from '../../render/static-pods/static-pod.ts';
 import { below, isMap, type Json, type JsonMap, listAt, sameJson, textAt } from '../../util/json.ts';
 import { holdsKey } from '../../util/secret.ts';
+import { sha256 } from '../../util/sha256.ts';
 import { emitYaml } from '../../util/yaml-emit.ts';
 import type { FileChange, FileState } from './types.ts';
 
@@ -137,7 +138,7 @@ function effectOfRemoved({ path, effect }: IndexEntry): FileEffect {
 
 type Description = Pick<FileChange, 'sensitive' | 'diff' | 'certificates'>;
 
-const NOTHING = Buffer.alloc(0);
+const NOTHING: Buffer = Buffer.alloc(0);
 
 /** What the plan may show of a file's content before (undefined = missing) and after the change (undefined = deleted). */
 function describeContent(
@@ -150,7 +151,9 @@ function describeContent(
   if (isSecret || mayHoldSecret(known) || mayHoldSecret(after)) return { sensitive: true };
 
   const certificates = { before: factsIn(known), after: factsIn(after), at: now };
-  if (certificates.before.length || certificates.after.length) return { sensitive: false, certificates };
+  const hasCertificates = certificates.before.length > 0 || certificates.after.length > 0;
+  const isRestSame = before === 'unknown' || textAroundCertificates(known) === textAroundCertificates(after);
+  if (hasCertificates && isRestSame) return { sensitive: false, certificates };
 
   const oldText = before === 'unknown' ? undefined : shownText(known ?? NOTHING);
   const newText = shownText(after ?? NOTHING);
@@ -158,12 +161,21 @@ function describeContent(
   return { sensitive: false, diff: areTexts ? diff(oldText, newText) : undefined };
 }
 
+/** Also indented, or in a JSON string. */
+const CERTIFICATE = /-----BEGIN CERTIFICATE-----[A-Za-z0-9+/=\s\\]+-----END CERTIFICATE-----/g;
+
+const textAroundCertificates = (content = NOTHING): string =>
+  content
+    .toString('latin1')
+    .replace(CERTIFICATE, '')
+    .replace(/^\s*\n/gm, '');
+
 /** Undefined for binary files and for text that is not readable for people: keys, damaged certificates. */
 function shownText(content: Buffer): string | undefined {
   const text = content.toString('utf8');
   if (text.includes('\0') || (text.includes('\ufffd') && !Buffer.from(text).equals(content))) return undefined;
-  if (text.includes('-----BEGIN ')) return undefined;
-  return withoutDigests(text);
+  const shortened = text.replace(CERTIFICATE, (block) => `(a certificate, ${sha256(block).slice(0, 8)})`);
+  return shortened.includes('-----BEGIN ') ? undefined : withoutDigests(shortened);
 }
 
 const seenState = ({ sha256, mode, owner }: FileFacts): FileState => ({ sha256, mode, owner });

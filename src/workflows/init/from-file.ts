@@ -3,7 +3,8 @@ import { isDeepStrictEqual } from 'node:util';
 import { parse } from 'yaml';
 import { controlPlaneTrees, isWorker } from '../../config/cluster.ts';
 import { clusterFileError } from '../../config/load.ts';
-import { parsePath } from '../../config/merge/set-option.ts';
+import { applySet, parsePath } from '../../config/merge/set-option.ts';
+import { profilesForFile } from '../../config/profiles/find.ts';
 import { readTextFile } from '../../config/read/read-file.ts';
 import { readYaml } from '../../config/read/read-yaml.ts';
 import { asList, asStrings, asText, at, type Tree, toJson } from '../../config/tree.ts';
@@ -45,6 +46,16 @@ export function draftFromFile(space: Workspace, description: ClusterDescription)
   // only settings from --nodes may differ, because inventories change, for example the public addresses of machines
   const conflicting = differing.find(({ source }) => !source.startsWith('--nodes '));
   if (conflicting) throw conflict(shown, `${conflicting.source} does not match its ${conflicting.path}`);
+
+  // the next command would render the file without them
+  const unsaved = description.set?.find((each) => !sameJson(toJson(applySet(tree, each)), toJson(tree)));
+  if (unsaved) throw conflict(shown, `--set ${unsaved.replace(/=(?![^[]*\]).*/s, '')} does not match it`);
+  const profiles = asStrings(at(tree, ['spec', 'profiles']));
+  if (description.profile?.length && !sameJson([...profilesForFile(description.profile, space)], [...profiles]))
+    throw conflict(
+      shown,
+      `--profile ${description.profile.join()} does not match its profiles (${profiles.join() || 'none'})`,
+    );
 
   const notes: string[] = [];
   const paths = differing.map(({ path }) => path);

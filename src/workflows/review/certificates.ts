@@ -3,13 +3,13 @@ import type { Cluster } from '../../config/cluster.ts';
 import { pathBelow } from '../../config/read/allowed-paths.ts';
 import { lenientText } from '../../config/read/read-file.ts';
 import type { Workspace } from '../../operation/load-cluster.ts';
-import { MAX_FILE_BYTES, readIfPossible } from '../../operation/load-for-review.ts';
+import { isFilterOutput, MAX_FILE_BYTES, readIfPossible } from '../../operation/load-for-review.ts';
 import { confinedStore, PLACEHOLDER, placeholderPki } from '../../operation/without-keys.ts';
 import { contentMismatches, issuedContent, type Mismatch, nameText } from '../../pki/checks/fit.ts';
 import { type LeafEntry, leafName, leafNode, type PkiInventory, pkiInventory } from '../../pki/inventory.ts';
 import { type Endpoints, movedTo, readEndpoints, sameEndpoint } from '../../pki/records/endpoints.ts';
 import { JOURNAL } from '../../pki/rotation/journal.ts';
-import { AGE_SUFFIX, type PkiStore } from '../../pki/store.ts';
+import { AGE_SUFFIX, type PkiStore, RECIPIENTS } from '../../pki/store.ts';
 import { apiPlace, hasApi } from '../../render/view/common.ts';
 import type { Entry, Revision } from './revision.ts';
 
@@ -33,7 +33,9 @@ export async function openStores(revision: Revision, space: Workspace, head: Clu
   const after = isOutside ? { ...local, read: () => undefined } : local;
   const folder = (await revision.find(after.directory))?.entry;
   const stored = new Map(folder && after.read('ca.crt') ? await readPublicFiles(folder, '') : []);
-  if (!stored.has('ca.crt')) return { isInGit: false, before: after, after, changed: [] };
+  // with git-crypt, the revision has only ciphertext
+  const ca = stored.get('ca.crt');
+  if (!ca || isFilterOutput(ca)) return { isInGit: false, before: after, after, changed: [] };
 
   const read: PkiStore['read'] = (path) => {
     const content = stored.get(path);
@@ -52,6 +54,7 @@ export async function openStores(revision: Revision, space: Workspace, head: Clu
 /** Files that appear during the life of a cluster. */
 const OPTIONAL_FILES = [
   JOURNAL,
+  RECIPIENTS,
   'endpoints.json',
   'encryption/current',
   'ca-bundle.crt',

@@ -19,8 +19,9 @@ import { encryptedSources } from '../../operation/secret-sources.ts';
 import { describePodChanges, servedData } from '../../operation/served-pods.ts';
 import type { Pki } from '../../pki/pki.ts';
 import { JOURNAL } from '../../pki/rotation/journal.ts';
+import { RECIPIENTS, recipientsIn } from '../../pki/store.ts';
 import { podChanges } from '../../publish/serve/published.ts';
-import { withNewSettingsAsErrors } from '../../render/check/new-settings.ts';
+import { withNewSettingsAsErrors, wrongSettingsIn } from '../../render/check/new-settings.ts';
 import { releaseName } from '../../render/cluster/charts.ts';
 import { clusterObjects } from '../../render/cluster/cluster-objects.ts';
 import type { ServedNode } from '../../render/layout.ts';
@@ -30,7 +31,7 @@ import { withDrainsForMovedPods } from '../../rollout/plan/kubelet-state.ts';
 import { emptyPlan } from '../../rollout/plan/make-plan.ts';
 import type { NodePlan, Plan, PlanPart } from '../../rollout/plan/types.ts';
 import { sameJson } from '../../util/json.ts';
-import { count, listed, textsByName } from '../../util/text.ts';
+import { count, listed, oneLine, textsByName } from '../../util/text.ts';
 import { describeNewCaKeys } from '../apply/check/ca-keys.ts';
 import { describeNodeRemovals } from '../apply/finish/removed-nodes.ts';
 import { describePackages, type PlannedPackages } from '../apply/prepare/packages.ts';
@@ -84,7 +85,7 @@ export async function compareClusters(input: ComparisonInput): Promise<Compariso
   const before = { cluster: encrypted.base, ...renderCluster(encrypted.base, pki.before, base.loaded.context) };
   const headContext = { ...head.context, openFiles: openFilesIn(before.fileSets.flatMap(({ files }) => files)) };
   const after = { cluster: encrypted.head, ...renderCluster(encrypted.head, pki.after, headContext) };
-  rejectNewUnsafeSettings(space, head, before.fileSets);
+  rejectNewUnsafeSettings(space, head, base.loaded, before.fileSets);
   const { pairs, removed: unlisted } = pairNodes(before, after);
   const borrowed = [...files.borrowed].flatMap((path) => files.read(path) ?? []);
   const isPrivate = ({ content }: NodeFile) => content.length > 0 && borrowed.some((each) => each.equals(content));
@@ -150,6 +151,7 @@ export async function compareClusters(input: ComparisonInput): Promise<Compariso
       ...poolsPart(base.pools),
       ...(packages.length ? [describePackages(packages, () => '')] : packageSettingsPart(clusters.base, clusters.head)),
       ...rotationPart(stores),
+      ...recipientsPart(stores),
     ],
   };
 
@@ -181,9 +183,16 @@ export async function compareClusters(input: ComparisonInput): Promise<Compariso
 const isSameContent = (one: Buffer | undefined, other: Buffer | undefined) => one && other?.equals(one);
 
 /** A pipeline has no `nodes/`, so only its review can tell that a setting is new. */
-function rejectNewUnsafeSettings(space: Workspace, { warnings }: ReviewedCluster, base: readonly NodeFiles[]): void {
-  const earlier = base.map((fileSet) => (path: string) => readerOf(fileSet)(path)?.toString());
-  const errors = withNewSettingsAsErrors(warnings, earlier).filter(({ severity }) => severity === 'error');
+function rejectNewUnsafeSettings(
+  space: Workspace,
+  { warnings }: ReviewedCluster,
+  base: ReviewedCluster,
+  fileSets: readonly NodeFiles[],
+): void {
+  const earlier = fileSets.map((fileSet) => (path: string) => readerOf(fileSet)(path)?.toString());
+  const errors = withNewSettingsAsErrors(warnings, earlier, wrongSettingsIn(base.warnings)).filter(
+    ({ severity }) => severity === 'error',
+  );
   if (errors.length) throw clusterFileError(space.show(space.clusterFile), errors);
 }
 
@@ -244,4 +253,20 @@ function rotationPart({ changed }: Stores): readonly PlanPart[] {
   if (!changed.includes(JOURNAL)) return [];
   const rows = ['a rotation is in another phase; only a plan with keys shows all of its restarts'];
   return [{ label: 'rotation', rows, summary: ['a rotation continues'], restarts: ['unknown'], data: {} }];
+}
+
+/** Who can decrypt the keys. No node changes, but a new recipient gets full access to the cluster. */
+function recipientsPart({ before, after }: Stores): readonly PlanPart[] {
+  const [old, current] = [before, after].map((store) => recipientsIn(store.read(RECIPIENTS)?.text ?? ''));
+  const added = current?.filter((each) => !old?.includes(each)) ?? [];
+  const removed = old?.filter((each) => !current?.includes(each)) ?? [];
+  if (!added.length && !removed.length) return [];
+
+  const rows = [
+    ...added.map((each) => `the new recipient ${oneLine(each, 200)} can decrypt all keys`),
+    ...removed.map((each) => `${oneLine(each, 200)} is no longer a recipient`),
+  ];
+  return [
+    { label: 'keys', rows, summary: ['changes the recipients of the keys'], data: { recipients: { added, removed } } },
+  ];
 }

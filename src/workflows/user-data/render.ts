@@ -38,7 +38,7 @@ export async function renderForUserData(
   onKey: RenderDirectoryOptions['onKey'],
 ): Promise<UserDataRendering> {
   const isGroup = group !== undefined;
-  const options = { onKey, byUserData: true, comparesObjects: true, dryRun: dryRun || isGroup };
+  const options = { onKey, comparesObjects: true, dryRun: dryRun || isGroup };
   if (hasOverrides && !isGroup) return renderOverridden(directory, options);
 
   const installed = readInstalled(directory.space);

@@ -49,9 +49,7 @@ export async function certsCheck(options: OverviewOptions): Promise<number> {
   const inFiles = await certificatesInFiles(overview, options.node);
   const findings = [...ofKeys, ...findingsOf(overview, inFiles)];
   const undelivered = await findUndelivered(overview, io);
-  // Undelivered certificates fail the check only if `user-data` renewed them, because no delivery follows that command.
-  // After `certs renew` or `render`, a script may have delivered the files without a record, and expects status 0.
-  const hasProblems = findings.length > 0 || undelivered.some((each) => isUrgent(each) && each.byUserData);
+  const hasProblems = findings.length > 0 || undelivered.some(isUrgent);
   const notSeen = [...listNotSeen(overview), ...notSeenOfExternalEtcd(overview)];
 
   const data = { ...checkData(overview, findings, hasProblems), undelivered: undeliveredData(undelivered), notSeen };

@@ -158,9 +158,11 @@ async function beginOrResume(rotation: RotationRun, options: RotationOptions, io
     warnAboutUserKubeconfigs(rotation, '`--pause-before issue` and `--pause-before distrust` give users time for this');
   if (options.apply) return rotateOverSsh(rotation, journal, options, io);
 
+  if (options.rollback)
+    throw new BootstrapError('usage', '--rollback needs --apply or --next-phase, so nothing was rolled back', {
+      hint: `run \`${commandOf(journal.subjects)} --rollback ${resumeOption(journal)}\``,
+    });
   showJournal(journal, io);
-  const rollback = `${commandOf(journal.subjects)} --rollback ${resumeOption(journal)}`;
-  if (options.rollback) io.warn(`nothing was rolled back; to roll back, run \`${rollback}\``);
   return 0;
 }
 

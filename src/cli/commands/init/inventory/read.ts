@@ -88,7 +88,8 @@ async function parse(bytes: Buffer, file: string): Promise<Inventory> {
   if (TERRAFORM_TEXT.test(text))
     throw new InventoryError("is Terraform's output for people", 'use `terraform output -json`');
 
-  const [first = ''] = text.split('\n').filter((line) => !/^\s*(?:#|$)/.test(line));
+  // a line with only words may be the heading of a spreadsheet
+  const [first = ''] = text.split('\n').filter((line) => !/^\s*(?:#|$)/.test(line) && /[,;\t]|\d\.\d|:/.test(line));
   const hasSeparator = /[,;\t]/.test(first);
   const isList = !hasSeparator || NAME_AND_ADDRESS.test(first);
   return isList ? readList(text) : readCsv(text);

@@ -1,4 +1,5 @@
 import { errorText } from '../../../../util/errors.ts';
+import { sameJson } from '../../../../util/json.ts';
 import { listed } from '../../../../util/text.ts';
 import { readAddresses } from '../../../../workflows/init/new-node.ts';
 import {
@@ -92,7 +93,7 @@ type KnownColumns = Readonly<Record<Column, FileColumn | undefined>>;
 
 /** Reads CSV as spreadsheets save it. Without a line of titles, the columns are name, address and role. */
 export async function readCsv(text: string): Promise<Inventory> {
-  const [first = [], ...rest] = await rowsOf(text);
+  const [first = [], ...rest] = withoutHeading(await rowsOf(text));
   // without titles, the second cell is an IP address
   const hasTitles = !/\d\.\d|:/.test(first[1] ?? '');
   const titles = hasTitles ? first : ['name', 'address', 'role'];
@@ -112,6 +113,15 @@ export async function readCsv(text: string): Promise<Inventory> {
   return { machines, unused: [{ names, why: 'columns other than name, address, role, ipv6, user and port' }] };
 }
 
+/** A spreadsheet may have a heading in one cell above the titles. */
+function withoutHeading(rows: readonly Row[]): readonly Row[] {
+  const start = rows.findIndex((row) => row.filter(Boolean).length > 1);
+  const isTitles = rows[start]?.some((cell) => COLUMNS.name.test(keyOf(cell)));
+  return isTitles ? rows.slice(start) : rows;
+}
+
+const keyOf = (title: string): string => title.toLowerCase().replace(/[^a-z\d]/g, '');
+
 /** Rows can have more cells than there are titles. */
 function columnsOf(titles: Row, rows: readonly Row[]): readonly FileColumn[] {
   const length = rows.reduce((most, row) => Math.max(most, row.length), titles.length);
@@ -120,7 +130,7 @@ function columnsOf(titles: Row, rows: readonly Row[]): readonly FileColumn[] {
     return {
       index,
       title: title || `column ${index + 1}`,
-      key: title.toLowerCase().replace(/[^a-z\d]/g, ''),
+      key: keyOf(title),
       cells: rows.map((row) => row[index] ?? ''),
     };
   });
@@ -130,7 +140,16 @@ const titlesOf = (columns: readonly FileColumn[]): readonly string[] => columns.
 
 /** Finds the columns by their titles, and the role column also by its cells. `others` are the remaining non-empty columns. */
 function identifyColumns(columns: readonly FileColumn[]) {
-  const titled = (column: Column) => columns.find(({ key }) => COLUMNS[column].test(key));
+  const titled = (column: Column) => {
+    const all = columns.filter(({ key, cells }) => COLUMNS[column].test(key) && cells.some(Boolean));
+    const [first = columns.find(({ key }) => COLUMNS[column].test(key))] = all;
+    if (column !== 'role' && all.some(({ cells }) => !sameJson([...cells], [...(first?.cells ?? [])])))
+      throw new InventoryError(
+        `the columns ${listed(titlesOf(all))} could each be "${column}"`,
+        'rename or remove all but the right one',
+      );
+    return first;
+  };
   const byTitle: KnownColumns = {
     name: titled('name'),
     address: titled('address'),
@@ -141,6 +160,13 @@ function identifyColumns(columns: readonly FileColumn[]) {
   };
   for (const column of ['name', 'address'] as const)
     if (!byTitle[column]) throw new InventoryError(`has no column "${column}"`, CSV_FORM);
+
+  const ofSwitch = byTitle.port?.key === 'port' && columns.find(({ key }) => /switch|panel|vlan/.test(key));
+  if (ofSwitch)
+    throw new InventoryError(
+      `the column ${byTitle.port?.title} could belong to SSH or to ${ofSwitch.title}`,
+      'rename it to "SSH port", or to something else',
+    );
 
   const filled = columns.filter(({ cells }) => cells.some(Boolean));
   const unknown = filled.filter((column) => !Object.values(byTitle).includes(column));
@@ -194,7 +220,8 @@ function areRoles(cells: readonly string[]): boolean {
 }
 
 /** Titles of columns that describe the place or the hardware of a machine. */
-const NOT_ROLES = /rack|zone|^(?:az|dc|os)$|region|site|location|room|datacent|cpu|cores|ram|memory|disk|model|vendor/;
+const NOT_ROLES =
+  /^number$|rack|zone|^(?:az|dc|os)$|region|site|location|room|datacent|cpu|cores|ram|memory|disk|model|vendor/;
 
 /** Whether a column could divide the machines into control-plane nodes and others, with words that are not known. */
 function mayBeRoles(title: string, cells: readonly string[], names: readonly string[]): boolean {
@@ -212,7 +239,8 @@ async function rowsOf(text: string): Promise<readonly Row[]> {
   const { parse } = await import('csv-parse/sync');
   // Excel may state the separator in a first line such as `sep=;`
   const [separatorLine = '', separator] = /^"?sep=(.)"?\n/.exec(text) ?? [];
-  const body = text.slice(separatorLine.length);
+  // a first column with the title # has the numbers of the rows, and is not a comment
+  const body = text.slice(separatorLine.length).replace(/^#(?=[,;\t])/m, 'number');
   const withoutQuotesAndComments = body.replace(/"[^"]*"|^#.*/gm, '');
   const delimiter = separator ?? /[,;\t]/.exec(withoutQuotesAndComments)?.[0] ?? ',';
 
