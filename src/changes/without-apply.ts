@@ -103,6 +103,8 @@ const isSameNode = (one: string, other: string): boolean => one.toLowerCase() ==
 /** Whether `nodes replace --user-data` has added an etcd learner for this node. */
 const isPreparedToJoin = (wanted: NodeSettings): boolean => etcdFlag(wanted, 'initial-cluster-state') === 'existing';
 
+export const SECOND_CLUSTER = 'would not join the existing members: it would fail, or form a second, empty cluster';
+
 /** Rejects nodes that would start etcd, although the existing members do not expect them. */
 function newMembers({ nodes, members, isInstalled }: FileComparison): readonly Rejection[] {
   if (!members.length) return [];
@@ -119,7 +121,7 @@ function newMembers({ nodes, members, isInstalled }: FileComparison): readonly R
   });
   if (!added.length) return [];
 
-  const what = `etcd on ${listed(added.map(({ node }) => node))} would not join the existing members: it would fail, or form a second, empty cluster`;
+  const what = `etcd on ${listed(added.map(({ node }) => node))} ${SECOND_CLUSTER}`;
   const way =
     'run `bootstrap apply`, which adds etcd members one at a time. For a lost machine without SSH, run `bootstrap nodes replace NAME --user-data`';
   return [{ field: 'spec.nodes', what, way }];

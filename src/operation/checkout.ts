@@ -1,5 +1,5 @@
-import { statSync } from 'node:fs';
-import { relative } from 'node:path';
+import { existsSync, statSync } from 'node:fs';
+import { dirname, join, relative } from 'node:path';
 import { git } from '../util/git.ts';
 import { sha256 } from '../util/sha256.ts';
 import type { ClusterDirectory } from './cluster-directory.ts';
@@ -17,12 +17,22 @@ export type Checkout = {
   readonly files?: string;
 };
 
+const FOLDERS = ['addons', 'templates'];
+
+/** The submodule that has this file, but not the cluster directory. Commits only record its version. */
+function submoduleOf(path: string, clusterDir: string): string | undefined {
+  const parent = dirname(path);
+  if (!relative(parent, clusterDir).startsWith('..')) return undefined;
+  return submoduleOf(parent, clusterDir) ?? (existsSync(join(parent, '.git')) ? parent : undefined);
+}
+
 /** Queries git about the cluster file, its profiles and templates, and the files that they refer to. */
 function gitOn({ space, loaded }: ClusterDirectory) {
   const paths = inputPaths(space, loaded.cluster);
   const ask = async (...words: readonly string[]) => (await git(space.dir, words))?.toString().trim();
-  const askAboutFiles = (...words: readonly string[]) =>
-    ask(...words, '--', ...paths.map((path) => relative(space.dir, path)));
+  const inRepository = paths.map((path) => relative(space.dir, submoduleOf(path, space.dir) ?? path));
+  // a deleted template or addon is a change too
+  const askAboutFiles = (...words: readonly string[]) => ask(...words, '--', ...inRepository, ...FOLDERS);
   const filesIn = async (commit: string) =>
     sha256((await askAboutFiles('ls-tree', '-r', commit)) ?? commit).slice(0, 10);
   return { paths, ask, askAboutFiles, filesIn };

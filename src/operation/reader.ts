@@ -1,5 +1,5 @@
 import { existsSync, readFileSync } from 'node:fs';
-import { join } from 'node:path';
+import { basename, join } from 'node:path';
 import { type ApiClient, isSuccess, messageOf, openApi, type ReadingApi, reasonOf } from '../clients/api-client.ts';
 import { ProbeError } from '../clients/probe-error.ts';
 import type { Cluster } from '../config/cluster.ts';
@@ -105,7 +105,7 @@ export async function withReader<T>(
   const { notAfter } = certificate;
   if (notAfter < Date.now())
     throw new BootstrapError('failed', `${shown}: its certificate has expired on ${day(notAfter)}`, {
-      hint: NEW_KUBECONFIG_HINT,
+      hint: basename(kubeconfig) === 'admin.conf' ? '`bootstrap render` renews it' : NEW_KUBECONFIG_HINT,
     });
 
   const client = openApi({ ...access, what: `the API at ${server}` });

@@ -3,6 +3,7 @@ import { argsWithProtections, configWithProtections } from '../config/merge/prot
 import type { Diagnostic } from '../util/errors.ts';
 import { below, type JsonMap } from '../util/json.ts';
 import { type Policy, policiesOf, policyTemplates } from './api-server/policies.ts';
+import { checkCombinations } from './check/cannot-work.ts';
 import { blameTemplates, explainListPatches, withoutConsequences } from './check/causes.ts';
 import { checkContradictions } from './check/contradictions.ts';
 import { checkFlags } from './check/flags.ts';
@@ -142,6 +143,7 @@ function draftParts(
     ...pods.flatMap((pod) => pod.blaming((each) => checkPodRules(input, each, known))),
     ...(kubelet ? [...checkKubeletRules(input, kubelet, known), ...checkIgnoredFiles(input, kubelet)] : []),
     ...checkReach(input, pods),
+    ...checkCombinations(input, pods, kubelet),
     ...checkPorts([...listeners, ...staticPodListeners(staticPods)]),
   ];
 

@@ -28,7 +28,9 @@ export async function runHelm(
   { what, proxyUrl, values, secrets = [], signal }: HelmOptions,
 ): Promise<string> {
   const dir = makeRunDir(process.env['XDG_RUNTIME_DIR']);
-  const variablesToUnset = Object.keys(process.env).filter((name) => /^HELM_(?:KUBE|DRIVER|DEBUG)/.test(name));
+  const variablesToUnset = Object.keys(process.env).filter((name) =>
+    /^HELM_(?:KUBE|DRIVER|DEBUG|MAX_HISTORY)/.test(name),
+  );
   const env = {
     ...Object.fromEntries(variablesToUnset.map((name) => [name, undefined])),
     HELM_KUBEAPISERVER: proxyUrl,

@@ -40,6 +40,7 @@ describe('a repeated option', () => {
     'of `%s` keeps both values, or the command says that it uses the last one',
     async (name, command) => {
       for (const option of [...command.options, ...ROOT_COMMAND.options].filter(takesValue)) {
+        if (option.long === '--dir') continue;
         const { long = '', argChoices: [first, last] = ['a-missing*', 'b-missing*'] } = option;
         const { stderr, values } = await parse(name, [long, `${first}`, long, `${last}`]);
 
@@ -53,7 +54,6 @@ describe('a repeated option', () => {
 
   test.each([
     ['apply', '--timeout 5m --timeout 5m --yes --yes', ''],
-    ['apply', '-d a-missing* --dir=missing*', '--dir'],
     ['render', '--set spec.a=secret --set spec.a=2', '--set spec.a'],
     ['render', '--set spec.a.b=secret --set spec.a={c:2}', '--set spec.a.b'],
     ['render', '--set spec.a={c:2} --set spec.a.b=1 --set spec.ab=1', ''],
@@ -141,14 +141,20 @@ describe('in a cluster directory', () => {
     expect(lastLine(render('--profile', 'ha,small'))).toContain('add `profiles: [ha, small]` to spec in cluster.yaml');
   });
 
+  test('a second --dir is rejected, unless the command takes several', () => {
+    const dirs = ['--dir', created(), '--dir', created()];
+    expect(bootstrap(emptyDir(), 'certs', 'renew', ...dirs).status).toBe(64);
+    expect(bootstrap(emptyDir(), 'certs', 'check', ...dirs).status).toBe(0);
+  });
+
   test('--rollback alone says that it rolled nothing back, and gives the command that does', () => {
     const dir = created();
     expect(bootstrap(dir, 'certs', 'rotate-ca', 'etcd').status).toBe(0);
     const journal = readFileSync(join(dir, 'pki/rotation.json'), 'utf8');
 
     const ran = bootstrap(dir, 'certs', 'rotate-ca', 'etcd', '--rollback');
-    const warning = /^warning: nothing was rolled back; to roll back, run `.* rotate-ca etcd --rollback --apply`$/;
-    expect([ran.status, lastLine(ran.stderr)]).toEqual([0, expect.stringMatching(warning)]);
+    const advice = /run `.* rotate-ca etcd --rollback --apply`$/;
+    expect([ran.status, lastLine(ran.stderr)]).toEqual([64, expect.stringMatching(advice)]);
     expect(readFileSync(join(dir, 'pki/rotation.json'), 'utf8')).toBe(journal);
   });
 });

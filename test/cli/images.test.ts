@@ -136,7 +136,8 @@ test("images mirror keeps the user's mirrors and the tags of pinned images, and 
   expect(copied).not.toContain('nginx');
   expect(readFileSync(join(dir, 'cluster.yaml'), 'utf8')).toContain(own);
   const ca = '[{path: "/etc/containerd/certs.d/cache.example.com:5000/ca.crt", content: ours}]';
-  expect(bootstrap(dir, 'init', '--set', `spec.files=${ca}`).status).toBe(0);
+  appendFileSync(join(dir, 'cluster.yaml'), `  files: ${ca}\n`);
+  expect(bootstrap(dir, 'init').status).toBe(0);
   const installed = (path: string) => readFileSync(join(dir, 'nodes/cp1/etc/containerd/certs.d', path), 'utf8');
   expect(installed('docker.io/hosts.toml')).toBe(
     '[host."https://cache.example.com:5000"]\ncapabilities = ["pull", "resolve"]\n',

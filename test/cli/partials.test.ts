@@ -60,15 +60,15 @@ const JOINED =
 const flat = (text: string) => text.replace(/\s+/g, ' ');
 
 test.each([
-  ['{{> owner}}\nb\n', 'ab\n', true],
-  ['{{#each values.two}}\n  {{> owner}}\n{{/each}}\n', '  a  a', true],
-  ['{{> owner}}\n', 'a', false],
-  ['{{> owner}}\n\nb\n', 'a\nb\n', false],
-  ['{{> owner~}}\nb\n', 'ab\n', false],
-  ['b {{> owner}} c\nb {{> owner}}\nc\n', 'b a c\nb a\nc\n', false],
+  ['{{> owner}}\nb\n', undefined],
+  ['{{#each values.two}}\n  {{> owner}}\n{{/each}}\n', undefined],
+  ['{{> owner}}\n', 'a'],
+  ['{{> owner}}\n\nb\n', 'a\nb\n'],
+  ['{{> owner~}}\nb\n', 'ab\n'],
+  ['b {{> owner}} c\nb {{> owner}}\nc\n', 'b a c\nb a\nc\n'],
 ])(
-  'a partial without a final newline keeps its bytes in %j, with a warning if lines are joined',
-  (template, result, warns) => {
+  'a partial without a final newline keeps its bytes in %j, unless it would join lines by accident',
+  (template, result) => {
     write(
       'cluster.yaml',
       file('profiles: [team]\nnodes: [{name: cp1, addresses: [192.0.2.11]}]\nvalues: {two: [1, 2]}'),
@@ -76,9 +76,8 @@ test.each([
     write('profiles/team/templates/files/motd.hbs', template);
     write('profiles/team/templates/partials/owner.hbs', 'a');
     const { status, stderr } = run('init');
-    expect(status, stderr).toBe(0);
-    expect(read('etc/motd')).toBe(result);
-    expect(JOINED.test(flat(stderr)), stderr).toBe(warns);
+    expect([status, JOINED.test(flat(stderr))], stderr).toEqual(result ? [0, false] : [65, true]);
+    if (result) expect(read('etc/motd')).toBe(result);
   },
 );
 

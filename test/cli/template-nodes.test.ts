@@ -82,7 +82,7 @@ test('templates know the nodes and the networks, and no value or setting of othe
   });
 });
 
-test('the example of the manual works for IPv6, where a plain address before a port gets a warning', async () => {
+test('the example of the manual works for IPv6, where a plain address before a port is rejected', async () => {
   const manual = readFileSync(new URL('../../docs/reference/templates.md', import.meta.url), 'utf8');
   const [, example = ''] = /^```handlebars\n(.*?)^```/ms.exec(manual) ?? [];
   const nodes = [1, 2, 3].map((i) => `{name: cp${i}, addresses: ["2001:db8::${i}"]}`);
@@ -103,7 +103,9 @@ test('the example of the manual works for IPv6, where a plain address before a p
   ]);
 
   write('templates/a.hbs', example.replace('urlHost', 'address'));
-  expect((await render()).warnings).toMatchObject([{ message: expect.stringContaining('write urlHost') }]);
+  await expect(render()).rejects.toMatchObject({
+    diagnostics: [{ message: expect.stringContaining('write urlHost') }],
+  });
 });
 
 test('the list has no placeholder of a pool, and does not depend on the nodes that are rendered', async () => {

@@ -2,27 +2,8 @@ import { expect, test } from 'vitest';
 import { parse } from 'yaml';
 import { CIS_CHECKS } from '../../src/kubernetes/cis-checks.ts';
 import { remedyFor } from '../../src/render/check/audit.ts';
-import { checkCluster } from '../../src/render/render.ts';
-import { describeDiagnostic } from '../../src/util/errors.ts';
-import { contextFor, diagnosticsOf, specOf } from '../support/render-fixtures.ts';
-import { clusterOf, file, diagnosticsOf as problemsInFile, THREE } from '../support/spec.ts';
-
-test.each([
-  ['[]', 'enable-admission-plugins: AlwaysPullImages', 'NodeRestriction,AlwaysPullImages'],
-  ['[]', 'enable-admission-plugins: null', 'NodeRestriction'],
-  [
-    '[hardened]',
-    'enable-admission-plugins: "NodeRestriction,EventRateLimit"',
-    'DenyServiceExternalIPs,NodeRestriction,EventRateLimit',
-  ],
-  ['[]', 'enable-admission-plugins: [AlwaysPullImages, NodeRestriction]', undefined],
-  ['[]', 'enable-admission-plugins: null, disable-admission-plugins: NodeRestriction', undefined],
-])('with the profiles %s and {%s}, the advised admission plugins are %s', async (profiles, args, advised) => {
-  const cluster = clusterOf(file(`${THREE}\nprofiles: ${profiles}\napiServer: {extraArgs: {${args}}}`));
-  expect(checkCluster(cluster, await contextFor(cluster)).map(describeDiagnostic)).toEqual(
-    advised ? [expect.stringMatching(`enable-admission-plugins: .*turns off .*; set it to ${advised}\\. `)] : [],
-  );
-});
+import { diagnosticsOf, specOf } from '../support/render-fixtures.ts';
+import { file, diagnosticsOf as problemsInFile, THREE } from '../support/spec.ts';
 
 test.each([
   ['1.2.3', 'NodeRestriction', 'NodeRestriction,DenyServiceExternalIPs'],

@@ -148,7 +148,7 @@ const LOCAL_ETCD: readonly Default[] = [
   ),
 ];
 
-export const CONTROL_PLANE_TAINT = [{ key: 'node-role.kubernetes.io/control-plane', effect: 'NoSchedule' }];
+export const CONTROL_PLANE_TAINT = [{ key: 'node-role.kubernetes.io/control-plane', effect: 'NoSchedule' as const }];
 
 /** Fills in every default; its origin is the rule that it follows. */
 export function withDefaults(spec: MapTree): MapTree {

@@ -38,14 +38,33 @@ export function readMap({ config, flag }: KubeletSettings, field: string, flagNa
 }
 
 function computeEvictionThreshold(settings: KubeletSettings, signal: string, capacity: number): number {
-  if (settings.flag('experimental-allocatable-ignore-eviction') === 'true') return 0;
-
   const given = readMap(settings, 'evictionHard', 'eviction-hard');
   const defaults = !given || below(settings.config, 'mergeDefaultEvictionSettings') ? EVICTION_DEFAULTS : {};
   const threshold = String(below(given, signal) ?? defaults[signal] ?? 0);
   if (!threshold.endsWith('%')) return thousandthsOf(threshold);
   // 100% turns the threshold off, like 0%
   return (capacity * (Number.parseFloat(threshold) % 100)) / 100;
+}
+
+/** Where the kubelet's `/stats/summary` has each signal below `node`: the object, its free amount, and its total. */
+const SIGNAL_STATS = {
+  'memory.available': [['memory'], 'availableBytes', 'workingSetBytes'],
+  'nodefs.available': [['fs'], 'availableBytes', 'capacityBytes'],
+  'nodefs.inodesFree': [['fs'], 'inodesFree', 'inodes'],
+  'imagefs.available': [['runtime', 'imageFs'], 'availableBytes', 'capacityBytes'],
+  'imagefs.inodesFree': [['runtime', 'imageFs'], 'inodesFree', 'inodes'],
+} as const;
+
+/** The signals for which a kubelet with the new settings would evict pods at once, although it does not now. */
+export function listCrossedThresholds(summary: Json | undefined, now: KubeletSettings, wanted: KubeletSettings) {
+  return Object.entries(SIGNAL_STATS).flatMap(([signal, [path, freeField, totalField]]) => {
+    const amount = (field: string) => Number(below(summary, 'node', ...path, field)) * 1000;
+    const free = amount(freeField);
+    const total = amount(totalField) + (signal === 'memory.available' ? free : 0);
+    const isCrossed = (settings: KubeletSettings) =>
+      total > 0 && free < computeEvictionThreshold(settings, signal, total);
+    return isCrossed(wanted) && !isCrossed(now) ? [signal] : [];
+  });
 }
 
 /** `[[0, 1], [4]]` for `0-1,4`. */
@@ -94,7 +113,9 @@ export function computeReserved(
     readMap(settings, 'systemReserved', 'system-reserved'),
   ];
   const reserved = sum(reservations.map((each) => thousandthsOf(below(each, resource))));
-  if (resource !== 'cpu') return reserved + computeEvictionThreshold(settings, EVICTION_SIGNALS[resource], capacity);
+  const ignoresEviction = settings.flag('experimental-allocatable-ignore-eviction') === 'true';
+  if (resource !== 'cpu')
+    return reserved + (ignoresEviction ? 0 : computeEvictionThreshold(settings, EVICTION_SIGNALS[resource], capacity));
 
   const cpus = settings.flag('reserved-cpus') ?? textAt(settings.config, 'reservedSystemCPUs');
   return cpus ? countCpus(cpus) * 1000 : reserved;

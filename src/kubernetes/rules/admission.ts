@@ -12,7 +12,8 @@ import type { Settings } from './settings.ts';
 const staticManifestsDir = text((path, settings) => {
   if (!settings.gate('ManifestBasedAdmissionControlConfig'))
     return 'needs the feature gate ManifestBasedAdmissionControlConfig';
-  return !path.startsWith('/') && `${quote(path)} is not an absolute path`;
+  if (!path.startsWith('/')) return `${quote(path)} is not an absolute path`;
+  return settings.isUnmounted?.(path) && `${path} is not in the container; mount it with spec.apiServer.extraVolumes`;
 });
 
 /** staging/src/k8s.io/apiserver/pkg/admission/plugin/webhook/config/kubeconfig.go, LoadConfig. */

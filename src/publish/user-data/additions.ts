@@ -14,13 +14,13 @@ import {
   needsWritableUsr,
   usesContainerd,
 } from '../../render/machine/machine-options.ts';
-import { BootstrapError, type Diagnostic, warning } from '../../util/errors.ts';
+import { asErrorIfNew, BootstrapError, type Diagnostic, warning } from '../../util/errors.ts';
 import { posixQuoted } from '../../util/posix-quote.ts';
 import type { Format } from './encode.ts';
 import { NODE_IP_SCRIPT, nodeIpLines } from './node-ip.ts';
 import type { RecordFile } from './payload.ts';
 import { PROVIDER_ID_LINE } from './provider-id.ts';
-import { type Distribution, PACKAGE_MANAGERS, PROVIDERS, type ProviderName } from './providers.ts';
+import { type Distribution, NO_ARP, PACKAGE_MANAGERS, PROVIDERS, type ProviderName } from './providers.ts';
 import type { InstallScripts } from './scripts.ts';
 
 /** Selects the parts of templates/user-data/packages.sh to include. If the distribution is unknown, both package managers are included. */
@@ -287,7 +287,7 @@ export function unsupportedSettings(cluster: Cluster, format: Format, name: Prov
     const message = `spec.loadBalancer.type ${loadBalancer.type} moves an address between nodes, which ${title} ${virtualIp}`;
     const hint =
       'use the type external with a load balancer of the cloud, or the type local (docs/guides/load-balancer.md)';
-    warnings.push(warning(message, hint));
+    warnings.push(virtualIp === NO_ARP ? asErrorIfNew(warning(message, hint)) : warning(message, hint));
   }
   return warnings;
 }

@@ -2,7 +2,7 @@ import { allNodes, type Cluster, type ClusterNode } from '../../config/cluster.t
 import { cidrsIn, contains, isAddress, sameAddress } from '../../kubernetes/values/addresses.ts';
 import { inboundTraffic } from '../../render/machine/node-ports.ts';
 import { ufwPodCommands, ufwPortCommands } from '../../render/machine/ufw.ts';
-import { type Diagnostic, warningAt } from '../../util/errors.ts';
+import { asErrorIfNew, type Diagnostic, warningAt } from '../../util/errors.ts';
 import { listed } from '../../util/text.ts';
 import { type OwnLine, simpleCommands } from './merge-lines.ts';
 
@@ -158,7 +158,11 @@ export function* firewallWarnings(
   const firewalld = cluster.packages?.openFirewalld ? undefined : findFirewall(lines, FIREWALLD);
   if (firewalld && blockedBy(FIREWALLD)) {
     const hint = `set spec.packages.openFirewalld to true, or add the rules yourself: ${SEE_PORTS}`;
-    yield warningAt(firewalld.at, `firewalld would block ${blockedBy(FIREWALLD)}`, hint);
+    const problem = warningAt(firewalld.at, `firewalld would block ${blockedBy(FIREWALLD)}`, hint);
+    // rules that we do not understand may admit this traffic
+    yield lines.some(({ text, path }) => /firewall-(?:offline-)?cmd|\/etc\/firewalld/.test(`${path} ${text}`))
+      ? problem
+      : asErrorIfNew(problem);
   }
 
   const filter = findFirewall(lines, PACKET_FILTER);

@@ -1,6 +1,8 @@
 import { posix } from 'node:path';
+import type { Cluster } from '../../config/cluster.ts';
 import { asBoolean, asList, asText, at, entriesOf, type MapTree, type Tree } from '../../config/tree.ts';
-import { type Diagnostic, type Located, warningAt } from '../../util/errors.ts';
+import { asErrorIfNew, type Diagnostic, type Located, warningAt } from '../../util/errors.ts';
+import type { Own } from './merge.ts';
 import { commandText, decodedContent } from './merge-lines.ts';
 
 /** Warnings about a cloud-config of the user that may prevent the installation of the node, or the login to it. */
@@ -17,6 +19,28 @@ export function cloudConfigWarnings(config: MapTree): readonly Diagnostic[] {
       .filter(({ hint }) => hint !== INSTANCE_DATA.hint),
     ...placeholders(config),
   ];
+}
+
+/** What the user's files would break together with the settings of the cluster. */
+export function* conflictsWithCluster({ endpoint, registries }: Cluster, own: readonly Own[]): Generator<Diagnostic> {
+  const lines = own.flatMap((file) => file.lines);
+  const managed = own
+    .map(({ config }) => at(config, ['manage_etc_hosts']))
+    .find((each) => asBoolean(each) || asText(each) === 'template');
+  const entry = lines.find(
+    ({ text, path }) =>
+      endpoint && text.split(/[ >]/).includes(endpoint.host) && `${path} ${text}`.includes('/etc/hosts'),
+  );
+  if (managed && entry && !lines.some(({ text, path }) => `${path} ${text}`.includes('/etc/cloud/templates/hosts'))) {
+    const message = `rewrites /etc/hosts at each boot, so the entry for ${endpoint?.host} is lost`;
+    yield asErrorIfNew(warningAt(managed, message, 'write `manage_etc_hosts: localhost`'));
+  }
+
+  const mirror = lines.find(({ text }) => /^\[plugins\..*\.registry\.mirrors\./.test(text));
+  if (mirror && registries.hosts.size) {
+    const message = 'containerd loads no CRI plugin with both registry.mirrors and the config_path of spec.registries';
+    yield asErrorIfNew(warningAt(mirror.at, message, 'move these mirrors to spec.registries'));
+  }
 }
 
 /** Words that can precede the script in a command: `sudo /bin/bash -e SCRIPT`. */
@@ -63,10 +87,12 @@ function* missingModules(config: MapTree): Generator<Diagnostic> {
     const names = asList(list).map(moduleName);
     const missing = needed.filter((name) => !names.includes(name)).join(' and ');
     if (missing)
-      yield warningAt(
-        list,
-        `lacks ${missing}, which the installation of the node needs`,
-        `add ${missing}, or remove the list`,
+      yield asErrorIfNew(
+        warningAt(
+          list,
+          `lacks ${missing}, which the installation of the node needs`,
+          `add ${missing}, or remove the list`,
+        ),
       );
   }
 }
@@ -83,7 +109,7 @@ const CLOUD_INIT_FILES = ['/etc/cloud/cloud-init.disabled', '/etc/cloud/cloud.cf
 function* fileWarnings(file: Tree): Generator<Diagnostic> {
   const content = at(file, ['content']);
   const text = asText(content) ?? '';
-  if (content && /^#!.*\r/.test(text)) yield warningAt(content, CRLF.message, CRLF.hint);
+  if (content && /^#!.*\r/.test(text)) yield asErrorIfNew(warningAt(content, CRLF.message, CRLF.hint));
   if (content && INSTANCE_DATA.pattern.test(text) && !INSTANCE_DATA.except.test(text))
     yield warningAt(content, INSTANCE_DATA.message, INSTANCE_DATA.hint);
 

@@ -60,7 +60,7 @@ const READABLE_BY_PROCESSES = `Every process on the machine that can connect to 
 const ONE_HOP = '--metadata-options HttpTokens=required,HttpPutResponseHopLimit=1';
 
 /** The `virtualIp` of providers whose networks deliver packets by their own tables, and ignore ARP announcements. */
-const NO_ARP = 'does not support';
+export const NO_ARP = 'does not support';
 
 /**
  * The limits are the providers' own. cloud-init decompresses gzip from every data source (user_data.py, convert_string), so gzip works

@@ -2,7 +2,14 @@ import { PATHS } from '../../kubernetes/api/objects.ts';
 import type { Component } from '../../kubernetes/component.ts';
 import { lastFlag } from '../../kubernetes/flags/command-line.ts';
 import type { ValueProblem } from '../../kubernetes/problem.ts';
-import { type FlagCheck, type FlagRules, type Violation, violation, warns } from '../../kubernetes/rules/rule.ts';
+import {
+  breaksCluster,
+  type FlagCheck,
+  type FlagRules,
+  type Violation,
+  violation,
+  warns,
+} from '../../kubernetes/rules/rule.ts';
 import type { Settings } from '../../kubernetes/rules/settings.ts';
 import { canonicalAddress, isWildcard, parseCidr, parseEtcdUrl } from '../../kubernetes/values/addresses.ts';
 import { minorFacts } from '../../kubernetes/versions/facts.ts';
@@ -121,7 +128,7 @@ function bindAddressCheck({ node }: NodeInput): FlagCheck {
   };
 }
 
-function etcdChecks({ node }: NodeInput, flags: readonly FlagUse[]): FlagChecks {
+function etcdChecks({ cluster, node }: NodeInput, flags: readonly FlagUse[]): FlagChecks {
   return {
     // this depends on the node, because members that already have data ignore the flag
     'initial-cluster-state': (state) =>
@@ -139,6 +146,16 @@ function etcdChecks({ node }: NodeInput, flags: readonly FlagUse[]): FlagChecks 
       settings.isOn(flag) &&
       !node.patches.some(({ target }) => target === 'etcd') &&
       nodeDependent('etcd does not start without the capability IPC_LOCK; remove it, or add it with a patch'),
+
+    'peer-cert-allowed-cn': breaksCluster((_, settings, flag) => {
+      const names = cluster.controlPlaneNodes.map(({ name }) => name);
+      const rejected = names.filter((name) => name !== node.name && !settings.list(flag).includes(name));
+      return (
+        rejected.length > 0 &&
+        !isSetByUser(flags, 'peer-cert-file') &&
+        `lacks the names in the certificates of the other members, so etcd gets no quorum; remove it, or write ${names.join()}`
+      );
+    }),
 
     name: memberProblem,
     'initial-cluster': (_, settings) => !isSetByUser(flags, 'name') && memberProblem(settings.text('name'), settings),

@@ -130,7 +130,7 @@ function* checkKubeletAccess(apiServer: readonly FlagUse[], { config }: Kubelet)
   if (!flag?.at || !flag.value || hasSignedCertificate) return;
 
   const problem = `--${flag.name}: kubelets serve self-signed certificates, so \`kubectl logs\` and \`kubectl exec\` fail; remove the flag, and set spec.kubelet.serverCertificates: true`;
-  yield asErrorIfNew(warningFrom(flag.at, problem));
+  yield warningFrom(flag.at, problem);
 }
 
 /** flannel uses the range that the controller-manager assigns to each Node. Other pod networks may assign their own. */

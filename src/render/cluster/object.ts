@@ -1,4 +1,5 @@
 import type { Cluster, ClusterNode, Taint } from '../../config/cluster.ts';
+import { CONTROL_PLANE_TAINT } from '../../config/merge/defaults.ts';
 import { locate } from '../../config/tree.ts';
 import { apiKind } from '../../kubernetes/api/api-kinds.ts';
 import type { JsonMap } from '../../util/json.ts';
@@ -70,11 +71,14 @@ const LABELS = { [CONTROL_PLANE_LABEL]: '', 'node.kubernetes.io/exclude-from-ext
  */
 export function nodeMarks(cluster: Cluster): readonly NodeMarks[] {
   return cluster.controlPlaneNodes.map(({ name, index, labels, taints }) => {
-    const isDefault = locate(cluster.spec, ['nodes', index, 'taints']).origin.kind === 'default';
+    const { kind } = locate(cluster.spec, ['nodes', index, 'taints']).origin;
+    const isDefault = kind === 'default';
     return {
       node: name,
       once: { labels: LABELS, taints: isDefault ? taints : [] },
       always: { labels, taints: isDefault ? [] : taints },
+      // the user's own list replaces the default, also on a node that has it already
+      ...(!isDefault && kind !== 'profile' && { previous: { labels: {}, taints: CONTROL_PLANE_TAINT } }),
     };
   });
 }

@@ -1,7 +1,7 @@
 import type { NodeFile, StaticPodSource } from '../../config/cluster.ts';
-import { asText, setAt, type Tree, toJson } from '../../config/tree.ts';
+import { asBoolean, asText, at, setAt, type Tree, toJson } from '../../config/tree.ts';
 import { warningFrom } from '../../kubernetes/problem.ts';
-import { type Diagnostic, errorAt } from '../../util/errors.ts';
+import { asErrorIfNew, type Diagnostic, errorAt, warningAt } from '../../util/errors.ts';
 import type { JsonMap } from '../../util/json.ts';
 import { asWarnings, inSettings, type NodeInput } from '../context.ts';
 import { inputsDigest, stampPod, withSortedKeys } from '../manifests/stamp.ts';
@@ -9,6 +9,7 @@ import { hasApi, isWithin, normalPath } from '../view/common.ts';
 import { checkPod } from './check-pod.ts';
 import { checkBalancerNames, checkPodNames } from './pod-conflicts.ts';
 import { type ReadPods, readPods, readPodTrees } from './read-pods.ts';
+import { ignoresGates } from './rules/values.ts';
 import { type PlannedStaticPod, podNameOf, type StaticPod, type Via } from './static-pod.ts';
 import { validatePod } from './validate-pod.ts';
 
@@ -40,6 +41,7 @@ export function planStaticPods(input: NodeInput, rendered: readonly string[], ba
     ...read.flatMap((one) => one.diagnostics),
     ...pods.flatMap(({ pod, via }) => checkPod(pod, { ...where, via, byMirror: isCheckedByMirror(via) })),
     ...pods.flatMap(({ pod }) => checkFileMounts(pod, rendered)),
+    ...pods.flatMap(({ pod, isStopped }) => (isStopped ? [] : checkHostUsers(input, pod))),
     ...checkPodNames(node, pods),
     ...(input.keepsPods ? asWarnings(ofUser) : inSettings(input, ofUser)),
   ];
@@ -132,4 +134,18 @@ export function stampStaticPods(pods: readonly PlannedStaticPod[], files: readon
       data: stampPod(manifest, inputsDigest(starts, files), withSortedKeys),
     };
   });
+}
+
+const HOST_NETWORK_GATE = 'UserNamespacesHostNetworkSupport';
+
+/** pkg/apis/core/validation/validation.go, validateHostUsers. `validatePod` has this rule for the versions without the gate. */
+function checkHostUsers({ cluster, node, catalogue }: NodeInput, { tree }: StaticPod): readonly Diagnostic[] {
+  const hostUsers = at(tree, ['spec', 'hostUsers']);
+  if (!hostUsers || asBoolean(hostUsers) || !asBoolean(at(tree, ['spec', 'hostNetwork']))) return [];
+
+  const isMentioned = JSON.stringify([node.kubelet, node.patches]).includes(HOST_NETWORK_GATE);
+  if (ignoresGates(cluster.version.minor) || isMentioned || catalogue.isGateOn('kubelet', HOST_NETWORK_GATE, new Map()))
+    return [];
+  const hint = `remove one of them, or set ${HOST_NETWORK_GATE}: true in spec.kubelet.config.featureGates`;
+  return [asErrorIfNew(warningAt(hostUsers, 'the kubelet rejects hostUsers: false together with hostNetwork', hint))];
 }

@@ -38,7 +38,7 @@ import { findIssuers } from '../../pki/trust/chain.ts';
 import { describeIntermediate } from '../../pki/trust/given-authority.ts';
 import { warnAboutIssuers } from '../../pki/trust/issuer-limits.ts';
 import { BootstrapError, type Diagnostic } from '../../util/errors.ts';
-import { rejectTrustBypasses } from './bypasses.ts';
+import { rejectOutsideTokenKeys, rejectTrustBypasses } from './bypasses.ts';
 import type { RotationRun } from './context.ts';
 import { prepareEncryption } from './encryption.ts';
 import { settingsDigest } from './phase-files.ts';
@@ -66,6 +66,7 @@ export async function beginRotation(
   if (rollback) return checkFiles(run, rejectIrreversible(store, journal), true);
   if (journal && !isNotDeployed(journal)) return checkFiles(run, rejectOtherAuthority(run, journal), false);
 
+  rejectOutsideTokenKeys(run);
   await rejectTrustBypasses(run);
   for (const given of settings.given) rejectSameTrust(given, store);
   const isResumed = journal !== undefined && !isOutdated(journal, loaded.cluster) && !isInUse(store, journal);
@@ -201,13 +202,13 @@ function rejectOtherRotation(journal: Journal | undefined, subjects: readonly Su
     journal.subjects.length === subjects.length && subjects.every((subject) => journal.subjects.includes(subject));
   if (!same) {
     const message = `a rotation of ${subjectsText(journal.subjects)} is in progress (phase "${currentRecord(journal).phase}")`;
-    const hint = `finish it first: ${commandOf(journal.subjects)} ${resumeOption(journal)}`;
+    const hint = `finish it first: \`${commandOf(journal.subjects)} ${resumeOption(journal)}\``;
     throw new BootstrapError('refused', message, { hint });
   }
 
   if (isRollback(journal) && !rollback)
     throw new BootstrapError('refused', `the rotation of ${subjectsText(subjects)} is being rolled back`, {
-      hint: `finish that first: ${commandOf(subjects)} --rollback ${resumeOption(journal)}`,
+      hint: `finish that first: \`${commandOf(subjects)} --rollback ${resumeOption(journal)}\``,
     });
 }
 

@@ -54,3 +54,31 @@ function isBound({ store }: RotationRun, { subject, own }: TrustBypass): boolean
   const kept = bundle.filter((each) => !hasCertificate(removed, each));
   return own.isVital && !findIssuers(own.certificates, kept).length;
 }
+
+/** @throws BootstrapError `refused` if another program signs the tokens, or if the new key would sign before the user has published it */
+export function rejectOutsideTokenKeys({ loaded: { cluster }, settings }: RotationRun): void {
+  if (!settings.subjects.includes('service-account')) return;
+
+  const args = cluster.controlPlaneNodes.flatMap(({ apiServer }) => apiServer.extraArgs);
+  const flag = (name: string) => args.find((arg) => arg.name === name)?.values?.[0];
+  const signer = flag('service-account-signing-endpoint');
+  if (signer)
+    throw new BootstrapError(
+      'refused',
+      `the API servers do not use sa.key: the signer at ${signer} signs their tokens`,
+      {
+        hint: 'rotate the key of that signer',
+      },
+    );
+
+  const published = [flag('service-account-jwks-uri'), flag('service-account-issuer')].find((url) => {
+    const host = URL.parse(url ?? '')?.hostname;
+    return host && !host.startsWith('kubernetes.default') && host !== cluster.endpoint?.host;
+  });
+  if (!published || settings.pauseBefore === 'trust' || settings.pauseBefore === 'sign') return;
+
+  const message = `outside services get the public keys from ${published}, and reject tokens of a key that is not published there`;
+  const hint =
+    'start with `--pause-before sign`. Then publish the output of `kubectl get --raw /openid/v1/jwks`, unless that address serves it from the API, and resume without the option';
+  throw new BootstrapError('refused', message, { hint });
+}

@@ -1,4 +1,5 @@
 import { poolLabels } from '../../changes/pools.ts';
+import { SECOND_CLUSTER } from '../../changes/without-apply.ts';
 import { allNodes } from '../../config/cluster.ts';
 import type { NodeFile } from '../../node-files/node-files.ts';
 import type { ClusterDirectory, RenderedCluster, RenderedDirectory } from '../../operation/cluster-directory.ts';
@@ -10,7 +11,7 @@ import { secretPaths, withLabels, withToken } from '../../publish/user-data/work
 import { PKI } from '../../render/layout.ts';
 import { podUrl } from '../../render/view/kubelet.ts';
 import type { CreatedToken } from '../../rollout/token.ts';
-import { type Diagnostic, warning } from '../../util/errors.ts';
+import { BootstrapError, type Diagnostic, warning } from '../../util/errors.ts';
 import { replacedFiles } from './earlier-files.ts';
 import type { GroupAccess } from './open-group.ts';
 import { warnOfPoolOverrides } from './pool-overrides.ts';
@@ -79,12 +80,14 @@ export async function generateUserData(
   const desired = { space, loaded, rendered };
   // a pipeline or another copy of the directory may have applied the change
   const needsApply = (await hooks.compare(desired, rendering.needsApply.length > 0)) ? [] : rendering.needsApply;
+  if (!dryRun && loaded.cluster.controlPlaneNodes.some(({ name }) => nodes.has(name))) rejectSecondEtcd(needsApply);
   hooks.onRendered({ ...rendering, needsApply });
 
   const { token, isDue = false, oldestApi } = group === undefined ? NO_GROUP : await hooks.openGroup(group, desired);
   const { source, warnings: ofVersion } = await limitToApi(desired, request.clusterOptions, oldestApi);
   const made = await documentsOf(source, request, token);
 
+  const warnings = userDataWarnings(source, request, made);
   if (!dryRun) rendered.markApplied?.();
   const replaced = replacedFiles(space, request, made);
   const written = await writeUserData(source, request, made);
@@ -99,7 +102,7 @@ export async function generateUserData(
     needsApply,
     review: dryRun ? reviewOf(source, isDue || needsSaving(source, rendering), group !== undefined) : undefined,
     warnings: [
-      ...userDataWarnings(source, request, made),
+      ...warnings,
       ...ofVersion,
       ...newKeys,
       ...unsavedToken(source, group),
@@ -107,6 +110,11 @@ export async function generateUserData(
       ...replaced,
     ],
   };
+}
+
+function rejectSecondEtcd(needsApply: readonly Diagnostic[]): void {
+  const found = needsApply.find(({ message }) => message.includes(SECOND_CLUSTER));
+  if (found) throw new BootstrapError('refused', found.message, found.hint ? { hint: found.hint } : {});
 }
 
 const NO_GROUP: Partial<GroupAccess> = {};

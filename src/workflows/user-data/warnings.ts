@@ -1,8 +1,10 @@
 import { join } from 'node:path';
+import { readerOf, readSettings } from '../../changes/settings.ts';
 import { allNodes, type Cluster, type ClusterNode } from '../../config/cluster.ts';
 import { mayKubeletSetLabel } from '../../kubernetes/kubelet/node-labels.ts';
 import { formatHostPort } from '../../kubernetes/values/addresses.ts';
 import type { RenderedCluster } from '../../operation/cluster-directory.ts';
+import { mayHaveMachines } from '../../operation/directory/endpoints.ts';
 import { warnIfUnpublished } from '../../operation/served-pods.ts';
 import { sameEndpoint } from '../../pki/records/endpoints.ts';
 import { readStored } from '../../pki/store.ts';
@@ -11,22 +13,30 @@ import { rebootWarnings } from '../../publish/user-data/ignition.ts';
 import { ownWarnings } from '../../publish/user-data/merge.ts';
 import { containerdWarnings } from '../../publish/user-data/merge-containerd.ts';
 import { firewallWarnings } from '../../publish/user-data/merge-firewall.ts';
+import { conflictsWithCluster } from '../../publish/user-data/merge-warnings.ts';
 import { providerIdWarnings } from '../../publish/user-data/provider-id.ts';
 import { PROVIDERS } from '../../publish/user-data/providers.ts';
 import type { UserData } from '../../publish/user-data/user-data.ts';
 import { checkGroupTemplates } from '../../publish/user-data/worker-group.ts';
+import { findHiddenName, SNI_ADVICE, SNI_FLAG } from '../../render/check/sni.ts';
 import { serverIn } from '../../render/credentials/kubeconfig.ts';
-import { apiPlace, hasApi } from '../../render/view/common.ts';
-import { type Diagnostic, warning } from '../../util/errors.ts';
+import { argValue } from '../../render/manifests/flag-use.ts';
+import { advertiseAddress, apiPlace, hasApi } from '../../render/view/common.ts';
+import { asErrorIfNew, BootstrapError, type Diagnostic, warning } from '../../util/errors.ts';
 import { olderFiles } from './earlier-files.ts';
 import type { UserDataRequest } from './request.ts';
 
-const NO_PACKAGES = warning(
-  '--require packages: the cluster file has no spec.packages',
-  'add it; otherwise the image must have containerd and the kubelet',
+const NO_PACKAGES = asErrorIfNew(
+  warning(
+    '--require packages: the cluster file has no spec.packages',
+    'add it, or remove the option if the image has containerd and the kubelet',
+  ),
 );
 
-/** All warnings of a run, including those about the cluster file. */
+/**
+ * All warnings of a run, including those about the cluster file.
+ * @throws BootstrapError if the machines of a new cluster cannot work. Those of an existing one must stay replaceable
+ */
 export function userDataWarnings(
   source: RenderedCluster,
   request: UserDataRequest,
@@ -36,9 +46,8 @@ export function userDataWarnings(
   const { cluster } = loaded;
   const { settings, group } = request;
   const warnings = [
-    ...loaded.warnings,
-    ...rendered.warnings,
     ...unsupportedSettings(cluster, settings.format, settings.provider),
+    ...untrustedCertificates(source),
   ];
 
   if (group) warnings.push(...checkGroupTemplates(cluster, loaded.context, group), ...unsetLabels(cluster, group));
@@ -51,7 +60,25 @@ export function userDataWarnings(
 
   const images = PROVIDERS[settings.provider].unfitImages;
   if (images && images.distribution === settings.distribution) warnings.push(warning(images.problem, images.fix));
-  return warnings;
+
+  const errors = mayHaveMachines(space) ? [] : warnings.filter(({ isErrorIfNew }) => isErrorIfNew);
+  if (!errors.length) return [...loaded.warnings, ...rendered.warnings, ...warnings];
+  throw new BootstrapError('cluster-file', 'machines with this user-data would not work', {
+    diagnostics: errors.map((each) => ({ ...each, severity: 'error' })),
+  });
+}
+
+/** `apply` rejects these too; see `servedCertificate`. */
+function untrustedCertificates({ loaded: { cluster }, rendered }: RenderedCluster): readonly Diagnostic[] {
+  const node = cluster.controlPlaneNodes.find(({ apiServer }) => argValue(apiServer.extraArgs, SNI_FLAG));
+  const fileSet = rendered.fileSets.find((each) => each.node === node?.name);
+  if (!node || !fileSet) return [];
+
+  return readSettings(readerOf(fileSet)).untrustedSni.flatMap((sni) => {
+    const name = findHiddenName(sni, [cluster.endpoint?.host ?? [], advertiseAddress(node)].flat());
+    const message = `--${SNI_FLAG}: the cluster's own clients would reject ${sni.path} for ${name}`;
+    return name ? asErrorIfNew(warning(message, SNI_ADVICE)) : [];
+  });
 }
 
 /** What the user's own file or the machine's image would do to the nodes. */
@@ -71,6 +98,7 @@ function bootWarnings(
     ...ownWarnings(own),
     ...firewallWarnings(cluster, nodes, lines),
     ...containerdWarnings(cluster, lines, installsPackages),
+    ...conflictsWithCluster(cluster, own),
   ];
 }
 

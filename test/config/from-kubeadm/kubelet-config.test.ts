@@ -61,6 +61,7 @@ describe('a KubeletConfiguration', () => {
       clusterDNS: ['169.254.20.10'],
       authentication: { anonymous: { enabled: true } },
       evictionHard: { 'memory.available': '100Mi' },
+      mergeDefaultEvictionSettings: false,
       shutdownGracePeriod: '30s',
     });
     expect(left).toEqual([]);

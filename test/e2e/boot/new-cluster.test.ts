@@ -262,7 +262,7 @@ test('a cluster from user-data uploads its snapshots and its directory, without 
   expect(await s3('?list-type=2')).toMatch(/directories\/directory-(created\w+)-.*snapshots\/cp1-\1-/s);
   await inHost('cp1', 'systemctl start ssh');
   must(await bootstrap('recover', '--from', FOLDER, '--dry-run'));
-  expect((await bootstrap('status')).stdout).not.toContain('cluster directory');
+  expect((await bootstrap('status')).stdout).toContain('No problems found');
 });
 
 test.each([

@@ -121,7 +121,7 @@ describe('the zx script, without sshd,', { timeout: 40 * 60_000 }, () => {
   });
 
   test('rolls back a node whose member cannot reach its peers', async () => {
-    await change({ 'snapshot-count': value, 'peer-cert-allowed-cn': 'nobody' });
+    await change({ 'snapshot-count': value, 'peer-cert-allowed-hostname': 'nobody' });
     const failed = await measure('D3: script', () => script(`${zx()} --timeout 60s files ${ALL}`));
     expect(failed).toMatchObject({ status: 1, output: expect.stringContaining('was rolled back') });
     expect((await onAll('pgrep -ax etcd')).join()).not.toContain('nobody');
@@ -132,7 +132,7 @@ describe('the zx script, without sshd,', { timeout: 40 * 60_000 }, () => {
   });
 
   test('rolls back a member whose kubelet has restarted, and cannot reach its API server', async () => {
-    await change({ 'snapshot-count': value, 'peer-cert-allowed-cn': 'nobody' });
+    await change({ 'snapshot-count': value, 'peer-cert-allowed-hostname': 'nobody' });
     const delivery = script(`${zx()} --timeout 60s files ${ALL}`);
     const restartKubelet = 'if pgrep -ax etcd | grep -q nobody; then systemctl restart kubelet; echo done; fi';
     await until('a member has the flag', async () => (await onAll(restartKubelet)).join('') || undefined, 120);
@@ -172,7 +172,7 @@ printf '%s\\n' "$input" | ${RIG_SCRIPTS}/rig exec "$@"`;
   });
 
   test('leaves a node that rolls itself back if it is killed', async () => {
-    await change({ 'snapshot-count': value, 'peer-cert-allowed-cn': 'nobody' });
+    await change({ 'snapshot-count': value, 'peer-cert-allowed-hostname': 'nobody' });
     expect((await script(`${killing('await_health', 1, 2)} --timeout 10s files ${ALL}`)).status).not.toBe(0);
     const hasFlag = async () => (await onAll('cat /etc/kubernetes/manifests/etcd.yaml || :')).join().includes('nobody');
     expect(await hasFlag()).toBe(true);

@@ -409,7 +409,7 @@ metadata:
 ---
 apiVersion: v1
 data:
-  kubelet: "apiVersion: kubelet.config.k8s.io/v1beta1\nauthentication:\n  anonymous:\n    enabled: false\n  webhook:\n    enabled: true\n  x509:\n    clientCAFile: /etc/kubernetes/pki/ca.crt\nauthorization:\n  mode: Webhook\ncgroupDriver: systemd\nclusterDNS:\n- \"10.96.0.10\"\nclusterDomain: cluster.local\nevictionHard:\n  memory.available: \"5%\"\nhealthzBindAddress: \"127.0.0.1\"\nhealthzPort: 10248\nkind: KubeletConfiguration\nmaxPods: 50\nrotateCertificates: true\nstaticPodPath: /etc/kubernetes/manifests\n"
+  kubelet: "apiVersion: kubelet.config.k8s.io/v1beta1\nauthentication:\n  anonymous:\n    enabled: false\n  webhook:\n    enabled: true\n  x509:\n    clientCAFile: /etc/kubernetes/pki/ca.crt\nauthorization:\n  mode: Webhook\ncgroupDriver: systemd\nclusterDNS:\n- \"10.96.0.10\"\nclusterDomain: cluster.local\nevictionHard:\n  imagefs.available: \"15%\"\n  imagefs.inodesFree: \"5%\"\n  memory.available: \"5%\"\n  nodefs.available: \"10%\"\n  nodefs.inodesFree: \"5%\"\nhealthzBindAddress: \"127.0.0.1\"\nhealthzPort: 10248\nkind: KubeletConfiguration\nmaxPods: 50\nrotateCertificates: true\nstaticPodPath: /etc/kubernetes/manifests\n"
 kind: ConfigMap
 metadata:
   name: kubelet-config
@@ -642,4 +642,4 @@ spec:
   updateStrategy:
     type: RollingUpdate
 ---
-# [{"node":"cp1","once":{"labels":{"node-role.kubernetes.io/control-plane":"","node.kubernetes.io/exclude-from-external-load-balancers":""},"taints":[]},"always":{"labels":{"zone":"a"},"taints":[{"key":"dedicated","value":"cp","effect":"NoExecute"}]}}]
+# [{"node":"cp1","once":{"labels":{"node-role.kubernetes.io/control-plane":"","node.kubernetes.io/exclude-from-external-load-balancers":""},"taints":[]},"always":{"labels":{"zone":"a"},"taints":[{"key":"dedicated","value":"cp","effect":"NoExecute"}]},"previous":{"labels":{},"taints":[{"key":"node-role.kubernetes.io/control-plane","effect":"NoSchedule"}]}}]

@@ -189,13 +189,13 @@ test('an IPv6 address before a port gets a warning, and its advice adds the brac
   expect(filled(form.replace('…', '{{word urlHost}}:80'))).toMatchObject({ text: '[fd00::11]:80', warnings: [] });
 });
 
-test('templates of earlier releases keep their result', () => {
+test('an indented block keeps its result, and an empty loop renders its `else`', () => {
   const indented = 'a:\n  {{#if values.off}}\n  b: 1\n  {{else if values.list}}\n  b: 2\n  {{/if}}\n';
   expect(templateFor('/a.yaml', indented)(VALUES).warnings).toEqual([expect.stringMatching(/^t\.hbs:6:1: .*shift/)]);
   expect(words('{{#if values.off}}\na\n{{else if values.list}}\nb\n  {{/if}}\nc\n')).toBe('b\n  c\n');
 
   const loop = '{{#each values.nothing}}\na\n{{else}}\nb\n{{/each}}\n';
-  expect(templateFor('/a', loop)(VALUES)).toMatchObject({ text: '', warnings: [expect.stringContaining('as |item|')] });
+  expect(templateFor('/a', loop)(VALUES)).toMatchObject({ text: 'b\n', warnings: [] });
   expect(templateFor('/a', loop.replace('}}', ' as |item|}}'))(VALUES)).toMatchObject({ text: 'b\n', warnings: [] });
 });
 

@@ -91,7 +91,7 @@ describe.runIf(HAS_TOOLS && needTool('rsync') && needTool('curl'))('the delivery
       `${ZX} --timeout 20s files`,
       /etcd: .*was rolled back/s,
       {
-        etcd: { local: { extraArgs: { 'peer-cert-allowed-cn': 'nobody' } } },
+        etcd: { local: { extraArgs: { 'peer-cert-allowed-hostname': 'nobody' } } },
       },
     ],
     [

@@ -200,6 +200,13 @@ describe.runIf(hasTools && hasBucketTools() && canMount())('a node with a bucket
     await backUp(world, 'a');
   });
 
+  test('tells a machine from user-data under which name to upload', async () => {
+    const world = given();
+    const record = await world.api().request('/api/v1/namespaces/kube-system/configmaps/bootstrap');
+    const annotations = { 'bootstrap/instance': world.node('cp1').read('/var/lib/bootstrap/instance')?.trim() };
+    expect(record.body).toMatchObject({ metadata: { annotations } });
+  });
+
   test('finishes an upgrade only with a snapshot', async () => {
     const world = given();
     said(world, `upgrade --to ${NEXT} --yes`, 0);

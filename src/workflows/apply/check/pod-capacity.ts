@@ -8,6 +8,7 @@ import {
   isMirrorPod,
   isTerminating,
   namespaceOf,
+  PATHS,
   type Pod,
 } from '../../../kubernetes/api/objects.ts';
 import {
@@ -18,6 +19,7 @@ import {
 } from '../../../kubernetes/kubelet/admission.ts';
 import {
   findShortages,
+  listCrossedThresholds,
   listFittingPods,
   type Resource,
   type Shortage,
@@ -32,7 +34,12 @@ import { BootstrapError, unlessRejected } from '../../../util/errors.ts';
 import { listed } from '../../../util/text.ts';
 import type { NodeToUpdate, TaskInput } from '../input.ts';
 import type { Task } from '../task.ts';
-import { hasSettingsChange, listChangedKubeletFields, revertsKubeletEdit } from '../verify/test-plan.ts';
+import {
+  hasEvictionThresholdChange,
+  hasSettingsChange,
+  listChangedKubeletFields,
+  revertsKubeletEdit,
+} from '../verify/test-plan.ts';
 
 /** The KubeletConfiguration fields that determine how much of a node pods can use. */
 const CAPACITY_FIELDS =
@@ -53,16 +60,18 @@ function mayLoseCapacity(node: NodeToUpdate): boolean {
 }
 
 /**
- * Describes the pods that the update of a node would stop: for a shortage of resources, or for forbidden sysctls.
+ * Describes the pods that the update of a node would stop: for a shortage of resources, forbidden sysctls, or new eviction thresholds.
  * @throws ProbeError
  */
 async function readLosses(
   api: ApiClient,
-  { node: { name, fileSet }, plan, running }: NodeToUpdate,
+  update: NodeToUpdate,
   signal: AbortSignal,
-): Promise<Record<'shortages' | 'forbidden', readonly string[]>> {
+): Promise<Record<'shortages' | 'forbidden' | 'evictions', readonly string[]>> {
+  const { plan, running } = update;
+  const { name, fileSet } = update.node;
   const [nodeObject, pods] = await Promise.all([readNode(api, name, { signal }), listPodsOn(api, name, signal)]);
-  if (!nodeObject) return { shortages: [], forbidden: [] };
+  if (!nodeObject) return { shortages: [], forbidden: [], evictions: [] };
 
   const replaced = plan.pods.map(({ pod }) => nameOnNode(pod, name));
   const active = pods.filter((pod) => !isFinished(pod) && !isTerminating(pod));
@@ -84,7 +93,19 @@ async function readLosses(
       ? [`${name}: ${fullName(pod)} sets ${listed(sysctls)}, which would no longer be allowed`]
       : [];
   });
-  return { shortages: shortages.map((each) => describeShortage(name, each)), forbidden };
+  const evictions = await readEvictions(api, update, signal);
+  return { shortages: shortages.map((each) => describeShortage(name, each)), forbidden, evictions };
+}
+
+/** The new eviction thresholds that the node is already beyond. A kubelet that does not respond evicts nothing. */
+async function readEvictions(api: ApiClient, update: NodeToUpdate, signal: AbortSignal): Promise<readonly string[]> {
+  if (!hasEvictionThresholdChange(update)) return [];
+
+  const { node, running } = update;
+  const path = `${PATHS.nodes.named(node.name.toLowerCase())}/proxy/stats/summary`;
+  const { body } = await api.request('GET', path, { signal });
+  const signals = listCrossedThresholds(body, asSettings(running), asSettings(kubeletSetupIn(node.fileSet)));
+  return signals.map((each) => `${node.name}: ${each} is already below its new threshold, so pods would be evicted`);
 }
 
 function formatAmount(resource: Resource, thousandths: number): string {
@@ -109,11 +130,13 @@ function warnOfStricterTopology({ changing, surveyed }: TaskInput): readonly str
   return nodes.length ? [`${listed(nodes, 10)}: ${TOPOLOGY_HARM}`] : [];
 }
 
-function rejection(rows: readonly string[], overfullNode: string | undefined): BootstrapError {
+function rejection(rows: readonly string[], overfullNode: string | undefined, evicts: boolean): BootstrapError {
   const lines = [`the new settings would make the kubelet stop running pods, so ${nothingChanged()}:`, ...rows];
-  const advice = overfullNode
-    ? `leave more resources for pods, or move the pods first: \`bootstrap nodes drain ${overfullNode}\`, the same command with \`--node ${overfullNode}\`, then \`bootstrap nodes uncordon ${overfullNode}\``
-    : 'keep these sysctls in allowedUnsafeSysctls, or remove them from the pods first, in a separate change';
+  let advice = 'keep these sysctls in allowedUnsafeSysctls, or remove them from the pods first, in a separate change';
+  if (evicts)
+    advice = 'free space on these nodes, or lower the thresholds in spec.kubelet.config.evictionHard (0% for none)';
+  if (overfullNode)
+    advice = `leave more resources for pods, or move the pods first: \`bootstrap nodes drain ${overfullNode}\`, the same command with \`--node ${overfullNode}\`, then \`bootstrap nodes uncordon ${overfullNode}\``;
   const hint = `${advice}. --force stops them, regardless of disruption budgets`;
   return new BootstrapError('refused', lines.join('\n  '), { hint });
 }
@@ -137,18 +160,19 @@ export const rejectLossOfPods: Task = async (input) => {
   const unread = results.filter(({ losses }) => !losses).map(({ node }) => node);
   if (unread.length)
     warnings.push(`not checked: whether the pods on ${listed(unread)} still fit, because the API does not list them`);
-  const rows = results.flatMap(({ losses }) => (losses ? [...losses.shortages, ...losses.forbidden] : []));
+  const rows = results.flatMap(({ losses }) => Object.values(losses ?? {}).flat());
   if (!rows.length) return { warnings };
 
   const overfull = results.filter(({ losses }) => losses?.shortages.length).map(({ node }) => node);
   const rejecting = results.filter(({ losses }) => losses?.forbidden.length).map(({ node }) => node);
-  const losing = [...new Set([...overfull, ...rejecting])];
+  const evicting = results.filter(({ losses }) => losses?.evictions.length).map(({ node }) => node);
+  const losing = [...new Set([...overfull, ...rejecting, ...evicting])];
   const summary = [`pods stop on ${listed(losing)}${force ? '' : ', so this needs --force'}`];
   return {
     warnings,
     part: { label: 'stop', rows, summary, restarts: ['pods'], data: { stoppedPods: rows } },
     check: () => {
-      if (!force) throw rejection(rows, overfull[0]);
+      if (!force) throw rejection(rows, overfull[0], evicting.length > 0);
     },
     run: async ({ change }) => {
       for (const node of overfull) change.overfullNodes.add(node);

@@ -55,7 +55,7 @@ const EVICTION_FIELDS = [
 ];
 const CHANGED_EVICTION_FLAG = /^[+-].*--(eviction|\w+-reserved)/m;
 
-const hasEvictionThresholdChange = (node: NodeToUpdate): boolean =>
+export const hasEvictionThresholdChange = (node: NodeToUpdate): boolean =>
   hasKubeletFieldChange(node, EVICTION_FIELDS) ||
   node.plan.changes.some(({ path, diff = '' }) => path === KUBELET_DROP_IN && CHANGED_EVICTION_FLAG.test(diff));
 

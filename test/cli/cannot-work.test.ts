@@ -1,0 +1,140 @@
+import { existsSync, rmSync } from 'node:fs';
+import { join } from 'node:path';
+import { describe, expect, test } from 'vitest';
+import { editedCluster } from '../support/edited-cluster.ts';
+
+const dropIn = (name: string, content: string) => ({
+  kubelet: { extraArgs: { 'config-dir': '/etc/kubernetes/kubelet.d' } },
+  files: [{ path: `/etc/kubernetes/kubelet.d/${name}`, content }],
+});
+const HEAD = 'apiVersion: kubelet.config.k8s.io/v1beta1\nkind: KubeletConfiguration\n';
+const pinned = (version: string) => {
+  const patch = [
+    { op: 'replace', path: '/spec/containers/0/image', value: `registry.k8s.io/kube-apiserver:${version}` },
+  ];
+  return { patches: [{ target: 'kube-apiserver', type: 'json', patch }] };
+};
+const agent = { hostNetwork: true, hostUsers: false, containers: [{ name: 'a', image: 'registry.example.com/a:1' }] };
+const AGENT = {
+  staticPods: [{ manifest: { apiVersion: 'v1', kind: 'Pod', metadata: { name: 'agent' }, spec: agent } }],
+};
+const allowedNames = (names: string) => ({ etcd: { local: { extraArgs: { 'peer-cert-allowed-cn': names } } } });
+const DOMAIN = { kubelet: { config: { clusterDomain: 'other.local' } } };
+
+describe('a setting that cannot work', () => {
+  test.each([
+    ['turns off', { controllerManager: { extraArgs: { controllers: '-ttl' } } }],
+    ['range for only 2 nodes', { networking: { plugin: 'flannel', podSubnet: '10.244.0.0/23' } }],
+    ['is in the service subnet', { networking: { serviceSubnet: '192.0.2.0/24' } }],
+    ['CoreDNS serves the domain', DOMAIN],
+    ['the kubelet does not start with', dropIn('10.conf', 'maxPods: 200\n')],
+    ['the kubelet skips', dropIn('10.yaml', HEAD)],
+    ['10.conf: maxPods', dropIn('10.conf', `${HEAD}maxPods: many\n`)],
+    ['hostUsers: false together with hostNetwork', AGENT],
+    ['etcd gets no quorum', allowedNames('etcd-peer')],
+    ['keeps kube-apiserver on', pinned('v1.36.5')],
+  ])('is rejected in a new cluster: %s', async (message, spec) => {
+    expect(await editedCluster(spec).run(65, 'init')).toContain(message);
+  });
+
+  test.each([
+    dropIn('10.conf', `${HEAD}maxPods: 200\n`),
+    dropIn('README', 'for drop-ins'),
+    { ...AGENT, kubelet: { config: { featureGates: { UserNamespacesHostNetworkSupport: true } } } },
+    allowedNames('cp1,cp2,cp3'),
+    pinned('v1.36.7'),
+  ])('is not confused with %j', async (spec) => {
+    expect(await editedCluster(spec).run(0, 'init')).not.toContain('error');
+  });
+
+  test('is rejected as an edit, but stays allowed in a cluster of an earlier release that has it', async () => {
+    const { run, edit, read, write } = editedCluster();
+    await run(0, 'init');
+    edit(DOMAIN);
+    await run(65, 'render');
+
+    write('nodes/.rendered.json', read('nodes/.rendered.json').replace('wrong-settings:', 'open:'));
+    for (const command of ['render', 'render', 'certs renew', 'user-data'])
+      expect(await run(0, command)).toContain('CoreDNS serves the domain');
+    edit({ ...DOMAIN, ...pinned('v1.36.5') });
+    expect(await run(65, 'render')).toContain('keeps kube-apiserver on');
+  });
+
+  test('causes only a warning in a checkout without nodes/', async () => {
+    const { dir, run, edit } = editedCluster();
+    await run(0, 'init');
+    rmSync(join(dir, 'nodes'), { recursive: true });
+    edit(DOMAIN);
+    expect(await run(0, 'render')).toContain('CoreDNS serves the domain');
+  });
+});
+
+describe('user-data', () => {
+  const MIRRORS = `write_files: [{path: /etc/containerd/config.toml, content: '[plugins."io.containerd.grpc.v1.cri".registry.mirrors."docker.io"]'}]`;
+  const HOSTS = 'manage_etc_hosts: true\nruncmd: [echo 192.0.2.10 api.example.com >>/etc/hosts]';
+  const REGISTRIES = { registries: { 'quay.io': { mirrors: ['https://cache.example.com'] } } };
+
+  test.each([
+    [
+      'moves an address',
+      { controlPlaneEndpoint: '192.0.2.10', loadBalancer: { type: 'kube-vip' } },
+      '--provider gcp',
+      '',
+    ],
+    ['has no spec.packages', {}, '--require packages', ''],
+    ['rewrites /etc/hosts', {}, '', HOSTS],
+    ['loads no CRI plugin', REGISTRIES, '', MIRRORS],
+    ['firewalld would block', {}, '', 'packages: [firewalld]\nruncmd: [systemctl enable --now firewalld]'],
+    ['lacks scripts_per_boot', {}, '', 'cloud_final_modules: [scripts_user]'],
+  ])(
+    'is rejected for a new cluster, but can replace the machines of an existing one: %s',
+    async (message, spec, options, own) => {
+      const { dir, run, write } = editedCluster(spec);
+      write('own.yaml', `#cloud-config\n${own}\n`);
+      const command = `user-data --node cp1 ${options || `--merge ${join(dir, 'own.yaml')}`}`;
+      await run(0, 'init');
+      expect(await run(65, command)).toContain(message);
+      expect(existsSync(join(dir, 'user-data'))).toBe(false);
+
+      await run(0, 'user-data --node cp1');
+      expect(await run(0, command)).toContain(message);
+    },
+  );
+
+  test('is rejected for new etcd members, with advice that works if nothing has booted', async () => {
+    const { dir, run, edit } = editedCluster({ nodes: [{ name: 'cp1', addresses: ['192.0.2.11'] }] });
+    await run(0, 'init');
+    await run(0, 'user-data');
+    edit({});
+    await run(76, 'user-data');
+    const [, file = ''] =
+      /does not exist yet.* delete \S*(nodes\/\S+)/.exec(await run(76, 'user-data --node cp2')) ?? [];
+    rmSync(join(dir, file));
+    await run(0, 'user-data');
+  });
+});
+
+describe('a rotation of the service-account key', () => {
+  const ROTATE = 'certs rotate-sa-key --next-phase --yes';
+
+  test('begins only with a pause if an outside issuer publishes the keys', async () => {
+    const { run } = editedCluster({
+      apiServer: { extraArgs: { 'service-account-issuer': 'https://idp.example.com/prod' } },
+    });
+    await run(0, 'init');
+    expect(await run(76, 'certs rotate-sa-key')).toMatch(/idp.example.com.*--pause-before sign/);
+    await run(0, 'certs rotate-sa-key --pause-before sign');
+  });
+
+  test('is rejected with an external signer', async () => {
+    const extraArgs = {
+      'service-account-signing-endpoint': '/run/jwt/jwt.sock',
+      'service-account-key-file': null,
+      'service-account-signing-key-file': null,
+    };
+    const extraVolumes = [{ name: 'jwt', hostPath: '/run/jwt', mountPath: '/run/jwt', pathType: 'DirectoryOrCreate' }];
+    const { run } = editedCluster({ apiServer: { extraArgs, extraVolumes } });
+    await run(0, 'init');
+    expect(await run(76, ROTATE)).toContain('the signer at /run/jwt/jwt.sock');
+  });
+});
