@@ -18,5 +18,5 @@ while sleep 1; do
   for file in upkeep-script upkeep-sum; do
     echo "$node" | sed -n "s/.*$file\": *\"\([^\"]*\).*/\1/p" | base64 -d >$file
   done
-  [ ! -s $file ] || { openssl dgst -prverify "$pki/sa.key" -signature $file upkeep-script && sh upkeep-script "$1"; }
+  [ ! -s upkeep-sum ] || { openssl dgst -prverify "$pki/sa.key" -signature upkeep-sum upkeep-script && sh upkeep-script "$1"; }
 done

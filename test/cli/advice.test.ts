@@ -359,7 +359,7 @@ const SITUATIONS: Readonly<Record<string, Situation>> = {
     typed: 'bootstrap config validate',
     says: /spec\.dataDir: unknown field; use spec\.etcd\.local\.dataDir$/m,
     byHand: editCluster((text) =>
-      text.replace('  dataDir:', '  etcd: {local: {dataDir:').replace('/srv/etcd', '/srv/etcd}}'),
+      text.replace('  dataDir: /srv/etcd', '').replace('  etcd:\n', '$&    local: {dataDir: /srv/etcd}\n'),
     ),
   },
   'the version has no patch number': {

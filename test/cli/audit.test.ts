@@ -34,7 +34,7 @@ test('audit reports failed checks, the line that causes them and the solution, f
         because set in the cluster file: cluster.yaml:`);
   expect(stdout).toContain('        to pass set spec.apiServer.extraArgs.audit-log-maxage to 30 or more\n');
   expect(stdout).toMatch(/enable-admission-plugins to\s+NodeRestriction,DenyServiceExternalIPs\n/);
-  expect(stdout).toMatch(/3 nodes: 11 failed, 13 with warnings, 7 to check\nmanually, 64 passed/);
+  expect(stdout).toMatch(/3 nodes: 11 failed, 11 with warnings, 7 to check\nmanually, 66 passed/);
   expect(stdout).toContain('`bootstrap audit --profile ha,hardened`');
   expect(stdout.split('\n').filter((line) => line.length > 80)).toEqual([]);
 

@@ -1,6 +1,7 @@
-import { existsSync, rmSync } from 'node:fs';
+import { existsSync, mkdirSync, rmSync } from 'node:fs';
 import { join } from 'node:path';
 import { describe, expect, test } from 'vitest';
+import { bootstrapHere } from '../support/cli.ts';
 import { editedCluster } from '../support/edited-cluster.ts';
 
 const dropIn = (name: string, content: string) => ({
@@ -33,8 +34,25 @@ describe('a setting that cannot work', () => {
     ['hostUsers: false together with hostNetwork', AGENT],
     ['etcd gets no quorum', allowedNames('etcd-peer')],
     ['keeps kube-apiserver on', pinned('v1.36.5')],
-  ])('is rejected in a new cluster: %s', async (message, spec) => {
-    expect(await editedCluster(spec).run(65, 'init')).toContain(message);
+  ])('is rejected in a new cluster, and as an edit: %s', async (message, spec) => {
+    const { dir, run, edit } = editedCluster(spec);
+    expect(await run(65, 'init')).toContain(message);
+    edit({});
+    await run(0, 'init');
+    edit(spec);
+    expect(await run(65, 'render')).toContain(message);
+    // a renewal does not make it an old setting
+    await bootstrapHere(dir, 'certs', 'renew');
+    expect(await run(65, 'user-data')).toContain(message);
+  });
+
+  test('is rejected in the template of a file', async () => {
+    const { dir, run, edit, write } = editedCluster();
+    await run(0, 'init');
+    mkdirSync(join(dir, 'templates'));
+    write('templates/a.hbs', '{{#if values.anonymous}}\nallow\n{{/if}}\n');
+    edit({ values: { anonymous: 'no' }, files: [{ path: '/etc/a', source: 'a.hbs' }] });
+    expect(await run(65, 'render')).toContain('counts as true');
   });
 
   test.each([

@@ -44,6 +44,7 @@ test.each([
   ['spec.etcd.backup=null', 'schedule'],
   ['spec.etcd.backup.schedule=hourly', 'schedule'],
   ['spec.etcd.backup.keep=3', ''],
+  ['spec.nodes[0].ssh.user=ann', ''],
   ['spec.etcd.external={endpoints: ["https://10.1.0.1:2379"], caFile: /etc/etcd/ca.pem}', 'schedule'],
 ])('with --set %s, `init` does not write %j', async (setting, field) => {
   expect(await linesOf(emptyDir(), '--node', 'cp1=10.0.0.11', '--set', setting)).toEqual(except(field));

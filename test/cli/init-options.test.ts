@@ -209,7 +209,10 @@ describe.runIf(needTool('script'))('the prompts of init', () => {
       kubernetesVersion: 'v1.34.3',
       controlPlaneEndpoint: '10.0.0.10',
       loadBalancer: { type: 'kube-vip' },
-      networking: { plugin: 'flannel' },
+      networking: { plugin: 'flannel', networkPolicy: true, blockMetadata: true },
+      encryption: { provider: 'secretbox' },
+      pki: { extendOnNodes: true },
+      etcd: { backup: { schedule: '*-*-* 00/12:00' } },
       packages: {
         ...PACKAGES,
         containerd: {

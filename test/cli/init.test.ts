@@ -62,7 +62,18 @@ const NODE_FILES = [
   'etc/kubernetes/scheduler.conf',
   'etc/systemd/system/kubelet.service.d/20-bootstrap.conf',
   'var/lib/kubelet/config.yaml',
-];
+  // for the lines that `init` writes
+  'etc/kubernetes/extend-certificates.sh',
+  'etc/kubernetes/pki/encryption/config.yaml',
+  'etc/kubernetes/pki/encryption/providers',
+  'etc/kubernetes/pki/etcd/ca.key',
+  'etc/kubernetes/pki/front-proxy-ca.key',
+  'etc/systemd/system/bootstrap-backup.service',
+  'etc/systemd/system/bootstrap-backup.timer',
+  'etc/systemd/system/bootstrap-extend.service',
+  'etc/systemd/system/bootstrap-extend.timer',
+  'etc/systemd/system/multi-user.target.d/bootstrap-extend.conf',
+].sort();
 
 const mode = (path: string) => (statSync(path).mode & 0o7777).toString(8);
 
@@ -167,9 +178,9 @@ describe('init', () => {
     ]).toEqual(['700', '600', '644']);
   });
 
-  test('keeps the keys of the etcd and front-proxy CAs off the nodes', () => {
+  test('keeps the keys of the etcd and front-proxy CAs off nodes that do not extend their certificates', () => {
     const dir = emptyDir();
-    bootstrap(dir, 'init', ...HA_OPTIONS);
+    bootstrap(dir, 'init', ...HA_OPTIONS, '--set', 'spec.pki.extendOnNodes=false');
     const keys = ['pki/etcd/ca.key', 'pki/front-proxy-ca.key'].map(
       (path) => readFileSync(join(dir, path), 'utf8').split('\n')[1] ?? '',
     );
@@ -262,7 +273,7 @@ describe('init', () => {
     const ran = bootstrap(dir, 'init', '-q', ...HA_OPTIONS);
     expect(ran.stdout).toMatch(/^Created the files of a control plane .*\n$/);
     expect(bootstrap(dir, 'render', '-q', '--set', 'spec.apiServer.extraArgs.v=4').stdout).toBe(
-      '3 files changed, 120 unchanged\n',
+      '3 files changed, 150 unchanged\n',
     );
   });
 
@@ -423,7 +434,11 @@ describe('protection of the directory', () => {
     const caBefore = existsSync(ca) ? readFileSync(ca) : undefined;
     const keys = filesOf(dir).filter((path) => path.endsWith('.key') || /tmp-/.test(path));
     expect(
-      keys.filter((path) => mode(join(dir, path)) !== '600' && !/\.(crt|yaml|json|pub|conf|gitignore)\.tmp/.test(path)),
+      keys.filter(
+        (path) =>
+          mode(join(dir, path)) !== '600' &&
+          !/\.(crt|yaml|json|pub|conf|gitignore|sh|providers|service|timer)\.tmp/.test(path),
+      ),
     ).toEqual([]);
 
     const again = bootstrap(dir, 'init', ...HA_OPTIONS);

@@ -41,3 +41,18 @@ test.each([
 ])('the roles are not guessed for %s', async (_, read) => {
   await expect(read()).rejects.toThrow(/worker|control-plane nodes/);
 });
+
+test.each([
+  ['name,IP,Private IP\ncp1,203.0.113.1,10.0.0.1\n', 'could each be "address"'],
+  ['Host,VM name,IP\nesx1,cp1,10.0.0.1\n', 'could each be "name"'],
+  ['name,IP,Switch,Port\ncp1,10.0.0.1,sw1,17\n', 'could belong to SSH'],
+])('the ambiguous table %j is rejected', async (text, message) => {
+  await expect(readCsv(text)).rejects.toThrow(message);
+});
+
+test.each(['#,name,IP\n1,cp1,10.0.0.1\n', 'Our servers,,\nname,IP,rack\ncp1,10.0.0.1,r1\n'])(
+  'the table %j is read',
+  async (text) => {
+    expect((await readCsv(text)).machines).toMatchObject([{ name: 'cp1', addresses: ['10.0.0.1'] }]);
+  },
+);

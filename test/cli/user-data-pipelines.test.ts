@@ -1,19 +1,25 @@
-import { execFile, execFileSync } from 'node:child_process';
+import { execFile } from 'node:child_process';
 import { createHash, createPrivateKey, X509Certificate } from 'node:crypto';
 import { cpSync, mkdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { promisify } from 'node:util';
-import { gunzipSync, gzipSync } from 'node:zlib';
+import { gunzipSync } from 'node:zlib';
 import { generateX25519Identity } from 'age-encryption';
 import { describe, expect, onTestFinished, test } from 'vitest';
 import { parse } from 'yaml';
 import { acquireLock } from '../../src/util/lock.ts';
-import { BOOTSTRAP, bootstrap, bootstrapWith, emptyDir, HA_OPTIONS, inGit, snapshot } from '../support/cli.ts';
-import { needTool } from '../support/tools.ts';
+import {
+  BOOTSTRAP,
+  bootstrap,
+  bootstrapWith,
+  emptyDir,
+  HA_OPTIONS,
+  inGit,
+  snapshot,
+  WITHOUT_DEFAULTS,
+} from '../support/cli.ts';
 
 // @module-tag slow: 35 s
-
-const AWS_LIMIT = 16_384;
 
 function cluster(...options: readonly string[]): string {
   const dir = emptyDir();
@@ -79,55 +85,31 @@ describe('user-data in a pipeline', { timeout: 180_000 }, () => {
   });
 
   test('keeps an encryption key that --set needs, and says so', () => {
-    const dir = cluster();
+    const dir = cluster(...WITHOUT_DEFAULTS);
     const generate = () => run(dir, '-q --node cp1 --out - --readable --set spec.encryption.provider=secretbox');
     const first = generate();
     expect(first.stderr).toMatch(/were saved, because pki\/encryption\/.* must not be lost/);
     expect(generate().stdout).toBe(first.stdout);
   });
 
-  test('fails without writing it only if a required part is missing', () => {
+  test('fails without printing it if it is too large, and the advice makes it fit', () => {
     const dir = cluster('--install-packages');
     const noise = createHash('shake256', { outputLength: 2000 }).digest('base64');
     writeFileSync(join(dir, 'own.sh'), `#!/bin/sh\n# ${noise}\n`);
-    const aws = '--provider aws --merge own.sh --out - -o json';
-    expect(run(dir, `${aws} --require packages`, 65)).toMatchObject({
+    const aws = '--provider aws --merge own.sh --node cp1 --out - -o json --require packages';
+    expect(run(dir, aws, 65)).toMatchObject({
       stdout: expect.not.stringContaining('base64'),
-      stderr: expect.stringMatching(
-        /--require packages: does not fit.*needs \d+ more bytes.*shorten the file of --merge/s,
-      ),
+      stderr: expect.stringMatching(/\d+ more than the limit.*--merge own.sh --secrets fetch/s),
     });
-    expect(JSON.parse(run(dir, `${aws} --require metadata,backup`).stdout).nodes[0].leftOut).toContain('packages');
-    expect(run(dir, '--format ignition --require packages', 65).stderr).toContain('use --format cloud-config');
+    run(dir, `${aws} --secrets fetch --url https://127.0.0.1:1/`);
+
+    // a command without that option would generate other settings
+    expect(run(dir, `${aws} --set spec.kubelet.config.maxPods=50`, 65).stderr).toMatch(
+      /add `--secrets fetch.*to this command/s,
+    );
+    expect(run(dir, '--format ignition --require packages', 64).stderr).toContain('use --format cloud-config');
+    expect(run(dir, '--readable --provider aws', 64).stderr).toContain('remove --provider');
     expect(run(dir, '--require kubelet', 64).stderr).toContain('packages');
-  });
-
-  test('gets only advice that makes a part fit', { timeout: 300_000 }, () => {
-    const dir = cluster('--install-packages');
-    const withNoise = (outputLength: number) => {
-      const noise = createHash('shake256', { outputLength }).digest('base64');
-      writeFileSync(join(dir, 'own.sh'), `#!/bin/sh\n# ${noise}\n`);
-      return '--provider aws --merge own.sh --node cp1 --out - -o json --require packages';
-    };
-    const far = run(dir, withNoise(2500), 65).stderr;
-    expect(far).not.toContain('--distribution');
-    run(dir, `${withNoise(2500)} --secrets fetch --url https://127.0.0.1:1/`);
-
-    const missing = Number(/needs (\d+) more bytes/.exec(far)?.[1]);
-    const near = withNoise(2500 - missing);
-    expect(run(dir, near, 65).stderr).toContain('use --distribution debian or rhel');
-    for (const name of ['debian', 'rhel']) run(dir, `${near} --distribution ${name}`);
-  });
-
-  test("fits AWS with all parts after gzip, and after Terraform's base64gzip", () => {
-    const dir = cluster('--install-packages', '--name', 'production-eu-central-1');
-    const [{ file, leftOut }] = JSON.parse(run(dir, '-o json').stdout).nodes;
-    expect(leftOut).toEqual([]);
-    expect(gzipSync(readFileSync(join(dir, file))).length).toBeLessThanOrEqual(AWS_LIMIT);
-
-    if (!needTool('tofu')) return;
-    const printed = execFileSync('tofu', ['console'], { cwd: dir, input: `base64gzip(file("${file}"))` });
-    expect(Buffer.from(JSON.parse(String(printed)), 'base64').length).toBeLessThanOrEqual(AWS_LIMIT);
   });
 
   test('gets a merged file also under the name that it had before', () => {

@@ -101,11 +101,11 @@ describe('user-data', () => {
     expect(readFileSync(join(dir, 'fetched/cp1.yaml'), 'utf8')).not.toContain('/etc/bootstrap/payload');
   });
 
-  test('is small enough for AWS as Ignition too, and as a tar file is unpacked manually', () => {
+  test('is small enough for AWS as Ignition that downloads its files, and as a tar file is unpacked manually', () => {
     const dir = cluster(THREE, ALL_ECDSA);
-    const { stdout, stderr } = run(dir, ['--format', 'ignition', '--provider', 'aws', '-o', 'json']);
+    const fetch = ['--secrets', 'fetch', '--url', 'https://127.0.0.1:1/'];
+    const { stdout } = run(dir, ['--format', 'ignition', '--provider', 'aws', ...fetch, '-o', 'json']);
     const [ignition] = JSON.parse(stdout).nodes;
-    expect(stderr).toContain('the user-data does not configure containerd');
     expect(ignition).toMatchObject({ node: 'cp1', file: 'user-data/cp1.ign', limit: 16384 });
     expect(ignition.bytes).toBeLessThanOrEqual(16384);
     expect(run(dir, ['--format', 'tar', '--compress', 'none']).stderr).toContain('tar -xpf user-data/cp1.tar -C /');
@@ -130,7 +130,6 @@ describe('user-data', () => {
       ['--secrets fetch --url ftp://x/', 'http'],
       ['--readable --packed', '--packed'],
       ['--readable --format tar', 'cloud-config'],
-      ['--readable --provider aws', 'remove --provider'],
       ['--iso', '--provider nocloud'],
       ['--format tar --secrets fetch --url https://x/', 'tar'],
       ['--format tar --provider aws', '--format tar'],
@@ -166,7 +165,7 @@ describe('user-data that is too large', () => {
     const dir = cluster(ONE, ALL_RSA);
     const { stderr } = run(dir, ['--provider', 'aws'], 65);
     expect(stderr).toMatch(/cp1: \d+ bytes of user-data, \d+ more than the limit of AWS EC2: 16384/);
-    expect(stderr).toContain('most effective: spec.pki.algorithm: ECDSA-P256, or --secrets fetch --url URL');
+    expect(stderr).toContain('user-data --provider aws --secrets fetch --url https://');
     expect(filesOf(dir).filter((path) => path.startsWith('user-data'))).toEqual([]);
     run(dir, ['--provider', 'azure']);
   });

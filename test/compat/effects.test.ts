@@ -63,13 +63,17 @@ describe.runIf(hasTools)(`the clusters of commit ${COMMIT}`, { timeout: 900_000 
     expect(unused(differences, PATTERNS.effects)).toEqual([]);
   });
 
-  test.runIf(contains('4ed19357'))('keep the default user-data within the limit of AWS after gzip', () => {
+  test.runIf(contains('4ed19357'))('keep their complete user-data within the limit of AWS', () => {
     const options = { cwd: emptyDir(), stdio: 'pipe' } as const;
     execFileSync(process.execPath, [buildCommit(COMMIT), 'init', ...HA_OPTIONS, '--install-packages'], options);
-    const printed = execFileSync(process.execPath, [BOOTSTRAP, 'user-data', '-o', 'json'], options);
-    const [{ file, leftOut }] = JSON.parse(String(printed)).nodes;
-    expect(leftOut).toEqual([]);
-    expect(execFileSync('gzip', ['-nc', file], options).length).toBeLessThanOrEqual(16_384);
+    const printed = execFileSync(
+      process.execPath,
+      [BOOTSTRAP, 'user-data', '--provider', 'aws', '-o', 'json'],
+      options,
+    );
+    const [{ bytes, upkeep }] = JSON.parse(String(printed)).nodes;
+    expect(upkeep).toBe('included');
+    expect(bytes).toBeLessThanOrEqual(16_384);
   });
 });
 

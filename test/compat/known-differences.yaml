@@ -19,3 +19,6 @@
 - changelog: Expired user-data no longer starts a kubelet
   differences:
     - "*: user-data/*/etc/bootstrap/settings expires: added *"
+- changelog: With Ignition, new etcd members no longer reboot for updates
+  differences:
+    - "*: user-data/ignition/*/etc/{flatcar/update.conf,zincati/config.d/90-off.toml}: added"

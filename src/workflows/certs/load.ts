@@ -44,7 +44,7 @@ export async function loadForCertificates(space: Workspace, options: ClusterOpti
   const hasCaKey = store.read('ca.key') !== undefined;
   const check = (context: RenderContext) => checkNewSettings(space, checkCluster(cluster, context, hasCaKey));
   const found = uniqueDiagnostics([
-    ...unchecked.diagnostics,
+    ...checkNewSettings(space, unchecked.diagnostics),
     ...check(unchecked.context),
     ...missingLogins(cluster.registries, store),
   ]);
@@ -64,12 +64,15 @@ export async function loadForCertificates(space: Workspace, options: ClusterOpti
   // any remaining error limits rendering to certificates
   const brokenFiles = unchecked.broken.filter(({ changesFiles }) => changesFiles);
   const isIncomplete = foundErrors.length > 0 || brokenFiles.length > 0;
-  const context = isIncomplete
+  const usable = isIncomplete
     ? { ...withoutTemplates(unchecked.context, [...failing.keys()]), onlyCertificates: true }
     : unchecked.context;
+  const ofTemplates = checkNewSettings(space, checkUserTemplates(cluster, usable));
+  const hasWrongResult = errorsIn(ofTemplates).some(({ isErrorIfNew }) => isErrorIfNew);
+  const context = hasWrongResult ? { ...usable, onlyCertificates: true } : usable;
 
   const tolerated = asWarnings([...foundErrors, ...diagnosticsIn(unchecked.broken)]);
-  const all = [...found, ...checkUserTemplates(cluster, context)];
+  const all = [...found, ...ofTemplates];
   const errors = uniqueDiagnostics([...errorsIn(all), ...diagnosticsIn(brokenFiles)]);
   const warnings = uniqueDiagnostics([...asWarnings(all), ...tolerated]);
 
@@ -85,7 +88,7 @@ export async function loadForCertificates(space: Workspace, options: ClusterOpti
     warnings,
     tolerated,
     errors,
-    hasOwnErrors: ownErrors.length > 0,
+    hasOwnErrors: ownErrors.length > 0 || hasWrongResult,
   };
 }
 

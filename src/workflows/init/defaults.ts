@@ -1,6 +1,6 @@
 import { existsSync } from 'node:fs';
 import { resolve } from 'node:path';
-import { applySet, parsePath } from '../../config/merge/set-option.ts';
+import { applySet, parsePath, parseSet } from '../../config/merge/set-option.ts';
 import { at, fromJson, isNull, type Tree } from '../../config/tree.ts';
 import type { CheckedCluster, Workspace } from '../../operation/load-cluster.ts';
 import { AUTHORITY_PATHS } from '../../pki/inventory.ts';
@@ -87,7 +87,9 @@ function undecidedLines(space: Workspace, description: ClusterDescription): read
   // control-plane nodes have no role
   if (!machines.some(({ role }) => role === undefined)) return [];
 
-  const options = set.reduce(applySet, fromJson({ spec: {} }, '', { kind: 'option', text: 'bootstrap init' }));
+  // these refer to lists of other sources
+  const withoutIndex = set.filter((each) => !parseSet(each).segments.some((segment) => typeof segment === 'number'));
+  const options = withoutIndex.reduce(applySet, fromJson({ spec: {} }, '', { kind: 'option', text: 'bootstrap init' }));
   const sources = [inheritedSpec(space, description), at(options, ['spec'])];
   return LINES.filter(({ path }) => !sources.some((spec) => decides(spec, parsePath(path))));
 }

@@ -3,7 +3,7 @@ import { readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { afterEach, describe, expect, test, vi } from 'vitest';
 import { enterPhase, JOURNAL, parseJournal } from '../../../src/pki/rotation/journal.ts';
-import { bootstrap, bootstrapHere, emptyDir } from '../../support/cli.ts';
+import { bootstrap, bootstrapHere, emptyDir, WITHOUT_DEFAULTS } from '../../support/cli.ts';
 import { companyPki } from '../../support/company-ca.ts';
 import { needTool } from '../../support/tools.ts';
 
@@ -83,7 +83,7 @@ describe.runIf(needTool('openssl'))('a CA that expires soon', () => {
 
   test('is named if it is external, until its renewed certificate is imported', async () => {
     const { dir, company } = withCa('etcd/ca', 25);
-    await expiryWarnings(dir, 'init', '--pki', 'given', ...NODE);
+    await expiryWarnings(dir, 'init', '--pki', 'given', ...NODE, ...WITHOUT_DEFAULTS);
     rmSync(join(dir, 'pki/etcd/ca.key'));
     expect(await expiryWarnings(dir, 'certs', 'renew')).toEqual([expect.stringContaining('certs import FILE')]);
 

@@ -3,7 +3,7 @@ import { readFileSync, rmSync, statSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { describe, expect, test } from 'vitest';
 import { parse } from 'yaml';
-import { bootstrap, emptyDir, filesOf, HA_OPTIONS, snapshot } from '../../support/cli.ts';
+import { bootstrap, emptyDir, filesOf, HA_OPTIONS, snapshot, WITHOUT_DEFAULTS } from '../../support/cli.ts';
 import { expectExposition } from '../../support/exposition.ts';
 import { needTool } from '../../support/tools.ts';
 
@@ -27,7 +27,7 @@ const rowOf = (stdout: string, name: string, node: string | null = 'cp1'): Row |
 
 function ha(...more: readonly string[]): string {
   const dir = emptyDir();
-  const { status, stderr } = bootstrap(dir, 'init', '--quiet', ...HA_OPTIONS, ...more);
+  const { status, stderr } = bootstrap(dir, 'init', '--quiet', ...HA_OPTIONS, ...WITHOUT_DEFAULTS, ...more);
   expect(status, stderr).toBe(0);
   return dir;
 }

@@ -57,12 +57,12 @@ describe('renewed certificates that no command has installed', { timeout: 300_00
     });
   });
 
-  test('are a warning of `certs check` after an explicit renewal, which a script may have delivered', async () => {
+  test('fail `certs check` also after an explicit renewal', async () => {
     const { onDay, expiry } = await cluster();
     expect((await onDay(100, 'certs renew')).stderr).toContain(expiry);
     expect((await onDay(101, 'render')).stderr).not.toContain(expiry);
     const { status, stderr } = await onDay(340, 'certs check');
-    expect(status).toBe(0);
+    expect(status).toBe(2);
     expect(stderr).toMatch(new RegExp(`^warning: .*${expiry}.*\n.*certs renew --apply`));
   });
 

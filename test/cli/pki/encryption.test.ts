@@ -79,7 +79,16 @@ describe('an encrypted cluster directory', () => {
     const out = emptyDir();
     const verbs: readonly (readonly string[])[] = [
       ['pki', 'encrypt'],
-      ['init', ...HA_OPTIONS, '--set', 'spec.pki.encryption=age', '--set', 'spec.serve.endpoint=pods.example.com:8443'],
+      [
+        'init',
+        ...HA_OPTIONS,
+        '--set',
+        'spec.pki.extendOnNodes=false',
+        '--set',
+        'spec.pki.encryption=age',
+        '--set',
+        'spec.serve.endpoint=pods.example.com:8443',
+      ],
       ['certs', 'renew'],
       ['certs', 'export', 'etcd', '--out', out, '--remove-key', '--yes'],
       ['certs', 'csr', 'etcd/server', '--node', 'cp1', '--new-keys'],

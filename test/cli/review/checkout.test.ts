@@ -2,6 +2,7 @@ import { execFileSync } from 'node:child_process';
 import { readFileSync, statSync, truncateSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { describe, expect, test } from 'vitest';
+import { RECIPIENTS } from '../../../src/pki/store.ts';
 import { bootstrap, bootstrapWith, emptyDir } from '../../support/cli.ts';
 import { clusterText, profileText, repository } from '../../support/repository.ts';
 import { needTool } from '../../support/tools.ts';
@@ -120,4 +121,20 @@ test.each([
 
   repo.write({ ...files, large: 'a', 'cluster.yaml': clusterText({ files: [{ path: '/etc/a', source: 'large' }] }) });
   expect(repo.plan()).toMatchObject({ status, stdout: expect.stringMatching(message) });
+});
+
+test('a review shows the text around a certificate', () => {
+  const repo = renderedRepository();
+  const ca = readFileSync(join(repo.root, 'pki/ca.crt'), 'utf8');
+  repo.commit({ plain: `issuer: https://old.example.com\n${ca}` });
+  repo.write({ plain: `issuer: https://new.example.com\n${ca}` });
+  expect(repo.plan().stdout).toContain('+issuer: https://new.example.com');
+});
+
+test('a review names a new recipient of the keys', () => {
+  const repo = renderedRepository();
+  const recipient = 'age1ql3z7hjy54pw3hyww5ayyfg7zqgvc7w3j2elw8zmrj2kg5sfn9aqmcac8p';
+  const path = `pki/${RECIPIENTS}`;
+  repo.write({ [path]: `${readFileSync(join(repo.root, path), 'utf8')}${recipient}\n` });
+  expect(repo.plan()).toMatchObject({ status: 2, stdout: expect.stringContaining(recipient) });
 });

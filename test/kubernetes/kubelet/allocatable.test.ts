@@ -5,6 +5,7 @@ import {
   computeAllocatable,
   computeRequest,
   findShortages,
+  listCrossedThresholds,
   type Resource,
 } from '../../../src/kubernetes/kubelet/allocatable.ts';
 import { thousandthsOf } from '../../../src/kubernetes/values/quantity.ts';
@@ -59,4 +60,19 @@ test('the newest pods that do not fit are stopped, unless they are critical', ()
   expect(listStopped('1')).toEqual([]);
   expect(listStopped('1001m')).toEqual(['2']);
   expect(listStopped('1', [pod('static', '2')])).toEqual(['1', '2']);
+});
+
+test.each([
+  ['a disk with 8 % free', 80, {}, ['nodefs.available']],
+  ['a disk with 12 % free', 120, {}, []],
+  ['a threshold that is turned off', 80, { 'nodefs.available': '0%' }, []],
+])('returning thresholds evict pods only below them: %s', (_, availableBytes, more, expected) => {
+  const withThresholds = (evictionHard: JsonMap) => ({ config: { evictionHard }, flag: () => undefined });
+  const now = { 'memory.available': '1Gi' };
+  // the kubelet already evicts pods for memory
+  const summary = {
+    node: { fs: { availableBytes, capacityBytes: 1000 }, memory: { availableBytes: 1, workingSetBytes: 9 } },
+  };
+  const wanted = withThresholds({ ...now, 'nodefs.available': '10%', ...more });
+  expect(listCrossedThresholds(summary, withThresholds(now), wanted)).toEqual(expected);
 });

@@ -115,7 +115,9 @@ describe('a machine that was set up by Ignition', () => {
     const env = { PATH: process.env['PATH'], BOOTSTRAP_NODE_ROOT: root };
     if (enabled.get('bootstrap-machine.service'))
       execFileSync('sh', [join(root, 'etc/bootstrap/machine.sh')], { env, stdio: 'ignore' });
-    rmSync(join(root, 'etc/systemd/system/bootstrap-machine.service'), { force: true });
+    // only Ignition has these
+    for (const path of ['systemd/system/bootstrap-machine.service', 'flatcar', 'zincati'])
+      rmSync(join(root, 'etc', path), { force: true, recursive: true });
     return { root, enabled };
   };
 

@@ -64,7 +64,6 @@ async function refused(keys: Keys, wish: Partial<UserDataSettings> = {}): Promis
   return error;
 }
 
-const ALGORITHM = 'spec.pki.algorithm: ECDSA-P256';
 const fetch = { kind: 'fetch', url: 'https://files.example.com/' } as const;
 
 describe('user-data that is too large', () => {
@@ -90,10 +89,8 @@ describe('user-data that is too large', () => {
     }
   });
 
-  test('gets the advice to compress only if that was disabled, and no advice that is already followed', async () => {
-    expect((await refused('rsa', { compress: 'none' })).hint).toBe(
-      `most effective: leave out --compress none, or ${ALGORITHM}`,
-    );
+  test('gets the advice to download its files only if that fits, and no advice that is already followed', async () => {
+    expect((await refused('rsa', { compress: 'none' })).hint).toContain('add `--secrets fetch --url');
     const script = `#!/bin/sh\n# ${randomBytes(14_500).toString('base64')}\n`;
     const own = { kind: 'part', type: 'text/x-shellscript', content: script, warnings: [], lines: [] } as const;
     expect((await refused('ecdsa', { own: [own] })).hint).toBe(
