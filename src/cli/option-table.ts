@@ -44,7 +44,9 @@ export function commanderOptions(table: OptionTable): readonly Option[] {
     const { text, choices, list, group, conflicts = [], required = false, hidden = false } = details;
     const option = new Option(flags, text).default(details.default).conflicts([...conflicts]);
     if (choices) option.choices(choices);
-    if (list) option.argParser(list);
+    // each item of a list must be one of the choices too
+    const check = option.parseArg ?? ((item: string) => item);
+    if (list) option.argParser((value, all?: readonly string[]) => list(value, all).map((item) => check(item, item)));
     if (group) option.helpGroup(group);
     return option.makeOptionMandatory(required).hideHelp(hidden);
   });

@@ -384,7 +384,7 @@ const SITUATIONS: Readonly<Record<string, Situation>> = {
     byHand: (dir) => renameSync(join(dir, 'copy'), join(dir, 'pki/sa.key')),
   },
   'a profile was used for only one run': {
-    typed: 'bootstrap init --profile ha,small',
+    typed: 'bootstrap render --profile ha,small',
     says: /--profile applies to this run only; to keep it, add `profiles: \[ha, small\]` to spec/,
     byHand: (dir, said) => {
       const line = linesIn(said).at(-1) ?? '';

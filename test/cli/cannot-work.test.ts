@@ -99,7 +99,6 @@ describe('user-data', () => {
       '--provider gcp',
       '',
     ],
-    ['has no spec.packages', {}, '--require packages', ''],
     ['rewrites /etc/hosts', {}, '', HOSTS],
     ['loads no CRI plugin', REGISTRIES, '', MIRRORS],
     ['firewalld would block', {}, '', 'packages: [firewalld]\nruncmd: [systemctl enable --now firewalld]'],

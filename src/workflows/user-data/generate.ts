@@ -12,7 +12,7 @@ import { PKI } from '../../render/layout.ts';
 import { podUrl } from '../../render/view/kubelet.ts';
 import type { CreatedToken } from '../../rollout/token.ts';
 import { BootstrapError, type Diagnostic, warning } from '../../util/errors.ts';
-import { replacedFiles } from './earlier-files.ts';
+import { olderFiles, replacedFiles } from './earlier-files.ts';
 import type { GroupAccess } from './open-group.ts';
 import { warnOfPoolOverrides } from './pool-overrides.ts';
 import { limitToApi } from './pool-version.ts';
@@ -103,6 +103,7 @@ export async function generateUserData(
     review: dryRun ? reviewOf(source, isDue || needsSaving(source, rendering), group !== undefined) : undefined,
     warnings: [
       ...warnings,
+      ...(request.output === 'stdout' ? [] : olderFiles(made, request.folder, space)),
       ...ofVersion,
       ...newKeys,
       ...unsavedToken(source, group),

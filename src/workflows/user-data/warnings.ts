@@ -23,14 +23,11 @@ import { serverIn } from '../../render/credentials/kubeconfig.ts';
 import { argValue } from '../../render/manifests/flag-use.ts';
 import { advertiseAddress, apiPlace, hasApi } from '../../render/view/common.ts';
 import { asErrorIfNew, BootstrapError, type Diagnostic, warning } from '../../util/errors.ts';
-import { olderFiles } from './earlier-files.ts';
 import type { UserDataRequest } from './request.ts';
 
-const NO_PACKAGES = asErrorIfNew(
-  warning(
-    '--require packages: the cluster file has no spec.packages',
-    'add it, or remove the option if the image has containerd and the kubelet',
-  ),
+const NO_PACKAGES = warning(
+  '--require packages: the cluster file has no spec.packages',
+  'add it; otherwise the image must have containerd and the kubelet',
 );
 
 /**
@@ -53,7 +50,6 @@ export function userDataWarnings(
   if (group) warnings.push(...checkGroupTemplates(cluster, loaded.context, group), ...unsetLabels(cluster, group));
   else warnings.push(...warnIfUnpublished(source, request.nodes));
   if (request.hasOverrides && !group) warnings.push(...otherEndpoint(source));
-  if (request.output !== 'stdout') warnings.push(...olderFiles(made, request.folder, space));
   const nodes = allNodes(cluster).filter(({ name }) => request.nodes.has(name));
   warnings.push(...bootWarnings(cluster, nodes, request, made), ...providerIdWarnings(cluster, settings, nodes));
   if (settings.expectsPackages && !cluster.packages && !cluster.bundle) warnings.push(NO_PACKAGES);
