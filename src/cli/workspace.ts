@@ -4,7 +4,13 @@ import { fileURLToPath } from 'node:url';
 import type { Cluster } from '../config/cluster.ts';
 import { commonDir } from '../config/read/allowed-paths.ts';
 import type { ClusterDirectory, DirectoryAccess } from '../operation/cluster-directory.ts';
-import { type ClusterOptions, checkProfileNames, loadChecked, type Workspace } from '../operation/load-cluster.ts';
+import {
+  type CheckedCluster,
+  type ClusterOptions,
+  checkProfileNames,
+  loadChecked,
+  type Workspace,
+} from '../operation/load-cluster.ts';
 import { readerOfRendered } from '../publish/directory.ts';
 import { hasAsset, readAsset } from '../util/assets.ts';
 import { BootstrapError } from '../util/errors.ts';
@@ -116,12 +122,17 @@ export async function openCluster(
 export async function openForRenewal(options: CommonOptions) {
   const io = processIo(options);
   const space = workspace(options);
-  const found = forRenewal(await loadForCertificates(space, options));
-  const readRendered = readerOfRendered(join(space.dir, 'nodes'));
-  const loaded = { ...found, context: { ...found.context, isRenewal: true, readRendered } };
+  const found = withRenderedFiles(space, forRenewal(await loadForCertificates(space, options)));
+  const loaded = { ...found, context: { ...found.context, isRenewal: true } };
   await unlock(io, space, loaded.cluster);
   return { io, space, loaded, cluster: loaded.cluster };
 }
+
+/** For renewals and rotations, which bring no protection back; see `getsProtection`. */
+export const withRenderedFiles = <T extends CheckedCluster>({ dir }: Workspace, loaded: T): T => ({
+  ...loaded,
+  context: { ...loaded.context, readRendered: readerOfRendered(join(dir, 'nodes')) },
+});
 
 /** Whether the path exists and is not a directory. If it cannot be checked, reading or writing it will fail later. */
 function isNonDirectory(path: string): boolean {

@@ -15,7 +15,7 @@ import { findProfile, type ProfileFolder } from '../config/profiles/find.ts';
 import type { FillProfile } from '../config/profiles/with-values.ts';
 import { OUTSIDE } from '../config/read/allowed-paths.ts';
 import type { GivenSources } from '../config/read/sources.ts';
-import { mergeTrees, type Tree } from '../config/tree.ts';
+import { locate, mergeTrees, type Tree } from '../config/tree.ts';
 import { loadCatalogue } from '../kubernetes/catalogue.ts';
 import { openOfflineBundle } from '../offline/bundle.ts';
 import type { IdentitySource } from '../pki/age/stream.ts';
@@ -161,7 +161,7 @@ export async function loadChecked(
     ...checkCluster(loaded.cluster, loaded.context),
   ];
   const judge = (each: readonly Diagnostic[]) =>
-    purpose === 'keep' || options.isRunning ? each : checkNewSettings(space, each);
+    purpose === 'keep' || options.isRunning ? each : checkNewSettings(space, each, hasPool(loaded.cluster));
   const all = uniqueDiagnostics(
     judge(found).map((diagnostic) =>
       purpose === 'validate' && diagnostic.dependsOnNode ? { ...diagnostic, severity: 'error' } : diagnostic,
@@ -183,18 +183,30 @@ export async function loadChecked(
   return { ...loaded, warnings: [...all, ...asWarnings(templateDiagnostics)] };
 }
 
-/** Makes errors of the unsafe settings that `nodes/` lacks. A checkout with keys, but without `nodes/`, cannot tell which are new. */
-export function checkNewSettings({ dir }: Workspace, diagnostics: readonly Diagnostic[]): readonly Diagnostic[] {
+/** The node that stands for a pool comes from `--set`. */
+const hasPool = ({ spec, workers }: Cluster): boolean =>
+  workers.some(({ index }) => locate(spec, ['nodes', index]).origin.kind === 'option');
+
+/**
+ * Makes errors of the unsafe settings that `nodes/` lacks. A checkout with keys, but without `nodes/`, cannot tell which are new.
+ * @param isPool `nodes/` does not record the wrong settings of a pool
+ */
+export function checkNewSettings(
+  { dir }: Workspace,
+  diagnostics: readonly Diagnostic[],
+  isPool = false,
+): readonly Diagnostic[] {
   if (!diagnostics.some(({ isInstalledBy, isErrorIfNew }) => isInstalledBy || isErrorIfNew)) return diagnostics;
 
   const root = join(dir, 'nodes');
   if (!wasRendered(root) && (existsSync(join(dir, 'pki/sa.pub')) || hasKeysElsewhere(dir))) return diagnostics;
   const nodes = wasRendered(root) ? readdirSync(root) : [];
   const read = readerOfRendered(root);
+  const recorded = wasRendered(root) ? recordedWrongSettings(root) : [];
   return withNewSettingsAsErrors(
     diagnostics,
     nodes.map((node) => (path) => read(node, path)?.toString()),
-    wasRendered(root) ? recordedWrongSettings(root) : [],
+    isPool ? undefined : recorded,
   );
 }
 

@@ -25,7 +25,7 @@ export interface RenderContext {
   readonly openFiles?: ReadonlySet<string> | undefined;
   /** The user has asked for a renewal. */
   readonly isRenewal?: boolean;
-  /** For a renewal: the files that were rendered before. */
+  /** For a renewal or a rotation: the files that were rendered before. */
   readonly readRendered?: (node: string, path: string) => Buffer | undefined;
   /** Invalid static pods of the user are warnings, because the command must work despite them, as a recovery must. */
   readonly keepsPods?: boolean;
@@ -73,8 +73,13 @@ export interface PlannedPod {
   readonly flags: readonly FlagUse[];
 }
 
-/** Whether this file of the node gets the protection with this name. A renewal adds none: it must restart nothing, and evict no pod. */
+/**
+ * Whether this file of the node gets a protection. A renewal brings none back: it must restart nothing, and evict no pod.
+ * @param setting the flag or field that lists the protections; without it, a file has the defaults
+ */
 export const getsProtection =
   ({ readRendered, node }: NodeInput, path: string) =>
-  (name: string): boolean =>
-    readRendered?.(node.name, path)?.includes(name) ?? true;
+  (setting: string, name: string): boolean => {
+    const earlier = readRendered?.(node.name, path);
+    return !earlier?.includes(setting) || earlier.includes(name);
+  };

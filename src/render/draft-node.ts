@@ -195,12 +195,7 @@ export interface PlannedKubelet {
 /** Plans a node's kubelet with the same steps as the manifests. */
 function planKubelet(input: NodeInput): Checked<PlannedKubelet> {
   const { kubelet } = input.node;
-  const extraArgs = argsWithProtections(
-    input.cluster,
-    'kubelet',
-    kubelet.extraArgs,
-    getsProtection(input, KUBELET_DROP_IN),
-  );
+  const extraArgs = argsWithProtections(input.cluster, 'kubelet', kubelet, getsProtection(input, KUBELET_DROP_IN));
   const template = templateOf(input, 'kubelet/20-bootstrap.conf');
   const text = template.fill(kubeletDropInView(input.cluster, input.node), input);
   const dropIn = overlayUnit(parseUnit(text, template), extraArgs);

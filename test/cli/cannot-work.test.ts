@@ -2,7 +2,7 @@ import { existsSync, mkdirSync, rmSync } from 'node:fs';
 import { join } from 'node:path';
 import { describe, expect, test } from 'vitest';
 import { bootstrapHere } from '../support/cli.ts';
-import { editedCluster } from '../support/edited-cluster.ts';
+import { editedCluster, offline } from '../support/edited-cluster.ts';
 
 const dropIn = (name: string, content: string) => ({
   kubelet: { extraArgs: { 'config-dir': '/etc/kubernetes/kubelet.d' } },
@@ -76,6 +76,33 @@ describe('a setting that cannot work', () => {
       expect(await run(0, command)).toContain('CoreDNS serves the domain');
     edit({ ...DOMAIN, ...pinned('v1.36.5') });
     expect(await run(65, 'render')).toContain('keeps kube-apiserver on');
+  });
+
+  /** Makes `nodes/` look like that of an earlier release, which has accepted these settings. */
+  async function runningWith(spec: object) {
+    const cluster = editedCluster();
+    await cluster.run(0, 'init');
+    cluster.edit(spec);
+    cluster.write('nodes/.rendered.json', cluster.read('nodes/.rendered.json').replace('wrong-settings:', 'open:'));
+    await cluster.run(0, 'render');
+    return cluster;
+  }
+
+  test('does not prevent a replacement at another address, or a newer pinned image', async () => {
+    const worker = (address: string) => ({
+      nodes: [1, 2, 3]
+        .map((i) => ({ name: `cp${i}`, addresses: [`192.0.2.1${i}`] }))
+        .concat({ name: 'w1', role: 'worker', addresses: [address] } as never),
+    });
+    const { run, edit } = await runningWith({ ...worker('10.100.0.21'), ...pinned('v1.36.4') });
+    edit({ ...worker('10.100.0.22'), ...pinned('v1.36.5') });
+    expect(await run(0, 'user-data --node w1')).toContain('is in the service subnet');
+  });
+
+  test('of a pool does not prevent its user-data', async () => {
+    const { dir } = await runningWith({ ...offline(), nodeGroups: { pool: DOMAIN } });
+    const { stderr } = await bootstrapHere(dir, 'user-data', '--workers', 'pool', '--dry-run');
+    expect(stderr).not.toContain('has 1 error');
   });
 
   test('causes only a warning in a checkout without nodes/', async () => {

@@ -2,7 +2,7 @@ import { rmSync } from 'node:fs';
 import { join } from 'node:path';
 import { describe, expect, test } from 'vitest';
 import { parse } from 'yaml';
-import { editedCluster } from '../support/edited-cluster.ts';
+import { editedCluster, offline } from '../support/edited-cluster.ts';
 
 const API_SERVER = 'nodes/cp1/etc/kubernetes/manifests/kube-apiserver.yaml';
 const ETCD = 'nodes/cp1/etc/kubernetes/manifests/etcd.yaml';
@@ -54,24 +54,45 @@ describe('one eviction threshold', () => {
     expect([evictionHard['memory.available'], evictionHard['nodefs.available']]).toEqual(['500Mi', expected]);
   });
 
-  test('in the flag keeps the others', async () => {
-    const { run, read } = editedCluster({ kubelet: { extraArgs: { 'eviction-hard': 'memory.available<500Mi' } } });
+  const STATIC = {
+    memoryManagerPolicy: 'Static',
+    kubeReserved: { memory: '1Gi' },
+    reservedMemory: [{ numaNode: 0, limits: { memory: '1Gi' } }],
+  };
+
+  test.each([
+    ['memory.available<500Mi', {}, /eviction-hard=nodefs.available<10%.*,memory.available<500Mi/],
+    ['memory.available<500Mi', { evictionHard: { 'nodefs.available': '0%' } }, /eviction-hard=nodefs.available<0%/],
+    ['nodefs.available<5%', STATIC, /eviction-hard=nodefs.inodesFree/],
+    ['', {}, /eviction-hard="? \\$|eviction-hard="?$/m],
+  ])('in the flag %j, with the configuration %j, gives %s', async (value, config, expected) => {
+    const { run, read } = editedCluster({ kubelet: { config, extraArgs: { 'eviction-hard': value } } });
     await run(0, 'init');
-    expect(read(DROP_IN)).toMatch(/eviction-hard=nodefs.available<10%.*,memory.available<500Mi/);
+    expect(read(DROP_IN)).toMatch(expected);
+  });
+
+  test('that a renewal renders first keeps the others', async () => {
+    const { run, read, edit } = editedCluster();
+    await run(0, 'init');
+    edit(thresholds(MEMORY));
+    await run(0, 'certs renew');
+    expect(read(KUBELET)).toContain('nodefs.available');
   });
 });
 
-test('a renewal does not bring a protection back, but the next rendering does, and later renewals keep it', async () => {
+test('a renewal or a rotation does not bring a protection back, but the next rendering does, and later renewals keep it', async () => {
   // the files of an earlier release, which added nothing
   const { run, read, edit } = editedCluster({
-    ...plugins({ replace: ['AlwaysPullImages'] }),
+    ...offline({ 'enable-admission-plugins': { replace: ['AlwaysPullImages'] } }),
     ...thresholds(MEMORY, { mergeDefaultEvictionSettings: false }),
   });
   await run(0, 'init');
-  edit({ ...plugins('AlwaysPullImages'), ...thresholds(MEMORY) });
+  edit({ ...offline({ 'enable-admission-plugins': 'AlwaysPullImages' }), ...thresholds(MEMORY) });
   const has = () => [read(API_SERVER).includes('NodeRestriction'), read(KUBELET).includes('nodefs.available')];
 
   await run(0, 'certs renew');
+  await run(0, 'certs rotate-ca etcd --next-phase --yes');
+  await run(0, 'certs rotate-ca etcd --rollback --next-phase --yes');
   expect(has()).toEqual([false, false]);
   await run(0, 'render');
   await run(0, 'certs renew');

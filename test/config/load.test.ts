@@ -61,7 +61,7 @@ apiServer:
     [
       'a node inside the service subnet (a warning)',
       `${ONE}\nnetworking: {serviceSubnet: 10.0.0.0/16}`,
-      '"10.0.0.11" is in the service subnet 10.0.0.0/16',
+      'is in the service subnet 10.0.0.0/16',
     ],
     [
       'no endpoint for several nodes',

@@ -24,3 +24,10 @@ export function editedCluster(first: object = {}) {
   }
   return { dir, write, edit, run, read: (path: string) => readFileSync(join(dir, path), 'utf8') };
 }
+
+/** For commands that look for the API: all its addresses are on loopback, where nothing responds. */
+export const offline = (extraArgs: object = {}) => ({
+  controlPlaneEndpoint: 'localhost:1',
+  nodes: NODES.slice(0, 1),
+  apiServer: { bindPort: 1, extraArgs: { 'bind-address': '127.0.0.1', ...extraArgs } },
+});

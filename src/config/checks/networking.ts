@@ -196,7 +196,8 @@ function* checkNode(node: Tree, services: readonly Cidr[], pods: readonly Cidr[]
     // a running cluster works until a service or pod gets this address, which can take years
     const effect = 'a service or pod can get the same address, which makes the node unreachable';
     const hint = 'use other ranges in spec.networking';
-    yield asErrorIfNew(warningAt(tree, `${JSON.stringify(text)} is in ${network}: ${effect}`, hint));
+    // without the address, so that a machine can be replaced at another one
+    yield asErrorIfNew(warningAt(tree, `is in ${network}: ${effect}`, hint));
   }
 
   // a node with one IP family in a dual-stack cluster works, but is seldom intended: its pods have only that family

@@ -43,28 +43,40 @@ const PROTECTED_FLAGS = {
 
 const isProtected = (block: string): block is keyof typeof PROTECTED_FLAGS => block in PROTECTED_FLAGS;
 
-/** Whether the protection with this name may be added. */
-type Filter = (name: string) => boolean;
+/** Whether the protection with this name may be added to this flag or field. */
+type Filter = (setting: string, name: string) => boolean;
+
+/** With this policy, reservedMemory must add up to the thresholds exactly. */
+const isFixed = (signal: string, config: Json | undefined): boolean =>
+  signal === 'memory.available' && below(config, 'memoryManagerPolicy') === 'Static';
 
 /** The flags of a component, with the protections of the default, the profiles and the cluster that they do not mention. */
 export function argsWithProtections(
   cluster: Cluster,
   block: string,
-  args: readonly ExtraArg[],
+  { extraArgs: args, config }: { readonly extraArgs: readonly ExtraArg[]; readonly config?: Json },
   mayAdd: Filter = () => true,
 ) {
   if (!isProtected(block)) return args;
 
   const { path, flag, defaults, decides }: ProtectedFlag = PROTECTED_FLAGS[block];
   const own = args.find(({ name }) => name === flag);
-  if (!own?.values || own.isComplete) return args;
+  // an empty value turns all of them off on purpose
+  if (!own?.values || !itemsIn(own.values).length || own.isComplete) return args;
 
   const ofProfiles = cluster.layers.flatMap(({ spec }) => valuesIn(at(spec, [...path, 'extraArgs', flag])));
   const ofCluster = cluster.common[block].extraArgs.find(({ name }) => name === flag)?.values ?? [];
-  const inherited = new Map(itemsIn([...defaults, ...ofProfiles, ...ofCluster]).map((item) => [nameIn(item), item]));
+  // the kubelet's flag replaces its field
+  const ofField = Object.entries(below(config, 'evictionHard') ?? {}).map(
+    ([name, value]) => `${name}<${value ?? '0%'}`,
+  );
+  const all = itemsIn([...defaults, ...ofField, ...ofProfiles, ...ofCluster]);
+  const inherited = new Map(all.map((item) => [nameIn(item), item]));
   for (const item of [...itemsIn(own.values), ...args.flatMap(decides)]) inherited.delete(nameIn(item));
 
-  const missing = [...inherited].filter(([name]) => mayAdd(name)).map(([, item]) => item);
+  const missing = [...inherited]
+    .filter(([name]) => mayAdd(flag, name) && !isFixed(name, config))
+    .map(([, item]) => item);
   if (!missing.length) return args;
 
   const [first, ...rest] = own.values;
@@ -90,10 +102,9 @@ export function configWithProtections(
   mayAdd: Filter = () => true,
 ) {
   const given = config['evictionHard'];
-  // with this policy, reservedMemory must add up to the thresholds exactly
-  const isFixed = (signal: string) => signal === 'memory.available' && config['memoryManagerPolicy'] === 'Static';
   const missing = listLostSignals(config).filter(
-    (signal) => below(own, 'evictionHard', signal) !== null && !isFixed(signal) && mayAdd(signal),
+    (signal) =>
+      below(own, 'evictionHard', signal) !== null && !isFixed(signal, config) && mayAdd('evictionHard', signal),
   );
   if (!missing.length || !isMap(given)) return config;
 

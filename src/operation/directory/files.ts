@@ -107,7 +107,7 @@ export async function renderFiles(
   // the input digest is recorded only if the input was checked and rendered completely
   const input = objects && !context.keepsSettings ? loaded.input : undefined;
   const open = isComplete ? openFilesToRecord(loaded, fileSets) : undefined;
-  const wrongSettings = input === undefined ? undefined : wrongSettingsIn(loaded.warnings);
+  const wrongSettings = input === undefined || !isComplete ? undefined : wrongSettingsIn(loaded.warnings);
   if (!context.onlyCertificates || nodesPlan.changes.length || nodesPlan.restored.length)
     await writeDirectory(root, toWrite, nodesPlan, { objects, input, open, wrongSettings, texts });
   const chosen = placed.filter(({ node }) => options.nodes?.has(node) ?? true);

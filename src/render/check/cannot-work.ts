@@ -30,8 +30,14 @@ function checkPinnedImage({ cluster, node }: NodeInput, { component, data }: Pla
   const [pinned, wanted] = [releaseOfImage(image), releaseOf(cluster.version.text)];
   if (!pinned || !wanted || !isOlder(pinned, wanted)) return [];
 
-  const message = `keeps ${component} on ${image}, but spec.kubernetesVersion is ${cluster.version.text}`;
-  return [warningAt(patch.at, message, 'update the image in the patch too')];
+  const message = `keeps ${component} on an older release than spec.kubernetesVersion, ${cluster.version.text}`;
+  return [
+    warningAt(
+      patch.at,
+      message,
+      `update ${image} in the patch; to hold it back on purpose, use a digest without a tag`,
+    ),
+  ];
 }
 
 const CLIENT_AUTH = '1.3.6.1.5.5.7.3.2';

@@ -121,7 +121,7 @@ export function kubeadmConfigView(cluster: Cluster) {
     algorithm: pki.algorithm,
     apiServer: withoutUndefined({
       ...componentFields(common.apiServer),
-      extraArgs: args(argsWithProtections(cluster, 'apiServer', common.apiServer.extraArgs)),
+      extraArgs: args(argsWithProtections(cluster, 'apiServer', common.apiServer)),
       certSANs: unlessEmpty(common.apiServer.certSANs),
     }),
     caValidity: hours(pki.caValidityHours),
@@ -166,7 +166,7 @@ function etcdFields(cluster: Cluster): JsonMap {
   return {
     local: withoutUndefined({
       dataDir,
-      extraArgs: args(argsWithProtections(cluster, 'etcd', own.extraArgs)),
+      extraArgs: args(argsWithProtections(cluster, 'etcd', own)),
       extraEnvs: envs(own.extraEnvs),
       imageRepository: unlessDefault(imageRepository, own.imageRepository),
       imageTag: unlessDefault(etcdImageTag(version.minor), own.imageTag),

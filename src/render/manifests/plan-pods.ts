@@ -61,7 +61,7 @@ function planPod(input: NodeInput, component: PodComponent, signs: boolean): Che
   const block = BLOCK_OF[component];
   const own = input.node[block];
   const mayAdd = getsProtection(input, `${MANIFESTS}/${component}.yaml`);
-  const settings = { ...own, extraArgs: argsWithProtections(input.cluster, block, own.extraArgs, mayAdd) };
+  const settings = { ...own, extraArgs: argsWithProtections(input.cluster, block, own, mayAdd) };
   const filled = fillAndParse(input, `manifests/${component}.yaml`, VIEWS[component]({ ...input, signs }));
   const overlaid = overlayPod(filled, component, settings);
   const { data, applied, diagnostics } = applyPatches(overlaid, component, input.node.patches);

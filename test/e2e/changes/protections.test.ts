@@ -30,8 +30,8 @@ describe(`a cluster of ${RELEASE} that lacks protections`, { timeout: 20 * 60_00
       ...NO_SHUTDOWN_DELAY,
       'spec.apiServer.extraArgs': { 'enable-admission-plugins': 'PodNodeSelector' },
       [THRESHOLDS]: MEMORY,
-      // a new cluster would be rejected for this
-      'spec.kubelet.config.clusterDomain': 'other.local',
+      // it contains the nodes, so a new cluster would be rejected
+      'spec.networking.serviceSubnet': '10.96.0.0/12',
     });
     const earlier = earlierRelease(RELEASE);
     await initAgainWith(earlier);

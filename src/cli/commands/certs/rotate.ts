@@ -44,7 +44,7 @@ import { askYesOrNo, confirm, consentFor, rejectWithoutTerminal } from '../../ro
 import { rolloutTimes } from '../../rollout/rollout-times.ts';
 import { withRun } from '../../run.ts';
 import { unlock } from '../../unlock.ts';
-import { workspace } from '../../workspace.ts';
+import { withRenderedFiles, workspace } from '../../workspace.ts';
 import { newCaFiles, readNewCaOptions } from './new-ca.ts';
 import { runNextPhase, showDelivery } from './next-phase.ts';
 
@@ -126,7 +126,7 @@ function showJournal(journal: Journal | undefined, io: Io): number {
 }
 
 async function loadForRotation(space: Workspace, options: RotationOptions, io: Io): Promise<CheckedCluster> {
-  const loaded = await loadChecked(space, options, undefined, 'keep');
+  const loaded = withRenderedFiles(space, await loadChecked(space, options, undefined, 'keep'));
   await unlock(io, space, loaded.cluster);
 
   if (options.nextPhase && !options.rollback) {
