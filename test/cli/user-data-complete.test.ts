@@ -444,11 +444,12 @@ describe('user-data for AWS', () => {
     expect(upkeepOf(dir, '--distribution', 'debian')).toHaveLength(3);
   });
 
-  test('causes a warning for a virtual IP address', () => {
+  test('is rejected for a virtual IP address', () => {
     const dir = cluster('controlPlaneEndpoint: 10.0.0.10\nloadBalancer: {type: kube-vip}');
-    expect(warnings(dir, '--provider', 'aws')).toContain(
-      'moves an address between nodes, which AWS EC2 does not support',
-    );
+    expect(bootstrap(dir, 'user-data', '--provider', 'aws')).toMatchObject({
+      status: 65,
+      stderr: expect.stringContaining('moves an address between nodes, which AWS EC2 does not support'),
+    });
     expect(warnings(dir, '--provider', 'vsphere')).toBe('');
   });
 });

@@ -22,7 +22,8 @@ test.runIf(hasTools)(
     const enter = copyExample(home, {
       machine: `echo "$*" >>${home}/machines; [ "$1" = delete ] || cat >${home}/$2`,
       // there are no machines, so no API for `apply --objects` and for the token of workers
-      bootstrap: `[ "$1" = apply ] || exec faketime -f "+$DAY"d ${process.execPath} ${BOOTSTRAP} "$@"`,
+      bootstrap: `[ "$1" != init ] || set -- "$@" --set spec.pki.extendOnNodes=false
+[ "$1" = apply ] || exec faketime -f "+$DAY"d ${process.execPath} ${BOOTSTRAP} "$@"`,
     });
     const onDay = (day: number, commands: string) => {
       const env = { ...process.env, DAY: `${day}`, TF_VAR_workers: '[]', FAKETIME_DONT_FAKE_MONOTONIC: '1' };
@@ -99,7 +100,7 @@ esac`,
     const created = run(0, `echo 'workers = ["w1"]' >w.auto.tfvars\n${init}\nterraform init\nterraform apply`);
     expect(created.done).toEqual(['create cp1', 'objects', 'token', 'create w1']);
 
-    const policy = `sed -i 's/^    plugin: flannel.*/&\\n    networkPolicy: true/' cluster/cluster.yaml`;
+    const policy = `sed -i '/networkPolicy: true/d' cluster/cluster.yaml`;
     expect(run(0, `${policy}\nterraform apply`).done).toEqual(['objects']);
     expect(run(0, `rm ${home}/token\n./replace-worker.sh w1`).done.sort()).toEqual(['create w1', 'delete w1', 'token']);
     expect(run(1, './replace-worker.sh cp1').output).toContain('cp1 is not a worker');

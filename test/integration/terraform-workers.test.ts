@@ -43,7 +43,7 @@ esac`,
   run(
     0,
     `mkdir cluster && bootstrap pki encrypt --dir cluster
-bootstrap init --dir cluster --profile ${profile} --endpoint 10.0.0.10 --install-packages --node cp1=10.0.0.11
+bootstrap init --dir cluster --profile ${profile} --endpoint 10.0.0.10 --install-packages --node cp1=10.0.0.11 --set spec.pki.extendOnNodes=false
 terraform init`,
   );
   return run;

@@ -73,6 +73,8 @@ export interface UserData {
   readonly layout: Layout;
   /** The digest of the node's files in the user-data. */
   readonly digest: string;
+  /** The same, with the files that it leaves for later. */
+  readonly completeDigest: string;
 }
 
 /** How the machine gets its timers (upkeep.ts): in its user-data, from `apply --objects`, or from `apply` with its secrets. */
@@ -184,6 +186,7 @@ export async function buildUserData(
     blocksMetadata: additional.blocked.length > 0,
     layout,
     digest: machine.digest,
+    completeDigest: nodeFilesDigest(fileSet),
   };
 }
 

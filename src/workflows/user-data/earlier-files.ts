@@ -77,14 +77,14 @@ export function olderFiles(made: readonly UserData[], out: string, { show }: Wor
 }
 
 /** Whether the file is as current as the new user-data: identical, or the same node files in the other layout, such as a readable copy. */
-function isCopy(path: string, { document, digest, layout }: UserData): boolean {
+function isCopy(path: string, { document, digest, completeDigest, layout }: UserData): boolean {
   try {
     const content = readFileSync(path);
     if (content.equals(document.content)) return true;
 
     const text = decode(content, path).toString();
     const layoutOfFile = text.includes('path: /etc/bootstrap/list') ? 'readable' : 'packed';
-    return text.includes(`digest=${digest}`) && layoutOfFile !== layout;
+    return [digest, completeDigest].some((each) => text.includes(`digest=${each}`)) && layoutOfFile !== layout;
   } catch {
     return false;
   }
