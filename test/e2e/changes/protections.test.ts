@@ -15,7 +15,9 @@ const MEMORY = { 'memory.available': '200Mi' };
 
 /** What the processes on cp1 run with. */
 async function protections() {
-  const { kubeletconfig } = JSON.parse(await kubectl('get', '--raw', '/api/v1/nodes/cp1/proxy/configz'));
+  // an API server closes its connections to kubelets when it loads a new certificate
+  const read = () => kubectl('get', '--raw', '/api/v1/nodes/cp1/proxy/configz');
+  const { kubeletconfig } = JSON.parse(await until('the kubelet responds', read));
   const hasPlugin = (await inHost('cp1', 'pgrep -ax kube-apiserver')).includes('NodeRestriction');
   return [hasPlugin, kubeletconfig.evictionHard['nodefs.available']];
 }
