@@ -1,4 +1,4 @@
-import { existsSync, mkdirSync, rmSync } from 'node:fs';
+import { existsSync, mkdirSync, readdirSync, rmSync } from 'node:fs';
 import { join } from 'node:path';
 import { describe, expect, test } from 'vitest';
 import { bootstrapHere } from '../support/cli.ts';
@@ -181,4 +181,11 @@ describe('a rotation of the service-account key', () => {
     await run(0, 'init');
     expect(await run(76, ROTATE)).toContain('the signer at /run/jwt/jwt.sock');
   });
+});
+
+test('a sysctl value with tabs, as `sysctl -a` prints it, is not rejected', async () => {
+  const { dir, run, read } = editedCluster({ sysctls: { 'net.ipv4.tcp_rmem': '4096\t131072\t6291456' } });
+  await run(0, 'init');
+  const [file = ''] = readdirSync(join(dir, 'nodes/cp1/etc/sysctl.d'));
+  expect(read(`nodes/cp1/etc/sysctl.d/${file}`)).toMatch(/tcp_rmem ?= ?4096\s131072\s6291456\n/);
 });

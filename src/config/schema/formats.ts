@@ -163,7 +163,7 @@ export const FORMATS: Readonly<Record<string, FormatCheck>> = {
   'provider-id': matching(/^[\w.-]+:\/\/\S+$/, 'a provider ID such as hcloud://4711'),
   'kernel-module': matching(/^\w[\w-]*$/, 'the name of a kernel module'),
   'sysctl-name': matching(/^[a-z]+(?:\.[\w-]+(?:\/[\w-]+)*)+$/, 'a kernel parameter such as vm.max_map_count'),
-  'sysctl-value': matching(/^[!-~](?:[ -~]*[!-~])?$/, 'one line of text'),
+  'sysctl-value': matching(/^[!-~](?:[\t -~]*[!-~])?$/, 'one line of text'),
   interface: matching(/^[A-Za-z0-9][A-Za-z0-9._:@-]{0,14}$/, 'the name of a network interface'),
   'kms-endpoint': matching(/^unix:\/\/(\/[\w.@+-]+){2,}$/, 'a socket such as unix:///run/kms/vault.sock'),
   'kms-name': matching(/^[A-Za-z0-9][\w.-]*$/, 'a name of letters, digits, "-", "_" and "."'),

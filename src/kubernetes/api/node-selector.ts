@@ -22,11 +22,12 @@ function isMet({ operator = '', values = [] }: Requirement, value: unknown): boo
   return results[operator] === true;
 }
 
-/** The only field that a term can select is the name. */
+/** The only field that a term can select is the name. An empty term matches nothing. */
 export const matchesTerm = (
   { matchExpressions = [], matchFields = [] }: NodeSelectorTerm,
   node: SelectedNode,
 ): boolean =>
+  matchExpressions.length + matchFields.length > 0 &&
   matchExpressions.every((each) => isMet(each, node.labels[each.key ?? ''] ?? undefined)) &&
   matchFields.every((each) => isMet(each, node.name));
 
