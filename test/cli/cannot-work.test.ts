@@ -184,7 +184,10 @@ describe('a rotation of the service-account key', () => {
 });
 
 test('a sysctl value with tabs, as `sysctl -a` prints it, is not rejected', async () => {
-  const { dir, run, read } = editedCluster({ sysctls: { 'net.ipv4.tcp_rmem': '4096\t131072\t6291456' } });
+  const { dir, run, read } = editedCluster({
+    nodeGroups: { tuned: { sysctls: { 'net.ipv4.tcp_rmem': '4096\t131072\t6291456' } } },
+    nodes: [{ name: 'cp1', group: 'tuned', addresses: ['192.0.2.11'] }],
+  });
   await run(0, 'init');
   const [file = ''] = readdirSync(join(dir, 'nodes/cp1/etc/sysctl.d'));
   expect(read(`nodes/cp1/etc/sysctl.d/${file}`)).toMatch(/tcp_rmem ?= ?4096\s131072\s6291456\n/);

@@ -17,7 +17,8 @@ const POD = {
 /** The input for reserving this memory on nodes that each run the pod. */
 async function reserving(memory: string, origin: 'applied' | 'edited', list = async () => [POD]) {
   const { nodes, cluster } = await planKubeletChange({}, { systemReserved: { memory } }, origin);
-  const api = { get: async () => ({ status: { capacity: CAPACITY, allocatable: CAPACITY } }), list };
+  const get = async () => ({ status: { capacity: CAPACITY, allocatable: CAPACITY } });
+  const api = { get, list, request: async () => ({ status: 503 }) };
   return {
     changing: nodes,
     controlPlane: { nodes, plan: { unhealthy: new Set() } },

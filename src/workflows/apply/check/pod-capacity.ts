@@ -97,14 +97,14 @@ async function readLosses(
   return { shortages: shortages.map((each) => describeShortage(name, each)), forbidden, evictions };
 }
 
-/** The new eviction thresholds that the node is already beyond. A kubelet that does not respond evicts nothing. */
+/** The new eviction thresholds that the node is already beyond. None if its kubelet does not respond. */
 async function readEvictions(api: ApiClient, update: NodeToUpdate, signal: AbortSignal): Promise<readonly string[]> {
   if (!hasEvictionThresholdChange(update)) return [];
 
   const { node, running } = update;
   const path = `${PATHS.nodes.named(node.name.toLowerCase())}/proxy/stats/summary`;
-  const { body } = await api.request('GET', path, { signal });
-  const signals = listCrossedThresholds(body, asSettings(running), asSettings(kubeletSetupIn(node.fileSet)));
+  const answer = await api.request('GET', path, { signal }).catch(unlessRejected);
+  const signals = listCrossedThresholds(answer?.body, asSettings(running), asSettings(kubeletSetupIn(node.fileSet)));
   return signals.map((each) => `${node.name}: ${each} is already below its new threshold, so pods would be evicted`);
 }
 
