@@ -1,9 +1,10 @@
 import { execFileSync } from 'node:child_process';
 import { readFileSync, statSync, truncateSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
+import fc from 'fast-check';
 import { describe, expect, test } from 'vitest';
 import { RECIPIENTS } from '../../../src/pki/store.ts';
-import { bootstrap, bootstrapWith, emptyDir } from '../../support/cli.ts';
+import { bootstrap, bootstrapHere, bootstrapWith, emptyDir } from '../../support/cli.ts';
 import { clusterText, profileText, repository } from '../../support/repository.ts';
 import { needTool } from '../../support/tools.ts';
 
@@ -137,4 +138,33 @@ test('a review names a new recipient of the keys', () => {
   const path = `pki/${RECIPIENTS}`;
   repo.write({ [path]: `${readFileSync(join(repo.root, path), 'utf8')}${recipient}\n` });
   expect(repo.plan()).toMatchObject({ status: 2, stdout: expect.stringContaining(recipient) });
+});
+
+test('a review reports any changed byte of an input, unless the rendered files stay the same', {
+  timeout: 600_000,
+}, async () => {
+  const repo = renderedRepository();
+  const inputs = repo
+    .git('ls-files')
+    .split('\n')
+    .filter((path) => !/^(?:nodes\/|pki\/|\.)|\.age$/.test(path) || path === `pki/${RECIPIENTS}`);
+  const statuses = new Set<number | null>();
+
+  const edits = [fc.constantFrom(...inputs), fc.nat(), fc.constantFrom(...Buffer.from('a1 \n#'))] as const;
+  const property = fc.asyncProperty(...edits, async (path, offset, byte) => {
+    const before = readFileSync(join(repo.root, path));
+    const after = Buffer.from(before);
+    after[offset % after.length] = byte;
+    writeFileSync(join(repo.root, path), after);
+
+    const { status } = await bootstrapHere(repo.root, 'plan', '--base', 'HEAD');
+    statuses.add(status);
+    if (status === 0) {
+      expect(bootstrap(repo.root, 'render', '--dry-run').stdout, path).toMatch(/^nothing to change/);
+      expect(String(after).match(/^age1.*/gm), path).toEqual(String(before).match(/^age1.*/gm));
+    }
+    writeFileSync(join(repo.root, path), before);
+  });
+  await fc.assert(property, { seed: 1, numRuns: Number(process.env['RUNS'] ?? 30), endOnFailure: true });
+  expect([...statuses]).toEqual(expect.arrayContaining([2, 65]));
 });
