@@ -147,10 +147,16 @@ test('a review reports any changed byte of an input, unless the rendered files s
   const inputs = repo
     .git('ls-files')
     .split('\n')
-    .filter((path) => !/^(?:nodes\/|pki\/|\.)|\.age$/.test(path) || path === `pki/${RECIPIENTS}`);
+    .filter((path) => !/^(?:nodes\/|\.)/.test(path));
   const statuses = new Set<number | null>();
 
-  const edits = [fc.constantFrom(...inputs), fc.nat(), fc.constantFrom(...Buffer.from('a1 \n#'))] as const;
+  // most files are in pki/
+  const ofUser = inputs.filter((path) => !path.startsWith('pki/'));
+  const edits = [
+    fc.oneof(fc.constantFrom(...inputs), fc.constantFrom(...ofUser)),
+    fc.nat(),
+    fc.constantFrom(...Buffer.from('a1 \n#')),
+  ] as const;
   const property = fc.asyncProperty(...edits, async (path, offset, byte) => {
     const before = readFileSync(join(repo.root, path));
     const after = Buffer.from(before);
