@@ -20,16 +20,15 @@ const AGENT = {
   staticPods: [{ manifest: { apiVersion: 'v1', kind: 'Pod', metadata: { name: 'agent' }, spec: agent } }],
 };
 const allowedNames = (names: string) => ({ etcd: { local: { extraArgs: { 'peer-cert-allowed-cn': names } } } });
-const DOMAIN = { kubelet: { config: { clusterDomain: 'other.local' } } };
+const SKIPPED = dropIn('10.yaml', HEAD);
 
 describe('a setting that cannot work', () => {
   test.each([
     ['turns off', { controllerManager: { extraArgs: { controllers: '-ttl' } } }],
     ['range for only 2 nodes', { networking: { plugin: 'flannel', podSubnet: '10.244.0.0/23' } }],
     ['is in the service subnet', { networking: { serviceSubnet: '192.0.2.0/24' } }],
-    ['CoreDNS serves the domain', DOMAIN],
     ['the kubelet does not start with', dropIn('10.conf', 'maxPods: 200\n')],
-    ['the kubelet skips', dropIn('10.yaml', HEAD)],
+    ['the kubelet skips', SKIPPED],
     ['10.conf: maxPods', dropIn('10.conf', `${HEAD}maxPods: many\n`)],
     ['hostUsers: false together with hostNetwork', AGENT],
     ['etcd gets no quorum', allowedNames('etcd-peer')],
@@ -68,13 +67,13 @@ describe('a setting that cannot work', () => {
   test('is rejected as an edit, but stays allowed in a cluster of an earlier release that has it', async () => {
     const { run, edit, read, write } = editedCluster();
     await run(0, 'init');
-    edit(DOMAIN);
+    edit(SKIPPED);
     await run(65, 'render');
 
     write('nodes/.rendered.json', read('nodes/.rendered.json').replace('wrong-settings:', 'open:'));
     for (const command of ['render', 'render', 'certs renew', 'user-data'])
-      expect(await run(0, command)).toContain('CoreDNS serves the domain');
-    edit({ ...DOMAIN, ...pinned('v1.36.5') });
+      expect(await run(0, command)).toContain('the kubelet skips');
+    edit({ ...SKIPPED, ...pinned('v1.36.5') });
     expect(await run(65, 'render')).toContain('keeps kube-apiserver on');
   });
 
@@ -100,7 +99,7 @@ describe('a setting that cannot work', () => {
   });
 
   test('of a pool does not prevent its user-data', async () => {
-    const { dir } = await runningWith({ ...offline(), nodeGroups: { pool: DOMAIN } });
+    const { dir } = await runningWith({ ...offline(), nodeGroups: { pool: SKIPPED } });
     const { stderr } = await bootstrapHere(dir, 'user-data', '--workers', 'pool', '--dry-run');
     expect(stderr).not.toContain('has 1 error');
   });
@@ -109,8 +108,8 @@ describe('a setting that cannot work', () => {
     const { dir, run, edit } = editedCluster();
     await run(0, 'init');
     rmSync(join(dir, 'nodes'), { recursive: true });
-    edit(DOMAIN);
-    expect(await run(0, 'render')).toContain('CoreDNS serves the domain');
+    edit(SKIPPED);
+    expect(await run(0, 'render')).toContain('the kubelet skips');
   });
 });
 

@@ -16,6 +16,9 @@ const BASE = {
 const GROWN = { nodes: [1, 2, 3].map(node) };
 const SPLIT = 'a second, empty cluster';
 
+/** With new etcd members. */
+const statusOf = (command: string) => (/^user-data(?!.*--dry-run)/.test(command) ? 76 : 0);
+
 function cluster() {
   const dir = emptyDir();
   const edit = (spec: object) => {
@@ -39,7 +42,7 @@ describe('a review of user-data', { timeout: 120_000 }, () => {
     run('user-data --out -');
     edit(GROWN);
     for (const command of ['init', 'render', 'user-data --readable --out review', 'user-data --node cp2 --out -']) {
-      run(command);
+      run(command, statusOf(command));
       expect(run('user-data --dry-run').stderr, `after ${command}`).toContain(SPLIT);
     }
     expect(readFileSync(join(dir, 'nodes/.installed.json'), 'utf8')).not.toContain('PRIVATE KEY');
@@ -58,15 +61,20 @@ describe('a review of user-data', { timeout: 120_000 }, () => {
     return made;
   }
 
-  test.each(['render', 'user-data --node cp2 --out -'])('warns without nodes/, also after `%s`', (command) => {
-    const { edit, run } = freshCheckout(1);
-    edit(GROWN);
-    for (const args of ['user-data --dry-run', command, 'user-data --node cp3 --out -'])
-      expect(run(args).stderr.replace(/\s+/g, ' '), args).toMatch(/etcd on cp2 and cp3 would not join .*empty cluster/);
+  test.each(['render', 'user-data --node cp2 --out -'])(
+    'reports new members without nodes/, also after `%s`',
+    (command) => {
+      const { edit, run } = freshCheckout(1);
+      edit(GROWN);
+      for (const args of ['user-data --dry-run', command, 'user-data --node cp3 --out -'])
+        expect(run(args, statusOf(args)).stderr.replace(/\s+/g, ' '), args).toMatch(
+          /etcd on cp2 and cp3 would not join .*empty cluster/,
+        );
 
-    edit({});
-    expect(run('user-data').stderr).not.toContain('cannot change');
-  });
+      edit({});
+      expect(run('user-data').stderr).not.toContain('cannot change');
+    },
+  );
 
   test.each([
     { from: [1], to: [2], warning: 'etcd on cp2 would not join' },
@@ -75,7 +83,8 @@ describe('a review of user-data', { timeout: 120_000 }, () => {
   ])('warns without nodes/ if the nodes $from become $to', ({ from, to, warning }) => {
     const { edit, run } = freshCheckout(...from);
     edit({ nodes: to.map(node) });
-    expect(run('user-data').stderr.replace(/\s+/g, ' ')).toContain(warning);
+    const status = warning.includes('would not join') ? 76 : 0;
+    expect(run('user-data', status).stderr.replace(/\s+/g, ' ')).toContain(warning);
   });
 
   test('does not warn without nodes/ of a new worker, of lost certificates, or of nodes that were removed earlier', () => {
@@ -101,7 +110,7 @@ describe('a review of user-data', { timeout: 120_000 }, () => {
     expect(run('user-data').stderr).not.toContain('cannot change');
 
     edit({ kubernetesVersion: 'v1.35.10', ...GROWN });
-    const [, file = ''] = /does not exist yet, .* delete (\S+)/.exec(run('user-data').stderr) ?? [];
+    const [, file = ''] = /does not exist yet, .* delete (\S+)/.exec(run('user-data', 76).stderr) ?? [];
     rmSync(join(dir, file));
     expect(run('user-data').stderr).not.toContain('cannot change');
   });

@@ -23,8 +23,10 @@ async function errorsOf(test: Case) {
   } catch (error) {
     if (!(error instanceof BootstrapError)) throw error;
     const errors = error.diagnostics.filter(({ severity }) => severity === 'error').map(({ message }) => message);
-    // the program starts, but a new cluster must not lose its audit log
-    return errors.length ? errors.filter((text) => !text.includes('is lost when its container')) : [error.message];
+    // the program starts, but a new cluster must not lose its audit log, or lack the controllers of workloads
+    return errors.length
+      ? errors.filter((text) => !/is lost when its container|workloads get no pods/.test(text))
+      : [error.message];
   } finally {
     rmSync(dir, { recursive: true, force: true });
   }

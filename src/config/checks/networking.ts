@@ -197,7 +197,9 @@ function* checkNode(node: Tree, services: readonly Cidr[], pods: readonly Cidr[]
     const effect = 'a service or pod can get the same address, which makes the node unreachable';
     const hint = 'use other ranges in spec.networking';
     // without the address, so that a machine can be replaced at another one
-    yield asErrorIfNew(warningAt(tree, `is in ${network}: ${effect}`, hint));
+    const problem = warningAt(tree, `is in ${network}: ${effect}`, hint);
+    // a pod network may assign its own ranges
+    yield services.includes(clash) ? asErrorIfNew(problem) : problem;
   }
 
   // a node with one IP family in a dual-stack cluster works, but is seldom intended: its pods have only that family

@@ -116,11 +116,9 @@ function* checkDns(cluster: Cluster, { config, warn }: Kubelet): Generator<Diagn
 
   const { dnsDomain } = cluster.networking;
   if (textAt(config, 'clusterDomain').toLowerCase().replace(/\.$/, '') !== dnsDomain)
-    yield asErrorIfNew(
-      warn(
-        'clusterDomain',
-        `CoreDNS serves the domain ${dnsDomain}, so pods cannot resolve the short names of Services; remove it, and set spec.networking.dnsDomain`,
-      ),
+    yield warn(
+      'clusterDomain',
+      `CoreDNS serves the domain ${dnsDomain}, so pods cannot resolve the short names of Services; remove it, and set spec.networking.dnsDomain`,
     );
 }
 

@@ -3,6 +3,7 @@ import { SECOND_CLUSTER } from '../../changes/without-apply.ts';
 import { allNodes } from '../../config/cluster.ts';
 import type { NodeFile } from '../../node-files/node-files.ts';
 import type { ClusterDirectory, RenderedCluster, RenderedDirectory } from '../../operation/cluster-directory.ts';
+import { mayHaveMachines } from '../../operation/directory/endpoints.ts';
 import { desiredPools } from '../../operation/pools.ts';
 import { userDataOf } from '../../publish/user-data/fit.ts';
 import { readInstallScripts } from '../../publish/user-data/scripts.ts';
@@ -80,7 +81,8 @@ export async function generateUserData(
   const desired = { space, loaded, rendered };
   // a pipeline or another copy of the directory may have applied the change
   const needsApply = (await hooks.compare(desired, rendering.needsApply.length > 0)) ? [] : rendering.needsApply;
-  if (!dryRun && loaded.cluster.controlPlaneNodes.some(({ name }) => nodes.has(name))) rejectSecondEtcd(needsApply);
+  const bootsControlPlane = !dryRun && loaded.cluster.controlPlaneNodes.some(({ name }) => nodes.has(name));
+  if (bootsControlPlane && mayHaveMachines(space)) rejectSecondEtcd(needsApply);
   hooks.onRendered({ ...rendering, needsApply });
 
   const { token, isDue = false, oldestApi } = group === undefined ? NO_GROUP : await hooks.openGroup(group, desired);

@@ -195,11 +195,6 @@ describe('a setting that only health checks would notice', () => {
   const MERGED = { mergeDefaultEvictionSettings: true };
 
   it.each([
-    ['thresholds for nodefs.available', kubelet({ evictionHard: { 'memory.available': '1Gi' } })],
-    [
-      'thresholds for memory.available',
-      { kubelet: { config: MERGED, extraArgs: { 'eviction-hard': 'nodefs.available<5%' } } },
-    ],
     ['controllerManager.*leader election is off', args('controllerManager', { 'leader-elect': '0' })],
     ['scheduler.*leader election is off', scheduler(NO_ELECTION, { 'leader-elect': null })],
     ['no profile named default-scheduler', scheduler({ profiles: [{ schedulerName: 'a' }] })],

@@ -277,14 +277,15 @@ test('plan finds a kubelet setting in the API after it was rendered', { timeout:
   expect(found).toMatchObject([{ field: 'spec.kubelet.config.podLogsDir' }]);
 });
 
-test('render warns once and user-data always, also with --quiet, and exit with 0', { timeout: 120_000 }, async () => {
+test('render warns once, and user-data always fails, also with --quiet', { timeout: 120_000 }, async () => {
   const dir = emptyDir();
   cpSync((installed.get('one') ?? (await install('one'))).space.dir, dir, { recursive: true });
   const warns = (...args: readonly string[]) => {
     const { status, stdout, stderr } = bootstrap(dir, ...args);
-    expect(status).toBe(0);
+    const isReported = /^(?:warning|error): .*a second, empty cluster.*apply/m.test(stderr);
+    expect(status).toBe(isReported && args[0] === 'user-data' ? 76 : 0);
     expect(stdout).not.toContain('your own tools');
-    return /^warning: .*a second, empty cluster.*apply/m.test(stderr);
+    return isReported;
   };
   expect(bootstrap(dir, 'certs', 'renew').stderr).not.toContain('cannot change');
   expect(warns('user-data')).toBe(false);
