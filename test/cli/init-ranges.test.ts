@@ -33,9 +33,14 @@ test.each([
   ['--node cp1=fd00:96::11', ['fd01:96::/112', 'fd00:10:244::/56']],
   ['--node cp1=10.0.0.11 --service-cidr 10.244.0.0/20', ['10.244.0.0/20', '172.28.0.0/16']],
   ['--node cp1=10.0.0.11 --set spec.nodes[0].addresses=[10.244.0.11]', ['10.96.0.0/12', '172.28.0.0/16']],
-  ['--node cp1=10.100.0.11 --set spec.kubelet.config.clusterDNS=[10.96.0.10]', IPV4],
 ])('init %s uses the ranges %j', async (options, ranges) => {
   expect(await rangesAfterInit(emptyDir(), options)).toEqual(ranges);
+});
+
+test('a range that another setting repeats is not changed, so a node in it is rejected', async () => {
+  const options = ['--node', 'cp1=10.100.0.11', '--set', 'spec.kubelet.config.clusterDNS=[10.96.0.10]'];
+  const { status, stderr } = await bootstrapHere(emptyDir(), 'init', ...options);
+  expect([status, stderr]).toEqual([65, expect.stringContaining('is in the service subnet 10.96.0.0/12')]);
 });
 
 test('the nodes of an inventory count, a range of a profile is kept, and the command can be repeated', async () => {
@@ -57,7 +62,9 @@ test.each([
   const dir = emptyDir();
   const spec = { networking: { plugin: 'flannel' }, nodes: [{ name: 'cp1', addresses: addresses.split(',') }] };
   writeFileSync(join(dir, 'cluster.yaml'), JSON.stringify({ apiVersion: 'bootstrap/v1alpha1', kind: 'Cluster', spec }));
-  expect(await rangesAfterInit(dir)).toEqual(ranges);
+  const running = emptyDir();
+  await rangesAfterInit(running, '--node cp1=10.0.0.11');
+  expect(await rangesAfterInit(dir, `--pki ${join(running, 'pki')}`)).toEqual(ranges);
 
   rmSync(join(dir, 'cluster.yaml'));
   expect(await rangesAfterInit(dir, `--node cp1=${addresses}`)).toEqual(ranges);
