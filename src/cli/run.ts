@@ -27,7 +27,11 @@ interface RunOptions {
  * locks; the second one exits immediately. A closed stdout or stderr does not stop it.
  * @throws Interrupted after a signal, with the message of the workflow; otherwise the errors of the workflow
  */
-export async function withRun<T>(io: Io, options: RunOptions, work: (run: Run) => Promise<T>): Promise<T> {
+export async function withRun<T>(
+  io: Io,
+  options: RunOptions,
+  work: (run: Run, followsKilledRun: boolean) => Promise<T>,
+): Promise<T> {
   const { command, locked, saying = 'stopping' } = options;
   checkTimeoutFactor();
   // imported here, because commands that only generate files must not load src/machines
@@ -51,7 +55,7 @@ export async function withRun<T>(io: Io, options: RunOptions, work: (run: Run) =
 
   try {
     const run = startRun(command, { signal: controller.signal, onEvent: showProgress(io) });
-    const result = await outlivingStreams(() => work(run));
+    const result = await outlivingStreams(() => work(run, lock?.wasAbandoned === true));
     // records which version has changed the cluster. Only `bootstrap version` reads it, so a failure is ignored
     if (locked) await writeFileAtomic(join(locked.dir, VERSION_FILE), `${packageVersion()}\n`, 0o644).catch(() => {});
     return result;

@@ -112,12 +112,18 @@ function lockFileHint(path: string, code: string | undefined): string | undefine
   return undefined;
 }
 
+interface Lock {
+  release(): void;
+  /** The previous holder did not release it: it was killed. */
+  readonly wasAbandoned: boolean;
+}
+
 /**
  * Acquires the lock of a directory. Takes over a lock whose process has exited.
  * @param command description of the holder, for the error message of other commands
  * @throws BootstrapError `locked` with the holder, its host and start time; `failed` if the directory is not writable
  */
-export function acquireLock(dir: string, command: string, now: Date): { release(): void } {
+export function acquireLock(dir: string, command: string, now: Date): Lock {
   const path = join(dir, LOCK);
   const candidate = temporaryPath(path);
   const holder: Holder = {
@@ -129,7 +135,7 @@ export function acquireLock(dir: string, command: string, now: Date): { release(
   try {
     writeFileSync(candidate, `${JSON.stringify(holder)}\n`, { mode: 0o600 });
     for (let attempt = 0; attempt < 3; attempt++) {
-      if (tryLink(candidate, path)) return holdLock(dir, candidate);
+      if (tryLink(candidate, path)) return { ...holdLock(dir, candidate), wasAbandoned: attempt > 0 };
       removeAbandonedLock(path, candidate);
     }
     throw new BootstrapError('locked', `${path}: other commands keep acquiring the lock`);

@@ -15,7 +15,7 @@ section() { printf '%s %s\n' "$1" "$(base64 -w 0)"; }
 
 # Takes the lock, and prints what `bootstrap` needs for its decision (src/workflows/delivery/reports.ts).
 report() {
-  local revision root_dir
+  local revision root_dir dir
   sleep "$PAUSE"
   ! lock >/dev/null || { rm -rf -- "$INBOX" && mkdir -p -- "$INBOX/files"; }
   printf 'report %s\n' "$NODE"
@@ -31,6 +31,7 @@ report() {
   printf '%s' "$PATHS" | sed "s|^|.|" | (cd "$BASE/" && xargs -r -d '\n' stat -L --printf '%Y\t%n\n' 2>/dev/null) | section modified
   root_dir=$(cat "$BASE"/etc/systemd/system/kubelet.service.d/*.conf 2>/dev/null | sed -n 's/.*--root-dir=\([^" ]*\).*/\1/p' | tail -n 1)
   ls -- "$BASE/var/lib/kubelet/pods" ${root_dir:+"$BASE$root_dir/pods"} 2>/dev/null | section pods
+  for dir in "${root_dir:-/var/lib/kubelet}" /var/lib/containerd; do stat -f -c '%a %b %S %d %c' -- "$BASE$dir" 2>/dev/null || echo; done | section disks
   node processes "$NODE_NAME" | section processes
   printf '%s\n' "$REQUESTS" | node requests | section responses
   echo end

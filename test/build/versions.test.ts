@@ -75,6 +75,7 @@ const LISTS: Readonly<Record<string, string>> = {
   [ETCD]: '3.5.33-0 3.6.9-0 v3.6.12 v3.6.12-arm64 3.7.0-rc.0-0',
   [HAPROXY]: '3.2.25 3.4 3.4.4 3.4.5-alpine 3.5-dev1 latest lts',
   [PLUGIN]: 'v1.9.1-flannel3 v1.9.1-flannel4-amd64',
+  'registry.k8s.io/coredns/coredns': 'v1.13.1 v1.14.2',
   'quay.io/cilium/charts/cilium': '1.19.5 1.20.0-pre.1',
   [SCHEDULE]: `---
 schedules:
@@ -203,7 +204,7 @@ describe('the comparison with upstream', () => {
     ['etcd | 3.6 | 3.7', added(ETCD, '3.7.0-0')],
     ['haproxy | 3.4 | 3.10', added(HAPROXY, '3.10.0 3.5.1')],
     ['haproxy | 3.4.4 | 3.4.3', changed(HAPROXY, '3.4.4', '3.4.3')],
-    ['kubernetes 1.35 coreDns | v1.13.1 | v1.13.2', changed(KUBEADM, 'v1.13.1', 'v1.13.2')],
+    ['kubernetes 1.35 coreDns | 1.13 | 1.14', changed(KUBEADM, 'v1.13.1', 'v1.14.2')],
     ['containerd for 1.36 | 2.2.0 | 2.2.1 2.3.0', changed(CONTAINERD, '2.3.0+, 2.2.0', '2.3.0+, 2.2.1')],
     ['containerd | 2.3 | 2.4', changed(CONTAINERD, '2.3.0+, 2.2.0', '2.4.0+, 2.3.0+, 2.2.0')],
     ['helm | 4.2.0 | 4.2.1', changed(HELM, '4.2.0', '4.2.1')],

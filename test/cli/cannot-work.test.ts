@@ -1,8 +1,10 @@
+import { execFileSync } from 'node:child_process';
 import { existsSync, mkdirSync, readdirSync, rmSync } from 'node:fs';
 import { join } from 'node:path';
 import { describe, expect, test } from 'vitest';
 import { bootstrapHere } from '../support/cli.ts';
 import { editedCluster, offline } from '../support/edited-cluster.ts';
+import { needTool } from '../support/tools.ts';
 
 const dropIn = (name: string, content: string) => ({
   kubelet: { extraArgs: { 'config-dir': '/etc/kubernetes/kubelet.d' } },
@@ -20,6 +22,29 @@ const AGENT = {
   staticPods: [{ manifest: { apiVersion: 'v1', kind: 'Pod', metadata: { name: 'agent' }, spec: agent } }],
 };
 const allowedNames = (names: string) => ({ etcd: { local: { extraArgs: { 'peer-cert-allowed-cn': names } } } });
+const POLICIES = {
+  kubernetesVersion: 'v1.37.4',
+  files: [
+    {
+      path: '/etc/kubernetes/pki/admission.yaml',
+      content: JSON.stringify({
+        apiVersion: 'apiserver.config.k8s.io/v1',
+        kind: 'AdmissionConfiguration',
+        plugins: [
+          {
+            name: 'ValidatingAdmissionPolicy',
+            configuration: {
+              apiVersion: 'apiserver.config.k8s.io/v1',
+              kind: 'ValidatingAdmissionPolicyConfiguration',
+              staticManifestsDir: '/etc/policies',
+            },
+          },
+        ],
+      }),
+    },
+  ],
+  apiServer: { extraArgs: { 'admission-control-config-file': '/etc/kubernetes/pki/admission.yaml' } },
+};
 const SKIPPED = dropIn('10.yaml', HEAD);
 
 describe('a setting that cannot work', () => {
@@ -43,6 +68,17 @@ describe('a setting that cannot work', () => {
     // a renewal does not make it an old setting
     await bootstrapHere(dir, 'certs', 'renew');
     expect(await run(65, 'user-data')).toContain(message);
+  });
+
+  test('includes a directory of admission policies that is not mounted', async () => {
+    expect(await editedCluster(POLICIES).run(65, 'init')).toContain('/etc/policies');
+  });
+
+  test('includes text of a manifest that the kubelet would ignore', async () => {
+    const { run, write } = editedCluster({ staticPods: [{ source: 'pod.yaml' }] });
+    const pod = { apiVersion: 'v1', kind: 'Pod', metadata: { name: 'a' }, spec: { containers: agent.containers } };
+    write('pod.yaml', `${JSON.stringify(pod)}\n  volumes: []\n`);
+    expect(await run(65, 'init')).toContain('the rest of this document is ignored');
   });
 
   test('is rejected in the template of a file', async () => {
@@ -125,6 +161,7 @@ describe('user-data', () => {
       '--provider gcp',
       '',
     ],
+    ['if /usr is read-only', { kubernetesVersion: 'v1.35.9' }, '--format ignition', ''],
     ['rewrites /etc/hosts', {}, '', HOSTS],
     ['loads no CRI plugin', REGISTRIES, '', MIRRORS],
     ['firewalld would block', {}, '', 'packages: [firewalld]\nruncmd: [systemctl enable --now firewalld]'],
@@ -154,6 +191,34 @@ describe('user-data', () => {
       /does not exist yet.* delete \S*(nodes\/\S+)/.exec(await run(76, 'user-data --node cp2')) ?? [];
     rmSync(join(dir, file));
     await run(0, 'user-data');
+  });
+});
+
+describe('a certificate of another CA', () => {
+  const files = ['crt', 'key'].map((kind) => ({ path: `/etc/kubernetes/pki/own.${kind}`, source: `own.${kind}` }));
+  const [certFile, keyFile] = files.map(({ path }) => path);
+
+  function withServerCertificate(spec: object) {
+    needTool('openssl');
+    const cluster = editedCluster({ ...spec, files });
+    const extensions = ['subjectAltName=DNS:api.example.com', 'extendedKeyUsage=serverAuth'];
+    const request = 'req -x509 -newkey rsa:2048 -nodes -subj /CN=api -keyout own.key -out own.crt'.split(' ');
+    const args = [...request, ...extensions.flatMap((each) => ['-addext', each])];
+    execFileSync('openssl', args, { cwd: cluster.dir, stdio: 'ignore' });
+    return cluster;
+  }
+
+  test('for the endpoint is rejected by user-data', async () => {
+    const { run } = withServerCertificate({
+      apiServer: { extraArgs: { 'tls-sni-cert-key': `${certFile},${keyFile}` } },
+    });
+    await run(0, 'init');
+    expect(await run(65, 'user-data')).toContain('tls-sni-cert-key');
+  });
+
+  test('for an external etcd must allow clients', async () => {
+    const external = { endpoints: ['https://192.0.2.21:2379'], caFile: certFile, certFile, keyFile };
+    expect(await withServerCertificate({ etcd: { external } }).run(65, 'init')).toMatch(/client/);
   });
 });
 

@@ -1,10 +1,10 @@
 import { spawnSync } from 'node:child_process';
-import { existsSync, statSync, writeFileSync } from 'node:fs';
+import { cpSync, existsSync, statSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { describe, expect, test } from 'vitest';
-import { BOOTSTRAP } from '../support/cli.ts';
+import { BOOTSTRAP, bootstrap } from '../support/cli.ts';
 import { offlineCluster } from '../support/offline-cluster.ts';
-import { canMount, smallDisk } from '../support/small-disk.ts';
+import { canMount, remount, smallDisk } from '../support/small-disk.ts';
 
 // @module-tag slow: 30 s
 
@@ -73,5 +73,18 @@ describe('output that cannot be written', { timeout: 300_000 }, () => {
       expect(run(0, ...NEXT.split(' '))).toContain(text);
     }
     expect(existsSync(join(dir, 'pki/rotation.json'))).toBe(false);
+  });
+});
+
+describe.runIf(canMount())('a directory that cannot be written', { timeout: 300_000 }, () => {
+  test('still prints user-data', async () => {
+    const { dir, run } = await cluster();
+    const args = ['user-data', '--node', 'cp1', '--out', '-'];
+    run(0, ...args);
+    const disk = smallDisk('20m');
+    cpSync(dir, disk, { recursive: true });
+    const { stdout } = bootstrap(disk, ...args);
+    remount(disk, 'ro');
+    expect(bootstrap(disk, ...args)).toMatchObject({ status: 0, stdout });
   });
 });

@@ -34,6 +34,7 @@ export function reportOf(node: string, machine: Machine, script: string, clock: 
     settings: readSettings((path) => contents.get(path)),
     certificatesIn: (path) =>
       certificatesIn(path.endsWith('/admin.conf') ? atob(admin ?? '') : (machine.get(path) ?? '')),
+    disks: {},
     pods: machine.size ? ['0-0'] : [],
     modifiedAt: () => 0,
     records: recordsIn(urls.map((url) => `response\t${url}\t7\t`).join('\n')),

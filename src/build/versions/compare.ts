@@ -52,6 +52,7 @@ export async function compare(ours: DefaultVersions, upstream: Upstream, now: nu
   };
 
   const apiServerTags = await upstream.tags('registry.k8s.io/kube-apiserver');
+  const coreDnsTags = await upstream.tags('registry.k8s.io/coredns/coredns');
   const ends = await endsOfLife(upstream);
   const kubernetes = await mapValues(ours.kubernetes, async (minor, each) => {
     const name = `kubernetes ${minor}`;
@@ -61,9 +62,9 @@ export async function compare(ours: DefaultVersions, upstream: Upstream, now: nu
     const kubeadm = await kubeadmTags(upstream, newest);
     const decision = `kubeadm ${newest} uses it; compare with \`npm run conformance\``;
     requestDecision(`${name} etcd`, each.etcd, minorOf(kubeadm.etcd), decision);
-    requestDecision(`${name} coreDns`, each.coreDns, kubeadm.coreDns, decision);
+    requestDecision(`${name} coreDns`, minorOf(each.coreDns), minorOf(kubeadm.coreDns), decision);
     requestDecision(`${name} pause`, each.pause, kubeadm.pause, decision);
-    return { ...each, newest, endOfLife };
+    return { ...each, newest, endOfLife, coreDns: followPatch(`${name} coreDns`, each.coreDns, coreDnsTags) };
   });
 
   const newestKnown = Object.values(kubernetes).at(-1)?.newest ?? '';

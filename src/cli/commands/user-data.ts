@@ -1,3 +1,4 @@
+import { accessSync, constants } from 'node:fs';
 import { join, resolve } from 'node:path';
 import { readBytes } from '../../config/read/read-file.ts';
 import { load } from '../../operation/load-cluster.ts';
@@ -42,7 +43,8 @@ export async function userData(given: UserDataOptions): Promise<number> {
   await checkRequest(opened, request);
 
   const generate = () => generateUserData(opened, request, hooksOf(options, first, io));
-  const result = await (request.dryRun ? generate() : withLockInTurn(opened, COMMAND, generate));
+  const onlyReads = request.dryRun || (request.output === 'stdout' && !isWritable(opened.space.dir));
+  const result = await (onlyReads ? generate() : withLockInTurn(opened, COMMAND, generate));
   print(result, request, opened);
   return 0;
 }
@@ -119,6 +121,15 @@ function print(result: UserDataResult, { settings, output }: UserDataRequest, { 
     return;
   }
   for (const line of adviceText(result, settings, io)) io.note(line);
+}
+
+function isWritable(dir: string): boolean {
+  try {
+    accessSync(dir, constants.W_OK);
+    return true;
+  } catch {
+    return false;
+  }
 }
 
 /** For `--workers GROUP`: adds a placeholder worker named like the group with `--set`, and selects it. The file is not changed. */

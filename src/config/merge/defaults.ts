@@ -97,7 +97,7 @@ const DEFAULTS: readonly Default[] = [
       const minor = minorAt(spec, 'kubernetesVersion');
       return minor === undefined ? undefined : minorFacts(minor).coreDnsTag;
     },
-    'the CoreDNS version that kubeadm uses for this Kubernetes minor version',
+    'a patch release of the CoreDNS version that kubeadm uses for this Kubernetes minor version',
   ),
   ...['apiServer', 'controllerManager', 'scheduler'].map((component) =>
     byDefault(

@@ -19,6 +19,7 @@ import { parseYamlScalar } from '../../kubernetes/values/go-values.ts';
 import { lineCounterOf } from '../../kubernetes/yaml/data.ts';
 import { NO_ANCHOR, parseKubernetesYaml } from '../../kubernetes/yaml/parser.ts';
 import {
+  asErrorIfNew,
   BootstrapError,
   type Diagnostic,
   errorAt,
@@ -158,7 +159,9 @@ export const duplicateKeyWarning = (at: Located, key: string): Diagnostic =>
   warningAt(at, `duplicate key ${quote(key)}: the last one applies`);
 
 export const ignoredTextWarning = (at: Located): Diagnostic =>
-  warningAt(at, 'the rest of this document is ignored', 'check the indentation and the brackets before it');
+  asErrorIfNew(
+    warningAt(at, 'the rest of this document is ignored', 'check the indentation and the brackets before it'),
+  );
 
 /** Resolves all aliases in one pass; the library searches the document for each of them. */
 function aliasTargets(document: Document): readonly (readonly [Alias, Node | undefined])[] {

@@ -80,6 +80,9 @@ function isOnlyOn(volume: PersistentVolume, { node, pods, staying }: Placement):
   const matching = terms.filter((term) => matchesTerm(term, node));
   const reachesOthers = staying.some((other) => terms.some((term) => matchesTerm(term, other)));
 
+  // rancher/local-path-provisioner, provisioner.go: only volumes below a sharedFileSystemPath get no affinity
+  const provisioner = volume.metadata?.annotations?.['pv.kubernetes.io/provisioned-by'] ?? '';
+  if (!nodeAffinity && provisioner.includes('local-path')) return false;
   // each machine has its own directory, so the data is wherever a pod has written it
   if (hostPath || local) return (matching.length > 0 && !reachesOthers) || pods.some((pod) => mounts(pod, volume));
   // a disk in a zone outlives the last node of that zone

@@ -210,6 +210,11 @@ export function markPrinted(journal: Journal, now: Date): Journal {
   return updateRecord(journal, { printed: now.toISOString() });
 }
 
+export function markNotPrinted(journal: Journal): Journal {
+  const { printed: _, ...record } = currentRecord(journal);
+  return { ...journal, records: [...journal.records.slice(0, -1), record] };
+}
+
 /** Whether the user has delivered any phase without SSH, or is doing so. */
 export const isManual = ({ records }: Journal): boolean => records.some(({ printed }) => printed !== undefined);
 

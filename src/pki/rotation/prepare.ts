@@ -142,7 +142,11 @@ export async function writeJournal(store: PkiStore, journal: Journal): Promise<J
  * @param store without the overlay of a rotation
  * @param keepsNewFiles `pki/rotation/` stays
  */
-export async function finishRotation(store: PkiStore, journal: Journal, keepsNewFiles = false): Promise<void> {
+export async function finishRotation(
+  store: PkiStore,
+  journal: Journal,
+  { keepsNewFiles = false, report }: Finish = {},
+): Promise<void> {
   if (journal.encryption) await settle(store, journal);
 
   const subjects = rotatedIn(journal.subjects);
@@ -164,8 +168,15 @@ export async function finishRotation(store: PkiStore, journal: Journal, keepsNew
     if (!keepsNewFiles) await store.removeTree('rotation');
   }
 
+  await report?.();
   await store.remove([JOURNAL]);
   if (!keepsNewFiles) await store.removeTree('rotation');
+}
+
+interface Finish {
+  readonly keepsNewFiles?: boolean;
+  /** Runs when the keys were deleted, but a second run would still finish this rotation. */
+  report?(): Promise<void>;
 }
 
 /** The bundle or `sa.pub` has the new key only if the user has restored it from a node. */

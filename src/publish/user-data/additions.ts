@@ -280,7 +280,7 @@ export function unsupportedSettings(cluster: Cluster, format: Format, name: Prov
 
   if (format === 'ignition' && cluster.controlPlaneNodes.some((node) => needsWritableUsr(cluster, node))) {
     const message = 'kube-controller-manager does not start if /usr is read-only, as on Flatcar and Fedora CoreOS';
-    warnings.push(warning(message, FLEX_VOLUME_HINT));
+    warnings.push(asErrorIfNew(warning(message, FLEX_VOLUME_HINT)));
   }
 
   if (virtualIp && holdsAddress(cluster) && !loadBalancer.bgp) {

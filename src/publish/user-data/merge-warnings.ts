@@ -36,7 +36,7 @@ export function* conflictsWithCluster({ endpoint, registries }: Cluster, own: re
     yield asErrorIfNew(warningAt(managed, message, 'write `manage_etc_hosts: localhost`'));
   }
 
-  const mirror = lines.find(({ text }) => /^\[plugins\..*\.registry\.mirrors\./.test(text));
+  const mirror = lines.find(({ text }) => /^\s*\[plugins\..*\.registry\.mirrors\./.test(text));
   if (mirror && registries.hosts.size) {
     const message = 'containerd loads no CRI plugin with both registry.mirrors and the config_path of spec.registries';
     yield asErrorIfNew(warningAt(mirror.at, message, 'move these mirrors to spec.registries'));

@@ -1,6 +1,7 @@
 import { existsSync, readFileSync } from 'node:fs';
 import { subnetRejections } from '../../changes/network.ts';
 import { rejectAll } from '../../changes/reject-changes.ts';
+import type { Rejection } from '../../changes/rejection.ts';
 import { readSettings } from '../../changes/settings.ts';
 import {
   asProcessChange,
@@ -15,6 +16,8 @@ import { servedCertificate } from '../../clients/https-client.ts';
 import { ignoreProbeError, ProbeError } from '../../clients/probe-error.ts';
 import { type GenerationRecord, readApiRecord } from '../../health/state/generations.ts';
 import { type ApiView, lookThroughApi } from '../../health/state/through-api.ts';
+import { listCrossedThresholds } from '../../kubernetes/kubelet/allocatable.ts';
+import { asSettings } from '../../kubernetes/kubelet/pod-state.ts';
 import { describeRestartRisks } from '../../kubernetes/kubelet/restart-risks.ts';
 import { CONTROL_PLANE_LIST } from '../../operation/directory/delivery-files.ts';
 import { markApplied } from '../../operation/directory/endpoints.ts';
@@ -88,6 +91,7 @@ export async function checkCopy(run: Run, request: CopyRequest): Promise<void> {
     ...subnetRejections(asProcessChange(comparison), api && [...api.view.nodes.values()]),
     ...findEtcdSteps(comparison),
     ...findMachineSteps({ ...comparison, nodes: inUse }),
+    ...inUse.flatMap((node) => evictionRejections(node, reports.get(node.node))),
   ]);
 
   for (const risk of describeRestartRisks(inUse)) run.warn(risk);
@@ -96,6 +100,15 @@ export async function checkCopy(run: Run, request: CopyRequest): Promise<void> {
 
   markApplied(space);
   if (nodes.some(({ isChosen, wanted }) => isChosen && wanted.processes.size)) forgetInstalled(space);
+}
+
+function evictionRejections({ node, now, wanted, isChosen }: ComparedNode, report?: InstalledFiles): Rejection[] {
+  if (!isChosen || !now) return [];
+  return listCrossedThresholds(report?.disks, asSettings(now), asSettings(wanted)).map((signal) => ({
+    field: 'spec.kubelet.config.evictionHard',
+    what: `${node}: ${signal} is already below its new threshold, so pods would be evicted`,
+    way: 'free space on this node, or lower the threshold (0% for none)',
+  }));
 }
 
 const certificateRejections = (source: DeliverySource, reports: CopyRequest['reports']) => [

@@ -5,6 +5,7 @@ import { type RecordLookup, recordsIn } from '../../machines/node-script.ts';
 import { unpackNodeFiles } from '../../machines/open-agent.ts';
 import { type Certificate, certificatesIn } from '../../pki/x509/certificate.ts';
 import { ADMIN_KUBECONFIG } from '../../render/node-files.ts';
+import type { Json } from '../../util/json.ts';
 
 /** The files and the state of a node that the checks before a delivery need. */
 export interface InstalledFiles {
@@ -15,6 +16,8 @@ export interface InstalledFiles {
   readonly clock: number;
   /** The UIDs of the pods that its kubelet has run. Only those from the API have dashes. */
   readonly pods: readonly string[];
+  /** The usage of its disks, in the form of the kubelet's `/stats/summary`. */
+  readonly disks: Json;
 }
 
 /** What `bootstrap` remembers during a delivery. It is part of the script of each node, whose report returns it. */
@@ -82,6 +85,16 @@ async function reportOf(read: (section: string) => Buffer): Promise<NodeReport> 
     kubeletIdentity: String(read('identity')),
     modifiedAt: (path) => 1000 * Number.parseInt(times.find((line) => line.endsWith(`\t.${path}`)) ?? '0', 10),
     pods: String(read('pods')).match(/^[\w-]+$/gm) ?? [],
+    disks: summaryOf(String(read('disks'))),
     records: recordsIn(`${read('processes')}${read('responses')}`),
   };
+}
+
+/** @param text a line of `stat -f` for the kubelet's directory, and one for containerd's */
+function summaryOf(text: string): Json {
+  const [fs = {}, imageFs = {}] = text.split('\n').map((line) => {
+    const [available = 0, blocks = 0, size = 0, inodesFree = 0, inodes = 0] = line.split(' ').map(Number);
+    return { availableBytes: available * size, capacityBytes: blocks * size, inodesFree, inodes };
+  });
+  return { node: { fs, runtime: { imageFs } } };
 }

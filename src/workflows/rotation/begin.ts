@@ -152,7 +152,7 @@ export async function discardIfRejected<T>({ store }: RotationRun, work: () => P
     return await work();
   } catch (error) {
     const journal = readJournal(store);
-    if (journal && isNotDeployed(journal)) await finishRotation(store, journal, hadNewFiles);
+    if (journal && isNotDeployed(journal)) await finishRotation(store, journal, { keepsNewFiles: hadNewFiles });
     throw error;
   }
 }

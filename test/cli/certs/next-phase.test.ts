@@ -1,9 +1,15 @@
+import { spawnSync } from 'node:child_process';
 import { existsSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { expect, test } from 'vitest';
+import type { Journal } from '../../../src/pki/rotation/journal.ts';
+import { readJournal } from '../../../src/pki/rotation/overlay.ts';
+import { finishRotation } from '../../../src/pki/rotation/prepare.ts';
+import { openPlainStore } from '../../../src/pki/store.ts';
 import { isIssuedBy, readCertificate, readCertificates } from '../../../src/pki/x509/certificate.ts';
 import { CERTIFICATE } from '../../../src/publish/serve/published.ts';
 import { POD_SERVER_BUNDLE } from '../../../src/render/layout.ts';
+import { thisProcess } from '../../../src/util/lock.ts';
 import type { DeliveryStep } from '../../../src/workflows/rotation/manual/steps.ts';
 import { offlineCluster } from '../../support/offline-cluster.ts';
 import { contents } from '../../support/pki-tools.ts';
@@ -137,4 +143,29 @@ test('an invalid edit is rejected before a rotation begins', async () => {
   const before = contents(join(dir, 'pki'));
   expect(run(65, ...ALL, ...NEXT, '--set', 'spec.kubelet.config.maxPods=-1')).toContain('maxPods');
   expect(contents(join(dir, 'pki'))).toEqual(before);
+});
+
+test('a run that was killed after it printed its steps prints them again', async () => {
+  const { advance, dir } = await deliveredCluster();
+  advance(...ALL);
+  const holder = {
+    ...thisProcess(),
+    pid: spawnSync('true').pid,
+    command: 'bootstrap certs rotate-ca',
+    since: new Date(),
+  };
+  writeFileSync(join(dir, '.bootstrap.lock'), JSON.stringify(holder));
+  expect(advance(...ALL).rotation.phase).toBe('trust');
+  expect(advance(...ALL).rotation.phase).toBe('issue');
+});
+
+test('the end is reported only after the old keys were deleted', { tags: ['slow'] }, async () => {
+  const { advance, read, dir } = await deliveredCluster();
+  const oldKey = read('pki/ca.key');
+  for (const _ of ['trust', 'issue', 'distrust']) advance(...ALL);
+  const hasOldKey: boolean[] = [];
+  const report = async () => void hasOldKey.push(Object.values(contents(join(dir, 'pki'))).includes(oldKey));
+  const store = openPlainStore(dir);
+  await finishRotation(store, readJournal(store) as Journal, { report });
+  expect(hasOldKey).toEqual([false]);
 });

@@ -682,7 +682,7 @@ spec:
       - args:
         - "-conf"
         - /etc/coredns/Corefile
-        image: registry.k8s.io/coredns/coredns:v1.14.2
+        image: registry.k8s.io/coredns/coredns:v1.14.6
         imagePullPolicy: IfNotPresent
         livenessProbe:
           failureThreshold: 5

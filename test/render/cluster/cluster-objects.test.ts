@@ -94,7 +94,8 @@ describe('the objects of a cluster', () => {
   it.each(Object.entries(ofKubeadm as unknown as Readonly<Record<string, JsonMap>>))(
     '%s is equivalent to the object that kubeadm creates',
     async (name, theirs) => {
-      const ours = (await objectsOf(specOf(1, kubeadms))).get(name);
+      const dns = name.endsWith('/coredns') ? { dns: { imageTag: 'v1.14.2' } } : {};
+      const ours = (await objectsOf(specOf(1, { ...kubeadms, ...dns }))).get(name);
       if (!ours) throw new Error(`there is no ${name}`);
       // with the hash, kubeadm would take the configuration for its own and write it anew
       const { annotations = {}, ...metadata } = theirs['metadata'] as { readonly annotations?: JsonMap };

@@ -36,7 +36,7 @@ export function reportOf(dir: string, node = 'cp1'): string {
   return [...files, `admin ${admin?.[1] ?? ''}`, `end ${node} 0`].join('\n');
 }
 
-/** @param text lines `file BASE64 PATH`, `admin BASE64`, `clock SECONDS` and `pod UID`, and after those of each node `end NODE 0` */
+/** @param text lines `file BASE64 PATH`, `admin BASE64`, `clock SECONDS`, `disks JSON` and `pod UID`, and after those of each node `end NODE 0` */
 export function reportsIn(text: string): ReadonlyMap<string, InstalledFiles> {
   const ofNodes = [...text.matchAll(/(.*?)^end (\S+) 0/gms)].map(([, lines = '', node = '']) => {
     const valuesOf = (kind: string) => [...lines.matchAll(new RegExp(`^${kind} (\\S*) ?(.*)`, 'gm'))];
@@ -46,6 +46,7 @@ export function reportsIn(text: string): ReadonlyMap<string, InstalledFiles> {
       settings: readSettings((path) => files.get(path)),
       certificatesIn: (path) => certificatesIn(String(files.get(path) ?? '')),
       clock: Number(valuesOf('clock')[0]?.[1]) * 1000 || Date.now(),
+      disks: JSON.parse(valuesOf('disks')[0]?.[1] ?? '{}'),
       pods: valuesOf('pod').map(([, uid = '']) => uid),
     };
     return [node, report] as const;

@@ -13,7 +13,10 @@ const on = (key: string, ...values: readonly string[]) => ({
 });
 
 /** The nodes w1 to w3, each in its own zone, and one volume. */
-function cluster(spec: object, { claim = {} as object | null, isMounted = false, ready = 'True' } = {}) {
+function cluster(
+  spec: object,
+  { claim = {} as object | null, isMounted = false, ready = 'True', annotations = {} } = {},
+) {
   const nodes = ['w1', 'w2', 'w3'].map((name) => ({
     metadata: { name, labels: { [HOST]: name, zone: `zone-${name}`, 'openebs.io/nodeid': `id-${name}` } },
     status: {
@@ -22,7 +25,10 @@ function cluster(spec: object, { claim = {} as object | null, isMounted = false,
       addresses: [{ type: 'InternalIP', address: '192.0.2.21' }],
     },
   }));
-  const volume = { metadata: { name: 'pv1' }, spec: { claimRef: { namespace: 'shop', name: 'data' }, ...spec } };
+  const volume = {
+    metadata: { name: 'pv1', annotations },
+    spec: { claimRef: { namespace: 'shop', name: 'data' }, ...spec },
+  };
   const pod = {
     metadata: { namespace: 'shop' },
     spec: { volumes: [{ persistentVolumeClaim: { claimName: 'data' } }] },
@@ -34,6 +40,7 @@ function cluster(spec: object, { claim = {} as object | null, isMounted = false,
   } as never;
 }
 
+const LOCAL_PATH = { isMounted: true, annotations: { 'pv.kubernetes.io/provisioned-by': 'rancher.io/local-path' } };
 const OF_A_POD = { metadata: { ownerReferences: [{ kind: 'Pod', controller: true }] } };
 
 test.for([
@@ -49,6 +56,8 @@ test.for([
   ['a CSI volume whose replicas all go', cluster({ ...CSI, ...on(HOST, 'w1', 'w2') }), ['w1', 'w2']],
   ['a CSI volume with a replica that stays', cluster({ ...CSI, ...on(HOST, 'w1', 'w3') }), []],
   ['a disk in the zone of only that node', cluster({ ...CSI, ...on('zone', 'zone-w1') }), []],
+  ['a local-path volume', cluster({ ...LOCAL, ...on(HOST, 'w1') }, { ...LOCAL_PATH, isMounted: false }), ['w1']],
+  ['a local-path volume on a shared file system', cluster({ hostPath: { path: '/shared' } }, LOCAL_PATH), []],
   ['a network file system', cluster({ nfs: {} }, { isMounted: true }), []],
   ['a disk that was never claimed', cluster({ ...LOCAL, ...on(HOST, 'w1'), claimRef: undefined }), []],
   ['an ephemeral volume', cluster({ ...LOCAL, ...on(HOST, 'w1') }, { claim: OF_A_POD }), []],

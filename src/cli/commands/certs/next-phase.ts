@@ -61,21 +61,24 @@ export async function runNextPhase(
         ...delivery.lines,
       ]),
     );
+    if (run.signal.aborted) throw new BootstrapError('failed', 'interrupted');
     await recordPrinted(outcome);
     return 0;
   }
 
   const result = { journal, pause: outcome.kind === 'paused' ? outcome.why : undefined };
   const copies = outcome.kind === 'finished' ? await findRemovedKeys(run, journal, options) : undefined;
-  await printCompletely(() =>
-    io.result({ ...outcomeData(result), ...(copies && keyCopiesData(copies)), steps: [], unverified }, () => [
-      ...unverifiedLines(unverified, io),
-      ...(copies ? finishedLines(journal, copies) : [outcomeText(result, io)]),
-    ]),
-  );
+  const print = () =>
+    printCompletely(() =>
+      io.result({ ...outcomeData(result), ...(copies && keyCopiesData(copies)), steps: [], unverified }, () => [
+        ...unverifiedLines(unverified, io),
+        ...(copies ? finishedLines(journal, copies) : [outcomeText(result, io)]),
+      ]),
+    );
 
-  // Finish only after the result is printed. A user who got no result repeats the command, which must not start a new rotation.
-  if (outcome.kind === 'finished') await finishRotation(run.store, journal);
+  // a user who got no result repeats the command, which must not start a new rotation
+  if (outcome.kind === 'finished') await finishRotation(run.store, journal, { report: print });
+  else await print();
   return 0;
 }
 

@@ -21,6 +21,7 @@ import { loadForCertificates } from '../../../workflows/certs/load.ts';
 import { rejectionOfEdit } from '../../../workflows/render/edited-input.ts';
 import { beginRotation, discardIfRejected, repairJournal, restoreRotation } from '../../../workflows/rotation/begin.ts';
 import type { RotationRun, RotationSettings } from '../../../workflows/rotation/context.ts';
+import { forgetPrinted } from '../../../workflows/rotation/manual/next-phase.ts';
 import { findRemovedKeys } from '../../../workflows/rotation/old-keys.ts';
 import { decideOnRestarts } from '../../../workflows/rotation/restarts-ahead.ts';
 import { rollBackRotation, rotate } from '../../../workflows/rotation/rotate.ts';
@@ -115,9 +116,10 @@ async function runRotation(options: RotationOptions, chooseSubjects: SubjectChoo
   const command = commandOf(subjectsOf());
   const resume = `${command}${io.clusterFlags} ${options.nextPhase ? '--status' : '--apply'}`;
   const saying = `stopping; run \`${resume}\` to resume; press Ctrl-C again to exit immediately`;
-  return withRun(io, { command, locked: space, saying }, (run) =>
-    beginOrResume(rotationOf(run, subjectsOf()), options, io),
-  );
+  return withRun(io, { command, locked: space, saying }, async (run, followsKilledRun) => {
+    if (followsKilledRun && options.nextPhase && !options.rollback) await forgetPrinted(store);
+    return beginOrResume(rotationOf(run, subjectsOf()), options, io);
+  });
 }
 
 function showJournal(journal: Journal | undefined, io: Io): number {

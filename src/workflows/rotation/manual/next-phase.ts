@@ -10,6 +10,7 @@ import {
   isNotDeployed,
   isRollback,
   type Journal,
+  markNotPrinted,
   markPlaced,
   markPodsUpdated,
   markPrinted,
@@ -19,9 +20,10 @@ import {
   nextPhase,
   removesTrust,
 } from '../../../pki/rotation/journal.ts';
-import { withRotation } from '../../../pki/rotation/overlay.ts';
+import { readJournal, withRotation } from '../../../pki/rotation/overlay.ts';
 import { commandOf, hasReached } from '../../../pki/rotation/phases.ts';
 import { writeJournal } from '../../../pki/rotation/prepare.ts';
+import type { PkiStore } from '../../../pki/store.ts';
 import { BootstrapError } from '../../../util/errors.ts';
 import { pendingText } from '../../../util/failed-check.ts';
 import { count, listed } from '../../../util/text.ts';
@@ -133,6 +135,12 @@ async function renderPhase(run: RotationRun, journal: Journal, unverified: reado
 /** Records that the user has got the steps of the current phase. */
 export async function recordPrinted({ run, journal }: PhaseContext): Promise<void> {
   if (!currentRecord(journal).printed) await writeJournal(run.store, markPrinted(journal, new Date()));
+}
+
+/** The user repeats a killed command, and may have missed its steps. So they are printed again, and no new phase is entered. */
+export async function forgetPrinted(store: PkiStore): Promise<void> {
+  const journal = readJournal(store);
+  if (journal && currentRecord(journal).printed) await writeJournal(store, markNotPrinted(journal));
 }
 
 /** The delivery of the phase would also make other changes. */
