@@ -1,8 +1,6 @@
-import { spawn, spawnSync } from 'node:child_process';
-import { once } from 'node:events';
-import { existsSync, rmSync, writeFileSync } from 'node:fs';
+import { spawnSync } from 'node:child_process';
+import { rmSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
-import { setTimeout } from 'node:timers/promises';
 import { describe, expect, onTestFinished, test } from 'vitest';
 import type { DeliveryStep } from '../../../src/workflows/rotation/manual/steps.ts';
 import { BOOTSTRAP, bootstrap } from '../../support/cli.ts';
@@ -96,23 +94,9 @@ test('each run fits on a screen, with its manifests and one list of steps for al
     expect(stderr.replace(/.*bind-address.*\n/g, '')).toBe('');
     expect(stdout.split('\n').length).toBeLessThan(24);
     expect(stdout).toContain(summary);
-    expect(stdout).toContain('On cp1, cp2, cp3, cp4 and cp5, one node at a time');
+    expect(stdout).toContain('Run a delivery script for cp1, cp2, cp3, cp4 and cp5');
   }
-  expect(run(0, 'certs', 'rotate-ca', '--status')).toContain('cp5: Copy these files /etc/kubernetes/admin.conf');
-});
-
-test.runIf(existsSync('/proc/self'))('the wait for a stopped API server ends only when its process exits', async () => {
-  const { json, run } = await offlineCluster({ nodes: [{ name: 'cp1', addresses: ['192.0.2.177'] }] });
-  run(0, 'init');
-  const { commands } = json(...NEXT.with(2, 'all')).steps.find(({ text }: DeliveryStep) =>
-    text.includes('has stopped'),
-  );
-  const server = spawn('sh', ['-c', 'read line', '--advertise-address=192.0.2.177']);
-  onTestFinished(() => void server.kill());
-  const waited = once(spawn('sh', ['-c', commands[0]]), 'exit');
-  expect(await Promise.race([waited, setTimeout(500, 'waiting')])).toBe('waiting');
-  server.kill();
-  expect(await waited).toEqual([0, null]);
+  expect(run(0, 'certs', 'rotate-ca', '--status')).toContain('deliver.mjs');
 });
 
 describe.runIf(HAS_TOOLS)('a running cluster', { timeout: 600_000 }, () => {
