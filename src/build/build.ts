@@ -27,6 +27,7 @@ const SEPARATE_MODULES: Readonly<Record<string, { readonly imported: RegExp; rea
   handlebars: { imported: /^handlebars$/, source: 'handlebars' },
   csv: { imported: /^csv-parse\/sync$/, source: 'csv-parse/sync' },
   diff: { imported: /^diff$/, source: 'diff' },
+  deflate: { imported: /^libdeflate$/, source: 'libdeflate' },
   ws: { imported: /^ws$/, source: 'ws' },
   prompts: { imported: /^@clack\/prompts$/, source: '@clack/prompts' },
 };
@@ -67,6 +68,7 @@ const lazyBuiltins: Plugin = {
 /** Synchronous code cannot use `import()`. These modules need a large library, and are loaded when their export is first used. */
 const LAZY_EXPORTS: Readonly<Record<string, string>> = {
   'check-values.ts': 'checkValues',
+  'gzip.ts': 'compressFully',
   'profile-template.ts': 'fillProfile',
 };
 
@@ -127,7 +129,11 @@ for (const [name, { source }] of Object.entries(SEPARATE_MODULES)) {
     // the program reads its source map only after an internal error
     sourcemap: name === 'main' && 'external',
     sourcesContent: false,
-    banner: { js: name === 'main' ? "const importMetaUrl=require('node:url').pathToFileURL(__filename).href;" : '' },
+    banner: {
+      js: ['main', 'deflate'].includes(name)
+        ? "const importMetaUrl=require('node:url').pathToFileURL(__filename).href;"
+        : '',
+    },
   });
   if (metafile) metafiles.push(metafile);
 }

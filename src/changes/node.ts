@@ -1,4 +1,4 @@
-import type { RejectedField } from '../config/field-changes.ts';
+import type { RejectedField } from '../config/fields.ts';
 import { valuesByName } from '../kubernetes/flags/command-line.ts';
 import { parseCsvRecord } from '../kubernetes/values/go-values.ts';
 import { findHiddenName, SNI_ADVICE, SNI_FLAG } from '../render/check/sni.ts';

@@ -1,4 +1,4 @@
-import { FIELD_CHANGES, insteadLines } from '../config/field-changes.ts';
+import { FIELDS, insteadLines } from '../config/fields.ts';
 import { nothingChanged } from '../util/changed.ts';
 import { BootstrapError } from '../util/errors.ts';
 import { dataDirectory, storedData } from './etcd.ts';
@@ -60,7 +60,7 @@ export class RejectedChange extends BootstrapError {
 }
 
 const insteadOf = ({ field, way }: Rejection): readonly string[] =>
-  way === undefined ? FIELD_CHANGES[field].refused.instead : [way];
+  way === undefined ? FIELDS[field].refused.instead : [way];
 
 /** One text for each kind of rejection, for warnings: the field, the consequence on the first node, and what to do instead. */
 export function summarizeRejections(rejections: readonly Rejection[]): readonly string[] {

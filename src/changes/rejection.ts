@@ -1,4 +1,4 @@
-import type { RejectedField } from '../config/field-changes.ts';
+import type { RejectedField } from '../config/fields.ts';
 import type { Release } from '../kubernetes/versions/version.ts';
 import type { Provider, ProviderLists } from '../pki/secrets/encryption.ts';
 import type { Running } from './running.ts';
@@ -75,7 +75,7 @@ export type Rejection = {
   readonly what: string;
 } & (
   | {
-      /** The field that causes the change. src/config/field-changes.ts lists what to do instead. */
+      /** The field that causes the change. src/config/fields.ts lists what to do instead. */
       readonly field: RejectedField;
       readonly way?: undefined;
     }

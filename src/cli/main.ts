@@ -6,7 +6,7 @@ import { BootstrapError, EXIT_STATUS } from '../util/errors.ts';
 import { convertFileError } from '../util/file-error.ts';
 import { forgetSecrets } from '../util/known-secrets.ts';
 import { logFile } from '../util/log.ts';
-import { commandFirst } from './habits.ts';
+import { commandFirst } from './command-first.ts';
 import { type Io, processIo } from './io.ts';
 import { Interrupted, reportError, reportErrorData } from './output/format.ts';
 import { program } from './program.ts';

@@ -249,7 +249,7 @@ function readClusterFile({ file, shown, text, sets = [] }: LoadOptions): Tree {
 
   const start: Origin = { kind: 'file', place: { file: shown, line: 1, column: 1 } };
   const [document = fromJson(null, '', start), second] = documents;
-  const wrongKind = wrongFileKind(documents, shown);
+  const wrongKind = wrongFileKind(documents);
   if (wrongKind) throw clusterFileError(shown, [wrongKind]);
   if (second)
     throw clusterFileError(shown, [errorAt(second, 'a second document starts here; a cluster file contains only one')]);

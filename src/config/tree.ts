@@ -11,8 +11,6 @@ export interface ScalarTree extends Located {
   readonly source: string;
   /** What the YAML 1.1 of Kubernetes and Helm reads, if that differs: false for `no`, 256 for `0400`. */
   readonly inYaml11?: ScalarTree['value'];
-  /** In the values of a chart, `value` follows YAML 1.1, and this field has the meaning in YAML 1.2. */
-  readonly inYaml12?: ScalarTree['value'];
   /** Start and end offset in the source text. */
   readonly range?: readonly [number, number];
 }

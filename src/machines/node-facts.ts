@@ -293,7 +293,7 @@ function readExtension(fields: Fields | undefined): Pick<NodeFacts, 'extension'>
 
 const readUpload = ([taken, problem = '']: Fields) => ({ taken: timeOf(taken), problem });
 
-/** How the reasons of interruptions begin. Earlier releases recorded no code, and a later one may record a code that this one lacks. */
+/** How the reasons of interruptions begin. The records of earlier releases have no code. */
 const CODES_OF_REASONS = [
   ['it was not confirmed', 'not-confirmed'],
   ['the node stopped', 'node-stopped'],

@@ -21,8 +21,6 @@ export interface MachinePackages extends Guarded<PackageChanges> {
    * @throws BootstrapError `refused` if it is not available
    */
   prepare(program: Program, version: string, origin: PackageOrigin): Promise<string | undefined>;
-  /** Updates the holds of dnf, see `hasOldHolds`. */
-  hold(): Promise<Records>;
   /**
    * Installs age and curl.
    * @param fromBundle from the packages that were copied
@@ -70,15 +68,12 @@ export interface InstalledPrograms {
   readonly revertedContainerd?: string;
   /** As in the names of package directories in offline bundles: `debian-13-x86_64`. */
   readonly platform: string;
-  /** An earlier release has configured dnf without a hold on the version of containerd. */
-  readonly hasOldHolds?: boolean;
   /** The node has age and curl. */
   readonly canUpload?: boolean;
 }
 
 const TIMEOUT_SECONDS = {
   look: 60,
-  hold: 60,
   take: 600,
   copied: 60,
   clear: 60,
@@ -112,7 +107,6 @@ export function openPackages(transport: Transport, { signal, ...scripts }: Scrip
     },
 
     installUploadPrograms: (fromBundle) => call('upload-programs', [fromBundle ? 'bundle' : '']),
-    hold: () => call('hold', []),
     back: (program) => call('back', [program]),
     prepareMachine: (args) => call('ready', args),
     copy: (files, onSent) => copyFiles(call, files, onSent),
@@ -140,7 +134,6 @@ function parseInstalled(records: Records): InstalledPrograms {
     stale: new Set(PROGRAMS.filter((program) => fieldsOf(program)[1] === 'stale')),
     ...(containerdPackage && { containerdPackage }),
     platform,
-    ...(records.has('old-holds') && { hasOldHolds: true }),
     ...(records.has('can-upload') && { canUpload: true }),
   };
 }

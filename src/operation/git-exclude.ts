@@ -64,13 +64,12 @@ export async function updateExcludeFile(
   const committed = FOLDERS.filter((folder) => choices[folder].commits === 'with keys');
   const isOnCommittedKey = (line: string) =>
     committed.some((folder) => line.startsWith(inDir(`${folder}/`)) && (folder === 'pki' || known.includes(line)));
-  const misplaced = prefix ? misplacedRules(tree, roots) : [];
 
   addRules(tree, wanted);
   const before = readRules(tree);
   removeRules(tree, (line) => {
     if (wanted.includes(line)) return false;
-    return isOnCommittedKey(line) ? !keepsKeyRules : known.includes(line) || misplaced.includes(line);
+    return isOnCommittedKey(line) ? !keepsKeyRules : known.includes(line);
   });
   const after = readRules(tree);
   return before.filter((line) => isOnCommittedKey(line) && !after.includes(line));
@@ -81,16 +80,6 @@ async function allWorkTrees({ root, excludeFile }: WorkTree): Promise<readonly s
   if (!existsSync(join(excludeFile, '../../worktrees'))) return [root];
   const listing = String((await git(root, ['worktree', 'list', '--porcelain'])) ?? '');
   return [root, ...(listing.match(/(?<=^worktree ).*/gm) ?? [])];
-}
-
-/** In a git hook, an earlier release wrote its rules for the top of the work tree, although no cluster directory is there. */
-function misplacedRules(tree: WorkTree, roots: readonly string[]): readonly string[] {
-  const rules = ALL_BY_NAME.map((rule) => `/${rule}`);
-  const lines = readRules(tree);
-  if (!rules.every((rule) => lines.includes(rule))) return [];
-
-  const secrets = ['pki', 'nodes', 'snapshots', 'admin.conf', 'super-admin.conf'];
-  return roots.some((root) => secrets.some((name) => existsSync(join(root, name)))) ? [] : rules;
 }
 
 /** Excludes files, each in its own work tree. */

@@ -20,8 +20,8 @@ const NOT_HIDDEN = /(?:^|\/)[^./][^/]*$/;
  * A hash of everything that the user has written for `nodes/`: the cluster file, its overrides, profiles and templates, and the files
  * that they refer to. It depends neither on the version of bootstrap, nor on the place or the line ends of the checkout.
  */
-export function inputDigest(space: Workspace, document: Tree, cluster: Cluster, convert = withLf): string {
-  const hashOf = (path: string) => unlessUnreadable(() => sha256(convert(readBytes(path, path, MAX_BYTES))));
+export function inputDigest(space: Workspace, document: Tree, cluster: Cluster): string {
+  const hashOf = (path: string) => unlessUnreadable(() => sha256(withLf(readBytes(path, path, MAX_BYTES))));
   const parts: unknown[] = [toJson(document), cluster.layers.map(({ name }) => name)];
   const profiles = ownProfiles(space, cluster);
   for (const { name, path } of profiles) parts.push(name, hashOf(path));

@@ -2,7 +2,7 @@ import { existsSync, readFileSync } from 'node:fs';
 import { dirname, join } from 'node:path';
 import type { Cluster } from '../config/cluster.ts';
 import { commonDir } from '../config/read/allowed-paths.ts';
-import { lenientText, readBytes } from '../config/read/read-file.ts';
+import { decodeText, readBytes } from '../config/read/read-file.ts';
 import { referencedPath } from '../config/read/sources.ts';
 import { chartName, isArchive } from '../config/sections/charts.ts';
 import { asText, at, type Tree } from '../config/tree.ts';
@@ -97,7 +97,7 @@ const secretsIn = ({ objects }: Addon) =>
 /** The namespaces and names of the Secrets in an unencrypted addon; none if it is invalid. */
 export function secretsInAddon(content: Buffer | undefined): readonly string[] {
   // most files need not be parsed
-  if (!content || !/kind["']?: *["']?Secret\b/.test(lenientText(content))) return [];
+  if (!content || !/kind["']?: *["']?Secret\b/.test(decodeText(content))) return [];
   try {
     return secretsIn(readAddon('', '', content)).map(objectName);
   } catch (error) {

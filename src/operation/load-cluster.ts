@@ -99,8 +99,6 @@ export interface CheckedCluster extends OwnAddons {
   readonly context: RenderContext;
   /** See {@link inputDigest}. */
   readonly input: string;
-  /** The digest that 0.7.0 has recorded, which depends on line ends. */
-  readonly inputOfBytes?: (() => string) | undefined;
   readonly warnings: readonly Diagnostic[];
 }
 
@@ -280,7 +278,6 @@ export async function loadUnchecked(
       ...ofPools.map(({ warning }) => warning),
     ],
     input,
-    inputOfBytes: () => inputDigest(space, document, unfilled, (bytes) => bytes),
     omitted,
     hasInvalidValues,
     broken,

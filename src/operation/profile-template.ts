@@ -30,7 +30,7 @@ export function fillProfile(space: Workspace, { file, text }: ProfileText, view:
   return {
     text: filled.text,
     names: compiled.names,
-    warnings: [...compiled.warnings, ...filled.warnings],
+    warnings: filled.warnings,
     sourceOf({ line, column }) {
       const index = Math.min(line, filled.lines.length) - 1;
       const place = { file: filled.files[index] ?? file, line: filled.lines[index] ?? 1, column };

@@ -162,8 +162,7 @@ async function makeLeaves(
 
     if (sources.reproducibleAt) {
       const { algorithm, certValidity: validity } = inventory;
-      const storedKey = verdict.leaf.key;
-      const key = storedKey && keyHasAlgorithm(storedKey, algorithm) ? storedKey : undefined;
+      const key = await keyToReproduce(verdict.leaf.key, algorithm, sources);
       // `certs check` reports only the expiration of the stored certificate, so the reproducible one must not be dated earlier
       const storedIssuedAt = Math.min((certificate?.notBefore ?? 0) + BACKDATED_MS, sources.now.getTime());
       const now = new Date(Math.max(sources.reproducibleAt.getTime(), storedIssuedAt));
@@ -176,6 +175,12 @@ async function makeLeaves(
     return { verdict, entry, pair: { certificate: issued, key } };
   });
   return Promise.all(made);
+}
+
+/** Undefined if it can be derived. RSA keys cannot; see `rejectRandomKeys`. */
+function keyToReproduce(stored: SecretPem | undefined, algorithm: KeyAlgorithm, { generateKey }: Sources) {
+  if (stored && keyHasAlgorithm(stored, algorithm)) return stored;
+  return algorithm.startsWith('RSA') ? generateKey(algorithm) : undefined;
 }
 
 function issuing(validity: number, { now, randomBytes }: Sources): Issuing {

@@ -10,7 +10,7 @@ import {
   rmSync,
 } from 'node:fs';
 import { basename, dirname, join } from 'node:path';
-import { lenientText } from '../config/read/read-file.ts';
+import { decodeText } from '../config/read/read-file.ts';
 import { type AtomicFile, isTemporaryName, makeDirectory, removeFiles, writeFilesAtomic } from '../util/atomic-file.ts';
 import { BootstrapError, systemErrorCode } from '../util/errors.ts';
 import { fileError } from '../util/file-error.ts';
@@ -247,7 +247,7 @@ export function readAsItIs(file: string): StoredFile | undefined {
     if (stat.size > MAX_BYTES) {
       throw new BootstrapError('failed', `${file}: is too large (${stat.size} bytes) to be a key or a certificate`);
     }
-    return { text: lenientText(readFileSync(descriptor)), mode: stat.mode & 0o7777 };
+    return { text: decodeText(readFileSync(descriptor)), mode: stat.mode & 0o7777 };
   } catch (error) {
     if (error instanceof BootstrapError) throw error;
     throw fileError(file, 'read', error);

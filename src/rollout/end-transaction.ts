@@ -50,7 +50,7 @@ export async function keepStep(
   });
 }
 
-/** Rolls back an unconfirmed revision that is no longer desired. Do not reword the reason: earlier releases match its text. */
+/** Rolls back an unconfirmed revision that is no longer desired. */
 export const rollBackUnwanted = ({ name, agent, keptPaths }: ManagedNode, permit: Permit, guards?: RollbackGuards) =>
   withRetries(name, () =>
     permit

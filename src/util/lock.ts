@@ -65,7 +65,6 @@ export const thisProcess = (): ProcessId => ({ ...thisMachine(), pid: process.pi
 /** `unknown` for a process on another machine or in another container. */
 export function processState({ pid, started, host, boot, namespace }: ProcessId): 'running' | 'exited' | 'unknown' {
   const here = thisMachine();
-  // earlier versions recorded only the host name
   const isVisible = boot ? boot === here.boot && namespace === here.namespace : host === here.host;
   if (!isVisible) return 'unknown';
   return isRunning(pid, started) ? 'running' : 'exited';
@@ -76,8 +75,6 @@ function remainingMs(holder: Holder, age: number): number {
   const state = processState(holder);
   if (state === 'exited') return 0;
   if (state === 'running') return Number.POSITIVE_INFINITY;
-  // a lock without a boot ID is from an earlier version of bootstrap, which does not renew its lock
-  if (holder.boot === undefined) return Number.POSITIVE_INFINITY;
   return Math.max(0, LEASE_MS - age);
 }
 

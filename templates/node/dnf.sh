@@ -36,15 +36,6 @@ dnf_hold() {
   if find_program containerd && held=$(rpm -qf --qf '%{NAME}' "$tool" 2>/dev/null); then
     try dnf_exclude "$held" || return 1
   fi
-  ! has_old_excludes || try sed -i 's/ cri-tools kubernetes-cni$//' "$root/etc/yum.repos.d/kubernetes.repo" || return 1
-  try mkdir -p -- "$state" && try touch -- "$state/containerd.held"
-}
-
-has_old_excludes() { own_dnf_source && grep -q '^exclude=.* cri-tools kubernetes-cni$' "$root/etc/yum.repos.d/kubernetes.repo"; }
-
-# Whether an earlier release has installed the packages. A hold that the user removes later stays removed.
-has_old_holds() {
-  ! has_apt && has_dnf && [ ! -f "$state/containerd.held" ] && { [ -f "$state/containerd.tried" ] || has_old_excludes; }
 }
 
 # Whether `dnf_source` has written the repository's file. Sets $base to its URL.

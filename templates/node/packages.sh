@@ -10,7 +10,6 @@
 #   PROGRAM.begun    the installation has started
 #   PROGRAM.before/  the previous programs, for a rollback
 #   containerd.tried     the version of the last installation, and the package before it
-#   containerd.held      dnf has got its hold
 #   containerd.reverted  it was rolled back: that version, the restored version, and its package
 # Exit status: 0 success, 1 failed, 64 usage, 76 rejected.
 # shellcheck disable=SC2015,SC2086 # `a && b || c`: c also if b fails; $sources and others are several words
@@ -117,7 +116,6 @@ do_look() {
     printf '%s\t%s\t%s\n' "$program" "$version" "$stale"
   done
   ! read_reverted || printf 'reverted\t%s\n' "$reverted"
-  ! has_old_holds || echo old-holds
   ! { find_program age && find_program curl; } || echo can-upload
   printf 'package\t%s\nplatform\t%s\nend\n' "$(containerd_package)" "$(platform 2>/dev/null)"
 }
@@ -137,7 +135,6 @@ main() {
     prepare-file) do_prepare_file "$@" ;;
     install) do_install "$@" ;;
     upload-programs) do_upload_programs "$@" ;;
-    hold) dnf_hold || fail "containerd cannot be held: $said" ;;
     back) do_back "$@" ;;
     ready) prepare_machine "$@" || exit 1 ;;
     *) exit 64 ;;

@@ -108,14 +108,15 @@ read_payload() {
   tail -c +$(($(wc -c <list) + 1)) all | {
     while IFS=$tab read -r op one two _ path <&3; do
       case $op in
+        der) tail -c "$one" all >der; exec 4<der; rm der ;;
         f)
           out=files$path
           mkdir -p "${out%/*}"
           : >"$out" ;;
         text) take_bytes "$one" >>"$out" ;;
-        pem) take_bytes "$one" | pem "$two" >>"$out" ;;
-        part) take_bytes "$one" | pem "$two" >>part ;;
-        data) take_bytes "$one" | pem "$two" >>part; base64 -w 0 part >>"$out"; rm part ;;
+        pem) take_bytes "$one" <&4 | pem "$two" >>"$out" ;;
+        part) take_bytes "$one" <&4 | pem "$two" >>part ;;
+        data) take_bytes "$one" <&4 | pem "$two" >>part; base64 -w 0 part >>"$out"; rm part ;;
       esac
     done
   } 3<list
@@ -150,7 +151,7 @@ check_user() {
   chown "$uid" owner
   who=$(stat -c %U owner)
   rm owner
-  case $who in "$name" | UNKNOWN) ;; *) fail_unchanged "UID $uid belongs to $who, who could read the etcd data; see docs/hardening.md to change the UID" ;; esac
+  case $who in "$name" | UNKNOWN) ;; *) fail_unchanged "UID $uid belongs to $who, who could read the etcd data; see docs/guides/hardening.md to change the UID" ;; esac
 }
 
 etcd_flag() { tr -d '"' <files/etc/kubernetes/manifests/etcd.yaml | sed -n "s/.* --$1=//p"; }

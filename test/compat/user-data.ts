@@ -104,9 +104,12 @@ function addPayload({ files, settings }: UserData, payload: Buffer): void {
   let offset = payload.indexOf('\nend\n') + '\nend\n'.length;
   let file = { content: Buffer.alloc(0), mode: '' };
   let parts = '';
+  // 0.8.0 has all segments in one stream
+  let derOffset: number | undefined;
   for (const line of payload.subarray(0, offset).toString().trimEnd().split('\n').slice(0, -1)) {
     const [kind, one = '', two = '', three = '', path = ''] = line.split('\t');
-    if (kind === 'd') settings[`directory[${three}]`] = `${one} ${two}`;
+    if (kind === 'der') derOffset = payload.length - Number(one);
+    else if (kind === 'd') settings[`directory[${three}]`] = `${one} ${two}`;
     else if (kind === 'f') {
       file = {
         content: Buffer.from(files.get(`${HERE}/files${path}`)?.content ?? ''),
@@ -114,8 +117,10 @@ function addPayload({ files, settings }: UserData, payload: Buffer): void {
       };
       files.set(path, file);
     } else {
-      const bytes = payload.subarray(offset, offset + Number(one));
-      offset += bytes.length;
+      const start = kind === 'text' ? offset : (derOffset ?? offset);
+      const bytes = payload.subarray(start, start + Number(one));
+      if (start === derOffset && kind !== 'text') derOffset += bytes.length;
+      else offset += bytes.length;
       const pem = `-----BEGIN ${two}-----\n${bytes.toString('base64').replaceAll(/.{1,64}/g, '$&\n')}-----END ${two}-----\n`;
       if (kind === 'part') {
         parts += pem;

@@ -3,7 +3,7 @@ import { join } from 'node:path';
 import fc from 'fast-check';
 import { expect, test } from 'vitest';
 import { workspace } from '../../src/cli/workspace.ts';
-import { fieldOf } from '../../src/config/field-changes.ts';
+import { fieldOf } from '../../src/config/fields.ts';
 import { CLUSTER_SCHEMA, resolveReference, type SchemaNode, schemaAt } from '../../src/config/schema/schema.ts';
 import type { Segment } from '../../src/config/tree.ts';
 import { loadChecked } from '../../src/operation/load-cluster.ts';

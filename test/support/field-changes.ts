@@ -4,7 +4,7 @@ import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { fileURLToPath } from 'node:url';
 import type { Cluster } from '../../src/config/cluster.ts';
-import type { RestartedProcess } from '../../src/config/field-changes.ts';
+import type { RestartedProcess } from '../../src/config/fields.ts';
 import { loadCluster } from '../../src/config/load.ts';
 import type { Segment } from '../../src/config/tree.ts';
 import type { NodeFiles } from '../../src/node-files/node-files.ts';

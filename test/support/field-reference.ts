@@ -1,5 +1,5 @@
 import { stringify } from 'yaml';
-import { FIELD_CHANGES, type FieldChange } from '../../src/config/field-changes.ts';
+import { FIELD_CHANGES, type FieldChange } from '../../src/config/fields.ts';
 import { withDefaults } from '../../src/config/merge/defaults.ts';
 import { CLUSTER_SCHEMA, definition, resolveReference, type SchemaNode } from '../../src/config/schema/schema.ts';
 import { at, fromJson, type MapTree, toJson } from '../../src/config/tree.ts';
@@ -11,7 +11,7 @@ interface Field extends SchemaNode {
 
 const HEAD = `# Fields of the cluster file
 
-<!-- Generated from cluster.schema.json, defaults.ts and field-changes.ts in src/config. Do not edit: see CONTRIBUTING.md. -->
+<!-- Generated from cluster.schema.json and fields.ts in src/config. Do not edit: see CONTRIBUTING.md. -->
 
 The tables omit the prefix \`spec.\`. A "required" field must be set whenever its parent is. Paths of local files are relative to the
 [cluster file](../guides/cluster-file.md).

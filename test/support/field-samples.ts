@@ -1,4 +1,4 @@
-import type { RejectedField } from '../../src/config/field-changes.ts';
+import { FIELD_ENTRIES, type RejectedField } from '../../src/config/fields.ts';
 import type { Json } from '../../src/util/json.ts';
 
 export type Block = Readonly<Record<string, Json>>;
@@ -235,8 +235,8 @@ const OF_BLOCKS: Block = {
   }),
 };
 
-/** A different valid value for each field of the cluster file; for lists, for one entry. */
-export const SAMPLES: Readonly<Record<Site, Block>> = {
+/** A different valid value for the fields whose `sample` is missing, or needs a certain cluster; for lists, for one entry. */
+const OF_SITES: Readonly<Record<Site, Block>> = {
   full: {
     'metadata.name': 'other',
     ...below('spec', {
@@ -263,22 +263,14 @@ export const SAMPLES: Readonly<Record<Site, Block>> = {
       'networking.serviceSubnet': '10.96.0.0/14',
       'networking.podSubnet': '10.244.0.0/15',
       'networking.dnsDomain': 'other.local',
-      'dns.disabled': true,
       'dns.imageRepository': 'mirror.example.com',
       'dns.imageTag': 'v1.14.3',
-      'proxy.disabled': true,
       'proxy.config': { mode: 'nftables' },
       'monitoring.serviceAccounts': ['monitoring/prometheus'],
-      'pki.algorithm': 'ECDSA-P384',
       'pki.serviceAccountAlgorithm': 'RSA-2048',
-      'pki.caValidity': '80000h',
-      'pki.certValidity': '8000h',
-      'pki.extendOnNodes': true,
       'encryption.provider': 'aescbc',
       'encryption.resources': ['secrets', 'configmaps'],
       'timeouts.controlPlaneComponentHealthCheck': '5m',
-      leastPrivilege: true,
-      hostCACertDirs: ['/etc/ca-certificates'],
       'patches[0].target': 'kube-controller-manager',
       'patches[0].patch': { metadata: { labels: { team: 'z' } } },
       'patches[1].source': 'patch-2.yaml',
@@ -346,6 +338,11 @@ export const SAMPLES: Readonly<Record<Site, Block>> = {
   },
   balanced: { 'spec.loadBalancer.keepalivedImage': 'mirror.example.com/keepalived:2' },
 };
+
+const declared = FIELD_ENTRIES.flatMap(([field, { sample }]) =>
+  sample === undefined || Object.values(OF_SITES).some((samples) => field in samples) ? [] : [[field, sample]],
+);
+export const SAMPLES: typeof OF_SITES = { ...OF_SITES, full: { ...OF_SITES.full, ...Object.fromEntries(declared) } };
 
 const CHART_FIELDS = ['chart', 'repository', 'version', 'values', 'valuesFiles', 'skipCRDs', 'updates'];
 

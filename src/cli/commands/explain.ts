@@ -1,6 +1,6 @@
 import { allNodes, type Cluster } from '../../config/cluster.ts';
 import { isNamedLikeSecret, reasonWithoutSecrets } from '../../config/edit/hide-secrets.ts';
-import { changeClass, type FieldChange, fieldChange, insteadLines } from '../../config/field-changes.ts';
+import { changeClass, type FieldChange, fieldChange, insteadLines } from '../../config/fields.ts';
 import { isTemplateValue, withCompleteLists } from '../../config/merge/layers.ts';
 import { parsePath } from '../../config/merge/set-option.ts';
 import { declarationIn, declarationOf, keywordOf } from '../../config/profiles/values-schema.ts';

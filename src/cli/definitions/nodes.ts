@@ -146,7 +146,6 @@ export const TOKEN_CREATE_OPTIONS = {
   '--ttl <time>': { text: 'lifetime of the token; 0 = never expires', default: '24h' },
   '--description <text>': 'what the token is for',
   // accepted for users who are used to kubeadm, which prints the join command only with this option
-  '--print-join-command': { text: 'the default', hidden: true },
 } as const satisfies OptionTable;
 
 export function tokenCommand(root: CliCommand): void {

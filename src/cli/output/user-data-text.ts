@@ -13,10 +13,10 @@ import { undeliveredData } from './undelivered-text.ts';
 /** A table of the files with their size and the limit of the provider. */
 export function userDataText(written: readonly Written[], settings: UserDataSettings): string {
   const { limit } = PROVIDERS[settings.provider];
-  const rows = written.map(({ made: { node, document }, file, copy, iso }) => {
+  const rows = written.map(({ made: { node, document }, file, iso }) => {
     const bytes = document.counted;
     const used = limit === undefined ? [] : [String(limit), `${Math.floor((bytes / limit) * 100)} %`];
-    return [node, String(bytes), ...used, copy ? `${file}, ${copy}` : (iso ?? file)];
+    return [node, String(bytes), ...used, iso ?? file];
   });
   return table(['NODE', 'BYTES', ...(limit === undefined ? [] : ['LIMIT', 'USED']), 'FILE'], rows);
 }

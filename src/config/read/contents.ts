@@ -1,3 +1,4 @@
+import { isUtf8 } from 'node:buffer';
 import { existsSync, statSync } from 'node:fs';
 import { resolve } from 'node:path';
 import { BootstrapError, type Diagnostic, errorAt, type Located, placedError } from '../../util/errors.ts';
@@ -9,7 +10,7 @@ import { readCaFile, readContainerdConfig } from '../sections/registries.ts';
 import { asBoolean, asList, asStrings, asText, at, entriesOf, type Tree, toJson } from '../tree.ts';
 import { TRUST_HINT } from './allowed-paths.ts';
 import { checkNumbers, withFileModes } from './numbers.ts';
-import { asUtf8, readTextFile } from './read-file.ts';
+import { readTextFile, textOf } from './read-file.ts';
 import { readYaml, type YamlSource } from './read-yaml.ts';
 import {
   type Reading,
@@ -109,7 +110,8 @@ function readNodeFile(
     reading.diagnostics.push(unfilledTags(content, USE_TEMPLATE));
 
   const isLocked = encrypted?.state === 'locked';
-  const bytes = source !== undefined && POLICY.test(path) && !isLocked ? asUtf8(read, source) : read;
+  const isConverted = source !== undefined && POLICY.test(path) && !isLocked && !isUtf8(read);
+  const bytes = isConverted ? Buffer.from(textOf(read, source)) : read;
   const isMarked = isSensitiveFile(file) || bytes.includes('PRIVATE KEY');
   const mode = asText(at(file, ['mode']));
   return {

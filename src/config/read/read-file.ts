@@ -18,20 +18,18 @@ export function readTextFile(path: string, shown: string): string {
 /**
  * Decodes a text file from a user: UTF-8, or UTF-16 as PowerShell writes it. Removes byte-order marks, also those of files that were
  * joined, and converts all line endings to LF.
- * @throws BootstrapError `cluster-file` with the likely encoding for any other text
+ * @throws BootstrapError `cluster-file` with the place of the first invalid byte
  */
 export function textOf(bytes: Buffer, shown: string, limit = MAX_BYTES): string {
   checkSize(bytes.length, shown, limit);
 
-  const encoding = encodingOf(bytes);
   let text: string;
   try {
-    text = new TextDecoder(encoding, { fatal: true }).decode(bytes);
+    text = decodeText(bytes, true);
   } catch {
-    // the decoder replaces invalid bytes by U+FFFD
-    const lines = (lenientText(bytes).split('\ufffd')[0] ?? '').split(/\r\n?|\n/);
+    const lines = (decodeText(bytes).split('\ufffd')[0] ?? '').split(/\r\n?|\n/);
     const place = `line ${lines.length}, column ${(lines.at(-1)?.length ?? 0) + 1}`;
-    throw invalid(shown, `is not valid ${encoding.toUpperCase()} text: ${place}`, 'save the file as UTF-8');
+    throw invalid(shown, `is not valid UTF-8 text: ${place}`, 'save the file as UTF-8');
   }
 
   if (text.includes('\0')) throw invalid(shown, 'is not a text file: it contains NUL bytes', 'save the file as UTF-8');
@@ -61,26 +59,14 @@ function invalid(shown: string, problem: string, hint?: string): BootstrapError 
   return new BootstrapError('cluster-file', `${shown}: ${problem}`, hint === undefined ? {} : { hint });
 }
 
-/** Without a byte-order mark, UTF-16 is recognized by the zero bytes of its ASCII characters. */
-function encodingOf(bytes: Buffer): 'utf-8' | 'utf-16le' | 'utf-16be' {
-  const start = bytes.subarray(0, 4).toString('latin1');
-  if (/^(?:\xff\xfe|[^\0]\0[^\0]\0)/.test(start)) return 'utf-16le';
-  return /^(?:\xfe\xff|\0[^\0]\0[^\0])/.test(start) ? 'utf-16be' : 'utf-8';
-}
+const ENCODING_BY_MARK: Readonly<Record<string, string>> = { fffe: 'utf-16le', feff: 'utf-16be' };
 
 /**
- * Converts UTF-16 to UTF-8, and returns UTF-8 unchanged.
- * @throws BootstrapError like `textOf`
+ * Turns the bytes of any input into text: UTF-8, unless a byte-order mark says otherwise.
+ * @param fatal throws for invalid bytes. By default they become U+FFFD, for files of which only a part is used, such as PEM blocks
  */
-export function asUtf8(bytes: Buffer, shown: string): Buffer {
-  const text = textOf(bytes, shown);
-  return encodingOf(bytes) === 'utf-8' ? bytes : Buffer.from(text);
-}
-
-/** Decodes a file of which only a part must be valid, such as the PEM blocks between other text. */
-export function lenientText(bytes: Buffer): string {
-  return new TextDecoder(encodingOf(bytes)).decode(bytes);
-}
+export const decodeText = (bytes: Buffer, fatal = false): string =>
+  new TextDecoder(ENCODING_BY_MARK[bytes.toString('hex', 0, 2)], { fatal }).decode(bytes);
 
 /** Reads a file of at most `limit` bytes. Throws the same errors as `readTextFile`. */
 export function readBytes(path: string, shown: string, limit: number): Buffer {

@@ -4,7 +4,7 @@ import { type Diagnostic, placedError } from '../../util/errors.ts';
 import type { SourceFile, SourceTemplate, StaticPodSource } from '../cluster.ts';
 import { asText, fromJson, type Tree } from '../tree.ts';
 import { OUTSIDE, TRUST_HINT, whyNotRead } from './allowed-paths.ts';
-import { checkSize, lenientText, readBytes, readTextFile, textOf } from './read-file.ts';
+import { checkSize, decodeText, readBytes, readTextFile, textOf } from './read-file.ts';
 import type { YamlSource } from './read-yaml.ts';
 import { checkTagsInFile, isOwnTemplate, USE_TEMPLATE } from './template-tags.ts';
 
@@ -93,7 +93,7 @@ export function readTemplate(
   const found = sources.finder?.template(name, path);
   if (found) return found;
 
-  const lenient = lenientText(readBytes(path, source, MAX_FILE_BYTES));
+  const lenient = decodeText(readBytes(path, source, MAX_FILE_BYTES));
   const isFilled = isOwn(lenient);
   return { file: source, text: isFilled ? readTextFile(path, source) : lenient, isFilled };
 }
@@ -188,6 +188,6 @@ export const isOutdatedCopy = (path: string, decrypted: Buffer): boolean =>
 function templateIn({ path, state, content, at: name }: SourceFile, isOwn: (text: string) => boolean) {
   if (!path.endsWith('.hbs') || state === 'locked') return undefined;
   const file = asText(name) ?? '';
-  const isFilled = path.includes('/templates/') || isOwn(lenientText(content));
-  return { file, text: isFilled ? textOf(content, file) : lenientText(content), isFilled };
+  const isFilled = path.includes('/templates/') || isOwn(decodeText(content));
+  return { file, text: isFilled ? textOf(content, file) : decodeText(content), isFilled };
 }

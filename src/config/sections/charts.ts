@@ -2,7 +2,7 @@ import { basename } from 'node:path';
 import { isDnsLabel } from '../../kubernetes/values/names.ts';
 import { VERSIONS } from '../../kubernetes/versions/default-versions.ts';
 import { type Diagnostic, errorAt, warningAt } from '../../util/errors.ts';
-import { below, type Json, type JsonMap, listAt, textAt } from '../../util/json.ts';
+import type { JsonMap } from '../../util/json.ts';
 import { isRounded } from '../read/numbers.ts';
 import {
   asBoolean,
@@ -86,7 +86,7 @@ function ciliumEntry(spec: Tree): Tree | undefined {
 /** Reads the unquoted scalars in the `values` of charts as YAML 1.1, like Helm does in a values file: `yes` is true, `0750` is octal. */
 export function withHelmValues(spec: MapTree): MapTree {
   const converted = (tree: Tree): Tree =>
-    tree.kind === 'scalar' ? { ...tree, value: helmValue(tree), inYaml12: tree.value } : mapValues(tree, converted);
+    tree.kind === 'scalar' ? { ...tree, value: helmValue(tree) } : mapValues(tree, converted);
 
   const chartPaths = [['networking', 'cilium'], ...asList(at(spec, ['charts'])).map((_, i) => ['charts', i])];
   return chartPaths.reduce((tree, chartPath) => {
@@ -98,66 +98,6 @@ export function withHelmValues(spec: MapTree): MapTree {
 /** The value in YAML 1.1. `.inf` and `.nan` stay texts, because JSON has no such numbers. */
 const helmValue = ({ value, inYaml11 = value, source }: ScalarTree) =>
   typeof inYaml11 === 'number' && !Number.isFinite(inYaml11) ? source : inYaml11;
-
-/**
- * Earlier versions of bootstrap read chart values as YAML 1.2: "yes" for `yes`, 750 for `0750`. Reports the values that the installed
- * release still has in that form, because an upgrade would change them even if the cluster file is unchanged.
- * @param installed the values of the release
- */
-export function reinterpretedValues(chart: Pick<Chart, 'at' | 'values'>, installed: Json): readonly Diagnostic[] {
-  const values = at(chart.at, ['values']);
-  return values ? findReinterpreted(values, [installed], chart.values) : [];
-}
-
-/**
- * @param installed the values of the release that may correspond to `tree`
- * @param next the value that Helm will get
- */
-function findReinterpreted(
-  tree: Tree,
-  installed: readonly (Json | undefined)[],
-  next: Json | undefined,
-): readonly Diagnostic[] {
-  if (tree.kind === 'map') {
-    return [...tree.entries].flatMap(([key, child]) => {
-      const fields = installed.map((each) => below(each, key));
-      return findReinterpreted(child, fields, below(next, key));
-    });
-  }
-
-  if (tree.kind === 'list') {
-    return tree.items.flatMap((child, i) => {
-      // an item may have moved, so it is compared with all installed items that have the same name
-      const item = below(next, i);
-      const namesakes = installed
-        .flatMap((list) => listAt(list))
-        .filter((each) => textAt(each, 'name') === textAt(item, 'name'));
-      return findReinterpreted(child, namesakes, item);
-    });
-  }
-
-  const { inYaml12 } = tree;
-  const hasOldMeaning = inYaml12 !== undefined && installed.includes(inYaml12);
-  const getsNewMeaning = next === tree.value && next !== inYaml12;
-  return hasOldMeaning && getsNewMeaning ? [reportReinterpreted(tree)] : [];
-}
-
-function reportReinterpreted(tree: ScalarTree): Diagnostic {
-  const { source, value, inYaml12 } = tree;
-  if (typeof value === 'boolean') {
-    const message = `the installed release has the text "${source}", but Helm reads ${source} as ${value}`;
-    return errorAt(tree, message, `write "${source}" to keep the release as it is, or ${value} to change it`);
-  }
-
-  const wasText = typeof inYaml12 === 'string';
-  const installedType = wasText ? 'text' : 'decimal number';
-  const howToKeep = wasText ? 'put it in quotes' : 'remove leading zeros';
-  return errorAt(
-    tree,
-    `the installed release has this as a ${installedType}, but Helm reads it as a different value`,
-    `${howToKeep} to keep the release as it is, or write the decimal number that you mean`,
-  );
-}
 
 /** Warns about scalars that Helm reads differently than they look. The messages omit numbers, because these may be passwords. */
 function* checkValues(tree: Tree): Generator<Diagnostic> {

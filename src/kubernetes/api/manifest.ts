@@ -1,4 +1,3 @@
-import { readOwnYaml } from '../../util/block-yaml.ts';
 import { newCache } from '../../util/cache.ts';
 import { isMap, type Json, type JsonMap, listAt, sameJson, textAt } from '../../util/json.ts';
 import { firstDocument } from '../yaml/data.ts';
@@ -15,9 +14,6 @@ export function parseManifest(content: string | Buffer): JsonMap | string {
 
   const text = content.toString();
   return cached(text, () => {
-    const fastParsed = readOwnYaml(text);
-    if (isMap(fastParsed)) return fastParsed;
-
     // true = duplicate keys are allowed
     const read = firstDocument(text, true);
     if ('problem' in read) return read.problem;

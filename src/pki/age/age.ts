@@ -1,4 +1,4 @@
-import { lenientText } from '../../config/read/read-file.ts';
+import { decodeText } from '../../config/read/read-file.ts';
 import { BootstrapError } from '../../util/errors.ts';
 import { SecretText } from '../../util/secret.ts';
 
@@ -149,7 +149,7 @@ export async function readIdentities(
 ): Promise<readonly Identity[]> {
   const text = AGE_FILE.test(file.toString('latin1'))
     ? await withPassphrase(name, file, await ask())
-    : lenientText(file);
+    : decodeText(file);
   const lines = text.split(/\r?\n/).filter((line) => line && !line.startsWith('#'));
 
   const unsupported = lines.find((line) => !line.startsWith('AGE-SECRET-KEY-'));

@@ -1,4 +1,2 @@
 /** The parts of @noble/curves that are used, as a chunk of the bundle that is loaded only when needed. */
-export { invert } from '@noble/curves/abstract/modular.js';
 export { p256, p384, p521 } from '@noble/curves/nist.js';
-export { bytesToNumberBE, numberToVarBytesBE } from '@noble/curves/utils.js';

@@ -14,7 +14,7 @@ export function cloudConfigWarnings(config: MapTree): readonly Diagnostic[] {
     ...commands.flatMap((command) => scriptWarnings(commandText(command), () => command)),
     ...commands.flatMap(changedWords),
     ...startedScripts(config, commands)
-      .flatMap(({ text, place }) => scriptWarnings(text.replaceAll('\r', ''), () => place))
+      .flatMap(({ text, place }) => scriptWarnings(text, () => place))
       // `fileWarnings` reports this for all files
       .filter(({ hint }) => hint !== INSTANCE_DATA.hint),
     ...placeholders(config),
@@ -109,7 +109,10 @@ const CLOUD_INIT_FILES = ['/etc/cloud/cloud-init.disabled', '/etc/cloud/cloud.cf
 function* fileWarnings(file: Tree): Generator<Diagnostic> {
   const content = at(file, ['content']);
   const text = asText(content) ?? '';
-  if (content && /^#!.*\r/.test(text)) yield asErrorIfNew(warningAt(content, CRLF.message, CRLF.hint));
+  if (content && /^#!.*\r/.test(text))
+    yield asErrorIfNew(
+      warningAt(content, 'has Windows line endings (CRLF), which break a script', 'convert them to LF'),
+    );
   if (content && INSTANCE_DATA.pattern.test(text) && !INSTANCE_DATA.except.test(text))
     yield warningAt(content, INSTANCE_DATA.message, INSTANCE_DATA.hint);
 
@@ -127,12 +130,6 @@ function* fileWarnings(file: Tree): Generator<Diagnostic> {
   if (setsModules || CLOUD_INIT_FILES.includes(path))
     yield warningAt(file, `${path} can stop cloud-init before it installs the node`, 'add `defer: true`');
 }
-
-const CRLF = {
-  pattern: /\r/,
-  message: 'has Windows line endings (CRLF), which can break a script',
-  hint: 'convert them to LF',
-};
 
 const USES_API =
   /\bkubectl (?:[^;&|]{0,200} )?(?:get|apply|create|wait|label|taint|annotate|patch|rollout|cluster-info)(?![\w.=-])|\bhelm (?:install|upgrade)\b/;
@@ -161,7 +158,6 @@ const INSTANCE_DATA = {
 
 /** Commands of the user that break the installation, which runs after them. `.{0,200}` keeps matching fast on very long lines. */
 const SCRIPT_RULES: readonly ScriptRule[] = [
-  CRLF,
   INSTANCE_DATA,
   {
     pattern:
@@ -199,8 +195,7 @@ const SCRIPT_RULES: readonly ScriptRule[] = [
  * @param placeOf called with the number of a line, from 1
  */
 export function scriptWarnings(script: string, placeOf: (line: number) => Located): readonly Diagnostic[] {
-  // comment lines are emptied, except for a carriage return, which the CRLF rule must find
-  const lines = script.split('\n').map((line) => line.replace(/^\s*#[^\r]*/, ''));
+  const lines = script.split('\n').map((line) => line.replace(/^\s*#.*/s, ''));
   return SCRIPT_RULES.flatMap(({ pattern, except, message, hint }) => {
     const index = lines.findIndex((line) => pattern.test(line) && !except?.test(line));
     return index < 0 ? [] : warningAt(placeOf(index + 1), message, hint);

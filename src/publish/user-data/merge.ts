@@ -1,6 +1,7 @@
 import { closeSync, openSync, readSync } from 'node:fs';
 import { posix } from 'node:path';
 import { show } from '../../config/edit/masked.ts';
+import { textOf } from '../../config/read/read-file.ts';
 import { asList, asText, at, entriesOf, locate, type MapTree, type Tree, toJson } from '../../config/tree.ts';
 import { NODE_STATE } from '../../render/layout.ts';
 import { isWithin } from '../../render/view/common.ts';
@@ -43,7 +44,7 @@ const TYPES: ReadonlyMap<string, string> = new Map([
 ]);
 
 /** YAML that begins with a marker, or with comments before the header. */
-const LATE_HEADER = /^[ \r\n]*(?:---\s|%YAML|#(?!# *template:).*\n#cloud-config\s)/s;
+const LATE_HEADER = /^[ \n]*(?:---\s|%YAML|#(?!# *template:).*\n#cloud-config\s)/s;
 
 const MAX_BYTES = 4 * 1024 * 1024;
 
@@ -76,14 +77,9 @@ export function readOwnBytes(file: string): Buffer {
  * @throws BootstrapError `usage` with the position of the error and what to do
  */
 export function readOwn(file: string, content: Buffer): Own {
-  // not decoded like other files, because cloud-init gets the same bytes
-  const text = content.toString();
+  const text = textOf(content, file, MAX_BYTES);
   const [beginning = ''] = /^(?:#!|#[a-z-]+)/i.exec(text.trimStart()) ?? [];
-  // a byte-order mark needs its own check, because `trimStart` removes it
-  const type = text.startsWith('\ufeff') ? undefined : TYPES.get(beginning.toLowerCase());
-
-  checkLineEnds(file, text, type);
-
+  const type = TYPES.get(beginning.toLowerCase());
   if (type === undefined && LATE_HEADER.test(text))
     throw new BootstrapError(
       'usage',
@@ -93,11 +89,8 @@ export function readOwn(file: string, content: Buffer): Own {
       },
     );
 
-  const isUtf8Text = !text.includes('\0') && Buffer.from(text).equals(content);
-  if (type === undefined || !isUtf8Text) {
-    const supported = `a text in UTF-8 that begins with ${oneOf([...TYPES.keys()])}`;
-    throw new BootstrapError('usage', `${file}:1: is not ${supported}, without a byte-order mark`);
-  }
+  if (type === undefined)
+    throw new BootstrapError('usage', `${file}:1: does not begin with ${oneOf([...TYPES.keys()])}`);
 
   if (type === 'text/cloud-config') {
     const config = readCloudConfig(file, text);
@@ -105,17 +98,6 @@ export function readOwn(file: string, content: Buffer): Own {
     return { type, content: text, warnings, lines: cloudConfigLines(config), config };
   }
   return { type, content: text, warnings: partWarnings(file, type, text), lines: scriptLines(text, placesIn(file)) };
-}
-
-/** A script may contain a carriage return, unless that makes all of it a part of its first line. */
-function checkLineEnds(file: string, text: string, type: string | undefined): void {
-  const index = text.search(/\r(?!\n)/);
-  const line = text.slice(0, index).split('\n').length;
-  if (index < 0 || text.includes('\0') || (line > 1 && type !== 'text/cloud-config')) return;
-
-  throw new BootstrapError('usage', `${file}:${line}: this line ends with CR (carriage return) instead of LF`, {
-    hint: 'save the file with Unix line endings',
-  });
 }
 
 const placesIn =

@@ -18,7 +18,8 @@ export interface Payload {
 /**
  * Packs the files of a file set. The result starts with a list in the order of installation. It has a line for each directory (`d`,
  * mode, owner, path) and each file (`f`, mode, owner, kind of effect, path). Each file is followed by lines for its segments; the
- * last line is `end`. The bytes of all segments follow, and everything is compressed.
+ * last line is `end`. The bytes of the text segments follow, and then the others, whose total length is in a first line `der`.
+ * In this order, they compress best.
  * A segment is a piece of a file. Its kinds:
  * - `text`: unchanged bytes
  * - `pem`: a PEM block, stored as DER
@@ -30,12 +31,8 @@ export interface Payload {
  */
 export function packPayload(fileSet: NodeFiles): Payload {
   const { head, segments, sha256 } = listOf(fileSet, segmentsOf);
-  const content = Buffer.concat([head, ...segments.map(({ bytes }) => bytes)]);
-
-  // three kinds of data are compressed separately: the list, then certificates and keys, then YAML files
-  const lastKey = segments.filter(({ kind }) => kind !== 'text').at(-1)?.bytes;
-  const boundaries = lastKey ? [head.length, content.lastIndexOf(lastKey) + lastKey.length] : [];
-  return { content: compressFully(content, boundaries), sha256 };
+  const parts = [head, ...segments.filter(isText).map(bytesOf), ...segments.filter(isDer).map(bytesOf)];
+  return { content: compressFully(Buffer.concat(parts)), sha256 };
 }
 
 /** The files of one machine for readable user-data: each under its own name, and the list of a payload without segments. */
@@ -56,7 +53,10 @@ function listOf(fileSet: NodeFiles, split: (content: Buffer) => readonly Segment
   const directories = fileSet.directories.map(({ path, mode, owner }) => ['d', mode.toString(8), owner, path]);
   for (const line of [...directories, ...fileSet.files.map(fileLine)]) checkLine(fileSet.node, line);
 
+  const segments = files.flatMap((each) => each.segments);
+  const derBytes = Buffer.concat(segments.filter(isDer).map(bytesOf)).length;
   const list = [
+    ...(segments.length ? [['der', derBytes]] : []),
     ...directories,
     ...files.flatMap(({ file, segments }) => [fileLine(file), ...segments.map(segmentLine)]),
     ['end'],
@@ -65,7 +65,7 @@ function listOf(fileSet: NodeFiles, split: (content: Buffer) => readonly Segment
 
   const hash = createHash('sha256').update(head);
   for (const { file } of files) hash.update(file.content);
-  return { head, segments: files.flatMap(({ segments }) => segments), sha256: hash.digest('hex') };
+  return { head, segments, sha256: hash.digest('hex') };
 }
 
 function fileLine({ path, mode, owner, effect }: NodeFile): readonly string[] {
@@ -77,6 +77,10 @@ interface Segment {
   readonly label: string;
   readonly bytes: Buffer;
 }
+
+const isText = ({ kind }: Segment): boolean => kind === 'text';
+const isDer = (segment: Segment): boolean => !isText(segment);
+const bytesOf = ({ bytes }: Segment): Buffer => bytes;
 
 function segmentLine({ kind, label, bytes }: Segment): readonly string[] {
   const length = String(bytes.length);

@@ -216,7 +216,7 @@ function scalarValue(node: Scalar, text: string): Value {
 }
 
 function textOf({ type, source = '', range }: Scalar, text: string): string {
-  const written = text.slice(range?.[0], range?.[1]).replaceAll('\r', '');
+  const written = text.slice(range?.[0], range?.[1]);
   // the library loses empty lines after an escaped line break
   if (type === 'QUOTE_DOUBLE' && written.includes('\\\n')) return new Scanner(written).quoted();
   // the library also adds a line break to a block scalar at the end of the file

@@ -29,7 +29,7 @@ export function checkUserTemplates(cluster: Cluster, context: RenderContext): re
     ...checkOmissions(template, templateOf(builtin, template.name), fillings.get(template.name) ?? []),
     ...(filled.has(template.name) ? checkOrigin(template) : []),
   ]);
-  const found = [...outdated, ...warnings, ...userTemplates.flatMap((template) => template.warnings ?? [])];
+  const found = [...outdated, ...warnings];
 
   // after an error, other templates may not have been reached
   if (!isComplete || context.onlyCertificates) return [...found, ...errors];

@@ -1,5 +1,5 @@
 import Handlebars from 'handlebars';
-import { BootstrapError, type Diagnostic, errorAt, errorText, placedError, warningAt } from '../../util/errors.ts';
+import { BootstrapError, errorAt, errorText, placedError } from '../../util/errors.ts';
 import { didYouMean } from '../../util/text.ts';
 import { findSyntaxProblems } from './advice.ts';
 import { BLOCK_HELPERS } from './blocks.ts';
@@ -7,7 +7,7 @@ import { FUNCTIONS } from './functions.ts';
 import { type Context, EMITTERS, INSERTING_HELPERS } from './helpers.ts';
 import { findExcess, LIMITS, newTally, type Tally, type TemplateProblem } from './limits.ts';
 import { lintTemplate, lintWholeValues } from './lint.ts';
-import { hasNewSyntax, keepsIndentation, markLines, rewrite, trimClosingTag } from './rewrite.ts';
+import { keepsIndentation, markLines, rewrite, trimClosingTag } from './rewrite.ts';
 import { type Call, callsIn, isPartial, nameOf } from './syntax-tree.ts';
 import { type Partials, type TemplateKind, type TemplateText, templatePlace } from './template.ts';
 import { flagLines, usedNames } from './uses.ts';
@@ -73,9 +73,7 @@ export function compileTemplate(file: string, source: string, kind: TemplateKind
   const parsed = parseWithPartials({ file, text: source }, kind, partials);
   const flags = flagLines(parsed);
   const names = [...new Set(parsed.flatMap(({ ast }) => usedNames(ast)))];
-  const isOld = isOldTemplate(parsed, names);
-  const warnings = isOld && kind === 'yaml' ? parsed.flatMap(warnOfShiftedLines) : [];
-  if (!isOld) parsed.forEach(trimClosingTags);
+  parsed.forEach(trimClosingTags);
 
   const functions = Object.fromEntries([...FUNCTIONS].map(([name, { run }]) => [name, run]));
   const helpers = { ...INSERTING_HELPERS, ...BLOCK_HELPERS, ...functions };
@@ -93,7 +91,7 @@ export function compileTemplate(file: string, source: string, kind: TemplateKind
   // without these options, Handlebars prints a message for names such as `toString`
   const options = { partials: templates, allowProtoMethodsByDefault: false, allowProtoPropertiesByDefault: false };
   const sources: readonly TemplateText[] = parsed.map((each) => ({ file: each.file, text: each.text }));
-  return { flags, names, warnings, sources, run: (context: Context) => templates['']?.(context, options) ?? '' };
+  return { flags, names, sources, run: (context: Context) => templates['']?.(context, options) ?? '' };
 }
 
 /** The template, then each partial that it includes, also indirectly. The limits apply to all of them together. */
@@ -152,26 +150,9 @@ function rejectMissingPartials(parsed: readonly Parsed[], partials: Partials): v
   throw placedError(placeOf(missing.file, missing.call), `partial "${name}" does not exist`, hint);
 }
 
-/** Whether version 0.6 could fill this template. It then keeps its result, even a surprising one: a changed file restarts processes. */
-function isOldTemplate(parsed: readonly Parsed[], names: readonly string[]): boolean {
-  // the template of kube-vip has always had its own `nodes`
-  const listsNodes = names.includes('nodes') && !parsed[0]?.file.endsWith('cluster/kube-vip.yaml.hbs');
-  return (
-    !listsNodes && !names.includes('controlPlaneNodes') && !parsed.some(({ ast }) => callsIn(ast).some(hasNewSyntax))
-  );
-}
-
 function trimClosingTags({ text, ast }: Parsed): void {
   const lines = text.split('\n');
   for (const block of callsIn(ast)) if (keepsIndentation(block, lines)) trimClosingTag(block);
-}
-
-function warnOfShiftedLines({ file, text, ast }: Parsed): readonly Diagnostic[] {
-  const lines = text.split('\n');
-  const message = 'after {{else if}}, the indentation of this tag can shift the next line';
-  return callsIn(ast)
-    .filter((block) => keepsIndentation(block, lines))
-    .map(({ loc }) => warningAt(templatePlace(file, loc.end.line, 1), message, 'remove the spaces before it'));
 }
 
 function compileOptions(helpers: readonly string[]): CompileOptions {

@@ -1,6 +1,6 @@
 import { describeOrigin } from '../../util/errors.ts';
 import { didYouMean, listed, nearest } from '../../util/text.ts';
-import { suggestInsertion, translateName } from './advice.ts';
+import { suggestInsertion } from './advice.ts';
 import { type Argument, type FillError, isValueMap } from './helpers.ts';
 import { TAGS } from './limits.ts';
 import { contextsOf, keyName, readName } from './names.ts';
@@ -48,7 +48,7 @@ function hintForPrefix({ of, context }: Argument, root: object): string | undefi
   const prefix = items[0] === root ? '' : '@root.';
   const mayBeField = prefix && isValueMap(items[0]);
   if (!mayBeField && below(root, ['values', ...keys]) !== undefined) return `write ${prefix}values.${name}`;
-  return translateName(name) === name ? undefined : `write ${prefix}${translateName(name)}`;
+  return undefined;
 }
 
 function hintForName({ of, context }: Argument, root: object, scope: Scope | EarlyScope): string {

@@ -1,5 +1,5 @@
 import { isScalar, LineCounter, parseDocument, visit } from 'yaml';
-import { readBlockYaml } from '../../util/block-yaml.ts';
+import { firstDocument } from '../../kubernetes/yaml/data.ts';
 import { BootstrapError, errorAt } from '../../util/errors.ts';
 import { isMap, type Json, type JsonMap } from '../../util/json.ts';
 import type { RenderContext } from '../context.ts';
@@ -25,7 +25,9 @@ export function parseFilled(text: string, template: Template, linesBefore = 0): 
   const last = lastParsed.get(template);
   if (last?.text === text) return last.data;
 
-  const data = readBlockYaml(text) ?? parseWithLibrary(text, template, linesBefore);
+  // all versions of YAML read a built-in template in the same way, and the reader of Kubernetes' files is faster
+  const read = template.builtin ? firstDocument(text, false) : undefined;
+  const data = read && 'data' in read ? read.data : parseWithLibrary(text, template, linesBefore);
   if (!isMap(data)) throw invalid(template, linesBefore + 1, 1, 'is not a map');
   lastParsed.set(template, { text, data });
   return data;

@@ -98,15 +98,6 @@ export function markLines(program: Body, source: number): void {
   }
 }
 
-/** Whether a tag has syntax that version 0.6 rejected. */
-export function hasNewSyntax(call: Call): boolean {
-  const isOnOneLine = call.type === 'BlockStatement' && call.loc.start.line === call.loc.end.line;
-  const isNewTag = isPartial(call) || ['with', 'text', 'inline'].includes(nameOf(call.path));
-  return isOnOneLine || isNewTag || Boolean(call.program?.blockParams?.length) || call.params.some(isNewArgument);
-}
-
-const isNewArgument = (node: Node): boolean => isCall(node) || (isPath(node) && node.data);
-
 /** After `else if`, Handlebars leaves the indentation of the closing tag in the result, where it shifts the next line. */
 export const keepsIndentation = (block: Call, lines: readonly string[]): boolean =>
   Boolean(block.inverse?.chained) && /^[ \t]+\{\{\/\w+\}\}\s*$/.test(lines[block.loc.end.line - 1] ?? '');

@@ -141,9 +141,8 @@ async function compileSources({ sourceTemplates }: Cluster, partials: Partials |
           'is empty',
           'remove it; to install nothing, write {{! nothing }} in it',
         );
-      const { warnings, ...result } = compileTemplate(file, text, kind, partials);
+      const result = compileTemplate(file, text, kind, partials);
       compiled.set(template, { ...result, name: path ?? file, file, kind, builtin: false, isStrict: true });
-      diagnostics.push(warnings);
     } catch (error) {
       if (!(error instanceof BootstrapError)) throw error;
       compiled.set(template, undefined);

@@ -93,8 +93,6 @@ export interface Template {
   readonly source: string;
   /** Identifies this version for its copies. */
   readonly digest: string;
-  /** Problems in its text that do not prevent filling it. */
-  readonly warnings?: readonly Diagnostic[];
   /** Only for templates of the user. */
   readonly text?: string;
   /** The names that it uses; only for templates of the user. */

@@ -1,5 +1,4 @@
 import { listRevisions, readRelease } from '../../clients/helm.ts';
-import { reinterpretedValues } from '../../config/sections/charts.ts';
 import type { AddonRecord } from '../../health/checks/addons.ts';
 import { deleteCommand } from '../../kubernetes/api/protected-kinds.ts';
 import { type LoadedChart, type RenderedChart, releaseName } from '../../render/cluster/charts.ts';
@@ -59,18 +58,9 @@ export function planByDigest(chart: LoadedChart, record: AddonRecord | undefined
   return isSame ? [] : [releaseChange(chart, record.version ?? '')];
 }
 
-/**
- * The line of a release that Helm must change.
- * @throws BootstrapError `cluster-file` if the release would change because earlier versions read a value such as `yes` differently
- */
+/** The line of a release that Helm must change. */
 export function planRelease(chart: LoadedChart, { state, base, attempted, fallback }: ReleaseState): ObjectChange {
   if (!base) return creationOf(releaseName(chart));
-
-  const diagnostics = reinterpretedValues(chart, base.config ?? {});
-  if (diagnostics.length)
-    throw new BootstrapError('cluster-file', `values with two readings would change ${releaseName(chart)}`, {
-      diagnostics,
-    });
 
   // objects of an interrupted upgrade may already run, so a lower version than the attempted one is a downgrade
   const from = attempted && versionChange(attempted, chart.version) === 'downgrade' ? attempted : versionOf(base);

@@ -9,7 +9,7 @@ import { planData } from './plan-data.ts';
 import type { Plan } from './types.ts';
 
 /** Increase it here and in `plan.schema.json` when older versions can no longer read the plan file. */
-const PLAN_FORMAT = 1;
+const PLAN_FORMAT = 2;
 
 interface PlanOrigin {
   /** SHA-256 (hex) of the cluster file, its includes and the options that override it. */
@@ -53,8 +53,7 @@ export async function readPlanDocument(text: string, shown = 'the plan file'): P
     );
 
   const { validatePlan } = await import('../../generated/validate-plan.ts');
-  // plan files of earlier releases lack these lists
-  if (validatePlan(data)) return { packages: [], repairs: [], ...(data as object) } as unknown as PlanDocument;
+  if (validatePlan(data)) return data as unknown as PlanDocument;
   const [error] = (validatePlan as unknown as { readonly errors: readonly { readonly instancePath: string }[] }).errors;
   throw invalidPlan(`is damaged at ${error?.instancePath || '/'}`);
 }

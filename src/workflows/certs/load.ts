@@ -1,3 +1,4 @@
+import { effectOnCertificates } from '../../config/fields.ts';
 import { clusterFileError } from '../../config/load.ts';
 import { inventoryOf } from '../../operation/directory/certificates.ts';
 import {
@@ -39,7 +40,7 @@ export interface CertifiableCluster extends CheckedCluster {
  */
 export async function loadForCertificates(space: Workspace, options: ClusterOptions): Promise<CertifiableCluster> {
   const unchecked = await loadUnchecked(space, options);
-  const { cluster, input, inputOfBytes, addons, charts, renderCharts, prunes } = unchecked;
+  const { cluster, input, addons, charts, renderCharts, prunes } = unchecked;
   const store = openPkiStore(space.dir);
   const hasCaKey = store.read('ca.key') !== undefined;
   const check = (context: RenderContext) => checkNewSettings(space, checkCluster(cluster, context, hasCaKey));
@@ -80,7 +81,6 @@ export async function loadForCertificates(space: Workspace, options: ClusterOpti
     cluster,
     context,
     input,
-    inputOfBytes,
     addons,
     charts,
     renderCharts,
@@ -139,47 +139,12 @@ function withoutTemplates(context: RenderContext, dropped: readonly Template[]):
   return { ...context, templates: new Map([...context.templates, ...builtin]) };
 }
 
-/** Matches the paths of these fields and of everything in them, for the cluster and for single nodes. */
-const fields = (...names: readonly string[]) => new RegExp(`^spec\\.(?:nodes\\[\\d+\\]\\.)?(?:${names.join('|')})\\b`);
-
-/** An error in these fields could change the keys, or run programs on this machine. */
-const ESSENTIAL = fields('pki', 'encryption', 'ssh', 'transport');
-
-/** These fields only configure the programs on the nodes and the API objects. */
-const PROGRAM_SETTINGS = fields(
-  '(?:apiServer|etcd\\.local|kubelet)\\.(?:extraArgs|extraEnvs|extraVolumes|resources|config)',
-  'bundle',
-  'controllerManager',
-  'dns',
-  'etcd\\.backup',
-  'files',
-  'hostCACertDirs',
-  'extraImages',
-  'imageRepository',
-  'labels',
-  'monitoring',
-  'packages',
-  'patches',
-  'proxy',
-  'registryMirrors',
-  'registries',
-  'httpProxy',
-  'containerd',
-  'nodeGroups\\b.*\\.(?:labels|taints|nodeSubnet|sysctls|kernelModules|files|containerd|kubelet\\.(?:extraArgs|config))',
-  'scheduler',
-  'staticPods',
-  'taints',
-  'thirdPartyImages',
-  'timeouts',
-  'values',
-);
-
 /** Whether the errors in the cluster file could lead to wrong certificates, or there are no certificates yet. */
 function affectsCertificates(space: Workspace, { cluster, diagnostics, omitted }: UncheckedCluster): boolean {
   const paths = errorsIn(diagnostics).map(({ at }) => at?.path ?? '');
-  const isSetting = (path: string) => PROGRAM_SETTINGS.test(path);
+  const isSetting = (path: string) => effectOnCertificates(path) === 'none';
   // `omitted` has the paths of invalid fields that were left out to load the cluster
-  if (paths.some((path) => ESSENTIAL.test(path)) || !omitted.every(isSetting)) return true;
+  if (paths.some((path) => effectOnCertificates(path) === 'keys') || !omitted.every(isSetting)) return true;
 
   const store = openPkiStore(space.dir);
   if (!store.read('ca.crt')) return true;

@@ -100,10 +100,6 @@ export async function decide(run: Run, request: DeliveryRequest) {
 
 function begin({ space, source, chosen, input, timesFor }: DeliveryRequest): Progress {
   const [word, pid = '0', timeout] = input.trim().split(' ');
-  if (/^end \S+ \d+$/m.test(input))
-    throw new BootstrapError('usage', 'this delivery script is from an earlier release', {
-      hint: `run \`${source.renderCommand}\`, and use the scripts in ${source.shown}${DELIVERY}`,
-    });
   if (word !== 'begin') rejectUnreadable(chosen);
 
   timesFor(timeout);

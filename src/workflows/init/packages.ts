@@ -1,4 +1,4 @@
-import { PUBLIC_PACKAGES } from '../../config/merge/defaults.ts';
+import { PUBLIC_PACKAGES } from '../../config/merge/default-values.ts';
 import { at, type Tree } from '../../config/tree.ts';
 
 /** A field below `spec.packages`. */

@@ -12,7 +12,7 @@ import {
 import { basename, dirname, join, resolve } from 'node:path';
 import { isSea } from 'node:sea';
 import { type Cluster, s3Of } from '../../config/cluster.ts';
-import { PUBLIC_PACKAGES } from '../../config/merge/defaults.ts';
+import { PUBLIC_PACKAGES } from '../../config/merge/default-values.ts';
 import { containersIn, fullImageName } from '../../kubernetes/api/manifest.ts';
 import { containerdChoices, minimumContainerd } from '../../kubernetes/versions/containerd-releases.ts';
 import { blobPath, blobsOf, CHECKSUMS_FILE, type Descriptor, IMAGE_NAME } from '../../offline/bundle.ts';

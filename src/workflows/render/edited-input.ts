@@ -1,28 +1,27 @@
 import { join } from 'node:path';
 import { clusterFileError } from '../../config/load.ts';
 import { inventoryOf } from '../../operation/directory/certificates.ts';
-import type { ClusterOptions, Workspace } from '../../operation/load-cluster.ts';
+import type { Workspace } from '../../operation/load-cluster.ts';
 import { rejectOutsidePaths } from '../../operation/own-files.ts';
 import { listPki } from '../../pki/list.ts';
 import { openPkiStore } from '../../pki/store.ts';
-import { recordedInput, wasRendered } from '../../publish/directory.ts';
+import { recordedInput } from '../../publish/directory.ts';
 import type { BootstrapError } from '../../util/errors.ts';
 import type { CertifiableCluster } from '../certs/load.ts';
-import { compareWithEarlierRendering, type InputState } from './earlier-rendering.ts';
 
 /**
  * Decides whether the errors in a cluster fail the command. A newer version may find errors in the settings of a running cluster, so
  * input that is unchanged since it was last rendered may keep them. An edit may not.
  * @returns the error to throw; undefined if the command can succeed
  */
-export async function rejectionOfEdit(
+export function rejectionOfEdit(
   space: Workspace,
-  options: ClusterOptions & RenewalTime,
+  options: RenewalTime,
   loaded: CertifiableCluster,
-): Promise<BootstrapError | undefined> {
+): BootstrapError | undefined {
   if (!loaded.errors.length) return undefined;
 
-  const state = await inputState(space, options, loaded);
+  const state = inputState(space, loaded);
   if (state === 'unchanged') return undefined;
   // If it is unknown whether the input was edited, the command fails only for this cluster's own errors, and not if a renewal is due:
   // a pipeline must be able to commit renewed certificates, also those of its other clusters.
@@ -30,14 +29,13 @@ export async function rejectionOfEdit(
   return clusterFileError(space.show(space.clusterFile), loaded.errors);
 }
 
-async function inputState(space: Workspace, options: ClusterOptions, loaded: CertifiableCluster): Promise<InputState> {
+/** Whether the input was edited since `nodes/` was rendered. */
+function inputState(space: Workspace, { input }: CertifiableCluster): 'unchanged' | 'edited' | 'unknown' {
   const root = join(space.dir, 'nodes');
   rejectOutsidePaths(space, root);
-  if (!wasRendered(root)) return 'unknown';
-
   const recorded = recordedInput(root);
-  if (recorded === undefined) return compareWithEarlierRendering(space, options, loaded);
-  return recorded === loaded.input || recorded === loaded.inputOfBytes?.() ? 'unchanged' : 'edited';
+  if (recorded === undefined) return 'unknown';
+  return recorded === input ? 'unchanged' : 'edited';
 }
 
 interface RenewalTime {

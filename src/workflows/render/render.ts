@@ -62,7 +62,7 @@ export async function renderDirectory(
   await access.decryptKeys(loaded.cluster);
   if (request.publish && loaded.context.onlyCertificates) throw cannotPublish();
   const nodes = chosenNodes(loaded.cluster, request.node);
-  const rejection = await rejectionOfEdit(space, request, loaded);
+  const rejection = rejectionOfEdit(space, request, loaded);
   // with encrypted keys, only --out provides the files of an earlier renewal
   if (rejection && out === undefined && !isRenewalDue(space, loaded, request)) throw rejection;
 

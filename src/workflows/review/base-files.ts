@@ -1,7 +1,7 @@
 import { existsSync, lstatSync, readdirSync, readlinkSync } from 'node:fs';
 import { dirname, join, relative, resolve, sep } from 'node:path';
 import { commonDir } from '../../config/read/allowed-paths.ts';
-import { lenientText } from '../../config/read/read-file.ts';
+import { decodeText } from '../../config/read/read-file.ts';
 import { readYaml } from '../../config/read/read-yaml.ts';
 import { asText, at, type Tree } from '../../config/tree.ts';
 import { convertedAmong } from '../../operation/git-line-ends.ts';
@@ -221,7 +221,7 @@ function followLinks(links: ReadonlyMap<string, string>, start: string): string 
 /** The profiles that a cluster file or a profile names by path. */
 function profilePathsIn(file: string, content: Buffer | undefined): readonly string[] {
   // most files need not be parsed
-  const text = content ? lenientText(content) : '';
+  const text = content ? decodeText(content) : '';
   if (!/\.ya?ml\b/.test(text.replace(/^\s*#.*/gm, ''))) return [];
 
   const [document] = readYaml({ file, text }).documents;

@@ -1,7 +1,7 @@
 import { join } from 'node:path';
 import type { Cluster } from '../../config/cluster.ts';
 import { pathBelow } from '../../config/read/allowed-paths.ts';
-import { lenientText } from '../../config/read/read-file.ts';
+import { decodeText } from '../../config/read/read-file.ts';
 import type { Workspace } from '../../operation/load-cluster.ts';
 import { isFilterOutput, MAX_FILE_BYTES, readIfPossible } from '../../operation/load-for-review.ts';
 import { confinedStore, PLACEHOLDER, placeholderPki } from '../../operation/without-keys.ts';
@@ -39,7 +39,7 @@ export async function openStores(revision: Revision, space: Workspace, head: Clu
 
   const read: PkiStore['read'] = (path) => {
     const content = stored.get(path);
-    return content && { text: lenientText(content), mode: 0o644 };
+    return content && { text: decodeText(content), mode: 0o644 };
   };
 
   const differs = (path: string) => {

@@ -1,7 +1,7 @@
 import { lstatSync, mkdirSync, symlinkSync, truncateSync, writeFileSync } from 'node:fs';
 import { basename, dirname, join, resolve } from 'node:path';
 import { allNodes, type Cluster, type ClusterNode } from '../../config/cluster.ts';
-import { lenientText } from '../../config/read/read-file.ts';
+import { decodeText } from '../../config/read/read-file.ts';
 import type { GivenSources } from '../../config/read/sources.ts';
 import { asText, at, type Tree } from '../../config/tree.ts';
 import type { Workspace } from '../../operation/load-cluster.ts';
@@ -143,7 +143,7 @@ export function writeCopy(input: CopyInput): readonly WithheldFile[] {
 /** The withheld files for the loader, which takes the manifests of static pods from memory. */
 export const asSources = (withheld: readonly WithheldFile[], { temp, space }: CopyInput): GivenSources =>
   new Map(
-    withheld.map(({ path, content }) => [join(temp, path), { file: space.show(path), text: lenientText(content) }]),
+    withheld.map(({ path, content }) => [join(temp, path), { file: space.show(path), text: decodeText(content) }]),
   );
 
 /** Replaces the placeholders in the `files` of a cluster that was loaded from the copy. */

@@ -8,11 +8,6 @@ import { groupByKey, listed } from '../../util/text.ts';
 import { lastingOptions, readSources } from './outdated.ts';
 import { isNoCloudSeed, type UserDataRequest } from './request.ts';
 
-/** With `--merge`, `cp1.yaml` becomes `cp1.mime`. Returns the former name, which the user's scripts may still read. */
-export function nameWithoutMerge({ node, document: { extension } }: UserData): string | undefined {
-  return extension.startsWith('mime') ? `${node}.${extension.replace('mime', 'yaml')}` : undefined;
-}
-
 /** Warns if files will be overwritten that were generated with options that this run lacks. Call it before the files are written. */
 export function replacedFiles(
   { dir, show }: Workspace,
@@ -23,10 +18,9 @@ export function replacedFiles(
   if (output === 'stdout') return [];
 
   const sources = readSources(dir);
-  const names = made.flatMap((each) => {
-    if (isNoCloudSeed(request)) return `${each.node}/user-data`;
-    return [`${each.node}.${each.document.extension}`, nameWithoutMerge(each) ?? []].flat();
-  });
+  const names = made.map(({ node, document }) =>
+    isNoCloudSeed(request) ? `${node}/user-data` : `${node}.${document.extension}`,
+  );
 
   const providers: (readonly [provider: string, file: string])[] = [];
   const dropped: (readonly [options: string, file: string])[] = [];

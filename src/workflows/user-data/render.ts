@@ -97,11 +97,22 @@ async function renderOverridden(
     return { rendered: { ...all, warnings }, saved: all, needsApply };
   }
 
+  rejectRandomKeys(loaded.cluster, rendered);
   const { undelivered } = saved ?? rendered;
   // the cluster directory is not marked as applied if the machines get a different API endpoint than the cluster file has
   if (withoutOverrides && hasOtherEndpoint(withoutOverrides.cluster, loaded.cluster))
     return { rendered: { ...rendered, undelivered }, saved, needsApply };
   return { rendered: { ...rendered, undelivered, markApplied: () => markApplied(space) }, saved, needsApply };
+}
+
+/** The same input must give the same user-data, but an RSA key that is not saved differs in each run. */
+function rejectRandomKeys({ pki }: Cluster, { unsaved }: RenderedDirectory): void {
+  const keys = unsaved.filter((path) => path.endsWith('.key'));
+  if (!keys.length || !pki.algorithm.startsWith('RSA')) return;
+
+  throw new BootstrapError('usage', `--set and --profile need RSA keys that pki/ lacks: ${listed(keys, 3)}`, {
+    hint: 'put the new nodes and settings into the cluster file',
+  });
 }
 
 function hasOtherEndpoint(withoutOverrides: Cluster, overridden: Cluster): boolean {

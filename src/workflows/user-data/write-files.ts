@@ -6,8 +6,7 @@ import { hasFiles, prepareKeyDirectory } from '../../operation/key-directory.ts'
 import { instanceId, metaData, writeIso } from '../../publish/user-data/cloud-config.ts';
 import type { UserData } from '../../publish/user-data/user-data.ts';
 import { type AtomicFile, makeDirectory, removeStaleTemps, writeFilesAtomic } from '../../util/atomic-file.ts';
-import { nameWithoutMerge } from './earlier-files.ts';
-import { readSources, recordUserData } from './outdated.ts';
+import { recordUserData } from './outdated.ts';
 import { isNoCloudSeed, storesDecryptedKeys, type UserDataRequest } from './request.ts';
 
 export const TO_STDOUT = '-';
@@ -16,8 +15,6 @@ export const TO_STDOUT = '-';
 export interface Written {
   readonly made: UserData;
   readonly file: string;
-  /** A second file with the same content, under the name that it would have without `--merge`. */
-  readonly copy?: string | undefined;
   readonly metaData?: string | undefined;
   readonly iso?: string | undefined;
   readonly upload?: string | undefined;
@@ -62,7 +59,6 @@ export async function writeUserData(
 /** The files to write, and their paths for the user. */
 function planFiles({ space, loaded }: RenderedCluster, request: UserDataRequest, all: readonly UserData[]) {
   const { output, folder } = request;
-  const recorded = readSources(space.dir);
   const files: AtomicFile[] = [];
 
   const add = (name: string, content: Buffer | string): string => {
@@ -70,7 +66,7 @@ function planFiles({ space, loaded }: RenderedCluster, request: UserDataRequest,
     return space.show(join(folder, name));
   };
 
-  const addDocument = (made: UserData): Pick<Written, 'file' | 'copy' | 'metaData'> => {
+  const addDocument = (made: UserData): Pick<Written, 'file' | 'metaData'> => {
     const { node, document, hostname = node } = made;
     if (output === 'stdout') return { file: TO_STDOUT };
 
@@ -81,17 +77,14 @@ function planFiles({ space, loaded }: RenderedCluster, request: UserDataRequest,
       };
     }
 
-    const file = add(`${node}.${document.extension}`, document.content);
-    const formerName = nameWithoutMerge(made);
-    if (formerName && recorded.has(join(folder, formerName))) return { file, copy: add(formerName, document.content) };
-    return { file };
+    return { file: add(`${node}.${document.extension}`, document.content) };
   };
 
   const written = all.map((made): Written => {
     const paths = addDocument(made);
     const iso = output === 'iso' ? space.show(join(folder, `${made.node}.iso`)) : undefined;
     const upload = made.upload && add(made.upload.name, made.upload.sealed.content);
-    return { made, file: paths.file, copy: paths.copy, metaData: paths.metaData, iso, upload };
+    return { made, file: paths.file, metaData: paths.metaData, iso, upload };
   });
   return { files, written };
 }
@@ -99,8 +92,8 @@ function planFiles({ space, loaded }: RenderedCluster, request: UserDataRequest,
 /** The node of each written file, by its absolute path. */
 function nodesByPath(written: readonly Written[]): ReadonlyMap<string, string> {
   const nodes = new Map<string, string>();
-  for (const { made, file, copy, iso, upload } of written) {
-    for (const path of [file, copy, iso, upload]) if (path && path !== TO_STDOUT) nodes.set(resolve(path), made.node);
+  for (const { made, file, iso, upload } of written) {
+    for (const path of [file, iso, upload]) if (path && path !== TO_STDOUT) nodes.set(resolve(path), made.node);
   }
   return nodes;
 }

@@ -1,7 +1,5 @@
 # Uses: lock etcd-data transaction manifests timers rollback
 
-# Earlier releases recognize the reasons for rollbacks in this part by their first words: do not change these.
-
 # Seconds until a disk is mounted that the boot does not wait for (`nofail`).
 MOUNTING=30
 [ -z "$ROOT" ] || MOUNTING=1

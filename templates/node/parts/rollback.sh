@@ -27,7 +27,7 @@ do_forget_rollback() {
   try rm -f -- "$STATE/reverted" || fail "$(describe_error 'the record of the last rollback cannot be deleted' "$STATE")"
 }
 
-# N CODE REASON. Earlier releases read only the first line, and take all of its rest as the reason.
+# N CODE REASON
 note_rollback() { put "$STATE/reverted" "$1$TAB$(utc)$TAB$(one_line "$3")$NL$2"; }
 
 # CODE REASON [GUARD…]: rolls back or deletes the open transaction, if there is one. Returns the values of `judge_rollback`.

@@ -1,5 +1,5 @@
 import { afterAll, beforeAll, describe, expect, test } from 'vitest';
-import { PUBLIC_PACKAGES } from '../../../src/config/merge/defaults.ts';
+import { PUBLIC_PACKAGES } from '../../../src/config/merge/default-values.ts';
 import { readmeCluster } from '../support/bare-hosts.ts';
 import { bootstrap } from '../support/bootstrap.ts';
 import { edit, must, NAMES } from '../support/cluster.ts';

@@ -1,5 +1,5 @@
 import { afterAll, beforeAll, describe, expect, test } from 'vitest';
-import { FIELD_CHANGES, type FieldChange, fieldChange, fieldOf } from '../../../src/config/field-changes.ts';
+import { FIELD_CHANGES, type FieldChange, fieldChange, fieldOf } from '../../../src/config/fields.ts';
 import { parsePath } from '../../../src/config/merge/set-option.ts';
 import { CLUSTER_SCHEMA, resolveReference, type SchemaNode } from '../../../src/config/schema/schema.ts';
 import { rejectionsOf } from '../../../src/rollout/changes/cluster-rules.ts';

@@ -1,8 +1,8 @@
 import { readFileSync } from 'node:fs';
 import { expect, test } from 'vitest';
-import { FIELD_CHANGES } from '../../../src/config/field-changes.ts';
+import { FIELD_CHANGES, FIELD_ENTRIES, type FIELDS } from '../../../src/config/fields.ts';
 
-type Field = keyof typeof FIELD_CHANGES;
+type Field = keyof typeof FIELDS;
 
 /** Tests with a table of fields. Each changes them on a running cluster, and sees their effect or their rejection. */
 const TABLES = ['scenarios/changes/effects', 'scenarios/changes/living-cluster', 'integration/changes'];
@@ -98,6 +98,8 @@ test('each documented effect of a change is assigned to a test on a running clus
   expect(TESTS.filter(([file, title]) => !source(file).includes(title))).toEqual([]);
   const tables = TABLES.map(source).join();
   const assigned: readonly string[] = [...TESTS.flatMap(([, , ...fields]) => fields), ...Object.values(UNSEEN).flat()];
-  const isAssigned = (field: string) => assigned.includes(field) || tables.includes(`'${field}'`);
+  // scenarios/review/fields applies each sample to a running cluster
+  const sampled = FIELD_ENTRIES.filter(([, { sample }]) => sample !== undefined).map(([field]) => field);
+  const isAssigned = (field: string) => [...assigned, ...sampled].includes(field) || tables.includes(`'${field}'`);
   expect(Object.keys(FIELD_CHANGES).filter((field) => !isAssigned(field))).toEqual([]);
 });

@@ -1,5 +1,5 @@
 import { createHash } from 'node:crypto';
-import type { FIELD_CHANGES } from '../../../src/config/field-changes.ts';
+import { FIELD_CHANGES, FIELD_ENTRIES } from '../../../src/config/fields.ts';
 import type { Json } from '../../world/json.ts';
 
 /** Values by path. `cp1.…` and `w1.…` are fields of these nodes, and `w2` is the whole entry of a worker. */
@@ -37,8 +37,8 @@ const SERVE = { 'spec.serve.endpoint': 'localhost:1' };
 const FLANNEL = { 'spec.networking.plugin': 'flannel', 'spec.networking.podSubnet': '10.244.0.0/16' };
 const EXTERNAL = { endpoints: ['https://127.0.0.1:1'], caFile: '/etc/kubernetes/pki/ca.crt' };
 
-/** An edit for each field. A value that is not a map is that of the field itself. */
-const VALUES: Readonly<Record<keyof typeof FIELD_CHANGES, Edit | string | number | boolean | readonly Json[]>> = {
+/** An edit for each field without a `sample`. A value that is not a map is that of the field itself. */
+const VALUES: Readonly<Record<string, Edit | string | number | boolean | readonly Json[]>> = {
   apiVersion: 'bootstrap/v2',
   kind: 'Profile',
   'metadata.name': 'other',
@@ -71,25 +71,18 @@ const VALUES: Readonly<Record<keyof typeof FIELD_CHANGES, Edit | string | number
     'spec.networking.cilium': { chart: 'oci://127.0.0.1:1/cilium', version: '1.18.0' },
   },
   'spec.charts': [{ name: 'a', namespace: 'a', chart: 'oci://127.0.0.1:1/a', version: '1.0.0' }],
-  'spec.cloudProvider': 'external',
   'spec.nodes[].providerID': { 'w1.providerID': 'fake://1' },
-  'spec.loadBalancer.services': true,
-  'spec.networking.blockMetadata': true,
   'spec.networking.networkPolicy': { ...FLANNEL, 'spec.networking.networkPolicy': true },
   'spec.networking.vxlanPort': { ...FLANNEL, 'spec.networking.vxlanPort': 8473 },
   'spec.networking.dnsDomain': 'other.local',
-  'spec.extraImages': ['quay.io/calico/node:v3.30.0'],
   'spec.registryMirrors': { 'spec.registryMirrors': { 'quay.io': 'mirror.example.com/quay.io' } },
   'spec.registries': { 'spec.registries': { 'docker.io': { mirrors: ['mirror.example.com'] } } },
   'spec.httpProxy': { 'spec.httpProxy.url': 'http://127.0.0.1:1' },
   'spec.containerd': { 'spec.containerd.config': 'containerd.toml' },
   'spec.nodeGroups': { 'spec.nodeGroups.pool': { labels: { pool: 'a' } } },
   'spec.nodes[].group': { 'w1.group': 'gpu', 'spec.nodeGroups.gpu': { kubelet: { config: { maxPods: 50 } } } },
-  'spec.imageRepository': 'mirror.example.com',
-  'spec.thirdPartyImages': 'upstream',
   'spec.apiServer': { 'spec.apiServer.extraArgs.v': 2 },
   'spec.apiServer.bindPort': { 'cp1.apiServer.bindPort': 1 },
-  'spec.apiServer.certSANs': ['127.0.0.1', 'a.example.com'],
   'spec.apiServer.extraArgs.admission-control-config-file': {
     'spec.apiServer.extraArgs.admission-control-config-file': '/etc/kubernetes/pki/admission.yaml',
     'spec.files': [{ path: '/etc/kubernetes/pki/admission.yaml', content: ADMISSION }],
@@ -109,8 +102,6 @@ const VALUES: Readonly<Record<keyof typeof FIELD_CHANGES, Edit | string | number
   'spec.etcd.local.extraArgs.quota-backend-bytes': 4_000_000_000,
   'spec.etcd.local.extraArgs.wal-dir': '/var/lib/etcd/wal',
   'spec.etcd.local.extraArgs.initial-advertise-peer-urls': 'https://127.0.0.1:1',
-  'spec.etcd.local.serverCertSANs': ['etcd.example.com'],
-  'spec.etcd.local.peerCertSANs': ['peer.example.com'],
   'spec.etcd.backup': { 'spec.etcd.backup.keep': 9 },
   'spec.etcd.external': { 'spec.etcd.external': EXTERNAL },
   'spec.etcd.external.endpoints': { 'spec.apiServer.extraArgs.etcd-servers': 'https://127.0.0.1:1' },
@@ -137,10 +128,7 @@ const VALUES: Readonly<Record<keyof typeof FIELD_CHANGES, Edit | string | number
   'spec.kubelet.config.userNamespaces': { 'spec.kubelet.config.userNamespaces.idsPerPod': 131_072 },
   'spec.kubelet.config.enableControllerAttachDetach': false,
   'spec.kubelet.criSocket': 'unix:///var/run/crio/crio.sock',
-  'spec.kubelet.serverCertificates': true,
   'spec.dns': { 'spec.dns.imageTag': 'v1.14.3' },
-  'spec.dns.disabled': true,
-  'spec.proxy.disabled': true,
   'spec.proxy.config': { 'spec.proxy.config.mode': 'nftables' },
   'spec.access.oidc': [{ issuer: 'https://127.0.0.1:1', clientID: 'kubernetes' }],
   'spec.access.admins': { 'spec.access.admins.users': ['ann'] },
@@ -150,15 +138,8 @@ const VALUES: Readonly<Record<keyof typeof FIELD_CHANGES, Edit | string | number
     'spec.controllerManager.extraArgs.bind-address': '127.0.0.1',
     'spec.scheduler.extraArgs.bind-address': '127.0.0.1',
   },
-  'spec.pki.algorithm': 'ECDSA-P384',
-  'spec.pki.serviceAccountAlgorithm': 'ECDSA-P256',
-  'spec.pki.caValidity': '80000h',
-  'spec.pki.certValidity': '8000h',
-  'spec.pki.extendOnNodes': true,
   'spec.pki.encryption': 'age',
   'spec.timeouts': { 'spec.timeouts.controlPlaneComponentHealthCheck': '5m' },
-  'spec.leastPrivilege': true,
-  'spec.hostCACertDirs': ['/etc/company-cas'],
   'spec.patches': [{ target: 'kube-scheduler', type: 'merge', patch: { metadata: { labels: { team: 'a' } } } }],
   'spec.files': [{ path: '/etc/motd', content: 'hello' }],
   'spec.staticPods': [{ manifest: pod('web') }],
@@ -167,7 +148,9 @@ const VALUES: Readonly<Record<keyof typeof FIELD_CHANGES, Edit | string | number
 };
 
 export const EDITS: ReadonlyMap<string, Edit> = new Map(
-  Object.entries(VALUES).map(([field, value]) => {
+  Object.keys(FIELD_CHANGES).map((field) => {
+    const value = VALUES[field] ?? FIELD_ENTRIES.find(([name]) => name === field)?.[1].sample;
+    if (value === undefined) throw new Error(`${field} needs a sample in src/config/fields.ts, or an edit here`);
     const isEdit = typeof value === 'object' && !Array.isArray(value);
     return [field, isEdit ? (value as Edit) : { [field]: value }];
   }),

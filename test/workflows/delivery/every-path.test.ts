@@ -5,7 +5,7 @@ import { afterAll, expect, test } from 'vitest';
 import { rejectAll } from '../../../src/changes/reject-changes.ts';
 import { readerOf } from '../../../src/changes/settings.ts';
 import { workspace } from '../../../src/cli/workspace.ts';
-import { FIELD_CHANGES, type FieldChange } from '../../../src/config/field-changes.ts';
+import { FIELD_CHANGES, type FieldChange } from '../../../src/config/fields.ts';
 import { parsePath } from '../../../src/config/merge/set-option.ts';
 import type { ApiView } from '../../../src/health/state/through-api.ts';
 import { readManifest } from '../../../src/kubernetes/api/manifest.ts';

@@ -1,6 +1,6 @@
 import { readFileSync } from 'node:fs';
 import type { Cluster } from '../../../config/cluster.ts';
-import { lenientText } from '../../../config/read/read-file.ts';
+import { decodeText } from '../../../config/read/read-file.ts';
 import { pkiInventory } from '../../../pki/inventory.ts';
 import { type NamedText, readNewAuthority } from '../../../pki/rotation/new-authority.ts';
 import type { Subject } from '../../../pki/rotation/phases.ts';
@@ -58,7 +58,7 @@ function readFilesByCa(option: string, values: readonly string[], subjects: read
     if (files.has(subject)) throw new BootstrapError('usage', `${option} ${subject}: is given twice`);
 
     try {
-      files.set(subject, { name: file, text: lenientText(readFileSync(file)) });
+      files.set(subject, { name: file, text: decodeText(readFileSync(file)) });
     } catch (error) {
       throw new BootstrapError('usage', `${file}: cannot be read: ${systemErrorReason(error)}`);
     }

@@ -132,7 +132,7 @@ async function loadForRotation(space: Workspace, options: RotationOptions, io: I
   await unlock(io, space, loaded.cluster);
 
   if (options.nextPhase && !options.rollback) {
-    const rejection = await rejectionOfEdit(space, options, await loadForCertificates(space, options));
+    const rejection = rejectionOfEdit(space, {}, await loadForCertificates(space, options));
     if (rejection) throw rejection;
   }
   return loaded;
@@ -258,9 +258,7 @@ function pausePhase(subjects: readonly Subject[], text: string | undefined): Pha
   if (text === undefined) return undefined;
   // the first phase only prepares the rotation, so there is no pause before it
   const phases = phasesOf(subjects).slice(1);
-  // earlier versions rotated CAs with a separate phase `sign`
-  const wanted = text === 'sign' && phases.includes('issue') ? 'issue' : text;
-  const phase = phases.find((each) => each === wanted);
+  const phase = phases.find((each) => each === text);
   if (phase) return phase;
   throw new BootstrapError('usage', `--pause-before ${text}: unknown phase`, {
     hint: didYouMean(text, phases) ?? `phases: ${phases.join(', ')}`,

@@ -13,7 +13,7 @@ import type { TaskInput } from '../input.ts';
 /**
  * Compares the installed packages with the cluster file.
  * @returns also `runtimes`: the desired containerd version by node, '' if unknown. `reverted`: the nodes that have rolled back
- *   that version before. `unheld`: the nodes whose package holds (version locks) are outdated
+ *   that version before
  */
 export async function comparePackages({ read, machines, signal, loaded: { cluster } }: TaskInput) {
   const { packages: settings } = cluster;
@@ -26,7 +26,6 @@ export async function comparePackages({ read, machines, signal, loaded: { cluste
   const obstaclesByNode = new Map<string, readonly string[]>();
   const runtimes = new Map<string, string>();
   const reverted = new Set<string>();
-  const unheld = new Set<string>();
 
   const recordContainerd = ({ node, machine, programs }: PackageChange, installed: InstalledPrograms) => {
     const containerd = programs.find(({ program }) => program === 'containerd');
@@ -38,7 +37,6 @@ export async function comparePackages({ read, machines, signal, loaded: { cluste
     const { name: node, packages: installer } = machine;
     const installed = await installer?.installed();
     if (!installed) return [];
-    if (installed.hasOldHolds) unheld.add(node);
 
     const { platform } = installed;
     const files = bundle?.platforms.has(platform) ? bundle.below(`packages/${platform}`) : [];
@@ -59,7 +57,7 @@ export async function comparePackages({ read, machines, signal, loaded: { cluste
   });
 
   const obstacles = machines.flatMap(({ name }) => obstaclesByNode.get(name) ?? []);
-  return { changes: all.flat(), settings, obstacles, runtimes, reverted, unheld, api };
+  return { changes: all.flat(), settings, obstacles, runtimes, reverted, api };
 }
 
 /** The obstacle for a machine whose platform the bundle lacks. There is none if it has both a kubelet and containerd already. */
@@ -130,7 +128,7 @@ export function planPrograms(
 export function shouldInstallContainerd(
   { version }: Pick<Cluster, 'version'>,
   { containerd: origin, containerdVersion: wanted }: PackageSettings,
-  { versions: { containerd: installedVersion, kubelet }, containerdPackage }: InstalledPrograms,
+  { versions: { containerd: installedVersion }, containerdPackage }: InstalledPrograms,
   { isBundled }: { isBundled: boolean },
 ): boolean {
   if (!installedVersion) return true;
@@ -146,9 +144,7 @@ export function shouldInstallContainerd(
   const mayChooseVersion = !wanted && !isBundled && origin.fallback?.apt;
   if (!mayChooseVersion) return false;
 
-  // earlier releases of bootstrap accepted the containerd versions of Kubernetes 1.36 for 1.37 too. A node that already runs 1.37
-  // is judged by that rule, so it keeps its containerd until the next upgrade
-  const minor = version.minor === 37 && releaseOf(kubelet)?.minor === 37 ? 36 : version.minor;
+  const { minor } = version;
   const isKnown = `1.${minor}` in VERSIONS.containerd;
   return isKnown && Boolean(unsupportedContainerd(installedVersion, { minor }, false));
 }

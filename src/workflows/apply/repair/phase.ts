@@ -1,12 +1,6 @@
 import { definePhase } from '../task.ts';
 import { restoreCordons } from './cordons.ts';
 import { addFirewalldRules } from './firewalld.ts';
-import { updatePackageHolds } from './package-holds.ts';
 import { restartFailingProcesses } from './tasks.ts';
 /** Repairs come before the rollout, because a node can only change while the others are healthy. */
-export const REPAIR_PHASE = definePhase('repair', [
-  addFirewalldRules,
-  updatePackageHolds,
-  restoreCordons,
-  restartFailingProcesses,
-]);
+export const REPAIR_PHASE = definePhase('repair', [addFirewalldRules, restoreCordons, restartFailingProcesses]);

@@ -3,18 +3,7 @@ import { parseJumpHost } from '../../../../config/schema/formats.ts';
 import { isAddress } from '../../../../kubernetes/values/addresses.ts';
 import { below, isList, isMap, type Json, listAt } from '../../../../util/json.ts';
 import { groupByKey } from '../../../../util/text.ts';
-import {
-  CONTROL_PLANE,
-  type Inventory,
-  InventoryError,
-  jumpHostOf,
-  LIKELY_CONTROL_PLANE,
-  LIKELY_WORKERS,
-  type Machine,
-  portOf,
-  rejectGuess,
-  WORKERS,
-} from './inventory.ts';
+import { type Inventory, InventoryError, jumpHostOf, type Machine, portOf } from './inventory.ts';
 
 /** Kubespray connects to all other hosts through the host with this name. */
 const BASTION = 'bastion';
@@ -55,21 +44,17 @@ export function readAnsible(inventory: Json | undefined): Inventory {
   };
 }
 
-/** The hosts of each role. Groups with less certain names are used only if the usual ones have no hosts. */
+/** Those that begin with `kube` are Kubespray's. */
+const CONTROL_PLANE = /^(?:kube[_-]control[_-]plane|kube-master|control[_-]plane|masters)$/;
+const WORKERS = /^(?:kube[_-]node|workers)$/;
+
 function findRoles(inventory: Json | undefined) {
   const groupsNamed = (names: RegExp) => groupsOf(inventory).filter((group) => names.test(group));
   const inGroups = (names: RegExp) => new Set(groupsNamed(names).flatMap((group) => hostsIn(inventory, group)));
 
-  // Control-plane nodes run ordinary pods if they are also in a worker group. A guessed group such as `nodes` does not count
-  // for this, because it may simply list all machines.
+  // control-plane nodes run ordinary pods if they are also in a worker group, but `nodes` may simply list all machines
   const runPods = inGroups(WORKERS);
-  const workers = runPods.size ? runPods : inGroups(LIKELY_WORKERS);
-  const controlPlane = inGroups(CONTROL_PLANE);
-  if (controlPlane.size) return { controlPlane, workers, runPods };
-
-  const candidates = groupsNamed(LIKELY_CONTROL_PLANE).map((group) => [group, hostsIn(inventory, group)] as const);
-  rejectGuess(candidates, [...workers], 'put the control-plane nodes into a group control_plane');
-  return { controlPlane: inGroups(LIKELY_CONTROL_PLANE), workers, runPods };
+  return { controlPlane: inGroups(CONTROL_PLANE), workers: runPods.size ? runPods : inGroups(/^nodes$/), runPods };
 }
 
 const groupsOf = (inventory: Json | undefined): readonly string[] => Object.keys(inventory ?? {});

@@ -1,8 +1,7 @@
-import { isUtf8 } from 'node:buffer';
 import { existsSync } from 'node:fs';
 import { resolve } from 'node:path';
 import type { NotCarried } from '../../../../config/from-kubeadm/sort-fields.ts';
-import { readBytes, textOf } from '../../../../config/read/read-file.ts';
+import { decodeText, readBytes, textOf } from '../../../../config/read/read-file.ts';
 import { BootstrapError } from '../../../../util/errors.ts';
 import { below, isMap, parseJson } from '../../../../util/json.ts';
 import { shellQuoted } from '../../../../util/posix-quote.ts';
@@ -74,7 +73,8 @@ const NAME_AND_ADDRESS = /^\s*[^\s=,;"]+[ \t=]+(?:\S+@)?(?:\d+\.|[\da-f]*:)/i;
 async function parse(bytes: Buffer, file: string): Promise<Inventory> {
   if (bytes.subarray(0, 4).toString('latin1') === ZIP_SIGNATURE)
     throw new InventoryError('is a spreadsheet or an archive', 'save it as CSV');
-  const text = decoded(bytes, file === '-' ? 'standard input' : file);
+  // Excel saves CSV in the code page of Windows, but the columns that are used contain only ASCII
+  const text = textOf(Buffer.from(decodeText(bytes)), file === '-' ? 'standard input' : file, MAX_BYTES);
 
   const json = JSON_START.test(text) ? parseJson(text) : undefined;
   if (isMap(below(json, '_meta'))) return readAnsible(json);
@@ -93,16 +93,6 @@ async function parse(bytes: Buffer, file: string): Promise<Inventory> {
   const hasSeparator = /[,;\t]/.test(first);
   const isList = !hasSeparator || NAME_AND_ADDRESS.test(first);
   return isList ? readList(text) : readCsv(text);
-}
-
-/**
- * Text that is not Unicode is read as Latin-1, because Excel saves CSV in the code page of Windows.
- * The exact code page does not matter: the columns that are used contain only ASCII.
- */
-function decoded(bytes: Buffer, shown: string): string {
-  // zero bytes indicate UTF-16
-  const isEightBit = !bytes.includes(0) && !isUtf8(bytes);
-  return textOf(isEightBit ? Buffer.from(bytes.toString('latin1')) : bytes, shown, MAX_BYTES);
 }
 
 const rawAnsibleError = (format: string, file: string) =>

@@ -2,15 +2,11 @@ import { errorText } from '../../../../util/errors.ts';
 import { sameJson } from '../../../../util/json.ts';
 import { listed } from '../../../../util/text.ts';
 import { readAddresses } from '../../../../workflows/init/new-node.ts';
-import {
-  type Inventory,
-  InventoryError,
-  LIKELY_CONTROL_PLANE,
-  LIKELY_WORKERS,
-  type Machine,
-  portOf,
-  rejectGuess,
-} from './inventory.ts';
+import { type Inventory, InventoryError, type Machine, portOf } from './inventory.ts';
+
+/** The cells of the column `role`. */
+const CONTROL_PLANE = /^(?:control[ _-]?plane|master|controller|cp)s?$/i;
+const WORKER = /^(?:worker|node|agent)s?$/i;
 
 /** A name or a comment that suggests a worker. Without a role, such a machine must not get the keys of a control-plane node. */
 const SUGGESTS_WORKER = /worker|(?<![a-z])agents?(?![a-z])/i;
@@ -102,13 +98,6 @@ export async function readCsv(text: string): Promise<Inventory> {
   if (!known.role) rejectUnmarkedWorkers(text, known.name?.cells ?? [], others);
 
   const machines = rows.map((row) => readRow(row, known));
-  const hasWorkers = machines.some(({ role }) => role === 'worker');
-  if (!hasWorkers) {
-    // if all rows have a role such as `server`, it may just mean "machine"
-    const role = known.role?.cells[0] ?? '';
-    rejectGuess([[role, machines.map(({ name }) => name)]], [], CSV_FORM);
-  }
-
   const names = titlesOf(others);
   return { machines, unused: [{ names, why: 'columns other than name, address, role, ipv6, user and port' }] };
 }
@@ -138,12 +127,12 @@ function columnsOf(titles: Row, rows: readonly Row[]): readonly FileColumn[] {
 
 const titlesOf = (columns: readonly FileColumn[]): readonly string[] => columns.map(({ title }) => title);
 
-/** Finds the columns by their titles, and the role column also by its cells. `others` are the remaining non-empty columns. */
+/** Finds the columns by their titles. `others` are the remaining non-empty columns. */
 function identifyColumns(columns: readonly FileColumn[]) {
   const titled = (column: Column) => {
     const all = columns.filter(({ key, cells }) => COLUMNS[column].test(key) && cells.some(Boolean));
     const [first = columns.find(({ key }) => COLUMNS[column].test(key))] = all;
-    if (column !== 'role' && all.some(({ cells }) => !sameJson([...cells], [...(first?.cells ?? [])])))
+    if (all.some(({ cells }) => !sameJson([...cells], [...(first?.cells ?? [])])))
       throw new InventoryError(
         `the columns ${listed(titlesOf(all))} could each be "${column}"`,
         'rename or remove all but the right one',
@@ -168,15 +157,8 @@ function identifyColumns(columns: readonly FileColumn[]) {
       'rename it to "SSH port", or to something else',
     );
 
-  const filled = columns.filter(({ cells }) => cells.some(Boolean));
-  const unknown = filled.filter((column) => !Object.values(byTitle).includes(column));
-  const titledRoles = filled.filter(({ key }) => COLUMNS.role.test(key));
-  const roles = titledRoles.length ? titledRoles : unknown.filter(({ cells }) => areRoles(cells));
-  if (roles.length > 1)
-    throw new InventoryError(`has roles in the columns ${listed(titlesOf(roles))}`, 'keep only one of them');
-
-  const [role] = roles;
-  return { known: { ...byTitle, role }, others: unknown.filter((column) => column !== role) };
+  const others = columns.filter((column) => column.cells.some(Boolean) && !Object.values(byTitle).includes(column));
+  return { known: byTitle, others };
 }
 
 /** Rejects a file without roles if anything in it suggests that some machines are workers. */
@@ -199,9 +181,9 @@ function readRow(row: Row, known: KnownColumns): Machine {
 
   const name = cell('name') ?? '';
   const role = known.role ? (cell('role') ?? '') : 'control-plane';
-  const isWorker = LIKELY_WORKERS.test(role);
+  const isWorker = WORKER.test(role);
   // an empty cell must not give a worker the keys of a control-plane node
-  if (!isWorker && !LIKELY_CONTROL_PLANE.test(role))
+  if (!isWorker && !CONTROL_PLANE.test(role))
     throw new InventoryError(`${name}: the role ${JSON.stringify(role)} is not known`, CSV_FORM);
 
   const { addresses, ssh } = readAddresses([cell('address'), cell('ipv6')].join().replace(/[\s,;]+/g, ','));
@@ -213,21 +195,14 @@ function readRow(row: Row, known: KnownColumns): Machine {
   };
 }
 
-/** Whether a column with another title, such as `Type`, leaves no doubt: it has both roles, and nothing else. */
-function areRoles(cells: readonly string[]): boolean {
-  const others = cells.filter((cell) => !LIKELY_WORKERS.test(cell));
-  return others.length > 0 && others.length < cells.length && others.every((cell) => LIKELY_CONTROL_PLANE.test(cell));
-}
-
 /** Titles of columns that describe the place or the hardware of a machine. */
 const NOT_ROLES =
   /^number$|rack|zone|^(?:az|dc|os)$|region|site|location|room|datacent|cpu|cores|ram|memory|disk|model|vendor/;
 
 /** Whether a column could divide the machines into control-plane nodes and others, with words that are not known. */
 function mayBeRoles(title: string, cells: readonly string[], names: readonly string[]): boolean {
-  if (cells.some((cell) => LIKELY_CONTROL_PLANE.test(cell)))
-    return !cells.every((cell) => LIKELY_CONTROL_PLANE.test(cell));
-  if (cells.length > 1 && cells.some((cell) => LIKELY_WORKERS.test(cell))) return true;
+  if (cells.some((cell) => CONTROL_PLANE.test(cell))) return !cells.every((cell) => CONTROL_PLANE.test(cell));
+  if (cells.length > 1 && cells.some((cell) => WORKER.test(cell))) return true;
   if (NOT_ROLES.test(title) || names.every((name) => SUGGESTS_CONTROL_PLANE.test(name))) return false;
 
   // a column of roles has two different values, or more if some of them repeat

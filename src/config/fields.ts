@@ -1,5 +1,16 @@
 import type { Component } from '../kubernetes/component.ts';
-import { entryOf } from '../util/json.ts';
+import { DEFAULT_VERSION } from '../kubernetes/versions/version.ts';
+import { entryOf, type Json } from '../util/json.ts';
+import {
+  type DefaultRule,
+  defaultCoreDnsTag,
+  defaultEtcdTag,
+  defaultPodSubnet,
+  defaultServiceSubnet,
+  emulatedVersion,
+  fieldText,
+  ifSet,
+} from './merge/default-values.ts';
 import type { Segment } from './tree.ts';
 
 /** What a change can restart. `static pods`: the user's own pods. `load balancer`: the one that runs on the cluster's machines. */
@@ -25,6 +36,24 @@ export interface FieldChange {
   };
 }
 
+/** What cluster.schema.json does not say about a field. Except for `default` and `sample`, it also applies to the fields below it. */
+interface Field extends Partial<FieldChange> {
+  /** The value, and the reason that `explain` shows. A function sees the defaults of the fields that are declared before. */
+  readonly default?: readonly [value: Json | DefaultRule, reason: string];
+  /**
+   * What an error in this field means for a renewal. `none`: certificates do not depend on it. `keys`: it could change the keys, or run
+   * programs on this machine. Otherwise, certificates may depend on it.
+   */
+  readonly certificates?: 'none' | 'keys';
+  /** Another valid value, with which the tests check the effect of a change. */
+  readonly sample?: Json;
+}
+
+const KUBEADM = "kubeadm's default";
+const SAME_REPOSITORY = { default: [fieldText('imageRepository'), 'spec.imageRepository'] } as const;
+const EMULATION = {
+  default: [emulatedVersion, 'emulates spec.upgrade.from, so that the upgrade can be undone'],
+} as const;
 const CONTROL_PLANE = ['etcd', 'kube-apiserver', 'kube-controller-manager', 'kube-scheduler'] as const;
 const KEEPS_PODS =
   'pods keep running. If a node can no longer pull images or start a pod after the change, bootstrap rolls that node back';
@@ -54,10 +83,10 @@ const NEEDS_EMPTY_NODE = {
 const LOSES_ACCESS = 'all pods would lose access to the API';
 
 /**
- * The effect of a change, for each field of the cluster file. A field without an entry uses that of its parent. A field of a node uses the
- * entry for the same field of the spec. `spec.nodes[]` is about adding and removing nodes.
+ * The fields of the cluster file. A field of a node uses the entry for the same field of the spec.
+ * `spec.nodes[]` is about adding and removing nodes.
  */
-export const FIELD_CHANGES = {
+export const FIELDS = {
   apiVersion: { restarts: [] },
   kind: { restarts: [] },
   'metadata.name': { restarts: ['kube-controller-manager', 'kube-scheduler', 'kubelet'] },
@@ -68,6 +97,7 @@ export const FIELD_CHANGES = {
   'spec.values': {
     restarts: [...CONTROL_PLANE, 'kubelet', 'containerd', 'load balancer', 'CoreDNS', 'kube-proxy', 'static pods'],
     only: 'the components whose templates use the changed value',
+    certificates: 'none',
   },
   'spec.kubernetesVersion': {
     restarts: [...CONTROL_PLANE, 'kubelet', 'CoreDNS', 'kube-proxy'],
@@ -77,6 +107,10 @@ export const FIELD_CHANGES = {
       why: 'Kubernetes does not support such an upgrade, downgrade or version skew',
       instead: ['upgrade one minor version at a time, always to the latest patch release'],
     },
+    default: [
+      DEFAULT_VERSION,
+      'the newest patch of the most widely used minor version that this version of bootstrap supports',
+    ],
   },
   'spec.upgrade': {
     restarts: ['kube-apiserver', 'kube-controller-manager', 'kube-scheduler'],
@@ -90,11 +124,13 @@ export const FIELD_CHANGES = {
   'spec.bundle': {
     restarts: [],
     note: 'bootstrap copies missing images from the bundle to the nodes',
+    certificates: 'none',
   },
   'spec.packages': {
     restarts: ['kubelet'],
     only: 'if the kubelet version changes',
     note: 'if the containerd version changes, containerd restarts and the containers keep running',
+    certificates: 'none',
   },
   'spec.packages.openFirewalld': {
     restarts: [],
@@ -144,10 +180,15 @@ export const FIELD_CHANGES = {
   'spec.nodes[].labels': {
     restarts: ['kubelet'],
     only: 'if you change a label that a kubelet is allowed to set on its own Node',
+    certificates: 'none',
   },
-  'spec.nodes[].taints': { restarts: [], note: 'a NoExecute taint evicts pods that have no matching toleration' },
+  'spec.nodes[].taints': {
+    restarts: [],
+    note: 'a NoExecute taint evicts pods that have no matching toleration',
+    certificates: 'none',
+  },
 
-  'spec.transport': { restarts: [] },
+  'spec.transport': { restarts: [], default: ['ssh', 'the nodes are remote machines'], certificates: 'keys' },
   'spec.ssh': {
     restarts: [],
     refused: {
@@ -155,6 +196,7 @@ export const FIELD_CHANGES = {
       why: 'bootstrap would install the configuration of a node on the wrong machine',
       instead: ['correct the SSH settings so that each node points to its own machine'],
     },
+    certificates: 'keys',
   },
   'spec.loadBalancer.shutdownDelay': { restarts: ['kube-apiserver'] },
   'spec.loadBalancer': {
@@ -180,6 +222,7 @@ export const FIELD_CHANGES = {
         'keep the current range. If you need more Service IPs, add a ServiceCIDR object: https://kubernetes.io/docs/tasks/network/extend-service-ip-ranges/',
       ],
     },
+    default: [defaultServiceSubnet, "kubeadm's default, or an IPv6 range if the first addresses of the nodes are IPv6"],
   },
   'spec.networking.podSubnet': {
     restarts: ['kube-controller-manager', 'kube-proxy'],
@@ -191,6 +234,10 @@ export const FIELD_CHANGES = {
         'use a subnet that contains the pod CIDRs of all nodes. If the network plugin allocates pod addresses itself, remove the field',
       ],
     },
+    default: [
+      defaultPodSubnet,
+      'the usual range of flannel, for each IP family of the services; kube-controller-manager assigns each node a part of it',
+    ],
   },
   'spec.networking.plugin': {
     restarts: ['kubelet'],
@@ -199,21 +246,28 @@ export const FIELD_CHANGES = {
   'spec.networking.cilium': {
     restarts: [],
     note: `${CHART_CHANGE}. If Cilium's configuration or version changes, its agents restart, first on one node of each kind`,
+    certificates: 'none',
   },
   'spec.charts': {
     restarts: [],
     note: `${CHART_CHANGE}. If you remove a chart from the list, its release is uninstalled only when you run \`bootstrap apply --prune\``,
+    certificates: 'none',
   },
   'spec.cloudProvider': {
     restarts: ['kubelet'],
     note: 'the cloud controller manager initializes only the nodes that register after the change',
+    sample: 'external',
   },
   'spec.nodes[].providerID': {
     restarts: ['kubelet'],
     note: 'a Node that already has a provider ID keeps it. To change that ID, run `bootstrap nodes replace`',
   },
-  'spec.loadBalancer.services': { restarts: ['load balancer'] },
-  'spec.networking.blockMetadata': { restarts: [], note: 'only machines that boot from new user-data get the change' },
+  'spec.loadBalancer.services': { restarts: ['load balancer'], sample: true },
+  'spec.networking.blockMetadata': {
+    restarts: [],
+    note: 'only machines that boot from new user-data get the change',
+    sample: true,
+  },
   'spec.networking.networkPolicy': {
     restarts: [],
     note: 'the existing NetworkPolicies begin or cease to apply, and the plan lists them. Turning it off removes the rules of kube-router from the nodes',
@@ -236,17 +290,21 @@ export const FIELD_CHANGES = {
         'set `spec.kubelet.config.clusterDomain` to the new domain and run `bootstrap apply`. New pods then search the new domain first',
       ],
     },
+    default: ['cluster.local', KUBEADM],
   },
   'spec.extraImages': {
     restarts: [],
     note: 'if the bundle (`spec.bundle`) contains the listed images, bootstrap copies the images to the nodes',
+    certificates: 'none',
+    sample: ['quay.io/calico/node:v3.30.0'],
   },
   'spec.registryMirrors': {
     restarts: [],
     note: 'containerd uses the new mirrors for future image pulls. If containerd ignores the mirrors, run `bootstrap preflight --fix` to correct its configuration',
+    certificates: 'none',
   },
-  'spec.registries': { restarts: ['containerd'], note: KEEPS_PODS },
-  'spec.httpProxy': { restarts: ['containerd'], note: KEEPS_PODS },
+  'spec.registries': { restarts: ['containerd'], note: KEEPS_PODS, certificates: 'none' },
+  'spec.httpProxy': { restarts: ['containerd'], note: KEEPS_PODS, certificates: 'none' },
   'spec.containerd': {
     restarts: ['containerd'],
     note: KEEPS_PODS,
@@ -258,17 +316,23 @@ export const FIELD_CHANGES = {
         'apply the change only to that node, with `bootstrap apply --node NAME`. Then repeat both steps for each remaining node',
       ],
     },
+    certificates: 'none',
   },
-  'spec.nodeGroups': GROUP_CHANGE,
+  'spec.nodeGroups': { ...GROUP_CHANGE, certificates: 'none' },
   'spec.nodes[].group': GROUP_CHANGE,
   'spec.imageRepository': {
     restarts: [...CONTROL_PLANE, 'CoreDNS', 'kube-proxy'],
     note: 'if `spec.registries` is not set, containerd still uses the old `pause` image. To switch to the new image, run `bootstrap preflight --fix`',
+    default: ['registry.k8s.io', KUBEADM],
+    certificates: 'none',
+    sample: 'mirror.example.com',
   },
   'spec.thirdPartyImages': {
     restarts: ['load balancer'],
     only: 'if its image changes',
     note: 'the pods of flannel, kube-router and kube-rbac-proxy are replaced if their images change',
+    certificates: 'none',
+    sample: 'upstream',
   },
 
   'spec.apiServer': { restarts: ['kube-apiserver'] },
@@ -282,10 +346,16 @@ export const FIELD_CHANGES = {
         'configure the load balancer with the new port of that node. Then repeat both steps for each remaining control-plane node',
       ],
     },
+    default: [6443, KUBEADM],
   },
   'spec.apiServer.certSANs': {
     restarts: [],
     note: 'if you remove a name, clients that connect with that name can no longer verify the API server certificate',
+    sample: ['127.0.0.1', 'a.example.com'],
+  },
+  'spec.apiServer.extraArgs.emulated-version': EMULATION,
+  'spec.apiServer.extraArgs.authentication-config': {
+    default: [ifSet('access.oidc.0', '/etc/kubernetes/policy/authentication.yaml'), 'for spec.access.oidc'],
   },
   'spec.apiServer.extraArgs.admission-control-config-file': {
     restarts: ['kube-apiserver'],
@@ -340,8 +410,10 @@ export const FIELD_CHANGES = {
       instead: ['run `bootstrap certs rotate-sa-key` to replace the key'],
     },
   },
-  'spec.controllerManager': { restarts: ['kube-controller-manager'] },
-  'spec.scheduler': { restarts: ['kube-scheduler'] },
+  'spec.controllerManager': { restarts: ['kube-controller-manager'], certificates: 'none' },
+  'spec.controllerManager.extraArgs.emulated-version': EMULATION,
+  'spec.scheduler': { restarts: ['kube-scheduler'], certificates: 'none' },
+  'spec.scheduler.extraArgs.emulated-version': EMULATION,
 
   'spec.etcd.local': { restarts: ['etcd', 'kube-apiserver'] },
   'spec.etcd.local.dataDir': {
@@ -352,7 +424,9 @@ export const FIELD_CHANGES = {
         'keep the path. To move to a new disk, copy the data to the disk, mount the disk at the same path and run `bootstrap apply`',
       ],
     },
+    default: ['/var/lib/etcd', KUBEADM],
   },
+  'spec.etcd.local.imageRepository': SAME_REPOSITORY,
   'spec.etcd.local.imageTag': {
     restarts: ['etcd', 'kube-apiserver'],
     refused: {
@@ -362,6 +436,10 @@ export const FIELD_CHANGES = {
         'first upgrade all etcd members to the latest patch release of their current minor version. Then upgrade to the next minor version',
       ],
     },
+    default: [
+      defaultEtcdTag,
+      'the newest known patch of the etcd minor version for this Kubernetes version, or for spec.upgrade.from during an upgrade',
+    ],
   },
   'spec.etcd.local.extraArgs.quota-backend-bytes': {
     restarts: ['etcd', 'kube-apiserver'],
@@ -385,11 +463,17 @@ export const FIELD_CHANGES = {
     restarts: ['etcd', 'kube-apiserver'],
     note: 'before the restart, bootstrap updates the peer URL in the member list of etcd',
   },
-  'spec.etcd.local.serverCertSANs': { restarts: [] },
-  'spec.etcd.local.peerCertSANs': { restarts: [] },
+  'spec.etcd.local.serverCertSANs': { restarts: [], sample: ['etcd.example.com'] },
+  'spec.etcd.local.peerCertSANs': { restarts: [], sample: ['peer.example.com'] },
   'spec.etcd.backup': {
     restarts: [],
     note: 'a node deletes existing snapshots only if it has more than `keep` allows. Before bootstrap applies new bucket settings, each node uploads a test file to the bucket',
+    certificates: 'none',
+  },
+  'spec.etcd.backup.schedule': { default: [ifSet('etcd.backup', 'daily'), 'unless spec.etcd.backup sets it'] },
+  'spec.etcd.backup.keep': { default: [ifSet('etcd.backup', 5), 'unless spec.etcd.backup sets it'] },
+  'spec.etcd.backup.directory': {
+    default: [ifSet('etcd.backup', '/var/backups/etcd'), 'unless spec.etcd.backup sets it'],
   },
   'spec.etcd.external': { restarts: ['kube-apiserver'] },
   'spec.etcd.external.endpoints': {
@@ -414,7 +498,9 @@ export const FIELD_CHANGES = {
         'run `bootstrap encryption rotate --apply`, which applies the change in phases and rewrites the stored resources',
       ],
     },
+    certificates: 'keys',
   },
+  'spec.encryption.resources': { default: [ifSet('encryption', ['secrets']), 'unless spec.encryption sets it'] },
 
   'spec.kubelet': {
     restarts: ['kubelet'],
@@ -444,66 +530,109 @@ export const FIELD_CHANGES = {
         'apply the change only to that node, with `bootstrap apply --node NAME`. Then repeat both steps for each remaining node',
       ],
     },
+    default: ['unix:///var/run/containerd/containerd.sock', 'the socket of containerd'],
   },
 
   'spec.kubelet.serverCertificates': {
     restarts: ['kubelet', 'kube-apiserver'],
     only: 'in the following cases',
     note: 'each kubelet restarts when it gets a serving certificate. The API servers restart once all nodes have a serving certificate. Workers that joined with a bootstrap token (`kubeadm join`) request their serving certificates through the Kubernetes API',
+    sample: true,
   },
 
-  'spec.dns': { restarts: ['CoreDNS'] },
+  'spec.dns': { restarts: ['CoreDNS'], certificates: 'none' },
+  'spec.dns.imageRepository': SAME_REPOSITORY,
+  'spec.dns.imageTag': {
+    default: [
+      defaultCoreDnsTag,
+      'a patch release of the CoreDNS version that kubeadm uses for this Kubernetes minor version',
+    ],
+  },
   'spec.dns.disabled': {
     restarts: [],
     note: 'disabling CoreDNS does not uninstall it, so you must delete it manually',
+    default: [false, KUBEADM],
+    sample: true,
   },
+  'spec.proxy': { certificates: 'none' },
   'spec.proxy.disabled': {
     restarts: [],
     note: 'disabling kube-proxy does not uninstall it, so you must delete it manually',
+    default: [false, KUBEADM],
+    sample: true,
   },
   'spec.proxy.config': { restarts: ['kube-proxy'] },
   'spec.access.oidc': { restarts: ['kube-apiserver'], only: 'if you add the first issuer or remove the last issuer' },
-  'spec.access.admins': { restarts: [] },
+  'spec.access.admins': { restarts: [], certificates: 'none' },
   'spec.monitoring': {
     restarts: ['kube-controller-manager', 'kube-scheduler'],
     only: 'if you add or remove `spec.monitoring` itself',
     note: 'if you remove the field, bootstrap deletes the kube-rbac-proxy pods and the Services that expose the metrics. It also revokes the permission to read the metrics',
+    certificates: 'none',
   },
 
+  'spec.pki': { certificates: 'keys' },
   'spec.pki.algorithm': {
     restarts: [],
     note: 'all certificates except the CA certificates are reissued with new keys. The CAs keep their keys until you run `bootstrap certs rotate-ca`',
+    default: ['ECDSA-P256', 'fast to generate, and small enough for user-data'],
+    sample: 'ECDSA-P384',
   },
   'spec.pki.serviceAccountAlgorithm': {
     restarts: [],
     note: 'the change takes effect when you run `bootstrap certs rotate-sa-key`',
+    default: ['RSA-2048', 'some OIDC relying parties accept only RS256'],
+    sample: 'ECDSA-P256',
   },
-  'spec.pki.caValidity': { restarts: [], note: 'the change takes effect when you run `bootstrap certs rotate-ca`' },
+  'spec.pki.caValidity': {
+    restarts: [],
+    note: 'the change takes effect when you run `bootstrap certs rotate-ca`',
+    default: ['87600h', '10 years, like kubeadm'],
+    sample: '80000h',
+  },
   'spec.pki.certValidity': {
     restarts: [],
     note: 'the new lifetime applies only to certificates that are issued after the change',
+    default: ['8760h', '1 year, like kubeadm'],
+    sample: '8000h',
   },
   'spec.pki.extendOnNodes': {
     restarts: [],
     note: 'the certificates of the control-plane nodes are reissued. If you turn it on, these nodes get the keys of the etcd CA and the front-proxy CA. If you turn it off, these keys are deleted there, with the revisions that contain them',
+    sample: true,
   },
   'spec.pki.encryption': {
     restarts: [],
     note: 'to encrypt the keys in the cluster directory, run `bootstrap pki encrypt`',
   },
-  'spec.timeouts': { restarts: CONTROL_PLANE },
-  'spec.leastPrivilege': { restarts: CONTROL_PLANE },
-  'spec.hostCACertDirs': { restarts: ['kube-apiserver', 'kube-controller-manager'] },
+  'spec.timeouts': { restarts: CONTROL_PLANE, certificates: 'none' },
+  'spec.timeouts.controlPlaneComponentHealthCheck': { default: ['4m', KUBEADM] },
+  'spec.leastPrivilege': { restarts: CONTROL_PLANE, sample: true },
+  'spec.hostCACertDirs': {
+    restarts: ['kube-apiserver', 'kube-controller-manager'],
+    default: [
+      ['/etc/ca-certificates', '/etc/pki/ca-trust', '/etc/pki/tls/certs'],
+      'the directories of Arch Linux and the Red Hat family; Debian has all certificates in /etc/ssl/certs',
+    ],
+    certificates: 'none',
+    sample: ['/etc/company-cas'],
+  },
 
-  'spec.patches': { restarts: [...CONTROL_PLANE, 'kubelet'], only: 'the components whose patches change' },
+  'spec.patches': {
+    restarts: [...CONTROL_PLANE, 'kubelet'],
+    only: 'the components whose patches change',
+    certificates: 'none',
+  },
   'spec.files': {
     restarts: [...CONTROL_PLANE, 'kubelet', 'static pods'],
     only: 'the components that read the changed file just once, at startup',
+    certificates: 'none',
   },
   'spec.staticPods': {
     restarts: ['static pods', 'kubelet'],
     only: 'in the following cases',
     note: 'a static pod restarts if its manifest changes. A kubelet restarts when its node gets its first pod with `via: http`, or loses its last such pod',
+    certificates: 'none',
   },
   'spec.serve': { restarts: ['kubelet'], only: 'on nodes that have static pods with `via: http`' },
   'spec.serve.endpoint': {
@@ -511,9 +640,16 @@ export const FIELD_CHANGES = {
     only: 'on nodes that have static pods with `via: http`',
     note: 'if the port changes, restart `bootstrap serve`',
   },
-} satisfies Readonly<Record<string, FieldChange>>;
+} satisfies Readonly<Record<string, Field>>;
 
-type Fields = typeof FIELD_CHANGES;
+type Fields = typeof FIELDS;
+export const FIELD_ENTRIES = Object.entries<Field>(FIELDS);
+
+/** The fields that declare the effect of a change. */
+export const FIELD_CHANGES = Object.fromEntries(
+  FIELD_ENTRIES.filter((entry): entry is [string, Field & FieldChange] => entry[1].restarts !== undefined),
+);
+
 /** Fields with changes that are rejected. */
 export type RejectedField = {
   [Field in keyof Fields]: Fields[Field] extends { refused: object } ? Field : never;
@@ -534,8 +670,6 @@ const EQUIVALENT_FIELDS: Readonly<Record<string, keyof Fields>> = {
   'spec.kubelet.config.containerRuntimeEndpoint': 'spec.kubelet.criSocket',
 };
 
-const CHANGE_BY_PATH: Readonly<Record<string, FieldChange>> = FIELD_CHANGES;
-
 /**
  * The effect of changing a field or a part of it; undefined for a group whose fields each have their own entry.
  */
@@ -550,12 +684,26 @@ export function fieldChange(
     .filter((path) => !path.endsWith('[]') || path.length >= fullPath.length)
     .flatMap((path) => [path, path.replace(/^spec\.nodes\[\]\./, 'spec.')])
     .map((path) => entryOf(EQUIVALENT_FIELDS, path) ?? path)
-    .find((path) => Object.hasOwn(CHANGE_BY_PATH, path));
+    .find((path) => Object.hasOwn(FIELD_CHANGES, path));
 
   if (field === undefined) return undefined;
-  const change = CHANGE_BY_PATH[field];
+  const change = FIELD_CHANGES[field];
   return change && { field, change };
 }
+
+/** What a component's block has besides its own fields. */
+const PROGRAM_SETTING = /\.(?:extraArgs|extraEnvs|extraVolumes|resources|config)\b/;
+
+/** @param path of an error: `spec.nodes[0].labels.zone`. See `Field.certificates` */
+export function effectOnCertificates(path: string): Field['certificates'] {
+  const field = path.replaceAll(/\[\d+\]/g, '[]');
+  const isIn = (parent: string) => [field, field.replace('.nodes[].', '.')].some((each) => isAtOrBelow(each, parent));
+  const declared = FIELD_ENTRIES.find(([parent, { certificates }]) => certificates && isIn(parent));
+  return declared?.[1].certificates ?? (PROGRAM_SETTING.test(field) ? 'none' : undefined);
+}
+
+const isAtOrBelow = (field: string, parent: string): boolean =>
+  field.startsWith(parent) && /^(?:$|[.[])/.test(field.slice(parent.length));
 
 /** Replaces list indexes: `spec.nodes[].name`. */
 export function fieldOf(segments: readonly Segment[]): string {
