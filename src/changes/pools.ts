@@ -43,7 +43,7 @@ export interface DesiredPool {
   /** The user-data installs the kubelet. Otherwise it comes from the machine's image. */
   readonly installsKubelet?: boolean;
   /** What the user must do before `user-data --workers` works, and why. */
-  readonly obstacle?: string | undefined;
+  readonly blocker?: string | undefined;
 }
 
 export const labelOf = (reason: OutdatedReason) => `${POOL_LABEL}-${reason}`;
@@ -128,9 +128,9 @@ export const replaceCommand = (pool: string, nodes: readonly string[] = []): str
 
 /** The advice for a pool with outdated workers, as a sentence without a capital letter and a period. */
 export function replaceAdvice(
-  { name, obstacle }: Pick<DesiredPool, 'name' | 'obstacle'>,
+  { name, blocker }: Pick<DesiredPool, 'name' | 'blocker'>,
   nodes?: readonly string[],
 ): string {
   const steps = `give new machines the output of \`bootstrap user-data --workers ${name}\`, and run \`${replaceCommand(name, nodes)}\``;
-  return obstacle ? `${obstacle}. Then ${steps}` : steps;
+  return blocker ? `${blocker}. Then ${steps}` : steps;
 }

@@ -1,9 +1,9 @@
-import { existsSync, readdirSync } from 'node:fs';
-import { basename, dirname, join } from 'node:path';
+import { existsSync } from 'node:fs';
+import { join } from 'node:path';
 import type { Workspace } from '../operation/load-cluster.ts';
 import { readReplaced, undeliveredByNode } from '../pki/records/undelivered.ts';
 import { openPlainStore } from '../pki/store.ts';
-import { groupByKey } from '../util/text.ts';
+import { listed } from '../util/text.ts';
 import type { CommonOptions } from './command-parts.ts';
 import { processIo } from './io.ts';
 import { reportRenewal, warnOfUndelivered } from './output/undelivered-text.ts';
@@ -49,7 +49,7 @@ export function watchNodes(command: string, options: WatchOptions) {
       const { findOutdatedUserData } = await import('../workflows/user-data/outdated.ts');
       const files = (await findOutdatedUserData(spaceToCheck, options, [...changedPaths])).map(spaceToCheck.show);
       if (files.length)
-        processIo(options).warn(`user-data is now outdated: ${shortList(files)}; regenerate or delete it`);
+        processIo(options).warn(`user-data is now outdated: ${listed(files, 8)}; regenerate or delete it`);
     },
 
     async noteOverrides(): Promise<void> {
@@ -67,14 +67,4 @@ export function watchNodes(command: string, options: WatchOptions) {
         io.note(`note: --profile applies to this run only; to keep it, add \`profiles: [${line}]\` to spec in ${file}`);
     },
   };
-}
-
-/** Each folder is named once: `user-data/cp1.yaml, cp2.yaml`. */
-function shortList(paths: readonly string[]): string {
-  const folders = groupByKey(paths.map((path) => [dirname(path), basename(path)]));
-  const parts = [...folders].map(([folder, names]) => {
-    const isAll = names.length > 8 && readdirSync(folder).every((name) => name.startsWith('.') || names.includes(name));
-    return isAll ? `all ${names.length} files in ${folder}/` : `${folder}/${names.join(', ')}`;
-  });
-  return parts.join(', ');
 }

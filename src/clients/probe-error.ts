@@ -15,18 +15,18 @@ import { BootstrapError } from '../util/errors.ts';
  * - `answer`: an invalid response: too long, not HTTP, or not JSON.
  * - `http`: a status of 400 or more.
  */
-export type ProbeProblem =
+export type ProbeErrorCode =
   'refused' | 'hung-up' | 'unreachable' | 'timeout' | 'tls' | 'wrong-name' | 'expired' | 'broken' | 'answer' | 'http';
 
 /** The problems that prove that a server has responded. */
-const RESPONDED: ReadonlySet<ProbeProblem> = new Set(['tls', 'wrong-name', 'expired', 'answer', 'http']);
+const RESPONDED: ReadonlySet<ProbeErrorCode> = new Set(['tls', 'wrong-name', 'expired', 'answer', 'http']);
 
 export class ProbeError extends BootstrapError {
-  readonly problem: ProbeProblem;
+  readonly problem: ProbeErrorCode;
   /** The problem without the server's name: `connection refused`. */
   readonly seen: string;
 
-  constructor(who: string, problem: ProbeProblem, seen: string) {
+  constructor(who: string, problem: ProbeErrorCode, seen: string) {
     super(RESPONDED.has(problem) ? 'failed' : 'unreachable', `${who}: ${seen}`, { timedOut: problem === 'timeout' });
     this.problem = problem;
     this.seen = seen;
@@ -67,7 +67,7 @@ interface Progress {
 
 /** Why a probe failed: a kind to decide by, and text for people. */
 interface Failure {
-  readonly problem: ProbeProblem;
+  readonly problem: ProbeErrorCode;
   readonly seen: string;
 }
 

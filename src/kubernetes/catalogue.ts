@@ -9,7 +9,7 @@ import { checkGates, isGateOn, readGates } from './flags/gates.ts';
 import {
   canonicalKubeletConfig,
   checkKubeletConfig,
-  type FieldFinding,
+  type FieldDiagnostic,
   fieldTree,
   type KubeletField,
 } from './kubelet/kubelet-config.ts';
@@ -42,7 +42,7 @@ export interface Catalogue {
   /** The KubeletConfiguration with all flags of the kubelet (name → values) that override its fields. */
   withKubeletFlags(config: JsonMap, flags: ReadonlyMap<string, readonly string[]>): JsonMap;
   /** Checks a complete KubeletConfiguration: fields, types, gates. */
-  checkKubeletConfig(config: Json): readonly FieldFinding[];
+  checkKubeletConfig(config: Json): readonly FieldDiagnostic[];
   /** Formats durations and quantities of a KubeletConfiguration like Go; invalid values are unchanged. */
   canonicalKubeletConfig(config: Json): Json;
 }

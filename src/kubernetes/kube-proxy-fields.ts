@@ -1,6 +1,6 @@
 import { warning } from '../util/errors.ts';
 import type { JsonMap } from '../util/json.ts';
-import { checkKubeletFields, type FieldFinding, fieldTree } from './kubelet/kubelet-config.ts';
+import { checkKubeletFields, type FieldDiagnostic, fieldTree } from './kubelet/kubelet-config.ts';
 
 /** Field paths by type, with the type names of `data/1.36.json` (k8s.io/kube-proxy/config/v1alpha1/types.go and component-base of 1.36). */
 const FIELDS: Readonly<Record<string, string>> = {
@@ -45,7 +45,7 @@ const LIMITS: Readonly<Record<string, string>> = {
  * Checks the names, types and values of all fields.
  * @param minor of the cluster's Kubernetes version
  */
-export function checkKubeProxyConfig(config: JsonMap, minor: number): readonly FieldFinding[] {
+export function checkKubeProxyConfig(config: JsonMap, minor: number): readonly FieldDiagnostic[] {
   const versionOfFields = { major: 1, minor: 36 };
   const limits = { ...LIMITS, ...(config['mode'] === 'nftables' && { 'nftables.masqueradeBit': '0..31' }) };
   const fields = fieldTree(versionOfFields, Object.fromEntries(KUBE_PROXY_FIELDS), limits, 'KubeProxyConfiguration');

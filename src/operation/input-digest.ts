@@ -5,7 +5,7 @@ import { whyNotRead } from '../config/read/allowed-paths.ts';
 import { readBytes } from '../config/read/read-file.ts';
 import { type Tree, toJson } from '../config/tree.ts';
 import { AGE_SUFFIX } from '../pki/store.ts';
-import { BootstrapError } from '../util/errors.ts';
+import { unlessInvalid } from '../util/errors.ts';
 import { withLf } from '../util/line-ends.ts';
 import { sha256 } from '../util/sha256.ts';
 import type { Workspace } from './load-cluster.ts';
@@ -21,7 +21,7 @@ const NOT_HIDDEN = /(?:^|\/)[^./][^/]*$/;
  * that they refer to. It depends neither on the version of bootstrap, nor on the place or the line ends of the checkout.
  */
 export function inputDigest(space: Workspace, document: Tree, cluster: Cluster): string {
-  const hashOf = (path: string) => unlessUnreadable(() => sha256(withLf(readBytes(path, path, MAX_BYTES))));
+  const hashOf = (path: string) => unlessInvalid(() => sha256(withLf(readBytes(path, path, MAX_BYTES))));
   const parts: unknown[] = [toJson(document), cluster.layers.map(({ name }) => name)];
   const profiles = ownProfiles(space, cluster);
   for (const { name, path } of profiles) parts.push(name, hashOf(path));
@@ -50,7 +50,7 @@ function* otherInputs(space: Workspace, cluster: Cluster) {
   for (const folder of templateFolders(space, ownProfiles(space, cluster))) {
     const { dir, path, source, isConfined } = folder;
     const listed = source === 'profile' && !isConfined ? dirname(path) : path;
-    const files = unlessUnreadable(() => filesIn({ ...space, dir }, listed, NOT_HIDDEN)) ?? [];
+    const files = unlessInvalid(() => filesIn({ ...space, dir }, listed, NOT_HIDDEN)) ?? [];
     for (const file of files) yield { ...file, isAllowed: mayRead(space, folder, file.path) };
   }
 
@@ -62,15 +62,5 @@ function* otherInputs(space: Workspace, cluster: Cluster) {
     const isAllowed = (file: string) => space.trusted || whyNotRead(file, space.dir, base) === undefined;
     yield { name, path, isAllowed: isAllowed(path) };
     if (existsSync(path + AGE_SUFFIX)) yield { name, path: path + AGE_SUFFIX, isAllowed: isAllowed(path + AGE_SUFFIX) };
-  }
-}
-
-/** Undefined if reading fails. The error is dropped, because loading the cluster reports every needed file that is unreadable. */
-function unlessUnreadable<T>(read: () => T): T | undefined {
-  try {
-    return read();
-  } catch (error) {
-    if (error instanceof BootstrapError) return undefined;
-    throw error;
   }
 }

@@ -42,7 +42,6 @@ import {
   warningAt,
 } from '../util/errors.ts';
 import { renewLocksInThread } from '../util/lock.ts';
-import { shellQuoted } from '../util/posix-quote.ts';
 import { HelmMissing, hasHelm } from '../util/run-helm.ts';
 import { checkArchives, storeCharts } from './chart-archives.ts';
 import { hasKeysElsewhere } from './directory/guard-pki.ts';
@@ -368,19 +367,14 @@ export function withHint<T>({ clusterFile, show }: Workspace, read: () => T): T 
   } catch (error) {
     if (!(error instanceof BootstrapError) || error.missingFile !== show(clusterFile)) throw error;
 
-    const other = otherSpelling(clusterFile);
-    const hint = existsSync(other)
-      ? `the cluster file is called cluster.yaml: \`mv ${shellQuoted(show(other))} ${shellQuoted(show(clusterFile))}\``
-      : '`bootstrap init` creates a cluster file; --dir and --file set its location';
+    const hint = '`bootstrap init` creates a cluster file; --dir and --file set its location';
     throw new BootstrapError('usage', error.message, { hint });
   }
 }
 
-const otherSpelling = (clusterFile: string) => clusterFile.replace(/\/cluster\.yaml$/, '/cluster.yml');
-
 /** Warns about `cluster.yml`, which is ignored: a user who edits it would not see any effect. */
 function warnAboutOtherSpelling({ clusterFile, show }: Workspace): readonly Diagnostic[] {
-  const other = otherSpelling(clusterFile);
+  const other = clusterFile.replace(/\/cluster\.yaml$/, '/cluster.yml');
   if (other === clusterFile || !existsSync(other)) return [];
   const message = `${show(other)} is not read: the cluster file is ${show(clusterFile)}`;
   return [warningAt(undefined, message, 'keep one of the two')];

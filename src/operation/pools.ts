@@ -65,7 +65,7 @@ export async function desiredPools(
       endpoint: publicDigest(settings.endpoint),
       secrets: secretsDigest(cluster, pki, secrets),
     };
-    pools.set(name, { name, values, ...aboutVersion, obstacle: obstacleOf(loaded.cluster, name, error) });
+    pools.set(name, { name, values, ...aboutVersion, blocker: blockerOf(loaded.cluster, name, error) });
   }
   return pools;
 }
@@ -138,7 +138,7 @@ async function withWorker(cluster: Cluster, unfilled: ClusterNode, partials: Par
   return { cluster: filled, node: filled.workers.at(-1) ?? unfilled, error };
 }
 
-function obstacleOf(cluster: Cluster, name: string, templateError: Diagnostic | undefined): string | undefined {
+function blockerOf(cluster: Cluster, name: string, templateError: Diagnostic | undefined): string | undefined {
   if (lacksGroup(cluster, name)) return `add \`${name}: {}\` to spec.nodeGroups, which lacks this group`;
   if (templateError) return `fix this error first: ${describeDiagnostic(templateError)}`;
 

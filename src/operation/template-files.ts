@@ -7,7 +7,6 @@ import type { SourceFinder } from '../config/read/sources.ts';
 import { asText, type Tree } from '../config/tree.ts';
 import { openedUserFile } from '../pki/age/user-files.ts';
 import { AGE_SUFFIX } from '../pki/store.ts';
-import { checkUnrecordedCopy } from '../render/template/omissions.ts';
 import { checkOrigin, digestOf, type Version } from '../render/template/origin.ts';
 import { TEMPLATE_NAMES } from '../render/template/template.ts';
 import { BootstrapError, type Diagnostic, warningAt } from '../util/errors.ts';
@@ -236,7 +235,7 @@ export function checkSourceFiles(
       const text = each.read();
       const version = { name, file, source, text, digest: digestOf(text), replaces: versions.get(name) };
       versions.set(name, version);
-      return filled.has(file) ? [...checkOrigin(version), ...checkUnrecordedCopy(version)] : [];
+      return filled.has(file) ? checkOrigin(version) : [];
     } catch (error) {
       // the entry reports this, if the cluster needs the file
       if (error instanceof BootstrapError) return [];

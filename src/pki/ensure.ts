@@ -1,7 +1,7 @@
 import type { KeyAlgorithm } from '../config/cluster.ts';
 import { type Diagnostic, error, warning } from '../util/errors.ts';
 import { type SecretPem, SecretText } from '../util/secret.ts';
-import { assessLeaf, keyHasAlgorithm, type LeafVerdict, obstacles, type Renewal } from './checks/assess.ts';
+import { assessLeaf, blockers, keyHasAlgorithm, type LeafVerdict, type Renewal } from './checks/assess.ts';
 import type { PkiInventory } from './inventory.ts';
 import { checkExternalCa } from './inventory.ts';
 import { type AuthorityName, type CertifiedAuthority, makePki, type Pki, type PkiParts } from './pki.ts';
@@ -49,7 +49,7 @@ export async function ensurePki(inventory: PkiInventory, store: PkiStore, option
   const { algorithm, certValidity } = inventory;
   store.removeStaleTemps();
   const stored = readStoredPki(inventory, store);
-  failWith(obstacles(stored, now, store), store.directory);
+  failWith(blockers(stored, now, store), store.directory);
 
   const authorities = await makeAuthorities(stored, inventory, options);
   const external = [...authorities.values()].filter(({ key }) => !key);

@@ -67,7 +67,7 @@ export const asWarnings = (diagnostics: readonly Diagnostic[]): readonly Diagnos
   diagnostics.map((diagnostic) => ({ ...diagnostic, severity: 'warning' }));
 
 /** A static pod after overlay and patches, before it is stamped and written. */
-export interface PlannedPod {
+export interface DraftPod {
   readonly component: PodComponent;
   readonly data: JsonMap;
   readonly flags: readonly FlagUse[];

@@ -25,11 +25,11 @@ import { checkPodUrl } from './check/pod-url.ts';
 import { checkKubeletRules, checkPodRules, knownFiles } from './check/rules.ts';
 import { findTrustBypasses, type TrustBypass } from './check/trust.ts';
 import {
+  type DraftPod,
   getsProtection,
   inSettings,
   type NodeInput,
   narrowWorkers,
-  type PlannedPod,
   type RenderContext,
 } from './context.ts';
 import { extendedPaths, extensionFiles } from './credentials/extension.ts';
@@ -37,18 +37,18 @@ import { type ProcessKubeconfig, processKubeconfigs } from './credentials/kubeco
 import { pkiFiles } from './credentials/pki-files.ts';
 import { pkiParts } from './credentials/pki-parts.ts';
 import { KUBELET_CONFIG, KUBELET_DROP_IN, MANIFESTS, PKI } from './layout.ts';
-import { balancerListeners, type PlannedBalancer, planBalancer } from './load-balancer/load-balancer.ts';
+import { balancerListeners, type DraftBalancer, draftBalancer } from './load-balancer/load-balancer.ts';
 import { containerdFiles } from './machine/containerd.ts';
 import { kubeletListeners, PROXY_LISTENERS, podListeners } from './machine/listeners.ts';
 import { overlayUnit, parseUnit, type Unit } from './machine/systemd-unit.ts';
 import { type FlagUse, flagUses } from './manifests/flag-use.ts';
 import { dataReader } from './manifests/named-files.ts';
 import { applyPatches, mergePatch } from './manifests/patch.ts';
-import { attempt, type Checked, type PatchedPod, planPods } from './manifests/plan-pods.ts';
+import { attempt, type Checked, draftPods, type PatchedPod } from './manifests/plan-pods.ts';
 import { configurationFiles, type DraftFile } from './node-files.ts';
-import { planStaticPods } from './static-pods/plan-static-pods.ts';
+import { draftStaticPods } from './static-pods/draft-static-pods.ts';
 import { staticPodListeners } from './static-pods/pod-conflicts.ts';
-import type { PlannedStaticPod } from './static-pods/static-pod.ts';
+import type { DraftStaticPod } from './static-pods/static-pod.ts';
 import { fillAndParse } from './template/parse.ts';
 import { templateOf } from './template/template.ts';
 import { hasApi } from './view/common.ts';
@@ -58,12 +58,12 @@ import { kubeletConfigView, kubeletDropInView } from './view/kubelet.ts';
 export interface NodeDraft {
   readonly input: NodeInput;
   /** Control-plane pods; empty on a worker. */
-  readonly pods: readonly PlannedPod[];
-  readonly balancer: PlannedBalancer;
+  readonly pods: readonly DraftPod[];
+  readonly balancer: DraftBalancer;
   /** The user's own static pods. */
-  readonly staticPods: readonly PlannedStaticPod[];
+  readonly staticPods: readonly DraftStaticPod[];
   /** Undefined if a template of the user cannot be filled; this is also reported as an error. */
-  readonly kubelet: PlannedKubelet | undefined;
+  readonly kubelet: DraftKubelet | undefined;
   readonly kubeconfigs: readonly ProcessKubeconfig[];
   /** Policy files from templates/policy that flags of kube-apiserver refer to. */
   readonly policies: readonly Policy[];
@@ -98,22 +98,22 @@ function draftParts(
     diagnostics.push(...found);
     return value;
   };
-  const plan = <T>(make: () => T): T | undefined => collect(attempt(() => ({ value: make(), diagnostics: [] })));
+  const draft = <T>(make: () => T): T | undefined => collect(attempt(() => ({ value: make(), diagnostics: [] })));
 
-  const pods = isControlPlaneNode ? collect(planPods(input, signs)) : [];
-  const kubelet = collect(attempt(() => planKubelet(input)));
+  const pods = isControlPlaneNode ? collect(draftPods(input, signs)) : [];
+  const kubelet = collect(attempt(() => draftKubelet(input)));
   const unit = node.kubelet.installUnit
-    ? plan(() => templateOf(input, 'kubelet/kubelet.service').fill({}, input))
+    ? draft(() => templateOf(input, 'kubelet/kubelet.service').fill({}, input))
     : undefined;
-  const kubeconfigs = plan(() => processKubeconfigs(input, cluster, node)) ?? [];
-  const balancer = plan(() => planBalancer(input)) ?? NO_BALANCER;
-  const policies = plan(() => policiesOf(input)) ?? [];
+  const kubeconfigs = draft(() => processKubeconfigs(input, cluster, node)) ?? [];
+  const balancer = draft(() => draftBalancer(input)) ?? NO_BALANCER;
+  const policies = draft(() => policiesOf(input)) ?? [];
 
   const certificates = pkiFiles(cluster, node);
   const documents = [...kubeconfigs, ...policies];
   const read = dataReader(new Map(documents.map(({ path, data }) => [path, data])), node.files);
   const pki = [...certificates, ...pkiParts(pods, certificates, read)];
-  const runtime = plan(() => containerdFiles(input)) ?? [];
+  const runtime = draft(() => containerdFiles(input)) ?? [];
   const files = [
     ...pki,
     ...extensionFiles(cluster, node, extendedPaths(cluster, node, pki), input.extensionScript),
@@ -127,7 +127,7 @@ function draftParts(
     ...balancer.pods.map(({ name }) => manifestPath(name)),
   ];
   const balancerNames = balancer.pods.map(({ name }) => name);
-  const staticPods = collect(planStaticPods(input, renderedPaths, balancerNames));
+  const staticPods = collect(draftStaticPods(input, renderedPaths, balancerNames));
 
   const listeners = [
     ...pods.flatMap((pod) => podListeners(input, pod)),
@@ -175,14 +175,14 @@ function draftParts(
   };
 }
 
-const NO_BALANCER: PlannedBalancer = { pods: [], files: new Map() };
+const NO_BALANCER: DraftBalancer = { pods: [], files: new Map() };
 
 export function manifestPath(component: string): string {
   return `${MANIFESTS}/${component}.yaml`;
 }
 
 /** A node's kubelet: its configuration, and the systemd drop-in that starts it. */
-export interface PlannedKubelet {
+export interface DraftKubelet {
   readonly component: 'kubelet';
   /** Without the token for the static pod server. */
   readonly config: JsonMap;
@@ -193,7 +193,7 @@ export interface PlannedKubelet {
 }
 
 /** Plans a node's kubelet with the same steps as the manifests. */
-function planKubelet(input: NodeInput): Checked<PlannedKubelet> {
+function draftKubelet(input: NodeInput): Checked<DraftKubelet> {
   const { kubelet } = input.node;
   const extraArgs = argsWithProtections(input.cluster, 'kubelet', kubelet, getsProtection(input, KUBELET_DROP_IN));
   const template = templateOf(input, 'kubelet/20-bootstrap.conf');
@@ -205,12 +205,12 @@ function planKubelet(input: NodeInput): Checked<PlannedKubelet> {
   const config = configWithProtections(merged, kubelet.config, getsProtection(input, KUBELET_CONFIG));
 
   const flags = flagUses(dropIn.command.slice(1), extraArgs);
-  const value: PlannedKubelet = { component: 'kubelet', config, unpatched, dropIn, flags };
+  const value: DraftKubelet = { component: 'kubelet', config, unpatched, dropIn, flags };
   const found = inSettings(input, checkFlags(input, 'kubelet', flags, extraArgs));
   return { value, diagnostics: [...diagnostics, ...found, ...checkPodUrl(input, value)] };
 }
 
-type Configured = Pick<PlannedKubelet, 'config' | 'unpatched'> & { readonly diagnostics: readonly Diagnostic[] };
+type Configured = Pick<DraftKubelet, 'config' | 'unpatched'> & { readonly diagnostics: readonly Diagnostic[] };
 
 /** The last kubelet configuration for each filled template: thousands of workers have the same. */
 const kubeletConfigCache = new WeakMap<JsonMap, { readonly settings: string; readonly result: Configured }>();
@@ -231,34 +231,34 @@ function buildKubeletConfig({ node: { kubelet, patches: all }, catalogue }: Node
 
 const draftCache = new WeakMap<
   Cluster,
-  { readonly context: RenderContext; readonly signs: boolean; readonly plans: readonly NodeDraft[] }
+  { readonly context: RenderContext; readonly signs: boolean; readonly drafts: readonly NodeDraft[] }
 >();
 
 /**
- * The plans of all nodes, the control-plane nodes first. They are cached, because a cluster is checked before its keys are generated,
+ * The drafts of all nodes, the control-plane nodes first. They are cached, because a cluster is checked before its keys are generated,
  * and rendered afterwards.
  * @param signs whether the key of the cluster CA is available
  */
 export function draftCluster(cluster: Cluster, context: RenderContext, signs: boolean): readonly NodeDraft[] {
   const known = draftCache.get(cluster);
-  if (known && known.context === context && known.signs === signs) return known.plans;
+  if (known && known.context === context && known.signs === signs) return known.drafts;
 
-  const plans = allNodes(narrowWorkers(cluster, context)).map((node) =>
+  const drafts = allNodes(narrowWorkers(cluster, context)).map((node) =>
     draftNode({ ...context, cluster, node }, signs),
   );
 
   // problems between nodes are reported with the first node
-  const [first] = plans;
-  if (first) plans[0] = { ...first, diagnostics: [...first.diagnostics, ...checkContradictions(cluster, plans)] };
+  const [first] = drafts;
+  if (first) drafts[0] = { ...first, diagnostics: [...first.diagnostics, ...checkContradictions(cluster, drafts)] };
 
-  draftCache.set(cluster, { context, signs, plans });
-  return plans;
+  draftCache.set(cluster, { context, signs, drafts });
+  return drafts;
 }
 
 /** The nodes whose kubelet renews its client certificate itself. */
-export const selfRotatingKubelets = (plans: readonly NodeDraft[]): ReadonlySet<string> =>
+export const selfRotatingKubelets = (drafts: readonly NodeDraft[]): ReadonlySet<string> =>
   new Set(
-    plans
+    drafts
       .filter(({ kubelet }) => below(kubelet?.config, 'rotateCertificates') === true)
       .map(({ input }) => input.node.name),
   );

@@ -52,8 +52,8 @@ export function explainFlag(
   context: RenderContext,
   signs = true,
 ): FlagExplanation {
-  const plan = draftCluster(cluster, context, signs).find((candidate) => candidate.input.node === node);
-  const uses = usesOf(plan, component, flag);
+  const draft = draftCluster(cluster, context, signs).find((candidate) => candidate.input.node === node);
+  const uses = usesOf(draft, component, flag);
   const template = templateLine(cluster, node, component, flag, context);
   const values = uses.map((use) => use.value ?? 'true');
   return { component, flag, values, origin: origin(lastFlag(uses, flag)), template };
@@ -93,9 +93,9 @@ export function explainFlag(
   }
 }
 
-function usesOf(plan: NodeDraft | undefined, component: PodComponent | 'kubelet', flag: string): readonly FlagUse[] {
+function usesOf(draft: NodeDraft | undefined, component: PodComponent | 'kubelet', flag: string): readonly FlagUse[] {
   const flags =
-    component === 'kubelet' ? plan?.kubelet?.flags : plan?.pods.find((pod) => pod.component === component)?.flags;
+    component === 'kubelet' ? draft?.kubelet?.flags : draft?.pods.find((pod) => pod.component === component)?.flags;
   return (flags ?? []).filter((use) => use.name === flag);
 }
 
@@ -140,10 +140,10 @@ export function explainKubeletField(
   context: RenderContext,
   path: readonly (string | number)[],
 ): KubeletFieldExplanation {
-  const plan = draftCluster(cluster, context, true).find(({ input }) => input.node === node);
-  const value = below(plan?.kubelet?.config, ...path);
+  const draft = draftCluster(cluster, context, true).find(({ input }) => input.node === node);
+  const value = below(draft?.kubelet?.config, ...path);
 
-  const patch = plan?.kubelet && patchOfField(node, plan.kubelet, path);
+  const patch = draft?.kubelet && patchOfField(node, draft.kubelet, path);
   if (patch) return { value, origin: { kind: 'patch', at: patch.at } };
 
   const full = ['kubelet', 'config', ...path];

@@ -18,7 +18,7 @@ import { type Diagnostic, errorAt } from '../util/errors.ts';
 import { below, type Json, type JsonMap } from '../util/json.ts';
 import { emitYaml } from '../util/yaml-emit.ts';
 import { type Mount, mountsOf, onHost } from './check/mounts.ts';
-import type { PlannedPod } from './context.ts';
+import type { DraftPod } from './context.ts';
 import { extendedPaths } from './credentials/extension.ts';
 import { certificatePath } from './credentials/pki-files.ts';
 import { manifestPath, type NodeDraft } from './draft-node.ts';
@@ -42,14 +42,14 @@ import { AUTHORITY, dataReader, filesNamedIn, RELOADED, type ReadData } from './
 import { inputsDigest, isStartFile, stampPod } from './manifests/stamp.ts';
 import { ROOT } from './node-files.ts';
 import { hasSecretValue, markSecrets, markUserFile } from './secret-values.ts';
-import { stampStaticPods } from './static-pods/plan-static-pods.ts';
+import { stampStaticPods } from './static-pods/draft-static-pods.ts';
 import { manifestFile, stoppedFile } from './static-pods/static-pod.ts';
 import { isWithin } from './view/common.ts';
 import { podUrl } from './view/kubelet.ts';
 
 type PlainFile = Omit<NodeFile, 'effect'> & Partial<Pick<NodeFile, 'effect'>>;
 
-/** The result of rendering a node's plan. */
+/** The result of rendering a node's draft. */
 interface NodeOutput {
   readonly fileSet: NodeFiles;
   /** Pods that its kubelet gets by URL. */
@@ -62,19 +62,21 @@ interface NodeOutput {
 export type KnownInputs = (node: string, pod: string) => string | undefined;
 
 /** The files that each process of a node reads only at startup. */
-function startFilesOf(plan: NodeDraft) {
-  const { cluster, node } = plan.input;
+function startFilesOf(draft: NodeDraft) {
+  const { cluster, node } = draft.input;
   const minor = cluster.version.minor;
-  const documents = [...plan.kubeconfigs, ...plan.policies].map(({ path, data }) => [path, data] as const);
+  const documents = [...draft.kubeconfigs, ...draft.policies].map(({ path, data }) => [path, data] as const);
   const read = dataReader(new Map<string, Json>(documents), node.files);
 
   const byPod = new Map<string, ReadonlySet<string>>([
     // an emulated older minor version reads files like that version
-    ...plan.pods.map((pod) => [pod.component, podStartFiles(pod, cluster.upgradedFrom?.minor ?? minor, read)] as const),
-    ...plan.balancer.pods.map(({ name, starts: files }) => [name, files] as const),
+    ...draft.pods.map(
+      (pod) => [pod.component, podStartFiles(pod, cluster.upgradedFrom?.minor ?? minor, read)] as const,
+    ),
+    ...draft.balancer.pods.map(({ name, starts: files }) => [name, files] as const),
   ]);
   const ofKubelet = new Set([
-    ...kubeletStartFiles(plan.kubelet?.flags ?? [], minor, read),
+    ...kubeletStartFiles(draft.kubelet?.flags ?? [], minor, read),
     // crypto/x509, SystemCertPool: all files in SSL_CERT_DIR are only read once
     ...(podUrl(cluster, node) ? [POD_SERVER_CA] : []),
   ]);
@@ -88,15 +90,17 @@ function reloadsServingCertificate({ kubelet }: NodeDraft): boolean {
 }
 
 /** Rejects spec.pki.extendOnNodes if a process would not notice that its certificate was extended. */
-export function checkExtension(plan: NodeDraft): readonly Diagnostic[] {
-  const { cluster, node } = plan.input;
-  const paths = [...extendedPaths(cluster, node, plan.pkiFiles).values()].flat();
+export function checkExtension(draft: NodeDraft): readonly Diagnostic[] {
+  const { cluster, node } = draft.input;
+  const paths = [...extendedPaths(cluster, node, draft.pkiFiles).values()].flat();
   if (!paths.length) return [];
 
-  const { byPod, ofKubelet } = startFilesOf(plan);
+  const { byPod, ofKubelet } = startFilesOf(draft);
   // a bind mount of a single file never shows the file that has replaced it
-  const mounted = plan.pods.map((pod) => [pod.component, new Set(mountsOf(pod).map((each) => each.hostPath))] as const);
-  const ofServing = reloadsServingCertificate(plan) ? [] : [certificatePath('kubelet-server')];
+  const mounted = draft.pods.map(
+    (pod) => [pod.component, new Set(mountsOf(pod).map((each) => each.hostPath))] as const,
+  );
+  const ofServing = reloadsServingCertificate(draft) ? [] : [certificatePath('kubelet-server')];
   return paths.flatMap((path) => {
     const readsOnce = [...byPod, ['kubelet', new Set([...ofKubelet, ...ofServing])] as const].filter(([, files]) =>
       isStartFile(files, path),
@@ -110,22 +114,22 @@ export function checkExtension(plan: NodeDraft): readonly Diagnostic[] {
   });
 }
 
-/** Adds certificates and digests to a node's plan, and returns its files and the pods that are served by URL. */
-export function nodeOutput(plan: NodeDraft, pki: Pki, knownDigest: KnownInputs = () => undefined): NodeOutput {
-  const { cluster, node, openFiles } = plan.input;
-  const files = [...draftContents(plan, pki), ...userFiles(plan)];
+/** Adds certificates and digests to a node's draft, and returns its files and the pods that are served by URL. */
+export function nodeOutput(draft: NodeDraft, pki: Pki, knownDigest: KnownInputs = () => undefined): NodeOutput {
+  const { cluster, node, openFiles } = draft.input;
+  const files = [...draftContents(draft, pki), ...userFiles(draft)];
 
-  const userPods = stampStaticPods(plan.staticPods, node.files);
+  const userPods = stampStaticPods(draft.staticPods, node.files);
   const running = userPods.filter(({ via, isStopped }) => via === 'file' && !isStopped);
   const stopped = userPods.filter(({ via, isStopped }) => via === 'file' && isStopped);
 
-  const { byPod, ofKubelet: startFilesOfKubelet } = startFilesOf(plan);
+  const { byPod, ofKubelet: startFilesOfKubelet } = startFilesOf(draft);
   const startFilesByPod = new Map([...byPod, ...running.map((pod) => [pod.podName, pod.starts] as const)]);
 
   const userManifest = ({ data, isSecret = false }: (typeof userPods)[number], path: string, pod?: string) =>
     markUserFile(cluster, { ...manifest(path, emitYaml(data), pod), sensitive: isSecret });
 
-  const pods = [...plan.pods, ...plan.balancer.pods.map(({ name, data }) => ({ component: name, data }))];
+  const pods = [...draft.pods, ...draft.balancer.pods.map(({ name, data }) => ({ component: name, data }))];
   const manifests = [
     ...pods.map(({ component, data }) => {
       const digest =
@@ -147,7 +151,7 @@ export function nodeOutput(plan: NodeDraft, pki: Pki, knownDigest: KnownInputs =
   const all = [...withEffects, ...manifests].map((file) => markSecrets(cluster, file));
   const served = userPods.filter(({ via, isStopped }) => via === 'http' && !isStopped);
   return {
-    fileSet: keepOpen(makeNodeFiles(node.name, directories(plan), all), openFiles),
+    fileSet: keepOpen(makeNodeFiles(node.name, directories(draft), all), openFiles),
     served: served.toSorted((a, b) => (a.podName < b.podName ? -1 : 1)).map(({ data }) => data),
     servesSecrets: served.some(({ data, isSecret }) => isSecret || hasSecretValue(cluster, data)),
   };
@@ -225,7 +229,7 @@ function userFiles({ input: { cluster, node } }: NodeDraft): readonly PlainFile[
  * new CA automatically, but only after five minutes, for which a rotation would have to wait; restarting them causes no
  * interruption.
  */
-function podStartFiles(pod: PlannedPod, minor: number, read: ReadData): ReadonlySet<string> {
+function podStartFiles(pod: DraftPod, minor: number, read: ReadData): ReadonlySet<string> {
   const reloads = pod.component === 'kube-apiserver' && minorFacts(minor).clientsReloadAuthorities;
   const files = [...startFiles(pod.component, pod.flags, minor, read, mountsOf(pod), reloads)];
   // with OIDC issuers, which kube-apiserver reloads, only a change of the copy without them must restart it

@@ -2,7 +2,7 @@ import type { FileEffect, NodeFile } from '../node-files/node-files.ts';
 import type { Pki } from '../pki/pki.ts';
 import { type JsonMap, withEntries } from '../util/json.ts';
 import { emitYaml } from '../util/yaml-emit.ts';
-import type { NodeInput, PlannedPod } from './context.ts';
+import type { DraftPod, NodeInput } from './context.ts';
 import { authorityOf, keyPairOf, personKubeconfig, tokenOf } from './credentials/kubeconfig.ts';
 import { backupUnits, bucketFiles } from './etcd/etcd-backup.ts';
 import { userDeclaration } from './etcd/etcd-user.ts';
@@ -44,7 +44,7 @@ export const ADMIN_KUBECONFIG = `${KUBERNETES}/admin.conf`;
 /** All files of a node except manifests, certificates and the files of the user. */
 export function configurationFiles(
   input: NodeInput,
-  pods: readonly PlannedPod[],
+  pods: readonly DraftPod[],
   documents: readonly { readonly path: string; readonly data: JsonMap }[],
   balancerFiles: ReadonlyMap<string, string>,
   kubelet: { readonly config: JsonMap; readonly dropIn: Unit } | undefined,

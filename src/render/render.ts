@@ -35,7 +35,7 @@ export function checkCluster(cluster: Cluster, context: RenderContext, signs = t
   return uniqueDiagnostics(draftCluster(cluster, context, signs).flatMap(diagnosticsOf));
 }
 
-const diagnosticsOf = (plan: NodeDraft) => [...plan.diagnostics, ...checkExtension(plan)];
+const diagnosticsOf = (draft: NodeDraft) => [...draft.diagnostics, ...checkExtension(draft)];
 
 /** Lists the settings that cannot be checked before the processes run, such as whether a webhook responds, without duplicates. */
 export function notChecked(cluster: Cluster, context: RenderContext): readonly Diagnostic[] {
@@ -57,18 +57,18 @@ export function renderCluster(cluster: Cluster, pki: Pki, context: RenderContext
   const signs = ca?.key !== undefined;
   // during a rotation, its phase determines the encryption, not the cluster file
   const effectiveCluster = pki.encryption ? encryptedBy(cluster, pki.encryption.settings) : cluster;
-  const plans = draftCluster(ca?.chain ? withChainForPods(effectiveCluster) : effectiveCluster, context, signs);
+  const drafts = draftCluster(ca?.chain ? withChainForPods(effectiveCluster) : effectiveCluster, context, signs);
 
-  const found = plans.flatMap(diagnosticsOf);
+  const found = drafts.flatMap(diagnosticsOf);
   const diagnostics = uniqueDiagnostics(context.onlyCertificates ? asWarnings(found) : found);
   if (diagnostics.some((diagnostic) => diagnostic.severity === 'error')) {
     throw new BootstrapError('cluster-file', 'the cluster cannot be rendered', { diagnostics });
   }
 
-  const nodes = plans.map((plan) => nodeOutput(plan, pki, known));
+  const nodes = drafts.map((draft) => nodeOutput(draft, pki, known));
   // the etcd member of a replaced node joins the running cluster, instead of bootstrapping a new one
   const { replacement } = pki;
-  const withInvalidList = plans
+  const withInvalidList = drafts
     .filter(({ staticPods }) =>
       staticPods.some(({ via, isStopped, isInvalid }) => via === 'http' && isInvalid && !isStopped),
     )

@@ -222,7 +222,7 @@ export async function rejectLossesOn(api: ApiClient, nodes: readonly string[], s
  * Checks what would prevent a drain, without evicting or cordoning.
  * @returns what only `force` would evict, and what PodDisruptionBudgets block
  */
-export async function drainObstacles(
+export async function drainBlockers(
   api: ApiClient,
   node: string,
   signal: AbortSignal,

@@ -56,7 +56,7 @@ export async function checkRuntime(onEvent: OnEvent, changing: NodeWithPlan): Pr
 /** An error of the container runtime, rather than one of crictl or of our script. */
 const IS_FROM_RUNTIME = /rpc error|sandbox/i;
 
-interface StartProblem {
+interface StartFailure {
   readonly text: string;
   /** Set if the cause is that this image cannot be pulled. */
   readonly image?: string | undefined;
@@ -75,7 +75,7 @@ export async function findStartProblem(
   { agent, node: { kubelet } }: ManagedNode,
   images: readonly string[],
   testPodError = '',
-): Promise<StartProblem | undefined> {
+): Promise<StartFailure | undefined> {
   if (images.length) {
     const { missing } = await agent.pull(images, kubelet.criSocket);
     for (const [image, why] of missing)
@@ -92,7 +92,7 @@ export async function findStartProblem(
   return sandboxError ? { text: runtimeWords(sandboxError), isUnknown: true } : undefined;
 }
 
-function describeSandboxError(line: string): StartProblem {
+function describeSandboxError(line: string): StartFailure {
   const image = /\bimage \\?"([^"\\]+)/.exec(line)?.[1];
   const cause = image ? `its image ${image} is missing and cannot be pulled: ` : '';
   return { image, text: `the container runtime cannot create a sandbox: ${cause}${runtimeWords(line)}` };

@@ -196,3 +196,12 @@ export function systemErrorReason(error: unknown): string {
 export function unlessRejected(error: unknown): undefined {
   if (!(error instanceof BootstrapError)) throw error;
 }
+
+/** The same for a synchronous function, whose error is reported elsewhere. */
+export function unlessInvalid<T>(make: () => T): T | undefined {
+  try {
+    return make();
+  } catch (error) {
+    return unlessRejected(error);
+  }
+}

@@ -17,7 +17,7 @@ import { isDeepStrictEqual } from 'node:util';
 import { Worker } from 'node:worker_threads';
 import { removeStaleTemps, temporaryPath } from './atomic-file.ts';
 import { pause } from './concurrency.ts';
-import { BootstrapError, systemErrorCode, systemErrorReason } from './errors.ts';
+import { BootstrapError, systemErrorCode } from './errors.ts';
 import { fileError } from './file-error.ts';
 
 const LOCK = '.bootstrap.lock';
@@ -86,7 +86,7 @@ function readHolder(path: string): Holder | undefined {
   } catch (error) {
     if (systemErrorCode(error) === 'ENOENT') return undefined;
     // an unreadable lock of a different user, or a directory, must not be treated as an abandoned lock
-    throw lockFileError(path, 'read', error);
+    throw fileError(path, 'read', error);
   }
 
   try {
@@ -95,18 +95,6 @@ function readHolder(path: string): Holder | undefined {
   } catch {
     return undefined;
   }
-}
-
-function lockFileError(path: string, what: 'read' | 'written', cause: unknown): BootstrapError {
-  const hint = lockFileHint(path, systemErrorCode(cause));
-  if (!hint) return fileError(path, what, cause);
-  return new BootstrapError('failed', `${path}: cannot be ${what}: ${systemErrorReason(cause)}`, { hint, cause });
-}
-
-function lockFileHint(path: string, code: string | undefined): string | undefined {
-  if (code === 'EISDIR') return `remove this directory: ${basename(path)} is the name of the lock file`;
-  if (code === 'EPERM' || code === 'ENOTSUP') return 'the directory must be yours, on a file system with hard links';
-  return undefined;
 }
 
 interface Lock {
@@ -137,7 +125,7 @@ export function acquireLock(dir: string, command: string, now: Date): Lock {
     }
     throw new BootstrapError('locked', `${path}: other commands keep acquiring the lock`);
   } catch (error) {
-    throw systemErrorCode(error) === undefined ? error : lockFileError(path, 'written', error);
+    throw systemErrorCode(error) === undefined ? error : fileError(path, 'written', error);
   } finally {
     discard(candidate);
   }

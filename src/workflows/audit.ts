@@ -27,7 +27,7 @@ import { hasApi } from '../render/view/common.ts';
 import { sha256 } from '../util/sha256.ts';
 
 /** The result of a check, and the nodes that it applies to. */
-export interface AuditFinding extends Audited {
+export interface AuditResult extends Audited {
   readonly nodes: readonly string[];
   /** The result for the rendered files, if the node has different ones. */
   readonly wanted: Omit<Audited, 'check'> | undefined;
@@ -49,7 +49,7 @@ export async function auditRendered({
   loaded,
   chosen,
   onRendered,
-}: AuditInput): Promise<readonly AuditFinding[]> {
+}: AuditInput): Promise<readonly AuditResult[]> {
   // a missing CA is generated in memory
   const rendered = await renderClusterDirectory(space, loaded, { dryRun: true, founding: true });
   onRendered?.(rendered);
@@ -57,7 +57,7 @@ export async function auditRendered({
 }
 
 /** Like {@link auditRendered}, for users without keys. No check depends on the content of a key. */
-export async function auditWithoutKeys({ space, loaded, chosen }: AuditInput): Promise<readonly AuditFinding[]> {
+export async function auditWithoutKeys({ space, loaded, chosen }: AuditInput): Promise<readonly AuditResult[]> {
   const { cluster, context } = loaded;
   const inventory = inventoryOf(space, cluster);
   const store = inMemory(confinedStore(space, openPkiStore(space.dir)));
@@ -78,7 +78,7 @@ function auditFiles(
   loaded: CheckedCluster,
   rendered: RenderedFiles,
   chosen: ReadonlySet<string>,
-): readonly AuditFinding[] {
+): readonly AuditResult[] {
   const fileSets = rendered.fileSets.filter(({ node }) => chosen.has(node)).map(withNames);
   const wanted = { fileSets, proxy: configIn(proxyObject(loaded, rendered)?.data) };
   // no node is read, so the desired files also stand for the current ones
@@ -89,7 +89,7 @@ function auditFiles(
  * Runs every check on the current files of the nodes.
  * @throws BootstrapError `unreachable` with these nodes
  */
-export function auditNodes(run: Run, { chosen, ...request }: AuditInput): Promise<readonly AuditFinding[]> {
+export function auditNodes(run: Run, { chosen, ...request }: AuditInput): Promise<readonly AuditResult[]> {
   return withCluster(run, { ...request, needed: chosen, machines: chosen }, ({ loaded, rendered, connections }) =>
     run.step('reading the nodes', async () => {
       const nodes = [...connections.controlPlane, ...connections.workers];
@@ -179,8 +179,8 @@ function mergeByPath<T extends { readonly path: string }>(entries: readonly T[],
 }
 
 /** Nodes with the same result of a check share one finding. */
-function findingsOf(seen: CheckInput, wanted: CheckInput): readonly AuditFinding[] {
-  const groups = new Map<string, AuditFinding>();
+function findingsOf(seen: CheckInput, wanted: CheckInput): readonly AuditResult[] {
+  const groups = new Map<string, AuditResult>();
   for (const [i, desired] of wanted.fileSets.entries()) {
     const current = seen.fileSets[i] ?? desired;
     const desiredResults = new Map(
@@ -207,7 +207,7 @@ function findingsOf(seen: CheckInput, wanted: CheckInput): readonly AuditFinding
 }
 
 /** A check that applies to the desired files but not to the node means that a file is missing there, so it does not pass. */
-function verdictOf({ check, verdict }: Audited, desired: AuditFinding['wanted']): Audited['verdict'] {
+function verdictOf({ check, verdict }: Audited, desired: AuditResult['wanted']): Audited['verdict'] {
   const isMissing = verdict === 'none' && desired?.verdict !== 'none';
   if (!isMissing) return verdict;
   return check.manual ? 'warn' : 'fail';

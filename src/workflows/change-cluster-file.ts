@@ -201,8 +201,8 @@ export async function applyChange(run: Run, request: ApplyClusterRequest, change
 /** Whether the edit is written although it cannot be applied now. */
 function isKeptDespite(error: unknown, { staysWanted = false, isEdit }: CheckedChange): boolean {
   // after such an error, the edit is still right: the user can fix the cause and apply it
-  const isObstacle = error instanceof BootstrapError && ['refused', 'unreachable'].includes(error.code);
-  return staysWanted && isEdit && isObstacle && !(error instanceof LossError);
+  const isBlocker = error instanceof BootstrapError && ['refused', 'unreachable'].includes(error.code);
+  return staysWanted && isEdit && isBlocker && !(error instanceof LossError);
 }
 
 function resumeText({ current, next = 'bootstrap apply', undo }: CheckedChange): string {

@@ -1,6 +1,6 @@
 import type { Cluster } from '../config/cluster.ts';
 import { hasRunningContainer } from '../health/pods/verdict.ts';
-import { type PreflightFinding, unavailableImages } from '../health/preflight/checks.ts';
+import { type PreflightProblem, unavailableImages } from '../health/preflight/checks.ts';
 import { runPreflight } from '../health/preflight/run.ts';
 import { runtimeOf } from '../health/state/node-state.ts';
 import { fullImageName } from '../kubernetes/api/manifest.ts';
@@ -35,14 +35,14 @@ export interface PreflightRequest {
    * Asks the user before problems are fixed; undefined to fix nothing.
    * @throws if the answer is no
    */
-  readonly confirm: ((fixable: readonly PreflightFinding[]) => Promise<void>) | undefined;
+  readonly confirm: ((fixable: readonly PreflightProblem[]) => Promise<void>) | undefined;
 }
 
 /**
  * Runs the preflight checks, and fixes what is safe to fix.
  * @returns the remaining problems
  */
-export function preflight(run: Run, request: PreflightRequest): Promise<readonly PreflightFinding[]> {
+export function preflight(run: Run, request: PreflightRequest): Promise<readonly PreflightProblem[]> {
   const { space, loaded, chosen, confirm } = request;
   const { packageDir } = space;
   const { cluster, context } = loaded;
@@ -104,7 +104,7 @@ export function preflight(run: Run, request: PreflightRequest): Promise<readonly
 }
 
 /** Checks that ports can be forwarded to the node, which health checks need. This works even if nothing listens on the port. */
-async function forwardingFindings(transport: Transport): Promise<readonly PreflightFinding[]> {
+async function forwardingFindings(transport: Transport): Promise<readonly PreflightProblem[]> {
   const { node } = transport;
   try {
     await transport.forward('127.0.0.1', PORTS.kubeletHealth);
@@ -129,7 +129,7 @@ function pauseOfRuntime({ bundle, packages }: Cluster, { lines }: MachineReport)
 async function fixAsChange(
   run: Run,
   { space, loaded, confirm }: PreflightRequest,
-  fixable: readonly PreflightFinding[],
+  fixable: readonly PreflightProblem[],
   fix: (node: string, permit: Permit) => Promise<unknown>,
 ): Promise<unknown> {
   const { cluster } = loaded;

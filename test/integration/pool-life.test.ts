@@ -229,10 +229,10 @@ describe.runIf(needTool('etcd') && needTool('kube-apiserver'))("a pool's life", 
       expect(violations, story.join('\n')).toEqual([]);
     }
 
-    const hasObstacle = life.fragile || life.budget === 'blocks' || dataMachine;
+    const hasBlocker = life.fragile || life.budget === 'blocks' || dataMachine;
     for (const [i, run] of life.runs.entries()) {
       const isHarmless = ['works', 'is late'].includes(run.program) && !run.kill && !run.isOldCheckout;
-      await play(run, i === 0 && isHarmless && !hasObstacle);
+      await play(run, i === 0 && isHarmless && !hasBlocker);
     }
 
     // the users do what the messages say

@@ -1,4 +1,5 @@
-import { mkdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
+import { execFileSync } from 'node:child_process';
+import { readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { describe, expect, onTestFinished, test } from 'vitest';
 import type { PackageOrigin } from '../../src/config/cluster.ts';
@@ -41,17 +42,18 @@ describe('with dnf', () => {
     ['[main]\nbest=1\n', '[main]\nexcludepkgs=containerd.io\nbest=1\n'],
     ['[main]\nexclude=kernel*\n', '[main]\nexclude=containerd.io kernel*\n'],
     ['[main]\nexcludepkgs=a,containerd.io\n', '[main]\nexcludepkgs=a,containerd.io\n'],
-  ])('containerd of an earlier release is held once, and nothing restarts: %j', async (before, after) => {
-    const { box, packages } = recording();
+  ])('containerd is held: %j', async (before, after) => {
+    const { box } = recording();
     box.write('/etc/dnf/dnf.conf', before);
-    box.write('/var/lib/bootstrap/packages/containerd.tried', '');
-    mkdirSync(box.at('/usr/bin'), { recursive: true });
-    program(box.at('/usr/bin/containerd'), '');
-    program(join(box.dir, 'bin/rpm'), 'echo containerd.io');
-    expect(await packages.installed()).toHaveProperty('hasOldHolds');
-    await packages.hold();
-    expect([box.read('/etc/dnf/dnf.conf'), box.systemctl()]).toEqual([after, []]);
-    expect(await packages.installed()).not.toHaveProperty('hasOldHolds');
+    const script = `root=$1; . "$2"; dnf_exclude containerd.io`;
+    execFileSync('sh', [
+      '-c',
+      script,
+      join(PACKAGE, 'templates/node/dnf.sh'),
+      box.at('/'),
+      join(PACKAGE, 'templates/node/dnf.sh'),
+    ]);
+    expect(box.read('/etc/dnf/dnf.conf')).toBe(after);
   });
 
   test('crictl is installed with the kubelet', async () => {

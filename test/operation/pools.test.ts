@@ -288,7 +288,7 @@ test('an error in a template that only a pool uses must be fixed before its work
   const spec = (values: object) =>
     group({ values, files: [{ path: '/etc/site.yaml', source: 'files/site.yaml.hbs' }] });
   const working = await directoryOf(spec({ site: 'a' }), files);
-  expect((await poolIn(working)).obstacle).toBeUndefined();
+  expect((await poolIn(working)).blocker).toBeUndefined();
 
   const advice = await poolsLeftBehind(await directoryOf(spec({ side: 'a' }), files), PKI, [await workerOf(working)]);
   expect(advice.join()).toMatch(/fix this error first: .*site\.yaml\.hbs:1.*values\.site.*Then give new machines/s);

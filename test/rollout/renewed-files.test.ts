@@ -3,7 +3,16 @@ import { withCertificates } from '../../src/changes/renewal.ts';
 import type { ManagedNode } from '../../src/health/connect/managed-node.ts';
 import type { NodeFile, NodeFiles } from '../../src/node-files/node-files.ts';
 import { hasSameFiles, renewedFiles } from '../../src/rollout/renewed-files.ts';
-import { apply, type makeBox as Box, file, makeBox, manifest, nodeFiles, tree, wholly } from '../support/node-box.ts';
+import {
+  apply,
+  type makeBox as Box,
+  file,
+  installedTree,
+  makeBox,
+  manifest,
+  nodeFiles,
+  tree,
+} from '../support/node-box.ts';
 
 const CONFIG = '/var/lib/kubelet/config.yaml';
 const pod = (name: string, flag: string) =>
@@ -45,7 +54,7 @@ test('a renewal replaces certificates and keys on a node, and keeps the files of
   await apply(box.agent(), found ?? desired);
 
   const kept = rendered('old', 'second');
-  expect(tree(box)).toEqual({ ...wholly(kept), [CONFIG]: '600 changed by hand\n' });
+  expect(tree(box)).toEqual({ ...installedTree(kept), [CONFIG]: '600 changed by hand\n' });
   const again = await renewedFiles(managed(box, desired));
   expect(again && hasSameFiles(again, found ?? desired)).toBe(true);
 });

@@ -249,7 +249,7 @@ export function tree(box: Box): Readonly<Record<string, string>> {
 }
 
 /** The result of `tree` for an installed bundle. */
-export function wholly(wanted: NodeFiles): Readonly<Record<string, string>> {
+export function installedTree(wanted: NodeFiles): Readonly<Record<string, string>> {
   return Object.fromEntries(
     wanted.files.map(({ path, mode, content }) => [path, `${mode.toString(8)} ${content.toString('utf8')}`]),
   );

@@ -15,7 +15,7 @@ interface Stored {
 }
 
 /** The behavior for one request: an HTTP status, or closing the connection. */
-type Mishap = number | 'cut';
+type Failure = number | 'cut';
 
 /**
  * The parts of an API server that applying objects needs: server-side apply with owners of single fields, conflicts and dry runs,
@@ -28,7 +28,7 @@ export interface ObjectsServer {
   /** `PATCH /api/v1/…` of every answered request. */
   readonly requests: string[];
   /** Errors for the next requests, in order. */
-  readonly mishaps: Mishap[];
+  readonly failures: Failure[];
   /** Called before a PATCH is applied. */
   beforePatch: (path: string) => void;
   /** Sets a field as another manager, which then owns it. */
@@ -42,7 +42,7 @@ export async function objectsServer(): Promise<ObjectsServer> {
   const [leaf, client] = await Promise.all([authority.issue(), authority.issue()]);
   const stored = new Map<string, Stored>();
   const requests: string[] = [];
-  const mishaps: Mishap[] = [];
+  const failures: Failure[] = [];
   let version = 0;
   const versioned = (object: JsonMap): JsonMap => {
     version += 1;
@@ -53,7 +53,7 @@ export async function objectsServer(): Promise<ObjectsServer> {
   const server: Omit<ObjectsServer, 'api'> = {
     stored,
     requests,
-    mishaps,
+    failures,
     beforePatch: () => undefined,
     edit(path, field, value, manager) {
       const found = stored.get(path);
@@ -74,37 +74,37 @@ export async function objectsServer(): Promise<ObjectsServer> {
     const url = new URL(request.url ?? '/', 'https://x');
     const path = decodeURIComponent(url.pathname);
     const text = Buffer.concat(await request.toArray()).toString();
-    const mishap = mishaps.shift();
-    if (mishap === 'cut') return void request.socket.destroy();
+    const failure = failures.shift();
+    if (failure === 'cut') return void request.socket.destroy();
     requests.push(`${request.method} ${path}${url.searchParams.get('dryRun') ? ' (dry run)' : ''}`);
     const send = (status: number, body: Json) => void response.writeHead(status).end(JSON.stringify(body));
-    if (mishap) return send(mishap, failure(mishap, 'Mishap', 'not just now'));
+    if (failure) return send(failure, statusOf(failure, 'Failure', 'not just now'));
     const found = stored.get(path);
     if (request.method === 'GET' && !found && path === NODES)
       return send(200, {
         items: [...stored].filter(([at]) => at.startsWith(`${NODES}/`)).map(([, { object }]) => object),
       });
     if (request.method === 'GET')
-      return found ? send(200, found.object) : send(404, failure(404, 'NotFound', 'not found'));
+      return found ? send(200, found.object) : send(404, statusOf(404, 'NotFound', 'not found'));
     if (request.method === 'DELETE') {
-      if (!found) return send(404, failure(404, 'NotFound', 'not found'));
+      if (!found) return send(404, statusOf(404, 'NotFound', 'not found'));
       stored.delete(path);
       return send(200, { kind: 'Status', status: 'Success' });
     }
     const body = JSON.parse(text) as JsonMap;
     if (request.method === 'POST') {
       const at = `${path}/${String((body['metadata'] as JsonMap)['name'])}`;
-      if (stored.has(at)) return send(409, failure(409, 'AlreadyExists', 'already exists'));
+      if (stored.has(at)) return send(409, statusOf(409, 'AlreadyExists', 'already exists'));
       server.put(at, body);
       return send(201, body);
     }
     server.beforePatch(path);
     const now = stored.get(path);
     if (request.headers['content-type'] === 'application/strategic-merge-patch+json') {
-      if (!now) return send(404, failure(404, 'NotFound', 'not found'));
+      if (!now) return send(404, statusOf(404, 'NotFound', 'not found'));
       const wanted = (body['metadata'] as JsonMap | undefined)?.['resourceVersion'];
       if (wanted !== undefined && wanted !== (now.object['metadata'] as JsonMap)['resourceVersion']) {
-        return send(409, failure(409, 'Conflict', 'the object has been modified'));
+        return send(409, statusOf(409, 'Conflict', 'the object has been modified'));
       }
       stored.set(path, { object: versioned(mergePatch(now.object, body) as JsonMap) });
       return send(200, stored.get(path)?.object ?? null);
@@ -117,7 +117,7 @@ export async function objectsServer(): Promise<ObjectsServer> {
         message: `conflict with "${manager}" using v1`,
         field,
       }));
-      return send(409, { ...failure(409, 'Conflict', 'conflicts'), details: { causes } });
+      return send(409, { ...statusOf(409, 'Conflict', 'conflicts'), details: { causes } });
     }
     const object =
       now && canonical(withoutOwners(applied.object)) === canonical(withoutOwners(now.object))
@@ -136,7 +136,7 @@ export async function objectsServer(): Promise<ObjectsServer> {
   return Object.assign(server, { api });
 }
 
-function failure(code: number, reason: string, message: string): JsonMap {
+function statusOf(code: number, reason: string, message: string): JsonMap {
   return { kind: 'Status', apiVersion: 'v1', status: 'Failure', message, reason, code };
 }
 

@@ -11,7 +11,7 @@ import { explainFlag } from '../../render/explain.ts';
 import { KUBELET_DROP_IN } from '../../render/layout.ts';
 import { BootstrapError, EXIT_STATUS } from '../../util/errors.ts';
 import { didYouMean } from '../../util/text.ts';
-import { type AuditFinding, auditNodes, auditRendered, auditWithoutKeys } from '../../workflows/audit.ts';
+import { type AuditResult, auditNodes, auditRendered, auditWithoutKeys } from '../../workflows/audit.ts';
 import type { OptionsOf } from '../command-parts.ts';
 import type { AUDIT_OPTIONS } from '../definitions/secure.ts';
 import { processIo } from '../io.ts';
@@ -76,7 +76,7 @@ function knownCheck(id: string): string {
 const FOREIGN_DROP_IN_REMEDY = `remove the files from ${dirname(KUBELET_DROP_IN)} that bootstrap did not install: \`bootstrap apply\` does not change them`;
 
 /** The finding with its cause, split by cause if that differs between nodes. */
-function linesOf(opened: OpenedCluster, finding: AuditFinding): readonly AuditLine[] {
+function linesOf(opened: OpenedCluster, finding: AuditResult): readonly AuditLine[] {
   const { check, nodes, wanted, isFixedByApply } = finding;
   const remedyOn = (node: string) => remedyFor(check, flagOf(opened, finding, node)?.values);
   // `wanted` is set if the files on the node differ from the rendered ones, so no setting explains the finding
@@ -99,7 +99,7 @@ function linesOf(opened: OpenedCluster, finding: AuditFinding): readonly AuditLi
 }
 
 /** The flag that a check depends on, as the cluster file sets it for this node. */
-function flagOf({ cluster, loaded }: OpenedCluster, { check: { on, flag }, verdict }: AuditFinding, node: string) {
+function flagOf({ cluster, loaded }: OpenedCluster, { check: { on, flag }, verdict }: AuditResult, node: string) {
   // a check can require several flags, separated by commas; the first one is explained
   const name = flag?.split(',')[0];
   if (name === undefined || on === 'kube-proxy' || verdict === 'none') return undefined;

@@ -1,4 +1,4 @@
-import { mergeFindings, type PreflightFinding } from '../../health/preflight/checks.ts';
+import { mergeFindings, type PreflightProblem } from '../../health/preflight/checks.ts';
 import { chosenNodes } from '../../operation/nodes.ts';
 import { EXIT_STATUS } from '../../util/errors.ts';
 import { count } from '../../util/text.ts';
@@ -24,7 +24,7 @@ export async function preflight(options: OptionsOf<typeof PREFLIGHT_OPTIONS>): P
   reportDiagnostics(loaded.warnings, io);
   await awaitNewMachines(opened, options);
 
-  const confirmFixes = async (fixable: readonly PreflightFinding[]) => {
+  const confirmFixes = async (fixable: readonly PreflightProblem[]) => {
     io.note(findingLines(fixable, io).join('\n'));
     await confirm(io, 'Fix these problems?', consent);
   };
@@ -50,7 +50,7 @@ export async function preflight(options: OptionsOf<typeof PREFLIGHT_OPTIONS>): P
 /** Columns before the text of a finding, where its severity is printed. */
 const INDENT = 9;
 
-const findingLines = (found: readonly PreflightFinding[], io: Io): readonly string[] =>
+const findingLines = (found: readonly PreflightProblem[], io: Io): readonly string[] =>
   mergeFindings(found).flatMap(({ node, severity, what, hint, fix }) => [
     ...severityLines(severity, `${node}: ${what}`, io, INDENT),
     ...wrap(`${fix ? '* ' : ''}${hint}`, io, ' '.repeat(INDENT)).map(io.color.dim),

@@ -182,7 +182,7 @@ async function listVersions(options: UpgradeOptions): Promise<number> {
   const { patch, nextMinor } = versionsAhead(cluster);
   const releases = [patch, nextMinor].filter((release) => release !== undefined);
   const ahead = await Promise.all(
-    releases.map(async (release) => ({ release, obstacles: await obstaclesTo(space, options, release) })),
+    releases.map(async (release) => ({ release, blockers: await blockersTo(space, options, release) })),
   );
 
   const row = (action: string, flags: string) => [action, `bootstrap upgrade ${flags}${io.clusterFlags}`];
@@ -198,12 +198,13 @@ async function listVersions(options: UpgradeOptions): Promise<number> {
   const lines = [`Kubernetes ${version.text}${origin}`];
   if (rows.length) lines.push(table(['ACTION', 'COMMAND'], rows));
   else lines.push('this version of bootstrap supports no newer Kubernetes version');
-  for (const { release, obstacles } of ahead) {
-    if (obstacles.length) lines.push(`fix before the upgrade to ${release}:`, ...obstacles.map((line) => `  ${line}`));
+  for (const { release, blockers } of ahead) {
+    if (blockers.length) lines.push(`fix before the upgrade to ${release}:`, ...blockers.map((line) => `  ${line}`));
   }
 
+  const aheadData = ahead.map(({ release, blockers }) => ({ release, obstacles: blockers }));
   io.result(
-    { kubernetesVersion: version.text, from: upgradedFrom?.text, endOfLife: endOfLife(version.text), ahead },
+    { kubernetesVersion: version.text, from: upgradedFrom?.text, endOfLife: endOfLife(version.text), ahead: aheadData },
     () => lines,
   );
   noteEndOfLife(io, version.text);
@@ -211,7 +212,7 @@ async function listVersions(options: UpgradeOptions): Promise<number> {
 }
 
 /** Settings in the cluster file that the version no longer supports. */
-async function obstaclesTo(space: Workspace, options: UpgradeOptions, release: string): Promise<readonly string[]> {
+async function blockersTo(space: Workspace, options: UpgradeOptions, release: string): Promise<readonly string[]> {
   try {
     await checkChange(space, options, (input) => upgradeTo(input, release, true));
     return [];

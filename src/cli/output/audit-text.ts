@@ -3,13 +3,13 @@ import type { Workspace } from '../../operation/load-cluster.ts';
 import type { Verdict } from '../../render/check/audit.ts';
 import type { Located } from '../../util/errors.ts';
 import { count, listed } from '../../util/text.ts';
-import type { AuditFinding } from '../../workflows/audit.ts';
+import type { AuditResult } from '../../workflows/audit.ts';
 import type { TextOptions } from '../io.ts';
 import { packageVersion } from '../workspace.ts';
 import { wrap } from './format.ts';
 
 /** A finding with the setting that causes it, and how to fix it. */
-export interface AuditLine extends AuditFinding {
+export interface AuditLine extends AuditResult {
   /** The setting that causes the result; '' if there is none. */
   readonly reason: string;
   /** Where that setting is written, if it is in a file. */

@@ -1,7 +1,7 @@
 import {
   canRollBack,
   currentRecord,
-  isNotDeployed,
+  isOnlyPrepared,
   isRollback,
   type Journal,
   resumeOption,
@@ -38,7 +38,7 @@ export function keyCopiesLines(journal: Journal, { files, isInGit }: KeyCopies):
 
   const { from, to } = journal.encryption ?? {};
   const removed = isRollback(journal) ? to : from;
-  if (removed && keyNameOf(removed.provider) && !isNotDeployed(journal))
+  if (removed && keyNameOf(removed.provider) && !isOnlyPrepared(journal))
     lines.push(`The ${age} key stays in pki/encryption, because etcd snapshots may need it.`);
   return lines;
 }
@@ -70,7 +70,7 @@ export function rotationText(journal: Journal, { color, clusterFlags = '' }: Tex
 
   const command = `${commandOf(subjects)}${clusterFlags}`;
   if (!isRollback(journal)) lines.push(`Resume:     ${command} ${resumeOption(journal)}`);
-  if (isNotDeployed(journal) && !journal.encryption) lines.push(`No SSH:     ${command} --next-phase`);
+  if (isOnlyPrepared(journal) && !journal.encryption) lines.push(`No SSH:     ${command} --next-phase`);
   if (canRollBack(journal)) lines.push(`Roll back:  ${command} --rollback ${resumeOption(journal)}`);
   else lines.push('The rotation can no longer be rolled back.');
   return lines.join('\n');

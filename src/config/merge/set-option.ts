@@ -1,11 +1,9 @@
 import { type Document, isMap, isSeq, parseDocument } from 'yaml';
 import { BootstrapError, type Origin } from '../../util/errors.ts';
 import { HIDDEN } from '../../util/known-secrets.ts';
-import { nearest } from '../../util/text.ts';
 import { NUMBERS_AS_WRITTEN } from '../../util/yaml-document.ts';
 import { isSecretName, withoutLogin } from '../edit/masked.ts';
 import { readYaml } from '../read/read-yaml.ts';
-import { definition, fieldPaths } from '../schema/schema.ts';
 import {
   asList,
   at,
@@ -90,7 +88,7 @@ export function parseSet(option: string): SetOption {
   const segments = parsePath(option.slice(0, equals));
   if (segments[0] !== 'spec' && segments[0] !== 'metadata') {
     throw new BootstrapError('usage', `${text}: the path must start with "spec." or "metadata."`, {
-      hint: `did you mean --set ${suggestSet(shownSet(option), String(segments[0]))}?`,
+      hint: `\`bootstrap explain ${segments[0]}\` finds the field. The values of templates are below spec.values`,
     });
   }
 
@@ -98,20 +96,6 @@ export function parseSet(option: string): SetOption {
   const isBracketedOrQuoted = /^[[{"']/.test(raw);
   const wouldBeMisread = /:(?:\s|$)|^(?:[#&*]|!(?!!))/.test(raw);
   return { segments, raw, yaml: isBracketedOrQuoted || !wouldBeMisread };
-}
-
-/** Corrects a path whose first segment, `first`, is not `spec` or `metadata`. */
-function suggestSet(option: string, first: string): string {
-  return option.replace(first, () => nearest(first, ['spec', 'metadata']) ?? likelyPath(first));
-}
-
-function likelyPath(name: string): string {
-  const [path, ...others] = fieldPaths(name).filter((each) => !each.includes('['));
-  if (path !== undefined && !others.length) return path;
-
-  const similar = nearest(name, Object.keys(definition('spec').properties ?? {}));
-  // users of Helm expect `--set` to take the name of a template value
-  return similar ? `spec.${similar}` : `spec.values.${name}`;
 }
 
 const isListForm = (segment: Segment | undefined): boolean => LIST_FORMS.some((form) => form === segment);

@@ -25,7 +25,6 @@ const FOR_OTHER_PROGRAM = /legendFormat|\bApplicationSets?\b/i;
 const ANY_TAG = /\{\{\s{0,9}[A-Za-z][^{}]{0,200}\}\}/;
 
 export const USE_TEMPLATE = 'to fill them, use a "source" whose name ends in .hbs';
-const IN_PROFILE = ". Values and clusterName also work in cluster.yaml.hbs, in the profile's folder";
 const WRITE_VALUE = 'write the value itself';
 
 export const hasOwnTags = (text: string): boolean => findTag(text) >= 0;
@@ -63,17 +62,8 @@ export function* checkTags(tree: Tree): Generator<Diagnostic> {
   const isFlag = COMPONENT.test(path) && path.includes('.extraArgs');
   if (!hasOwnTags(source) && !(isFlag && ANY_TAG.test(source))) return;
 
-  const isInProfile = origin.kind === 'profile' && !origin.uses && !path.startsWith('spec.values');
-  yield unfilledTags(tree, adviceFor(path) + (isInProfile ? IN_PROFILE : ''));
+  yield unfilledTags(tree, /^spec\.(?:patches|staticPods)\[/.test(path) ? USE_TEMPLATE : WRITE_VALUE);
 }
 
 const COMPONENT =
   /^spec(?:\.nodes\[\d+\]|\.nodeGroups\.[^.]+)?\.(?:apiServer|controllerManager|scheduler|etcd|kubelet)\./;
-
-function adviceFor(path: string): string {
-  if (/^spec\.(?:patches|staticPods)\[/.test(path)) return USE_TEMPLATE;
-  if (!COMPONENT.test(path)) return WRITE_VALUE;
-  // patches cannot change the kubelet's flags
-  if (path.includes('.kubelet.extraArgs')) return `${WRITE_VALUE}, for a single node in spec.nodes[].kubelet.extraArgs`;
-  return `${WRITE_VALUE}, or set it in spec.patches, with a "source" whose name ends in .hbs`;
-}

@@ -1,23 +1,10 @@
 import { validateCluster, validateProfile } from '../../generated/validate-cluster.ts';
 import { type Diagnostic, errorAt, type Located } from '../../util/errors.ts';
-import { entryOf } from '../../util/json.ts';
-import { didYouMean, oneOf } from '../../util/text.ts';
+import { didYouMean } from '../../util/text.ts';
 import { mayBeSecret, show, withoutLogin } from '../edit/masked.ts';
-import { KUBEADM_FIELDS } from '../from-kubeadm/fields.ts';
 import { NO_SPACE, withSpace } from '../read/read-yaml.ts';
 import { CLIENT_SECRET_HINT } from '../sections/access.ts';
-import {
-  asText,
-  at,
-  entriesOf,
-  isNull,
-  itemsOf,
-  locate,
-  pruneNulls,
-  type Segment,
-  type Tree,
-  toJson,
-} from '../tree.ts';
+import { at, entriesOf, isNull, itemsOf, locate, pruneNulls, type Segment, type Tree, toJson } from '../tree.ts';
 import { FORMATS } from './formats.ts';
 import {
   CLUSTER_SCHEMA,
@@ -93,18 +80,6 @@ const HINTS: ReadonlyMap<string, string> = new Map([
   ['clientSecret', `only kubelogin needs it: ${CLIENT_SECRET_HINT}`],
 ]);
 
-/** For a field name of kubeadm: the fields that replace it in the cluster file, or the reason why none does. */
-function kubeadmHint(name: string): string | undefined {
-  const fields = Object.values(KUBEADM_FIELDS)
-    .flatMap((each) => [...each])
-    .filter(([path]) => path.split('.').includes(name));
-  const places = new Set(fields.map(([, field]) => ('to' in field ? field.to : '')).filter(Boolean));
-  if (places.size) return `use ${oneOf([...places])}`;
-
-  const [, field] = fields.find(([path]) => path === name || path.startsWith(`${name}.`)) ?? [];
-  return field && 'why' in field ? field.why : undefined;
-}
-
 /** Checks every value that has a format in the schema; `node` is the schema of `tree`. */
 function formatProblems(tree: Tree, node: SchemaNode): readonly Diagnostic[] {
   return [...formattedScalars(tree, node)].flatMap(({ tree: scalar, format }) => {
@@ -166,33 +141,20 @@ function unknownField(
   const keyOrigin = value?.kind === 'map' ? value.keys?.get(name) : undefined;
   const where = locate(tree, [...segments, name]);
 
-  const hint = HINTS.get(name) ?? unknownFieldHint(name, tree, segments, schema);
+  const hint = HINTS.get(name) ?? unknownFieldHint(name, segments, schema);
   return errorAt({ path: where.path, origin: keyOrigin ?? where.origin }, 'unknown field', hint);
 }
 
 /** Suggests a similar name, or the right place for the field; otherwise lists the allowed names. */
-function unknownFieldHint(
-  name: string,
-  tree: Tree,
-  segments: readonly Segment[],
-  schema: SchemaNode,
-): string | undefined {
+function unknownFieldHint(name: string, segments: readonly Segment[], schema: SchemaNode): string | undefined {
   const known = Object.keys(schemaAt(schema, segments)?.properties ?? {});
   const similar = didYouMean(name, known);
   if (similar) return similar;
 
-  const withSameEnding = known.find((each) => each.toLowerCase().endsWith(name.toLowerCase()));
-  if (withSameEnding) return `did you mean "${withSameEnding}"?`;
-
-  // `etcd.extraArgs` for `etcd.local.extraArgs`
-  const parentsOfName = known.filter((each) => entryOf(schemaAt(schema, [...segments, each])?.properties, name));
-  if (segments.length > 1 && parentsOfName.length === 1)
-    return `use ${locate(tree, [...segments, ...parentsOfName, name]).path}`;
-
   const otherPlaces = fieldPaths(name);
   if (otherPlaces.length) return `use ${otherPlaces.join(' or ')}`;
 
-  return kubeadmHint(name) ?? (known.length ? `allowed: ${known.join(', ')}` : undefined);
+  return known.length ? `allowed: ${known.join(', ')}` : undefined;
 }
 
 export const TYPE_WORDS: Readonly<Record<string, string>> = {
@@ -209,74 +171,29 @@ function wrongType(where: Located, wanted: unknown, value: Tree | undefined, sch
   const types = [wanted].flat().map((type) => TYPE_WORDS[String(type)] ?? String(type));
   const message = `must be ${types.join(' or ')}, not ${show(value)}`;
 
-  const notation = otherNotationHint(where, wanted, value);
-  if (notation) return errorAt(where, message, notation);
-
   if (types.includes('a map') && value?.kind === 'scalar' && !mayBeSecret(where)) {
     const spaced = withSpace(value.source);
     if (spaced) return errorAt(where, NO_SPACE, `write ${spaced}`);
   }
 
-  if (/\.extraArgs[.[]/.test(where.path) && value?.kind === 'map') {
-    const gates = entriesOf(value).map(([key, each]) => `${key}=${each.kind === 'scalar' && each.source}`);
-    const example = where.path.endsWith('.feature-gates') && gates.length ? gates.join() : 'key=value,key=value';
-    return errorAt(where, 'must be a text, not a map', `write it as on the command line: "${example}"`);
-  }
-
-  return errorAt(where, message, typeHint(where, wanted, value) ?? shapeHint(schema, value));
-}
-
-/** For a misspelled `{append: […]}`, and for a taint in the notation of kubectl. */
-function otherNotationHint({ path }: Located, wanted: unknown, value: Tree | undefined): string | undefined {
-  const looksLikeListForm = entriesOf(value).some(([key]) =>
-    /^\W*(?:app?end|replace|add|prepend|merge|extend)$/i.test(key),
-  );
-  if (wanted === 'array' && looksLikeListForm)
-    return 'to combine it with the lists of profiles, write either {append: […]} or {replace: […]}';
-
-  const taint = /\.taints(?:\[\d+\])?$/.test(path) ? taintAsMap(asText(value) ?? '') : undefined;
-  if (!taint) return undefined;
-  return wanted === 'array' ? `write [${taint}]` : `write ${taint}`;
+  return errorAt(where, message, typeHint(where, wanted, value) ?? shapeHint(schema));
 }
 
 /** How to write flags, environment variables and texts. */
 function typeHint(where: Located, wanted: unknown, value: Tree | undefined): string | undefined {
   if (where.path.endsWith('.extraArgs') && value?.kind === 'list')
     return 'write `name: value` pairs, as in kubeadm v1beta3';
-  if (/\.extraEnvs(?:\[\d+\])?$/.test(where.path)) return 'write a list of {name: NAME, value: VALUE}';
+  if (/\.extraArgs[.[]/.test(where.path)) return 'write it as on the command line: "key=value,key=value"';
 
   const needsText = [wanted].flat().join() === 'string';
   if (!needsText || value?.kind !== 'scalar' || value.value === null) return undefined;
   return mayBeSecret(where) ? 'write it in quotes' : `write it in quotes: ${JSON.stringify(value.source)}`;
 }
 
-/** Converts the notation of `kubectl taint`: `key=value:Effect`. */
-function taintAsMap(text: string): string | undefined {
-  const [, key, value, effect = 'NoSchedule'] = /^([\w./-]+)(?:=([\w.-]*))?(?::(\w+))?$/.exec(text) ?? [];
-  if (!key) return undefined;
-
-  const valueField = value ? `value: ${JSON.stringify(value)}, ` : '';
-  return `{key: ${key}, ${valueField}effect: ${effect}}`;
-}
-
-/** How to write the map or list that a field needs. */
-function shapeHint(schema: SchemaNode, value: Tree | undefined): string | undefined {
-  const { type, properties, required = [], items } = schema;
-  if (type === 'array') return `write a list: [${items ? exampleOf(resolveReference(items)) : '…'}]`;
-  if (type !== 'object') return undefined;
-  if (!properties) return 'write `name: value` pairs';
-  if (value?.kind === 'scalar' && value.value === false)
-    return properties['disabled'] ? 'write {disabled: true}' : 'remove the field';
-  const fields = Object.keys(properties).join(', ');
-  return required.length
-    ? `write ${exampleOf(schema)}; its fields are ${fields}`
-    : `write {} for the defaults, or set its fields: ${fields}`;
-}
-
-/** The required fields of a map, each with its first allowed value. */
-function exampleOf({ properties = {}, required = [], enum: allowed }: SchemaNode): string {
-  const fields = required.map((name) => `${name}: ${exampleOf(resolveReference(properties[name] ?? {}))}`);
-  return fields.length ? `{${fields.join(', ')}}` : String(allowed?.[0] ?? '…');
+/** The fields of a map, or of the items of a list. */
+function shapeHint({ properties, items }: SchemaNode): string | undefined {
+  const fields = Object.keys((items ? resolveReference(items).properties : properties) ?? {});
+  return fields.length ? `the fields of ${items ? 'each item' : 'this map'} are ${fields.join(', ')}` : undefined;
 }
 
 /** Splits ajv's JSON pointer; the tree decides whether `0` is an index or a key. */

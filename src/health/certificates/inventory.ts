@@ -42,7 +42,7 @@ export interface CertificateInventory extends Pick<ListedPki, 'issuerOf'> {
   readonly rows: readonly CertificateRow[];
   readonly keys: ListedPki['serviceAccount'] & { readonly change: OnChange };
   /** The drafts of all nodes. */
-  readonly plans: readonly NodeDraft[];
+  readonly drafts: readonly NodeDraft[];
   readonly placement: Placement;
   /** The files that processes read, by node. */
   readonly uses: ReadonlyMap<string, readonly FileUse[]>;
@@ -60,22 +60,22 @@ export function certificateInventory(
   listed: ListedPki,
   hasCaKey: boolean,
 ): CertificateInventory {
-  const plans = draftCluster(cluster, context, hasCaKey);
+  const drafts = draftCluster(cluster, context, hasCaKey);
   const placement = placementOf(cluster, inventory, context, hasCaKey);
-  const uses = new Map(plans.map((plan) => [nameOf(plan), fileUses(plan)]));
+  const uses = new Map(drafts.map((draft) => [nameOf(draft), fileUses(draft)]));
 
   // the service-account key is the same on all control-plane nodes; workers do not have it
   const anyControlPlaneNode = cluster.controlPlaneNodes[0]?.name ?? '';
   const keyFiles = placement.get(anyControlPlaneNode)?.get(SERVICE_ACCOUNT_PLACE) ?? [];
   const keys = { ...listed.serviceAccount, change: onChange(keyFiles, uses.get(anyControlPlaneNode) ?? []) };
 
-  const selfRotating = selfRotatingKubelets(plans);
+  const selfRotating = selfRotatingKubelets(drafts);
   const rows = listed.certificates.map((certificate): CertificateRow => {
     const { kind, name, node } = certificate;
     if (kind === 'leaf' && node === undefined)
       return { ...certificate, ...usesOutsideNodes(name, cluster), places: [] };
 
-    const nodes = node === undefined ? plans.map(nameOf) : [node];
+    const nodes = node === undefined ? drafts.map(nameOf) : [node];
     const files = nodes.flatMap((each) => placesOf(certificate, placement.get(each)));
     const places = [...new Map(files.map((file) => [file.path, file])).values()];
 
@@ -84,7 +84,7 @@ export function certificateInventory(
     const change = files.length ? onChange(files, usesOnNodes, rotatesItself) : undefined;
     return { ...certificate, uses: usesOf(certificate, places, usesOnNodes), places, change };
   });
-  return { rows, keys, plans, placement, uses, issuerOf: listed.issuerOf };
+  return { rows, keys, drafts, placement, uses, issuerOf: listed.issuerOf };
 }
 
 /** The certificates that `spec.files` installs on these nodes for an external etcd, each one once. */

@@ -1,6 +1,6 @@
 import type { ApiClient, ApiOptions, CallOptions } from '../../clients/api-client.ts';
 import { openHttp } from '../../clients/https-client.ts';
-import { failureIn, type ProbeProblem } from '../../clients/probe-error.ts';
+import { failureIn, type ProbeErrorCode } from '../../clients/probe-error.ts';
 import { PATHS } from '../../kubernetes/api/objects.ts';
 import type { Reach, Transport } from '../../machines/transport.ts';
 import { errorText, isTimeout } from '../../util/errors.ts';
@@ -14,7 +14,7 @@ export interface Health {
   /** One phrase: `ok`, `not ready: etcd`, or the reason why there was no response. */
   readonly seen: string;
   /** Why there was no response. `timeout` also if the connection to the node timed out. */
-  readonly problem?: ProbeProblem;
+  readonly problem?: ProbeErrorCode;
 }
 
 /** An object that the API server must read from etcd, because the request has no resourceVersion. */
@@ -147,7 +147,7 @@ async function healthz(
   }
 }
 
-export function notOk(seen: string, problem?: ProbeProblem): Health {
+export function notOk(seen: string, problem?: ProbeErrorCode): Health {
   return { ok: false, failing: [], seen, ...(problem && { problem }) };
 }
 

@@ -6,7 +6,7 @@ import { isMirrorPod } from '../../kubernetes/api/objects.ts';
 import type { NodeAgent } from '../../machines/agent.ts';
 import type { NodeFiles } from '../../node-files/node-files.ts';
 import { MANIFESTS, type ServedNode } from '../../render/layout.ts';
-import { podsOfSource } from '../../render/static-pods/plan-static-pods.ts';
+import { podsOfSource } from '../../render/static-pods/draft-static-pods.ts';
 import { manifestFile, nameOnNode, podNameOf, stoppedFile } from '../../render/static-pods/static-pod.ts';
 import type { Located } from '../../util/errors.ts';
 import { errorText } from '../../util/errors.ts';

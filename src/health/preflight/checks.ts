@@ -24,7 +24,7 @@ import {
 } from './programs.ts';
 
 /** A problem of a machine that prevents a cluster from starting, or will cause errors later. */
-export interface PreflightFinding extends ClusterProblem {
+export interface PreflightProblem extends ClusterProblem {
   readonly node: string;
   /** How `preflight --fix` fixes it; undefined if it does not. */
   readonly fix: 'swap' | 'settings' | 'runtime' | undefined;
@@ -56,12 +56,12 @@ function machinesOf(cluster: Cluster, reports: readonly MachineReport[]): readon
 }
 
 /** The problems of single machines, and of machines in combination; errors first. */
-export function preflightFindings(cluster: Cluster, reports: readonly MachineReport[]): readonly PreflightFinding[] {
+export function preflightFindings(cluster: Cluster, reports: readonly MachineReport[]): readonly PreflightProblem[] {
   const machines = machinesOf(cluster, reports);
   // `apply` will open the firewall of these addresses, so blocked connections to them are not reported.
   const opening = new Set(machines.filter(opensFirewalld).flatMap(({ node }) => node.addresses));
 
-  const found: PreflightFinding[] = [];
+  const found: PreflightProblem[] = [];
   for (const machine of machines) {
     const say: ReportWithSeverity = (severity, what, hint, fix) => {
       found.push({ node: machine.node.name, severity, what, hint, fix });
@@ -80,8 +80,8 @@ export function preflightFindings(cluster: Cluster, reports: readonly MachineRep
  * @returns `failing`: what its kubelets do not work with; `unsupported`: what may work, but is not tested upstream
  */
 export function upgradeProblems(cluster: Cluster, reports: readonly MachineReport[]) {
-  const failing: PreflightFinding[] = [];
-  const unsupported: PreflightFinding[] = [];
+  const failing: PreflightProblem[] = [];
+  const unsupported: PreflightProblem[] = [];
   for (const machine of machinesOf(cluster, reports)) {
     const about = { node: machine.node.name, severity: 'error', fix: undefined } as const;
     const say: ReportWithSeverity = (severity, what, hint) => {
@@ -133,7 +133,7 @@ export function unavailableImages(
   node: string,
   { missing, unreachable, architecture }: NodeImages,
   bundle: OfflineBundle | undefined,
-): readonly PreflightFinding[] {
+): readonly PreflightProblem[] {
   const images = missing.filter((image) => !bundle?.has(image, architecture) && unreachable.has(registryOf(image)));
   if (!images.length) return [];
 
@@ -143,7 +143,7 @@ export function unavailableImages(
 }
 
 /** Combines the same problem of several machines, with all their names in `node`. */
-export function mergeFindings(found: readonly PreflightFinding[]): readonly PreflightFinding[] {
+export function mergeFindings(found: readonly PreflightProblem[]): readonly PreflightProblem[] {
   const groups = groupByKey(found.map((each) => [`${each.severity} ${each.what}\0${each.hint}`, each]));
   return [...groups.values()].flatMap((same) => {
     const [first] = same;
@@ -152,7 +152,7 @@ export function mergeFindings(found: readonly PreflightFinding[]): readonly Pref
 }
 
 /** A line for each problem with its solution, beginning with the names of its machines. */
-export function findingLines(found: readonly PreflightFinding[]): readonly string[] {
+export function findingLines(found: readonly PreflightProblem[]): readonly string[] {
   return mergeFindings(found).map(
     ({ node, what, hint, fix }) => `${node}: ${what}: ${hint}${fix ? ', or `bootstrap preflight --fix`' : ''}`,
   );

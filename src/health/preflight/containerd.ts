@@ -1,5 +1,5 @@
 import { cgroupDriver, hasOwnPause, managesContainerd, pauseImage } from '../../render/machine/machine-options.ts';
-import type { PreflightFinding } from './checks.ts';
+import type { PreflightProblem } from './checks.ts';
 import { type CheckContext, willInstallPackages } from './context.ts';
 
 /** An invalid configuration is only a warning on a new machine, where installing packages can replace the file. */
@@ -34,7 +34,7 @@ function settingsOf({ all }: CheckContext) {
 }
 
 /** Reports a problem that an edit of the configuration file fixes. */
-function adviseEdit(context: CheckContext, severity: PreflightFinding['severity'], what: string, edit: string): void {
+function adviseEdit(context: CheckContext, severity: PreflightProblem['severity'], what: string, edit: string): void {
   const { file, access } = settingsOf(context);
   if (access === 'read-only') {
     const hint = `${file} is read-only: ${edit} in a copy, and start containerd with \`--config\` and its path`;

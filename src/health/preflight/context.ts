@@ -1,9 +1,9 @@
 import type { Cluster, ClusterNode } from '../../config/cluster.ts';
 import type { MachineReport } from '../../machines/preflight.ts';
-import type { PreflightFinding } from './checks.ts';
+import type { PreflightProblem } from './checks.ts';
 
-export type Report = (what: string, hint: string, fix?: PreflightFinding['fix']) => void;
-export type ReportWithSeverity = (severity: PreflightFinding['severity'], ...finding: Parameters<Report>) => void;
+export type Report = (what: string, hint: string, fix?: PreflightProblem['fix']) => void;
+export type ReportWithSeverity = (severity: PreflightProblem['severity'], ...finding: Parameters<Report>) => void;
 
 /** A machine with its report, which templates/node/preflight.sh prints as lines of a keyword and values. */
 export interface Machine extends Omit<MachineReport, 'node'>, ReturnType<typeof reportReader> {

@@ -1,6 +1,6 @@
 import type { MachineReport } from '../../machines/preflight.ts';
 import { groupByKey } from '../../util/text.ts';
-import type { PreflightFinding } from './checks.ts';
+import type { PreflightProblem } from './checks.ts';
 import type { CheckContext } from './context.ts';
 
 /** One MiB and one GiB in KiB, the unit in which machines report sizes. */
@@ -80,7 +80,7 @@ const UNIQUE = {
 export function findDuplicates(
   reports: readonly MachineReport[],
   keyword: keyof typeof UNIQUE,
-): readonly PreflightFinding[] {
+): readonly PreflightProblem[] {
   const { noun, hint } = UNIQUE[keyword];
   const found = reports.flatMap(({ node, lines }) => {
     const values = new Set((lines.get(keyword) ?? []).flatMap(([value]) => value || []));

@@ -5,7 +5,7 @@ import { BootstrapError, errorTextOn } from '../../util/errors.ts';
 import { inOrderOf } from '../../util/order.ts';
 import { withSlowHint } from '../../util/timeouts.ts';
 import type { ManagedNode } from '../connect/managed-node.ts';
-import { type PreflightFinding, preflightFindings } from './checks.ts';
+import { type PreflightProblem, preflightFindings } from './checks.ts';
 import { questionsFor } from './probes.ts';
 
 /**
@@ -17,7 +17,7 @@ export async function runPreflight(
   machines: readonly Pick<ManagedNode, 'node' | 'look'>[],
   signal: AbortSignal,
   among?: readonly ClusterNode[],
-): Promise<readonly PreflightFinding[]> {
+): Promise<readonly PreflightProblem[]> {
   const { failed, reports } = await inspectAll(machines, (node) => questionsFor(cluster, node, among), signal);
   return [...failed, ...preflightFindings(cluster, reports)];
 }
@@ -28,7 +28,7 @@ export async function inspectAll(
   questions: (node: ClusterNode) => PreflightQuestions,
   signal: AbortSignal,
 ) {
-  const failed: PreflightFinding[] = [];
+  const failed: PreflightProblem[] = [];
   const inspect = async ({ node, look }: (typeof machines)[number]) => {
     try {
       return [await look(questions(node))];

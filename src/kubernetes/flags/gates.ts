@@ -16,7 +16,7 @@ export interface GateData {
   readonly gateNeeds?: Histories;
 }
 
-export interface GateFinding extends Diagnostic {
+export interface GateDiagnostic extends Diagnostic {
   readonly gate: string;
 }
 
@@ -35,7 +35,7 @@ export function checkGates(
   data: GateData,
   gates: ReadonlyMap<string, boolean>,
   emulated = program.minor,
-): readonly GateFinding[] {
+): readonly GateDiagnostic[] {
   if (!gates.size) return [];
 
   const asEmulated = { ...program, minor: emulated };
@@ -105,7 +105,7 @@ function checkNeeds(
   histories: Histories,
   needs: ReadonlyMap<string, string>,
   gates: ReadonlyMap<string, boolean>,
-): readonly GateFinding[] {
+): readonly GateDiagnostic[] {
   const isOn = (name: string) => isGateOn(program, histories, gates, name);
   return [...needs].flatMap(([gate, others]) => {
     if (!isOn(gate)) return [];

@@ -11,7 +11,7 @@ import { canonicalQuantity, compareQuantities, isQuantity } from '../values/quan
 import { availabilityIn, type Histories, type Program } from '../versions/history.ts';
 
 /** A finding about a field, with its path in the configuration: `['evictionHard', 'memory.available']`. */
-export interface FieldFinding extends Diagnostic {
+export interface FieldDiagnostic extends Diagnostic {
   readonly path: readonly (string | number)[];
   /** The field does not exist: programs that do not check names ignore it. */
   readonly isUnknown?: boolean;
@@ -28,7 +28,7 @@ export function checkKubeletConfig(
   root: KubeletField,
   gates: GateData,
   config: Json,
-): readonly FieldFinding[] {
+): readonly FieldDiagnostic[] {
   if (!isMap(config)) return isNot('a map', [], config);
 
   const { featureGates = null } = config;
@@ -44,7 +44,7 @@ export function checkKubeletConfig(
 }
 
 /** Checks the names, types and allowed values of all fields of a document, and whether the required ones are set. */
-export function checkKubeletFields(parent: KubeletField, minor: number, path: Path, value: JsonMap): FieldFinding[] {
+export function checkKubeletFields(parent: KubeletField, minor: number, path: Path, value: JsonMap): FieldDiagnostic[] {
   const missing = [...parent.children]
     .filter(([name, { isRequired }]) => isRequired && isUnset(value[name]))
     .map(([name]) => at([...path, name], error('is missing')));
@@ -82,7 +82,7 @@ function reportUnknownField(
 }
 
 /** @param type of the field, or of its items */
-function checkField(field: KubeletField, minor: number, path: Path, value: Json, type = field.type): FieldFinding[] {
+function checkField(field: KubeletField, minor: number, path: Path, value: Json, type = field.type): FieldDiagnostic[] {
   // the `timeAdded` of a taint has the type `object` in the data, but is written as a text
   if (type === 'any' || field.path.endsWith('.timeAdded')) return [];
   if (type === 'object')
@@ -106,7 +106,13 @@ function checkField(field: KubeletField, minor: number, path: Path, value: Json,
 
 const isNot = (what: string, path: Path, value: Json) => [at(path, error(`${showJson(value)} is not ${what}`))];
 
-function checkEntry(type: string, limits: string, mapPath: Path, key: string, value: Json | undefined): FieldFinding[] {
+function checkEntry(
+  type: string,
+  limits: string,
+  mapPath: Path,
+  key: string,
+  value: Json | undefined,
+): FieldDiagnostic[] {
   const path = [...mapPath, key];
   if (type === 'array<string>') {
     // not shown, because a header in staticPodURLHeader can contain a token
@@ -126,9 +132,9 @@ function checkEntry(type: string, limits: string, mapPath: Path, key: string, va
   return problem ? [invalidValue(path, value, problem)] : [];
 }
 
-const at = (path: Path, finding: Diagnostic): FieldFinding => ({ ...finding, path });
+const at = (path: Path, finding: Diagnostic): FieldDiagnostic => ({ ...finding, path });
 
-function invalidValue(path: Path, value: Json | undefined, problem: string): FieldFinding {
+function invalidValue(path: Path, value: Json | undefined, problem: string): FieldDiagnostic {
   const isSecret = SECRET.test(path.join('.'));
   const { message, hint } = readProblem(`${isSecret ? 'the value' : showJson(value)} ${problem}`);
   return at(path, error(message, isSecret ? undefined : hint));

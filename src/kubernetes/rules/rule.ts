@@ -45,7 +45,7 @@ export type FieldCheck = Check<Json | undefined, JsonMap>;
 export type FieldChecks = Readonly<Record<string, FieldCheck | readonly FieldCheck[]>>;
 
 /** What is wrong, reported where the flag or the field is set. */
-export interface RuleFinding extends Diagnostic, Pick<Violation, 'isUnsafe'> {
+export interface RuleDiagnostic extends Diagnostic, Pick<Violation, 'isUnsafe'> {
   readonly flag: string;
   /** For the kubelet: the field of KubeletConfiguration, if the value comes from there. */
   readonly field?: Path;
@@ -60,14 +60,14 @@ const diagnosticOf = ({ at, isHarmless, ...violation }: Violation): Diagnostic =
 });
 
 /** Applies tables to the flags of a process. */
-export function checkFlagRules(tables: readonly FlagRules[], settings: Settings): readonly RuleFinding[] {
+export function checkFlagRules(tables: readonly FlagRules[], settings: Settings): readonly RuleDiagnostic[] {
   const rules = tables.flatMap((table) => Object.values(table)).flatMap((checks) => Object.entries(checks));
   return rules.flatMap(([names, checks]) =>
     names.split(/\s+/).flatMap((name) => checkFlag(name, [checks].flat(), settings)),
   );
 }
 
-function checkFlag(name: string, checks: readonly FlagCheck[], settings: Settings): readonly RuleFinding[] {
+function checkFlag(name: string, checks: readonly FlagCheck[], settings: Settings): readonly RuleDiagnostic[] {
   const problems = checks.flatMap((check) => check(settings.text(name), settings, name));
   return violationsOf(problems).map((violation) => {
     const { flag = name, message } = violation;
@@ -80,7 +80,7 @@ function checkFlag(name: string, checks: readonly FlagCheck[], settings: Setting
 }
 
 /** Applies tables to the configuration of a kubelet. */
-export const checkFieldRules = (tables: readonly FieldRules[], settings: Settings): readonly RuleFinding[] =>
+export const checkFieldRules = (tables: readonly FieldRules[], settings: Settings): readonly RuleDiagnostic[] =>
   tables
     .flatMap((table) => Object.values(table).flatMap((checks) => checkFields(checks, settings.config, settings)))
     .map((violation) => ({ ...diagnosticOf(violation), flag: '', field: violation.at }));

@@ -62,8 +62,8 @@ export async function keepInstalled(
 
   const kept = readInstalled(space);
   const installed = kept ?? previousSettings(source);
-  const obstacles = await findBootObstacles(source, compareSettings(installed, source), installed.objects);
-  if (!obstacles.length) return forgetInstalled(space);
+  const blockers = await findBootBlockers(source, compareSettings(installed, source), installed.objects);
+  if (!blockers.length) return forgetInstalled(space);
   if (kept) return;
 
   await makeDirectory(root, 0o700);
@@ -191,7 +191,7 @@ function isSameMachine(one: NodeSettings, other: NodeSettings): boolean {
  * The changes that neither copied files nor new machines can make on a running cluster.
  * @param objects the installed API objects
  */
-export async function findClusterObstacles(
+export async function findClusterBlockers(
   { loaded, rendered }: RenderedCluster,
   comparison: FileComparison,
   objects: InstalledSettings['objects'],
@@ -207,13 +207,13 @@ export async function findClusterObstacles(
   ];
 }
 
-/** Like {@link findClusterObstacles}, for user-data. `nodes replace --user-data` also rejects a machine with a new minor version. */
-export async function findBootObstacles(
+/** Like {@link findClusterBlockers}, for user-data. `nodes replace --user-data` also rejects a machine with a new minor version. */
+export async function findBootBlockers(
   source: RenderedCluster,
   comparison: FileComparison,
   objects: InstalledSettings['objects'],
 ): Promise<readonly Rejection[]> {
-  const found = await findClusterObstacles(source, comparison, objects);
+  const found = await findClusterBlockers(source, comparison, objects);
   const field = 'spec.kubernetesVersion';
   const minor = targetMinor(asProcessChange(comparison));
   if (minor === undefined || found.some((each) => each.field === field)) return found;

@@ -27,7 +27,7 @@ export interface LeafVerdict {
  * Reasons not to issue anything: files are missing that only the user can restore, or a CA has expired. Generating a new CA
  * would make a running cluster unusable.
  */
-export function obstacles(stored: ParsedPki, now: Date, store: PkiStore): readonly Diagnostic[] {
+export function blockers(stored: ParsedPki, now: Date, store: PkiStore): readonly Diagnostic[] {
   const diagnostics: Diagnostic[] = [];
   const issued = stored.leaves.filter((leaf) => leaf.certificate || leaf.damage !== undefined);
   for (const { entry, certificate, key } of stored.authorities.values()) {

@@ -1,6 +1,6 @@
 import { type Diagnostic, error, warning } from '../../util/errors.ts';
 import { SecretPem } from '../../util/secret.ts';
-import { obstacles } from '../checks/assess.ts';
+import { blockers } from '../checks/assess.ts';
 import { type CertificateRequirements, findMismatches, type Mismatch } from '../checks/fit.ts';
 import { day } from '../checks/life.ts';
 import type { AuthorityEntry, LeafEntry, PkiInventory } from '../inventory.ts';
@@ -91,7 +91,7 @@ export function acceptGiven(
 
   // the other checks use the renewed CAs, because a renewal can replace a CA that has expired
   const stored = readStoredPki(inventory, inMemory(store, new Map(renewedFiles.map((file) => [file.path, file]))));
-  if (!renewed.length) failWith(obstacles(stored, now, store), store.directory);
+  if (!renewed.length) failWith(blockers(stored, now, store), store.directory);
 
   const authorities = keys.flatMap((key) => acceptKey(key, stored, store, report));
 

@@ -1,6 +1,6 @@
 import type { KeyAlgorithm } from '../../config/cluster.ts';
 import { SecretPem } from '../../util/secret.ts';
-import { keyHasAlgorithm, leafMismatches, obstacles } from '../checks/assess.ts';
+import { blockers, keyHasAlgorithm, leafMismatches } from '../checks/assess.ts';
 import type { Mismatch } from '../checks/fit.ts';
 import { day } from '../checks/life.ts';
 import type { LeafEntry, PkiInventory } from '../inventory.ts';
@@ -37,7 +37,7 @@ export async function makeRequests(inventory: PkiInventory, store: PkiStore, opt
   const { algorithm } = inventory;
   store.removeStaleTemps();
   const stored = readStoredPki(inventory, store);
-  failWith(obstacles(stored, now, store), store.directory);
+  failWith(blockers(stored, now, store), store.directory);
 
   const chosen = stored.leaves.filter(({ entry }) => options.paths.has(entry.path));
   const toRequest = chosen.flatMap((leaf) => {
@@ -58,7 +58,7 @@ export async function makeRequests(inventory: PkiInventory, store: PkiStore, opt
     }),
   );
 
-  // a new cluster gets its service account key here; if certificates exist, `obstacles` has already rejected a missing key
+  // a new cluster gets its service account key here; if certificates exist, `blockers` has already rejected a missing key
   const founded = withKeys.length > 0 && stored.serviceAccount.key === undefined;
   const files: PkiFile[] = [];
   if (founded) {

@@ -10,7 +10,7 @@ import {
   beginRollback,
   canRollBack,
   currentRecord,
-  isNotDeployed,
+  isOnlyPrepared,
   isRollback,
   type Journal,
   NEW,
@@ -69,7 +69,7 @@ function canDeriveAccepted({ paths, keys, problems }: RotationFiles, phase: Phas
 function faultsAhead(files: RotationFiles): readonly string[] {
   const { journal } = files;
   // this rollback only deletes the new files
-  if (isRollback(journal) && isNotDeployed(journal)) return [];
+  if (isRollback(journal) && isOnlyPrepared(journal)) return [];
 
   const phases = phasesOf(journal.subjects);
   const at = phases.indexOf(currentRecord(journal).phase);
@@ -236,7 +236,7 @@ function restoreAdvice(files: RotationFiles, path: string): string {
   if (paths.chains.includes(path)) return `${fromBackup}, or get the certificates of the issuers from your CA`;
   if (path === paths.trusted) return `${fromBackup}, or copy ${PKI_ON_NODES}/${path} from a control-plane node`;
   if (!path.endsWith('.key')) {
-    const isOnNodes = sideOfFile(path) === 'old' || !isNotDeployed(journal);
+    const isOnNodes = sideOfFile(path) === 'old' || !isOnlyPrepared(journal);
     const kind = subject === 'service-account' ? 'key' : 'certificate';
     const block = sideOfFile(path) === 'new' ? `the last ${kind}` : `the old ${kind}`;
     const fromNode = `${fromBackup}, or take only ${block} of ${PKI_ON_NODES}/${paths.trusted} on a control-plane node`;

@@ -5,7 +5,7 @@ import { CHAIN, findIssuers } from '../trust/chain.ts';
 import { certificatesIn, isSelfIssued } from '../x509/certificate.ts';
 import { keyFingerprint } from '../x509/keys.ts';
 import { BACKDATED_MS } from '../x509/x509.ts';
-import { currentRecord, isNotDeployed, type Journal, NEW, type RotatedKeys, type Side } from './journal.ts';
+import { currentRecord, isOnlyPrepared, type Journal, NEW, type RotatedKeys, type Side } from './journal.ts';
 import { fingerprintsIn, type Probe, probeFile, readRendered } from './key-file.ts';
 import { type Rotated, rotatedIn } from './phases.ts';
 
@@ -78,7 +78,7 @@ function expectedKeys(source: Source): RotatedKeys {
   const { journal, subject, paths, probe } = source;
   const inJournal = journal.keys?.[subject];
   if (!inJournal) return deriveKeys(source);
-  if (!isNotDeployed(journal)) return inJournal;
+  if (!isOnlyPrepared(journal)) return inJournal;
 
   const recorded = withKeyInUse(source, inJournal);
   if (subject === 'service-account') return recorded;
@@ -144,7 +144,7 @@ function deriveAuthorities(source: Source): Omit<RotatedKeys, 'lists'> {
   const hasKey = (side: Side, fingerprint: string) => {
     if (probe(paths.key[side]).state !== 'missing') return true;
     // the nodes only get a key that was here
-    const rendered = isNotDeployed(journal) ? undefined : readRendered(store, paths.key.old);
+    const rendered = isOnlyPrepared(journal) ? undefined : readRendered(store, paths.key.old);
     return rendered !== undefined && fingerprintsIn(rendered.text).includes(fingerprint);
   };
   const hasOldKey = hasKey('old', old);
@@ -173,7 +173,7 @@ const PREPARATION_MS = 60_000;
 function wasGenerated({ store, journal, paths }: Source): boolean {
   const [ca] = certificatesIn(store.read(paths.certificate.new)?.text ?? '');
   if (!ca) return true;
-  if (isNotDeployed(journal) || !isSelfIssued(ca)) return false;
+  if (isOnlyPrepared(journal) || !isSelfIssued(ca)) return false;
 
   const age = Date.parse(journal.records[0]?.begun ?? '') - (ca.notBefore + BACKDATED_MS);
   return journal.isRebuilt === true || (age >= 0 && age < PREPARATION_MS);

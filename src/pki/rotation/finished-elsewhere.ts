@@ -1,7 +1,7 @@
 import { BootstrapError } from '../../util/errors.ts';
 import type { PkiStore } from '../store.ts';
 import { pathsOf } from './files.ts';
-import { currentRecord, isNotDeployed, JOURNAL, type Journal } from './journal.ts';
+import { isOnlyPrepared, JOURNAL, type Journal } from './journal.ts';
 import { probeFile } from './key-file.ts';
 import { type Rotated, rotatedIn, subjectsText } from './phases.ts';
 
@@ -15,11 +15,8 @@ export const removalAdvice = (store: PkiStore): string =>
  * @throws BootstrapError `refused` if the new keys have replaced the old ones, but not in this directory
  */
 export function rejectFinishedElsewhere(store: PkiStore, journal: Journal): void {
-  const { phase, proven } = currentRecord(journal);
-  // earlier versions did not record `isFinishing`
-  const mayBeFinishing = journal.isFinishing || (phase === 'distrust' && proven !== undefined);
   const subjects = rotatedIn(journal.subjects);
-  if (mayBeFinishing || isNotDeployed(journal) || !subjects.length) return;
+  if (journal.isFinishing || isOnlyPrepared(journal) || !subjects.length) return;
   if (!subjects.every((subject) => isReplaced(store, journal, subject))) return;
 
   const rotation = `the rotation of ${subjectsText(journal.subjects)}`;

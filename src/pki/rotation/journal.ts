@@ -110,32 +110,7 @@ export function parseJournal(text: string, file: string): Journal {
   const read = parseJson(text);
   if (read === undefined) throw damaged('is not valid JSON');
   if (!isJournal(read)) throw damaged('is not a rotation journal that this version supports');
-  return isOfEarlierRelease(read) ? mergeSignIntoIssue(read) : read;
-}
-
-/** Earlier versions did not record `settings`. This version records it as soon as a node can have files of the rotation. */
-function isOfEarlierRelease(journal: Journal): boolean {
-  return journal.subjects.includes('kubernetes') && journal.settings === undefined && !isNotDeployed(journal);
-}
-
-/**
- * Earlier versions gave the new cluster CA to kube-controller-manager and the kubelets in a separate phase `sign` after `issue`. Phases
- * that such a version has not verified are repeated. Between the two phases, all components trust the old and the new CA, so either one can
- * issue all certificates.
- */
-function mergeSignIntoIssue(journal: Journal): Journal {
-  const last = currentRecord(journal);
-  const isBetweenIssueAndSign = last.phase === 'issue';
-  const phase = isBetweenIssueAndSign && isRollback(journal) ? 'trust' : last.phase;
-  const isRepeated = last.proven === undefined || isBetweenIssueAndSign;
-  const record = isRepeated ? { phase, begun: last.begun } : last;
-
-  const records = [...journal.records.slice(0, -1), record];
-  return {
-    ...journal,
-    settings: '',
-    records: records.map((each) => (each.phase === 'sign' ? { ...each, phase: 'issue' } : each)),
-  };
+  return read;
 }
 
 function isJournal(value: unknown): value is Journal {
@@ -143,7 +118,7 @@ function isJournal(value: unknown): value is Journal {
   if (version !== 1 || !Array.isArray(subjects) || !Array.isArray(records)) return false;
 
   const phases: unknown[] = [...phasesOf(subjects)];
-  // journals of earlier versions have this phase too: see `mergeSignIntoIssue`
+  // journals of earlier versions have this phase too: see earlier-journal.ts
   if (subjects.includes('kubernetes')) phases.push('sign');
 
   return (
@@ -225,7 +200,7 @@ export function markPlaced(journal: Journal, now: Date): Journal {
   return updateRecord(journal, { placed: now.toISOString() });
 }
 
-export function markVerified(journal: Journal, now: Date): Journal {
+export function markProven(journal: Journal, now: Date): Journal {
   return updateRecord(journal, { proven: now.toISOString() });
 }
 
@@ -261,12 +236,12 @@ export function beginRollback(journal: Journal, now: Date): Journal {
 }
 
 /** Whether no node has files of the rotation yet. */
-export function isNotDeployed({ records }: Journal): boolean {
+export function isOnlyPrepared({ records }: Journal): boolean {
   return records.length === 1;
 }
 
 /** When files were last changed on control-plane nodes, in milliseconds since 1970. Processes can take minutes to reload them. */
-export function lastDeployed({ records }: Journal): number {
+export function lastPlaced({ records }: Journal): number {
   return Math.max(...records.map((record) => (record.placed === undefined ? 0 : Date.parse(record.placed))));
 }
 

@@ -10,11 +10,11 @@ import { rejectFinishedElsewhere } from './finished-elsewhere.ts';
 import {
   beginJournal,
   enterPhase,
-  isNotDeployed,
+  isOnlyPrepared,
   JOURNAL,
   type Journal,
   markPlaced,
-  markVerified,
+  markProven,
   NEW,
 } from './journal.ts';
 import { fingerprintsIn, readRendered } from './key-file.ts';
@@ -86,7 +86,7 @@ export function rebuildJournal(store: PkiStore, cluster: Cluster | undefined): J
 
   let journal = beginJournal(last.subjects, first.since);
   for (const { phase, since } of phases)
-    journal = enterPhase(markVerified(markPlaced(journal, since), since), phase, since);
+    journal = enterPhase(markProven(markPlaced(journal, since), since), phase, since);
   return { ...stored, ...journal, direction: last.direction, settings: '', isRebuilt: true };
 }
 
@@ -107,7 +107,7 @@ function isInPhase(
   const states = possibleStates(store, cluster);
   const endsWithOwnKeys = (history: readonly Generation[]) => states.some((state) => endsWithState(history, state));
   // the end of a rotation adds no generation
-  if ((!stored || isNotDeployed(stored)) && endsWithOwnKeys(generations)) return false;
+  if ((!stored || isOnlyPrepared(stored)) && endsWithOwnKeys(generations)) return false;
 
   const rotated = subjects.map((subject) => inspectFiles(store, stored ?? beginJournal(subjects, since), subject));
   const hasNewFiles = rotated.some(({ paths }) => store.read(paths.certificate.new) ?? store.read(paths.key.new));

@@ -5,6 +5,7 @@ import { CHAIN, findIssuers } from '../trust/chain.ts';
 import { type Certificate, certificatesIn, hasCertificate, joinPem, uniqueCertificates } from '../x509/certificate.ts';
 import { keyFingerprint, publicPem } from '../x509/keys.ts';
 import { pemBlocks } from '../x509/pem-blocks.ts';
+import { convertJournal } from './earlier-journal.ts';
 import { describeFault, faultError, faultsIn, signerIn } from './faults.ts';
 import { inspectFiles, keepsKey, pathsOf, type RotationFiles } from './files.ts';
 import { rejectFinishedElsewhere } from './finished-elsewhere.ts';
@@ -18,7 +19,8 @@ import { CAS, hasReached, type Phase, type Rotated, rotatedIn } from './phases.t
  */
 export function readJournal(store: PkiStore): Journal | undefined {
   const stored = store.read(JOURNAL);
-  return stored && parseJournal(stored.text, store.shown(JOURNAL));
+  if (!stored) return undefined;
+  return convertJournal(parseJournal(stored.text, store.shown(JOURNAL)), (journal) => removesIssuers(store, journal));
 }
 
 /**
@@ -147,7 +149,7 @@ function isAdded(files: RotationFiles, fingerprint: string | undefined): boolean
 }
 
 /** Whether the last phase removes more than the old CAs. */
-export function removesIssuers(store: PkiStore, journal: Journal): boolean {
+function removesIssuers(store: PkiStore, journal: Journal): boolean {
   return CAS.filter((name) => journal.subjects.includes(name)).some((name) => {
     const files = inspectFiles(store, journal, name);
     const countIn = (phase: Phase) => certificatesIn(trustedBundle(files, phase)).length;

@@ -14,7 +14,7 @@ import { unlessDamaged } from '../x509/pem-blocks.ts';
 import { issueAuthority } from '../x509/x509.ts';
 import { signerIn } from './faults.ts';
 import { inspectFiles, type RotationFiles, withFingerprints } from './files.ts';
-import { currentRecord, isNotDeployed, isRollback, JOURNAL, type Journal, NEW } from './journal.ts';
+import { currentRecord, isOnlyPrepared, isRollback, JOURNAL, type Journal, NEW } from './journal.ts';
 import { probeFile } from './key-file.ts';
 import { isPrepared } from './new-authority.ts';
 import { acceptedKeys, trustedBundle, untrustedIssuers } from './overlay.ts';
@@ -160,7 +160,7 @@ export async function finishRotation(
   }
 
   if (isRollback(journal)) {
-    for (const subject of isNotDeployed(journal) ? [] : subjects) {
+    for (const subject of isOnlyPrepared(journal) ? [] : subjects) {
       await recordRetired(inspectFiles(store, journal, subject));
       await untrustNew(inspectFiles(store, journal, subject));
     }

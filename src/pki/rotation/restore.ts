@@ -17,10 +17,10 @@ import {
   beginJournal,
   beginRollback,
   enterPhase,
-  isNotDeployed,
+  isOnlyPrepared,
   type Journal,
   markPlaced,
-  markVerified,
+  markProven,
 } from './journal.ts';
 import { lastRotationIn } from './lost-journal.ts';
 import { knownCertificates, publicTokenKey, readJournal } from './overlay.ts';
@@ -99,7 +99,7 @@ export function restoreJournal(store: PkiStore, own: Trust, onNodes: TrustOnNode
     const rendered = lastRotationIn(onNodes.generations).find((one) => one.phase === each);
     journal = enterPhase(journal, each, rendered?.since ?? now);
     journal = markPlaced(journal, now);
-    journal = markVerified(journal, now);
+    journal = markProven(journal, now);
   }
   return { journal: { ...beginRollback(journal, now), settings: '' }, files, generations };
 }
@@ -112,7 +112,7 @@ export function restoreJournal(store: PkiStore, own: Trust, onNodes: TrustOnNode
 function phaseInFiles(pairs: readonly RotatedKeys[], journal: Journal | undefined): Phase {
   if (!pairs.some(({ trusted }) => trusted.fresh)) return 'prepare';
   if (pairs.some(({ trusted }) => !trusted.old)) return 'distrust';
-  if (journal && isNotDeployed(journal)) return 'trust';
+  if (journal && isOnlyPrepared(journal)) return 'trust';
   return pairs[0]?.name === 'service-account' ? 'sign' : 'issue';
 }
 

@@ -4,7 +4,7 @@ import { BootstrapError } from '../../util/errors.ts';
 import { SecretText } from '../../util/secret.ts';
 import { sha256 } from '../../util/sha256.ts';
 import { groupByKey, hasConflictMarkers } from '../../util/text.ts';
-import { currentRecord, isNotDeployed, isRollback, type Journal } from '../rotation/journal.ts';
+import { currentRecord, isOnlyPrepared, isRollback, type Journal } from '../rotation/journal.ts';
 import { readJournal } from '../rotation/overlay.ts';
 import { hasReached } from '../rotation/phases.ts';
 import { inMemory, type PkiFile, type PkiStore } from '../store.ts';
@@ -319,7 +319,7 @@ export async function rollBackEncryption(store: PkiStore, rollback: Journal): Pr
   const { kept } = sidesOf(rollback);
   if (kept) await takeUp(store, kept);
   // nothing was written with the new encryption yet, or everything was rewritten since then
-  if (currentRecord(rollback).phase === 'prepare' && !isNotDeployed(rollback)) await retire(store, rollback);
+  if (currentRecord(rollback).phase === 'prepare' && !isOnlyPrepared(rollback)) await retire(store, rollback);
 }
 
 /** Ends a rotation: records the key of the remaining encryption as current. The other key is kept: an etcd snapshot may need it. */

@@ -1,4 +1,3 @@
-import { gunzipSync } from 'node:zlib';
 import { BootstrapError } from '../../util/errors.ts';
 import { compressFully } from './gzip.ts';
 import type { CloudProvider, Form } from './providers.ts';
@@ -36,15 +35,6 @@ export function encode(document: Buffer, provider: CloudProvider, compress: Comp
 
   const compressed = encodeAs(document, form, provider, format);
   return compressed.counted < plain.counted ? compressed : plain;
-}
-
-/**
- * The document in a file that has an extension of {@link encode}.
- * @throws if it is damaged
- */
-export function decode(content: Buffer, file: string): Buffer {
-  if (file.endsWith(EXTENSIONS['gzip+base64'])) return gunzipSync(Buffer.from(content.toString(), 'base64'));
-  return file.endsWith(EXTENSIONS.gzip) ? gunzipSync(content) : content;
 }
 
 export function fits({ counted }: Encoded, { limit }: CloudProvider): boolean {

@@ -1,8 +1,6 @@
-import { deflateSync } from 'node:zlib';
 import type { Cluster } from '../../config/cluster.ts';
 import { BootstrapError } from '../../util/errors.ts';
 import { fits } from './encode.ts';
-import { DOWNLOAD_HINT } from './merge.ts';
 import { PROVIDERS } from './providers.ts';
 import type { Layout } from './scripts.ts';
 import {
@@ -21,7 +19,6 @@ import {
  */
 export async function userDataOf(input: UserDataInput, nodes: readonly RenderedNode[]): Promise<readonly UserData[]> {
   const { layout, format, provider } = input.settings;
-  checkOwnSize(input.settings);
   for (const node of nodes) checkSettings(input, node);
 
   const packed = await Promise.all(nodes.map((node) => smallEnough(input, node, 'packed')));
@@ -53,25 +50,6 @@ async function smallEnough(input: UserDataInput, node: RenderedNode, layout: Lay
 
   const second = await buildUserData(input, node, other, layout);
   return second.document.counted < first.document.counted ? second : first;
-}
-
-/** No real script shrinks more than this. */
-const MAX_COMPRESSION = 32;
-
-/** Rejects files of `--merge` that alone exceed the limit, before the slow compression of the user-data. */
-function checkOwnSize({ own, provider }: UserDataSettings): void {
-  const { title, limit } = PROVIDERS[provider];
-  if (!own.length || limit === undefined) return;
-
-  const content = own.map((file) => file.content).join('');
-  const bytes = Buffer.byteLength(content);
-  // `compressFully` saves a few percent more
-  const mayFit = bytes <= MAX_COMPRESSION * limit && deflateSync(content).length * 0.9 <= limit;
-  if (mayFit) return;
-  const what = own.length > 1 ? 'the files have' : 'the file has';
-  throw new BootstrapError('cluster-file', `--merge: ${what} ${bytes} bytes, but ${title} allows ${limit}`, {
-    hint: DOWNLOAD_HINT,
-  });
 }
 
 function tooLargeToRead({ node, document }: UserData, { provider }: UserDataSettings): BootstrapError {

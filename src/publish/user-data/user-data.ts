@@ -71,10 +71,6 @@ export interface UserData {
   readonly packages: 'repositories' | 'files' | undefined;
   readonly blocksMetadata: boolean;
   readonly layout: Layout;
-  /** The digest of the node's files in the user-data. */
-  readonly digest: string;
-  /** The same, with the files that it leaves for later. */
-  readonly completeDigest: string;
 }
 
 /** How the machine gets its timers (upkeep.ts): in its user-data, from `apply --objects`, or from `apply` with its secrets. */
@@ -185,8 +181,6 @@ export async function buildUserData(
     packages: packages && ('installer.sh' in packages.files ? 'files' : 'repositories'),
     blocksMetadata: additional.blocked.length > 0,
     layout,
-    digest: machine.digest,
-    completeDigest: nodeFilesDigest(fileSet),
   };
 }
 

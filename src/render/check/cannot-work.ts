@@ -5,15 +5,15 @@ import { isOlder, releaseOf, releaseOfImage } from '../../kubernetes/versions/ve
 import { certificatesAnywhere } from '../../pki/x509/certificate.ts';
 import { asErrorIfNew, type Diagnostic, warningAt } from '../../util/errors.ts';
 import { isMap, textAt } from '../../util/json.ts';
-import type { NodeInput, PlannedPod } from '../context.ts';
-import type { PlannedKubelet } from '../draft-node.ts';
+import type { DraftPod, NodeInput } from '../context.ts';
+import type { DraftKubelet } from '../draft-node.ts';
 import { isWithin } from '../view/common.ts';
 
 /** Settings that are valid one by one, but cannot work with the other files of their node. A cluster that already has them may keep them. */
 export function checkCombinations(
   input: NodeInput,
-  pods: readonly PlannedPod[],
-  kubelet: PlannedKubelet | undefined,
+  pods: readonly DraftPod[],
+  kubelet: DraftKubelet | undefined,
 ): readonly Diagnostic[] {
   return [
     ...pods.flatMap((pod) => checkPinnedImage(input, pod)),
@@ -22,7 +22,7 @@ export function checkCombinations(
   ].map(asErrorIfNew);
 }
 
-function checkPinnedImage({ cluster, node }: NodeInput, { component, data }: PlannedPod): readonly Diagnostic[] {
+function checkPinnedImage({ cluster, node }: NodeInput, { component, data }: DraftPod): readonly Diagnostic[] {
   const patch = node.patches.findLast(({ target }) => target === component);
   if (!patch || component === 'etcd') return [];
 
@@ -53,7 +53,7 @@ function checkEtcdClientCertificate({ cluster: { etcd }, node }: NodeInput): rea
 }
 
 /** cmd/kubelet/app/server.go, mergeKubeletConfigurations. */
-function checkKubeletDropIns({ node, catalogue }: NodeInput, { flags }: PlannedKubelet): readonly Diagnostic[] {
+function checkKubeletDropIns({ node, catalogue }: NodeInput, { flags }: DraftKubelet): readonly Diagnostic[] {
   const directory = lastFlag(flags, 'config-dir')?.value;
   if (!directory) return [];
 

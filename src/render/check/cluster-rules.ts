@@ -15,7 +15,7 @@ import { canonicalAddress, isWildcard, parseCidr, parseEtcdUrl } from '../../kub
 import { minorFacts } from '../../kubernetes/versions/facts.ts';
 import { below, type Json, listAt, textAt } from '../../util/json.ts';
 import { quote } from '../../util/text.ts';
-import type { NodeInput, PlannedPod } from '../context.ts';
+import type { DraftPod, NodeInput } from '../context.ts';
 import { KUBELET_CONFIG, KUBELET_KUBECONFIG } from '../layout.ts';
 import type { FlagUse } from '../manifests/flag-use.ts';
 import { hasApi, isWithin } from '../view/common.ts';
@@ -240,7 +240,7 @@ function urlKey(text: string): string {
  * The kubelet's probes are anonymous: if the API server responds with 401, the kubelet restarts it repeatedly. Observed with
  * 1.36.2 and --anonymous-auth=false. With both that flag and `anonymous` in the authentication configuration, it does not start.
  */
-export const anonymousProbes = (pod: PlannedPod): FlagRules => ({
+export const anonymousProbes = (pod: DraftPod): FlagRules => ({
   'cmd/kube-apiserver, observed with 1.36.2': {
     'anonymous-auth': (_, settings, flag) => {
       if (pod.component !== 'kube-apiserver') return undefined;

@@ -14,7 +14,7 @@ import { parseDuration } from '../../kubernetes/values/duration.ts';
 import { parseGoBool } from '../../kubernetes/values/go-values.ts';
 import { asErrorIfNew, type Diagnostic } from '../../util/errors.ts';
 import { below, type JsonMap, jsonText, listAt, numberAt, textAt } from '../../util/json.ts';
-import type { NodeInput, PlannedPod } from '../context.ts';
+import type { DraftPod, NodeInput } from '../context.ts';
 import type { NodeDraft } from '../draft-node.ts';
 import { PORTS, type PodComponent } from '../layout.ts';
 import type { FlagUse } from '../manifests/flag-use.ts';
@@ -166,7 +166,7 @@ function* checkPodRanges(cluster: Cluster, managerFlags: readonly FlagUse[], kub
   yield flag?.at ? warningFrom(flag.at, problem) : kubelet.warn('maxPods', problem);
 }
 
-function* checkNodePortRange({ cluster, node }: NodeInput, { flags }: PlannedPod): Generator<Diagnostic> {
+function* checkNodePortRange({ cluster, node }: NodeInput, { flags }: DraftPod): Generator<Diagnostic> {
   const flag = lastFlag(flags, 'service-node-port-range');
   const [, first, last] = /^(\d+)-(\d+)$/.exec(flag?.value ?? '') ?? [];
   const ports = [securePort(node), PORTS.kubelet];

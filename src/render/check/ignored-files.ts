@@ -4,13 +4,13 @@ import { execStartOf, findIgnoredArgs, unitFilesIn } from '../../kubernetes/kube
 import { type ValueProblem, warningFrom } from '../../kubernetes/problem.ts';
 import type { Diagnostic } from '../../util/errors.ts';
 import type { NodeInput } from '../context.ts';
-import type { PlannedKubelet } from '../draft-node.ts';
+import type { DraftKubelet } from '../draft-node.ts';
 import { KUBELET_DROP_IN, KUBERNETES } from '../layout.ts';
 import { emitUnit } from '../machine/systemd-unit.ts';
 import { isWithin } from '../view/common.ts';
 
 /** Reports files of the user that would configure a node of kubeadm, but that nothing reads here. */
-export function checkIgnoredFiles({ node }: NodeInput, kubelet: PlannedKubelet): readonly Diagnostic[] {
+export function checkIgnoredFiles({ node }: NodeInput, kubelet: DraftKubelet): readonly Diagnostic[] {
   const files = node.files.filter(({ path }) => /kubelet|patches/.test(path));
   if (!files.length) return [];
 
@@ -37,7 +37,7 @@ function replacedCommand(path: string, texts: ReadonlyMap<string, string>): Valu
   return `the flags in ExecStart have no effect, because ${KUBELET_DROP_IN} replaces it; move them to spec.kubelet.extraArgs`;
 }
 
-function unreadConfiguration(path: string, { flags }: PlannedKubelet): ValueProblem {
+function unreadConfiguration(path: string, { flags }: DraftKubelet): ValueProblem {
   if (isWithin(path, `${KUBERNETES}/patches`))
     return `${path} has no effect, because only kubeadm reads patches on the node; move it to spec.patches`;
   if (path === '/var/lib/kubelet/instance-config.yaml')

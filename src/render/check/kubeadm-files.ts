@@ -5,7 +5,7 @@ import { warningFrom } from '../../kubernetes/problem.ts';
 import type { Diagnostic, Located } from '../../util/errors.ts';
 import { type Json, type JsonMap, jsonText, listAt, textAt } from '../../util/json.ts';
 import { listed } from '../../util/text.ts';
-import type { NodeInput, PlannedPod } from '../context.ts';
+import type { DraftPod, NodeInput } from '../context.ts';
 import type { ProcessKubeconfig } from '../credentials/kubeconfig.ts';
 import { BLOCK_OF, ETCD_PKI, KUBERNETES, PKI } from '../layout.ts';
 import { argValue } from '../manifests/flag-use.ts';
@@ -47,7 +47,7 @@ const KUBEADM_FILES: ReadonlyMap<string, string> = new Map([
 ]);
 
 interface NodeParts {
-  readonly pods: readonly PlannedPod[];
+  readonly pods: readonly DraftPod[];
   readonly staticPods: readonly StaticPod[];
   readonly kubeconfigs: readonly ProcessKubeconfig[];
   /** The paths of bootstrap's own files. */
@@ -66,7 +66,7 @@ export function* checkKubeadmFiles({ cluster: { etcd }, node }: NodeInput, parts
 }
 
 /** Checks the volumes of a control-plane pod that may come from `extraVolumes` or a patch. */
-function* checkAddedVolumes(node: ClusterNode, installed: readonly string[], { component, data }: PlannedPod) {
+function* checkAddedVolumes(node: ClusterNode, installed: readonly string[], { component, data }: DraftPod) {
   const patch = node.patches.findLast(({ target }) => target === component);
   for (const volume of listAt(data, 'spec', 'volumes')) {
     const cause = node[BLOCK_OF[component]].extraVolumes.find(({ name }) => name === textAt(volume, 'name')) ?? patch;

@@ -7,7 +7,7 @@ import { errorFrom, warningFrom } from '../../kubernetes/problem.ts';
 import { type Diagnostic, errorAt, type Located, warningAt } from '../../util/errors.ts';
 import { below, type Json, listAt, textAt } from '../../util/json.ts';
 import { quote } from '../../util/text.ts';
-import type { NodeInput, PlannedPod } from '../context.ts';
+import type { DraftPod, NodeInput } from '../context.ts';
 import { BLOCK_OF, KUBERNETES, PKI, SSL_CERTS } from '../layout.ts';
 import type { FlagUse } from '../manifests/flag-use.ts';
 import { isWithin, normalPath } from '../view/common.ts';
@@ -18,7 +18,7 @@ import { placeOfFlag, settingPath } from './place.ts';
 export type Mount = ReturnType<typeof mountsOf>[number];
 
 /** The volume mounts of the component's container. */
-export function mountsOf({ data, component }: Pick<PlannedPod, 'data' | 'component'>) {
+export function mountsOf({ data, component }: Pick<DraftPod, 'data' | 'component'>) {
   return containerMounts(data, containerOf(data, component));
 }
 
@@ -58,7 +58,7 @@ export function onHost(mounts: readonly Mount[], path: string): string {
 export type FlagFile = ReturnType<typeof flagFiles>[number];
 
 /** The files in the flags of a pod: with their paths in the container and on the host. */
-export function flagFiles(pod: PlannedPod) {
+export function flagFiles(pod: DraftPod) {
   const mounts = mountsOf(pod);
   return pod.flags.flatMap((use) => {
     const flag = fileFlag(pod.component, use.name);
@@ -69,7 +69,7 @@ export function flagFiles(pod: PlannedPod) {
 }
 
 /** Checks that all files in flags are mounted in the container, and writable if the process writes them. */
-export function checkMounts(input: NodeInput, pod: PlannedPod): readonly Diagnostic[] {
+export function checkMounts(input: NodeInput, pod: DraftPod): readonly Diagnostic[] {
   const values = valuesByName(pod.flags);
   return [
     ...checkVolumes(input, pod, mountsOf(pod)),
@@ -78,7 +78,7 @@ export function checkMounts(input: NodeInput, pod: PlannedPod): readonly Diagnos
   ];
 }
 
-function checkAbsolutePaths({ component, flags }: PlannedPod): readonly Diagnostic[] {
+function checkAbsolutePaths({ component, flags }: DraftPod): readonly Diagnostic[] {
   const relative = flags.filter(({ name, value = '', at }) => {
     const flag = fileFlag(component, name);
     const isRequiredPath = flag?.access === 'read' && flag.form === 'path' && !flag.isOptional;
@@ -92,7 +92,7 @@ const MOUNTED_BY_RUNTIME = ['/dev', '/proc', '/sys'];
 /** @param values the values of all flags of the pod, by flag name */
 function checkMount(
   input: NodeInput,
-  pod: PlannedPod,
+  pod: DraftPod,
   { use, flag, path, mount }: FlagFile,
   values: ReadonlyMap<string, readonly string[]>,
 ): Diagnostic | undefined {
@@ -124,7 +124,7 @@ function checkMount(
  */
 export function checkDelivered(
   input: NodeInput,
-  pods: readonly PlannedPod[],
+  pods: readonly DraftPod[],
   rendered: readonly string[],
 ): readonly Diagnostic[] {
   const installed = new Set([...rendered, ...input.node.files.map(({ path }) => normalPath(path))]);
@@ -144,7 +144,7 @@ export function checkDelivered(
   );
 }
 
-function notInstalled(pod: PlannedPod, { use, source }: FlagFile): Diagnostic {
+function notInstalled(pod: DraftPod, { use, source }: FlagFile): Diagnostic {
   // etcd reads revocation lists only when a client connects
   const isReadLate = use.name.endsWith('-crl-file');
   const effect = isReadLate ? 'rejects all connections' : 'does not start';
@@ -161,14 +161,14 @@ function notInstalled(pod: PlannedPod, { use, source }: FlagFile): Diagnostic {
 const filesEntryFor = (path: string): string => `{path: ${path}, source: ${basename(path)}}`;
 
 /** The place of the user's volume of that name, or of the list to which it can be added. */
-export function placeOfVolume({ node }: NodeInput, { component }: PlannedPod, name: string): Located {
+export function placeOfVolume({ node }: NodeInput, { component }: DraftPod, name: string): Located {
   const block = BLOCK_OF[component];
   return (
     node[block].extraVolumes.find((volume) => volume.name === name)?.at ?? locate(node.blocks, [block, 'extraVolumes'])
   );
 }
 
-function notMounted(input: NodeInput, { component }: PlannedPod, use: FlagUse, path: string): Diagnostic {
+function notMounted(input: NodeInput, { component }: DraftPod, use: FlagUse, path: string): Diagnostic {
   const { access, is, holds } = fileFlag(component, use.name) ?? {};
   const at = placeOfFlag(input, component, use);
   const directory = is === 'directory' ? path : dirname(path);
@@ -210,7 +210,7 @@ function separateDirectoryHint({ name }: FlagUse, directory: string): string | u
 }
 
 /** Errors for which the kubelet rejects the pod: a path with two mounts, or a mount without its volume. */
-function checkVolumes(input: NodeInput, pod: PlannedPod, mounts: readonly Mount[]): readonly Diagnostic[] {
+function checkVolumes(input: NodeInput, pod: DraftPod, mounts: readonly Mount[]): readonly Diagnostic[] {
   const { component, data } = pod;
   const userVolumes = new Set(input.node[BLOCK_OF[component]].extraVolumes.map(({ name }) => name));
   const volumes = new Set(listAt(data, 'spec', 'volumes').map((volume) => below(volume, 'name')));

@@ -8,7 +8,7 @@ import { isQualifiedName } from '../../kubernetes/values/names.ts';
 import { etcdViolations } from '../../kubernetes/versions/etcd-releases.ts';
 import { isFilePath } from '../../node-files/revision-index.ts';
 import { type Diagnostic, errorAt, warningAt } from '../../util/errors.ts';
-import type { NodeInput, PlannedPod } from '../context.ts';
+import type { DraftPod, NodeInput } from '../context.ts';
 import { MANIFESTS, NODE_STATE, STOPPED_PODS } from '../layout.ts';
 import { accepts, type Listener, overlapping, podListeners } from '../machine/listeners.ts';
 import { usesContainerd } from '../machine/machine-options.ts';
@@ -48,13 +48,13 @@ export function checkFiles(files: readonly NodeFile[], rendered: readonly string
 }
 
 /** Checks that the processes of a node connect to the addresses on which the others listen. */
-export function checkReach(input: NodeInput, pods: readonly PlannedPod[]): readonly Diagnostic[] {
+export function checkReach(input: NodeInput, pods: readonly DraftPod[]): readonly Diagnostic[] {
   const apiServer = pods.find((pod) => pod.component === 'kube-apiserver');
   return [...(apiServer ? checkApiServer(input, apiServer) : []), ...checkEtcd(input, pods)];
 }
 
 /** Only a warning: a proxy may listen on the advertised address. */
-function checkApiServer(input: NodeInput, pod: PlannedPod): readonly Diagnostic[] {
+function checkApiServer(input: NodeInput, pod: DraftPod): readonly Diagnostic[] {
   const address = advertiseAddress(input.node);
   return podListeners(input, pod).flatMap((listener) => {
     if (overlapping(listener.address, address)) return [];
@@ -71,7 +71,7 @@ const CONNECTIONS = [
 ] as const;
 
 /** Checks that etcd listens at the URLs that point to this node. URLs of other machines and other members are not checked. */
-function checkEtcd(input: NodeInput, pods: readonly PlannedPod[]): readonly Diagnostic[] {
+function checkEtcd(input: NodeInput, pods: readonly DraftPod[]): readonly Diagnostic[] {
   const { cluster, node } = input;
   const etcd = pods.find(({ component }) => component === 'etcd');
   if (!etcd) return [];

@@ -4,8 +4,8 @@ import { lastFlag, valuesByName } from '../../kubernetes/flags/command-line.ts';
 import { canonicalHost, parseEtcdUrl } from '../../kubernetes/values/addresses.ts';
 import type { Diagnostic } from '../../util/errors.ts';
 import { textAt } from '../../util/json.ts';
-import type { NodeInput, PlannedPod } from '../context.ts';
-import type { PlannedKubelet } from '../draft-node.ts';
+import type { DraftPod, NodeInput } from '../context.ts';
+import type { DraftKubelet } from '../draft-node.ts';
 import { BLOCK_OF } from '../layout.ts';
 import { placedAtField } from './place.ts';
 
@@ -47,12 +47,12 @@ const KUBELET_FIELDS = [
 ] as const;
 
 /** Reports settings that identify a different node. They are common in files of kubeadm, which has one file for each node. */
-export function checkOtherNodes(input: NodeInput, process: PlannedPod | PlannedKubelet): readonly Diagnostic[] {
+export function checkOtherNodes(input: NodeInput, process: DraftPod | DraftKubelet): readonly Diagnostic[] {
   const ofFlags = checkFlagValues(input, process);
   return process.component === 'kubelet' ? [...ofFlags, ...checkKubeletFields(input, process)] : ofFlags;
 }
 
-function checkFlagValues(input: NodeInput, { component, flags }: PlannedPod | PlannedKubelet): readonly Diagnostic[] {
+function checkFlagValues(input: NodeInput, { component, flags }: DraftPod | DraftKubelet): readonly Diagnostic[] {
   const block = component === 'etcd' ? 'etcd.local' : BLOCK_OF[component];
   const diagnostics: Diagnostic[] = [];
 
@@ -69,7 +69,7 @@ function checkFlagValues(input: NodeInput, { component, flags }: PlannedPod | Pl
   return diagnostics;
 }
 
-function checkKubeletFields(input: NodeInput, kubelet: PlannedKubelet): readonly Diagnostic[] {
+function checkKubeletFields(input: NodeInput, kubelet: DraftKubelet): readonly Diagnostic[] {
   const diagnostics: Diagnostic[] = [];
   for (const [field, flag, effect] of KUBELET_FIELDS) {
     // a flag overrides its field

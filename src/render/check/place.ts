@@ -1,10 +1,10 @@
 import type { ClusterNode, Patch } from '../../config/cluster.ts';
 import { childPath, locate, type Segment } from '../../config/tree.ts';
-import type { FieldFinding } from '../../kubernetes/kubelet/kubelet-config.ts';
+import type { FieldDiagnostic } from '../../kubernetes/kubelet/kubelet-config.ts';
 import type { Diagnostic, Located } from '../../util/errors.ts';
 import { below, entryOf, sameJson } from '../../util/json.ts';
 import type { NodeInput } from '../context.ts';
-import type { PlannedKubelet } from '../draft-node.ts';
+import type { DraftKubelet } from '../draft-node.ts';
 import { BLOCK_OF, type PodComponent } from '../layout.ts';
 import type { FlagUse } from '../manifests/flag-use.ts';
 import { placeInPatch } from '../manifests/patch.ts';
@@ -58,7 +58,7 @@ function removedAt({ node, templates }: NodeInput, component: PodComponent | 'ku
 /** The last patch that changed a field of the kubelet's configuration. */
 export function patchOfField(
   { patches }: ClusterNode,
-  { config, unpatched }: Pick<PlannedKubelet, 'config' | 'unpatched'>,
+  { config, unpatched }: Pick<DraftKubelet, 'config' | 'unpatched'>,
   path: readonly Segment[],
 ): Patch | undefined {
   if (sameJson(below(config, ...path), below(unpatched, ...path))) return undefined;
@@ -71,8 +71,8 @@ export function patchOfField(
  */
 export function placedAtField(
   input: NodeInput,
-  kubelet: Pick<PlannedKubelet, 'config' | 'unpatched' | 'flags'>,
-  { path, ...finding }: FieldFinding,
+  kubelet: Pick<DraftKubelet, 'config' | 'unpatched' | 'flags'>,
+  { path, ...finding }: FieldDiagnostic,
 ): Diagnostic {
   const { catalogue, node } = input;
   // the path of the field that a flag overrides; [''] matches no field

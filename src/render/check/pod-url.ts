@@ -3,14 +3,14 @@ import { errorFrom } from '../../kubernetes/problem.ts';
 import { type Diagnostic, errorAt, type Located } from '../../util/errors.ts';
 import { sameJson } from '../../util/json.ts';
 import type { NodeInput } from '../context.ts';
-import type { PlannedKubelet } from '../draft-node.ts';
+import type { DraftKubelet } from '../draft-node.ts';
 import { POD_SERVER_CA } from '../layout.ts';
 import { templateOf, templatePlace } from '../template/template.ts';
 import { podUrl } from '../view/kubelet.ts';
 import { patchOfField } from './place.ts';
 
 /** A kubelet polls only one URL. If it gets pods of spec.staticPods by URL, that is the URL of spec.serve. */
-export function checkPodUrl(input: NodeInput, kubelet: PlannedKubelet): readonly Diagnostic[] {
+export function checkPodUrl(input: NodeInput, kubelet: DraftKubelet): readonly Diagnostic[] {
   const { config } = kubelet;
   const { cluster, node, catalogue } = input;
   const url = podUrl(cluster, node);
@@ -40,7 +40,7 @@ export function checkPodUrl(input: NodeInput, kubelet: PlannedKubelet): readonly
   return [...errors, ...checkTrust(input, kubelet)];
 }
 
-function checkTrust(input: NodeInput, { dropIn }: PlannedKubelet): readonly Diagnostic[] {
+function checkTrust(input: NodeInput, { dropIn }: DraftKubelet): readonly Diagnostic[] {
   const isTrusted = [...dropIn.before, ...dropIn.after].some(
     (line) => line.startsWith('Environment=') && line.includes('SSL_CERT_DIR=') && line.includes(POD_SERVER_CA),
   );

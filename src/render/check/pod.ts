@@ -4,7 +4,7 @@ import { containerOf } from '../../kubernetes/api/manifest.ts';
 import { compareQuantities } from '../../kubernetes/values/quantity.ts';
 import { asErrorIfNew, type Diagnostic, errorAt, warningAt } from '../../util/errors.ts';
 import { below, isMap } from '../../util/json.ts';
-import type { NodeInput, PlannedPod } from '../context.ts';
+import type { DraftPod, NodeInput } from '../context.ts';
 import { pkiFiles } from '../credentials/pki-files.ts';
 import { BLOCK_OF, ETCD_PART, ETCD_PKI, KUBERNETES, PKI, PKI_PARTS, type PodComponent } from '../layout.ts';
 import { type FieldDiagnostic, placeInPatch } from '../manifests/patch.ts';
@@ -25,7 +25,7 @@ export function checkEnvs({ node }: NodeInput, component: PodComponent): readonl
 }
 
 /** The kubelet rejects pods that request more than their limit; the requests in the template count too. */
-export function checkRequests({ node }: NodeInput, { component, data }: PlannedPod): readonly Diagnostic[] {
+export function checkRequests({ node }: NodeInput, { component, data }: DraftPod): readonly Diagnostic[] {
   const resources = below(containerOf(data, component), 'resources');
   const requests = below(resources, 'requests');
   const limits = below(resources, 'limits');
@@ -47,7 +47,7 @@ export function checkRequests({ node }: NodeInput, { component, data }: PlannedP
 const PROGRAMS = '/usr/local/bin';
 
 /** Volumes that hide the program, or files that are mounted by default. */
-export function checkCover(input: NodeInput, pod: PlannedPod): readonly Diagnostic[] {
+export function checkCover(input: NodeInput, pod: DraftPod): readonly Diagnostic[] {
   const mounts = mountsOf(pod);
   return mounts.flatMap(({ name, mountPath, hostPath }) => {
     const path = normalPath(mountPath);
@@ -68,7 +68,7 @@ export function checkCover(input: NodeInput, pod: PlannedPod): readonly Diagnost
 }
 
 /** Reports volumes that map the path in a flag to a different place on the host than the rendered file or the etcd data. */
-export function checkSources(input: NodeInput, pod: PlannedPod): readonly Diagnostic[] {
+export function checkSources(input: NodeInput, pod: DraftPod): readonly Diagnostic[] {
   const { cluster, node } = input;
   const { component } = pod;
   const rendered = new Set([

@@ -4,7 +4,7 @@ import { lastFlag } from '../../kubernetes/flags/command-line.ts';
 import { formatHostPort } from '../../kubernetes/values/addresses.ts';
 import { type Diagnostic, errorAt, type Located } from '../../util/errors.ts';
 import { below, isMap, type JsonMap, listAt, textAt } from '../../util/json.ts';
-import type { NodeInput, PlannedPod } from '../context.ts';
+import type { DraftPod, NodeInput } from '../context.ts';
 import { BLOCK_OF } from '../layout.ts';
 import { accepts, type Listener, podListeners } from '../machine/listeners.ts';
 
@@ -14,7 +14,7 @@ const NETWORK_ACTIONS = ['httpGet', 'tcpSocket'] as const;
 /** The target of a container's probe. */
 type Probe = ReturnType<typeof probesOf>[number];
 
-export function probesOf({ data, component }: PlannedPod) {
+export function probesOf({ data, component }: DraftPod) {
   const container = containerOf(data, component);
   return PROBES.flatMap((name) => {
     const kind = NETWORK_ACTIONS.find((each) => isMap(below(container, name, each)));
@@ -43,7 +43,7 @@ function portNumber(container: JsonMap | undefined, action: JsonMap): number | u
 }
 
 /** Checks that probes use ports on which the process listens: if the startup probe fails, the kubelet restarts the pod repeatedly. */
-export function checkProbePorts(input: NodeInput, pod: PlannedPod): readonly Diagnostic[] {
+export function checkProbePorts(input: NodeInput, pod: DraftPod): readonly Diagnostic[] {
   const listeners = podListeners(input, pod);
   const port = lastFlag(pod.flags, 'secure-port')?.value;
   // the catalogue has already reported an invalid port. Port 0 is different: it turns the server off, so the probes fail
@@ -74,7 +74,7 @@ function problemOf({ node }: NodeInput, probe: Probe, listeners: readonly Listen
 }
 
 /** The user's flag for the port, or the last patch, or the version that selects the template. */
-function placeOf({ cluster, node }: NodeInput, pod: PlannedPod): Located {
+function placeOf({ cluster, node }: NodeInput, pod: DraftPod): Located {
   const flags = pod.component === 'etcd' ? ['listen-metrics-urls'] : ['secure-port', 'bind-address'];
   const decided = flags.map((name) => lastFlag(pod.flags, name)?.at).find(Boolean);
   const removed = node[BLOCK_OF[pod.component]].extraArgs.find((arg) => flags.includes(arg.name))?.at;

@@ -18,8 +18,8 @@ import { emulatedMinor } from '../../kubernetes/versions/version.ts';
 import type { Diagnostic, Located } from '../../util/errors.ts';
 import type { JsonMap } from '../../util/json.ts';
 import { policyTemplates } from '../api-server/policies.ts';
-import type { NodeInput, PlannedPod } from '../context.ts';
-import type { NodeDraft, PlannedKubelet } from '../draft-node.ts';
+import type { DraftPod, NodeInput } from '../context.ts';
+import type { DraftKubelet, NodeDraft } from '../draft-node.ts';
 import { KUBERNETES, MANIFESTS } from '../layout.ts';
 import type { DraftFile } from '../node-files.ts';
 import { placeOfField } from '../template/fill.ts';
@@ -64,7 +64,7 @@ function pkiFile(path: string): KnownFile {
 }
 
 /** Checks a control-plane pod as its program does when it starts. */
-export const checkPodRules = (input: NodeInput, pod: PlannedPod, files: KnownFiles): readonly Diagnostic[] =>
+export const checkPodRules = (input: NodeInput, pod: DraftPod, files: KnownFiles): readonly Diagnostic[] =>
   checkProcess(input, pod, files, [
     ...FLAG_RULES[pod.component],
     clusterRules(input, pod.component, pod.flags),
@@ -81,13 +81,13 @@ export function hidesClusterInfo({ input, pods, pkiFiles, policies }: NodeDraft)
 /** Reports the settings that cannot be checked before the processes of a node run. */
 export const findUnknowns = (
   input: NodeInput,
-  processes: readonly (PlannedPod | PlannedKubelet)[],
+  processes: readonly (DraftPod | DraftKubelet)[],
   files: KnownFiles,
 ): readonly Diagnostic[] =>
   processes.flatMap((process) => checkProcess(input, process, files, unknownsOf(process.component)));
 
 /** Checks the kubelet as it does itself when it starts. Its flags override the fields of its configuration. */
-export function checkKubeletRules(input: NodeInput, kubelet: PlannedKubelet, files: KnownFiles): readonly Diagnostic[] {
+export function checkKubeletRules(input: NodeInput, kubelet: DraftKubelet, files: KnownFiles): readonly Diagnostic[] {
   const { cluster, node } = input;
   // the general rules are skipped for settings that have passed them before; the cluster rules depend on the node and always run
   const passedKeys = withoutFindings.get(cluster) ?? new Set<string>();
@@ -114,7 +114,7 @@ const withoutFindings = new WeakMap<Cluster, Set<string>>();
 /** Left out of that key unless the user sets them: the template gives them a different, valid value on each node. */
 const PER_NODE: ReadonlySet<string> = new Set(['node-ip', 'hostname-override']);
 
-function findKubeletProblems(input: NodeInput, kubelet: PlannedKubelet, files: KnownFiles): readonly Diagnostic[] {
+function findKubeletProblems(input: NodeInput, kubelet: DraftKubelet, files: KnownFiles): readonly Diagnostic[] {
   const { catalogue } = input;
   const config = catalogue.withKubeletFlags(kubelet.config, valuesByName(kubelet.flags));
   return [
@@ -138,7 +138,7 @@ function mustStay(wanted: string, why: string): FieldCheck {
 
 function checkProcess(
   input: NodeInput,
-  process: PlannedPod | PlannedKubelet,
+  process: DraftPod | DraftKubelet,
   files: KnownFiles,
   rules: readonly FlagRules[],
   config?: JsonMap,
@@ -165,7 +165,7 @@ function checkProcess(
 /** What the rules may know about a process. */
 function settingsOf(
   { catalogue, cluster, node }: NodeInput,
-  { component, flags }: PlannedPod | PlannedKubelet,
+  { component, flags }: DraftPod | DraftKubelet,
   mounts: readonly Mount[],
   files: KnownFiles,
   config: JsonMap | undefined,

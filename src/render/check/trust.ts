@@ -10,9 +10,9 @@ import { type Rotated, subjectsText } from '../../pki/rotation/phases.ts';
 import { type Certificate, certificatesAnywhere } from '../../pki/x509/certificate.ts';
 import { type Diagnostic, type Located, warningAt } from '../../util/errors.ts';
 import { isList, isMap, type Json, type JsonMap, textAt } from '../../util/json.ts';
-import type { NodeInput, PlannedPod } from '../context.ts';
+import type { DraftPod, NodeInput } from '../context.ts';
 import { BUNDLES, TOKEN_KEYS } from '../credentials/trust-paths.ts';
-import type { PlannedKubelet } from '../draft-node.ts';
+import type { DraftKubelet } from '../draft-node.ts';
 import { API_SERVER_CERTIFICATE, ETCD_PART, KUBERNETES, PKI, PKI_PARTS } from '../layout.ts';
 import { argValue, type FlagUse } from '../manifests/flag-use.ts';
 import { filesNamedIn } from '../manifests/named-files.ts';
@@ -113,7 +113,7 @@ const ROLES: Readonly<Record<Component, readonly Row[]>> = {
 const NAMES_CAS = /ca-?(file|cert|bundle)$|certificate-authority$/i;
 
 interface NodeParts {
-  readonly processes: readonly (PlannedPod | PlannedKubelet)[];
+  readonly processes: readonly (DraftPod | DraftKubelet)[];
   /** The rendered kubeconfigs and policies. */
   readonly documents: readonly { readonly path: string; readonly data: JsonMap }[];
   /** The paths of bootstrap's own files. */
@@ -123,7 +123,7 @@ interface NodeParts {
 /** What a process finds at the paths of its container. */
 type View = ReturnType<typeof viewOf>;
 
-function viewOf(input: NodeInput, { documents, rendered }: NodeParts, process: PlannedPod | PlannedKubelet) {
+function viewOf(input: NodeInput, { documents, rendered }: NodeParts, process: DraftPod | DraftKubelet) {
   const mounts = process.component === 'kubelet' ? [] : mountsOf(process);
   const hostPath = (path: string) => {
     const found = normalPath(onHost(mounts, path));
@@ -180,7 +180,7 @@ const KUBELET_FIELDS = [
   ['tls-cert-file', ['tlsCertFile']],
 ] as const;
 
-function kubeletSettings(view: View, kubelet: PlannedPod | PlannedKubelet): readonly Setting[] {
+function kubeletSettings(view: View, kubelet: DraftPod | DraftKubelet): readonly Setting[] {
   if (kubelet.component !== 'kubelet') return [];
 
   return KUBELET_FIELDS.flatMap(([flag, path]) => {

@@ -1,7 +1,7 @@
 import { dirname, resolve } from 'node:path/posix';
 import { pathsInFlag } from '../../kubernetes/flags/file-flags.ts';
 import { type Mount, mountsOf, onHost } from '../check/mounts.ts';
-import type { PlannedPod } from '../context.ts';
+import type { DraftPod } from '../context.ts';
 import { etcdOwner } from '../etcd/etcd-user.ts';
 import { ETCD_PART, ETCD_PKI, PKI, PKI_PARTS } from '../layout.ts';
 import { filesNamedIn, type ReadData } from '../manifests/named-files.ts';
@@ -12,11 +12,7 @@ import { isWithin } from '../view/common.ts';
  * With spec.leastPrivilege, each component mounts its own directory instead of the one with all certificates and keys. Returns the
  * copies for these directories: the files that its flags refer to, directly or through other files. Empty without that setting.
  */
-export function pkiParts(
-  pods: readonly PlannedPod[],
-  files: readonly DraftFile[],
-  read: ReadData,
-): readonly DraftFile[] {
+export function pkiParts(pods: readonly DraftPod[], files: readonly DraftFile[], read: ReadData): readonly DraftFile[] {
   return pods.flatMap((pod) => {
     const mounts = mountsOf(pod);
     const needed = pathsUsedBy(pod, mounts, read);
@@ -29,7 +25,7 @@ export function pkiParts(
 }
 
 /** The paths in the container that the flags of a pod refer to, directly or through other files. */
-function pathsUsedBy(pod: PlannedPod, mounts: readonly Mount[], read: ReadData): ReadonlySet<string> {
+function pathsUsedBy(pod: DraftPod, mounts: readonly Mount[], read: ReadData): ReadonlySet<string> {
   const named = new Set(pod.flags.flatMap(({ name, value = '' }) => pathsInFlag(pod.component, name, value)));
   // not used by etcd itself, but by users who run etcdctl in that pod
   if (pod.component === 'etcd') named.add(`${ETCD_PKI}/ca.crt`);

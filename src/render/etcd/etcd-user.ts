@@ -3,7 +3,7 @@ import { containerOf } from '../../kubernetes/api/manifest.ts';
 import { parseEtcdUrl } from '../../kubernetes/values/addresses.ts';
 import type { NodeFiles } from '../../node-files/node-files.ts';
 import { below } from '../../util/json.ts';
-import type { PlannedPod } from '../context.ts';
+import type { DraftPod } from '../context.ts';
 import { ETCD_USER_FILE } from '../layout.ts';
 
 /**
@@ -34,7 +34,7 @@ export function isRootless({ leastPrivilege }: Cluster, node: ClusterNode): bool
  * The owner that etcd's data and keys need, such as `232:232`. It is read from the finished pod, because a patch or template may set
  * the user. templates/node/node.sh reads the same value from the manifest.
  */
-export function etcdOwner(pods: readonly Pick<PlannedPod, 'component' | 'data'>[]): string {
+export function etcdOwner(pods: readonly Pick<DraftPod, 'component' | 'data'>[]): string {
   const pod = pods.find(({ component }) => component === 'etcd');
   const container = containerOf(pod?.data ?? {}, 'etcd');
   const idIn = (field: string) =>
@@ -45,7 +45,7 @@ export function etcdOwner(pods: readonly Pick<PlannedPod, 'component' | 'data'>[
 }
 
 /** The sysusers.d entry that names this user on the machine; undefined for root. */
-export function userDeclaration(pods: readonly PlannedPod[]): string | undefined {
+export function userDeclaration(pods: readonly DraftPod[]): string | undefined {
   const [user] = etcdOwner(pods).split(':');
   return user === 'root' ? undefined : `u etcd ${user} "etcd of Kubernetes"\n`;
 }

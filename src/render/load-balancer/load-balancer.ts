@@ -19,27 +19,27 @@ interface BalancerPod {
 }
 
 /** The files and pods of the cluster's own load balancer on a node. */
-export interface PlannedBalancer {
+export interface DraftBalancer {
   readonly pods: readonly BalancerPod[];
   /** Contents by path. */
   readonly files: ReadonlyMap<string, string>;
 }
 
 /** Empty if the load balancer is not managed by bootstrap. */
-export function planBalancer(input: NodeInput): PlannedBalancer {
+export function draftBalancer(input: NodeInput): DraftBalancer {
   const { cluster, node } = input;
   const kubeVip = kubeVipPod(input);
   if (kubeVip) return { pods: [{ name: 'kube-vip', data: kubeVip, starts: KUBE_VIP_START_FILES }], files: new Map() };
   if (!runsHaproxy(cluster, node)) return { pods: [], files: new Map() };
 
-  const haproxy = planHaproxy(input);
+  const haproxy = draftHaproxy(input);
   if (!cluster.endpoint || cluster.loadBalancer.type === 'local') return haproxy;
 
-  const keepalived = planKeepalived(input, cluster.endpoint);
+  const keepalived = draftKeepalived(input, cluster.endpoint);
   return { pods: [...haproxy.pods, ...keepalived.pods], files: new Map([...haproxy.files, ...keepalived.files]) };
 }
 
-function planHaproxy(input: NodeInput): PlannedBalancer {
+function draftHaproxy(input: NodeInput): DraftBalancer {
   const { cluster, node } = input;
   const health = healthPlace(node);
   const [place] = haproxyPlaces(input);
@@ -69,7 +69,7 @@ function planHaproxy(input: NodeInput): PlannedBalancer {
   return { pods: [haproxy], files: new Map([[`${HAPROXY_DIR}/haproxy.cfg`, config]]) };
 }
 
-function planKeepalived(input: NodeInput, endpoint: HostPort): PlannedBalancer {
+function draftKeepalived(input: NodeInput, endpoint: HostPort): DraftBalancer {
   const { cluster, node } = input;
   const { loadBalancer } = cluster;
   const keepalived = {

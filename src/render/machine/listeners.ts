@@ -5,7 +5,7 @@ import { parseGoBool } from '../../kubernetes/values/go-values.ts';
 import type { Located } from '../../util/errors.ts';
 import { below, type JsonMap } from '../../util/json.ts';
 import { placeOfFlag } from '../check/place.ts';
-import type { NodeInput, PlannedPod } from '../context.ts';
+import type { DraftPod, NodeInput } from '../context.ts';
 import { PORTS } from '../layout.ts';
 import type { FlagUse } from '../manifests/flag-use.ts';
 import type { StaticPod } from '../static-pods/static-pod.ts';
@@ -16,7 +16,7 @@ export interface Listener {
   readonly who: string;
   /** Only for a kubelet: the field of its configuration that sets the port. */
   readonly field?: string;
-  readonly component: PlannedPod['component'] | 'kubelet' | 'kube-proxy' | 'haproxy' | 'static pod';
+  readonly component: DraftPod['component'] | 'kubelet' | 'kube-proxy' | 'haproxy' | 'static pod';
   /** '' = all addresses. */
   readonly address: string;
   readonly port: number;
@@ -37,7 +37,7 @@ const DEFAULT_PORT = {
 const ETCD_URLS = ['listen-client-urls', 'listen-client-http-urls', 'listen-peer-urls', 'listen-metrics-urls'];
 
 /** The ports of a pod's process according to its flags. */
-export function podListeners(input: NodeInput, { component, flags }: PlannedPod): readonly Listener[] {
+export function podListeners(input: NodeInput, { component, flags }: DraftPod): readonly Listener[] {
   if (component === 'etcd') return ETCD_URLS.flatMap((name) => etcdListeners(input, lastFlag(flags, name)));
 
   const use = lastFlag(flags, 'secure-port');

@@ -6,7 +6,7 @@ import { checkFlags } from '../check/flags.ts';
 import { checkMounts } from '../check/mounts.ts';
 import { blamePatches, checkCover, checkEnvs, checkRequests, checkSources } from '../check/pod.ts';
 import { checkProbePorts } from '../check/probes.ts';
-import { getsProtection, inSettings, type NodeInput, type PlannedPod } from '../context.ts';
+import { type DraftPod, getsProtection, inSettings, type NodeInput } from '../context.ts';
 import { BLOCK_OF, MANIFESTS, POD_COMPONENTS, type PodComponent } from '../layout.ts';
 import { fillAndParse } from '../template/parse.ts';
 import { VIEWS } from '../view/control-plane.ts';
@@ -21,20 +21,20 @@ export interface Checked<T> {
 }
 
 /** A pod whose errors can be traced back to the patch that causes them. */
-export interface PatchedPod extends PlannedPod {
+export interface PatchedPod extends DraftPod {
   readonly unpatched: JsonMap;
   /** Runs a check on the pod, and reports each error at the patch that causes it. */
-  readonly blaming: (check: (pod: PlannedPod) => readonly Diagnostic[]) => readonly Diagnostic[];
+  readonly blaming: (check: (pod: DraftPod) => readonly Diagnostic[]) => readonly Diagnostic[];
 }
 
 /**
  * The control-plane pods of one node: filled, parsed, merged and checked.
  * @param signs whether the key of the cluster CA is available
  */
-export function planPods(input: NodeInput, signs: boolean): Checked<readonly PatchedPod[]> {
+export function draftPods(input: NodeInput, signs: boolean): Checked<readonly PatchedPod[]> {
   const isLocal = input.cluster.etcd.kind === 'local';
   const components = POD_COMPONENTS.filter((component) => component !== 'etcd' || isLocal);
-  const planned = components.map((component) => attempt(() => planPod(input, component, signs)));
+  const planned = components.map((component) => attempt(() => draftPod(input, component, signs)));
   const unusedPatches = isLocal ? [] : input.node.patches.filter((patch) => patch.target === 'etcd');
 
   return {
@@ -57,7 +57,7 @@ export function attempt<T>(plan: () => Checked<T>): Checked<T | undefined> {
   }
 }
 
-function planPod(input: NodeInput, component: PodComponent, signs: boolean): Checked<PatchedPod> {
+function draftPod(input: NodeInput, component: PodComponent, signs: boolean): Checked<PatchedPod> {
   const block = BLOCK_OF[component];
   const own = input.node[block];
   const mayAdd = getsProtection(input, `${MANIFESTS}/${component}.yaml`);
@@ -66,7 +66,7 @@ function planPod(input: NodeInput, component: PodComponent, signs: boolean): Che
   const overlaid = overlayPod(filled, component, settings);
   const { data, applied, diagnostics } = applyPatches(overlaid, component, input.node.patches);
 
-  const podOf = (pod: JsonMap, patches: readonly Patch[]): PlannedPod => ({
+  const podOf = (pod: JsonMap, patches: readonly Patch[]): DraftPod => ({
     component,
     data: pod,
     flags: podFlags(pod, component, settings.extraArgs, patches, overlaid),
@@ -90,7 +90,7 @@ function planPod(input: NodeInput, component: PodComponent, signs: boolean): Che
 }
 
 /** All checks of a pod that matches the schema. */
-function checkPod(input: NodeInput, pod: PlannedPod): readonly Diagnostic[] {
+function checkPod(input: NodeInput, pod: DraftPod): readonly Diagnostic[] {
   const ofRequests = checkRequests(input, pod);
   // `checkRequests` has better advice, because it knows which requests are from the template
   const ofValues = checkValues(input, pod).filter(({ field }) => !ofRequests.length || !field?.includes('requests'));

@@ -3,7 +3,7 @@ import { parsePath } from '../../config/merge/set-option.ts';
 import { at, fromJson, locate } from '../../config/tree.ts';
 import { type Diagnostic, errorAt } from '../../util/errors.ts';
 import { below, entryOf, listAt } from '../../util/json.ts';
-import type { NodeInput, PlannedPod } from '../context.ts';
+import type { DraftPod, NodeInput } from '../context.ts';
 import { BLOCK_OF, type PodComponent } from '../layout.ts';
 import { checkPod } from '../static-pods/check-pod.ts';
 import { readPodTrees } from '../static-pods/read-pods.ts';
@@ -15,7 +15,7 @@ import { flagSources } from '../view/control-plane.ts';
 import type { FieldDiagnostic } from './patch.ts';
 
 /** Checks that a pod is a valid static pod with its own name, in the network of its node. */
-export function checkSchema(input: NodeInput, { component, data }: PlannedPod): readonly FieldDiagnostic[] {
+export function checkSchema(input: NodeInput, { component, data }: DraftPod): readonly FieldDiagnostic[] {
   const problem = (path: string, message: string, hint?: string) => ({
     ...errorAt(settingOf(input, component, path), `${component}: ${path}${message}`, hint),
     field: parsePath(path),
@@ -53,7 +53,7 @@ export function checkSchema(input: NodeInput, { component, data }: PlannedPod): 
 }
 
 /** Checks the values of a pod like the kubelet. The pod must match the schema. */
-export function checkValues(input: NodeInput, { component, data }: PlannedPod): readonly FieldDiagnostic[] {
+export function checkValues(input: NodeInput, { component, data }: DraftPod): readonly FieldDiagnostic[] {
   if (!isCustomized(input, component)) return [];
 
   const tree = asKubernetesReads(fromJson(data, '', { kind: 'default', rule: 'rendered' }));
@@ -78,7 +78,7 @@ function isCustomized({ node, templates }: NodeInput, component: PodComponent): 
 /** The errors of a manifest as a static pod, at their paths. */
 export function podProblems(
   { cluster, node }: Pick<NodeInput, 'cluster' | 'node'>,
-  data: PlannedPod['data'],
+  data: DraftPod['data'],
 ): readonly Diagnostic[] {
   const { pods, diagnostics } = readPodTrees([fromJson(data, '', { kind: 'default', rule: 'rendered' })]);
   const where = { via: 'file', node: node.name, minor: cluster.version.minor, byMirror: true } as const;

@@ -2,7 +2,7 @@ import type { ClusterNode } from '../../config/cluster.ts';
 import { textAt } from '../../util/json.ts';
 import { KUBERNETES, MANIFESTS } from '../layout.ts';
 import { isWithin, normalPath } from '../view/common.ts';
-import { podsOfSource } from './plan-static-pods.ts';
+import { podsOfSource } from './draft-static-pods.ts';
 import { manifestFile, nameOnNode, parsePodName, podNameOf } from './static-pod.ts';
 
 /** A pod of `spec.staticPods` on one node that mounts rendered files. Its manifest does not change with them. */

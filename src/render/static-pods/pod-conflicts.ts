@@ -4,7 +4,7 @@ import { isWildcard } from '../../kubernetes/values/addresses.ts';
 import { type Diagnostic, errorAt, warningAt } from '../../util/errors.ts';
 import { POD_COMPONENTS } from '../layout.ts';
 import type { Listener } from '../machine/listeners.ts';
-import type { PlannedStaticPod, StaticPod } from './static-pod.ts';
+import type { DraftStaticPod, StaticPod } from './static-pod.ts';
 
 /** `the pod default/web (web.yaml:4)`. */
 function described({ namespace, name, tree }: StaticPod): string {
@@ -14,7 +14,7 @@ function described({ namespace, name, tree }: StaticPod): string {
 }
 
 /** The host ports of the user's running pods. */
-export const staticPodListeners = (pods: readonly PlannedStaticPod[]): readonly Listener[] =>
+export const staticPodListeners = (pods: readonly DraftStaticPod[]): readonly Listener[] =>
   pods
     .filter(({ isStopped }) => !isStopped)
     .flatMap(({ pod }) =>
@@ -36,7 +36,7 @@ export const staticPodListeners = (pods: readonly PlannedStaticPod[]): readonly 
  */
 export function checkPodNames(
   { name: node, role }: Pick<ClusterNode, 'name' | 'role'>,
-  pods: readonly PlannedStaticPod[],
+  pods: readonly DraftStaticPod[],
 ): readonly Diagnostic[] {
   const components = role === 'control-plane' ? POD_COMPONENTS : [];
   const controlPlanePods = components.map((name) => ({
@@ -72,7 +72,7 @@ export function checkPodNames(
 export function checkBalancerNames(
   { name: node }: Pick<ClusterNode, 'name'>,
   balancers: readonly string[],
-  pods: readonly PlannedStaticPod[],
+  pods: readonly DraftStaticPod[],
 ): readonly Diagnostic[] {
   return pods
     .filter(({ pod }) => pod.namespace === 'kube-system' && balancers.includes(pod.name))

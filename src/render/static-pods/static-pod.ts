@@ -21,7 +21,7 @@ export interface StaticPod {
 }
 
 /** A pod of the user on one of its nodes. */
-export interface PlannedStaticPod {
+export interface DraftStaticPod {
   readonly pod: StaticPod;
   readonly via: Via;
   /** Stored on the node, but not running. */

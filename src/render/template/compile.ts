@@ -34,7 +34,7 @@ function parseFile({ file, text }: TemplateText, kind: TemplateKind, tally: Tall
     throw reject([parseProblem(error, kind)]);
   }
 
-  const problems = lintTemplate(ast, text, kind);
+  const problems = lintTemplate(ast, kind);
   if (problems.length) throw reject(problems);
 
   // for a syntax tree, this only removes the whitespace around tags

@@ -98,7 +98,7 @@ export function fillTemplate(template: Fillable, view: object, scope: Scope | Ea
     if (!(error instanceof FillError)) throw error;
 
     const { argument } = error;
-    const hint = hintFor(error, root, scope, sources[argument.source]?.text ?? '');
+    const hint = hintFor(error, root, scope);
     const failure = new BootstrapError(builtin ? 'internal' : 'cluster-file', `the template ${file} cannot be filled`, {
       diagnostics: [errorAt(placeOf(argument), `${subjectOf(argument)} ${error.message}`, hint)],
     });

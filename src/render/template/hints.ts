@@ -2,28 +2,19 @@ import { describeOrigin } from '../../util/errors.ts';
 import { didYouMean, listed, nearest } from '../../util/text.ts';
 import { suggestInsertion } from './advice.ts';
 import { type Argument, type FillError, isValueMap } from './helpers.ts';
-import { TAGS } from './limits.ts';
 import { contextsOf, keyName, readName } from './names.ts';
 import { type EarlyScope, NODE_NAMES, placeOfValue, type Scope } from './scope.ts';
 
 /**
  * What to do about a value that cannot be used.
  * @param root the variables of the template
- * @param source the text of the template or partial with the tag
  */
-export function hintFor({ argument, reason }: FillError, root: object, scope: Scope | EarlyScope, source: string) {
-  if (reason === 'misplaced') return hintForYaml(argument, source);
+export function hintFor({ argument, reason }: FillError, root: object, scope: Scope | EarlyScope) {
+  if (reason === 'misplaced') return suggestInsertion('yaml');
   if (reason === 'missing') return hintForPrefix(argument, root) ?? hintForName(argument, root, scope);
 
   const place = placeOfValue(scope, readName(argument.of).name);
   return place && `it is set at ${describeOrigin(place.origin)}`;
-}
-
-function hintForYaml({ line, column }: Argument, source: string): string {
-  const text = source.split('\n')[line - 1] ?? '';
-  // the column of a subexpression is inside its tag
-  const [tag = ''] = [...text.matchAll(TAGS)].findLast(({ index }) => index < column) ?? [];
-  return suggestInsertion(text, tag, 'yaml');
 }
 
 const keysOf = (value: unknown): readonly string[] => (isValueMap(value) ? Object.keys(value) : []);

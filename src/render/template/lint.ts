@@ -1,4 +1,4 @@
-import { findTextLines, OUTSIDE_OF_BLOCK, suggestInsertion, suggestName } from './advice.ts';
+import { suggestInsertion, suggestName } from './advice.ts';
 import { BLOCKS } from './blocks.ts';
 import { FUNCTIONS } from './functions.ts';
 import { EMITTERS, FLAG_NAME } from './helpers.ts';
@@ -14,10 +14,9 @@ type Problems = readonly TemplateProblem[];
  * they are chosen, and its position is checked, after the template has run.
  * @param ast from Handlebars' `parseWithoutProcessing`
  */
-export function lintTemplate(ast: hbs.AST.Program, source: string, kind: TemplateKind): Problems {
-  const adviceFor = adviser(source, kind);
+export function lintTemplate(ast: hbs.AST.Program, kind: TemplateKind): Problems {
   const lintCall = (call: Call): Problems => {
-    if (call.type === 'MustacheStatement') return lintEmitter(call as hbs.AST.MustacheStatement, kind, adviceFor);
+    if (call.type === 'MustacheStatement') return lintEmitter(call as hbs.AST.MustacheStatement, kind);
     if (call.type === 'BlockStatement') return lintBlock(call);
     return isPartial(call) ? lintPartial(call) : lintDecorator(call);
   };
@@ -29,7 +28,6 @@ export function lintTemplate(ast: hbs.AST.Program, source: string, kind: Templat
 /** Ensures that each tag of a built-in YAML template is a complete value. To save time, their results are not checked. */
 export function lintWholeValues(ast: hbs.AST.Program, source: string): Problems {
   const lines = source.split('\n');
-  const adviceFor = adviser(source, 'yaml');
   return callsIn(ast).flatMap((node) => {
     if (node.type !== 'MustacheStatement') return [];
 
@@ -41,32 +39,21 @@ export function lintWholeValues(ast: hbs.AST.Program, source: string): Problems 
     if (isInPlace && isWholeValue(before, line.slice(end.column))) return [];
 
     const message = `{{${name}}} must be a complete value after "key: " or "- ", with nothing else in it`;
-    return [problemAtNode(node, message, adviceFor(node))];
+    return [problemAtNode(node, message, suggestInsertion('yaml'))];
   });
-}
-
-/** Returns a function that shows the right form of a tag. */
-function adviser(source: string, kind: TemplateKind): (tag: Node) => string {
-  const lines = source.split('\n');
-  const textLines = findTextLines(kind === 'yaml' ? lines : []);
-  return ({ loc: { start, end } }) => {
-    const line = lines[start.line - 1] ?? '';
-    if (textLines.has(start.line)) return OUTSIDE_OF_BLOCK;
-    return suggestInsertion(line, line.slice(start.column, end.line === start.line ? end.column : undefined), kind);
-  };
 }
 
 function problemAtNode({ loc }: Node, message: string, hint?: string): TemplateProblem {
   return { line: loc.start.line, column: loc.start.column + 1, message: hint ? `${message}; ${hint}` : message };
 }
 
-function lintEmitter(node: hbs.AST.MustacheStatement, kind: TemplateKind, adviceFor: (tag: Node) => string): Problems {
+function lintEmitter(node: hbs.AST.MustacheStatement, kind: TemplateKind): Problems {
   const name = nameOf(node.path);
   const emitters = EMITTERS[kind];
-  if (!node.escaped) return [problemAtNode(node, 'triple braces and "&" are not supported', adviceFor(node))];
+  if (!node.escaped) return [problemAtNode(node, 'triple braces and "&" are not supported', suggestInsertion(kind))];
   if (!emitters.includes(name) && name !== 'text') {
     const helpers = node.params.length && !FUNCTIONS.has(name) ? `; the helpers are ${emitters.join(', ')}` : '';
-    return [problemAtNode(node, `{{${name || '(…)'}}} does not quote its value${helpers}`, adviceFor(node))];
+    return [problemAtNode(node, `{{${name || '(…)'}}} does not quote its value${helpers}`, suggestInsertion(kind))];
   }
   return [...lintParams(node, name === 'flag' ? 2 : 1), ...(name === 'flag' ? lintFlagName(node) : [])];
 }

@@ -1,6 +1,6 @@
-import { BootstrapError, type Diagnostic, warningAt } from '../../util/errors.ts';
-import { count, listed } from '../../util/text.ts';
-import { originComment, readOrigin, showBuiltin, type Version } from './origin.ts';
+import { type Diagnostic, unlessInvalid, warningAt } from '../../util/errors.ts';
+import { listed } from '../../util/text.ts';
+import { showBuiltin } from './origin.ts';
 import type { Scope } from './scope.ts';
 import { type Template, templatePlace } from './template.ts';
 
@@ -22,51 +22,15 @@ export function checkOmissions(
   original: Template,
   fillings: readonly Filling[],
 ): readonly Diagnostic[] {
-  const compared = fillings.flatMap(
-    (filling) => unlessInvalid(() => compareResults(template, original, filling)) ?? [],
+  const omissions: Omissions = new Map(
+    fillings.flatMap((filling) => [...(unlessInvalid(() => compareResults(template, original, filling)) ?? [])]),
   );
-  const omissions: Omissions = new Map(compared.flatMap((each) => [...each.omissions]));
-  const changed = [...new Set(compared.flatMap((each) => each.changed))];
-  const isUnrecorded = !readOrigin(template.text ?? '') && changed.length > 0;
-
-  const warnings: Diagnostic[] = [];
-  if (omissions.size) warnings.push(warningFor(template, omissions));
-  if (isUnrecorded) warnings.push(reportUnrecorded(template, original, changed));
-  return warnings;
+  return omissions.size ? [warningFor(template, omissions)] : [];
 }
-
-/** Warns if the template of a file, pod or patch records no origin, and lacks lines of the template that it replaces. */
-export function checkUnrecordedCopy({ file, text = '', replaces: original }: Version): readonly Diagnostic[] {
-  if (!original || readOrigin(text)) return [];
-
-  const own = new Set(linesOf(text));
-  const all = linesOf(original.text ?? '').filter((line) => !line.startsWith('{{!'));
-  const missing = all.filter((line) => !own.has(line)).length;
-  if (!missing || missing === all.length) return [];
-
-  // the lines are not quoted, because the file can be sensitive
-  const message = `may be a copy of an earlier version: it records no origin, and lacks ${count(missing, 'line')} of ${original.file}`;
-  const hint = `when the copy is up to date, add the line ${originComment(original.source, original.digest)}`;
-  return [warningAt(templatePlace(file, 1, 1), message, hint)];
-}
-
-/** Without a recorded origin, a change by the user looks the same as a later change of the original. */
-function reportUnrecorded(template: Template, { source, digest }: Template, lines: readonly string[]): Diagnostic {
-  const quoted = lines.map((line) => `\`${line}\``);
-  const message = `may be a copy of an earlier version: it records no origin, and lacks these lines of the built-in template: ${listed(quoted, MOST_LINES)}`;
-  const hint = `${showBuiltin(template)}. When the copy is up to date, add the line ${originComment(source, digest)}`;
-  return warningAt(templatePlace(template.file, 1, 1), message, hint);
-}
-
-/** A template that lacks this share of the original's lines was written from scratch. */
-const REWRITTEN_SHARE = 0.75;
 
 const mentions = (text: string, name: string) => new RegExp(`\\b${name}\\b`).test(text);
 
-/**
- * Fills both templates, and finds the lines that only the original produces.
- * @returns `omissions`: those lines that belong to a flag, or to a name of the view that the copy does not use; `changed`: the others
- */
+/** Fills both templates, and finds the missing lines that belong to a flag, or to a name that the copy does not use. */
 function compareResults(template: Template, original: Template, { view, scope }: Filling) {
   const originalLines = linesOf(original.fill(view, scope));
   // images have their own check
@@ -74,7 +38,7 @@ function compareResults(template: Template, original: Template, { view, scope }:
     (line) => !line.startsWith('image: '),
   );
   const omissions: Omissions = new Map();
-  if (!missing.length) return { omissions, changed: [] };
+  if (!missing.length) return omissions;
 
   // a line belongs to a name if a different value changes it
   const missingLinesOf = (name: string, value: unknown) => {
@@ -86,10 +50,8 @@ function compareResults(template: Template, original: Template, { view, scope }:
   // a name in a comment, such as `{{! without NAME }}`, is omitted on purpose
   const comments = template.text?.match(/\{\{!.*?\}\}/gs)?.join() ?? '';
   const ignored = Object.entries(view).filter(([name]) => !template.names?.includes(name));
-  const explained = new Set<string>();
   for (const [name, value] of ignored) {
     const lines = missingLinesOf(name, value);
-    for (const line of lines) explained.add(line);
     if (lines.length && !mentions(comments, name)) omissions.set(name, lines);
   }
 
@@ -98,9 +60,7 @@ function compareResults(template: Template, original: Template, { view, scope }:
     if (lines.length && !uses.length && !mentions(template.text ?? '', flag)) omissions.set(flag, lines);
   }
 
-  const isCopy = missing.length < originalLines.length * REWRITTEN_SHARE;
-  const changed = isCopy ? missing.filter((line) => !explained.has(line) && !/^"?--/.test(line)) : [];
-  return { omissions, changed };
+  return omissions;
 }
 
 /** Helpers quote many values that a user writes without quotes. */
@@ -120,15 +80,6 @@ function without(lines: readonly string[], others: readonly string[]): readonly 
 function otherValue(value: unknown): unknown {
   if (Array.isArray(value)) return [];
   return typeof value === 'number' ? value + 1 : false;
-}
-
-function unlessInvalid<T>(make: () => T): T | undefined {
-  try {
-    return make();
-  } catch (error) {
-    if (error instanceof BootstrapError) return undefined;
-    throw error;
-  }
 }
 
 /**

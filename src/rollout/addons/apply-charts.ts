@@ -328,8 +328,8 @@ export async function rollBackChart(run: AddonsRun, chart: RenderedChart, to: No
 
 /** Uninstalls the releases whose deletion the user has confirmed, in the reverse order of their installation. */
 export async function uninstallCharts(run: AddonsRun): Promise<void> {
-  for (const { name, removed, obstacle, ...release } of (await formerReleases(run)).toReversed()) {
-    if (obstacle || !isPlanned(run, 'delete', name)) continue;
+  for (const { name, removed, blocker, ...release } of (await formerReleases(run)).toReversed()) {
+    if (blocker || !isPlanned(run, 'delete', name)) continue;
     if (!(await hasHelm())) {
       run.onHelmMissing(name);
       continue;

@@ -152,7 +152,7 @@ export function warnOfKept({ warn }: AddonsContext, release: string, removed: re
       warn(...keptObjectWarning(each.object, each.protectedObject, noLongerContains(release)));
 }
 
-/** Installed releases that the cluster file does not list. `obstacle`: why one is not uninstalled, and what the user can do. */
+/** Installed releases that the cluster file does not list. `blocker`: why one is not uninstalled, and what the user can do. */
 export async function formerReleases(context: AddonsContext) {
   const { api, inventory, charts } = context;
   const former = [...inventory.records].filter(
@@ -166,13 +166,13 @@ export async function formerReleases(context: AddonsContext) {
     if (!release || release.info.status === 'uninstalled') return [];
 
     const removed = await removalsFrom(context, name, await releaseObjects(api, helm.namespace, release.manifest));
-    return [{ name, ...helm, removed, obstacle: obstacleIn(removed, `--namespace ${helm.namespace} ${helm.release}`) }];
+    return [{ name, ...helm, removed, blocker: blockerIn(removed, `--namespace ${helm.namespace} ${helm.release}`) }];
   });
   return found.flat();
 }
 
 /** Why a release must not be uninstalled: it is the network plugin, or it contains data, which its hooks could delete. */
-function obstacleIn(removed: readonly Removal[], helmArguments: string): string | undefined {
+function blockerIn(removed: readonly Removal[], helmArguments: string): string | undefined {
   const isPlugin = ({ fate, object }: Removal) =>
     fate === 'deleted' && object.apiVersion === 'apps/v1' && networkPluginOf(object.name);
   if (removed.some(isPlugin))
@@ -189,13 +189,13 @@ function obstacleIn(removed: readonly Removal[], helmArguments: string): string 
 
 /** Plans `uninstallCharts`, and warns about the releases that are kept. */
 export async function planUninstalls(context: AddonsContext): Promise<readonly ObjectChange[]> {
-  return (await formerReleases(context)).flatMap(({ name, removed, obstacle }) => {
-    if (!obstacle && context.prunes(name)) {
+  return (await formerReleases(context)).flatMap(({ name, removed, blocker }) => {
+    if (!blocker && context.prunes(name)) {
       warnOfKept(context, name, removed);
       return [deletionOf(name), ...removed.flatMap(removalChange)];
     }
 
-    const hint = obstacle ?? 'if your cluster file is up to date, `bootstrap apply --prune` uninstalls it';
+    const hint = blocker ?? 'if your cluster file is up to date, `bootstrap apply --prune` uninstalls it';
     context.warn(`${name} is kept, although it is no longer in the cluster file`, hint);
     return [];
   });

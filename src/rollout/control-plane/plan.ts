@@ -69,7 +69,7 @@ export interface Planned {
   /** It upgrades to a new minor version, or finishes such an upgrade. */
   readonly isMinorUpgrade: boolean;
   /** Problems that prevent changes on a machine. Each starts with the node's name. */
-  readonly obstacles: readonly string[];
+  readonly blockers: readonly string[];
 }
 
 /**
@@ -141,7 +141,7 @@ export async function planFromNodes(
     members,
     endangersData: plan.mode === 'rolling' && (plan.members.length > 0 || rewritesData(change, plan.nodes)),
     isMinorUpgrade: targetMinor(change) !== undefined,
-    obstacles: nodes
+    blockers: nodes
       .filter((each) => nodeChanges(each.plan))
       .flatMap(({ node, facts }) => findBlockers(facts, node, now()).map((what) => `${node.name}: ${what}`)),
   };

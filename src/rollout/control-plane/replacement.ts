@@ -48,7 +48,7 @@ export const MIN_NODES_TO_REPLACE = 3;
 /** The next change of etcd before the new machine is created. Pure. */
 export function nextPreparationStep(facts: ReplacementFacts): PreparationStep {
   const member = findOwnMember(facts);
-  const blocked = findObstacle(facts, member);
+  const blocked = findBlocker(facts, member);
   if (blocked) return blocked;
 
   if (!member) return { kind: 'add' };
@@ -97,7 +97,7 @@ function findOwnMember({ own, others, view, recorded }: ReplacementFacts): EtcdM
   return candidates.find(({ learner, name }) => learner && name === '');
 }
 
-function findObstacle(facts: ReplacementFacts, member: EtcdMemberView | undefined): Blocked | undefined {
+function findBlocker(facts: ReplacementFacts, member: EtcdMemberView | undefined): Blocked | undefined {
   const { own, others, view, recorded, readyApis } = facts;
   const blocked = (code: Blocked['code'], reasons: readonly string[]): Blocked => ({ kind: 'blocked', code, reasons });
   const staying = view.members.filter((each) => each !== member);

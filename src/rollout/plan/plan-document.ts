@@ -117,9 +117,7 @@ function compareObjects(then: PlanDocument['objects'], now: PlanDocument['object
   if (!then && !now) return [];
   if (!then || !now) return [now ? 'the API responds now' : 'the API does not respond now'];
 
-  // plan files of older versions do not list the subjects, labels and taints
-  const listsAddedAndRemoved = then.some(({ added, removed }) => added ?? removed);
-  const names = differing(objectsIn(then, listsAddedAndRemoved), objectsIn(now, listsAddedAndRemoved));
+  const names = differing(objectsIn(then), objectsIn(now));
   return names.length ? [`API objects have changed: ${listed(names, 6)}`] : [];
 }
 
@@ -129,11 +127,8 @@ const filesIn = ({ files, strays }: DocumentNode): Entries => [
   ...files.map(({ path, before, after }) => [path, [before, after]] as const),
   ...strays.map((path) => [path, 'unmanaged'] as const),
 ];
-const objectsIn = (objects: NonNullable<PlanDocument['objects']>, listsAddedAndRemoved: boolean): Entries =>
-  objects.map(({ object, kind, fields, added, removed }) => [
-    object,
-    [kind, fields, listsAddedAndRemoved && [added, removed]],
-  ]);
+const objectsIn = (objects: NonNullable<PlanDocument['objects']>): Entries =>
+  objects.map(({ object, kind, fields, added, removed }) => [object, [kind, fields, added, removed]]);
 const packagesIn = ({ packages }: PlanDocument): Entries => packages.map((each) => [each.node, each]);
 
 /** Names that only one of the plans has, or whose content differs. */

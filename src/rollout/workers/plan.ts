@@ -16,7 +16,7 @@ import { runOrSkip, type SkipNode } from '../take-steps.ts';
 /** What `apply` would do on one worker. */
 export interface WorkerPlan extends PlannedNode<WorkerNode> {
   /** Changes that its running kubelet does not support. */
-  readonly kubeletObstacles: readonly string[];
+  readonly kubeletBlockers: readonly string[];
 }
 
 export interface WorkerPlanOptions {
@@ -29,7 +29,7 @@ export interface WorkerPlanOptions {
   /** With it, a worker that fails a check is left out, and the others are still updated. */
   readonly skip?: SkipNode | undefined;
   /** More reasons against the plan of a worker. */
-  readonly findObstacles?: (plan: NodePlan) => readonly string[];
+  readonly findBlockers?: (plan: NodePlan) => readonly string[];
 }
 
 /**
@@ -38,17 +38,17 @@ export interface WorkerPlanOptions {
  * @throws BootstrapError if a reachable node cannot be read
  */
 export async function planWorkers(nodes: readonly WorkerNode[], options: WorkerPlanOptions) {
-  const { skip, findObstacles } = options;
-  const obstaclesOf = (worker: WorkerPlan): readonly string[] => {
+  const { skip, findBlockers } = options;
+  const blockersOf = (worker: WorkerPlan): readonly string[] => {
     if (!nodeChanges(worker.plan)) return [];
-    return [...obstaclesOnNode(worker, options.now()), ...(findObstacles?.(worker.plan) ?? [])];
+    return [...blockersOnNode(worker, options.now()), ...(findBlockers?.(worker.plan) ?? [])];
   };
 
   const { found, unreachable } = await readReachable(nodes, (node) =>
     runOrSkip(node.name, skip, async () => {
       const planned = await planWorker(node, options);
-      // with `skip`, obstacles are thrown here to skip only this worker; otherwise they are returned for all workers below
-      const reasons = skip ? obstaclesOf(planned) : [];
+      // with `skip`, blockers are thrown here to skip only this worker; otherwise they are returned for all workers below
+      const reasons = skip ? blockersOf(planned) : [];
       if (reasons.length) throw new BootstrapError('refused', reasons.join('; '), { node: node.name });
       return planned;
     }),
@@ -58,8 +58,8 @@ export async function planWorkers(nodes: readonly WorkerNode[], options: WorkerP
     .filter((each) => each !== undefined)
     .sort((a, b) => Number(hasActivationStarted(b.plan)) - Number(hasActivationStarted(a.plan)));
   const plans = withDrainsForMovedPods(ordered);
-  const obstacles = skip ? [] : plans.flatMap((each) => obstaclesOf(each).map((what) => `${each.node.name}: ${what}`));
-  return { plans, obstacles, unreachable };
+  const blockers = skip ? [] : plans.flatMap((each) => blockersOf(each).map((what) => `${each.node.name}: ${what}`));
+  return { plans, blockers, unreachable };
 }
 
 /**
@@ -73,20 +73,20 @@ export async function planWorker(node: WorkerNode, options: WorkerPlanOptions): 
   const plan = planNodeChanges(node, seen, now(), diff);
 
   const isKubeletActive = facts.kubelet.active === 'active';
-  const obstacles = isKubeletActive ? kubeletObstacles(running, runningWith(node.fileSet), plan, alone) : [];
-  return { ...seen, node, plan, kubeletObstacles: obstacles };
+  const blockers = isKubeletActive ? kubeletBlockers(running, runningWith(node.fileSet), plan, alone) : [];
+  return { ...seen, node, plan, kubeletBlockers: blockers };
 }
 
-function obstaclesOnNode({ node, facts, kubeletObstacles: ofKubelet }: WorkerPlan, now: number): readonly string[] {
-  const obstacles = [...findBlockers(facts, node, now), ...ofKubelet];
+function blockersOnNode({ node, facts, kubeletBlockers: ofKubelet }: WorkerPlan, now: number): readonly string[] {
+  const blockers = [...findBlockers(facts, node, now), ...ofKubelet];
 
   // an etcd member must not become a worker: the others would wait for it forever, and this rollout does not protect the quorum
   const isEtcdMember = facts.index.some(({ path }) => path === ETCD_MANIFEST) && facts.files.has(ETCD_MANIFEST);
   if (isEtcdMember) {
     const reset = `bootstrap reset --node ${node.name}`;
-    obstacles.push(`it has an etcd member: remove it from the cluster file, apply, run \`${reset}\`, and add it again`);
+    blockers.push(`it has an etcd member: remove it from the cluster file, apply, run \`${reset}\`, and add it again`);
   }
-  return obstacles;
+  return blockers;
 }
 
 /** Files with the kubelet's identity, container runtime and DNS settings. */
@@ -96,19 +96,19 @@ const KUBELET_SETTINGS: readonly string[] = [KUBELET_CONFIG, KUBELET_KUBECONFIG]
  * Changes that a running kubelet does not support.
  * @param alone the control-plane nodes are not checked, so the cluster's settings are unknown
  */
-function kubeletObstacles(now: Running, wanted: Running, { changes }: NodePlan, alone: boolean): readonly string[] {
+function kubeletBlockers(now: Running, wanted: Running, { changes }: NodePlan, alone: boolean): readonly string[] {
   const changesSettings = changes.some(
     ({ path, before, after, rewritten }) => KUBELET_SETTINGS.includes(path) && before && after && rewritten,
   );
   if (!changesSettings) return [];
 
-  const obstacles: string[] = [];
+  const blockers: string[] = [];
   const rename = otherNode(now, wanted);
-  if (rename) obstacles.push(`this machine is the node ${rename.from}: correct its \`ssh\` settings, or keep the name`);
+  if (rename) blockers.push(`this machine is the node ${rename.from}: correct its \`ssh\` settings, or keep the name`);
 
   const runtime = otherRuntime(now, wanted);
   if (runtime)
-    obstacles.push(
+    blockers.push(
       `its pods run in ${runtime.from}: drain it, run \`systemctl stop kubelet\`, stop its containers, then apply`,
     );
 
@@ -116,9 +116,9 @@ function kubeletObstacles(now: Running, wanted: Running, { changes }: NodePlan, 
     (field) => now.kubelet?.[field] !== undefined && !sameJson(now.kubelet[field], wanted.kubelet?.[field]),
   );
   if (alone && changesDns)
-    obstacles.push('its DNS settings would change: leave --node out, so that the control-plane nodes are checked too');
+    blockers.push('its DNS settings would change: leave --node out, so that the control-plane nodes are checked too');
 
-  return obstacles;
+  return blockers;
 }
 
 /** How many workers are updated in parallel, like `maxUnavailable` of a DaemonSet. */

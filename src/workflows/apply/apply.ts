@@ -122,7 +122,7 @@ function warnOfPlan({ warn }: Run, planned: PlanWithTasks, unreachable: Readonly
   for (const [node, error] of unreachable) {
     if (!planned.input.unreached.has(node)) warn(`${node}: ${errorTextOn(node, error)}`, withSlowHint(error.timedOut));
   }
-  for (const obstacle of [...planned.obstacles, ...planned.failedChecks]) warn(obstacle);
+  for (const blocker of planned.blockers) warn(blocker);
   if (planned.losses.length && !planned.input.space.acceptsLosses) {
     const lines = ['this change needs --accept-losses:', ...lossLines(planned.losses)];
     warn(lines.join('\n  '), howToSave(planned.losses).join('\n  '));

@@ -11,9 +11,9 @@ import { emptyPlan, expiredIn } from '../../rollout/plan/make-plan.ts';
 import type { Plan } from '../../rollout/plan/types.ts';
 import { jsonText } from '../../util/json.ts';
 import { inOrderOf, mapInOrderOf } from '../../util/order.ts';
+import { collectPlanBlockers } from './blockers.ts';
 import type { TaskContext } from './context.ts';
 import type { ApiTaskInput, NodePlanningInput, NodePlans, TaskInput } from './input.ts';
-import { collectPlanBlockers } from './obstacles.ts';
 import { addClusterReaders } from './readers.ts';
 import type { AnyTask, NodeUpdateTask, Phase, PlanContribution, PlannedNodeUpdate } from './task.ts';
 import { isApiTask, type PlannedTask } from './task.ts';
@@ -25,9 +25,8 @@ export interface PlanWithTasks {
   readonly plan: Plan;
   readonly input: TaskInput;
   readonly tasks: readonly TaskInPhase[];
-  /** `obstacles`, `failedChecks` and `losses` are collected from all tasks. */
-  readonly obstacles: readonly string[];
-  readonly failedChecks: readonly string[];
+  /** `blockers` and `losses` are collected from all tasks. */
+  readonly blockers: readonly string[];
   readonly losses: readonly Loss[];
 }
 

@@ -12,11 +12,11 @@ import type { Plan } from '../../rollout/plan/types.ts';
 import { unlessRejected } from '../../util/errors.ts';
 import { mapInOrderOf } from '../../util/order.ts';
 import type { DesiredState } from '../desired/endpoints.ts';
+import { rejectBlockedPlan } from './blockers.ts';
 import { createChangeProgress } from './change.ts';
 import type { ApiTaskContext, TaskContext, TaskResults } from './context.ts';
 import type { NodePlans, PlanRequest } from './input.ts';
 import { listDeliveredNodes } from './installed-certificates.ts';
-import { rejectBlockedPlan } from './obstacles.ts';
 import type { TaskInPhase } from './plan.ts';
 import { type PlanWithTasks, planTasks } from './plan.ts';
 import { listRestartedComponents } from './repair/results.ts';
@@ -223,7 +223,7 @@ async function confirmPlan(request: ApplyRequest, planned: PlanWithTasks): Promi
   if (!planChanges(plan)) return;
 
   request.show(plan, input.unreached);
-  // before the obstacles, which do not keep an edit of the cluster file from being written
+  // before the blockers, which do not keep an edit of the cluster file from being written
   rejectLosses(request.space, planned.losses);
   rejectBlockedPlan(planned.tasks);
   await request.confirm();

@@ -37,9 +37,9 @@ export interface PlanContribution {
   /** The API objects that it changes; `unknown` if no API server responds. */
   readonly objects?: readonly ObjectChange[] | 'unknown';
   /** What prevents the rollout; each begins with the node's name. */
-  readonly obstacles?: readonly string[];
-  /** Like `obstacles`, but `--force` ignores them. */
-  readonly failedChecks?: readonly string[];
+  readonly blockers?: readonly string[];
+  /** With `--force`, the task reports its `blockers` as `warnings`. */
+  readonly yieldsToForce?: true;
   /** What it would destroy. The task also names that in its `part` or its `warnings`. */
   readonly losses?: readonly Loss[];
   readonly warnings?: readonly string[];

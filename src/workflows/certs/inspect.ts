@@ -22,7 +22,7 @@ import { fileTexts } from '../../render/manifests/process.ts';
 import { BootstrapError, unlessRejected } from '../../util/errors.ts';
 import { sha256 } from '../../util/sha256.ts';
 
-interface CertificatesRequest extends StoredCertificates, Pick<CertificateInventory, 'plans' | 'placement'> {
+interface CertificatesRequest extends StoredCertificates, Pick<CertificateInventory, 'drafts' | 'placement'> {
   readonly nodes: readonly string[];
   readonly trust: ClusterTrust;
 }
@@ -64,7 +64,7 @@ const findRemovedOverSsh = (nodeClients: readonly NodeClient[], { cluster, trust
 /** Adds the certificates that the servers of control-plane nodes present. A node that presents none remains unreachable. */
 async function addServedWithoutSsh(
   { signal, step }: Run,
-  { cluster, identities, plans, trust }: CertificatesRequest,
+  { cluster, identities, drafts, trust }: CertificatesRequest,
   states: readonly NodeState[],
   fileSets: readonly NodeFiles[],
 ): Promise<Pick<SeenOnNodes, 'nodes' | 'removedInApi'>> {
@@ -86,7 +86,7 @@ async function addServedWithoutSsh(
     if (!node || !fileSet) return state;
 
     const atEndpoint = endpointCertificates.find((each) => each.node === node.name)?.certificate;
-    const kubeletPort = kubeletPortOf(plans, node.name);
+    const kubeletPort = kubeletPortOf(drafts, node.name);
     const served = await servedWithoutSsh({ node, fileSet, kubeletPort, identities, trust, api, atEndpoint, signal });
     // a string is the reason why no certificate could be read
     const isSeen = served.some(({ certificate }) => typeof certificate !== 'string');
@@ -135,7 +135,7 @@ export function inspectThroughApi(
 async function readCertificatesOn(
   node: ManagedNode,
   nodeClient: NodeClient | undefined,
-  { cluster, plans, placement }: CertificatesRequest,
+  { cluster, drafts, placement }: CertificatesRequest,
 ): Promise<NodeState> {
   const places = [...(placement.get(node.name)?.values() ?? [])].flat();
   const publicFiles = places.filter(({ sensitive }) => !sensitive).map(({ path }) => path);
@@ -152,11 +152,11 @@ async function readCertificatesOn(
   if (!nodeClient) return state;
 
   nodeClient.learn(fileTexts(manifests, state.contents));
-  return { ...state, served: await allServed(nodeClient, kubeletPortOf(plans, node.name)) };
+  return { ...state, served: await allServed(nodeClient, kubeletPortOf(drafts, node.name)) };
 }
 
-function kubeletPortOf(plans: CertificatesRequest['plans'], node: string): number | undefined {
-  const plan = plans.find(({ input }) => input.node.name === node);
+function kubeletPortOf(drafts: CertificatesRequest['drafts'], node: string): number | undefined {
+  const plan = drafts.find(({ input }) => input.node.name === node);
   if (!plan?.kubelet) return undefined;
 
   const listeners = kubeletListeners(plan.input, plan.kubelet.config, plan.kubelet.flags);

@@ -69,7 +69,7 @@ const renewalTasks = (skip: SkipNode): readonly Phase[] => [
   definePhase('prepare', [prePullControlPlaneImages]),
   definePhase('record', [recordGeneration]),
   definePhase('control-plane', [updateControlPlaneFiles]),
-  definePhase('workers', [createWorkerUpdateTask({ skip, findObstacles: describeOtherChanges })]),
+  definePhase('workers', [createWorkerUpdateTask({ skip, findBlockers: describeOtherChanges })]),
   definePhase('finish', [(input) => planRevisionDeletion(input, skip), renewPodServerCertificate, approveKubeletCsrs]),
 ];
 

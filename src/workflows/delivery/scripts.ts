@@ -160,8 +160,8 @@ export const awaitRollback = (nodeName: string, probes: readonly Probe[]): strin
 
 function rollBackSteps(update: Update, revision: string): readonly string[] {
   const { name, nodeName } = update.node;
-  const [obstacle] = update.confirmSeconds ? (update.rollBackRisks ?? []) : ['it has no working revision to return to'];
-  if (obstacle) return [say(`${name} was not rolled back, because ${obstacle}`)];
+  const [blocker] = update.confirmSeconds ? (update.rollBackRisks ?? []) : ['it has no working revision to return to'];
+  if (blocker) return [say(`${name} was not rolled back, because ${blocker}`)];
 
   const isHealthy = awaitRollback(nodeName, passedBefore(update, installedManifests(update.report)));
   const rolledBack = `${isHealthy} && ${say(`${name} was rolled back. Correct the change, run \`bootstrap render\`, and deliver again`)}`;

@@ -5,8 +5,8 @@ import type { RenderedCluster } from '../../operation/cluster-directory.ts';
 import {
   changedNodes,
   compareSettings,
-  findBootObstacles,
-  findClusterObstacles,
+  findBootBlockers,
+  findClusterBlockers,
   type InstalledSettings,
   installedFile,
   previousSettings,
@@ -24,10 +24,7 @@ export async function warnOfCopying(source: RenderedCluster): Promise<readonly D
   const ofAll = compareSettings(previous, source);
   const comparison = { ...ofAll, nodes: ofAll.nodes.map((each) => ({ ...each, isChosen: changed.has(each.node) })) };
 
-  const found = [
-    ...(await findClusterObstacles(source, comparison, previous.objects)),
-    ...findMachineSteps(comparison),
-  ];
+  const found = [...(await findClusterBlockers(source, comparison, previous.objects)), ...findMachineSteps(comparison)];
   return summarizeRejections(found).map((text) => asWarning('copying files', text));
 }
 
@@ -44,7 +41,7 @@ export async function warnOfBooting(
   if (!kept && !before && !hasChanges(source)) return [];
 
   const installed = kept ?? before ?? previousSettings(source);
-  const found = await findBootObstacles(source, compareSettings(installed, source), installed.objects);
+  const found = await findBootBlockers(source, compareSettings(installed, source), installed.objects);
   const hint =
     kept && `if the cluster does not exist yet, or already has this change, delete ${space.show(installedFile(space))}`;
   return summarizeRejections(found).map((text) => asWarning('user-data', text, hint));

@@ -7,7 +7,7 @@ import { at, childPath, fromJson, locate, type Segment, type Tree, toJson } from
 import { containerOf } from '../../kubernetes/api/manifest.ts';
 import { flagsIn, valuesByName, wordsOf } from '../../kubernetes/flags/command-line.ts';
 import { mountFor, mountsOf, onHost } from '../../render/check/mounts.ts';
-import type { PlannedPod } from '../../render/context.ts';
+import type { DraftPod } from '../../render/context.ts';
 import { ONLY_AT_FIRST } from '../../render/etcd/initial-cluster.ts';
 import { BLOCK_OF, type PodComponent } from '../../render/layout.ts';
 import type { Located } from '../../util/errors.ts';
@@ -60,7 +60,7 @@ const GRACE_PERIOD = 'terminationGracePeriodSeconds';
  * @param isManaged bootstrap has created the manifest
  */
 export function manifestDifferences(
-  { component, data }: Pick<PlannedPod, 'component' | 'data'>,
+  { component, data }: Pick<DraftPod, 'component' | 'data'>,
   found: Tree,
   node: ClusterNode,
   isManaged = false,

@@ -14,7 +14,7 @@ import { AUTHORITY_PATHS } from '../../pki/inventory.ts';
 import type { Pki } from '../../pki/pki.ts';
 import { mountsOf } from '../../render/check/mounts.ts';
 import type { ClusterObject } from '../../render/cluster/object.ts';
-import type { PlannedPod } from '../../render/context.ts';
+import type { DraftPod } from '../../render/context.ts';
 import { authorityOf, keyPairOf, personKubeconfig, serverIn } from '../../render/credentials/kubeconfig.ts';
 import { draftCluster } from '../../render/draft-node.ts';
 import { BLOCK_OF, KUBERNETES, PKI, SSL_CERTS } from '../../render/layout.ts';
@@ -181,7 +181,7 @@ export function completeConfig(
   };
 }
 
-function completeSettings(settings: JsonMap, pod: PlannedPod): JsonMap {
+function completeSettings(settings: JsonMap, pod: DraftPod): JsonMap {
   const names = (list: string) => new Set(listAt(settings, list).map((entry) => textAt(entry, 'name')));
   const existingArgs = names('extraArgs');
   const existingVolumes = names('extraVolumes');

@@ -26,11 +26,11 @@ import { planWorker } from '../../rollout/workers/plan.ts';
 import { MACHINES_AT_ONCE, mapConcurrent } from '../../util/concurrency.ts';
 import { BootstrapError, replaceHint } from '../../util/errors.ts';
 import type { JsonMap } from '../../util/json.ts';
+import { rejectBlockedPlan } from '../apply/blockers.ts';
 import { checkOidcIssuers } from '../apply/check/issuers.ts';
 import { findMovedContainerdDirs } from '../apply/check/runtime-places.ts';
 import { checkMachinesForUpgrade } from '../apply/check/upgrade-checks.ts';
 import { findProviderIdChange } from '../apply/control-plane/provider-ids.ts';
-import { rejectBlockedPlan } from '../apply/obstacles.ts';
 import { revertsKubeletEdit } from '../apply/verify/test-plan.ts';
 import { resolveEndpoints } from '../desired/endpoints.ts';
 import { stillStored } from '../encryption-status.ts';
@@ -150,21 +150,21 @@ async function checkMachines(
     if (worker) return planWorker(worker, options);
     const seen = await surveyNode(node);
     // `findHarmfulChanges` covers the kubelets of control-plane nodes
-    return { ...seen, node, plan: planNodeChanges(node, seen, Date.now(), options.diff), kubeletObstacles: [] };
+    return { ...seen, node, plan: planNodeChanges(node, seen, Date.now(), options.diff), kubeletBlockers: [] };
   };
 
   const inspect = async (node: ManagedNode) => {
     const planned = await planNode(node);
     // a new machine has no earlier settings
     if (planned.facts.current === undefined) return [];
-    const obstacles = loaded.cluster.bundle ? [] : await findMissingImages(planned);
-    obstacles.push(...planned.kubeletObstacles);
+    const blockers = loaded.cluster.bundle ? [] : await findMissingImages(planned);
+    blockers.push(...planned.kubeletBlockers);
 
     const rejections = [...(await findEditedProviderId(planned, objects))];
     if (!force) rejections.push(...findCapacityChange(planned));
     if (!repeatsRolledBack) rejections.push(...(await findRolledBackEdit(planned)));
     if (restartsRuntime(planned.plan)) rejections.push(...(await findMovedContainerdDirs(node)));
-    return [{ ...planned, rejections, obstacles: obstacles.map((what) => `${node.name}: ${what}`) }];
+    return [{ ...planned, rejections, blockers: blockers.map((what) => `${node.name}: ${what}`) }];
   };
 
   // `apply` reports or repairs a broken machine

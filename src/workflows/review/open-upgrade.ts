@@ -4,7 +4,7 @@ import type { ClusterDirectory } from '../../operation/cluster-directory.ts';
 import { BootstrapError } from '../../util/errors.ts';
 import { readingGit, workTreeRoot } from '../../util/git.ts';
 import { runProgram } from '../../util/run-program.ts';
-import { readBaseFiles } from './base-files.ts';
+import { type BaseFiles, readBaseFiles } from './base-files.ts';
 import { loadBase, type OpenWorkspace } from './load-base.ts';
 import { openRevision, type Revision } from './revision.ts';
 
@@ -15,24 +15,30 @@ export type UpgradeInHistory =
 /** How many earlier versions of a cluster are loaded. */
 const MAX_COMMITS = 30;
 
-/**
- * Whether a commit has raised the minor version, and no later one has finished that upgrade. `apply --frozen` records it in no file.
- * @param base the cluster of the revision
- */
+/** For `git log -G`: a line with a version, spec.upgrade, a profile, a submodule, or the start of a cluster file. */
+const MAY_CHANGE_VERSION = '1\\.[0-9]{2}|upgrade|profiles|extends|^ *- [^:]*$|^Subproject|bootstrap/v1';
+
+interface Base {
+  readonly revision: Revision;
+  readonly files: BaseFiles;
+  readonly cluster: Cluster;
+}
+
+/** Whether a commit has raised the minor version, and no later one has finished that upgrade. `apply --frozen` records it in no file. */
 export async function findOpenUpgrade(
-  revision: Revision,
+  base: Base,
   head: ClusterDirectory,
-  base: Cluster,
-  openWorkspace: OpenWorkspace,
+  open: OpenWorkspace,
 ): Promise<UpgradeInHistory> {
-  if (base.upgradedFrom) return { state: 'open', from: base.upgradedFrom.text };
-  if (base.isUpgradeFinished) return { state: 'none' };
+  const { cluster } = base;
+  if (cluster.upgradedFrom) return { state: 'open', from: cluster.upgradedFrom.text };
+  if (cluster.isUpgradeFinished) return { state: 'none' };
 
   try {
-    for await (const { version, upgradedFrom, isUpgradeFinished } of earlierClusters(revision, head, openWorkspace)) {
-      if (version.minor === base.version.minor - 1) return { state: 'open', from: version.text };
+    for await (const { version, upgradedFrom, isUpgradeFinished } of earlierClusters(base, head, open)) {
+      if (version.minor === cluster.version.minor - 1) return { state: 'open', from: version.text };
       // `upgrade --finish` removes spec.upgrade.from
-      if (version.minor !== base.version.minor || upgradedFrom || isUpgradeFinished) return { state: 'none' };
+      if (version.minor !== cluster.version.minor || upgradedFrom || isUpgradeFinished) return { state: 'none' };
     }
     return { state: 'none' };
   } catch (error) {
@@ -42,37 +48,46 @@ export async function findOpenUpgrade(
 }
 
 /**
- * The cluster in the revision, and before each commit that has changed its files, back to its creation.
+ * The cluster before each commit that may have changed its version, back to its creation.
  * @throws BootstrapError if the history is incomplete or too long
  */
-async function* earlierClusters({ root, commit }: Revision, head: ClusterDirectory, openWorkspace: OpenWorkspace) {
-  const { space } = head;
-  const git = async (...words: readonly string[]) => {
-    const { stdout } = await runProgram([...readingGit(root), '--literal-pathspecs', ...words]);
-    return String(stdout).trim();
-  };
+async function* earlierClusters(base: Base, head: ClusterDirectory, open: OpenWorkspace) {
+  let current = base;
+  for (let loaded = 0; loaded < MAX_COMMITS; loaded++) {
+    const parent = await commitBeforeChange(current);
+    if (!parent) return;
 
-  for (let name = commit, loaded = 0; loaded < MAX_COMMITS; loaded++) {
-    const revision = await openRevision(name, root, space.show);
+    const revision = await openRevision(parent, base.revision.root, head.space.show);
     try {
-      const files = await readBaseFiles(revision, space);
+      const files = await readBaseFiles(revision, head.space);
       if (!files) return;
-      const found = await loadBase(revision, head, files, openWorkspace);
+      const found = await loadBase(revision, head, files, open);
       if ('errors' in found) break;
-      yield found.loaded.cluster;
-
-      const read = [...files.contents.keys(), ...files.links.keys()];
-      // the history has only the commits of a submodule, not its files
-      const submodules = new Set(read.flatMap((path) => workTreeRoot(dirname(path)) ?? []));
-      const paths = [...read, ...submodules].map((path) => relative(root, path)).filter(Boolean);
-      const changed = await git('rev-list', '-1', '--first-parent', name, '--', ...paths);
-      // unlike `rev-list`, the commit object also names a parent that a shallow clone lacks
-      const [, parent] = /^tree \w+\nparent (\w+)/.exec(await git('cat-file', 'commit', changed)) ?? [];
-      if (!parent) return;
-      name = parent;
+      current = { revision, files, cluster: found.loaded.cluster };
+      yield current.cluster;
     } finally {
       revision.close();
     }
   }
   throw new BootstrapError('failed', 'the history of the cluster cannot be read');
+}
+
+async function commitBeforeChange({ revision: { root, commit }, files, cluster }: Base): Promise<string | undefined> {
+  const git = async (...words: readonly string[]) => {
+    const { stdout } = await runProgram([...readingGit(root), '--literal-pathspecs', ...words]);
+    return String(stdout).trim();
+  };
+
+  const read = [...files.contents.keys(), ...files.links.keys()];
+  // the history has only the commits of a submodule, not its files
+  const submodules = new Set(read.flatMap((path) => workTreeRoot(dirname(path)) ?? []));
+  const paths = [...read, ...submodules].map((path) => relative(root, path)).filter(Boolean);
+  // a template can choose the version by any value
+  const isComputed = cluster.layers.some(({ template }) => template?.text.includes('kubernetesVersion'));
+  const filter = isComputed || files.links.size ? [] : ['--no-textconv', `-G${MAY_CHANGE_VERSION}`];
+  const log = ['log', '-1', '--format=%H', '--no-patch', '--no-show-signature', '--first-parent'];
+  const changed = await git(...log, ...filter, commit, '--', ...paths);
+
+  // unlike `log`, the commit object also names a parent that a shallow clone lacks
+  return changed && /^tree \w+\nparent (\w+)/.exec(await git('cat-file', 'commit', changed))?.[1];
 }

@@ -101,7 +101,7 @@ async function loadAppliedBase(revision: Revision, head: ClusterDirectory, files
   const concernsUpgrade = finishes || after.upgradedFrom || after.version.text !== before.version.text;
   if (before.upgradedFrom || !concernsUpgrade) return asWritten;
 
-  const found = await findOpenUpgrade(revision, head, before, open);
+  const found = await findOpenUpgrade({ revision, files, cluster: before }, head, open);
   // without the history, a commit that ends an upgrade is the evidence that there is one
   const endsUpgrade = minors === -1 || (minors === 0 && finishes);
   if (found.state === 'none' || (found.state === 'unknown' && !endsUpgrade)) return asWritten;

@@ -119,7 +119,7 @@ export async function rejectIfUnhealthy(context: RotationContext): Promise<void>
   // a journal without a digest of the settings is from an earlier version. The nodes still have the files that it rendered, so other
   // differences are ignored
   const onlyFiles = !hasSettingsDigest(context.journal);
-  const { plan, input, obstacles } = await planPhase(context, allNodes(cluster), onlyFiles);
+  const { plan, input, blockers } = await planPhase(context, allNodes(cluster), onlyFiles);
   const changingPlans = onlyFiles ? [] : plansInFileOrder(plan).filter(nodeChanges);
   const changing = changingPlans.map(({ node }) => node);
 
@@ -133,7 +133,7 @@ export async function rejectIfUnhealthy(context: RotationContext): Promise<void>
     problems.push(`${changing.join(', ')}: differs from the cluster file; \`bootstrap plan\` shows the changes`);
   if (notReady.length) problems.push(`${notReady.join(', ')}: the apiserver is not ready`);
   if (unhealthy.length) problems.push(`${unhealthy.join(', ')}: the etcd member is not healthy`);
-  problems.push(...obstacles);
+  problems.push(...blockers);
   if (!problems.length) return;
 
   throw new BootstrapError('refused', ['a rotation can only start in a healthy cluster:', ...problems].join('\n  '), {

@@ -15,7 +15,7 @@ import {
   beginJournal,
   canRollBack,
   currentRecord,
-  isNotDeployed,
+  isOnlyPrepared,
   isRollback,
   type Journal,
   resumeOption,
@@ -64,7 +64,7 @@ export async function beginRotation(
   rejectWithoutControlPlane(loaded.cluster);
 
   if (rollback) return checkFiles(run, rejectIrreversible(store, journal), true);
-  if (journal && !isNotDeployed(journal)) return checkFiles(run, rejectOtherAuthority(run, journal), false);
+  if (journal && !isOnlyPrepared(journal)) return checkFiles(run, rejectOtherAuthority(run, journal), false);
 
   rejectOutsideTokenKeys(run);
   await rejectTrustBypasses(run);
@@ -152,7 +152,7 @@ export async function discardIfRejected<T>({ store }: RotationRun, work: () => P
     return await work();
   } catch (error) {
     const journal = readJournal(store);
-    if (journal && isNotDeployed(journal)) await finishRotation(store, journal, { keepsNewFiles: hadNewFiles });
+    if (journal && isOnlyPrepared(journal)) await finishRotation(store, journal, { keepsNewFiles: hadNewFiles });
     throw error;
   }
 }
@@ -186,7 +186,7 @@ function isInUse(store: RotationRun['store'], journal: Journal): boolean {
 
 /** Whether spec.encryption has changed before any file of this rotation was applied. */
 function isOutdated(journal: Journal, { encryption: [wanted] }: Cluster): boolean {
-  if (journal.encryption === undefined || !isNotDeployed(journal)) return false;
+  if (journal.encryption === undefined || !isOnlyPrepared(journal)) return false;
 
   const { to } = journal.encryption ?? {};
   const prepared = to && encryptionSettingsOf(to);

@@ -9,7 +9,7 @@ import {
   currentRecord,
   isRollback,
   type Journal,
-  lastDeployed,
+  lastPlaced,
   removesTrust,
   sidesOf,
 } from '../../pki/rotation/journal.ts';
@@ -39,7 +39,13 @@ import {
   type RotationContext,
   workersBehind,
 } from './context.ts';
-import { findingText, isBlocking, type RotationFinding, rejectBlocking, restartWorkloadsOrReject } from './findings.ts';
+import {
+  findingText,
+  isBlocking,
+  type RotationDiagnostic,
+  rejectBlocking,
+  restartWorkloadsOrReject,
+} from './findings.ts';
 import { CLOCK_TOLERANCE_MS, SIGNER_RELOAD_MS, type SigningTime } from './kubelet-issuer.ts';
 import { bothTrustedSince, podsUpdatedAt } from './pod-cas.ts';
 import { adviseOnPools } from './pools.ts';
@@ -96,7 +102,7 @@ export function signingTime(journal: Journal, cluster: Cluster): SigningTime {
   return isRollback(journal) ? { since, duration, before: begun } : { since, duration, notBefore: begun };
 }
 
-type Survey = (input: SurveyInput) => Promise<readonly RotationFinding[]>;
+type Survey = (input: SurveyInput) => Promise<readonly RotationDiagnostic[]>;
 
 /** Milliseconds after which pods that reload a changed CA have done so: the interval of client-go. */
 const POD_RELOAD_MS = 5 * 60_000;
@@ -113,14 +119,14 @@ async function checkClients(context: RotationContext, survey: Survey): Promise<v
   // report blockers before the wait, not after it
   const acceptedLosses = await restartWorkloadsOrReject(context, look, podsUpdated);
 
-  await waitUntil(run, lastDeployed(journal) + run.settings.settleMs, 'all processes reload their files (--settle)');
+  await waitUntil(run, lastPlaced(journal) + run.settings.settleMs, 'all processes reload their files (--settle)');
   if (acceptedLosses.some(({ kind }) => kind === 'pods'))
     await waitUntil(run, podsUpdated + POD_RELOAD_MS, 'pods reload the CA if they can');
   rejectBlocking(context, await look());
 }
 
 /** Objects that the control plane updates automatically after a CA change. */
-const TRANSIENT = new Set<RotationFinding['kind']>([
+const TRANSIENT = new Set<RotationDiagnostic['kind']>([
   'kube-root-ca.crt',
   'extension-apiserver-authentication',
   'token-secret',
@@ -131,7 +137,7 @@ const TRANSIENT_SECONDS = 90;
 /** Repeats a survey until only problems remain that waiting does not resolve, or the timeout is reached. */
 async function surveyUntilStable(context: ContextWithApi, survey: Survey) {
   const { run } = context;
-  let findings: readonly RotationFinding[] = [];
+  let findings: readonly RotationDiagnostic[] = [];
 
   const look = async () => {
     const input = await surveyInput(context);
@@ -168,7 +174,7 @@ async function surveyInput(context: ContextWithApi): Promise<SurveyInput> {
 }
 
 /** Kubelets that request their serving certificates may still use one from the old CA. */
-async function servingFindings(context: RotationContext): Promise<readonly RotationFinding[]> {
+async function servingFindings(context: RotationContext): Promise<readonly RotationDiagnostic[]> {
   const { cluster } = context.run.loaded;
   const pair = caPair(context, 'kubernetes');
   if (!cluster.checksKubelets || !pair) return [];

@@ -5,7 +5,7 @@ import { type Connections, readyApi } from '../../operation/connections.ts';
 import type { RolloutTimes, Run } from '../../operation/run.ts';
 import type { AuthorityName } from '../../pki/pki.ts';
 import { inspectFiles } from '../../pki/rotation/files.ts';
-import { currentRecord, isNotDeployed, type Journal, type Side, sidesOf } from '../../pki/rotation/journal.ts';
+import { currentRecord, isOnlyPrepared, type Journal, type Side, sidesOf } from '../../pki/rotation/journal.ts';
 import type { Phase, Subject } from '../../pki/rotation/phases.ts';
 import type { PkiStore } from '../../pki/store.ts';
 import type { GivenAuthority } from '../../pki/trust/given-authority.ts';
@@ -69,7 +69,7 @@ export const workersOf = ({ workers }: Cluster, { subjects }: Journal): readonly
 
 /** Workers that were not updated in the current phase yet. */
 export function workersBehind(cluster: Cluster, journal: Journal): readonly string[] {
-  if (isNotDeployed(journal)) return [];
+  if (isOnlyPrepared(journal)) return [];
   const done = currentRecord(journal).workers ?? [];
   return workersOf(cluster, journal).filter((name) => !done.includes(name));
 }

@@ -9,7 +9,7 @@ import { fullName, nameOf } from '../../kubernetes/api/manifest.ts';
 import type { ApiObject } from '../../kubernetes/api/objects.ts';
 import type { RenderedDirectory } from '../../operation/cluster-directory.ts';
 import { type Connections, readyApi, refreshAll } from '../../operation/connections.ts';
-import { beginJournal, enterPhase, type Journal, lastDeployed } from '../../pki/rotation/journal.ts';
+import { beginJournal, enterPhase, type Journal, lastPlaced } from '../../pki/rotation/journal.ts';
 import {
   decryptOnlyEncryptions,
   IDENTITY,
@@ -266,7 +266,7 @@ function latestSample(metrics: string, samplePattern: RegExp, requiredLabel = ''
 async function findPendingServers(context: RotationContext, checkKms: KmsCheck | undefined) {
   const { connections, run, journal } = context;
   const reportsHash = run.loaded.cluster.version.minor >= REPORTS_HASH_SINCE_MINOR;
-  const secondsLeft = Math.ceil((lastDeployed(journal) + run.settings.settleMs - Date.now()) / 1000);
+  const secondsLeft = Math.ceil((lastPlaced(journal) + run.settings.settleMs - Date.now()) / 1000);
 
   const pending = connections.controlPlane.map(async ({ name, fileSet }): Promise<readonly Pending[]> => {
     const file = fileSet.files.find(({ path }) => path === ENCRYPTION_CONFIG);

@@ -30,7 +30,7 @@ const KINDS = [
  * Something that a rotation cannot update itself and that would (`error`) or might (`warning`) lose its connection. The message
  * follows the name of the object: `trusts only the old CA`.
  */
-export interface RotationFinding extends Required<Pick<Diagnostic, 'severity' | 'message' | 'hint'>> {
+export interface RotationDiagnostic extends Required<Pick<Diagnostic, 'severity' | 'message' | 'hint'>> {
   readonly kind: (typeof KINDS)[number];
   /** `ConfigMap default/kube-root-ca.crt`, `Node worker1`. */
   readonly object: string;
@@ -57,14 +57,14 @@ export function listForRotation<T extends JsonMap>(
 
 export const listNodesForRotation = ({ api, signal }: ApiReader) => listNodes(api, { seconds: 30, signal });
 
-export const isBlocking = ({ severity }: RotationFinding): boolean => severity === 'error';
+export const isBlocking = ({ severity }: RotationDiagnostic): boolean => severity === 'error';
 
-export const findingText = ({ object, message }: RotationFinding): string => `${object}: ${message}`;
+export const findingText = ({ object, message }: RotationDiagnostic): string => `${object}: ${message}`;
 
 /** Sorts by kind, then by object. */
-export function sortFindings(findings: readonly RotationFinding[]): readonly RotationFinding[] {
-  const rank = ({ kind }: RotationFinding) => KINDS.indexOf(kind);
-  const text = ({ object, message }: RotationFinding) => `${object} ${message}`;
+export function sortFindings(findings: readonly RotationDiagnostic[]): readonly RotationDiagnostic[] {
+  const rank = ({ kind }: RotationDiagnostic) => KINDS.indexOf(kind);
+  const text = ({ object, message }: RotationDiagnostic) => `${object} ${message}`;
   return findings.toSorted((a, b) => {
     if (rank(a) !== rank(b)) return rank(a) - rank(b);
     if (text(a) === text(b)) return 0;
@@ -73,7 +73,7 @@ export function sortFindings(findings: readonly RotationFinding[]): readonly Rot
 }
 
 /** Without duplicates. */
-export function workloadsOf(findings: readonly RotationFinding[]): readonly Workload[] {
+export function workloadsOf(findings: readonly RotationDiagnostic[]): readonly Workload[] {
   const all = findings.flatMap(({ workload }) => workload ?? []);
   return [...new Map(all.map((each) => [workloadLabel(each), each])).values()];
 }
@@ -85,7 +85,7 @@ export function workloadsOf(findings: readonly RotationFinding[]): readonly Work
  */
 export async function restartWorkloadsOrReject(
   context: ContextWithApi,
-  look: () => Promise<readonly RotationFinding[]>,
+  look: () => Promise<readonly RotationDiagnostic[]>,
   since: number,
 ) {
   const { run } = context;
@@ -117,14 +117,14 @@ export async function restartWorkloadsOrReject(
 }
 
 /** Rejects the findings that block, and warns about the others. */
-export function reportFindings(context: PhaseContext, findings: readonly RotationFinding[]): void {
+export function reportFindings(context: PhaseContext, findings: readonly RotationDiagnostic[]): void {
   const { run } = context;
   for (const finding of findings)
     if (run.settings.acceptLosses || !isBlocking(finding)) run.warn(findingText(finding), finding.hint);
   rejectBlocking(context, findings);
 }
 
-export function rejectBlocking({ run, journal }: PhaseContext, findings: readonly RotationFinding[]): void {
+export function rejectBlocking({ run, journal }: PhaseContext, findings: readonly RotationDiagnostic[]): void {
   const blocking = findings.filter(isBlocking);
   if (!blocking.length || run.settings.acceptLosses) return;
 

@@ -5,7 +5,7 @@ import { workloadLabel } from '../../rollout/objects/restart-workloads.ts';
 import { ROOT_CA } from '../../rollout/objects/wait-for-trust.ts';
 import { getOrCreate } from '../../util/cache.ts';
 import { count, listed } from '../../util/text.ts';
-import { type ApiReader, listForRotation, type RotationFinding } from './findings.ts';
+import { type ApiReader, listForRotation, type RotationDiagnostic } from './findings.ts';
 
 /** The objects that may have a token or the CA of the API, and the ReplicaSets between pods and their Deployments. */
 export async function listApiClients(reader: ApiReader) {
@@ -29,7 +29,7 @@ export function podFindings(
   replicaSets: readonly ReplicaSet[],
   tokenSecrets: ReadonlySet<string>,
   startedBefore: number,
-): readonly RotationFinding[] {
+): readonly RotationDiagnostic[] {
   // after a rolling restart, the old pods may still be terminating
   const notTerminating = pods.filter((pod) => !pod.metadata?.deletionTimestamp);
   const old = notTerminating.filter((pod) => hasOldContainer(pod, tokenSecrets, startedBefore));
@@ -50,8 +50,12 @@ export function podFindings(
 export function byOwner(
   pods: readonly Pod[],
   replicaSets: readonly ReplicaSet[],
-  describe: (owner: Owner, names: readonly string[], pods: readonly Pod[]) => Pick<RotationFinding, 'message' | 'hint'>,
-): readonly RotationFinding[] {
+  describe: (
+    owner: Owner,
+    names: readonly string[],
+    pods: readonly Pod[],
+  ) => Pick<RotationDiagnostic, 'message' | 'hint'>,
+): readonly RotationDiagnostic[] {
   const groups = new Map<string, { readonly owner: Owner; readonly pods: Pod[] }>();
   for (const pod of pods) {
     const owner = ownerOf(pod, replicaSets);

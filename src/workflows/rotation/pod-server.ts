@@ -17,7 +17,7 @@ import type { Pem, SecretText } from '../../util/secret.ts';
 import { listed } from '../../util/text.ts';
 import { checkResult, waitFor } from '../../util/wait.ts';
 import { caPair, type RotationContext } from './context.ts';
-import { findingText, type RotationFinding, restartWorkloadsOrReject } from './findings.ts';
+import { findingText, type RotationDiagnostic, restartWorkloadsOrReject } from './findings.ts';
 
 /** The nodes whose kubelets verify `bootstrap serve` with a CA that is rotated. */
 export function pollingNodes(cluster: Cluster, subjects: readonly Subject[]): readonly string[] {
@@ -35,7 +35,7 @@ const RELOAD_SECONDS = 3;
  */
 export async function checkPodServer(context: RotationContext): Promise<void> {
   const { signal } = context.run;
-  let findings: readonly RotationFinding[] = [];
+  let findings: readonly RotationDiagnostic[] = [];
   const look = async () => {
     findings = await podServerFindings(context);
     return checkResult(findings.map(findingText));
@@ -46,7 +46,7 @@ export async function checkPodServer(context: RotationContext): Promise<void> {
   await restartWorkloadsOrReject(context, async () => findings, 0);
 }
 
-async function podServerFindings(context: RotationContext): Promise<readonly RotationFinding[]> {
+async function podServerFindings(context: RotationContext): Promise<readonly RotationDiagnostic[]> {
   const { run, journal, rendered, connections } = context;
   const { cluster } = run.loaded;
   const nodes = pollingNodes(cluster, journal.subjects);
@@ -98,7 +98,11 @@ function groupByFailure(nodes: readonly string[], failures: readonly (PollFailur
 }
 
 /** @param updateHint how to give the server the current files */
-function describe(failure: PollFailure, nodes: string, updateHint: string): Pick<RotationFinding, 'message' | 'hint'> {
+function describe(
+  failure: PollFailure,
+  nodes: string,
+  updateHint: string,
+): Pick<RotationDiagnostic, 'message' | 'hint'> {
   const noPods = `${nodes} would get no static pods from it`;
   switch (failure.code) {
     case 'removed-ca':

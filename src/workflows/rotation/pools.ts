@@ -12,7 +12,7 @@ import type { Run } from '../../operation/run.ts';
 import {
   changesSigner,
   currentRecord,
-  isNotDeployed,
+  isOnlyPrepared,
   isRollback,
   type Journal,
   nextPhase,
@@ -26,7 +26,7 @@ import { listAt, parseJson, textAt } from '../../util/json.ts';
 import { count, groupByKey, listed } from '../../util/text.ts';
 import { readSources } from '../user-data/outdated.ts';
 import { apiOf, type ContextWithApi, type PhaseContext } from './context.ts';
-import { listNodesForRotation, type RotationFinding, sortFindings } from './findings.ts';
+import { listNodesForRotation, type RotationDiagnostic, sortFindings } from './findings.ts';
 import { nodeObject } from './survey.ts';
 
 /** The workers of a pool have no SSH, so a rotation of the cluster CA has them replaced with `nodes replace --group`. */
@@ -77,7 +77,11 @@ const uncheckedAdvice = (node: string, pool: string): string =>
  * @param checksTrust false in a rollback, because all user-data contains the CA that it keeps
  * @returns also the UIDs of the workers in these findings
  */
-export function mergePoolFindings(findings: readonly RotationFinding[], pools: readonly Pool[], checksTrust: boolean) {
+export function mergePoolFindings(
+  findings: readonly RotationDiagnostic[],
+  pools: readonly Pool[],
+  checksTrust: boolean,
+) {
   const ofKubelets = groupByKey(findings.filter(({ kind }) => kind === 'kubelet').map((each) => [each.object, each]));
   const merged = new Set(findings);
   const awaited: string[] = [];
@@ -113,7 +117,7 @@ export function mergePoolFindings(findings: readonly RotationFinding[], pools: r
  * Like `mergePoolFindings`, and records the workers in the API, so that the advised command replaces them. Labels are not enough for
  * that: a machine from new user-data can have joined before the control plane had the files of the phase.
  */
-export async function adviseOnPools(context: ContextWithApi, found: readonly RotationFinding[]) {
+export async function adviseOnPools(context: ContextWithApi, found: readonly RotationDiagnostic[]) {
   const { run, journal } = context;
   const pools = await readPools(context);
   if (!pools.length) return found;
@@ -128,7 +132,7 @@ type OpenedCluster = RenderedCluster & { readonly run: Pick<Run, 'signal'>; read
 
 function readCaRotation({ space }: RenderedCluster): Journal | undefined {
   const journal = readJournal(openPlainStore(space.dir));
-  return journal?.subjects.includes('kubernetes') && !isNotDeployed(journal) ? journal : undefined;
+  return journal?.subjects.includes('kubernetes') && !isOnlyPrepared(journal) ? journal : undefined;
 }
 
 /** The UIDs of the workers that have stopped the current phase of a rotation. */
@@ -177,7 +181,7 @@ export function announcePools({ warn }: Pick<Run, 'warn'>, pools: Iterable<strin
 export async function announceNextReplacement(context: ContextWithApi): Promise<void> {
   const { run, journal } = context;
   const pools = await readPools(context);
-  if (isNotDeployed(journal))
+  if (isOnlyPrepared(journal))
     return announcePools(
       run,
       pools.map(({ desired }) => desired.name),
@@ -191,7 +195,7 @@ export async function announceNextReplacement(context: ContextWithApi): Promise<
 /** At a pause, names the pools that must be replaced before the next phase. At the end, those that still trust the removed CA. */
 export async function warnOfOutdatedPools(context: ContextWithApi): Promise<void> {
   const { run, journal } = context;
-  if (isNotDeployed(journal)) return;
+  if (isOnlyPrepared(journal)) return;
 
   const next = nextPhase(journal);
   const removed = isRollback(journal) ? 'new' : 'old';

@@ -4,7 +4,7 @@ import { allNodes } from '../../config/cluster.ts';
 import { fullName, nameOf } from '../../kubernetes/api/manifest.ts';
 import { controllerOf } from '../../kubernetes/api/objects.ts';
 import { anyApi, refreshAll } from '../../operation/connections.ts';
-import { isNotDeployed, isRollback, type Journal } from '../../pki/rotation/journal.ts';
+import { isOnlyPrepared, isRollback, type Journal } from '../../pki/rotation/journal.ts';
 import { workloadLabel } from '../../rollout/objects/restart-workloads.ts';
 import { nothingChanged } from '../../util/changed.ts';
 import { BootstrapError } from '../../util/errors.ts';
@@ -36,7 +36,7 @@ type Ask = (workloads: readonly string[], when: string) => Promise<boolean>;
  */
 export async function decideOnRestarts(run: RotationRun, journal: Journal, ask: Ask): Promise<RotationRun> {
   const { acceptLosses, pauseBefore, tokensLastMs } = run.settings;
-  if (!isNotDeployed(journal) || isRollback(journal)) return run;
+  if (!isOnlyPrepared(journal) || isRollback(journal)) return run;
 
   if (journal.subjects.includes('kubernetes')) {
     const pausesBeforeIssue = pauseBefore === 'trust' || pauseBefore === 'issue';

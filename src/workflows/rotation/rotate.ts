@@ -5,17 +5,16 @@ import {
   currentPhaseText,
   currentRecord,
   enterPhase,
-  isNotDeployed,
+  isOnlyPrepared,
   isRollback,
   type Journal,
   markPlaced,
+  markProven,
   markResumed,
-  markVerified,
   markWorkersDone,
   nextAction,
   nextPhase,
 } from '../../pki/rotation/journal.ts';
-import { removesIssuers } from '../../pki/rotation/overlay.ts';
 import { finishRotation, writeJournal } from '../../pki/rotation/prepare.ts';
 import { rollBackEncryption, takeUp } from '../../pki/secrets/encryption.ts';
 import {
@@ -52,16 +51,13 @@ export async function rotate(run: RotationRun, from: Journal): Promise<Outcome> 
   const onRendered = warnOnce(run.onEvent);
 
   let journal = markResumed(from, new Date());
-  // earlier versions completed `distrust` without removing the issuers of the old CA, so the phase is repeated if there are any
-  const repeatsDistrust = currentRecord(from).phase === 'distrust' && removesIssuers(store, from);
-  if (repeatsDistrust) journal = enterPhase(journal, 'distrust', new Date());
   if (currentRecord(journal).phase !== currentRecord(from).phase) await writeJournal(store, journal);
 
   // an interrupted run may have skipped workers or static pods in the last phase
-  const hasPodsLeft = !isNotDeployed(journal) && mayRestartStaticPods({ run, journal });
+  const hasPodsLeft = !isOnlyPrepared(journal) && mayRestartStaticPods({ run, journal });
   const hasWorkLeft = hasPodsLeft || workersBehind(loaded.cluster, journal).length > 0;
   // the files on the control-plane nodes must match the phase only if an earlier run has finished installing them
-  const wasPlaced = !repeatsDistrust && !isNotDeployed(from) && currentRecord(from).placed !== undefined;
+  const wasPlaced = !isOnlyPrepared(from) && currentRecord(from).placed !== undefined;
 
   // each pass completes one phase and enters the next
   let isFirstPass = true;
@@ -90,9 +86,9 @@ export async function rotate(run: RotationRun, from: Journal): Promise<Outcome> 
 /** Runs whenever the cluster is opened for a phase. Before the first change, it also takes an etcd snapshot. */
 async function checkCluster(context: RotationContext): Promise<void> {
   const { run, journal, rendered, connections } = context;
-  if (isNotDeployed(journal)) await takeSnapshot(run, { ...run, rendered, connections });
+  if (isOnlyPrepared(journal)) await takeSnapshot(run, { ...run, rendered, connections });
   await stepsOf(journal, currentRecord(journal).phase).always?.(context);
-  if (!isNotDeployed(journal)) await rejectOtherChanges(context);
+  if (!isOnlyPrepared(journal)) await rejectOtherChanges(context);
 }
 
 /** Applies the current phase to the control-plane nodes, verifies it, and applies it to the workers. Skips what is done. */
@@ -112,7 +108,7 @@ async function completePhase(context: RotationContext): Promise<Journal> {
   if (nextAction(journal) !== 'prove') return updateWorkers({ ...context, journal });
 
   for (const step of stepsOf(journal, phase).verify) await step({ ...context, journal });
-  journal = await writeJournal(run.store, markVerified(journal, new Date()));
+  journal = await writeJournal(run.store, markProven(journal, new Date()));
   journal = await updateWorkers({ ...context, journal });
   run.onEvent({ kind: 'phase', phase, text, isVerified: true });
   return journal;
@@ -183,7 +179,7 @@ const REJECTIONS: readonly ErrorCode[] = ['refused', 'unreachable', 'locked'];
  * @throws BootstrapError like `rotate`
  */
 export async function rollBackRotation(run: RotationRun, from: Journal): Promise<Outcome> {
-  const isStarting = !isRollback(from) && !isNotDeployed(from);
+  const isStarting = !isRollback(from) && !isOnlyPrepared(from);
   if (isStarting) await checkBeforeRollback(run, from);
   const settings = settingsDigest(run.loaded.cluster, from.subjects);
   const reversed = await recordRollback(run, isStarting ? { ...from, settings } : from);

@@ -6,7 +6,7 @@ import { kubeletConfigIn } from '../../health/pods/desired.ts';
 import { nameOf } from '../../kubernetes/api/manifest.ts';
 import type { HostPort } from '../../kubernetes/values/addresses.ts';
 import type { Reach } from '../../machines/transport.ts';
-import { lastDeployed } from '../../pki/rotation/journal.ts';
+import { lastPlaced } from '../../pki/rotation/journal.ts';
 import { comesFrom } from '../../pki/trust/trust-bundles.ts';
 import { authorityOf } from '../../render/credentials/kubeconfig.ts';
 import { PORTS } from '../../render/layout.ts';
@@ -19,7 +19,7 @@ import { shellQuoted } from '../../util/posix-quote.ts';
 import { listed } from '../../util/text.ts';
 import { listPendingKubeletCsrs } from '../apply/finish/kubelet-certificates.ts';
 import { apiOf, caPair, type PhaseContext, type RotationContext, workersBehind } from './context.ts';
-import { type RotationFinding, reportFindings } from './findings.ts';
+import { type RotationDiagnostic, reportFindings } from './findings.ts';
 import type { Evidence } from './manual/evidence.ts';
 import { restartOnNode } from './restart-on-node.ts';
 import { kubeletFinding } from './survey.ts';
@@ -62,7 +62,7 @@ export const signsRequests = ({ rendered }: PhaseContext): boolean =>
 export async function renewServingCertificates(context: RotationContext): Promise<void> {
   const { run, journal, connections } = context;
   const behind = workersBehind(run.loaded.cluster, journal);
-  const findings: RotationFinding[] = [];
+  const findings: RotationDiagnostic[] = [];
   for (const kubelet of listRequestingKubelets(context).filter(({ node }) => !behind.includes(node))) {
     const node = [...connections.controlPlane, ...connections.workers].find(({ name }) => name === kubelet.node);
     const served = await readServed(context, connections.waysTo(kubelet.node, kubelet.address));
@@ -99,7 +99,7 @@ function describeProblem(
   context: PhaseContext,
   { node, file }: RequestingKubelet,
   served: 'old' | 'none',
-): RotationFinding {
+): RotationDiagnostic {
   const then = signsRequests(context)
     ? '`bootstrap apply --objects` approves its request'
     : 'sign its request with the external CA';
@@ -142,7 +142,7 @@ async function renewCertificate(
   const { run, journal } = context;
   await waitUntil(
     run,
-    lastDeployed(journal) + run.settings.settleMs,
+    lastPlaced(journal) + run.settings.settleMs,
     'the controller-managers reload their CA (--settle)',
   );
 
@@ -159,7 +159,7 @@ async function renewCertificate(
  */
 async function awaitCertificate(context: RotationContext, kubelet: RequestingKubelet): Promise<void> {
   const { run, connections } = context;
-  const findings: RotationFinding[] = [];
+  const findings: RotationDiagnostic[] = [];
 
   const listPending = async () => {
     const served = await readServed(context, connections.waysTo(kubelet.node, kubelet.address));

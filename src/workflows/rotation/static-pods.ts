@@ -6,7 +6,7 @@ import { factsRequest, type ManagedNode } from '../../health/connect/managed-nod
 import { fullName, imagesIn, readManifest } from '../../kubernetes/api/manifest.ts';
 import { isServing, type List, PATHS, type Pod } from '../../kubernetes/api/objects.ts';
 import { renderIfPossible } from '../../operation/cluster-directory.ts';
-import { currentRecord, isNotDeployed, type Journal, nextPhase } from '../../pki/rotation/journal.ts';
+import { currentRecord, isOnlyPrepared, type Journal, nextPhase } from '../../pki/rotation/journal.ts';
 import {
   findMountingPods,
   type MountingPod,
@@ -24,7 +24,7 @@ import {
   type RotationRun,
   workersBehind,
 } from './context.ts';
-import { type RotationFinding, reportFindings } from './findings.ts';
+import { type RotationDiagnostic, reportFindings } from './findings.ts';
 import { findPhaseChanges, findRotationChanges } from './phase-changes.ts';
 import { restartOnNode } from './restart-on-node.ts';
 import { awaitPhaseChecks } from './wait.ts';
@@ -54,12 +54,12 @@ const staticPodLabel = ({ name, node }: MountingPod): string => `static pod ${na
  */
 export async function updateStaticPods(context: RotationContext, isPausing: boolean): Promise<void> {
   const { run, journal } = context;
-  if (isNotDeployed(journal)) return;
+  if (isOnlyPrepared(journal)) return;
 
   const behind = workersBehind(run.loaded.cluster, journal);
   const pods = listAffectedPods(context).filter(({ node }) => !behind.includes(node));
 
-  const findings: RotationFinding[] = [];
+  const findings: RotationDiagnostic[] = [];
   const unready: MountingPod[] = [];
   for (const pod of pods) {
     const finding = await updatePod(context, pod, unready, isPausing);
@@ -78,7 +78,7 @@ async function updatePod(
   pod: MountingPod,
   unready: MountingPod[],
   isPausing: boolean,
-): Promise<RotationFinding | undefined> {
+): Promise<RotationDiagnostic | undefined> {
   const { controlPlane, workers } = context.connections;
   const node = [...controlPlane, ...workers].find(({ name }) => name === pod.node);
   const running = await readRunning(context, pod);
@@ -97,25 +97,25 @@ async function updatePod(
   const failing = unready.find(({ name }) => name === pod.name);
   if (failing) return failsElsewhere(finding, failing);
 
-  const obstacle = await findObstacle(node, pod, finding);
-  if (obstacle) return obstacle;
+  const blocker = await findBlocker(node, pod, finding);
+  if (blocker) return blocker;
 
   await restartPod(context, node, pod, running);
   return undefined;
 }
 
-const failsElsewhere = (finding: RotationFinding, other: MountingPod): RotationFinding => ({
+const failsElsewhere = (finding: RotationDiagnostic, other: MountingPod): RotationDiagnostic => ({
   ...finding,
   message: `was not restarted, because the same pod is not ready on ${other.node}`,
   hint: '`bootstrap pods list` shows its problem',
 });
 
 /** The finding with the reason why the node cannot restart the pod; undefined if it can. */
-async function findObstacle(
+async function findBlocker(
   node: ManagedNode,
   { manifest }: MountingPod,
-  finding: RotationFinding,
-): Promise<RotationFinding | undefined> {
+  finding: RotationDiagnostic,
+): Promise<RotationDiagnostic | undefined> {
   // a pod that the kubelet gets by URL has no manifest file, so it can only be restarted by stopping its containers with crictl
   if (manifest === undefined) {
     if ((await node.agent.runtimePods()).source === 'crictl') return undefined;
@@ -145,7 +145,7 @@ export async function announceStaticPods(run: RotationRun, journal: Journal): Pr
 }
 
 /** Without SSH: the static pods that the user has not restarted in the current phase. */
-export async function findOutdatedStaticPods(context: DirectContext): Promise<readonly RotationFinding[]> {
+export async function findOutdatedStaticPods(context: DirectContext): Promise<readonly RotationDiagnostic[]> {
   const findings = await mapConcurrent(listAffectedPods(context), async (pod) => {
     const running = await readRunning(context, pod);
     if (!running) return [notRunningFinding(pod)];
@@ -154,7 +154,7 @@ export async function findOutdatedStaticPods(context: DirectContext): Promise<re
   return findings.flat();
 }
 
-const notRunningFinding = (pod: MountingPod): RotationFinding => ({
+const notRunningFinding = (pod: MountingPod): RotationDiagnostic => ({
   kind: 'static-pod',
   severity: 'warning',
   object: staticPodLabel(pod),
@@ -166,7 +166,7 @@ const notRunningFinding = (pod: MountingPod): RotationFinding => ({
  * The finding for a pod that needs a restart. It blocks only a rotation of the cluster CA: most pods that mount the other CAs and keys do
  * not use them, but mount their whole directory.
  */
-function outdatedFinding({ journal }: PhaseContext, pod: MountingPod, isPausing: boolean): RotationFinding {
+function outdatedFinding({ journal }: PhaseContext, pod: MountingPod, isPausing: boolean): RotationDiagnostic {
   const wouldLoseAccess = journal.subjects.includes('kubernetes') && !pod.isIncidental;
   const entersNextPhase = nextPhase(journal) !== undefined && !isPausing;
   return {

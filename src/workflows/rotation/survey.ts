@@ -11,7 +11,7 @@ import {
   type ApiReader,
   listForRotation,
   listNodesForRotation,
-  type RotationFinding,
+  type RotationDiagnostic,
   sortFindings,
 } from './findings.ts';
 import { issuerOfKubelet, type SigningTime } from './kubelet-issuer.ts';
@@ -39,7 +39,7 @@ export interface SurveyInput extends ApiReader {
  * @returns sorted findings, with only the names of Secrets
  * @throws ProbeError if the API does not return everything
  */
-export async function surveyBeforeIssue(input: SurveyInput): Promise<readonly RotationFinding[]> {
+export async function surveyBeforeIssue(input: SurveyInput): Promise<readonly RotationDiagnostic[]> {
   return sortFindings((await surveyTrust(input)).findings);
 }
 
@@ -50,7 +50,7 @@ export async function surveyBeforeIssue(input: SurveyInput): Promise<readonly Ro
  */
 export async function surveyBeforeDistrust(
   input: SurveyInput & { readonly signing: SigningTime; readonly kubeletIdentities: ReadonlyMap<string, string> },
-): Promise<readonly RotationFinding[]> {
+): Promise<readonly RotationDiagnostic[]> {
   const { kubernetes, signing, kubeletIdentities, now } = input;
   const { findings, foreign } = await surveyTrust(input);
   if (!kubernetes) return sortFindings(findings);
@@ -93,7 +93,7 @@ const KUBELET_SIGNER = 'kubernetes.io/kube-apiserver-client-kubelet';
 export const nodeObject = (node: string): string => `Node ${node}`;
 
 /** A kubelet that would lose its connection. */
-export const kubeletFinding = (node: string, message: string, hint: string): RotationFinding => ({
+export const kubeletFinding = (node: string, message: string, hint: string): RotationDiagnostic => ({
   kind: 'kubelet',
   object: nodeObject(node),
   message,
@@ -151,9 +151,9 @@ function byKubelet(issued: readonly Issued[]): ReadonlyMap<string, Issued> {
  * Certificates that the cluster has signed with the old CA, if their requests are still listed (they are deleted an hour after
  * their approval). Kubelet certificates are checked separately.
  */
-function requestFindings(issued: readonly Issued[]): readonly RotationFinding[] {
+function requestFindings(issued: readonly Issued[]): readonly RotationDiagnostic[] {
   const old = issued.filter(({ isOld, signer }) => isOld && signer !== KUBELET_SIGNER);
-  return old.map(({ request, user, isClient, notAfter }): RotationFinding => {
+  return old.map(({ request, user, isClient, notAfter }): RotationDiagnostic => {
     const end = day(notAfter);
     const base = { kind: 'certificate-request', object: `CertificateSigningRequest ${request}` } as const;
     if (isClient) {
@@ -172,7 +172,7 @@ function requestFindings(issued: readonly Issued[]): readonly RotationFinding[] 
 function controlPlaneKubeletFindings(
   identities: ReadonlyMap<string, string>,
   pair: CaPair,
-): readonly RotationFinding[] {
+): readonly RotationDiagnostic[] {
   return [...identities].flatMap(([node, pem]) => {
     const [leaf] = certificatesOf(pem);
     if (!leaf || !comesFrom(leaf, pair.old)) return [];
@@ -183,7 +183,7 @@ function controlPlaneKubeletFindings(
 }
 
 /** Kubelets that bootstrap does not manage. Their trusted CAs cannot be read directly, and are loaded only at startup. */
-function kubeletTrustFindings(kubelets: readonly KubeletLook[], trustedSince: number): readonly RotationFinding[] {
+function kubeletTrustFindings(kubelets: readonly KubeletLook[], trustedSince: number): readonly RotationDiagnostic[] {
   return kubelets.flatMap(({ node, problem, startedAt }) => {
     if (startedAt !== undefined && startedAt >= trustedSince) return [];
 
@@ -204,7 +204,7 @@ function kubeletTrustFindings(kubelets: readonly KubeletLook[], trustedSince: nu
 }
 
 /** A worker in the cluster file that was unreachable so far. */
-function workerBehindFinding(node: string): RotationFinding {
+function workerBehindFinding(node: string): RotationDiagnostic {
   const hint = `run the same command again once it is reachable; if it is permanently lost, \`kubectl delete node ${node}\`, and remove it from the cluster file`;
   return kubeletFinding(node, 'is unreachable over SSH, and was not updated yet', hint);
 }
@@ -229,7 +229,7 @@ function kubeletCertificateFindings(
   kubelets: readonly KubeletLook[],
   requests: ReadonlyMap<string, Issued>,
   rotation: Parameters<typeof issuerOfKubelet>[2],
-): readonly RotationFinding[] {
+): readonly RotationDiagnostic[] {
   // unreachable kubelets are reported separately
   const running = kubelets.filter(({ startedAt }) => startedAt !== undefined);
   return running.flatMap((kubelet) => {

@@ -4,7 +4,7 @@ import { type Secret as ApiSecret, decodeBase64, type Pod, type ReplicaSet } fro
 import { publicKeys } from '../../pki/x509/keys.ts';
 import type { Pem } from '../../util/secret.ts';
 import { count, isoSeconds, listed } from '../../util/text.ts';
-import { type ApiReader, type RotationFinding, sortFindings } from './findings.ts';
+import { type ApiReader, type RotationDiagnostic, sortFindings } from './findings.ts';
 import { byOwner, listApiClients, restartCommand } from './pod-findings.ts';
 
 /**
@@ -19,7 +19,7 @@ export async function surveyTokens(
   input: ApiReader & { readonly now: number },
   oldKey: Pem,
   signingSince: number,
-): Promise<readonly RotationFinding[]> {
+): Promise<readonly RotationDiagnostic[]> {
   const { tokenSecrets, pods, replicaSets } = await listApiClients(input);
   return sortFindings([
     ...secretTokenFindings(tokenSecrets, new Set(publicKeys(oldKey).map(keyIdOf))),
@@ -30,7 +30,7 @@ export async function surveyTokens(
 const JWT = /^eyJ[\w-]+\.[\w-]+\.[\w-]+$/;
 
 /** @param old IDs of the old keys */
-function secretTokenFindings(secrets: readonly ApiSecret[], old: ReadonlySet<string>): readonly RotationFinding[] {
+function secretTokenFindings(secrets: readonly ApiSecret[], old: ReadonlySet<string>): readonly RotationDiagnostic[] {
   const withOldToken = secrets.filter((secret) => {
     const token = decodeBase64(secret.data?.['token']);
     const keyId = signedWith(new SecretToken(token));
@@ -60,7 +60,7 @@ function podTokenFindings(
   replicaSets: readonly ReplicaSet[],
   signingSince: number,
   now: number,
-): readonly RotationFinding[] {
+): readonly RotationDiagnostic[] {
   const oldTokenUsedUntil = (pod: Pod) => signingSince + longestUse(pod) * 1000;
   const withOldToken = pods.filter((pod) => {
     if (/^(Succeeded|Failed)$/.test(pod.status?.phase ?? '')) return false;

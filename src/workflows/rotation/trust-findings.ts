@@ -11,10 +11,10 @@ import {
 import { type CaPair, trustsOnlyOld } from '../../pki/trust/trust-bundles.ts';
 import { isActiveNamespace, ROOT_CA } from '../../rollout/objects/wait-for-trust.ts';
 import { listed } from '../../util/text.ts';
-import { type ApiReader, listForRotation, type RotationFinding } from './findings.ts';
+import { type ApiReader, listForRotation, type RotationDiagnostic } from './findings.ts';
 
 /** An object in the API that contains trusted CAs. */
-interface TrustPlace extends Omit<RotationFinding, 'message'> {
+interface TrustPlace extends Omit<RotationDiagnostic, 'message'> {
   /** Trusted certificates as PEM, by the name of the field. */
   readonly bundles: Readonly<Record<string, string | undefined>>;
   /** Follows `trusts only the old CA`; `{}` is replaced with the names of the fields. */
@@ -22,7 +22,10 @@ interface TrustPlace extends Omit<RotationFinding, 'message'> {
 }
 
 /** A finding if the place trusts the old CA but not the new one. */
-function checkPlace({ bundles, detail, ...finding }: TrustPlace, pair: CaPair | undefined): readonly RotationFinding[] {
+function checkPlace(
+  { bundles, detail, ...finding }: TrustPlace,
+  pair: CaPair | undefined,
+): readonly RotationDiagnostic[] {
   if (!pair) return [];
 
   const fields = Object.keys(bundles).filter((field) => trustsOnlyOld(bundles[field] ?? '', pair));
@@ -37,7 +40,7 @@ export async function surveyAuthentication(
   { api, signal }: ApiReader,
   kubernetes: CaPair | undefined,
   frontProxy: CaPair | undefined,
-): Promise<readonly RotationFinding[]> {
+): Promise<readonly RotationDiagnostic[]> {
   const configMap = await api.get(AUTHENTICATION_PATH, { signal });
   const place = (field: string, clients: string): TrustPlace => ({
     kind: AUTHENTICATION,
@@ -59,7 +62,7 @@ export async function surveyClusterCa(
   reader: ApiReader,
   pair: CaPair,
   tokenSecrets: readonly Secret[],
-): Promise<readonly RotationFinding[]> {
+): Promise<readonly RotationDiagnostic[]> {
   // the numbers are page sizes
   const [clusterInfo, namespaces, rootCas, validating, mutating, apiServices, crds] = await Promise.all([
     reader.api.get(PATHS.configMaps.named('kube-public', 'cluster-info'), { signal: reader.signal }),
@@ -99,7 +102,7 @@ export async function surveyClusterCa(
 }
 
 /** The CA with which the pods of a namespace verify the kube-apiserver. */
-function checkRootCa(namespace: string, configMap: ConfigMap | undefined, pair: CaPair): readonly RotationFinding[] {
+function checkRootCa(namespace: string, configMap: ConfigMap | undefined, pair: CaPair): readonly RotationDiagnostic[] {
   const common = { kind: ROOT_CA, object: `ConfigMap ${namespace}/${ROOT_CA}`, severity: 'error' } as const;
   if (!configMap) {
     const hint = 'kube-controller-manager creates it: `bootstrap status` shows whether it is healthy';
@@ -135,7 +138,7 @@ const tokenSecretPlace = (secret: Secret): TrustPlace => ({
 
 /** The user's own servers that kube-apiserver calls. They keep their certificates until the user renews them. */
 const serverPlace = (
-  kind: RotationFinding['kind'],
+  kind: RotationDiagnostic['kind'],
   objectKind: string,
   object: ApiObject,
   bundles: TrustPlace['bundles'],

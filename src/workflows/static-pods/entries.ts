@@ -5,7 +5,7 @@ import { asBoolean, asStrings, asText, at } from '../../config/tree.ts';
 import { withoutNodeSuffix } from '../../health/pods/manifest.ts';
 import { COMPONENTS } from '../../kubernetes/component.ts';
 import type { Workspace } from '../../operation/load-cluster.ts';
-import { podsOfSource } from '../../render/static-pods/plan-static-pods.ts';
+import { podsOfSource } from '../../render/static-pods/draft-static-pods.ts';
 import { podNameOf } from '../../render/static-pods/static-pod.ts';
 import { BootstrapError, describeOrigin, type Located } from '../../util/errors.ts';
 import { groupByKey, listed, nearest } from '../../util/text.ts';

@@ -1,7 +1,6 @@
-import { existsSync, readFileSync } from 'node:fs';
+import { existsSync } from 'node:fs';
 import { join } from 'node:path';
 import type { Workspace } from '../../operation/load-cluster.ts';
-import { decode } from '../../publish/user-data/encode.ts';
 import type { UserData, UserDataSettings } from '../../publish/user-data/user-data.ts';
 import { type Diagnostic, warning } from '../../util/errors.ts';
 import { groupByKey, listed } from '../../util/text.ts';
@@ -63,23 +62,9 @@ export function olderFiles(made: readonly UserData[], out: string, { show }: Wor
   const older = cloudConfigs.flatMap((each) => {
     const otherExtensions = CLOUD_CONFIG_EXTENSIONS.filter((extension) => extension !== each.document.extension);
     const paths = otherExtensions.map((extension) => join(out, `${each.node}.${extension}`));
-    return paths.filter((path) => existsSync(path) && !isCopy(path, each));
+    return paths.filter((path) => existsSync(path));
   });
   if (!older.length) return [];
 
   return [warning(`${listed(older.map(show))}: left from an earlier run`, 'delete what you no longer use')];
-}
-
-/** Whether the file is as current as the new user-data: identical, or the same node files in the other layout, such as a readable copy. */
-function isCopy(path: string, { document, digest, completeDigest, layout }: UserData): boolean {
-  try {
-    const content = readFileSync(path);
-    if (content.equals(document.content)) return true;
-
-    const text = decode(content, path).toString();
-    const layoutOfFile = text.includes('path: /etc/bootstrap/list') ? 'readable' : 'packed';
-    return [digest, completeDigest].some((each) => text.includes(`digest=${each}`)) && layoutOfFile !== layout;
-  } catch {
-    return false;
-  }
 }

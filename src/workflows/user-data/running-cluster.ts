@@ -20,7 +20,7 @@ import { formatHostPort } from '../../kubernetes/values/addresses.ts';
 import { tryDirectApi } from '../../operation/api-fallback.ts';
 import type { RenderedCluster } from '../../operation/cluster-directory.ts';
 import { rosterOf } from '../../operation/directory/certificates.ts';
-import { compareSettings, findBootObstacles } from '../../operation/directory/installed-settings.ts';
+import { compareSettings, findBootBlockers } from '../../operation/directory/installed-settings.ts';
 import type { Run } from '../../operation/run.ts';
 import { endsWithState, rosterEntry } from '../../pki/records/generation.ts';
 import { readJournal } from '../../pki/rotation/overlay.ts';
@@ -90,7 +90,7 @@ export async function compareWithApi(
   const installed = isLocal ? { host: loopback(node), port: PORTS.ownBalancer } : published;
   const ofFlag = encryptionFlag(change);
   return [
-    ...(await findBootObstacles(source, comparison, new Map())),
+    ...(await findBootBlockers(source, comparison, new Map())),
     ...(await networkRejections(api, loaded.cluster.networking)),
     ...(ofFlag.length ? ofFlag : unappliedEncryption(source, record, [...change.running.keys()])),
     ...movedMachines(comparison),
@@ -122,7 +122,7 @@ export async function compareWithFirst(source: RenderedCluster, first: FirstSett
   const comparison = compareSettings(first, source, source.rendered.fileSets);
   return [
     ...otherAuthorities(source, first),
-    ...(await findBootObstacles(source, comparison, first.objects)),
+    ...(await findBootBlockers(source, comparison, first.objects)),
     ...movedMachines(comparison),
     ...movedEndpoint(source, first.endpoint),
   ];

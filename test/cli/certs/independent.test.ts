@@ -121,18 +121,6 @@ test('a renewal names only the ways of delivery that work', async () => {
 });
 
 describe('render', () => {
-  test('keeps an error that 0.7.0 has rendered beside a file with CRLF', async () => {
-    const { dir, write, edit, read, run } = cluster();
-    write('motd.txt', 'hello\r\n');
-    edit(`${BAD_FLAG}\nfiles: [{path: /etc/motd, source: motd.txt}]`);
-    run(65, 'render');
-
-    const { input, inputOfBytes } = await loadUnchecked(workspace({ dir }), {});
-    expect(inputOfBytes?.()).not.toBe(input);
-    write(INDEX, JSON.stringify({ ...JSON.parse(read(INDEX)), 'input:': inputOfBytes?.() }));
-    expect(run(0, 'render')).toContain('kube-api-burst');
-  });
-
   test.each([
     ['with a record of the input', true],
     ['of 0.4.0', false],

@@ -156,12 +156,12 @@ describe('an encrypted cluster directory', () => {
     succeeds(bootstrapWith(as(ann), dir, 'pki', 'encrypt'));
     expect(inGit(dir)).toContain('pki/ca.key.age');
     // keys are in plain by then, what is rendered from them is not
-    const obstacle = join(dir, 'nodes/cp1/etc/kubernetes/pki/sa.key');
-    mkdirSync(obstacle);
+    const blocker = join(dir, 'nodes/cp1/etc/kubernetes/pki/sa.key');
+    mkdirSync(blocker);
     expect(bootstrapWith(as(ann), dir, 'pki', 'decrypt').status).toBe(1);
     expect(existsSync(join(dir, 'pki/ca.key'))).toBe(true);
     expect(inGit(dir)).toEqual(['.gitignore', 'cluster.yaml']);
-    rmSync(obstacle, { recursive: true });
+    rmSync(blocker, { recursive: true });
     succeeds(bootstrapWith(as(ann), dir, 'pki', 'decrypt'));
     expect(snapshot(dir)).toEqual(before);
   });

@@ -8,6 +8,7 @@ import {
   type Box,
   facts,
   file,
+  installedTree,
   makeBox,
   manifest,
   NODE_SCRIPT,
@@ -15,7 +16,6 @@ import {
   put,
   thrown,
   tree,
-  wholly,
 } from '../../support/node-box.ts';
 import { canMount, remount, smallDisk } from '../../support/small-disk.ts';
 
@@ -69,7 +69,7 @@ describe.runIf(canMount())('on a small disk', () => {
       /^cp1: the files cannot be stored on this node: no space left on the file system of \/var\/lib\/bootstrap \(\d+ KiB and \d+ inodes free\): tar: /,
     );
     expect(readdirSync(box.state('revisions'))).toEqual(['1']);
-    expect(seen()).toEqual(wholly(sample('one')));
+    expect(seen()).toEqual(installedTree(sample('one')));
     empty();
     await put(agent, sample('two', 100));
   });
@@ -81,7 +81,7 @@ describe.runIf(canMount())('on a small disk', () => {
     const error = await thrown(put(agent, sample('two', 100), 'restart', 60));
     expect(error.message).toMatch(/^cp1: the new files cannot be written: no space left .*; nothing was changed$/);
     expect((await facts(agent)).transaction).toBeUndefined();
-    expect(seen()).toEqual(wholly(sample('one')));
+    expect(seen()).toEqual(installedTree(sample('one')));
     empty();
     expect(await apply(agent, sample('two', 100))).toBe(2);
   });
@@ -92,13 +92,13 @@ describe.runIf(canMount())('on a small disk', () => {
     fill(0);
     await delay(1100);
     expect(await box.own('expire')).toMatchObject({ status: 0 });
-    expect(seen()).toEqual(wholly(sample('one')));
+    expect(seen()).toEqual(installedTree(sample('one')));
     expect((await facts(agent)).transaction).toBeUndefined();
     empty();
     await put(agent, sample('two'), 'restart', 60);
     fill(0);
     await agent.rollBack('no room');
-    expect(seen()).toEqual(wholly(sample('one')));
+    expect(seen()).toEqual(installedTree(sample('one')));
   });
 
   test('an activated revision can be committed without a free block', async () => {
@@ -126,7 +126,7 @@ describe.runIf(canMount())('on a small disk', () => {
     expect(seen()).toEqual(before);
     remount(disk, 'rw');
     await agent.rollBack('it is writable again');
-    expect(seen()).toEqual(wholly(sample('one')));
+    expect(seen()).toEqual(installedTree(sample('one')));
   });
 });
 

@@ -11,13 +11,13 @@ import {
   copyBox,
   facts,
   file,
+  installedTree,
   MANIFESTS,
   makeBox,
   manifest,
   nodeFiles,
   put,
   tree,
-  wholly,
 } from '../../support/node-box.ts';
 import { seededOffset } from '../../support/random.ts';
 import { shim } from './shims.ts';
@@ -148,7 +148,7 @@ function wasReached(box: Box, at: number): boolean {
 
 async function expectEitherIs(box: Box): Promise<void> {
   const seen = await facts(box.agent());
-  expect(tree(box)).toEqual(wholly(seen.current === 1 ? OLD : NEW));
+  expect(tree(box)).toEqual(installedTree(seen.current === 1 ? OLD : NEW));
   expect(box.mode('/etc/kubernetes/pki')).toBe(seen.current === 1 ? 0o755 : 0o711);
   expect(box.has('/opt/new')).toBe(seen.current !== 1);
 }

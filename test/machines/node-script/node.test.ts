@@ -25,6 +25,7 @@ import {
   copyBox,
   facts,
   file,
+  installedTree,
   MANIFESTS,
   makeBox,
   manifest,
@@ -35,7 +36,6 @@ import {
   sample,
   thrown,
   tree,
-  wholly,
 } from '../../support/node-box.ts';
 import { spy } from './shims.ts';
 
@@ -184,7 +184,7 @@ const onNodeWith = (shell: string) => () => {
     expect([...placed].sort()).toEqual(one.files.map(({ path }) => path));
     expect(placed.at(-1)).toContain(MANIFESTS);
     expect(removed).toEqual([]);
-    expect(tree(box)).toEqual(wholly(one));
+    expect(tree(box)).toEqual(installedTree(one));
     expect(box.mode(MANIFESTS)).toBe(0o700);
     expect(box.mode('/etc/kubernetes/pki')).toBe(0o755);
     expect(box.mode('/opt/extra/a b')).toBe(0o755);
@@ -306,7 +306,7 @@ const onNodeWith = (shell: string) => () => {
     const { removed } = await agent.activate(number, { kubelet: 'restart', confirmSeconds: 0 });
     expect(removed).toEqual([`${MANIFESTS}/only-one.yaml`]);
     await agent.commit(number);
-    expect(tree(box)).toEqual(wholly(two));
+    expect(tree(box)).toEqual(installedTree(two));
     expect(box.systemctl()).toEqual(['restart kubelet.service']);
     expect((await facts(agent)).current).toBe(2);
   });
@@ -328,9 +328,9 @@ const onNodeWith = (shell: string) => () => {
     await spied.lock(WHO);
     const number = await spied.stage(sample('two'), nodeFilesDigest(sample('two')), 'ann@desk');
     expect(await renamed((one) => one.activate(number, { kubelet: 'none', confirmSeconds: 0 }))).toEqual(pairs);
-    expect(tree(box)).toEqual(wholly(sample('two')));
+    expect(tree(box)).toEqual(installedTree(sample('two')));
     expect(await renamed((one) => one.rollBack('no'))).toEqual(pairs);
-    expect(tree(box)).toEqual(wholly(sample('one')));
+    expect(tree(box)).toEqual(installedTree(sample('one')));
   });
 
   testOnce(
@@ -362,17 +362,17 @@ const onNodeWith = (shell: string) => () => {
         }))();
       expect([...placed, ...removed]).not.toContain(IDENTITY);
       const linked = { [KEPT]: own[IDENTITY], [IDENTITY]: `-> ${KEPT.slice(KEPT.lastIndexOf('/') + 1)}` };
-      expect(tree(box)).toEqual({ ...wholly(two), ...linked });
+      expect(tree(box)).toEqual({ ...installedTree(two), ...linked });
       // the rollback does not undo the link
       await agent.rollBack('no');
-      expect(tree(box)).toEqual({ ...wholly(sample('one')), ...linked });
+      expect(tree(box)).toEqual({ ...installedTree(sample('one')), ...linked });
       // it is also not removed with the revision of the earlier version, or changed if that is activated again
       await apply(agent, two);
-      expect(tree(box)).toEqual({ ...wholly(two), ...linked });
+      expect(tree(box)).toEqual({ ...installedTree(two), ...linked });
       await agent.lock(WHO);
       await agent.activate(number, { kubelet: 'none', confirmSeconds: 0 });
       await agent.commit(number);
-      expect(tree(box)).toEqual({ ...wholly(sample('one')), ...linked });
+      expect(tree(box)).toEqual({ ...installedTree(sample('one')), ...linked });
     },
   );
 
@@ -430,7 +430,7 @@ const onNodeWith = (shell: string) => () => {
     expect(placed).toEqual([certificate, key, '/etc/kubernetes/admin.conf']);
     const { '/etc/kubernetes/elsewhere': elsewhere, ...rest } = tree(box);
     expect(elsewhere).toBe('644 certificate one\n');
-    expect(rest).toEqual(wholly(one));
+    expect(rest).toEqual(installedTree(one));
   });
 
   testOnce('a manifests directory that is a link is kept', async () => {
@@ -453,7 +453,7 @@ const onNodeWith = (shell: string) => () => {
     await apply(agent, odd('one'));
     const two = odd('two');
     await apply(agent, two);
-    expect(tree(box)).toEqual(wholly(two));
+    expect(tree(box)).toEqual(installedTree(two));
     const { files } = await facts(agent);
     expect([...files.keys()].sort()).toEqual([...paths].sort());
     expect([...(await agent.read(paths))].map(([path, content]) => [path, String(content)]).sort()).toEqual(
@@ -566,7 +566,7 @@ const onNodeWith = (shell: string) => () => {
     expect(box.read('/etc/systemd/system/bootstrap-confirm.timer')).toContain('OnActiveSec=60\nAccuracySec=1s\n');
     expect(box.systemctl()).toContain('restart bootstrap-confirm.timer');
     expect((await box.own('expire')).status).toBe(0);
-    expect(tree(box)).toEqual(wholly(sample('two')));
+    expect(tree(box)).toEqual(installedTree(sample('two')));
     const deadline = '/var/lib/bootstrap/transaction/deadline';
     box.write(deadline, box.read(deadline).replace(/\d+$/m, '0'));
     expect((await box.own('expire')).status).toBe(0);
@@ -585,7 +585,7 @@ const onNodeWith = (shell: string) => () => {
     await delay(1100);
     expect((await box.own('expire')).status).toBe(0);
     expect((await box.own('recover')).status).toBe(0);
-    expect(tree(box)).toEqual(wholly(sample('two')));
+    expect(tree(box)).toEqual(installedTree(sample('two')));
   });
 
   testOnce('if commit and timer run at the same time, exactly one takes effect', async () => {
@@ -600,7 +600,7 @@ const onNodeWith = (shell: string) => () => {
       const seen = await facts(agent);
       expect(seen.transaction).toBeUndefined();
       expect(seen.current).toBe(won ? 2 : 1);
-      expect(tree(box)).toEqual(won ? wholly(sample('two')) : before);
+      expect(tree(box)).toEqual(won ? installedTree(sample('two')) : before);
     }
   });
 
@@ -735,7 +735,7 @@ const onNodeWith = (shell: string) => () => {
     const { removed } = await agent.activate(1, { kubelet: 'none', confirmSeconds: 0 });
     await agent.commit(1);
     expect(removed).toEqual([`${MANIFESTS}/only-two.yaml`]);
-    expect(tree(box)).toEqual(wholly(sample('one')));
+    expect(tree(box)).toEqual(installedTree(sample('one')));
     expect((await facts(agent)).current).toBe(1);
     box.write('/var/lib/bootstrap/revisions/2/files/etc/kubernetes/pki/ca.key', 'rotten\n', 0o600);
     expect((await thrown(agent.activate(2, { kubelet: 'none', confirmSeconds: 0 }))).message).toContain(

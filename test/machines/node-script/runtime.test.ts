@@ -1,6 +1,6 @@
 import { expect, onTestFinished, test } from 'vitest';
 import { nodeFilesDigest } from '../../../src/node-files/node-files.ts';
-import { apply, file, makeBox, manifest, nodeFiles, put, thrown, tree, wholly } from '../../support/node-box.ts';
+import { apply, file, installedTree, makeBox, manifest, nodeFiles, put, thrown, tree } from '../../support/node-box.ts';
 
 // @module-tag slow: 5 s
 
@@ -29,11 +29,11 @@ test('containerd gets its settings before any other file, and restarts once', as
   const number = await agent.stage(next, nodeFilesDigest(next), 'ann@desk');
   for (const _ of ['first', 'resumed'])
     await agent.activate(number, { kubelet: 'none', onlyRuntime: true, confirmSeconds: 60 });
-  expect([tree(box), restarts()]).toEqual([wholly(revision('old', 'new')), 1]);
+  expect([tree(box), restarts()]).toEqual([installedTree(revision('old', 'new')), 1]);
   expect((await thrown(agent.commit(number))).message).toContain('only partly installed');
   await agent.activate(number, { kubelet: 'none', confirmSeconds: 60 });
   await agent.commit(number);
-  expect([tree(box), restarts()]).toEqual([wholly(next), 0]);
+  expect([tree(box), restarts()]).toEqual([installedTree(next), 0]);
 });
 
 test.each([
@@ -45,7 +45,7 @@ test.each([
   const number = await agent.stage(next, nodeFilesDigest(next), 'ann@desk');
   await agent.activate(number, { kubelet: 'none', onlyRuntime, confirmSeconds: 60 });
   await agent.rollBack('a wrong password');
-  expect([tree(box), restarts()]).toEqual([wholly(revision('old')), 2]);
+  expect([tree(box), restarts()]).toEqual([installedTree(revision('old')), 2]);
 });
 
 test('a node that lost power during the checks of containerd has its previous settings after the boot', async () => {
@@ -54,7 +54,7 @@ test('a node that lost power during the checks of containerd has its previous se
   const number = await agent.stage(next, nodeFilesDigest(next), 'ann@desk');
   await agent.activate(number, { kubelet: 'none', onlyRuntime: true, confirmSeconds: 60 });
   await box.own('recover');
-  expect(tree(box)).toEqual(wholly(revision('old')));
+  expect(tree(box)).toEqual(installedTree(revision('old')));
   expect(box.systemctl()).toContain('restart --no-block containerd.service');
 });
 

@@ -6,10 +6,10 @@ import {
   currentRecord,
   enterPhase,
   type Journal,
-  lastDeployed,
+  lastPlaced,
   markPlaced,
+  markProven,
   markResumed,
-  markVerified,
   markWorkersDone,
   nextAction,
   nextPhase,
@@ -30,7 +30,7 @@ function walk(from: Journal): readonly string[] {
     moves.push(move === 'end' ? move : `${move} ${phase}`);
     if (move === 'end') return moves;
     if (move === 'place') journal = markPlaced(journal, at(minute));
-    else if (move === 'prove') journal = markVerified(journal, at(minute));
+    else if (move === 'prove') journal = markProven(journal, at(minute));
     else journal = enterPhase(journal, phase, at(minute));
   }
   throw new Error('it never ends');
@@ -39,7 +39,7 @@ function walk(from: Journal): readonly string[] {
 function inPhase(phase: 'trust' | 'issue' | 'distrust', how: 'begun' | 'placed' | 'proven' = 'begun'): Journal {
   const journal = enterPhase(beginJournal(ALL, at(0)), phase, at(1));
   if (how === 'begun') return journal;
-  return how === 'placed' ? markPlaced(journal, at(2)) : markVerified(markPlaced(journal, at(2)), at(3));
+  return how === 'placed' ? markPlaced(journal, at(2)) : markProven(markPlaced(journal, at(2)), at(3));
 }
 
 test('each phase is installed and verified before the next one starts', () => {
@@ -104,13 +104,13 @@ test('the journal records the workers that have completed the current phase', ()
 });
 
 test('processes get time to reload after the last change of files', () => {
-  expect(lastDeployed(markPlaced(inPhase('trust'), at(7)))).toBe(at(7).getTime());
-  expect(lastDeployed(enterPhase(markPlaced(inPhase('trust'), at(7)), 'issue', at(9)))).toBe(at(7).getTime());
+  expect(lastPlaced(markPlaced(inPhase('trust'), at(7)))).toBe(at(7).getTime());
+  expect(lastPlaced(enterPhase(markPlaced(inPhase('trust'), at(7)), 'issue', at(9)))).toBe(at(7).getTime());
 });
 
 test('before the old key is removed, a new run repeats the last phase and its verification', () => {
   const encrypt = enterPhase(beginJournal(['encryption'], at(0), {}), 'encrypt', at(1));
-  const done = markVerified(markPlaced(encrypt, at(2)), at(3));
+  const done = markProven(markPlaced(encrypt, at(2)), at(3));
   const moves = ['place encrypt', 'prove encrypt', 'enter distrust', 'place distrust', 'prove distrust', 'end'];
   expect(walk(markResumed(done, at(4)))).toEqual(moves);
   expect(walk(markResumed(beginRollback(done, at(4)), at(5)))[0]).toBe('place trust');
@@ -121,7 +121,7 @@ test('before the old key is removed, a new run repeats the last phase and its ve
   expect(markResumed(markPlaced(dropping, at(5)), at(6))).toEqual(markPlaced(dropping, at(5)));
   expect(walk(markResumed(enterPhase(beginRollback(done, at(4)), 'prepare', at(5)), at(6)))[0]).toBe('place trust');
   // no key is removed next
-  const trust = markVerified(
+  const trust = markProven(
     markPlaced(enterPhase(beginJournal(['encryption'], at(0), {}), 'trust', at(1)), at(2)),
     at(3),
   );

@@ -1,11 +1,11 @@
 import { createHash } from 'node:crypto';
 import { existsSync, readFileSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
+import { gunzipSync } from 'node:zlib';
 import fc from 'fast-check';
 import { describe, expect, onTestFinished, test } from 'vitest';
 import { parse } from 'yaml';
 import type { NodeFiles } from '../../../src/node-files/node-files.ts';
-import { decode } from '../../../src/publish/user-data/encode.ts';
 import { readOwn } from '../../../src/publish/user-data/merge.ts';
 import { upkeepAnnotations } from '../../../src/publish/user-data/upkeep-script.ts';
 import type { UserData, UserDataSettings } from '../../../src/publish/user-data/user-data.ts';
@@ -46,7 +46,7 @@ async function firstNode(more: object) {
 function booted({ document }: UserData): ScratchBoot {
   const boot = scratchBoot();
   onTestFinished(() => boot.remove());
-  const text = String(decode(document.content, `.${document.extension}`));
+  const text = String(document.form === 'gzip' ? gunzipSync(document.content) : document.content);
   const { write_files: files } = parse(text.replace(/^MIME.*\n\n(?=#cloud-config\n)|\n--bootstrap--\n$/gs, ''));
   for (const { path, content, encoding } of files)
     boot.write(path, Buffer.from(content, encoding ? 'base64' : 'utf8'), 0o600);

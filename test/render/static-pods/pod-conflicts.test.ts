@@ -2,10 +2,10 @@ import { describe, expect, it } from 'vitest';
 import { checkPorts } from '../../../src/render/check/node.ts';
 import type { Listener } from '../../../src/render/machine/listeners.ts';
 import { checkPodNames, staticPodListeners } from '../../../src/render/static-pods/pod-conflicts.ts';
-import type { PlannedStaticPod } from '../../../src/render/static-pods/static-pod.ts';
+import type { DraftStaticPod } from '../../../src/render/static-pods/static-pod.ts';
 import { container, manifest, podOf, short } from '../../support/static-pod-fixtures.ts';
 
-interface Placed extends PlannedStaticPod {
+interface Placed extends DraftStaticPod {
   readonly node: string;
 }
 

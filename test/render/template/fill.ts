@@ -34,7 +34,7 @@ export function templateFor(path: string, text: string, { partials = {}, cluster
     const spec = mergeTrees(cluster.spec, child(tree, 'spec')) as MapTree;
     const [node] = cluster.controlPlaneNodes;
     const filled = fillTemplate(template, {}, { cluster: { ...cluster, spec }, ...(node && { node }) });
-    return { ...filled, warnings: [...compiled.warnings, ...filled.warnings].map(describeDiagnostic) };
+    return { ...filled, warnings: filled.warnings.map(describeDiagnostic) };
   };
 }
 

@@ -126,11 +126,11 @@ describe('a change', () => {
 test('if the API does not report the current IP ranges, none of them may change', async () => {
   const states = await startStates(SITES.plain);
   try {
-    const { api, mishaps } = await objectsServer();
-    mishaps.push(403, 403);
+    const { api, failures } = await objectsServer();
+    failures.push(403, 403);
     const request = vi.spyOn(api, 'request');
     const change = { ...changeBetween(states.first, states.first), api: async () => api };
-    await expect(rejectionsOf(change)).rejects.toThrow(/^the apiserver does not return .* \(403 Mishap\)/);
+    await expect(rejectionsOf(change)).rejects.toThrow(/^the apiserver does not return .* \(403 Failure\)/);
     // if the server closed before the second response, that read would be retried during later tests
     await Promise.all(request.mock.results.map(({ value }) => value));
   } finally {

@@ -189,8 +189,8 @@ describe('applying objects', () => {
   });
 
   it('retries until the timeout if the API server is unreachable, busy or restarting', async () => {
-    const { api, mishaps } = await objectsServer();
-    mishaps.push(503, 'cut', 429, 500, 'cut');
+    const { api, failures } = await objectsServer();
+    failures.push(503, 'cut', 429, 500, 'cut');
     const retry = quick(60);
     const { outcomes } = await applyObjects(api, await wanted(), { retry: retry });
     expect(outcomes.every(({ outcome }) => outcome === 'created')).toBe(true);
@@ -198,11 +198,11 @@ describe('applying objects', () => {
   });
 
   it('fails after the timeout with the last response', async () => {
-    const { api, mishaps } = await objectsServer();
-    mishaps.push(...Array.from({ length: 500 }, () => 503));
+    const { api, failures } = await objectsServer();
+    failures.push(...Array.from({ length: 500 }, () => 503));
     const error = await failureOf(applyObjects(api, await wanted(), { retry: quick(5) }));
     expect(error.code).toBe('failed');
-    expect(error.message).toMatch(/ServiceAccount kube-system\/.* \(503 Mishap\): not just now$/);
+    expect(error.message).toMatch(/ServiceAccount kube-system\/.* \(503 Failure\): not just now$/);
   });
 
   it('stops immediately if interrupted', async () => {
@@ -215,12 +215,12 @@ describe('applying objects', () => {
   });
 
   it('does not retry rejected requests', async () => {
-    const { api, mishaps, requests } = await objectsServer();
+    const { api, failures, requests } = await objectsServer();
     const [object] = (await wanted()).objects;
     if (!object) throw new Error('no object');
-    mishaps.push(403);
+    failures.push(403);
     const error = await failureOf(applyObjects(api, { objects: [object], nodes: [] }, { retry: quick(60) }));
-    expect(error.message).toBe(`the apiserver does not return ${objectName(object)} (403 Mishap): not just now`);
+    expect(error.message).toBe(`the apiserver does not return ${objectName(object)} (403 Failure): not just now`);
     expect(requests).toHaveLength(1);
   });
 });

@@ -72,9 +72,9 @@ describe('restarted workloads', () => {
   test('do not count as ready or deleted if the API server does not respond', async () => {
     const server = await objectsServer();
     server.put(PATH, daemonSet(0));
-    server.beforePatch = () => void server.mishaps.push(403);
+    server.beforePatch = () => void server.failures.push(403);
     await expect(restartWorkloads(server.api, [proxy], options())).rejects.toThrow(
-      'the apiserver does not return DaemonSet kube-system/kube-proxy (403 Mishap)',
+      'the apiserver does not return DaemonSet kube-system/kube-proxy (403 Failure)',
     );
   });
 

@@ -347,8 +347,8 @@ describe('a step on a worker', () => {
 test('a machine with the files of a control-plane node does not become a worker', async () => {
   const etcd = { ...webFile('etcd'), path: '/etc/kubernetes/manifests/etcd.yaml' };
   const host = fakeHost('cp3', bundleOf('cp3', webFile('web:1')), bundleOf('cp3', etcd));
-  const { obstacles } = await planWorkers([host.node], { diff: () => '', now: () => Date.UTC(2026, 6, 28, 12) });
-  expect(obstacles).toEqual([expect.stringMatching(/^cp3: it has an etcd member: /)]);
+  const { blockers } = await planWorkers([host.node], { diff: () => '', now: () => Date.UTC(2026, 6, 28, 12) });
+  expect(blockers).toEqual([expect.stringMatching(/^cp3: it has an etcd member: /)]);
 });
 
 test('a node that becomes unreachable during planning is skipped and reported', async () => {

@@ -1,7 +1,7 @@
 import { expect, test } from 'vitest';
 import type { Run } from '../../../src/operation/run.ts';
 import type { ApplyClusterRequest } from '../../../src/workflows/apply/apply.ts';
-import { rejectBlockedPlan } from '../../../src/workflows/apply/obstacles.ts';
+import { rejectBlockedPlan } from '../../../src/workflows/apply/blockers.ts';
 import { APPLY } from '../../../src/workflows/apply/phases.ts';
 import { finishRecovery } from '../../../src/workflows/recovery/finish-recovery.ts';
 
@@ -9,7 +9,7 @@ test('a resumed recovery that continues after an error does not claim that nothi
   const warnings: string[] = [];
   const run = {
     signal: new AbortController().signal,
-    step: async () => rejectBlockedPlan([{ obstacles: ['a package is missing'] }]),
+    step: async () => rejectBlockedPlan([{ blockers: ['a package is missing'] }]),
     warn: (text: string) => warnings.push(text),
   } as unknown as Run;
   const request = { loaded: {}, tasks: APPLY } as ApplyClusterRequest;

@@ -59,7 +59,7 @@ test('every namespace must have the CAs, and pending ones are reported', async (
 test('an API server that does not respond for a moment is retried', async () => {
   const server = await listsServer();
   server.list({ namespaces: [object('a')], configmaps: [rootCa('a', both)] });
-  server.mishaps.push('cut', 503, 503);
+  server.failures.push('cut', 503, 503);
   expect(await waitForRootCas(server.api, both, waiting())).toEqual([]);
 });
 

@@ -116,18 +116,18 @@ function notSeenOfExternalEtcd({ cluster, rows, live }: Overview): readonly stri
 /** A line for each certificate, and below each group the command that fixes it. */
 function checkText(
   overview: Overview,
-  findings: readonly CertificateFinding[],
+  findings: readonly CertificateProblem[],
   { columns, color }: Io,
   undelivered: readonly Undelivered[],
-  inFiles: readonly CertificateFinding[],
+  inFiles: readonly CertificateProblem[],
 ): string {
   const heading = undelivered.some(isUrgent) ? ['renewed certificates must be delivered; pki/ contains'] : [];
   if (!findings.length) return [...heading, ...wrap(allValidText(overview, inFiles), columns)].join('\n');
 
   const now = overview.now.getTime();
-  const label = ({ node, name }: CertificateFinding) => onNode(node, name);
+  const label = ({ node, name }: CertificateProblem) => onNode(node, name);
   const width = Math.max(...findings.map((finding) => label(finding).length)) + 4;
-  const fixTextOf = ({ command, advice }: CertificateFinding) =>
+  const fixTextOf = ({ command, advice }: CertificateProblem) =>
     [command && `\`${command}\``, advice].filter(Boolean).join('; ');
 
   const lines: string[] = [];
@@ -141,7 +141,7 @@ function checkText(
   return lines.join('\n');
 }
 
-function problemText(found: CertificateFinding, localTime: number): string {
+function problemText(found: CertificateProblem, localTime: number): string {
   const { state, facts, row, where, fault, now = localTime } = found;
   if (fault) return `${fault.path}: ${fault.problem}`;
 
@@ -159,7 +159,7 @@ function problemText(found: CertificateFinding, localTime: number): string {
   }
 }
 
-function allValidText({ rows, now, live, expiresWithin }: Overview, inFiles: readonly CertificateFinding[]): string {
+function allValidText({ rows, now, live, expiresWithin }: Overview, inFiles: readonly CertificateProblem[]): string {
   const external = [...(live?.externalEtcd ?? []), ...inFiles].map((each) => ({ ...each, isOfExternalEtcd: true }));
   const [first] = [...rows, ...external]
     .flatMap(({ facts, ...row }) => (facts && !facts.isExtendable ? [{ ...row, facts }] : []))
@@ -178,7 +178,7 @@ function allValidText({ rows, now, live, expiresWithin }: Overview, inFiles: rea
 
 function checkData(
   { cluster, now, live, expiresWithin }: Overview,
-  findings: readonly CertificateFinding[],
+  findings: readonly CertificateProblem[],
   hasProblems: boolean,
 ): Readonly<Record<string, Data>> {
   return {
@@ -209,7 +209,7 @@ interface Fix {
 }
 
 /** A certificate that has expired, expires soon, is not valid yet, cannot be read, or is rejected by Kubernetes. */
-interface CertificateFinding extends Fix {
+interface CertificateProblem extends Fix {
   readonly node: string | undefined;
   readonly name: string;
   /** Undefined for a certificate that is only on a control-plane node. */
@@ -226,7 +226,7 @@ interface CertificateFinding extends Fix {
   readonly fault?: { readonly path: string; readonly problem: string };
 }
 
-function keyFindings({ space: { dir } }: Overview): readonly CertificateFinding[] {
+function keyFindings({ space: { dir } }: Overview): readonly CertificateProblem[] {
   return findKeyFaults(openPlainStore(dir)).map(({ subject, file, problem, advice }) => ({
     node: undefined,
     name: subject === 'service-account' ? 'service-account key' : `${subject} CA`,
@@ -241,13 +241,13 @@ function keyFindings({ space: { dir } }: Overview): readonly CertificateFinding[
 async function certificatesInFiles(
   { space, cluster, now, within, clusterFlags }: Overview,
   chosen: readonly string[] | undefined,
-): Promise<readonly CertificateFinding[]> {
+): Promise<readonly CertificateProblem[]> {
   const names = chosenNodes(cluster, chosen);
   const pools = chosen?.length ? [] : await poolWorkers(space, cluster);
   const nodes = [...allNodes(cluster).filter(({ name }) => names.has(name)), ...pools];
   const ofEtcd = externalEtcdFiles(cluster).map(({ path }) => path);
 
-  const found = new Map<string, CertificateFinding>();
+  const found = new Map<string, CertificateProblem>();
   for (const { path, content, at } of nodes.flatMap(({ files }) => files)) {
     const certificate = ofEtcd.includes(path) ? undefined : firstToExpire(content, now.getTime());
     if (!certificate) continue;
@@ -261,7 +261,7 @@ async function certificatesInFiles(
 }
 
 /** All expired and expiring certificates, the first to expire on top. */
-function findingsOf(overview: Overview, inFiles: readonly CertificateFinding[]): readonly CertificateFinding[] {
+function findingsOf(overview: Overview, inFiles: readonly CertificateProblem[]): readonly CertificateProblem[] {
   const all = [
     ...overview.rows.flatMap((row) => findingsInDirectory(row, overview)),
     ...inFiles.filter(({ state }) => state !== 'ok'),
@@ -270,7 +270,7 @@ function findingsOf(overview: Overview, inFiles: readonly CertificateFinding[]):
   return all.sort((a, b) => (a.facts?.notAfter ?? 0) - (b.facts?.notAfter ?? 0));
 }
 
-function findingsInDirectory(row: CertificateRow, overview: Overview): readonly CertificateFinding[] {
+function findingsInDirectory(row: CertificateRow, overview: Overview): readonly CertificateProblem[] {
   // a mere mismatch with the configuration is not reported: the certificate works unless Kubernetes rejects it
   if (row.time === 'ok' && !row.rejections.length) return [];
   const { node, facts } = row;
@@ -350,11 +350,11 @@ function renewOrReplaceCa({ authority }: CertificateRow, issuer: CertificateRow,
 const WITHOUT_SSH = 'without SSH, see docs/guides/certs.md#renew-without-ssh';
 
 /** Certificates that are on the nodes or in use there, but no longer in the cluster directory. */
-function findingsOnNodes({ live, clusterFlags }: Overview): readonly CertificateFinding[] {
+function findingsOnNodes({ live, clusterFlags }: Overview): readonly CertificateProblem[] {
   if (!live) return [];
 
   const apply = { command: `bootstrap apply${clusterFlags}` };
-  const files: readonly CertificateFinding[] = live.differing
+  const files: readonly CertificateProblem[] = live.differing
     .filter(({ state }) => state !== 'ok')
     .map(({ node, row, facts, state, now }) => {
       const isDueToClock = state === 'not-yet-valid' || facts.fingerprint === row.facts?.fingerprint;
@@ -362,7 +362,7 @@ function findingsOnNodes({ live, clusterFlags }: Overview): readonly Certificate
       return { node, name: row.name, state, facts, now, where: 'on the node', ...fix };
     });
 
-  const isReported = ({ node, facts }: CertificateFinding) =>
+  const isReported = ({ node, facts }: CertificateProblem) =>
     files.some((file) => file.node === node && file.facts?.fingerprint === facts?.fingerprint);
   const served = servedFindings(live, apply).filter((finding) => !isReported(finding));
   const ofCas = [...untrustedFindings(live, apply), ...apiFindings(live), ...timerFindings(live)];
@@ -370,9 +370,9 @@ function findingsOnNodes({ live, clusterFlags }: Overview): readonly Certificate
 }
 
 /** One finding for each CA of a node. */
-function untrustedFindings({ untrusted }: LiveView, apply: Fix): readonly CertificateFinding[] {
+function untrustedFindings({ untrusted }: LiveView, apply: Fix): readonly CertificateProblem[] {
   const groups = groupByKey(untrusted.map((each) => [`${each.node} ${each.authority}`, each]));
-  return [...groups.values()].flatMap(([first]): readonly CertificateFinding[] => {
+  return [...groups.values()].flatMap(([first]): readonly CertificateProblem[] => {
     if (!first) return [];
 
     const { node, authority, place: path, certificate, origin } = first;
@@ -383,16 +383,16 @@ function untrustedFindings({ untrusted }: LiveView, apply: Fix): readonly Certif
   });
 }
 
-function apiFindings({ removedInApi }: LiveView): readonly CertificateFinding[] {
+function apiFindings({ removedInApi }: LiveView): readonly CertificateProblem[] {
   return removedInApi.flatMap((each) =>
-    diagnose(removedInApiFindings([each])).map(({ what, hint }): CertificateFinding => {
+    diagnose(removedInApiFindings([each])).map(({ what, hint }): CertificateProblem => {
       const found = { name: `${each.authority} CA`, facts: factsOf(each.certificate), where: 'in the API' };
       return { ...found, node: undefined, state: 'misfit', fault: { path: each.place, problem: what }, advice: hint };
     }),
   );
 }
 
-function timerFindings({ notExtending }: LiveView): readonly CertificateFinding[] {
+function timerFindings({ notExtending }: LiveView): readonly CertificateProblem[] {
   return diagnose(notExtending).map(({ node, what, hint }) => ({
     ...{ node, name: 'timer', state: 'misfit', facts: undefined, where: 'on the node' },
     fault: { path: EXTENSION_TIMER, problem: what },
@@ -400,8 +400,8 @@ function timerFindings({ notExtending }: LiveView): readonly CertificateFinding[
   }));
 }
 
-function servedFindings(live: LiveView, apply: Fix): readonly CertificateFinding[] {
-  const findings: CertificateFinding[] = [];
+function servedFindings(live: LiveView, apply: Fix): readonly CertificateProblem[] {
+  const findings: CertificateProblem[] = [];
   for (const { node, server, port, facts, state, now, row } of live.served) {
     // the row of the directory reports it, unless that relies on the node to extend it
     const isInDirectory = row?.facts?.fingerprint === facts.fingerprint && !facts.isExtendable;
@@ -419,7 +419,7 @@ function servedFindings(live: LiveView, apply: Fix): readonly CertificateFinding
 }
 
 /** The client certificates that kubelets have requested themselves. */
-function kubeletFindings(live: LiveView, apply: Fix): readonly CertificateFinding[] {
+function kubeletFindings(live: LiveView, apply: Fix): readonly CertificateProblem[] {
   return live.foreign
     .filter(({ kind, state }) => kind === 'own' && state !== 'ok')
     .map(({ node, facts, state, now }) => {
@@ -429,10 +429,10 @@ function kubeletFindings(live: LiveView, apply: Fix): readonly CertificateFindin
     });
 }
 
-function externalEtcdFindings(live: LiveView, apply: Fix): readonly CertificateFinding[] {
+function externalEtcdFindings(live: LiveView, apply: Fix): readonly CertificateProblem[] {
   return live.externalEtcd
     .filter(({ state }) => state !== 'ok')
-    .map(({ node, name, state, facts, path, renewal }): CertificateFinding => {
+    .map(({ node, name, state, facts, path, renewal }): CertificateProblem => {
       const advice = externalRenewalAdvice(renewal, path, `\`${apply.command}\``);
       if (renewal === 'member') return { node: undefined, name, state, facts, where: `shown at ${path}`, advice };
       return { node, name, state, facts, where: 'on the node', advice };

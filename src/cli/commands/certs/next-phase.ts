@@ -5,7 +5,7 @@ import {
   canRollBack,
   currentPhaseText,
   currentRecord,
-  isNotDeployed,
+  isOnlyPrepared,
   isRollback,
   type Journal,
   nextPhase,
@@ -44,7 +44,7 @@ export async function runNextPhase(
 ): Promise<number> {
   const { yes, rollback } = options;
   // ask now: the new CAs cannot be changed after the phase `trust` has begun
-  if (isNotDeployed(from) && !rollback && warnAboutNewAuthorities(run, from).length)
+  if (isOnlyPrepared(from) && !rollback && warnAboutNewAuthorities(run, from).length)
     await confirm(io, 'Continue despite these warnings?', { yes });
 
   const beginsRollback = rollback && !isRollback(from);

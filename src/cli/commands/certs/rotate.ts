@@ -7,7 +7,7 @@ import type { Run } from '../../../operation/run.ts';
 import {
   beginRollback,
   currentRecord,
-  isNotDeployed,
+  isOnlyPrepared,
   type Journal,
   resumeOption,
 } from '../../../pki/rotation/journal.ts';
@@ -156,7 +156,7 @@ async function beginOrResume(rotation: RotationRun, options: RotationOptions, io
     return discardIfRejected(rotation, async () => runNextPhase(rotation, await begin(), io, options));
 
   const journal = await begin();
-  if (isNotDeployed(journal) && !options.rollback)
+  if (isOnlyPrepared(journal) && !options.rollback)
     warnAboutUserKubeconfigs(rotation, '`--pause-before issue` and `--pause-before distrust` give users time for this');
   if (options.apply) return rotateOverSsh(rotation, journal, options, io);
 
@@ -203,7 +203,7 @@ async function rotateOverSsh(
 
 /** After a failure, reports a rotation that is still prepared, because it blocks other rotations. */
 function notePrepared(journal: Journal | undefined, io: Io): void {
-  if (!journal || !isNotDeployed(journal)) return;
+  if (!journal || !isOnlyPrepared(journal)) return;
   io.progress('');
   io.err(`The rotation stays prepared; \`${commandOf(journal.subjects)} --rollback --apply\` discards it.`);
 }

@@ -93,7 +93,7 @@ export async function describeCluster(
   given: InitOptions,
   io: Io,
   check: AnswerCheck,
-  inherited: { readonly hasEndpoint: boolean; readonly profiles: () => readonly string[] },
+  inheritsEndpoint: boolean,
 ): Promise<InitOptions> {
   const { machines = [], profile: givenProfiles = [] } = given;
   // only workers have a role
@@ -109,7 +109,7 @@ export async function describeCluster(
   }
 
   const missing = missingOptions(known, controlPlaneCount).filter(
-    (option) => option !== '--endpoint' || !inherited.hasEndpoint,
+    (option) => option !== '--endpoint' || !inheritsEndpoint,
   );
   // a quorum that survives the loss of one node needs three
   const missingNodes = (profiles: readonly string[]) => (isHa(profiles) ? Math.max(0, 3 - controlPlaneCount) : 0);
@@ -120,7 +120,7 @@ export async function describeCluster(
   const message = `the cluster file does not exist yet; to create one, add ${missing.join(' and ')}`;
   const prompts = given.yes ? '' : '\n  In a terminal, `bootstrap init` prompts for them.';
   throw new BootstrapError('usage', message, {
-    hint: `for example \`${example(profile, inherited.profiles())}\`${prompts}`,
+    hint: `for example \`${EXAMPLE}\`${prompts}`,
   });
 }
 
@@ -142,16 +142,8 @@ function missingOptions(
   return missing;
 }
 
-/**
- * A command that works, with the profiles that the user has chosen.
- * @param bases the profiles that they extend
- */
-function example(chosen: readonly string[], bases: readonly string[]): string {
-  const all = [...chosen, ...bases];
-  if (all.includes('single')) return `bootstrap init --profile ${chosen.join()} --node cp1=10.0.0.11`;
-  const profiles = isHa(all) ? chosen : ['ha', ...chosen];
-  return `bootstrap init --profile ${profiles.join()} --endpoint api.example.com --node cp1=10.0.0.11 --node cp2=10.0.0.12 --node cp3=10.0.0.13`;
-}
+const EXAMPLE =
+  'bootstrap init --profile ha --endpoint api.example.com --node cp1=10.0.0.11 --node cp2=10.0.0.12 --node cp3=10.0.0.13';
 
 /** Profiles for several control-plane nodes are `ha` and all that begin with `ha-`. */
 const isHa = (profiles: readonly string[]): boolean => profiles.some((name) => /^ha(?:-|$)/.test(name));

@@ -5,7 +5,7 @@ import type { Workspace } from '../../../operation/load-cluster.ts';
 import { BootstrapError } from '../../../util/errors.ts';
 import { hasClusterFile } from '../../../workflows/init/from-file.ts';
 import { errorsInDescription } from '../../../workflows/init/from-options.ts';
-import { inheritsEndpoint, namesWithBases } from '../../../workflows/init/inherited.ts';
+import { inheritsEndpoint } from '../../../workflows/init/inherited.ts';
 import { type InitResult, initCluster, lostAuthorities } from '../../../workflows/init/init.ts';
 import type { NewNode } from '../../../workflows/init/new-node.ts';
 import type { ClusterSource } from '../../../workflows/init/source.ts';
@@ -78,8 +78,7 @@ async function chooseSource(space: Workspace, options: InitOptions, io: Io): Pro
   }
   if (exists) return { kind: 'file', description: options };
   const check = (answers: InitOptions) => errorsInDescription(space, answers);
-  const inherited = { hasEndpoint: inheritsEndpoint(space, options), profiles: () => namesWithBases(space, options) };
-  const description = await describeCluster(options, io, check, inherited);
+  const description = await describeCluster(options, io, check, inheritsEndpoint(space, options));
   return { kind: 'options', description };
 }
 

@@ -8,7 +8,7 @@ import { type Diagnostic, warning } from '../../../util/errors.ts';
 import { count } from '../../../util/text.ts';
 import { atTheirSource } from '../../../workflows/init/draft.ts';
 import { notCarriedText } from '../../../workflows/init/from-kubeadm.ts';
-import { defaultNameNotes, overrideNotes } from '../../../workflows/init/inherited.ts';
+import { defaultNameNotes } from '../../../workflows/init/inherited.ts';
 import type { InitResult } from '../../../workflows/init/init.ts';
 import { diagnosticsAsWritten } from '../../../workflows/init/settings.ts';
 import type { Data, Io, TextOptions } from '../../io.ts';
@@ -68,7 +68,6 @@ function notesOf(
 ): readonly string[] {
   const notes = [...unused.map(notCarriedText), ...draft.notes];
   const shown = space.show(space.clusterFile);
-  if (draft.file.kind === 'generated') notes.push(...overrideNotes(draft.file.tree, loaded.cluster, shown));
   if (draft.origin.kind === 'created') notes.push(...defaultNameNotes(loaded.cluster, shown));
   const endOfLife = endOfLifeNote(loaded.cluster.version.text, Date.now());
   if (endOfLife) notes.push(endOfLife);

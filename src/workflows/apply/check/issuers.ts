@@ -34,15 +34,15 @@ export async function checkOidcIssuers(
     }),
   );
 
-  const failedChecks: string[] = [];
+  const blockers: string[] = [];
   const warnings: string[] = [];
   for (const { node, issuer, why } of await Promise.all(checks)) {
     if (!why) continue;
     const text = `${node}: the issuer ${issuer.url} cannot be used: ${why}`;
-    if (changesRunningNode(node) && !force) failedChecks.push(text);
+    if (changesRunningNode(node) && !force) blockers.push(text);
     else warnings.push(text);
   }
-  return { failedChecks, warnings };
+  return { blockers, yieldsToForce: true, warnings };
 }
 
 /**

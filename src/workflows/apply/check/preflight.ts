@@ -23,7 +23,8 @@ export async function preflightTask(input: TaskInput, isAdvice: boolean): Promis
   const problems = await runPreflight(loaded.cluster, machinesToCheck, signal, peers);
   const failed = problems.filter(({ severity }) => severity === 'error' && !isAdvice);
   return {
-    failedChecks: findingLines(failed),
+    blockers: findingLines(failed),
+    yieldsToForce: true,
     warnings: findingLines(problems.filter((each) => !failed.includes(each))),
   };
 }

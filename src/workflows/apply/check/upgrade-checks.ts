@@ -3,8 +3,8 @@ import type { ManagedNode } from '../../../health/connect/managed-node.ts';
 import { findingLines, upgradeProblems } from '../../../health/preflight/checks.ts';
 import { inspectAll } from '../../../health/preflight/run.ts';
 import { mapConcurrent } from '../../../util/concurrency.ts';
+import { rejectBlockedPlan } from '../blockers.ts';
 import type { TaskInput } from '../input.ts';
-import { rejectBlockedPlan } from '../obstacles.ts';
 import { shouldInstallContainerd } from '../prepare/package-changes.ts';
 import type { PlannedTask, Task } from '../task.ts';
 
@@ -45,10 +45,10 @@ export async function checkMachinesForUpgrade(
   const stillUnsupported = unsupported.filter((_, i) => !getsNewContainerd[i]);
   const overridable = findingLines([...stillUnsupported, ...inspectionFailures]);
 
-  const obstacles = [...findingLines(certainProblems)];
-  if (!force) obstacles.push(...overridable.map((line) => `${line} (--force ignores this)`));
-  // obstacles stop only a plan with changes. `check` also stops an upgrade step without any, before the next step renews certificates
-  return { obstacles, warnings: force ? overridable : [], check: () => rejectBlockedPlan([{ obstacles }]) };
+  const blockers = [...findingLines(certainProblems)];
+  if (!force) blockers.push(...overridable.map((line) => `${line} (--force ignores this)`));
+  // blockers stop only a plan with changes. `check` also stops an upgrade step without any, before the next step renews certificates
+  return { blockers, warnings: force ? overridable : [], check: () => rejectBlockedPlan([{ blockers }]) };
 }
 
 /** Whether spec.packages replaces containerd in this upgrade, although it sets no version. */

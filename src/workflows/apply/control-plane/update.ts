@@ -33,7 +33,7 @@ export function createControlPlaneTask(overrides: Partial<RolloutRequest>): Node
         controlPlane,
         api: await request.api(controlPlane.survey.view),
         step: 'control-plane nodes',
-        obstacles: controlPlane.obstacles,
+        blockers: controlPlane.blockers,
         slowCheck: () => rejectSecondCluster(request, controlPlane),
         run: (context) => rollOutPlan(context, { ...request, controlPlane: controlPlane.controlPlane }, controlPlane),
       };

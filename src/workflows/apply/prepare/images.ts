@@ -110,15 +110,15 @@ async function planImagePulls(
   );
   const copies = checked.filter(({ copied }) => copied.length);
 
-  const obstacles: string[] = [];
+  const blockers: string[] = [];
   for (const { node, found } of checked) {
     if (found.problem !== undefined && !withoutPods.has(node.name))
-      obstacles.push(describeUnresponsiveRuntime(node, found.problem));
+      blockers.push(describeUnresponsiveRuntime(node, found.problem));
   }
 
   return {
     step: 'pulling images',
-    obstacles,
+    blockers,
     warnings: findingLines(checked.flatMap(({ node, found }) => unavailableImages(node.name, found, bundle))),
     ...(copies.length && { part: describeCopies(copies) }),
     run: async ({ run }) => {

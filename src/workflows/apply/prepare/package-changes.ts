@@ -23,7 +23,7 @@ export async function comparePackages({ read, machines, signal, loaded: { cluste
   const api = await read.anyApi();
   const cordoned = api ? await nodesToUncordon(api, signal) : new Set<string>();
 
-  const obstaclesByNode = new Map<string, readonly string[]>();
+  const blockersByNode = new Map<string, readonly string[]>();
   const runtimes = new Map<string, string>();
   const reverted = new Set<string>();
 
@@ -41,7 +41,7 @@ export async function comparePackages({ read, machines, signal, loaded: { cluste
     const { platform } = installed;
     const files = bundle?.platforms.has(platform) ? bundle.below(`packages/${platform}`) : [];
     if (!files.length && settings.kubelet.kind === 'bundle') {
-      obstaclesByNode.set(node, obstaclesWithoutPackages(node, installed));
+      blockersByNode.set(node, blockersWithoutPackages(node, installed));
       return [];
     }
 
@@ -56,12 +56,12 @@ export async function comparePackages({ read, machines, signal, loaded: { cluste
     return [change];
   });
 
-  const obstacles = machines.flatMap(({ name }) => obstaclesByNode.get(name) ?? []);
-  return { changes: all.flat(), settings, obstacles, runtimes, reverted, api };
+  const blockers = machines.flatMap(({ name }) => blockersByNode.get(name) ?? []);
+  return { changes: all.flat(), settings, blockers, runtimes, reverted, api };
 }
 
-/** The obstacle for a machine whose platform the bundle lacks. There is none if it has both a kubelet and containerd already. */
-function obstaclesWithoutPackages(node: string, { versions, platform }: InstalledPrograms): readonly string[] {
+/** The blocker for a machine whose platform the bundle lacks. There is none if it has both a kubelet and containerd already. */
+function blockersWithoutPackages(node: string, { versions, platform }: InstalledPrograms): readonly string[] {
   if (versions.kubelet && versions.containerd) return [];
 
   const advice = 'create it with `bootstrap bundle create FILE --distribution IMAGE`';

@@ -10,7 +10,7 @@ import { readyApi } from '../../../operation/connections.ts';
 import type { Run } from '../../../operation/run.ts';
 import { prepareArguments, rejectsSwap } from '../../../render/machine/machine-options.ts';
 import { withoutGates } from '../../../rollout/disrupt-node.ts';
-import { drainObstacles } from '../../../rollout/drain.ts';
+import { drainBlockers } from '../../../rollout/drain.ts';
 import type { PlanPart } from '../../../rollout/plan/types.ts';
 import { mapConcurrent } from '../../../util/concurrency.ts';
 import { BootstrapError } from '../../../util/errors.ts';
@@ -54,10 +54,10 @@ async function planPackageDownloadAndInstall(
   const found = await input.read.packages();
   if (!found) return undefined;
 
-  const { settings, obstacles, runtimes, api } = found;
+  const { settings, blockers, runtimes, api } = found;
   const { cluster } = input.loaded;
   const changes = found.changes.filter(isDue);
-  if (!changes.length) return obstacles.length ? { obstacles } : undefined;
+  if (!changes.length) return blockers.length ? { blockers } : undefined;
 
   const draining = await checkDrains(input, api, changes);
   const plannedRuntimes = changes.map(({ node }) => [node, runtimes.get(node) ?? ''] as const);
@@ -67,7 +67,7 @@ async function planPackageDownloadAndInstall(
   const defaultContainerdOf = ({ files }: PackageChange) => (files.length ? '' : preferred);
 
   return {
-    obstacles: [...obstacles, ...draining.obstacles],
+    blockers: [...blockers, ...draining.blockers],
     warnings: [
       ...draining.warnings,
       ...listContainerdWarnings(cluster, plannedRuntimes),
@@ -89,20 +89,20 @@ async function planPackageDownloadAndInstall(
   };
 }
 
-/** Pods that a drain would lose are obstacles. Disruption budgets are only warnings, because they may allow the drain later. */
+/** Pods that a drain would lose are blockers. Disruption budgets are only warnings, because they may allow the drain later. */
 async function checkDrains({ force, signal }: TaskInput, api: TaskInput['api'], changes: readonly PackageChange[]) {
-  if (!api) return { obstacles: [], warnings: [] };
+  if (!api) return { blockers: [], warnings: [] };
 
   const drained = changes.filter(({ drains }) => drains);
   const found = await mapConcurrent(drained, async ({ node }) => ({
     node,
-    ...(await drainObstacles(api, node, signal)),
+    ...(await drainBlockers(api, node, signal)),
   }));
 
   const why = 'is drained for its new kubelet';
-  const obstacles = found.flatMap(({ node, losses }) => losses.map((loss) => `${node}: it ${why}: ${loss} (--force)`));
+  const blockers = found.flatMap(({ node, losses }) => losses.map((loss) => `${node}: it ${why}: ${loss} (--force)`));
   const warnings = found.flatMap(({ node, held }) => held.map((what) => `${node} ${why}, and just now ${what}`));
-  return { obstacles: force ? [] : obstacles, warnings };
+  return { blockers: force ? [] : blockers, warnings };
 }
 
 /** A warning for each containerd version that does not support the cluster's Kubernetes version, with its nodes. */

@@ -70,7 +70,7 @@ async function readDaemonRestart(node: ManagedNode, daemonSets: readonly Workloa
 }
 
 /** Problems that do not prevent the restart are only reported. */
-async function findObstacles(
+async function findBlockers(
   { run, change }: TaskContext,
   { force, changing }: TaskInput,
   { node, pods, images }: Restart,
@@ -99,7 +99,7 @@ async function rejectIfUnableToStart(
   restarts: readonly Restart[],
   outcome: string,
 ) {
-  const lines = (await mapConcurrent(restarts, (each) => findObstacles(context, input, each), MACHINES_AT_ONCE)).flat();
+  const lines = (await mapConcurrent(restarts, (each) => findBlockers(context, input, each), MACHINES_AT_ONCE)).flat();
   if (!lines.length) return;
 
   throw new BootstrapError('refused', [`running pods could not start again, so ${outcome}:`, ...lines].join('\n  '), {

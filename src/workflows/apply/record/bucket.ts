@@ -50,7 +50,7 @@ export async function planBucketTest(input: TaskInput, isAdvice: boolean): Promi
 
   return {
     step: 'testing the bucket',
-    obstacles: missingBucketKeys(keys).map((text) => `${s3.bucket}: ${text}`),
+    blockers: missingBucketKeys(keys).map((text) => `${s3.bucket}: ${text}`),
     run,
   };
 }

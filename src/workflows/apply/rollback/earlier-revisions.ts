@@ -102,7 +102,7 @@ function keepFiles<T extends ManagedNode>(node: T, { facts, contents }: Surveyed
 }
 
 /**
- * What a rollback does, in this order. It may be urgent, so obstacles such as a wrong clock do not prevent it.
+ * What a rollback does, in this order. It may be urgent, so blockers such as a wrong clock do not prevent it.
  * @param before tasks that run just before the first node
  * @param skip called for each worker that fails; without it, the rollback stops there
  */
@@ -128,11 +128,11 @@ export function rollbackTasks(
     ...(rollback.order ? nodePhases.toReversed() : nodePhases),
     definePhase('finish', [drainForKubeletPolicyChange]),
   ];
-  return phases.map((phase) => ({ ...phase, tasks: phase.tasks.map((task) => despiteObstacles(task)) }));
+  return phases.map((phase) => ({ ...phase, tasks: phase.tasks.map((task) => despiteBlockers(task)) }));
 }
 
-function despiteObstacles(task: Task | NodeUpdateTask): Task | NodeUpdateTask {
-  const clear = <T>(planned: T | undefined) => planned && { ...planned, obstacles: [] };
+function despiteBlockers(task: Task | NodeUpdateTask): Task | NodeUpdateTask {
+  const clear = <T>(planned: T | undefined) => planned && { ...planned, blockers: [] };
   return typeof task === 'function'
     ? async (input) => clear(await task(input))
     : { planNodes: async (input) => clear(await task.planNodes(input)) };

@@ -108,7 +108,7 @@ async function planFinalHealthCheck(
   return {
     ...((mustBeHealthy || problemsBefore.length > 0) && { step: 'checking the result' }),
     problems: unrepaired,
-    obstacles: findRolloutBlockers(input, problemsBefore),
+    blockers: findRolloutBlockers(input, problemsBefore),
     when: alwaysRun,
     run: (context) => runFinalHealthCheck(input, context, { mustBeHealthy, unrepaired }),
   };

@@ -1,6 +1,6 @@
 import { type Connections, readyApi } from '../../../operation/connections.ts';
 import type { Run } from '../../../operation/run.ts';
-import { drainObstacles, uncordonNode } from '../../../rollout/drain.ts';
+import { drainBlockers, uncordonNode } from '../../../rollout/drain.ts';
 import type { NodeDrainer } from '../../../rollout/step.ts';
 import { mapConcurrent } from '../../../util/concurrency.ts';
 import { BootstrapError, errorText } from '../../../util/errors.ts';
@@ -17,8 +17,8 @@ async function uncordonOrWarn(run: Run, connections: Connections, node: string):
   }
 }
 
-/** Obstacles for kubelets that get a new `--root-dir` while no API is available: it is unknown which pods would lose their volumes. */
-function listRootDirObstacles({ changing, controlPlane, force }: TaskInput): readonly string[] {
+/** Blockers for kubelets that get a new `--root-dir` while no API is available: it is unknown which pods would lose their volumes. */
+function listRootDirBlockers({ changing, controlPlane, force }: TaskInput): readonly string[] {
   if (force || controlPlane?.plan.mode === 'first-boot') return [];
 
   const advice = 'restore the API with the previous value first, or use --force';
@@ -40,12 +40,12 @@ export const drainForKubeletPolicyChange: Task = async (input) => {
   if (!api)
     return {
       warnings: drained.map((node) => `${node} is not drained, because no API server is ready`),
-      obstacles: listRootDirObstacles(input),
+      blockers: listRootDirBlockers(input),
     };
 
   const findLosses = async (node: string) => {
-    const obstacles = await drainObstacles(api, node, signal);
-    return obstacles.losses.map((loss) => `${node}: ${loss}`);
+    const blockers = await drainBlockers(api, node, signal);
+    return blockers.losses.map((loss) => `${node}: ${loss}`);
   };
   const losses = force ? [] : (await mapConcurrent(drained, findLosses)).flat();
 

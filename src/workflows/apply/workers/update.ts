@@ -11,7 +11,7 @@ import type { NodeUpdateTask } from '../task.ts';
 export function createWorkerUpdateTask({
   deliver,
   ...checks
-}: Partial<Pick<WorkerContext, 'deliver' | 'skip' | 'findObstacles'>>): NodeUpdateTask {
+}: Partial<Pick<WorkerContext, 'deliver' | 'skip' | 'findBlockers'>>): NodeUpdateTask {
   return {
     planNodes: async (input) => {
       const { loaded, chosen, connections, rendered, generations } = input;
@@ -21,7 +21,7 @@ export function createWorkerUpdateTask({
       );
 
       const options = { ...checks, diff: await loadUnifiedDiff(), now: Date.now };
-      const { plans, obstacles, unreachable } = await planWorkers(
+      const { plans, blockers, unreachable } = await planWorkers(
         connections.workers.filter(({ name }) => chosen.has(name) && !disconnected.has(name)),
         { ...options, state: input.state, alone: !isControlPlaneSelected(input) },
       );
@@ -41,7 +41,7 @@ export function createWorkerUpdateTask({
         workers: plans,
         unreached: mapInOrderOf(connections.names, [...disconnected, ...unreachable]),
         step: 'workers',
-        obstacles,
+        blockers,
         run: ({ run: { who }, signal, onEvent, times, tests, drains, checkPodStarts, readNode }) =>
           rollOutWorkers(
             { ...rollout, ...times, who, signal, onEvent, tests, drains, checkPodStarts, readNode },

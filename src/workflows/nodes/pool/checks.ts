@@ -8,7 +8,7 @@ import { minorText, releaseOf } from '../../../kubernetes/versions/version.ts';
 import { sameEndpoint } from '../../../pki/records/endpoints.ts';
 import { authorityOf, serverIn } from '../../../render/credentials/kubeconfig.ts';
 import { apiPlace } from '../../../render/view/common.ts';
-import { drainObstacles, rejectLossesOn } from '../../../rollout/drain.ts';
+import { drainBlockers, rejectLossesOn } from '../../../rollout/drain.ts';
 import { waitForAuthentication } from '../../../rollout/objects/wait-for-trust.ts';
 import { listTokens, poolsWithValidToken, workerGroupOf } from '../../../rollout/token.ts';
 import { mapConcurrent } from '../../../util/concurrency.ts';
@@ -41,7 +41,7 @@ export async function rejectUnknownPool(
 export async function rejectIfNoWorkerCanJoin(pool: OpenedPool): Promise<void> {
   const { run, api, rendered, desired } = pool;
   const { signal } = run;
-  if (desired.obstacle) throw new BootstrapError('refused', `new workers cannot be created: ${desired.obstacle}`);
+  if (desired.blocker) throw new BootstrapError('refused', `new workers cannot be created: ${desired.blocker}`);
 
   const kubelet = desired.values.version ?? '';
   const oldest = comparesVersion(desired) ? await oldestApiServer(api, pool, signal) : undefined;
@@ -132,10 +132,10 @@ export async function rejectLosses({ run, api }: OpenedPool, targets: readonly T
 }
 
 /** For a dry run: reports what would stop the drains now. */
-export async function warnOfDrainObstacles({ run, api }: OpenedPool, targets: readonly Target[], force: boolean) {
+export async function warnOfDrainBlockers({ run, api }: OpenedPool, targets: readonly Target[], force: boolean) {
   const found = await mapConcurrent(targets, async ({ worker: { name } }) => ({
     name,
-    ...(await drainObstacles(api, name, run.signal)),
+    ...(await drainBlockers(api, name, run.signal)),
   }));
 
   for (const { name, losses, held } of found) {

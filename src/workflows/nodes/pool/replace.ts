@@ -34,7 +34,7 @@ import {
   rejectLosses,
   rejectUnknownPool,
   tokenError,
-  warnOfDrainObstacles,
+  warnOfDrainBlockers,
 } from './checks.ts';
 import { type OpenedPool, type PoolContext, type PoolSettings, readWorkers, withSignal } from './context.ts';
 import { type Batch, nextBatch, type PoolPlan, planPool } from './decide.ts';
@@ -93,10 +93,10 @@ export function replaceWorkers(run: Run, request: ReplacePoolRequest): Promise<R
     const { program, force } = request;
     const plan = await run.step('comparing the workers', () => makePlan(pool, request));
     const unchanged = { plan, replaced: [], vanished: [], outdated: outdatedIn(plan.workers) };
-    const obstacles = hasWork(plan) ? await findObstacles(pool, request, plan) : [];
+    const blockers = hasWork(plan) ? await findBlockers(pool, request, plan) : [];
 
     if (!program) {
-      await warnOfObstacles(pool, plan, obstacles, force);
+      await warnOfBlockers(pool, plan, blockers, force);
       return unchanged;
     }
 
@@ -106,7 +106,7 @@ export function replaceWorkers(run: Run, request: ReplacePoolRequest): Promise<R
       return unchanged;
     }
 
-    if (obstacles[0]) throw obstacles[0];
+    if (blockers[0]) throw blockers[0];
     if (!force) await rejectLosses(pool, plan.targets);
     await request.confirm(plan);
     return withHistoryEntry(() => carryOut(contextOf(pool, { ...request, program }, plan), plan));
@@ -117,7 +117,7 @@ export function replaceWorkers(run: Run, request: ReplacePoolRequest): Promise<R
  * What visibly cannot end well. A dry run reports these, and a real one stops at the first.
  * @throws BootstrapError `refused` if there can be no current worker at all
  */
-async function findObstacles(pool: OpenedPool, settings: PoolSettings, plan: ReplacementPlan) {
+async function findBlockers(pool: OpenedPool, settings: PoolSettings, plan: ReplacementPlan) {
   const [message, hint] = plan.newer ? newerPoolTexts(pool.desired.name, plan.newer) : [];
   if (message && hint) return [new BootstrapError('refused', message, { hint })];
 
@@ -134,7 +134,7 @@ async function findObstacles(pool: OpenedPool, settings: PoolSettings, plan: Rep
 }
 
 /** For a dry run: reports what would stop the run now. */
-async function warnOfObstacles(
+async function warnOfBlockers(
   pool: OpenedPool,
   plan: ReplacementPlan,
   found: readonly BootstrapError[],
@@ -143,7 +143,7 @@ async function warnOfObstacles(
   const batch = batchOf(plan.workers, plan, 1);
   const errors = batch.kind === 'short' ? [...found, shortError(pool.desired.name, batch)] : found;
   for (const { message, hint } of errors) pool.run.warn(message, hint);
-  await warnOfDrainObstacles(pool, plan.targets, force);
+  await warnOfDrainBlockers(pool, plan.targets, force);
 }
 
 /** Connects to the API, rejects an outdated cluster directory, and takes the lock of the pools, except in a dry run. */

@@ -10,7 +10,7 @@ import { isOfControlPlane } from '../../../health/state/through-api.ts';
 import { nameOf, readManifest } from '../../../kubernetes/api/manifest.ts';
 import { conditionOf, PATHS } from '../../../kubernetes/api/objects.ts';
 import type { NodeFiles } from '../../../node-files/node-files.ts';
-import { changesSigner, currentRecord, isNotDeployed, removesTrust, sidesOf } from '../../../pki/rotation/journal.ts';
+import { changesSigner, currentRecord, isOnlyPrepared, removesTrust, sidesOf } from '../../../pki/rotation/journal.ts';
 import { type CaPair, trustsAll } from '../../../pki/trust/trust-bundles.ts';
 import { readCertificate } from '../../../pki/x509/certificate.ts';
 import { publicKeyOf } from '../../../pki/x509/keys.ts';
@@ -23,7 +23,7 @@ import { listAt, textAt } from '../../../util/json.ts';
 import { isoSeconds, listed } from '../../../util/text.ts';
 import { signingTime, waitForPodCas } from '../cas.ts';
 import { caPair, type DirectContext } from '../context.ts';
-import { listNodesForRotation, type RotationFinding } from '../findings.ts';
+import { listNodesForRotation, type RotationDiagnostic } from '../findings.ts';
 import { endsAt, issuerOfKubelet, type SigningTime } from '../kubelet-issuer.ts';
 import { acceptsTokenKey } from '../service-account.ts';
 import { kubeletFinding, lastKubeletCertificates } from '../survey.ts';
@@ -46,7 +46,7 @@ export async function checkThroughApi(context: DirectContext, evidence: Evidence
     else evidence.problems.push(...(await checkPods(context, fileSet)));
   }
 
-  if (isNotDeployed(journal)) return;
+  if (isOnlyPrepared(journal)) return;
   // the record of trusted keys is checked, because some phases change nothing else that the API shows
   if (!isUpToDate(rendered.trust, await readApiRecord(api)))
     evidence.problems.push('the phase is not recorded in the API');
@@ -143,7 +143,7 @@ async function checkKubelets(
   const signing = signingTimeOfSteps(context, kubelets);
   evidence.signing = signing;
 
-  const findProblem = (kubelet: KubeletLook): RotationFinding | undefined => {
+  const findProblem = (kubelet: KubeletLook): RotationDiagnostic | undefined => {
     const { node } = kubelet;
     if (kubelet.startedAt === undefined) {
       const message = `its kubelet cannot be checked (${kubelet.problem ?? 'it has no metrics'})`;

@@ -7,7 +7,7 @@ import { formatHostPort } from '../../../kubernetes/values/addresses.ts';
 import type { NodeFiles } from '../../../node-files/node-files.ts';
 import type { KeyPair } from '../../../pki/pki.ts';
 import { pathsOf } from '../../../pki/rotation/files.ts';
-import { currentRecord, isNotDeployed, type Journal, removesTrust } from '../../../pki/rotation/journal.ts';
+import { currentRecord, isOnlyPrepared, type Journal, removesTrust } from '../../../pki/rotation/journal.ts';
 import { comesFrom } from '../../../pki/trust/trust-bundles.ts';
 import { alternativeNames, type Certificate } from '../../../pki/x509/certificate.ts';
 import { authorityOf } from '../../../render/credentials/kubeconfig.ts';
@@ -95,7 +95,7 @@ export async function checkServedPods({ run, journal, rendered }: PhaseContext, 
 /** Connects directly to each API server, etcd member and kubelet, and checks which of the rotated CAs it trusts. */
 export async function checkTrustedCas(context: PhaseContext, evidence: Evidence): Promise<void> {
   const { run, journal } = context;
-  if (isNotDeployed(journal)) return;
+  if (isOnlyPrepared(journal)) return;
 
   const isRemoval = removesTrust(journal, currentRecord(journal).phase);
   const tested = readRotatedAuthorities(run.store, journal, isRemoval ? 'removed' : 'kept');

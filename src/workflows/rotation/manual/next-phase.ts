@@ -7,15 +7,15 @@ import {
   changesSigner,
   currentRecord,
   enterPhase,
-  isNotDeployed,
+  isOnlyPrepared,
   isRollback,
   type Journal,
   markNotPrinted,
   markPlaced,
   markPodsUpdated,
   markPrinted,
+  markProven,
   markSeen,
-  markVerified,
   markWorkersDone,
   nextPhase,
   removesTrust,
@@ -81,7 +81,7 @@ export async function advanceOnePhase(run: RotationRun, from: Journal, confirm: 
   const context = { run, journal: from, rendered };
   rejectOutdatedFiles(context);
   const { journal, unverified } = await checkDelivery(context);
-  if (!isNotDeployed(from)) await confirm(from, unverified);
+  if (!isOnlyPrepared(from)) await confirm(from, unverified);
   if (run.signal.aborted) throw new BootstrapError('failed', 'interrupted');
 
   const why = pauseBeforeNext({ ...context, journal });
@@ -103,7 +103,7 @@ function isPauseRequested({ settings: { pauseBefore } }: RotationRun, journal: J
 
 /** Returns to the previous phase. That is safe however much of the current one was delivered, so the cluster need not be healthy. */
 export async function reverseOnePhase(run: RotationRun, from: Journal): Promise<ManualOutcome> {
-  if (isNotDeployed(from)) return { kind: 'finished', journal: await recordRollback(run, from), unverified: [] };
+  if (isOnlyPrepared(from)) return { kind: 'finished', journal: await recordRollback(run, from), unverified: [] };
 
   if (!run.settings.force) rejectUnknownApi(run, from, await readApiCertificates(run));
   const rendered = await renderIfPossible(run, { dryRun: true });
@@ -172,8 +172,8 @@ async function checkDelivery(context: PhaseContext) {
         hint: 'wait until the cluster is healthy again. If it is, and only this machine cannot connect to it, add --force',
       });
 
-    if (isNotDeployed(context.journal)) announcePools(run, knownPools(context));
-    const what = isNotDeployed(context.journal)
+    if (isOnlyPrepared(context.journal)) announcePools(run, knownPools(context));
+    const what = isOnlyPrepared(context.journal)
       ? 'that the cluster is healthy and has the files in nodes/'
       : `any step of the phase "${currentRecord(context.journal).phase}"`;
     return {
@@ -211,15 +211,15 @@ async function checkCluster(opened: DirectContext, evidence: Evidence): Promise<
 
   const context = { ...opened, journal: await recordSeen(opened) };
   if (changesSigner(context.journal)) await checkServingCertificates(context, evidence);
-  if (!isNotDeployed(context.journal)) evidence.findings.push(...(await findOutdatedStaticPods(context)));
+  if (!isOnlyPrepared(context.journal)) evidence.findings.push(...(await findOutdatedStaticPods(context)));
   reportFindings(context, evidence.findings);
 
   const journal = markDelivered(context, await readPodCasUpdate(context));
   const delivered = { ...context, journal };
   const next = nextPhase(journal);
   if (!next) await warnOfOutdatedPools(delivered);
-  if (isNotDeployed(journal)) await announceNextReplacement(delivered);
-  if (!next || isNotDeployed(journal) || pauseBeforeNext(delivered)) return journal;
+  if (isOnlyPrepared(journal)) await announceNextReplacement(delivered);
+  if (!next || isOnlyPrepared(journal) || pauseBeforeNext(delivered)) return journal;
 
   // the phase is delivered; now check that no client would lose access in the next one
   if (!journal.subjects.includes('service-account')) await checkClientsDirectly(delivered, evidence.signing);
@@ -231,7 +231,7 @@ async function checkCluster(opened: DirectContext, evidence: Evidence): Promise<
 /** Call it when all API servers have the files of the phase: otherwise they add the old CAs again. */
 async function removeOldCas(context: DirectContext): Promise<void> {
   const { run, journal, api } = context;
-  if (isNotDeployed(journal) || !removesTrust(journal, currentRecord(journal).phase)) return;
+  if (isOnlyPrepared(journal) || !removesTrust(journal, currentRecord(journal).phase)) return;
 
   const pending = await unpublishOldCas(context, api, { seconds: scaled(10), signal: run.signal });
   if (pending.length) throw notDelivered(context, pending.map(pendingText));
@@ -239,14 +239,14 @@ async function removeOldCas(context: DirectContext): Promise<void> {
 
 /** @param podsUpdated when pods got both CAs, if that is known */
 function markDelivered({ run, journal }: PhaseContext, podsUpdated: Date | undefined): Journal {
-  if (isNotDeployed(journal)) return journal;
+  if (isOnlyPrepared(journal)) return journal;
 
   const { phase, begun, proven } = currentRecord(journal);
   const withWorkers = markWorkersDone(journal, workersOf(run.loaded.cluster, journal));
   if (proven !== undefined) return withWorkers;
 
   const now = new Date();
-  const delivered = markVerified(markPlaced(withWorkers, now), now);
+  const delivered = markProven(markPlaced(withWorkers, now), now);
   const isForPods = phase === 'trust' && journal.subjects.includes('kubernetes');
   return isForPods ? markPodsUpdated(delivered, podsUpdated ?? new Date(begun)) : delivered;
 }
@@ -255,7 +255,7 @@ function markDelivered({ run, journal }: PhaseContext, podsUpdated: Date | undef
 function listInvisible({ run, journal }: PhaseContext): readonly string[] {
   if (journal.subjects.includes('service-account'))
     return ['the files on the nodes, and tokens outside of the cluster'];
-  if (isNotDeployed(journal)) return ['the files on the nodes'];
+  if (isOnlyPrepared(journal)) return ['the files on the nodes'];
 
   const certificates = changesSigner(journal) ? ', including the client and peer certificates of the components' : '';
   const hasServingCertificates =
@@ -272,7 +272,7 @@ function notDelivered({ journal }: PhaseContext, problems: readonly string[]): B
   const reject = (title: string, hint: string) =>
     new BootstrapError('refused', [title, ...problems].join('\n  '), { hint });
 
-  if (isNotDeployed(journal))
+  if (isOnlyPrepared(journal))
     return reject(
       'a rotation can only start in a healthy cluster that has the files in nodes/:',
       'fix this, and run the same command again',

@@ -24,7 +24,7 @@ export interface TestOutcome {
   /**
    * - `failed`: it does not work, or not yet
    * - `blocked`: something outside of the cluster file prevents the check, such as a quota
-   * - `delayed`: like `blocked`, but the obstacle may disappear soon
+   * - `delayed`: like `blocked`, but the blocker may disappear soon
    */
   readonly state: 'passed' | 'failed' | 'blocked' | 'delayed';
   /** The evidence; '' if it has passed. */

@@ -38,7 +38,7 @@ export function readAnsible(inventory: Json | undefined): Inventory {
   return {
     machines,
     unused: [
-      { names: hostsWithoutRole, why: 'hosts in neither the group control_plane nor workers' },
+      { names: hostsWithoutRole, why: 'hosts in neither the group control_plane nor workers', mayBeMachines: true },
       ...[...unusedByReason].map(([why, names]) => ({ names: [...new Set(names)], why })),
     ],
   };

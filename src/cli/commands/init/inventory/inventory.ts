@@ -7,7 +7,11 @@ export interface Inventory {
   readonly machines: readonly Machine[];
   readonly endpoint?: string | undefined;
   /** Everything else in the file. Only names, because values may be secret. */
-  readonly unused: readonly { readonly names: readonly string[]; readonly why: string }[];
+  readonly unused: readonly {
+    readonly names: readonly string[];
+    readonly why: string;
+    readonly mayBeMachines?: true;
+  }[];
 }
 
 /** An error in the file; the caller adds its name. */

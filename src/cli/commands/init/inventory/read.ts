@@ -44,12 +44,21 @@ export async function readInventory(file: string): Promise<Machines> {
   const unusedEntries = unused
     .filter(({ names }) => names.length)
     .map(({ names, why }) => ({ path: names.join(', '), why }));
-  if (!machines.length) {
+  // a cluster of only workers is valid, but not if the control plane may be among what was left out
+  const hasNoControlPlane = machines.every(({ role }) => role);
+  if (
+    hasNoControlPlane &&
+    (!machines.length || unused.some(({ names, mayBeMachines }) => mayBeMachines && names.length))
+  ) {
     const hint = [
       'use the output of `terraform output -json` or `ansible-inventory --list` with the outputs or groups control_plane and workers, or lines such as cp1=10.0.0.11',
       ...unusedEntries.map(({ path, why }) => `${path}: ${why}`),
     ];
-    throw new BootstrapError('usage', `${option}: contains no machines`, { hint: hint.join('\n  ') });
+    throw new BootstrapError(
+      'usage',
+      `${option}: contains no ${machines.length ? 'control-plane nodes' : 'machines'}`,
+      { hint: hint.join('\n  ') },
+    );
   }
 
   const nodes = machines.map((machine) => ({ ...machine, source: `${option}: ${machine.name}` }));

@@ -19,7 +19,7 @@ export function readTerraform(json: Json): Inventory {
   return {
     machines: [...controlPlane.machines, ...workers.machines.map((each): Machine => ({ ...each, role: 'worker' }))],
     endpoint: textAt(json, 'endpoint', 'value') || undefined,
-    unused: [{ names: names.filter((name) => !used.includes(name)), why }],
+    unused: [{ names: names.filter((name) => !used.includes(name)), why, mayBeMachines: true }],
   };
 }
 

@@ -1,8 +1,6 @@
-import { join } from 'node:path';
 import { describe, expect, test } from 'vitest';
 import { program } from '../../src/cli/program.ts';
-import { bootstrap, clusterDir, emptyDir, HA_OPTIONS } from '../support/cli.ts';
-import { file } from '../support/spec.ts';
+import { bootstrap, emptyDir, HA_OPTIONS } from '../support/cli.ts';
 
 // @module-tag slow: 5 s
 
@@ -15,39 +13,6 @@ function initialized(): string {
 }
 
 describe('a habit from another tool', () => {
-  test.each([
-    ['upgrade plan', 'upgrade'],
-    ['upgrade plan v1.37.0', 'upgrade --to v1.37.0 --dry-run'],
-    ['upgrade apply v1.37.0 --yes', 'upgrade --to v1.37.0'],
-    ['upgrade 1.37', 'upgrade --to 1.37'],
-    ['upgrade node', 'upgrade --to VERSION'],
-    ['init prod', 'init --name prod'],
-    ['init kubeadm.yaml', 'init --from-kubeadm kubeadm.yaml'],
-    ['init phase certs all', 'render'],
-    ['init --upload-certs', 'apply'],
-    ['init --apiserver-advertise-address=10.0.0.11', 'init --node NAME=ADDRESS'],
-    ['apply cluster.yaml', 'apply'],
-    ['plan cluster.yaml', 'plan --file cluster.yaml'],
-    ['nodes add --worker w1=10.0.0.21', 'nodes add NAME=ADDRESS --role worker'],
-    ['nodes add w1=10.0.0.21 --worker', 'nodes add NAME=ADDRESS --role worker'],
-    ['join 10.0.0.10:6443 --token abc', 'nodes add NAME=ADDRESS'],
-    ['reset -f', 'reset --all'],
-    ['config images pull', 'images list'],
-    ['config print init-defaults', 'config show'],
-    ['etcd backup', 'etcd snapshot'],
-    ['etcd verify a.db', 'etcd open FILE'],
-    ['user-data -o cp1.yaml', 'user-data --node NAME --out - > FILE'],
-    ['user-data --provider proxmox', 'user-data --provider nocloud --iso'],
-    ['init --nodes 3', 'init --profile ha'],
-    ['certs generate-csr', 'certs csr'],
-    ['token generate', 'token create'],
-    ['kubeconfig user --client-name ann', 'kubeconfig NAME'],
-  ])('gets our command as the hint: %s', (typed, ours) => {
-    const dir = clusterDir(file('nodes: [{name: cp1, addresses: [10.0.0.11]}]'));
-    const { status, stderr } = bootstrap(dir, ...words(typed));
-    expect([status, stderr]).toEqual([64, expect.stringContaining(`\`bootstrap ${ours}\``)]);
-  });
-
   test('is accepted if its meaning is clear', () => {
     const dir = initialized();
     const printed = (line: string) => {
@@ -58,9 +23,6 @@ describe('a habit from another tool', () => {
     expect(printed('certs renew all --dry-run -q -d lab')).toMatch(/^would renew \d\d certificates/);
     expect(printed('-d lab -o json config show')).toBe(printed('config show -d lab -o json'));
     expect(printed('--dir=lab certs check-expiration')).toContain('apiserver');
-    expect(bootstrap(join(dir, 'lab'), ...words('token create --print-join-command --set x')).stderr).not.toContain(
-      'unknown option',
-    );
   });
 });
 

@@ -19,18 +19,18 @@ function bundleWith({ node = 'w1', socket = '/var/run/containerd/containerd.sock
   return makeNodeFiles('w1', [], [kubeletFile(config), kubeconfig]);
 }
 
-async function obstacles(wanted: Kubelet, alone = false): Promise<readonly string[]> {
+async function blockers(wanted: Kubelet, alone = false): Promise<readonly string[]> {
   const host = fakeHost('w1', bundleWith(wanted), bundleWith({}));
   const now = () => Date.UTC(2026, 6, 28, 12);
-  return (await planWorkers([host.node], { diff: () => '', now, alone })).obstacles;
+  return (await planWorkers([host.node], { diff: () => '', now, alone })).blockers;
 }
 
 test('a worker with running pods cannot become a different node or use a different container runtime', async () => {
-  expect(await obstacles({ socket: '/run/containerd/containerd.sock' })).toEqual([]);
-  expect(await obstacles({ node: 'w2' })).toEqual([
+  expect(await blockers({ socket: '/run/containerd/containerd.sock' })).toEqual([]);
+  expect(await blockers({ node: 'w2' })).toEqual([
     expect.stringContaining('w1: this machine is the node w1: correct its `ssh` settings'),
   ]);
-  expect(await obstacles({ socket: '/run/crio/crio.sock' })).toEqual([
+  expect(await blockers({ socket: '/run/crio/crio.sock' })).toEqual([
     expect.stringMatching(
       /^w1: its pods run in unix:\/\/\/run\/containerd\/containerd\.sock: drain it, run `systemctl stop kubelet`/,
     ),
@@ -38,6 +38,6 @@ test('a worker with running pods cannot become a different node or use a differe
 });
 
 test('the DNS server of a worker can change only if the control-plane nodes are checked too', async () => {
-  expect(await obstacles({ dns: '169.254.20.10' })).toEqual([]);
-  expect(await obstacles({ dns: '10.112.0.10' }, true)).toEqual([expect.stringContaining('leave --node out')]);
+  expect(await blockers({ dns: '169.254.20.10' })).toEqual([]);
+  expect(await blockers({ dns: '10.112.0.10' }, true)).toEqual([expect.stringContaining('leave --node out')]);
 });

@@ -10,7 +10,7 @@ import { checkPod } from './check-pod.ts';
 import { checkBalancerNames, checkPodNames } from './pod-conflicts.ts';
 import { type ReadPods, readPods, readPodTrees } from './read-pods.ts';
 import { ignoresGates } from './rules/values.ts';
-import { type PlannedStaticPod, podNameOf, type StaticPod, type Via } from './static-pod.ts';
+import { type DraftStaticPod, podNameOf, type StaticPod, type Via } from './static-pod.ts';
 import { validatePod } from './validate-pod.ts';
 
 /** All nodes share the same source objects, so each is only parsed once. */
@@ -21,7 +21,7 @@ const cache = new WeakMap<StaticPodSource, ReadPods>();
  * @param rendered paths of bootstrap's own files
  * @param balancers names of the node's load-balancer pods
  */
-export function planStaticPods(input: NodeInput, rendered: readonly string[], balancers: readonly string[]) {
+export function draftStaticPods(input: NodeInput, rendered: readonly string[], balancers: readonly string[]) {
   const { cluster, node } = input;
   const read = node.staticPods.map(({ source, isStopped }) => ({
     ...readCached(source),
@@ -121,7 +121,7 @@ function renamed(pod: StaticPod, name: Tree): StaticPod {
  * The pods of the user with their digests.
  * @param files the user's files for that node
  */
-export function stampStaticPods(pods: readonly PlannedStaticPod[], files: readonly NodeFile[]) {
+export function stampStaticPods(pods: readonly DraftStaticPod[], files: readonly NodeFile[]) {
   return pods.map((placed) => {
     const { namespace, name, manifest } = placed.pod;
     const starts = startFilesOf(placed.pod, files);
