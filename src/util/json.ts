@@ -1,4 +1,3 @@
-import { isDeepStrictEqual } from 'node:util';
 /** A JSON object. It can inherit names such as `constructor`, so use `below` to read a key that comes from a user. */
 export type JsonMap = { readonly [key: string]: Json };
 
@@ -68,7 +67,14 @@ export function textsAt(
 }
 
 export function sameJson(a: Json | undefined, b: Json | undefined): boolean {
-  return isDeepStrictEqual(a, b);
+  if (a === b) return true;
+  if (isList(a) && isList(b)) return a.length === b.length && a.every((item, i) => sameJson(item, b[i]));
+  if (!isMap(a) || !isMap(b)) return false;
+
+  const keys = Object.keys(a);
+  return (
+    keys.length === Object.keys(b).length && keys.every((key) => Object.hasOwn(b, key) && sameJson(a[key], b[key]))
+  );
 }
 
 /** Matches integers that may be too long for a JavaScript number. It also matches strings, so that digits within them can be skipped. */

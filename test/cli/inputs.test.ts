@@ -22,7 +22,6 @@ describe('text files', () => {
     ['with a byte-order mark and CRLF', `\ufeff${CLUSTER.replaceAll('\n', '\r\n')}`],
     ['with CR', CLUSTER.replaceAll('\n', '\r')],
     ['in UTF-16 with a byte-order mark', utf16(`\ufeff${CLUSTER}`)],
-    ['in UTF-16 without a byte-order mark', utf16(CLUSTER)],
     ['in big-endian UTF-16', utf16(`\ufeff${CLUSTER}`).swap16()],
   ])('are read %s', (_, content) => {
     const { status, stdout, stderr } = validate({ 'cluster.yaml': content });

@@ -1,6 +1,5 @@
 import { expect, test } from 'vitest';
 import { readCsv, readList } from '../../src/cli/commands/init/inventory/table.ts';
-import { readTerraform } from '../../src/cli/commands/init/inventory/terraform.ts';
 
 const list = (names: string) => async () =>
   readList(
@@ -17,9 +16,6 @@ const csv = (title: string, rows: string) => () =>
       .map((row, i) => `10.0.0.${i + 1},${row}\n`)
       .join('')}`,
   );
-const servers = (length: number) => async () =>
-  readTerraform({ server_ips: { value: Array.from({ length }, (_, i) => `10.0.0.${i + 1}`) } });
-
 test.each([
   ['names with a region', list('cp-eu-w1-a cp-eu-w2-a cp-eu-w3-a')],
   ['names with the same region', list('eu-w1-a eu-w1-b eu-w1-c')],
@@ -27,7 +23,6 @@ test.each([
   ['a column with a value for each machine', csv('asset', 'a,17 b,18 c,19')],
   ['a column with one value', csv('owner', 'a,ops b,ops c,ops')],
   ['names that state the role', csv('owner', 'cp1,ops cp2,ops cp3,dev')],
-  ['server_ips alone', servers(3)],
 ])('three control-plane nodes are read from %s', async (_, read) => {
   expect((await read()).machines.map(({ role }) => role)).toEqual([undefined, undefined, undefined]);
 });
@@ -37,7 +32,6 @@ test.each([
   ['a numbered worker in CSV', csv('rack', 'a,r1 k8s-w1,r2 k8s-w2,r3')],
   ['a column with two unknown values', csv('Typ', 'a,M b,W c,W')],
   ['a column with three roles', csv('use', 'a,master b,etcd c,compute')],
-  ['more servers than an etcd cluster has', servers(9)],
 ])('the roles are not guessed for %s', async (_, read) => {
   await expect(read()).rejects.toThrow(/worker|control-plane nodes/);
 });

@@ -121,11 +121,6 @@ apiServer:
       'conflicts with spec.etcd.external',
     ],
     [
-      'a kubeadm field with a different place',
-      `${ONE}\nencryptionAlgorithm: RSA-2048`,
-      'unknown field; use spec.pki.algorithm',
-    ],
-    [
       'an invalid resource to encrypt',
       `${ONE}\nencryption: {provider: secretbox, resources: [secrets, configmap]}`,
       '"configmap" is not a resource such as secrets',

@@ -49,9 +49,9 @@ describe('with dnf', () => {
     execFileSync('sh', [
       '-c',
       script,
-      join(PACKAGE, 'templates/node/dnf.sh'),
+      join(PACKAGE, 'templates/node/packages.sh'),
       box.at('/'),
-      join(PACKAGE, 'templates/node/dnf.sh'),
+      join(PACKAGE, 'templates/node/package-common.sh'),
     ]);
     expect(box.read('/etc/dnf/dnf.conf')).toBe(after);
   });

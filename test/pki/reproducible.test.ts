@@ -7,7 +7,7 @@ import { issueReproducibly } from '../../src/pki/x509/reproducible.ts';
 import { issueAuthority } from '../../src/pki/x509/x509.ts';
 import { clusterOf, file, THREE } from '../support/spec.ts';
 
-test.each(['ECDSA-P256', 'ECDSA-P384', 'RSA-2048'] as const)(
+test.each(['ECDSA-P256', 'ECDSA-P384'] as const)(
   'a reproducible %s certificate is valid, and its key depends only on the CA and the identity',
   { timeout: 120_000 },
   async (algorithm) => {

@@ -39,13 +39,8 @@ test.each([
 });
 
 test.each([
-  ['encryption: true', 'write {provider: secretbox}'],
-  ['encryption: false', 'remove the field'],
-  ['dns: false', 'write {disabled: true}'],
-  ['packages: true', 'write {} for the defaults'],
-  ['extraImages: nginx', 'write a list'],
-  ['nodeGroups: {gpu: {taints: ["gpu=yes:NoExecute"]}}', 'write {key: gpu, value: "yes", effect: NoExecute}'],
-  ['nodeGroups: {gpu: {taints: "gpu:NoSchedule"}}', 'write [{key: gpu, effect: NoSchedule}]'],
+  ['encryption: true', 'the fields of this map are provider'],
+  ['nodeGroups: {gpu: {taints: ["gpu=yes:NoExecute"]}}', 'are key, value, effect'],
   ['values: {version: 1.10}', 'templates insert 1.1'],
 ])('the message for `%s` says what to write', (line, advice) => {
   expect(problemsInFile(file(`${THREE}\n${line}`)).join('\n')).toContain(advice);

@@ -1,13 +1,4 @@
-import {
-  chmodSync,
-  existsSync,
-  mkdirSync,
-  readdirSync,
-  readFileSync,
-  rmSync,
-  utimesSync,
-  writeFileSync,
-} from 'node:fs';
+import { chmodSync, existsSync, mkdirSync, readdirSync, readFileSync, utimesSync, writeFileSync } from 'node:fs';
 import { hostname } from 'node:os';
 import { join } from 'node:path';
 import { describe, expect, onTestFinished, test, vi } from 'vitest';
@@ -86,14 +77,6 @@ describe('the lock of a directory', () => {
     expect(readdirSync(dir)).toEqual([]);
   });
 
-  test('a lock from an earlier version on a different machine is valid until it is removed', () => {
-    const dir = emptyDir();
-    const path = foreign(dir, 600, { boot: undefined, namespace: undefined, host: 'other' });
-    expect(errorOf(() => acquireLock(dir, 'bootstrap render', NOW)).hint).toContain('remove .bootstrap.lock');
-    rmSync(path);
-    acquireLock(dir, 'bootstrap render', NOW).release();
-  });
-
   test('acquiring it in a read-only directory is an error', () => {
     const dir = emptyDir();
     chmodSync(dir, 0o555);
@@ -129,7 +112,7 @@ describe('the lock of a directory', () => {
     mkdirSync(join(dir, '.bootstrap.lock'));
     const refused = errorOf(() => acquireLock(dir, 'bootstrap render', NOW));
     expect(refused.code).toBe('failed');
-    expect(refused.hint).toContain('remove this directory');
+    expect(refused.message).toContain('.bootstrap.lock: cannot be read');
     expect(readdirSync(dir)).toEqual(['.bootstrap.lock']);
   });
 

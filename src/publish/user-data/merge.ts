@@ -48,7 +48,7 @@ const LATE_HEADER = /^[ \n]*(?:---\s|%YAML|#(?!# *template:).*\n#cloud-config\s)
 
 const MAX_BYTES = 4 * 1024 * 1024;
 
-export const DOWNLOAD_HINT = 'let the machine download large files, with a command in `runcmd`';
+const DOWNLOAD_HINT = 'let the machine download large files, with a command in `runcmd`';
 
 /**
  * Reads a file of `--merge`, which can be a pipe.

@@ -6,10 +6,10 @@ export const OUTSIDE_OF_BLOCK =
   'the text below | or > cannot contain values, so pass the value in an environment variable, or move the text to its own template in spec.files';
 
 /** How to insert a value. */
-export function suggestInsertion(kind: TemplateKind): string {
+export function suggestInsertion(kind: TemplateKind, value: string): string {
   const [helper] = EMITTERS[kind];
-  const forms = `write {{${helper} values.NAME}}, or {{${helper} "text" values.NAME}} to join it with a text`;
-  if (kind === 'yaml') return `${forms}, as the whole value after "key: " or "- "`;
+  const forms = `write {{${helper} ${value}}}, or {{${helper} "text" ${value}}} to join it with a text`;
+  if (kind === 'yaml') return `${forms}, as a whole value or in double quotes`;
   return kind === 'words' ? `${forms}. The source of a YAML or JSON file must end with .yaml.hbs or .json.hbs` : forms;
 }
 

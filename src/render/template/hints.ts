@@ -10,7 +10,7 @@ import { type EarlyScope, NODE_NAMES, placeOfValue, type Scope } from './scope.t
  * @param root the variables of the template
  */
 export function hintFor({ argument, reason }: FillError, root: object, scope: Scope | EarlyScope) {
-  if (reason === 'misplaced') return suggestInsertion('yaml');
+  if (reason === 'misplaced') return suggestInsertion('yaml', argument.of || 'values.NAME');
   if (reason === 'missing') return hintForPrefix(argument, root) ?? hintForName(argument, root, scope);
 
   const place = placeOfValue(scope, readName(argument.of).name);

@@ -39,7 +39,7 @@ export function lintWholeValues(ast: hbs.AST.Program, source: string): Problems 
     if (isInPlace && isWholeValue(before, line.slice(end.column))) return [];
 
     const message = `{{${name}}} must be a complete value after "key: " or "- ", with nothing else in it`;
-    return [problemAtNode(node, message, suggestInsertion('yaml'))];
+    return [problemAtNode(node, message, suggestInsertion('yaml', valueIn(node)))];
   });
 }
 
@@ -50,10 +50,17 @@ function problemAtNode({ loc }: Node, message: string, hint?: string): TemplateP
 function lintEmitter(node: hbs.AST.MustacheStatement, kind: TemplateKind): Problems {
   const name = nameOf(node.path);
   const emitters = EMITTERS[kind];
-  if (!node.escaped) return [problemAtNode(node, 'triple braces and "&" are not supported', suggestInsertion(kind))];
+  if (!node.escaped)
+    return [problemAtNode(node, 'triple braces and "&" are not supported', suggestInsertion(kind, valueIn(node)))];
   if (!emitters.includes(name) && name !== 'text') {
     const helpers = node.params.length && !FUNCTIONS.has(name) ? `; the helpers are ${emitters.join(', ')}` : '';
-    return [problemAtNode(node, `{{${name || '(…)'}}} does not quote its value${helpers}`, suggestInsertion(kind))];
+    return [
+      problemAtNode(
+        node,
+        `{{${name || '(…)'}}} does not quote its value${helpers}`,
+        suggestInsertion(kind, valueIn(node)),
+      ),
+    ];
   }
   return [...lintParams(node, name === 'flag' ? 2 : 1), ...(name === 'flag' ? lintFlagName(node) : [])];
 }
@@ -71,6 +78,12 @@ function lintFlagName({ params: [name, value] }: Call): Problems {
 /** Arguments as they are written, without the content of subexpressions. */
 function written(params: readonly Node[]): string {
   return params.map((each) => (each.type === 'StringLiteral' ? `"${nameOf(each)}"` : nameOf(each) || '(…)')).join(' ');
+}
+
+/** The value that a tag was meant to insert. */
+function valueIn({ path, params }: Call): string {
+  if (FUNCTIONS.has(nameOf(path))) return `(${nameOf(path)} ${written(params)})`;
+  return written(params.slice(-1)) || nameOf(path);
 }
 
 function lintBlock(node: Call): Problems {

@@ -16,14 +16,14 @@ export function digestOf(text: string): string {
  * The comment with which a copy records its original.
  * @param source `built-in`, `common` or `profile NAME`
  */
-export const originComment = (source: string, digest: string): string => `{{! origin: ${source} ${digest} }}`;
+const originComment = (source: string, digest: string): string => `{{! origin: ${source} ${digest} }}`;
 
 /** The text for a new copy of a template. */
 export const withOrigin = (source: string, text: string): string =>
   `${originComment(source, digestOf(text))}\n${text.replace(ORIGIN, '')}`;
 
 /** The original that a copy has recorded, and the line of that comment. */
-export function readOrigin(text: string) {
+function readOrigin(text: string) {
   const found = ORIGIN.exec(text);
   if (!found) return undefined;
   return { source: found[1], digest: found[2], line: text.slice(0, found.index).split('\n').length };

@@ -3,15 +3,17 @@ import { dirname, join } from 'node:path';
 import type { PlacedValue } from '../../config/from-kubeadm/documents.ts';
 import type { NotCarried } from '../../config/from-kubeadm/sort-fields.ts';
 import { atSource, clusterFileError } from '../../config/load.ts';
+import { parsePath } from '../../config/merge/set-option.ts';
+import { readYaml } from '../../config/read/read-yaml.ts';
 import { editorSchemaText, SCHEMA_FILE, SCHEMA_LINE } from '../../config/schema/editor-schema.ts';
-import type { Tree } from '../../config/tree.ts';
+import { itemsOf, locate, type Tree } from '../../config/tree.ts';
 import { writeGitignore } from '../../operation/gitignore.ts';
 import { type CheckedCluster, type ClusterOptions, loadChecked, type Workspace } from '../../operation/load-cluster.ts';
 import type { PkiSource } from '../../pki/import.ts';
 import type { AuthorityName } from '../../pki/pki.ts';
 import type { Endpoints } from '../../pki/records/endpoints.ts';
 import { makeDirectory, writeFileAtomic } from '../../util/atomic-file.ts';
-import { BootstrapError, type Diagnostic, uniqueDiagnostics } from '../../util/errors.ts';
+import { BootstrapError, type Diagnostic, describeOrigin, uniqueDiagnostics } from '../../util/errors.ts';
 import type { Ranges } from './ranges.ts';
 import { type Setting, withDiagnosticsAsWritten } from './settings.ts';
 
@@ -101,7 +103,30 @@ export function atTheirSource(
   found: readonly Diagnostic[],
 ): readonly Diagnostic[] {
   const shown = space.show(space.clusterFile);
-  return found.map((diagnostic) => atSource(diagnostic, shown, file.tree));
+  let paths: ReadonlyMap<string, string> | undefined;
+
+  // a message about a template can mention where its value is set
+  const inText = (text: string) => {
+    const [start = '', ...rest] = text.split(`${shown}:`);
+    const parts = rest.map((part) => {
+      paths ??= new Map(readYaml({ file: shown, text: file.text }).documents.flatMap(pathsByPlace));
+      const [position = ''] = /^\d+:\d+/.exec(part) ?? [];
+      const path = paths.get(`${shown}:${position}`);
+      if (path === undefined) return `${shown}:${part}`;
+      return describeOrigin(locate(file.tree, parsePath(path)).origin) + part.slice(position.length);
+    });
+    return start + parts.join('');
+  };
+
+  return found.map((diagnostic) => ({
+    ...atSource(diagnostic, shown, file.tree),
+    message: inText(diagnostic.message),
+    ...(diagnostic.hint && { hint: inText(diagnostic.hint) }),
+  }));
+}
+
+function pathsByPlace(tree: Tree): readonly (readonly [place: string, path: string])[] {
+  return [[describeOrigin(tree.origin), tree.path], ...itemsOf(tree).flatMap(pathsByPlace)];
 }
 
 /** Writes a generated cluster file, the schema for editors and `.gitignore`. An existing cluster file belongs to the user. */

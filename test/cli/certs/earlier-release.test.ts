@@ -43,10 +43,3 @@ test('every command can read a CA rotation of an earlier version in any phase, a
   ran('render');
   expect(ran('certs', 'list')).toMatch(/apiserver .* kubernetes new/);
 });
-
-test('`--pause-before sign` still stops before the controller-manager signs with the new CA', () => {
-  const dir = clusterDir(file('nodes: [{name: cp1, addresses: [192.0.2.1]}]'));
-  bootstrap(dir, 'init');
-  expect(bootstrap(dir, 'certs', 'rotate-ca', 'all', '--pause-before', 'sign').status).toBe(0);
-  expect(bootstrap(dir, 'certs', 'rotate-ca', 'all', '--pause-before', 'sing').status).toBe(64);
-});

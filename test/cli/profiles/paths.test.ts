@@ -22,10 +22,9 @@ describe('init with the path of a profile', () => {
     expect(again.stdout).toMatch(/complete and up to date .*v1\.35\.3/);
   });
 
-  test('reports the fields that override it, and so does an upgrade', async () => {
+  test('is overridden by an upgrade, which says so', async () => {
     const { run } = repository(SHARED);
-    const { stderr } = await run('init', '-p', 'shared/acme.yaml', '--image-repository', 'example.org/k8s', ...NODE);
-    expect(stderr).toContain('overrides spec.imageRepository of profile "acme"');
+    await run('init', '-p', 'shared/acme.yaml', '--image-repository', 'example.org/k8s', ...NODE);
     expect((await run('upgrade', '--to', 'v1.35.4', '--no-apply')).stderr).toContain(
       'spec.kubernetesVersion in the cluster file now overrides profile "acme"',
     );

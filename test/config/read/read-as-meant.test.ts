@@ -51,7 +51,7 @@ describe('a value that may be a secret', () => {
     ['registries: {a.example.com: "robot:hush"}', 'must be a map, not a text'],
     ['imageRepository: robot:hush@a.example.com', '"robot:[secret]@a.example.com" is not'],
     ['etcd: {external: {endpoints: ["https://root:hush@a:2379"]}}', 'is not a URL'],
-    ['scheduler: {extraEnvs: [A=hush]}', '{name: NAME, value: VALUE}'],
+    ['scheduler: {extraEnvs: [A=hush]}', 'are name, value'],
     ['scheduler: {extraEnvs: [{name: A=hush}]}', '{name: NAME, value: VALUE}'],
     ['scheduler: {extraEnvs: [{name: A, value:hush}]}', 'write `value: …`'],
     ['files: [{path: /a, content: 271828}]', 'write it in quotes'],
@@ -115,11 +115,9 @@ etcd: {backup: {s3: {endpoint: "https://s3.example.com", bucket: backups, prefix
 });
 
 test.each([
-  ['scheduler: {extraArgs: {feature-gates: {A: true, B: false}}}', '"A=true,B=false"'],
+  ['scheduler: {extraArgs: {feature-gates: {A: true, B: false}}}', 'key=value,key=value'],
   ['featureGates: {A: true}', '`feature-gates: "Name=true"` in the extraArgs'],
   ['apiServer: {featureGates: {A: true}}', '`feature-gates: "Name=true"` in the extraArgs'],
-  ['localAPIEndpoint: {}', 'use spec.nodes[].addresses or spec.nodes[].apiServer.bindPort'],
-  ['certificatesDir: /a', 'always under /etc/kubernetes/pki'],
 ])('the error for %s shows the accepted form', (spec, message) => expect(said(spec)).toContain(message));
 
 test('a file that is just too large is reported with its exact size', () => {

@@ -18,7 +18,7 @@ describe('spec.dns and spec.proxy', () => {
     const { origin } = locate(cluster.spec, ['dns', 'imageTag']);
     expect(origin).toEqual({
       kind: 'default',
-      rule: 'the CoreDNS version that kubeadm uses for this Kubernetes minor version',
+      rule: 'a patch release of the CoreDNS version that kubeadm uses for this Kubernetes minor version',
     });
     expect(describeOrigin(origin)).toBe('default');
   });

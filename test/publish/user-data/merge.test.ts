@@ -265,7 +265,6 @@ describe('a user-supplied file', () => {
 
   it('causes a warning at each line that endangers the installation', () => {
     expect(read('#!/bin/sh\r\ndate\r\nreboot\r\n').warnings.map(describeDiagnostic)).toEqual([
-      expect.stringMatching(/^own.yaml:1:1: .*CRLF/),
       expect.stringMatching(/^own.yaml:3:1: stops the machine/),
     ]);
   });
@@ -282,9 +281,12 @@ describe('a user-supplied file', () => {
     expect(told(() => read(`${line}\n#cloud-config\na: 1\n`))[0]).toContain('unless its first line is #cloud-config');
   });
 
-  it.each(['#cloud-config\rlocale: C\r', '#!/bin/sh\rdate\r\n', '#cloud-config\nlocale: C\rtimezone: UTC\n'])(
-    'is rejected with the cause if its lines end with CR: %j',
-    (text) => expect(told(() => read(text))[0]).toMatch(/ends? with CR/),
+  it.each([
+    ['CR', Buffer.from('#cloud-config\rlocale: C\r')],
+    ['CRLF and a byte-order mark', Buffer.from('\ufeff#cloud-config\r\nlocale: C\r\n')],
+    ['UTF-16', Buffer.from('\ufeff#cloud-config\nlocale: C\n', 'utf16le')],
+  ])('reads like a clean one with %s', (_, bytes) =>
+    expect(readOwn('own.yaml', bytes).content).toBe('#cloud-config\nlocale: C\n'),
   );
 
   it('is not read to its end if it is huge', () => {
@@ -298,19 +300,20 @@ describe('a user-supplied file', () => {
     expect(read('#!/bin/sh\n').warnings).toEqual([]);
   });
 
+  it('is rejected if it is compressed', () => {
+    expect(() => readOwn('own.yaml', gzipSync('#cloud-config\n'))).toThrow('own.yaml: is not valid UTF-8 text: line 1');
+  });
+
   it.each<[string, string | Buffer]>([
     ['a template', '## template: jinja\n#cloud-config\n'],
     ['an archive', '#cloud-config-archive\n- a\n'],
     ['a patch', '#cloud-config-jsonp\n[]\n'],
-    ['compressed', gzipSync('#cloud-config\n')],
-    ['not UTF-8 text', Buffer.from([0x23, 0x21, 0xff])],
     ['empty', ' \n'],
-    ['preceded by a byte-order mark', '\ufeff#cloud-config\n'],
     ['a MIME document', 'Content-Type: multipart/mixed; boundary=x\nMIME-Version: 1.0\n'],
     ['anything else', 'echo hello\n'],
   ])('is rejected if it is %s', (_, content) => {
     expect(told(() => readOwn('own.yaml', Buffer.from(content)))[0]).toContain(
-      'own.yaml:1: is not a text in UTF-8 that begins with #cloud-config, #cloud-boothook, #include-once, ',
+      'own.yaml:1: does not begin with #cloud-config, #cloud-boothook, #include-once, ',
     );
   });
 

@@ -59,7 +59,9 @@ function verdictsOn(bodies: readonly string[]) {
 
 describe.runIf(needTool('cloud-init'))('a merged cloud-config', { timeout: 600_000 }, () => {
   test('is accepted only if PyYAML reads the same data from it', () => {
-    const verdicts = verdictsOn(fc.sample(mistyped, { seed: SEED, numRuns: RUNS, unbiased: true }));
+    const bodies = fc.sample(mistyped, { seed: SEED, numRuns: RUNS, unbiased: true });
+    // cloud-init gets the text without these marks
+    const verdicts = verdictsOn(bodies.map((body) => body.replace(/^\ufeff/gm, '')));
     const accepted = verdicts.filter(({ ours }) => !ours.error);
     const different = accepted.filter(({ ours, theirs }) => !isDeepStrictEqual(ours, theirs));
     expect(different.map((each) => JSON.stringify(each))).toEqual([]);

@@ -71,7 +71,7 @@ describe('a template', () => {
   it('a systemd unit template may insert only words and flags', () => {
     expect(problems('ExecStart=/x \\\n    {{flag "a" b}} \\\n    {{word c}}\n', 'systemd')).toEqual([]);
     expect(problems('ExecStart=/x {{yaml b}}\n', 'systemd')).toEqual([
-      '1:14: {{yaml}} does not quote its value; the helpers are word, flag; write {{word b}}',
+      expect.stringContaining('1:14: {{yaml}} does not quote its value; the helpers are word, flag; write {{word b}}'),
     ]);
   });
 

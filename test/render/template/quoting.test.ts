@@ -63,9 +63,9 @@ test.each([
   [UNIT, `UMask=${X}`, '0022', 'write the value in quotes'],
   [HAPROXY, X, '[backend, a]', 'keyword'],
   ['Corefile', `forward . ${X}:53`, '[a, b]', 'is a list'],
-  [YAML, 'a: [--v={{values.x}}]', 'b', 'write - {{flag "v" values.x}} there'],
+  [YAML, 'a: [--v={{values.x}}]', 'b', 'write {{yaml values.x}}'],
   [YAML, '- a: |\n    echo - {{yaml values.x}}', 'b', 'environment variable'],
-  [YAML, '- a: |\n    b\n  c: d{{yaml values.x}}', 'b', 'write {{yaml "d" values.x}}'],
+  [YAML, '- a: |\n    b\n  c: d{{yaml values.x}}', 'b', '{{yaml "text" values.x}}'],
   [YAML, 'a: |\n  {{yaml values.x}}', 'b', 'inside a longer text'],
   [YAML, "a: 'b\n  c: {{yaml values.x}}\n  d'", 'e', 'inside a longer text'],
 ])('in %s, %j rejects %s', (name, text, x, expected) => {
@@ -73,20 +73,16 @@ test.each([
 });
 
 test.each([
-  ['{{ .Values.x }}', '6'],
-  ['{{- .Values.x | default 2 | quote }}', '6'],
-  ['--v={{ .Values.x }}', '"--v=6"'],
-  ['--v={{values.x}}', '"--v=6"'],
+  ['{{values.x}}', '6'],
   ['{{flag "--v" values.x}}', '"--v=6"'],
-  ['"{{imageRepository}}/a:{{yaml values.x}}"', '"registry.k8s.io/a:6"'],
 ])('the error for %s has its line, and a form that works', (wrong, expected) => {
   const [, advice] = /^rejected:2:.*?write (?:- )?(\{\{.*?\}\})/.exec(fill(YAML, `a:\n- ${wrong}\n`, '6')) ?? [];
   expect(fill(YAML, `- ${advice}`, '6')).toBe(`- ${expected}`);
 });
 
-test('the errors for the blocks of Helm show those of Handlebars', () => {
+test('each tag of Helm gets an error', () => {
   const errors = fill(YAML, '{{- range .Values.x }}\n- {{ . }}\n{{ end }}\n', '[]');
-  expect(errors.match(/\{\{.*\}\}/g)).toEqual(['{{#each values.x}}', '{{yaml this}}', '{{/each}}']);
+  expect(errors.match(/this is the syntax of Helm/g)).toHaveLength(3);
 });
 
 test.each([

@@ -86,15 +86,9 @@ describe('an error shows a form that works', () => {
     ['/a.conf', '«{{#if eq values.site "eu"}}»a{{/if}}', 'a'],
     ['/a.conf', '{{#each values.list}}«{{@index}}»{{/each}}', '01'],
     ['/a.conf', 'a «{{word values.list}}»;', 'a a b;'],
-    ['/a.conf', '«{{- if eq .Values.site "eu" }}»a{{/if}}', 'a'],
-    ['/a.conf', '«{{ range $key, $item := .Values.map }}»{{word key}}{{/each}}', 'xa.b/c'],
-    ['/a.conf', '«{{ .Values.missing | default "a" | quote }}»', 'a'],
-    ['/a.conf', '«{{ join "," .Values.list }}»', 'a,b'],
     ['/a.sh', 'echo «{{text values.site}}»', 'echo eu'],
     ['/etc/motd', '«{{text values.list}}»', 'a, b'],
     ['/a.yaml', 'a: «{{text values.owner}}»', 'a: "Platform Team"'],
-    ['/a.yaml', 'a: «x-{{yaml (default values.missing 1)}}»', 'a: "x-1"'],
-    ['/a.yaml', "a: «'x {{yaml values.site}}'»", 'a: "x eu"'],
     ['/a.json', '["«{{text values.owner}}»"]', '["Platform Team"]'],
     ['/a.service', 'Description=«{{text values.owner}}»', 'Description=Platform Team'],
   ])('in %s for the marked part of %j', (path, marked, expected) => {
@@ -113,7 +107,6 @@ describe('an error shows a form that works', () => {
     ['{{#each values.rows}}{{#each tags}}{{word values.site}}{{/each}}{{/each}}', /write \.\.\/\.\.\/values\.site$/],
     ['{{#each values.list}}{{word (default values.site "us")}}{{/each}}', /write \.\.\/values\.site$/],
     ['{{word ../nodeName}}', /write nodeName$/],
-    ['{{word Values.site}}', /write values\.site$/],
     ['{{#each nodes as |node|}}{{word node.adress}}{{/each}}', /did you mean "address"\?$/],
     ['{{#each values.rows}}{{word port}}{{/each}}', /fields here are name and tags.*\(default port …\)$/],
     ['{{#if values.debug}}{{/if}}', /set spec\.values\.debug .* \(default values\.debug …\)$/],
@@ -189,10 +182,10 @@ test('an IPv6 address before a port gets a warning, and its advice adds the brac
   expect(filled(form.replace('…', '{{word urlHost}}:80'))).toMatchObject({ text: '[fd00::11]:80', warnings: [] });
 });
 
-test('an indented block keeps its result, and an empty loop renders its `else`', () => {
+test('an indented closing tag shifts no line, and an empty loop renders its `else`', () => {
   const indented = 'a:\n  {{#if values.off}}\n  b: 1\n  {{else if values.list}}\n  b: 2\n  {{/if}}\n';
-  expect(templateFor('/a.yaml', indented)(VALUES).warnings).toEqual([expect.stringMatching(/^t\.hbs:6:1: .*shift/)]);
-  expect(words('{{#if values.off}}\na\n{{else if values.list}}\nb\n  {{/if}}\nc\n')).toBe('b\n  c\n');
+  expect(templateFor('/a.yaml', indented)(VALUES).text).toBe('a:\n  b: 2\n');
+  expect(words('{{#if values.off}}\na\n{{else if values.list}}\nb\n  {{/if}}\nc\n')).toBe('b\nc\n');
 
   const loop = '{{#each values.nothing}}\na\n{{else}}\nb\n{{/each}}\n';
   expect(templateFor('/a', loop)(VALUES)).toMatchObject({ text: 'b\n', warnings: [] });

@@ -1,11 +1,6 @@
 import fc from 'fast-check';
 import { describe, expect, test } from 'vitest';
-import {
-  changesSincePlan,
-  planDocument,
-  readPlanDocument,
-  repairsNoLongerDue,
-} from '../../../src/rollout/plan/plan-document.ts';
+import { changesSincePlan, planDocument, readPlanDocument } from '../../../src/rollout/plan/plan-document.ts';
 import type { Plan } from '../../../src/rollout/plan/types.ts';
 import { BootstrapError } from '../../../src/util/errors.ts';
 import { edited, type FakeNode, MANIFESTS, nodeWith, planOf } from '../../support/plan-fixtures.ts';
@@ -26,16 +21,9 @@ if (!second) throw new Error('no node');
 describe('a plan file', () => {
   test('contains the time, user and cluster, and the plan as in -o json', () => {
     const data = JSON.parse(planDocument(plan, ORIGIN));
-    expect(data).toMatchObject({ kind: 'Plan', format: 1, ...ORIGIN, cluster: 'prod', mode: 'rolling', changes: true });
+    expect(data).toMatchObject({ kind: 'Plan', format: 2, ...ORIGIN, cluster: 'prod', mode: 'rolling', changes: true });
     expect(data.nodes[0].files[0]).toMatchObject({ kind: 'change', effect: 'manifest', sensitive: false });
     expect(data.nodes[0].files[0].diff).toContain('+    - --v=4');
-  });
-
-  test('of an earlier release, without packages and repairs, is still valid', async () => {
-    const old = { ...JSON.parse(planDocument(plan, ORIGIN)), packages: undefined, repairs: undefined };
-    const document = await readPlanDocument(JSON.stringify(old));
-    expect(changesSincePlan(document, plan, ORIGIN.clusterDigest)).toEqual([]);
-    expect(repairsNoLongerDue(document, plan)).toEqual([]);
   });
 
   test('is still valid if nothing has changed', async () => {
@@ -124,8 +112,8 @@ describe('an invalid plan file', () => {
     expect(await complaint('nonsense')).toBe('plan.json: is not JSON');
     expect(await complaint('[]')).toBe('plan.json: is not a plan of bootstrap');
     expect(await complaint('{"kind": "Cluster"}')).toBe('plan.json: is not a plan of bootstrap');
-    expect(await complaint(text.replace('"format": 1', '"format": 2'))).toBe(
-      'plan.json: format 2 is from another version of bootstrap; this version reads 1',
+    expect(await complaint(text.replace('"format": 2', '"format": 1'))).toBe(
+      'plan.json: format 1 is from another version of bootstrap; this version reads 2',
     );
     expect(await complaint(text.replace('"digest": "', '"digest": 5, "x": "'))).toBe(
       'plan.json: is damaged at /nodes/0/digest',

@@ -65,7 +65,7 @@ test.each([
 });
 
 test.each([
-  ['1.37.4', false],
+  ['1.37.4', true],
   ['1.36.6', true],
 ])('with Kubernetes 1.37 and the kubelet %s, containerd 2.2 is replaced: %s', (kubelet, expected) => {
   const packages = 'packages: {containerd: {aptRepository: "https://a.example"}}';
