@@ -41,10 +41,10 @@ import { balancerListeners, type DraftBalancer, draftBalancer } from './load-bal
 import { containerdFiles } from './machine/containerd.ts';
 import { kubeletListeners, PROXY_LISTENERS, podListeners } from './machine/listeners.ts';
 import { overlayUnit, parseUnit, type Unit } from './machine/systemd-unit.ts';
+import { attempt, type Checked, draftPods, type PatchedPod } from './manifests/draft-pods.ts';
 import { type FlagUse, flagUses } from './manifests/flag-use.ts';
 import { dataReader } from './manifests/named-files.ts';
 import { applyPatches, mergePatch } from './manifests/patch.ts';
-import { attempt, type Checked, draftPods, type PatchedPod } from './manifests/plan-pods.ts';
 import { configurationFiles, type DraftFile } from './node-files.ts';
 import { draftStaticPods } from './static-pods/draft-static-pods.ts';
 import { staticPodListeners } from './static-pods/pod-conflicts.ts';

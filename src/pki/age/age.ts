@@ -1,3 +1,4 @@
+import type { Decrypter } from 'age-encryption';
 import { decodeText } from '../../config/read/read-file.ts';
 import { BootstrapError } from '../../util/errors.ts';
 import { SecretText } from '../../util/secret.ts';
@@ -97,10 +98,17 @@ export async function open(encrypted: string, identities: readonly Identity[]): 
   }
 }
 
-export async function decrypterFor(identities: readonly Identity[]) {
-  const { Decrypter } = await loadAge();
-  const decrypter = new Decrypter();
+/** Cached, because adding an identity takes as long as decrypting a file. */
+const decrypters = new WeakMap<readonly Identity[], Decrypter>();
+
+export async function decrypterFor(identities: readonly Identity[]): Promise<Decrypter> {
+  const library = await loadAge();
+  const known = decrypters.get(identities);
+  if (known) return known;
+
+  const decrypter = new library.Decrypter();
   for (const { secret } of identities) decrypter.addIdentity(secret.reveal());
+  decrypters.set(identities, decrypter);
   return decrypter;
 }
 

@@ -28,15 +28,18 @@ export async function userDataOf(input: UserDataInput, nodes: readonly RenderedN
   const prefersPacked = layout ? layout === 'packed' : provider === 'none';
   if (prefersPacked || format !== 'cloud-config') return packed;
 
-  const readable = await Promise.all(nodes.map((node) => smallEnough(input, node, 'readable')));
-  const unreadable = readable.find((each) => !isWithinLimit(input, each));
-  if (layout && unreadable) throw tooLargeToRead(unreadable, input.settings);
+  const readable: UserData[] = [];
+  for (const [i, node] of nodes.entries()) {
+    const made = await smallEnough(input, node, 'readable');
+    const isTooLarge = !isWithinLimit(input, made);
+    if (layout && isTooLarge) throw tooLargeToRead(made, input.settings);
 
-  // another encoding would change the name of the file, which the user's scripts rely on
-  const isEquivalent = readable.every(
-    ({ document, upkeep }, i) => document.form === packed[i]?.document.form && upkeep === packed[i]?.upkeep,
-  );
-  return layout || (isEquivalent && !unreadable) ? readable : packed;
+    // another encoding would change the name of the file, which the user's scripts rely on
+    const isEquivalent = made.document.form === packed[i]?.document.form && made.upkeep === packed[i]?.upkeep;
+    if (!layout && (isTooLarge || !isEquivalent)) return packed;
+    readable.push(made);
+  }
+  return readable;
 }
 
 const isWithinLimit = ({ settings }: UserDataInput, { document }: UserData): boolean =>

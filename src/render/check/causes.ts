@@ -6,7 +6,7 @@ import { type Diagnostic, errorAt } from '../../util/errors.ts';
 import { below, isList, isMap, type Json, listAt, textAt } from '../../util/json.ts';
 import { flowValue } from '../../util/yaml-emit.ts';
 import type { NodeInput } from '../context.ts';
-import type { PatchedPod } from '../manifests/plan-pods.ts';
+import type { PatchedPod } from '../manifests/draft-pods.ts';
 import { placeOfField } from '../template/fill.ts';
 import { type Template, templatePlace } from '../template/template.ts';
 

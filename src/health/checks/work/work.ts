@@ -1,5 +1,5 @@
 import { type ApiClient, bodyOf, isSuccess } from '../../../clients/api-client.ts';
-import { errorText } from '../../../util/errors.ts';
+import { ignoreProbeError } from '../../../clients/probe-error.ts';
 import { requireFact, toFact } from '../../../util/fact.ts';
 import { listAt, textAt } from '../../../util/json.ts';
 import { type Finding, finding } from '../../causes/table.ts';
@@ -36,15 +36,10 @@ async function candidatesOf({ controlPlane, state }: WorkInput): Promise<readonl
   return (await Promise.all(found)).flat();
 }
 
-/** Collects the findings of all checks, and reports those that could not be made. */
+/** Collects the findings of all checks. The state reports failed API requests: see `listUnknown`. */
 async function findingsOf(checks: readonly Promise<readonly Finding[]>[]): Promise<readonly Finding[]> {
-  const results = await Promise.all(checks.map((check) => toFact(check)));
-  const failed = results.find((result) => !result.isKnown);
-  const detail = failed && `the work of the controllers was not fully checked: ${errorText(failed.error)}`;
-  return [
-    ...results.flatMap((result) => (result.isKnown ? result.value : [])),
-    ...(detail ? [finding('warning', 'unchecked', { detail })] : []),
-  ];
+  const results = await Promise.all(checks.map((check) => check.catch(ignoreProbeError)));
+  return results.flatMap((found) => found ?? []);
 }
 
 /** The work of the scheduler, the controllers, kube-proxy, flannel and CoreDNS, as this API server shows it. */
