@@ -3,7 +3,7 @@ import type { NodeFiles } from '../node-files/node-files.ts';
 import type { DirectoryPlan } from '../publish/directory.ts';
 import type { Expiring } from '../render/credentials/expiring.ts';
 import type { ServedNode } from '../render/layout.ts';
-import { BootstrapError } from '../util/errors.ts';
+import { unlessRejected } from '../util/errors.ts';
 import {
   type CertificateOptions,
   type Certificates,
@@ -67,10 +67,7 @@ export async function renderInMemory<T extends ClusterDirectory>(directory: T): 
 
 /** Undefined if the directory cannot be rendered: it may be waiting for the certificates of an external CA. */
 export const renderIfPossible = ({ space, loaded }: ClusterDirectory, options: RenderDirectoryOptions) =>
-  renderClusterDirectory(space, loaded, options).catch((error: unknown) => {
-    if (error instanceof BootstrapError) return undefined;
-    throw error;
-  });
+  renderClusterDirectory(space, loaded, options).catch(unlessRejected);
 
 /**
  * Generates certificates, the files in `nodes/` and the kubeconfigs of the cluster directory, in this order. The caller must hold the

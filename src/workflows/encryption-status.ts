@@ -23,7 +23,7 @@ import { ENCRYPTION_PROVIDERS } from '../render/layout.ts';
 import { argValue } from '../render/manifests/flag-use.ts';
 import type { ClusterChange } from '../rollout/changes/cluster-change.ts';
 import { getOrCreate } from '../util/cache.ts';
-import { BootstrapError } from '../util/errors.ts';
+import { BootstrapError, unlessRejected } from '../util/errors.ts';
 
 /** The objects of a resource that etcd stores with one provider. */
 export interface ObjectsByProvider {
@@ -83,8 +83,7 @@ export function stillStored(
       const etcd = await servingEtcd(nodeClients);
       return [...(await storedWith(etcd, resource, rootOf(cluster), { seconds: 30 })).keys()];
     } catch (error) {
-      if (error instanceof BootstrapError) return undefined;
-      throw error;
+      return unlessRejected(error);
     }
   };
 

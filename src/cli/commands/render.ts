@@ -87,7 +87,7 @@ async function renderText(
   io: Io,
 ): Promise<readonly string[]> {
   const { space, rendered, published } = result;
-  const files = renderedLines(rendered, { dryRun, summary: false, groupsNodes: dryRun });
+  const files = renderedLines(rendered, { dryRun, groupsNodes: dryRun });
   const pods = published ? describePublished(space.show(serveFolder({ space })), published, { dryRun }) : [];
   if (io.quiet) return [...files.slice(-1), ...pods.slice(0, 1)];
 

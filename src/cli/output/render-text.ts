@@ -49,21 +49,14 @@ function newOrRemovedNodeLines({ nodes, placed }: RenderedDirectory, dryRun: boo
   return lines;
 }
 
-interface LineOptions {
-  readonly dryRun: boolean;
-  readonly summary: boolean;
-  /** One line for a file that changes on several nodes. */
-  readonly groupsNodes?: boolean;
-}
-
-/** The result as text: a line for each certificate, with the reasons, and each file. */
-export function renderedLines(
-  rendered: RenderedDirectory,
-  { dryRun, summary, groupsNodes = false }: LineOptions,
-): readonly string[] {
+/**
+ * The result as text: a line for each certificate, with the reasons, and each file.
+ * @param groupsNodes one line for a file that changes on several nodes
+ */
+export function renderedLines(rendered: RenderedDirectory, { dryRun = false, groupsNodes = false }): readonly string[] {
   const lines = rendered.imported.map((path) => `${dryRun ? 'would import' : 'imported'} ${path}`);
-  if (!summary) lines.push(...issuedLines(rendered, dryRun));
-  return [...lines, ...changeLines(rendered, dryRun, groupsNodes), totalLine(rendered, dryRun)];
+  lines.push(...issuedLines(rendered, dryRun), ...changeLines(rendered, dryRun, groupsNodes));
+  return [...lines, totalLine(rendered, dryRun)];
 }
 
 function issuedLines({ pki }: RenderedDirectory, dryRun: boolean): readonly string[] {
@@ -134,7 +127,7 @@ export function ownToolsStep({ placed, fileSets }: RenderedDirectory): readonly 
 export function noteRendered(io: Io, rendered: RenderedDirectory): void {
   const isChanged = rendered.pki.length || rendered.nodes.changes.length || rendered.kubeconfigs.length;
   if (!isChanged) return;
-  for (const line of renderedLines(rendered, { dryRun: false, summary: false })) io.note(line);
+  for (const line of renderedLines(rendered, { dryRun: false })) io.note(line);
 }
 
 /** The changes of each file and API object as unified diffs, once for equal nodes, and without secrets. */

@@ -181,8 +181,11 @@ export function markResumed(journal: Journal, now: Date): Journal {
   return journal;
 }
 
-export function markPrinted(journal: Journal, now: Date): Journal {
-  return updateRecord(journal, { printed: now.toISOString() });
+type PhaseEvent = Exclude<keyof PhaseRecord, 'phase' | 'begun' | 'workers'>;
+
+/** Records when something happened in the current phase. */
+export function markTime(journal: Journal, event: PhaseEvent, time: Date): Journal {
+  return updateRecord(journal, { [event]: time.toISOString() });
 }
 
 export function markNotPrinted(journal: Journal): Journal {
@@ -195,22 +198,6 @@ export const isManual = ({ records }: Journal): boolean => records.some(({ print
 
 /** The option with which the user has continued the rotation so far. */
 export const resumeOption = (journal: Journal): string => (isManual(journal) ? '--next-phase' : '--apply');
-
-export function markPlaced(journal: Journal, now: Date): Journal {
-  return updateRecord(journal, { placed: now.toISOString() });
-}
-
-export function markProven(journal: Journal, now: Date): Journal {
-  return updateRecord(journal, { proven: now.toISOString() });
-}
-
-export function markSeen(journal: Journal, now: Date): Journal {
-  return updateRecord(journal, { seen: now.toISOString() });
-}
-
-export function markPodsUpdated(journal: Journal, time: Date): Journal {
-  return updateRecord(journal, { podsUpdated: time.toISOString() });
-}
 
 /** Records that these workers have also completed the current phase. */
 export function markWorkersDone(journal: Journal, workers: readonly string[]): Journal {

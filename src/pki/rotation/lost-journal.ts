@@ -7,16 +7,7 @@ import { certificatesIn } from '../x509/certificate.ts';
 import { keyFingerprint } from '../x509/keys.ts';
 import { inspectFiles, keepsKey, type RotationFiles } from './files.ts';
 import { rejectFinishedElsewhere } from './finished-elsewhere.ts';
-import {
-  beginJournal,
-  enterPhase,
-  isOnlyPrepared,
-  JOURNAL,
-  type Journal,
-  markPlaced,
-  markProven,
-  NEW,
-} from './journal.ts';
+import { beginJournal, enterPhase, isOnlyPrepared, JOURNAL, type Journal, markTime, NEW } from './journal.ts';
 import { fingerprintsIn, readRendered } from './key-file.ts';
 import { knownCertificates, readJournal } from './overlay.ts';
 import { type KeyChange, possibleStates, shortened, stateIn } from './phase-state.ts';
@@ -86,7 +77,7 @@ export function rebuildJournal(store: PkiStore, cluster: Cluster | undefined): J
 
   let journal = beginJournal(last.subjects, first.since);
   for (const { phase, since } of phases)
-    journal = enterPhase(markProven(markPlaced(journal, since), since), phase, since);
+    journal = enterPhase(markTime(markTime(journal, 'placed', since), 'proven', since), phase, since);
   return { ...stored, ...journal, direction: last.direction, settings: '', isRebuilt: true };
 }
 

@@ -121,12 +121,7 @@ function hasKeyPair(store: PkiStore, path: string): boolean {
   const certificate = store.read(`${path}.crt`);
   if (!key || !certificate) return false;
 
-  const pem = new SecretPem(key.text);
-  const matches = unlessDamaged(() => {
-    privateKey(pem); // throws if the key is invalid
-    return matchesCertificate(readCertificate(certificate.text), pem);
-  });
-  return matches ?? false;
+  return unlessDamaged(() => matchesCertificate(readCertificate(certificate.text), new SecretPem(key.text))) ?? false;
 }
 
 /** Writes the journal, which activates the files of the next phase. */

@@ -13,15 +13,7 @@ import { findIssuers } from '../trust/chain.ts';
 import { readCertificates } from '../x509/certificate.ts';
 import { pemBlocks } from '../x509/pem-blocks.ts';
 import { inspectFiles, type RotationFiles } from './files.ts';
-import {
-  beginJournal,
-  beginRollback,
-  enterPhase,
-  isOnlyPrepared,
-  type Journal,
-  markPlaced,
-  markProven,
-} from './journal.ts';
+import { beginJournal, beginRollback, enterPhase, isOnlyPrepared, type Journal, markTime } from './journal.ts';
 import { lastRotationIn } from './lost-journal.ts';
 import { knownCertificates, publicTokenKey, readJournal } from './overlay.ts';
 import { type KeyChange, stateIn } from './phase-state.ts';
@@ -98,8 +90,8 @@ export function restoreJournal(store: PkiStore, own: Trust, onNodes: TrustOnNode
   for (const each of past) {
     const rendered = lastRotationIn(onNodes.generations).find((one) => one.phase === each);
     journal = enterPhase(journal, each, rendered?.since ?? now);
-    journal = markPlaced(journal, now);
-    journal = markProven(journal, now);
+    journal = markTime(journal, 'placed', now);
+    journal = markTime(journal, 'proven', now);
   }
   return { journal: { ...beginRollback(journal, now), settings: '' }, files, generations };
 }

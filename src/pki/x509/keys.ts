@@ -59,11 +59,7 @@ export const publicKeyOf = (key: SecretPem): KeyObject => createPublicKey(privat
  * The SubjectPublicKeyInfo of a private key.
  * @throws PemError if the key is invalid
  */
-export function ownPublicKeyInfo(key: SecretPem): Buffer {
-  // a P-256 key file contains its public key: copying it behind the fixed DER prefix is faster than parsing the key
-  const point = embeddedP256PublicKey(privateBlock(key));
-  return point ? Buffer.from(`${P256_KEY_INFO_PREFIX}${point}`, 'hex') : publicKeyInfoOf(publicKeyOf(key));
-}
+export const ownPublicKeyInfo = (key: SecretPem): Buffer => publicKeyInfoOf(publicKeyOf(key));
 
 /**
  * Parses a private key for node:crypto.
@@ -127,23 +123,9 @@ export function signatureDigest(key: KeyObject): 'sha256' | 'sha384' | 'sha512' 
  * Whether a certificate and a key belong together.
  * @throws PemError if the key is invalid
  */
-export function matchesCertificate({ publicKey, publicKeyInfo }: Certificate, key: SecretPem): boolean {
-  // a P-256 key file contains its public key: comparing these bytes is faster than parsing the key
-  const point = embeddedP256PublicKey(privateBlock(key));
-  if (point && publicKeyInfo.toString('hex').endsWith(point)) return true;
+export function matchesCertificate({ publicKey }: Certificate, key: SecretPem): boolean {
   return samePublicKey(publicKey, publicKeyOf(key));
 }
-
-/**
- * Matches an ECPrivateKey on P-256 (RFC 5915) in hex, and captures the public key at its end. That value is not checked against the
- * private key, but parsing the key with OpenSSL would not check it either.
- */
-const P256_KEY = /^30770201010420.{64}a00a06082a8648ce3d030107a144034200(04.{128})$/;
-/** The start of the SubjectPublicKeyInfo of such a key; the public key follows. */
-const P256_KEY_INFO_PREFIX = '3059301306072a8648ce3d020106082a8648ce3d030107034200';
-
-const embeddedP256PublicKey = ({ label, der }: PemBlock): string | undefined =>
-  label === 'EC PRIVATE KEY' ? P256_KEY.exec(der.toString('hex'))?.[1] : undefined;
 
 /**
  * Whether two public keys are equal. Their types are compared first: when comparing different types, node leaves an entry in

@@ -9,7 +9,7 @@ import { readYaml } from '../../config/read/read-yaml.ts';
 import { at } from '../../config/tree.ts';
 import type { Workspace } from '../../operation/load-cluster.ts';
 import { mayRead, templateFiles, templateFolders } from '../../operation/template-files.ts';
-import { BootstrapError } from '../../util/errors.ts';
+import { unlessInvalid } from '../../util/errors.ts';
 
 /** A copy of the cluster directory contains the profiles that are loaded by path, so that a recovery needs no git repository. */
 
@@ -69,11 +69,6 @@ export function withPathsInCopy(
 
 /** Undefined if `--profile` has replaced the list. */
 function layerFor(space: Workspace, layers: readonly Layer[], request: Profile['extends'][number]): Layer | undefined {
-  try {
-    const found = findProfile(request, space);
-    return layers.find(({ path }) => path === found.path);
-  } catch (error) {
-    if (error instanceof BootstrapError) return undefined;
-    throw error;
-  }
+  const found = unlessInvalid(() => findProfile(request, space));
+  return found && layers.find(({ path }) => path === found.path);
 }

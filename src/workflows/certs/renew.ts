@@ -1,16 +1,10 @@
 import { factsRequest, type ManagedNode } from '../../health/connect/managed-node.ts';
 import { readGenerationRecords } from '../../health/state/generations.ts';
-import {
-  type ClusterDirectory,
-  type RenderDirectoryOptions,
-  type RenderedDirectory,
-  renderClusterDirectory,
-} from '../../operation/cluster-directory.ts';
+import type { RenderDirectoryOptions, RenderedDirectory } from '../../operation/cluster-directory.ts';
 import { type Connections, withDesiredFiles } from '../../operation/connections.ts';
 import type { NodeSelection } from '../../operation/nodes.ts';
 import { beginChange, withCluster, withInstalledCertificates } from '../../operation/open-cluster.ts';
 import type { Run } from '../../operation/run.ts';
-import type { Renewal } from '../../pki/checks/assess.ts';
 import { plansInFileOrder } from '../../rollout/plan/has-changes.ts';
 import type { NodePlan, Plan } from '../../rollout/plan/types.ts';
 import { hasSameFiles, isRenewal, renewedFiles } from '../../rollout/renewed-files.ts';
@@ -31,21 +25,10 @@ import { definePhase, type Phase, type Task } from '../apply/task.ts';
 import { createWorkerUpdateTask } from '../apply/workers/update.ts';
 import { resolveEndpoints } from '../desired/endpoints.ts';
 
-interface RenewalRequest extends ClusterDirectory, Pick<RenderDirectoryOptions, 'dryRun' | 'onKey'> {
-  readonly renewal: Renewal;
-}
-
-/**
- * Renews certificates and renders all files that contain them, without changing any machine. The caller must hold the lock of the
- * cluster directory.
- */
-export const renewCertificates = ({ space, loaded, ...options }: RenewalRequest): Promise<RenderedDirectory> =>
-  renderClusterDirectory(space, loaded, { ...options, ...ONLY_CHOSEN });
-
 /**
  * Prevents the renewal of unselected certificates that expire soon. Certificates that do not match the configuration are still reissued.
  */
-const ONLY_CHOSEN = { renewBefore: 0 };
+export const ONLY_CHOSEN = { renewBefore: 0 };
 
 interface RolloutOfRenewal extends RenewalRequest, Omit<ApplyRequest, 'check' | 'onConfirmed'>, NodeSelection {
   readonly showRenewed: (renewed: RenderedDirectory) => void;

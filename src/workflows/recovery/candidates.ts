@@ -9,7 +9,7 @@ import type { ConnectedCluster } from '../../operation/open-cluster.ts';
 import type { Run } from '../../operation/run.ts';
 import { DamagedAgeFile, isAgeFile, readDecrypted } from '../../pki/age/stream.ts';
 import { pause } from '../../util/concurrency.ts';
-import { BootstrapError } from '../../util/errors.ts';
+import { BootstrapError, unlessRejected } from '../../util/errors.ts';
 import { listed, oneLine } from '../../util/text.ts';
 import { downloadSnapshot } from '../backup/bucket.ts';
 import { inspectSnapshot, rejectOtherSnapshot, UnusableSnapshot } from '../backup/check-snapshot.ts';
@@ -66,10 +66,7 @@ async function rejectIfWriting({ signal }: Run, node: ManagedNode): Promise<void
 
 /** The revision of a database on a node. Undefined if it cannot be read: reading the whole file shows why. */
 const revisionOn = ({ agent }: ManagedNode, path: string): Promise<number | undefined> =>
-  lastRevision((offset, bytes) => agent.readPart(path, offset, bytes)).catch((error: unknown) => {
-    if (!(error instanceof BootstrapError)) throw error;
-    return undefined;
-  });
+  lastRevision((offset, bytes) => agent.readPart(path, offset, bytes)).catch(unlessRejected);
 
 /** A snapshot that was not read, because a later one has at least this revision. */
 export const NOT_READ = 'it is older than another snapshot';

@@ -14,7 +14,7 @@ import {
 import { withRotation } from '../../pki/rotation/overlay.ts';
 import { inMemory } from '../../pki/store.ts';
 import { renderCluster } from '../../render/render.ts';
-import { BootstrapError } from '../../util/errors.ts';
+import { unlessInvalid } from '../../util/errors.ts';
 import { type Pem, SecretPem } from '../../util/secret.ts';
 import type { PhaseContext } from './context.ts';
 
@@ -70,13 +70,8 @@ function readPreviousPhase(context: PhaseContext): Pki {
   const inventory = pkiInventory(run.loaded.cluster);
   const content = JSON.stringify(enterPhase(journal, previousPhase(journal) ?? 'prepare', new Date()));
   const withPreviousJournal = inMemory(run.store, new Map([[JOURNAL, { path: JOURNAL, content }]]));
-  try {
-    return availablePki(inventory, withRotation(withPreviousJournal));
-  } catch (error) {
-    // the last phase works without the certificate or public key that it removes
-    if (!(error instanceof BootstrapError)) throw error;
-    return withPlaceholders(context);
-  }
+  // the last phase works without the certificate or public key that it removes
+  return unlessInvalid(() => availablePki(inventory, withRotation(withPreviousJournal))) ?? withPlaceholders(context);
 }
 
 /** Undoes the current phase, which changes either the signer or the trusted CAs and keys. */

@@ -1,11 +1,11 @@
 import type { ManagedNode } from '../../health/connect/managed-node.ts';
 import { nameOf } from '../../kubernetes/api/manifest.ts';
 import { readyApi } from '../../operation/connections.ts';
-import { currentRecord, type Journal, markPodsUpdated } from '../../pki/rotation/journal.ts';
+import { currentRecord, type Journal, markTime } from '../../pki/rotation/journal.ts';
 import { writeJournal } from '../../pki/rotation/prepare.ts';
 import type { CaPair } from '../../pki/trust/trust-bundles.ts';
 import { MACHINES_AT_ONCE, mapConcurrent } from '../../util/concurrency.ts';
-import { BootstrapError } from '../../util/errors.ts';
+import { unlessRejected } from '../../util/errors.ts';
 import { listed } from '../../util/text.ts';
 import { type CheckResult, checkResult, waitFor } from '../../util/wait.ts';
 import { caPair, type RotationContext } from './context.ts';
@@ -71,7 +71,7 @@ export async function awaitPodCas(context: RotationContext): Promise<Journal> {
   // the time is rounded up, because the start times of containers have no fractions of seconds
   const nextSecond = Math.ceil((updatedAt + 1) / 1000) * 1000;
   if (pending.length || nextSecond >= deadline) return journal;
-  return writeJournal(run.store, markPodsUpdated(journal, new Date(nextSecond)));
+  return writeJournal(run.store, markTime(journal, 'podsUpdated', new Date(nextSecond)));
 }
 
 interface PodCas {
@@ -82,9 +82,7 @@ interface PodCas {
 }
 
 async function casOn({ agent }: ManagedNode, { old, fresh }: CaPair): Promise<PodCas> {
-  const linesOfKind = await agent.podCas(signatureLine(old), signatureLine(fresh)).catch((error: unknown) => {
-    if (!(error instanceof BootstrapError)) throw error;
-  });
+  const linesOfKind = await agent.podCas(signatureLine(old), signatureLine(fresh)).catch(unlessRejected);
   if (!linesOfKind) return { state: 'unknown', time: 0 };
 
   const [timeLine] = linesOfKind('time');

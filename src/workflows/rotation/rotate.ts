@@ -8,9 +8,8 @@ import {
   isOnlyPrepared,
   isRollback,
   type Journal,
-  markPlaced,
-  markProven,
   markResumed,
+  markTime,
   markWorkersDone,
   nextAction,
   nextPhase,
@@ -101,14 +100,14 @@ async function completePhase(context: RotationContext): Promise<Journal> {
   if (nextAction(journal) === 'place') {
     run.onEvent({ kind: 'phase', phase, text, isVerified: false });
     await applyPhase(context, run.loaded.cluster.controlPlaneNodes);
-    journal = await writeJournal(run.store, markPlaced(journal, new Date()));
+    journal = await writeJournal(run.store, markTime(journal, 'placed', new Date()));
   } else {
     await Promise.all(connections.controlPlane.map((node) => connections.observer.refresh(node)));
   }
   if (nextAction(journal) !== 'prove') return updateWorkers({ ...context, journal });
 
   for (const step of stepsOf(journal, phase).verify) await step({ ...context, journal });
-  journal = await writeJournal(run.store, markProven(journal, new Date()));
+  journal = await writeJournal(run.store, markTime(journal, 'proven', new Date()));
   journal = await updateWorkers({ ...context, journal });
   run.onEvent({ kind: 'phase', phase, text, isVerified: true });
   return journal;

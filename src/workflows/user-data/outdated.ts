@@ -17,7 +17,7 @@ import { groupEntry, withToken } from '../../publish/user-data/worker-group.ts';
 import { joining } from '../../render/etcd/initial-cluster.ts';
 import { prepareArguments, rejectsSwap } from '../../render/machine/machine-options.ts';
 import { makeDirectory, writeFileAtomic } from '../../util/atomic-file.ts';
-import { BootstrapError } from '../../util/errors.ts';
+import { unlessRejected } from '../../util/errors.ts';
 import { isMap, parseJson } from '../../util/json.ts';
 import { sha256 } from '../../util/sha256.ts';
 import { previewOverridden } from './render.ts';
@@ -178,8 +178,7 @@ async function tryRendering(space: Workspace, options: () => ClusterOptions): Pr
     if (hasOverrides) return { space, loaded, rendered: await previewOverridden({ space, loaded }) };
     return { space, loaded, rendered: await renderClusterDirectory(space, loaded, { dryRun: true, renewBefore: 0 }) };
   } catch (error) {
-    if (error instanceof BootstrapError) return undefined;
-    throw error;
+    return unlessRejected(error);
   }
 }
 

@@ -17,7 +17,7 @@ import { openPkiStore, type PkiStore } from '../../pki/store.ts';
 import { certificatesIn } from '../../pki/x509/certificate.ts';
 import { BACKDATED_MS } from '../../pki/x509/x509.ts';
 import { apiPlace, hasApi } from '../../render/view/common.ts';
-import { BootstrapError, type Diagnostic, warning } from '../../util/errors.ts';
+import { BootstrapError, type Diagnostic, unlessRejected, warning } from '../../util/errors.ts';
 import { listed } from '../../util/text.ts';
 import { warnOfBooting } from '../delivery/warnings.ts';
 import type { UserDataRequest } from './request.ts';
@@ -129,12 +129,7 @@ export async function previewOverridden(directory: ClusterDirectory): Promise<Re
 
 /** Undefined if the cluster file is not valid without `--set` and `--profile`. */
 async function loadWithoutOverrides({ space, loaded }: ClusterDirectory): Promise<CheckedCluster | undefined> {
-  try {
-    return await loadChecked(space, { onlyWorkers: loaded.context.onlyWorkers });
-  } catch (error) {
-    if (error instanceof BootstrapError) return undefined;
-    throw error;
-  }
+  return loadChecked(space, { onlyWorkers: loaded.context.onlyWorkers }).catch(unlessRejected);
 }
 
 /** Renders without saving. Certificates that only the overrides need are the same in each run, so the user-data does not change. */

@@ -7,9 +7,8 @@ import {
   enterPhase,
   type Journal,
   lastPlaced,
-  markPlaced,
-  markProven,
   markResumed,
+  markTime,
   markWorkersDone,
   nextAction,
   nextPhase,
@@ -29,8 +28,8 @@ function walk(from: Journal): readonly string[] {
     const phase = (move === 'enter' && nextPhase(journal)) || currentRecord(journal).phase;
     moves.push(move === 'end' ? move : `${move} ${phase}`);
     if (move === 'end') return moves;
-    if (move === 'place') journal = markPlaced(journal, at(minute));
-    else if (move === 'prove') journal = markProven(journal, at(minute));
+    if (move === 'place') journal = markTime(journal, 'placed', at(minute));
+    else if (move === 'prove') journal = markTime(journal, 'proven', at(minute));
     else journal = enterPhase(journal, phase, at(minute));
   }
   throw new Error('it never ends');
@@ -39,7 +38,9 @@ function walk(from: Journal): readonly string[] {
 function inPhase(phase: 'trust' | 'issue' | 'distrust', how: 'begun' | 'placed' | 'proven' = 'begun'): Journal {
   const journal = enterPhase(beginJournal(ALL, at(0)), phase, at(1));
   if (how === 'begun') return journal;
-  return how === 'placed' ? markPlaced(journal, at(2)) : markProven(markPlaced(journal, at(2)), at(3));
+  return how === 'placed'
+    ? markTime(journal, 'placed', at(2))
+    : markTime(markTime(journal, 'placed', at(2)), 'proven', at(3));
 }
 
 test('each phase is installed and verified before the next one starts', () => {
@@ -104,13 +105,13 @@ test('the journal records the workers that have completed the current phase', ()
 });
 
 test('processes get time to reload after the last change of files', () => {
-  expect(lastPlaced(markPlaced(inPhase('trust'), at(7)))).toBe(at(7).getTime());
-  expect(lastPlaced(enterPhase(markPlaced(inPhase('trust'), at(7)), 'issue', at(9)))).toBe(at(7).getTime());
+  expect(lastPlaced(markTime(inPhase('trust'), 'placed', at(7)))).toBe(at(7).getTime());
+  expect(lastPlaced(enterPhase(markTime(inPhase('trust'), 'placed', at(7)), 'issue', at(9)))).toBe(at(7).getTime());
 });
 
 test('before the old key is removed, a new run repeats the last phase and its verification', () => {
   const encrypt = enterPhase(beginJournal(['encryption'], at(0), {}), 'encrypt', at(1));
-  const done = markProven(markPlaced(encrypt, at(2)), at(3));
+  const done = markTime(markTime(encrypt, 'placed', at(2)), 'proven', at(3));
   const moves = ['place encrypt', 'prove encrypt', 'enter distrust', 'place distrust', 'prove distrust', 'end'];
   expect(walk(markResumed(done, at(4)))).toEqual(moves);
   expect(walk(markResumed(beginRollback(done, at(4)), at(5)))[0]).toBe('place trust');
@@ -118,11 +119,12 @@ test('before the old key is removed, a new run repeats the last phase and its ve
   const dropping = enterPhase(done, 'distrust', at(4));
   expect(walk(markResumed(dropping, at(5)))).toEqual(moves);
   expect(canRollBack(markResumed(dropping, at(5)))).toBe(false);
-  expect(markResumed(markPlaced(dropping, at(5)), at(6))).toEqual(markPlaced(dropping, at(5)));
+  expect(markResumed(markTime(dropping, 'placed', at(5)), at(6))).toEqual(markTime(dropping, 'placed', at(5)));
   expect(walk(markResumed(enterPhase(beginRollback(done, at(4)), 'prepare', at(5)), at(6)))[0]).toBe('place trust');
   // no key is removed next
-  const trust = markProven(
-    markPlaced(enterPhase(beginJournal(['encryption'], at(0), {}), 'trust', at(1)), at(2)),
+  const trust = markTime(
+    markTime(enterPhase(beginJournal(['encryption'], at(0), {}), 'trust', at(1)), 'placed', at(2)),
+    'proven',
     at(3),
   );
   expect(walk(markResumed(trust, at(4)))[0]).toBe('enter encrypt');

@@ -5,7 +5,7 @@ import { renderInMemory } from '../../../src/operation/cluster-directory.ts';
 import { loadChecked } from '../../../src/operation/load-cluster.ts';
 import { withDirectApiChange } from '../../../src/operation/open-cluster.ts';
 import { startRun } from '../../../src/operation/run.ts';
-import { enterPhase, type Journal, markPlaced } from '../../../src/pki/rotation/journal.ts';
+import { enterPhase, type Journal, markTime } from '../../../src/pki/rotation/journal.ts';
 import { readJournal } from '../../../src/pki/rotation/overlay.ts';
 import { writeJournal } from '../../../src/pki/rotation/prepare.ts';
 import { openPlainStore } from '../../../src/pki/store.ts';
@@ -275,7 +275,7 @@ describe.runIf(needTool('etcd') && needTool('kube-apiserver'))('`nodes replace -
     await cloud.start({ w1: fresh, w2: trusting, w3: trusting });
     expect(await replace(76)).toContain('the control plane does not have the phase "trust"');
 
-    const journal = await writeJournal(store, markPlaced(begun, new Date()));
+    const journal = await writeJournal(store, markTime(begun, 'placed', new Date()));
     const clientCas = async () => (await api.get(AUTHENTICATION)).data['client-ca-file'].match(/BEGIN/g).length;
     await expect.poll(clientCas, { timeout: 120_000 }).toBe(2);
 

@@ -1,5 +1,6 @@
 import { restartsBy } from '../../../health/certificates/uses.ts';
 import type { RenderedCluster, RenderedDirectory } from '../../../operation/cluster-directory.ts';
+import { renderClusterDirectory } from '../../../operation/cluster-directory.ts';
 import { inventoryOf } from '../../../operation/directory/certificates.ts';
 import { renewServedCertificate } from '../../../operation/served-pods.ts';
 import type { Renewal } from '../../../pki/checks/assess.ts';
@@ -10,7 +11,7 @@ import type { Pki } from '../../../pki/pki.ts';
 import { readCertificate } from '../../../pki/x509/certificate.ts';
 import { BootstrapError, EXIT_STATUS, errorTextOn, isTimeout, placedMessage } from '../../../util/errors.ts';
 import { count, groupByKey, listed } from '../../../util/text.ts';
-import { renewCertificates, renewOnNodes } from '../../../workflows/certs/renew.ts';
+import { ONLY_CHOSEN, renewOnNodes } from '../../../workflows/certs/renew.ts';
 import { warnOfCopying, warnOfKubeletRestarts } from '../../../workflows/delivery/warnings.ts';
 import type { OptionsOf } from '../../command-parts.ts';
 import type { CERTS_RENEW_OPTIONS } from '../../definitions/certs.ts';
@@ -61,7 +62,12 @@ async function renewInDirectory(selection: Selection, dryRun: boolean): Promise<
   const { io, space, loaded } = opened;
 
   const renew = async () => {
-    const rendered = await renewCertificates({ space, loaded, renewal, onKey: keyProgress(io), dryRun });
+    const rendered = await renderClusterDirectory(space, loaded, {
+      ...ONLY_CHOSEN,
+      renewal,
+      onKey: keyProgress(io),
+      dryRun,
+    });
     // a renewal also renders pending edits of the cluster file, which may be unsafe to copy to the nodes without `apply`
     const source = { ...opened, rendered };
     const copyingWarnings = [...(await warnOfCopying(source)), ...warnOfKubeletRestarts(source)];
@@ -182,7 +188,7 @@ function renewedText(result: RenewalResult, io: TextOptions, { isApplied = false
   lines.push(...externalLines(result, io));
 
   // the last line counts the changed files; the lines before it are shown only if `pki/` has other changes too
-  const changeLines = renderedLines({ ...rendered, pki }, { dryRun, summary: false });
+  const changeLines = renderedLines({ ...rendered, pki }, { dryRun });
   const changedFileCount = rendered.nodes.changes.length + rendered.kubeconfigs.length;
   if (pki.length) lines.push(...changeLines);
   else if (changedFileCount) lines.push(...changeLines.slice(-1));

@@ -98,7 +98,7 @@ function initText(result: InitResult, io: TextOptions): readonly string[] {
     const changes = [...rendered.pki, ...rendered.imported, ...rendered.nodes.changes, ...rendered.kubeconfigs];
     if (!changes.length) return [`${where} is complete and up to date (${summary})`];
     if (!isFirstRendering(rendered)) {
-      const lines = renderedLines(rendered, { dryRun, summary: false });
+      const lines = renderedLines(rendered, { dryRun });
       return io.quiet ? lines.slice(-1) : lines;
     }
   }

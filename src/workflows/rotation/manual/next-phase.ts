@@ -11,11 +11,7 @@ import {
   isRollback,
   type Journal,
   markNotPrinted,
-  markPlaced,
-  markPodsUpdated,
-  markPrinted,
-  markProven,
-  markSeen,
+  markTime,
   markWorkersDone,
   nextPhase,
   removesTrust,
@@ -134,7 +130,7 @@ async function renderPhase(run: RotationRun, journal: Journal, unverified: reado
 
 /** Records that the user has got the steps of the current phase. */
 export async function recordPrinted({ run, journal }: PhaseContext): Promise<void> {
-  if (!currentRecord(journal).printed) await writeJournal(run.store, markPrinted(journal, new Date()));
+  if (!currentRecord(journal).printed) await writeJournal(run.store, markTime(journal, 'printed', new Date()));
 }
 
 /** The user repeats a killed command, and may have missed its steps. So they are printed again, and no new phase is entered. */
@@ -199,7 +195,7 @@ async function checkDelivery(context: PhaseContext) {
  */
 async function recordSeen({ run, journal }: PhaseContext): Promise<Journal> {
   const isDue = journal.subjects.includes('kubernetes') && changesSigner(journal) && !currentRecord(journal).seen;
-  return isDue ? writeJournal(run.store, markSeen(journal, new Date())) : journal;
+  return isDue ? writeJournal(run.store, markTime(journal, 'seen', new Date())) : journal;
 }
 
 async function checkCluster(opened: DirectContext, evidence: Evidence): Promise<Journal> {
@@ -246,9 +242,9 @@ function markDelivered({ run, journal }: PhaseContext, podsUpdated: Date | undef
   if (proven !== undefined) return withWorkers;
 
   const now = new Date();
-  const delivered = markProven(markPlaced(withWorkers, now), now);
+  const delivered = markTime(markTime(withWorkers, 'placed', now), 'proven', now);
   const isForPods = phase === 'trust' && journal.subjects.includes('kubernetes');
-  return isForPods ? markPodsUpdated(delivered, podsUpdated ?? new Date(begun)) : delivered;
+  return isForPods ? markTime(delivered, 'podsUpdated', podsUpdated ?? new Date(begun)) : delivered;
 }
 
 /** The parts of a delivery that cannot be checked without SSH. */
