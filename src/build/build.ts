@@ -68,6 +68,7 @@ const lazyBuiltins: Plugin = {
 /** Synchronous code cannot use `import()`. These modules need a large library, and are loaded when their export is first used. */
 const LAZY_EXPORTS: Readonly<Record<string, string>> = {
   'check-values.ts': 'checkValues',
+  'unified-diff.ts': 'unifiedDiff',
   'gzip.ts': 'compressFully',
   'profile-template.ts': 'fillProfile',
 };

@@ -13,7 +13,7 @@ import {
 } from './merge/default-values.ts';
 import type { Segment } from './tree.ts';
 
-/** What a change can restart. `static pods`: the user's own pods. `load balancer`: the one that runs on the cluster's machines. */
+/** What a change can restart. `static pods` are the user's own; the `load balancer` runs on the cluster's machines. */
 export type RestartedProcess = Component | 'containerd' | 'static pods' | 'load balancer' | 'CoreDNS' | 'kube-proxy';
 
 /** The effect of changing a field on a running cluster. */
@@ -21,7 +21,8 @@ export interface FieldChange {
   /** Restarted one node at a time; empty if nothing restarts, or if every change is rejected. */
   readonly restarts: readonly RestartedProcess[];
   /**
-   * Limits `restarts`, if not all of them always restart. Printed after the word `only`, so it starts with `if`, `on` or `the components`.
+   * Limits `restarts`, if not all of them always restart. Printed after the word `only`, so it starts with `if`, `on`
+   * or `the components`.
    */
   readonly only?: string;
   /** Other effects, as complete sentences without the first capital letter and the last period. */
@@ -36,13 +37,13 @@ export interface FieldChange {
   };
 }
 
-/** What cluster.schema.json does not say about a field. Except for `default` and `sample`, it also applies to the fields below it. */
+/** What the schema does not say about a field. Except for `default` and `sample`, the fields below inherit it. */
 interface Field extends Partial<FieldChange> {
-  /** The value, and the reason that `explain` shows. A function sees the defaults of the fields that are declared before. */
+  /** The value, and the reason that `explain` shows. A function sees the defaults of earlier fields. */
   readonly default?: readonly [value: Json | DefaultRule, reason: string];
   /**
-   * What an error in this field means for a renewal. `none`: certificates do not depend on it. `keys`: it could change the keys, or run
-   * programs on this machine. Otherwise, certificates may depend on it.
+   * What an error in this field means for a renewal. `none`: certificates do not depend on it. `keys`: it could change
+   * the keys, or run programs on this machine. Otherwise, certificates may depend on it.
    */
   readonly certificates?: 'none' | 'keys';
   /** Another valid value, with which the tests check the effect of a change. */
@@ -713,7 +714,7 @@ export function fieldOf(segments: readonly Segment[]): string {
     .slice(1);
 }
 
-/** `migration` and `refused` both mean that every direct change is rejected. With `migration`, the alternative has several steps. */
+/** `migration` and `refused` both reject every direct change. A `migration` is an alternative in several steps. */
 export type ChangeClass = 'nothing' | 'restart' | 'migration' | 'refused';
 
 export function changeClass({ restarts, refused }: FieldChange): ChangeClass {

@@ -1,12 +1,5 @@
 import { dirname } from 'node:path';
-import {
-  BootstrapError,
-  type Diagnostic,
-  describeOrigin,
-  errorAt,
-  type Origin,
-  uniqueDiagnostics,
-} from '../util/errors.ts';
+import { BootstrapError, type Diagnostic, errorAt, type Origin, uniqueDiagnostics } from '../util/errors.ts';
 import { noteSecrets } from '../util/known-secrets.ts';
 import { count, listed } from '../util/text.ts';
 import { buildCluster } from './build-cluster.ts';
@@ -212,17 +205,7 @@ export function clusterFileError(shown: string, diagnostics: readonly Diagnostic
   // the summary names templates; errors in all other places count as those of the cluster file
   const files = [...new Set(places.map((file) => (/\.hbs$|values\.schema\.json$/.test(file) ? file : shown)))];
   const message = `${listed(files) || shown} ${files.length > 1 ? 'have' : 'has'} ${count(errors.length, 'error')}`;
-  return new BootstrapError('cluster-file', message, { diagnostics: diagnostics.map(withUsedValues) });
-}
-
-/** For a problem in the result of a profile's template, adds where the values of that line are set. */
-function withUsedValues(diagnostic: Diagnostic): Diagnostic {
-  const origin = diagnostic.at?.origin;
-  if (origin?.kind !== 'profile' || !origin.uses?.length) return diagnostic;
-
-  const uses = `this line uses ${listed(origin.uses.map((use) => `${use.path} (${describeOrigin(use.origin)})`))}`;
-  if (diagnostic.hint?.includes('this line uses ')) return diagnostic;
-  return { ...diagnostic, hint: [diagnostic.hint, uses].filter(Boolean).join('; ') };
+  return new BootstrapError('cluster-file', message, { diagnostics });
 }
 
 /** A problem in a default value has no place in the file, so it is reported at "spec". */

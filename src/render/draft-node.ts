@@ -235,8 +235,8 @@ const draftCache = new WeakMap<
 >();
 
 /**
- * The drafts of all nodes, the control-plane nodes first. They are cached, because a cluster is checked before its keys are generated,
- * and rendered afterwards.
+ * The drafts of all nodes, the control-plane nodes first. They are cached, because a cluster is checked before its keys
+ * are generated, and rendered afterwards.
  * @param signs whether the key of the cluster CA is available
  */
 export function draftCluster(cluster: Cluster, context: RenderContext, signs: boolean): readonly NodeDraft[] {

@@ -225,9 +225,9 @@ function userFiles({ input: { cluster, node } }: NodeDraft): readonly PlainFile[
 }
 
 /**
- * The files and directories on the host that a pod's process reads only at startup. Controller-manager and scheduler may notice a
- * new CA automatically, but only after five minutes, for which a rotation would have to wait; restarting them causes no
- * interruption.
+ * The files and directories on the host that a pod's process reads only at startup. Controller-manager and scheduler
+ * may notice a new CA automatically, but only after five minutes, for which a rotation would have to wait; restarting
+ * them causes no interruption.
  */
 function podStartFiles(pod: DraftPod, minor: number, read: ReadData): ReadonlySet<string> {
   const reloads = pod.component === 'kube-apiserver' && minorFacts(minor).clientsReloadAuthorities;
@@ -238,8 +238,8 @@ function podStartFiles(pod: DraftPod, minor: number, read: ReadData): ReadonlySe
 }
 
 /**
- * The files that the kubelet reads only at startup. With certificate rotation, it never reloads the CA in its kubeconfig, because
- * it creates its own transport with fixed root certificates.
+ * The files that the kubelet reads only at startup. With certificate rotation, it never reloads the CA in its
+ * kubeconfig, because it creates its own transport with fixed root certificates.
  */
 function kubeletStartFiles(flags: readonly FlagUse[], minor: number, read: ReadData): ReadonlySet<string> {
   return startFiles('kubelet', flags, minor, read, [], false);

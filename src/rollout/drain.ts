@@ -49,35 +49,38 @@ export class NotDrained extends BootstrapError {}
 
 export interface DrainOptions {
   readonly permit: Permit;
-  readonly signal: AbortSignal;
   /** The timeout for PodDisruptionBudgets and terminating pods. */
   readonly seconds: number;
-  /** Also evicts pods without a controller and pods that lose data in an emptyDir. PodDisruptionBudgets are always respected. */
+  /** Also evicts pods without a controller or with data in an emptyDir. PodDisruptionBudgets still apply. */
   readonly force?: boolean;
-  /** Called with the losses of each such pod before it is evicted. */
-  readonly onOverride?: (losses: readonly string[]) => void;
-  /** Called whenever the list of pending pods changes. */
-  readonly onPending?: (pending: readonly string[]) => void;
   /** The node is only drained temporarily: `uncordonNode` uncordons it, unless another user had cordoned it. */
   readonly forAWhile?: boolean;
   /** Only the Node with this UID is drained: another one with its name counts as drained. */
   readonly uid?: string;
-  /** No pod is evicted while a PodDisruptionBudget blocks one of them. The node is cordoned, because operators react to that. */
+  /** No pod is evicted while a PodDisruptionBudget blocks one. The node is cordoned: operators react to that. */
   readonly awaitsBudgets?: boolean;
   /** Milliseconds between two checks; default 2000. */
   readonly pauseMs?: number;
 }
 
 /**
- * Cordons a node and evicts its pods, like `kubectl drain --ignore-daemonsets`. Static pods, DaemonSet pods and finished pods are
- * kept. A missing Node object counts as drained.
- * @returns `namespace/name` of pods that may still run, because the node's kubelet is unreachable. They are deleted with the Node
- *   object, and count as not ready for PodDisruptionBudgets
- * @throws BootstrapError `refused` before any change for pods that need `force`, or if a PodDisruptionBudget blocks the eviction
- *   until the timeout; `failed` if it is interrupted, a pod does not terminate or the kube-apiserver returns an error
+ * Cordons a node and evicts its pods, like `kubectl drain --ignore-daemonsets`. Static pods, DaemonSet pods and
+ * finished pods are kept. A missing Node object counts as drained.
+ * @returns `namespace/name` of pods that may still run, because the node's kubelet is unreachable. They are deleted
+ *   with the Node object, and count as not ready for PodDisruptionBudgets
+ * @throws BootstrapError `refused` before any change for pods that need `force`, or if a PodDisruptionBudget blocks the
+ *   eviction until the timeout; `failed` if it is interrupted, a pod does not terminate or the kube-apiserver returns
+ *   an error
  */
-export async function drainNode(api: ApiClient, node: string, options: DrainOptions): Promise<readonly string[]> {
-  const { signal, seconds, force = false, forAWhile = false, uid, onOverride, onPending, pauseMs = 2000 } = options;
+export async function drainNode(
+  { signal, waiting, warn }: { readonly signal: AbortSignal } & Record<'waiting' | 'warn', (text: string) => void>,
+  api: ApiClient,
+  node: string,
+  options: DrainOptions,
+): Promise<readonly string[]> {
+  const onPending = (pending: readonly string[]) =>
+    waiting(`draining ${node} (${secondsText(seconds)} at most): ${pending.join('; ')}`);
+  const { seconds, force = false, forAWhile = false, uid, pauseMs = 2000 } = options;
 
   // `evictOnce` is repeated until the node is empty, and keeps its state in these variables
   const reportedLosses = new Set<string>();
@@ -91,9 +94,10 @@ export async function drainNode(api: ApiClient, node: string, options: DrainOpti
     const losses = lossesOf(pods);
     if (!force) rejectLosses(node, losses);
 
-    const unreported = losses.filter((loss) => !reportedLosses.has(loss));
-    for (const loss of unreported) reportedLosses.add(loss);
-    if (unreported.length) onOverride?.(unreported);
+    for (const loss of losses) {
+      if (!reportedLosses.has(loss)) warn(`--force: ${loss}`);
+      reportedLosses.add(loss);
+    }
     return pods;
   };
 
@@ -103,7 +107,8 @@ export async function drainNode(api: ApiClient, node: string, options: DrainOpti
     const blocked = checksBudgets ? await blockedPods(api, evictable.filter(leavesFirst), signal) : [];
     if (blocked.length) return blocked;
 
-    // pods that tolerate the cordon are evicted only if they ran at the start, because their replacements may return to this node
+    // pods that tolerate the cordon are evicted only if they ran at the start, because their replacements may return to
+    // this node
     initialUids ??= new Set(evictable.map(uidOf));
     const pods = evictable.filter((pod) => initialUids?.has(uidOf(pod)) || !toleratesCordon(pod));
     const evictions = await mapConcurrent(pods, (pod) => evict(api, pod, signal));
@@ -134,8 +139,8 @@ export async function drainNode(api: ApiClient, node: string, options: DrainOpti
   };
 
   const began = performance.now();
-  const waiting = { seconds, pauseMs, signal, onPending, watch: watchObjects(api, [podsOn(node)]) };
-  const pending = await waitFor<Pending>(() => evictOnce().catch(pendingIfSilent), waiting);
+  const timing = { seconds, pauseMs, signal, onPending, watch: watchObjects(api, [podsOn(node)]) };
+  const pending = await waitFor<Pending>(() => evictOnce().catch(pendingIfSilent), timing);
   if (pending.length) {
     const text = `${node} is not drained after ${secondsText((performance.now() - began) / 1000)}: ${pendingLine(pending)}`;
     throw new NotDrained(isBlockedByBudget ? 'refused' : 'failed', text, {
@@ -333,7 +338,8 @@ function rejectLosses(node: string, losses: readonly string[]): void {
 }
 
 /**
- * Requests the eviction of a pod once, unless it is terminating (k8s.io/kubernetes/pkg/registry/core/pod/storage/eviction.go).
+ * Requests the eviction of a pod once, unless it is terminating
+ * (k8s.io/kubernetes/pkg/registry/core/pod/storage/eviction.go).
  * @returns why the pod still exists, as text that follows its name; undefined if it does not
  */
 async function evict(api: ApiClient, pod: Pod, signal: AbortSignal, isDryRun = false) {

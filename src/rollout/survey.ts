@@ -1,6 +1,5 @@
 import { posix } from 'node:path';
 import { RUNNING_PATHS, type Running, runningBy } from '../changes/running.ts';
-import type { UnifiedDiff } from '../config/edit/unified-diff.ts';
 import { findUntrustedOnNode, hasOldMember } from '../health/certificates/held.ts';
 import { ETCD_MANIFEST, type ManagedNode } from '../health/connect/managed-node.ts';
 import { isEtcdStuck, readContainers } from '../health/pods/containers.ts';
@@ -149,11 +148,10 @@ export function planNodeChanges(
   { fileSet, mayHaveUnreadFiles }: ManagedNode,
   seen: SurveyedNode,
   now: number,
-  diff: UnifiedDiff,
 ): NodePlan {
   const pathsToDiff = new Set(pathsToRead(fileSet, seen.facts));
   const contents = new Map([...seen.contents].filter(([path]) => pathsToDiff.has(path)));
-  const plan = planNode({ ...seen, fileSet, contents, now, diff });
+  const plan = planNode({ ...seen, fileSet, contents, now });
 
   if (mayHaveUnreadFiles && !plan.recorded && plan.kubelet === 'none')
     return { ...plan, kubelet: 'restart', kubeletWhy: ['it may not have read the files that you copied'] };

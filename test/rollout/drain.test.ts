@@ -80,11 +80,12 @@ const pod = (name: string, owner: string | undefined, more: JsonMap = {}): JsonM
   },
 });
 
+const RUN = { signal: new AbortController().signal, waiting() {}, warn() {} };
+
 const within = (seconds: number, more: Partial<DrainOptions> = {}): DrainOptions => ({
   permit: withoutGates('reset'),
   seconds,
   pauseMs: 5,
-  signal: new AbortController().signal,
   ...more,
 });
 
@@ -112,7 +113,7 @@ test('a drained node is cordoned and keeps static pods, DaemonSet pods and finis
     pod('done', undefined, { status: { phase: 'Succeeded' } }),
   ];
   const { api, pods, changes } = await drainServer([...left, pod('web', 'ReplicaSet')]);
-  expect(await drainNode(api, 'W1', within(10))).toEqual([]);
+  expect(await drainNode(RUN, api, 'W1', within(10))).toEqual([]);
   expect([...pods.values()]).toEqual(left);
   const eviction = {
     apiVersion: 'policy/v1',
@@ -129,17 +130,17 @@ test('a drained node is cordoned and keeps static pods, DaemonSet pods and finis
 test('a drain waits for a PodDisruptionBudget, and names it if it times out', async () => {
   const { api, pods, evictions } = await drainServer([pod('web', 'ReplicaSet')]);
   evictions.set('default/web', blocked);
-  await expect(drainNode(api, 'w1', within(0.05))).rejects.toMatchObject({
+  await expect(drainNode(RUN, api, 'w1', within(0.05))).rejects.toMatchObject({
     code: 'refused',
     message: expect.stringMatching(`^w1 is not drained after \\d s: ${BLOCKED}$`),
     hint: expect.stringContaining('`bootstrap nodes uncordon w1`'),
   });
   const said: string[] = [];
-  const onPending = (pending: readonly string[]) => {
-    said.push(...pending);
+  const waiting = (text: string) => {
+    said.push(text.replace('draining w1 (10 s at most): ', ''));
     evictions.clear();
   };
-  await drainNode(api, 'w1', within(10, { onPending }));
+  await drainNode({ ...RUN, waiting }, api, 'w1', within(10));
   expect(said).toEqual([BLOCKED, 'pod default/web has not terminated yet']);
   expect([...pods]).toEqual([]);
 });
@@ -147,11 +148,13 @@ test('a drain waits for a PodDisruptionBudget, and names it if it times out', as
 test('a drain that waits for budgets evicts no pod while one is blocked', async () => {
   const { api, pods, evictions } = await drainServer([pod('web', 'ReplicaSet'), pod('shop', 'ReplicaSet')]);
   evictions.set('default/web', blocked);
-  await expect(drainNode(api, 'w1', within(0.05, { awaitsBudgets: true }))).rejects.toMatchObject({ code: 'refused' });
+  await expect(drainNode(RUN, api, 'w1', within(0.05, { awaitsBudgets: true }))).rejects.toMatchObject({
+    code: 'refused',
+  });
   expect([...pods.keys()]).toEqual(['default/web', 'default/shop']);
 
   evictions.clear();
-  await drainNode(api, 'w1', within(10, { awaitsBudgets: true }));
+  await drainNode(RUN, api, 'w1', within(10, { awaitsBudgets: true }));
   expect([...pods]).toEqual([]);
 });
 
@@ -159,7 +162,7 @@ test('a pod with two PodDisruptionBudgets does not count as evicted', async () =
   const { api, evictions } = await drainServer([pod('web', 'ReplicaSet')]);
   const message = 'This pod has more than one PodDisruptionBudget';
   evictions.set('default/web', { status: 201, body: { kind: 'Status', status: 'Failure', code: 500, message } });
-  await expect(drainNode(api, 'w1', within(10))).rejects.toMatchObject({
+  await expect(drainNode(RUN, api, 'w1', within(10))).rejects.toMatchObject({
     code: 'refused',
     message: expect.stringContaining(message),
   });
@@ -175,14 +178,14 @@ test('pods that would be lost are listed before any change, and evicted only wit
     'default/bare has no controller that would re-create it',
     'default/cache loses its data in data (emptyDir)',
   ];
-  await expect(drainNode(api, 'w1', within(10))).rejects.toMatchObject({
+  await expect(drainNode(RUN, api, 'w1', within(10))).rejects.toMatchObject({
     code: 'refused',
     message: ['draining w1 would lose pods or data:', ...losses.map((loss) => `  ${loss}`)].join('\n'),
   });
   expect(changes).toEqual([]);
   const said: string[] = [];
-  await drainNode(api, 'w1', within(10, { force: true, onOverride: (each) => said.push(...each) }));
-  expect(said).toEqual(losses);
+  await drainNode({ ...RUN, warn: (text) => said.push(text) }, api, 'w1', within(10, { force: true }));
+  expect(said).toEqual(losses.map((loss) => `--force: ${loss}`));
   expect([...pods]).toEqual([]);
 });
 
@@ -200,14 +203,14 @@ test('pods that would be lost on a later node are found before the first node is
 test('a drain does not wait for pods of an unreachable kubelet', async () => {
   const { api, evictions } = await drainServer([pod('web', 'ReplicaSet')], ready('Unknown'));
   evictions.set('default/web', blocked);
-  expect(await drainNode(api, 'w1', within(10))).toEqual(['default/web']);
+  expect(await drainNode(RUN, api, 'w1', within(10))).toEqual(['default/web']);
 });
 
 test('a Node is deleted with its Lease, and a missing one is ignored', async () => {
   const { api, changes } = await drainServer([]);
   await removeNodeObject(api, 'W1');
   expect(changes).toEqual([`DELETE ${NODE}`, `DELETE ${LEASE}`]);
-  expect(await drainNode(api, 'w2', within(10))).toEqual([]);
+  expect(await drainNode(RUN, api, 'w2', within(10))).toEqual([]);
 });
 
 test('a pod that also tolerates cordoned nodes is evicted once, although its replacement starts on the same node', async () => {
@@ -220,7 +223,7 @@ test('a pod that also tolerates cordoned nodes is evicted once, although its rep
     pods.set(`default/next-${evicted}`, web(`next-${evicted}`));
     return remove(name);
   };
-  expect(await drainNode(api, 'w1', within(10))).toEqual([]);
+  expect(await drainNode(RUN, api, 'w1', within(10))).toEqual([]);
   expect(evicted).toBe(1);
 });
 
@@ -231,7 +234,7 @@ test.each([
   const { api, evictions } = await drainServer([pod('web', 'ReplicaSet')], { ...ready('True'), ...node });
   evictions.set('default/web', blocked);
 
-  const error = await drainNode(api, 'w1', within(0, { forAWhile: true })).catch((cause) =>
+  const error = await drainNode(RUN, api, 'w1', within(0, { forAWhile: true })).catch((cause) =>
     uncordonAfterFailure(api, 'w1', cause),
   );
 

@@ -1,5 +1,4 @@
 import { createHash } from 'node:crypto';
-import { loadUnifiedDiff } from '../../src/config/edit/unified-diff.ts';
 import type { FileFacts, NodeFacts } from '../../src/machines/node-facts.ts';
 import { type NodeFiles, nodeFilesDigest } from '../../src/node-files/node-files.ts';
 import { NONE_EXPIRED } from '../../src/rollout/plan/expired.ts';
@@ -11,8 +10,6 @@ export const MANIFESTS = '/etc/kubernetes/manifests';
 export const NOW = Date.UTC(2026, 6, 28, 12);
 
 const sha256 = (content: Buffer | string): string => createHash('sha256').update(content).digest('hex');
-
-const diff = await loadUnifiedDiff();
 
 /** A node as a `NodeAgent` would read it. */
 export interface FakeNode {
@@ -116,7 +113,7 @@ export function planned(fileSet: NodeFiles, { facts, disk }: FakeNode, now = NOW
       return content ? [[path, content] as const] : [];
     }),
   );
-  return planNode({ fileSet, facts: seen, contents, now, diff });
+  return planNode({ fileSet, facts: seen, contents, now });
 }
 
 /** The responding members of three, the healthy ones, and the leader; the others are dead. */

@@ -1,7 +1,6 @@
 import { createHash } from 'node:crypto';
 import { Readable } from 'node:stream';
 import type { ClusterNode } from '../../src/config/cluster.ts';
-import { loadUnifiedDiff } from '../../src/config/edit/unified-diff.ts';
 import type { WorkerNode } from '../../src/health/connect/managed-node.ts';
 import { desiredPods } from '../../src/health/pods/desired.ts';
 import type { CompleteAgent } from '../../src/machines/agent.ts';
@@ -290,7 +289,6 @@ export function fakeRun(hosts: readonly ReturnType<typeof fakeHost>[]) {
     settleMs: 5000,
     who: 'bootstrap apply by ann@desk (process 1)',
     deliver: ({ agent, fileSet, digest }) => agent.stage(fileSet, digest, 'ann@desk'),
-    diff: () => '',
     now: () => 0,
   };
   const order: string[] = [];
@@ -302,7 +300,7 @@ export function fakeRun(hosts: readonly ReturnType<typeof fakeHost>[]) {
   const plan = async (): Promise<readonly WorkerPlan[]> => {
     const planned = await planWorkers(
       hosts.map(({ node }) => node),
-      { diff: await loadUnifiedDiff(), now: () => Date.UTC(2026, 6, 28, 12) },
+      { now: () => Date.UTC(2026, 6, 28, 12) },
     );
     order.length = 0;
     return planned.plans;

@@ -1,4 +1,4 @@
-import { loadUnifiedDiff } from '../../config/edit/unified-diff.ts';
+import { unifiedDiff } from '../../config/edit/unified-diff.ts';
 import type { RenderedCluster, RenderedDirectory } from '../../operation/cluster-directory.ts';
 import { PLACEHOLDER } from '../../operation/without-keys.ts';
 import { type CertificateFacts, factsIn } from '../../pki/x509/facts.ts';
@@ -35,7 +35,7 @@ function equalOnNodes<T extends DirectoryChange>(changes: readonly T[], keyOf: (
   return [...groups.values()].flatMap(([first, ...others]) => (first ? { first, others: others.map(nodeOf) } : []));
 }
 
-/** One summary line, instead of a line per file, for each node that is entirely new or was removed. The keys are node names. */
+/** By node name: one line, instead of one for each file, for a node that is entirely new or was removed. */
 function newOrRemovedNodeLines({ nodes, placed }: RenderedDirectory, dryRun: boolean): ReadonlyMap<string, string> {
   const lines = new Map<string, string>();
   const fileCounts = new Map(placed.map(({ node, files: countOf }) => [node, countOf.length]));
@@ -115,7 +115,7 @@ export function deliverySteps(
   return lines;
 }
 
-/** Suggests copying `nodes/` only if it is complete. Encrypted keys are missing there, so a plain copy would break the nodes. */
+/** Suggests copying `nodes/` only if it is complete. It lacks encrypted keys, so a copy would break the nodes. */
 export function ownToolsStep({ placed, fileSets }: RenderedDirectory): readonly string[] {
   const isComplete = placed.every(({ files }, i) => files.length === fileSets[i]?.files.length);
   return isComplete
@@ -135,7 +135,6 @@ export async function renderedDiff(
   { nodes, fileSets, objects = [] }: RenderedDirectory,
   color: Io['color'],
 ): Promise<string> {
-  const diff = await loadUnifiedDiff();
   const currentNodes = new Set(fileSets.map((fileSet) => fileSet.node));
   const block = (path: string, before: Buffer | string | undefined, after: Buffer | string | undefined) => {
     const [old = '', next = ''] = [before, after].map((content) =>
@@ -146,7 +145,7 @@ export async function renderedDiff(
       return `--- ${path}\n(only the digest of the files that it reads)`;
 
     const names = { path, before: before ? 'now' : 'missing', after: after ? 'new' : 'removed' };
-    return diff(old, next, names) ?? `--- ${path}\n(too long or too different for a diff)`;
+    return unifiedDiff(old, next, names) ?? `--- ${path}\n(too long or too different for a diff)`;
   };
 
   const changes = nodes.changes

@@ -1,4 +1,4 @@
-import { loadUnifiedDiff } from '../../config/edit/unified-diff.ts';
+import { unifiedDiff } from '../../config/edit/unified-diff.ts';
 import type { Workspace } from '../../operation/load-cluster.ts';
 import { nodeOptions } from '../../operation/nodes.ts';
 import { listsNodes } from '../../render/context.ts';
@@ -96,7 +96,6 @@ export async function changedLines(
   { show }: Pick<Workspace, 'show'>,
   { current, text, files = [] }: CheckedChange,
 ): Promise<readonly string[]> {
-  const unifiedDiff = await loadUnifiedDiff();
   const diff = unifiedDiff(current.text, text) ?? '';
   const lines = diff.split(/\r?\n/).filter((line) => line !== '');
   return [...files.map(({ path }) => color.green(`+ ${show(path)}`)), ...paintedDiff(lines, color)];

@@ -16,8 +16,8 @@ export function readTextFile(path: string, shown: string): string {
 }
 
 /**
- * Decodes a text file from a user: UTF-8, or UTF-16 as PowerShell writes it. Removes byte-order marks, also those of files that were
- * joined, and converts all line endings to LF.
+ * Decodes a text file from a user: UTF-8, or UTF-16 as PowerShell writes it. Removes byte-order marks, also those of
+ * files that were joined, and converts all line endings to LF.
  * @throws BootstrapError `cluster-file` with the place of the first invalid byte
  */
 export function textOf(bytes: Buffer, shown: string, limit = MAX_BYTES): string {
@@ -63,7 +63,8 @@ const ENCODING_BY_MARK: Readonly<Record<string, string>> = { fffe: 'utf-16le', f
 
 /**
  * Turns the bytes of any input into text: UTF-8, unless a byte-order mark says otherwise.
- * @param fatal throws for invalid bytes. By default they become U+FFFD, for files of which only a part is used, such as PEM blocks
+ * @param fatal throws for invalid bytes. By default they become U+FFFD, for files of which only a part is used, such as
+ *   PEM blocks
  */
 export const decodeText = (bytes: Buffer, fatal = false): string =>
   new TextDecoder(ENCODING_BY_MARK[bytes.toString('hex', 0, 2)], { fatal }).decode(bytes);

@@ -83,7 +83,7 @@ function ciliumEntry(spec: Tree): Tree | undefined {
   return mergeTrees(defaults, cilium);
 }
 
-/** Reads the unquoted scalars in the `values` of charts as YAML 1.1, like Helm does in a values file: `yes` is true, `0750` is octal. */
+/** Reads the `values` of charts as YAML 1.1, like Helm: without quotes, `yes` is true, and `0750` is octal. */
 export function withHelmValues(spec: MapTree): MapTree {
   const converted = (tree: Tree): Tree =>
     tree.kind === 'scalar' ? { ...tree, value: helmValue(tree) } : mapValues(tree, converted);
@@ -99,7 +99,7 @@ export function withHelmValues(spec: MapTree): MapTree {
 const helmValue = ({ value, inYaml11 = value, source }: ScalarTree) =>
   typeof inYaml11 === 'number' && !Number.isFinite(inYaml11) ? source : inYaml11;
 
-/** Warns about scalars that Helm reads differently than they look. The messages omit numbers, because these may be passwords. */
+/** Warns about scalars that Helm reads differently than they look. It omits numbers, which may be passwords. */
 function* checkValues(tree: Tree): Generator<Diagnostic> {
   for (const item of itemsOf(tree)) yield* checkValues(item);
   if (tree.kind !== 'scalar') return;

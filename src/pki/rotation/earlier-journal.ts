@@ -1,7 +1,8 @@
 import { currentRecord, isOnlyPrepared, isRollback, type Journal } from './journal.ts';
 
 /**
- * Converts the journal of a release up to 0.6.0, which recorded no `keys`. Those are read from the files, as at the start of a rotation.
+ * Converts the journal of a release up to 0.6.0, which recorded no `keys`. Those are read from the files, as at the
+ * start of a rotation.
  * @param removesIssuers whether the last phase removes more than the old CAs
  */
 export function convertJournal(stored: Journal, removesIssuers: (journal: Journal) => boolean): Journal {
@@ -16,9 +17,9 @@ export function convertJournal(stored: Journal, removesIssuers: (journal: Journa
 }
 
 /**
- * Earlier versions gave the new cluster CA to kube-controller-manager and the kubelets in a separate phase `sign` after `issue`. Phases
- * that such a version has not verified are repeated. Between the two phases, all components trust the old and the new CA, so either one can
- * issue all certificates.
+ * Earlier versions gave the new cluster CA to kube-controller-manager and the kubelets in a separate phase `sign` after
+ * `issue`. Phases that such a version has not verified are repeated. Between the two phases, all components trust the
+ * old and the new CA, so either one can issue all certificates.
  */
 function mergeSignIntoIssue(journal: Journal): Journal {
   const last = currentRecord(journal);

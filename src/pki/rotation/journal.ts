@@ -48,7 +48,7 @@ export interface Journal {
   readonly encryption?: { readonly from?: ResourceEncryption; readonly to?: ResourceEncryption };
   /** A digest of the cluster file at the start of the phase (workflows/rotation/phase-files.ts). */
   readonly settings?: string;
-  /** An earlier run without SSH could connect to the API. If the API does not respond now, it is therefore considered down. */
+  /** An earlier run without SSH could connect to the API. So if it does not respond now, it is down. */
   readonly hasSeenApi?: true;
   /** Earlier versions did not record them. */
   readonly keys?: Readonly<Partial<Record<Rotated, RotatedKeys>>>;
@@ -68,7 +68,7 @@ export const NEW = 'rotation/new';
 
 export const isRollback = ({ direction }: Journal): boolean => direction === 'back';
 
-/** The side that a rotation removes and the one that it keeps: the old and the new one, or the reverse in a rollback. */
+/** The side that a rotation removes and the one that it keeps. A rollback keeps the old one. */
 export const sidesOf = (journal: Journal): Readonly<Record<'removed' | 'kept', Side>> =>
   isRollback(journal) ? { removed: 'new', kept: 'old' } : { removed: 'old', kept: 'new' };
 
@@ -148,8 +148,8 @@ export function beginJournal(subjects: readonly Subject[], now: Date, encryption
 }
 
 /**
- * What to do next: install the files of the current phase on all control-plane nodes (`place`), verify that they work (`prove`), begin
- * the next phase (`enter`), or end the rotation.
+ * What to do next: install the files of the current phase on all control-plane nodes (`place`), verify that they work
+ * (`prove`), begin the next phase (`enter`), or end the rotation.
  */
 export function nextAction(journal: Journal): 'place' | 'prove' | 'enter' | 'end' {
   const { placed, proven } = currentRecord(journal);
@@ -163,9 +163,10 @@ export function enterPhase(journal: Journal, phase: Phase, now: Date): Journal {
 }
 
 /**
- * Prepares a journal for another run. An earlier run verified that no resource uses the encryption that will be removed next, but since
- * then a node may have been rolled back or etcd restored from a snapshot. So the phase that rewrites all resources is repeated, which
- * changes nothing if this did not happen. It is not repeated once all nodes work without the old encryption.
+ * Prepares a journal for another run. An earlier run verified that no resource uses the encryption that will be removed
+ * next, but since then a node may have been rolled back or etcd restored from a snapshot. So the phase that rewrites
+ * all resources is repeated, which changes nothing if this did not happen. It is not repeated once all nodes work
+ * without the old encryption.
  */
 export function markResumed(journal: Journal, now: Date): Journal {
   if (!journal.encryption) return journal;
@@ -227,7 +228,7 @@ export function isOnlyPrepared({ records }: Journal): boolean {
   return records.length === 1;
 }
 
-/** When files were last changed on control-plane nodes, in milliseconds since 1970. Processes can take minutes to reload them. */
+/** When files were last changed on control-plane nodes, in milliseconds since 1970. Reloads can take minutes. */
 export function lastPlaced({ records }: Journal): number {
   return Math.max(...records.map((record) => (record.placed === undefined ? 0 : Date.parse(record.placed))));
 }

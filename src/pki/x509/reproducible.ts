@@ -13,7 +13,7 @@ type Derive = (label: string, length: number) => Buffer;
 
 interface Reproducing extends Pick<Issuing, 'now' | 'validity'> {
   readonly algorithm: KeyAlgorithm;
-  /** If undefined, an ECDSA key is derived from the CA key (RFC 5869). This gives the owner of the CA key no new rights. */
+  /** If undefined, an ECDSA key is derived from the CA key (RFC 5869). That gives its owner no new rights. */
   readonly key: SecretPem | undefined;
 }
 
@@ -29,11 +29,12 @@ export async function issueReproducibly(entry: LeafEntry, signer: Signer, option
     Buffer.from(hkdfSync('sha256', caSecret, salt, `bootstrap ${label}`, length));
 
   const key = options.key ?? derivedKey(library, algorithm.replace('ECDSA-P', 'P-'), derive);
-  // the end of the public key is part of the label, so that certificates for different keys get different serial numbers
+  // the end of the public key is part of the label, so that certificates for different keys get different serial
+  // numbers
   const serial = derive(`serial ${ownPublicKeyInfo(key).subarray(-64).toString('hex')}`, 16);
 
-  // ECDSA signatures of node:crypto are random, so the library signs instead (RFC 6979). RSA keys have no curve, and their signatures are
-  // always reproducible
+  // ECDSA signatures of node:crypto are random, so the library signs instead (RFC 6979). RSA keys have no curve, and
+  // their signatures are always reproducible
   const sign = curveName
     ? (content: Buffer) => Buffer.from(curveOf(library, curveName).sign(content, caSecret, { format: 'der' }))
     : undefined;

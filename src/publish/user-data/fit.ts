@@ -15,7 +15,8 @@ import {
 
 /**
  * Generates user-data within the provider's limit. All nodes get the same layout.
- * @throws BootstrapError if a node exceeds the limit, with the most effective solution, or if the user's own part conflicts with it
+ * @throws BootstrapError if a node exceeds the limit, with the most effective solution, or if the user's own part
+ *   conflicts with it
  */
 export async function userDataOf(input: UserDataInput, nodes: readonly RenderedNode[]): Promise<readonly UserData[]> {
   const { layout, format, provider } = input.settings;

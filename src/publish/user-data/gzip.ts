@@ -4,8 +4,8 @@ import { gzip } from 'libdeflate';
 const HIGHEST_LEVEL = 12;
 
 /**
- * Compresses with gzip as much as possible. Unlike that of node:zlib, the result does not depend on the version of Node.js or on the
- * CPU, so Terraform shows no changes. It is also 7 % smaller, which AWS's limit needs.
+ * Compresses with gzip as much as possible. Unlike that of node:zlib, the result does not depend on the version of
+ * Node.js or on the CPU, so Terraform shows no changes. It is also 7 % smaller, which AWS's limit needs.
  */
 export function compressFully(content: Buffer): Buffer {
   const listeners = process.listeners('uncaughtException');

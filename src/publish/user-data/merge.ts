@@ -130,7 +130,8 @@ function* typeProblems(config: Tree): Generator<Diagnostic> {
   yield* listProblems(at(config, ['runcmd']), isCommand, notCommand);
   yield* listProblems(at(config, ['write_files']), hasPath, 'must be a map with a path, a text');
 
-  // cloud-init ignores the complete cloud-config on other machines of the same launch (cloudinit/filters/launch_index.py)
+  // cloud-init ignores the complete cloud-config on other machines of the same launch
+  // (cloudinit/filters/launch_index.py)
   const index = at(config, ['launch-index']);
   if (index) yield errorAt(index, 'would hide all of this from other machines', 'remove it');
 }
@@ -173,8 +174,8 @@ export function checkOwn(
 }
 
 /**
- * Combines bootstrap's cloud-config with the user's files. The user's commands run before the installation, so that they can install what
- * it needs. A script replaces bootstrap's `runcmd`: see {@link withParts}.
+ * Combines bootstrap's cloud-config with the user's files. The user's commands run before the installation, so that
+ * they can install what it needs. A script replaces bootstrap's `runcmd`: see {@link withParts}.
  */
 export function mergeOwn(config: CloudConfig, own: readonly Own[]): string {
   const ours: Record<string, Json> = { ...config };
@@ -191,7 +192,7 @@ export function ownWarnings(own: readonly Own[]): readonly Diagnostic[] {
   return [...own.flatMap(({ warnings }) => warnings), ...lost];
 }
 
-/** With {@link mergeType}, a later text replaces an earlier one, but an earlier boolean or number is kept (cloudinit/mergers/m_dict.py). */
+/** With {@link mergeType}, the last text wins, but the first boolean or number (cloudinit/mergers/m_dict.py). */
 function lostSettings(earlier: Tree | undefined, later: Tree): readonly Diagnostic[] {
   if (!earlier || (earlier.kind === 'list' && later.kind === 'list')) return [];
   if (earlier.kind === 'map' && later.kind === 'map')
@@ -259,8 +260,8 @@ interface MimePart {
 }
 
 /**
- * How a cloud-config is merged with earlier ones: lists are joined, and later texts override earlier ones. By default, the later
- * `runcmd` would replace the earlier one (cloudinit/handlers/cloud_config.py, cloudinit/mergers).
+ * How a cloud-config is merged with earlier ones: lists are joined, and later texts override earlier ones. By default,
+ * the later `runcmd` would replace the earlier one (cloudinit/handlers/cloud_config.py, cloudinit/mergers).
  */
 const mergeType = (lists: 'append' | 'prepend') => `dict(recurse_array,recurse_str)+list(${lists})+str()`;
 
@@ -268,8 +269,8 @@ const mergeType = (lists: 'append' | 'prepend') => `dict(recurse_array,recurse_s
 const PLAIN = /^[\t\n\x20-\x7e]*$/;
 
 /**
- * Combines several parts in one document; the result depends only on the parts. cloud-init handles them in this order, but
- * collects all cloud-configs before it applies any of them.
+ * Combines several parts in one document; the result depends only on the parts. cloud-init handles them in this order,
+ * but collects all cloud-configs before it applies any of them.
  */
 export function mimeDocument(parts: readonly MimePart[]): string {
   const bodies = parts.map((part) => ({ ...part, ...encodePart(part.content) }));
@@ -291,10 +292,12 @@ export function mimeDocument(parts: readonly MimePart[]): string {
 }
 
 /**
- * Adds the user's own parts before bootstrap's cloud-config, and a script that runs the first boot. cloud-init joins all `runcmd` items
- * into one script (cloudinit/util.py, shellify), which any of them can end. It runs scripts in the order of their names, even if one
- * fails (cloudinit/subp.py, runparts): the user's `part-001` and `runcmd`, then `start`.
- * bootstrap's `bootcmd` and `write_files` come first, because cloud-init stops at the first file that it cannot write (cloud-init#6042).
+ * Adds the user's own parts before bootstrap's cloud-config, and a script that runs the first boot. cloud-init joins
+ * all `runcmd` items into one script (cloudinit/util.py, shellify), which any of them can end. It runs scripts in the
+ * order of their names, even if one fails (cloudinit/subp.py, runparts): the user's `part-001` and `runcmd`, then
+ * `start`.
+ * bootstrap's `bootcmd` and `write_files` come first, because cloud-init stops at the first file that it cannot write
+ * (cloud-init#6042).
  */
 export function withParts(cloudConfig: string, own: readonly Pick<MimePart, 'type' | 'content'>[]): string {
   const type = 'text/cloud-config';

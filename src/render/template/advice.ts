@@ -19,7 +19,7 @@ const MOST_PROBLEMS = 20;
 const HELM =
   /^\{\{-|\s-\}\}$|^\{\{\s*(?:\/\*|(?:if|with|range|end|include|template|define)\b)|[\s{(](?:\$|\.[A-Za-z])|^\{\{\s*\.\s*\}|^(?!.* as \|).*\|/;
 
-/** Finds tags in the syntax of Helm, and blocks that do not match. Handlebars would only list the tokens that it expects. */
+/** Finds tags of Helm, and blocks that do not match. Handlebars would only list the tokens that it expects. */
 export function findSyntaxProblems(source: string, kind: TemplateKind): readonly TemplateProblem[] {
   const problems: TemplateProblem[] = [];
   const openBlocks: { readonly name: string; readonly index: number }[] = [];

@@ -64,7 +64,8 @@ interface Parsed extends TemplateText {
 }
 
 /**
- * Compiles a template of the user with the partials that it includes. Its result has marks with the lines of these files.
+ * Compiles a template of the user with the partials that it includes. Its result has marks with the lines of these
+ * files.
  * @param partials from `findPartials` in src/operation; they have the format of the template
  * @returns `sources`: the template, then its partials
  * @throws BootstrapError like `parseTemplate`
@@ -161,7 +162,7 @@ function compileOptions(helpers: readonly string[]): CompileOptions {
   return { noEscape: true, data: false, knownHelpersOnly: true, knownHelpers };
 }
 
-/** For built-in templates. They only insert variables and switch blocks, so their lookups need no checks for missing parents. */
+/** Built-in templates only insert variables and switch blocks, so their lookups need no checks for missing parents. */
 export const COMPILE_OPTIONS = (kind: TemplateKind): CompileOptions => ({
   ...compileOptions(EMITTERS[kind]),
   strict: true,

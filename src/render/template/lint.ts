@@ -10,8 +10,8 @@ import type { TemplateKind } from './template.ts';
 type Problems = readonly TemplateProblem[];
 
 /**
- * Ensures that a template inserts values only through helpers that quote them. The right quotes depend on the text around a tag, so
- * they are chosen, and its position is checked, after the template has run.
+ * Ensures that a template inserts values only through helpers that quote them. The right quotes depend on the text
+ * around a tag, so they are chosen, and its position is checked, after the template has run.
  * @param ast from Handlebars' `parseWithoutProcessing`
  */
 export function lintTemplate(ast: hbs.AST.Program, kind: TemplateKind): Problems {
@@ -25,7 +25,7 @@ export function lintTemplate(ast: hbs.AST.Program, kind: TemplateKind): Problems
   return problems.sort((a, b) => a.line - b.line || a.column - b.column);
 }
 
-/** Ensures that each tag of a built-in YAML template is a complete value. To save time, their results are not checked. */
+/** Ensures that each tag of a built-in YAML template is a complete value. Their results are not checked. */
 export function lintWholeValues(ast: hbs.AST.Program, source: string): Problems {
   const lines = source.split('\n');
   return callsIn(ast).flatMap((node) => {

@@ -4,7 +4,7 @@ import { showBuiltin } from './origin.ts';
 import type { Scope } from './scope.ts';
 import { type Template, templatePlace } from './template.ts';
 
-/** The lines of a built-in template that a template of the user lacks, by the name of the value or flag that they belong to. */
+/** The lines of a built-in template that the user's lacks, by the name of their value or flag. */
 type Omissions = Map<string, readonly string[]>;
 
 /** The arguments with which a template was filled. */
@@ -14,8 +14,8 @@ export interface Filling {
 }
 
 /**
- * Warns if a template of the user ignores values or flags which the built-in one uses for this cluster. A copy of a template from an
- * earlier version still works, but lacks what was added since, and other templates may rely on that.
+ * Warns if a template of the user ignores values or flags which the built-in one uses for this cluster. A copy of a
+ * template from an earlier version still works, but lacks what was added since, and other templates may rely on that.
  */
 export function checkOmissions(
   template: Template,
@@ -66,7 +66,7 @@ function compareResults(template: Template, original: Template, { view, scope }:
 /** Helpers quote many values that a user writes without quotes. */
 const unquoted = (line: string): string => line.replace(/["']/g, '');
 
-/** Subtracts `others` from `lines`. Each removes only one equal line: `- get` in one rule does not replace it in another. */
+/** Subtracts `others` from `lines`, one for one: `- get` in one rule does not replace it in another. */
 function without(lines: readonly string[], others: readonly string[]): readonly string[] {
   const left = others.map(unquoted);
   return lines.filter((line) => {
@@ -83,8 +83,8 @@ function otherValue(value: unknown): unknown {
 }
 
 /**
- * The lines to compare, without indentation, list markers and comments. The name and value of an environment variable are joined to one
- * line, because many variables have the same value.
+ * The lines to compare, without indentation, list markers and comments. The name and value of an environment variable
+ * are joined to one line, because many variables have the same value.
  */
 const linesOf = (text: string): readonly string[] =>
   text

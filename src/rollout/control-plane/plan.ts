@@ -1,7 +1,6 @@
 import { rewritesData } from '../../changes/etcd.ts';
 import { rejectAll } from '../../changes/reject-changes.ts';
 import { type EmulationEnd, findEmulationEnd, targetMinor, unknownVersions } from '../../changes/versions.ts';
-import type { UnifiedDiff } from '../../config/edit/unified-diff.ts';
 import type { ManagedNode } from '../../health/connect/managed-node.ts';
 import type { ClusterState } from '../../health/state/cluster-state.ts';
 import { BootstrapError } from '../../util/errors.ts';
@@ -29,7 +28,6 @@ export interface RolloutRequest
   readonly chosen: ReadonlySet<string>;
   /** The node of an unfinished `nodes replace --user-data`. */
   readonly replaced?: string | undefined;
-  readonly diff: UnifiedDiff;
   /** The API, through one of the control-plane nodes; undefined if no kube-apiserver is ready. */
   readonly api: (view: Survey['view']) => ReturnType<ClusterChange['api']>;
   readonly now: () => number;
@@ -88,7 +86,7 @@ export async function planFromNodes(
   observer: Observer,
   state?: ClusterState,
 ): Promise<Planned> {
-  const { chosen, cluster, diff, now, isOutdated = false, keepsMembers = false } = request;
+  const { chosen, cluster, now, isOutdated = false, keepsMembers = false } = request;
   const found = await survey(request, observer, state);
   if (!isOutdated) await rejectMovedCluster(request, found);
 
@@ -107,7 +105,7 @@ export async function planFromNodes(
     .map((node): PlannedNode => {
       const seen = found.nodes.get(node.name);
       if (!seen) throw new Error(`${node.name} was not read`);
-      return { ...seen, node, plan: planNodeChanges(node, seen, now(), diff) };
+      return { ...seen, node, plan: planNodeChanges(node, seen, now()) };
     });
   const chosenNodes = withDrainsForMovedPods(plannedAlone);
 

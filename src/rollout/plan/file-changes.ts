@@ -1,5 +1,5 @@
 import { reasonWithoutSecrets } from '../../config/edit/hide-secrets.ts';
-import type { UnifiedDiff } from '../../config/edit/unified-diff.ts';
+import { unifiedDiff } from '../../config/edit/unified-diff.ts';
 import { readManifest } from '../../kubernetes/api/manifest.ts';
 import { flagsIn, valuesByName, wordsOf } from '../../kubernetes/flags/command-line.ts';
 import type { FileFacts, PlanFacts } from '../../machines/node-facts.ts';
@@ -22,7 +22,6 @@ export interface FileChangesInput {
   readonly contents: ReadonlyMap<string, Buffer>;
   /** Milliseconds since the epoch. */
   readonly now: number;
-  readonly diff: UnifiedDiff;
 }
 
 /** The changes of all files, sorted by path. */
@@ -142,7 +141,7 @@ const NOTHING: Buffer = Buffer.alloc(0);
 
 /** What the plan may show of a file's content before (undefined = missing) and after the change (undefined = deleted). */
 function describeContent(
-  { now, diff }: FileChangesInput,
+  { now }: FileChangesInput,
   isSecret: boolean,
   before: Buffer | 'unknown' | undefined,
   after: Buffer | undefined,
@@ -158,7 +157,7 @@ function describeContent(
   const oldText = before === 'unknown' ? undefined : shownText(known ?? NOTHING);
   const newText = shownText(after ?? NOTHING);
   const areTexts = oldText !== undefined && newText !== undefined;
-  return { sensitive: false, diff: areTexts ? diff(oldText, newText) : undefined };
+  return { sensitive: false, diff: areTexts ? unifiedDiff(oldText, newText) : undefined };
 }
 
 /** Also indented, or in a JSON string. */

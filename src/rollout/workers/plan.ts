@@ -1,6 +1,5 @@
 import { otherNode, otherRuntime } from '../../changes/node.ts';
 import { type Running, runningWith } from '../../changes/running.ts';
-import type { UnifiedDiff } from '../../config/edit/unified-diff.ts';
 import { ETCD_MANIFEST, readReachable, type WorkerNode } from '../../health/connect/managed-node.ts';
 import type { ClusterState } from '../../health/state/cluster-state.ts';
 import { KUBELET_CONFIG, KUBELET_KUBECONFIG } from '../../render/layout.ts';
@@ -20,7 +19,6 @@ export interface WorkerPlan extends PlannedNode<WorkerNode> {
 }
 
 export interface WorkerPlanOptions {
-  readonly diff: UnifiedDiff;
   /** Milliseconds since the epoch. */
   readonly now: () => number;
   /** Only workers are updated, so the control-plane nodes are not checked. */
@@ -47,7 +45,8 @@ export async function planWorkers(nodes: readonly WorkerNode[], options: WorkerP
   const { found, unreachable } = await readReachable(nodes, (node) =>
     runOrSkip(node.name, skip, async () => {
       const planned = await planWorker(node, options);
-      // with `skip`, blockers are thrown here to skip only this worker; otherwise they are returned for all workers below
+      // with `skip`, blockers are thrown here to skip only this worker; otherwise they are returned for all workers
+      // below
       const reasons = skip ? blockersOf(planned) : [];
       if (reasons.length) throw new BootstrapError('refused', reasons.join('; '), { node: node.name });
       return planned;
@@ -67,10 +66,10 @@ export async function planWorkers(nodes: readonly WorkerNode[], options: WorkerP
  * @throws BootstrapError if it cannot be read
  */
 export async function planWorker(node: WorkerNode, options: WorkerPlanOptions): Promise<WorkerPlan> {
-  const { diff, now, alone = false } = options;
+  const { now, alone = false } = options;
   const seen = await surveyNode(node, options.state);
   const { facts, running } = seen;
-  const plan = planNodeChanges(node, seen, now(), diff);
+  const plan = planNodeChanges(node, seen, now());
 
   const isKubeletActive = facts.kubelet.active === 'active';
   const blockers = isKubeletActive ? kubeletBlockers(running, runningWith(node.fileSet), plan, alone) : [];
@@ -80,7 +79,8 @@ export async function planWorker(node: WorkerNode, options: WorkerPlanOptions): 
 function blockersOnNode({ node, facts, kubeletBlockers: ofKubelet }: WorkerPlan, now: number): readonly string[] {
   const blockers = [...findBlockers(facts, node, now), ...ofKubelet];
 
-  // an etcd member must not become a worker: the others would wait for it forever, and this rollout does not protect the quorum
+  // an etcd member must not become a worker: the others would wait for it forever, and this rollout does not protect
+  // the quorum
   const isEtcdMember = facts.index.some(({ path }) => path === ETCD_MANIFEST) && facts.files.has(ETCD_MANIFEST);
   if (isEtcdMember) {
     const reset = `bootstrap reset --node ${node.name}`;

@@ -6,7 +6,6 @@ import type { ProcessChange } from '../../changes/rejection.ts';
 import { runningBy, runningWith } from '../../changes/running.ts';
 import { type EmulationEnd, findEmulationEnd, versions } from '../../changes/versions.ts';
 import { allNodes, type Cluster } from '../../config/cluster.ts';
-import { loadUnifiedDiff, type UnifiedDiff } from '../../config/edit/unified-diff.ts';
 import { ETCD_MANIFEST } from '../../health/connect/managed-node.ts';
 import { isOfControlPlane, nodeThroughApi } from '../../health/state/through-api.ts';
 import { nodeNameOf } from '../../kubernetes/api/objects.ts';
@@ -49,14 +48,13 @@ async function compareCluster({ signal, warn }: Run, input: ApiPlanRequest, cont
   const { api, fileSets, outdated } = context;
 
   // the files of the nodes
-  const diff = await loadUnifiedDiff();
   const reissued = findCertificateRenewals(input, context);
   const nodesSeen = fileSets.map((fileSet) => buildNodeApiView(fileSet, context));
   const secretsOf = recordedSecrets(join(space.dir, 'nodes'));
   const withSecrets = (node: string) => (file: NodeFile) => ({ ...file, secrets: secretsOf(node + file.path) });
   const plans = nodesSeen
     .filter(({ wanted }) => chosen.has(wanted.node))
-    .map((seen) => planNodeFromApi({ ...seen, files: seen.files.map(withSecrets(seen.wanted.node)) }, reissued, diff));
+    .map((seen) => planNodeFromApi({ ...seen, files: seen.files.map(withSecrets(seen.wanted.node)) }, reissued));
   const emulationEnd = outdated ? undefined : await rejectHarmfulChanges(nodesSeen, chosen, context);
 
   // removed nodes. pki/nodes lists the previous ones, but a git checkout lacks it if the keys are not encrypted
@@ -176,18 +174,13 @@ export async function rejectHarmfulChanges(
   return emulationEnd;
 }
 
-function planNodeFromApi(
-  { wanted, isKnown, files }: NodeApiView,
-  reissued: CertificateRenewals,
-  diff: UnifiedDiff,
-): NodePlan {
+function planNodeFromApi({ wanted, isKnown, files }: NodeApiView, reissued: CertificateRenewals): NodePlan {
   const contents = new Map(files.map(({ path, content }) => [path, content]));
   const plan = planNode({
     fileSet: wanted,
     facts: factsOfFiles(files, { isKnown }),
     contents,
     now: Date.now(),
-    diff,
   });
 
   // `wanted` still contains the current certificates, so renewals are added here. Their new content is not known yet

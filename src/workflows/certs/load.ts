@@ -21,22 +21,23 @@ import type { Template } from '../../render/template/template.ts';
 import { type Diagnostic, describeDiagnostic, diagnosticsOf, uniqueDiagnostics, warningAt } from '../../util/errors.ts';
 
 /**
- * A cluster whose certificates can be checked and renewed. If `context.onlyCertificates` is set, only its rendered certificates and keys
- * may be used.
+ * A cluster whose certificates can be checked and renewed. If `context.onlyCertificates` is set, only its rendered
+ * certificates and keys may be used.
  */
 export interface CertifiableCluster extends CheckedCluster {
   /** The errors that prevent `apply`, as warnings. They are also part of `warnings`. */
   readonly tolerated: readonly Diagnostic[];
   /** The errors that prevent rendering files or API objects. */
   readonly errors: readonly Diagnostic[];
-  /** Whether this cluster's own files have errors. Shared templates in `common/` and templates of API objects do not count. */
+  /** Whether this cluster's own files have errors. Templates in `common/` and those of API objects do not count. */
   readonly hasOwnErrors: boolean;
 }
 
 /**
- * Loads a cluster to check or renew its certificates. That depends only on the identities of the nodes and on the keys: certificates
- * expire even if a template is broken, or a new version rejects a setting with which the cluster runs.
- * @throws BootstrapError `cluster-file` if errors affect the identities of the nodes, the keys, or the connections to the nodes
+ * Loads a cluster to check or renew its certificates. That depends only on the identities of the nodes and on the keys:
+ * certificates expire even if a template is broken, or a new version rejects a setting with which the cluster runs.
+ * @throws BootstrapError `cluster-file` if errors affect the identities of the nodes, the keys, or the connections to
+ *   the nodes
  */
 export async function loadForCertificates(space: Workspace, options: ClusterOptions): Promise<CertifiableCluster> {
   const unchecked = await loadUnchecked(space, options);
@@ -118,7 +119,7 @@ const includes = (diagnostics: readonly Diagnostic[], diagnostic: Diagnostic): b
 const isOwnTemplate = (space: Workspace, file: string): boolean =>
   ['templates', 'profiles'].some((folder) => file.startsWith(`${space.show(`${space.dir}/${folder}`)}/`));
 
-/** The user's templates that cause errors, with these errors. Each is checked alone, and compared with the built-in templates. */
+/** The user's templates that cause errors, with these errors. Each is checked alone, against the built-in ones. */
 function failingTemplates(context: RenderContext, check: (context: RenderContext) => readonly Diagnostic[]) {
   const userTemplates = [...context.templates.values()].filter(({ builtin }) => !builtin);
   const failing = new Map<Template, Diagnostic[]>();
@@ -133,7 +134,7 @@ function failingTemplates(context: RenderContext, check: (context: RenderContext
   return failing;
 }
 
-/** Replaces these templates by the built-in ones, which are enough to find the pods that must restart for a new certificate. */
+/** Replaces these templates by the built-in ones, which are enough to find the pods that a certificate restarts. */
 function withoutTemplates(context: RenderContext, dropped: readonly Template[]): RenderContext {
   const builtin = [...builtinTemplates()].filter(([name]) => dropped.some((each) => each.name === name));
   return { ...context, templates: new Map([...context.templates, ...builtin]) };
@@ -150,7 +151,8 @@ function affectsCertificates(space: Workspace, { cluster, diagnostics, omitted }
   if (!store.read('ca.crt')) return true;
   if (!omitted.length && paths.every(isSetting)) return false;
 
-  // if the existing certificates still match, the values with errors were not changed, or are not part of any certificate
+  // if the existing certificates still match, the values with errors were not changed, or are not part of any
+  // certificate
   const { certificates } = listPki(inventoryOf(space, cluster), store, { now: new Date() });
   return certificates.some(isMismatchedLeaf);
 }

@@ -5,6 +5,7 @@ import { type Connections, withDesiredFiles } from '../../operation/connections.
 import type { NodeSelection } from '../../operation/nodes.ts';
 import { beginChange, withCluster, withInstalledCertificates } from '../../operation/open-cluster.ts';
 import type { Run } from '../../operation/run.ts';
+import type { Renewal } from '../../pki/checks/assess.ts';
 import { plansInFileOrder } from '../../rollout/plan/has-changes.ts';
 import type { NodePlan, Plan } from '../../rollout/plan/types.ts';
 import { hasSameFiles, isRenewal, renewedFiles } from '../../rollout/renewed-files.ts';
@@ -26,11 +27,16 @@ import { createWorkerUpdateTask } from '../apply/workers/update.ts';
 import { resolveEndpoints } from '../desired/endpoints.ts';
 
 /**
- * Prevents the renewal of unselected certificates that expire soon. Certificates that do not match the configuration are still reissued.
+ * Prevents the renewal of unselected certificates that expire soon. Certificates that do not match the configuration
+ * are still reissued.
  */
 export const ONLY_CHOSEN = { renewBefore: 0 };
 
-interface RolloutOfRenewal extends RenewalRequest, Omit<ApplyRequest, 'check' | 'onConfirmed'>, NodeSelection {
+interface RolloutOfRenewal
+  extends Pick<RenderDirectoryOptions, 'onKey'>,
+    Omit<ApplyRequest, 'check' | 'onConfirmed'>,
+    NodeSelection {
+  readonly renewal: Renewal;
   readonly showRenewed: (renewed: RenderedDirectory) => void;
 }
 
@@ -57,8 +63,9 @@ const renewalTasks = (skip: SkipNode): readonly Phase[] => [
 ];
 
 /**
- * Renews certificates and installs them on the nodes, without any other file changes. Scheduled renewals must also work after an upgrade
- * of bootstrap that renders other files differently, and while the user is still editing the cluster file.
+ * Renews certificates and installs them on the nodes, without any other file changes. Scheduled renewals must also work
+ * after an upgrade of bootstrap that renders other files differently, and while the user is still editing the cluster
+ * file.
  */
 export async function renewOnNodes(run: Run, request: RolloutOfRenewal): Promise<AppliedRenewal> {
   const { renewal, onKey, showRenewed, chosen } = request;

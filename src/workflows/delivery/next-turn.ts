@@ -1,6 +1,5 @@
 import { rewritesData } from '../../changes/etcd.ts';
 import { runningWith } from '../../changes/running.ts';
-import { loadUnifiedDiff } from '../../config/edit/unified-diff.ts';
 import { ETCD_MANIFEST, type ManagedNode } from '../../health/connect/managed-node.ts';
 import { quorumOf } from '../../health/etcd/quorum.ts';
 import type { RolloutTimes } from '../../operation/run.ts';
@@ -118,8 +117,7 @@ async function planNode({ reports }: Delivery, node: ManagedNode, seen: Surveyed
   });
 
   const asInstalled = wasCopied && facts.kubelet.enabled !== 'disabled' ? { ...facts, current: 0 } : facts;
-  const diff = await loadUnifiedDiff();
-  const plan = planNodeChanges({ ...node, mayHaveUnreadFiles }, { ...seen, facts: asInstalled }, facts.clock, diff);
+  const plan = planNodeChanges({ ...node, mayHaveUnreadFiles }, { ...seen, facts: asInstalled }, facts.clock);
   return { ...seen, node, plan: { ...plan, currentRevision: facts.current } };
 }
 

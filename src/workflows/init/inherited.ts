@@ -8,7 +8,7 @@ import { asText, at, child, fromJson, type Tree } from '../../config/tree.ts';
 import { specOfProfiles, type Workspace } from '../../operation/load-cluster.ts';
 import type { ClusterDescription } from './source.ts';
 
-/** What a new cluster file inherits from its profiles. `init` must not repeat it: the cluster would ignore later edits of the profiles. */
+/** What a new cluster file inherits. If `init` repeated it, the cluster would ignore later edits of the profiles. */
 export function inheritedSpec(space: Workspace, description: ClusterDescription): Tree | undefined {
   const { profile = [], set = [], name = nameInFleet(space) } = description;
   const json = { metadata: name ? { name } : {}, spec: { profiles: profilesForFile(profile, space) } };
@@ -29,7 +29,7 @@ export function inheritsEndpoint(space: Workspace, description: ClusterDescripti
   );
 }
 
-/** The name of the directory, if it is `clusters/NAME`: the clusters of a fleet need different names in metrics and kubeconfigs. */
+/** The name of the directory, if it is `clusters/NAME`: a fleet needs different names in metrics and kubeconfigs. */
 export function nameInFleet({ dir }: Workspace): string | undefined {
   if (basename(dirname(dir)) !== 'clusters') return undefined;
 

@@ -19,8 +19,7 @@ import type { Run } from '../../operation/run.ts';
 import { GATE_SECONDS } from '../../rollout/control-plane/gates.ts';
 import type { ApplyContext } from '../../rollout/control-plane/observer.ts';
 import { type DisruptiveStep, disruptNode, only } from '../../rollout/disrupt-node.ts';
-import { rejectLossesOn, rejectUnknownNode, uncordonNode } from '../../rollout/drain.ts';
-import { drainAndReport } from '../apply/finish/removed-nodes.ts';
+import { drainNode, rejectLossesOn, rejectUnknownNode, uncordonNode } from '../../rollout/drain.ts';
 import type { ClusterUnderTest } from '../smoke-test/smoke-test.ts';
 
 export interface MaintenanceRequest extends ClusterDirectory {
@@ -51,7 +50,7 @@ export function drainNodes(run: Run, request: MaintenanceRequest): Promise<reado
     const drainOne = (node: string): Change => ({
       drain: async (permit) => {
         cordoned[node.toLowerCase()] = true;
-        remainingPods.push(...(await drainAndReport(run, api, node, { permit, seconds, force })));
+        remainingPods.push(...(await drainNode(run, api, node, { permit, seconds, force })));
         run.note('is drained', node);
       },
       // nothing follows the drain

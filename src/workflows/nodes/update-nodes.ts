@@ -8,7 +8,7 @@ import { type Connections, readyApi } from '../../operation/connections.ts';
 import type { Run } from '../../operation/run.ts';
 import { controlPlaneChecks } from '../../rollout/control-plane/steps.ts';
 import { type DisruptiveStep, NotReady, type StepActions } from '../../rollout/disrupt-node.ts';
-import { nodesToUncordon, rejectLossesOn, uncordonNode } from '../../rollout/drain.ts';
+import { drainNode, nodesToUncordon, rejectLossesOn, uncordonNode } from '../../rollout/drain.ts';
 import { type StepOutcome, takeSteps } from '../../rollout/take-steps.ts';
 import { createWorkerChecks } from '../../rollout/workers/check-pods.ts';
 import { atOnce, type MaxUnavailable } from '../../rollout/workers/plan.ts';
@@ -18,7 +18,6 @@ import { toFact } from '../../util/fact.ts';
 import { anyTimedOut, type Pending } from '../../util/failed-check.ts';
 import { count, secondsText } from '../../util/text.ts';
 import type { CheckResult } from '../../util/wait.ts';
-import { drainAndReport } from '../apply/finish/removed-nodes.ts';
 import { listPoolWorkers, type Maintenance, type MaintenanceRequest, withMaintenance } from './maintain-nodes.ts';
 import { beginUpdateTests, discardUpdateTests, type UpdateTests } from './update-tests.ts';
 
@@ -263,7 +262,7 @@ async function buildDrainingStep(
   rejectUnsettled(name, before);
 
   const evict = async (permit: Permit) => {
-    await drainAndReport(run, await readyApi(connections), name, { permit, seconds, force, forAWhile: true });
+    await drainNode(run, await readyApi(connections), name, { permit, seconds, force, forAWhile: true });
     run.note('is drained', name);
     await update.tests?.recordNode(node);
   };

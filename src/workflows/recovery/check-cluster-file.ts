@@ -3,7 +3,6 @@ import type { Rejection } from '../../changes/rejection.ts';
 import { minorSteps } from '../../changes/releases.ts';
 import { runningWith } from '../../changes/running.ts';
 import { nodeNames } from '../../config/cluster.ts';
-import { loadUnifiedDiff } from '../../config/edit/unified-diff.ts';
 import type { ManagedNode } from '../../health/connect/managed-node.ts';
 import { apiOfStored, type StoredObject } from '../../health/etcd/data/stored-objects.ts';
 import { findNode } from '../../health/state/node-objects.ts';
@@ -143,14 +142,14 @@ async function checkMachines(
   { objects = [] }: Recovery,
   { force, repeatsRolledBack, isUpgrade }: Readonly<Record<'force' | 'repeatsRolledBack' | 'isUpgrade', boolean>>,
 ): Promise<void> {
-  const options = { diff: await loadUnifiedDiff(), now: Date.now };
+  const options = { now: Date.now };
 
   const planNode = async (node: ManagedNode) => {
     const worker = connections.workers.find((each) => each === node);
     if (worker) return planWorker(worker, options);
     const seen = await surveyNode(node);
     // `findHarmfulChanges` covers the kubelets of control-plane nodes
-    return { ...seen, node, plan: planNodeChanges(node, seen, Date.now(), options.diff), kubeletBlockers: [] };
+    return { ...seen, node, plan: planNodeChanges(node, seen, Date.now()), kubeletBlockers: [] };
   };
 
   const inspect = async (node: ManagedNode) => {

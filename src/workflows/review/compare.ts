@@ -5,7 +5,6 @@ import { readerOf } from '../../changes/settings.ts';
 import { type EmulationEnd, findEmulationEnd } from '../../changes/versions.ts';
 import { asProcessChange } from '../../changes/without-apply.ts';
 import { allNodes, type Cluster } from '../../config/cluster.ts';
-import { loadUnifiedDiff } from '../../config/edit/unified-diff.ts';
 import { clusterFileError } from '../../config/load.ts';
 import { at, toJson } from '../../config/tree.ts';
 import { describeRestartRisks } from '../../kubernetes/kubelet/restart-risks.ts';
@@ -77,7 +76,6 @@ export interface Comparison {
 export async function compareClusters(input: ComparisonInput): Promise<Comparison> {
   const { space, base, head, files, stores, chosen } = input;
   const clusters = { base: base.loaded.cluster, head: head.cluster };
-  const diff = await loadUnifiedDiff();
 
   // files of the nodes
   const pki = await comparePki(clusters.base, clusters.head, stores);
@@ -91,7 +89,7 @@ export async function compareClusters(input: ComparisonInput): Promise<Compariso
   const isPrivate = ({ content }: NodeFile) => content.length > 0 && borrowed.some((each) => each.equals(content));
   const chosenPairs = pairs.filter(({ after }) => chosen.has(after.node));
   const packages = planPackages(clusters.base, clusters.head, chosenPairs);
-  const plans = chosenPairs.map((pair) => withRecreatedPods(planPair(pair, { diff, isPrivate }), pair, packages));
+  const plans = chosenPairs.map((pair) => withRecreatedPods(planPair(pair, isPrivate), pair, packages));
   // with --node, `apply` removes no node
   const removed = chosenPairs.length === pairs.length ? unlisted : [];
 
@@ -103,10 +101,7 @@ export async function compareClusters(input: ComparisonInput): Promise<Compariso
   ];
   const kept = keptObjects(rendered, () => clusterObjects(clusters.head, pki.after, head.context));
   const objects = [
-    ...describeRendered(
-      rendered.filter(({ name }) => !kept.includes(name)),
-      diff,
-    ),
+    ...describeRendered(rendered.filter(({ name }) => !kept.includes(name))),
     ...compareMarks(clusters.base, clusters.head, chosen),
     ...ofUser.map((change) => ({ ...change, needsPrune: change.kind === 'delete' })),
   ];

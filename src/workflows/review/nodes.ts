@@ -1,7 +1,6 @@
 import { type DesiredMember, desiredMembers } from '../../changes/desired-members.ts';
 import { readerOf } from '../../changes/settings.ts';
 import { allNodes, type Cluster } from '../../config/cluster.ts';
-import type { UnifiedDiff } from '../../config/edit/unified-diff.ts';
 import { ETCD_MANIFEST } from '../../health/connect/managed-node.ts';
 import type { EtcdMemberView } from '../../health/etcd/quorum.ts';
 import { kubeletSetupIn } from '../../health/pods/desired.ts';
@@ -101,20 +100,14 @@ export function withRecreatedPods(plan: NodePlan, { after }: NodePair, packages:
   if (!programs.some((each) => each.from && willRecreateStaticPods(each))) return plan;
 
   const facts = factsOfFiles([], { isKnown: false });
-  const all = planNode({ fileSet: after, facts, contents: new Map(), now: Date.now(), diff: () => '' }).pods;
+  const all = planNode({ fileSet: after, facts, contents: new Map(), now: Date.now() }).pods;
   const others = all.filter(({ pod }) => !plan.pods.some((each) => each.pod === pod));
   const why = ['a kubelet of another minor version re-creates it'];
   return { ...plan, pods: [...plan.pods, ...others.map(({ pod }) => ({ pod, kind: 'restart', why }) as const)] };
 }
 
-interface Hiding {
-  readonly diff: UnifiedDiff;
-  /** Selects more files whose content must not be shown. */
-  readonly isPrivate: (file: NodeFile) => boolean;
-}
-
-/** The plan of `apply` for a healthy node that has the files of the revision. */
-export function planPair({ before, after }: NodePair, { diff, isPrivate }: Hiding): NodePlan {
+/** The plan of `apply` for a healthy node that has the files of the revision. Private files get no diff. */
+export function planPair({ before, after }: NodePair, isPrivate: (file: NodeFile) => boolean): NodePlan {
   // `reviewWithoutSecrets` hides secret values more exactly
   const installed = before?.files.map(({ secrets: _, ...file }) => file) ?? [];
   const secrets = new Set(
@@ -130,7 +123,7 @@ export function planPair({ before, after }: NodePair, { diff, isPrivate }: Hidin
   const contents = new Map(
     installed.filter(({ path }) => toRead.has(path)).map(({ path, content }) => [path, content]),
   );
-  const planned = planNode({ fileSet, facts, contents, now: Date.now(), diff });
+  const planned = planNode({ fileSet, facts, contents, now: Date.now() });
   const plan = before && planned.kubelet !== 'none' ? withDrain(planned, before, fileSet) : planned;
 
   const isCertificate = ({ content }: NodeFile) => content.includes(PLACEHOLDER);

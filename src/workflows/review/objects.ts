@@ -1,6 +1,6 @@
 import { dirname, resolve } from 'node:path';
 import { allNodes, type Cluster } from '../../config/cluster.ts';
-import type { UnifiedDiff } from '../../config/edit/unified-diff.ts';
+import { unifiedDiff } from '../../config/edit/unified-diff.ts';
 import { type Chart, isArchive } from '../../config/sections/charts.ts';
 import { asText } from '../../config/tree.ts';
 import { KUBE_ROUTER } from '../../health/checks/network/pods.ts';
@@ -40,7 +40,7 @@ function compareObject(name: string, before: JsonMap | undefined, after: JsonMap
 }
 
 /** The changes of the objects that bootstrap's templates contain. */
-export function describeRendered(changes: readonly RenderedChange[], diff: UnifiedDiff): readonly ReviewedObject[] {
+export function describeRendered(changes: readonly RenderedChange[]): readonly ReviewedObject[] {
   return changes.flatMap(({ kind, name, before, after }): readonly ReviewedObject[] => {
     if (kind === 'change' && name.startsWith('Secret ')) return changeOf(name, ['data']);
 
@@ -49,7 +49,7 @@ export function describeRendered(changes: readonly RenderedChange[], diff: Unifi
     const isShown = kind === 'change' && !texts.some((text) => mayHoldSecret(Buffer.from(text)));
     return compareObject(name, parse(before), parse(after)).map((change) => ({
       ...change,
-      diff: isShown ? diff(...texts) : undefined,
+      diff: isShown ? unifiedDiff(...texts) : undefined,
     }));
   });
 }

@@ -24,7 +24,7 @@ interface Base {
   readonly cluster: Cluster;
 }
 
-/** Whether a commit has raised the minor version, and no later one has finished that upgrade. `apply --frozen` records it in no file. */
+/** Whether a commit has raised the minor version, and none has finished that upgrade. No file records it. */
 export async function findOpenUpgrade(
   base: Base,
   head: ClusterDirectory,

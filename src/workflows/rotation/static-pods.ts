@@ -50,7 +50,8 @@ const staticPodLabel = ({ name, node }: MountingPod): string => `static pod ${na
 /**
  * Restarts the static pods that are older than the files of the current phase, one at a time.
  * @param isPausing the rotation pauses next, so pods that cannot be restarted only cause warnings
- * @throws BootstrapError `refused` if they would lose access in the next phase; `failed` if a restarted pod does not become ready again
+ * @throws BootstrapError `refused` if they would lose access in the next phase; `failed` if a restarted pod does not
+ *   become ready again
  */
 export async function updateStaticPods(context: RotationContext, isPausing: boolean): Promise<void> {
   const { run, journal } = context;
@@ -93,7 +94,8 @@ async function updatePod(
   const finding = outdatedFinding(context, pod, isPausing);
   if (!node) return finding;
 
-  // not restarted while the same pod is unready on another node: if restarts break it, each run would stop it on one more node
+  // not restarted while the same pod is unready on another node: if restarts break it, each run would stop it on one
+  // more node
   const failing = unready.find(({ name }) => name === pod.name);
   if (failing) return failsElsewhere(finding, failing);
 
@@ -116,7 +118,8 @@ async function findBlocker(
   { manifest }: MountingPod,
   finding: RotationDiagnostic,
 ): Promise<RotationDiagnostic | undefined> {
-  // a pod that the kubelet gets by URL has no manifest file, so it can only be restarted by stopping its containers with crictl
+  // a pod that the kubelet gets by URL has no manifest file, so it can only be restarted by stopping its containers
+  // with crictl
   if (manifest === undefined) {
     if ((await node.agent.runtimePods()).source === 'crictl') return undefined;
     return { ...finding, severity: 'warning', hint: `install crictl, and run this ${finding.hint}` };
@@ -163,8 +166,8 @@ const notRunningFinding = (pod: MountingPod): RotationDiagnostic => ({
 });
 
 /**
- * The finding for a pod that needs a restart. It blocks only a rotation of the cluster CA: most pods that mount the other CAs and keys do
- * not use them, but mount their whole directory.
+ * The finding for a pod that needs a restart. It blocks only a rotation of the cluster CA: most pods that mount the
+ * other CAs and keys do not use them, but mount their whole directory.
  */
 function outdatedFinding({ journal }: PhaseContext, pod: MountingPod, isPausing: boolean): RotationDiagnostic {
   const wouldLoseAccess = journal.subjects.includes('kubernetes') && !pod.isIncidental;
@@ -181,16 +184,18 @@ function outdatedFinding({ journal }: PhaseContext, pod: MountingPod, isPausing:
 const phaseBegunAt = ({ journal }: PhaseContext): number => Date.parse(currentRecord(journal).begun);
 
 /**
- * When a node got the files of the phase: in milliseconds since 1970, by the clock of the node, like the start of its containers. The time
- * of its revision counts if it is later, because a worker may have got the phase long after the control plane.
+ * When a node got the files of the phase: in milliseconds since 1970, by the clock of the node, like the start of its
+ * containers. The time of its revision counts if it is later, because a worker may have got the phase long after the
+ * control plane.
  */
 async function filesChangedAt(context: PhaseContext, node: ManagedNode): Promise<number> {
   const { clock, revisions, current } = await node.agent.facts(factsRequest(node));
   const clockOffset = clock - Date.now();
 
   const { begun, printed, placed = begun } = currentRecord(context.journal);
-  // The revision's time alone is not enough: it is copied to all control-plane nodes before the first one installs it. So `placed` is used
-  // too, or `begun` for a phase that the user delivered (`printed`), because that user restarts pods before confirming it.
+  // The revision's time alone is not enough: it is copied to all control-plane nodes before the first one installs it.
+  // So `placed` is used too, or `begun` for a phase that the user delivered (`printed`), because that user restarts
+  // pods before confirming it.
   const installed = Date.parse(printed ? begun : placed) + clockOffset;
   const revision = revisions.find(({ number }) => number === current);
   return revision ? Math.max(installed, Date.parse(revision.at)) : installed;

@@ -7,7 +7,7 @@ import { groupByKey, listed } from '../../util/text.ts';
 import { lastingOptions, readSources } from './outdated.ts';
 import { isNoCloudSeed, type UserDataRequest } from './request.ts';
 
-/** Warns if files will be overwritten that were generated with options that this run lacks. Call it before the files are written. */
+/** Warns if files will be overwritten that were generated with options that this run lacks. Call it before writing. */
 export function replacedFiles(
   { dir, show }: Workspace,
   request: UserDataRequest,

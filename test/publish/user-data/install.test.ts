@@ -1,7 +1,6 @@
 import { mkdirSync, readFileSync, rmSync } from 'node:fs';
 import { gunzipSync, gzipSync } from 'node:zlib';
 import { afterEach, describe, expect, test } from 'vitest';
-import { loadUnifiedDiff } from '../../../src/config/edit/unified-diff.ts';
 import { type NodeFiles, nodeFilesDigest } from '../../../src/node-files/node-files.ts';
 import { revisionIndex } from '../../../src/node-files/revision-index.ts';
 import { withoutSecretFiles } from '../../../src/publish/user-data/seal.ts';
@@ -150,7 +149,6 @@ describe('a first boot', () => {
         facts: seen,
         contents: new Map(),
         now: Date.now(),
-        diff: await loadUnifiedDiff(),
       });
       expect(plan).toMatchObject({ changes: [], drift: [], strays: [], kubelet: 'none' });
       expect(nodeChanges(plan)).toBe(false);

@@ -23,7 +23,6 @@ function site() {
     nodes: NAMES,
     hasOwnEtcd: true,
     chosen: new Set(NAMES),
-    diff: () => '',
     workers: [],
     served: [],
     networking: undefined,

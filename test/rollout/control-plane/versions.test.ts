@@ -43,7 +43,6 @@ function site(now: string, wanted: string) {
     nodes: NAMES,
     hasOwnEtcd: true,
     chosen: new Set(NAMES),
-    diff: () => '',
     workers: [],
     served: [],
     networking: undefined,

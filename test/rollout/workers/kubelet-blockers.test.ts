@@ -22,7 +22,7 @@ function bundleWith({ node = 'w1', socket = '/var/run/containerd/containerd.sock
 async function blockers(wanted: Kubelet, alone = false): Promise<readonly string[]> {
   const host = fakeHost('w1', bundleWith(wanted), bundleWith({}));
   const now = () => Date.UTC(2026, 6, 28, 12);
-  return (await planWorkers([host.node], { diff: () => '', now, alone })).blockers;
+  return (await planWorkers([host.node], { now, alone })).blockers;
 }
 
 test('a worker with running pods cannot become a different node or use a different container runtime', async () => {

@@ -347,7 +347,7 @@ describe('a step on a worker', () => {
 test('a machine with the files of a control-plane node does not become a worker', async () => {
   const etcd = { ...webFile('etcd'), path: '/etc/kubernetes/manifests/etcd.yaml' };
   const host = fakeHost('cp3', bundleOf('cp3', webFile('web:1')), bundleOf('cp3', etcd));
-  const { blockers } = await planWorkers([host.node], { diff: () => '', now: () => Date.UTC(2026, 6, 28, 12) });
+  const { blockers } = await planWorkers([host.node], { now: () => Date.UTC(2026, 6, 28, 12) });
   expect(blockers).toEqual([expect.stringMatching(/^cp3: it has an etcd member: /)]);
 });
 
@@ -358,7 +358,7 @@ test('a node that becomes unreachable during planning is skipped and reported', 
   });
   const planned = await planWorkers(
     all.map(({ node }) => node),
-    { diff: () => '', now: () => 0 },
+    { now: () => 0 },
   );
   expect(planned.plans.map(({ node }) => node.name)).toEqual(['node01']);
   expect([...planned.unreachable.keys()]).toEqual(['node02']);

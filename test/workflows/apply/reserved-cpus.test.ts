@@ -28,7 +28,7 @@ function worker(name: string, cpu: string, entries = {}) {
 
 async function plan(...workers: readonly ReturnType<typeof worker>[]) {
   const nodes = workers.map(({ node }) => node);
-  return (await planWorkers(nodes, { diff: () => '', now: () => 0 })).plans;
+  return (await planWorkers(nodes, { now: () => 0 })).plans;
 }
 
 test('a node that reserves another CPU is drained if an evicted pod may take that CPU first', async () => {

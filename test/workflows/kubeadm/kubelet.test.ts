@@ -128,7 +128,7 @@ test.each([CONFIG, '/etc/kubelet.yaml'])(
     const unit = { path: `${DROP_INS}/20-bootstrap.conf`, content, mode: 0o644, owner: 'root:root', sensitive: false };
     const fileSet = makeNodeFiles('cp1', [], [{ ...unit, effect: { kind: 'kubelet-unit' } }]);
     const facts = await agent.facts({ paths: [CONFIG], etcdDataDir: '/var/lib/etcd', manifestsDir: '/m' });
-    const plan = planNode({ fileSet, facts, contents: new Map(), now: 0, diff: () => '' });
+    const plan = planNode({ fileSet, facts, contents: new Map(), now: 0 });
     const [text] = nodeSections([plan], false, {
       color: createColors(false),
       columns: 300,

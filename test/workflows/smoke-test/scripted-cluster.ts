@@ -10,7 +10,6 @@ import * as drain from '../../../src/rollout/drain.ts';
 import { BootstrapError } from '../../../src/util/errors.ts';
 import { createChangeProgress } from '../../../src/workflows/apply/change.ts';
 import type { TaskContext } from '../../../src/workflows/apply/context.ts';
-import * as removed from '../../../src/workflows/apply/finish/removed-nodes.ts';
 import * as restored from '../../../src/workflows/apply/finish/restored-network.ts';
 import type { TaskInput } from '../../../src/workflows/apply/input.ts';
 import * as problems from '../../../src/workflows/apply/repair/problems.ts';
@@ -348,7 +347,7 @@ interface UpdateOptions {
 function scriptDrains({ cordoned }: ScriptedCluster, blocked: string | undefined): void {
   vi.spyOn(drain, 'nodesToUncordon').mockImplementation(async () => new Set(cordoned));
   vi.spyOn(drain, 'uncordonNode').mockImplementation(async (_api, node) => cordoned.delete(node));
-  vi.spyOn(removed, 'drainAndReport').mockImplementation(async (_run, _api, node) => {
+  vi.spyOn(drain, 'drainNode').mockImplementation(async (_run, _api, node) => {
     cordoned.add(node);
     if (node === blocked) throw new BootstrapError('failed', `${node} is not drained`);
     return [];

@@ -40,7 +40,7 @@ import {
   warnOfUnreachable,
 } from './overview.ts';
 
-/** `certs check`: lists expired, expiring and unusable certificates with the command that fixes them. Returns 2 if there are any. */
+/** `certs check`: lists expired, expiring and unusable certificates, with the fix. Returns 2 if there are any. */
 export async function certsCheck(options: OverviewOptions): Promise<number> {
   const { io, found: overview } = await collectOverview(options);
   rejectLostJournal(openPlainStore(overview.space.dir), overview.cluster);
@@ -237,7 +237,7 @@ function keyFindings({ space: { dir } }: Overview): readonly CertificateProblem[
   }));
 }
 
-/** One certificate for each of the user's files that has any, also if it is valid. Those for an external etcd have their own rows. */
+/** One certificate, valid or not, for each of the user's files. Those for an external etcd have their own rows. */
 async function certificatesInFiles(
   { space, cluster, now, within, clusterFlags }: Overview,
   chosen: readonly string[] | undefined,

@@ -152,7 +152,7 @@ async function openForMaintenance(options: UpdateOptions, names: readonly string
   return { opened, request };
 }
 
-/** Whether restarting these nodes takes the API down. A local etcd needs three nodes to keep its quorum while one is down. */
+/** Whether restarting these nodes takes the API down. A local etcd needs three nodes to survive the loss of one. */
 function causesOutage({ controlPlaneNodes: nodes, etcd }: Cluster, names: readonly string[]): boolean {
   const fewestWithoutOutage = etcd.kind === 'local' ? 3 : 2;
   return nodes.length < fewestWithoutOutage && nodes.some(({ name }) => names.includes(name));

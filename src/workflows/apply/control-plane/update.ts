@@ -1,6 +1,5 @@
 import { servedLeaf } from '../../../clients/https-client.ts';
 import type { Cluster } from '../../../config/cluster.ts';
-import { loadUnifiedDiff } from '../../../config/edit/unified-diff.ts';
 import { findRunningApi } from '../../../health/connect/find-api.ts';
 import type { ManagedNode } from '../../../health/connect/managed-node.ts';
 import type { NodeClient } from '../../../health/connect/node-client.ts';
@@ -65,7 +64,6 @@ async function buildRolloutRequest(input: NodePlanningInput): Promise<RolloutReq
     trust: readClusterTrust(openPlainStore(input.space.dir)),
     chosen,
     replaced: rendered.identities.replacement?.node,
-    diff: await loadUnifiedDiff(),
     now: Date.now,
     deliver: stageDesiredFiles,
     findRunningApi: () => findRunningApi(cluster, rendered.identities),

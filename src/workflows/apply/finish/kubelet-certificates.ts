@@ -109,11 +109,22 @@ const approvalOf = (request: KubeletRequest): ObjectChange => ({
   isApproval: true,
 });
 
-/** Approves valid certificate requests of kubelets and warns about the others. */
 async function approveValidCsrs({ run, results }: ApiTaskContext, { loaded, rendered }: ApiTaskInput, api: ApiClient) {
-  const { onEvent, signal, warn } = run;
-  const requests = await listPendingKubeletCsrs(api, loaded.cluster, rendered.identities);
+  const approved = await approveRequests(
+    run,
+    api,
+    await listPendingKubeletCsrs(api, loaded.cluster, rendered.identities),
+  );
+  results.objects.push(...approved.map(requestName));
+  results.approved.push(...approved.map(({ node }) => node));
+}
 
+/** Approves valid certificate requests of kubelets and warns about the others. */
+export async function approveRequests(
+  { onEvent, signal, warn }: Run,
+  api: ApiClient,
+  requests: readonly KubeletRequest[],
+) {
   const approved = requests.filter(({ problem }) => problem === undefined);
   for (const request of approved) {
     await approve(api, request, { signal });
@@ -126,9 +137,7 @@ async function approveValidCsrs({ run, results }: ApiTaskContext, { loaded, rend
         `CertificateSigningRequest ${nameOf(object)} of ${user} is not approved: ${problem}`,
         `\`kubectl describe csr ${nameOf(object)}\` shows it; \`kubectl certificate approve\` or \`deny\` decides`,
       );
-
-  results.objects.push(...approved.map(requestName));
-  results.approved.push(...approved.map(({ node }) => node));
+  return approved;
 }
 
 /** Timeout in seconds for a kubelet to serve a new certificate. */

@@ -17,14 +17,12 @@ import {
   NO_MACHINE_DATA,
   readMachineData,
 } from '../../../operation/machine-losses.ts';
-import type { Run } from '../../../operation/run.ts';
 import { etcdSetting, processOf } from '../../../render/manifests/process.ts';
 import { removeEtcdMember } from '../../../rollout/control-plane/change-members.ts';
 import { disruptNode, only } from '../../../rollout/disrupt-node.ts';
-import { type DrainOptions, drainNode, removeNodeObject } from '../../../rollout/drain.ts';
+import { drainNode, removeNodeObject } from '../../../rollout/drain.ts';
 import type { PlanPart } from '../../../rollout/plan/types.ts';
 import { mapConcurrent } from '../../../util/concurrency.ts';
-import { secondsText } from '../../../util/text.ts';
 import type { TaskContext } from '../context.ts';
 import type { TaskInput } from '../input.ts';
 import type { Task } from '../task.ts';
@@ -46,7 +44,7 @@ interface NodeRemovalOptions {
   readonly willReset: boolean;
 }
 
-/** Removes nodes that are no longer in the cluster file: drains them, removes their etcd members, deletes their Node objects. */
+/** For nodes that are no longer in the cluster file: drains them, and removes their etcd members and Node objects. */
 export const createNodeRemovalTask =
   (removal: NodeRemovalOptions): Task =>
   async (input) => {
@@ -105,7 +103,7 @@ async function removeNodes(
 
   for (const node of nodes) {
     const drain = async (permit: Permit) => {
-      const remaining = await drainAndReport(run, api, node, { permit, seconds: times.readySeconds, force });
+      const remaining = await drainNode(run, api, node, { permit, seconds: times.readySeconds, force });
       if (remaining.length)
         run.warn(`${node} does not respond, so these pods may still run there: ${remaining.join(', ')}`);
     };
@@ -136,7 +134,7 @@ async function removeNodes(
   }
 }
 
-/** Removes an etcd member, after the API server that uses it has left service. A machine that cannot be reached does not prevent that. */
+/** Removes an etcd member after its API server has left service, or if its machine is unreachable. */
 async function removeMember(
   context: TaskContext,
   input: TaskInput & NodeRemovalOptions,
@@ -175,27 +173,6 @@ async function isEtcdMemberHost(agent: NodeAgent, { peerUrls }: EtcdMemberView):
 
   const ownUrls = etcdSetting(process, 'initial-advertise-peer-urls')?.split(',') ?? [];
   return peerUrls.some((url) => ownUrls.includes(url));
-}
-
-/**
- * Evicts the pods of a node and reports progress.
- * @returns pods that may still run, because the kubelet does not respond
- */
-export function drainAndReport(
-  { signal, waiting, warn }: Run,
-  api: ApiClient,
-  node: string,
-  options: Pick<DrainOptions, 'permit' | 'seconds' | 'force' | 'forAWhile' | 'uid' | 'awaitsBudgets'>,
-): Promise<readonly string[]> {
-  const limit = secondsText(options.seconds);
-  return drainNode(api, node, {
-    ...options,
-    signal,
-    onPending: (pending) => waiting(`draining ${node} (${limit} at most): ${pending.join('; ')}`),
-    onOverride: (losses) => {
-      for (const loss of losses) warn(`--force: ${loss}`);
-    },
-  });
 }
 
 /**

@@ -12,7 +12,7 @@ import { COMPONENT_MANIFESTS } from '../../../render/layout.ts';
 import { processOf } from '../../../render/manifests/process.ts';
 import { controlPlaneChecks } from '../../../rollout/control-plane/steps.ts';
 import { type Action, disruptNode, NotReady, runAction, type StepActions } from '../../../rollout/disrupt-node.ts';
-import { uncordonAfterFailure, uncordonNode } from '../../../rollout/drain.ts';
+import { drainNode, uncordonAfterFailure, uncordonNode } from '../../../rollout/drain.ts';
 import { lastLogLines } from '../../../rollout/failure-logs.ts';
 import { buildTestAction, MIN_READY_MS, type NodeChecks, type NodeTests } from '../../../rollout/step.ts';
 import { takeSteps } from '../../../rollout/take-steps.ts';
@@ -29,7 +29,6 @@ import type { TaskInput } from '../input.ts';
 import type { PackageChange, PackageVersionChange } from '../prepare/package-changes.ts';
 import { planPackageTests } from '../verify/test-plan.ts';
 import { createNodeTests } from '../verify/tests.ts';
-import { drainAndReport } from './removed-nodes.ts';
 
 /**
  * Upgrades packages on machines that run pods: control-plane nodes one at a time, then one worker, then several in parallel. If a
@@ -144,7 +143,7 @@ function buildUpgradeActions(run: Run, upgrade: NodeUpgrade): StepActions {
 
   const draining: Action = {
     run: async () => {
-      await drainAndReport(run, await readyApi(connections), name, { permit, seconds, force, forAWhile: true });
+      await drainNode(run, await readyApi(connections), name, { permit, seconds, force, forAWhile: true });
       run.note('is drained', name);
     },
     isReady: async () => checkResult([]),

@@ -1,6 +1,5 @@
 import { findKeyFile, findKeyFileToKeep } from '../../../changes/own-keys.ts';
 import { runningWith } from '../../../changes/running.ts';
-import { loadUnifiedDiff } from '../../../config/edit/unified-diff.ts';
 import { factsRequest, type ManagedNode } from '../../../health/connect/managed-node.ts';
 import {
   type DirectoryTrust,
@@ -69,7 +68,7 @@ export async function earlierNode<T extends ManagedNode>(
 
 async function keepRenewedCertificates<T extends ManagedNode>(node: T, revision: number): Promise<T> {
   const seen = await surveyNode(node);
-  const { changes, currentRevision, unfinished } = planNodeChanges(node, seen, Date.now(), await loadUnifiedDiff());
+  const { changes, currentRevision, unfinished } = planNodeChanges(node, seen, Date.now());
   const renewed = findRenewedPaths(changes, 'before');
   const isResumed = revision === (unfinished?.revision ?? currentRevision);
 

@@ -1,10 +1,9 @@
 import { type Connections, readyApi } from '../../../operation/connections.ts';
 import type { Run } from '../../../operation/run.ts';
-import { drainBlockers, uncordonNode } from '../../../rollout/drain.ts';
+import { drainBlockers, drainNode, uncordonNode } from '../../../rollout/drain.ts';
 import type { NodeDrainer } from '../../../rollout/step.ts';
 import { mapConcurrent } from '../../../util/concurrency.ts';
 import { BootstrapError, errorText } from '../../../util/errors.ts';
-import { drainAndReport } from '../finish/removed-nodes.ts';
 import type { TaskInput } from '../input.ts';
 import type { Task } from '../task.ts';
 
@@ -62,7 +61,7 @@ export const drainForKubeletPolicyChange: Task = async (input) => {
       drains: {
         evict: async (node, permit) => {
           const options = { permit, seconds: times.readySeconds, force, forAWhile: true };
-          await drainAndReport(run, await readyApi(connections), node, options);
+          await drainNode(run, await readyApi(connections), node, options);
           run.note('is drained', node);
         },
         uncordon: (node) => uncordonOrWarn(run, connections, node),

@@ -1,4 +1,3 @@
-import { loadUnifiedDiff } from '../../../config/edit/unified-diff.ts';
 import type { ManagedNode } from '../../../health/connect/managed-node.ts';
 import { readKubeletLease } from '../../../health/readiness/heartbeat.ts';
 import { planWorkers } from '../../../rollout/workers/plan.ts';
@@ -20,7 +19,7 @@ export function createWorkerUpdateTask({
         [...connections.unreachable, ...generations.unreachable].filter(([name]) => isChosen(name)),
       );
 
-      const options = { ...checks, diff: await loadUnifiedDiff(), now: Date.now };
+      const options = { ...checks, now: Date.now };
       const { plans, blockers, unreachable } = await planWorkers(
         connections.workers.filter(({ name }) => chosen.has(name) && !disconnected.has(name)),
         { ...options, state: input.state, alone: !isControlPlaneSelected(input) },

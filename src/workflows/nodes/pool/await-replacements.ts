@@ -2,14 +2,13 @@ import { findSharedNodes } from '../../../health/checks/status/shared-nodes.ts';
 import { readNode } from '../../../health/state/node-objects.ts';
 import { forgetCommand, type Removal } from '../../../health/state/pool-record.ts';
 import { patchNode } from '../../../rollout/drain.ts';
-import { approve, requestName } from '../../../rollout/objects/kubelet-requests.ts';
 import { mapConcurrent } from '../../../util/concurrency.ts';
 import { BootstrapError } from '../../../util/errors.ts';
 import { shellQuoted } from '../../../util/posix-quote.ts';
 import { listed, secondsText } from '../../../util/text.ts';
 import { scaled } from '../../../util/timeouts.ts';
 import { checkResult, waitFor } from '../../../util/wait.ts';
-import { listPendingKubeletCsrs } from '../../apply/finish/kubelet-certificates.ts';
+import { approveRequests, listPendingKubeletCsrs } from '../../apply/finish/kubelet-certificates.ts';
 import { describeStep, testNodeThroughApi } from '../../smoke-test/through-api.ts';
 import { awaitWork } from './await-work.ts';
 import { type PoolContext, readingApi, readWorkers, templateAdvice } from './context.ts';
@@ -266,13 +265,9 @@ async function failedReplacement(context: PoolContext, workers: readonly Worker[
 /** As `apply` does. Without their serving certificates, `kubectl logs` and the checks of a rotation fail on these nodes. */
 async function approveCertificates({ run, api, loaded, rendered }: PoolContext, nodes: ReadonlySet<string>) {
   const requests = await listPendingKubeletCsrs(api, loaded.cluster, rendered.identities);
-  for (const request of requests.filter(({ node }) => nodes.has(node))) {
-    const object = requestName(request);
-    if (request.problem !== undefined) {
-      run.warn(`${object} is not approved: ${request.problem}`);
-      continue;
-    }
-    await approve(api, request, { signal: run.signal });
-    run.onEvent({ kind: 'object', object, what: 'approved' });
-  }
+  await approveRequests(
+    run,
+    api,
+    requests.filter(({ node }) => nodes.has(node)),
+  );
 }

@@ -3,10 +3,9 @@ import type { Removal } from '../../../health/state/pool-record.ts';
 import { uidOf } from '../../../kubernetes/api/objects.ts';
 import type { Permit } from '../../../machines/permit.ts';
 import { disruptNode, only } from '../../../rollout/disrupt-node.ts';
-import { NotDrained } from '../../../rollout/drain.ts';
+import { drainNode, NotDrained } from '../../../rollout/drain.ts';
 import { pause, Semaphore } from '../../../util/concurrency.ts';
 import { BootstrapError, replaceHint, unlessRejected } from '../../../util/errors.ts';
-import { drainAndReport } from '../../apply/finish/removed-nodes.ts';
 import { type PoolContext, readingApi, readWorkers, withSignal } from './context.ts';
 import { findArrivals } from './decide.ts';
 import { rejectLostVolumes } from './losses.ts';
@@ -62,7 +61,7 @@ async function drain({ run, api, seconds, force, gate }: PoolContext, { name, ui
   // also without a terminal, because a budget can block it for long
   const waiting = (text: string) => run.onEvent({ kind: 'progress', text });
   const evict = async (permit: Permit) => {
-    const left = await drainAndReport({ ...run, waiting }, api, name, {
+    const left = await drainNode({ ...run, waiting }, api, name, {
       permit,
       seconds,
       force,

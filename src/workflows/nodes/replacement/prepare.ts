@@ -12,11 +12,10 @@ import { beginApiChange, type RecordChange, withDirectApiChange } from '../../..
 import type { RolloutTimes, Run } from '../../../operation/run.ts';
 import { openPkiStore } from '../../../pki/store.ts';
 import { disruptNode, only } from '../../../rollout/disrupt-node.ts';
-import { rejectLossesOn } from '../../../rollout/drain.ts';
+import { drainNode, rejectLossesOn } from '../../../rollout/drain.ts';
 import { BootstrapError, replaceHint } from '../../../util/errors.ts';
 import { scaled } from '../../../util/timeouts.ts';
 import { withNewConnections } from '../../apply/control-plane/observe-replacement.ts';
-import { drainAndReport } from '../../apply/finish/removed-nodes.ts';
 import { takeSnapshot } from '../../backup/automatic-snapshot.ts';
 import type { CheckedChange } from '../../change-cluster-file.ts';
 import { checkWorkerBalancers } from './balancers.ts';
@@ -161,7 +160,7 @@ async function replaceMember(
     rejectUnplannedLosses(machineLosses(plan.data, force), machineLosses(data, force));
 
     await takeSnapshot(run, { ...directory, etcd });
-    if (current.drains) await drainAndReport(run, api, node, { permit, force, seconds: times.readySeconds });
+    if (current.drains) await drainNode(run, api, node, { permit, force, seconds: times.readySeconds });
     await recordReplacement(run, access, directory, plan);
     await run.step('changing the etcd members', () => changeMembers(run, access, plan));
   });

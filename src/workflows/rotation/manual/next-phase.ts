@@ -59,7 +59,8 @@ type Confirm = (journal: Journal, unverified: readonly string[]) => Promise<void
 /**
  * Enters the next phase for a user who delivers the files, or completes the last one. It never leaves a phase whose
  * steps were not printed, so the same call resumes an interrupted run, also one with SSH.
- * @throws BootstrapError `refused` if the cluster shows that the current phase was not delivered, or a client would lose access
+ * @throws BootstrapError `refused` if the cluster shows that the current phase was not delivered, or a client would
+ *   lose access
  */
 export async function advanceOnePhase(run: RotationRun, from: Journal, confirm: Confirm): Promise<ManualOutcome> {
   const { printed, proven } = currentRecord(from);
@@ -97,7 +98,7 @@ function isPauseRequested({ settings: { pauseBefore } }: RotationRun, journal: J
   return !next || hasReached(next, pauseBefore);
 }
 
-/** Returns to the previous phase. That is safe however much of the current one was delivered, so the cluster need not be healthy. */
+/** Returns to the previous phase. That is safe after a partial delivery too, so the cluster need not be healthy. */
 export async function reverseOnePhase(run: RotationRun, from: Journal): Promise<ManualOutcome> {
   if (isOnlyPrepared(from)) return { kind: 'finished', journal: await recordRollback(run, from), unverified: [] };
 
@@ -133,7 +134,7 @@ export async function recordPrinted({ run, journal }: PhaseContext): Promise<voi
   if (!currentRecord(journal).printed) await writeJournal(run.store, markTime(journal, 'printed', new Date()));
 }
 
-/** The user repeats a killed command, and may have missed its steps. So they are printed again, and no new phase is entered. */
+/** The user may have missed the steps of a killed run. So they are printed again, and no new phase is entered. */
 export async function forgetPrinted(store: PkiStore): Promise<void> {
   const journal = readJournal(store);
   if (journal && currentRecord(journal).printed) await writeJournal(store, markNotPrinted(journal));
@@ -190,8 +191,8 @@ async function checkDelivery(context: PhaseContext) {
 }
 
 /**
- * Records when the control plane was first seen with the CA that signs in this phase, even if clients then stop the run. Certificates
- * that they request afterwards are from that CA.
+ * Records when the control plane was first seen with the CA that signs in this phase, even if clients then stop the
+ * run. Certificates that they request afterwards are from that CA.
  */
 async function recordSeen({ run, journal }: PhaseContext): Promise<Journal> {
   const isDue = journal.subjects.includes('kubernetes') && changesSigner(journal) && !currentRecord(journal).seen;

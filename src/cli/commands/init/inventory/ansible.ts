@@ -128,7 +128,7 @@ class Host {
     };
   }
 
-  /** The value of the first of these variables that is set; undefined if only Ansible can evaluate it. Marks all of them as read. */
+  /** The first of these variables that is set; undefined if only Ansible can evaluate it. Marks all as read. */
   #text(...keys: readonly string[]): string | undefined {
     const texts = keys.map((key) => {
       const value = below(this.#variables, key);

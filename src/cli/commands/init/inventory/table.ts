@@ -8,14 +8,14 @@ import { type Inventory, InventoryError, type Machine, portOf } from './inventor
 const CONTROL_PLANE = /^(?:control[ _-]?plane|master|controller|cp)s?$/i;
 const WORKER = /^(?:worker|node|agent)s?$/i;
 
-/** A name or a comment that suggests a worker. Without a role, such a machine must not get the keys of a control-plane node. */
+/** Suggests a worker. Without a role, such a machine must not get the keys of a control-plane node. */
 const SUGGESTS_WORKER = /worker|(?<![a-z])agents?(?![a-z])/i;
 const SUGGESTS_CONTROL_PLANE = /master|control|(?<![a-z])(?:cp|ctrl)(?![a-z])/i;
 
 /** A comment such as `# workers` or `### Agent nodes`. */
 const WORKERS_HEADING = /^\W*(?:worker|agent)s?(?: nodes)?\W*$/i;
 
-/** Whether a name has a worker number such as `w1`. In `cp-eu-w1-a`, or if all names have the same number, that is a region. */
+/** Whether a name has a worker number such as `w1`. In `cp-eu-w1-a`, or if all names share it, that is a region. */
 function hasWorkerNumber(name: string, names: readonly string[]): boolean {
   const numberIn = (text: string) => /(?<![a-z])w-?\d+/i.exec(text)?.[0];
   if (numberIn(name) === undefined || SUGGESTS_CONTROL_PLANE.test(name)) return false;
@@ -223,7 +223,8 @@ async function rowsOf(text: string): Promise<readonly Row[]> {
     const rows: string[][] = parse(body, { delimiter, relax_column_count: true, comment: '#', comment_no_infix: true });
     return rows.map((row) => row.map((cell) => cell.trim())).filter((row) => row.some(Boolean));
   } catch (error) {
-    // keep only the kind of error and the line number: the rest of the message quotes the file, which may contain secrets
+    // keep only the kind of error and the line number: the rest of the message quotes the file, which may contain
+    // secrets
     throw new InventoryError(`is not valid CSV: ${errorText(error).replace(/:.*?( at line \d+).*|:.*/s, '$1')}`);
   }
 }
