@@ -1,9 +1,10 @@
 import type { Pem, SecretPem, SecretText } from '../util/secret.ts';
-import type { AuthorityEntry, LeafEntry } from './inventory.ts';
+import type { LeafEntry } from './inventory.ts';
 import type { Endpoints } from './records/endpoints.ts';
 import type { Replacement } from './records/replacement.ts';
 import type { BucketKeys } from './secrets/bucket-keys.ts';
 import type { Encryption } from './secrets/encryption.ts';
+import type { StoredAuthority } from './stored.ts';
 import type { Certificate } from './x509/certificate.ts';
 
 export type AuthorityName = 'kubernetes' | 'etcd' | 'front-proxy';
@@ -77,14 +78,8 @@ export interface Pki {
 }
 
 /** A CA with its certificate. */
-export interface CertifiedAuthority {
-  readonly entry: AuthorityEntry;
+export interface CertifiedAuthority extends Omit<StoredAuthority, 'hasBundleFile'> {
   readonly certificate: Certificate;
-  readonly key: SecretPem | undefined;
-  /** All trusted certificates, including this one. */
-  readonly bundle: readonly Certificate[];
-  /** Their issuers, which are not trusted. */
-  readonly chain: readonly Certificate[];
 }
 
 /** The parts of a Pki, in the order of the inventory. */

@@ -22,25 +22,30 @@ export async function userDataOf(input: UserDataInput, nodes: readonly RenderedN
   const { layout, format, provider } = input.settings;
   for (const node of nodes) checkSettings(input, node);
 
+  const prefersPacked = format !== 'cloud-config' || (layout ? layout === 'packed' : provider === 'none');
+  const readable: UserData[] = [];
+  for (const node of prefersPacked ? [] : nodes) {
+    const made = await smallEnough(input, node, 'readable');
+    readable.push(made);
+    if (!isWithinLimit(input, made) || !(layout || (await isLikePacked(input, node, made)))) break;
+    if (readable.length === nodes.length) return readable;
+  }
+
   const packed = await Promise.all(nodes.map((node) => smallEnough(input, node, 'packed')));
   const oversized = packed.find((each) => !isWithinLimit(input, each));
   if (oversized) throw await tooLarge(input, nodes, oversized);
+  const unreadable = readable.at(-1);
+  if (layout && unreadable) throw tooLargeToRead(unreadable, input.settings);
+  return packed;
+}
 
-  const prefersPacked = layout ? layout === 'packed' : provider === 'none';
-  if (prefersPacked || format !== 'cloud-config') return packed;
+/** Another encoding would change the name of the file, which the user's scripts rely on. */
+async function isLikePacked(input: UserDataInput, node: RenderedNode, { document, upkeep }: UserData) {
+  const isAlwaysCompressed = PROVIDERS[input.settings.provider].auto === 'smaller';
+  if (isAlwaysCompressed && upkeep === upkeepChoices(input, node)[0]) return true;
 
-  const readable: UserData[] = [];
-  for (const [i, node] of nodes.entries()) {
-    const made = await smallEnough(input, node, 'readable');
-    const isTooLarge = !isWithinLimit(input, made);
-    if (layout && isTooLarge) throw tooLargeToRead(made, input.settings);
-
-    // another encoding would change the name of the file, which the user's scripts rely on
-    const isEquivalent = made.document.form === packed[i]?.document.form && made.upkeep === packed[i]?.upkeep;
-    if (!layout && (isTooLarge || !isEquivalent)) return packed;
-    readable.push(made);
-  }
-  return readable;
+  const packed = await smallEnough(input, node, 'packed');
+  return document.form === packed.document.form && upkeep === packed.upkeep;
 }
 
 const isWithinLimit = ({ settings }: UserDataInput, { document }: UserData): boolean =>
