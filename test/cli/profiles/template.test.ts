@@ -57,11 +57,7 @@ test('a template can use partials of its profile', async () => {
 });
 
 test.each([
-  [
-    SETTINGS,
-    'values: {keepsEvents: true, ttl: long}',
-    /hbs:8:\d+: .*event-ttl.*spec\.values\.ttl \(clusters\S+:6:36\)/s,
-  ],
+  [SETTINGS, 'values: {keepsEvents: true, ttl: long}', /hbs:8:\d+: .*event-ttl: "long" is not a duration/],
   [SETTINGS, 'values: {keepsEvents: true}', /hbs:8:\d+: "values.ttl" has no value/],
   ['{{! a }}\n{{! b }}\nspec:\n  apiServr: {}\n', '', /hbs:4:3: spec.apiServr: unknown field/],
   ['apiServer: {}\n', '', /hbs:1:1: apiServer: unknown field\W+use spec.apiServer/],

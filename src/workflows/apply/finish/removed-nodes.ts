@@ -179,7 +179,7 @@ async function isEtcdMemberHost(agent: NodeAgent, { peerUrls }: EtcdMemberView):
  * A warning about what a removed worker may still do, and how to reset it.
  * @param object its Node, if the API had one
  */
-export function buildCleanupWarning(node: string, object: Node | undefined): readonly [what: string, hint: string] {
+function buildCleanupWarning(node: string, object: Node | undefined): readonly [what: string, hint: string] {
   const [address] = nodeAddresses(object, 'InternalIP');
   return [`if a kubelet still runs on ${node}, it registers the node again when it restarts`, resetHint(node, address)];
 }
