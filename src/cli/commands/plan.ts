@@ -1,6 +1,7 @@
 import { existsSync, readFileSync } from 'node:fs';
 import { resolve } from 'node:path';
 import { allNodes, type Cluster } from '../../config/cluster.ts';
+import { decodeText } from '../../config/read/read-file.ts';
 import type { RenderedDirectory } from '../../operation/cluster-directory.ts';
 import { chosenNodes, selectNodes } from '../../operation/nodes.ts';
 import { planChanges } from '../../rollout/plan/has-changes.ts';
@@ -125,7 +126,7 @@ export function readPlanFile(path: string, cluster: Cluster): string {
     });
   }
 
-  const text = readFileSync(path, 'utf8');
+  const text = decodeText(readFileSync(path));
   if (/^kind: *["']?Cluster["']?\s*$/m.test(text))
     throw new BootstrapError('usage', `${path} is a cluster file, not a plan file`, {
       hint: `\`bootstrap apply\` applies cluster.yaml of the cluster directory; for a different file, add --file ${shellQuoted(path)}`,
