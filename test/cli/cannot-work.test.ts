@@ -194,12 +194,11 @@ describe('user-data', () => {
   });
 });
 
-describe('a certificate of another CA', () => {
+describe.skipIf(!needTool('openssl'))('a certificate of another CA', () => {
   const files = ['crt', 'key'].map((kind) => ({ path: `/etc/kubernetes/pki/own.${kind}`, source: `own.${kind}` }));
   const [certFile, keyFile] = files.map(({ path }) => path);
 
   function withServerCertificate(spec: object) {
-    needTool('openssl');
     const cluster = editedCluster({ ...spec, files });
     const extensions = ['subjectAltName=DNS:api.example.com', 'extendedKeyUsage=serverAuth'];
     const request = 'req -x509 -newkey rsa:2048 -nodes -subj /CN=api -keyout own.key -out own.crt'.split(' ');

@@ -39,8 +39,7 @@ test('nodes that only get a new file do not get their first revision', () => {
   expect(stdout).not.toContain('first revision');
 });
 
-test('an unlocked clone with git-crypt has no changes', () => {
-  needTool('git-crypt');
+test.skipIf(!needTool('git-crypt'))('an unlocked clone with git-crypt has no changes', () => {
   const repo = repository({ 'cluster.yaml': clusterText() });
   execFileSync('git-crypt', ['init'], { cwd: repo.root, stdio: 'ignore' });
   repo.write({ '.gitattributes': 'pki/** filter=git-crypt diff=git-crypt\n' });
