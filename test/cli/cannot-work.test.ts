@@ -255,3 +255,18 @@ test('a sysctl value with tabs, as `sysctl -a` prints it, is not rejected', asyn
   const [file = ''] = readdirSync(join(dir, 'nodes/cp1/etc/sysctl.d'));
   expect(read(`nodes/cp1/etc/sysctl.d/${file}`)).toMatch(/tcp_rmem ?= ?4096\s131072\s6291456\n/);
 });
+
+test.each([{ dns: { replcas: 3 } }, { charts: [{ name: 'a', chart: 'oci://example.com/a', verison: '1.0.0' }] }])(
+  'a typing error that no certificate depends on does not block a renewal: %j',
+  async (spec) => {
+    const { run, edit, read } = editedCluster();
+    const path = 'nodes/cp1/etc/kubernetes/pki/apiserver.crt';
+    await run(0, 'init');
+    const before = read(path);
+
+    edit(spec);
+    await run(65, 'render');
+    await run(0, 'certs renew all');
+    expect(read(path)).not.toBe(before);
+  },
+);

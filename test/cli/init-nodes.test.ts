@@ -279,3 +279,11 @@ describe('init --nodes', () => {
     expect(Object.keys(snapshot(dir))).toEqual(['in']);
   });
 });
+
+test('workers are not taken for the whole cluster if another output may hold the control plane', () => {
+  const dir = emptyDir();
+  const outputs = { servers: { value: ['10.0.0.11'] }, workers: { value: ['10.0.0.21'] } };
+  writeFileSync(join(dir, 'outputs.json'), JSON.stringify(outputs));
+  const { status, stderr } = bootstrap(dir, 'init', '--nodes', 'outputs.json');
+  expect({ status, stderr }).toEqual({ status: 64, stderr: expect.stringMatching(/no control-plane nodes.*servers/s) });
+});

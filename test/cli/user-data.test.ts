@@ -170,3 +170,13 @@ describe('user-data that is too large', () => {
     run(dir, ['--provider', 'azure']);
   });
 });
+
+test('with RSA keys, --set changes the names in certificates, but a new node belongs in the cluster file', () => {
+  const dir = cluster(ONE, ALL_RSA);
+  run(dir, ['--set', 'spec.apiServer.certSANs=[a.example.com]']);
+
+  const nodes = '[{name: cp1, addresses: [10.0.0.11]}, {name: w1, role: worker, addresses: [10.0.0.21]}]';
+  expect(run(dir, ['--set', `spec.nodes=${nodes}`], 64).stderr).toContain('into the cluster file');
+  writeFileSync(join(dir, 'cluster.yaml'), file(`nodes: ${nodes}\n${ALL_RSA}`));
+  expect(run(dir, []).stdout).toContain('w1.yaml');
+});
