@@ -177,7 +177,7 @@ async function makeLeaves(
   return Promise.all(made);
 }
 
-/** Undefined if it can be derived. RSA keys cannot; see `rejectRandomKeys`. */
+/** Undefined if it can be derived. RSA keys cannot, so `user-data` rejects new ones. */
 function keyToReproduce(stored: SecretPem | undefined, algorithm: KeyAlgorithm, { generateKey }: Sources) {
   if (stored && keyHasAlgorithm(stored, algorithm)) return stored;
   return algorithm.startsWith('RSA') ? generateKey(algorithm) : undefined;

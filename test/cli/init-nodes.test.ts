@@ -65,25 +65,6 @@ describe('init --nodes', () => {
     ]);
   });
 
-  test('reads the outputs for KubeOne', () => {
-    const ssh = { ssh_user: 'ubuntu', ssh_port: '22', ssh_private_key_file: '' };
-    const spec = specFrom({
-      kubeone_api: output({ endpoint: 'lb.example.com' }),
-      kubeone_hosts: output({
-        control_plane: {
-          ...ssh,
-          hostnames: ['one', 'two', 'three'],
-          private_address: ['10.0.0.11', '10.0.0.12', '10.0.0.13'],
-          public_address: ['203.0.113.1', '203.0.113.2', '203.0.113.3'],
-        },
-      }),
-      kubeone_static_workers: output({ pool: { ...ssh, private_address: ['10.0.0.21'] } }),
-    });
-    expect(spec).toMatchObject({ controlPlaneEndpoint: 'lb.example.com', ssh: { user: 'ubuntu', port: 22 } });
-    expect(spec.nodes[0]).toEqual({ name: 'one', addresses: ['10.0.0.11'], ssh: { host: '203.0.113.1' } });
-    expect(spec.nodes[3]).toEqual({ name: 'pool-1', role: 'worker', addresses: ['10.0.0.21'] });
-  });
-
   test("reads an Ansible inventory with Kubespray's groups", () => {
     const spec = specFrom(recorded('ansible-inventory-2.14.18', "Kubespray's groups").stdout, ...ENDPOINT);
     expect(spec.ssh).toEqual({ user: 'core' });
@@ -104,36 +85,15 @@ describe('init --nodes', () => {
     ]);
   });
 
-  test.runIf(needTool('tofu'))(
-    "reads OpenTofu's outputs with other names, and those of KubeOne's example for AWS",
-    () => {
-      const outputs = (text: string) =>
-        printed({ 'main.tf': text }, 'tofu apply -auto-approve >&2 && tofu output -json');
-      const named = specFrom(
-        outputs(`output "master_private_ips" { value = ["10.0.0.11"] }
-        output "master_public_ips" { value = ["203.0.113.1"] }
-        output "worker_ips" { value = join(",", ["10.0.0.21", "10.0.0.22"]) }`),
-      );
-      expect(named.nodes).toEqual([
-        { name: 'cp1', addresses: ['10.0.0.11'], ssh: { host: '203.0.113.1' }, taints: [] },
-        { name: 'worker1', role: 'worker', addresses: ['10.0.0.21'] },
-        { name: 'worker2', role: 'worker', addresses: ['10.0.0.22'] },
-      ]);
-      const { spec, left } = read(
-        outputs(`output "kubeone_hosts" { value = { control_plane = {
-          cloud_provider = "aws", hostnames = ["one"], private_address = ["172.31.0.5"], ssh_user = "ubuntu", ssh_port = 22,
-          bastion = "203.0.113.9", bastion_user = "jump", bastion_port = 22, bastion_host_key = null } } }
-        output "kubeone_static_workers" { value = { workers1 = { private_address = [], hostnames = [], ssh_port = 22 } } }
-        output "kubeone_workers" { value = { pool = { replicas = 2 } } }`),
-      );
-      expect(spec.ssh).toEqual({ user: 'ubuntu', port: 22, jumpHost: 'jump@203.0.113.9:22' });
-      expect(spec.nodes).toHaveLength(1);
-      expect(left.map((line) => line.split(':')[0])).toEqual([
-        'kubeone_workers',
-        'kubeone_hosts.control_plane.cloud_provider',
-      ]);
-    },
-  );
+  test.runIf(needTool('tofu'))("reads OpenTofu's outputs master_ips and worker_ips", () => {
+    const text = `output "master_ips" { value = ["10.0.0.11"] }
+      output "worker_ips" { value = join(",", ["10.0.0.21", "10.0.0.22"]) }`;
+    expect(specFrom(printed({ 'main.tf': text }, 'tofu apply -auto-approve >&2 && tofu output -json')).nodes).toEqual([
+      { name: 'cp1', addresses: ['10.0.0.11'], taints: [] },
+      { name: 'worker1', role: 'worker', addresses: ['10.0.0.21'] },
+      { name: 'worker2', role: 'worker', addresses: ['10.0.0.22'] },
+    ]);
+  });
 
   test.runIf(needTool('ansible-inventory'))(
     'reads the output of ansible-inventory, and lists what it does not use',
@@ -196,8 +156,7 @@ describe('init --nodes', () => {
 
   test.each([
     ['commas', 'name,address,role\ncp1,10.0.0.11,control-plane\nw1,10.0.0.21,worker\n', []],
-    ['roles in the column Type', 'Hostname,IP Address,Type\ncp1,10.0.0.11,master\nw1,10.0.0.21,worker\n', []],
-    ['the column K8s Role', 'name,ip,Type,K8s Role\ncp1,10.0.0.11,vm,server\nw1,10.0.0.21,vm,agent\n', ['Type']],
+    ['the column K8s Role', 'name,ip,Type,K8s Role\ncp1,10.0.0.11,vm,master\nw1,10.0.0.21,vm,agent\n', ['Type']],
     ['no titles', 'cp1,10.0.0.11,control-plane\r\nw1,10.0.0.21,worker', []],
     [
       'a separator line',
@@ -248,24 +207,17 @@ describe('init --nodes', () => {
     ['a 10.0.0.11\nb 10.0.0.21 # worker\n', 'line 2: b looks like a worker'],
     ['a 10.0.0.11\n\n# Workers:\nb 10.0.0.21\n', 'line 4: b looks like a worker'],
     ['name,ip,Purpose\na,10.0.0.11,master\nb,10.0.0.21,compute\n', 'in another column (Purpose), rename it'],
-    ['name,ip,role\ncp1,10.0.0.11,\nw1,10.0.0.21,\n', 'all machines would be control-plane nodes'],
+    ['name,ip,role\ncp1,10.0.0.11,\nw1,10.0.0.21,\n', 'cp1: the role "" is not known'],
+    ['Hostname,IP Address,Type\ncp1,10.0.0.11,master\nw1,10.0.0.21,worker\n', 'in another column (Type), rename it'],
     ['name,ip,Role,K8s Role\na,10.0.0.11,server,master\nb,10.0.0.21,server,worker\n', 'columns Role and K8s Role'],
-    ['name,ip,role\na,10.0.0.11,Server\nb,10.0.0.21,Server\n', '"Server" could be the control-plane nodes, or all'],
+    ['name,ip,role\na,10.0.0.11,Server\nb,10.0.0.21,Server\n', 'the role "Server" is not known'],
     [
       JSON.stringify({ server_ips: output(['10.0.0.11', '10.0.0.21']), worker_ips: output(['10.0.0.21']) }),
-      '"server" could be the control-plane nodes, or all machines',
+      'contains no control-plane nodes',
     ],
     [
-      JSON.stringify({ controller_ip: output('10.0.0.9'), master_ips: output(['10.0.0.11']) }),
-      '"controller" or "master" could be the control-plane nodes',
-    ],
-    [
-      JSON.stringify({ _meta: {}, master: { hosts: ['a'] }, servers: { hosts: ['a', 'b'] } }),
-      '"master" or "servers" could be the control-plane nodes',
-    ],
-    [
-      JSON.stringify({ _meta: {}, servers: { hosts: ['a'], children: ['workers'] }, workers: { hosts: ['b'] } }),
-      '"servers" could be the control-plane nodes, or all machines',
+      JSON.stringify({ _meta: {}, servers: { hosts: ['10.0.0.11'] }, workers: { hosts: ['10.0.0.21'] } }),
+      'contains no control-plane nodes',
     ],
     ['{"control_plane": {"value": {"cp1": "web.example.com"}}}', '"web.example.com" is not an IP address'],
     ['{"password": "hush"', '--nodes in: is not valid JSON'],
@@ -280,10 +232,14 @@ describe('init --nodes', () => {
   });
 });
 
-test('workers are not taken for the whole cluster if another output may hold the control plane', () => {
+test('an empty output `workers` does not hide `worker_ips`', () => {
+  const outputs = { control_plane: output(['10.0.0.11']), workers: output([]), worker_ips: output(['10.0.0.21']) };
+  expect(read(outputs).spec.nodes).toContainEqual({ name: 'worker1', role: 'worker', addresses: ['10.0.0.21'] });
+});
+
+test('machines that another column calls nodes do not become the control plane', () => {
   const dir = emptyDir();
-  const outputs = { servers: { value: ['10.0.0.11'] }, workers: { value: ['10.0.0.21'] } };
-  writeFileSync(join(dir, 'outputs.json'), JSON.stringify(outputs));
-  const { status, stderr } = bootstrap(dir, 'init', '--nodes', 'outputs.json');
-  expect({ status, stderr }).toEqual({ status: 64, stderr: expect.stringMatching(/no control-plane nodes.*servers/s) });
+  writeFileSync(join(dir, 'in'), `name,address,Type\n${[1, 2, 3].map((i) => `m${i},10.0.0.${i},k8s-node\n`).join('')}`);
+  const { status, stderr } = bootstrap(dir, 'init', '--nodes', 'in', ...ENDPOINT);
+  expect({ status, stderr }).toEqual({ status: 64, stderr: expect.stringContaining('role') });
 });

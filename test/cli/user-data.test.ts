@@ -171,12 +171,24 @@ describe('user-data that is too large', () => {
   });
 });
 
-test('with RSA keys, --set changes the names in certificates, but a new node belongs in the cluster file', () => {
+test('with RSA keys, --set changes the names in certificates, but what needs a new key belongs in the cluster file', () => {
   const dir = cluster(ONE, ALL_RSA);
   run(dir, ['--set', 'spec.apiServer.certSANs=[a.example.com]']);
+
+  run(dir, ['--set', 'spec.kubelet.serverCertificates=true'], 64);
+  run(dir, ['--set', 'spec.pki.algorithm=RSA-3072', '--out', '-'], 64);
 
   const nodes = '[{name: cp1, addresses: [10.0.0.11]}, {name: w1, role: worker, addresses: [10.0.0.21]}]';
   expect(run(dir, ['--set', `spec.nodes=${nodes}`], 64).stderr).toContain('into the cluster file');
   writeFileSync(join(dir, 'cluster.yaml'), file(`nodes: ${nodes}\n${ALL_RSA}`));
+  run(dir, ['--set', 'spec.apiServer.extraArgs.v=4', '--node', 'w1', '--out', '-']);
   expect(run(dir, []).stdout).toContain('w1.yaml');
+});
+
+test('a merged script keeps a carriage return within a line', () => {
+  const dir = cluster(ONE);
+  writeFileSync(join(dir, 'own.sh'), '#!/bin/sh\r\ntr -d "\r" </etc/a >/etc/b\r\n');
+  expect(run(dir, ['--merge', 'own.sh', '--out', '-']).stdout).toContain(
+    btoa('#!/bin/sh\ntr -d "\r" </etc/a >/etc/b\n'),
+  );
 });

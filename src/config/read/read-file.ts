@@ -20,7 +20,7 @@ export function readTextFile(path: string, shown: string): string {
  * files that were joined, and converts all line endings to LF.
  * @throws BootstrapError `cluster-file` with the place of the first invalid byte
  */
-export function textOf(bytes: Buffer, shown: string, limit = MAX_BYTES): string {
+export function textOf(bytes: Buffer, shown: string, limit = MAX_BYTES, lineEnd = /\r\n?/g): string {
   checkSize(bytes.length, shown, limit);
 
   let text: string;
@@ -33,7 +33,7 @@ export function textOf(bytes: Buffer, shown: string, limit = MAX_BYTES): string 
   }
 
   if (text.includes('\0')) throw invalid(shown, 'is not a text file: it contains NUL bytes', 'save the file as UTF-8');
-  return text.replace(/\r\n?/g, '\n').replace(/^\ufeff/gm, '');
+  return text.replace(lineEnd, '\n').replace(/^\ufeff/gm, '');
 }
 
 /**

@@ -77,7 +77,8 @@ export function readOwnBytes(file: string): Buffer {
  * @throws BootstrapError `usage` with the position of the error and what to do
  */
 export function readOwn(file: string, content: Buffer): Own {
-  const text = textOf(content, file, MAX_BYTES);
+  // within a line, a script may mean its CR, as in `tr -d`
+  const text = textOf(content, file, MAX_BYTES, content.includes('\n') ? /\r\n/g : /\r/g);
   const [beginning = ''] = /^(?:#!|#[a-z-]+)/i.exec(text.trimStart()) ?? [];
   const type = TYPES.get(beginning.toLowerCase());
   if (type === undefined && LATE_HEADER.test(text))

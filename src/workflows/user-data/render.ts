@@ -97,22 +97,17 @@ async function renderOverridden(
     return { rendered: { ...all, warnings }, saved: all, needsApply };
   }
 
-  rejectRandomKeys(loaded.cluster, rendered);
+  // the same input must give the same user-data. After a dry run, the next one may find that the keys were saved
+  if (rendered.hasRandomKeys && !(saved && options.dryRun && changesPki(saved)))
+    throw new BootstrapError('usage', '--set and --profile need new RSA keys, which would differ in each run', {
+      hint: 'put these nodes and settings into the cluster file',
+    });
+
   const { undelivered } = saved ?? rendered;
   // the cluster directory is not marked as applied if the machines get a different API endpoint than the cluster file has
   if (withoutOverrides && hasOtherEndpoint(withoutOverrides.cluster, loaded.cluster))
     return { rendered: { ...rendered, undelivered }, saved, needsApply };
   return { rendered: { ...rendered, undelivered, markApplied: () => markApplied(space) }, saved, needsApply };
-}
-
-/** The same input must give the same user-data, but an RSA key that is not saved differs in each run. */
-function rejectRandomKeys({ pki }: Cluster, { unsaved }: RenderedDirectory): void {
-  const keys = unsaved.filter((path) => path.endsWith('.key'));
-  if (!keys.length || !pki.algorithm.startsWith('RSA')) return;
-
-  throw new BootstrapError('usage', `--set and --profile need RSA keys that pki/ lacks: ${listed(keys, 3)}`, {
-    hint: 'put the new nodes and settings into the cluster file',
-  });
 }
 
 function hasOtherEndpoint(withoutOverrides: Cluster, overridden: Cluster): boolean {
@@ -133,7 +128,7 @@ async function loadWithoutOverrides({ space, loaded }: ClusterDirectory): Promis
 }
 
 /** Renders without saving. Certificates that only the overrides need are the same in each run, so the user-data does not change. */
-function renderReproducibly(
+async function renderReproducibly(
   { space, loaded }: ClusterDirectory,
   withoutOverrides: Cluster | undefined,
   options: RenderDirectoryOptions,
@@ -141,7 +136,10 @@ function renderReproducibly(
   const store = openPkiStore(space.dir);
   const reproducibleAt = timeOfIssue(loaded.cluster, store);
   const endpoints = withoutOverrides && overriddenEndpoints(withoutOverrides, loaded.cluster, store, reproducibleAt);
-  return renderClusterDirectory(space, loaded, { ...options, dryRun: true, reproducibleAt, endpoints });
+  let hasRandomKeys = false;
+  const onKey = () => (hasRandomKeys = true);
+  const unsaved = { ...options, dryRun: true, reproducibleAt, endpoints, onKey };
+  return { ...(await renderClusterDirectory(space, loaded, unsaved)), hasRandomKeys };
 }
 
 /** When the stored certificates were issued, so that unsaved ones expire with them. The current time if that is too long ago. */

@@ -114,7 +114,7 @@ async function runRotation(options: RotationOptions, chooseSubjects: SubjectChoo
   // a function, because the journal must be read again under the lock
   const subjectsOf = () => chooseSubjects(loaded.cluster, rebuildJournal(store, loaded.cluster) ?? readJournal(store));
   const command = commandOf(subjectsOf());
-  const resume = `${command}${io.clusterFlags} ${options.nextPhase ? '--status' : '--apply'}`;
+  const resume = `${command}${io.clusterFlags}${options.rollback ? ' --rollback' : ''} ${options.nextPhase ? '--next-phase' : '--apply'}`;
   const saying = `stopping; run \`${resume}\` to resume; press Ctrl-C again to exit immediately`;
   return withRun(io, { command, locked: space, saying }, async (run, followsKilledRun) => {
     if (followsKilledRun && options.nextPhase && !options.rollback) await forgetPrinted(store);

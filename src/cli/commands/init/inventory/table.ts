@@ -202,7 +202,7 @@ const NOT_ROLES =
 /** Whether a column could divide the machines into control-plane nodes and others, with words that are not known. */
 function mayBeRoles(title: string, cells: readonly string[], names: readonly string[]): boolean {
   if (cells.some((cell) => CONTROL_PLANE.test(cell))) return !cells.every((cell) => CONTROL_PLANE.test(cell));
-  if (cells.length > 1 && cells.some((cell) => WORKER.test(cell))) return true;
+  if (cells.length > 1 && cells.some((cell) => WORKER.test(cell.replace(/.*[ _-]/, '')))) return true;
   if (NOT_ROLES.test(title) || names.every((name) => SUGGESTS_CONTROL_PLANE.test(name))) return false;
 
   // a column of roles has two different values, or more if some of them repeat

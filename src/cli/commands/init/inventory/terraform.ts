@@ -8,8 +8,8 @@ const WORKERS = ['workers', 'worker_ips'];
 export function readTerraform(json: Json): Inventory {
   const names = Object.keys(isMap(json) ? json : {});
   const read = (outputs: readonly string[], namePrefix: string) => {
-    const name = outputs.find((each) => names.includes(each));
-    return { name, machines: name ? readGroup(name, below(json, name, 'value'), namePrefix) : [] };
+    const groups = outputs.map((name) => ({ name, machines: readGroup(name, below(json, name, 'value'), namePrefix) }));
+    return groups.find(({ machines }) => machines.length) ?? { name: outputs[0], machines: [] };
   };
   const controlPlane = read(CONTROL_PLANE, 'cp');
   const workers = read(WORKERS, 'worker');
