@@ -144,7 +144,7 @@ test('any command that changes nodes/ names the outdated user-data in one line, 
   run(dir, 0, 'user-data', '--node', 'w1', '--out', 'other');
   writeInput(dir, { flag: 1, workerPods: 1 });
   expect(warningsIn(run(dir, 0, 'user-data', '--node', 'cp1'))).toEqual([
-    'warning: user-data is now outdated: other/w1.yaml, user-data/cp2.yaml, cp3.yaml, w1.yaml; regenerate or delete it',
+    'warning: user-data is now outdated: other/w1.yaml, user-data/cp2.yaml, user-data/cp3.yaml and user-data/w1.yaml; regenerate or delete it',
   ]);
   run(dir, 0, 'render');
   expect(namedIn(run(dir, 0, 'certs', 'renew', '--expires-within', '1d'))).toEqual([]);

@@ -22,3 +22,6 @@
 - changelog: With Ignition, new etcd members no longer reboot for updates
   differences:
     - "*: user-data/ignition/*/etc/{flatcar/update.conf,zincati/config.d/90-off.toml}: added"
+- changelog: CoreDNS of Kubernetes 1.36 is updated
+  differences:
+    - '*: api/deployments/kube-system/coredns spec.template.spec.containers[coredns].image: *:v1.14.2" → *:v1.14.6"'
