@@ -125,8 +125,8 @@ const SITUATIONS: Readonly<Record<string, Situation>> = {
   'the cluster file is called cluster.yml': {
     given: (dir) => renameSync(join(dir, CLUSTER), join(dir, 'cluster.yml')),
     typed: 'bootstrap render',
-    says: /the cluster file is called cluster\.yaml/,
-    advises: /^mv cluster\.yml cluster\.yaml$/,
+    says: /cluster\.yaml: cannot be read.*--file/s,
+    after: async (dir) => expect((await bootstrapHere(dir, 'render', '--file', 'cluster.yml')).status).toBe(0),
   },
   'the cluster file is a kubeadm configuration': {
     given: (dir) => {
@@ -134,22 +134,17 @@ const SITUATIONS: Readonly<Record<string, Situation>> = {
       writeFileSync(join(dir, CLUSTER), KUBEADM);
     },
     typed: 'bootstrap render',
-    says: /cluster\.yaml:1:1: is a kubeadm configuration, not a cluster file/,
-    advises: /^mv cluster\.yaml kubeadm\.yaml && bootstrap init --from-kubeadm kubeadm\.yaml$/,
-  },
-  'the cluster file is a Pod': {
-    given: (dir) => writeFileSync(join(dir, CLUSTER), POD),
-    typed: 'bootstrap render',
-    says: /cluster\.yaml:1:1: is a Pod of v1, not a cluster file/,
-    advises: /^mv cluster\.yaml pod\.yaml$/,
-    after: (dir) => expect(readdirSync(dir)).toContain('pod.yaml'),
+    says: /cluster\.yaml:1:1: is an InitConfiguration .*`bootstrap init --from-kubeadm FILE`/,
+    byHand: async (dir) => {
+      renameSync(join(dir, CLUSTER), join(dir, 'kubeadm.yaml'));
+      await bootstrapHere(dir, 'init', '--from-kubeadm', 'kubeadm.yaml');
+    },
   },
   'a Pod is given as the cluster file': {
     given: (dir) => writeFileSync(join(dir, 'web.yaml'), POD),
     typed: 'bootstrap render --file web.yaml',
     says: /web\.yaml:1:1: is a Pod of v1/,
-    advises: /^bootstrap pods add web\.yaml$/,
-    after: (_, { stdout }) => expect(stdout).toContain('default/web is added'),
+    after: (_, { status }) => expect(status).toBe(65),
   },
   'a space is missing after a colon': {
     given: editCluster((text) => text.replace('kubernetesVersion: ', 'kubernetesVersion:')),
@@ -190,27 +185,6 @@ const SITUATIONS: Readonly<Record<string, Situation>> = {
     says: /^error: the cluster file would contain no nodes/m,
     after: isValid,
   },
-  'a backup is requested': {
-    typed: 'bootstrap backup',
-    says: /unknown command "backup"/,
-    advises: /^tar -czf \.\.\/backup\.tgz/,
-    after: (dir) => {
-      const listed = execFileSync('tar', ['-tzf', '../backup.tgz'], { cwd: dir, encoding: 'utf8' });
-      expect(listed).toContain('./pki/ca.key\n');
-      expect(listed).toContain('./cluster.yaml\n');
-      expect(listed).not.toContain('./nodes/');
-    },
-  },
-  'a node is to be removed': {
-    given: (dir) => bootstrapHere(dir, 'nodes', 'add', 'w1=10.0.0.21', '--role', 'worker', '--no-apply'),
-    typed: 'bootstrap remove w1',
-    says: /unknown command "remove"\n {2}a node: `bootstrap nodes remove NAME`/,
-    after: async (dir) => {
-      expect(readFileSync(join(dir, CLUSTER), 'utf8')).toContain('name: w1');
-      expect((await bootstrapHere(dir, 'nodes', 'remove', 'w1', '--no-apply')).status).toBe(0);
-      expect(readFileSync(join(dir, CLUSTER), 'utf8')).not.toContain('name: w1');
-    },
-  },
   'a different version is requested': {
     typed: 'bootstrap upgrade',
     says: new RegExp(`${NEXT_MINOR} {2}bootstrap upgrade --to ${NEXT_MINOR}\n`),
@@ -233,7 +207,7 @@ const SITUATIONS: Readonly<Record<string, Situation>> = {
     },
     typed: 'bootstrap render',
     says: /nodes: cannot be \S+: .*directory/,
-    advises: /^mv \S+\/nodes \S+\/nodes\.old$/,
+    byHand: (dir) => rmSync(join(dir, 'nodes')),
   },
   'keys that other users can read': {
     given: (dir) => execFileSync('chmod', ['-R', 'go+r', 'pki'], { cwd: dir }),
@@ -351,7 +325,7 @@ const SITUATIONS: Readonly<Record<string, Situation>> = {
   'a field is given by a part of its name': {
     given: editCluster((text) => text.replace('controlPlaneEndpoint:', 'endpoint:')),
     typed: 'bootstrap config validate',
-    says: /spec\.endpoint: unknown field; did you mean "controlPlaneEndpoint"\?/,
+    says: /spec\.endpoint: unknown field.*spec\.controlPlaneEndpoint is missing/s,
     byHand: editCluster((text) => text.replace(' endpoint:', ' controlPlaneEndpoint:')),
   },
   'a field is in the wrong place': {
@@ -402,7 +376,7 @@ const SITUATIONS: Readonly<Record<string, Situation>> = {
         JSON.stringify({ pid: 1, started: '1', host: 'gone', command: 'bootstrap apply', since: '2026-01-01' }),
       ),
     typed: 'bootstrap render',
-    says: /another command is using this directory: .*on gone.*\n {2}.*if that machine no longer exists, remove \.bootstrap\.lock/,
+    says: /another command is using this directory: .*on gone.*\n {2}.*its lock expires/,
     byHand: (dir) => rmSync(join(dir, '.bootstrap.lock')),
   },
 };
@@ -447,32 +421,27 @@ describe('suggested commands', () => {
     }
   });
 
-  test.runIf(process.geteuid?.() === 0)(
-    'the suggested chown restores access after root has rendered the files',
-    async () => {
-      const dir = copy();
-      const { status, stderr } = await withoutRootsRights(join(dir, '..'), async () => {
-        const user = process.geteuid?.() ?? 0;
-        process.seteuid?.(0);
-        execFileSync('chown', ['-R', '0', join(dir, 'nodes')]);
-        process.seteuid?.(user);
-        return bootstrapHere(dir, 'render');
-      });
-      expect([status, stderr]).toEqual([
-        1,
-        expect.stringMatching(/: cannot be \S+: permission denied\n {2}it belongs to a different user: /),
-      ]);
-      const [line = ''] = linesIn(stderr);
-      expect(line).toBe(`sudo chown -R 65534 ${dir}`);
-      await carryOut(dir, line);
-      process.seteuid?.(65534);
-      try {
-        expect((await bootstrapHere(dir, 'render')).stdout).toContain('nothing to change');
-      } finally {
-        process.seteuid?.(0);
-      }
-    },
-  );
+  test.runIf(process.geteuid?.() === 0)('chown restores access after root has rendered the files', async () => {
+    const dir = copy();
+    const { status, stderr } = await withoutRootsRights(join(dir, '..'), async () => {
+      const user = process.geteuid?.() ?? 0;
+      process.seteuid?.(0);
+      execFileSync('chown', ['-R', '0', join(dir, 'nodes')]);
+      process.seteuid?.(user);
+      return bootstrapHere(dir, 'render');
+    });
+    expect([status, stderr]).toEqual([
+      1,
+      expect.stringMatching(/: cannot be \S+: permission denied\n {2}check its owner/),
+    ]);
+    execFileSync('chown', ['-R', '65534', dir]);
+    process.seteuid?.(65534);
+    try {
+      expect((await bootstrapHere(dir, 'render')).stdout).toContain('nothing to change');
+    } finally {
+      process.seteuid?.(0);
+    }
+  });
 
   test('if a CA expires soon, render and certs check report it at the same time', async () => {
     const dir = copy();

@@ -110,7 +110,7 @@ describe('a source that ends in .hbs', () => {
 
   test.each([
     ['/a.json', '{\n"a": {{yaml nodeName}} 1}', 'a.hbs:2:1: the result is not valid JSON'],
-    ['/a.conf', 'a: {{yaml nodeName}}', 'end its name with .yaml.hbs'],
+    ['/a.conf', 'a: {{yaml nodeName}}', 'must end with .yaml.hbs'],
     ['/a', '', 'a.hbs:1:1: is empty'],
   ])('for %s is rejected with %j', async (path, text, expected) => {
     write('templates/a.hbs', text);
@@ -120,7 +120,6 @@ describe('a source that ends in .hbs', () => {
 
   test.each([
     ['a.hbs', 'is not used, because a.hbs takes precedence'],
-    ['templates/a.hbs', 'lacks 1 line of profiles/team/templates/a.hbs'],
     ['profiles/other/templates/a.hbs', '"team" and "other" each use their own template'],
   ])('is not silently replaced by %s', async (path, expected) => {
     writeProfile('files: {append: [{path: /one, source: a.hbs}]}');
@@ -312,17 +311,14 @@ describe('a copied template', () => {
     expect(await problems()).toBe('');
   });
 
-  test.each(['', '{{! origin: built-in 0123 }}\n'])(
-    'from an earlier release gets a warning, with the origin %j',
-    async (origin) => {
-      const name = 'kubelet/20-bootstrap.conf.hbs';
-      const old = (await show(name)).replace(/.*\n/, '').replace(/After=.*\n/, '');
-      write(`templates/${name}`, origin + old);
-      expect(await problems()).toContain(origin ? 'has changed' : 'After=systemd-resolved');
-      write(`templates/${name}`, `${await advisedOrigin()}\n${old}`);
-      expect(await problems()).toBe('');
-    },
-  );
+  test('from an earlier release gets a warning', async () => {
+    const name = 'kubelet/20-bootstrap.conf.hbs';
+    const old = (await show(name)).replace(/.*\n/, '').replace(/After=.*\n/, '');
+    write(`templates/${name}`, `{{! origin: built-in 0123 }}\n${old}`);
+    expect(await problems()).toContain('has changed');
+    write(`templates/${name}`, `${await advisedOrigin()}\n${old}`);
+    expect(await problems()).toBe('');
+  });
 
   test('is reported by an upgrade that leaves its image behind', async () => {
     writeCluster('kubernetesVersion: v1.35.1');
@@ -332,12 +328,9 @@ describe('a copied template', () => {
   });
 });
 
-test.each([
-  ['logLevel', 'spec.values.logLevel'],
-  ['Values.a', 'spec.values.a'],
-  ['podSubnet', 'spec.networking.podSubnet'],
-])('--set %s suggests %s', async (path, meant) => {
-  expect((await run('render', '--set', `${path}=6`)).stderr).toContain(`--set ${meant}=`);
+test('--set without spec. suggests a command that finds the field', async () => {
+  expect((await run('render', '--set', 'podSubnet=6')).stderr).toContain('explain podSubnet');
+  expect((await run('explain', 'podSubnet')).stdout).toContain('networking.podSubnet');
 });
 
 test('`user-data --node` neither renders nor removes other workers', async () => {

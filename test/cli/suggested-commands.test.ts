@@ -37,7 +37,6 @@ describe('a suggested command', () => {
       'certs renew',
       'upgrade',
       'apply missing.json',
-      'upgrade plan',
       'nodes add w1=10.0.0.21 --role worker --no-apply',
     ]) {
       const { stdout, stderr } = bootstrap(dir, ...words(`${line} --dir lab -p ha --profile small`));

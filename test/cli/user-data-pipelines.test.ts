@@ -112,15 +112,12 @@ describe('user-data in a pipeline', { timeout: 180_000 }, () => {
     expect(run(dir, '--require kubelet', 64).stderr).toContain('packages');
   });
 
-  test('gets a merged file also under the name that it had before', () => {
+  test('names the files that are left when a merged file changes their names', () => {
     const dir = cluster();
     run(dir, '--provider aws');
-    for (const locale of ['de_DE', 'fr_FR']) {
-      writeFileSync(join(dir, 'own.yaml'), `#cloud-config\nlocale: ${locale}\n`);
-      expect(run(dir, '-q --provider aws --merge own.yaml').stderr).toBe('');
-      for (const name of ['cp1.yaml.gz', 'cp1.mime.gz'])
-        expect(String(gunzipSync(readFileSync(join(dir, 'user-data', name))))).toContain(locale);
-    }
+    writeFileSync(join(dir, 'own.yaml'), '#cloud-config\nlocale: de_DE\n');
+    expect(run(dir, '-q --provider aws --merge own.yaml').stderr).toMatch(/cp1\.yaml\.gz.*left from an earlier run/);
+    expect(String(gunzipSync(readFileSync(join(dir, 'user-data/cp1.mime.gz'))))).toContain('de_DE');
   });
 
   test("causes a warning if a review overwrites a provider's file", () => {

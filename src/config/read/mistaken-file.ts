@@ -8,5 +8,9 @@ export function wrongFileKind(documents: readonly Tree[]): Diagnostic | undefine
   if (!apiVersion || !kind || apiVersion.startsWith('bootstrap/')) return undefined;
 
   const hint = apiVersion.startsWith('kubeadm.') ? '`bootstrap init --from-kubeadm FILE` converts it' : undefined;
-  return errorAt(document, `is a ${kind} of ${apiVersion}, not a cluster file`, hint);
+  return errorAt(
+    document,
+    `is ${/^[AEIO]/.test(kind) ? 'an' : 'a'} ${kind} of ${apiVersion}, not a cluster file`,
+    hint,
+  );
 }

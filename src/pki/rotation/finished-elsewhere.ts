@@ -1,7 +1,7 @@
 import { BootstrapError } from '../../util/errors.ts';
 import type { PkiStore } from '../store.ts';
 import { pathsOf } from './files.ts';
-import { isOnlyPrepared, JOURNAL, type Journal } from './journal.ts';
+import { currentRecord, isOnlyPrepared, JOURNAL, type Journal } from './journal.ts';
 import { probeFile } from './key-file.ts';
 import { type Rotated, rotatedIn, subjectsText } from './phases.ts';
 
@@ -15,8 +15,10 @@ export const removalAdvice = (store: PkiStore): string =>
  * @throws BootstrapError `refused` if the new keys have replaced the old ones, but not in this directory
  */
 export function rejectFinishedElsewhere(store: PkiStore, journal: Journal): void {
+  const { phase, proven } = currentRecord(journal);
+  const mayBeFinishing = journal.isFinishing || (phase === 'distrust' && proven !== undefined);
   const subjects = rotatedIn(journal.subjects);
-  if (journal.isFinishing || isOnlyPrepared(journal) || !subjects.length) return;
+  if (mayBeFinishing || isOnlyPrepared(journal) || !subjects.length) return;
   if (!subjects.every((subject) => isReplaced(store, journal, subject))) return;
 
   const rotation = `the rotation of ${subjectsText(journal.subjects)}`;

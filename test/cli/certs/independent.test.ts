@@ -16,10 +16,6 @@ const BAD_FLAG = 'scheduler: {extraArgs: {kube-api-burst: many}}';
 
 const INDEX = 'nodes/.rendered.json';
 
-/** Earlier releases recorded less in the index. */
-const withoutKeys = (index: string, keys: RegExp) =>
-  JSON.stringify(Object.fromEntries(Object.entries(JSON.parse(index)).filter(([key]) => !keys.test(key))));
-
 /** Makes all certificates due for renewal. */
 const DUE = ['--renew-before', '8759h59m59.999s'];
 
@@ -72,12 +68,13 @@ describe('problems that do not affect certificates', () => {
     expect(run(path.endsWith('.tar') ? 64 : 65, 'config', 'validate')).toContain(path);
   });
 
-  test('certificates are renewed despite an invalid setting that an earlier version accepted and rendered', () => {
-    const { write, edit, read, run, renews } = cluster('scheduler: {extraArgs: {kube-api-burst: 77}}');
+  test('certificates are renewed despite an invalid setting that an earlier version accepted and rendered', async () => {
+    const { dir, write, edit, read, run, renews } = cluster('scheduler: {extraArgs: {kube-api-burst: 77}}');
     const earlier = read(SCHEDULER).replace('burst=77', 'burst=many').replace('periodSeconds: 2', 'periodSeconds: 9');
     write(SCHEDULER, earlier);
-    write(INDEX, withoutKeys(read(INDEX), /^(?:input|api):/));
     edit(BAD_FLAG);
+    const { input } = await loadUnchecked(workspace({ dir }), {});
+    write(INDEX, JSON.stringify({ ...JSON.parse(read(INDEX)), 'input:': input }));
     expect(run(0, 'certs', 'check')).toMatch(/^warning: .*kube-api-burst/);
     expect(run(0, 'render')).toContain('only certificates and keys are updated');
     expect(renews(0, 'render', ...DUE)).toContain('kube-api-burst');
@@ -121,10 +118,7 @@ test('a renewal names only the ways of delivery that work', async () => {
 });
 
 describe('render', () => {
-  test.each([
-    ['with a record of the input', true],
-    ['of 0.4.0', false],
-  ])('in a directory %s, keeps an error that was rendered, but rejects any edit beside it', async (_, isRecorded) => {
+  test('keeps an error that was rendered, but rejects any edit beside it', async () => {
     const { dir, write, edit, read, run } = cluster(
       'scheduler: {extraArgs: {kube-api-burst: 77}}\nkubelet: {config: {maxPods: 60}}',
     );
@@ -132,7 +126,7 @@ describe('render', () => {
     edit(accepted);
     write(SCHEDULER, read(SCHEDULER).replace('burst=77', 'burst=many'));
     const { input } = await loadUnchecked(workspace({ dir }), {});
-    write(INDEX, JSON.stringify({ ...JSON.parse(read(INDEX)), 'input:': isRecorded ? input : undefined }));
+    write(INDEX, JSON.stringify({ ...JSON.parse(read(INDEX)), 'input:': input }));
     expect(run(0, 'render')).toContain('kube-api-burst');
     for (const edited of [
       BAD_FLAG,

@@ -264,12 +264,10 @@ describe('without a choice, the keys are protected', () => {
 });
 
 test('in a hook of a linked work tree, the rules apply only to the cluster directory', () => {
-  const { dir, sh, write, run } = repository();
+  const { dir, sh, run } = repository();
   run('init');
   const linked = emptyDir();
   sh(`git add -A && git commit -qm cluster && git worktree add -q --detach ${linked} && cp -r pki ${linked}/prod`);
-  // as the previous release has left it
-  write('../.git/info/exclude', HEADING, ...ALL_RULES.map((rule) => `/${rule}`));
 
   const GIT_DIR = sh(`git -C ${linked} rev-parse --absolute-git-dir`).trim();
   run(`render --dir ${linked}/prod`, { GIT_DIR, GIT_INDEX_FILE: join(GIT_DIR, 'index') });

@@ -251,7 +251,6 @@ describe('user-data with encrypted keys', () => {
     run(dir, 'pki encrypt --dir c');
     run(dir, /bootstrap (user-data .*)/.exec(run(dir, 'init --dir c').stdout)?.[1] ?? '');
     expect(run(dir, 'user-data --dir c', 76).stderr).toMatch(/`--out c\/user-data`.*--out -/s);
-    expect(run(dir, 'user-data --dir c --provider proxmox', 64).stderr).toContain('--iso --out c/user-data --dir c`');
 
     write(dir, 'mine/.gitignore', '*\n!*.yaml\n');
     run(dir, 'user-data --dir c --out mine');

@@ -215,7 +215,7 @@ describe.each([
     expect(packPayload(structuredCloneOf(fileSet))).toEqual(packed);
     // RFC 1952: no name, no time, no operating system
     expect([...packed.content.subarray(0, 10)]).toEqual([0x1f, 0x8b, 8, 0, 0, 0, 0, 0, 2, 255]);
-    expect(gunzipSync(packed.content).subarray(0, 2).toString()).toBe('d\t');
+    expect(gunzipSync(packed.content).toString('latin1')).toContain('\nd\t');
   });
 });
 

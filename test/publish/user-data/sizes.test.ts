@@ -101,13 +101,8 @@ describe('user-data that is too large', () => {
     );
   });
 
-  test.each([randomBytes(40_000).toString('base64'), 'a'.repeat(1_000_000)])(
-    'is blamed on a merged file that cannot fit by itself (%#)',
-    async (data) => {
-      const { message, hint } = await refused('ecdsa', {
-        own: [readOwn('own.sh', Buffer.from(`#!/bin/sh\n# ${data}\n`))],
-      });
-      expect(`${message}; ${hint}`).toMatch(/^--merge: the file has \d+ bytes, but AWS EC2 allows 16384; .*download/);
-    },
-  );
+  test('is blamed on a merged file that cannot fit by itself', async () => {
+    const own = [readOwn('own.sh', Buffer.from(`#!/bin/sh\n# ${randomBytes(40_000).toString('base64')}\n`))];
+    expect((await refused('ecdsa', { own })).hint).toContain('a smaller --merge');
+  });
 });

@@ -120,7 +120,7 @@ export async function describeCluster(
   const message = `the cluster file does not exist yet; to create one, add ${missing.join(' and ')}`;
   const prompts = given.yes ? '' : '\n  In a terminal, `bootstrap init` prompts for them.';
   throw new BootstrapError('usage', message, {
-    hint: `for example \`${EXAMPLE}\`${prompts}`,
+    hint: `for example \`${isHa(profile) ? EXAMPLE.replace('--profile ha', `--profile ${profile.join()}`) : EXAMPLE}\`${prompts}`,
   });
 }
 
