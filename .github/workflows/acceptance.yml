@@ -17,7 +17,7 @@ jobs:
       - uses: actions/checkout@d23441a48e516b6c34aea4fa41551a30e30af803 # v6.1.0
       - uses: actions/setup-node@249970729cb0ef3589644e2896645e5dc5ba9c38 # v6.5.0
         with:
-          node-version: 24
+          node-version: 26
       - if: inputs.suite == 'conformance'
         run: GOBIN="$RUNNER_TEMP/bin" go install sigs.k8s.io/hydrophone@v0.7.0 && echo "$RUNNER_TEMP/bin" >>"$GITHUB_PATH"
       # kubectl, Helm and Go are those of the runner

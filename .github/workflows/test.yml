@@ -12,17 +12,13 @@ concurrency:
   cancel-in-progress: ${{ github.event_name == 'pull_request' }}
 jobs:
   quick:
-    strategy:
-      fail-fast: false
-      matrix:
-        node: ['20.19', '22', '24']
     runs-on: ubuntu-latest
     timeout-minutes: 20
     steps:
       - uses: actions/checkout@d23441a48e516b6c34aea4fa41551a30e30af803 # v6.1.0
       - uses: actions/setup-node@249970729cb0ef3589644e2896645e5dc5ba9c38 # v6.5.0
         with:
-          node-version: ${{ matrix.node }}
+          node-version: 26
       - run: npm ci && npm test
   all:
     strategy:
@@ -33,7 +29,7 @@ jobs:
     timeout-minutes: 60
     # .ci/run needs Debian; the tests create namespaces and mounts, and leave orphans for an init process
     container:
-      image: node:20-bookworm
+      image: node:26-bookworm
       options: --privileged --init
     steps:
       - uses: actions/checkout@d23441a48e516b6c34aea4fa41551a30e30af803 # v6.1.0

@@ -94,7 +94,7 @@ export const options: BuildOptions = {
   bundle: true,
   format: 'cjs',
   platform: 'node',
-  target: 'node20.19',
+  target: 'node26',
   // `import()` becomes `require()`, also for a faster start
   supported: { 'dynamic-import': false },
   minify: true,

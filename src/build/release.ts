@@ -78,7 +78,7 @@ for (const [platform, architecture] of [
     Version: version,
     Architecture: architecture,
     Maintainer: run('git', 'log', '-1', '--format=%cn <%ce>').trim(),
-    Depends: 'libc6 (>= 2.28), libstdc++6 (>= 8)',
+    Depends: 'libc6 (>= 2.28), libstdc++6 (>= 8), libatomic1',
     Recommends: 'openssh-client',
     Section: 'admin',
     Priority: 'optional',

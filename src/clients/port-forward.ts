@@ -59,7 +59,9 @@ export async function forwardToPod(api: Connectable, target: PodPort, path: stri
         fail(content.toString());
       }
     });
-    tunnel.on('open', () => client.on('data', (data) => tunnel.send(Buffer.concat([Buffer.of(DATA_CHANNEL), data]))));
+    tunnel.on('open', () =>
+      client.on('data', (data: Buffer) => tunnel.send(Buffer.concat([Buffer.of(DATA_CHANNEL), data]))),
+    );
     tunnel.on('unexpected-response', async (_, response) => {
       const text = Buffer.concat(await response.toArray().catch(() => [])).toString();
       fail(`the API responds with ${response.statusCode}: ${textAt(parseJson(text), 'message') || text}`);

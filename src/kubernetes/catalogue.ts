@@ -1,4 +1,3 @@
-import { getOrCreate } from '../util/cache.ts';
 import type { Diagnostic } from '../util/errors.ts';
 import type { Json, JsonMap } from '../util/json.ts';
 import { COMPONENTS, type Component } from './component.ts';
@@ -57,7 +56,7 @@ const loaded = new Map<number, Catalogue>();
 /** Loads the data of one of the `KNOWN_MINORS`. All later calls are synchronous. */
 export async function loadCatalogue(minor: number): Promise<Catalogue> {
   const data = await import('./data.ts');
-  return getOrCreate(loaded, minor, () => makeCatalogue(data, minor, minorFacts(minor).etcd, new Map()));
+  return loaded.getOrInsertComputed(minor, () => makeCatalogue(data, minor, minorFacts(minor).etcd, new Map()));
 }
 
 /** Flag tables are created on first use. Catalogues from `withEtcd` share them. */
@@ -71,7 +70,7 @@ function makeCatalogue(data: Data, minor: number, etcdMinor: EtcdMinor, tableCac
   const tableOf = (name: Component): FlagTable => {
     const program = programOf(name);
     const histories = name === 'etcd' ? etcd.etcd : kubernetes[name];
-    return getOrCreate(tableCache, programText(program), () => flagTable(program, histories, takes, instead));
+    return tableCache.getOrInsertComputed(programText(program), () => flagTable(program, histories, takes, instead));
   };
 
   const kubelet = programOf('kubelet');

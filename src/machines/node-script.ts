@@ -1,6 +1,5 @@
 import { join } from 'node:path';
 import { readAsset } from '../util/assets.ts';
-import { getOrCreate } from '../util/cache.ts';
 import { nothingChanged } from '../util/changed.ts';
 import { BootstrapError, type ErrorCode } from '../util/errors.ts';
 import { logAction } from '../util/log.ts';
@@ -24,7 +23,7 @@ const scripts = new Map<string, NodeScript>();
  * @param packageDir the package's root, which contains `templates/`
  */
 export const readNodeScript = (packageDir: string): NodeScript =>
-  getOrCreate(scripts, packageDir, () => assembleNodeScript(packageDir));
+  scripts.getOrInsertComputed(packageDir, () => assembleNodeScript(packageDir));
 
 function assembleNodeScript(packageDir: string): NodeScript {
   const dir = join(packageDir, 'templates', 'node');
@@ -47,7 +46,7 @@ function assembleNodeScript(packageDir: string): NodeScript {
   const reduced = new Map<string, Buffer>();
   return {
     complete: Buffer.from(withParts(parts)),
-    forVerb: (verb) => getOrCreate(reduced, verb, () => reduceTo(verb)),
+    forVerb: (verb) => reduced.getOrInsertComputed(verb, () => reduceTo(verb)),
   };
 }
 

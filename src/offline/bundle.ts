@@ -145,7 +145,7 @@ function readHeaders(file: string, fd: number): readonly BundledFile[] {
   };
 
   const entries: BundledFile[] = [];
-  for (let position = 0; ; ) {
+  for (let position = 0; ;) {
     const header = readAt(position, BLOCK_BYTES);
     if (!entries.length && headerField(header, 'name') !== CHECKSUMS_FILE) throw notBundle(file);
     if (header.length < BLOCK_BYTES)

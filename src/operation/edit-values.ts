@@ -2,7 +2,6 @@ import type { Cluster, ClusterNode } from '../config/cluster.ts';
 import type { ValuesSchema } from '../config/profiles/values-schema.ts';
 import { schemasOf } from '../config/secrets.ts';
 import { at, entriesOf, type MapTree, setAt, type Tree } from '../config/tree.ts';
-import { getOrCreate } from '../util/cache.ts';
 
 /** Gets each map of `values` after the schemas have checked it, and before any template is filled with it. */
 export interface ValuesEditor {
@@ -17,7 +16,8 @@ export function withEditedValues(cluster: Cluster, editor: ValuesEditor | undefi
 
   // the nodes of a group share its values
   const edited = new Map<Tree, Tree>();
-  const edit = (values: Tree) => getOrCreate(edited, values, () => editor.edit(values, schemasOf(cluster.layers)));
+  const edit = (values: Tree) =>
+    edited.getOrInsertComputed(values, () => editor.edit(values, schemasOf(cluster.layers)));
   const editNode = (node: ClusterNode): ClusterNode => ({ ...node, values: node.values.map(edit) });
 
   let { spec } = cluster;

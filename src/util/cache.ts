@@ -6,16 +6,8 @@ export function newCache<T>(): (key: string, make: () => T) => T {
   const all = new Map<string, T>();
   return (key, make) => {
     if (all.size >= MAX_ENTRIES) all.clear();
-    if (!all.has(key)) all.set(key, make());
-    return all.get(key) as T;
+    return all.getOrInsertComputed(key, make);
   };
-}
-
-/** The value of a key; it is created and stored if the map has none. */
-export function getOrCreate<K, V>(map: Map<K, V>, key: K, create: () => V): V {
-  const found = map.get(key) ?? create();
-  map.set(key, found);
-  return found;
 }
 
 /** Calls `create` only the first time, and then returns the same value. */

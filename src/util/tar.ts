@@ -37,7 +37,7 @@ const BLOCK_BYTES = 512;
 
 /** The first file whose path matches, for callers that cannot await `unpackFiles`. Only paths of up to 100 bytes are found. */
 export function findFile(tar: Buffer, path: RegExp): Buffer | undefined {
-  for (let at = 0; at + BLOCK_BYTES <= tar.length; ) {
+  for (let at = 0; at + BLOCK_BYTES <= tar.length;) {
     // the name and the octal size in a ustar header
     const name = tar.toString('utf8', at, at + 100).replace(/\0.*/s, '');
     const size = Math.max(0, Number.parseInt(tar.toString('latin1', at + 124, at + 136), 8) || 0);

@@ -41,11 +41,7 @@ export function compareTexts(a: string, b: string): number {
 /** Values by their key, in the order in which the keys first occur. */
 export function groupByKey<K, V>(entries: Iterable<readonly [key: K, value: V]>): ReadonlyMap<K, readonly V[]> {
   const groups = new Map<K, V[]>();
-  for (const [key, value] of entries) {
-    const group = groups.get(key);
-    if (group) group.push(value);
-    else groups.set(key, [value]);
-  }
+  for (const [key, value] of entries) groups.getOrInsert(key, []).push(value);
   return groups;
 }
 

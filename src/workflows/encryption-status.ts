@@ -22,7 +22,6 @@ import type { PkiStore } from '../pki/store.ts';
 import { ENCRYPTION_PROVIDERS } from '../render/layout.ts';
 import { argValue } from '../render/manifests/flag-use.ts';
 import type { ClusterChange } from '../rollout/changes/cluster-change.ts';
-import { getOrCreate } from '../util/cache.ts';
 import { BootstrapError, unlessRejected } from '../util/errors.ts';
 
 /** The objects of a resource that etcd stores with one provider. */
@@ -88,7 +87,7 @@ export function stillStored(
   };
 
   return async (resource, provider) => {
-    const providers = await getOrCreate(providersByResource, resource, () => readProvidersOf(resource));
+    const providers = await providersByResource.getOrInsertComputed(resource, () => readProvidersOf(resource));
     return providers?.some((stored) => isStoredBy(stored, provider));
   };
 }

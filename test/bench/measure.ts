@@ -21,7 +21,7 @@ export interface Subject {
 const report = join(tmpdir(), `bootstrap-bench-${process.pid}.txt`);
 const reporter = `data:text/javascript,import{appendFileSync as w}from'node:fs';process.on('exit',()=>w(${JSON.stringify(report)},' '+process.resourceUsage().maxRSS))`;
 
-/** Without NODE_EXTRA_CA_CERTS, which makes Node.js 20 start 30 ms later and would distort the ratios. */
+/** Without NODE_EXTRA_CA_CERTS, which makes Node.js start later and would distort the ratios. */
 const { NODE_EXTRA_CA_CERTS: _, ...env } = process.env;
 
 /** Runs a command once. @throws Error if it fails, because its duration would be meaningless */

@@ -1,6 +1,6 @@
 import { cpSync, mkdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { dirname, join } from 'node:path';
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { expect, test } from 'vitest';
 import { bootstrap, emptyDir, filesOf } from '../support/cli.ts';
 import { file } from '../support/spec.ts';
@@ -113,7 +113,7 @@ function expectRenderedOrRejected(dir: string, choices: Choices): void {
 
 test('any edit is rendered or rejected, and exactly the outdated user-data is named', {
   timeout: 900_000,
-}, () => {
+}, async () => {
   const place = fc.constantFrom(...(Object.keys(VALUES) as Place[]));
   const step = fc.record({
     edited: fc.array(place, { maxLength: 2 }),
@@ -122,7 +122,7 @@ test('any edit is rendered or rejected, and exactly the outdated user-data is na
   });
   const dir = newCluster();
   const choices: Choices = {};
-  for (const { edited, broken, regenerated } of fc.sample(step, {
+  for (const { edited, broken, regenerated } of await fc.sample(step, {
     seed: 1,
     numRuns: Number(process.env['EDITS'] ?? 20),
   })) {

@@ -1,6 +1,6 @@
 import { writeFileSync } from 'node:fs';
 import { join } from 'node:path';
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { expect, test } from 'vitest';
 import { workspace } from '../../src/cli/workspace.ts';
 import { fieldOf } from '../../src/config/fields.ts';
@@ -218,7 +218,9 @@ test('the cluster files that get wrong values are valid without them', async () 
 /** Gives each field some of the values, and lists the internal errors. */
 async function findCrashes(fields: readonly Path[], values: readonly (Json | undefined)[], each: number) {
   const validate = newValidator();
-  const chosen = fc.sample(fc.shuffledSubarray([...values], { minLength: each, maxLength: each }), fields.length);
+  const chosen = await fc.sample(fc.shuffledSubarray([...values], { minLength: each, maxLength: each }), {
+    numRuns: fields.length,
+  });
 
   const crashes: string[] = [];
   for (const [i, field] of fields.entries()) {

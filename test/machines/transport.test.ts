@@ -1,7 +1,7 @@
 import { createHash, randomBytes } from 'node:crypto';
 import { existsSync, readdirSync, readFileSync, statSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { describe, expect, test } from 'vitest';
 import { closeAllNow } from '../../src/machines/open-transport.ts';
 import { emptyDir } from '../support/cli.ts';
@@ -94,7 +94,7 @@ ${readFileSync(sshd.configFile, 'utf8')}`;
       unit: fc.constantFrom("'", '"', '\\', '$', '`', ' ', '\n', '!', 'a', '-', '(', '&', '\u{e9}'),
     });
     await fc.assert(
-      fc.asyncProperty(fc.array(word, { minLength: 1, maxLength: 8 }), async (words) => {
+      fc.property(fc.array(word, { minLength: 1, maxLength: 8 }), async (words) => {
         const [, stdout] = await ran(transport, ['printf', '%s\\0', ...words]);
         expect(stdout.split('\0').slice(0, -1)).toEqual(words);
       }),

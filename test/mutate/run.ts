@@ -31,8 +31,8 @@ const DECISIONS: Readonly<Record<string, string>> = {
   'src/workflows/smoke-test/verdict.ts': 'test/workflows/smoke-test/verdict.test.ts',
 };
 
-/** The last one that runs on Node 20. It is installed on first use, so that `npm ci` does not need its 170 packages. */
-const VERSION = '9.6.1';
+/** Stryker is installed on first use, so that `npm ci` does not need its 170 packages. */
+const VERSION = '10.3.0';
 const ROOT = fileURLToPath(new URL('../..', import.meta.url));
 const HOME = join(ROOT, `node_modules/.cache/stryker-${VERSION}`);
 const PACKAGES = join(HOME, 'node_modules/@stryker-mutator');

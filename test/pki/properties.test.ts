@@ -1,6 +1,6 @@
 import { randomBytes } from 'node:crypto';
 import { BlockList, isIPv6 } from 'node:net';
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { beforeAll, describe, expect, test } from 'vitest';
 import { addressBytes, canonicalAddress } from '../../src/kubernetes/values/addresses.ts';
 import { findMismatches } from '../../src/pki/checks/fit.ts';
@@ -49,7 +49,7 @@ const demands = { algorithm: 'ECDSA-P256', now, renewBefore: 0, certValidity: DA
 test('new certificates match the cluster for any names, unless they cannot be issued', async () => {
   const hostile = fc.oneof(dnsName, address, name, fc.string({ unit: 'binary', maxLength: 20 }));
   await fc.assert(
-    fc.asyncProperty(fc.array(hostile, { maxLength: 12 }), name, async (certSANs, nodeName) => {
+    fc.property(fc.array(hostile, { maxLength: 12 }), name, async (certSANs, nodeName) => {
       const nodes = { [nodeName]: ['10.0.0.1'] } as const;
       for (const entry of pkiInventory(testCluster({ certSANs, nodes })).leaves.slice(2, 4)) {
         try {
@@ -67,7 +67,7 @@ test('new certificates match the cluster for any names, unless they cannot be is
 
 test('any subject can be written and parsed again', async () => {
   await fc.assert(
-    fc.asyncProperty(name, fc.option(name, { nil: undefined }), async (commonName, organization) => {
+    fc.property(name, fc.option(name, { nil: undefined }), async (commonName, organization) => {
       const entry = entryOf({ subject: { commonName, ...(organization !== undefined && { organization }) } });
       const issued = await issueLeaf(entry, key, signer, issuing()).catch((error: unknown) => {
         expect(error).toBeInstanceOf(BootstrapError);
@@ -82,7 +82,7 @@ test('any subject can be written and parsed again', async () => {
 describe.runIf(needTool('openssl'))('OpenSSL', () => {
   test('reads the names and addresses that a certificate was issued for', async () => {
     await fc.assert(
-      fc.asyncProperty(fc.array(fc.oneof(dnsName, address), { minLength: 1, maxLength: 8 }), async (certSANs) => {
+      fc.property(fc.array(fc.oneof(dnsName, address), { minLength: 1, maxLength: 8 }), async (certSANs) => {
         const [, , entry] = pkiInventory(testCluster({ certSANs })).leaves;
         if (!entry) throw new Error('no apiserver');
         const text = openssl(
@@ -107,7 +107,7 @@ describe.runIf(needTool('openssl'))('OpenSSL', () => {
 
   test('reads the subject that a certificate was issued for', async () => {
     await fc.assert(
-      fc.asyncProperty(name, name, async (commonName, organization) => {
+      fc.property(name, name, async (commonName, organization) => {
         const entry = entryOf({ subject: { commonName, organization } });
         const pem = await issueLeaf(entry, key, signer, issuing()).catch(() => undefined);
         if (pem === undefined) return;
@@ -120,9 +120,9 @@ describe.runIf(needTool('openssl'))('OpenSSL', () => {
 });
 
 describe('addresses', () => {
-  test('are accepted exactly if Node.js accepts them, except with zones, and have the same value', () => {
+  test('are accepted exactly if Node.js accepts them, except with zones, and have the same value', async () => {
     const near = fc.stringMatching(/^[0-9a-fA-F:.%]{1,30}$/);
-    fc.assert(
+    await fc.assert(
       fc.property(
         fc.oneof(
           address,
@@ -149,12 +149,12 @@ describe('addresses', () => {
 
 const net4 = (text: string) => text.split('.').every((part) => /^(0|[1-9]\d{0,2})$/.test(part) && Number(part) < 256);
 
-test('text that is not PEM is rejected or skipped without a crash', () => {
+test('text that is not PEM is rejected or skipped without a crash', async () => {
   const piece = fc.oneof(
     fc.constantFrom('-----BEGIN ', '-----END ', '-----', 'CERTIFICATE', '\n', 'MIIB', '=', 'PRIVATE KEY'),
     fc.string(),
   );
-  fc.assert(
+  await fc.assert(
     fc.property(
       fc.array(piece, { maxLength: 30 }).map((pieces) => pieces.join('')),
       (text) => {
@@ -171,8 +171,8 @@ test('text that is not PEM is rejected or skipped without a crash', () => {
   );
 });
 
-test('DER that is not a certificate is rejected without a crash', () => {
-  fc.assert(
+test('DER that is not a certificate is rejected without a crash', async () => {
+  await fc.assert(
     fc.property(fc.uint8Array({ maxLength: 200 }), fc.nat(), fc.nat({ max: 255 }), (bytes, at, value) => {
       const damaged = Buffer.from(signer.certificate.x509.raw);
       damaged[at % damaged.length] = value;

@@ -1,5 +1,5 @@
 import { execFileSync } from 'node:child_process';
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { describe, expect, it } from 'vitest';
 import { parseDocument } from 'yaml';
 import type { Cluster, ClusterNode, ComponentSettings, ExtraArg } from '../../src/config/cluster.ts';
@@ -132,9 +132,9 @@ describe('hostile strings in every field', () => {
   let counter = 0;
   const benign = bundlesOf(withStrings(() => `plain${counter++}`));
 
-  it('never change the structure of a file', () => {
+  it('never change the structure of a file', async () => {
     const [wanted11, wanted12] = [shapes(benign, '1.1'), shapes(benign, '1.2')];
-    fc.assert(
+    await fc.assert(
       fc.property(fc.array(text, { minLength: 5, maxLength: 40 }), (strings) => {
         let i = 0;
         const fileSets = bundlesOf(withStrings(() => strings[i++ % strings.length] ?? 'x'));
@@ -145,7 +145,7 @@ describe('hostile strings in every field', () => {
     );
   });
 
-  it("never change the number of words in the kubelet's command", () => {
+  it("never change the number of words in the kubelet's command", async () => {
     const lines = (fileSet: NodeFiles | undefined) =>
       fileSet?.files
         .find(({ path }) => path.endsWith('20-bootstrap.conf'))
@@ -157,7 +157,7 @@ describe('hostile strings in every field', () => {
         .map((line) => readSystemdWord(line.trim().replace(/ \\$/, '')).split('=')[0]);
     const wanted = words(benign[0]);
     expect(wanted).toContain('--hostname-override');
-    fc.assert(
+    await fc.assert(
       fc.property(fc.array(text, { minLength: 5, maxLength: 20 }), (strings) => {
         let i = 0;
         const [fileSet] = bundlesOf(withStrings(() => strings[i++ % strings.length] ?? 'x'));

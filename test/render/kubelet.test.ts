@@ -11,7 +11,7 @@ import {
 } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { dirname, join } from 'node:path';
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { afterAll, describe, expect, it } from 'vitest';
 import { parse } from 'yaml';
 import { emitUnit, parseUnit } from '../../src/render/machine/systemd-unit.ts';
@@ -210,8 +210,8 @@ describe('the name servers of pods', () => {
 });
 
 describe('systemdWord', () => {
-  it('writes any argument on one line, from which it is parsed unchanged', () => {
-    fc.assert(
+  it('writes any argument on one line, from which it is parsed unchanged', async () => {
+    await fc.assert(
       fc.property(fc.array(argument, { minLength: 1, maxLength: 4 }), (words) => {
         const text = emitUnit({ before: ['[Service]'], after: ['Restart=always'], command: ['/bin/true', ...words] });
         expect(text.split('\n')).toHaveLength(words.length + 4);

@@ -1,4 +1,4 @@
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { afterAll, beforeEach, expect } from 'vitest';
 import { forgetChanges } from '../../src/util/changed.ts';
 import { SEED } from '../support/random.ts';

@@ -56,7 +56,7 @@ export default defineConfig({
     // tests do not change modules, and restore what they change in the process (umask, environment). Loading all modules only once
     // saves half a minute for every hundred files
     isolate: false,
-    setupFiles: ['test/runner/tune-v8.ts', 'test/runner/setup.ts'],
+    setupFiles: ['test/runner/setup.ts'],
     testTimeout: 60_000,
     hookTimeout: 60_000,
   },

@@ -1,11 +1,10 @@
 // Usage: program-process PROGRAM MARK. Runs the built program for each message from reused-process.ts, one command line at a time.
 import { join } from 'node:path';
-import { cacheName, loadScript, tuneV8 } from '../../src/cli/entry/load-program.ts';
+import { cacheName, loadScript } from '../../src/cli/entry/load-program.ts';
 
 const [program = '', mark = ''] = process.argv.slice(2);
 const loaded = loadScript(join(program, '../main.cjs'), join(program, '..', cacheName()));
 const { main, crash } = loaded.exports() as typeof import('../../src/cli/main.ts');
-tuneV8();
 process.on('uncaughtException', crash);
 
 process.on('message', (args: readonly string[]) => {

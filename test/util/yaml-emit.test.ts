@@ -1,5 +1,5 @@
 import { execFileSync } from 'node:child_process';
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { describe, expect, it } from 'vitest';
 import { parseDocument } from 'yaml';
 import { emitYaml, flowValue, quotedScalar, type YamlValue } from '../../src/util/yaml-emit.ts';
@@ -116,8 +116,8 @@ function read(source: string, version: '1.1' | '1.2'): unknown {
 const asJson = (v: YamlValue): unknown => JSON.parse(JSON.stringify(v));
 
 describe('emitYaml', () => {
-  it('is read as the same data by YAML 1.1 and YAML 1.2', () => {
-    fc.assert(
+  it('is read as the same data by YAML 1.1 and YAML 1.2', async () => {
+    await fc.assert(
       fc.property(value, (data) => {
         const source = emitYaml(data);
         expect(asJson(read(source, '1.2') as YamlValue)).toEqual(asJson(data));
@@ -174,8 +174,8 @@ describe('emitYaml', () => {
 });
 
 describe('flowValue', () => {
-  it('writes any data on one line that is read as the same data', () => {
-    fc.assert(
+  it('writes any data on one line that is read as the same data', async () => {
+    await fc.assert(
       fc.property(value, (data) => {
         const source = flowValue(data);
         expect(source).not.toMatch(/[\n\r\u0085\u2028\u2029]/);
@@ -189,8 +189,8 @@ describe('flowValue', () => {
 const hasKubectl = needTool('kubectl');
 
 describe.skipIf(!hasKubectl)('kubectl (the YAML parser of Go)', () => {
-  it('reads every hostile string unchanged', () => {
-    const strings = [...TRAPS, ...fc.sample(text, { numRuns: 400, seed: 1 })];
+  it('reads every hostile string unchanged', async () => {
+    const strings = [...TRAPS, ...(await fc.sample(text, { numRuns: 400, seed: 1 }))];
     const data = Object.fromEntries(strings.map((s, i) => [`k${i}`, s]));
     const source = emitYaml({
       apiVersion: 'v1',

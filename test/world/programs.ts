@@ -48,7 +48,7 @@ const bundles = () =>
     bundle: true,
     format: 'cjs',
     platform: 'node',
-    target: 'node20.19',
+    target: 'node26',
     outExtension: { '.js': '.cjs' },
     alias: { yaml: YAML },
     // for the module that finds recorded output next to itself

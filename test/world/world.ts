@@ -235,7 +235,7 @@ export async function startWorld({
  * @param what description for the error message after a timeout (default: 90 s)
  */
 export async function eventually(what: string, look: () => Promise<boolean> | boolean, seconds = 90): Promise<void> {
-  for (const end = Date.now() + seconds * 1000; !(await look()); ) {
+  for (const end = Date.now() + seconds * 1000; !(await look());) {
     if (Date.now() > end) throw new Error(`timed out after ${seconds} s: ${what}`);
     await delay(100);
   }

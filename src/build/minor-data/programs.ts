@@ -1,6 +1,5 @@
 import { spawnSync } from 'node:child_process';
 import { join } from 'node:path';
-import { getOrCreate } from '../../util/cache.ts';
 import { goTypes } from './go-types.ts';
 import type { ProgramName } from './tables.ts';
 
@@ -31,7 +30,7 @@ export function programsIn(directory: string, work: string) {
     path,
     run,
     /** The fields of the Go structs with this name in a program. */
-    structs: (name: string, type: string) => getOrCreate(types, name, () => goTypes(path(name))).fields(type),
+    structs: (name: string, type: string) => types.getOrInsertComputed(name, () => goTypes(path(name))).fields(type),
     /** The output of a program up to and including its validation errors. */
     validate: (name: ProgramName, ...args: readonly string[]) => run(name, ...args, ...INVALID[name]),
   };

@@ -5,7 +5,6 @@ import { allNodes } from '../../config/cluster.ts';
 import { realPath } from '../../config/read/allowed-paths.ts';
 import { canonicalHost, formatHostPort } from '../../kubernetes/values/addresses.ts';
 import { apiPlace, hasApi } from '../../render/view/common.ts';
-import { getOrCreate } from '../../util/cache.ts';
 import { BootstrapError, type Diagnostic, EXIT_STATUS, warning } from '../../util/errors.ts';
 import { convertFileError } from '../../util/file-error.ts';
 import { workTreeRoot } from '../../util/git.ts';
@@ -188,7 +187,7 @@ async function withRevisions<T>(base: string, io: Io, work: (revisionOf: Revisio
   const revisions = new Map<string, Promise<Revision>>();
   try {
     return await work((dir) =>
-      getOrCreate(revisions, workTreeRoot(dir) ?? dir, () => openRevision(base, dir, shownPath, process.cwd())),
+      revisions.getOrInsertComputed(workTreeRoot(dir) ?? dir, () => openRevision(base, dir, shownPath, process.cwd())),
     );
   } finally {
     removeSignalHandlers();

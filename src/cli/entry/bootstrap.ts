@@ -3,7 +3,7 @@ import { join } from 'node:path';
 import { HELP } from '../../generated/help.ts';
 import { hasAsset } from '../../util/assets.ts';
 import { endOnClosedStreams } from '../streams.ts';
-import { cacheName, loadScript, tuneV8 } from './load-program.ts';
+import { cacheName, loadScript } from './load-program.ts';
 
 const argv = process.argv.slice(2);
 const help = prebuiltHelp();
@@ -11,8 +11,6 @@ if (help === undefined) {
   const main = join(__dirname, 'main.cjs');
   if (hasAsset(main)) {
     const program = loadScript(main, join(__dirname, cacheName())).exports() as typeof import('../main.ts');
-    // the tuning is for short runs, and `serve` keeps running
-    if (!argv.includes('serve')) tuneV8();
     process.on('uncaughtException', program.crash);
     void program.main(argv);
   } else {

@@ -47,35 +47,11 @@ function requireEmbedded(folder: string): (id: string) => unknown {
   };
 }
 
-/**
- * The name of the code cache for this Node binary. V8 11 (Node 20) accepts the cache of a different build of the same V8 version,
- * and crashes: 20.19.6 did with the cache of 20.20.2.
- */
+/** The name of the code cache for this Node binary. V8 can accept the cache of another build of its version, and crash. */
 export function cacheName(): string {
   if (isSea()) return 'main.cache';
   const { size, mtimeMs } = statSync(process.execPath);
   return `main-${process.version}-${process.arch}-${size}-${Math.round(mtimeMs)}.cache`;
-}
-
-/** Built-in modules that commands need later. They are loaded before the V8 flags change, while their code caches are valid. */
-const PRELOADED = ['node:child_process', 'node:http', 'node:tls', 'node:perf_hooks'];
-
-const SHORT_RUN_FLAGS = [
-  // by default, an eighth of the CPU time of a command goes into optimizing code that has already finished
-  '--interrupt-budget=2000000',
-  // fewer garbage collections, with longer pauses
-  '--semi-space-growth-factor=16',
-  '--no-incremental-marking',
-];
-
-/**
- * Tunes the V8 of Node.js 20 for short runs; later versions have other flags. Call this after `loadScript`: with changed flags, V8 rejects
- * code caches, also those of Node's own modules.
- */
-export function tuneV8(): void {
-  if (!process.versions.v8.startsWith('11.3.')) return;
-  for (const id of PRELOADED) process.getBuiltinModule(id);
-  process.getBuiltinModule('node:v8').setFlagsFromString(SHORT_RUN_FLAGS.join(' '));
 }
 
 function readIfThere(file: string): Buffer | undefined {

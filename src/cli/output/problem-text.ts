@@ -104,7 +104,7 @@ function nodeOptions(nodes: readonly string[]): string {
 
 /** Makes a hint for one node apply to several. */
 function withoutNode(hint: string, node: string): string {
-  const name = node.replaceAll(/[.*+?^${}()|[\]\\]/g, '\\$&');
+  const name = RegExp.escape(node);
   return hint
     .replaceAll(new RegExp(` --node ${name}(?=[ \`])`, 'g'), NODES_PLACEHOLDER)
     .replaceAll(new RegExp(`\\bon ${name}(?=[\\s,;:?]|$)`, 'g'), 'there');

@@ -6,7 +6,6 @@ import { parseEtcdUrl } from '../../kubernetes/values/addresses.ts';
 import type { Reach, Transport } from '../../machines/transport.ts';
 import type { Pki } from '../../pki/pki.ts';
 import { type Endpoint, type ManifestText, type NodeEndpoints, nodeEndpoints } from '../../render/manifests/process.ts';
-import { getOrCreate } from '../../util/cache.ts';
 import { BootstrapError, errorText, errorTextOn, isTimeout } from '../../util/errors.ts';
 import type { ServedCertificate, Server } from '../certificates/served.ts';
 import {
@@ -92,7 +91,7 @@ export function openNodeClient(transport: Transport, pki: Pki, signal: AbortSign
 
     const { identity } = apiServer;
     const connection = await reach(apiServer);
-    return getOrCreate(apis, `${connectionKey(connection)} ${identity}`, () =>
+    return apis.getOrInsertComputed(`${connectionKey(connection)} ${identity}`, () =>
       openApi({ reach: connection, identity, ...adminCredentials, what: `the apiserver of ${node}` }),
     );
   };
@@ -105,7 +104,7 @@ export function openNodeClient(transport: Transport, pki: Pki, signal: AbortSign
   ): Promise<HttpClient> => {
     const connection = await reach(endpoint);
     const tls = isTls && etcdCredentials ? { ...etcdCredentials, identity } : undefined;
-    return getOrCreate(etcds, `${connectionKey(connection)} ${identity}`, () =>
+    return etcds.getOrInsertComputed(`${connectionKey(connection)} ${identity}`, () =>
       openEtcd({ what, reach: connection, tls }),
     );
   };

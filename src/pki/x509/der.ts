@@ -65,7 +65,7 @@ export function derContent(element: Buffer): Buffer {
 export function derElements(element: Buffer): readonly Buffer[] {
   const inside = derContent(element);
   const elements: Buffer[] = [];
-  for (let at = 0; at < inside.length; ) {
+  for (let at = 0; at < inside.length;) {
     const { end } = header(inside, at);
     elements.push(inside.subarray(at, end));
     at = end;

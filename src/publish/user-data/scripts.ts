@@ -1,5 +1,4 @@
 import { join } from 'node:path';
-import { getOrCreate } from '../../util/cache.ts';
 import { onlyFunctions, readScript, reducedTo } from '../../util/shell-script.ts';
 
 /** `readable`: files as text, and scripts with their lines and comments. `packed`: one compressed payload, and minified scripts. */
@@ -43,7 +42,7 @@ const PARTS = ['fetch', 'bundle', 'packages'] as const;
 export function readInstallScripts(packageDir: string): InstallScripts {
   const texts = new Map<string, string>();
   const read = (name: string) =>
-    getOrCreate(texts, name, () => readScript(join(packageDir, 'templates', `${name}.sh`)));
+    texts.getOrInsertComputed(name, () => readScript(join(packageDir, 'templates', `${name}.sh`)));
   // node.sh and node/packages.sh have multi-line strings, so they only lose their comments, and are not minified
   const stripped = (name: string) => withoutComments(select(read(name), {})).replace(/^#!.*\n/, '');
   const backup = reducedTo(stripped('node/node'), ['do_backup', 'do_try_snapshot']);
@@ -98,7 +97,7 @@ export function readInstallScripts(packageDir: string): InstallScripts {
 
   const builtScripts = new Map<string, InstallScripts>();
   const only = (features: Features, layout: Layout) =>
-    getOrCreate(builtScripts, JSON.stringify([features, layout]), () => buildScripts(features, layout));
+    builtScripts.getOrInsertComputed(JSON.stringify([features, layout]), () => buildScripts(features, layout));
   return only({}, 'packed');
 }
 

@@ -391,7 +391,7 @@ function patternOf(path: string): RegExp {
   const parts = path.split(/(\*\*\/|\*\*|\*)/).map((part) => {
     if (part === '**/') return '(?:.*/)?';
     if (part === '**') return '.*';
-    return part === '*' ? '(?!\\.)[^/]*' : part.replace(/[.\\+?^${}()|[\]]/g, '\\$&');
+    return part === '*' ? '(?!\\.)[^/]*' : RegExp.escape(part);
   });
   return new RegExp(`^${parts.join('')}$`);
 }

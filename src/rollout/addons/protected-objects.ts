@@ -5,7 +5,6 @@ import { type ApiObject, isTerminating } from '../../kubernetes/api/objects.ts';
 import { deleteCommand, isProtectedKind, PROTECTED_KINDS } from '../../kubernetes/api/protected-kinds.ts';
 import type { AddonObject } from '../../render/cluster/addons.ts';
 import { objectName, objectPath } from '../../render/cluster/object.ts';
-import { getOrCreate } from '../../util/cache.ts';
 import { mapConcurrent } from '../../util/concurrency.ts';
 import { unlessRejected } from '../../util/errors.ts';
 import { openDiscovery, resolveObject } from '../objects/discovery.ts';
@@ -26,7 +25,7 @@ export function openProtection(api: ReadingApi, isReader = false): Protection {
     if (isReader) return undefined;
 
     const { namespace } = object;
-    const owners = await getOrCreate(byNamespace, namespace, () => ownersIn(api, namespace));
+    const owners = await byNamespace.getOrInsertComputed(namespace, () => ownersIn(api, namespace));
     return owners.get(keyOf(object));
   };
 }

@@ -25,7 +25,6 @@ import { isSameOrExtended } from '../../pki/checks/newer.ts';
 import { certificatesIn } from '../../pki/x509/certificate.ts';
 import { COMPONENT_MANIFESTS, KUBELET_CONFIG, POD_COMPONENTS, type PodComponent } from '../../render/layout.ts';
 import { fileTexts, type ManifestText } from '../../render/manifests/process.ts';
-import { getOrCreate } from '../../util/cache.ts';
 import { BootstrapError, errorText, isTimeout } from '../../util/errors.ts';
 import { blame, type FailedCheck } from '../../util/failed-check.ts';
 import { withSlowHint } from '../../util/timeouts.ts';
@@ -97,7 +96,7 @@ export function liveObserver(
 
   const memories = new Map<string, Memory>();
   const memoryOf = (name: string) =>
-    getOrCreate(memories, name, () => ({ restarts: new Map(), stops: [], changed: new Set<string>() }));
+    memories.getOrInsertComputed(name, () => ({ restarts: new Map(), stops: [], changed: new Set<string>() }));
 
   return {
     begin: async ({ name, agent }, { stops, changed, heartbeat, isFirstBoot, startSeconds = 0 }) => {

@@ -3,7 +3,6 @@ import { type ObjectApi, rejection, requestWithRetry, retryFor } from '../../cli
 import type { ApiGroup, ApiResourceList } from '../../kubernetes/api/objects.ts';
 import type { AddonObject } from '../../render/cluster/addons.ts';
 import type { ApiResource, ClusterObject } from '../../render/cluster/object.ts';
-import { getOrCreate } from '../../util/cache.ts';
 import { mapConcurrent, pause } from '../../util/concurrency.ts';
 import type { JsonMap } from '../../util/json.ts';
 
@@ -69,7 +68,7 @@ export function openDiscovery(api: ObjectApi): FindResource {
   const versions = new Map<string, ReturnType<typeof resourcesAt>>();
   return async ({ apiVersion, kind }) => {
     const path = apiVersion.includes('/') ? `/apis/${apiVersion}` : `/api/${apiVersion}`;
-    const resources = await getOrCreate(versions, path, () => resourcesAt(api, path));
+    const resources = await versions.getOrInsertComputed(path, () => resourcesAt(api, path));
     // names with a slash are subresources, such as `deployments/status`
     const found = resources.find((each) => each.kind === kind && !each.name?.includes('/'));
     return found && { plural: found.name ?? '', namespaced: found.namespaced === true };

@@ -91,7 +91,7 @@ async function saveOnNode(run: Run, input: SnapshotInput): Promise<string> {
     instance: (await instanceOn(connections.controlPlane)) ?? '',
   });
 
-  for (let reports = await reportsOverSsh(input); ; ) {
+  for (let reports = await reportsOverSsh(input); ;) {
     const source = sourceOf(reports);
     const machine = connections.controlPlane.find(({ name }) => name === source.node);
     if (!machine) throw new Error(`${source.node} is not connected`);

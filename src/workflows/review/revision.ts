@@ -1,6 +1,5 @@
 import { dirname, join, relative, sep } from 'node:path';
 import { MAX_FILE_BYTES } from '../../operation/load-for-review.ts';
-import { getOrCreate } from '../../util/cache.ts';
 import { BootstrapError } from '../../util/errors.ts';
 import { readingGit, workTreeRoot } from '../../util/git.ts';
 import { shellQuoted } from '../../util/posix-quote.ts';
@@ -59,7 +58,7 @@ export async function openRevision(
       readers.push(reader);
       const answers = new Map<string, Promise<GitObject>>();
       return (object: string, path: string) =>
-        getOrCreate(answers, object, async () => {
+        answers.getOrInsertComputed(object, async () => {
           const answer = await reader.read(object);
           if (answer) return answer;
           throw repository === root ? notInClone(name, show(path)) : notInSubmodule(name, show(repository));

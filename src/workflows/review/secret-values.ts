@@ -2,7 +2,6 @@ import { isSecretValue } from '../../config/profiles/secret-values.ts';
 import { MIN_COPY_LENGTH, mapScalars } from '../../config/secrets.ts';
 import type { ScalarTree } from '../../config/tree.ts';
 import type { ValuesEditor } from '../../operation/edit-values.ts';
-import { getOrCreate } from '../../util/cache.ts';
 import { HIDDEN, HIDDEN_OTHER } from '../../util/known-secrets.ts';
 
 type Side = 'base' | 'head';
@@ -22,7 +21,7 @@ export function newSecretValues() {
   const originals = new Map<string, string>();
 
   const numberOf = (secret: ScalarTree) =>
-    getOrCreate(numbers, String(secret.value), () => FIRST_PLACEHOLDER + numbers.size);
+    numbers.getOrInsertComputed(String(secret.value), () => FIRST_PLACEHOLDER + numbers.size);
 
   const isCopy = ({ value }: ScalarTree) => String(value).length >= MIN_COPY_LENGTH && numbers.has(String(value));
 

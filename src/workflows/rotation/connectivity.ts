@@ -18,7 +18,6 @@ import type { PkiStore } from '../../pki/store.ts';
 import { findIssuers } from '../../pki/trust/chain.ts';
 import { certificatesIn, joinPem, readCertificate } from '../../pki/x509/certificate.ts';
 import { issueClient } from '../../pki/x509/x509.ts';
-import { getOrCreate } from '../../util/cache.ts';
 import { mapConcurrent } from '../../util/concurrency.ts';
 import { errorText, isTimeout } from '../../util/errors.ts';
 import { known } from '../../util/fact.ts';
@@ -157,7 +156,7 @@ function leaseChecks({ nodeClients, pki, since = 0, readClock, signal }: LeaseCh
       const renewal = found?.spec?.renewTime;
       if (!renewal) throw new ConnectivityError('has no Lease there');
 
-      const earlierRenewal = getOrCreate(seen, from, () => renewal);
+      const earlierRenewal = seen.getOrInsertComputed(from, () => renewal);
       // an unchanged Lease is judged by its age, which needs the clock of its holder
       const clock = earlierRenewal === renewal ? await readClock(found) : undefined;
       // `since` is when the files of the phase were installed. If that is unknown, only a renewal between two calls counts

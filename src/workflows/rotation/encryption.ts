@@ -26,7 +26,6 @@ import {
 import type { PkiStore } from '../../pki/store.ts';
 import { ENCRYPTION_CONFIG, ENCRYPTION_PROVIDERS } from '../../render/layout.ts';
 import { collectionOf } from '../../rollout/objects/discovery.ts';
-import { getOrCreate } from '../../util/cache.ts';
 import { mapConcurrent } from '../../util/concurrency.ts';
 import { BootstrapError, isTimeout } from '../../util/errors.ts';
 import type { Pending } from '../../util/failed-check.ts';
@@ -326,7 +325,7 @@ export function trackKmsQueries(plugin: string): KmsCheck {
 
   return (node, metrics) => {
     const last = latestSample(metrics, KMS_QUERY_TIMES, `provider_name="${plugin}"`);
-    const since = getOrCreate(firstQueryTimes, node, () => last?.time ?? 0);
+    const since = firstQueryTimes.getOrInsertComputed(node, () => last?.time ?? 0);
     if (!last || last.time === since)
       return `its API server queries the key of the KMS plugin ${plugin} once a minute, and has not done so yet`;
 

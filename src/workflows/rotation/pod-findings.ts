@@ -3,7 +3,6 @@ import { fullName, nameOf } from '../../kubernetes/api/manifest.ts';
 import { controllerOf, PATHS, type Pod, type ReplicaSet } from '../../kubernetes/api/objects.ts';
 import { workloadLabel } from '../../rollout/objects/restart-workloads.ts';
 import { ROOT_CA } from '../../rollout/objects/wait-for-trust.ts';
-import { getOrCreate } from '../../util/cache.ts';
 import { count, listed } from '../../util/text.ts';
 import { type ApiReader, listForRotation, type RotationDiagnostic } from './findings.ts';
 
@@ -59,7 +58,7 @@ export function byOwner(
   const groups = new Map<string, { readonly owner: Owner; readonly pods: Pod[] }>();
   for (const pod of pods) {
     const owner = ownerOf(pod, replicaSets);
-    const group = getOrCreate(groups, workloadLabel(owner), () => ({ owner, pods: [] }));
+    const group = groups.getOrInsertComputed(workloadLabel(owner), () => ({ owner, pods: [] }));
     group.pods.push(pod);
   }
 

@@ -10,7 +10,6 @@ import { comesFrom } from '../../pki/trust/trust-bundles.ts';
 import { publishedIndex } from '../../publish/serve/published.ts';
 import { authorityOf, tokenOf } from '../../render/credentials/kubeconfig.ts';
 import { bearer, podsPath, podUrl } from '../../render/view/kubelet.ts';
-import { getOrCreate } from '../../util/cache.ts';
 import { MACHINES_AT_ONCE, mapConcurrent } from '../../util/concurrency.ts';
 import { BootstrapError } from '../../util/errors.ts';
 import type { Pem, SecretText } from '../../util/secret.ts';
@@ -91,7 +90,7 @@ function groupByFailure(nodes: readonly string[], failures: readonly (PollFailur
     const failure = failures[i];
     if (!failure) continue;
 
-    const group = getOrCreate(groups, JSON.stringify(failure), () => ({ failure, names: [] }));
+    const group = groups.getOrInsertComputed(JSON.stringify(failure), () => ({ failure, names: [] }));
     group.names.push(node);
   }
   return [...groups.values()];

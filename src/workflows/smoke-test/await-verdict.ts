@@ -1,5 +1,4 @@
 import type { Run } from '../../operation/run.ts';
-import { getOrCreate } from '../../util/cache.ts';
 import { oneLine } from '../../util/text.ts';
 import { scaled } from '../../util/timeouts.ts';
 import { checkResult, waitFor } from '../../util/wait.ts';
@@ -75,8 +74,8 @@ async function pollChecksUntilVerdict(
     if (hasPassedTwice) stateStartsByCheck.delete(key);
 
     const now = performance.now();
-    const stateStarts = getOrCreate(stateStartsByCheck, key, () => new Map<string, number>());
-    const since = getOrCreate(stateStarts, `${state} ${waitsFor}`, () => now);
+    const stateStarts = stateStartsByCheck.getOrInsertComputed(key, () => new Map<string, number>());
+    const since = stateStarts.getOrInsertComputed(`${state} ${waitsFor}`, () => now);
     const hasLasted = now - since >= (check.seconds ?? limitFor(check)) * 1000;
     return { ...check, verdict: judgeCheck({ ...describe(check), state, hasLasted }) };
   };

@@ -10,7 +10,6 @@ import {
 } from '../../health/checks/smoke-test-record.ts';
 import { readyApi } from '../../operation/connections.ts';
 import type { Run } from '../../operation/run.ts';
-import { getOrCreate } from '../../util/cache.ts';
 import { BootstrapError, errorText, unlessRejected } from '../../util/errors.ts';
 import { scaled } from '../../util/timeouts.ts';
 import {
@@ -121,7 +120,7 @@ async function runBaselineChecks(tester: SmokeTestContext, earlier: TestRecord) 
   const tests = new Map<string, Promise<readonly CheckWithVerdict[]>>();
   const findCanary = async (nodes: readonly string[]) => {
     for (const node of nodes) {
-      const checks = await getOrCreate(tests, node, () => runSmokeTest(tester, baselineJudge, node));
+      const checks = await tests.getOrInsertComputed(node, () => runSmokeTest(tester, baselineJudge, node));
       if (canBeCanary(checks, earlier)) return;
     }
   };

@@ -5,7 +5,6 @@ import { probeEndpoint } from '../../health/endpoints/reach.ts';
 import type { ClusterState } from '../../health/state/cluster-state.ts';
 import { formatHostPort } from '../../kubernetes/values/addresses.ts';
 import { type Connections, newClusterState, readyApi } from '../../operation/connections.ts';
-import { getOrCreate } from '../../util/cache.ts';
 import { MACHINES_AT_ONCE, mapConcurrent } from '../../util/concurrency.ts';
 import { BootstrapError, errorTextOn, unlessRejected } from '../../util/errors.ts';
 import { requireFact } from '../../util/fact.ts';
@@ -93,7 +92,7 @@ async function buildWorkloadTestInput(
       localServer && localServer.identity !== 'kubernetes'
         ? { host: localServer.identity, port: localServer.port }
         : undefined,
-    first: getOrCreate(tester.baseline.firstSights, machine.name, () => ({})),
+    first: tester.baseline.firstSights.getOrInsertComputed(machine.name, () => ({})),
     onCreate: () => undeleted.add(name),
   };
 }

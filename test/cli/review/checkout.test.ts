@@ -1,7 +1,7 @@
 import { execFileSync } from 'node:child_process';
 import { readFileSync, statSync, truncateSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { describe, expect, test } from 'vitest';
 import { RECIPIENTS } from '../../../src/pki/store.ts';
 import { bootstrap, bootstrapHere, bootstrapWith, emptyDir } from '../../support/cli.ts';
@@ -157,7 +157,7 @@ test('a review reports any changed byte of an input, unless the rendered files s
     fc.nat(),
     fc.constantFrom(...Buffer.from('a1 \n#')),
   ] as const;
-  const property = fc.asyncProperty(...edits, async (path, offset, byte) => {
+  const property = fc.property(...edits, async (path, offset, byte) => {
     const before = readFileSync(join(repo.root, path));
     const after = Buffer.from(before);
     after[offset % after.length] = byte;

@@ -1,4 +1,4 @@
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { describe, expect, test } from 'vitest';
 import { parse, stringify } from 'yaml';
 import {
@@ -232,7 +232,7 @@ describe('text that cannot be edited safely', () => {
   });
 });
 
-test('adding and removing an entry restores every byte, in any style', () => {
+test('adding and removing an entry restores every byte, in any style', async () => {
   const name = fc.stringMatching(/^[a-z][a-z0-9]{0,5}$/);
   const item = fc.record(
     { source: name, nodes: fc.uniqueArray(name, { minLength: 1, maxLength: 3 }), via: fc.constant('file') },
@@ -252,7 +252,7 @@ test('adding and removing an entry restores every byte, in any style', () => {
     lineBreak: fc.constantFrom('\n', '\r\n'),
     commented: fc.boolean(),
   });
-  fc.assert(
+  await fc.assert(
     fc.property(style, fc.nat(), ({ items, options, isLast, lineBreak, commented }, nth) => {
       const nodes = { nodes: [{ name: 'cp1' }] };
       const spec = isLast ? { ...nodes, staticPods: items } : { staticPods: items, ...nodes };

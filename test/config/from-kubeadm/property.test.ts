@@ -1,4 +1,4 @@
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { describe, expect, it } from 'vitest';
 import { parseAllDocuments, stringify } from 'yaml';
 import type { Cluster, ComponentSettings } from '../../../src/config/cluster.ts';
@@ -187,8 +187,8 @@ function expectSame(made: Cluster, documents: readonly Json[]): void {
 const QUOTED = { defaultStringType: 'QUOTE_DOUBLE', defaultKeyType: 'PLAIN' } as const;
 
 describe('any valid kubeadm configuration', () => {
-  it('becomes a valid cluster file with the same meaning', () => {
-    fc.assert(
+  it('becomes a valid cluster file with the same meaning', async () => {
+    await fc.assert(
       fc.property(configuration, (documents) => {
         const { text } = convertChecked({
           file: 'kubeadm.yaml',
@@ -200,8 +200,8 @@ describe('any valid kubeadm configuration', () => {
     );
   });
 
-  it('converts to the same text every time', () => {
-    fc.assert(
+  it('converts to the same text every time', async () => {
+    await fc.assert(
       fc.property(configuration, (documents) => {
         const input = {
           file: 'kubeadm.yaml',
@@ -272,9 +272,9 @@ describe('any other file', () => {
     }
   };
 
-  it('is rejected with the positions of its errors, or becomes a valid file, wherever it is corrupted', () => {
+  it('is rejected with the positions of its errors, or becomes a valid file, wherever it is corrupted', async () => {
     const seen = new Set<string>();
-    fc.assert(
+    await fc.assert(
       fc.property(fc.constantFrom(...whole), fc.nat(), junk, (text, where, value) => {
         seen.add(outcome(spoil(text, where, value)));
       }),
@@ -283,8 +283,8 @@ describe('any other file', () => {
     expect([...seen].sort()).toEqual(['accepted', 'refused']);
   });
 
-  it('is rejected with the positions of its errors if its text is truncated or shuffled', () => {
-    fc.assert(
+  it('is rejected with the positions of its errors if its text is truncated or shuffled', async () => {
+    await fc.assert(
       fc.property(fc.constantFrom(...whole), fc.nat(), hostile, (text, where, value) => {
         const at = where % text.length;
         outcome(text.slice(0, at) + value + text.slice(at));

@@ -1,4 +1,4 @@
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { expect, test } from 'vitest';
 import { parse, stringify } from 'yaml';
 import { loadCluster } from '../../../src/config/load.ts';
@@ -114,7 +114,7 @@ function expectPlaced(diagnostics: readonly Diagnostic[]): void {
 
 test('an invalid cluster file never causes a crash, and every error has a place', { timeout: 180_000 }, async () => {
   await fc.assert(
-    fc.asyncProperty(valueFor(CLUSTER_SCHEMA as SchemaNode, 0), async (data) => {
+    fc.property(valueFor(CLUSTER_SCHEMA as SchemaNode, 0), async (data) => {
       const text = stringify(data);
       try {
         const { cluster, warnings } = loadCluster({
@@ -185,7 +185,7 @@ test('a string in a field appears unchanged in the manifest, without other chang
     fc.string({ unit: 'binary', minLength: 1 }),
   );
   await fc.assert(
-    fc.asyncProperty(fc.nat(PLACES.length - 1), text, async (i, value) => {
+    fc.property(fc.nat(PLACES.length - 1), text, async (i, value) => {
       try {
         const rendered = await manifests(PLACES[i]?.(value) ?? {});
         expect(shape(rendered)).toEqual(benign[i]);

@@ -1,4 +1,4 @@
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { describe, expect, test } from 'vitest';
 import { etcdView, reasonsNotToStop } from '../../../src/health/etcd/quorum.ts';
 import { reports, STATES, type State } from '../../support/member-fixtures.ts';
@@ -65,11 +65,11 @@ describe('in all possible states of 1 to 7 members', () => {
     expect(deadNodes).toEqual(['cp5', 'cp1']);
   });
 
-  test('the existing members are counted, whatever the order of the responses', () => {
-    fc.assert(
+  test('the existing members are counted, whatever the order of the responses', async () => {
+    await fc.assert(
       fc.property(
         fc.array(fc.constantFrom(...STATES), { minLength: 1, maxLength: 7 }),
-        fc.infiniteStream(fc.nat()),
+        fc.iterator(fc.nat()),
         (states, order) => {
           const given = reports(states);
           const shuffled = given

@@ -1,4 +1,4 @@
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { describe, expect, it } from 'vitest';
 import { parseDuration } from '../../../src/kubernetes/values/duration.ts';
 import { parseCsvRecord, parseGoBool, parseGoFloat, parseGoInt } from '../../../src/kubernetes/values/go-values.ts';
@@ -41,8 +41,8 @@ describe('values parsed like in Go', () => {
     expect(parseCsvRecord('')).toEqual([]);
   });
 
-  it('no input causes an exception', () => {
-    fc.assert(
+  it('no input causes an exception', async () => {
+    await fc.assert(
       fc.property(fc.oneof(fc.string(), fc.string({ unit: 'grapheme' })), (text) => {
         for (const read of [parseGoBool, parseGoInt, parseGoFloat, parseDuration, isQuantity, parseCsvRecord])
           read(text);

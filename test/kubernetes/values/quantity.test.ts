@@ -1,4 +1,4 @@
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { describe, expect, it } from 'vitest';
 import { canonicalQuantity, compareQuantities, isQuantity } from '../../../src/kubernetes/values/quantity.ts';
 
@@ -56,7 +56,7 @@ describe('a quantity', () => {
     expect(compareQuantities(other, one)).toBe(0);
   });
 
-  it('has the same value after formatting', () => {
+  it('has the same value after formatting', async () => {
     const suffix = fc.constantFrom(
       '',
       'n',
@@ -76,7 +76,7 @@ describe('a quantity', () => {
       'E-2',
     );
     const amount = fc.tuple(fc.integer({ min: -9999, max: 9999 }), fc.nat(999), suffix);
-    fc.assert(
+    await fc.assert(
       fc.property(amount, ([whole, fraction, end]) => {
         const text = `${whole}.${fraction}${end}`;
         expect(compareQuantities(text, canonicalQuantity(text))).toBe(0);

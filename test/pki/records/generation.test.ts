@@ -1,4 +1,4 @@
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { describe, expect, test } from 'vitest';
 import {
   compareGenerations,
@@ -29,9 +29,9 @@ describe('generations', () => {
     expect(compareGenerations(history('a', 'b', 'c'), history('a', 'c'))).toEqual({ kind: 'unrelated' });
   });
 
-  test('show that a copy is out of date exactly if another one continues its history', () => {
+  test('show that a copy is out of date exactly if another one continues its history', async () => {
     const states = fc.array(fc.constantFrom('a', 'b', 'c'), { minLength: 1, maxLength: 6 });
-    fc.assert(
+    await fc.assert(
       fc.property(states, states, (before, more) => {
         const [copy, all] = [history(...before), history(...before, ...more)];
         expect(compareGenerations(all, copy).kind).toBe(all.length === copy.length ? 'same' : 'ahead');

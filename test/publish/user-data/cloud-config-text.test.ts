@@ -1,4 +1,4 @@
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { describe, expect, it } from 'vitest';
 import { cloudConfigText } from '../../../src/publish/user-data/cloud-config.ts';
 import type { Json } from '../../../src/util/json.ts';
@@ -133,10 +133,10 @@ function parsed(read: string | { readonly error: string } | undefined): unknown 
 }
 
 describe.runIf(needTool('cloud-init'))('a cloud-config', () => {
-  it('is parsed by cloud-init to exactly the data it was generated from', () => {
+  it('is parsed by cloud-init to exactly the data it was generated from', async () => {
     const data = [
       ...NASTY.map((each) => ({ [each]: each, list: [each, [each, [each]]], map: { key: each } })),
-      ...fc.sample(fc.dictionary(text, value, { maxKeys: 4 }), 300),
+      ...(await fc.sample(fc.dictionary(text, value, { maxKeys: 4 }), { numRuns: 300 })),
     ];
     const read = readAsCloudInit(data.map(cloudConfigText));
     for (const [i, each] of data.entries()) {

@@ -3,7 +3,7 @@ import { once } from 'node:events';
 import { mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { afterAll, beforeAll, expect, test } from 'vitest';
 import { firstBootFiles } from '../../../src/publish/user-data/first-boot.ts';
 import { packPayload } from '../../../src/publish/user-data/payload.ts';
@@ -47,7 +47,7 @@ tools('curl requests any URL unchanged', async () => {
   const segment = word.filter((text) => !/^(?:\.|%2e){1,2}$/i.test(text));
   const query = fc.string({ unit: fc.constantFrom(...chars, '/', '?'), maxLength: 200 });
   await fc.assert(
-    fc.asyncProperty(fc.array(segment, { minLength: 1, maxLength: 4 }), query, async (path, search) => {
+    fc.property(fc.array(segment, { minLength: 1, maxLength: 4 }), query, async (path, search) => {
       const target = `/${path.join('/')}?x=${search}`;
       const url = urlFor(`${server.origin}${target}`, 'cp1', 'file');
       expect(await asked(url)).toEqual([url.slice(server.origin.length)]);

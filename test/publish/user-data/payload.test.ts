@@ -1,6 +1,6 @@
 import { createHash } from 'node:crypto';
 import { gunzipSync } from 'node:zlib';
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { describe, expect, test } from 'vitest';
 import { makeNodeFiles, type NodeFile, type NodeFiles } from '../../../src/node-files/node-files.ts';
 import { packPayload } from '../../../src/publish/user-data/payload.ts';
@@ -113,8 +113,8 @@ const content = fc.oneof(
 );
 
 describe('an unpacked payload', () => {
-  test('is identical to the original files, whatever they contain', { timeout: 240_000 }, () => {
-    fc.assert(
+  test('is identical to the original files, whatever they contain', { timeout: 240_000 }, async () => {
+    await fc.assert(
       fc.property(fc.array(content, { minLength: 25, maxLength: 25 }), (contents) => expectSame(bundleOf(contents))),
       { numRuns: 6, endOnFailure: true },
     );

@@ -1,5 +1,5 @@
 import { isDeepStrictEqual } from 'node:util';
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { describe, expect, test } from 'vitest';
 import { toJson } from '../../../src/config/tree.ts';
 import { readOwn } from '../../../src/publish/user-data/merge.ts';
@@ -58,8 +58,8 @@ function verdictsOn(bodies: readonly string[]) {
 }
 
 describe.runIf(needTool('cloud-init'))('a merged cloud-config', { timeout: 600_000 }, () => {
-  test('is accepted only if PyYAML reads the same data from it', () => {
-    const bodies = fc.sample(mistyped, { seed: SEED, numRuns: RUNS, unbiased: true });
+  test('is accepted only if PyYAML reads the same data from it', async () => {
+    const bodies = await fc.sample<string>(mistyped, { seed: SEED, numRuns: RUNS, plugins: [fc.unbiased()] });
     // cloud-init gets the text without these marks
     const verdicts = verdictsOn(bodies.map((body) => body.replace(/^\ufeff/gm, '')));
     const accepted = verdicts.filter(({ ours }) => !ours.error);

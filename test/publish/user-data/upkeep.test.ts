@@ -2,7 +2,7 @@ import { createHash } from 'node:crypto';
 import { existsSync, readFileSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { gunzipSync } from 'node:zlib';
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { describe, expect, onTestFinished, test } from 'vitest';
 import { parse } from 'yaml';
 import type { NodeFiles } from '../../../src/node-files/node-files.ts';
@@ -46,7 +46,8 @@ async function firstNode(more: object) {
 function booted({ document }: UserData): ScratchBoot {
   const boot = scratchBoot();
   onTestFinished(() => boot.remove());
-  const text = String(document.form === 'gzip' ? gunzipSync(document.content) : document.content);
+  const bytes = document.form === 'gzip+base64' ? Buffer.from(String(document.content), 'base64') : document.content;
+  const text = String(document.form === 'plain' ? bytes : gunzipSync(bytes));
   const { write_files: files } = parse(text.replace(/^MIME.*\n\n(?=#cloud-config\n)|\n--bootstrap--\n$/gs, ''));
   for (const { path, content, encoding } of files)
     boot.write(path, Buffer.from(content, encoding ? 'base64' : 'utf8'), 0o600);
@@ -161,7 +162,7 @@ test.runIf(needTool('openssl'))(
   { timeout: 300_000 },
   async () => {
     const outcomes = new Set<string>();
-    const property = fc.asyncProperty(inputs, async ({ provider, profiles, features, balancer, mergedBytes }) => {
+    const property = fc.property(inputs, async ({ provider, profiles, features, balancer, mergedBytes }) => {
       const { fileSet, userData } = await firstNode({
         profiles,
         loadBalancer: { type: balancer },

@@ -1,4 +1,4 @@
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { describe, expect, it } from 'vitest';
 import { JsonPatchError, jsonPatch, mergePatch } from '../../../src/render/manifests/patch.ts';
 import { type Json, jsonText } from '../../../src/util/json.ts';
@@ -151,7 +151,7 @@ describe('jsonPatch', () => {
     expect(document).toEqual({ a: 1 });
   });
 
-  it('never crashes on operations of any shape', () => {
+  it('never crashes on operations of any shape', async () => {
     const anything = fc.jsonValue();
     const operation = fc.record(
       {
@@ -162,7 +162,7 @@ describe('jsonPatch', () => {
       },
       { requiredKeys: ['op'] },
     );
-    fc.assert(
+    await fc.assert(
       fc.property(anything, fc.oneof(anything, fc.array(operation)), (document, patch) => {
         try {
           jsonPatch(document as Json, patch as Json);

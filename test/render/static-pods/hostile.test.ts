@@ -1,4 +1,4 @@
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { describe, expect, it } from 'vitest';
 import { parse } from 'yaml';
 import { checkPorts } from '../../../src/render/check/node.ts';
@@ -52,8 +52,8 @@ const hasError = (diagnostics: readonly { readonly severity: string }[]) =>
   diagnostics.some(({ severity }) => severity === 'error');
 
 describe('arbitrary manifest input', () => {
-  it('never causes a crash, and results in pods or an error', () => {
-    fc.assert(
+  it('never causes a crash, and results in pods or an error', async () => {
+    await fc.assert(
       fc.property(
         fc.oneof(fc.string(), fc.string({ unit: fc.constantFrom(...'{}[]:,-#&*!|>\'"%@` \n\tab0') })),
         (text) => {
@@ -65,7 +65,7 @@ describe('arbitrary manifest input', () => {
     );
   });
 
-  it('no object is dropped silently, whatever its shape, even in a list', () => {
+  it('no object is dropped silently, whatever its shape, even in a list', async () => {
     const object = fc.record(
       {
         apiVersion: fc.constantFrom<unknown>('v1', 'apps/v1', 'batch/v1', 1, null),
@@ -76,7 +76,7 @@ describe('arbitrary manifest input', () => {
       },
       { requiredKeys: [] },
     );
-    fc.assert(
+    await fc.assert(
       fc.property(fc.array(object, { minLength: 1, maxLength: 3 }), (objects) => {
         for (const one of objects) {
           const { pods, diagnostics } = use(JSON.stringify(one));
@@ -90,11 +90,11 @@ describe('arbitrary manifest input', () => {
     );
   });
 
-  it('is written unchanged if it has no errors', () => {
+  it('is written unchanged if it has no errors', async () => {
     const path = fc.array(fc.constantFrom<string | number>(...FIELDS, 'labels', 'annotations', 'a/b', 'args', 0), {
       maxLength: 5,
     });
-    fc.assert(
+    await fc.assert(
       fc.property(path, value, (steps, put) => {
         const object = structuredClone(manifest({}, { labels: {}, annotations: { a: 'b' } })) as Record<
           string,

@@ -1,7 +1,7 @@
 import { spawnSync } from 'node:child_process';
 import { writeFileSync } from 'node:fs';
 import { join } from 'node:path';
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { parse as parseToml } from 'smol-toml';
 import { describe, expect, test } from 'vitest';
 import { parse as parseYaml } from 'yaml';
@@ -59,21 +59,26 @@ interface Sample {
  * The results for all values that are not rejected.
  * @param frame a template with `«HELPER»` at the place of the value
  */
-function samplesOf(path: string, frame: string, partials: Readonly<Record<string, string>> = {}): readonly Sample[] {
+async function samplesOf(
+  path: string,
+  frame: string,
+  partials: Readonly<Record<string, string>> = {},
+): Promise<readonly Sample[]> {
   const [, helper = ''] = /«(\w+)»/.exec([frame, ...Object.values(partials)].join()) ?? [];
-  return CONSTRUCTS.flatMap(([construct, times = 1], i) => {
+  const samples = CONSTRUCTS.map(async ([construct, times = 1], i) => {
     const complete = (text: string) => text.replace(/«\w+»/, () => construct).replace(/\bH\b/g, helper);
     const all = Object.entries({ ...PARTIALS, ...partials }).map(([name, text]) => [name, complete(text)]);
     const fill = templateFor(path, complete(frame), { partials: Object.fromEntries(all) });
 
     const seed = SEED + 100 * frame.length + i;
-    const accepted = ['a1', ...fc.sample(VALUES, { seed, numRuns: VALUES_PER_CONSTRUCT })].flatMap((x) => {
+    const accepted = ['a1', ...(await fc.sample(VALUES, { seed, numRuns: VALUES_PER_CONSTRUCT }))].flatMap((x) => {
       const text = orError(() => fill(flowValue({ x, twice: [x, x], byKey: { [x]: 1 } })).text);
       return text.startsWith('error ') ? [] : { value: Array(times).fill(x).join('+='), text };
     });
     expect(accepted[0]?.value, `${construct} accepts a harmless value`).toMatch(/^a1/);
     return accepted;
   });
+  return (await Promise.all(samples)).flat();
 }
 
 const textsOf = (samples: readonly Sample[]) => samples.map(({ text }) => text);
@@ -90,8 +95,8 @@ describe.each<readonly [string, (value: string) => unknown]>([
 ])('in the YAML %j', (frame, expected) => {
   const partials = frame.includes('indented') ? { indented: 'b:\n- c: «yaml»\n' } : {};
 
-  test.runIf(needTool('cloud-init'))('PyYAML and our parser read each value at its place', () => {
-    const samples = samplesOf('/a.yaml', frame, partials);
+  test.runIf(needTool('cloud-init'))('PyYAML and our parser read each value at its place', async () => {
+    const samples = await samplesOf('/a.yaml', frame, partials);
     const data = samples.map(({ value }) => expected(value));
     expect(samples.length).toBeGreaterThan(CONSTRUCTS.length * VALUES_PER_CONSTRUCT * 0.5);
     expect(textsOf(samples).map((text) => parseYaml(text))).toEqual(data);
@@ -107,8 +112,8 @@ test.each<readonly [string, string, (text: string) => unknown, (value: string) =
   ['/a.toml', '# «text»\nz = 1', parseToml, () => ({ z: 1 })],
   ['/etc/hosts', '::1 «word» b\n', (text) => text.replace(/#.*/, '').split(/\s/), (value) => ['::1', value, 'b', '']],
   ['/etc/motd', 'a\n«text».\nz', (text) => text.split(/[\n\r\u0085\u2028]/), (value) => ['a', `${value}.`, 'z']],
-])('in %s, %j keeps its structure', (path, frame, read, expected) => {
-  const samples = samplesOf(path, frame);
+])('in %s, %j keeps its structure', async (path, frame, read, expected) => {
+  const samples = await samplesOf(path, frame);
   expect(textsOf(samples).map((text) => read(text))).toEqual(samples.map(({ value }) => expected(value)));
 });
 
@@ -118,8 +123,8 @@ test.each<readonly [string, (value: string) => string]>([
   ['A="«text»"; printf "<%s>" "$A"', (value) => `<${value}>`],
   ['# «text»\nprintf z', () => 'z'],
   ['while read -r a; do printf "<%s>" "$a"; done <<END\n# «text» z\nEND', (value) => `<# ${value} z>`],
-])('sh runs nothing else for %j', (frame, expected) => {
-  const samples = samplesOf('/a.sh', frame);
+])('sh runs nothing else for %j', async (frame, expected) => {
+  const samples = await samplesOf('/a.sh', frame);
   const input = textsOf(samples).join('\necho\n');
   const { stdout, stderr } = spawnSync('sh', { input, cwd: emptyDir(), encoding: 'utf8' });
   expect({ stderr, lines: stdout.split('\n') }).toEqual({
@@ -132,8 +137,8 @@ test.runIf(needTool('systemd-analyze')).each<readonly [string, (value: string) =
   ['Environment=NAME=«word»', (value) => value],
   ['Environment="NAME=a «word»"', (value) => `a ${value}`],
   ['# «text»\nEnvironment=NAME=a', () => 'a'],
-])('systemd sets only the expected variables for %j', (frame, expected) => {
-  const samples = samplesOf('/a.service', frame);
+])('systemd sets only the expected variables for %j', async (frame, expected) => {
+  const samples = await samplesOf('/a.service', frame);
   const lines = textsOf(samples).map((text, i) => text.replace('NAME', `A${i}`));
   const path = join(emptyDir(), 'a.service');
   writeFileSync(path, `[Unit]\nDefaultDependencies=no\n[Service]\nExecStart=/bin/true\n${lines.join('\n')}\n`);
@@ -147,10 +152,10 @@ test.runIf(needTool('systemd-analyze')).each<readonly [string, (value: string) =
   expect(stderr).not.toMatch(/a\.service:\d+:/);
 });
 
-test.runIf(needTool('haproxy'))('HAProxy reads each value as one argument', () => {
+test.runIf(needTool('haproxy'))('HAProxy reads each value as one argument', async () => {
   // this action rejects another argument
   const frames = ['  http-request set-header A «word»', '  http-request set-header A "a «text»"', '  # «text»'];
-  const lines = frames.flatMap((frame) => textsOf(samplesOf('/haproxy.cfg', frame)));
+  const lines = textsOf((await Promise.all(frames.map((frame) => samplesOf('/haproxy.cfg', frame)))).flat());
   const path = join(emptyDir(), 'haproxy.cfg');
   writeFileSync(path, `frontend a\n  mode http\n  timeout client 1s\n  bind 127.0.0.1:9000\n${lines.join('\n')}\n`);
 

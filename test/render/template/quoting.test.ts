@@ -1,7 +1,7 @@
 import { spawnSync } from 'node:child_process';
 import { writeFileSync } from 'node:fs';
 import { join } from 'node:path';
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { expect, test } from 'vitest';
 import { readYaml } from '../../../src/config/read/read-yaml.ts';
 import type { MapTree } from '../../../src/config/tree.ts';
@@ -96,11 +96,11 @@ test.each([
 });
 
 /** Random values that a line accepts, with the result. */
-function sampleAccepted(name: string, line: string) {
+async function sampleAccepted(name: string, line: string) {
   const special = fc.constantFrom(...' \t\n"\'\\%$#;{}*?&=,:@[]~!é', '%H', '$$', '\\n', '\nUser=a');
   const unit = fc.oneof(special, fc.constantFrom(...'ab1-_'));
-  const accepted = fc
-    .sample(fc.string({ unit, minLength: 1, maxLength: 6 }), 100)
+  const values = await fc.sample(fc.string({ unit, minLength: 1, maxLength: 6 }), { numRuns: 100 });
+  const accepted = values
     .map((value) => ({ value, text: fill(name, line, JSON.stringify(value)) }))
     .filter(({ text }) => !text.startsWith('rejected:'));
   expect(accepted.length).toBeGreaterThan(10);
@@ -123,8 +123,8 @@ test.runIf(needTool('systemd-analyze')).each([
   [`[Unit]\nDescription=${X}`, 'Description: '],
   [`ExecStartPre=/bin/echo ${X}`, ''],
   [`ExecStartPre=/bin/echo --a=${X}`, '--a='],
-])('systemd reads each value unchanged that %j accepts', (line, prefix) => {
-  const [dir, samples] = [emptyDir(), sampleAccepted(UNIT, line)];
+])('systemd reads each value unchanged that %j accepts', async (line, prefix) => {
+  const [dir, samples] = [emptyDir(), await sampleAccepted(UNIT, line)];
   const paths = samples.map(({ text }, i) => {
     writeFileSync(
       join(dir, `u${i}.service`),
@@ -146,9 +146,9 @@ test.runIf(needTool('systemd-analyze')).each([
   }
 });
 
-test.runIf(needTool('haproxy'))('HAProxy accepts a file with all accepted values', () => {
+test.runIf(needTool('haproxy'))('HAProxy accepts a file with all accepted values', async () => {
   // these keywords reject a second argument
-  const sections = sampleAccepted(HAPROXY, `  monitor-uri /${X}\n  http-request set-header A ${X}`).map(
+  const sections = (await sampleAccepted(HAPROXY, `  monitor-uri /${X}\n  http-request set-header A ${X}`)).map(
     ({ value, text }, i) => {
       expect(text).toContain(`/${value}\n`);
       return `frontend f${i}\n  bind 127.0.0.1:${9000 + i}\n${text}\n`;

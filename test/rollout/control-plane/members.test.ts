@@ -1,4 +1,4 @@
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { describe, expect, test } from 'vitest';
 import { desiredMembers } from '../../../src/changes/desired-members.ts';
 import { runningWith } from '../../../src/changes/running.ts';
@@ -79,12 +79,12 @@ const wanted = (names: readonly string[]) => ({
   chosen: new Set(names),
 });
 
-test('for any sequence of cluster files and any minority of lost disks, there is always a quorum, and the final members match the file', () => {
+test('for any sequence of cluster files and any minority of lost disks, there is always a quorum, and the final members match the file', async () => {
   const sizes = fc.constantFrom(1, 3, 5);
   const pick = fc
     .tuple(sizes, fc.shuffledSubarray(MACHINES, { minLength: 7 }))
     .map(([size, all]) => all.slice(0, size));
-  fc.assert(
+  await fc.assert(
     fc.property(pick, pick, fc.nat(), (before, after, seed) => {
       const lost = before.slice(0, seed % Math.ceil(before.length / 2));
       const data = new Set(before.filter((name) => !lost.includes(name)));

@@ -1,4 +1,4 @@
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { describe, expect, test } from 'vitest';
 import { quorumOf } from '../../../src/health/etcd/quorum.ts';
 import type { FileEffect } from '../../../src/node-files/node-files.ts';
@@ -261,8 +261,8 @@ describe('the rollout order', () => {
     expect(orderNodes('cold-start', situation(three(), membersSeen([]))).nodes).toEqual([...NAMES]);
   });
 
-  test('always contains every node once', () => {
-    fc.assert(
+  test('always contains every node once', async () => {
+    await fc.assert(
       fc.property(
         fc.subarray([...NAMES]),
         fc.subarray([...NAMES]),

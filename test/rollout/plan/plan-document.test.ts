@@ -1,4 +1,4 @@
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { describe, expect, test } from 'vitest';
 import { changesSincePlan, planDocument, readPlanDocument } from '../../../src/rollout/plan/plan-document.ts';
 import type { Plan } from '../../../src/rollout/plan/types.ts';
@@ -135,7 +135,7 @@ describe('an invalid plan file', () => {
     };
     walk(data);
     await fc.assert(
-      fc.asyncProperty(fc.constantFrom(...spots), fc.jsonValue(), async ({ holder, key }, value) => {
+      fc.property(fc.constantFrom(...spots), fc.jsonValue(), async ({ holder, key }, value) => {
         const kept = holder[key];
         holder[key] = value;
         try {

@@ -1,5 +1,5 @@
 import { randomBytes } from 'node:crypto';
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { createColors } from 'picocolors';
 import { describe, expect, test } from 'vitest';
 import { planText } from '../../../src/cli/output/plan-text.ts';
@@ -34,8 +34,8 @@ const withSecrets = (of: NodeFiles, text: string): NodeFiles =>
   );
 
 describe('a plan', () => {
-  test('shows no old or new content of sensitive files', () => {
-    fc.assert(
+  test('shows no old or new content of sensitive files', async () => {
+    await fc.assert(
       fc.property(fc.subarray([...fileSet.files]), fc.boolean(), (touched, isBare) => {
         const [old, fresh, odd] = [secret(), secret(), secret()];
         let node: FakeNode = isBare ? bareNode() : nodeWith(withSecrets(fileSet, old));

@@ -2,7 +2,6 @@ import { expect, test } from 'vitest';
 import { desiredMembers } from '../../../src/changes/desired-members.ts';
 import { readManifest } from '../../../src/kubernetes/api/manifest.ts';
 import type { Pod } from '../../../src/kubernetes/api/objects.ts';
-import { getOrCreate } from '../../../src/util/cache.ts';
 import { checkWorkerBalancers } from '../../../src/workflows/nodes/replacement/balancers.ts';
 import { member } from '../../support/member-fixtures.ts';
 import { fileOf, type Output, render } from '../../support/render-fixtures.ts';
@@ -17,7 +16,7 @@ function renderAfter(moves: number) {
     addresses: [`10.0.${i < moves ? 1 : 0}.${11 + i}`],
     ...(name === 'w1' && { role: 'worker' }),
   }));
-  return getOrCreate(rendered, moves, () => render({ nodes, loadBalancer: { type: 'local' } }));
+  return rendered.getOrInsertComputed(moves, () => render({ nodes, loadBalancer: { type: 'local' } }));
 }
 
 // `installed`: for each node, the number of moves that its files contain

@@ -70,7 +70,7 @@ describe.runIf(needTool('etcd') && needTool('kube-apiserver'))('the checks of th
   test('find nothing in a cluster with leaders', async () => {
     await apply();
     for (const name of ELECTED) await send('POST', LEASES, { metadata: { name } });
-    await expect.poll(checkWithLeaders, { timeout: 20_000 }).toEqual([]);
+    await expect.poll(() => checkWithLeaders(), { timeout: 20_000 }).toEqual([]);
   });
 
   test.each([
@@ -85,14 +85,14 @@ describe.runIf(needTool('etcd') && needTool('kube-apiserver'))('the checks of th
     const { metadata, ...binding } = await get(`${RBAC}/clusterrolebindings/${name}`);
     await send('DELETE', `${RBAC}/clusterrolebindings/${name}`);
     await expect
-      .poll(checkWithLeaders, { timeout: 20_000 })
+      .poll(() => checkWithLeaders(), { timeout: 20_000 })
       .toEqual([
         expect.stringMatching(/does not exist.*--serviceaccount=kube-system:replicaset-controller`/),
         expect.stringMatching(/^- .*may not create pods/),
       ]);
     // as the advised command creates it: without labels
     await send('POST', `${RBAC}/clusterrolebindings`, { ...binding, metadata: { name: metadata.name } });
-    await expect.poll(checkWithLeaders, { timeout: 20_000 }).toEqual([]);
+    await expect.poll(() => checkWithLeaders(), { timeout: 20_000 }).toEqual([]);
   });
 
   test('advise deleting a Lease whose holder does not renew it', async () => {

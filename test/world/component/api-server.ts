@@ -73,7 +73,7 @@ export async function apiServer(flags: Flags): Promise<void> {
 async function overload(): Promise<void> {
   const file = `${process.env['WORLD_MACHINE']}/slow-${process.pid}`;
   if (!existsSync(file)) return;
-  for (const end = Date.now() + Number(readFileSync(file, 'utf8')); Date.now() < end && existsSync(file); )
+  for (const end = Date.now() + Number(readFileSync(file, 'utf8')); Date.now() < end && existsSync(file);)
     await delay(100);
 }
 
@@ -112,7 +112,7 @@ function listen(flags: Flags, answer: (request: IncomingMessage, response: Serve
 }
 
 async function reachable(etcd: EtcdClient): Promise<void> {
-  for (const end = Date.now() + ETCD_WAIT_MS; ; ) {
+  for (const end = Date.now() + ETCD_WAIT_MS; ;) {
     const problem = await etcd.get('/registry/health', 'latest', 2000).then(
       () => undefined,
       (error: Error) => error,

@@ -24,7 +24,7 @@ export async function forwardPort(
     const send = (channel: number, content: Buffer) => tunnel.send(Buffer.concat([Buffer.of(channel), content]));
     for (const channel of [DATA, ERROR]) send(channel, Buffer.of(Number(port) & 255, Number(port) >> 8));
     const target = connect(Number(port), '127.0.0.1');
-    target.on('data', (content) => send(DATA, content));
+    target.on('data', (content: Buffer) => send(DATA, content));
     target.on('error', ({ message }) =>
       send(ERROR, Buffer.from(`error forwarding port ${port} to pod ${pod}: ${message}`)),
     );

@@ -27,7 +27,7 @@ async function readAdvice(dir: string): Promise<readonly string[] | undefined> {
  */
 export async function followAdvice(dir: string): Promise<readonly string[]> {
   const [commands, outputs]: [string[], string[]] = [[], []];
-  for (let next = await readAdvice(dir); next; ) {
+  for (let next = await readAdvice(dir); next;) {
     commands.push(next.join(' '));
     if (commands.length > MOST_COMMANDS)
       expect.fail(`the advice does not end: ${commands.join(', ')}\n${outputs.join('\n')}`);

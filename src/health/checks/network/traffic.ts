@@ -2,7 +2,6 @@ import { type ApiClient, bodyOf, isSuccess, listPodsOn } from '../../../clients/
 import { nameOf } from '../../../kubernetes/api/manifest.ts';
 import type { ApiObject, List, NetworkPolicy, Pod } from '../../../kubernetes/api/objects.ts';
 import { isTerminating, namespaceOf, PATHS, uidOf } from '../../../kubernetes/api/objects.ts';
-import { getOrCreate } from '../../../util/cache.ts';
 import { sha256 } from '../../../util/sha256.ts';
 
 /** Finds why a connection from or to a pod can fail in a healthy cluster. Each result is a phrase, or '' if no reason applies. */
@@ -65,7 +64,9 @@ export function podTraffic(api: Pick<ApiClient, 'list' | 'request'>, signal: Abo
   let hasPluginPolicies: Promise<readonly boolean[]> | undefined;
   const findPolicy = async (pod: Pod, direction: Direction) => {
     const path = PATHS.networkPolicies.in(namespaceOf(pod));
-    const policies = await getOrCreate(policyLists, path, () => api.list(path, { signal }).catch(() => undefined));
+    const policies = await policyLists.getOrInsertComputed(path, () =>
+      api.list(path, { signal }).catch(() => undefined),
+    );
     if (!policies) return POLICY_EXCUSE;
 
     const policy = policies.find((each) => mayIsolate(each, pod, direction));
@@ -77,7 +78,7 @@ export function podTraffic(api: Pick<ApiClient, 'list' | 'request'>, signal: Abo
 
   return {
     from: async (node, uid) => {
-      const pods = await getOrCreate(podLists, node, () => listPodsOn(api, node, signal).catch(() => undefined));
+      const pods = await podLists.getOrInsertComputed(node, () => listPodsOn(api, node, signal).catch(() => undefined));
       const pod = pods?.find((each) => uidOf(each) === uid);
       if (pod?.status?.phase !== 'Running' || isTerminating(pod))
         return 'the pod that was used is starting or terminating';

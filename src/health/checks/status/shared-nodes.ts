@@ -43,7 +43,7 @@ export async function findSharedNodes(
 /** Newest first. */
 async function readVersions(api: Pick<ReadingApi, 'list'>, node: Node): Promise<readonly Node[]> {
   const versions = [node];
-  for (let oldest = node; versions.length < MAX_VERSIONS && !isShared(versions.map(bootOf)); ) {
+  for (let oldest = node; versions.length < MAX_VERSIONS && !isShared(versions.map(bootOf));) {
     const previous = await readPreviousNode(api, oldest).catch(ignoreProbeError);
     if (!previous || uidOf(previous) !== uidOf(node)) break;
 

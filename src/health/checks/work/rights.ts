@@ -5,7 +5,6 @@ import { nameOf } from '../../../kubernetes/api/manifest.ts';
 import { PATHS } from '../../../kubernetes/api/objects.ts';
 import { CONTROLLERS } from '../../../kubernetes/rules/disabled-work.ts';
 import { ADMIN } from '../../../pki/inventory.ts';
-import { getOrCreate } from '../../../util/cache.ts';
 import { below, textAt } from '../../../util/json.ts';
 import { oneLine } from '../../../util/text.ts';
 import { type Finding, finding } from '../../causes/table.ts';
@@ -40,7 +39,7 @@ export function authorizerOf(api: Pick<ApiClient, 'request'>, signal: AbortSigna
     const status = answer && isSuccess(answer) ? below(bodyOf(answer), 'status') : undefined;
     return below(status, 'allowed') === false ? oneLine(textAt(status, 'reason')) : undefined;
   };
-  return (right) => getOrCreate(answers, JSON.stringify(right), () => ask(right));
+  return (right) => answers.getOrInsertComputed(JSON.stringify(right), () => ask(right));
 }
 
 /** `create pods/binding`, `update leases kube-system/other`. */

@@ -1,6 +1,5 @@
 import type { Problem } from '../../../health/causes/diagnose.ts';
 import { withSubject } from '../../../health/causes/diagnose.ts';
-import { getOrCreate } from '../../../util/cache.ts';
 import { scaled } from '../../../util/timeouts.ts';
 import { checkResult, waitFor } from '../../../util/wait.ts';
 import type { TaskContext } from '../context.ts';
@@ -87,7 +86,7 @@ function mayBeTransient({ change }: TaskContext, cause: Problem, firstSeen: Map<
   const attempts = [...change.repairs.results.values()].filter(({ repair }) => repair.problem.key === cause.key);
   if (attempts.some(({ outcome }) => outcome === 'did-not-help' || outcome === 'skipped')) return false;
 
-  const since = getOrCreate(firstSeen, buildProblemKey(cause), () => performance.now());
+  const since = firstSeen.getOrInsertComputed(buildProblemKey(cause), () => performance.now());
   return cause.isTransient || performance.now() - since < RECOVERY_TIMEOUT_SECONDS * 1000;
 }
 

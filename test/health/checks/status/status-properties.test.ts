@@ -1,4 +1,4 @@
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { createColors } from 'picocolors';
 import { expect, test } from 'vitest';
 import { statusData } from '../../../../src/cli/commands/status.ts';
@@ -166,8 +166,8 @@ const cluster: fc.Arbitrary<ClusterObservation> = fc.nat(4).chain((n) =>
   }),
 );
 
-test('any combination of observations is reported completely, without exceptions, long lines or control characters', () => {
-  fc.assert(
+test('any combination of observations is reported completely, without exceptions, long lines or control characters', async () => {
+  await fc.assert(
     fc.property(
       cluster,
       fc.integer({ min: 60, max: 140 }),

@@ -1,4 +1,0 @@
-import { tuneV8 } from '../../src/cli/entry/load-program.ts';
-
-// Runs before each test file.
-tuneV8();
