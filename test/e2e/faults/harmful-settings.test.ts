@@ -1,7 +1,7 @@
 import { writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { afterAll, describe, expect, test } from 'vitest';
-import { stringify } from 'yaml';
+import { withoutDefaultProfile } from '../../support/scheduler-profile.ts';
 import { bootstrap } from '../support/bootstrap.ts';
 import { edit, must } from '../support/cluster.ts';
 import { figure } from '../support/figures.ts';
@@ -26,18 +26,8 @@ interface HarmfulSetting {
 }
 
 function renameSchedulerProfile(): void {
-  const path = '/etc/kubernetes/scheduler-profiles.yaml';
-  const content = stringify({
-    apiVersion: 'kubescheduler.config.k8s.io/v1',
-    kind: 'KubeSchedulerConfiguration',
-    clientConnection: { kubeconfig: '/etc/kubernetes/scheduler.conf' },
-    profiles: [{ schedulerName: 'bin-packing' }],
-  });
-  edit({
-    'spec.files': [{ path, content }],
-    'spec.scheduler.extraArgs.config': path,
-    'spec.scheduler.extraVolumes': [{ name: 'profiles', hostPath: path, mountPath: path, readOnly: true }],
-  });
+  const { files, scheduler } = withoutDefaultProfile();
+  edit({ 'spec.files': files, 'spec.scheduler': scheduler });
 }
 
 function moveCniPlugins(): void {

@@ -1,6 +1,7 @@
 import { mkdirSync, rmSync } from 'node:fs';
 import { beforeAll, describe, expect, test } from 'vitest';
 import { aescbc, KEY_FILE, ownEncryptionSpec } from '../../support/own-keys.ts';
+import { PROFILES_FILE, withoutDefaultProfile } from '../../support/scheduler-profile.ts';
 import { bootstrap, startBootstrap } from '../support/bootstrap.ts';
 import { addRigSettings, edit, must, NODE_ADDRESSES, waitUntilHealthy } from '../support/cluster.ts';
 import { figure } from '../support/figures.ts';
@@ -17,9 +18,13 @@ const written: string[] = [];
 const read = (path: string) => inHost('cp1', `cat ${path}`);
 const manifests = () => read('/etc/kubernetes/manifests/*.yaml');
 
-function configure(keys: readonly string[], crashing?: 'scheduler' | 'apiServer'): void {
+function configure(
+  keys: readonly string[],
+  crashing?: 'scheduler' | 'apiServer',
+  more = { files: [] as object[], scheduler: {} },
+): void {
   const { apiServer, files } = ownEncryptionSpec(keys.map((name) => aescbc(name)));
-  edit({ 'spec.apiServer': apiServer, 'spec.files': files, 'spec.scheduler': {}, 'spec.controllerManager': {} });
+  edit({ 'spec.apiServer': apiServer, 'spec.files': [...files, ...more.files], 'spec.scheduler': more.scheduler });
   if (crashing) edit({ [`spec.${crashing}.extraEnvs`]: CRASH });
 }
 
@@ -80,12 +85,11 @@ describe('a single node gets a new key in its own EncryptionConfiguration, and a
   });
 
   test('`apply` rolls back the setting, and keeps the key', async () => {
-    configure(['key2', 'key1']);
-    edit({ 'spec.controllerManager.extraArgs': { controllers: '*,bootstrapsigner,tokencleaner,-endpointslice' } });
+    configure(['key2', 'key1'], undefined, withoutDefaultProfile());
     const [{ status, stderr }] = await Promise.all([bootstrap('apply', '--yes'), writeWith('key2')]);
     expect(status, stderr).toBe(1);
     expect(stderr).toContain(`cp1 keeps the new ${KEY_FILE}`);
-    expect(await manifests()).not.toContain('-endpointslice');
+    expect(await manifests()).not.toContain(PROFILES_FILE);
     await expectAllReadable();
     configure(['key1']);
     expect(await bootstrap('apply', '--yes')).toMatchObject({

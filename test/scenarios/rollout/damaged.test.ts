@@ -169,10 +169,10 @@ describe.runIf(HAS_TOOLS)('a single node', { timeout: TIMEOUT_MS }, () => {
     rmSync(join(given().dir, 'snapshots/other.db.age'));
   });
 
-  test('`reset --all` takes a snapshot first; `apply` then stops, and `recover` gets the data back', async () => {
+  test('`reset --all` takes a snapshot first; a new cluster then needs no option, and `recover` gets the data back', async () => {
     await mark(given(), 'c');
     bootstrap(0, 'reset', '--all', '--yes', '--confirm', 'kubernetes');
-    expect(bootstrap(2, 'plan').stderr).toMatch(/creates a new, empty cluster.*`bootstrap\s+recover`/s);
+    expect(bootstrap(2, 'plan').stderr).not.toContain('--accept-losses');
     bootstrap(0, 'recover', '--yes');
     expect(await marksOn(given())).toEqual(['a', 'c', 'kept']);
   });

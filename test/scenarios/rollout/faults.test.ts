@@ -315,7 +315,9 @@ describe.runIf(HAS_TOOLS)('apply, if an error occurs', () => {
     const token = world.node(first).read(LOCK)?.split('\t')[0] ?? '';
     const script = 'sh "$BOOTSTRAP_NODE_ROOT/var/lib/bootstrap/node.sh"';
     // the same once more, but with less patience
-    await world.node(first).ssh(`${script} activate '${token}' ${revision} 2 none && ${script} unlock '${token}'`);
+    await world
+      .node(first)
+      .ssh(`${script} activate '${token}' ${revision} --confirm=2 --kubelet=none && ${script} unlock '${token}'`);
     await eventually('it has gone back', () => world.node(first).read('/var/lib/bootstrap/reverted') !== undefined);
     const status = await running(world.dir, 'status').ended;
     expect(status.status).toBe(2);

@@ -1,6 +1,7 @@
 import { describe, expect, test } from 'vitest';
 import { aescbc, KEY_FILE, ownEncryptionSpec } from '../../support/own-keys.ts';
 import { HAS_TOOLS, TIMEOUT_MS } from '../../support/rollout-faults.ts';
+import { PROFILES_FILE, withoutDefaultProfile } from '../../support/scheduler-profile.ts';
 import { run, sharedWorld } from '../../world/commands.ts';
 
 // @module-tag slow: 130 s
@@ -56,13 +57,13 @@ describe.runIf(HAS_TOOLS)('on a single node', { timeout: TIMEOUT_MS }, () => {
 
   test('--skip-work-checks keeps a harmful change, and `rollback` undoes it without the renewal', () => {
     renewInDirectory();
-    const extraArgs = { controllers: '*,bootstrapsigner,tokencleaner,-endpointslice' };
-    given().clusterFile({ ...keys('second', 'first'), controllerManager: { extraArgs } });
+    const [encryption, harm] = [keys('second', 'first'), withoutDefaultProfile()];
+    given().clusterFile({ ...encryption, ...harm, files: [...encryption.files, ...harm.files] });
     change(0, 'upgrade', '--to', 'v1.36.2', '--skip-work-checks');
-    expect(manifests()).toContain('-endpointslice');
+    expect(manifests()).toContain(PROFILES_FILE);
     const renewed = certificate();
     expect(change(0, 'rollback')).toContain('cp1 keeps its renewed certificates');
-    expect(manifests()).not.toContain('-endpointslice');
+    expect(manifests()).not.toContain(PROFILES_FILE);
     expect(certificate()).toBe(renewed);
   });
 });

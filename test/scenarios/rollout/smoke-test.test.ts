@@ -1,5 +1,6 @@
 import { describe, expect, test } from 'vitest';
 import { HAS_TOOLS, TIMEOUT_MS } from '../../support/rollout-faults.ts';
+import { PROFILES_FILE, withoutDefaultProfile } from '../../support/scheduler-profile.ts';
 import { begin, run, sharedWorld } from '../../world/commands.ts';
 import { runEtcdctl } from '../../world/etcdctl.ts';
 import { eventually } from '../../world/world.ts';
@@ -79,36 +80,34 @@ describe.runIf(HAS_TOOLS)('if a change fails its test', { timeout: TIMEOUT_MS },
     command(0, 'status');
   });
 
-  const disableController = (flags = {}) =>
-    given().clusterFile({ controllerManager: { extraArgs: { controllers: '*,-endpointslice', ...flags } } });
-  const isControllerDisabled = () =>
-    node().manifests()['kube-controller-manager.yaml']?.includes('-endpointslice') === true;
+  const disableProfile = (flags = {}) => given().clusterFile(withoutDefaultProfile(flags));
+  const isProfileDisabled = () => node().manifests()['kube-scheduler.yaml']?.includes(PROFILES_FILE) === true;
 
   test('it is rolled back although the kubelet was stopped before', async () => {
     await node().ssh('systemctl stop kubelet');
-    disableController();
-    expect(command(1, 'apply', '--yes').stderr).toContain('disables the endpointslice controller: rolling back');
-    expect(isControllerDisabled()).toBe(false);
+    disableProfile();
+    expect(command(1, 'apply', '--yes').stderr).toContain('disables the profile default-scheduler: rolling back');
+    expect(isProfileDisabled()).toBe(false);
   });
 
   test('it is rolled back although its first run was killed, and the cluster file has changed again', async () => {
-    disableController({ v: 1 });
+    disableProfile({ v: 1 });
     const applying = begin(given().dir, APPLY);
     await eventually('the change is installed', () => /files? installed/.test(applying.said()));
     applying.signal('SIGKILL');
     await applying.ended;
-    disableController({ v: 2 });
-    expect(command(1, 'apply', '--yes').stderr).toContain('disables the endpointslice controller: rolling back');
-    expect(isControllerDisabled()).toBe(false);
+    disableProfile({ v: 2 });
+    expect(command(1, 'apply', '--yes').stderr).toContain('disables the profile default-scheduler: rolling back');
+    expect(isProfileDisabled()).toBe(false);
   });
 
   test('a rollback is not reported to have helped while the API cannot be read', async () => {
-    disableController({ v: 3 });
+    disableProfile({ v: 3 });
     const applying = begin(given().dir, ['apply', '--yes', '--timeout', '30s']);
-    await eventually('the change is installed', isControllerDisabled);
+    await eventually('the change is installed', isProfileDisabled);
     runEtcdctl(given(), 'put', DAMAGED_EVENT, 'x');
     expect((await applying.ended).stderr).toContain('the test after the rollback could not be finished');
-    expect(isControllerDisabled()).toBe(false);
+    expect(isProfileDisabled()).toBe(false);
     runEtcdctl(given(), 'del', DAMAGED_EVENT);
     given().clusterFile({ kubelet: { config: { maxPods: 125 } } });
     expect(command(2, 'status').stdout).toContain('the last test after a change has failed');
