@@ -109,11 +109,13 @@ read_payload() {
     while IFS=$tab read -r op one two _ path <&3; do
       case $op in
         der) tail -c "$one" all >der; exec 4<der; rm der ;;
+        keys) tail -c "$one" all >der; exec 5<der; rm der ;;
         f)
           out=files$path
           mkdir -p "${out%/*}"
           : >"$out" ;;
         text) take_bytes "$one" >>"$out" ;;
+        key) take_bytes "$one" <&5 | pem "$two" >>"$out" ;;
         pem) take_bytes "$one" <&4 | pem "$two" >>"$out" ;;
         part) take_bytes "$one" <&4 | pem "$two" >>part ;;
         data) take_bytes "$one" <&4 | pem "$two" >>part; base64 -w 0 part >>"$out"; rm part ;;

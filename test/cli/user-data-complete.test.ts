@@ -1,7 +1,7 @@
 import { execFileSync } from 'node:child_process';
 import { createHash } from 'node:crypto';
 import { chmodSync, existsSync, mkdirSync, readFileSync, rmSync, symlinkSync, writeFileSync } from 'node:fs';
-import { join } from 'node:path';
+import { join, resolve } from 'node:path';
 import { describe, expect, onTestFinished, test } from 'vitest';
 import { parse } from 'yaml';
 import { replay } from '../recorded/recorded.ts';
@@ -389,6 +389,15 @@ describe('user-data for AWS', () => {
     expect(upkeepOf(dir, '--node', 'cp2')).toEqual(['api']);
   });
 
+  test('has about the same size with all keys', () => {
+    const sizes = [1, 2, 3, 4].flatMap(() => {
+      const dir = emptyDir();
+      bootstrap(dir, 'init', ...HA_OPTIONS, '--install-packages');
+      return nodesOf(dir, '--provider', 'aws').map(({ file }) => readFileSync(resolve(dir, file)).length);
+    });
+    expect(Math.max(...sizes) - Math.min(...sizes)).toBeLessThan(100);
+  });
+
   test('contains everything for a cluster file of an earlier release that had room for it', () => {
     const dir = emptyDir();
     bootstrap(dir, 'init', ...HA_OPTIONS, '--install-packages', ...WITHOUT_DEFAULTS);
@@ -416,7 +425,8 @@ describe('user-data for AWS', () => {
     const { stdout, stderr } = bootstrap(dir, 'user-data', '--dir', 'demo', '--provider', 'aws');
     const lines = (stdout + stderr).trimEnd().split('\n');
     expect(lines.length).toBeLessThan(24);
-    expect(lines.filter((line) => line.length > 80 || line.includes('…'))).toEqual([]);
+    // a warning stays on one line in a pipe
+    expect(lines.filter((line) => /^(?!warning).{81}|…/.test(line))).toEqual([]);
     expect(lines.at(-1)).toMatch(/^ {4}bootstrap apply --objects --dir demo$/);
   });
 
@@ -454,9 +464,12 @@ describe('user-data for AWS', () => {
   });
 });
 
-test('Ignition causes a warning while kube-controller-manager needs a writable /usr', () => {
+test('Ignition is rejected while kube-controller-manager needs a writable /usr', () => {
   const ignition = ['--format', 'ignition', '--set'];
-  expect(warnings(cluster(), ...ignition, 'spec.kubernetesVersion=v1.34.3')).toContain('flex-volume-plugin-dir');
+  expect(bootstrap(cluster(), 'user-data', ...ignition, 'spec.kubernetesVersion=v1.34.3')).toMatchObject({
+    status: 65,
+    stderr: expect.stringContaining('flex-volume-plugin-dir'),
+  });
   expect(warnings(cluster(), ...ignition, 'spec.kubernetesVersion=v1.36.6')).not.toContain('/usr');
 });
 

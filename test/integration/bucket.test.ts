@@ -274,7 +274,7 @@ describe.runIf(hasBucketTools())('with SeaweedFS', { timeout: 120_000 }, () => {
 
     test('`apply` rejects a bucket without a stored key, and a node without age', () => {
       const { stderr } = run(given().dir, ['apply', '--yes'], { env: bucket.env(), status: 76 });
-      expect(stderr).toMatch(/bootstrap etcd login.*age not found/s);
+      expect(stderr).toMatch(/age not found.*bootstrap etcd login/s);
     });
 
     test('`apply` uploads the directory, from which `recover` restores it', () => {

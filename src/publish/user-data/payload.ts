@@ -18,11 +18,11 @@ export interface Payload {
 /**
  * Packs the files of a file set. The result starts with a list in the order of installation. It has a line for each directory (`d`,
  * mode, owner, path) and each file (`f`, mode, owner, kind of effect, path). Each file is followed by lines for its segments; the
- * last line is `end`. The bytes of the text segments follow, and then the others, whose total length is in a first line `der`.
- * In this order, they compress best.
+ * last line is `end`. The bytes of the text segments follow, then the keys, and then the others. The first lines, `keys` and `der`,
+ * say how far from the end those begin. This order compresses best: at the random bytes of keys, gzip always begins a new block.
  * A segment is a piece of a file. Its kinds:
  * - `text`: unchanged bytes
- * - `pem`: a PEM block, stored as DER
+ * - `pem`: a PEM block, stored as DER; `key` if it is a key
  * - `part` and `data`: PEM blocks that the file encodes again as one base64 value, as kubeconfigs do; the last block is `data`
  *
  * DER needs three quarters of the size of PEM. It also lets gzip find identical names, keys and extensions in different certificates,
@@ -31,7 +31,7 @@ export interface Payload {
  */
 export function packPayload(fileSet: NodeFiles): Payload {
   const { head, segments, sha256 } = listOf(fileSet, segmentsOf);
-  const parts = [head, ...segments.filter(isText).map(bytesOf), ...segments.filter(isDer).map(bytesOf)];
+  const parts = [head, bytesOf(segments, ['text']), bytesOf(segments, ['key']), bytesOf(segments, OTHER_DER)];
   return { content: compressFully(Buffer.concat(parts)), sha256 };
 }
 
@@ -54,9 +54,9 @@ function listOf(fileSet: NodeFiles, split: (content: Buffer) => readonly Segment
   for (const line of [...directories, ...fileSet.files.map(fileLine)]) checkLine(fileSet.node, line);
 
   const segments = files.flatMap((each) => each.segments);
-  const derBytes = Buffer.concat(segments.filter(isDer).map(bytesOf)).length;
+  const starts = { keys: bytesOf(segments, ['key', ...OTHER_DER]).length, der: bytesOf(segments, OTHER_DER).length };
   const list = [
-    ...(segments.length ? [['der', derBytes]] : []),
+    ...(segments.length ? Object.entries(starts) : []),
     ...directories,
     ...files.flatMap(({ file, segments }) => [fileLine(file), ...segments.map(segmentLine)]),
     ['end'],
@@ -73,14 +73,15 @@ function fileLine({ path, mode, owner, effect }: NodeFile): readonly string[] {
 }
 
 interface Segment {
-  readonly kind: 'text' | 'pem' | 'part' | 'data';
+  readonly kind: 'text' | 'key' | 'pem' | 'part' | 'data';
   readonly label: string;
   readonly bytes: Buffer;
 }
 
-const isText = ({ kind }: Segment): boolean => kind === 'text';
-const isDer = (segment: Segment): boolean => !isText(segment);
-const bytesOf = ({ bytes }: Segment): Buffer => bytes;
+const OTHER_DER = ['pem', 'part', 'data'] as const;
+
+const bytesOf = (segments: readonly Segment[], kinds: readonly Segment['kind'][]): Buffer =>
+  Buffer.concat(segments.filter(({ kind }) => kinds.includes(kind)).map(({ bytes }) => bytes));
 
 function segmentLine({ kind, label, bytes }: Segment): readonly string[] {
   const length = String(bytes.length);
@@ -116,7 +117,7 @@ function blocksOf(text: string): readonly Segment[] {
   const decoded = isPem ? text : Buffer.from(text, 'base64').toString('latin1');
   const blocks = [...decoded.matchAll(new RegExp(BLOCK, 'g'))].map(([block, label = '']): Segment => {
     const lines = block.trimEnd().split('\n').slice(1, -1);
-    return { kind: 'pem', label, bytes: Buffer.from(lines.join(''), 'base64') };
+    return { kind: label.endsWith('KEY') ? 'key' : 'pem', label, bytes: Buffer.from(lines.join(''), 'base64') };
   });
 
   const restored = blocks.map(pemOf).join('');

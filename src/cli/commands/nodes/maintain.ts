@@ -1,11 +1,17 @@
 import { replaceCommand } from '../../../changes/pools.ts';
-import type { Cluster } from '../../../config/cluster.ts';
+import { allNodes, type Cluster } from '../../../config/cluster.ts';
 import { chosenNodes, nodeNamed } from '../../../operation/nodes.ts';
-import { BootstrapError, EXIT_STATUS } from '../../../util/errors.ts';
+import { withApi } from '../../../operation/open-cluster.ts';
+import { BootstrapError, EXIT_STATUS, unlessRejected } from '../../../util/errors.ts';
 import { inOrderOf } from '../../../util/order.ts';
 import { listed } from '../../../util/text.ts';
 import { scaled } from '../../../util/timeouts.ts';
-import { drainNodes, type MaintenanceRequest, uncordonNodes } from '../../../workflows/nodes/maintain-nodes.ts';
+import {
+  drainNodes,
+  listPoolWorkers,
+  type MaintenanceRequest,
+  uncordonNodes,
+} from '../../../workflows/nodes/maintain-nodes.ts';
 import { type PendingUpdate, updateNodes } from '../../../workflows/nodes/update-nodes.ts';
 import type { OptionsOf } from '../../command-parts.ts';
 import type {
@@ -18,7 +24,8 @@ import { awaitNewMachines, withControlPlane } from '../../new-machines.ts';
 import { parseTime, table } from '../../output/format.ts';
 import { confirm, consentFor, rejectIfCannotAsk, withRollout } from '../../rollout/rollout-request.ts';
 import { maxUnavailable } from '../../rollout/rollout-times.ts';
-import { openCluster } from '../../workspace.ts';
+import { withRun } from '../../run.ts';
+import { type OpenedCluster, openCluster } from '../../workspace.ts';
 
 /** `nodes drain`: evicts the pods of nodes whose machines will be shut down. */
 export async function drain(
@@ -94,6 +101,26 @@ export async function update(options: UpdateOptions, ...names: readonly string[]
 const poolUpdateHint = (pool: string, nodes: readonly string[]): string =>
   `a pool gets OS updates with new machines: give them a new image or new user-data, and run \`${replaceCommand(pool, nodes)}\``;
 
+/** Queries the API only for names that are not in the cluster file. If that fails, they are reported as unknown later. */
+async function rejectPoolWorkers(opened: OpenedCluster, names: readonly string[]): Promise<void> {
+  const { io, cluster } = opened;
+  const unlisted = names.filter((name) => !allNodes(cluster).some((node) => node.name === name));
+  if (!unlisted.length) return;
+
+  const pools = await withRun(io, { command: 'bootstrap nodes update' }, (run) =>
+    withApi(run, opened, (api) => listPoolWorkers(api, cluster)),
+  ).catch(unlessRejected);
+  for (const name of unlisted) {
+    const pool = pools?.get(name);
+    if (pool === undefined) continue;
+
+    const workers = unlisted.filter((each) => pools?.get(each) === pool);
+    throw new BootstrapError('usage', `${name} is a worker of the pool ${pool}, and is not updated in place`, {
+      hint: poolUpdateHint(pool, workers),
+    });
+  }
+}
+
 async function maintain(verb: 'reboot' | 'update', options: UpdateOptions, names: readonly string[]) {
   const { all = false, ifNeeded = false, dryRun = false } = options;
   const hint = 'name the nodes, or use --all';
@@ -102,7 +129,7 @@ async function maintain(verb: 'reboot' | 'update', options: UpdateOptions, names
 
   const installsUpdates = verb === 'update';
   const limit = maxUnavailable(options.maxUnavailable);
-  const { opened, request } = await openForMaintenance(options, names, { timeoutMinutes: 15 });
+  const { opened, request } = await openForMaintenance(options, names, { timeoutMinutes: 15, installsUpdates });
   const { io, space, cluster } = opened;
 
   // nodes are restarted in the order of the arguments
@@ -142,11 +169,16 @@ const pendingText = (pending: readonly PendingUpdate[]): string =>
     pending.map(({ node, packages, reboots }) => [node, reboots ? 'pending' : '-', listed(packages, 6) || '-']),
   );
 
-async function openForMaintenance(options: UpdateOptions, names: readonly string[], { timeoutMinutes = 5 } = {}) {
+async function openForMaintenance(
+  options: UpdateOptions,
+  names: readonly string[],
+  { timeoutMinutes = 5, installsUpdates = false } = {},
+) {
   const { force = false, gate } = options;
   const seconds = Math.ceil(parseTime('--timeout', options.timeout ?? `${scaled(timeoutMinutes)}m`) / 1000);
 
   const opened = await openCluster(options, 'keep');
+  if (installsUpdates) await rejectPoolWorkers(opened, names);
   await awaitNewMachines(opened, options, withControlPlane(opened.cluster, names));
   const request: MaintenanceRequest = { ...opened, nodes: [...new Set(names)], force, seconds, gate };
   return { opened, request };
