@@ -101,14 +101,15 @@ function addCloudInit(data: UserData, text: string): void {
 
 /** See `packPayload`, and `unpack` in templates/user-data/install.sh. */
 function addPayload({ files, settings }: UserData, payload: Buffer): void {
-  let offset = payload.indexOf('\nend\n') + '\nend\n'.length;
+  const listEnd = payload.indexOf('\nend\n') + '\nend\n'.length;
   let file = { content: Buffer.alloc(0), mode: '' };
   let parts = '';
   // 0.8.0 has all segments in one stream
-  let derOffset: number | undefined;
-  for (const line of payload.subarray(0, offset).toString().trimEnd().split('\n').slice(0, -1)) {
+  const text = { offset: listEnd };
+  const streams = { der: text, keys: text };
+  for (const line of payload.subarray(0, listEnd).toString().trimEnd().split('\n').slice(0, -1)) {
     const [kind, one = '', two = '', three = '', path = ''] = line.split('\t');
-    if (kind === 'der') derOffset = payload.length - Number(one);
+    if (kind === 'der' || kind === 'keys') streams[kind] = { offset: payload.length - Number(one) };
     else if (kind === 'd') settings[`directory[${three}]`] = `${one} ${two}`;
     else if (kind === 'f') {
       file = {
@@ -117,16 +118,15 @@ function addPayload({ files, settings }: UserData, payload: Buffer): void {
       };
       files.set(path, file);
     } else {
-      const start = kind === 'text' ? offset : (derOffset ?? offset);
-      const bytes = payload.subarray(start, start + Number(one));
-      if (start === derOffset && kind !== 'text') derOffset += bytes.length;
-      else offset += bytes.length;
+      const stream = kind === 'text' ? text : streams[kind === 'key' ? 'keys' : 'der'];
+      const bytes = payload.subarray(stream.offset, stream.offset + Number(one));
+      stream.offset += bytes.length;
       const pem = `-----BEGIN ${two}-----\n${bytes.toString('base64').replaceAll(/.{1,64}/g, '$&\n')}-----END ${two}-----\n`;
       if (kind === 'part') {
         parts += pem;
         continue;
       }
-      const restored = kind === 'text' ? bytes : Buffer.from(kind === 'pem' ? pem : btoa(parts + pem));
+      const restored = kind === 'text' ? bytes : Buffer.from(kind === 'data' ? btoa(parts + pem) : pem);
       parts = '';
       file.content = Buffer.concat([file.content, restored]);
     }

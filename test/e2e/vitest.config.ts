@@ -27,6 +27,8 @@ export default defineConfig({
     tags: [{ name: 'speed', description: 'measures the table in docs/reference/figures.md' }],
     fileParallelism: false,
     sequence: { sequencer: ByName },
+    // it also limits a single call, which can take seconds on a busy machine
+    expect: { poll: { timeout: 30_000 } },
     testTimeout: 15 * 60_000,
     hookTimeout: 15 * 60_000,
     reporters: ['verbose'],

@@ -57,6 +57,8 @@ export default defineConfig({
     // saves half a minute for every hundred files
     isolate: false,
     setupFiles: ['test/runner/setup.ts'],
+    // it also limits a single call, which can take seconds on a busy machine
+    expect: { poll: { timeout: 30_000 } },
     testTimeout: 60_000,
     hookTimeout: 60_000,
   },

@@ -150,25 +150,17 @@ describe.runIf(HAS_TOOLS && needTool('rsync') && needTool('curl'))('a delivery',
     const { world, cp1, w1, sh, install, bootstrap } = await site();
     await install();
     const old = readFileSync(join(world.dir, 'pki/ca.crt'), 'utf8');
+    const command = ['certs', 'rotate-ca', 'all', '--next-phase', '--yes', '--settle', '2s', '-o', 'json'];
     const next = (file: string) =>
-      eventually('the next phase', async () => {
-        const ran = run(world.dir, [
-          'certs',
-          'rotate-ca',
-          'all',
-          '--next-phase',
-          '--yes',
-          '--settle',
-          '2s',
-          '-o',
-          'json',
-        ]);
-        // no workloads run here
-        const { steps = [], ...rest } = JSON.parse(ran.stdout);
-        const others = steps.filter(({ action }: { action: string }) => action !== 'restart');
-        writeFileSync(join(world.dir, file), JSON.stringify({ ...rest, steps: others }));
-        return ran.status === 0;
-      });
+      vi.waitFor(
+        () => {
+          const { steps = [], ...rest } = JSON.parse(bootstrap(0, ...command).stdout);
+          // no workloads run here
+          const others = steps.filter(({ action }: { action: string }) => action !== 'restart');
+          writeFileSync(join(world.dir, file), JSON.stringify({ ...rest, steps: others }));
+        },
+        { timeout: 90_000, interval: 1000 },
+      );
 
     await next('trust.json');
     expect((await sh(2, `${ZX} steps trust.json`)).stdout).toContain('continue with --from 2');
