@@ -156,7 +156,7 @@ function leaseChecks({ nodeClients, pki, since = 0, readClock, signal }: LeaseCh
       const renewal = found?.spec?.renewTime;
       if (!renewal) throw new ConnectivityError('has no Lease there');
 
-      const earlierRenewal = seen.getOrInsertComputed(from, () => renewal);
+      const earlierRenewal = seen.getOrInsert(from, renewal);
       // an unchanged Lease is judged by its age, which needs the clock of its holder
       const clock = earlierRenewal === renewal ? await readClock(found) : undefined;
       // `since` is when the files of the phase were installed. If that is unknown, only a renewal between two calls counts

@@ -75,7 +75,7 @@ async function pollChecksUntilVerdict(
 
     const now = performance.now();
     const stateStarts = stateStartsByCheck.getOrInsertComputed(key, () => new Map<string, number>());
-    const since = stateStarts.getOrInsertComputed(`${state} ${waitsFor}`, () => now);
+    const since = stateStarts.getOrInsert(`${state} ${waitsFor}`, now);
     const hasLasted = now - since >= (check.seconds ?? limitFor(check)) * 1000;
     return { ...check, verdict: judgeCheck({ ...describe(check), state, hasLasted }) };
   };

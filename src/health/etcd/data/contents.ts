@@ -60,7 +60,7 @@ export function contentsOf({ read }: Pick<SnapshotFile, 'read'>): Promise<Snapsh
 export async function readContents(produce: Parameters<typeof readBuckets>[0]): Promise<SnapshotContents> {
   // Equal strings are stored only once: there can be millions of writes, but far fewer keys.
   const texts = new Map<string, string>();
-  const intern = (text: string) => texts.getOrInsertComputed(text, () => text);
+  const intern = (text: string) => texts.getOrInsert(text, text);
   // An entry becomes a `Write`, or a number for the compaction revision in the bucket `meta`, or undefined.
   const buckets = await readBuckets(produce, (key, value) => {
     if (key.toString('latin1') === 'scheduledCompactRev') return revisionIn(value);
