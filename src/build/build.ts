@@ -55,7 +55,7 @@ const redirectToSeparateModules: Plugin = {
 const lazyBuiltins: Plugin = {
   name: 'lazy-builtins',
   setup({ onResolve, onLoad }) {
-    const filter = /^node:(child_process|fs\/promises|http|stream\/web|tls|worker_threads|zlib)$/;
+    const filter = /^node:(child_process|fs\/promises|http|stream\/(consumers|web)|tls|worker_threads|zlib)$/;
     onResolve({ filter }, ({ path, namespace }) => (namespace === 'lazy' ? undefined : { path, namespace: 'lazy' }));
     onLoad({ filter, namespace: 'lazy' }, async ({ path }) => ({
       contents: `let loaded;

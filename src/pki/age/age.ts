@@ -1,3 +1,5 @@
+import { buffer, text as readText } from 'node:stream/consumers';
+import { ReadableStream } from 'node:stream/web';
 import type { Decrypter } from 'age-encryption';
 import { decodeText } from '../../config/read/read-file.ts';
 import { BootstrapError } from '../../util/errors.ts';
@@ -20,6 +22,9 @@ export const openedText = (encrypted: string): string | undefined => opened.get(
 /** Loads the library on first use: this takes about 40 ms, and most directories are not encrypted. */
 const loadAge = () => import('./age-library.ts');
 
+/** The library collects other input than streams with `Response`, which takes 40 ms to load. */
+const asStream = (content: Uint8Array) => ReadableStream.from([content]);
+
 /** A private key that can decrypt files. */
 export interface Identity {
   /** `AGE-SECRET-KEY-1…` */
@@ -41,7 +46,7 @@ export async function encryptTexts(
 
   return Promise.all(
     texts.map(async (text) => {
-      const encrypted = armor.encode(await encrypter.encrypt(text));
+      const encrypted = armor.encode(await buffer(await encrypter.encrypt(asStream(Buffer.from(text)))));
       opened.set(encrypted, new SecretText(text));
       return encrypted;
     }),
@@ -90,7 +95,7 @@ export async function open(encrypted: string, identities: readonly Identity[]): 
   const decrypter = await decrypterFor(identities);
 
   try {
-    const text = await decrypter.decrypt(armor.decode(encrypted), 'text');
+    const text = await readText(await decrypter.decrypt(asStream(armor.decode(encrypted))));
     opened.set(encrypted, new SecretText(text));
     return text;
   } catch {
