@@ -1,4 +1,4 @@
-import { execFileSync } from 'node:child_process';
+import { execFileSync, spawnSync } from 'node:child_process';
 import {
   chmodSync,
   cpSync,
@@ -14,6 +14,7 @@ import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { afterAll, beforeAll, describe, expect, test, vi } from 'vitest';
 import { DEFAULT_VERSION, newestVersion, releaseOf } from '../../src/kubernetes/versions/version.ts';
+import { EXIT_STATUS } from '../../src/util/errors.ts';
 import { BOOTSTRAP, bootstrapHere, emptyDir, HA_OPTIONS, type Ran } from '../support/cli.ts';
 import { withoutRootsRights } from '../support/rights.ts';
 
@@ -465,6 +466,26 @@ describe('suggested commands', () => {
       expect(stderr).toContain(command);
       expect(check.stdout.replaceAll(/\s+/g, ' ')).toContain(command);
     }
+  });
+
+  test('with an older Node.js than the package requires, a command names both versions, and writes nothing', () => {
+    const folder = emptyDir();
+    const required = Number(
+      JSON.parse(readFileSync(join(BOOTSTRAP, '../../package.json'), 'utf8')).engines.node.slice(2),
+    );
+    const initWith = (version: string) => {
+      const pretend = `data:text/javascript,Object.defineProperty(process.versions, 'node', { value: '${version}' })`;
+      const args = ['--import', pretend, BOOTSTRAP, 'init', '--node', 'cp1=192.0.2.11'];
+      return spawnSync(process.execPath, args, { cwd: folder, encoding: 'utf8' });
+    };
+
+    const { status, stderr } = initWith(`${required - 1}.9.0`);
+    expect(stderr).toContain(`needs Node.js ${required} or later, but ${process.execPath} is ${required - 1}.9.0`);
+    expect(status).toBe(EXIT_STATUS.failed);
+    expect(readdirSync(folder)).toEqual([]);
+
+    expect(initWith(`${required}.0.0`).status).toBe(0);
+    expect(readdirSync(folder)).toContain('cluster.yaml');
   });
 
   test('a program that was copied without its files tells the user to copy the whole package', () => {

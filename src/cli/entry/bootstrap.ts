@@ -5,23 +5,34 @@ import { hasAsset } from '../../util/assets.ts';
 import { endOnClosedStreams } from '../streams.ts';
 import { cacheName, loadScript } from './load-program.ts';
 
+/** npm only warns of `engines`. With an older version, a command would crash halfway, at the first function that it lacks. */
+const OLDEST_NODE = 26;
+
 const argv = process.argv.slice(2);
 const help = prebuiltHelp();
-if (help === undefined) {
-  const main = join(__dirname, 'main.cjs');
-  if (hasAsset(main)) {
-    const program = loadScript(main, join(__dirname, cacheName())).exports() as typeof import('../main.ts');
-    process.on('uncaughtException', program.crash);
-    void program.main(argv);
-  } else {
-    process.stderr.write(
-      `error: this copy of bootstrap is incomplete: ${main} is missing\n  copy the whole package folder, or create a symbolic link to this file\n`,
-    );
-    process.exitCode = 1;
-  }
-} else {
+const main = join(__dirname, 'main.cjs');
+if (help !== undefined) {
   endOnClosedStreams();
   process.stdout.write(help);
+} else if (Number.parseInt(process.versions.node, 10) < OLDEST_NODE) {
+  fail(
+    `bootstrap needs Node.js ${OLDEST_NODE} or later, but ${process.execPath} is ${process.versions.node}`,
+    'install a newer one, and use it in scheduled jobs too; `bootstrap certs schedule` prints a new job for renewals',
+  );
+} else if (hasAsset(main)) {
+  const program = loadScript(main, join(__dirname, cacheName())).exports() as typeof import('../main.ts');
+  process.on('uncaughtException', program.crash);
+  void program.main(argv);
+} else {
+  fail(
+    `this copy of bootstrap is incomplete: ${main} is missing`,
+    'copy the whole package folder, or create a symbolic link to this file',
+  );
+}
+
+function fail(message: string, hint: string): void {
+  process.stderr.write(`error: ${message}\n  ${hint}\n`);
+  process.exitCode = 1;
 }
 
 /** The help text generated at build time, if only help was requested and the terminal is wide enough for it. */
