@@ -47,6 +47,7 @@
 #   Capitalized   is a value that a function returns, which saves the process of a command substitution. It is valid until the next call
 #                 that returns the same name. Functions get their input as arguments; only $Said, the last error, is passed on.
 #   UPPER_CASE    belongs to the whole script, and is declared at the top of this file or of a part.
+# To create an empty file, write `true >FILE`: after `: >FILE`, an error ends the script, even before `||`.
 # `a && b || c` runs c also if b fails; functions are called by name; each shell on a node has `local`.
 # shellcheck source-path=SCRIPTDIR disable=SC2015,SC2317,SC2329,SC3043
 set -u

@@ -45,7 +45,7 @@ hold_back_etcd() {
     now
     if [ "$Uptime" -ge "$patience" ]; then
       roll_back_uncommitted etcd-data-missing 'the etcd data is missing'
-      { : >"$STATE/held-back"; } 2>/dev/null || : # on a full disk, `apply` restores the manifest
+      { true >"$STATE/held-back"; } 2>/dev/null || : # on a full disk, `apply` restores the manifest
       try rm -f -- "$ROOT$held_back" || fail "$held_back cannot be removed: $Said"
       say 'etcd is not started: its data is missing'
       return 0

@@ -123,7 +123,7 @@ mount_layers() {
 link_programs() {
   local bin layer each
   Said=$(reason) bin=$2/usr/local/bin
-  mkdir -p -- "$bin" && : >"$2/linked" || return 1
+  mkdir -p -- "$bin" && true >"$2/linked" || return 1
   IFS=:
   for layer in $1; do ln -s -t "$bin" -- "$layer"/usr/local/bin/* 2>/dev/null; done
   words

@@ -19,7 +19,7 @@ do_leave() {
     set_hidden "$manifest"
     try rm -f -- "$Hidden" || fail "$(describe_error 'the manifests cannot be removed' "$ROOT/etc")"
   done
-  : >"$STATE/left" || fail "$(describe_error 'the kubelet cannot be stopped' "$STATE")"
+  write "$STATE/left" '' || fail "$(describe_error 'the kubelet cannot be stopped' "$STATE")"
   systemd disable --now kubelet.service || fail "the kubelet cannot be stopped: $Said"
   ! find_crictl || stop_containers in-order 0 || :
   [ -z "$address" ] || release_address "$address" "$address_pod"

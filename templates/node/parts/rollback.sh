@@ -95,7 +95,7 @@ roll_back() {
   schedule_extension || say "the timer that extends certificates could not be restarted: $Said"
   if [ -z "$restart_first" ] && { [ ! -e "$TX/kubelet-due" ] || [ -n "$AT_BOOT" ]; }; then tell_kubelet_back "$TX_ACTION" || kubelet_error=$Said; fi
   note_rollback "$TX_TO" "$reason_code" "$reason" # ignored on a full disk
-  { : >"$STATE/revisions/$TX_TO/taken-back"; } 2>/dev/null || :
+  { true >"$STATE/revisions/$TX_TO/taken-back"; } 2>/dev/null || :
   stop_rollback_timer
   trash "$TX" || return 1
   try sync -- "$STATE"

@@ -91,7 +91,7 @@ do_commit() {
   [ "$TX_STATE" = placed ] || refuse "revision $2 is only partly installed on this node; install it again"
   [ -e "$TX/kubelet-done" ] || refuse "the kubelet was not restarted for revision $2; install it again"
   if [ $# = 3 ]; then
-    { : >"$STATE/revisions/$2/taken-back"; } 2>/dev/null || : # ignored on a full disk
+    { true >"$STATE/revisions/$2/taken-back"; } 2>/dev/null || : # ignored on a full disk
   else
     try rm -f -- "$STATE/revisions/$2/taken-back"
   fi
@@ -119,7 +119,7 @@ finish_commit() {
   # after the next change, `rollback` must not return to a revision that this rollback has left
   for revision in "$STATE"/revisions/[0-9]*; do
     is_number "${revision##*/}" && [ "${revision##*/}" -gt "$TX_TO" ] && [ "${revision##*/}" -le "$TX_FROM" ] || continue
-    { : >"$revision/taken-back"; } 2>/dev/null || : # ignored on a full disk
+    { true >"$revision/taken-back"; } 2>/dev/null || : # ignored on a full disk
   done
   prune "$TX_TO"
   trash "$TX" || return 1
