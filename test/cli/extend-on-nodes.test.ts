@@ -285,6 +285,34 @@ describe.runIf(needTool('openssl') && process.platform === 'linux')(
       expect((await facts(box.agent())).extension?.problem).toBe('');
     });
 
+    test('a first revision signs only once before the kubelet starts, and no later run is skipped', async () => {
+      const { dir, box, extend, daysLeft } = await machine();
+      const timer = '/etc/systemd/system/bootstrap-extend.timer';
+      const revision = makeNodeFiles('cp1', [], [file(timer, box.read(timer))]);
+      rmSync(box.at(timer));
+      // a killed call has left this, which must not replace the test
+      box.write('/run/bootstrap-extension-tried', '');
+
+      // on a node, the new timer starts the service again just before the kubelet, which waits for it
+      const service = `sh ${box.at('/etc/kubernetes/extend-certificates.sh')} extend 1 1 pki/etcd/ca.key pki/etcd/peer.crt`;
+      const systemctl = join(box.dir, 'bin/systemctl');
+      renameSync(systemctl, `${systemctl}-recorder`);
+      const runs = `case "$*" in start*extend* | restart*kubelet*) echo "$1" >>${box.at('/log')}; ${service} || exit ;; esac`;
+      program(systemctl, `${runs}\nexec ${systemctl}-recorder "$@"`);
+      const openssl = String(execSync('command -v openssl')).trim();
+      program(join(box.dir, 'bin/openssl'), `[ "$1" != ca ] || echo signs >>${box.at('/log')}\nexec ${openssl} "$@"`);
+
+      await apply(box.agent(), revision, 'start');
+      expect(box.read('/log')).toBe('start\nsigns\nrestart\n');
+
+      // a running kubelet is not restarted for a new timer
+      await apply(box.agent(), makeNodeFiles('cp1', [], []));
+      cpSync(join(dir, 'nodes/cp1'), box.root, { recursive: true });
+      rmSync(box.at(timer));
+      await apply(box.agent(), revision);
+      expect([extend(351).status, daysLeft()]).toEqual([0, 351 + 365]);
+    });
+
     const extensionFiles = (box: Box) =>
       Object.keys(snapshot(box.at('/etc'))).filter((each) => /extend|(etcd\/|-)ca\.key/.test(each));
 

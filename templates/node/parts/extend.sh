@@ -15,6 +15,8 @@ do_extend() {
   [ $# -ge 3 ] && is_number "$1" && is_number "$2" || usage
   VALIDITY=$1 MARGIN=$2 problem=''
   shift 2
+  # `try_extension` has just run this
+  ! rm -- "$ROOT/run/bootstrap-extension-tried" 2>/dev/null || return 0
   make_state
   try mktemp -d || fail "$Said"
   STAGING=$Said

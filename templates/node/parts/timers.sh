@@ -114,10 +114,17 @@ schedule_extension() {
 # Runs the service of a new timer once, so that a node that cannot extend its certificates does not get it.
 try_extension() {
   printf '%s\n' "$CHANGES" | grep -q '^new.*/bootstrap-extend.timer$' && find_tool systemctl || return 0
-  systemd start bootstrap-extend.service && return
-  [ ! -s "$STATE/extension" ] || Said=$(cat -- "$STATE/extension")
-  return 1
+  forget_tried_extension # a killed call may have left the record
+  if ! systemd start bootstrap-extend.service; then
+    [ ! -s "$STATE/extension" ] || Said=$(cat -- "$STATE/extension")
+    return 1
+  fi
+  # the new timer starts the service too, and the kubelet would wait for that run
+  AT_EXIT="$AT_EXIT forget_tried_extension"
+  write "$ROOT/run/bootstrap-extension-tried" '' || :
 }
+
+forget_tried_extension() { rm -f -- "$ROOT/run/bootstrap-extension-tried"; }
 
 # Returns the fields of the record `backup`.
 read_backup() {
