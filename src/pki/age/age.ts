@@ -163,7 +163,10 @@ export async function readIdentities(
   const text = AGE_FILE.test(file.toString('latin1'))
     ? await withPassphrase(name, file, await ask())
     : decodeText(file);
-  const lines = text.split(/\r?\n/).filter((line) => line && !line.startsWith('#'));
+  const lines = text
+    .split(/[\r\n]/)
+    .map((line) => line.trim())
+    .filter((line) => line && !line.startsWith('#'));
 
   const unsupported = lines.find((line) => !line.startsWith('AGE-SECRET-KEY-'));
   if (unsupported !== undefined || !lines.length) {

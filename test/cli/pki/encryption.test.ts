@@ -430,6 +430,11 @@ describe('an encrypted cluster directory', () => {
     expect(['b-half.db', 'c.db', 'e.db'].map(read)).toEqual([whole, whole, whole]);
   });
 
+  test('reads an identity that was pasted with spaces around it', () => {
+    const pasted = `# created: 2027-01-08\r\n  \r\n  ${ann.secret.reveal()} \r\n`;
+    succeeds(bootstrapProcessWith(pasted, encrypted(), 'render'));
+  });
+
   test('does not print an invalid identity path, because it may be a key', () => {
     const dir = encrypted();
     for (const given of [ann.secret.reveal().toLowerCase(), 'correct horse battery', 'x'.repeat(5000)]) {
