@@ -40,7 +40,7 @@ export const hostEntry = ({ name, address, sshd, health, kubelet }: FileHost): J
   role: 'worker',
   addresses: [address],
   ssh: sshOf(sshd),
-  kubelet: { config: { healthzPort: health, port: kubelet } },
+  kubelet: { config: { address: '127.0.0.1', healthzPort: health, port: kubelet } },
 });
 
 const sshOf = ({ host, port, user, identityFile, configFile }: FileNode['sshd']): JsonMap => ({

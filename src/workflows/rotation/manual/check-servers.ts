@@ -3,7 +3,7 @@ import { failureIn, ignoreProbeError, ProbeError } from '../../../clients/probe-
 import { allNodes, type ClusterNode } from '../../../config/cluster.ts';
 import { apiAddresses } from '../../../health/connect/find-api.ts';
 import { kubeletConfigIn, manifestsOf } from '../../../health/pods/desired.ts';
-import { formatHostPort } from '../../../kubernetes/values/addresses.ts';
+import { formatHostPort, isWildcard } from '../../../kubernetes/values/addresses.ts';
 import type { NodeFiles } from '../../../node-files/node-files.ts';
 import type { KeyPair } from '../../../pki/pki.ts';
 import { pathsOf } from '../../../pki/rotation/files.ts';
@@ -15,7 +15,7 @@ import { type Endpoint, nodeEndpoints } from '../../../render/manifests/process.
 import { bindAddress } from '../../../render/view/common.ts';
 import { MACHINES_AT_ONCE, mapConcurrent } from '../../../util/concurrency.ts';
 import { BootstrapError, errorText } from '../../../util/errors.ts';
-import { below } from '../../../util/json.ts';
+import { below, textAt } from '../../../util/json.ts';
 import type { Pem } from '../../../util/secret.ts';
 import { listed } from '../../../util/text.ts';
 import { issueTestClient, type OldAuthority, readRotatedAuthorities, tryClient } from '../connectivity.ts';
@@ -193,10 +193,15 @@ function serversOn(
   const nodeClients = new Map(node.role === 'control-plane' ? [[node.name, direct]] : []);
 
   const name = `kubelet of ${node.name}`;
-  const port = Number(below(kubeletConfigIn(fileSet), 'port') ?? 10250);
+  const config = kubeletConfigIn(fileSet);
+  const address = textAt(config, 'address');
+  const reach = {
+    host: address && !isWildcard(address) ? address : host,
+    port: Number(below(config, 'port') ?? 10250),
+  };
   const connect = async (client: KeyPair) => {
     // the server is not verified: most kubelets have self-signed certificates, and the request contains nothing secret
-    const http = openHttp({ what: name, reach: { host, port }, tls: { server: undefined, client } });
+    const http = openHttp({ what: name, reach, tls: { server: undefined, client } });
     const request = { method: 'GET', path: '/healthz', milliseconds: 5000, signal };
     const { status } = await http.request(request).finally(() => http.close());
     // `connect` must return a user name, or '' for a rejection. A kubelet reports no name, so a fixed one stands for success
