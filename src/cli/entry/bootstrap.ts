@@ -5,7 +5,7 @@ import { hasAsset } from '../../util/assets.ts';
 import { endOnClosedStreams } from '../streams.ts';
 import { cacheName, loadScript } from './load-program.ts';
 
-/** npm only warns of `engines`. With an older version, a command would crash halfway, at the first function that it lacks. */
+/** The version in `engines`, which npm does not enforce for users. An older one would crash halfway through a command. */
 const OLDEST_NODE = 26;
 
 const argv = process.argv.slice(2);

@@ -22,7 +22,7 @@ export const openedText = (encrypted: string): string | undefined => opened.get(
 /** Loads the library on first use: this takes about 40 ms, and most directories are not encrypted. */
 const loadAge = () => import('./age-library.ts');
 
-/** The library collects other input than streams with `Response`, which takes 40 ms to load. */
+/** With a stream as its input, the library does not use `Response`, which takes 40 ms to load. */
 const asStream = (content: Uint8Array) => ReadableStream.from([content]);
 
 /** A private key that can decrypt files. */
