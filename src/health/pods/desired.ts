@@ -1,11 +1,12 @@
 import { flagsInDropIn } from '../../changes/running.ts';
 import { readManifest } from '../../kubernetes/api/manifest.ts';
-import type { KubeletSetup } from '../../kubernetes/kubelet/pod-state.ts';
+import { asSettings, type KubeletSetup } from '../../kubernetes/kubelet/pod-state.ts';
+import { type HostPort, isAddress, isWildcard, unusableAddress } from '../../kubernetes/values/addresses.ts';
 import type { NodeFiles } from '../../node-files/node-files.ts';
 import { KUBELET_CONFIG, KUBELET_DROP_IN, PORTS } from '../../render/layout.ts';
 import type { ManifestText } from '../../render/manifests/process.ts';
 import { nameOnNode } from '../../render/static-pods/static-pod.ts';
-import { below, type JsonMap } from '../../util/json.ts';
+import { below, type JsonMap, textAt } from '../../util/json.ts';
 import { type ManifestPod, manifestPod } from './manifest.ts';
 
 export function manifestsOf({ files }: NodeFiles): readonly ManifestText[] {
@@ -32,6 +33,22 @@ export const kubeletSetupIn = (fileSet: NodeFiles): KubeletSetup => ({
   kubelet: kubeletConfigIn(fileSet),
   kubeletFlags: flagsInDropIn(fileSet.files.find(({ path }) => path === KUBELET_DROP_IN)?.content),
 });
+
+export interface KubeletAddress extends HostPort {
+  /** The kubelet listens on an address such as 127.0.0.1, where another machine would find its own kubelet. */
+  readonly isLocal: boolean;
+}
+
+/** The address of the kubelet's HTTPS port. The host is `nodeAddress`, unless it listens on another routable address. */
+export function kubeletAddress(fileSet: NodeFiles, nodeAddress: string): KubeletAddress {
+  const { config, flag } = asSettings(kubeletSetupIn(fileSet));
+  const port = Number(flag('port') ?? below(config, 'port') ?? PORTS.kubelet);
+  const bound = flag('address') ?? textAt(config, 'address');
+  if (!isAddress(bound) || isWildcard(bound)) return { host: nodeAddress, port, isLocal: false };
+
+  const isLocal = unusableAddress(bound) !== undefined;
+  return { host: isLocal ? nodeAddress : bound, port, isLocal };
+}
 
 /** The loopback port of the kubelet's health endpoint; undefined if the file set does not set it, or it is disabled. */
 export function kubeletHealthPort(fileSet: NodeFiles): number | undefined {

@@ -2,14 +2,12 @@ import { poll } from '../../clients/api-retry.ts';
 import { servedCertificate } from '../../clients/https-client.ts';
 import { allNodes } from '../../config/cluster.ts';
 import type { ManagedNode } from '../../health/connect/managed-node.ts';
-import { kubeletConfigIn } from '../../health/pods/desired.ts';
+import { type KubeletAddress, kubeletAddress, kubeletConfigIn } from '../../health/pods/desired.ts';
 import { nameOf } from '../../kubernetes/api/manifest.ts';
-import type { HostPort } from '../../kubernetes/values/addresses.ts';
 import type { Reach } from '../../machines/transport.ts';
 import { lastPlaced } from '../../pki/rotation/journal.ts';
 import { comesFrom } from '../../pki/trust/trust-bundles.ts';
 import { authorityOf } from '../../render/credentials/kubeconfig.ts';
-import { PORTS } from '../../render/layout.ts';
 import { argValue } from '../../render/manifests/flag-use.ts';
 import { approve, type KubeletRequest } from '../../rollout/objects/kubelet-requests.ts';
 import { MACHINES_AT_ONCE, mapConcurrent } from '../../util/concurrency.ts';
@@ -28,7 +26,7 @@ import { awaitPhaseChecks, waitUntil } from './wait.ts';
 /** A kubelet with `serverTLSBootstrap`. It keeps the serving certificate that it has requested until that is about to expire. */
 export interface RequestingKubelet {
   readonly node: string;
-  readonly address: HostPort;
+  readonly address: KubeletAddress;
   /** Without this file, it requests a new certificate at startup. */
   readonly file: string;
 }
@@ -37,15 +35,18 @@ export interface RequestingKubelet {
 export function listRequestingKubelets({ run, journal, rendered }: PhaseContext): readonly RequestingKubelet[] {
   if (!journal.subjects.includes('kubernetes')) return [];
 
-  const configs = new Map(rendered.fileSets.map((fileSet) => [fileSet.node, kubeletConfigIn(fileSet)]));
+  const fileSets = new Map(rendered.fileSets.map((fileSet) => [fileSet.node, fileSet]));
   return allNodes(run.loaded.cluster).flatMap(({ name, addresses, kubelet: { extraArgs } }) => {
-    const setting = (flag: string, field: string) => argValue(extraArgs, flag) ?? below(configs.get(name), field);
-    const isRequesting = /^(1|t|true)$/i.test(String(setting('rotate-server-certificates', 'serverTLSBootstrap')));
-    if (!isRequesting) return [];
+    const fileSet = fileSets.get(name);
+    if (!fileSet) return [];
+
+    const setting =
+      argValue(extraArgs, 'rotate-server-certificates') ?? below(kubeletConfigIn(fileSet), 'serverTLSBootstrap');
+    if (!/^(1|t|true)$/i.test(String(setting))) return [];
 
     return {
       node: name,
-      address: { host: addresses[0], port: Number(setting('port', 'port') ?? PORTS.kubelet) },
+      address: kubeletAddress(fileSet, addresses[0]),
       file: `${argValue(extraArgs, 'cert-dir') ?? '/var/lib/kubelet/pki'}/kubelet-server-current.pem`,
     };
   });
@@ -83,7 +84,7 @@ export async function renewServingCertificates(context: RotationContext): Promis
 export async function checkServingCertificates(context: PhaseContext, evidence: Evidence): Promise<void> {
   const read = async (kubelet: RequestingKubelet) => ({
     kubelet,
-    served: await readServed(context, [async () => kubelet.address]),
+    served: await readServed(context, kubelet.address.isLocal ? [] : [async () => kubelet.address]),
   });
 
   const results = await mapConcurrent(listRequestingKubelets(context), read, MACHINES_AT_ONCE);

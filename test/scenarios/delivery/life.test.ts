@@ -171,7 +171,9 @@ describe.runIf(HAS_TOOLS && needTool('rsync') && needTool('curl'))('a delivery',
     await next('distrust.json');
     expect((await sh(0, `${ZX} steps distrust.json`)).stdout).toContain('with a removed CA or key');
     await next('done.json');
-    expect(readFileSync(join(world.dir, 'done.json'), 'utf8'), 'its unverified servers').not.toContain('kubelet of w1');
+    expect(readFileSync(join(world.dir, 'done.json'), 'utf8'), 'a kubelet on loopback is unverified').toContain(
+      'kubelet of w1',
+    );
     expect((await sh(0, `${ZX} steps done.json`)).stdout).toContain('No steps: done');
 
     for (const { root } of [cp1, w1])

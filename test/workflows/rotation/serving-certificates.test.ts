@@ -28,7 +28,7 @@ const cluster = clusterOf({
 });
 
 /** A worker after the phase issue, whose kubelet gets a certificate of the new CA when it restarts. */
-async function kubeletWith(issuer: MadeAuthority, { isExternal = false, isApproved = true } = {}) {
+async function kubeletWith(issuer: MadeAuthority, { isExternal = false, isApproved = true, settings = '' } = {}) {
   const tls = async (ca: MadeAuthority) => {
     const { certificate, key } = await ca.issue({ commonName: 'system:node:w1' });
     return { cert: certificate, key: key.reveal() };
@@ -37,7 +37,7 @@ async function kubeletWith(issuer: MadeAuthority, { isExternal = false, isApprov
   onTestFinished(() => void server.close());
   await once(server, 'listening');
   const { port } = server.address() as AddressInfo;
-  const config = foundFile(KUBELET_CONFIG, Buffer.from(`serverTLSBootstrap: true\nport: ${port}\n`), {
+  const config = foundFile(KUBELET_CONFIG, Buffer.from(`serverTLSBootstrap: true\nport: ${port}\n${settings}`), {
     kind: 'kubelet',
   });
   const removed: string[] = [];
@@ -92,6 +92,13 @@ test('a serving certificate of the old CA is noticed, and replaced once', async 
   }
   expect(evidence.findings).toMatchObject([{ object: 'Node w1', severity: 'error' }]);
   expect(removed).toEqual(['/var/lib/kubelet/pki/kubelet-server-current.pem']);
+});
+
+test('without SSH, a kubelet on loopback is unverified, because the one that responds is that of this machine', async () => {
+  const { context } = await kubeletWith(fresh, { settings: 'address: 127.0.0.1\n' });
+  const evidence = { problems: [], findings: [], unverified: [] };
+  await checkServingCertificates(context, evidence);
+  expect(evidence.unverified).toEqual(['the serving certificates of the kubelets of w1']);
 });
 
 test('a certificate of a different signer is kept', async () => {

@@ -2,8 +2,8 @@ import { openHttp, servedCertificate } from '../../../clients/https-client.ts';
 import { failureIn, ignoreProbeError, ProbeError } from '../../../clients/probe-error.ts';
 import { allNodes, type ClusterNode } from '../../../config/cluster.ts';
 import { apiAddresses } from '../../../health/connect/find-api.ts';
-import { kubeletConfigIn, manifestsOf } from '../../../health/pods/desired.ts';
-import { formatHostPort, isWildcard } from '../../../kubernetes/values/addresses.ts';
+import { kubeletAddress, manifestsOf } from '../../../health/pods/desired.ts';
+import { formatHostPort } from '../../../kubernetes/values/addresses.ts';
 import type { NodeFiles } from '../../../node-files/node-files.ts';
 import type { KeyPair } from '../../../pki/pki.ts';
 import { pathsOf } from '../../../pki/rotation/files.ts';
@@ -15,7 +15,6 @@ import { type Endpoint, nodeEndpoints } from '../../../render/manifests/process.
 import { bindAddress } from '../../../render/view/common.ts';
 import { MACHINES_AT_ONCE, mapConcurrent } from '../../../util/concurrency.ts';
 import { BootstrapError, errorText } from '../../../util/errors.ts';
-import { below, textAt } from '../../../util/json.ts';
 import type { Pem } from '../../../util/secret.ts';
 import { listed } from '../../../util/text.ts';
 import { issueTestClient, type OldAuthority, readRotatedAuthorities, tryClient } from '../connectivity.ts';
@@ -193,13 +192,10 @@ function serversOn(
   const nodeClients = new Map(node.role === 'control-plane' ? [[node.name, direct]] : []);
 
   const name = `kubelet of ${node.name}`;
-  const config = kubeletConfigIn(fileSet);
-  const address = textAt(config, 'address');
-  const reach = {
-    host: address && !isWildcard(address) ? address : host,
-    port: Number(below(config, 'port') ?? 10250),
-  };
+  const { isLocal, ...reach } = kubeletAddress(fileSet, host);
   const connect = async (client: KeyPair) => {
+    if (isLocal) throw new ProbeError(name, 'unreachable', 'it accepts only local connections');
+
     // the server is not verified: most kubelets have self-signed certificates, and the request contains nothing secret
     const http = openHttp({ what: name, reach, tls: { server: undefined, client } });
     const request = { method: 'GET', path: '/healthz', milliseconds: 5000, signal };
