@@ -1,5 +1,5 @@
 import { lastFlag, valuesByName } from '../kubernetes/flags/command-line.ts';
-import { parseEtcdUrl } from '../kubernetes/values/addresses.ts';
+import { isLoopback, parseEtcdUrl } from '../kubernetes/values/addresses.ts';
 import { etcdNeededBefore, etcdStopsBetween } from '../kubernetes/versions/etcd-releases.ts';
 import { isOlder, minorsBetween, minorText, type Release } from '../kubernetes/versions/version.ts';
 import { IDENTITY, type ProviderLists } from '../pki/secrets/encryption.ts';
@@ -187,8 +187,6 @@ export const encryptionFlag: Rule<ProcessChange> = ({ controlPlane }) =>
     return [{ field: 'spec.encryption', what: `${node}: kube-apiserver ${what}` }];
   });
 
-const LOOPBACK_HOST = /^(localhost$|127\.|::1$)/;
-
 function storeOf({ processes }: Running) {
   const api = processes.get('kube-apiserver');
   if (!api) return undefined;
@@ -200,7 +198,7 @@ function storeOf({ processes }: Running) {
   const ports = new Set(memberUrls.map((url) => parseEtcdUrl(url)?.port));
   const isOwnLoopback = (server: string) => {
     const url = parseEtcdUrl(server);
-    return url !== undefined && LOOPBACK_HOST.test(url.host) && ports.has(url.port);
+    return url !== undefined && isLoopback(url.host) && ports.has(url.port);
   };
 
   const servers = (valuesByName(api.flags).get('etcd-servers') ?? []).flatMap((value) => value.split(','));

@@ -1,7 +1,7 @@
 import { flagsInDropIn } from '../../changes/running.ts';
 import { readManifest } from '../../kubernetes/api/manifest.ts';
 import { asSettings, type KubeletSetup } from '../../kubernetes/kubelet/pod-state.ts';
-import { type HostPort, isAddress, isWildcard, unusableAddress } from '../../kubernetes/values/addresses.ts';
+import { type HostPort, isLoopback } from '../../kubernetes/values/addresses.ts';
 import type { NodeFiles } from '../../node-files/node-files.ts';
 import { KUBELET_CONFIG, KUBELET_DROP_IN, PORTS } from '../../render/layout.ts';
 import type { ManifestText } from '../../render/manifests/process.ts';
@@ -35,19 +35,15 @@ export const kubeletSetupIn = (fileSet: NodeFiles): KubeletSetup => ({
 });
 
 export interface KubeletAddress extends HostPort {
-  /** The kubelet listens on an address such as 127.0.0.1, where another machine would find its own kubelet. */
+  /** The kubelet listens only on loopback, so other machines cannot connect to it. */
   readonly isLocal: boolean;
 }
 
-/** The address of the kubelet's HTTPS port. The host is `nodeAddress`, unless it listens on another routable address. */
-export function kubeletAddress(fileSet: NodeFiles, nodeAddress: string): KubeletAddress {
+/** Where clients connect to the kubelet of a node with this address. Flags override the configuration. */
+export function kubeletAddress(fileSet: NodeFiles, host: string): KubeletAddress {
   const { config, flag } = asSettings(kubeletSetupIn(fileSet));
   const port = Number(flag('port') ?? below(config, 'port') ?? PORTS.kubelet);
-  const bound = flag('address') ?? textAt(config, 'address');
-  if (!isAddress(bound) || isWildcard(bound)) return { host: nodeAddress, port, isLocal: false };
-
-  const isLocal = unusableAddress(bound) !== undefined;
-  return { host: isLocal ? nodeAddress : bound, port, isLocal };
+  return { host, port, isLocal: isLoopback(flag('address') ?? textAt(config, 'address')) };
 }
 
 /** The loopback port of the kubelet's health endpoint; undefined if the file set does not set it, or it is disabled. */

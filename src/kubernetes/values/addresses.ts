@@ -201,6 +201,11 @@ export function isWildcard(address: string): boolean {
   return address === '' || /^[0:.]+$/.test(address);
 }
 
+/** Whether a DNS name or an IP address means the machine itself. */
+export function isLoopback(host: string): boolean {
+  return /^(?:localhost$|127\.|::1$)/.test(host);
+}
+
 /** Where the machine itself can connect to a server that listens on this address. */
 export function localAddress(address: string): string {
   if (!isWildcard(address)) return address;

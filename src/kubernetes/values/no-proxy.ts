@@ -1,4 +1,4 @@
-import { contains, isAddress, parseCidr } from './addresses.ts';
+import { contains, isAddress, isLoopback, parseCidr } from './addresses.ts';
 
 /**
  * Whether a Go program connects to a host directly, although it has a proxy (golang.org/x/net/http/httpproxy).
@@ -6,7 +6,7 @@ import { contains, isAddress, parseCidr } from './addresses.ts';
  * @param noProxy the value of NO_PROXY
  */
 export function bypassesProxy(host: string, noProxy: string): boolean {
-  if (/^(?:localhost$|127\.|::1$)/.test(host)) return true;
+  if (isLoopback(host)) return true;
 
   return noProxy.split(',').some((entry) => matches(host.toLowerCase(), entry.trim().toLowerCase()));
 }

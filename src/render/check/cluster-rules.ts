@@ -11,7 +11,13 @@ import {
   warns,
 } from '../../kubernetes/rules/rule.ts';
 import type { Settings } from '../../kubernetes/rules/settings.ts';
-import { canonicalAddress, isWildcard, parseCidr, parseEtcdUrl } from '../../kubernetes/values/addresses.ts';
+import {
+  canonicalAddress,
+  isLoopback,
+  isWildcard,
+  parseCidr,
+  parseEtcdUrl,
+} from '../../kubernetes/values/addresses.ts';
 import { minorFacts } from '../../kubernetes/versions/facts.ts';
 import { below, type Json, listAt, textAt } from '../../util/json.ts';
 import { quote } from '../../util/text.ts';
@@ -120,8 +126,7 @@ function networkCheck(wanted: readonly string[], field: string): FlagCheck {
 function bindAddressCheck({ node }: NodeInput): FlagCheck {
   return (value) => {
     const address = canonical(value);
-    const isLoopback = /^(127\.|::1$)/.test(address);
-    if (isWildcard(address) || isLoopback || node.addresses.map(canonical).includes(address)) return undefined;
+    if (isWildcard(address) || isLoopback(address) || node.addresses.map(canonical).includes(address)) return undefined;
 
     const problem = `${address} is not an address of ${node.name} (${node.addresses.join(', ')}); write 0.0.0.0 for all addresses, or add it to spec.nodes[].addresses`;
     return nodeDependent(problem);

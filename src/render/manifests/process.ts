@@ -1,7 +1,7 @@
 import { posix } from 'node:path';
 import { containerOf, parseManifest } from '../../kubernetes/api/manifest.ts';
 import { type Flag, flagsIn, lastFlag, wordsOf } from '../../kubernetes/flags/command-line.ts';
-import { isWildcard, localAddress, parseEtcdUrl } from '../../kubernetes/values/addresses.ts';
+import { isLoopback, isWildcard, localAddress, parseEtcdUrl } from '../../kubernetes/values/addresses.ts';
 import { parseDuration } from '../../kubernetes/values/duration.ts';
 import { listAt, textAt } from '../../util/json.ts';
 import { type Mount, mountsOf, onHost } from '../check/mounts.ts';
@@ -161,8 +161,6 @@ function apiServerEndpoint(process: Process): ServerEndpoint | undefined {
   return { ...endpoint, identity: known ?? 'kubernetes' };
 }
 
-const LOOPBACK_HOST = /^(?:localhost$|::1$|127\.)/;
-
 function etcdEndpoint(process: Process): Found<EtcdEndpoint> {
   const setting = (name: string) => etcdSetting(process, name);
   if (setting('config-file')) return 'its settings are in a file (--config-file)';
@@ -177,7 +175,7 @@ function etcdEndpoint(process: Process): Found<EtcdEndpoint> {
     return url?.port === undefined ? [] : [{ scheme: url.scheme, host: url.host, port: url.port }];
   });
   const url =
-    urls.find(({ host }) => LOOPBACK_HOST.test(host)) ??
+    urls.find(({ host }) => isLoopback(host)) ??
     urls.find(({ host }) => isWildcard(host)) ??
     urls.find(({ host }) => host);
   if (!url) return `--${name}=${text} contains no URL with an address and a port`;

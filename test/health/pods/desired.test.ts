@@ -2,27 +2,20 @@ import { expect, test } from 'vitest';
 import { kubeletAddress } from '../../../src/health/pods/desired.ts';
 import { render, specOf } from '../../support/render-fixtures.ts';
 
-const NODE = '203.0.113.1';
+const host = '203.0.113.1';
 
 test.for([
-  ["the node's address by default", {}, [NODE, 10250, false]],
-  ["the node's address if it listens on all", { config: { address: '::' } }, [NODE, 10250, false]],
+  ['by default', {}, 10250, false],
+  ['if NAT forwards it to a private one', { config: { address: '10.0.0.2', port: 20250 } }, 20250, false],
+  ['if it is set in IPv6 form', { config: { address: `::ffff:${host}` } }, 10250, false],
+  ['unless it listens on loopback', { config: { address: '::1' } }, 10250, true],
   [
-    'the address in its configuration',
-    { config: { address: '203.0.113.2', port: 20250 } },
-    ['203.0.113.2', 20250, false],
+    'with flags that override the configuration',
+    { config: { address: '127.0.0.1', port: 20250 }, extraArgs: { address: '0.0.0.0', port: 20251 } },
+    20251,
+    false,
   ],
-  [
-    'the address in its flags, which override the configuration',
-    { config: { address: '203.0.113.2', port: 20250 }, extraArgs: { address: '203.0.113.3', port: 20251 } },
-    ['203.0.113.3', 20251, false],
-  ],
-  [
-    'no loopback address, where a different kubelet may listen',
-    { config: { address: '127.0.0.1' } },
-    [NODE, 10250, true],
-  ],
-] as const)('a kubelet is checked at %s', async ([, kubelet, [host, port, isLocal]]) => {
+] as const)("a kubelet is checked at its node's address %s", async ([, kubelet, port, isLocal]) => {
   const { fileSets } = await render(specOf(1, { kubelet }));
-  expect(fileSets.map((fileSet) => kubeletAddress(fileSet, NODE))).toEqual([{ host, port, isLocal }]);
+  expect(fileSets.map((fileSet) => kubeletAddress(fileSet, host))).toEqual([{ host, port, isLocal }]);
 });

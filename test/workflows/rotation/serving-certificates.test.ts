@@ -94,7 +94,7 @@ test('a serving certificate of the old CA is noticed, and replaced once', async 
   expect(removed).toEqual(['/var/lib/kubelet/pki/kubelet-server-current.pem']);
 });
 
-test('without SSH, a kubelet on loopback is unverified, because the one that responds is that of this machine', async () => {
+test('without SSH, a kubelet that listens only on loopback is unverified', async () => {
   const { context } = await kubeletWith(fresh, { settings: 'address: 127.0.0.1\n' });
   const evidence = { problems: [], findings: [], unverified: [] };
   await checkServingCertificates(context, evidence);
