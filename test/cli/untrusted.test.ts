@@ -5,7 +5,7 @@ import { hostname } from 'node:os';
 import { join } from 'node:path';
 import { expect, test } from 'vitest';
 import { BOOTSTRAP, bootstrap, bootstrapWith, emptyDir } from '../support/cli.ts';
-import { file } from '../support/spec.ts';
+import { API_ON_LOOPBACK, file } from '../support/spec.ts';
 import { needTool } from '../support/tools.ts';
 
 const SCRIPT = '/usr/bin/script';
@@ -15,7 +15,10 @@ const QUESTION = 'Continue? cp1 is this machine, ';
 function cluster(): { readonly dir: string; readonly say: (spec: string) => void } {
   const dir = emptyDir();
   const say = (spec: string) => {
-    writeFileSync(join(dir, 'cluster.yaml'), file(`nodes: [{name: cp1, addresses: [192.0.2.1]}]\n${spec}`));
+    writeFileSync(
+      join(dir, 'cluster.yaml'),
+      file(`nodes: [{name: cp1, addresses: [192.0.2.1]}]\n${API_ON_LOOPBACK}\n${spec}`),
+    );
   };
   say('');
   expect(bootstrap(dir, 'init').status).toBe(0);
