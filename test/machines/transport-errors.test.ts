@@ -75,8 +75,9 @@ describe.runIf(needTool('sshd'))('connection errors with their cause and solutio
     const sshd = await sshdFor();
     const say = async (ssh: Parameters<typeof transportTo>[1]) => told(ran(transportTo(sshd, ssh), ['true']));
     expect((await say({ port: 1 })).message).toContain('connect to host 127.0.0.1 port 1: Connection refused');
-    expect((await say({ host: 'no-such-host.invalid' })).message).toContain(
-      'Could not resolve hostname no-such-host.invalid',
+    // with an empty label, the lookup fails without a DNS query
+    expect((await say({ host: 'no-such-host..invalid' })).message).toContain(
+      'Could not resolve hostname no-such-host..invalid',
     );
     expect((await say({ configFile: '/no/such/config' })).message).toContain(
       "Can't open user config file /no/such/config",

@@ -79,6 +79,8 @@ export async function startSshd(options: SshdOptions = {}): Promise<Sshd> {
       `  UserKnownHostsFile ${at('known_hosts')}`,
       '  GlobalKnownHostsFile /dev/null',
       '  StrictHostKeyChecking yes',
+      // a removed node is tried at its made-up address, and that connection must not leave this machine
+      '  BindAddress 127.0.0.1',
       '',
     ].join('\n'),
   );

@@ -60,7 +60,11 @@ describe.runIf(needTool('sshd'))('machines that bootstrap cannot change', { time
   beforeAll(async () => {
     for (const path of [dir, ...NAMES.map(root)]) mkdirSync(path);
     if (isMounted) unmount = mountDisk(root('cp2'), '80m');
-    await Promise.all(NAMES.map(async (name) => sshds.set(name, await startSshd({ root: root(name) }))));
+    // this bash redirects the connections between the nodes to loopback
+    const bin = mkdtempSync(join(base, 'path-'));
+    symlinkSync(join(import.meta.dirname, '../../world/bin/bash'), join(bin, 'bash'));
+    const path = `${bin}:/usr/bin:/bin`;
+    await Promise.all(NAMES.map(async (name) => sshds.set(name, await startSshd({ root: root(name), path }))));
     sayNodes();
     run(dir, ['init'], { status: 0 });
   }, TIMEOUT_MS);
