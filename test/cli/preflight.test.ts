@@ -4,7 +4,7 @@ import { expect, test } from 'vitest';
 import { recorded } from '../recorded/recorded.ts';
 import { makeAptBox } from '../support/apt-box.ts';
 import { bootstrapWith, emptyDir } from '../support/cli.ts';
-import { file } from '../support/spec.ts';
+import { file, ON_LOOPBACK } from '../support/spec.ts';
 import { needTool } from '../support/tools.ts';
 
 test.runIf(needTool('apt-get'))('preflight --fix installs a container runtime and disables swap permanently', () => {
@@ -15,7 +15,10 @@ test.runIf(needTool('apt-get'))('preflight --fix installs a container runtime an
     box.write('/proc/swaps', 'Filename Type\n/swapfile file\n');
     box.write('/etc/fstab', '/dev/sda1 / ext4 defaults 0 1\n/swapfile none swap sw 0 0\n');
     const dir = emptyDir();
-    writeFileSync(join(dir, 'cluster.yaml'), file('nodes: [{name: cp1, addresses: [192.0.2.1]}]\ntransport: local'));
+    writeFileSync(
+      join(dir, 'cluster.yaml'),
+      file(`nodes: [{name: cp1, addresses: [192.0.2.1]}]\ntransport: local\n${ON_LOOPBACK}`),
+    );
     const env = {
       ...box.env,
       PATH: `${join(box.dir, 'bin')}:${process.env['PATH']}`,

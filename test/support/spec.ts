@@ -49,6 +49,7 @@ nodes:
   - {name: cp2, addresses: [10.0.0.12]}
   - {name: cp3, addresses: [10.0.0.13]}`;
 
-/** Lines of a spec whose API is on loopback, where nothing responds, so that commands do not try the made-up node addresses. */
-export const API_ON_LOOPBACK = `controlPlaneEndpoint: localhost:1
+/** Lines of a spec with the API and the registry on loopback, where nothing responds, so that no check leaves this machine. */
+export const ON_LOOPBACK = `controlPlaneEndpoint: localhost:1
+imageRepository: localhost:1
 apiServer: {bindPort: 1, extraArgs: {bind-address: 127.0.0.1}}`;
