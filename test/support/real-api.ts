@@ -65,6 +65,7 @@ export function realApi({ spec = () => ({}), flags = {}, controllers }: ApiOptio
     base = {
       kubernetesVersion: 'v1.34.3',
       controlPlaneEndpoint: `localhost:${port}`,
+      // `history` connects over SSH, and the node's address is made up
       nodes: [{ name: 'cp1', addresses: ['192.0.2.11'], taints: [], ssh: { host: '127.0.0.1', port: 1 } }],
       apiServer: { bindPort: port, extraArgs: { 'bind-address': '127.0.0.1' } },
     };

@@ -79,7 +79,7 @@ export async function startSshd(options: SshdOptions = {}): Promise<Sshd> {
       `  UserKnownHostsFile ${at('known_hosts')}`,
       '  GlobalKnownHostsFile /dev/null',
       '  StrictHostKeyChecking yes',
-      // a removed node is tried at its made-up address, and that connection must not leave this machine
+      // keeps connections to the made-up addresses of removed nodes on this machine
       '  BindAddress 127.0.0.1',
       '',
     ].join('\n'),
