@@ -194,9 +194,10 @@ async function* piecesOf(answer: IncomingMessage, timer: NodeJS.Timeout): AsyncG
   }
 }
 
-/** The lines of a response. A line of an etcd snapshot is long, so its pieces are only joined once. */
+/** The lines of a response. `readline` would also split at CR and U+2028, and read on after its consumer has failed. */
 export async function* linesOf(pieces: AsyncIterable<Buffer>): AsyncGenerator<string> {
   const decoder = new TextDecoder();
+  // a line of an etcd snapshot is long, so its pieces are only joined once
   let partialLine: string[] = [];
   for await (const piece of pieces) {
     const [first = '', ...more] = decoder.decode(piece, { stream: true }).split('\n');

@@ -1,4 +1,4 @@
-/** Waits for this time, or until the signal is aborted; the caller checks the signal. */
+/** Waits for this time, or until the signal is aborted, which the caller checks. `timers/promises` ignores fake clocks. */
 export function pause(ms: number, signal: AbortSignal | undefined): Promise<void> {
   return new Promise((resolve) => {
     if (signal?.aborted) return resolve();

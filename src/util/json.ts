@@ -66,6 +66,7 @@ export function textsAt(
   );
 }
 
+// not `isDeepStrictEqual`: -0 must equal 0, because JSON stores it as 0
 export function sameJson(a: Json | undefined, b: Json | undefined): boolean {
   if (a === b) return true;
   if (isList(a) && isList(b)) return a.length === b.length && a.every((item, i) => sameJson(item, b[i]));
