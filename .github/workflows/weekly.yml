@@ -21,7 +21,7 @@ jobs:
     strategy:
       fail-fast: false
       matrix:
-        release: ['2285306', cb1ff91, bd70f61, c781eeff, 564c1ee7, 9c30d526, 4ed19357, a7540a9a, 5d319f60, c1bb7c5c, '96309297']
+        release: ['2285306', cb1ff91, bd70f61, c781eeff, 564c1ee7, 9c30d526, 4ed19357, a7540a9a, 5d319f60, c1bb7c5c, '96309297', eac4ec40]
     runs-on: ubuntu-latest
     timeout-minutes: 60
     # the tests need Debian, create namespaces and mounts, and leave orphans for an init process

@@ -14,6 +14,7 @@ export const RELEASES = [
   '5d319f60',
   'c1bb7c5c',
   '96309297',
+  'eac4ec40',
 ];
 
 export const LAST_RELEASE = RELEASES.at(-1) ?? '';
