@@ -1,6 +1,6 @@
 #!/bin/sh
 # NODE: while that Node has the label bootstrap/upkeep, waits until `bootstrap apply --objects` adds a script to it, and runs that. The
-# script installs the files for snapshots and certificates. It must be signed with the service-account key.
+# script installs the files for snapshots and certificates. It must be signed with the service-account key, and name this boot.
 
 # Later releases send their scripts to this one, so the names of the label and the annotations must not change.
 # shellcheck shell=sh
@@ -18,5 +18,5 @@ while sleep 1; do
   for file in upkeep-script upkeep-sum; do
     echo "$node" | sed -n "s/.*$file\": *\"\([^\"]*\).*/\1/p" | base64 -d >$file
   done
-  [ ! -s upkeep-sum ] || { openssl dgst -prverify "$pki/sa.key" -signature upkeep-sum upkeep-script && sh upkeep-script "$1"; }
+  grep -qf /proc/sys/kernel/random/boot_id upkeep-script && openssl dgst -prverify "$pki/sa.key" -signature upkeep-sum upkeep-script && sh upkeep-script "$1"
 done

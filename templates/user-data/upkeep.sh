@@ -1,12 +1,16 @@
 #!/bin/sh
 # NODE: adds the files for snapshots and certificates to a node from user-data, as a new revision. Then it removes the label of the Node,
-# or reports the error there. await-upkeep.sh runs it. The last line is an encrypted archive (src/publish/user-data/upkeep-script.ts):
+# or reports the error there. await-upkeep.sh runs it. src/publish/user-data/upkeep-script.ts puts $BOOT and $ARCHIVE_BYTES before this
+# script, and an encrypted archive after it:
 #   settings      the variables below
 #   index         that of all desired files
 #   revision/     node.sh, and files/<path> for the added files
 #   packages.sh   if it has to install the programs for uploads
 #   test, mark    the objects that it uploads to the bucket
-# shellcheck disable=SC2015,SC3043
+# shellcheck disable=SC2015,SC2154,SC3043
+
+# Anyone who can read Nodes could keep this script for a later machine. User-data of earlier releases runs it without such a check.
+[ "$BOOT" = "$(cat /proc/sys/kernel/random/boot_id)" ] || exit 1
 
 umask 077
 BASE=${BOOTSTRAP_NODE_ROOT:-}
@@ -24,7 +28,7 @@ NODE='' BY='' GENERATIONS='' INSTANCE='' TEST='' MARK='' COPY_TIME='' COPY_GENER
 node() { sh "$WORK/revision/node.sh" "$@"; }
 
 unpack() {
-  rm -rf "$WORK" && mkdir -p "$WORK" && tail -n 1 "$0" | base64 -d >"$WORK/archive" || return 1
+  rm -rf "$WORK" && mkdir -p "$WORK" && tail -c "$ARCHIVE_BYTES" "$0" >"$WORK/archive" || return 1
   sha256sum <"$PKI/sa.key" | openssl enc -d -aes-256-cbc -pbkdf2 -md sha256 -pass stdin -in "$WORK/archive" | tar -xzf - -C "$WORK"
 }
 

@@ -20,9 +20,15 @@ export interface UpkeepExtras {
 /**
  * The annotations of a Node with which it installs its upkeep. Many users and pods can read or change Nodes, so the files are encrypted,
  * and the script is signed. Anyone who has the key for that can already act as any service account.
+ * @param bootId the script runs only in this boot. The user-data does not identify a machine, because a replacement can have the same
  * @returns undefined if the node has no such key
  */
-export async function upkeepAnnotations(packageDir: string, fileSet: NodeFiles, { settings, files }: UpkeepExtras) {
+export async function upkeepAnnotations(
+  packageDir: string,
+  fileSet: NodeFiles,
+  bootId: string,
+  { settings, files }: UpkeepExtras,
+) {
   const key = fileSet.files.find(({ path }) => path === UPKEEP_KEY)?.content;
   if (!key) return undefined;
 
@@ -41,9 +47,9 @@ export async function upkeepAnnotations(packageDir: string, fileSet: NodeFiles, 
 
   // the password is the output of `sha256sum <KEY`
   const encrypted = encryptForOpenssl(gzipSync(archive), `${sha256(key)}  -`, randomBytes(8));
-  const script = Buffer.from(
-    `${readScript(join(packageDir, 'templates/user-data/upkeep.sh'))}${encrypted.toString('base64')}\n`,
-  );
+  const head = `BOOT=${posixQuoted(bootId)} ARCHIVE_BYTES=${encrypted.length}\n`;
+  const code = readScript(join(packageDir, 'templates/user-data/upkeep.sh'));
+  const script = Buffer.concat([Buffer.from(head + code), encrypted]);
   return {
     'bootstrap/upkeep-script': script.toString('base64'),
     'bootstrap/upkeep-sum': sign('sha256', script, key).toString('base64'),

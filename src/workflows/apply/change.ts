@@ -1,3 +1,4 @@
+import type { Node } from '../../kubernetes/api/objects.ts';
 import { type ClusterObject, objectName } from '../../render/cluster/object.ts';
 import type { BootstrapError } from '../../util/errors.ts';
 import { below, isMap, withEntries } from '../../util/json.ts';
@@ -35,8 +36,8 @@ export interface ChangeProgress {
   readonly rejectingNodes: Set<string>;
   /** Why changes of workloads have not reached their pods. The run fails only at its end, so that they block nothing else. */
   readonly undelivered: string[];
-  /** The nodes that were sent their timers through the API. */
-  awaitedUpkeep?: readonly string[];
+  /** The nodes that were sent their timers through the API. `send` repeats that if the Node reports another boot. */
+  awaitedUpkeep?: { readonly names: readonly string[]; send(name: string, object: Node): Promise<void> };
   /** Why none were sent. The run fails only at its end. */
   unsentUpkeep?: BootstrapError;
   /** The instance that the control-plane nodes have recorded. */

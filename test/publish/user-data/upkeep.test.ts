@@ -1,4 +1,4 @@
-import { createHash } from 'node:crypto';
+import { createHash, randomUUID, sign } from 'node:crypto';
 import { existsSync, readFileSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { gunzipSync } from 'node:zlib';
@@ -59,8 +59,10 @@ case $* in -V) ;; *annotations*) printf %s "$last" >patch ;; *) echo "$last" >>p
   return boot;
 }
 
-const annotationsFor = async (fileSet: NodeFiles): Promise<Record<string, string>> =>
-  (await upkeepAnnotations(PACKAGE, fileSet, { settings: { BY: 'ann', GENERATIONS: '' }, files: [] })) ?? {};
+const THIS_BOOT = readFileSync('/proc/sys/kernel/random/boot_id', 'utf8').trim();
+
+const annotationsFor = async (fileSet: NodeFiles, bootId = THIS_BOOT): Promise<Record<string, string>> =>
+  (await upkeepAnnotations(PACKAGE, fileSet, bootId, { settings: { BY: 'ann', GENERATIONS: '' }, files: [] })) ?? {};
 
 /** Runs the unit that waits on the machine. @returns what it has changed in its Node */
 function send(boot: ScratchBoot, annotations: object) {
@@ -107,22 +109,48 @@ describe.runIf(needTool('openssl'))('a node whose user-data has no room for its 
     expect([JSON.parse(first).metadata.labels, last]).toEqual([{ 'bootstrap/upkeep': 'pending' }, '{}']);
   });
 
-  test('is sent no key in plain text', async () => {
+  test('is sent no key in plain text, and the archive is encoded only once', async () => {
     const { fileSet } = await waiting();
-    const script = Buffer.from(Object.values(await annotationsFor(fileSet))[0] ?? '', 'base64').toString();
-    const archive = Buffer.from(script.trimEnd().split('\n').at(-1) ?? '', 'base64');
-    expect([script.includes('PRIVATE KEY'), archive.toString('latin1', 0, 8)]).toEqual([false, 'Salted__']);
+    const { 'bootstrap/upkeep-script': annotation = '' } = await annotationsFor(fileSet);
+    expect(atob(annotation)).toContain('\nexit\nSalted__');
+    expect(atob(annotation)).not.toContain('PRIVATE KEY');
     // the limit for all annotations of an object is 256 KiB
-    expect(script.length).toBeLessThan(128 * 1024);
+    expect(annotation.length).toBeLessThan(128 * 1024);
+  });
+
+  test('runs no script that was sent to an earlier machine of the same name, by any release', async () => {
+    const { fileSet, boot } = await waiting();
+    const unbound = Buffer.from('touch "$BOOTSTRAP_NODE_ROOT/ran"\n');
+    const signature = sign('sha256', unbound, boot.read('/etc/kubernetes/pki/sa.key'));
+    const ofEarlierRelease = {
+      'bootstrap/upkeep-script': unbound.toString('base64'),
+      'bootstrap/upkeep-sum': signature.toString('base64'),
+    };
+    for (const annotations of [ofEarlierRelease, await annotationsFor(fileSet, randomUUID())])
+      expect(send(boot, annotations)).toBeUndefined();
+    expect([boot.has('/ran'), hasTimer(boot)]).toEqual([false, false]);
+  });
+
+  test('gets only its own script if it waits with user-data that checks nothing but the signature', async () => {
+    const { fileSet, boot } = await waiting();
+    const waiter = boot.read('/var/lib/bootstrap/upkeep.sh');
+    const ofEarlierRelease = waiter.replace(/grep -qf \S+ upkeep-script/, '[ -s upkeep-sum ]');
+    expect(ofEarlierRelease).not.toBe(waiter);
+    boot.write('/var/lib/bootstrap/upkeep.sh', ofEarlierRelease);
+
+    expect(send(boot, await annotationsFor(fileSet, randomUUID()))).toBeUndefined();
+    expect(send(boot, await annotationsFor(fileSet))).toMatchObject(CONFIRMED);
   });
 
   test('runs no script that was changed, or that is for another cluster or node', async () => {
     const { fileSet, boot } = await waiting();
     const changed = {
       ...(await annotationsFor(fileSet)),
-      'bootstrap/upkeep-script': btoa('touch "$BOOTSTRAP_NODE_ROOT/ran"'),
+      'bootstrap/upkeep-script': btoa(`touch "$BOOTSTRAP_NODE_ROOT/ran" # ${THIS_BOOT}`),
     };
-    const ofOthers = [(await firstNode(FEATURES)).fileSet, { ...fileSet, node: 'cp2' }].map(annotationsFor);
+    const ofOthers = [(await firstNode(FEATURES)).fileSet, { ...fileSet, node: 'cp2' }].map((each) =>
+      annotationsFor(each),
+    );
     for (const annotations of [changed, ...(await Promise.all(ofOthers))])
       expect(send(boot, annotations)).toBeUndefined();
     expect([boot.has('/ran'), hasTimer(boot)]).toEqual([false, false]);

@@ -88,15 +88,24 @@ async function sendFiles(context: ApiTaskContext, input: ApiTaskInput, direct: A
   const uploads = await prepareUploads(context.run, input, instance);
   const common = { BY: thisUser(), GENERATIONS: generationsText(rendered.trust.generations) };
 
-  for (const fileSet of fileSets.filter(({ node }) => waiting.includes(node))) {
-    const { settings, files = [] } = uploads?.(fileSet.node) ?? {};
-    const annotations = await upkeepAnnotations(space.packageDir, fileSet, {
-      settings: { ...common, ...settings },
-      files,
-    });
-    await patchNode(context, api, fileSet.node, { annotations: { ...annotations, [ERROR]: null } });
+  const sentTo = new Map<string, string>();
+  const send = async (name: string, object: Node) => {
+    const bootId = object.status?.nodeInfo?.bootID ?? '';
+    const fileSet = fileSets.find(({ node }) => node === name);
+    if (!fileSet || sentTo.get(name) === bootId) return;
+
+    const { settings, files = [] } = uploads?.(name) ?? {};
+    const extras = { settings: { ...common, ...settings }, files };
+    const annotations = await upkeepAnnotations(space.packageDir, fileSet, bootId, extras);
+    await patchNode(context, api, name, { annotations: { ...annotations, [ERROR]: null } });
+    sentTo.set(name, bootId);
+  };
+
+  for (const [i, { name }] of cluster.controlPlaneNodes.entries()) {
+    const object = objects[i];
+    if (object && waiting.includes(name)) await send(name, object);
   }
-  context.change.awaitedUpkeep = waiting;
+  context.change.awaitedUpkeep = { names: waiting, send };
 }
 
 async function patchNode({ signal }: ApiTaskContext, api: ApiClient, name: string, metadata: JsonMap): Promise<void> {
@@ -116,13 +125,17 @@ export const awaitUpkeep = defineApiTask((input) => {
   const run = async ({ run, change, readySeconds, signal }: ApiTaskContext) => {
     if (change.unsentUpkeep) throw change.unsentUpkeep;
 
-    const names = change.awaitedUpkeep ?? [];
+    const names = change.awaitedUpkeep?.names ?? [];
     const errors = new Map<string, string>();
     const isPending = async (name: string) => {
       const object = await readNode(input.api, name, { signal });
       const error = object?.metadata?.annotations?.[ERROR];
       if (error) errors.set(name, oneLine(Buffer.from(error, 'base64').toString(), 600));
-      return !error && (!object || lacksUpkeep(object)) ? [name] : [];
+      if (error || (object && !lacksUpkeep(object))) return [];
+
+      // the machine may have restarted, or its kubelet has only now updated the Node of an earlier machine
+      if (object) await change.awaitedUpkeep?.send(name, object);
+      return [name];
     };
 
     const seconds = Math.max(readySeconds, scaled(60));
