@@ -311,8 +311,8 @@ else
   { prepare_machine $prepare || :; } 2>&1 | while read -r line; do say "$line"; done
   # shellcheck disable=SC2086 # words
   [ ! "${restart:-}" ] || { systemd daemon-reload && systemd restart $restart; } || say "$restart cannot be restarted" # if restart
-  [ "${secrets:-}" != none ] || wait_for_secrets # if no-secrets
   [ ! -d "$here/root" ] || cp -R "$here/root/." "$root/"
+  [ "${secrets:-}" != none ] || wait_for_secrets # if no-secrets
   record_revision
 fi
 what='the kubelet cannot be started'

@@ -494,4 +494,18 @@ describe('the metadata service', () => {
     expect(blocks('w1', ...ofNewCluster)).toEqual([`iptables ${rule('169.254.169.254')}`]);
     expect(blocks('w1', ...ofNewCluster, '--allow-metadata')).toBeNull();
   });
+
+  test('stays blocked on a machine that waits for its secrets', () => {
+    const boot = machineFor(cluster('networking: {blockMetadata: true}'), undefined, '--secrets', 'none');
+    expect(boot.run().status).toBe(0);
+    expect(boot.read(DROP_IN)).toContain('-I FORWARD -d 169.254.169.254');
+  });
+
+  test('makes the user-data of a control-plane node outdated only if blockMetadata changes it', () => {
+    const dir = cluster();
+    nodesOf(dir, '--node', 'cp1', '--provider', 'azure', '--out', 'azure');
+    nodesOf(dir, '--node', 'cp1', '--provider', 'gcp', '--out', 'gcp');
+    writeFileSync(join(dir, 'cluster.yaml'), file(`${SMALL}\nnetworking: {blockMetadata: true}`));
+    expect(bootstrap(dir, 'render').stderr.match(/\w+\/cp1\.yaml/g)).toEqual(['azure/cp1.yaml']);
+  });
 });

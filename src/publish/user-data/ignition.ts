@@ -127,6 +127,7 @@ function nodeFileContents(
   // `scripts.machine` defines `prepare_machine`; after a successful call, the script deletes its directory
   const prepare = `${scripts.machine}${expiryCheck(machine)}prepare_machine ${machine.prepare} && rm -r "$root"${FIRST_BOOT_DIR}\n`;
   fileEntries.push(fileEntry({ path: PREPARE_SCRIPT, content: Buffer.from(prepare), mode: 0o600 }));
+  fileEntries.push(...(machine.additional ?? []).map((file) => fileEntry(file)));
 
   if (includesSecrets) {
     directoryEntries.push(...revisionDirectories(machine).map(directoryEntry));

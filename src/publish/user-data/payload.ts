@@ -156,10 +156,9 @@ export function copyOf({ path, content }: NodeFile): RecordFile {
 }
 
 /** All of `revisionRecordFiles` except for the copies. */
-export function revisionRecords({ fileSet, digest, additional = [] }: UserDataMachine): readonly RecordFile[] {
+export function revisionRecords({ fileSet, digest }: UserDataMachine): readonly RecordFile[] {
   const record = (path: string, text: string): RecordFile => ({ path, content: Buffer.from(text), mode: 0o600 });
   return [
-    ...additional,
     record(`${FIRST_REVISION}/index`, revisionIndex(fileSet)),
     record(`${FIRST_REVISION}/meta`, `${digest}\t-\t${BY}\n`),
     record(`${NODE_STATE}/last-known-good`, '1\n'),
@@ -197,10 +196,9 @@ export async function tarOf(machine: UserDataMachine, secrets: Secrets): Promise
     ...directories.map(directoryEntry),
     ...inPlacingOrder(files).map((file) => fileEntry(file, file.owner)),
   ];
-  if (includesSecrets) {
-    entries.push(...revisionDirectories(machine).map(directoryEntry));
-    entries.push(...revisionRecordFiles(machine).map((file) => fileEntry(file)));
-  }
+  if (includesSecrets) entries.push(...revisionDirectories(machine).map(directoryEntry));
+  const records = includesSecrets ? revisionRecordFiles(machine) : [];
+  entries.push(...[...(machine.additional ?? []), ...records].map((file) => fileEntry(file)));
   return packEntries(entries);
 }
 

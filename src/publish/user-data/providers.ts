@@ -42,8 +42,10 @@ export interface CloudProvider {
   readonly readBy: string;
   /** How to restrict that, in complete sentences. */
   readonly narrow?: string;
-  /** Addresses of the metadata service, if it returns the user-data. */
-  readonly metadata?: readonly string[];
+  /** The address of the metadata service, in addition to the usual one. */
+  readonly metadataIpv6?: string;
+  /** The machine does not get its user-data from a metadata service. */
+  readonly servesNoUserData?: true;
   /** Set if a virtual IP address does not simply work there. It ends the message "… moves an address between nodes, which PROVIDER". */
   readonly virtualIp?: string;
   /** The provider's images of a distribution that do not work unchanged. */
@@ -79,7 +81,7 @@ export const PROVIDERS: Readonly<Record<ProviderName, CloudProvider>> = {
       `aws ec2 run-instances … --user-data ${posixQuoted(`fileb://${file}`)}${blocksMetadata ? ` \\\n    ${ONE_HOP}` : ''}`,
     readBy: `Processes on the machine can read it at ${METADATA_IP}, and so can users with ec2:DescribeInstanceAttribute or access to the launch template.`,
     narrow: `Restrict these permissions, and require IMDSv2 with a hop limit of 1 (\`${ONE_HOP}\`).`,
-    metadata: [METADATA_IP, 'fd00:ec2::254'],
+    metadataIpv6: 'fd00:ec2::254',
     virtualIp: NO_ARP,
   },
   azure: {
@@ -99,6 +101,7 @@ export const PROVIDERS: Readonly<Record<ProviderName, CloudProvider>> = {
       'The metadata service does not return customData. Root on the machine can read it (/var/lib/waagent), and so can all users with access to the deployment or the Terraform state.',
     narrow:
       'Never use userData instead, which 169.254.169.254 returns to every process. In a template, use a parameter of type securestring; otherwise the deployment history contains it.',
+    servesNoUserData: true,
     virtualIp: NO_ARP,
   },
   gcp: {
@@ -114,7 +117,7 @@ export const PROVIDERS: Readonly<Record<ProviderName, CloudProvider>> = {
       (form === 'plain' ? '' : ' --metadata=user-data-encoding=base64'),
     readBy: `${READABLE_BY_PROCESSES} if it sends \`Metadata-Flavor: Google\`, and so can all users of the project with the permission compute.instances.get.`,
     narrow: `Remove it when the machine is running: \`gcloud compute instances remove-metadata … --keys=user-data\`.`,
-    metadata: [METADATA_IP, 'fd20:ce::254'],
+    metadataIpv6: 'fd20:ce::254',
     // kubernetes/kops#17737
     unfitImages: {
       distribution: 'debian',
@@ -135,7 +138,6 @@ export const PROVIDERS: Readonly<Record<ProviderName, CloudProvider>> = {
     handOver: ({ file }) => `openstack server create … --user-data ${posixQuoted(file)}`,
     readBy: `${READABLE_BY_PROCESSES} (only root if there is only a config drive), and so can the administrators of the cloud.`,
     narrow: 'Use a config drive (`--config-drive true`) in a network without a metadata service.',
-    metadata: [METADATA_IP],
     virtualIp: 'only supports if it is in the allowed address pairs of their ports',
   },
   hetzner: {
@@ -148,7 +150,6 @@ export const PROVIDERS: Readonly<Record<ProviderName, CloudProvider>> = {
     auto: 'smaller',
     handOver: ({ file }) => `hcloud server create … --user-data-from-file ${posixQuoted(file)}`,
     readBy: `${READABLE_BY_PROCESSES}. The API does not return it.`,
-    metadata: [METADATA_IP],
     virtualIp: NO_ARP,
   },
   digitalocean: {
@@ -161,7 +162,6 @@ export const PROVIDERS: Readonly<Record<ProviderName, CloudProvider>> = {
     auto: 'needed',
     handOver: ({ file }) => `doctl compute droplet create … --user-data-file ${posixQuoted(file)}`,
     readBy: `${READABLE_BY_PROCESSES}. It cannot be removed or changed.`,
-    metadata: [METADATA_IP],
     virtualIp: NO_ARP,
   },
   vsphere: {
@@ -177,6 +177,7 @@ export const PROVIDERS: Readonly<Record<ProviderName, CloudProvider>> = {
       'Every process on the machine can read it from the hypervisor (vmware-rpctool), also in containers, and so can all users with access to the configuration of the VM in vCenter.',
     narrow:
       'Delete it when the machine is running: Ignition does this automatically, cloud-init if guestinfo.metadata contains `redact: [userdata]`; otherwise run `govc vm.change -vm … -e guestinfo.userdata=---`.',
+    servesNoUserData: true,
   },
   oracle: {
     title: 'Oracle Cloud',
@@ -191,7 +192,7 @@ export const PROVIDERS: Readonly<Record<ProviderName, CloudProvider>> = {
     handOver: ({ file }) => `oci compute instance launch … --user-data-file ${posixQuoted(file)}`,
     readBy: `${READABLE_BY_PROCESSES} if it sends \`Authorization: Bearer Oracle\`, and so can all users with access to the instances of the compartment.`,
     narrow: `Disable version 1 of the service, which requires no header (\`--instance-options '{"areLegacyImdsEndpointsDisabled": true}'\`).`,
-    metadata: [METADATA_IP, 'fd00:c1::a9fe:a9fe'],
+    metadataIpv6: 'fd00:c1::a9fe:a9fe',
     // canonical/microk8s#1692
     unfitImages: {
       distribution: 'ubuntu',
@@ -213,6 +214,7 @@ export const PROVIDERS: Readonly<Record<ProviderName, CloudProvider>> = {
     readBy:
       'Root on the machine can read it as long as the volume is attached, and so can anyone who can read the volume or its image.',
     narrow: 'Detach and delete the volume and its image when the machine is running.',
+    servesNoUserData: true,
   },
   none: {
     title: 'any provider',
@@ -222,9 +224,14 @@ export const PROVIDERS: Readonly<Record<ProviderName, CloudProvider>> = {
     auto: 'needed',
     handOver: ({ file }) => `pass ${file} to the machine as its user-data`,
     readBy: `${READABLE_BY_PROCESSES} in most clouds, and so can all users with access to the machine there.`,
-    metadata: [METADATA_IP],
   },
 };
+
+/** The usual address applies to all providers, because a NoCloud volume or a vSphere VM can be in a cloud too. */
+export function metadataAddresses(provider: ProviderName): readonly string[] {
+  const { metadataIpv6 } = PROVIDERS[provider];
+  return metadataIpv6 ? [METADATA_IP, metadataIpv6] : [METADATA_IP];
+}
 
 /** cloud-init and Ignition use different keys (DataSourceVMware.py; coreos/ignition internal/providers/vmware). */
 function guestinfo({ file, form, format }: Handed): string {

@@ -21,7 +21,7 @@ import { ufwScript } from './merge-firewall.ts';
 import { withNodeIpVariable } from './node-ip.ts';
 import { packPayload, plainFiles, tarOf } from './payload.ts';
 import { findsProviderId, withProviderIdVariable } from './provider-id.ts';
-import { type Distribution, PROVIDERS, type ProviderName } from './providers.ts';
+import { type Distribution, metadataAddresses, PROVIDERS, type ProviderName } from './providers.ts';
 import type { InstallScripts, Layout } from './scripts.ts';
 import {
   type SealedPayload,
@@ -44,7 +44,7 @@ export interface UserDataSettings {
   readonly own: readonly Own[];
   /** The same user-data is used for any number of machines, which keep their own host names. */
   readonly isGroup?: boolean;
-  /** Pods can connect to the metadata service, although it returns the keys of their node. */
+  /** Pods can connect to the metadata service, although it returns the keys or the cloud credentials of their node. */
   readonly allowsMetadata?: boolean | undefined;
   /** The history of the cluster's keys; scheduled snapshots need its first entry for their names. */
   readonly generations?: readonly Generation[];
@@ -120,11 +120,15 @@ function filesFor(upkeep: Upkeep, cluster: Cluster, node: ClusterNode, fileSet: 
   return (upkeep === 'api' && awaitingUpkeep(cluster, node, fileSet)) || withoutUpkeep(fileSet);
 }
 
+/** Whether pods could get the keys of the cluster from the metadata service. It is then blocked whatever the cluster file says. */
+export function servesClusterKeys({ format, secrets, provider }: UserDataSettings, { role }: ClusterNode): boolean {
+  const hasKeys = role === 'control-plane' && secrets.kind !== 'none';
+  return hasKeys && format !== 'tar' && !PROVIDERS[provider].servesNoUserData;
+}
+
 function blockedAddresses({ cluster, settings }: UserDataInput, node: ClusterNode): readonly string[] {
-  const { format, secrets, provider, allowsMetadata } = settings;
-  const hasSecrets = secrets.kind !== 'none' && format !== 'tar';
-  const isWanted = node.role === 'control-plane' || cluster.networking.blockMetadata;
-  return hasSecrets && isWanted && !allowsMetadata ? (PROVIDERS[provider].metadata ?? []) : [];
+  const isWanted = cluster.networking.blockMetadata || servesClusterKeys(settings, node);
+  return isWanted && !settings.allowsMetadata ? metadataAddresses(settings.provider) : [];
 }
 
 /** Generates the user-data of one node, whatever its size. The same input results in the same bytes. */

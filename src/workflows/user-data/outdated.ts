@@ -12,7 +12,7 @@ import { type ClusterOptions, loadChecked, type Workspace } from '../../operatio
 import { USER_DATA } from '../../operation/own-files.ts';
 import { desiredPools } from '../../operation/pools.ts';
 import { isForBucket } from '../../publish/user-data/upkeep.ts';
-import type { UserDataSettings } from '../../publish/user-data/user-data.ts';
+import { servesClusterKeys, type UserDataSettings } from '../../publish/user-data/user-data.ts';
 import { groupEntry, withToken } from '../../publish/user-data/worker-group.ts';
 import { joining } from '../../render/etcd/initial-cluster.ts';
 import { prepareArguments, rejectsSwap } from '../../render/machine/machine-options.ts';
@@ -33,6 +33,8 @@ interface Source {
   readonly name: string;
   readonly isGroup: boolean;
   readonly canInstallPackages: boolean;
+  /** spec.networking.blockMetadata decides about its rule. In earlier versions, which did not record this, it did only for workers. */
+  readonly followsBlockMetadata?: boolean;
   /** Earlier versions did not record it. */
   readonly provider?: string;
   /** See {@link lastingOptions}. Earlier versions did not record them. */
@@ -69,7 +71,10 @@ export async function recordUserData(
   const sources = readSources(dir);
   for (const [path, name] of files) {
     const labels = isGroup ? await labelsText(cluster, name) : undefined;
-    const machine = { name, isGroup, provider, options, labels, canInstallPackages: format === 'cloud-config' };
+    const node = cluster.loaded.cluster.controlPlaneNodes.find((each) => each.name === name);
+    const followsBlockMetadata = !node || !servesClusterKeys(settings, node);
+    const canInstallPackages = format === 'cloud-config';
+    const machine = { name, isGroup, provider, options, labels, canInstallPackages, followsBlockMetadata };
     sources.set(path, { ...machine, digest: sourceDigest(cluster, machine), sha256: sha256(readFileSync(path)) });
   }
 
@@ -133,7 +138,7 @@ async function labelsText(cluster: RenderedCluster, group: string): Promise<stri
 /** A digest of the files of the machine and the settings for its first boot. Undefined if the cluster has no such machine. */
 function sourceDigest(
   { loaded: { cluster }, rendered }: RenderedCluster,
-  { name, isGroup, canInstallPackages }: Pick<Source, 'name' | 'isGroup' | 'canInstallPackages'>,
+  { name, isGroup, canInstallPackages, followsBlockMetadata }: Omit<Source, 'digest' | 'sha256'>,
 ): string | undefined {
   const node = allNodes(cluster).find((each) => each.name === name);
   let fileSet = rendered.fileSets.find((each) => each.node === name);
@@ -157,7 +162,8 @@ function sourceDigest(
     prepareArguments(cluster, node, rejectsSwap(node)),
   ];
   if (isGroup) parts.push(...node.nodeSubnets);
-  if (node.role !== 'control-plane' && cluster.networking.blockMetadata) parts.push('blockMetadata');
+  if (cluster.networking.blockMetadata && (followsBlockMetadata ?? node.role !== 'control-plane'))
+    parts.push('blockMetadata');
   const { bundle } = cluster;
   if (bundle?.url && existsSync(bundle.file))
     parts.push(bundle.url, sha256(openOfflineBundle(bundle.file).read(CHECKSUMS_FILE)));

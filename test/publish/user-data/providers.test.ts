@@ -9,7 +9,7 @@ describe.each(names)('%s', (name) => {
 
   test('has complete sentences about who can read user-data there and how to restrict that', () => {
     for (const text of [provider.readBy, provider.narrow ?? []].flat()) expect(text).toMatch(/^[A-Z].*\.$/s);
-    expect(provider.narrow ?? provider.metadata).toBeDefined();
+    if (provider.servesNoUserData) expect(provider.narrow).toBeDefined();
   });
 
   test('has a command that contains the file name', () => {
