@@ -11,6 +11,11 @@ describe('commands', () => {
     expect(PAGES.flatMap((page) => problemsInPage(page, read(page)))).toEqual([]);
   });
 
+  test('in the documentation run the version of zx that is tested', () => {
+    const used = PAGES.flatMap((page) => read(page).match(/\bnpx .*?zx\S*/g) ?? []);
+    expect(new Set(used)).toEqual(new Set([`npx zx@${JSON.parse(read('package.json')).devDependencies.zx}`]));
+  });
+
   test('in the examples of the help exist', () => {
     const all = (command: Command): readonly Command[] => [command, ...command.commands.flatMap(all)];
     const problems = all(root).flatMap((command) => {

@@ -163,7 +163,7 @@ test.runIf(canRunOffline())(
     const clone = emptyDir();
     symlinkSync(join(ROOT, 'dist'), join(clone, 'dist'));
     runOffline(clone, INIT.replace('npm ci && ', ''));
-    const zx = ZX.replace('npx zx', join(ROOT, 'node_modules/.bin/zx')).replace(
+    const zx = ZX.replace(/^npx zx@\S+/, join(ROOT, 'node_modules/.bin/zx')).replace(
       "'ssh root@{}'",
       "'echo {} >>asked; false'",
     );
@@ -172,6 +172,14 @@ test.runIf(canRunOffline())(
     expect(new Set(readFileSync(join(clone, 'asked'), 'utf8').match(/.+/g))).toEqual(new Set(['cp1', 'cp2', 'cp3']));
   },
 );
+
+test.runIf(canRunOffline())('the steps of a rotation run the same version of zx', () => {
+  const clone = emptyDir();
+  symlinkSync(join(ROOT, 'dist'), join(clone, 'dist'));
+  const rotate = 'node dist/bootstrap.cjs certs rotate-ca all --dir demo --next-phase -o json';
+  const printed = runOffline(clone, `${INIT.replace('npm ci && ', '')} && ${rotate}`);
+  expect(new Set(printed.match(/npx \S+/g))).toEqual(new Set(ZX.match(/^npx zx@[\d.]+/)));
+});
 
 test('the commands for static pods add a file to one node, and a URL to all', () => {
   const dir = emptyDir();

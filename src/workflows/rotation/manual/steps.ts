@@ -8,6 +8,7 @@ import { DELIVERY } from '../../../publish/directory.ts';
 import { clusterObjects } from '../../../render/cluster/cluster-objects.ts';
 import { isCoreDns } from '../../../render/cluster/object.ts';
 import { type MountingPod, restartCommandOf, runtimeNameOf } from '../../../render/static-pods/mounting-pods.ts';
+import { readAsset } from '../../../util/assets.ts';
 import { shellQuoted } from '../../../util/posix-quote.ts';
 import { groupByKey, isoSeconds, listed } from '../../../util/text.ts';
 import type { PhaseContext } from '../context.ts';
@@ -91,10 +92,18 @@ export function listDeliverySteps(
 const kubectlOf = ({ run: { space } }: PhaseContext): string =>
   `kubectl --kubeconfig ${shellQuoted(space.show(join(space.dir, 'super-admin.conf')))}`;
 
+/** The script gets the keys, and root on the nodes, so it must not run with whatever version is the newest. */
+function testedZx(packageDir: string): string {
+  const { devDependencies } = JSON.parse(String(readAsset(join(packageDir, 'package.json'))));
+  return devDependencies.zx;
+}
+
 function deliverTo({ run: { space } }: PhaseContext, targets: readonly string[]): readonly PlannedStep[] {
   const script = shellQuoted(space.show(join(space.dir, 'nodes', DELIVERY, 'deliver.mjs')));
   const dir = space.show(space.dir) === '.' ? '' : ` --dir ${shellQuoted(space.show(space.dir))}`;
-  const commands = [`npx zx ${script} --via 'ssh root@{}' files ${targets.join(' ')}${dir}`];
+  const commands = [
+    `npx zx@${testedZx(space.packageDir)} ${script} --via 'ssh root@{}' files ${targets.join(' ')}${dir}`,
+  ];
   return targets.length
     ? [step('deliver', `Run a delivery script for ${listed(targets, 7)}`, { targets, commands })]
     : [];
