@@ -115,6 +115,7 @@ export interface NodeAgent extends Guarded<Disruptions> {
   keepSnapshot(url: string, path: string, kept: number): Promise<void>;
   /** The snapshots in this directory. */
   backups(directory: string): Promise<readonly { readonly path: string; readonly bytes: number }[]>;
+  deleteSnapshots(paths: readonly string[]): Promise<void>;
   /**
    * Uploads the file `data` to the bucket, with the settings in the other files.
    * @param name below the prefix
@@ -247,6 +248,10 @@ export interface InstalledFiles {
   /** The kubelet was configured by this program, and stops if it is removed. */
   readonly kubelet: boolean;
   readonly units: readonly string[];
+  /** Paths of the copies of its user-data. */
+  readonly userData: readonly string[];
+  /** cloud-init has some of them, and would store them again. */
+  readonly disablesCloudInit: boolean;
 }
 
 interface PendingUpload {

@@ -74,6 +74,7 @@ const TIMEOUT_SECONDS = {
   'try-snapshot': 900,
   'keep-snapshot': 900,
   'list-backups': 60,
+  'delete-snapshots': 300,
   upload: 300,
   'upload-once': 300,
   'note-directory': 300,
@@ -337,6 +338,8 @@ export function openAgent(transport: Transport, options: AgentOptions): Complete
       return records('snapshot').map(([bytes, path = '']) => ({ path, bytes: Number(bytes) }));
     },
 
+    deleteSnapshots: (paths) => change('delete-snapshots', ...paths),
+
     async upload(name, filter, files) {
       await call('upload', [name, filter], await packFiles(files));
     },
@@ -425,13 +428,15 @@ function parseInstalledFiles(output: Buffer): InstalledFiles | undefined {
   const records = recordsIn(output);
   if (!records('end').length) throw new Error('the output is truncated');
   // the line `records` means that the node has a state directory of bootstrap
-  if (!records('records').length && !records('data').length) return undefined;
+  if (!['records', 'data', 'user-data'].some((kind) => records(kind).length)) return undefined;
 
   return {
     files: records('file').map(([, path = '']) => path),
     data: new Map(records('data').map(([path = '', kibibytes]) => [path, Number(kibibytes) * 1024])),
     kubelet: records('kubelet').length > 0,
     units: records('unit').map(([unit = '']) => unit),
+    userData: records('user-data').flat(),
+    disablesCloudInit: records('cloud-init').length > 0,
   };
 }
 

@@ -255,6 +255,7 @@ trap 'exit 143' HUP INT TERM
 . "${0%/*}/parts/reboot.sh"
 . "${0%/*}/parts/policy-rules.sh"
 . "${0%/*}/parts/cilium.sh"
+. "${0%/*}/parts/user-data.sh"
 . "${0%/*}/parts/reset.sh"
 . "${0%/*}/parts/leave.sh"
 . "${0%/*}/parts/etcd-programs.sh"

@@ -155,6 +155,7 @@ export function fakeCluster(names: readonly string[] = ['cp1', 'cp2', 'cp3']) {
     noteRollback: () => act(node, 'note-rollback', undefined),
     noteDirectory: () => act(node, 'note-directory', undefined),
     setInstance: () => act(node, 'instance', undefined),
+    deleteSnapshots: () => act(node, 'delete-snapshots', undefined),
     keepSnapshot: () => act(node, 'keep-snapshot', undefined),
     uploadOnce: () => act(node, 'upload-once', true),
     leave: () => act(node, 'leave', undefined),

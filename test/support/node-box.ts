@@ -122,7 +122,7 @@ echo "$*" >>'${log}'
     own(args: string | readonly string[], env: Environment = {}): Promise<CommandResult> {
       return transport(env).run(['sh', script, ...[args].flat()], { seconds: 60 });
     },
-    write(path: string, content: string, mode = 0o644): void {
+    write(path: string, content: string | Buffer, mode = 0o644): void {
       mkdirSync(dirname(at(path)), { recursive: true });
       writeFileSync(at(path), content);
       chmodSync(at(path), mode);

@@ -246,6 +246,7 @@ export function fakeHost(name: string, wanted: NodeFiles, current?: NodeFiles) {
       noteRollback: () => act('note-rollback', () => undefined),
       noteDirectory: () => act('note-directory', () => undefined),
       setInstance: () => act('instance', () => undefined),
+      deleteSnapshots: () => act('delete-snapshots', () => undefined),
       keepSnapshot: () => act('keep-snapshot', () => undefined),
       uploadOnce: () => act('upload-once', () => true),
       leave: () => act('leave', () => undefined),

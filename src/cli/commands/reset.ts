@@ -79,7 +79,9 @@ function printResult(
     if (dryRun) return resetText(result, keepData, io);
     return reached.map((name) => {
       const each = found.get(name);
-      return each ? `${name} is reset: ${count(each.files.length, 'file')} removed` : `nothing to remove on ${name}`;
+      return each
+        ? `${name} is reset: ${count(each.files.length + each.userData.length, 'file')} removed`
+        : `nothing to remove on ${name}`;
     });
   });
 }
@@ -152,15 +154,24 @@ function foundText(name: string, found: FoundOnNode, keepData: boolean, io: Text
   if (found.pods.length) add('pods', found.pods.join(', '));
   for (const [path, bytes] of found.data)
     add('etcd', `${path}: ${bytesInWords(bytes)} of data${keepData ? ', kept' : ''}`);
+  if (found.snapshots.length) add('backups', `${found.snapshots.join(', ')}; another node has a newer one`);
   if (found.kubelet) add('kubelet', 'stopped and disabled; its own certificates are deleted');
   if (found.hasCilium) add('Cilium', 'its CNI files, interfaces, routes, BPF objects and iptables chains');
 
   const folders = [...groupByKey(found.files.map((path) => [dirname(path), path]))];
   add('files', folders.map(([folder, files]) => `${files.length} in ${folder}`).join(', ') || 'none');
   if (found.units.length) add('systemd', found.units.join(', '));
+  if (found.userData.length) {
+    const disabled = found.disablesCloudInit ? '; cloud-init is disabled' : '';
+    add('copies', `of the user-data, in ${[...new Set(found.userData.map(placeOfCopy))].join(', ')}${disabled}`);
+  }
   add('records', `${NODE_STATE}, including all revisions`);
   return lines.join('\n');
 }
+
+/** The directory of a copy, unless that has files of other programs. */
+const placeOfCopy = (path: string): string =>
+  /^\/(?:var\/lib\/cloud|run\/cloud-init|etc\/bootstrap)/.exec(path)?.[0] ?? path;
 
 function foundData(name: string, found: FoundOnNode | undefined, isDone: boolean): Data {
   return {
@@ -170,5 +181,6 @@ function foundData(name: string, found: FoundOnNode | undefined, isDone: boolean
     data: [...(found?.data ?? [])].map(([path, bytes]) => ({ path, bytes })),
     pods: found?.pods ?? [],
     units: found?.units ?? [],
+    userData: found?.userData ?? [],
   };
 }

@@ -10,7 +10,7 @@ export const NODES_ADD_OPTIONS = {
 
 export const NODES_REMOVE_OPTIONS = {
   ...FILE_CHANGE,
-  '--reset': 'also remove everything that bootstrap installed on the machines',
+  '--reset': 'also remove everything that bootstrap installed on the machines, and their older etcd snapshots',
   ...DRAIN,
   '--address <address>': 'address of the machine, to resume after the cluster file was changed',
 } as const satisfies OptionTable;

@@ -36,6 +36,7 @@ import { listed } from '../../util/text.ts';
 import { checkResult, waitFor } from '../../util/wait.ts';
 import { takeSnapshot } from '../backup/automatic-snapshot.ts';
 import { asRead, readCurrent } from '../change-cluster-file.ts';
+import { findOldSnapshots, type OldSnapshots } from './old-snapshots.ts';
 
 /** What was found on a machine that will be reset. */
 export interface FoundOnNode extends InstalledFiles {
@@ -45,6 +46,8 @@ export interface FoundOnNode extends InstalledFiles {
   readonly hasCrictl: boolean;
   /** The cluster file installs Cilium, which is removed with the kubelet. */
   readonly hasCilium?: boolean;
+  /** The paths of the etcd snapshots that are deleted. */
+  readonly snapshots: readonly string[];
   /** Why the machine should not be reset: the cluster needs the node, or it belongs to another cluster. */
   readonly needs: readonly string[];
 }
@@ -58,6 +61,8 @@ export interface ResetRequest extends ClusterDirectory {
   readonly force: boolean;
   readonly skipUnreachable?: boolean;
   readonly keepData: boolean;
+  /** The machines have left a cluster that keeps running. Otherwise, a recovery may need their snapshots. */
+  readonly deletesOldSnapshots?: boolean;
   readonly dryRun: boolean;
   /** Shows what will be deleted. */
   readonly show: (result: ResetResult) => void;
@@ -74,10 +79,22 @@ export interface ResetResult {
   readonly unreachable: ReadonlyMap<string, BootstrapError>;
   /** With `isAll`: nodes that have joined the cluster, but are not in the cluster file. */
   readonly unmanaged: readonly string[];
+  /** With `deletesOldSnapshots`: those that stay on the machines, as `NODE:PATH`. */
+  readonly keptSnapshots: readonly string[];
 }
 
 /** Seconds for the kubelet to stop static pods: their grace period of 30 s plus its own delays. */
 const STOP_SECONDS = 60;
+
+const NO_SNAPSHOTS: OldSnapshots = { superseded: [], kept: [] };
+const NO_FILES: InstalledFiles = {
+  files: [],
+  data: new Map(),
+  kubelet: false,
+  units: [],
+  userData: [],
+  disablesCloudInit: false,
+};
 
 /**
  * Deletes everything that was installed on machines, and nothing else. All are checked before the first one changes. If it is interrupted,
@@ -110,15 +127,23 @@ export function reset(run: Run, request: ResetRequest): Promise<ResetResult> {
       view ??= refreshAll(connections).then(() => connections.observer.cluster());
       return view;
     };
+    const remaining = connections.controlPlane.filter(({ name }) => !names.has(name));
+    const inspectOne = async (machine: ManagedNode) => {
+      const { superseded, kept } = request.deletesOldSnapshots
+        ? await findOldSnapshots(cluster, machine, remaining)
+        : NO_SNAPSHOTS;
+      return { machine, kept, found: await inspect(machine, superseded, request, rendered.trust, observe) };
+    };
     const inspected = await run.step(`finding installed files on ${listed([...names])}`, () =>
-      mapConcurrent(machines, (machine) => inspect(machine, request, rendered.trust, observe), MACHINES_AT_ONCE),
+      mapConcurrent(machines, inspectOne, MACHINES_AT_ONCE),
     );
-    const toReset = machines.flatMap((machine, i) => (inspected[i] ? [{ ...machine, found: inspected[i] }] : []));
+    const toReset = inspected.flatMap(({ machine, found }) => (found ? [{ ...machine, found }] : []));
 
     const result = {
       found: new Map(toReset.map(({ name, found }) => [name, found])),
       unreachable: new Map([...connections.unreachable].filter(([name]) => names.has(name))),
       unmanaged: isAll ? await unmanagedNodes(connections, names) : [],
+      keptSnapshots: inspected.flatMap(({ machine, kept }) => kept.map((path) => `${machine.name}:${path}`)),
     };
     if (dryRun) return result;
     if (!toReset.length) {
@@ -163,6 +188,7 @@ async function resetMachines(
       endPods(run, agent, found, resetsAllControlPlane),
     );
     await onEach('removing files from', async (machine) => {
+      if (machine.found.snapshots.length) await machine.agent.deleteSnapshots(machine.found.snapshots);
       const { needsReboot } = await withoutGates('reset')
         .use(machine.agent)
         .reset(resetsAllControlPlane ? `${resetMode}+everywhere` : resetMode, dataDirOf(machine));
@@ -211,12 +237,13 @@ const dataDirOf = ({ fileSet, node }: ManagedNode): string | undefined =>
  */
 async function inspect(
   machine: ManagedNode,
+  snapshots: readonly string[],
   { loaded: { cluster }, targets, isAll, force, dryRun }: ResetRequest,
   trust: DirectoryTrust,
   observe: () => Promise<ClusterView>,
 ): Promise<FoundOnNode | undefined> {
   const { name, agent, node } = machine;
-  const installed = await agent.remains(dataDirOf(machine));
+  const installed = (await agent.remains(dataDirOf(machine))) ?? (snapshots.length ? NO_FILES : undefined);
   if (!installed) return undefined;
 
   const whyForeign = await foreignOn(agent, trust);
@@ -246,6 +273,7 @@ async function inspect(
     pods: installed.kubelet ? running.sort() : [],
     hasCrictl: source === 'crictl',
     hasCilium,
+    snapshots,
     needs,
   };
 }

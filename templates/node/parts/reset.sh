@@ -1,4 +1,4 @@
-# Uses: etcd-data compare facts pods transaction kubelet kubelet-dir apiserver manifests runtime rollback etcd-programs policy-rules cilium
+# Uses: etcd-data compare facts pods transaction kubelet kubelet-dir apiserver manifests runtime rollback etcd-programs policy-rules cilium user-data
 
 # [ETCD_DATA_DIR]: prints what `reset` would remove.
 do_remains() {
@@ -20,6 +20,11 @@ do_remains() {
     [ -z "$Own_kubelet" ] || do_kubelet
     [ ! -d "$STATE" ] || printf 'records\t%s\n' "$(shown "$STATE")"
   fi
+  find_user_data
+  lines
+  for line in $Copies; do printf 'user-data\t%s\n' "$(shown "$line")"; done
+  words
+  [ -z "$Has_cloud_init" ] || printf 'cloud-init\n'
   printf 'end\n'
 }
 
@@ -28,10 +33,12 @@ do_remains() {
 # files that the kubelet and our timers have created. DATA_DIR is checked for our data too,
 # because `apply` rejects existing data, and a disk can outlive the operating system.
 find_installed() {
-  local wanted_data revision line file known manifest place entry config
+  local wanted_data revision line file known manifest place entry config unfinished
   wanted_data=$1
   shift
-  Installed='' Folders='' Data_dirs='' Own_units='' Own_kubelet='' Generated=''
+  Installed='' Folders='' Data_dirs='' Own_units='' Own_kubelet='' Generated='' unfinished=''
+  [ $# -gt 0 ] || unfinished=$(unfinished_revision)
+  [ -z "$unfinished" ] || set -- "$unfinished"
   for revision; do
     lines
     for line in $(print_files "$STATE/revisions/$revision/index"); do
@@ -41,6 +48,12 @@ find_installed() {
         f)
           case $Path in /etc/kubernetes/*/*) case $NL$Folders in *"$NL${Path%/*}$NL"*) ;; *) Folders=$Folders${Path%/*}$NL ;; esac ;; esac
           case $Installed in *"$TAB$Path$NL"*) continue ;; esac
+          if [ -n "$unfinished" ]; then
+            set_hidden "$Path"
+            [ ! -f "$ROOT$Hidden" ] || Installed=${Installed}none$TAB$Hidden$NL
+            # a file that it has not replaced yet is not ours
+            case $(sums "$ROOT$Path" 2>/dev/null) in "$Sha "*) ;; *) continue ;; esac
+          fi
           [ ! -f "$ROOT$Path" ] && [ ! -L "$ROOT$Path" ] || Installed=$Installed$Kind$TAB$Path$NL ;;
       esac
     done
@@ -89,7 +102,7 @@ find_installed() {
     [ ! -f "$file" ] || Generated=$Generated$file$NL
   done
   config=/var/lib/kubelet/config.yaml
-  case $(print_files "$STATE"/revisions/[0-9]*/index) in *"$TAB$config$NL"*) ;; *) return 0 ;; esac
+  case $(print_files "$STATE"/revisions/[0-9]*/index ${unfinished:+"$STATE/revisions/$unfinished/index"}) in *"$TAB$config$NL"*) ;; *) return 0 ;; esac
   [ ! -e "$ROOT$config" ] || case $Installed in *"$TAB$config$NL"*) ;; *) return 0 ;; esac # it was replaced by a different program
   Own_kubelet=yes
   for file in "$ROOT"/var/lib/kubelet/pki/kubelet* "$ROOT"/var/lib/kubelet/*_manager_state; do
@@ -129,6 +142,8 @@ do_reset() {
   case ${what%+*} in
     pods) remove_manifests "$Installed" "$how" "$Own_kubelet" ;;
     all | keep-data)
+      # first, because after a reboot it could install the node again
+      remove_user_data || fail "$(describe_error 'the copies of the user-data cannot be removed' "$ROOT/etc")"
       [ -z "$Own_kubelet" ] || end_kubelet "$how" "$short_grace"
       case $Own_kubelet,$what in
         yes,*+flannel) remove_flannel ;;
@@ -147,6 +162,15 @@ do_reset() {
         fail "$(describe_error "$(shown "$STATE") cannot be removed" "$ROOT/var/lib")" ;;
     *) usage ;;
   esac
+}
+
+# TOKEN FILE…
+do_delete_snapshots() {
+  local file
+  [ $# -ge 1 ] || usage
+  begin_change "$1"
+  shift
+  for file; do try rm -f -- "$ROOT$file" || fail "$file cannot be deleted: $Said"; done
 }
 
 # INSTALLED HOW OWN_KUBELET. An API server with a shutdown delay leaves service before its etcd member stops. The other pods are not

@@ -45,6 +45,8 @@ tidy() {
   local leftover
   for leftover in "$STATE"/.trash-* "$STATE"/.transaction-* "$STATE"/revisions/.staging-* \
     "$STATE"/.current.new "$STATE"/.last-known-good.new "$STATE"/.reverted.new "$STATE"/.node.sh.new; do
+    # only this shows `reset` which keys an interrupted first boot has installed
+    [ "${leftover##*/}" != .staging-user-data ] || [ -f "$STATE/current" ] || continue
     [ ! -e "$leftover" ] || rm -rf -- "$leftover" 2>/dev/null
   done
 }

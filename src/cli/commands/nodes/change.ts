@@ -208,17 +208,23 @@ async function resetMachines(
   for (const [index, target] of targets.entries()) {
     const { name } = target;
     try {
-      const { found } = await reset(run, {
+      const { found, keptSnapshots } = await reset(run, {
         space,
         loaded,
         targets: [target],
         force: false,
         keepData: false,
+        deletesOldSnapshots: true,
         dryRun: false,
         show: (result) => io.note(resetText(result, false, io)),
         confirm: () => confirm(io, `Remove all of this from ${name}?`, consent),
       });
       run.note(found.size ? 'was reset' : 'nothing to remove', name);
+      if (keptSnapshots.length)
+        run.warn(
+          `kept, because no remaining node has a newer snapshot of the same data: ${keptSnapshots.join(', ')}`,
+          `snapshots contain all objects. Delete them before you give the machine away, or after the next snapshot on another node, run \`${restOfRemoval(target, true)}\``,
+        );
     } catch (error) {
       throw withResetHint(error, targets.slice(index));
     }

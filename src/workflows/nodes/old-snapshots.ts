@@ -1,0 +1,59 @@
+import { basename } from 'node:path/posix';
+import type { Cluster } from '../../config/cluster.ts';
+import { type ManagedNode, readReachable } from '../../health/connect/managed-node.ts';
+import { AUTOMATIC_SNAPSHOTS } from '../../render/layout.ts';
+import { originIn, originText } from '../backup/instances.ts';
+import { takenAt } from '../backup/snapshot.ts';
+
+/** The etcd snapshots on a machine that has left its cluster, by their paths. */
+export interface OldSnapshots {
+  /** A remaining node has a newer one. */
+  readonly superseded: readonly string[];
+  readonly kept: readonly string[];
+}
+
+/** It can have snapshots from before spec.etcd.backup was changed or removed. */
+const DEFAULT_DIRECTORY = '/var/backups/etcd';
+
+/** @param remaining the control-plane nodes of the cluster. One that does not respond counts as having no snapshot */
+export async function findOldSnapshots(
+  { etcd }: Cluster,
+  machine: ManagedNode,
+  remaining: readonly ManagedNode[],
+): Promise<OldSnapshots> {
+  const configured = (etcd.kind === 'local' && etcd.backup?.directory) || DEFAULT_DIRECTORY;
+  const directories = [...new Set([configured, DEFAULT_DIRECTORY, AUTOMATIC_SNAPSHOTS])];
+  const pathsOn = async ({ agent }: ManagedNode) => {
+    const files = await Promise.all(directories.map((directory) => agent.backups(directory)));
+    return files.flat().flatMap(({ path, bytes }) => (bytes ? [path] : []));
+  };
+
+  const own = await pathsOn(machine);
+  const { found } = await readReachable(own.length ? remaining : [], pathsOn);
+  return sortSnapshots(machine.name, own, found.flat());
+}
+
+/**
+ * Decides which snapshots of a removed node may be deleted.
+ * @param others the paths of the snapshots on the remaining nodes
+ */
+export function sortSnapshots(node: string, own: readonly string[], others: readonly string[]): OldSnapshots {
+  // what a remaining node has under the same path is on a shared mount, and not on this machine
+  const local = own.filter((path) => !others.includes(path));
+
+  const isSuperseded = (path: string) => {
+    const origin = originOf(path);
+    // a copy that a user has put there is not ours
+    const isTakenHere = [node, 'before'].some((taker) => basename(path).startsWith(`${taker}-${origin}-`));
+    // after a recovery or in a new cluster, later snapshots lack some of the earlier data
+    const isNewer = (other: string) => originOf(other) === origin && takenAt(other) > takenAt(path);
+    return origin !== undefined && isTakenHere && others.some(isNewer);
+  };
+  return { superseded: local.filter(isSuperseded), kept: local.filter((path) => !isSuperseded(path)) };
+}
+
+/** Undefined for a snapshot that was not verified, and for other files. */
+function originOf(path: string): string | undefined {
+  const origin = originIn(path);
+  return origin && originText(origin);
+}
