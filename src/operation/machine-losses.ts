@@ -1,8 +1,12 @@
-import type { ReadingApi } from '../clients/api-client.ts';
+import { listPodsOn, type ReadingApi } from '../clients/api-client.ts';
+import type { ClusterNode } from '../config/cluster.ts';
+import { OWN_PODS } from '../health/causes/cause.ts';
 import { type LocalVolume, localVolumeText, readLocalVolumes } from '../health/state/local-volumes.ts';
 import { fullName } from '../kubernetes/api/manifest.ts';
-import type { Pod } from '../kubernetes/api/objects.ts';
-import { evictablePods } from '../rollout/drain.ts';
+import { isMirrorPod, type Pod } from '../kubernetes/api/objects.ts';
+import { podsOfSource } from '../render/static-pods/draft-static-pods.ts';
+import { nameOnNode } from '../render/static-pods/static-pod.ts';
+import { isEvictable } from '../rollout/drain.ts';
 import { mapConcurrent } from '../util/concurrency.ts';
 import type { Loss } from './losses.ts';
 
@@ -15,21 +19,40 @@ export interface MachineData {
 
 export const NO_MACHINE_DATA: MachineData = { volumes: [], directories: [] };
 
-/** @throws ProbeError */
+/**
+ * @param entries nodes of the cluster file. They show the static pods whose mirror pods the API lacks, for example because Pod Security
+ *   forbids a `hostPath` in their namespace
+ * @throws ProbeError
+ */
 export async function readMachineData(
   api: Pick<ReadingApi, 'get' | 'list'>,
   nodes: readonly string[],
   signal: AbortSignal,
+  entries: readonly ClusterNode[] = [],
 ): Promise<MachineData> {
   if (!nodes.length) return NO_MACHINE_DATA;
 
   const directories = await mapConcurrent(nodes, async (node) => {
-    const pods = await evictablePods(api, node, signal);
-    return pods.flatMap((pod) =>
+    const running = (await listPodsOn(api, node, signal)).filter((pod) => isOfUser(pod, node));
+    const declared = entries.filter(({ name }) => name === node).flatMap(staticPodsOf);
+    return [...running, ...declared].flatMap((pod) =>
       dataDirectoriesOf(pod).map((path) => `${node} has the data of the pod ${fullName(pod)} in ${path} (hostPath)`),
     );
   });
-  return { volumes: await readLocalVolumes(api, nodes, signal), directories: directories.flat() };
+  return { volumes: await readLocalVolumes(api, nodes, signal), directories: [...new Set(directories.flat())] };
+}
+
+/** Other guards protect the data of etcd. A DaemonSet starts again on every machine. */
+function isOfUser(pod: Pod, node: string): boolean {
+  if (!isMirrorPod(pod)) return isEvictable(pod);
+  return !OWN_PODS.some((own) => fullName(pod) === `kube-system/${nameOnNode(own, node)}`);
+}
+
+/** Also the stopped ones, whose data stays on the machine. */
+function staticPodsOf({ name: node, staticPods }: ClusterNode): readonly Pod[] {
+  return staticPods
+    .flatMap(({ source }) => podsOfSource(source))
+    .map(({ name, namespace, manifest }) => ({ ...manifest, metadata: { namespace, name: nameOnNode(name, node) } }));
 }
 
 export const machineDataLines = ({ volumes, directories }: MachineData): readonly string[] => [

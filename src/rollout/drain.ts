@@ -309,7 +309,7 @@ export async function patchNode(api: ApiClient, node: string, what: string, body
   if (!isSuccess(answer) && !isMissing(answer)) throw rejection(answer, `${what} the node ${node}`);
 }
 
-const isEvictable = (pod: Pod): boolean =>
+export const isEvictable = (pod: Pod): boolean =>
   !isMirrorPod(pod) && !isFinished(pod) && controllerOf(pod)?.kind !== 'DaemonSet';
 
 /** The budget of Longhorn's instance manager is only deleted after the other pods have released their volumes. */

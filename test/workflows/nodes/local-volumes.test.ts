@@ -1,7 +1,8 @@
 import { describe, expect, test } from 'vitest';
 import { readLocalVolumes } from '../../../src/health/state/local-volumes.ts';
 import { findDataOnOldMachines } from '../../../src/workflows/apply/check/old-volumes.ts';
-import { deleteRemovedNodes } from '../../../src/workflows/apply/finish/removed-nodes.ts';
+import { createNodeRemovalTask, deleteRemovedNodes } from '../../../src/workflows/apply/finish/removed-nodes.ts';
+import { clusterOf, file } from '../../support/spec.ts';
 
 const { signal } = new AbortController();
 const HOST = 'kubernetes.io/hostname';
@@ -100,11 +101,46 @@ describe('the plan of `apply`', () => {
     const agent = { read: async () => new Map([['/etc/machine-id', `${id}\n`]]) };
     const input = {
       api: cluster(volume, { ready }),
-      machines: [{ name: 'w1', node: { addresses: [address] }, agent }],
+      machines: [{ name: 'w1', node: { name: 'w1', addresses: [address], staticPods: [] }, agent }],
       surveyed: new Map([['w1', { facts: { revisions } }]]),
       signal,
     };
     const { losses = [] } = (await findDataOnOldMachines(input as never)) ?? {};
     expect(losses.map(({ what }) => what)).toEqual(isLost ? [`the old machine of ${text}`] : []);
+  });
+});
+
+describe('the hostPath of a static pod', () => {
+  const specWith = (path: string) => ({
+    containers: [{ name: 'main', image: 'postgres:18', volumeMounts: [{ name: 'data', mountPath: '/data' }] }],
+    volumes: [{ name: 'data', hostPath: { path } }],
+  });
+  const mirrorOf = (namespace: string, name: string, path: string) => ({
+    metadata: { namespace, name: `${name}-w1`, annotations: { 'kubernetes.io/config.mirror': 'a' } },
+    spec: specWith(path),
+  });
+  const manifest = { apiVersion: 'v1', kind: 'Pod', metadata: { name: 'db' }, spec: specWith('/srv/db') };
+  const { workers } = clusterOf(
+    file(`nodes: [{name: cp1, addresses: [192.0.2.11]}, {name: w1, role: worker, addresses: [192.0.2.21]}]
+staticPods: [{manifest: ${JSON.stringify(manifest)}, nodes: [w1]}]`),
+  );
+  const LOST = ['w1 has the data of the pod default/db-w1 in /srv/db (hostPath)'];
+
+  test.for([
+    ['counts if only its mirror pod shows it', [mirrorOf('default', 'db', '/srv/db')], [], LOST],
+    ['counts if only the cluster file shows it', [], workers, LOST],
+    ['counts once if both show it', [mirrorOf('default', 'db', '/srv/db')], workers, LOST],
+    ['does not count for etcd', [mirrorOf('kube-system', 'etcd', '/var/lib/etcd')], [], []],
+  ] as const)('%s', async ([, pods, removed, expected]) => {
+    const lists: Record<string, unknown> = { nodes: [{ metadata: { name: 'w1' } }], persistentvolumes: [], pods };
+    const input = {
+      api: { list: async (path: string) => lists[path.split('/').at(-1) ?? ''] },
+      loaded: { cluster: { controlPlaneNodes: [], workers: [] } },
+      chosen: new Set(),
+      rendered: { former: new Set(['w1']) },
+      signal,
+    };
+    const planned = await createNodeRemovalTask({ removed, willReset: true })(input as never);
+    expect(planned?.losses?.map(({ what }) => what)).toEqual(expected);
   });
 });

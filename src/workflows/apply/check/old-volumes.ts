@@ -17,7 +17,8 @@ export const findDataOnOldMachines: Task = async ({ api, machines, surveyed, for
     const object = await findNode(api, machine.name);
     return object && (await isOtherMachine(machine, object)) ? machine.name : [];
   });
-  const data = await readMachineData(api, replaced.flat(), signal);
+  const entries = empty.map(({ node }) => node);
+  const data = await readMachineData(api, replaced.flat(), signal, entries);
   const ofOldMachine = (text: string) => `the old machine of ${text}`;
   return {
     warnings: machineDataLines(data).map(ofOldMachine),

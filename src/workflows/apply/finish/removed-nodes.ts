@@ -53,7 +53,7 @@ export const createNodeRemovalTask =
     const names = api && areAllChosen ? await listRemovedNodes(api, rendered.former) : [];
     if (!names.length && !removedMembers(input).length) return undefined;
 
-    const data = api ? await readMachineData(api, names, input.signal) : NO_MACHINE_DATA;
+    const data = api ? await readMachineData(api, names, input.signal, removal.removed) : NO_MACHINE_DATA;
     const losses = machineLosses(data, input.force);
     return {
       step: 'removing nodes from the cluster',
@@ -99,7 +99,7 @@ async function removeNodes(
   const { connections, controlPlane, force = false, willReset } = input;
   const { signal } = run;
   const api = await readyApi(connections);
-  rejectUnplannedLosses(losses, machineLosses(await readMachineData(api, nodes, signal), force));
+  rejectUnplannedLosses(losses, machineLosses(await readMachineData(api, nodes, signal, input.removed), force));
 
   for (const node of nodes) {
     const drain = async (permit: Permit) => {

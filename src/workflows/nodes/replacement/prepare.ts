@@ -121,7 +121,7 @@ async function planAndPrepare(
 
   const access = { node, api, etcd, store, fileSets: directory.rendered.fileSets, signal };
   const ofEtcd = await run.step('checking etcd', () => planReplacement(run, access));
-  const plan = { ...ofEtcd, change, data: await readOldData(api, ofEtcd, signal) };
+  const plan = { ...ofEtcd, change, data: await readOldData(api, directory, ofEtcd, signal) };
   await rejectHarmfulSettings(access, directory, plan.observed);
   checkWorkerBalancers(run, plan, request.force);
   rejectLosses(space, machineLosses(plan.data, request.force));
@@ -140,8 +140,12 @@ async function planAndPrepare(
 }
 
 /** Once its member is removed, the user has decided about the old machine. */
-const readOldData = (api: ApiClient, { step, observed }: ReplacementPlan, signal: AbortSignal) =>
-  readMachineData(api, step.kind === 'remove' ? [observed.own.node] : [], signal);
+const readOldData = (
+  api: ApiClient,
+  { loaded }: RenderedCluster,
+  { step, observed }: ReplacementPlan,
+  signal: AbortSignal,
+) => readMachineData(api, step.kind === 'remove' ? [observed.own.node] : [], signal, loaded.cluster.controlPlaneNodes);
 
 async function replaceMember(
   run: Run,
@@ -156,7 +160,7 @@ async function replaceMember(
     const current = await planReplacement(run, access);
     rejectUnconfirmed(current.step, plan);
 
-    const data = await readOldData(api, current, run.signal);
+    const data = await readOldData(api, directory, current, run.signal);
     rejectUnplannedLosses(machineLosses(plan.data, force), machineLosses(data, force));
 
     await takeSnapshot(run, { ...directory, etcd });
