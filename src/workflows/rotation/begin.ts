@@ -32,7 +32,7 @@ import { knownCertificates, readJournal } from '../../pki/rotation/overlay.ts';
 import { commandOf, rotatedIn, type Subject, subjectsText } from '../../pki/rotation/phases.ts';
 import { finishRotation, prepareGiven, prepareNew, writeJournal } from '../../pki/rotation/prepare.ts';
 import { restoreJournal } from '../../pki/rotation/restore.ts';
-import { encryptionSettingsOf, keyNameOf } from '../../pki/secrets/encryption.ts';
+import { keyNameOf } from '../../pki/secrets/encryption.ts';
 import { isEncrypted } from '../../pki/store.ts';
 import { findIssuers } from '../../pki/trust/chain.ts';
 import { describeIntermediate } from '../../pki/trust/given-authority.ts';
@@ -41,6 +41,7 @@ import { BootstrapError, type Diagnostic } from '../../util/errors.ts';
 import { rejectOutsideTokenKeys, rejectTrustBypasses } from './bypasses.ts';
 import type { RotationRun } from './context.ts';
 import { prepareEncryption } from './encryption.ts';
+import { hasDesiredEncryption } from './finished.ts';
 import { settingsDigest } from './phase-files.ts';
 
 /**
@@ -185,15 +186,8 @@ function isInUse(store: RotationRun['store'], journal: Journal): boolean {
 }
 
 /** Whether spec.encryption has changed before any file of this rotation was applied. */
-function isOutdated(journal: Journal, { encryption: [wanted] }: Cluster): boolean {
-  if (journal.encryption === undefined || !isOnlyPrepared(journal)) return false;
-
-  const { to } = journal.encryption ?? {};
-  const prepared = to && encryptionSettingsOf(to);
-  // `encryptionSettingsOf` always sets `kms`, and the comparison distinguishes an undefined field from a missing one
-  const desired = wanted && { kms: undefined, ...wanted };
-  return !isDeepStrictEqual(prepared, desired);
-}
+const isOutdated = (journal: Journal, cluster: Cluster): boolean =>
+  isOnlyPrepared(journal) && !hasDesiredEncryption(journal, cluster);
 
 /** Only one rotation at a time, because each changes what the components trust. */
 function rejectOtherRotation(journal: Journal | undefined, subjects: readonly Subject[], rollback: boolean): void {

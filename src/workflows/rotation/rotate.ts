@@ -28,6 +28,7 @@ import { withSlowHint } from '../../util/timeouts.ts';
 import { takeSnapshot } from '../backup/automatic-snapshot.ts';
 import { applyPhase, rejectOtherChanges, withControlPlane } from './apply-phase.ts';
 import { type RotationContext, type RotationRun, workersBehind, workersOf } from './context.ts';
+import { recordFinished } from './finished.ts';
 import { rejectOtherPhase, settingsDigest } from './phase-files.ts';
 import { stepsOf } from './phases.ts';
 import { checkPodServer } from './pod-server.ts';
@@ -78,7 +79,7 @@ export async function rotate(run: RotationRun, from: Journal): Promise<Outcome> 
     isFirstPass = false;
   }
 
-  await finishRotation(store, journal);
+  await finishRotation(store, journal, { report: () => recordFinished(store, journal) });
   return { journal, pause: undefined };
 }
 

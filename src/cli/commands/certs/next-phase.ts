@@ -15,6 +15,7 @@ import { finishRotation } from '../../../pki/rotation/prepare.ts';
 import { BootstrapError } from '../../../util/errors.ts';
 import { warnAboutNewAuthorities } from '../../../workflows/rotation/begin.ts';
 import type { PhaseContext, RotationRun } from '../../../workflows/rotation/context.ts';
+import { recordFinished } from '../../../workflows/rotation/finished.ts';
 import { advanceOnePhase, recordPrinted, reverseOnePhase } from '../../../workflows/rotation/manual/next-phase.ts';
 import { listDeliverySteps } from '../../../workflows/rotation/manual/steps.ts';
 import { findRemovedKeys, type KeyCopies } from '../../../workflows/rotation/old-keys.ts';
@@ -66,19 +67,27 @@ export async function runNextPhase(
     return 0;
   }
 
-  const result = { journal, pause: outcome.kind === 'paused' ? outcome.why : undefined };
-  const copies = outcome.kind === 'finished' ? await findRemovedKeys(run, journal, options) : undefined;
-  const print = () =>
-    printCompletely(() =>
-      io.result({ ...outcomeData(result), ...(copies && keyCopiesData(copies)), steps: [], unverified }, () => [
-        ...unverifiedLines(unverified, io),
-        ...(copies ? finishedLines(journal, copies) : [outcomeText(result, io)]),
-      ]),
-    );
+  if (outcome.kind === 'finished') {
+    const copies = await findRemovedKeys(run, journal, options);
+    await finishRotation(run.store, journal, { report: () => recordFinished(run.store, journal) });
+    return printFinished(journal, copies, io, unverified);
+  }
 
-  // a user who got no result repeats the command, which must not start a new rotation
-  if (outcome.kind === 'finished') await finishRotation(run.store, journal, { report: print });
-  else await print();
+  const result = { journal, pause: outcome.why };
+  await printCompletely(() =>
+    io.result({ ...outcomeData(result), steps: [], unverified }, () => [
+      ...unverifiedLines(unverified, io),
+      outcomeText(result, io),
+    ]),
+  );
+  return 0;
+}
+
+export async function printFinished(journal: Journal, copies: KeyCopies, io: Io, unverified: readonly string[] = []) {
+  const data = { ...outcomeData({ journal, pause: undefined }), ...keyCopiesData(copies), steps: [], unverified };
+  await printCompletely(() =>
+    io.result(data, () => [...unverifiedLines(unverified, io), ...finishedLines(journal, copies)]),
+  );
   return 0;
 }
 

@@ -21,10 +21,11 @@ import { loadForCertificates } from '../../../workflows/certs/load.ts';
 import { rejectionOfEdit } from '../../../workflows/render/edited-input.ts';
 import { beginRotation, discardIfRejected, repairJournal, restoreRotation } from '../../../workflows/rotation/begin.ts';
 import type { RotationRun, RotationSettings } from '../../../workflows/rotation/context.ts';
+import { forgetFinished, isSameRequest, readFinished } from '../../../workflows/rotation/finished.ts';
 import { forgetPrinted } from '../../../workflows/rotation/manual/next-phase.ts';
 import { findRemovedKeys } from '../../../workflows/rotation/old-keys.ts';
 import { decideOnRestarts } from '../../../workflows/rotation/restarts-ahead.ts';
-import { rollBackRotation, rotate } from '../../../workflows/rotation/rotate.ts';
+import { type Outcome, rollBackRotation, rotate } from '../../../workflows/rotation/rotate.ts';
 import { announceStaticPods } from '../../../workflows/rotation/static-pods.ts';
 import { warnAboutUserKubeconfigs } from '../../../workflows/rotation/user-kubeconfigs.ts';
 import type { OptionsOf } from '../../command-parts.ts';
@@ -47,7 +48,7 @@ import { withRun } from '../../run.ts';
 import { unlock } from '../../unlock.ts';
 import { withRenderedFiles, workspace } from '../../workspace.ts';
 import { newCaFiles, readNewCaOptions } from './new-ca.ts';
-import { runNextPhase, showDelivery } from './next-phase.ts';
+import { printFinished, runNextPhase, showDelivery } from './next-phase.ts';
 
 export function rotateCa(options: RotationOptions, which?: string): Promise<number> {
   return runRotation(options, (cluster, journal) => {
@@ -112,14 +113,18 @@ async function runRotation(options: RotationOptions, chooseSubjects: SubjectChoo
 
   if (options.apply) rejectWithoutTerminal(io, consentToRotate({ space, loaded }, options));
   // a function, because the journal must be read again under the lock
-  const subjectsOf = () => chooseSubjects(loaded.cluster, rebuildJournal(store, loaded.cluster) ?? readJournal(store));
+  const subjectsOf = () =>
+    chooseSubjects(loaded.cluster, rebuildJournal(store, loaded.cluster) ?? readJournal(store) ?? readFinished(store));
   const command = commandOf(subjectsOf());
   const resume = `${command}${io.clusterFlags}${options.rollback ? ' --rollback' : ''} ${options.nextPhase ? '--next-phase' : '--apply'}`;
   const saying = `stopping; run \`${resume}\` to resume; press Ctrl-C again to exit immediately`;
-  return withRun(io, { command, locked: space, saying }, async (run, followsKilledRun) => {
+  const status = await withRun(io, { command, locked: space, saying }, async (run, followsKilledRun) => {
     if (followsKilledRun && options.nextPhase && !options.rollback) await forgetPrinted(store);
     return beginOrResume(rotationOf(run, subjectsOf()), options, io);
   });
+  // last, even after the release of the lock
+  await forgetFinished(store);
+  return status;
 }
 
 function showJournal(journal: Journal | undefined, io: Io): number {
@@ -144,6 +149,11 @@ function consentToRotate({ space, loaded }: Pick<RotationRun, 'space' | 'loaded'
 }
 
 async function beginOrResume(rotation: RotationRun, options: RotationOptions, io: Io): Promise<number> {
+  const finished = options.apply || options.nextPhase ? readFinished(rotation.store) : undefined;
+  if (finished && isSameRequest(rotation, finished, options.rollback === true))
+    return reportEarlierEnd(rotation, finished, options, io);
+  await forgetFinished(rotation.store);
+
   await ignoreImportedKeys(rotation.space.dir, newCaFiles(options));
   await repairJournal(rotation, options.rollback);
 
@@ -168,6 +178,22 @@ async function beginOrResume(rotation: RotationRun, options: RotationOptions, io
   return 0;
 }
 
+async function reportEarlierEnd(rotation: RotationRun, journal: Journal, options: RotationOptions, io: Io) {
+  await rotation.store.removeTree('rotation');
+  io.note('an interrupted run has already finished this rotation; the same command would now start a new one');
+  if (options.nextPhase) return printFinished(journal, await findRemovedKeys(rotation, journal, options), io);
+  return printOutcome(rotation, { journal, pause: undefined }, options, io);
+}
+
+async function printOutcome(rotation: RotationRun, outcome: Outcome, options: RotationOptions, io: Io) {
+  const copies = outcome.pause === undefined ? await findRemovedKeys(rotation, outcome.journal, options) : undefined;
+  io.result({ ...outcomeData(outcome), ...(copies && keyCopiesData(copies)) }, () => [
+    outcomeText(outcome, io),
+    ...(copies ? keyCopiesLines(outcome.journal, copies) : []),
+  ]);
+  return 0;
+}
+
 async function rotateOverSsh(
   rotation: RotationRun,
   journal: Journal,
@@ -189,12 +215,7 @@ async function rotateOverSsh(
     await confirm(io, 'Continue? Each phase updates and checks one control-plane node at a time.', consent);
 
     const outcome = options.rollback ? await rollBackRotation(decided, journal) : await rotate(decided, journal);
-    const copies = outcome.pause === undefined ? await findRemovedKeys(rotation, outcome.journal, options) : undefined;
-    io.result({ ...outcomeData(outcome), ...(copies && keyCopiesData(copies)) }, () => [
-      outcomeText(outcome, io),
-      ...(copies ? keyCopiesLines(outcome.journal, copies) : []),
-    ]);
-    return 0;
+    return await printOutcome(rotation, outcome, options, io);
   } catch (error) {
     if (!options.rollback) notePrepared(readJournal(rotation.store), io);
     throw error;
