@@ -81,6 +81,7 @@ export async function renderClusterDirectory(
 ): Promise<RenderedDirectory> {
   const directory = { space, loaded };
   const plan = await planCertificates(directory, options);
-  const certificates = await withCopyCheck(directory, options.dryRun, () => ensureCertificates(directory, plan));
+  const issue = () => ensureCertificates(directory, plan);
+  const certificates = await withCopyCheck(directory, options.dryRun, issue, options.hasOverrides);
   return renderFiles(directory, certificates, options);
 }

@@ -39,6 +39,7 @@ import {
   withConnections,
   withDesiredFiles,
 } from './connections.ts';
+import { recordInstalled } from './directory/copied.ts';
 import { type RecordOptions, recordInHistory } from './history.ts';
 import { keepNewerCertificates } from './keep-newer.ts';
 import { type InstalledCertificates, readInstalledCertificates } from './newer-certificates.ts';
@@ -285,8 +286,9 @@ export function beginChange<T>(
     if (connections.directApi) await beginApiChange(connections.directApi, { space, rendered });
 
     const apis = apisOf(connections);
-    const record: RecordChange = (change, details) => {
+    const record: RecordChange = async (change, details) => {
       rendered.markApplied?.();
+      if (rendered.markApplied) await recordInstalled(space);
       return recordInHistory({ space, apis, ...details }, change);
     };
     return withObjectLock(run, apis, (objectLock) => work({ generations, record, objectLock }));

@@ -19,6 +19,8 @@ export interface EnsureOptions extends Sources {
   readonly renewBefore?: number | undefined;
   /** Valid certificates to renew. */
   readonly renewal?: Renewal | undefined;
+  /** Runs after all checks, before the first file is written. */
+  beforeWriting?(): Promise<unknown>;
 }
 
 /** A file under `pki/` that was generated. */
@@ -40,7 +42,8 @@ const MISSING_CA_KEY_HINT =
 /**
  * Generates all missing, expired or mismatched files of the inventory and keeps the rest. CAs, the service account key and tokens are
  * never overwritten: to replace a token, the user removes its file and runs `apply`. Each key is written to disk before its
- * certificate, so that the same call can resume after a SIGKILL at any time. The caller must hold the lock on the cluster directory.
+ * certificate, so that the same call can resume after a SIGKILL at any time. The caller must hold the lock on the cluster directory,
+ * and reject the files of `findMissingFiles` first.
  *
  * @throws BootstrapError with all existing files that are invalid or must not be replaced
  */
@@ -75,6 +78,7 @@ export async function ensurePki(inventory: PkiInventory, store: PkiStore, option
   ]);
   const tokens = new Map(stored.tokens.map(({ entry, token }) => [entry.node, token ?? newToken(options)]));
   const { keys, certificates, changes } = newFiles(stored, { authorities, serviceAccount, leaves, tokens });
+  await options.beforeWriting?.();
   await store.write(keys);
   await store.write(certificates);
 

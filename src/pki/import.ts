@@ -5,6 +5,7 @@ import { shellQuoted } from '../util/posix-quote.ts';
 import { Secret } from '../util/secret.ts';
 import { lifeProblems } from './checks/assess.ts';
 import type { PkiInventory } from './inventory.ts';
+import { copiedEncryptionFiles } from './secrets/encryption.ts';
 import { type PkiFile, type PkiStore, readStored } from './store.ts';
 import { failWith, type ParsedPki, readStoredPki, SERVICE_ACCOUNT, type StoredAuthority } from './stored.ts';
 import { CHAIN, findIssuers } from './trust/chain.ts';
@@ -101,8 +102,9 @@ export async function importPki(
   const files = newFilesOf(plan);
   failWith(plan.diagnostics, source.name);
 
-  const newLeaves = (source.leaves ?? []).filter(({ path }) => !store.read(path));
-  files.push(...newLeaves);
+  // the service account key comes from an existing cluster, whose Secrets need their keys too
+  const others = source.leaves ?? (given.serviceAccount.key ? copiedEncryptionFiles(source.read) : []);
+  files.push(...others.filter(({ path }) => !store.read(path)));
   if (files.length) await store.write(files);
 
   const trustNotes = warnAboutOtherTrust(store).map(({ message, hint }) => `${message}; ${hint}`);

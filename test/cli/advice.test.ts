@@ -355,7 +355,7 @@ const SITUATIONS: Readonly<Record<string, Situation>> = {
   'the service account key was lost, but a copy exists': {
     given: (dir) => renameSync(join(dir, 'pki/sa.key'), join(dir, 'copy')),
     typed: 'bootstrap render',
-    says: /sa\.key: is missing, although \S+sa\.pub exists\n {2}restore it from a backup/,
+    says: /pki\/sa\.key is missing, but \S+ is still there\n {2}copy it back/,
     byHand: (dir) => renameSync(join(dir, 'copy'), join(dir, 'pki/sa.key')),
   },
   'a profile was used for only one run': {

@@ -8,9 +8,9 @@ import { newIdentity } from '../../src/pki/age/age.ts';
 import { bootstrap, bootstrapWith, emptyDir, snapshot } from '../support/cli.ts';
 import { repository } from '../support/repository.ts';
 
-// @module-tag slow: 6 s
+// @module-tag slow: 15 s
 
-const WARNING = /seems to be a copy of another cluster/;
+const WARNING = /seems to be a copy of another cluster|were used with another endpoint/;
 const NAME = ['name: prod', 'name: staging'] as const;
 const ADDRESSES = ['10.0.0.', '10.9.0.'] as const;
 const ENDPOINT = ['prod.example', 'staging.example'] as const;
@@ -26,6 +26,7 @@ beforeAll(() => {
   prod = mkdtempSync(join(tmpdir(), 'bootstrap-test-'));
   const nodes = ['--node', 'cp1=10.0.0.11', '--node', 'cp2=10.0.0.12', '--node', 'cp3=10.0.0.13'];
   expect(bootstrap(prod, 'init', '--name', 'prod', '--endpoint', 'prod.example.com', ...nodes).status).toBe(0);
+  expect(bootstrap(prod, 'user-data').status).toBe(0);
   return () => rmSync(prod, { recursive: true });
 });
 
@@ -85,6 +86,10 @@ test('a copy for another cluster gets no files with the same keys, and the advic
 
 test.each<[string, readonly Edit[], readonly string[]]>([
   ['keeps the endpoint', [NAME, ADDRESSES], []],
+  ['keeps the name', [ENDPOINT, ADDRESSES], []],
+  ['keeps the private addresses', [NAME, ENDPOINT], []],
+  ['keeps the name, and is a clone', [ENDPOINT, ADDRESSES, NODE_NAMES], GENERATED],
+  ['keeps the name, and is from an earlier release', [ENDPOINT, ADDRESSES], [RECORD]],
   ['has other node names', [NAME, ADDRESSES, NODE_NAMES], []],
   ['has only cluster.yaml and pki/', [NAME, ADDRESSES], GENERATED],
   ['is a clone from an earlier release', [NAME, ADDRESSES], [RECORD, 'admin.conf', 'super-admin.conf']],
@@ -98,10 +103,9 @@ test.each<[string, readonly Edit[], readonly string[]]>([
 });
 
 test.each<[string, readonly Edit[], readonly string[]]>([
-  ['a new name and endpoint', [NAME, ENDPOINT], []],
-  ['new machines and a new endpoint', [ADDRESSES, NODE_NAMES, ENDPOINT], GENERATED],
+  ['a new endpoint', [ENDPOINT], []],
+  ['new machines', [ADDRESSES, NODE_NAMES], GENERATED],
   ['a new name and one new machine', [NAME, ['10.0.0.11', '10.0.0.14']], []],
-  ['new addresses and a new endpoint, from an earlier release', [ADDRESSES, ENDPOINT], [RECORD]],
   ['new addresses, from the backup of an earlier release', [ADDRESSES], [RECORD, ...GENERATED]],
 ])('a cluster with %s is not taken for a copy', (_, edits, without) => {
   expect(stderrOf(copyOfProd(edits, without), 'init')).not.toMatch(WARNING);
@@ -117,22 +121,84 @@ test('without the previous name, a new endpoint and new addresses are reported, 
   expect(stderrOf(dir, 'init')).not.toContain('same cluster');
 });
 
-test('a cluster that is renamed, and moved later, is not taken for a copy', () => {
-  const dir = copyOfProd([NAME]);
-  expect(stderrOf(dir, 'init')).not.toMatch(WARNING);
-  edit(dir, [ADDRESSES]);
+const ONE_BY_ONE = ['11', '12', '13'].map((host): Edit => [`10.0.0.${host}`, `10.9.0.${host}`]);
 
-  expect(stderrOf(dir, 'init')).not.toMatch(WARNING);
+test.each<[string, readonly Edit[], Edit]>([
+  ['the name, then the addresses', [NAME], ADDRESSES],
+  ['the addresses, then the name', [ADDRESSES], NAME],
+  ['the endpoint, then the addresses', [ENDPOINT], ADDRESSES],
+  ['each address, then the endpoint', ONE_BY_ONE, ENDPOINT],
+])('edits of %s add up, unless the files are handed out in between', (_, earlier, last) => {
+  const [copy, same] = [copyOfProd([]), copyOfProd([])];
+  for (const each of earlier) {
+    for (const dir of [copy, same]) edit(dir, [each]);
+    stderrOf(copy, 'render');
+    stderrOf(same, 'render', '--out', join(emptyDir(), 'files'));
+  }
+  for (const dir of [copy, same]) edit(dir, [last]);
+
+  expect(refusalOf(copy, 'user-data')).toMatch(WARNING);
+  expect(stderrOf(same, 'render')).not.toMatch(WARNING);
 });
 
-test('the user can confirm that it is the same cluster, which keeps its keys and generations', () => {
-  const dir = copyOfProd([NAME, ADDRESSES]);
+test('user-data hands out a new name, but neither a dry run nor --set hides a copy', () => {
+  const dir = copyOfProd([NAME]);
+  stderrOf(dir, 'render');
+  bootstrap(dir, 'user-data', '--dry-run');
+  edit(dir, [ENDPOINT]);
+  expect(refusalOf(dir, 'user-data', '--set', 'spec.apiServer.extraArgs.v=4')).toMatch(WARNING);
+
+  edit(dir, [[ENDPOINT[1], ENDPOINT[0]]]);
+  stderrOf(dir, 'user-data');
+  edit(dir, [ENDPOINT]);
+  stderrOf(dir, 'render');
+});
+
+test('a cluster can be corrected until its files are handed out', () => {
+  const dir = emptyDir();
+  stderrOf(dir, 'init', '--node', 'cp1=10.0.0.11');
+  edit(dir, [ADDRESSES]);
+  stderrOf(dir, 'render', '--out', join(emptyDir(), 'files'));
+
+  edit(dir, [[ADDRESSES[1], '10.8.0.']]);
+  follow(dir, refusalOf(dir, 'render'), 'echo');
+  stderrOf(dir, 'render');
+});
+
+test("a new cluster with the user's own CA can be corrected too", () => {
+  const [dir, company] = [emptyDir(), emptyDir()];
+  for (const file of ['ca.crt', 'ca.key']) cpSync(join(prod, 'pki', file), join(company, file));
+  stderrOf(dir, 'init', '--pki', company, '--node', 'cp1=10.0.0.11');
+  edit(dir, [ADDRESSES]);
+  stderrOf(dir, 'user-data');
+});
+
+test.each<[string, readonly Edit[]]>([
+  ['name and addresses', [NAME, ADDRESSES]],
+  ['endpoint and addresses', [ENDPOINT, ADDRESSES]],
+  ['name, endpoint and addresses', [NAME, ENDPOINT, ADDRESSES]],
+])('the user can confirm a move to a new %s, which keeps the keys and generations', (_, edits) => {
+  const dir = copyOfProd(edits);
 
   follow(dir, refusalOf(dir, 'init'), 'echo');
 
-  expect(stderrOf(dir, 'init')).not.toMatch(WARNING);
+  for (const command of ['init', 'render']) expect(stderrOf(dir, command)).not.toMatch(WARNING);
   for (const file of ['pki/ca.key', 'pki/generations'])
     expect(readFileSync(join(dir, file))).toEqual(readFileSync(join(prod, file)));
+});
+
+test('for a renamed cluster, writing only its new name confirms the move', () => {
+  const dir = copyOfProd([NAME, ENDPOINT, ADDRESSES]);
+  writeFileSync(join(dir, RECORD), 'staging\n');
+  for (const command of ['render', 'init']) expect(stderrOf(dir, command)).not.toMatch(WARNING);
+});
+
+test('a copy that an earlier release has recorded stays one', () => {
+  const dir = copyOfProd([NAME, ADDRESSES]);
+  stderrOf(dir, 'certs', 'renew');
+  const record = join(dir, RECORD);
+  writeFileSync(record, readFileSync(record, 'utf8').replace(/ .*/, ''));
+  expect(refusalOf(dir, 'render')).toMatch(WARNING);
 });
 
 test('a copy is rejected until all CAs and the service-account key are replaced', () => {

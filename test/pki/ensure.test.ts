@@ -293,25 +293,6 @@ describe('files that are never overwritten', () => {
     for (const file of ['ca.crt', 'etcd/ca.key', 'sa.pub']) expect(said).toContain(`${pki(file)}: contains no`);
   });
 
-  test('a missing CA with existing certificates is not regenerated', async () => {
-    const said = await refused(() => {
-      rmSync(pki('ca.crt'));
-      rmSync(pki('ca.key'));
-    });
-    expect(said).toContain(`${pki('ca.crt')} and ${pki('ca.key')}: are missing, although ${pki('admin.crt')} exists`);
-    expect(said).toContain('restore them from a backup');
-  });
-
-  test('a missing service account key is not regenerated', async () => {
-    expect(await refused(() => rmSync(pki('sa.key')))).toContain(
-      `${pki('sa.key')}: is missing, although ${pki('sa.pub')} exists`,
-    );
-    rmSync(pki('sa.pub'));
-    expect(await refusal(ensure(inventory, dir))).toContain(
-      `${pki('sa.key')}: is missing, although ${pki('admin.crt')} exists`,
-    );
-  });
-
   test('a link to an unmounted medium is not treated as a missing key', async () => {
     const said = await refused(() => {
       renameSync(pki('ca.key'), join(dir, 'kept.key'));

@@ -113,7 +113,7 @@ export const RENDER_OPTIONS = {
     text: 'also write a copy of nodes/ with all keys, which git ignores; - prints what was last rendered as JSON, and writes nothing',
     conflicts: ['node', 'dryRun'],
   },
-  '--accept-losses': 'continue although the key of a CA is missing; that CA then counts as external',
+  '--accept-losses': 'continue without a lost key: its CA then counts as external, and Secrets get a new key',
   '--dry-run': 'show what would change, write nothing',
 } as const satisfies OptionTable;
 

@@ -6,14 +6,13 @@ import type { Cluster } from '../../config/cluster.ts';
 import type { DirectoryTrust } from '../../health/state/generations.ts';
 import type { Renewal } from '../../pki/checks/assess.ts';
 import { ensurePki, type PkiChange } from '../../pki/ensure.ts';
-import { importPki, type PkiSource } from '../../pki/import.ts';
+import { importPki } from '../../pki/import.ts';
 import { type PkiInventory, pkiInventory } from '../../pki/inventory.ts';
 import type { Pki } from '../../pki/pki.ts';
 import { ENDPOINTS, type Endpoints, endpointsText, readEndpoints } from '../../pki/records/endpoints.ts';
 import {
   endsWithState,
   GENERATIONS,
-  newlyExternal,
   noteGeneration,
   readGenerations,
   rosterEntry,
@@ -39,43 +38,36 @@ import {
 } from '../../pki/store.ts';
 import { knownCas } from '../../pki/trust/retired.ts';
 import { type generateKey, takeKey } from '../../pki/x509/keys.ts';
-import { installsSettings, narrowWorkers } from '../../render/context.ts';
+import { narrowWorkers } from '../../render/context.ts';
 import { hasApi } from '../../render/view/common.ts';
 import { BootstrapError, type Diagnostic, warning } from '../../util/errors.ts';
 import { thisUser } from '../../util/lock.ts';
 import { Secret } from '../../util/secret.ts';
-import { listed } from '../../util/text.ts';
 import type { ClusterDirectory } from '../cluster-directory.ts';
 import { protectKeysFromCheckouts, warningsAboutGit } from '../gitignore.ts';
 import type { CheckedCluster, Workspace } from '../load-cluster.ts';
-import { LossError } from '../losses.ts';
 import { rejectOutsidePaths } from '../own-files.ts';
 import { rejectLockedSources } from '../secret-sources.ts';
 import { forgottenEndpoint, type KnownEndpoints, knownEndpoints, mayHaveMachines } from './endpoints.ts';
-import { removedNodeNames } from './files.ts';
-import { guardPki } from './guard-pki.ts';
+import { type AbsentKeys, guardPki, type KeyOptions } from './guard-pki.ts';
 import { trackNewKeys } from './new-keys.ts';
 import { trackRenewals } from './renewals.ts';
 
-export interface CertificateOptions {
+export interface CertificateOptions extends KeyOptions {
   /** Milliseconds; default 30 days, or a third of the certificate's lifetime if that is shorter. */
   readonly renewBefore?: number | undefined;
   /** Render in memory only. */
   readonly dryRun?: boolean;
   /** Certificates to renew although they are still valid. */
   readonly renewal?: Renewal | undefined;
-  /** The user has asked to remove the keys of CAs. */
-  readonly removesKeys?: boolean;
-  /** Allow the creation of CAs. */
-  readonly founding?: boolean;
-  /** Import the CAs and the service-account key from here first. */
-  readonly importFrom?: PkiSource | undefined;
   /** The endpoints that clients use; default: those recorded in the cluster directory. */
   readonly endpoints?: Endpoints | undefined;
   /** For a dry run: certificates and keys to use instead of those in `pki/`. */
   readonly certificates?: readonly PkiFile[];
   /** For a dry run: new certificates are issued as of this time, and are the same in each run. */
   readonly reproducibleAt?: Date;
+  /** The endpoint may be that of `--set` rather than of the cluster file, so it does not show which cluster this is. */
+  readonly hasOverrides?: boolean;
   /** Called with the number of generated keys: RSA keys take a while. */
   readonly onKey?: ((made: number) => void) | undefined;
 }
@@ -86,8 +78,9 @@ interface CertificatePlan {
   readonly inventory: PkiInventory;
   readonly known: KnownEndpoints;
   readonly onDisk: PkiStore;
-  /** The nodes that had certificates of the control plane before this run. */
-  readonly earlierRoster: readonly string[];
+  readonly absentKeys: AbsentKeys;
+  /** No machine can have these keys yet. CAs may be prepared for a new cluster, but a service-account key comes from an existing one. */
+  readonly isNewCluster: boolean;
 }
 
 /** The state of `pki/` after a run. */
@@ -117,14 +110,14 @@ export interface Certificates {
 
 /**
  * Lists the certificates and keys that the cluster needs, and checks that they can be provided. It writes nothing.
- * @throws BootstrapError if the import would fail, or CAs are missing that must not be created
+ * @throws BootstrapError if the import would fail, or files are missing that must not be replaced
  */
 export async function planCertificates(
   { space, loaded }: ClusterDirectory,
   options: CertificateOptions,
 ): Promise<CertificatePlan> {
   const { cluster, context } = loaded;
-  const { endpoints, importFrom, renewBefore = 0, founding = false } = options;
+  const { endpoints, importFrom, renewBefore = 0 } = options;
 
   if (!context.onlyCertificates) rejectLockedSources(space, cluster);
   const onDisk = openPkiStore(space.dir);
@@ -136,16 +129,14 @@ export async function planCertificates(
   }
 
   // import into memory first, so that the guard sees pki/ as it will be after the import
-  const trial = inMemory(onDisk);
-  if (importFrom) await importPki(importFrom, inventory, trial, { now: new Date() });
-  guardPki(space, cluster, inventory, trial, founding);
+  const imported = new Map<string, PkiFile>();
+  if (importFrom) await importPki(importFrom, inventory, inMemory(onDisk, imported), { now: new Date() });
+  const trial = inMemory(openPlainStore(space.dir), imported);
+  const absentKeys = guardPki({ space, loaded }, inventory, trial, options);
   rejectOutsidePaths(space, join(space.dir, 'nodes'));
 
-  const names = [...cluster.controlPlaneNodes.map(({ name }) => name), ...removedNodeNames(space, cluster)];
-  const earlierRoster = names
-    .filter((name) => existsSync(onDisk.shown(`nodes/${name}/apiserver.crt`)))
-    .map(rosterEntry);
-  return { options, inventory, known, onDisk, earlierRoster };
+  const isNewCluster = hasApi(cluster) && !readJournal(onDisk) && !trial.read('sa.key');
+  return { options, inventory, known, onDisk, absentKeys, isNewCluster };
 }
 
 /** Imports, issues and renews certificates and keys. Except in a dry run, the caller must hold the lock of the directory. */
@@ -153,9 +144,8 @@ export async function ensureCertificates(
   { space, loaded }: ClusterDirectory,
   plan: CertificatePlan,
 ): Promise<Certificates> {
-  const { options, inventory, known, onDisk } = plan;
+  const { options, inventory, known, onDisk, isNewCluster } = plan;
   const { importFrom, renewBefore, renewal, reproducibleAt } = options;
-  const isNewCluster = !onDisk.read('ca.crt') && !importFrom && hasApi(loaded.cluster);
   const unsaved = new Map<string, PkiFile>();
   const given = new Map(options.certificates?.map((file) => [file.path, file]));
   // a dry run reads `given` in preference to the files on disk, and its writes end up in `unsaved`
@@ -180,15 +170,24 @@ export async function ensureCertificates(
     isNew: !mayHaveMachines(space),
   });
   const sources = { now, randomBytes, generateKey, reproducibleAt };
-  const ensured = await ensurePki(inventory, renewals.store, { ...sources, renewBefore, renewal });
+  // once a certificate exists, a missing key for Secrets counts as lost
+  const beforeWriting = () =>
+    ensureEncryption(loaded.cluster.encryption, readJournal(onDisk), created.store, randomBytes);
+  const ensured = await ensurePki(inventory, renewals.store, { ...sources, renewBefore, renewal, beforeWriting });
   const identities = await withOtherSecrets(ensured.pki, loaded, created.store, plan);
 
   const roster = rosterOf(loaded.cluster);
-  const { state, removedKeys, warnings: ofMissingKeys } = checkCaKeys({ space, loaded }, plan, trustOf(identities));
+  const {
+    state,
+    removedKeys,
+    warnings: ofMissingKeys,
+  } = stateToRecord(plan, new Set([...trustOf(identities), ...roster]));
   const trust = new Set([...state].filter((line) => !roster.includes(line)));
   const change = { since: new Date().toISOString(), by: thisUser(), what: whatHasChanged(onDisk, removedKeys) };
   const isNewGeneration = differsFromRecord(store, state);
-  const generations = await noteGeneration(store, state, change);
+  const generations = plan.absentKeys.hasPlaceholder
+    ? readGenerations(store.read(GENERATIONS)?.text ?? '')
+    : await noteGeneration(store, state, change);
 
   const newKeys = options.dryRun || isFirstInit ? [] : created.warnings(space);
   const warnings = [...ensured.warnings, ...newKeys, ...ofMissingKeys];
@@ -216,36 +215,22 @@ function differsFromRecord(store: PkiStore, state: Trust): boolean {
   return recorded.length > 0 && !endsWithState(recorded, state);
 }
 
-/**
- * Finds CA keys that have disappeared since the last run. A rotation and an import report these themselves. A renewal or a recovery
- * continues without them, but only the user makes a CA external.
- * @returns `state`: the generation to record
- * @throws LossError
- */
-function checkCaKeys(
-  { space, loaded }: ClusterDirectory,
-  { onDisk, inventory, options, earlierRoster }: CertificatePlan,
-  trust: Trust,
+/** The generation to record. A renewal or a recovery continues without the key of a CA, but only the user makes that CA external. */
+function stateToRecord(
+  { absentKeys: { ofCas: files, areExternal }, inventory, onDisk }: CertificatePlan,
+  state: Trust,
 ) {
-  const state = new Set([...trust, ...rosterOf(loaded.cluster)]);
-  const isExpected = options.importFrom || readJournal(onDisk);
-  const generations = readGenerations(onDisk.read(GENERATIONS)?.text ?? '');
-  // a generation is only a hash, and the same run may also have added a first encryption key, or changed the nodes
-  const trusts = [[...trust], [...trust].filter((line) => !line.startsWith('encryption '))];
-  const roster = rosterOf(loaded.cluster);
-  const rosters = [roster, earlierRoster, roster.filter((line) => earlierRoster.includes(line))];
-  const earlier = trusts.flatMap((lines) => rosters.map((each) => new Set([...lines, ...each])));
-  const names = earlier.map((each) => newlyExternal(generations, each)).find(({ length }) => length) ?? [];
-  const suffix = isEncrypted(onDisk.directory) ? AGE_SUFFIX : '';
-  const missing = inventory.authorities.filter(({ name }) => !isExpected && names.includes(name));
-  const removedKeys = missing.map(({ path }) => `pki/${path}.key${suffix}`);
-  if (!missing.length || options.removesKeys || space.acceptsLosses) return { state, removedKeys, warnings: [] };
+  const names = files.map(({ subject }) => subject);
+  if (!areExternal) {
+    const warnings = files.map(({ file, evidence, restore }) =>
+      warning(`${file} is missing, but ${evidence}`, restore),
+    );
+    return { state: withCaKeys(state, names), removedKeys: [], warnings };
+  }
 
-  const what = `the key of a CA is missing, so its certificates cannot be renewed: ${listed(removedKeys)}`;
-  const save = `restore it with git, or from a backup. If it is lost: \`bootstrap certs rotate-ca ${names.join()} --lost-key --apply\``;
-  if (installsSettings(loaded.context))
-    throw new LossError([{ what, save }], 'if you keep it elsewhere on purpose: `bootstrap render --accept-losses`');
-  return { state: withCaKeys(state, names), removedKeys: [], warnings: [warning(what, save)] };
+  const suffix = isEncrypted(onDisk.directory) ? AGE_SUFFIX : '';
+  const removed = inventory.authorities.filter(({ name }) => names.includes(name));
+  return { state, removedKeys: removed.map(({ path }) => `pki/${path}.key${suffix}`), warnings: [] };
 }
 
 async function saveEndpoints(
@@ -310,10 +295,9 @@ export const rosterOf = ({ controlPlaneNodes: nodes }: Cluster): readonly string
 
 /** Why the trusted CAs and keys have changed since the last run. */
 function whatHasChanged(store: PkiStore, removedKeys: readonly string[]): string {
-  if (removedKeys.length) return removedKeys.map((file) => `${file} was removed`).join(', ');
-
   const journal = readJournal(store);
   if (journal) return formatRecordedPhase({ ...journal, phase: currentRecord(journal).phase });
+  if (removedKeys.length) return removedKeys.map((file) => `${file} was removed`).join(', ');
   return store.read(GENERATIONS) ? 'CAs, keys or control-plane nodes were changed' : 'first noted';
 }
 

@@ -104,10 +104,10 @@ function isServed({ host }: HostPort, { controlPlaneNodes: [node] }: Cluster, st
   return !names.length || isFor(names, host);
 }
 
-export const isMarkedUnapplied = ({ dir }: Workspace): boolean => existsSync(join(dir, UNAPPLIED));
+export const isMarkedUnapplied = ({ dir }: Pick<Workspace, 'dir'>): boolean => existsSync(join(dir, UNAPPLIED));
 
 /** False if no files have left this directory since its cluster was initialized. */
-export const mayHaveMachines = (space: Workspace): boolean =>
+export const mayHaveMachines = (space: Pick<Workspace, 'dir'>): boolean =>
   !isMarkedUnapplied(space) || existsSync(join(space.dir, 'pki', ENDPOINTS));
 
 /** Clients may use the rendered endpoint from now on. */

@@ -1,72 +1,107 @@
-import { existsSync, readdirSync } from 'node:fs';
+import { existsSync } from 'node:fs';
 import { dirname, join } from 'node:path';
-import type { Cluster } from '../../config/cluster.ts';
+import type { PkiSource } from '../../pki/import.ts';
 import type { PkiInventory } from '../../pki/inventory.ts';
-import { JOURNAL, NEW } from '../../pki/rotation/journal.ts';
+import { findMissingFiles, type MissingFile } from '../../pki/irreplaceable.ts';
+import { GENERATIONS } from '../../pki/records/generation.ts';
+import { NEW } from '../../pki/rotation/journal.ts';
 import { rejectLostJournal } from '../../pki/rotation/lost-journal.ts';
 import { openPlainStore, type PkiStore } from '../../pki/store.ts';
 import { wasRendered } from '../../publish/directory.ts';
+import { installsSettings } from '../../render/context.ts';
 import { BootstrapError } from '../../util/errors.ts';
 import { shellQuoted } from '../../util/posix-quote.ts';
+import { listed } from '../../util/text.ts';
+import type { ClusterDirectory } from '../cluster-directory.ts';
 import { isCloneWithoutPki } from '../gitignore.ts';
 import type { Workspace } from '../load-cluster.ts';
 import { LossError } from '../losses.ts';
 import { VERSION_FILE } from '../own-files.ts';
+import { mayHaveMachines } from './endpoints.ts';
+
+/** What a command may do about absent keys. */
+export interface KeyOptions {
+  /** Allow the creation of CAs: only `init` starts a cluster. */
+  readonly founding?: boolean;
+  /** Import the CAs and the service-account key from here first. */
+  readonly importFrom?: PkiSource | undefined;
+  /** The user has asked to remove the keys of CAs. */
+  readonly removesKeys?: boolean;
+  /**
+   * If the key for Secrets is missing: the user has asked to `replace` it; the command can `ignore` it, because it neither saves nor
+   * installs files; or it will `ask the nodes` whether they have one. Default: stop.
+   */
+  readonly withoutEncryptionKey?: 'replace' | 'ignore' | 'ask the nodes' | undefined;
+}
+
+/** The keys that have disappeared since the last run, and without which this one continues. */
+export interface AbsentKeys {
+  readonly ofCas: readonly MissingFile[];
+  /** The user has made these CAs external. Otherwise the keys are still expected back. */
+  readonly areExternal: boolean;
+  /** A temporary key stands for the one for Secrets. */
+  readonly hasPlaceholder: boolean;
+}
 
 /**
- * Prevents the creation of new CAs after `pki/` was lost: rendering would overwrite the last copies of the running cluster's
- * keys.
- * @param founding CAs may be created: only `init` does that
+ * Stops a command before it replaces a missing key, or overwrites the last copies of that key.
+ * @param store without the overlay of a rotation, and with the files of an import
  * @throws BootstrapError `refused`, or `usage` if there is no PKI yet and this command does not create one
  */
 export function guardPki(
-  space: Workspace,
-  cluster: Cluster,
+  { space, loaded }: ClusterDirectory,
   inventory: PkiInventory,
   store: PkiStore,
-  founding: boolean,
-): void {
+  options: KeyOptions,
+): AbsentKeys {
+  const { cluster, context } = loaded;
+  const { founding, importFrom, withoutEncryptionKey } = options;
   // `init` can restore a directory from nodes that are in a rotation; it then has their generations, but no journal
   const isRestored = founding && !existsSync(store.shown(NEW));
   if (!isRestored) rejectLostJournal(openPlainStore(space.dir), cluster);
 
-  const nodesDir = join(space.dir, 'nodes');
-  const isRendered = wasRendered(nodesDir);
-  // paths in pki/ without extension; 'sa' is the service-account key pair
-  const roots = [...inventory.authorities.map((authority) => authority.path), 'sa'];
-  // without control-plane nodes there is only one CA; the first control-plane node adds the others
-  const hadOnlyWorkers = isRendered && store.read('ca.crt') !== undefined && !holdsControlPlaneNode(nodesDir);
-  const expected = hadOnlyWorkers ? roots.filter((path) => path === 'ca' || path === 'sa') : roots;
-  const isStored = (path: string) => ['key', 'crt', 'pub'].some((extension) => store.read(`${path}.${extension}`));
-  const absent = expected.filter((path) => !isStored(path));
+  const root = join(space.dir, 'nodes');
+  const nodes = wasRendered(root) ? root : undefined;
+  const missing = findMissingFiles({ store, cluster, inventory, nodes, show: space.show });
 
-  const renderedCopies = (file: string) =>
-    cluster.controlPlaneNodes
-      .map((node) => join(nodesDir, node.name, 'etc/kubernetes/pki', file))
-      .filter((path) => existsSync(path));
+  const areExternal = Boolean(importFrom || options.removesKeys || space.acceptsLosses);
+  // a renewal or a recovery must not wait for the key of another CA, unless the nodes get that key
+  const skipsCaKeys = areExternal || (!installsSettings(context) && !cluster.pki.extendOnNodes);
+  const isSkipped = ({ alternative, isUncertain }: MissingFile) => {
+    if (alternative === 'external CA') return skipsCaKeys;
+    if (alternative !== 'new key') return false;
+    // a cluster that has never booted can do without encryption
+    const isUnneeded = !cluster.encryption.length && !mayHaveMachines(space);
+    if (isUnneeded || withoutEncryptionKey === 'replace' || withoutEncryptionKey === 'ignore') return true;
+    return isUncertain && (withoutEncryptionKey === 'ask the nodes' || importFrom?.leaves !== undefined);
+  };
+  rejectMissingFiles(missing.filter((file) => !isSkipped(file)));
 
-  if (absent.length && isRendered) {
-    const absentFiles = absent.map((path) => `pki/${path}${path === 'sa' ? '.key' : '.crt'}`).join(', ');
-    const keyCopies = [...renderedCopies('ca.key'), ...renderedCopies('sa.key')].map(space.show);
-    const message = `${absentFiles} ${absent.length > 1 ? 'are' : 'is'} missing, but ${space.show(nodesDir)} was rendered with it`;
-    const copiesHint = keyCopies.length ? `; ${keyCopies.join(', ')} contain some of its keys` : '';
-    const hint = `restore pki/ from a backup, from the nodes with \`bootstrap init --from-cluster\`, or import it with \`bootstrap init --pki DIR\`${copiesHint}. To create a new cluster here, remove nodes/ too, and run \`bootstrap init --accept-losses\``;
-    throw new BootstrapError('refused', message, { hint });
-  }
-
-  if (absent.length && !founding) {
+  const isStored = (path: string) => ['key', 'crt'].some((extension) => store.read(`${path}.${extension}`));
+  const isComplete = isStored('sa') && inventory.authorities.every(({ path }) => isStored(path));
+  if (!founding && !isComplete && nodes === undefined && !store.read(GENERATIONS)) {
     const hint = missingPkiHint(space);
     throw new BootstrapError('usage', `${space.show(join(space.dir, 'pki'))} does not contain a PKI yet`, { hint });
   }
 
-  const [caKeyCopy] = renderedCopies('ca.key');
-  // during a rotation to an external CA, the control-plane nodes may still have the key of the old one
-  if (store.read(JOURNAL)) return;
-  if (caKeyCopy && store.read('ca.crt') && !store.read('ca.key')) {
-    const message = `${space.show(store.shown('ca.key'))} is missing, but ${space.show(caKeyCopy)} is still there`;
-    const hint = 'copy it back; or, if the key should only be stored externally, remove it from nodes/ too';
-    throw new BootstrapError('refused', message, { hint });
-  }
+  // an import reports the keys that it lacks
+  const ofCas = importFrom ? [] : missing.filter(({ alternative }) => alternative === 'external CA');
+  const hasPlaceholder = withoutEncryptionKey === 'ignore' && missing.some(({ subject }) => subject === 'encryption');
+  return { ofCas, areExternal, hasPlaceholder };
+}
+
+function rejectMissingFiles(missing: readonly MissingFile[]): void {
+  if (!missing.length) return;
+
+  const lines = [...Map.groupBy(missing, ({ evidence }) => evidence)].map(([evidence, files]) => {
+    const names = files.map(({ file }) => file);
+    return `${listed(names, 7)} ${names.length > 1 ? 'are' : 'is'} missing, but ${evidence}`;
+  });
+  // the advice for a whole CA covers all of pki/
+  const first = missing.filter(({ file }) => file.endsWith('.crt'));
+  const advised = first.length ? first : missing;
+  const advice = new Set([...advised.map(({ restore }) => restore), ...advised.map(({ otherwise }) => otherwise)]);
+  throw new BootstrapError('refused', lines.join('\n  '), { hint: [...advice].join('\n  ') });
 }
 
 const GET_PKI =
@@ -101,7 +136,3 @@ function otherPkiHint({ dir, clusterFile, show }: Workspace): string | undefined
     ? `--file selects only the cluster file; to use the keys next to it, add --dir ${shellQuoted(show(other))}`
     : undefined;
 }
-
-/** Whether the rendered files include a current or previous control-plane node. */
-const holdsControlPlaneNode = (nodesDir: string): boolean =>
-  readdirSync(nodesDir).some((name) => existsSync(join(nodesDir, name, 'etc/kubernetes/pki/ca.crt')));

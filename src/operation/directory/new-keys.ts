@@ -1,12 +1,9 @@
+import { isIrreplaceable } from '../../pki/irreplaceable.ts';
 import { AGE_SUFFIX, isEncrypted, type PkiStore } from '../../pki/store.ts';
 import { type Diagnostic, warning } from '../../util/errors.ts';
 import { Secret } from '../../util/secret.ts';
 import { listed } from '../../util/text.ts';
 import type { Workspace } from '../load-cluster.ts';
-
-/** Secrets that cannot be issued again: without its encryption key, the data of a cluster is lost. */
-export const isIrreplaceable = (path: string): boolean =>
-  /(?:\bencryption\/[^/]+\.key|\.token|\b[cs]a\.key)(?:\.age)?$/.test(path);
 
 /**
  * Notices the keys that a run creates, so that the user does not lose them with the checkout of a job.

@@ -3,7 +3,7 @@ import { type Diagnostic, error } from '../../util/errors.ts';
 import type { SecretPem } from '../../util/secret.ts';
 import type { CertifiedAuthority } from '../pki.ts';
 import type { PkiStore } from '../store.ts';
-import { type ParsedPki, SERVICE_ACCOUNT, type StoredLeaf } from '../stored.ts';
+import type { ParsedPki, StoredLeaf } from '../stored.ts';
 import { type Certificate, isSelfIssued } from '../x509/certificate.ts';
 import { keyAlgorithm, privateKey } from '../x509/keys.ts';
 import { unlessDamaged } from '../x509/pem-blocks.ts';
@@ -23,35 +23,11 @@ export interface LeafVerdict {
   readonly isDue: boolean;
 }
 
-/**
- * Reasons not to issue anything: files are missing that only the user can restore, or a CA has expired. Generating a new CA
- * would make a running cluster unusable.
- */
+/** Reasons not to issue anything: a CA has expired, or is not valid yet. */
 export function blockers(stored: ParsedPki, now: Date, store: PkiStore): readonly Diagnostic[] {
-  const diagnostics: Diagnostic[] = [];
-  const issued = stored.leaves.filter((leaf) => leaf.certificate || leaf.damage !== undefined);
-  for (const { entry, certificate, key } of stored.authorities.values()) {
-    const orphan = issued.find((leaf) => leaf.entry.authority === entry.name);
-    const certificateFile = store.shown(`${entry.path}.crt`);
-    const keyFile = store.shown(`${entry.path}.key`);
-    if (certificate) diagnostics.push(...lifeProblems(certificate, certificateFile, now, key !== undefined));
-    else if (!key && orphan) {
-      const hint = 'restore them from a backup; for a new cluster, remove the whole directory instead';
-      const found = store.shown(`${orphan.entry.path}.crt`);
-      diagnostics.push(error(`${certificateFile} and ${keyFile}: are missing, although ${found} exists`, hint));
-    }
-  }
-
-  // the public key or any issued certificate shows that a service account key has existed
-  const { key, publicKeys } = stored.serviceAccount;
-  const orphanFile = publicKeys === undefined ? issued[0]?.entry.path.concat('.crt') : SERVICE_ACCOUNT.publicKeys;
-  if (!key && orphanFile !== undefined) {
-    const hint = 'restore it from a backup; a new private key would invalidate all existing service account tokens';
-    const file = store.shown(SERVICE_ACCOUNT.key);
-    diagnostics.push(error(`${file}: is missing, although ${store.shown(orphanFile)} exists`, hint));
-  }
-
-  return diagnostics;
+  return [...stored.authorities.values()].flatMap(({ entry, certificate, key }) =>
+    certificate ? lifeProblems(certificate, store.shown(`${entry.path}.crt`), now, key !== undefined) : [],
+  );
 }
 
 /**

@@ -30,7 +30,7 @@ export type LeafRequest = Requests['requests'][number];
 /**
  * Generates keys and signing requests for missing certificates that cannot be issued here. Keys are written to `pki/pending/`
  * before the requests are returned; files in use are not changed. The caller must hold the lock on the cluster directory.
- * @throws BootstrapError if a CA or the service account key pair is damaged or missing
+ * @throws BootstrapError if a CA or the service account key pair is damaged
  */
 export async function makeRequests(inventory: PkiInventory, store: PkiStore, options: RequestOptions) {
   const { now, named, newKeys, generateKey } = options;
@@ -58,7 +58,7 @@ export async function makeRequests(inventory: PkiInventory, store: PkiStore, opt
     }),
   );
 
-  // a new cluster gets its service account key here; if certificates exist, `blockers` has already rejected a missing key
+  // a new cluster gets its service account key here; the caller has already rejected a lost one
   const founded = withKeys.length > 0 && stored.serviceAccount.key === undefined;
   const files: PkiFile[] = [];
   if (founded) {

@@ -54,15 +54,6 @@ export function withPresent(
 export const endsWithState = (generations: readonly Generation[], trust: Trust): boolean =>
   generations.at(-1)?.id === idAfter(generations.at(-2), trust);
 
-/** The CAs whose keys were here in the last generation, if their absence is the only difference of this state. */
-export function newlyExternal(generations: readonly Generation[], trust: Trust): readonly string[] {
-  // a generation is only a hash, so each combination is tried
-  let combinations: (readonly string[])[] = [[]];
-  for (const line of trust)
-    if (line.endsWith(EXTERNAL)) combinations = combinations.flatMap((names) => [names, [...names, subjectOf(line)]]);
-  return combinations.find((names) => endsWithState(generations, withCaKeys(trust, names))) ?? [];
-}
-
 const subjectOf = (line: string): string => line.slice(0, line.indexOf(' '));
 
 /** The state if the keys of these CAs were here. */

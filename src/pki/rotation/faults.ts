@@ -123,19 +123,19 @@ export function findLostKeys(store: PkiStore, journal: Journal) {
  */
 export function rejectFaults(store: PkiStore, journal: Journal, isRollingBack: boolean): void {
   const directed = isRollingBack ? beginRollback(journal, new Date()) : journal;
-  const diagnostics = inspectAll(store, journal).flatMap((files) =>
+  const faults = inspectAll(store, journal).flatMap((files) =>
     faultsAhead({ ...files, journal: directed }).map((path) => describeFault(files, path)),
   );
-  if (diagnostics.length) throw faultError(diagnostics);
+  if (faults.length) throw faultError(faults);
 }
 
 /** @throws BootstrapError with the encrypted keys that are cut off: no command can open the directory with them */
 export function rejectUndecryptable(store: PkiStore, journal: Journal): void {
-  const diagnostics = inspectAll(store, journal).flatMap((files) => {
+  const faults = inspectAll(store, journal).flatMap((files) => {
     const damaged = [...files.problems.keys()].filter((path) => store.read(path)?.isLocked);
     return damaged.map((path) => describeFault(files, path));
   });
-  if (diagnostics.length) throw faultError(diagnostics);
+  if (faults.length) throw faultError(faults);
 }
 
 /** The files of a rotation that are damaged, or missing although it needs them. */
@@ -149,14 +149,24 @@ export function listFaults(store: PkiStore, journal: Journal) {
   });
 }
 
-export function describeFault(files: RotationFiles, path: string): Diagnostic {
-  return error(`${shownOnDisk(files.store, path)}: ${files.problems.get(path)}`, adviceFor(files, path));
+interface Fault {
+  readonly diagnostic: Diagnostic;
+  readonly isMissing: boolean;
 }
 
-export function faultError(diagnostics: readonly Diagnostic[]): BootstrapError {
+export function describeFault(files: RotationFiles, path: string): Fault {
+  const problem = files.problems.get(path);
+  const diagnostic = error(`${shownOnDisk(files.store, path)}: ${problem}`, adviceFor(files, path));
+  return { diagnostic, isMissing: problem === MISSING };
+}
+
+/** A missing key has the same exit status as outside of a rotation. */
+export function faultError(faults: readonly Fault[]): BootstrapError {
+  const code = faults.some(({ isMissing }) => isMissing) ? 'refused' : 'failed';
+  const diagnostics = faults.map(({ diagnostic }) => diagnostic);
   const [first, ...more] = diagnostics;
-  if (first && !more.length) return new BootstrapError('failed', first.message, { hint: first.hint ?? '' });
-  return new BootstrapError('failed', `the rotation needs ${diagnostics.length} files that are missing or damaged`, {
+  if (first && !more.length) return new BootstrapError(code, first.message, { hint: first.hint ?? '' });
+  return new BootstrapError(code, `the rotation needs ${diagnostics.length} files that are missing or damaged`, {
     diagnostics,
   });
 }

@@ -2,19 +2,15 @@ import type { Cluster } from '../../config/cluster.ts';
 import { BootstrapError } from '../../util/errors.ts';
 import { endsWithState, GENERATIONS, type Generation, readGenerations } from '../records/generation.ts';
 import type { PkiStore } from '../store.ts';
-import { findIssuers } from '../trust/chain.ts';
-import { certificatesIn } from '../x509/certificate.ts';
-import { keyFingerprint } from '../x509/keys.ts';
 import { inspectFiles, keepsKey, type RotationFiles } from './files.ts';
 import { rejectFinishedElsewhere } from './finished-elsewhere.ts';
 import { beginJournal, enterPhase, isOnlyPrepared, JOURNAL, type Journal, markTime, NEW } from './journal.ts';
 import { fingerprintsIn, readRendered } from './key-file.ts';
-import { knownCertificates, readJournal } from './overlay.ts';
-import { type KeyChange, possibleStates, shortened, stateIn } from './phase-state.ts';
+import { readJournal } from './overlay.ts';
+import { changeOf, possibleStates, stateIn } from './phase-state.ts';
 import {
   CAS,
   commandOf,
-  type Phase,
   parseRecordedPhase,
   type RecordedPhase,
   type Rotated,
@@ -110,16 +106,6 @@ function isInPhase(
   if (states.some((state) => endsWithState(generations, stateIn(phase, state, changes)))) return true;
   // no state matches if other files of pki/ were lost or changed too
   return phase !== 'distrust' && rotated.every(isRenderedWithBoth);
-}
-
-function changeOf(files: RotationFiles, phase: Phase): KeyChange {
-  const { subject: name, paths, keys } = files;
-  const cas = [paths.certificate.old, paths.certificate.new].flatMap((path) =>
-    certificatesIn(files.read(path)?.text ?? ''),
-  );
-  const removed = phase === 'distrust' ? findIssuers(cas, knownCertificates(files)) : [];
-  const issuers = removed.map(({ publicKey }) => shortened(keyFingerprint(publicKey)));
-  return { name, old: shortened(keys.old.fingerprint), fresh: shortened(keys.new.fingerprint), issuers };
 }
 
 function isRenderedWithBoth({ store, paths, keys }: RotationFiles): boolean {

@@ -1,11 +1,30 @@
 import { existsSync, readdirSync } from 'node:fs';
 import type { Cluster } from '../../config/cluster.ts';
-import { providersIn, rosterEntry, type Trust, writersIn } from '../records/generation.ts';
-import { currentProviders } from '../secrets/encryption.ts';
+import {
+  endsWithState,
+  GENERATIONS,
+  providersIn,
+  readGenerations,
+  rosterEntry,
+  type Trust,
+  writersIn,
+} from '../records/generation.ts';
+import {
+  currentProviders,
+  decryptOnlyEncryptions,
+  KEYS,
+  type ProviderLists,
+  providerLists,
+  readProviders,
+} from '../secrets/encryption.ts';
 import type { PkiStore } from '../store.ts';
-import { pathsOf } from './files.ts';
-import { probeFile } from './key-file.ts';
-import { CAS, hasReached, type Phase, type Rotated } from './phases.ts';
+import { findIssuers } from '../trust/chain.ts';
+import { certificatesIn } from '../x509/certificate.ts';
+import { keyFingerprint } from '../x509/keys.ts';
+import { inspectFiles, pathsOf, type RotationFiles } from './files.ts';
+import { probeFile, readRendered } from './key-file.ts';
+import { knownCertificates, readJournal } from './overlay.ts';
+import { CAS, hasReached, type Phase, phasesOf, type Rotated, rotatedIn } from './phases.ts';
 
 /** The states from which generations are hashed. A state that matches a generation proves that exactly these keys were in use. */
 
@@ -17,6 +36,16 @@ export interface KeyChange {
   readonly fresh: string;
   /** The issuers that the last phase has removed from the nodes. */
   readonly issuers: readonly string[];
+}
+
+export function changeOf(files: RotationFiles, phase: Phase): KeyChange {
+  const { subject: name, paths, keys } = files;
+  const cas = [paths.certificate.old, paths.certificate.new].flatMap((path) =>
+    certificatesIn(files.read(path)?.text ?? ''),
+  );
+  const removed = phase === 'distrust' ? findIssuers(cas, knownCertificates(files)) : [];
+  const issuers = removed.map(({ publicKey }) => shortened(keyFingerprint(publicKey)));
+  return { name, old: shortened(keys.old.fingerprint), fresh: shortened(keys.new.fingerprint), issuers };
 }
 
 /** The keys that the cluster would trust and sign with in this phase. */
@@ -44,7 +73,7 @@ function linesIn(phase: Phase, own: Trust, { name, old, fresh }: KeyChange): rea
 }
 
 /** A fingerprint as it is in a generation. */
-export const shortened = (fingerprint: string): string => fingerprint.slice(0, 32);
+const shortened = (fingerprint: string): string => fingerprint.slice(0, 32);
 
 /** Groups of lines of `Trust`, of which one applies. */
 type Alternatives = readonly (readonly string[])[];
@@ -63,6 +92,35 @@ export function possibleStates(store: PkiStore, cluster: Cluster | undefined): r
   ];
   const states = parts.reduce((all, part) => all.flatMap((lines) => part.map((more) => [...lines, ...more])));
   return states.map((lines) => new Set(lines));
+}
+
+/**
+ * The keys and control-plane nodes of the last generation, also during a rotation. Undefined if there is none, or if `pki/` no longer
+ * shows what it was hashed from.
+ * @param store without the overlay of a rotation
+ */
+export function findRecordedState(store: PkiStore, cluster: Cluster): Trust | undefined {
+  const generations = readGenerations(store.read(GENERATIONS)?.text ?? '');
+  if (!generations.length) return undefined;
+
+  const isRecorded = (state: Trust) => endsWithState(generations, state);
+  const states = possibleStates(store, cluster);
+  const found = states.find(isRecorded);
+  const journal = readJournal(store);
+  if (found || !journal) return found;
+
+  const rotated = rotatedIn(journal.subjects).map((subject) => inspectFiles(store, journal, subject));
+  const statesIn = (phase: Phase) => {
+    const changes = rotated.map((files) => changeOf(files, phase));
+    return states.map((state) => stateIn(phase, state, changes));
+  };
+  return phasesOf(journal.subjects).values().flatMap(statesIn).find(isRecorded);
+}
+
+/** The encryption of the API servers in `nodes/`; undefined if they have none. */
+export function renderedProviders(store: PkiStore): ProviderLists | undefined {
+  const rendered = readRendered(store, `${KEYS}/providers`);
+  return rendered && readProviders(rendered.text);
 }
 
 const digestsIn = (store: PkiStore, path: string) => probeFile(store, path).fingerprints.map(shortened);
@@ -86,12 +144,26 @@ function tokenLines(store: PkiStore): Alternatives {
 
 function encryptionLines(store: PkiStore, cluster: Cluster | undefined): Alternatives {
   const lists = [undefined, ...(cluster?.encryption ?? [])].map((settings) => currentProviders(settings, store));
+  const rendered = renderedProviders(store);
+  if (rendered) lists.push(rendered);
+
+  const rotation = readJournal(store)?.encryption;
+  if (rotation) {
+    const { from, to } = rotation;
+    const phases = [[from], [from, to], [to, from], [to]];
+    lists.push(...phases.map((writings) => providerLists(writings, decryptOnlyEncryptions(store))));
+  }
   return lists.map((each) => [...providersIn(each), ...writersIn(each)]);
 }
 
-/** The control-plane nodes that have certificates, and those of the cluster file. */
+/** The control-plane nodes that have certificates, those of the cluster file, and those before a node was added or removed. */
 function rosters(store: PkiStore, cluster: Cluster | undefined): Alternatives {
   const names = existsSync(store.shown('nodes')) ? readdirSync(store.shown('nodes')) : [];
   const all = names.filter((name) => existsSync(store.shown(`nodes/${name}/apiserver.crt`))).map(rosterEntry);
-  return cluster ? [all, cluster.controlPlaneNodes.map(({ name }) => rosterEntry(name))] : [all];
+  if (!cluster) return [all];
+
+  const desired = cluster.controlPlaneNodes.map(({ name }) => rosterEntry(name));
+  const kept = all.filter((entry) => desired.includes(entry));
+  const beforeRemoval = all.filter((entry) => !desired.includes(entry)).map((entry) => [...kept, entry]);
+  return [all, desired, kept, ...beforeRemoval];
 }

@@ -41,9 +41,9 @@ export interface Encryption {
 }
 
 /** Relative to `pki/`: all keys that were ever used, because an etcd snapshot can need them, and the name of the current one. */
-const KEYS = 'encryption';
-const CURRENT = `${KEYS}/current`;
-const keyFile = (name: string): string => `${KEYS}/${name}.key`;
+export const KEYS = 'encryption';
+export const CURRENT = `${KEYS}/current`;
+export const keyFile = (name: string): string => `${KEYS}/${name}.key`;
 
 /** Key size of secretbox and AES-256. */
 const KEY_BYTES = 32;
@@ -89,14 +89,14 @@ const RESTORE_KEY =
   'restore it from a copy of pki/. Control-plane nodes have it too: the content of the file is the `secret` of this key in /etc/kubernetes/pki/encryption/config.yaml';
 
 /** @throws BootstrapError if the key is missing or invalid */
-function readKey(store: PkiStore, name: string, hint = RESTORE_KEY): SecretText {
+export function readKey(store: PkiStore, name: string, hint = RESTORE_KEY): SecretText {
   const text = store.read(keyFile(name))?.text.trim();
   if (hasConflictMarkers(text ?? ''))
     throw new BootstrapError('failed', `${store.shown(keyFile(name))}: ${MERGE_CONFLICT}`, { hint: RESOLVE_CONFLICT });
   if (text !== undefined && Buffer.from(text, 'base64').length === KEY_BYTES) return new SecretText(text);
 
-  const problem = text === undefined ? 'is missing' : 'is not a valid key';
-  throw new BootstrapError('failed', `${store.shown(keyFile(name))}: ${problem}`, { hint });
+  if (text === undefined) throw new BootstrapError('refused', `${store.shown(keyFile(name))}: is missing`, { hint });
+  throw new BootstrapError('failed', `${store.shown(keyFile(name))}: is not a valid key`, { hint });
 }
 
 /**
@@ -348,6 +348,24 @@ export function readProviders(text: string): ProviderLists {
     if (resource) lists.set(resource, providers);
   }
   return lists;
+}
+
+/** The keys and their records in a copy of `pki/`; empty if it has no current key. */
+export function copiedEncryptionFiles(read: (path: string) => string | undefined): readonly PkiFile[] {
+  const current = read(CURRENT);
+  if (current === undefined) return [];
+
+  const records = [RETIRED, ALSO_READ].flatMap((path) => {
+    const content = read(path);
+    return content === undefined ? [] : { path, content };
+  });
+  const providers = records.flatMap(({ content }) => content.match(/^\S+/gm) ?? []);
+  const names = new Set([current.trim(), ...providers.flatMap((provider) => keyNameOf(provider) ?? [])]);
+  const keys = [...names].map(keyFile).flatMap((path) => {
+    const text = read(path);
+    return text === undefined ? [] : { path, content: new SecretText(text) };
+  });
+  return [...keys, ...records, { path: CURRENT, content: current }];
 }
 
 /**

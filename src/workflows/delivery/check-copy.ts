@@ -19,6 +19,7 @@ import { type ApiView, lookThroughApi } from '../../health/state/through-api.ts'
 import { listCrossedThresholds } from '../../kubernetes/kubelet/allocatable.ts';
 import { asSettings } from '../../kubernetes/kubelet/pod-state.ts';
 import { describeRestartRisks } from '../../kubernetes/kubelet/restart-risks.ts';
+import { recordInstalled } from '../../operation/directory/copied.ts';
 import { CONTROL_PLANE_LIST } from '../../operation/directory/delivery-files.ts';
 import { markApplied } from '../../operation/directory/endpoints.ts';
 import { forgetInstalled } from '../../operation/directory/installed-settings.ts';
@@ -99,6 +100,7 @@ export async function checkCopy(run: Run, request: CopyRequest): Promise<void> {
     run.warn(`only the files on the nodes were compared, because the API cannot be used: ${answer.seen}`);
 
   markApplied(space);
+  await recordInstalled(space);
   if (nodes.some(({ isChosen, wanted }) => isChosen && wanted.processes.size)) forgetInstalled(space);
 }
 

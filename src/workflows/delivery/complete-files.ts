@@ -6,6 +6,7 @@ import {
   type RenderedCluster,
   renderClusterDirectory,
 } from '../../operation/cluster-directory.ts';
+import { recordInstalled } from '../../operation/directory/copied.ts';
 import {
   COPY_OF,
   deliveryTexts,
@@ -45,6 +46,7 @@ export async function writeCompleteFiles(source: RenderedCluster, folder: string
 
   await prepareKeyDirectory(source.space, folder);
   await recordRenderedCopy(source.space.dir, folder);
+  await recordInstalled(source.space);
   await writeDirectory(folder, fileSets, plan);
 
   const texts = deliveryTexts(source, fileSets);

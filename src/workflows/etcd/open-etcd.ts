@@ -43,7 +43,9 @@ export function withEtcd<T>(run: Run, request: ClusterDirectory & EtcdUse, work:
       hint: 'manage an external etcd with `etcdctl --endpoints=…`',
     });
 
-  if (!request.isChange) return withCluster(run, request, (opened) => withMembers(opened, work));
+  // a lost key must not prevent a snapshot
+  const rendering = { dryRun: true, withoutEncryptionKey: 'ignore' } as const;
+  if (!request.isChange) return withCluster(run, { ...request, rendering }, (opened) => withMembers(opened, work));
   return withChange(run, { ...request, locks: NO_LOCKS }, (opened, { record }) =>
     withMembers(opened, (etcd) => record(() => work(etcd))),
   );

@@ -3,6 +3,7 @@ import type { Damage } from '../../health/etcd/data/damage.ts';
 import { DATABASE } from '../../health/etcd/data/members.ts';
 import type { NodeFiles } from '../../node-files/node-files.ts';
 import { refreshAll } from '../../operation/connections.ts';
+import { recordMove } from '../../operation/directory/copied.ts';
 import type { Workspace } from '../../operation/load-cluster.ts';
 import { type ConnectedCluster, withChange, withCluster } from '../../operation/open-cluster.ts';
 import type { Run } from '../../operation/run.ts';
@@ -164,6 +165,7 @@ async function restoreAndFinish(run: Run, request: RecoverRequest, found: Found,
   const { checked, lostNodes } = await confirmedData(run, request, found, state);
 
   const { kept, first } = await restoreChosen(run, request, { ...found, state }, checked);
+  await recordMove(request);
   warnOfLostNodes(run, loaded.cluster, lostNodes);
   if (from !== undefined) await markRestored(space, from, await runningClusterId(run, request));
 
@@ -228,6 +230,7 @@ function renderMovedFiles(run: Run, { space, loaded, onKey }: RecoverRequest): P
   return withChange(run, { space, loaded, rendering: { onKey } }, async (opened) => {
     const { rendered } = await resolveEndpoints(run, { ...opened, chosen: new Set(opened.connections.names) });
     rendered.markApplied?.();
+    await recordMove(opened);
     return rendered.fileSets;
   });
 }

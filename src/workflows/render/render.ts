@@ -68,7 +68,9 @@ export async function renderDirectory(
 
   return access.withLock(async () => {
     // certificates
-    const plan = await planCertificates(directory, request);
+    // other commands accept losses for other reasons, so only this one replaces a lost key for Secrets
+    const withoutEncryptionKey = space.acceptsLosses ? 'replace' : undefined;
+    const plan = await planCertificates(directory, { ...request, withoutEncryptionKey });
     const certificates = await withCopyCheck(directory, dryRun, () => ensureCertificates(directory, plan));
 
     // files

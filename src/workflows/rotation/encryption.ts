@@ -13,11 +13,13 @@ import { beginJournal, enterPhase, type Journal, lastPlaced } from '../../pki/ro
 import {
   decryptOnlyEncryptions,
   IDENTITY,
+  keyNameOf,
   makeKey,
   type ProviderLists,
   pluginOf,
   providerLists,
   type ResourceEncryption,
+  readKey,
   retireOthers,
   takeUp,
   writingOf,
@@ -59,11 +61,15 @@ export async function prepareEncryption(run: RotationRun): Promise<Journal['encr
     throw new BootstrapError('refused', message, { hint });
   };
 
-  const from = await withControlPlane(run, { onRendered }, async ({ connections }) => {
+  const rendering = { dryRun: true, withoutEncryptionKey: 'ask the nodes' } as const;
+  const from = await withControlPlane(run, { rendering, onRendered }, async ({ connections }) => {
     const present = await readEncryption(run, connections);
     await rejectUnknownResources(connections, cluster.encryption);
     return present;
   });
+  const oldKey = from && keyNameOf(from.provider);
+  // throws if the nodes use a key that pki/ has lost
+  if (oldKey !== undefined) readKey(store, oldKey);
   return encryptionBetween(from, cluster.encryption, store);
 }
 

@@ -7,7 +7,7 @@ import {
   parseSettings,
   settingsData,
 } from '../../operation/directory/installed-settings.ts';
-import { isIrreplaceable } from '../../operation/directory/new-keys.ts';
+import { isIrreplaceable } from '../../pki/irreplaceable.ts';
 import { hasApi, machinesPlace } from '../../render/view/common.ts';
 import { type Json, parseJson, textAt } from '../../util/json.ts';
 

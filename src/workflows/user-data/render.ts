@@ -6,12 +6,13 @@ import {
   renderClusterDirectory,
   renderIfPossible,
 } from '../../operation/cluster-directory.ts';
+import { rejectCopy } from '../../operation/directory/copied.ts';
 import { isMarkedUnapplied, markApplied, overriddenEndpoints } from '../../operation/directory/endpoints.ts';
 import { readInstalled } from '../../operation/directory/installed-settings.ts';
-import { isIrreplaceable } from '../../operation/directory/new-keys.ts';
 import { type CheckedCluster, loadChecked } from '../../operation/load-cluster.ts';
 import { lifeState } from '../../pki/checks/life.ts';
 import { pkiInventory } from '../../pki/inventory.ts';
+import { isIrreplaceable } from '../../pki/irreplaceable.ts';
 import { sameEndpoint } from '../../pki/records/endpoints.ts';
 import { openPkiStore, type PkiStore } from '../../pki/store.ts';
 import { certificatesIn } from '../../pki/x509/certificate.ts';
@@ -38,7 +39,7 @@ export async function renderForUserData(
   onKey: RenderDirectoryOptions['onKey'],
 ): Promise<UserDataRendering> {
   const isGroup = group !== undefined;
-  const options = { onKey, comparesObjects: true, dryRun: dryRun || isGroup };
+  const options = { onKey, comparesObjects: true, hasOverrides: hasOverrides && isGroup, dryRun: dryRun || isGroup };
   if (hasOverrides && !isGroup) return renderOverridden(directory, options);
 
   const installed = readInstalled(directory.space);
@@ -78,6 +79,7 @@ async function renderOverridden(
 ): Promise<UserDataRendering> {
   const { space, loaded } = directory;
   const withoutOverrides = await loadWithoutOverrides(directory);
+  if (withoutOverrides) rejectCopy({ space, loaded: withoutOverrides });
   let rendered = await renderReproducibly(directory, withoutOverrides?.cluster, options);
   // this check must run before the previous files are replaced
   const needsApply = await warnOfBooting({ ...directory, rendered });
@@ -91,7 +93,7 @@ async function renderOverridden(
   const secrets = rendered.unsaved.filter(isIrreplaceable);
   if (secrets.length && options.dryRun) return { rendered, saved: rendered, needsApply };
   if (secrets.length) {
-    const all = await renderClusterDirectory(space, loaded, options);
+    const all = await renderClusterDirectory(space, loaded, { ...options, hasOverrides: true });
     const message = `the effects of --set and --profile were saved, because ${listed(secrets)} must not be lost`;
     const warnings = [...all.warnings, warning(message, 'add these settings to the cluster file')];
     return { rendered: { ...all, warnings }, saved: all, needsApply };
@@ -138,7 +140,7 @@ async function renderReproducibly(
   const endpoints = withoutOverrides && overriddenEndpoints(withoutOverrides, loaded.cluster, store, reproducibleAt);
   let hasRandomKeys = false;
   const onKey = () => (hasRandomKeys = true);
-  const unsaved = { ...options, dryRun: true, reproducibleAt, endpoints, onKey };
+  const unsaved = { ...options, dryRun: true, hasOverrides: true, reproducibleAt, endpoints, onKey };
   return { ...(await renderClusterDirectory(space, loaded, unsaved)), hasRandomKeys };
 }
 

@@ -1,6 +1,7 @@
 import { existsSync } from 'node:fs';
 import { join, resolve } from 'node:path';
 import type { RenderedCluster } from '../../operation/cluster-directory.ts';
+import { recordInstalled } from '../../operation/directory/copied.ts';
 import { ignoreSecretFiles, ignoreWholeFolder, prepareSecretFiles } from '../../operation/gitignore.ts';
 import { hasFiles, prepareKeyDirectory } from '../../operation/key-directory.ts';
 import { instanceId, metaData, writeIso } from '../../publish/user-data/cloud-config.ts';
@@ -32,6 +33,7 @@ export async function writeUserData(
 ): Promise<readonly Written[]> {
   const { settings, output, folder } = request;
   if (request.dryRun) return planFiles(source, request, all).written;
+  if (source.rendered.markApplied) await recordInstalled(source.space);
   if (output === 'stdout' && !all.some(({ upload }) => upload)) return all.map((made) => ({ made, file: TO_STDOUT }));
 
   if (storesDecryptedKeys(source.space, request) && !hasFiles(folder)) await prepareKeyDirectory(source.space, folder);

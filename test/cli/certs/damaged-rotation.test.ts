@@ -47,7 +47,7 @@ test('the public key of a lost old service-account key is still removed', async 
 test('the printed command restores the old CA, and the last phase works without it', async () => {
   const { remove, finish, read, run, json, dir, before } = await rotating(CAS, 2);
   remove('pki/ca.crt');
-  execSync(/pki\/ca\.crt: is missing.*?`(.*?)`/.exec(run(1, 'render'))?.[1] ?? 'false', { cwd: dir });
+  execSync(/pki\/ca\.crt: is missing.*?`(.*?)`/.exec(run(76, 'render'))?.[1] ?? 'false', { cwd: dir });
   expect(read('pki/ca.crt')).toBe(before.ca);
 
   run(0, ...CAS);
@@ -62,7 +62,7 @@ test('without the new key, certificates are renewed until it signs, and a rollba
   remove('pki/rotation/new/etcd/ca.key');
   run(0, 'certs', 'renew');
   expect(run(2, 'certs', 'check')).toContain('pki/rotation/new/etcd/ca.key: is missing');
-  expect(run(1, ...CAS)).toMatch(/new\/etcd\/ca\.key: is missing.*--rollback --next-phase/);
+  expect(run(76, ...CAS)).toMatch(/new\/etcd\/ca\.key: is missing.*--rollback --next-phase/);
   finish('--rollback');
   expect(read(`${ON_NODE}/ca-bundle.crt`)).toBe(before.ca);
 });
@@ -73,14 +73,14 @@ test.each([
 ])('--lost-key finishes a rotation without the %s key that signs', async (_, file, runs) => {
   const { remove, finish, run } = await rotating(CAS, runs);
   remove(file);
-  expect(run(1, ...CAS)).toMatch(new RegExp(`${file}: is missing.*--lost-key --next-phase`));
+  expect(run(76, ...CAS)).toMatch(new RegExp(`${file}: is missing.*--lost-key --next-phase`));
   expect(finish('--lost-key')).toContain(`${file} is lost`);
 });
 
 test('a rollback to a CA whose key is lost is rejected, and the rotation can continue', async () => {
   const { remove, finish, run } = await rotating(CAS, 2);
   remove('pki/etcd/ca.key');
-  expect(run(1, ...CAS, '--rollback')).toMatch(/pki\/etcd\/ca\.key: is missing.*finishes without it/);
+  expect(run(76, ...CAS, '--rollback')).toMatch(/pki\/etcd\/ca\.key: is missing.*finishes without it/);
   finish();
 });
 
@@ -104,7 +104,7 @@ test('the old CAs do not return if all files of the rotation are lost in its las
   const { remove, run } = await rotating(CAS, 3);
   for (const path of ['pki/rotation.json', 'pki/rotation']) remove(path);
   expect(run(76, 'render')).toContain('pki/rotation.json: is missing');
-  expect(run(1, ...CAS)).toMatch(/new\/ca\.key: is missing.*cp \S*nodes\/cp1/);
+  expect(run(76, ...CAS)).toMatch(/new\/ca\.key: is missing.*cp \S*nodes\/cp1/);
 });
 
 test.each([
@@ -283,7 +283,7 @@ test('no advice overwrites a key that matches its certificate, or copies a whole
   expect(run(1, 'render')).toContain('do not overwrite them');
   expect(run(1, 'render')).not.toContain('restores it');
   for (const path of ['nodes', 'pki/rotation/new/ca.crt']) remove(path);
-  expect(run(1, ...CAS)).toContain('only the last certificate of /etc/kubernetes/pki/ca-bundle.crt');
+  expect(run(76, ...CAS)).toContain('only the last certificate of /etc/kubernetes/pki/ca-bundle.crt');
 });
 
 test('an impossible rollback writes no journal into an older copy', async () => {

@@ -7,7 +7,7 @@ import { openPkiStore } from '../../../src/pki/store.ts';
 import { makeAuthorities } from '../../support/external-ca.ts';
 import { generateKey } from '../../support/keys.ts';
 import { testCluster } from '../../support/pki-clusters.ts';
-import { contents, DAY, ensure, modes, openssl, refusal, temporaryDirectory } from '../../support/pki-tools.ts';
+import { contents, DAY, ensure, modes, openssl, temporaryDirectory } from '../../support/pki-tools.ts';
 import { needTool } from '../../support/tools.ts';
 
 const inventory = pkiInventory(testCluster());
@@ -118,11 +118,6 @@ describe('for a CA without its key', () => {
       writeFileSync(pki(`pending/${APISERVER}.key`), content, { mode: 0o600 });
       expect((await request(options)).requests[0]?.keptKey).toBe(false);
     }
-  });
-
-  test('nothing is requested for a PKI without its service account key', async () => {
-    rmSync(pki('sa.key'));
-    expect(await refusal(request())).toContain('sa.key: is missing');
   });
 });
 

@@ -5,7 +5,7 @@ import type { Workspace } from '../../../operation/load-cluster.ts';
 import { daysLeft } from '../../../pki/checks/life.ts';
 import { type LeafRequest, makeRequests, type Requests } from '../../../pki/external/requests.ts';
 import { leafName, leafNode, type PkiInventory } from '../../../pki/inventory.ts';
-import { openPkiStore, readStored } from '../../../pki/store.ts';
+import { openPkiStore, openPlainStore, readStored } from '../../../pki/store.ts';
 import { subjectText } from '../../../pki/x509/certificate.ts';
 import { makeDirectory, writeFilesAtomic } from '../../../util/atomic-file.ts';
 import { BootstrapError } from '../../../util/errors.ts';
@@ -30,8 +30,9 @@ export async function certsCsr(options: CsrOptions, ...names: readonly string[])
 
   const createRequests = async (): Promise<Requests> => {
     const store = openPkiStore(space.dir);
-    const allowsNewPki = true;
-    guardPki(space, cluster, inventory, store, allowsNewPki);
+    // it creates only the service-account key of a new cluster, and records no generation
+    const keys = { founding: true, removesKeys: true, withoutEncryptionKey: 'ignore' } as const;
+    guardPki({ space, loaded }, inventory, openPlainStore(space.dir), keys);
     const done = await makeRequests(inventory, store, {
       now: new Date(),
       generateKey: countedKeys(space, keyProgress(io)),

@@ -1,6 +1,7 @@
 import { join, resolve } from 'node:path';
 import { renderClusterDirectory } from '../../../operation/cluster-directory.ts';
 import { inventoryOf } from '../../../operation/directory/certificates.ts';
+import { guardPki } from '../../../operation/directory/guard-pki.ts';
 import { prepareSecretFiles } from '../../../operation/gitignore.ts';
 import type { Workspace } from '../../../operation/load-cluster.ts';
 import { type ExportedAuthority, exportAuthorities, renderedKeys } from '../../../pki/external/export.ts';
@@ -40,6 +41,8 @@ export async function certsExport(options: ExportOptions, ...names: readonly str
   const exportAndRemove = async () => {
     const store = openPkiStore(space.dir);
     rejectDuringRotation(store, 'exported');
+    // the files are rendered after the removal
+    if (removesKeys) guardPki({ space, loaded }, inventory, store, { removesKeys });
 
     const authorities = inventory.authorities.filter(({ name }) => chosen.includes(name));
     await prepareSecretFiles(
