@@ -4,6 +4,7 @@ import { isRollback, JOURNAL, type Journal, parseJournal } from '../../pki/rotat
 import { encryptionSettingsOf } from '../../pki/secrets/encryption.ts';
 import type { PkiStore } from '../../pki/store.ts';
 import { keyFingerprint } from '../../pki/x509/keys.ts';
+import { parseJson, textAt } from '../../util/json.ts';
 import type { RotationRun } from './context.ts';
 
 /**
@@ -12,9 +13,12 @@ import type { RotationRun } from './context.ts';
  */
 const FINISHED = 'rotation-finished.json';
 
+/** A later command is a new request: reporting an old rotation instead would leave the keys in use. */
+const REPEAT_WITHIN_MS = 24 * 3600_000;
+
 /** Call it before the journal is removed. */
 export const recordFinished = (store: PkiStore, journal: Journal): Promise<void> =>
-  store.write([{ path: FINISHED, content: `${JSON.stringify(journal, undefined, 2)}\n` }]);
+  store.write([{ path: FINISHED, content: `${JSON.stringify({ ...journal, ended: new Date() }, undefined, 2)}\n` }]);
 
 /** Call it as the last step of the command, and before another rotation begins. */
 export async function forgetFinished(store: PkiStore): Promise<void> {
@@ -24,7 +28,8 @@ export async function forgetFinished(store: PkiStore): Promise<void> {
 /** The rotation that a killed command has ended, if any. */
 export function readFinished(store: PkiStore): Journal | undefined {
   const stored = store.read(JOURNAL) ? undefined : store.read(FINISHED);
-  return stored && parseJournal(stored.text, store.shown(FINISHED));
+  const age = Date.now() - Date.parse(textAt(parseJson(stored?.text ?? ''), 'ended'));
+  return stored && Math.abs(age) < REPEAT_WITHIN_MS ? parseJournal(stored.text, store.shown(FINISHED)) : undefined;
 }
 
 /** Whether this command asks for exactly what the rotation has done. */

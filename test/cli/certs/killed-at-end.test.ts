@@ -1,5 +1,5 @@
 import { spawnSync } from 'node:child_process';
-import { cpSync, existsSync, writeFileSync } from 'node:fs';
+import { cpSync, existsSync, readFileSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { expect, test } from 'vitest';
 import { BOOTSTRAP, bootstrap, emptyDir, filesOf } from '../../support/cli.ts';
@@ -60,11 +60,17 @@ test.for([
   }
 });
 
-test('--apply reports that end too, once; a rotation of something else starts immediately', async () => {
+test('--apply reports that end too, once; a rotation of something else, or days later, is a new one', async () => {
   for await (const dir of killedCopies([CAS, CAS, CAS], CAS)) {
     const other = emptyDir();
     cpSync(dir, other, { recursive: true });
     expect(outcomeOf(other, TOKENS)).toBe('deliver');
+
+    const later = emptyDir();
+    cpSync(dir, later, { recursive: true });
+    const record = join(later, 'pki/rotation-finished.json');
+    writeFileSync(record, readFileSync(record, 'utf8').replace(/"ended": "\d+/, '"ended": "2020'));
+    expect(outcomeOf(later, CAS)).toBe('deliver');
 
     expect(outcomeOf(dir, ['certs', 'rotate-ca', 'all', '--apply', '--yes'])).toBe('done');
     expect(existsSync(join(dir, 'pki/rotation.json'))).toBe(false);

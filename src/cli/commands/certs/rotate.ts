@@ -180,7 +180,7 @@ async function beginOrResume(rotation: RotationRun, options: RotationOptions, io
 
 async function reportEarlierEnd(rotation: RotationRun, journal: Journal, options: RotationOptions, io: Io) {
   await rotation.store.removeTree('rotation');
-  io.note('an interrupted run has already finished this rotation; the same command would now start a new one');
+  io.err('An interrupted run had already finished this rotation. The same command would now start a new one.');
   if (options.nextPhase) return printFinished(journal, await findRemovedKeys(rotation, journal, options), io);
   return printOutcome(rotation, { journal, pause: undefined }, options, io);
 }
