@@ -29,64 +29,88 @@ const CONFIDENTIAL = [
 
 type Confidential = (typeof CONFIDENTIAL)[number];
 
+/** A request for a confidential resource. A text that no rule lists stands for all others. */
+interface AuditedRequest {
+  readonly target: Confidential;
+  readonly verb: string;
+  readonly user: string;
+  readonly groups: readonly string[];
+  readonly namespace: string;
+  readonly name: string;
+}
+
+const UNLISTED = '\0';
+
 /**
  * Reports the rules of an audit policy that write credentials into the log. The first rule that matches a request sets its level
- * (staging/src/k8s.io/apiserver/pkg/audit/policy/checker.go). A policy that names Secrets may log them on purpose.
+ * (staging/src/k8s.io/apiserver/pkg/audit/policy/checker.go). A rule that names Secrets itself logs them on purpose.
  */
 export function loggedCredentials(value: Json | undefined): readonly Violation[] {
   const rules = listAt(value);
-  const namesSecrets = rules.some((rule) =>
-    listAt(rule, 'resources').some((entry) => listAt(entry, 'resources').includes('secrets')),
-  );
   return rules.flatMap((rule, i) => {
-    const logged = CONFIDENTIAL.filter((each) => logs(rule, rules.slice(0, i), each));
+    const decides = (request: AuditedRequest) => rules.findIndex((each) => matches(each, request)) === i;
+    const logged = CONFIDENTIAL.filter((target) => requestsWithContent(rule, target).some(decides));
     if (!logged.length) return [];
 
     const resources = logged.map(({ group, resource }) => `{group: "${group}", resources: [${resource}]}`);
     const what = listed(logged.map(({ content }) => content));
     const fix = `put this rule before it: {level: Metadata, resources: [${resources.join(', ')}]}`;
     const found = violation([i], `writes ${what} into the audit log; ${fix}`);
+    const namesSecrets = listAt(rule, 'resources').some((entry) => listAt(entry, 'resources').includes('secrets'));
     const isAccident = !namesSecrets && logged.some(({ resource }) => resource === 'secrets');
     return isAccident ? { ...found, isUnsafe: true } : { ...found, isHarmless: true };
   });
 }
 
-function logs(rule: Json, earlier: readonly Json[], target: Confidential): boolean {
+/** The requests whose credentials a rule would log, if no earlier one matched them. Each has only the properties that this rule needs. */
+function* requestsWithContent(rule: Json, target: Confidential): Generator<AuditedRequest> {
   const level = textAt(rule, 'level');
-  if (level !== 'Request' && level !== 'RequestResponse') return false;
-  if (!appliesTo(rule, target)) return false;
+  if (level !== 'Request' && level !== 'RequestResponse') return;
 
-  const before = earlier.filter((other) => appliesTo(other, target, true) && coversClients(other, rule));
-  const verbs = [...target.inRequest, ...(level === 'RequestResponse' ? target.inResponse : [])];
-  return verbs.some((verb) => hasVerb(rule, verb) && !before.some((other) => hasVerb(other, verb)));
+  const orUnlisted = (list: readonly Json[]) => (list.length ? list.map(String) : [UNLISTED]);
+  const clients = orUnlisted(listAt(rule, 'users')).flatMap((user) =>
+    orUnlisted(listAt(rule, 'userGroups')).map((group) => ({ user, groups: groupsOf(user, group) })),
+  );
+  const names = [UNLISTED, ...listAt(rule, 'resources').flatMap((entry) => listAt(entry, 'resourceNames'))].map(String);
+  const objects = orUnlisted(listAt(rule, 'namespaces')).flatMap((namespace) =>
+    names.map((name) => ({ namespace, name })),
+  );
+
+  for (const verb of [...target.inRequest, ...(level === 'RequestResponse' ? target.inResponse : [])]) {
+    for (const client of clients) yield* objects.map((object) => ({ target, verb, ...client, ...object }));
+  }
 }
 
-function hasVerb(rule: Json, verb: string): boolean {
-  const verbs = listAt(rule, 'verbs');
-  return !verbs.length || verbs.includes(verb);
+/** With the groups that the authenticators add. */
+function groupsOf(user: string, group: string): readonly string[] {
+  if (user === 'system:anonymous' || group === 'system:unauthenticated') return [group, 'system:unauthenticated'];
+
+  const groups = [group, 'system:authenticated'];
+  const namespace = /^system:serviceaccounts?:([^:]+)/.exec(user === UNLISTED ? group : user)?.[1];
+  if (namespace) groups.push('system:serviceaccounts', `system:serviceaccounts:${namespace}`);
+  if (user.startsWith('system:node:')) groups.push('system:nodes');
+  return groups;
 }
 
-/** @param toAllObjects whether entries with `resourceNames` are ignored */
-function appliesTo(rule: Json, { group, resource }: Confidential, toAllObjects = false): boolean {
+/** An empty list matches everything. */
+function lists(owner: Json, field: string, values: readonly string[]): boolean {
+  const list = listAt(owner, field);
+  return !list.length || values.some((value) => list.includes(value));
+}
+
+function matches(rule: Json, { target, verb, user, groups, namespace, name }: AuditedRequest): boolean {
+  const isForClient = lists(rule, 'users', [user]) && lists(rule, 'userGroups', groups);
+  if (!isForClient || !lists(rule, 'verbs', [verb]) || !lists(rule, 'namespaces', [namespace])) return false;
+
   const entries = listAt(rule, 'resources');
   if (!entries.length) return !listAt(rule, 'nonResourceURLs').length;
 
-  const [name, subresource] = resource.split('/');
-  const patterns = ['*', resource, `${name}/*`, ...(subresource ? [`*/${subresource}`] : [])];
-  return entries.some((entry) => {
-    if (![group, '*'].includes(textAt(entry, 'group'))) return false;
-    if (toAllObjects && listAt(entry, 'resourceNames').length) return false;
-
-    const resources = listAt(entry, 'resources');
-    return !resources.length || patterns.some((pattern) => resources.includes(pattern));
-  });
-}
-
-/** Whether a rule applies to all users and namespaces of a later rule. An empty list means all. */
-function coversClients(rule: Json, later: Json): boolean {
-  return ['users', 'userGroups', 'namespaces'].every((field) => {
-    const own = listAt(rule, field);
-    const others = listAt(later, field);
-    return !own.length || (others.length > 0 && others.every((each) => own.includes(each)));
-  });
+  const [resource, subresource] = target.resource.split('/');
+  const patterns = ['*', target.resource, `${resource}/*`, ...(subresource ? [`*/${subresource}`] : [])];
+  return entries.some(
+    (entry) =>
+      [target.group, '*'].includes(textAt(entry, 'group')) &&
+      lists(entry, 'resources', patterns) &&
+      lists(entry, 'resourceNames', [name]),
+  );
 }
