@@ -4,7 +4,7 @@ import type { KeyPool } from '../pki/x509/keys.ts';
 import { forgetChanges } from '../util/changed.ts';
 import { BootstrapError, EXIT_STATUS } from '../util/errors.ts';
 import { convertFileError } from '../util/file-error.ts';
-import { forgetSecrets } from '../util/known-secrets.ts';
+import { forgetSecrets, hasFilterFailed } from '../util/known-secrets.ts';
 import { logFile } from '../util/log.ts';
 import { commandFirst } from './command-first.ts';
 import { type Io, processIo } from './io.ts';
@@ -49,7 +49,9 @@ export async function main(typed: readonly string[], keyPool?: KeyPool): Promise
 
   // a command whose output could not be written has failed
   const hasCompleted = status === 0 || status === EXIT_STATUS.difference;
-  process.exitCode = hasCompleted && hasLostOutput() ? EXIT_STATUS.failed : status;
+  if (hasCompleted && hasFilterFailed()) status = EXIT_STATUS.internal;
+  else if (hasCompleted && hasLostOutput()) status = EXIT_STATUS.failed;
+  process.exitCode = status;
 }
 
 /** Prints the error and returns the exit status. */

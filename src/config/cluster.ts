@@ -5,6 +5,7 @@ import type { Located, Origin, Place } from '../util/errors.ts';
 import type { Json } from '../util/json.ts';
 import type { ProfileFile, ProfileRequest, ProfileText } from './profiles/find.ts';
 import type { ValuesSchema } from './profiles/values-schema.ts';
+import type { CopyState } from './read/decrypted-copy.ts';
 import type { Access } from './sections/access.ts';
 import type { Chart } from './sections/charts.ts';
 import type { Registries } from './sections/registries.ts';
@@ -68,9 +69,9 @@ export interface Cluster {
   /** How kubelet and containerd are installed; undefined if bootstrap does not install them. */
   readonly packages: PackageSettings | undefined;
   readonly access: Access;
-  /** The files that `files` and `staticPods` name, also those that no node gets. */
+  /** The files that `files`, `staticPods`, `patches` and `containerd` name, also those that no node gets. */
   readonly sources: readonly SourceFile[];
-  /** The secret texts and numbers in `values`. */
+  /** The secret texts and numbers in `values` and in encrypted patches. */
   readonly secrets: readonly ScalarTree[];
   /** The templates of all files, static pods and patches, also of those that no node gets. */
   readonly sourceTemplates: readonly { readonly template: SourceTemplate; readonly path?: string }[];
@@ -405,6 +406,8 @@ export interface SourceFile {
   readonly path: string;
   /** `locked`: it is encrypted, and was not decrypted. `copy`: the user has decrypted it to edit it, and that copy is used. */
   readonly state: 'plain' | 'decrypted' | 'locked' | 'copy';
+  /** Set if a decrypted copy exists. */
+  readonly copy?: CopyState | undefined;
   readonly isSecret: boolean;
   /** If it is locked, the ciphertext. */
   readonly content: Buffer;
@@ -461,7 +464,10 @@ export interface NodeFile {
   readonly owner: string;
   /** The user has not set `mode`. */
   readonly hasDefaultMode?: boolean;
+  /** It is marked so, encrypted, or has a private key. */
   readonly sensitive: boolean;
+  /** Whether it is secret for any reason. Undefined if only its filled template can show that. */
+  readonly looksSecret?: boolean;
   /** Its source is encrypted, and `content` is the ciphertext. */
   readonly isLocked?: boolean;
   readonly template?: SourceTemplate | undefined;

@@ -2,7 +2,7 @@ import { dirname } from 'node:path';
 import { BootstrapError, type Diagnostic, errorAt, type Origin, uniqueDiagnostics } from '../util/errors.ts';
 import { noteSecrets } from '../util/known-secrets.ts';
 import { count, listed } from '../util/text.ts';
-import { buildCluster } from './build-cluster.ts';
+import { buildCluster, type SpecContents } from './build-cluster.ts';
 import { checkNetworking } from './checks/networking.ts';
 import { checkNodes } from './checks/nodes.ts';
 import { checkSettings } from './checks/settings.ts';
@@ -24,7 +24,8 @@ import type { GivenSources, SourceFinder } from './read/sources.ts';
 import { checkTags } from './read/template-tags.ts';
 import { validateDocument } from './schema/validate-document.ts';
 import { withoutInvalid } from './schema/without-invalid.ts';
-import { findSecrets, schemasOf, secretsInFile, textsOf } from './secrets.ts';
+import { secretsInText } from './secrecy/secrecy.ts';
+import { findSecrets, schemasOf, secretsInFile, secretsInPatch, textsOf } from './secrets.ts';
 import { checkCertificateLinks } from './sections/ca-directories.ts';
 import { checkCharts, withHelmValues } from './sections/charts.ts';
 import { checkRegistries } from './sections/registries.ts';
@@ -118,7 +119,7 @@ export function inspectCluster(options: LoadOptions): InspectedCluster {
     : spec;
 
   const { values, others } = findSecrets(spec, schemasOf(profiles));
-  noteSecrets(values.flatMap(textsOf), others.flatMap(textsOf));
+  noteSecrets(values.flatMap(textsOf), others);
 
   const valueProblems = checkDeclaredValues(document, spec, profiles);
   const hasInvalidValues = valueProblems.some(({ severity }) => severity === 'error');
@@ -131,14 +132,8 @@ export function inspectCluster(options: LoadOptions): InspectedCluster {
     finder: options.findTemplates?.(profiles),
   });
 
-  const secretFiles = [
-    ...contents.files.filter(({ sensitive, isLocked, template }) => sensitive && !isLocked && !template),
-    ...contents.sources.filter(({ state }) => state === 'decrypted' || state === 'copy'),
-  ];
-  noteSecrets(
-    [],
-    secretFiles.flatMap(({ content }) => secretsInFile(content)),
-  );
+  const ofPatches = encryptedPatches(contents).flatMap(({ patch }) => secretsInPatch(patch));
+  noteSecrets(ofPatches.flatMap(textsOf), secretsInContents(contents));
 
   // the schema reports values of the wrong type; the other checks ignore them
   const diagnostics = [
@@ -166,16 +161,36 @@ export function inspectCluster(options: LoadOptions): InspectedCluster {
   if (profileProblems.length || filled.hasFailed || isWronglyFilled) omitted.push('spec.profiles');
 
   const hasValidNode = asList(at(validSpec, ['nodes'])).length > 0;
+  const cluster = hasValidNode
+    ? buildCluster(withName(at(document, ['metadata'])), profiles, validSpec, contents, dirname(options.file))
+    : undefined;
   return {
-    cluster: hasValidNode
-      ? buildCluster(withName(at(document, ['metadata'])), profiles, validSpec, contents, dirname(options.file))
-      : undefined,
+    cluster: cluster && { ...cluster, secrets: [...cluster.secrets, ...ofPatches] },
     diagnostics: uniqueDiagnostics(diagnostics.map((diagnostic) => withPlaceInFile(diagnostic, spec))),
     document,
     omitted,
     templateNames: filled.names,
     hasInvalidValues,
   };
+}
+
+const encryptedPatches = ({ patches, sources }: SpecContents) =>
+  patches.filter((patch) => sources.some((source) => source.at === patch.at && source.state !== 'plain'));
+
+/** Any random word of a secret file counts. A pod or a patch has other words too, such as the digests of images. */
+function secretsInContents({ files, sources }: SpecContents): readonly string[] {
+  const whole = [
+    ...files.filter(({ looksSecret, isLocked, template }) => looksSecret && !isLocked && !template),
+    ...sources.filter(({ state }) => state === 'decrypted' || state === 'copy'),
+  ];
+  const contents = new Set(whole.map(({ content }) => content));
+  const others = sources.filter(
+    ({ state, isSecret, content }) => state === 'plain' && isSecret && !contents.has(content),
+  );
+  return [
+    ...[...contents].flatMap(secretsInFile),
+    ...others.flatMap(({ content }) => secretsInText(content.toString(), true)),
+  ];
 }
 
 /** The profiles of a cluster file. Nothing is validated. */

@@ -1,12 +1,15 @@
+import type { Json } from '../util/json.ts';
 import { HIDDEN, hideSecrets } from '../util/known-secrets.ts';
 import type { Cluster } from './cluster.ts';
-import { isNamedLikeSecret, settingWithoutSecrets } from './edit/hide-secrets.ts';
+import { settingWithoutSecrets } from './edit/hide-secrets.ts';
 import { maskSecrets, withoutLogin } from './edit/masked.ts';
 import { isSecretValue } from './profiles/secret-values.ts';
 import type { ValuesSchema } from './profiles/values-schema.ts';
+import { looksRandom } from './secrecy/formats.ts';
+import { isHidden, isSecret, type Setting, secretsInText, type Variable } from './secrecy/secrecy.ts';
 import { asText, at, fromJson, mapValues, type ScalarTree, type Segment, type Tree } from './tree.ts';
 
-/** What is secret in the settings of a cluster, for every output (docs/reference/templates.md#secrets). */
+/** Finds the secrets in the settings of a cluster. `secrecy/` decides about each. */
 
 /** Shorter texts, such as `eu` or `80`, are equal by chance. */
 export const MIN_COPY_LENGTH = 6;
@@ -33,12 +36,27 @@ function belowValues(path: readonly Segment[]): readonly Segment[] | undefined {
 /** Maps whose keys the user chooses. The names of our own fields, such as `credentials`, say nothing about their values. */
 const FREE_FORM = ['extraArgs', 'values', 'config', 'manifest', 'patch'];
 
-/** Whether a flag, a variable or a value of a chart is named like a secret. */
-function hasSecretName(path: readonly Segment[], parent: Tree | undefined): boolean {
-  if (path.at(-1) === 'value') return isNamedLikeSecret(asText(at(parent, ['name'])) ?? '');
+/** Undefined for our own fields, except for the argument of a flag in a command. */
+function subjectOf(
+  scalar: ScalarTree,
+  path: readonly Segment[],
+  parent: Tree | undefined,
+): Setting | Variable | undefined {
+  const value = String(scalar.value);
+  const variable = path.at(-1) === 'value' ? asText(at(parent, ['name'])) : undefined;
+  if (variable !== undefined) return { kind: 'variable', name: variable, value, isForApi: true };
+
+  const index = path.at(-1);
+  const flag =
+    typeof index === 'number' && index > 0
+      ? /^--([\w-]+)$/.exec(asText(at(parent, [index - 1])) ?? '')?.[1]
+      : undefined;
+  if (flag && !value.startsWith('--')) return { kind: 'setting', name: flag, value, isForApi: true };
+
   const start = path.findIndex((segment) => FREE_FORM.includes(String(segment)));
-  const name = start < 0 ? undefined : path.slice(start + 1).findLast((segment) => typeof segment === 'string');
-  return name !== undefined && isNamedLikeSecret(name);
+  const outer = start < 0 ? [] : path.slice(start + 1).filter((segment) => typeof segment === 'string');
+  const name = outer.pop();
+  return name === undefined ? undefined : { kind: 'setting', name, value, outer, isForApi: true };
 }
 
 /** Whether a setting is one of our own fields with a name, an address or an image, and no template has filled it. */
@@ -48,25 +66,52 @@ const isPublicField = ({ origin }: ScalarTree, path: readonly Segment[]): boolea
 
 /**
  * @param spec need not be valid
- * @returns `values`: those that templates can insert. Both lists lack texts that public fields have too, because no output could do
- * without those. `all` has them
+ * @returns `values`: those that templates can insert. `others`: the texts of other secrets. Both lack texts that public fields have too,
+ * because no output could do without those. `hidden`: the settings that are not shown
  */
 export function findSecrets(spec: Tree, schemas: readonly ValuesSchema[]) {
   const values: ScalarTree[] = [];
-  const others: ScalarTree[] = [];
+  const others: string[] = [];
+  const hidden: ScalarTree[] = [];
   const publicTexts: string[] = [];
   mapScalars(spec, (scalar, path, parent) => {
     const below = belowValues(path);
-    if (below && isSecretValue(below, schemas)) values.push(scalar);
-    else if (!below && hasSecretName(path, parent) && !/^(?:true|false)$/.test(scalar.source)) others.push(scalar);
-    else if (scalar.origin.kind !== 'default' && isPublicField(scalar, path)) publicTexts.push(String(scalar.value));
+    if (below && isSecretValue(below, scalar, schemas)) values.push(scalar);
+    if (below || scalar.origin.kind === 'default') return scalar;
+
+    const subject = subjectOf(scalar, path, parent);
+    if (subject && isHidden(subject)) hidden.push(scalar);
+    else if (isPublicField(scalar, path)) publicTexts.push(String(scalar.value));
+    if (path.at(-1) !== 'content') others.push(...secretTextsOf(scalar, subject));
     return scalar;
   });
 
-  const all = [...values, ...others];
-  const known = all.length ? withoutLogin(publicTexts.join(' ')) : '';
-  const isSearched = ({ value }: ScalarTree) => !known.includes(String(value));
-  return { all, values: values.filter(isSearched), others: others.filter(isSearched) };
+  const known = values.length + others.length ? settingWithoutSecrets(publicTexts.map(withoutLogin).join('\n')) : '';
+  const isSearched = (text: unknown) => !known.includes(String(text));
+  return {
+    values: values.filter(({ value }) => isSearched(value)),
+    others: others.filter(isSearched),
+    hidden: [...values, ...hidden],
+  };
+}
+
+/** A command, a URL or an argument has its secret in a part of the text. */
+function secretTextsOf(scalar: ScalarTree, subject: Setting | Variable | undefined): readonly string[] {
+  const parts = secretsInText(String(scalar.value), true);
+  return !parts.length && subject && isSecret(subject) ? textsOf(scalar) : parts;
+}
+
+/** The texts of an encrypted patch that must not appear in what is rendered with it. */
+export function secretsInPatch(patch: Json): readonly ScalarTree[] {
+  const found: ScalarTree[] = [];
+  mapScalars(fromJson(patch, '', { kind: 'default', rule: '' }), (scalar, path, parent) => {
+    const subject = subjectOf(scalar, ['patch', ...path], parent);
+    const text = String(scalar.value);
+    const isRandom = path.at(-1) !== 'image' && looksRandom(text);
+    if (isRandom || (subject && isHidden(subject)) || secretsInText(text).length) found.push(scalar);
+    return scalar;
+  });
+  return found;
 }
 
 /** A number as templates insert it, and as the user has written it: `7` and `007`. */
@@ -79,15 +124,15 @@ export const schemasOf = (
 
 /** Replaces the secrets in settings, or in the manifest of a pod, by `[secret]`. */
 export function withHiddenSecrets(tree: Tree, { layers }: Pick<Cluster, 'layers'>): Tree {
-  const { all, values } = findSecrets(tree, schemasOf(layers));
-  const paths = new Set(all.map(({ path }) => path));
+  const { hidden, values } = findSecrets(tree, schemasOf(layers));
+  const paths = new Set(hidden.map(({ path }) => path));
   const copies = new Set(values.map(({ value }) => String(value)).filter(({ length }) => length >= MIN_COPY_LENGTH));
 
   return mapScalars(maskSecrets(tree), (scalar, path) => {
     const text = String(scalar.value);
-    const isSecret = paths.has(scalar.path) || (belowValues(path) && copies.has(text));
+    const isWhole = paths.has(scalar.path) || (belowValues(path) && copies.has(text));
     const isFreeForm = path.some((segment) => [...FREE_FORM, 'content', 'containers'].includes(String(segment)));
-    const shown = isSecret ? HIDDEN : hideSecrets(settingWithoutSecrets(text), isFreeForm ? 'asValues' : 'everywhere');
+    const shown = isWhole ? HIDDEN : hideSecrets(settingWithoutSecrets(text), isFreeForm ? 'asValues' : 'everywhere');
     return shown === text ? scalar : fromJson(shown, scalar.path, scalar.origin);
   });
 }
@@ -96,6 +141,6 @@ export function withHiddenSecrets(tree: Tree, { layers }: Pick<Cluster, 'layers'
 export function secretsInFile(content: Buffer): readonly string[] {
   const text = content.toString().replace(/-----BEGIN CERTIFICATE-----[^-]*/g, '');
   if (/^\S{1,200}\s*$/.test(text)) return [text.trim()];
-  const looksRandom = (word: string) => /\d/.test(word) && /[a-z]/i.test(word);
-  return (text.match(/[A-Za-z\d+]{12,}/g) ?? []).filter(looksRandom).slice(0, 500);
+  const words = (text.match(/[A-Za-z\d+]{12,}/g) ?? []).filter(looksRandom);
+  return [...secretsInText(text), ...words].slice(0, 500);
 }

@@ -36,6 +36,8 @@ export interface NodeFile {
   readonly sensitive: boolean;
   /** How often it contains a secret value; see `secret-files.ts`. */
   readonly secrets?: number | undefined;
+  /** A generated file that has a secret flag, variable or URL. */
+  readonly hasSecretSetting?: true;
   /** It comes from `files` or `staticPods`. Only set for a file with secrets. */
   readonly isOfUser?: true;
   /** It has no `mode` and gets 0600 for its secrets, but stays 0644 where it is already installed so. */

@@ -16,6 +16,9 @@ export const hasUnknownSecrets = (content: Buffer | undefined, secrets: number |
 /** Whether `nodes/` lacks this file if the keys are encrypted. The manifests of the control plane stay, because later runs compare with them. */
 export const isOmitted = ({ sensitive, isOfUser }: NodeFile): boolean => sensitive || isOfUser === true;
 
+export const hasUserSecrets = ({ secrets, isOfUser, hasSecretSetting }: NodeFile): boolean =>
+  Boolean(secrets || isOfUser || hasSecretSetting);
+
 export const OPEN_MODE = 0o644;
 export const PRIVATE_MODE = 0o600;
 

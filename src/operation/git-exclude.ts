@@ -90,6 +90,16 @@ export async function addToExcludeFile(files: readonly string[]): Promise<void> 
   }
 }
 
+/** Whether {@link addToExcludeFile} was called for this file in this clone. */
+export const isExcluded = (tree: WorkTree, file: string): boolean =>
+  readRules(tree).includes(patternFor(pathBelow(tree.root, file) ?? ''));
+
+/** Excludes what a killed command would leave next to this file, which may be outside of the cluster directory. */
+export async function excludeTemporaryCopies(file: string): Promise<void> {
+  const tree = await workTreeOf(dirname(file));
+  if (tree) addRules(tree, [ruleIn(tree, dirname(file), '.*.tmp-*')]);
+}
+
 /** @returns the files for which we had added a rule */
 export async function removeFromExcludeFile(dir: string, files: readonly string[]): Promise<readonly string[]> {
   const tree = files.length ? await workTreeOf(dir) : undefined;

@@ -1,14 +1,16 @@
 import { existsSync, readFileSync } from 'node:fs';
 import { dirname, join } from 'node:path';
 import type { Cluster } from '../config/cluster.ts';
-import { commonDir } from '../config/read/allowed-paths.ts';
+import { commonDir, pathBelow } from '../config/read/allowed-paths.ts';
+import { copyError, copyWarnings, stateOfCopy } from '../config/read/decrypted-copy.ts';
 import { decodeText, readBytes } from '../config/read/read-file.ts';
 import { referencedPath } from '../config/read/sources.ts';
+import { isSecret, secretsInText } from '../config/secrecy/secrecy.ts';
 import { chartName, isArchive } from '../config/sections/charts.ts';
 import { asText, at, type Tree } from '../config/tree.ts';
 import { openedUserFile } from '../pki/age/user-files.ts';
 import { AGE_SUFFIX, isEncrypted } from '../pki/store.ts';
-import { type Addon, MAX_ADDON_BYTES, readAddon, readValues } from '../render/cluster/addons.ts';
+import { type Addon, isDefinition, MAX_ADDON_BYTES, readAddon, readValues } from '../render/cluster/addons.ts';
 import { ciliumValues, type LoadedChart, lockedFiles, mergeValues, type OwnAddons } from '../render/cluster/charts.ts';
 import { checkNetworkAddons } from '../render/cluster/network-addons.ts';
 import { objectName } from '../render/cluster/object.ts';
@@ -17,12 +19,14 @@ import {
   type Diagnostic,
   diagnosticsOf,
   placedError,
+  unlessInvalid,
   unlessRejected,
   warning,
 } from '../util/errors.ts';
 import { isList, isMap, type Json, type JsonMap, jsonText } from '../util/json.ts';
 import { sha256 } from '../util/sha256.ts';
 import { listed } from '../util/text.ts';
+import { emitYaml } from '../util/yaml-emit.ts';
 import { readChartVersion, storedDigest } from './chart-archives.ts';
 import type { CheckedCluster, Workspace } from './load-cluster.ts';
 import { filesIn, rejectOutsidePaths } from './own-files.ts';
@@ -64,8 +68,8 @@ export function listAddonFiles(space: Workspace) {
   const byName = new Map<string, ReturnType<typeof filesIn>[number]>();
   for (const dir of dirs) {
     const files = filesIn({ ...space, dir }, 'addons', /\.(?:ya?ml|json)(?:\.age)?$/);
-    // `x.yaml` sorts before `x.yaml.age`; in reverse order, the decrypted copy comes last and replaces the encrypted file
-    for (const file of files.toReversed()) {
+    // `x.yaml.age` sorts after its decrypted copy `x.yaml`, and so replaces it
+    for (const file of files) {
       rejectOutsidePaths({ ...space, dir }, file.path, 'cluster-file');
       byName.set(file.name.replace(/\.age$/, ''), file);
     }
@@ -73,31 +77,62 @@ export function listAddonFiles(space: Workspace) {
   return [...byName].sort(([a], [b]) => (a < b ? -1 : 1));
 }
 
-function readFile({ dir }: Workspace, name: string, path: string, file: string): Addon {
+/** An addon that is not encrypted. */
+export const ADDON_NAME = /\.(?:ya?ml|json)$/;
+
+/**
+ * Reads an encrypted file, or the copy that the user edits.
+ * @returns no content if it was not decrypted
+ * @throws BootstrapError `refused` if both have changed
+ */
+function readEncrypted({ show }: Workspace, encrypted: string) {
+  const path = encrypted.slice(0, -AGE_SUFFIX.length);
+  const decrypted = openedUserFile(encrypted);
+  const copy = stateOfCopy(path, decrypted);
+  const error = copyError(path, copy, show);
+  if (error) throw error;
+
+  const isCopy = copy === 'current';
+  const content = isCopy ? readBytes(path, show(path), MAX_ADDON_BYTES) : decrypted;
+  return { content, file: show(isCopy ? path : encrypted), warnings: copyWarnings(path, copy, show) };
+}
+
+function readFile(space: Workspace, name: string, path: string, file: string): Addon {
+  const { dir } = space;
   if (path.endsWith(AGE_SUFFIX)) {
     const misplaced = `${file}: an encrypted file must be in addons/ of the cluster directory`;
     if (!path.startsWith(join(dir, 'addons'))) throw new BootstrapError('cluster-file', misplaced);
 
-    const content = openedUserFile(path);
-    return content ? readAddon(name, file, content) : { name, objects: [], warnings: [], locked: file };
+    const { content, file: read, warnings } = readEncrypted(space, path);
+    if (!content) return { name, objects: [], warnings: [], locked: file };
+    const addon = readAddon(name, read, content);
+    return { ...addon, warnings: [...addon.warnings, ...warnings] };
   }
 
-  const addon = readAddon(name, file, readBytes(path, file, MAX_ADDON_BYTES));
-  const secrets = secretsIn(addon);
-  if (!secrets.length || !isEncrypted(join(dir, 'pki'))) return addon;
+  const content = readBytes(path, file, MAX_ADDON_BYTES);
+  const addon = readAddon(name, file, content);
+  const secrets = isEncrypted(join(dir, 'pki')) && mayHaveSecrets(content) ? secretsIn(addon) : [];
+  if (!secrets.length) return addon;
 
   const message = `${file} is not encrypted, although the keys are, and contains Secrets: ${listed(secrets.map((each) => each.name))}`;
   const unencrypted = warning(message, `run \`bootstrap pki encrypt ${file}\``);
   return { ...addon, warnings: [...addon.warnings, unencrypted] };
 }
 
+/** The schemas of CustomResourceDefinitions only describe passwords. */
 const secretsIn = ({ objects }: Addon) =>
-  objects.filter(({ kind, data }) => kind === 'Secret' && (data['data'] || data['stringData']));
+  objects.filter((object) => !isDefinition(object) && isSecret({ kind: 'object', data: object.data }));
 
-/** The namespaces and names of the Secrets in an unencrypted addon; none if it is invalid. */
+/** Most files need not be parsed. */
+function mayHaveSecrets(content: Buffer): boolean {
+  const documents = decodeText(content).split(/^---/m);
+  const text = documents.filter((each) => !/^kind: *["']?CustomResourceDefinition/m.test(each)).join('---');
+  return /kind["']?: *["']?Secret\b/.test(text) || isSecret({ kind: 'file', path: '', content: text, isForApi: true });
+}
+
+/** The namespaces and names of the objects with secrets in an unencrypted addon; none if it is invalid. */
 export function secretsInAddon(content: Buffer | undefined): readonly string[] {
-  // most files need not be parsed
-  if (!content || !/kind["']?: *["']?Secret\b/.test(decodeText(content))) return [];
+  if (!content || !mayHaveSecrets(content)) return [];
   try {
     return secretsIn(readAddon('', '', content)).map(objectName);
   } catch (error) {
@@ -105,15 +140,23 @@ export function secretsInAddon(content: Buffer | undefined): readonly string[] {
   }
 }
 
+const pathOfFile = (space: Workspace, name: Tree): string =>
+  referencedPath(name, { base: dirname(space.clusterFile), dir: space.dir, trusted: space.trusted });
+
+/** The values files of all charts that may be read, without `.age`. */
+export function valuesPaths(space: Workspace, { charts }: Cluster): readonly string[] {
+  const names = charts.flatMap(({ valuesFiles }) => valuesFiles);
+  return names.flatMap((name) => unlessInvalid(() => pathOfFile(space, name).replace(/\.age$/, '')) ?? []);
+}
+
 /**
  * Reads the values of all charts.
  * @throws BootstrapError `cluster-file` for the first file that cannot be used
  */
 export function loadCharts(space: Workspace, cluster: Cluster, isRetried = false): readonly LoadedChart[] {
-  const pathOf = (name: Tree) =>
-    referencedPath(name, { base: dirname(space.clusterFile), dir: space.dir, trusted: space.trusted });
+  const pathOf = (name: Tree) => pathOfFile(space, name);
   return cluster.charts.map((chart) => {
-    const files = chart.valuesFiles.map((name) => readValuesFile(name, pathOf(name)));
+    const files = chart.valuesFiles.map((name) => readValuesFile(space, name));
     const valuesWith = (valuesFiles: readonly ValuesFile[]) => {
       const defaults = chart.isCilium ? ciliumValues(cluster) : {};
       const ofFiles = valuesFiles.map(({ values = {} }) => values);
@@ -127,10 +170,8 @@ export function loadCharts(space: Workspace, cluster: Cluster, isRetried = false
     const archiveDigest = storedDigest(chart, archive);
     const digestOf = (values: JsonMap) =>
       sha256(`${archiveDigest}${jsonText(values)}${chart.skipsDefinitions ? 'skipCRDs' : ''}`);
-    const publicDigest = digestOf(valuesWith(files.filter((each) => !isEncryptedFile(each))));
-    const encryptedPaths = chart.valuesFiles
-      .map(pathOf)
-      .filter((path) => path.endsWith(AGE_SUFFIX) && existsSync(path));
+    const publicDigest = digestOf(valuesWith(files.filter(({ encrypted }) => !encrypted)));
+    const encryptedPaths = files.flatMap(({ encrypted }) => encrypted ?? []).filter((path) => existsSync(path));
 
     return {
       ...chart,
@@ -142,7 +183,11 @@ export function loadCharts(space: Workspace, cluster: Cluster, isRetried = false
       publicDigest,
       sourceDigest: sha256([publicDigest, ...encryptedPaths.map((path) => sha256(readFileSync(path)))].join()),
       isRetried,
-      secrets: files.filter(isEncryptedFile).flatMap(({ values = {} }) => textsIn(values)),
+      warnings: files.flatMap(({ warnings }) => warnings),
+      secrets: [
+        ...files.filter(({ encrypted }) => encrypted).flatMap(({ values = {} }) => textsIn(values)),
+        ...secretsInText(emitYaml(valuesWith(files)), true),
+      ],
       locked: files.filter(({ values }) => !values).map(({ name }) => name),
     };
   });
@@ -150,23 +195,32 @@ export function loadCharts(space: Workspace, cluster: Cluster, isRetried = false
 
 interface ValuesFile {
   readonly name: string;
+  /** The path of its encrypted form, if it has one or the cluster file names one. */
+  readonly encrypted: string | undefined;
   /** Undefined if the file was not decrypted. */
   readonly values: JsonMap | undefined;
+  readonly warnings: readonly Diagnostic[];
 }
 
-const isEncryptedFile = ({ name }: ValuesFile): boolean => name.endsWith(AGE_SUFFIX);
-
-function readValuesFile(place: Tree, path: string): ValuesFile {
+/** Like a source, it may be named with or without `.age`. */
+function readValuesFile(space: Workspace, place: Tree): ValuesFile {
   const name = asText(place) ?? '';
-  // the decrypted copy of an encrypted file is used while the user edits it
-  const found = [path.replace(/\.age$/, ''), path].find(existsSync);
-  if (!found) {
-    const hint = existsSync(path + AGE_SUFFIX) ? `it is encrypted: write ${name}${AGE_SUFFIX}` : undefined;
-    throw placedError(place, `file ${JSON.stringify(name)} not found`, hint);
+  const named = pathOfFile(space, place);
+  const plain = named.replace(/\.age$/, '');
+  const encrypted = plain + AGE_SUFFIX;
+  const valuesIn = (content: Buffer | undefined) => content && readValues(name, content).reduce(mergeValues, {});
+
+  if (existsSync(encrypted) && pathBelow(join(space.dir, 'charts'), encrypted) !== undefined) {
+    const { content, warnings } = readEncrypted(space, encrypted);
+    return { name, encrypted, values: valuesIn(content), warnings };
   }
 
-  const content = found.endsWith(AGE_SUFFIX) ? openedUserFile(found) : readBytes(found, name, MAX_ADDON_BYTES);
-  return { name, values: content && readValues(name, content).reduce(mergeValues, {}) };
+  if (!existsSync(plain)) {
+    const hint = existsSync(encrypted) ? 'it is encrypted: move it to charts/' : undefined;
+    throw placedError(place, `file ${JSON.stringify(name)} not found`, hint);
+  }
+  const values = valuesIn(readBytes(plain, name, MAX_ADDON_BYTES));
+  return { name, encrypted: named === encrypted ? encrypted : undefined, values, warnings: [] };
 }
 
 function textsIn(value: Json): readonly string[] {

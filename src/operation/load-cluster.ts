@@ -39,6 +39,7 @@ import {
   diagnosticsOf,
   placedError,
   uniqueDiagnostics,
+  warning,
   warningAt,
 } from '../util/errors.ts';
 import { renewLocksInThread } from '../util/lock.ts';
@@ -49,11 +50,12 @@ import { readOpenFiles } from './directory/open-files.ts';
 import { type ValuesEditor, withEditedValues } from './edit-values.ts';
 import { inputDigest } from './input-digest.ts';
 import { loadAddons, loadCharts } from './load-addons.ts';
+import { missingAddons } from './missing-addons.ts';
 import { findPartials } from './partials.ts';
 import { findPoolBypasses } from './pools.ts';
 import { fillProfile } from './profile-template.ts';
 import { renderCharts } from './render-charts.ts';
-import { checkEncryptedSources, decryptSources } from './secret-sources.ts';
+import { checkEncryptedSources, decryptSources, undecidedCopies } from './secret-sources.ts';
 import {
   checkSourceFiles,
   misnamedFiles,
@@ -101,9 +103,9 @@ export interface CheckedCluster extends OwnAddons {
   readonly warnings: readonly Diagnostic[];
 }
 
-/** A bundle or template that cannot be used. The cluster is loaded without it. */
+/** A bundle, a template or a decrypted copy that cannot be used. The cluster is loaded without it. */
 interface BrokenPart {
-  readonly kind: 'bundle' | 'template' | 'common template';
+  readonly kind: 'bundle' | 'copy' | 'template' | 'common template';
   /** Whether the files of the nodes would be different with it. */
   readonly changesFiles: boolean;
   readonly diagnostics: readonly Diagnostic[];
@@ -145,7 +147,8 @@ export async function loadChecked(
   } = await loadUnchecked(space, options, newFile);
   // an error in the cluster file can be the reason why a template is unknown or lacks a value
   const errors = diagnostics.filter(({ severity }) => severity === 'error');
-  const fatal = broken.filter(({ changesFiles }) => changesFiles || purpose !== 'keep');
+  // a command that keeps the settings can do with the encrypted file, which is what the team has
+  const fatal = broken.filter(({ kind, changesFiles }) => (changesFiles && kind !== 'copy') || purpose !== 'keep');
   // the templates would report the same values again
   if (hasInvalidValues) throw clusterFileError(space.show(space.clusterFile), diagnostics);
   rejectBroken(fatal, errors);
@@ -207,10 +210,10 @@ export function checkNewSettings(
   );
 }
 
-/** @throws BootstrapError with the error of the bundle, or with the errors in all templates */
+/** @throws BootstrapError with the error of the bundle or a copy, or with the errors in all templates */
 function rejectBroken(broken: readonly BrokenPart[], others: readonly Diagnostic[] = []): void {
-  const bundle = broken.find(({ kind }) => kind === 'bundle');
-  if (bundle) throw bundle.error;
+  const single = broken.find(({ kind }) => kind === 'bundle' || kind === 'copy');
+  if (single) throw single.error;
   const diagnostics = broken.flatMap((part) => part.diagnostics);
   if (diagnostics.length)
     throw new BootstrapError('cluster-file', 'there are errors in the templates', {
@@ -246,6 +249,9 @@ export async function loadUnchecked(
     withEditedValues(unfilled, space.valuesEditor),
   );
 
+  for (const error of undecidedCopies(space, cluster))
+    broken.push({ kind: 'copy', changesFiles: true, diagnostics: diagnosticsOf(error), error });
+
   let { packages } = cluster;
   try {
     // opened only to check that the file of --bundle is usable
@@ -255,6 +261,7 @@ export async function loadUnchecked(
     broken.push({ kind: 'bundle', changesFiles: false, diagnostics: diagnosticsOf(error), error });
   }
 
+  const missing = await missingAddons(space);
   const input = inputDigest(space, document, unfilled);
   const isValid = !broken.length && ![...diagnostics, ...warnings].some(({ severity }) => severity === 'error');
   const ofPools = isValid ? await findPoolBypasses(space, { cluster, context }) : [];
@@ -271,6 +278,7 @@ export async function loadUnchecked(
       ...warnAboutOtherSpelling(space),
       ...unusedFiles(space, cluster, omitted),
       ...misnamedFiles(space, cluster),
+      ...missing.map(({ message, hint }) => warning(message, hint)),
       ...(broken.length ? [] : overridesWithoutEffect(cluster, templateNames, context)),
       ...diagnostics,
       ...warnings,
@@ -280,12 +288,17 @@ export async function loadUnchecked(
     omitted,
     hasInvalidValues,
     broken,
-    ...lazyAddons(space, cluster, options),
+    ...lazyAddons(space, cluster, options, missing),
   };
 }
 
 /** Most commands need neither `addons/` nor charts, so they are read on first use. */
-function lazyAddons(space: Workspace, cluster: Cluster, options: ClusterOptions): OwnAddons {
+function lazyAddons(
+  space: Workspace,
+  cluster: Cluster,
+  options: ClusterOptions,
+  missing: readonly BootstrapError[],
+): OwnAddons {
   let cache: { readonly found: readonly Addon[] | undefined } | undefined;
   const addons = () => {
     // encrypted files may have been decrypted in the meantime
@@ -315,7 +328,15 @@ function lazyAddons(space: Workspace, cluster: Cluster, options: ClusterOptions)
     return rendered;
   };
 
-  return { addons, charts, renderCharts: renderOnce, prunes: () => options.prune === true };
+  const prunes = (object: string) => {
+    const [first] = missing;
+    if (!options.prune || !first) return options.prune === true;
+    throw new BootstrapError('refused', `--prune would delete ${object}, but ${first.message}`, {
+      hint: first.hint ?? '',
+    });
+  };
+
+  return { addons, charts, renderCharts: renderOnce, prunes };
 }
 
 /** If the bundle has packages, `spec.packages` is not needed. */
@@ -475,12 +496,13 @@ export async function withAddonWarnings(loaded: CheckedCluster): Promise<Checked
 
   const locked = lockedFiles(loaded).map((file) => warningAt(undefined, `${file} is encrypted, and was not checked`));
   const files = loaded.addons() ?? [];
+  const ofValues = loaded.charts().flatMap(({ warnings }) => warnings);
   const objects = files.flatMap((file) => file.objects);
   const network = [...missingProxy(loaded.cluster, files), ...policiesWithoutEffect(loaded.cluster, objects)];
 
   return {
     ...loaded,
-    warnings: [...loaded.warnings, ...addonWarnings(files), ...locked, ...network, ...ofCharts],
+    warnings: [...loaded.warnings, ...addonWarnings(files), ...ofValues, ...locked, ...network, ...ofCharts],
   };
 }
 

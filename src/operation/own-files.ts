@@ -49,6 +49,9 @@ export function filesIn(space: Workspace, folder: string, pattern: RegExp) {
 const FOREIGN_FIELDS = ['values', 'manifest', 'patch', 'extraArgs', 'labels', 'taints'];
 const PATH_FIELDS = ['source', 'configFile', 'key', 'caFile', 'config', 'chart', 'valuesFiles'];
 
+/** These name a file that may exist with the extension `.age` instead. */
+export const ENCRYPTABLE_FIELDS: readonly string[] = ['source', 'config', 'valuesFiles'];
+
 /** The fields that can be paths, with their values. */
 export function* referencesIn(tree: Tree, key = ''): Generator<readonly [key: string, text: string]> {
   if (FOREIGN_FIELDS.includes(key)) return;

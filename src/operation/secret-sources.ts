@@ -1,19 +1,12 @@
-import { existsSync, readFileSync, statSync } from 'node:fs';
-import { join } from 'node:path';
 import type { Cluster } from '../config/cluster.ts';
+import { copyError, copyWarnings } from '../config/read/decrypted-copy.ts';
 import { openUserFiles } from '../pki/age/user-files.ts';
-import { AGE_SUFFIX, isEncrypted } from '../pki/store.ts';
-import { BootstrapError, type Diagnostic, errorAt, warning, warningAt } from '../util/errors.ts';
-import { git } from '../util/git.ts';
-import { gitStates } from '../util/git-secrets.ts';
-import { shellQuoted } from '../util/posix-quote.ts';
+import { AGE_SUFFIX } from '../pki/store.ts';
+import { BootstrapError, type Diagnostic, errorAt, warningAt } from '../util/errors.ts';
 import { listed } from '../util/text.ts';
-import { ignoreSecretFiles, stopIgnoring } from './gitignore.ts';
-import { secretsInAddon } from './load-addons.ts';
 import type { Workspace } from './load-cluster.ts';
-import { filesIn } from './own-files.ts';
 
-/** The sources of `files` and `staticPods` that are secret: encrypted like the keys, or kept out of git. */
+/** The encrypted sources of files, static pods, patches and containerd's settings. */
 
 /** Absolute paths with `.age`. */
 export const encryptedSources = ({ sources }: Cluster): readonly string[] => [
@@ -35,14 +28,10 @@ export function checkEncryptedSources(
   { sources }: Cluster,
   failures: ReadonlyMap<string, BootstrapError> | undefined,
 ): readonly Diagnostic[] {
-  return sources.flatMap(({ path, state, at }) => {
-    const file = show(path + AGE_SUFFIX);
-    const encrypt = `run \`bootstrap pki encrypt ${shellQuoted(show(path))}\`, or delete it`;
-    if (state === 'copy') return warningAt(at, `the decrypted copy ${show(path)} is used instead of ${file}`, encrypt);
-    if (state === 'decrypted' && existsSync(path))
-      return warningAt(at, `${show(path)} is older than ${file}, and is not used`, 'delete it');
-    if (state !== 'locked') return [];
+  return sources.flatMap(({ path, state, copy, at }) => {
+    if (state !== 'locked') return copyWarnings(path, copy, show, at);
 
+    const file = show(path + AGE_SUFFIX);
     const failure = failures?.get(path + AGE_SUFFIX);
     if (!failure) return warningAt(at, `${file} is encrypted, and was not checked`);
     if (failure.code === 'usage') return errorAt(at, `${file} cannot be decrypted: ${failure.message}`, failure.hint);
@@ -51,54 +40,14 @@ export function checkEncryptedSources(
   });
 }
 
+/** The sources whose decrypted copy is neither clearly newer nor clearly older. The cluster is loaded with the encrypted content. */
+export const undecidedCopies = ({ show }: Workspace, { sources }: Cluster): readonly BootstrapError[] =>
+  sources.flatMap(({ path, copy }) => copyError(path, copy, show) ?? []);
+
 /** @throws BootstrapError if the files of the nodes would have ciphertext */
 export function rejectLockedSources({ show }: Workspace, { sources }: Cluster): void {
   const locked = sources.filter(({ state }) => state === 'locked').map(({ path }) => show(path + AGE_SUFFIX));
   if (!locked.length) return;
   const hint = 'set BOOTSTRAP_AGE_IDENTITY=FILE to your age identity';
   throw new BootstrapError('usage', `${listed([...new Set(locked)], 3)} must be decrypted for this command`, { hint });
-}
-
-/** A file with a Secret of the last commit must stay in git: after a rename, a pipeline would otherwise prune them. */
-async function addonsWithNewSecrets(space: Workspace): Promise<readonly string[]> {
-  const files = filesIn(space, 'addons', /\.(?:ya?ml|json)$/).flatMap(({ path }) => {
-    const content = statSync(path, { throwIfNoEntry: false })?.isFile() ? readFileSync(path) : undefined;
-    const secrets = secretsInAddon(content);
-    return secrets.length ? [{ path, secrets }] : [];
-  });
-  if (!files.length) return [];
-
-  const names = String((await git(space.dir, ['grep', '-lz', 'Secret', 'HEAD', '--', 'addons'])) ?? '').split('\0');
-  const contents = await Promise.all(
-    names.filter(Boolean).map((name) => git(space.dir, ['show', name.replace(':', ':./')])),
-  );
-  const committed = new Set(contents.flatMap(secretsInAddon));
-  return files.filter(({ secrets }) => !secrets.some((name) => committed.has(name))).map(({ path }) => path);
-}
-
-/** Makes git ignore the unencrypted secrets of the user, unless it tracks them or the user has chosen to commit them. */
-export async function ignorePlainSources(space: Workspace, { sources }: Cluster): Promise<readonly Diagnostic[]> {
-  const hasRecipients = isEncrypted(join(space.dir, 'pki'));
-  const plain = sources.filter(({ state, isSecret }) => isSecret && state === 'plain').map(({ path }) => path);
-  const addons = hasRecipients ? await addonsWithNewSecrets(space) : [];
-  const states = await gitStates([...new Set([...plain, ...addons])]);
-
-  const filtered = states.filter(({ choice, isIgnored }) => choice === 'filter' && isIgnored);
-  await stopIgnoring(
-    space.dir,
-    filtered.map(({ path }) => path),
-  );
-  const staged = states.filter(({ choice, isIgnored, isTracked }) => !choice && !isIgnored && !isTracked);
-  if (staged.length) await ignoreSecretFiles(space.dir, ...staged.map(({ path }) => path));
-
-  // with encrypted keys, the directory is meant to be complete in git
-  const reported = states.filter(
-    (each) => staged.includes(each) || (hasRecipients && !each.choice && plain.includes(each.path)),
-  );
-  return reported.map(({ path, isTracked }) => {
-    const file = space.show(path);
-    const effect = isTracked ? 'git has it in plain text' : 'git ignores it, so clones lack it';
-    const encrypt = `${hasRecipients ? '' : '`bootstrap pki encrypt` and '}\`bootstrap pki encrypt ${shellQuoted(file)}\``;
-    return warning(`${file} is secret and not encrypted: ${effect}`, `to commit it safely, run ${encrypt}`);
-  });
 }

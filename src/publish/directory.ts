@@ -10,7 +10,7 @@ import {
 } from 'node:fs';
 import { basename, dirname, join } from 'node:path';
 import type { NodeFile, NodeFiles } from '../node-files/node-files.ts';
-import { hasUnknownSecrets } from '../node-files/secret-files.ts';
+import { hasUnknownSecrets, hasUserSecrets } from '../node-files/secret-files.ts';
 import {
   type AtomicFile,
   isTemporaryName,
@@ -39,7 +39,7 @@ type Index = Readonly<Record<string, string>>;
 
 /** With the name of an API object, the key for its text. The colon prevents a clash with the name of a node. */
 const OBJECT_PREFIX = 'api:';
-/** With the path of a file, the key for the number of its secrets. */
+/** With the path of a file, the key for the number of its secret values; 0 if it has only other secrets. */
 const SECRETS_PREFIX = 'secrets:';
 /** With a path on the nodes, the key for a file that has secrets, and keeps the mode 0644. */
 const OPEN_PREFIX = 'open:';
@@ -72,16 +72,17 @@ export const recordedSecrets = (root: string) => secretsIn(readIndex(root));
 
 const secretsIn = (index: Index) => (path: string) => Number(index[SECRETS_PREFIX + path]) || undefined;
 
-/** Among the open files, it shows that the record is from a release that knows about secret values. */
-export const KNOWS_SECRETS = '/';
-
-/** The paths on the nodes of files that were rendered without secrets, or have kept their mode since then. */
-export function recordedOpenFiles(root: string): ReadonlySet<string> {
+/** The paths on the nodes of files that were rendered without secrets (`plain`), or have kept their mode since then (`kept`). */
+export function recordedOpenFiles(root: string) {
   const index = readIndex(root);
   const keys = Object.keys(index);
-  const plain = keys.filter((key) => !nodeOf(key).includes(':') && index[SECRETS_PREFIX + key] === undefined);
-  const kept = keys.filter((key) => key.startsWith(OPEN_PREFIX));
-  return new Set([...plain, ...kept].map((key) => key.slice(key.indexOf('/'))));
+  const pathsOf = (chosen: readonly string[]) => chosen.map((key) => key.slice(key.indexOf('/')));
+  const secret = new Set(pathsOf(keys.filter((key) => key.startsWith(SECRETS_PREFIX))));
+  return {
+    // a file can have a secret on only some nodes
+    plain: pathsOf(keys.filter((key) => !nodeOf(key).includes(':'))).filter((path) => !secret.has(path)),
+    kept: pathsOf(keys.filter((key) => key.startsWith(OPEN_PREFIX))),
+  };
 }
 
 /** The API objects of the last run by their names; empty if none are recorded. */
@@ -445,9 +446,10 @@ function nextIndex(
     delete next[TEXT_PREFIX + path];
   }
   for (const { node, files } of fileSets) {
-    for (const { path, content, secrets } of files) {
+    for (const file of files) {
+      const { path, content, secrets = 0 } = file;
       next[node + path] = sha256(content);
-      if (secrets) next[SECRETS_PREFIX + node + path] = String(secrets);
+      if (hasUserSecrets(file)) next[SECRETS_PREFIX + node + path] = String(secrets);
       else for (const prefix of [SECRETS_PREFIX, TEXT_PREFIX]) delete next[prefix + node + path];
     }
   }

@@ -1,4 +1,5 @@
 import { dirname, resolve } from 'node:path/posix';
+import { isSecret } from '../config/secrecy/secrecy.ts';
 import { locate } from '../config/tree.ts';
 import type { Component } from '../kubernetes/component.ts';
 import { valuesByName } from '../kubernetes/flags/command-line.ts';
@@ -12,7 +13,7 @@ import {
   type NodeFile,
   type NodeFiles,
 } from '../node-files/node-files.ts';
-import { keepOpen, OPEN_MODE, PRIVATE_MODE } from '../node-files/secret-files.ts';
+import { keepOpen } from '../node-files/secret-files.ts';
 import type { Pki } from '../pki/pki.ts';
 import { type Diagnostic, errorAt } from '../util/errors.ts';
 import { below, type Json, type JsonMap } from '../util/json.ts';
@@ -41,7 +42,7 @@ import type { FlagUse } from './manifests/flag-use.ts';
 import { AUTHORITY, dataReader, filesNamedIn, RELOADED, type ReadData } from './manifests/named-files.ts';
 import { inputsDigest, isStartFile, stampPod } from './manifests/stamp.ts';
 import { ROOT } from './node-files.ts';
-import { hasSecretValue, markSecrets, markUserFile } from './secret-values.ts';
+import { markSecrets, markUserFile, podHasSecret, withPrivateMode } from './secret-values.ts';
 import { stampStaticPods } from './static-pods/draft-static-pods.ts';
 import { manifestFile, stoppedFile } from './static-pods/static-pod.ts';
 import { isWithin } from './view/common.ts';
@@ -126,8 +127,8 @@ export function nodeOutput(draft: NodeDraft, pki: Pki, knownDigest: KnownInputs 
   const { byPod, ofKubelet: startFilesOfKubelet } = startFilesOf(draft);
   const startFilesByPod = new Map([...byPod, ...running.map((pod) => [pod.podName, pod.starts] as const)]);
 
-  const userManifest = ({ data, isSecret = false }: (typeof userPods)[number], path: string, pod?: string) =>
-    markUserFile(cluster, { ...manifest(path, emitYaml(data), pod), sensitive: isSecret });
+  const userManifest = ({ data, isSecret: sensitive = false }: (typeof userPods)[number], path: string, pod?: string) =>
+    markUserFile(cluster, { ...manifest(path, emitYaml(data), pod), sensitive }, podHasSecret(cluster, data));
 
   const pods = [...draft.pods, ...draft.balancer.pods.map(({ name, data }) => ({ component: name, data }))];
   const manifests = [
@@ -148,12 +149,13 @@ export function nodeOutput(draft: NodeDraft, pki: Pki, knownDigest: KnownInputs 
     ...stopped.map((each) => userManifest(each, stoppedFile(each.pod))),
   ];
 
-  const all = [...withEffects, ...manifests].map((file) => markSecrets(cluster, file));
+  const ofUser = new Set(node.files.map(({ path }) => path));
+  const all = [...withEffects, ...manifests].map((file) => (ofUser.has(file.path) ? file : markSecrets(cluster, file)));
   const served = userPods.filter(({ via, isStopped }) => via === 'http' && !isStopped);
   return {
     fileSet: keepOpen(makeNodeFiles(node.name, directories(draft), all), openFiles),
     served: served.toSorted((a, b) => (a.podName < b.podName ? -1 : 1)).map(({ data }) => data),
-    servesSecrets: served.some(({ data, isSecret }) => isSecret || hasSecretValue(cluster, data)),
+    servesSecrets: served.some((pod) => pod.isSecret || podHasSecret(cluster, pod.data)),
   };
 }
 
@@ -217,10 +219,15 @@ function draftContents({ files }: NodeDraft, pki: Pki): readonly PlainFile[] {
 }
 
 function userFiles({ input: { cluster, node } }: NodeDraft): readonly PlainFile[] {
-  return node.files.map(({ path, content, mode, owner, sensitive, hasDefaultMode }) => {
-    const file = markUserFile(cluster, { path, content, mode, owner, sensitive });
-    const becomesPrivate = file.secrets && hasDefaultMode && mode === OPEN_MODE;
-    return becomesPrivate ? { ...file, mode: PRIVATE_MODE, hasAutomaticMode: true } : file;
+  return node.files.map(({ path, content, mode, owner, sensitive, looksSecret, hasDefaultMode }) => {
+    // the plan can show the other lines of a filled template
+    const hasSecret = looksSecret ?? isSecret({ kind: 'file', path, content });
+    const file = markUserFile(
+      cluster,
+      { path, content, mode, owner, sensitive: sensitive || looksSecret === true },
+      hasSecret,
+    );
+    return file.isOfUser && hasDefaultMode ? withPrivateMode(file) : file;
   });
 }
 

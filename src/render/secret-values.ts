@@ -1,44 +1,79 @@
-import type { Cluster } from '../config/cluster.ts';
-import { textsOf } from '../config/secrets.ts';
+import { allNodes, type Cluster } from '../config/cluster.ts';
+import { isSecret, secretsInText } from '../config/secrecy/secrecy.ts';
+import { findSecrets, schemasOf, textsOf } from '../config/secrets.ts';
 import type { NodeFile } from '../node-files/node-files.ts';
-import { WHOLE_FILE } from '../node-files/secret-files.ts';
-import type { Json } from '../util/json.ts';
-import { countMatches, type SecretScope, secretPatterns } from '../util/known-secrets.ts';
+import { OPEN_MODE, PRIVATE_MODE, WHOLE_FILE } from '../node-files/secret-files.ts';
+import { type JsonMap, jsonText } from '../util/json.ts';
+import { type SecretScope, SecretSearch } from '../util/secret-search.ts';
 import { sha256 } from '../util/sha256.ts';
 
-/** Finds the secret `values` of a cluster in what is rendered. Templates only quote a value, so its text can be searched for. */
+/**
+ * Finds the secrets of a cluster in what is rendered. Templates only quote a value, so its text can be searched for. Flags and
+ * variables keep their names, so they are recognized like those in any other file.
+ */
 
-const patterns = new WeakMap<Cluster['secrets'], ReturnType<typeof secretPatterns>>();
+const searches = new WeakMap<Cluster['secrets'], SecretSearch>();
 
-function patternOf({ secrets }: Cluster, scope: SecretScope): RegExp {
-  const known = patterns.get(secrets) ?? secretPatterns(secrets.flatMap(textsOf));
-  patterns.set(secrets, known);
-  return known[scope];
-}
+const searchOf = ({ secrets }: Cluster): SecretSearch =>
+  searches.getOrInsertComputed(secrets, () => new SecretSearch(secrets.flatMap(textsOf)));
 
 const countIn = (cluster: Cluster, content: Buffer | string, scope: SecretScope): number =>
-  cluster.secrets.length ? countMatches(content.toString(), patternOf(cluster, scope)) : 0;
+  cluster.secrets.length ? searchOf(cluster).count(content.toString(), scope) : 0;
 
-export const hasSecretValue = (cluster: Cluster, data: Json): boolean =>
-  cluster.secrets.length > 0 && countIn(cluster, JSON.stringify(data), 'asValues') > 0;
+const withSettings = new WeakMap<Cluster['spec'], boolean>();
 
-/** For a file of `files` or `staticPods`. */
+/** Whether the settings have secrets other than `values`. Most have none, and then no generated file is examined. */
+const hasSecretSettings = (cluster: Cluster): boolean =>
+  withSettings.getOrInsertComputed(cluster.spec, () => {
+    const { hidden, others } = findSecrets(cluster.spec, schemasOf(cluster.layers));
+    const hasPatches = allNodes(cluster).some(({ patches }) => patches.length);
+    return hidden.length + others.length > 0 || hasPatches || cluster.sources.some((source) => source.isSecret);
+  });
+
+/** Whether a text that is meant for the API has a secret value. */
+export const quotesSecretValue = (cluster: Cluster, text: string): boolean => countIn(cluster, text, 'everywhere') > 0;
+
+/** For the manifest of one of the user's pods. */
+export function podHasSecret(cluster: Cluster, manifest: JsonMap): boolean {
+  return countIn(cluster, jsonText(manifest), 'asValues') > 0 || isSecret({ kind: 'object', data: manifest });
+}
+
+/**
+ * For a file of `files` or `staticPods`.
+ * @param hasSecret it has one, even if it has no secret value
+ */
 export function markUserFile<T extends Pick<NodeFile, 'content' | 'sensitive'>>(
   cluster: Cluster,
   file: T,
+  hasSecret: boolean,
 ): T & Pick<NodeFile, 'secrets' | 'isOfUser'> {
   const secrets = file.sensitive ? WHOLE_FILE : countIn(cluster, file.content, 'asValues');
-  return secrets ? { ...file, secrets, isOfUser: true } : file;
+  if (secrets) return { ...file, secrets, isOfUser: true };
+  return hasSecret ? { ...file, isOfUser: true } : file;
 }
 
 /** For all other files. They have words such as `kube-system` whether or not a secret is the same. */
 export function markSecrets(cluster: Cluster, file: NodeFile): NodeFile {
-  const secrets = file.sensitive || file.isOfUser ? 0 : countIn(cluster, file.content, 'everywhere');
-  return secrets ? { ...file, secrets } : file;
+  if (file.sensitive || file.isOfUser) return file;
+
+  const secrets = countIn(cluster, file.content, 'everywhere');
+  const hasSecretSetting = hasSecretSettings(cluster) && secretsInText(file.content.toString(), true).length > 0;
+  if (!secrets && !hasSecretSetting) return file;
+
+  const marked: NodeFile = { ...file, ...(secrets && { secrets }), ...(hasSecretSetting && { hasSecretSetting }) };
+  // HAProxy reads its configuration without root
+  return file.path.endsWith('/haproxy.cfg') ? marked : withPrivateMode(marked);
 }
 
+export const withPrivateMode = <T extends Pick<NodeFile, 'mode'>>(file: T): T =>
+  file.mode === OPEN_MODE ? { ...file, mode: PRIVATE_MODE, hasAutomaticMode: true } : file;
+
 /** For texts that are stored to notice changes: each secret is replaced by a word that changes with it. */
-export const withSecretDigests = (cluster: Cluster, text: string): string =>
-  cluster.secrets.length
-    ? text.replace(patternOf(cluster, 'everywhere'), (secret) => `secret-${sha256(cluster.name + secret).slice(0, 4)}`)
-    : text;
+export function withSecretDigests(cluster: Cluster, text: string): string {
+  const digestOf = (secret: string) => `secret-${sha256(cluster.name + secret).slice(0, 4)}`;
+  const withoutValues = cluster.secrets.length ? searchOf(cluster).replace(text, 'everywhere', digestOf) : text;
+  if (!hasSecretSettings(cluster)) return withoutValues;
+
+  const settings = secretsInText(withoutValues, true).filter((secret) => !/^secret-[\da-f]{4}$/.test(secret));
+  return settings.length ? new SecretSearch(settings).replace(withoutValues, 'asValues', digestOf) : withoutValues;
+}

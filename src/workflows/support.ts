@@ -1,6 +1,9 @@
 import { existsSync, readdirSync, readFileSync } from 'node:fs';
 import { join } from 'node:path';
 import type { Cluster } from '../config/cluster.ts';
+import { isHidden, secretsInText } from '../config/secrecy/secrecy.ts';
+import { settingsIn } from '../config/secrecy/settings-in-text.ts';
+import { withHiddenSecrets } from '../config/secrets.ts';
 import { toJson } from '../config/tree.ts';
 import { factsRequest, type ManagedNode } from '../health/connect/managed-node.ts';
 import type { ClusterDirectory } from '../operation/cluster-directory.ts';
@@ -11,6 +14,7 @@ import { errorText } from '../util/errors.ts';
 import { isList, isMap, type Json, mapOf } from '../util/json.ts';
 import { hideSecrets } from '../util/known-secrets.ts';
 import { Secret } from '../util/secret.ts';
+import { SecretSearch } from '../util/secret-search.ts';
 
 const MAX_LOG_LINES = 2000;
 const MAX_LOCAL_LOGS = 20;
@@ -72,24 +76,26 @@ async function readState(node: ManagedNode): Promise<string> {
   return JSON.stringify({ current, revisions, transaction, reverted, restore, backup, upload, kubelet, disk }, null, 2);
 }
 
-/** Names of fields whose values are hidden, because they are secrets or free-form content. */
-const SENSITIVE_KEY = /^(?:content|values|manifest|patch|command|value)$|passw|secret|token$|authorization$|header/i;
+/** Fields that take any text. A bundle leaves the team, so it hides them whether or not they look secret. */
+const FREE_TEXT = /^(?:content|values|manifest|patch|command|value)$/;
 
 /**
  * The merged cluster file without the values that can be secret.
  * @returns also these values
  */
-export function specWithoutSecrets({ spec }: Cluster): { readonly spec: Json; readonly secrets: readonly string[] } {
+export function specWithoutSecrets(cluster: Cluster): { readonly spec: Json; readonly secrets: readonly string[] } {
   const secrets: string[] = [];
   const hide = (value: Json, isOpaque: boolean): Json => {
     if (isList(value)) return value.map((item) => hide(item, isOpaque));
     if (isMap(value))
-      return mapOf(Object.entries(value).map(([key, item]) => [key, hide(item, isOpaque || SENSITIVE_KEY.test(key))]));
+      return mapOf(Object.entries(value).map(([key, item]) => [key, hide(item, isOpaque || FREE_TEXT.test(key))]));
     if (!isOpaque || typeof value === 'boolean') return value;
     secrets.push(String(value));
     return HIDDEN;
   };
-  return { spec: hide(toJson(spec), false), secrets };
+  // only collects the secrets
+  hide(toJson(cluster.spec), false);
+  return { spec: hide(toJson(withHiddenSecrets(cluster.spec, cluster)), false), secrets };
 }
 
 /** All keys, tokens and logins in a structure. */
@@ -102,14 +108,10 @@ export function secretsIn(value: unknown): readonly string[] {
 
 const SECRET_PATTERNS = [
   /-----BEGIN [A-Z ]*PRIVATE KEY-----[^-]*(?:-----END [A-Z ]*-----)?/g,
-  // PEM in base64, a JSON Web Token, a bootstrap token, an age identity
-  /\bLS0tLS1CRUdJTi[\w+/=]+|\beyJ[\w-]{8,}\.[\w-]+\.[\w-]*|\b[a-z0-9]{6}\.[a-z0-9]{16}\b|AGE-SECRET-KEY-1\w+/g,
-  // the value of an Authorization header, a password in a URL
-  /(?<=\b(?:Bearer|Basic) )[\w.+/=~-]{8,}|(?<=:\/\/[^\s/:@]{0,100}:)[^\s/@]+(?=@)/g,
+  // PEM in base64, a bootstrap token, an age identity
+  /\bLS0tLS1CRUdJTi[\w+/=]+|\b[a-z0-9]{6}\.[a-z0-9]{16}\b|AGE-SECRET-KEY-1\w+/g,
   // earlier releases logged an error that quotes a login which was mistakenly written in the field `credentials`
   /(?<=\.credentials: ").*(?=" is not)/g,
-  // the value after `password=`, `"token": ` and the like
-  /(?<=(?:passw(?:or)?d|secret|token)\\?["']? ?[=:] ?\\?["']?)[^\s"'\\,]{6,}/gi,
 ];
 
 /** Shorter values are not hidden: they are often ordinary words, and hiding those would make logs unreadable. */
@@ -125,6 +127,15 @@ export function redactor(secrets: readonly string[]): (text: string) => string {
   const known = [...new Set(parts)]
     .filter(({ length }) => length >= MIN_SECRET_LENGTH)
     .sort((a, b) => b.length - a.length);
-  return (text) =>
-    [...SECRET_PATTERNS, ...known].reduce<string>((left, secret) => left.replaceAll(secret, HIDDEN), hideSecrets(text));
+  return (text) => {
+    const hidden = [...SECRET_PATTERNS, ...known].reduce<string>(
+      (left, each) => left.replaceAll(each, HIDDEN),
+      hideSecrets(text),
+    );
+    const possible = [...settingsIn(hidden)].filter(
+      (each) => each.kind === 'setting' && isHidden(each) && each.value.length >= 6,
+    );
+    const found = [...secretsInText(hidden), ...possible.map(({ value }) => value)];
+    return new SecretSearch(found).replace(hidden, 'asValues', () => HIDDEN);
+  };
 }

@@ -1,11 +1,13 @@
 // @module-tag slow: 15 s
 
 import { execFileSync } from 'node:child_process';
-import { mkdirSync, readFileSync, writeFileSync } from 'node:fs';
+import { mkdirSync, readFileSync, statSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { generateIdentity } from 'age-encryption';
 import { describe, expect, test } from 'vitest';
+import { parse } from 'yaml';
 import { openOfflineBundle } from '../../src/offline/bundle.ts';
+import { KUBELET_DROP_IN } from '../../src/render/layout.ts';
 import { buildCommit } from '../support/build-commit.ts';
 import { BOOTSTRAP, bootstrapWith, emptyDir, HA_OPTIONS, snapshot } from '../support/cli.ts';
 import { SKOPEO } from '../support/skopeo.ts';
@@ -26,6 +28,8 @@ function directory(env: NodeJS.ProcessEnv) {
   return { dir, earlier, current };
 }
 
+const modeOf = (dir: string, path: string) => statSync(join(dir, 'nodes', path)).mode & 0o777;
+
 describe(`the files of commit ${COMMIT}`, { timeout: 900_000 }, () => {
   test.runIf(contains('cb1ff91'))('open with their keys after `pki encrypt`', async () => {
     const { dir, earlier, current } = directory({ BOOTSTRAP_AGE_IDENTITY: await generateIdentity() });
@@ -35,6 +39,27 @@ describe(`the files of commit ${COMMIT}`, { timeout: 900_000 }, () => {
     current('render');
     current('pki', 'decrypt');
     expect(snapshot(join(dir, 'pki'))).toMatchObject(plain);
+  });
+
+  test.runIf(contains('96309297'))('keep their modes, although this version finds secrets in them', () => {
+    const { dir, earlier, current } = directory({});
+    const token = (path: string) => ({ path, content: 'token = Hq4vXw82LmT7zKe5' });
+    const file = parse(readFileSync(join(dir, 'cluster.yaml'), 'utf8'));
+    file.spec.files = [token('/etc/agent.conf')];
+    file.spec.kubelet = { extraArgs: { 'manifest-url-header': 'X-Auth:Hq4vXw82LmT7zKe5' } };
+    file.spec.nodeGroups = { pool: { files: [token('/etc/pool.conf')] } };
+    writeFileSync(join(dir, 'cluster.yaml'), JSON.stringify(file));
+    earlier('render');
+    const modes = () => ['cp1/etc/agent.conf', `cp1${KUBELET_DROP_IN}`].map((path) => modeOf(dir, path));
+    expect(modes()).toEqual([0o644, 0o644]);
+
+    current('render');
+    file.spec.files.push(token('/etc/new.conf'));
+    file.spec.nodes.push({ name: 'w1', role: 'worker', group: 'pool', addresses: ['10.0.0.21'] });
+    writeFileSync(join(dir, 'cluster.yaml'), JSON.stringify(file));
+    current('render');
+    expect([...modes(), modeOf(dir, 'w1/etc/pool.conf')]).toEqual([0o644, 0o644, 0o644]);
+    expect(modeOf(dir, 'cp1/etc/new.conf')).toBe(0o600);
   });
 
   test.runIf(needTool('unshare'))('keep the new CA of a rotation that was only prepared', () => {

@@ -1,10 +1,11 @@
 import { allNodes, type Cluster } from '../../config/cluster.ts';
-import { isNamedLikeSecret, reasonWithoutSecrets } from '../../config/edit/hide-secrets.ts';
+import { reasonWithoutSecrets } from '../../config/edit/hide-secrets.ts';
 import { changeClass, type FieldChange, fieldChange, insteadLines } from '../../config/fields.ts';
 import { isTemplateValue, withCompleteLists } from '../../config/merge/layers.ts';
 import { parsePath } from '../../config/merge/set-option.ts';
 import { declarationIn, declarationOf, keywordOf } from '../../config/profiles/values-schema.ts';
 import { CLUSTER_SCHEMA, type SchemaNode, schemaAt } from '../../config/schema/schema.ts';
+import { isHidden } from '../../config/secrecy/secrecy.ts';
 import { withHiddenSecrets } from '../../config/secrets.ts';
 import { asText, at, itemsOf, type Segment, type Tree, toJson } from '../../config/tree.ts';
 import { COMPONENTS } from '../../kubernetes/component.ts';
@@ -227,7 +228,7 @@ async function explainRendered(space: Workspace, options: CommonOptions, what: r
     throw new BootstrapError('usage', what, hint ? { hint } : {});
   }
   const hide = (value: string) =>
-    isNamedLikeSecret(flag) && !/^(?:true|false)$/.test(value) ? HIDDEN : reasonWithoutSecrets(value);
+    isHidden({ kind: 'setting', name: flag, value }) ? HIDDEN : reasonWithoutSecrets(value);
   return flagExplanation(node.name, { ...found, values: found.values.map(hide) });
 }
 

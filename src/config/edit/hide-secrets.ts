@@ -1,10 +1,10 @@
 import { countSecrets, HIDDEN, HIDDEN_OTHER, hideSecrets } from '../../util/known-secrets.ts';
+import { SecretSearch } from '../../util/secret-search.ts';
+import { SECRET_WORD as NAME } from '../secrecy/names.ts';
+import { secretsInText } from '../secrecy/secrecy.ts';
 import { maskedTexts, withoutLogin } from './masked.ts';
 
-/** Hides secrets in the texts of files: the values of flags and settings that are named like secrets, passwords in URLs, and known secrets. */
-
-/** Matches `discovery-password` and `clientSecret`, but not `token-auth-file`. */
-const NAME = String.raw`[\w.-]{0,60}(?:password|passwd|passphrase|[_-]pass|[_-]pwd|secret|token|credentials?|url-header|(?:api|access|secret)[-_]?key)`;
+/** Hides secrets in the texts of files: those that `secrecy/` finds, known ones, and the rest of a line after a secret name. */
 
 /** What precedes a secret. It reaches to the end of its line. */
 const BEFORE_SECRET = [
@@ -21,15 +21,6 @@ const SECRET = new RegExp(String.raw`(?<![\w.-])(${BEFORE_SECRET.join('|')})(?!(
 
 const SECRET_FLAG = new RegExp(`(?<![\\w.-])--${NAME}(?=[=:])`, 'i');
 
-const SECRET_NAME = new RegExp(
-  String.raw`(?:${NAME}|(?:^|[_.-])(?:pass|pwd?)|(?:private|license|encryption|signing)[-_]?key)s?[-_]?\d*$`,
-  'i',
-);
-
-/** Matches `dbPass`, `passwords` and `TOKEN_2`, but not `bypass`, `topologyKey` or `secretName`. */
-export const isNamedLikeSecret = (name: string): boolean =>
-  SECRET_NAME.test(name) || SECRET_NAME.test(name.replace(/([a-z\d])([A-Z])/g, '$1_$2'));
-
 /** @param placeholderOf gets the secret */
 function replaceSecrets(text: string, placeholderOf: (secret: string) => string): string {
   const lines = text
@@ -43,7 +34,10 @@ function replaceSecrets(text: string, placeholderOf: (secret: string) => string)
     const hidden = withoutLogin(line);
     return hidden === line ? line : hidden.replace(HIDDEN, placeholderOf(line.slice(hidden.indexOf(HIDDEN))));
   };
-  return lines.map((line) => (/\/\/\S*@/.test(line) ? hideLogin(line) : line)).join('\n');
+  const rest = lines.map((line) => (/\/\/\S*@/.test(line) ? hideLogin(line) : line)).join('\n');
+
+  const found = secretsInText(text, true);
+  return found.length ? new SecretSearch(found).replace(rest, 'asValues', placeholderOf) : rest;
 }
 
 export const settingWithoutSecrets = (text: string): string => replaceSecrets(text, () => HIDDEN);

@@ -3,21 +3,15 @@ import type { Json } from '../../util/json.ts';
 import { HIDDEN, HIDDEN_OTHER } from '../../util/known-secrets.ts';
 import { quote } from '../../util/text.ts';
 import { readYaml } from '../read/read-yaml.ts';
-import {
-  asBoolean,
-  asText,
-  at,
-  fromJson,
-  type MapTree,
-  mapValues,
-  type ScalarTree,
-  type Tree,
-  toJson,
-} from '../tree.ts';
+import { statedSensitive } from '../read/secret-contents.ts';
+import { GO_RUNTIME, mayNameSecret } from '../secrecy/names.ts';
+import { isHidden, isSecret } from '../secrecy/secrecy.ts';
+import { asText, at, fromJson, type MapTree, mapValues, type ScalarTree, type Tree, toJson } from '../tree.ts';
 
-/** Whether an entry of `files` is marked as sensitive or contains a private key. */
-export function isSensitiveFile(file: Tree): boolean {
-  return asBoolean(at(file, ['sensitive'])) || /PRIVATE KEY/.test(asText(at(file, ['content'])) ?? '');
+/** Whether an entry of `files` has secret content in the cluster file itself. */
+function hasSecretContent(file: Tree): boolean {
+  const [path = '', content = ''] = ['path', 'content'].map((field) => asText(at(file, [field])));
+  return isSecret({ kind: 'file', path, content, sensitive: statedSensitive(file) });
 }
 
 /** Whether this is the value of an environment variable, in the cluster file or a manifest: it can be a password. */
@@ -46,13 +40,9 @@ export function show(value: Tree | undefined): string {
   return typeof value.value === 'string' ? quote(withoutLogin(value.value)) : value.source.slice(0, 80);
 }
 
-/** Whether the name of a flag or value suggests a secret: `clientSecret`, but not `token-ttl`. */
-export const isSecretName = (name: string): boolean =>
-  /(?:passw(?:or)?d|passphrase|pass|pwd?|secret|token|credentials?|key)s?["\]\d[]*$/i.test(name);
-
 /** Like `show`, for a part of `spec.values`. */
-export function showValue(value: Tree, isSecret: boolean): string {
-  return show(isSecret || isSecretName(value.path) ? { ...value, path: 'spec.values' } : { ...value, path: '' });
+export function showValue(value: Tree, isMarked: boolean): string {
+  return show(isMarked || mayNameSecret(value.path) ? { ...value, path: 'spec.values' } : { ...value, path: '' });
 }
 
 /** Replaces secrets by `[secret]`. */
@@ -85,16 +75,6 @@ export function maskedTexts(before: string, after: string): readonly [string, st
   ];
 }
 
-/** Environment variables of the Go runtime, which are not secret. Profiles set them. */
-const GO_RUNTIME = /^GO(?:DEBUG|GC|MAXPROCS|MEMLIMIT)$/;
-
-/** Other variables that diffs show. Any name that is not listed here may be that of a password. */
-const PLAIN_VARIABLE =
-  /(?:^|_)(?:LOG_?LEVEL|LEVEL|LOG|FORMAT|VERBOSE|VERBOSITY|DEBUG|MODE|ENABLED?|DISABLED?|PORT|TIMEOUT|INTERVAL|SECONDS|RETRIES|LIMIT|SIZE|COUNT|THREADS|WORKERS|DIR|PATH|FILE|NAMESPACE|REGION|ZONE|VERSION|ENV|ENVIRONMENT|TZ|LANG|LC_ALL|NO_PROXY)$/i;
-
-const isPlainVariable = (name: string, { source }: ScalarTree): boolean =>
-  PLAIN_VARIABLE.test(name) && !/pass|secret|token|key|cred|auth/i.test(name) && !source.includes('@');
-
 interface Secret {
   readonly scalar: ScalarTree;
   /** Path of keys and item names instead of indexes: a moved variable is still matched. */
@@ -104,8 +84,8 @@ interface Secret {
 /** @param isEnv the tree is inserted among environment variables by a JSON patch */
 function* secretsIn(tree: Tree, where = '', isEnv = false): Generator<Secret> {
   if (tree.kind === 'scalar') {
-    const isSecret = isEnvValue(tree) || (isEnv && tree.path.endsWith('.value'));
-    if (isSecret && tree.value !== null) yield { scalar: tree, where };
+    const isVariable = isEnvValue(tree) || (isEnv && tree.path.endsWith('.value'));
+    if (isVariable && tree.value !== null) yield { scalar: tree, where };
   } else if (tree.kind === 'list') {
     for (const [i, item] of tree.items.entries())
       yield* secretsIn(item, `${where}/${asText(at(item, ['name'])) ?? i}`, isEnv);
@@ -119,13 +99,13 @@ function* secretsInMap(tree: MapTree, where: string, isEnv: boolean): Generator<
   for (const [key, value] of tree.entries) {
     const below = `${where}/${key}`;
     if (key === 'value' && GO_RUNTIME.test(asText(at(tree, ['name'])) ?? '')) continue;
-    if (key === 'content' && value.kind === 'scalar' && isSensitiveFile(tree)) yield { scalar: value, where: below };
+    if (key === 'content' && value.kind === 'scalar' && hasSecretContent(tree)) yield { scalar: value, where: below };
     else yield* secretsIn(value, below, isEnv || (isEnvPatch && key === 'value'));
   }
 }
 
 /** A quick check for possible secrets, because parsing takes much longer. */
-const SUSPICIOUS = /\b(?:env|extraEnvs|sensitive)\b|PRIVATE KEY/;
+const SUSPICIOUS = /\b(?:env|extraEnvs|sensitive)\b|PRIVATE KEY|\bcontent:/;
 
 function secretsOf(text: string): readonly Secret[] | undefined {
   if (!SUSPICIOUS.test(text)) return [];
@@ -134,7 +114,7 @@ function secretsOf(text: string): readonly Secret[] | undefined {
 
   const variableOf = ({ where }: Secret) => /\/(\w+)\/value$/.exec(where)?.[1] ?? '';
   const all = documents.flatMap((document) => [...secretsIn(document)]);
-  return all.filter((secret) => !isPlainVariable(variableOf(secret), secret.scalar));
+  return all.filter((secret) => isHidden({ kind: 'variable', name: variableOf(secret), value: secret.scalar.source }));
 }
 
 /** Replaces each secret in the text by its placeholder. */

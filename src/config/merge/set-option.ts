@@ -2,8 +2,9 @@ import { type Document, isMap, isSeq, parseDocument } from 'yaml';
 import { BootstrapError, type Origin } from '../../util/errors.ts';
 import { HIDDEN } from '../../util/known-secrets.ts';
 import { NUMBERS_AS_WRITTEN } from '../../util/yaml-document.ts';
-import { isSecretName, withoutLogin } from '../edit/masked.ts';
+import { withoutLogin } from '../edit/masked.ts';
 import { readYaml } from '../read/read-yaml.ts';
+import { isHidden, secretsInText } from '../secrecy/secrecy.ts';
 import {
   asList,
   at,
@@ -44,9 +45,8 @@ export function parsePath(text: string): readonly Segment[] {
   return segments;
 }
 
-/** A path or a value with a field that can contain a secret. These words are also parts of flag names: `kube-api-content-type`. */
-const SECRET_FIELD =
-  /(?<![\w-])(?:env|extraEnvs|content|credentials|values)(?![\w-])|(?:passw(?:or)?d|secret|token)["\]]*[=:]/i;
+/** A path or a value with a field that takes any text. These words are also parts of flag names: `kube-api-content-type`. */
+const FREE_TEXT = /(?<![\w-])(?:env|extraEnvs|content|credentials|values)(?![\w-])/i;
 
 /** The `=` between the path and the value: the first one that is not followed by the `]` of an open bracket. */
 const EQUALS = /=(?![^[]*\])/;
@@ -61,10 +61,17 @@ function shownSet(option: string): string {
 
 function mayContainSecret(path: string, raw: string): boolean {
   if (/^(?:true|false|null)$/.test(raw)) return false;
+
+  const outer = path.match(/[\w-]+/g)?.filter((name) => !/^\d+$/.test(name)) ?? [];
+  const name = outer.pop() ?? '';
   // `config show` prints the values of templates too
-  const isOneValue = isTemplateValue(path) && !path.endsWith('.values') && !/^[[{]|PRIVATE KEY/.test(raw);
-  if (isOneValue) return isSecretName(path) || SECRET_FIELD.test(`${path.replace('.values', '')}=${raw}`);
-  return SECRET_FIELD.test(`${path}=${raw}`);
+  const isOneValue = isTemplateValue(path) && name !== 'values' && !/^[[{]/.test(raw);
+  if (FREE_TEXT.test(`${isOneValue ? path.replace('.values', '') : path}=${raw}`)) return true;
+
+  // of a URL, only the password is hidden
+  const value = withoutLogin(raw);
+  if (isOneValue && isHidden({ kind: 'value', names: [...outer, name], value, isWriteOnly: false })) return true;
+  return isHidden({ kind: 'setting', name, value, outer }) || secretsInText(value).length > 0;
 }
 
 /** A parsed `--set` option. */

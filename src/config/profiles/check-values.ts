@@ -164,7 +164,7 @@ function explain(error: ErrorObject, values: Tree, schema: ValuesSchema, checkin
   const extra = params['additionalProperty'] ?? params['unevaluatedProperty'];
   if (extra !== undefined) return unknown(extra, { value, segments, schema }, checking);
 
-  const [message, hint] = describe(error, value, isSecretValue(segments, [schema, ...checking.otherSchemas]));
+  const [message, hint] = describe(error, value, isSecretValue(segments, value, [schema, ...checking.otherSchemas]));
   return errorAt(value, message, hint ?? `see ${schema.file}`);
 }
 

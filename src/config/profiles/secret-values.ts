@@ -1,14 +1,18 @@
-import { isNamedLikeSecret } from '../edit/hide-secrets.ts';
+import { isSecret } from '../secrecy/secrecy.ts';
 import { asBoolean, asList, at, child, entriesOf, type Segment, type Tree } from '../tree.ts';
 import { targetOf, type ValuesSchema } from './values-schema.ts';
 
 /**
- * Whether a template value is secret: it, or a map or list around it, is named like a secret or is `writeOnly` in a schema.
+ * Whether a template value is secret.
  * @param path below `values`
  */
-export function isSecretValue(path: readonly Segment[], schemas: readonly ValuesSchema[]): boolean {
-  if (path.some((segment) => typeof segment === 'string' && isNamedLikeSecret(segment))) return true;
-  return schemas.some(({ root }) => isWriteOnly(root, root, path));
+export function isSecretValue(path: readonly Segment[], tree: Tree, schemas: readonly ValuesSchema[]): boolean {
+  return isSecret({
+    kind: 'value',
+    names: path.filter((segment) => typeof segment === 'string'),
+    value: tree.kind === 'scalar' ? String(tree.value) : '',
+    isWriteOnly: schemas.some(({ root }) => isWriteOnly(root, root, path)),
+  });
 }
 
 /** A mark counts in every schema that may apply to the value, whatever the conditions are. */

@@ -3,24 +3,17 @@ import { existsSync, statSync } from 'node:fs';
 import { resolve } from 'node:path';
 import { BootstrapError, type Diagnostic, errorAt, type Located, placedError } from '../../util/errors.ts';
 import type { SpecContents } from '../build-cluster.ts';
-import { controlPlaneTrees, type Patch, type PatchTarget } from '../cluster.ts';
-import { isSensitiveFile } from '../edit/masked.ts';
+import { controlPlaneTrees, type Patch, type PatchTarget, type StaticPodSource } from '../cluster.ts';
 import { groupOf } from '../merge/node-groups.ts';
+import { secrecyOf } from '../secrecy/secrecy.ts';
 import { readCaFile, readContainerdConfig } from '../sections/registries.ts';
 import { asBoolean, asList, asStrings, asText, at, entriesOf, type Tree, toJson } from '../tree.ts';
 import { TRUST_HINT } from './allowed-paths.ts';
 import { checkNumbers, withFileModes } from './numbers.ts';
 import { readTextFile, textOf } from './read-file.ts';
 import { readYaml, type YamlSource } from './read-yaml.ts';
-import {
-  type Reading,
-  readFileSource,
-  readManifests,
-  readPlain,
-  readTemplate,
-  referencedPath,
-  type Sources,
-} from './sources.ts';
+import { markSecretContents, statedSensitive } from './secret-contents.ts';
+import { type Reading, readFileSource, readPlain, readTextSource, referencedPath, type Sources } from './sources.ts';
 import { sshLineProblem } from './ssh-config.ts';
 import { checkTagsInFile, hasOwnTags, USE_TEMPLATE, unfilledTags } from './template-tags.ts';
 
@@ -53,30 +46,37 @@ export function readContents(
   diagnostics.push(...checkValuesFiles(spec, sources));
   const bundle = findBundle(spec, reading);
   const packages = readPackages(spec, reading);
-  const cas = readNamed(caFileFields(spec), readCaFile, reading);
-  const containerdConfigs = readNamed(containerdConfigFields(spec), readContainerdConfig, reading);
+  const cas = readNamed(caFileFields(spec), (field) => readCaFile(readPlain(field, reading).text, field), reading);
+  const containerdConfigs = readNamed(containerdConfigFields(spec), (field) => readContainerd(field, reading), reading);
 
-  const ofUser = { patches, files, staticPods, sources: reading.sources };
+  const ofUser = { patches, staticPods, ...markSecretContents(spec, { files, sources: reading.sources }) };
   return { ...ofUser, diagnostics, sshConfigs, packages, cas, containerdConfigs, bundle };
 }
 
 function readPatches(spec: Tree, reading: Reading): SpecContents['patches'] {
   const controlPlane = namesOf(controlPlaneTrees(spec));
-  return readEntries(at(spec, ['patches']), 'patch', reading, ({ entry: patch, content, source }) => {
-    const type = asText(at(patch, ['type'])) === 'json' ? 'json' : 'merge';
-    const target = asText(at(patch, ['target'])) as PatchTarget;
-    const nodes = nodesOf(patch) ?? (target === 'kubeletconfiguration' ? undefined : controlPlane);
-
-    const template = readTemplate(content, source, reading);
-    // the patch is empty until `fillSources` fills the template for each node
-    if (template?.isFilled)
-      return { target, type, patch: type === 'json' ? [] : {}, template, nodes, at: content } as const;
-
-    const tree = source === undefined ? content : readPatch(readPlain(content, reading, USE_TEMPLATE));
-    if (source !== undefined) reading.diagnostics.push(...checkNumbers(tree, true));
-    checkPatchType(tree, type, content);
-    return { target, type, patch: toJson(tree), nodes, at: content } as const;
+  return readEntries(at(spec, ['patches']), 'patch', reading, (entry) => {
+    const target = asText(at(entry.entry, ['target'])) as PatchTarget;
+    const nodes = nodesOf(entry.entry) ?? (target === 'kubeletconfiguration' ? undefined : controlPlane);
+    return { target, nodes, at: entry.content, ...readPatchContent(entry, reading) };
   });
+}
+
+function readPatchContent(
+  { entry, content, source }: ListEntry,
+  reading: Reading,
+): Pick<Patch, 'type' | 'patch' | 'template'> {
+  const type = asText(at(entry, ['type'])) === 'json' ? 'json' : 'merge';
+  const read = source === undefined ? undefined : readTextSource(content, reading);
+  const empty = { type, patch: type === 'json' ? [] : {} } as const;
+  if (read?.encrypted?.state === 'locked') return empty;
+  // `fillSources` fills the template for each node
+  if (read?.template?.isFilled) return { ...empty, template: read.template };
+
+  const tree = read ? readPatch({ file: read.file, text: read.text }) : content;
+  if (read) reading.diagnostics.push(...checkNumbers(tree, true));
+  checkPatchType(tree, type, content);
+  return { type, patch: toJson(tree) };
 }
 
 function readFiles(spec: Tree, reading: Reading): SpecContents['files'] {
@@ -105,14 +105,14 @@ function readNodeFile(
     encrypted,
   } = source === undefined
     ? { content: Buffer.from(asText(content) ?? ''), template: undefined, encrypted: undefined }
-    : readFileSource(content, path, isSensitiveFile(file), reading);
+    : readFileSource(content, path, reading);
   if (!template && !path.endsWith('.hbs') && hasOwnTags(read.toString()))
     reading.diagnostics.push(unfilledTags(content, USE_TEMPLATE));
 
   const isLocked = encrypted?.state === 'locked';
   const isConverted = source !== undefined && POLICY.test(path) && !isLocked && !isUtf8(read);
   const bytes = isConverted ? Buffer.from(textOf(read, source)) : read;
-  const isMarked = isSensitiveFile(file) || bytes.includes('PRIVATE KEY');
+  const isMarked = secrecyOf({ kind: 'file', path, content: bytes, sensitive: statedSensitive(file) }) === 'certain';
   const mode = asText(at(file, ['mode']));
   return {
     path,
@@ -142,6 +142,19 @@ function readStaticPods(spec: Tree, reading: Reading): SpecContents['staticPods'
       stopped: stopped?.kind === 'list' ? asStrings(stopped) : asBoolean(stopped),
     };
   });
+}
+
+function readManifests(name: Tree, reading: Reading): Pick<StaticPodSource, 'from' | 'template' | 'encrypted'> {
+  const { file, text, template, encrypted } = readTextSource(name, reading);
+  return { from: { kind: 'file', file, text }, ...(template && { template }), ...(encrypted && { encrypted }) };
+}
+
+/** Stands for settings that cannot be decrypted. Like them, it counts as secret in the digests of pools. */
+const LOCKED_SETTINGS = '# secret settings that were not decrypted\n';
+
+function readContainerd(field: Tree, reading: Reading): string {
+  const { text, encrypted } = readTextSource(field, reading, false);
+  return encrypted?.state === 'locked' ? LOCKED_SETTINGS : readContainerdConfig(text, field);
 }
 
 function readSshConfigs(spec: Tree, reading: Reading): SpecContents['sshConfigs'] {
@@ -258,10 +271,10 @@ function readEntries<T>(
 }
 
 /** Reads the text files that these fields name. */
-function readNamed(fields: readonly Tree[], parse: (text: string, field: Tree) => string, reading: Reading) {
+function readNamed(fields: readonly Tree[], read: (field: Tree) => string, reading: Reading) {
   const contents = new Map<string, string>();
   for (const field of fields) {
-    const [content] = readOrReport(field, reading, () => parse(readPlain(field, reading).text, field));
+    const [content] = readOrReport(field, reading, () => read(field));
     if (content !== undefined) contents.set(asText(field) ?? '', content);
   }
   return contents;

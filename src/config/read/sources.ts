@@ -1,9 +1,10 @@
-import { existsSync, lstatSync, readFileSync, statSync } from 'node:fs';
+import { existsSync } from 'node:fs';
 import { resolve } from 'node:path';
 import { type Diagnostic, placedError } from '../../util/errors.ts';
-import type { SourceFile, SourceTemplate, StaticPodSource } from '../cluster.ts';
+import type { SourceFile, SourceTemplate } from '../cluster.ts';
 import { asText, fromJson, type Tree } from '../tree.ts';
 import { OUTSIDE, TRUST_HINT, whyNotRead } from './allowed-paths.ts';
+import { stateOfCopy } from './decrypted-copy.ts';
 import { checkSize, decodeText, readBytes, readTextFile, textOf } from './read-file.ts';
 import type { YamlSource } from './read-yaml.ts';
 import { checkTagsInFile, isOwnTemplate, USE_TEMPLATE } from './template-tags.ts';
@@ -81,7 +82,7 @@ export function readPlain(name: Tree, reading: Reading, hint?: string): YamlSour
   return { file, text };
 }
 
-export function readTemplate(
+function readTemplate(
   name: Tree,
   source: string | undefined,
   sources: Sources,
@@ -98,29 +99,28 @@ export function readTemplate(
   return { file: source, text: isFilled ? readTextFile(path, source) : lenient, isFilled };
 }
 
-export function readManifests(name: Tree, reading: Reading): Pick<StaticPodSource, 'from' | 'template' | 'encrypted'> {
+/** Reads a source in YAML or TOML, which may be encrypted. The text of one that cannot be decrypted is empty. */
+export function readTextSource(name: Tree, reading: Reading, mayBeTemplate = true) {
   const file = asText(name) ?? '';
-  const given = reading.given?.get(referencedPath(name, reading));
   const encrypted = readEncrypted(name, reading);
   if (encrypted) {
-    const template = templateIn(encrypted, isYamlTemplate);
-    const text = encrypted.state === 'locked' ? '' : textOf(encrypted.content, file);
-    return { from: { kind: 'file', file, text }, ...(template && { template }), encrypted };
+    const template = mayBeTemplate ? templateIn(encrypted, isYamlTemplate) : undefined;
+    return { file, text: encrypted.state === 'locked' ? '' : textOf(encrypted.content, file), template, encrypted };
   }
-  if (given) return { from: { kind: 'file', ...given } };
 
-  const template = readTemplate(name, file, reading);
-  const read = template ?? readPlain(name, reading, USE_TEMPLATE);
-  notePlain(name, template, Buffer.from(read.text), read.text.includes('PRIVATE KEY-----'), reading);
-  return { from: { kind: 'file', ...read }, ...(template && { template }) };
+  const given = reading.given?.get(referencedPath(name, reading));
+  const template = mayBeTemplate && !given ? readTemplate(name, file, reading) : undefined;
+  const read = given ?? template ?? readPlain(name, reading, mayBeTemplate ? USE_TEMPLATE : undefined);
+  const path = given ? referencedPath(name, reading) : pathOfPlain(name, template, reading);
+  notePlain(name, path, Buffer.from(read.text), reading);
+  return { file: read.file, text: read.text, template, encrypted };
 }
 
 /**
  * Reads the source of a file for the nodes.
  * @param target its path there. With the extension `.hbs` or `.age`, a program on the node fills or decrypts it
- * @param isMarked the user has marked it as sensitive
  */
-export function readFileSource(name: Tree, target: string, isMarked: boolean, reading: Reading) {
+export function readFileSource(name: Tree, target: string, reading: Reading) {
   const source = asText(name) ?? '';
   const mayBeTemplate = !target.endsWith('.hbs');
   const encrypted = target.endsWith('.age') ? undefined : readEncrypted(name, reading);
@@ -133,21 +133,16 @@ export function readFileSource(name: Tree, target: string, isMarked: boolean, re
   const content = template?.isFilled
     ? Buffer.from(template.text)
     : readBytes(findFile(name, reading), source, MAX_FILE_BYTES);
-  notePlain(name, template, content, isMarked || content.includes('PRIVATE KEY'), reading);
+  notePlain(name, pathOfPlain(name, template, reading), content, reading);
   return { content, template, encrypted };
 }
 
-function notePlain(
-  name: Tree,
-  template: SourceTemplate | undefined,
-  content: Buffer,
-  isMarked: boolean,
-  reading: Reading,
-) {
-  const path = template ? (template.path ?? referencedPath(name, reading)) : findFile(name, reading);
-  // a template of a sensitive file may only insert its secrets
-  const isSecret = template?.isFilled ? content.includes('PRIVATE KEY-----') : isMarked;
-  reading.sources.push({ path, state: 'plain', isSecret, content, at: name });
+const pathOfPlain = (name: Tree, template: SourceTemplate | undefined, sources: Sources): string =>
+  template ? (template.path ?? referencedPath(name, sources)) : findFile(name, sources);
+
+/** `markSecretContents` finds the secret ones. */
+function notePlain(name: Tree, path: string, content: Buffer, reading: Reading): void {
+  reading.sources.push({ path, state: 'plain', isSecret: false, content, at: name });
 }
 
 /** Reads a source that exists with the extension `.age`, whether the cluster file names it with or without that. */
@@ -163,27 +158,20 @@ function readEncrypted(name: Tree, reading: Reading): SourceFile | undefined {
   if (file === undefined || !existsSync(file)) return undefined;
 
   const path = file.replace(/\.age$/, '');
+  const decrypted = finder?.decrypted?.(file);
+  const copy = finder?.decrypted && stateOfCopy(path, decrypted);
   const read = (): Pick<SourceFile, 'state' | 'content'> => {
-    const content = finder?.decrypted?.(file);
-    // a link must not lead to a file that the cluster file may not read
-    const hasCopy = finder?.decrypted && lstatSync(path, { throwIfNoEntry: false })?.isFile();
-    if (hasCopy && !(content && isOutdatedCopy(path, content)))
-      return { state: 'copy', content: readBytes(path, plainName, MAX_FILE_BYTES) };
+    if (copy === 'current') return { state: 'copy', content: readBytes(path, plainName, MAX_FILE_BYTES) };
+    if (!decrypted) return { state: 'locked', content: readBytes(file, `${plainName}.age`, 2 * MAX_FILE_BYTES) };
 
-    if (content) checkSize(content.length, source, MAX_FILE_BYTES);
-    return content
-      ? { state: 'decrypted', content }
-      : { state: 'locked', content: readBytes(file, `${plainName}.age`, 2 * MAX_FILE_BYTES) };
+    checkSize(decrypted.length, source, MAX_FILE_BYTES);
+    return { state: 'decrypted', content: decrypted };
   };
 
-  const found = { path, isSecret: true, at: name, ...read() };
+  const found = { path, isSecret: true, copy, at: name, ...read() };
   reading.sources.push(found);
   return found;
 }
-
-/** Whether the encrypted file has got other content since this copy was last written, as by a colleague's commit. */
-export const isOutdatedCopy = (path: string, decrypted: Buffer): boolean =>
-  statSync(path).mtimeMs < statSync(`${path}.age`).mtimeMs && !readFileSync(path).equals(decrypted);
 
 function templateIn({ path, state, content, at: name }: SourceFile, isOwn: (text: string) => boolean) {
   if (!path.endsWith('.hbs') || state === 'locked') return undefined;

@@ -3,7 +3,8 @@ import { join } from 'node:path';
 import { withCertificates } from '../../changes/renewal.ts';
 import { allNodes, type Cluster } from '../../config/cluster.ts';
 import { makeNodeFiles, type NodeFiles } from '../../node-files/node-files.ts';
-import { isOmitted } from '../../node-files/secret-files.ts';
+import { hasUserSecrets, isOmitted } from '../../node-files/secret-files.ts';
+import { encryptedAddonFiles, removeLeftoverCopies } from '../../pki/age/user-files.ts';
 import type { Pki } from '../../pki/pki.ts';
 import { markDelivered } from '../../pki/records/undelivered.ts';
 import { isEncrypted, openPlainStore } from '../../pki/store.ts';
@@ -27,9 +28,10 @@ import { gitStates, rejectMissingFilter } from '../../util/git-secrets.ts';
 import { listed } from '../../util/text.ts';
 import type { ClusterDirectory, RenderedDirectory } from '../cluster-directory.ts';
 import { prepareSecretFiles } from '../gitignore.ts';
+import { ignorePlainSources } from '../ignore-sources.ts';
 import type { Workspace } from '../load-cluster.ts';
 import { type ObjectChange, objectChanges, objectTexts } from '../rendered-objects.ts';
-import { ignorePlainSources } from '../secret-sources.ts';
+import { encryptedSources } from '../secret-sources.ts';
 import type { CertificateOptions, Certificates } from './certificates.ts';
 import { writeDeliveryFiles } from './delivery-files.ts';
 import { markApplied, recordUnapplied } from './endpoints.ts';
@@ -100,6 +102,7 @@ export async function renderFiles(
   const ofSources = await ignorePlainSources(space, cluster);
 
   removeStaleTemps(space.dir);
+  removeLeftoverCopies([...encryptedSources(cluster), ...encryptedAddonFiles(space.dir)]);
   await keepInstalled({ space, loaded, rendered }, objects);
   const changedPaths = nodesPlan.changes.map(({ path }) => path);
   space.onNodesWritten?.(space, changedPaths);
@@ -129,7 +132,7 @@ export async function renderFiles(
 }
 
 /**
- * With encrypted keys, `nodes/` is committed. Files of the control plane that get secret values stay in it, but leave git.
+ * With encrypted keys, `nodes/` is committed. Files of the control plane that get secrets stay in it, but leave git.
  * @returns their texts without the secrets, with which clones compare
  */
 async function ignoreSecretSettings(
@@ -137,20 +140,27 @@ async function ignoreSecretSettings(
   fileSets: readonly NodeFiles[],
   { changes }: DirectoryPlan,
 ) {
-  const written = new Set(changes.map(({ path }) => path));
-  const texts = new Map<string, string>();
-  for (const { node, files } of isEncrypted(join(space.dir, 'pki')) ? fileSets : []) {
-    for (const { path, content } of files.filter((file) => file.secrets && written.has(node + file.path)))
-      texts.set(node + path, withSecretDigests(loaded.cluster, content.toString()));
-  }
+  const root = join(space.dir, 'nodes');
+  const secret = (isEncrypted(join(space.dir, 'pki')) ? fileSets : []).flatMap(({ node, files }) =>
+    files.filter(hasUserSecrets).map(({ path, content }) => ({ name: node + path, content })),
+  );
+  const states = new Map(
+    (await gitStates(secret.map(({ name }) => join(root, name)))).map((each) => [each.path, each]),
+  );
 
-  const paths = [...texts.keys()].map((path) => join(space.dir, 'nodes', path));
-  const staged = (await gitStates(paths))
-    .filter(({ isIgnored, choice }) => !isIgnored && !choice)
-    .map(({ path }) => path);
-  if (staged.length)
-    await git(space.dir, ['update-index', '--force-remove', '-z', '--stdin'], `${staged.join('\0')}\0`);
-  if (staged.length) await prepareSecretFiles(space.dir, staged);
+  // a tracked file stays in git until it changes
+  const written = new Set(changes.map(({ path }) => path));
+  const leaving = secret.filter(({ name }) => written.has(name) || !states.get(join(root, name))?.isTracked);
+  const texts = new Map(
+    leaving.map(({ name, content }) => [name, withSecretDigests(loaded.cluster, content.toString())]),
+  );
+
+  // even if git ignores them now: `pki encrypt` is about to remove the rule for the whole folder
+  const paths = leaving.map(({ name }) => join(root, name)).filter((path) => !states.get(path)?.choice);
+  const tracked = paths.filter((path) => states.get(path)?.isTracked);
+  if (tracked.length)
+    await git(space.dir, ['update-index', '--force-remove', '-z', '--stdin'], `${tracked.join('\0')}\0`);
+  if (paths.length) await prepareSecretFiles(space.dir, paths);
   return texts;
 }
 

@@ -1,7 +1,8 @@
-import { existsSync, readdirSync } from 'node:fs';
-import { join } from 'node:path';
+import { existsSync, readdirSync, rmSync } from 'node:fs';
+import { dirname, join } from 'node:path';
 import { buffer } from 'node:stream/consumers';
-import { removeFiles, writeFilesAtomic } from '../../util/atomic-file.ts';
+import { recordOfCopy, recordText } from '../../config/read/decrypted-copy.ts';
+import { removeFiles, removeStaleTemps, writeFilesAtomic } from '../../util/atomic-file.ts';
 import { BootstrapError } from '../../util/errors.ts';
 import { AGE_SUFFIX } from '../store.ts';
 import { encryptBytes } from './age.ts';
@@ -71,7 +72,26 @@ export async function encryptUserFile(
   if (!opened.get(path + AGE_SUFFIX)?.equals(content))
     throw new BootstrapError('failed', `${path}${AGE_SUFFIX}: cannot be decrypted again, so ${path} is kept`);
 
-  await removeFiles([path]);
+  await removeFiles([path, recordOfCopy(path)]);
+}
+
+/** Writes a copy for editing, after the record with which `stateOfCopy` compares it. */
+export async function writeDecryptedCopy(path: string, content: Buffer): Promise<void> {
+  await writeFilesAtomic([
+    { path: recordOfCopy(path), content: recordText(path, content), mode: 0o600 },
+    { path, content, mode: 0o600 },
+  ]);
+}
+
+/**
+ * Removes the plain text that a killed `pki decrypt FILE` has left, and the records of copies that the user has deleted. The caller
+ * must hold the lock of the cluster directory.
+ * @param encrypted paths with `.age`
+ */
+export function removeLeftoverCopies(encrypted: readonly string[]): void {
+  for (const folder of new Set(encrypted.map(dirname))) removeStaleTemps(folder);
+  for (const path of encrypted.map((each) => each.slice(0, -AGE_SUFFIX.length)))
+    if (!existsSync(path)) rmSync(recordOfCopy(path), { force: true });
 }
 
 async function writeEncrypted(path: string, content: Buffer, recipients: readonly string[]): Promise<void> {

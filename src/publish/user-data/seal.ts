@@ -1,5 +1,6 @@
 import { createCipheriv, hkdfSync, pbkdf2Sync } from 'node:crypto';
 import { makeNodeFiles, type NodeFiles } from '../../node-files/node-files.ts';
+import { isOmitted } from '../../node-files/secret-files.ts';
 import { BootstrapError, type Diagnostic } from '../../util/errors.ts';
 import { Secret } from '../../util/secret.ts';
 import { sha256 } from '../../util/sha256.ts';
@@ -146,8 +147,6 @@ export const BY = 'user-data';
  * kubelet would run them without their keys.
  */
 export function withoutSecretFiles({ node, directories, files }: NodeFiles): NodeFiles {
-  const publicFiles = files.filter(
-    ({ sensitive, secrets, effect }) => !sensitive && !secrets && effect.kind !== 'manifest',
-  );
+  const publicFiles = files.filter((file) => !isOmitted(file) && !file.secrets && file.effect.kind !== 'manifest');
   return makeNodeFiles(node, directories, publicFiles);
 }

@@ -1,7 +1,7 @@
 import { allNodes, type Cluster } from '../../config/cluster.ts';
 import type { Chart } from '../../config/sections/charts.ts';
 import { familyOf } from '../../kubernetes/values/addresses.ts';
-import type { BootstrapError } from '../../util/errors.ts';
+import type { BootstrapError, Diagnostic } from '../../util/errors.ts';
 import { isMap, type JsonMap, mapOf } from '../../util/json.ts';
 import { machinesPlace } from '../view/common.ts';
 import type { Addon, AddonObject } from './addons.ts';
@@ -20,7 +20,9 @@ export interface LoadedChart extends Chart {
   readonly sourceDigest: string;
   /** Whether to repeat an upgrade that was rolled back. */
   readonly isRetried: boolean;
-  /** The texts in encrypted values, which must not appear in messages. */
+  /** About decrypted copies of its values files. */
+  readonly warnings: readonly Diagnostic[];
+  /** The secrets in its values, and all texts in encrypted ones, which must not appear in messages. */
   readonly secrets: readonly string[];
   /** Encrypted values files that were not decrypted, and are missing from `values`. */
   readonly locked: readonly string[];

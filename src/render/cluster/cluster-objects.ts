@@ -19,6 +19,7 @@ import { type Template, type TemplateName, templateOf } from '../template/templa
 import { resolvConfs } from '../view/kubelet.ts';
 import { isDeletable, isMonitored, monitoringView } from './monitoring.ts';
 import { type ClusterObject, type ClusterObjects, isBinding, nodeMarks, objectName } from './object.ts';
+import { withoutSecretSettings } from './public-settings.ts';
 import {
   clusterInfoView,
   coreDnsView,
@@ -32,20 +33,23 @@ import {
 
 /**
  * The API objects that a cluster needs: the same that kubeadm of this version creates, so that `kubeadm join` works. Pure.
+ * @param keepsSecrets the ConfigMaps for kubeadm get the secret settings too
  * @throws BootstrapError `cluster-file` if a template of the user contains anything else
  */
 export function clusterObjects(
   cluster: Cluster,
   pki: Pick<Pki, 'authorities'>,
   context: RenderContext,
+  keepsSecrets = false,
 ): ClusterObjects {
+  const published = (settings: JsonMap) => (keepsSecrets ? settings : withoutSecretSettings(cluster, settings));
   const renderObjects = objectRenderer(cluster, context);
   const withKubeletSettings = (config: JsonMap) => {
     const merged = context.catalogue.canonicalKubeletConfig(
       mergePatch(config, cluster.common.kubelet.config),
     ) as JsonMap;
     // on workers that join with kubeadm, the kubelet itself must set the kernel parameters
-    return withEntries(configWithProtections(merged, cluster.common.kubelet.config), {
+    return withEntries(published(configWithProtections(merged, cluster.common.kubelet.config)), {
       protectKernelDefaults: undefined,
     });
   };
@@ -66,7 +70,7 @@ export function clusterObjects(
     ...renderObjects('cluster/access.yaml', {}),
     ...(subjects.length ? admins : []),
     ...withExactSubjects(renderObjects('cluster/readers.yaml', { readers: READERS })),
-    ...renderObjects('cluster/kubeadm-config.yaml', kubeadmConfigView(cluster)),
+    ...renderObjects('cluster/kubeadm-config.yaml', kubeadmConfigView(cluster, published)),
     ...renderObjects('cluster/kubelet-config.yaml', workerKubeletView(cluster), (template) =>
       changeConfig('kubelet-config', 'kubelet', template, withKubeletSettings),
     ),
@@ -97,7 +101,10 @@ export function fillObjectTemplates(cluster: Cluster, context: RenderContext): v
   const renderObjects = objectRenderer(cluster, context);
   if (hasKubeVip(cluster))
     renderObjects('cluster/kube-vip.yaml', kubeVipView(cluster, cluster.loadBalancer.services === true));
-  renderObjects('cluster/kubeadm-config.yaml', kubeadmConfigView(cluster));
+  renderObjects(
+    'cluster/kubeadm-config.yaml',
+    kubeadmConfigView(cluster, (settings) => withoutSecretSettings(cluster, settings)),
+  );
   renderObjects('cluster/kubelet-config.yaml', workerKubeletView(cluster));
   workloads(cluster, context);
 }

@@ -114,23 +114,26 @@ export function clusterInfoView(cluster: Cluster, pki: Pick<Pki, 'authorities'>)
  * The content of the ConfigMap kubeadm-config: this cluster in the format kubeadm.k8s.io/v1beta4. Leaves out what the format does
  * not support: settings of single nodes, `resources`, and removed defaults. Tags and repositories of images are only included if
  * they differ from the default, because `kubeadm upgrade` would keep them.
+ * @param published gets the settings of each component
  */
-export function kubeadmConfigView(cluster: Cluster) {
+export function kubeadmConfigView(cluster: Cluster, published: (settings: JsonMap) => JsonMap) {
   const { common, endpoint, networking, pki, version } = cluster;
   return {
     algorithm: pki.algorithm,
-    apiServer: withoutUndefined({
-      ...componentFields(common.apiServer),
-      extraArgs: args(argsWithProtections(cluster, 'apiServer', common.apiServer)),
-      certSANs: unlessEmpty(common.apiServer.certSANs),
-    }),
+    apiServer: published(
+      withoutUndefined({
+        ...componentFields(common.apiServer),
+        extraArgs: args(argsWithProtections(cluster, 'apiServer', common.apiServer)),
+        certSANs: unlessEmpty(common.apiServer.certSANs),
+      }),
+    ),
     caValidity: hours(pki.caValidityHours),
     certValidity: hours(pki.certValidityHours),
     clusterName: cluster.name,
-    controllerManager: withoutUndefined(componentFields(common.controllerManager)),
+    controllerManager: published(withoutUndefined(componentFields(common.controllerManager))),
     dns: dnsFields(cluster),
     endpoint: endpoint ? formatHostPort(endpoint) : null,
-    etcd: etcdFields(cluster),
+    etcd: published(etcdFields(cluster)),
     imageRepository: cluster.imageRepository,
     networking: withoutUndefined({
       dnsDomain: networking.dnsDomain,
@@ -138,7 +141,7 @@ export function kubeadmConfigView(cluster: Cluster) {
       serviceSubnet: networking.serviceSubnets.join(','),
     }),
     proxy: withoutUndefined({ disabled: cluster.proxy.disabled || undefined }),
-    scheduler: withoutUndefined(componentFields(common.scheduler)),
+    scheduler: published(withoutUndefined(componentFields(common.scheduler))),
     version: version.text,
   };
 }

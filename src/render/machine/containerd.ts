@@ -1,5 +1,6 @@
 import { parse, stringify } from 'smol-toml';
 import type { Cluster } from '../../config/cluster.ts';
+import { isSecret } from '../../config/secrecy/secrecy.ts';
 import { type Registries, urlOf } from '../../config/sections/registries.ts';
 import { asText } from '../../config/tree.ts';
 import { registryOf } from '../../kubernetes/api/manifest.ts';
@@ -46,14 +47,18 @@ function settingsFiles(input: NodeInput): readonly DraftFile[] {
     ...(hosts.size + mirrors.size > 0 && { registry: { config_path: REGISTRY_HOSTS } }),
   };
   const hasLogins = [...hosts.values()].some(({ credentials }) => credentials);
+  const isEncrypted = cluster.sources.some(
+    ({ state, at }) => state !== 'plain' && at.path.endsWith('containerd.config'),
+  );
 
   return [
     draftFile(`${CONTAINERD_DIR}/start.sh`, 0o644, () => script),
     draftFile(`${CONTAINERD_DIR}/10-bootstrap.toml`, 0o644, () => stringify({ plugins: { [CRI]: criSettings } })),
     ...(hasLogins ? [draftFile(CONTAINERD_LOGINS, 0o600, (pki) => loginsText(cluster.registries, pki), true)] : []),
     ...node.containerdConfigs.map((text, i) => {
-      const isSecret = /password|authorization|token|\bauth\b/i.test(text);
-      return draftFile(`${CONTAINERD_DIR}/3${i}-user.toml`, isSecret ? 0o600 : 0o644, () => text, isSecret);
+      const path = `${CONTAINERD_DIR}/3${i}-user.toml`;
+      const sensitive = isEncrypted || isSecret({ kind: 'file', path, content: text });
+      return draftFile(path, sensitive ? 0o600 : 0o644, () => text, sensitive);
     }),
   ];
 }

@@ -2,6 +2,7 @@ import type { Cluster, ClusterNode, NodeFile, Patch, SourceTemplate, StaticPodSo
 import { checkPatchType, readPatch } from '../../config/read/contents.ts';
 import { checkNumbers } from '../../config/read/numbers.ts';
 import { readKubernetesYaml } from '../../config/read/read-yaml.ts';
+import { secrecyOf } from '../../config/secrecy/secrecy.ts';
 import { toJson } from '../../config/tree.ts';
 import {
   BootstrapError,
@@ -191,7 +192,7 @@ function toFile(file: NodeFile, filled: Filled, kind: TemplateKind): NodeFile {
   if (kind === 'yaml') checkYaml(filled);
 
   // a private key that came from a value makes the file secret, and readable only by its owner
-  const hasNewKey = !file.sensitive && filled.text.includes('PRIVATE KEY');
+  const hasNewKey = !file.sensitive && secrecyOf({ kind: 'file', path: file.path, content: filled.text }) === 'certain';
   return {
     ...file,
     ...(hasNewKey && { sensitive: true, mode: file.mode & 0o700 }),

@@ -1,5 +1,6 @@
 import { reasonWithoutSecrets } from '../../config/edit/hide-secrets.ts';
 import { unifiedDiff } from '../../config/edit/unified-diff.ts';
+import { secrecyOf } from '../../config/secrecy/secrecy.ts';
 import { readManifest } from '../../kubernetes/api/manifest.ts';
 import { flagsIn, valuesByName, wordsOf } from '../../kubernetes/flags/command-line.ts';
 import type { FileFacts, PlanFacts } from '../../machines/node-facts.ts';
@@ -90,7 +91,7 @@ function planWrite(input: FileChangesInput, file: NodeFile, installed: FileFacts
     before,
     after,
     rewritten,
-    ...describeContent(input, isSecret, oldContent, content),
+    ...describeContent(input, isSecret || losesSecret(file, old, content), oldContent, content),
   };
 }
 
@@ -116,16 +117,28 @@ function planRemoval(input: FileChangesInput, entry: IndexEntry): FileChange {
   const { path } = entry;
   const installed = input.facts.files.get(path);
   const old = input.contents.get(path);
+  const effect = effectOfRemoved(entry);
+  // revisions of earlier releases record no secrets, so files that were not read count as secret
+  const isSecret = old === undefined || hasUnknownSecrets(old, entry.secrets);
   return {
     kind: 'remove',
     path,
-    effect: effectOfRemoved(entry),
+    effect,
     rewritten: true,
     before: installed && seenState(installed),
     after: undefined,
-    // revisions of earlier releases record no secrets, so files that were not read count as secret
-    ...describeContent(input, old === undefined || hasUnknownSecrets(old, entry.secrets), old, undefined),
+    ...describeContent(input, isSecret || losesSecret({ path, effect }, old), old, undefined),
   };
+}
+
+/**
+ * Whether a file that is secret becomes a public one, or is removed. No record tells that of a file that another tool has written:
+ * kubeadm's controller-manager.conf contains a private key. In manifests, a diff hides the single secrets.
+ */
+function losesSecret({ path, effect }: Pick<NodeFile, 'path' | 'effect'>, before = NOTHING, after = NOTHING): boolean {
+  const [old, next] = [before, after].map((content) => secrecyOf({ kind: 'file', path, content }));
+  if (holdsKey(before.toString('latin1')) || next === 'certain') return true;
+  return old !== 'none' && next === 'none' && effect.kind !== 'manifest';
 }
 
 /** No pods need to be listed here: a pod that no longer reads the file has a changed manifest, which restarts it. */
@@ -147,7 +160,7 @@ function describeContent(
   after: Buffer | undefined,
 ): Description {
   const known = before === 'unknown' ? undefined : before;
-  if (isSecret || mayHoldSecret(known) || mayHoldSecret(after)) return { sensitive: true };
+  if (isSecret) return { sensitive: true };
 
   const certificates = { before: factsIn(known), after: factsIn(after), at: now };
   const hasCertificates = certificates.before.length > 0 || certificates.after.length > 0;
@@ -181,20 +194,6 @@ const seenState = ({ sha256, mode, owner }: FileFacts): FileState => ({ sha256, 
 
 const sameState = (a: FileState, b: FileState): boolean =>
   a.sha256 === b.sha256 && a.mode === b.mode && a.owner === b.owner;
-
-/**
- * Matches keys, tokens and passwords. Files of bootstrap are known to be public, but another tool may have replaced them:
- * kubeadm's controller-manager.conf contains a private key.
- */
-const SECRET_PATTERN =
-  /Bearer [\w.-]|(?:^|[\s{,-])["']?(?:[\w-]*-key-data|(?:[\w-]*-)?token|password|secret|staticPodURLHeader)["']?\s*:/m;
-
-/** Whether a text may contain a secret. */
-export function mayHoldSecret(content: Buffer | undefined): boolean {
-  if (!content) return false;
-  const text = content.toString('latin1');
-  return SECRET_PATTERN.test(text) || holdsKey(text);
-}
 
 /** Why the kubelet replaces a pod when its manifest changes; never empty. */
 export function manifestReasons(

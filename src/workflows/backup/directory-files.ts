@@ -2,9 +2,10 @@ import { existsSync, readdirSync, readFileSync, realpathSync, statSync } from 'n
 import { dirname, join, normalize, relative, resolve, sep } from 'node:path';
 import type { Cluster } from '../../config/cluster.ts';
 import { commonDir, GENERATED_DIRS, pathBelow } from '../../config/read/allowed-paths.ts';
+import { isRecordOfCopy } from '../../config/read/decrypted-copy.ts';
 import type { Tree } from '../../config/tree.ts';
 import type { Workspace } from '../../operation/load-cluster.ts';
-import { referencesIn } from '../../operation/own-files.ts';
+import { ENCRYPTABLE_FIELDS, referencesIn } from '../../operation/own-files.ts';
 import { UNDELIVERED } from '../../pki/records/undelivered.ts';
 import type { TarFile } from '../../util/tar.ts';
 import { filesOfProfiles, withPathsInCopy } from './profile-files.ts';
@@ -110,7 +111,7 @@ const profileEntries = (space: Workspace, cluster: Cluster): readonly Entry[] =>
 function entriesBelow(dir: string, folders: readonly string[], ancestors: readonly string[] = []): readonly Entry[] {
   return folders.flatMap((name) => {
     const path = join(dir, name);
-    if (!existsSync(path)) return [];
+    if (!existsSync(path) || isRecordOfCopy(path)) return [];
     if (!statSync(path).isDirectory()) return isFile(path) && !existsSync(`${path}.age`) ? [{ name, path }] : [];
 
     const real = realpathSync(path);
@@ -138,7 +139,7 @@ function namedEntries({ dir, clusterFile }: Workspace, { spec }: Cluster): reado
   };
 
   return [...referencesIn(spec)].flatMap(([key, text]) => {
-    const suffix = key === 'source' && isFile(`${resolve(base, text)}.age`) ? '.age' : '';
+    const suffix = ENCRYPTABLE_FIELDS.includes(key) && isFile(`${resolve(base, text)}.age`) ? '.age' : '';
     const path = resolve(base, text) + suffix;
     return isFile(path) ? [{ name: nameOf(text + suffix, path), path, isOptional: key === 'configFile' }] : [];
   });

@@ -13,6 +13,7 @@ import type { Run } from '../../operation/run.ts';
 import { AUTHORITY_PATHS } from '../../pki/inventory.ts';
 import type { Pki } from '../../pki/pki.ts';
 import { mountsOf } from '../../render/check/mounts.ts';
+import { clusterObjects } from '../../render/cluster/cluster-objects.ts';
 import type { ClusterObject } from '../../render/cluster/object.ts';
 import type { DraftPod } from '../../render/context.ts';
 import { authorityOf, keyPairOf, personKubeconfig, serverIn } from '../../render/credentials/kubeconfig.ts';
@@ -34,7 +35,6 @@ import { alwaysRun, definePhase, type PlannedTask } from '../apply/task.ts';
 import { updateWorkerNodes } from '../apply/workers/update.ts';
 import { resolveEndpoints } from '../desired/endpoints.ts';
 import { withoutEarlyChecks } from '../desired/kubelet-certificates.ts';
-import { objectsOf } from '../desired/objects.ts';
 
 interface ExportRequest extends Omit<ApplyRequest, 'check' | 'onConfirmed'> {
   readonly onKey: RenderDirectoryOptions['onKey'];
@@ -67,7 +67,7 @@ const EXPORT = [
   definePhase('finish', [approveKubeletCsrs, kubeadmObjects]),
 ];
 
-/** Writes what kubeadm reads from the API: the CRI socket annotation of each Node, and the ConfigMap kubeadm-config. */
+/** Writes what kubeadm reads from the API: the CRI socket annotation of each Node, and its ConfigMaps. */
 function kubeadmObjects(input: TaskInput): PlannedTask {
   const { loaded, rendered } = input;
   const run = async ({ run, results }: TaskContext) => {
@@ -77,11 +77,20 @@ function kubeadmObjects(input: TaskInput): PlannedTask {
       await patchObject(api, PATHS.nodes.named(name), { metadata: { annotations } }, retryFor(30, run.signal));
     }
 
-    const configs = objectsOf(loaded, rendered).objects.filter(({ name }) => name === 'kubeadm-config');
-    const objects = configs.map((each) => completeConfig(each, loaded));
+    const objects = kubeadmConfigMaps(loaded, rendered.identities);
     results.objects.push(...(await applyAndReportObjects(run, api, { objects, nodes: [] })).changed);
   };
   return { step: 'kubeadm-config', when: alwaysRun, run };
+}
+
+/** kubeadm writes the manifests and the kubelets' configuration from these, so they need the secret settings too. */
+export function kubeadmConfigMaps(
+  loaded: Pick<CheckedCluster, 'cluster' | 'context'>,
+  pki: Pki,
+): readonly ClusterObject[] {
+  return clusterObjects(loaded.cluster, pki, loaded.context, true)
+    .objects.filter(({ kind, name }) => kind === 'ConfigMap' && ['kubeadm-config', 'kubelet-config'].includes(name))
+    .map((each) => (each.name === 'kubeadm-config' ? completeConfig(each, loaded) : each));
 }
 
 function rejectUnsupported({ upgradedFrom, leastPrivilege }: Cluster, { authorities }: Pki): void {
@@ -159,7 +168,7 @@ const KEPT_FLAGS = new Set([
 ]);
 
 /** Adds the flags and volumes that the components need to the ClusterConfiguration, from which kubeadm writes new manifests. */
-export function completeConfig(
+function completeConfig(
   object: ClusterObject,
   { cluster, context }: Pick<CheckedCluster, 'cluster' | 'context'>,
 ): ClusterObject {

@@ -1,12 +1,13 @@
 import { lstatSync, mkdirSync, symlinkSync, truncateSync, writeFileSync } from 'node:fs';
 import { basename, dirname, join, resolve } from 'node:path';
-import { allNodes, type Cluster, type ClusterNode } from '../../config/cluster.ts';
+import type { Cluster, ClusterNode } from '../../config/cluster.ts';
 import { decodeText } from '../../config/read/read-file.ts';
+import { statedSensitive } from '../../config/read/secret-contents.ts';
 import type { GivenSources } from '../../config/read/sources.ts';
-import { asText, at, type Tree } from '../../config/tree.ts';
+import { isSecret, secrecyOf } from '../../config/secrecy/secrecy.ts';
+import { at, type Tree } from '../../config/tree.ts';
 import type { Workspace } from '../../operation/load-cluster.ts';
 import { referencesIn } from '../../operation/own-files.ts';
-import { holdsKey } from '../../util/secret.ts';
 import { sha256 } from '../../util/sha256.ts';
 import { type BaseFiles, isBelow } from './base-files.ts';
 
@@ -51,7 +52,8 @@ function treatmentOf(path: string, content: Buffer, uses: FileUses): Treatment {
   const isProfile = /^kind: *["']?Profile/m.test(text);
   if (isTemplateOrSchema || isProfile || uses.patchesAndSettings.has(path)) return 'copied';
 
-  if (holdsKey(text) || uses.markedSensitive.has(path) || uses.notInGit.has(path)) return 'withheld';
+  if (uses.secretSources.has(path) || uses.notInGit.has(path) || isSecret({ kind: 'file', path, content }))
+    return 'withheld';
   return 'copied';
 }
 
@@ -64,8 +66,7 @@ interface FileUses {
   readonly isAddon: (path: string) => boolean;
   /** Patches, `caFile`s and the configuration of containerd. */
   readonly patchesAndSettings: ReadonlySet<string>;
-  /** The sources of the `files` that are sensitive. */
-  readonly markedSensitive: ReadonlySet<string>;
+  readonly secretSources: ReadonlySet<string>;
   /** Ignored or encrypted files, which were taken from the working tree. */
   readonly notInGit: ReadonlySet<string>;
   readonly decryptedCopies: ReadonlySet<string>;
@@ -78,15 +79,13 @@ function fileUses({ space, files, head }: CopyInput): FileUses {
 
   const namedByFields = new Set(pathsIn(head.spec));
   const addonFolders = [join(space.dir, 'addons'), join(dirname(space.dir), 'common/addons')];
-  const sensitiveFiles = allNodes(head).flatMap((node) => node.files.filter(({ sensitive }) => sensitive));
-  const sourceOf = (entry: object) => ('kind' in entry ? (asText(at(entry as Tree, ['source'])) ?? []) : []);
 
   return {
     clusterFile: space.clusterFile,
     ofCharts: new Set(pathsIn(head.spec, /^(?:chart|valuesFiles)$/)),
     isAddon: (path) => !namedByFields.has(path) && addonFolders.some((folder) => isBelow(folder, path)),
     patchesAndSettings: new Set([...pathsIn(at(head.spec, ['patches'])), ...pathsIn(head.spec, /^(?:caFile|config)$/)]),
-    markedSensitive: new Set(sensitiveFiles.flatMap((file) => sourceOf(file.at)).map(toPath)),
+    secretSources: new Set(head.sources.filter((source) => source.isSecret).map(({ path }) => path)),
     notInGit: files.borrowed,
     decryptedCopies: new Set(
       [...files.borrowed].filter((path) => head.sources.some((each) => each.path === path && each.state !== 'plain')),
@@ -97,7 +96,7 @@ function fileUses({ space, files, head }: CopyInput): FileUses {
 /** The name of the temporary directory is random, so no real file has this text. */
 function placeholderOf(temp: string, path: string, content: Buffer): string {
   // the words PRIVATE KEY give a file the mode of a key
-  const kind = content.includes('PRIVATE KEY') ? 'PRIVATE KEY' : 'secret';
+  const kind = secrecyOf({ kind: 'file', path, content }) === 'certain' ? 'PRIVATE KEY' : 'secret';
   return `# ${sha256(basename(temp) + path)} stands for a ${kind}\n`;
 }
 
@@ -153,7 +152,14 @@ export function withWithheldFiles(cluster: Cluster, withheld: readonly WithheldF
   const contents = new Map(withheld.map(({ placeholder, content }) => [placeholder, content]));
   const restore = (node: ClusterNode): ClusterNode => ({
     ...node,
-    files: node.files.map((file) => ({ ...file, content: contents.get(String(file.content)) ?? file.content })),
+    files: node.files.map((file) => {
+      const content = contents.get(String(file.content));
+      if (!content) return file;
+
+      const sensitive = statedSensitive(file.at as Tree);
+      const looksSecret = file.looksSecret || isSecret({ kind: 'file', path: file.path, content, sensitive });
+      return { ...file, content, looksSecret };
+    }),
   });
   return {
     ...cluster,

@@ -7,7 +7,7 @@ import type { ClusterDirectory } from '../../operation/cluster-directory.ts';
 import { listAddonFiles } from '../../operation/load-addons.ts';
 import { loadUnchecked, type UncheckedCluster, type Workspace } from '../../operation/load-cluster.ts';
 import { checkAvailableParts, type ReviewedCluster } from '../../operation/load-for-review.ts';
-import { referencesIn } from '../../operation/own-files.ts';
+import { ENCRYPTABLE_FIELDS, referencesIn } from '../../operation/own-files.ts';
 import { BootstrapError, describeDiagnostic, diagnosticsOf, placedError } from '../../util/errors.ts';
 import { makeRunDir, removeRunDir } from '../../util/run-program.ts';
 import { type BaseFiles, isBelow } from './base-files.ts';
@@ -42,7 +42,7 @@ export function namedFiles(space: Workspace, { spec }: Cluster): readonly string
     ([field, name]) => field !== 'chart' || /\.tgz$/.test(name),
   );
   // a source may be encrypted in the revision, in the working tree, or in both
-  const names = named.flatMap(([field, name]) => (field === 'source' ? [name, `${name}.age`] : name));
+  const names = named.flatMap(([field, name]) => (ENCRYPTABLE_FIELDS.includes(field) ? [name, `${name}.age`] : name));
   return [...new Set(names.map((name) => resolve(base, name)))].filter(
     (path) => space.trusted || !whyNotRead(path, space.dir, base),
   );

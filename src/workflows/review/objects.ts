@@ -1,6 +1,7 @@
 import { dirname, resolve } from 'node:path';
 import { allNodes, type Cluster } from '../../config/cluster.ts';
 import { unifiedDiff } from '../../config/edit/unified-diff.ts';
+import { isSecret } from '../../config/secrecy/secrecy.ts';
 import { type Chart, isArchive } from '../../config/sections/charts.ts';
 import { asText } from '../../config/tree.ts';
 import { KUBE_ROUTER } from '../../health/checks/network/pods.ts';
@@ -17,7 +18,6 @@ import { withoutDigests } from '../../render/manifests/stamp.ts';
 import { changeOf, creationOf, deletionOf, differingFields } from '../../rollout/objects/diff-objects.ts';
 import { taintText } from '../../rollout/objects/mark-nodes.ts';
 import { subjectChanges } from '../../rollout/objects/subjects.ts';
-import { mayHoldSecret } from '../../rollout/plan/file-changes.ts';
 import type { ObjectChange } from '../../rollout/plan/types.ts';
 import { unlessRejected } from '../../util/errors.ts';
 import { type JsonMap, sameJson, textAt } from '../../util/json.ts';
@@ -46,7 +46,8 @@ export function describeRendered(changes: readonly RenderedChange[]): readonly R
 
     const parse = (text: string | undefined) => (text === undefined ? undefined : (readManifest(text) ?? {}));
     const texts = [withoutDigests(before ?? ''), withoutDigests(after ?? '')] as const;
-    const isShown = kind === 'change' && !texts.some((text) => mayHoldSecret(Buffer.from(text)));
+    const isShown =
+      kind === 'change' && !texts.some((content) => isSecret({ kind: 'file', path: '', content, isForApi: true }));
     return compareObject(name, parse(before), parse(after)).map((change) => ({
       ...change,
       diff: isShown ? unifiedDiff(...texts) : undefined,
@@ -164,7 +165,10 @@ export function compareCharts(
 }
 
 function chartInputs({ clusterFile }: Workspace, cluster: Cluster, chart: Chart, read: ReadFile): JsonMap {
-  const digestOf = (name: string) => sha256(read(resolve(dirname(clusterFile), name)) ?? '');
+  const digestOf = (name: string) => {
+    const path = resolve(dirname(clusterFile), name);
+    return sha256(read(path + AGE_SUFFIX) ?? read(path) ?? '');
+  };
   return {
     chart: isArchive(chart.chart) ? digestOf(chart.chart) : chart.chart,
     repository: chart.repository,

@@ -38,7 +38,7 @@ export function newSecretValues() {
   const finder: ValuesEditor = {
     edit: (values, schemas) =>
       mapScalars(values, (scalar, path) => {
-        if (!isSecretValue(path, schemas)) return scalar;
+        if (!isSecretValue(path, scalar, schemas)) return scalar;
         paths.add(JSON.stringify(path));
         sources.add(scalar.source);
         numberOf(scalar);
@@ -54,7 +54,7 @@ export function newSecretValues() {
       originals,
       edit: (values, schemas) =>
         mapScalars(values, (scalar, path) => {
-          const isSecret = isSecretValue(path, schemas) || paths.has(JSON.stringify(path)) || isCopy(scalar);
+          const isSecret = isSecretValue(path, scalar, schemas) || paths.has(JSON.stringify(path)) || isCopy(scalar);
           return isSecret ? placeholderOf(scalar, side) : scalar;
         }),
     }),

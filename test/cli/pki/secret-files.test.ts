@@ -168,11 +168,8 @@ describe('an encrypted source', () => {
   });
 
   test('cannot be a file that no command decrypts', () => {
-    const { root } = cluster(
-      { patches: [{ target: 'etcd', source: 'files/patch.yaml' }] },
-      { 'files/patch.yaml': '{}' },
-    );
-    for (const file of ['cluster.yaml', 'files/patch.yaml', 'pki/ca.crt']) run(root, `pki encrypt ${file}`, 64);
+    const { root } = cluster({ ssh: { configFile: 'files/ssh_config' } }, { 'files/ssh_config': 'Port 22' });
+    for (const file of ['cluster.yaml', 'files/ssh_config', 'pki/ca.crt']) run(root, `pki encrypt ${file}`, 64);
   });
 });
 

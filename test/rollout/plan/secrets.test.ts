@@ -3,8 +3,8 @@ import * as fc from 'fast-check';
 import { createColors } from 'picocolors';
 import { describe, expect, test } from 'vitest';
 import { planText } from '../../../src/cli/output/plan-text.ts';
+import { isSecret } from '../../../src/config/secrecy/secrecy.ts';
 import { makeNodeFiles, type NodeFiles } from '../../../src/node-files/node-files.ts';
-import { mayHoldSecret } from '../../../src/rollout/plan/file-changes.ts';
 import { planDocument } from '../../../src/rollout/plan/plan-document.ts';
 import type { Plan } from '../../../src/rollout/plan/types.ts';
 import { bareNode, edited, type FakeNode, MANIFESTS, nodeWith, planOf } from '../../support/plan-fixtures.ts';
@@ -133,7 +133,7 @@ describe('a plan', () => {
   });
 
   test('shows no secrets from root-only files that a cluster file would replace', async () => {
-    const [path, text] = ['/etc/shadow', secret()];
+    const [path, text] = ['/etc/agent.conf', secret()];
     const [named = fileSet] = (await render(specOf(1, { files: [{ path, content: 'x' }] }))).fileSets;
     const isShown = (node: FakeNode) => shown(planOf([named], [node])).includes(text);
     expect(isShown(edited(nodeWith(fileSet), path, text, 0o640))).toBe(false);
@@ -165,5 +165,5 @@ describe('a plan', () => {
 
 test('no public rendered file is treated as a secret', () => {
   for (const { path, content, sensitive } of fileSet.files)
-    if (!sensitive) expect(mayHoldSecret(content), path).toBe(false);
+    if (!sensitive) expect(isSecret({ kind: 'file', path, content }), path).toBe(false);
 });

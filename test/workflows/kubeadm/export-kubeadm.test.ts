@@ -3,7 +3,7 @@ import { parse } from 'yaml';
 import { openCluster } from '../../../src/cli/workspace.ts';
 import { renderClusterDirectory } from '../../../src/operation/cluster-directory.ts';
 import { objectsOf } from '../../../src/workflows/desired/objects.ts';
-import { completeConfig, kubeadmFiles, lostWithKubeadm } from '../../../src/workflows/kubeadm/export-kubeadm.ts';
+import { kubeadmConfigMaps, kubeadmFiles, lostWithKubeadm } from '../../../src/workflows/kubeadm/export-kubeadm.ts';
 import { bootstrapHere, clusterDir } from '../../support/cli.ts';
 import { file, THREE } from '../../support/spec.ts';
 
@@ -20,9 +20,9 @@ const open = async (spec: string) => {
 test('the configuration for kubeadm contains the flags and directories that the components need', async () => {
   const spec = `profiles: [ha, hardened]\nleastPrivilege: false\napiServer: {extraArgs: {audit-log-path: '-'}}\nencryption: {provider: secretbox}\n${THREE}`;
   const { loaded, rendered } = await open(spec);
-  const object = objectsOf(loaded, rendered).objects.find(({ name }) => name === 'kubeadm-config');
+  const object = kubeadmConfigMaps(loaded, rendered.identities).find(({ name }) => name === 'kubeadm-config');
   if (!object) throw new Error('kubeadm-config is missing');
-  const { data } = completeConfig(object, loaded).data as { readonly data: Readonly<Record<string, string>> };
+  const { data } = object.data as { readonly data: Readonly<Record<string, string>> };
   const { apiServer, scheduler } = parse(data['ClusterConfiguration'] ?? '');
   const names = apiServer.extraArgs.map(({ name }: { readonly name: string }) => name);
   expect(names).toEqual(
@@ -33,6 +33,18 @@ test('the configuration for kubeadm contains the flags and directories that the 
   // kubeadm mounts certificates itself
   expect(paths).toEqual(['/etc/kubernetes/policy']);
   expect(scheduler.extraVolumes).toBeUndefined();
+});
+
+test('secret flags and variables reach the ConfigMaps only by an export', async () => {
+  const envs = '[{name: UPSTREAM, value: hunter}, {name: LOG_LEVEL, value: debug}]';
+  const etcd = 'etcd: {local: {extraArgs: {discovery-password: swordfish}}}';
+  const kubelet = 'kubelet: {config: {staticPodURLHeader: {X-Auth: [letmein]}}}';
+  const { loaded, rendered } = await open(`${THREE}\napiServer: {extraEnvs: ${envs}}\n${etcd}\n${kubelet}`);
+  const wordsIn = (objects: unknown) =>
+    ['hunter', 'swordfish', 'letmein', 'LOG_LEVEL'].filter((word) => JSON.stringify(objects).includes(word));
+
+  expect(wordsIn(objectsOf(loaded, rendered))).toEqual(['LOG_LEVEL']);
+  expect(wordsIn(kubeadmConfigMaps(loaded, rendered.identities))).toHaveLength(4);
 });
 
 test('control-plane nodes get the keys of all CAs, and kubeconfigs that kubeadm can renew', async () => {

@@ -2,9 +2,10 @@ import { existsSync } from 'node:fs';
 import { join, resolve, sep } from 'node:path';
 import type { Cluster } from '../../../config/cluster.ts';
 import { pathBelow, realPath } from '../../../config/read/allowed-paths.ts';
+import { copyError, howToChoose, recordOfCopy, stateOfCopy } from '../../../config/read/decrypted-copy.ts';
 import { readBytes, textOf } from '../../../config/read/read-file.ts';
-import { isOutdatedCopy } from '../../../config/read/sources.ts';
-import { prepareSecretFiles } from '../../../operation/gitignore.ts';
+import { excludeTemporaryCopies } from '../../../operation/git-exclude.ts';
+import { ignoreSecretFiles, prepareSecretFiles } from '../../../operation/gitignore.ts';
 import { inputPaths } from '../../../operation/input-digest.ts';
 import { loadUnchecked, type Workspace } from '../../../operation/load-cluster.ts';
 import { filesIn } from '../../../operation/own-files.ts';
@@ -15,17 +16,17 @@ import {
   encryptUserFile,
   openedUserFile,
   openUserFiles,
+  removeLeftoverCopies,
+  writeDecryptedCopy,
 } from '../../../pki/age/user-files.ts';
 import { AGE_SUFFIX, readRecipients } from '../../../pki/store.ts';
 import { MAX_ADDON_BYTES } from '../../../render/cluster/addons.ts';
-import { writeFileAtomic } from '../../../util/atomic-file.ts';
 import { BootstrapError } from '../../../util/errors.ts';
-import { shellQuoted } from '../../../util/posix-quote.ts';
 import type { CommonOptions, OptionsOf } from '../../command-parts.ts';
 import type { RECIPIENT } from '../../definitions/secure.ts';
 import { processIo } from '../../io.ts';
 import { unlock } from '../../unlock.ts';
-import { workspace } from '../../workspace.ts';
+import { withLock, workspace } from '../../workspace.ts';
 
 /** `pki encrypt FILE…`: replaces files of the user by files that are encrypted like the keys. */
 export async function encryptFiles(options: OptionsOf<typeof RECIPIENT>, names: readonly string[]): Promise<number> {
@@ -51,7 +52,10 @@ export async function encryptFiles(options: OptionsOf<typeof RECIPIENT>, names: 
       content: isAddon(space, path) ? Buffer.from(textOf(bytes, space.show(path), MAX_ADDON_BYTES)) : bytes,
     };
   });
-  for (const { path, content } of contents) await encryptUserFile(path, content, recipients, space.ageIdentities);
+  await withLock(space.dir, 'bootstrap pki encrypt', io, async () => {
+    removeLeftoverCopies(paths.map((path) => path + AGE_SUFFIX));
+    for (const { path, content } of contents) await encryptUserFile(path, content, recipients, space.ageIdentities);
+  });
 
   const files = paths.map((path) => space.show(path + AGE_SUFFIX));
   io.result({ files, recipients: [...recipients] }, () => `encrypted: ${files.join(', ')}`);
@@ -66,12 +70,13 @@ async function rejectOutdatedCopies({ ageIdentities, show }: Workspace, paths: r
     ageIdentities,
   );
   for (const path of copies) {
-    const current = openedUserFile(path + AGE_SUFFIX);
-    if (!current || !isOutdatedCopy(path, current)) continue;
-    const hint = `delete the copy; or, to replace the newer content, run \`touch ${shellQuoted(show(path))}\` first`;
-    throw new BootstrapError('refused', `${show(path)}${AGE_SUFFIX} has changed since ${show(path)} was written`, {
-      hint,
-    });
+    // a file that the user has written without `pki decrypt` is meant to replace the encrypted one
+    const state = stateOfCopy(path, openedUserFile(path + AGE_SUFFIX));
+    if (state === 'conflict') throw copyError(path, state, show);
+    if (state !== 'outdated') continue;
+
+    const message = `${show(path)}${AGE_SUFFIX} has changed since ${show(path)} was written`;
+    throw new BootstrapError('refused', message, { hint: howToChoose(path, state, show) });
   }
 }
 
@@ -79,20 +84,10 @@ async function rejectOutdatedCopies({ ageIdentities, show }: Workspace, paths: r
 export async function decryptFiles(options: CommonOptions, names: readonly string[]): Promise<number> {
   const { io, space, paths } = await unlockAndResolve(options, names);
   await openUserFiles(paths.map((path) => path + AGE_SUFFIX).filter(existsSync), space.ageIdentities);
-  for (const path of paths) {
-    const shown = space.show(path);
-    const content = openedUserFile(path + AGE_SUFFIX);
-    if (!content)
-      throw new BootstrapError(
-        'failed',
-        `${shown}${AGE_SUFFIX} is missing, damaged, or not encrypted for your identity`,
-      );
-    if (existsSync(path))
-      throw new BootstrapError('refused', `${shown} already exists`, { hint: 'edit it, or delete it first' });
-
-    await prepareSecretFiles(space.dir, [path]);
-    await writeFileAtomic(path, content, 0o600);
-  }
+  await withLock(space.dir, 'bootstrap pki decrypt', io, async () => {
+    removeLeftoverCopies(paths.map((path) => path + AGE_SUFFIX));
+    for (const path of paths) await decryptFile(space, path);
+  });
 
   const files = paths.map(space.show);
   io.result({ files }, () => [
@@ -100,6 +95,20 @@ export async function decryptFiles(options: CommonOptions, names: readonly strin
     `next: edit, then \`bootstrap pki encrypt ${files.join(' ')}${io.clusterFlags}\``,
   ]);
   return 0;
+}
+
+async function decryptFile({ dir, show }: Workspace, path: string): Promise<void> {
+  const shown = show(path);
+  const content = openedUserFile(path + AGE_SUFFIX);
+  if (!content)
+    throw new BootstrapError('failed', `${shown}${AGE_SUFFIX} is missing, damaged, or not encrypted for your identity`);
+  if (existsSync(path))
+    throw new BootstrapError('refused', `${shown} already exists`, { hint: 'edit it, or delete it first' });
+
+  await prepareSecretFiles(dir, [path]);
+  await ignoreSecretFiles(dir, recordOfCopy(path));
+  await excludeTemporaryCopies(path);
+  await writeDecryptedCopy(path, content);
 }
 
 /** The files that `pki rekey` encrypts again, besides the keys. Those in `files/` may not be in the cluster file yet. */
@@ -135,7 +144,7 @@ function rejectOtherFile(space: Workspace, cluster: Cluster | undefined, path: s
   const isUnused = !cluster || !inputPaths(space, cluster).includes(path);
   if (pathBelow(join(space.dir, 'files'), path) && isUnused) return;
 
-  const message = `${space.show(path)} is not the source of a file or static pod, a file in files/, or a YAML or JSON file in addons/ or charts/`;
+  const message = `${space.show(path)} is not a source that the cluster file names, a file in files/, or a YAML or JSON file in addons/ or charts/`;
   // the shell expands an unquoted `--dir clusters/*`, and all directories but the first arrive here as files
   const hint = existsSync(join(path, 'cluster.yaml'))
     ? "for several clusters, quote the pattern: --dir 'clusters/*'"

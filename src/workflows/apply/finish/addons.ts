@@ -56,7 +56,8 @@ export async function compareAddons(input: ApiTaskInput): Promise<AddonsComparis
   };
   const desired = { ...(await loadDesiredAddons(loaded, builtin)), prunes: loaded.prunes, warn: warnOnce };
 
-  for (const diagnostic of addonWarnings(desired.files)) warnOnce(describeDiagnostic(diagnostic));
+  const ofValues = desired.charts.flatMap(({ warnings }) => warnings);
+  for (const diagnostic of [...addonWarnings(desired.files), ...ofValues]) warnOnce(describeDiagnostic(diagnostic));
   const addonObjects = [...desired.files, ...desired.charts].flatMap((each) => each.objects);
   const objects = [...builtin, ...addonObjects];
   for (const { message, hint } of policiesWithoutEffect(loaded.cluster, objects)) warnOnce(message, hint);

@@ -11,7 +11,6 @@ import { objectPath } from '../../../render/cluster/object.ts';
 import { makeDirectory, writeFileAtomic } from '../../../util/atomic-file.ts';
 import { BootstrapError } from '../../../util/errors.ts';
 import { log } from '../../../util/log.ts';
-import { holdsKey } from '../../../util/secret.ts';
 import { packFiles, unpackFiles } from '../../../util/tar.ts';
 import { CLUSTER_FILE, isOwn, ownFiles } from '../../backup/directory-files.ts';
 import { alwaysRun, type Task } from '../task.ts';
@@ -72,8 +71,8 @@ export async function restoreFilesFromSecret(
       });
 
     await makeDirectory(dirname(path), 0o755);
-    const mode = holdsKey(content.toString('latin1')) ? 0o600 : 0o644;
-    await writeFileAtomic(path, content, mode);
+    // only the loaded cluster shows which of them are secret
+    await writeFileAtomic(path, content, 0o600);
     written.push(path);
   }
 

@@ -1,0 +1,52 @@
+import { jsonText } from '../../util/json.ts';
+import type { SpecContents } from '../build-cluster.ts';
+import type { SourceFile } from '../cluster.ts';
+import { credentialPaths } from '../secrecy/credential-paths.ts';
+import { looksRandom } from '../secrecy/formats.ts';
+import { isSecret } from '../secrecy/secrecy.ts';
+import { asBoolean, at, type Tree, toJson } from '../tree.ts';
+import { decodeText } from './read-file.ts';
+
+/** Marks the secret ones among the user's files and their sources. That needs all of them, because one can name another as a credential. */
+
+type File = SpecContents['files'][number];
+
+/** The field `sensitive` of an entry of `files`; undefined if it is not set. */
+export function statedSensitive(entry: Tree): boolean | undefined {
+  const field = at(entry, ['sensitive']);
+  return field?.kind === 'scalar' && field.value !== null ? asBoolean(field) : undefined;
+}
+
+export function markSecretContents(spec: Tree, read: Pick<SpecContents, 'files' | 'sources'>) {
+  const credentials = read.files.length ? credentialPaths(textsOf(spec, read)) : new Set();
+  const files = read.files.map((file): File => {
+    const { path, content, template } = file;
+    const sensitive = statedSensitive(file.at as Tree);
+    const isCredential = credentials.has(path);
+    if (template?.isFilled && sensitive === undefined && !isCredential) return file;
+    return { ...file, looksSecret: isSecret({ kind: 'file', path, content, sensitive, isCredential }) };
+  });
+
+  const bySource = new Map(files.map((file) => [at(file.at as Tree, ['source']), file]));
+  const sources = read.sources.map((source) =>
+    source.state === 'plain' ? { ...source, isSecret: isSecretSource(source, bySource.get(source.at)) } : source,
+  );
+  return { files, sources };
+}
+
+/** @param file undefined for the source of a pod, a patch or containerd's settings */
+function isSecretSource({ path, content }: SourceFile, file: File | undefined): boolean {
+  if (!file) return isSecret({ kind: 'file', path, content, isForApi: true });
+  if (!file.template?.isFilled) return file.looksSecret === true;
+
+  // the template of a secret file may only insert its secrets
+  const sensitive = statedSensitive(file.at as Tree) === false ? false : undefined;
+  const isCredential = file.looksSecret && looksRandom(content.toString());
+  return isSecret({ kind: 'file', path, content, sensitive, isCredential });
+}
+
+function textsOf(spec: Tree, { files, sources }: Pick<SpecContents, 'files' | 'sources'>): readonly string[] {
+  const readable = [...sources.filter(({ state }) => state !== 'locked'), ...files.filter(({ isLocked }) => !isLocked)];
+  const contents = new Set(readable.map(({ content }) => content));
+  return [jsonText(toJson(spec)), ...[...contents].map((content) => decodeText(content))];
+}
