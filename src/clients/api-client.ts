@@ -22,6 +22,8 @@ export interface ApiRequest {
   readonly body?: Json;
   /** Default `application/json`. */
   readonly contentType?: string;
+  /** Default `application/json`. */
+  readonly accept?: string;
   /** Timeout for the entire request; default 15. */
   readonly seconds?: number;
   readonly signal?: AbortSignal | undefined;
@@ -160,7 +162,7 @@ async function send(http: HttpClient, method: string, path: string, options: Api
     method,
     path: search ? `${path}?${search}` : path,
     headers: {
-      accept: `${options.metadataOnly ? ACCEPT_METADATA : ''}application/json`,
+      accept: options.accept ?? `${options.metadataOnly ? ACCEPT_METADATA : ''}application/json`,
       ...(body !== undefined && { 'content-type': contentType }),
     },
     body: body === undefined ? undefined : jsonText(body),

@@ -142,6 +142,7 @@ export function buildCluster(
       plugin: (text('networking', 'plugin') || 'none') as Cluster['networking']['plugin'],
       networkPolicy: asBoolean(at(spec, ['networking', 'networkPolicy'])),
       ...(asBoolean(at(spec, ['networking', 'blockMetadata'])) && { blockMetadata: true as const }),
+      ...firewallSources(at(spec, ['networking', 'firewallSources'])),
       vxlanPort: asNumber(at(spec, ['networking', 'vxlanPort'])),
     },
     imageRepository: text('imageRepository'),
@@ -327,6 +328,11 @@ function buildNode(node: Tree, index: number, spec: MapTree, contents: SpecConte
     })),
     blocks,
   };
+}
+
+function firewallSources(tree: Tree | undefined): Pick<Cluster['networking'], 'firewallSources'> {
+  if (!tree) return {};
+  return { firewallSources: tree.kind === 'list' ? asStrings(tree) : 'interface' };
 }
 
 /** A Node's first address must be of the family of the first service subnet. */

@@ -55,6 +55,8 @@ export interface Cluster {
     readonly plugin: 'flannel' | 'cilium' | 'none';
     /** Whether the user-data of workers keeps their pods from the metadata service. */
     readonly blockMetadata?: true;
+    /** What firewalls admit to the ports of the cluster. `interface`: each node's own network. Undefined: all sources. */
+    readonly firewallSources?: 'interface' | readonly string[];
     /** Whether kube-router enforces NetworkPolicies next to flannel. */
     readonly networkPolicy: boolean;
     /** Undefined = flannel's default, 8472. */
@@ -514,3 +516,12 @@ export function isWorker(node: Tree): boolean {
 export function controlPlaneTrees(spec: Tree): readonly Tree[] {
   return asList(at(spec, ['nodes'])).filter((node) => !isWorker(node));
 }
+
+/** The worker that stands for a pool has an address for documentation (src/publish/user-data/worker-group.ts). */
+export const isPoolPlaceholder = ({
+  role,
+  addresses,
+}: {
+  role: string | undefined;
+  addresses: readonly string[];
+}): boolean => role === 'worker' && ['192.0.2.1', '2001:db8::1'].includes(addresses[0] ?? '');

@@ -135,7 +135,7 @@ export const FIELDS = {
   },
   'spec.packages.openFirewalld': {
     restarts: [],
-    note: 'bootstrap adds missing firewalld rules on all nodes, but never removes a rule',
+    note: 'bootstrap adds missing firewalld rules on all nodes. It removes only those of `spec.networking.firewallSources`',
   },
   'spec.packages.permissiveSelinux': NEW_MACHINES,
   'spec.controlPlaneEndpoint': {
@@ -268,6 +268,12 @@ export const FIELDS = {
     restarts: [],
     note: 'only machines that boot from new user-data get the change',
     sample: true,
+  },
+  'spec.networking.firewallSources': {
+    restarts: [],
+    note: '`bootstrap apply` updates firewalld, and the rules that bootstrap has added to ufw: it first admits new sources, and closes the ports to all others at the end. That needs SSH. The workers of pools become outdated. A new node is rejected while a running firewall blocks it, and so is a list that lacks the address of a ready Node',
+    certificates: 'none',
+    sample: ['10.0.0.0/8'],
   },
   'spec.networking.networkPolicy': {
     restarts: [],

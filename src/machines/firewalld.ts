@@ -1,7 +1,7 @@
 import { runScript, type ScriptOptions } from './node-script.ts';
 import type { Transport } from './transport.ts';
 
-/** The firewalld of a node (`templates/node/firewalld.sh`). Pass the result of `firewalldArguments` as `rules`. Throws BootstrapError. */
+/** The firewalld of a node (`templates/node/firewalld.sh`). Pass the result of `openFirewalldArguments` as `rules`. Throws BootstrapError. */
 export interface Firewalld {
   /** The rules that it lacks now, or would lack after a reboot; none if it does not run. */
   missing(rules: readonly string[]): Promise<readonly string[]>;

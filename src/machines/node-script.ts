@@ -78,7 +78,7 @@ export interface ScriptOptions {
 }
 
 interface ScriptCall {
-  readonly name: 'firewalld.sh' | 'packages.sh' | 'preflight.sh' | 'probe.sh' | 'updates.sh';
+  readonly name: 'firewall-sources.sh' | 'firewalld.sh' | 'packages.sh' | 'preflight.sh' | 'probe.sh' | 'updates.sh';
   readonly verb: string;
   readonly args: readonly string[];
   readonly payload?: Buffer | undefined;

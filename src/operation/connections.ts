@@ -6,6 +6,7 @@ import { type NodeClient, openNodeClient } from '../health/connect/node-client.t
 import { apiAt, reachApi } from '../health/endpoints/reach.ts';
 import { type ClusterState, createClusterState } from '../health/state/cluster-state.ts';
 import type { HostPort } from '../kubernetes/values/addresses.ts';
+import { openFirewallSources } from '../machines/firewall-sources.ts';
 import { openFirewalld } from '../machines/firewalld.ts';
 import { openAgent } from '../machines/open-agent.ts';
 import { openTransport } from '../machines/open-transport.ts';
@@ -18,6 +19,7 @@ import { proxyExport } from '../render/machine/containerd.ts';
 import { apiPlace } from '../render/view/common.ts';
 import { liveObserver } from '../rollout/control-plane/live-observer.ts';
 import type { Observer } from '../rollout/control-plane/observer.ts';
+import { firewallQuestions } from '../rollout/firewall-changes.ts';
 import { MACHINES_AT_ONCE, mapConcurrent } from '../util/concurrency.ts';
 import { BootstrapError, isTimeout } from '../util/errors.ts';
 import { toFact, valueIfKnown } from '../util/fact.ts';
@@ -168,6 +170,7 @@ function openNode(
 ) {
   const scriptOptions = { packageDir: space.packageDir, signal };
   const optionsWithProxy = { ...scriptOptions, preamble: proxyExport(cluster) };
+  const ofFirewall = firewallQuestions(cluster, node);
 
   return {
     name: node.name,
@@ -179,6 +182,7 @@ function openNode(
     agent: openAgent(transport, scriptOptions),
     packages: (cluster.packages ?? cluster.bundle) && openPackages(transport, optionsWithProxy),
     firewalld: cluster.packages?.openFirewalld ? openFirewalld(transport, scriptOptions) : undefined,
+    firewallSources: ofFirewall && openFirewallSources(transport, scriptOptions, ofFirewall),
     updates: openUpdates(transport, optionsWithProxy),
     look: (questions: PreflightQuestions) => inspectMachine(transport, questions, scriptOptions),
     recheck: (verb: 'recheck' | 'diagnose', questions: PreflightQuestions) =>

@@ -124,6 +124,8 @@ function machineSettings(input: PoolInput): object {
     forwards: [networking.plugin === 'flannel', networking.podSubnets.some((subnet) => subnet.includes(':'))],
     filtersBridges: needsBridgeFilter(cluster),
     firewall: packages?.openFirewalld ? [networking.plugin, networking.podSubnets, networking.vxlanPort] : undefined,
+    // also without openFirewalld, because a merged file can set up ufw
+    firewallSources: networking.firewallSources,
     templates: ownTemplates(input, managesContainerd(cluster, node) ? ['containerd/start.sh'] : []),
   };
 }

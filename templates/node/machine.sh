@@ -91,5 +91,6 @@ prepare_machine() {
   case " $* " in *' swap '*) disable_swap || prepared=1 ;; esac # if swap
   case " $* " in *' permissive '*) permissive_selinux || prepared=1 ;; esac # if permissive
   case " $* " in *' port='*) open_firewalld "$@" || prepared=1 ;; esac # if port
+  case " $* " in *' port='*) ;; *' only='*) open_firewalld "$@" || prepared=1 ;; esac # if only no-port
   return "$prepared"
 }

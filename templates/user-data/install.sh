@@ -271,6 +271,7 @@ if [ ! -f "$state/current" ]; then
   cause=$(load_bridge_filter $prepare 2>&1) || fail "$cause; the next boot retries"
   (umask 022 && add_dhcp_fallback) || say 'the private network may get no address' # if late-network
   (umask 022 && sh "$here/ufw.sh") || say 'ufw has rejected a rule, and may block the cluster' # if ufw
+  cause=$(sh "$here/admission.sh" 2>&1) || fail "$cause; the next boot retries" # if admission
   # shellcheck source=fetch.sh
   [ "${secrets:-}" != fetch ] || . "$here/fetch.sh" # if fetch
   # shellcheck source=packages.sh

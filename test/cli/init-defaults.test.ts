@@ -4,7 +4,7 @@ import { expect, test } from 'vitest';
 import { parse } from 'yaml';
 import { bootstrapHere, emptyDir, HA_OPTIONS } from '../support/cli.ts';
 
-const ALL = ['networkPolicy', 'blockMetadata', 'provider', 'extendOnNodes', 'schedule'];
+const ALL = ['networkPolicy', 'blockMetadata', 'firewallSources', 'provider', 'extendOnNodes', 'schedule'];
 
 /** The fields that `init` has written with a comment. */
 async function linesOf(dir: string, ...args: readonly string[]): Promise<readonly string[]> {
@@ -38,6 +38,7 @@ test.each([
   ['spec.networking.plugin=none', 'networkPolicy'],
   ['spec.networking.networkPolicy=false', 'networkPolicy'],
   ['spec.networking.podSubnet=10.244.0.0/16,fd00:10::/56', 'networkPolicy'],
+  ['spec.networking.firewallSources=[10.0.0.0/16]', 'firewallSources'],
   ['spec.encryption=null', 'provider'],
   ['spec.encryption.provider=aescbc', 'provider'],
   ['spec.pki.extendOnNodes=false', 'extendOnNodes'],
@@ -56,7 +57,9 @@ test('`init` repeats nothing that a profile has decided', async () => {
   const spec = { pki: { extendOnNodes: false }, etcd: { backup: { schedule: 'hourly' } }, encryption: null };
   const profile = { apiVersion: 'bootstrap/v1alpha1', kind: 'Profile', spec };
   writeFileSync(join(dir, 'profiles/team.yaml'), JSON.stringify(profile));
-  expect(await linesOf(dir, ...HA_OPTIONS, '--profile', 'team')).toEqual(['networkPolicy', 'blockMetadata']);
+  expect(await linesOf(dir, ...HA_OPTIONS, '--profile', 'team')).toEqual(
+    except('provider', 'extendOnNodes', 'schedule'),
+  );
 });
 
 test('the keys of a running cluster turn nothing on, and a CA without its key no extension', async () => {

@@ -314,6 +314,27 @@ test('preflight announces what spec.packages changes on a Red Hat machine, and a
   expect(withPackages({}).join()).not.toContain('will ');
 });
 
+test('preflight asks for the networks of a new cluster only if firewalld runs, and prints the rules for ufw', () => {
+  const found = (firewall: string | undefined, firewallSources: unknown) => {
+    const spec = specOf(3, { networking: { plugin: 'flannel', firewallSources }, packages: { openFirewalld: true } });
+    const lines = new Map(firewall ? [['firewall', [[firewall, '']]]] : []);
+    const problems = preflightFindings(clusterOf(spec), [{ node: 'cp1', lines, skew: 0, uncertainty: 0 }]);
+    return problems.filter(({ what }) => /^(firewalld|ufw)/.test(what));
+  };
+  expect(found(undefined, 'interface')).toEqual([]);
+  expect(found('firewalld', 'interface')[0]).toMatchObject({
+    severity: 'error',
+    hint: expect.stringContaining('[10.0.0.0/24]'),
+  });
+  expect(found('firewalld', ['10.0.0.0/24'])).toMatchObject([
+    {
+      severity: 'warning',
+      what: expect.stringMatching(/6443\/tcp to all sources, and .*8472\/udp to 10\.0\.0\.0\/24$/),
+    },
+  ]);
+  expect(found('ufw', ['10.0.0.0/24'])[0]?.hint).toContain('ufw allow from 10.0.0.0/24 to 10.0.0.11 port 8472');
+});
+
 test('preflight rejects a read-only /usr while kube-controller-manager needs a directory there', () => {
   const errors = (spec: Spec) =>
     findings({ cp1: new Map([...lookAt(READY), ['read-only-usr', [[]]]]) }, clusterOf(specOf(3, spec))).filter((each) =>

@@ -185,6 +185,7 @@ export function snapshot(dir: string): Readonly<Record<string, string>> {
 export const WITHOUT_DEFAULTS = [
   'networking.networkPolicy',
   'networking.blockMetadata',
+  'networking.firewallSources',
   'encryption',
   'pki.extendOnNodes',
   'etcd.backup',

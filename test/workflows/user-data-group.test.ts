@@ -38,6 +38,7 @@ staticPods: [{via: ${via}, manifest: ${pod}}]`),
       onKey() {},
       onRendered() {},
       compare: async () => false,
+      checkFirewalls: async () => {},
       openGroup: async () => ({
         token: { id: 'abcdef', token: 'abcdef.0123456789abcdef', expires: undefined, isNew: true },
         isDue: false,

@@ -8,6 +8,7 @@ spec:
     plugin: flannel
     networkPolicy: true # enforce NetworkPolicies
     blockMetadata: true # with user-data, block the pods of workers from the cloud's metadata service
+    firewallSources: interface # open etcd, the kubelet and VXLAN only to each node's network
   encryption: {provider: secretbox} # encrypt Secrets in etcd
   pki: {extendOnNodes: true} # control-plane nodes extend their certificates
   etcd:

@@ -95,6 +95,10 @@ function hooksOf(
       if (first) return withRun(io, { command: COMMAND }, (run) => rejectSplit(run, source, first));
       return (await withRun(io, { command: COMMAND }, (run) => findSplitsInApi(run, source)))?.length === 0;
     },
+    async checkFirewalls(source) {
+      const { rejectBlockedWorkers } = await import('../../workflows/user-data/running-cluster.ts');
+      await withRun(io, { command: COMMAND }, (run) => rejectBlockedWorkers(run, source));
+    },
     async openGroup(group, source) {
       const { openGroup } = await import('../../workflows/user-data/open-group.ts');
       const options = { ttl: parseTime('--ttl', ttl ?? '7d') / 1000, mayShorten: ttl !== undefined, dryRun };

@@ -5,10 +5,13 @@ import {
   contains,
   familyOf,
   isAddress,
+  isCovered,
   overlaps,
   unusableAddress,
 } from '../../kubernetes/values/addresses.ts';
 import { asErrorIfNew, type Diagnostic, errorAt, warningAt } from '../../util/errors.ts';
+import { listed } from '../../util/text.ts';
+import { isPoolPlaceholder } from '../cluster.ts';
 import { asBoolean, asList, asStrings, asText, at, entriesOf, type MapTree, type Tree } from '../tree.ts';
 
 /** Service and pod networks: large enough, apart from each other and the nodes, with matching IP families. */
@@ -27,6 +30,32 @@ export function* checkNetworking(spec: MapTree): Generator<Diagnostic> {
   for (const node of asList(at(spec, ['nodes']))) yield* checkNode(node, services, pods);
   yield* checkNetworkPolicy(spec, pods);
   yield* checkGroupSubnets(spec, services, pods);
+  yield* checkFirewallSources(spec);
+}
+
+/** A list must contain all nodes and pools, because firewalls would block the others. */
+function* checkFirewallSources(spec: MapTree): Generator<Diagnostic> {
+  const list = at(spec, ['networking', 'firewallSources']);
+  const sources = asStrings(list);
+  if (list?.kind !== 'list' || !sources.length) return;
+
+  for (const tree of asList(list)) for (const cidr of cidrsIn(asText(tree) ?? '')) yield* checkHostBits(tree, cidr);
+
+  const ofNodes = asList(at(spec, ['nodes'])).flatMap((node) => {
+    const addresses = asStrings(at(node, ['addresses'])).filter(isAddress);
+    if (isPoolPlaceholder({ role: asText(at(node, ['role'])), addresses })) return [];
+    return addresses.map((source) => ({ source, owner: asText(at(node, ['name'])) }));
+  });
+  const ofPools = entriesOf(at(spec, ['nodeGroups'])).flatMap(([name, group]) =>
+    cidrsIn(asText(at(group, ['nodeSubnet'])) ?? '').map(({ text }) => ({ source: text, owner: `the pool ${name}` })),
+  );
+  const blocked = [...ofNodes, ...ofPools].filter(({ source }) => !isCovered(source, sources));
+  if (!blocked.length) return;
+
+  const names = listed(blocked.map(({ source, owner }) => `${source} (${owner})`));
+  const hint =
+    'use addresses in these networks, or add a network. On a running cluster, `bootstrap apply` then opens the firewalls';
+  yield errorAt(list, `does not contain ${names}, which firewalls would block`, hint);
 }
 
 function* checkGroupSubnets(spec: MapTree, services: readonly Cidr[], pods: readonly Cidr[]): Generator<Diagnostic> {
@@ -83,8 +112,8 @@ function* checkOtherAddresses(spec: MapTree, group: string, subnets: readonly Ci
 
   const nodes = asList(at(spec, ['nodes'])).filter((node) => asText(at(node, ['group'])) === group);
   // the entry that `user-data --workers` adds has the name of the group, and only placeholders as addresses
-  const listed = nodes.filter((node) => asText(at(node, ['name'])) !== group);
-  for (const tree of listed.flatMap((node) => asList(at(node, ['addresses'])))) {
+  const named = nodes.filter((node) => asText(at(node, ['name'])) !== group);
+  for (const tree of named.flatMap((node) => asList(at(node, ['addresses'])))) {
     const address = asText(tree) ?? '';
     const subnet = subnets.find(({ family }) => family === familyOf(address));
     if (!isAddress(address) || !subnet || contains(subnet, address)) continue;

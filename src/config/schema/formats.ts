@@ -65,6 +65,13 @@ function checkEtcdUrl(text: string): string | undefined {
   return endpoint && 'host' in endpoint ? undefined : `${quote(text)} is not a URL of the form https://host:2379`;
 }
 
+function checkFirewallSource(text: string): string | undefined {
+  if (isAddress(text)) return undefined;
+  const parsed = parseCidr(text);
+  if ('error' in parsed) return parsed.error;
+  return parsed.bits ? undefined : `${quote(text)} admits all sources; for that, remove the field`;
+}
+
 function checkVersion(text: string): string | undefined {
   const parsed = parseVersion(text);
   if (!('error' in parsed)) return undefined;
@@ -102,6 +109,8 @@ export const FORMATS: Readonly<Record<string, FormatCheck>> = {
     const parsed = parseCidrList(text);
     return 'error' in parsed ? parsed.error : undefined;
   },
+  'firewall-sources': satisfying((text) => text === 'interface', '"interface", or a list such as [10.0.0.0/16]'),
+  'firewall-source': checkFirewallSource,
   calendar: matching(CALENDAR, 'a systemd calendar event such as daily, Mon..Fri 03:00 or *-*-* 00/6:00'),
   'cri-socket': matching(/^(unix:\/\/)?\/[^\p{Cc}\s"]+$/u, 'a socket such as unix:///run/containerd/containerd.sock'),
   'dns-name': satisfying(isDnsName, 'a DNS name'),

@@ -1,6 +1,7 @@
 import type { ClusterNode } from '../../config/cluster.ts';
 import type { HostPort } from '../../kubernetes/values/addresses.ts';
 import type { FactsRequest, NodeAgent } from '../../machines/agent.ts';
+import type { FirewallSources } from '../../machines/firewall-sources.ts';
 import type { Firewalld } from '../../machines/firewalld.ts';
 import type { Records } from '../../machines/node-script.ts';
 import type { MachinePackages, MachineUpdates } from '../../machines/packages.ts';
@@ -32,6 +33,8 @@ export interface ManagedNode {
   readonly packages?: MachinePackages | undefined;
   /** Undefined without spec.packages.openFirewalld. */
   readonly firewalld?: Firewalld | undefined;
+  /** Undefined if bootstrap restricts no firewall, and has not done so before. */
+  readonly firewallSources?: FirewallSources | undefined;
   readonly updates: MachineUpdates;
   /** Inspects the machine before it becomes a node. */
   readonly look: (questions: PreflightQuestions) => Promise<MachineReport>;

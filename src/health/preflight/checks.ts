@@ -14,7 +14,7 @@ import { type Machine, type Report, type ReportWithSeverity, reportReader } from
 import { checkHardware, findDuplicates } from './hardware.ts';
 import { checkCgroupVersion, checkKernel } from './kernel.ts';
 import { checkLeftovers } from './leftovers.ts';
-import { checkConnections, checkEndpointName, checkFirewalls, opensFirewalld } from './network.ts';
+import { askForSources, checkConnections, checkEndpointName, checkFirewalls, opensFirewalld } from './network.ts';
 import {
   checkKubeletVersion,
   checkOpenSsl,
@@ -28,6 +28,8 @@ export interface PreflightProblem extends ClusterProblem {
   readonly node: string;
   /** How `preflight --fix` fixes it; undefined if it does not. */
   readonly fix: 'swap' | 'settings' | 'runtime' | undefined;
+  /** The node would work without an answer, so a recovery does not wait for one. */
+  readonly isQuestion?: true;
 }
 
 /** Whether Kubernetes was never installed on the machine, by bootstrap or other tools. */
@@ -71,6 +73,7 @@ export function preflightFindings(cluster: Cluster, reports: readonly MachineRep
     for (const check of CHECKS) check({ ...machine, opening, say, error, warn });
   }
 
+  found.push(...machines.flatMap(askForSources));
   found.push(...findDuplicates(reports, 'machine-id'), ...findDuplicates(reports, 'mac'));
   return found.toSorted((a, b) => Number(b.severity === 'error') - Number(a.severity === 'error'));
 }

@@ -1,7 +1,9 @@
-import { allNodes } from '../../config/cluster.ts';
-import { inboundTraffic, kubeletPort } from '../../render/machine/node-ports.ts';
-import { ufwPodCommands } from '../../render/machine/ufw.ts';
+import { allNodes, type Cluster } from '../../config/cluster.ts';
+import { admittedSources, openTraffic, restrictedPorts, stateSourcesHint } from '../../render/machine/firewall.ts';
+import { kubeletPort } from '../../render/machine/node-ports.ts';
+import { ufwPodCommands, ufwPortCommands } from '../../render/machine/ufw.ts';
 import { groupByKey, listed } from '../../util/text.ts';
+import type { PreflightProblem } from './checks.ts';
 import { type CheckContext, type Machine, willInstallPackages } from './context.ts';
 
 export function checkEndpointName({ all, error }: CheckContext): void {
@@ -36,7 +38,25 @@ export function opensFirewalld(machine: Machine): boolean {
   return willInstallPackages(machine) || networking.podSubnets.some((subnet) => !trusted.split(' ').includes(subnet));
 }
 
-const ALLOW_PORTS = 'allow the ports in docs/guides/network.md';
+/** Asks for the cluster's networks if `apply` would restrict a running firewalld to that of its interface. */
+export function askForSources(machine: Machine): readonly PreflightProblem[] {
+  const { cluster, node } = machine;
+  if (cluster.networking.firewallSources !== 'interface' || !opensFirewalld(machine)) return [];
+
+  const what = 'firewalld is active, and needs the networks that may connect to etcd, the kubelet and VXLAN';
+  return [
+    { node: node.name, severity: 'error', what, hint: stateSourcesHint(cluster), fix: undefined, isQuestion: true },
+  ];
+}
+
+function allowPorts({ cluster, node }: Machine): string {
+  const advice = 'allow the ports in docs/guides/network.md';
+  const ports = restrictedPorts(cluster, node);
+  return ports.length ? `${advice} (${listed(ports, 20)} only from ${sourcesText(cluster)})` : advice;
+}
+
+const sourcesText = (cluster: Cluster): string =>
+  cluster.networking.firewallSources === 'interface' ? "the nodes' networks" : listed(admittedSources(cluster), 9);
 
 /** Warns of ufw and firewalld. Open ports are not enough: both also reject packets that are forwarded for pods (flannel#2055). */
 export function checkFirewalls(context: CheckContext): void {
@@ -50,33 +70,42 @@ export function checkFirewalls(context: CheckContext): void {
   }
 }
 
-function warnOfUfw({ warn }: CheckContext, subnets: readonly string[]): void {
-  const rules = ufwPodCommands(subnets);
-  warn(
-    'ufw is active, and may block pods',
-    `run \`ufw disable\`; or ${ALLOW_PORTS}, and run \`${rules.join(' && ')}\``,
-  );
+function warnOfUfw(context: CheckContext, subnets: readonly string[]): void {
+  const { cluster, node, warn } = context;
+  const forPods = ufwPodCommands(subnets);
+  const advice = Array.isArray(cluster.networking.firewallSources)
+    ? `run \`${[...ufwPortCommands(cluster, node), ...forPods].join(' && ')}\``
+    : `${allowPorts(context)}, and run \`${forPods.join(' && ')}\``;
+  warn('ufw is active, and may block pods', `run \`ufw disable\`; or ${advice}`);
+}
+
+function openedText({ cluster, node }: Machine): string {
+  const open = openTraffic(cluster, node).map((each) => each.replace(/.*=/, ''));
+  const restricted = restrictedPorts(cluster, node);
+  if (!restricted.length) return listed(open, 20);
+
+  const toSome = `${listed(restricted, 20)} to ${sourcesText(cluster)}`;
+  return open.length ? `${listed(open, 20)} to all sources, and ${toSome}` : toSome;
 }
 
 /** @param untrusted the pod subnets that are not in its trusted zone */
 function warnOfFirewalld(context: CheckContext, untrusted: readonly string[]): void {
-  const { cluster, node, warn } = context;
+  const { cluster, warn } = context;
   const isManaged = cluster.packages?.openFirewalld;
 
   if (opensFirewalld(context)) {
-    const opened = inboundTraffic(cluster, node).map((each) => each.replace(/.*=/, ''));
     const hint = 'to write the rules yourself, remove spec.packages.openFirewalld';
     const fix = willInstallPackages(context) ? undefined : 'settings';
-    warn(`firewalld will trust the pods, and open ${listed(opened, 20)}`, hint, fix);
+    warn(`firewalld will trust the pods, and open ${openedText(context)}`, hint, fix);
   } else if (untrusted.length) {
     const sources = untrusted.map((subnet) => `--add-source=${subnet}`).join(' ');
     const trust = `firewall-cmd --permanent --zone=trusted ${sources} && firewall-cmd --reload`;
     warn(
       'firewalld is active, and may block traffic between pods even if all ports are open',
-      `run \`${trust}\`, and ${ALLOW_PORTS}; or run \`systemctl disable --now firewalld\``,
+      `run \`${trust}\`, and ${allowPorts(context)}; or run \`systemctl disable --now firewalld\``,
       isManaged ? 'settings' : undefined,
     );
   } else if (!isManaged) {
-    warn('firewalld is active', `it trusts the pods; also ${ALLOW_PORTS}`);
+    warn('firewalld is active', `it trusts the pods; also ${allowPorts(context)}`);
   }
 }

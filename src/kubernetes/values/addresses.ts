@@ -114,6 +114,31 @@ export function contains(cidr: Cidr, address: string): boolean {
 /** A network without the host bits of its text. */
 export const networkText = ({ first, family, bits }: Cidr): string => `${addressText(first, family)}/${bits}`;
 
+/** Parses a network, or an address as a network of its own. Undefined for other text. */
+function parseRange(text: string): Cidr | undefined {
+  return cidrsIn(isAddress(text) ? `${text}/${familyOf(text) === 4 ? 32 : 128}` : text)[0];
+}
+
+/** Formats a network as firewalls list it: without host bits, and a single address without a prefix length. */
+export const rangeText = (range: Cidr): string =>
+  range.first === range.last ? addressText(range.first, range.family) : networkText(range);
+
+const encloses = (outer: Cidr, inner: Cidr): boolean => overlaps(outer, inner) && outer.bits <= inner.bits;
+
+/** Whether one of these networks or addresses contains all of `text`, which is a network or an address too. */
+export function isCovered(text: string, ranges: readonly string[]): boolean {
+  const inner = parseRange(text);
+  return inner !== undefined && ranges.map(parseRange).some((outer) => outer && encloses(outer, inner));
+}
+
+/** The networks and addresses that are not part of another one, as {@link rangeText} formats them. */
+export function outermost(texts: readonly string[]): readonly string[] {
+  const ranges = texts.flatMap((text) => parseRange(text) ?? []);
+  const networks = ranges.filter(({ first, last }) => first < last);
+  const isInner = (range: Cidr) => networks.some((other) => other.bits < range.bits && encloses(other, range));
+  return [...new Set(ranges.filter((range) => !isInner(range)).map(rangeText))];
+}
+
 /** The smallest network that contains these addresses, but at least a usual subnet: /24 or /64. Other families than the first are ignored. */
 export function networkOf(addresses: readonly string[]): Cidr | undefined {
   const [first = ''] = addresses;

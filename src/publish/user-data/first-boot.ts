@@ -44,6 +44,7 @@ export function firstBootFiles(
   const common = [text('install.sh', scripts.install, 0o700), text('settings', settings(machine, secrets, payload))];
   if (machine.offline) common.push(text('bundle.sh', scripts.bundle));
   if (machine.ufw) common.push(text('ufw.sh', machine.ufw));
+  if (machine.admission) common.push(text('admission.sh', machine.admission + scripts.admission));
   for (const [name, content] of Object.entries(machine.packages?.files ?? {})) common.push(text(name, content));
   for (const { path, content } of machine.additional ?? []) common.push(text(`root${path}`, content.toString()));
 
@@ -159,7 +160,11 @@ type Feature =
   | 'no-bridge'
   | 'swap'
   | 'permissive'
-  | 'port';
+  | 'port'
+  | 'no-port'
+  | 'only'
+  | 'own'
+  | 'ipv6';
 
 /** The features that a machine uses. */
 export function featuresOf(
@@ -187,5 +192,9 @@ export function featuresOf(
     swap: prepares('swap'),
     permissive: prepares('permissive'),
     port: prepares('port'),
+    'no-port': !prepares('port'),
+    only: prepares('only'),
+    own: prepares('own'),
+    ipv6: /\b(?:own|from)=\S*:/.test(prepare),
   };
 }

@@ -2,7 +2,7 @@ import type { Cluster } from '../../config/cluster.ts';
 import { BootstrapError } from '../../util/errors.ts';
 import { fits } from './encode.ts';
 import { PROVIDERS } from './providers.ts';
-import type { Layout } from './scripts.ts';
+import type { InstallScripts, Layout } from './scripts.ts';
 import {
   buildUserData,
   checkSettings,
@@ -53,6 +53,15 @@ const isWithinLimit = ({ settings }: UserDataInput, { document }: UserData): boo
 
 /** The first form that fits, or else the smallest. */
 async function smallEnough(input: UserDataInput, node: RenderedNode, layout: Layout): Promise<UserData> {
+  const usual = await withFittingUpkeep(input, node, layout);
+  if (layout === 'readable' || isWithinLimit(input, usual)) return usual;
+
+  // only as a last resort, because user-data that fits must keep its bytes: Terraform would show a change
+  const only: InstallScripts['only'] = (features) => input.scripts.only({ ...features, smallest: true }, layout);
+  return buildUserData({ ...input, scripts: { ...input.scripts, only } }, node, usual.upkeep, layout);
+}
+
+async function withFittingUpkeep(input: UserDataInput, node: RenderedNode, layout: Layout): Promise<UserData> {
   const [preferred, other] = upkeepChoices(input, node);
   const first = await buildUserData(input, node, preferred, layout);
   if (!other || isWithinLimit(input, first)) return first;

@@ -1,8 +1,14 @@
-import { allNodes, type Cluster, type ClusterNode } from '../../config/cluster.ts';
+import { allNodes, type Cluster, type ClusterNode, isPoolPlaceholder } from '../../config/cluster.ts';
 import { cidrsIn, contains, isAddress, sameAddress } from '../../kubernetes/values/addresses.ts';
-import { inboundTraffic } from '../../render/machine/node-ports.ts';
-import { ufwPodCommands, ufwPortCommands } from '../../render/machine/ufw.ts';
-import { asErrorIfNew, type Diagnostic, warningAt } from '../../util/errors.ts';
+import {
+  admittedSources,
+  inboundTraffic,
+  restrictedPorts,
+  SOURCES_RECORD,
+  stateSourcesHint,
+} from '../../render/machine/firewall.ts';
+import { namesTraffic, portsOpenToAll, ufwPodCommands, ufwPortCommands } from '../../render/machine/ufw.ts';
+import { asErrorIfNew, type Diagnostic, errorAt, warningAt } from '../../util/errors.ts';
 import { listed } from '../../util/text.ts';
 import { type OwnLine, simpleCommands } from './merge-lines.ts';
 
@@ -64,7 +70,7 @@ function missingTraffic(cluster: Cluster, node: ClusterNode, lines: readonly Own
   const unmentioned: string[] = [];
   const restricted: string[] = [];
   for (const traffic of isOpen ? [] : inboundTraffic(cluster, node)) {
-    const mentions = [...rules, ...loops].filter((rule) => names(rule, traffic));
+    const mentions = [...rules, ...loops].filter((rule) => namesTraffic(rule, traffic));
     const accepting = mentions.filter(accepts);
     const isAccepted =
       accepting.some((rule) => !HAS_SOURCE.test(rule)) || admitsAllNodes(cluster, [...accepting, ...forAllPorts]);
@@ -82,17 +88,6 @@ const FOR_ALL_SOURCES = /\bdefault allow(?: incoming)?$|\ballow in on (?!lo|cni|
 const HAS_UNKNOWN_SOURCE = /\bfrom \S*[$`]|\bon (?!lo\b|cni|flannel|docker)/;
 const HAS_SOURCE = /(?:\bfrom| -s| --source|\bsaddr|\bsource address)[ =](?!0\.0\.0\.0|::\/0)[\da-f]*[.:]/;
 
-/** Whether a rule is about this port or protocol. `8472/tcp` is not about UDP. */
-function names(rule: string, traffic: string): boolean {
-  const [, port, protocol] = /^port=(\d+)\/(\w+)$/.exec(traffic) ?? [];
-  if (!port) return /\b(?:vrrp|112)\b/.test(rule);
-
-  const protocols: readonly string[] = rule.match(/\b(?:tcp|udp)\b/g) ?? [];
-  if (protocols.length && !protocols.includes(protocol ?? '')) return false;
-  const ranges = [...rule.matchAll(/(?<![\w.:/])(\d+)(?:[:-](\d+))?(?![\w.:])/g)];
-  return ranges.some(([, first, last = first]) => Number(first) <= Number(port) && Number(port) <= Number(last));
-}
-
 /** Whether these rules name an address or a range of every node. Only a range can admit the workers of a pool. */
 function admitsAllNodes(cluster: Cluster, rules: readonly string[]): boolean {
   const sources = rules.flatMap((rule) => rule.split(/[ =,]/));
@@ -100,16 +95,14 @@ function admitsAllNodes(cluster: Cluster, rules: readonly string[]): boolean {
   const isInRange = (address: string) => ranges.some((range) => contains(range, address));
 
   const nodes = allNodes(cluster);
-  return nodes.every(({ role, addresses: [address], nodeSubnets: [subnet] }) => {
-    if (!isPlaceholder(role, address))
+  return nodes.every((node) => {
+    const [address] = node.addresses;
+    const [subnet] = node.nodeSubnets;
+    if (!isPoolPlaceholder(node))
       return isInRange(address) || sources.some((source) => isAddress(source) && sameAddress(source, address));
     return subnet ? isInRange(subnet.replace(/\/.*/, '')) : nodes.some(({ addresses: [first] }) => isInRange(first));
   });
 }
-
-/** The placeholder of a pool has an address for documentation. */
-const isPlaceholder = (role: ClusterNode['role'], address: string): boolean =>
-  role === 'worker' && ['192.0.2.1', '2001:db8::1'].includes(address);
 
 /**
  * The script that lets the cluster's traffic pass the ufw of the user's file; undefined if that sets up none. Ports for which the
@@ -124,13 +117,46 @@ export function ufwScript(
 ): string | undefined {
   if (!findFirewall(lines, UFW)) return undefined;
 
+  const traffic = missingTraffic(cluster, node, lines, UFW).unmentioned;
   const commands = [
-    ...ufwPortCommands(cluster, node, missingTraffic(cluster, node, lines, UFW).unmentioned, addresses),
+    ...ufwPortCommands(cluster, node, { traffic, addresses }),
     ...ufwPodCommands(cluster.networking.podSubnets),
   ];
+  if (restrictsUfw(cluster, node, lines))
+    commands.push(
+      `! grep -qs ^ENABLED=yes /etc/ufw/ufw.conf || echo ${admittedSources(cluster).join(' ')} >/var/log/${SOURCES_RECORD}`,
+    );
   return ['command -v ufw >/dev/null || exit 0', 's=0', ...commands.map((each) => `${each} || s=1`), 'exit $s\n'].join(
     '\n',
   );
+}
+
+/** Whether the user's rules leave a restricted port to ours. */
+function restrictsUfw(cluster: Cluster, node: ClusterNode, lines: readonly OwnLine[]): boolean {
+  const { unmentioned } = missingTraffic(cluster, node, lines, UFW);
+  return restrictedPorts(cluster, node).some((port) => unmentioned.includes(`port=${port}`));
+}
+
+/** The line that sets up a firewall in which we restrict ports on these nodes. */
+export function findRestrictedFirewall(cluster: Cluster, nodes: readonly ClusterNode[], lines: readonly OwnLine[]) {
+  if (!cluster.networking.firewallSources) return undefined;
+
+  const ufw = findFirewall(lines, UFW);
+  if (ufw && nodes.some((node) => restrictsUfw(cluster, node, lines))) return { name: 'ufw', at: ufw.at };
+  const firewalld = cluster.packages?.openFirewalld && findFirewall(lines, FIREWALLD);
+  return firewalld ? { name: 'firewalld', at: firewalld.at } : undefined;
+}
+
+/** An error if the user's file sets up a firewall, and the cluster file does not list the networks for it. */
+export function missingSources(
+  cluster: Cluster,
+  nodes: readonly ClusterNode[],
+  lines: readonly OwnLine[],
+): readonly Diagnostic[] {
+  const firewall = cluster.networking.firewallSources === 'interface' && findRestrictedFirewall(cluster, nodes, lines);
+  if (!firewall) return [];
+  const message = `this sets up ${firewall.name}, which needs the networks that may connect to etcd, the kubelet and VXLAN`;
+  return [errorAt(firewall.at, message, stateSourcesHint(cluster))];
 }
 
 const SEE_PORTS = 'see docs/guides/network.md#ports';
@@ -153,7 +179,10 @@ export function* firewallWarnings(
   };
 
   const ufw = findFirewall(lines, UFW);
-  if (ufw) yield* ufwWarnings(cluster, ufw, portsFor(UFW, 'unmentioned'), portsFor(UFW, 'restricted'), lines);
+  if (ufw) {
+    yield* exposedPorts(cluster, nodes, lines);
+    yield* ufwWarnings(cluster, ufw, portsFor(UFW, 'unmentioned'), portsFor(UFW, 'restricted'), lines);
+  }
 
   const firewalld = cluster.packages?.openFirewalld ? undefined : findFirewall(lines, FIREWALLD);
   if (firewalld && blockedBy(FIREWALLD)) {
@@ -172,16 +201,31 @@ export function* firewallWarnings(
   }
 }
 
+/** The user's own rules that open a restricted port to all sources. */
+function* exposedPorts(
+  cluster: Cluster,
+  nodes: readonly ClusterNode[],
+  lines: readonly OwnLine[],
+): Generator<Diagnostic> {
+  const ports = [...new Set(nodes.flatMap((node) => restrictedPorts(cluster, node)))];
+  for (const { text, at } of simpleCommands(lines)) {
+    const exposed = portsOpenToAll(text, ports);
+    const hint = "remove the rule: the user-data then admits only the cluster's networks";
+    if (exposed.length) yield warningAt(at, `this rule opens ${listed(exposed, 20)} to all sources`, hint);
+  }
+}
+
 function* ufwWarnings(
-  { networking }: Cluster,
+  cluster: Cluster,
   ufw: OwnLine,
   opened: readonly string[],
   restricted: readonly string[],
   lines: readonly OwnLine[],
 ): Generator<Diagnostic> {
-  if (opened.length) {
+  const { networking } = cluster;
+  if (opened.length && !networking.firewallSources) {
     const message = `ufw would block the cluster, so the user-data opens ${listed(opened, 20)} to all sources`;
-    yield warningAt(ufw.at, message, 'to restrict a port, add your own rule: `ufw allow from RANGE to any port PORT`');
+    yield warningAt(ufw.at, message, `to restrict them, ${stateSourcesHint(cluster)}`);
   }
 
   if (restricted.length) {

@@ -28,6 +28,8 @@ export interface InstallScripts {
   readonly awaitUpkeep: string;
   /** Finds the address of a pool's worker. */
   readonly nodeIp: string;
+  /** Checks that no firewall blocks a worker. */
+  readonly admission: string;
   /** The same scripts with only the code for these features. */
   only(features: Features, layout: Layout): InstallScripts;
 }
@@ -44,7 +46,8 @@ export function readInstallScripts(packageDir: string): InstallScripts {
   const read = (name: string) =>
     texts.getOrInsertComputed(name, () => readScript(join(packageDir, 'templates', `${name}.sh`)));
   // node.sh and node/packages.sh have multi-line strings, so they only lose their comments, and are not minified
-  const stripped = (name: string) => withoutComments(select(read(name), {})).replace(/^#!.*\n/, '');
+  const stripped = (name: string, features: Features = {}) =>
+    withoutComments(select(read(name), features)).replace(/^#!.*\n/, '');
   const backup = reducedTo(stripped('node/node'), ['do_backup', 'do_try_snapshot']);
 
   const buildScripts = (wanted: Features, layout: Layout): InstallScripts => {
@@ -52,13 +55,15 @@ export function readInstallScripts(packageDir: string): InstallScripts {
     // a downloaded payload is always packed
     const hasFiles = isReadable && !wanted['fetch'];
     // whether the scripts keep their test hooks (see `withoutTestHooks`)
-    const { tests = layout === 'packed' } = wanted;
+    const { smallest = false, tests = layout === 'packed' && !smallest } = wanted;
     const features: Features = {
       learner: false,
       upkeep: false,
       expires: false,
       extension: false,
       ufw: false,
+      admission: false,
+      only: false,
       'old-runtime': false,
       'provider-id': false,
       'late-network': false,
@@ -78,19 +83,21 @@ export function readInstallScripts(packageDir: string): InstallScripts {
     const wordsOfParts = withoutComments(parts.join('')).match(/[\w-]+/g) ?? [];
     const install = code('user-data/install', wordsOfParts);
 
-    const format = isReadable ? tidy : minifier([install, ...parts].join(''), read('user-data/settings'));
+    const format = isReadable ? tidy : minifier([install, ...parts].join(''), read('user-data/settings'), smallest);
     const formatKeepingNames = isReadable ? tidy : joinLines;
+    const ofInstaller = { only: features['only'] === true };
     return {
       install: format(install),
       machine: formatKeepingNames(code('node/machine', ['prepare_machine'])),
       fetch: format(code('user-data/fetch')),
       bundle: format(code('user-data/bundle')),
       packages: format(code('user-data/packages')),
-      installer: isReadable ? tidy(select(read('node/packages'), {})) : stripped('node/packages'),
+      installer: isReadable ? tidy(select(read('node/packages'), ofInstaller)) : stripped('node/packages', ofInstaller),
       backup,
       etcdData: formatKeepingNames(code('user-data/etcd-data')),
       awaitUpkeep: formatKeepingNames(code('user-data/await-upkeep')).replace(/^#!.*\n/, ''),
       nodeIp: formatKeepingNames(code('user-data/node-ip')),
+      admission: formatKeepingNames(code('user-data/admission')),
       only,
     };
   };
@@ -153,16 +160,25 @@ const VARIABLE =
  * Returns a function that joins the lines of a script, and shortens the names that cannot be words of a message or names of programs.
  * @param all scripts that run in the same shell
  * @param settings mentions the variables that are set elsewhere
+ * @param isSmallest also joins the functions, and gives variables the same letters as functions
  */
-function minifier(all: string, settings: string): (script: string) => string {
+function minifier(all: string, settings: string, isSmallest: boolean): (script: string) => string {
   const code = withoutComments(all);
   const otherWords = new Set(`${code.replace(VARIABLE, '')} ${settings}`.match(/\w+/g));
   const variables = code.match(VARIABLE)?.filter((name) => !otherWords.has(name)) ?? [];
   const withUnderscore = code.match(NAME_WITH_UNDERSCORE) ?? [];
 
   const names = [...new Set([...withUnderscore, ...variables])].filter((name) => !KEPT_NAMES.includes(name));
-  const short = new Map(names.map((name, i) => [name, shortName(i)]));
-  return (script) => joinLines(script).replace(/\w+/g, (word) => short.get(word) ?? word);
+  const isOnlyVariable = (name: string) => isSmallest && !code.includes(`${name}() `);
+  const isOnlyFunction = (name: string) => isSmallest && !new RegExp(`\\$\\{?${name}\\b|\\b${name}=`).test(code);
+  const shared = names.filter((name) => !isOnlyVariable(name) && !isOnlyFunction(name));
+  const namespaces = [isOnlyFunction, isOnlyVariable].map((isOnly) => [...shared, ...names.filter(isOnly)]);
+  const short = new Map(namespaces.flatMap((each) => each.map((name, i) => [name, shortName(i)])));
+
+  return (script) => {
+    const shortened = joinLines(script).replace(/\w+/g, (word) => short.get(word) ?? word);
+    return isSmallest ? shortened.replace(/(?<=;\})\n(?=\w+\(\))/g, ';') : shortened;
+  };
 }
 
 /**

@@ -119,6 +119,8 @@ export interface UserDataMachine {
   readonly packages?: PackageInstaller | undefined;
   /** A script that opens ufw for the cluster. */
   readonly ufw?: string | undefined;
+  /** The result of `admissionValues`. */
+  readonly admission?: string | undefined;
   /** Files that are not part of the revision. */
   readonly additional?: readonly RecordFile[];
 }

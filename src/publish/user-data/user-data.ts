@@ -11,6 +11,7 @@ import { hasApi } from '../../render/view/common.ts';
 import { BootstrapError } from '../../util/errors.ts';
 import { sha256 } from '../../util/sha256.ts';
 import { additionalFiles, checkPackages, packageFeatures, packageInstaller } from './additions.ts';
+import { admissionValues } from './admission.ts';
 import { cloudConfig, cloudConfigText } from './cloud-config.ts';
 import { type Compress, type Encoded, encode, type Format, fits } from './encode.ts';
 import { featuresOf, firstBootFiles } from './first-boot.ts';
@@ -149,6 +150,7 @@ export async function buildUserData(
   const withoutAdditions = { ...machineOf(cluster, node, installed, settings.isGroup), expires };
   const ownLines = settings.own.flatMap(({ lines }) => lines);
   const ufw = ufwScript(cluster, node, ownLines, addressesOf(node, settings.isGroup));
+  const admission = admissionValues(cluster, node);
   const replacesRuntime = mayReplaceContainerd(ownLines);
 
   const features = {
@@ -157,6 +159,7 @@ export async function buildUserData(
     learner: upkeep !== 'ssh' && format === 'cloud-config' && hasEtcdFlag(fileSet, '--initial-cluster-state=existing'),
     upkeep: upkeep === 'api',
     ufw: ufw !== undefined,
+    admission: admission !== undefined,
     'old-runtime': replacesRuntime,
     'provider-id': hasProviderId,
     'late-network': settings.provider === 'hetzner' && format === 'cloud-config',
@@ -175,7 +178,7 @@ export async function buildUserData(
   };
   const installer = packageInstaller(cluster, node, scripts, { distribution, replacesRuntime });
   const packages = format === 'cloud-config' ? installer : undefined;
-  const machine = { ...withoutAdditions, packages, additional: additionalFiles(additional, scripts), ufw };
+  const machine = { ...withoutAdditions, packages, additional: additionalFiles(additional, scripts), ufw, admission };
 
   return {
     ...(await documentOf(machine, settings, scripts, layout)),

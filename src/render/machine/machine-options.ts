@@ -2,8 +2,7 @@ import type { Cluster, ClusterNode, FallbackRepositories } from '../../config/cl
 import { FLEX_VOLUME, minorFacts } from '../../kubernetes/versions/facts.ts';
 import { below } from '../../util/json.ts';
 import { argValue } from '../manifests/flag-use.ts';
-import { advertiseAddress } from '../view/common.ts';
-import { inboundTraffic } from './node-ports.ts';
+import { firewalldArguments } from './firewall.ts';
 
 const FALSE = /^(false|f|0)$/i;
 
@@ -22,13 +21,6 @@ export function acceptsCgroupV1({ kubelet: { config, extraArgs } }: ClusterNode)
 /** Whether Services need the kernel module br_netfilter. */
 export const needsBridgeFilter = ({ networking, proxy }: Cluster): boolean =>
   networking.plugin === 'flannel' || !proxy.disabled;
-
-/** Arguments of `open_firewalld` (templates/node/red-hat.sh). */
-export const firewalldArguments = (cluster: Cluster, node: ClusterNode): readonly string[] => [
-  `address=${advertiseAddress(node)}`,
-  ...inboundTraffic(cluster, node),
-  ...cluster.networking.podSubnets.map((subnet) => `source=${subnet}`),
-];
 
 /** Arguments of `prepare_machine` (templates/node/machine.sh). */
 export function prepareArguments(cluster: Cluster, node: ClusterNode, disablesSwap: boolean): readonly string[] {

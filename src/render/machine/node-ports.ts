@@ -60,27 +60,3 @@ export function kubeletPort({ kubelet: { config } }: ClusterNode): number {
   const port = below(config, 'port');
   return typeof port === 'number' ? port : PORTS.kubelet;
 }
-
-/** The health checks between Cilium's agents, and Hubble. */
-const CILIUM_PORTS = [4240, 4244];
-
-/** What a node's firewall must let in (docs/guides/network.md), in the syntax of firewall-cmd: `port=6443/tcp`, `protocol=vrrp`. */
-export function inboundTraffic(cluster: Cluster, node: ClusterNode): readonly string[] {
-  const { networking, monitoring, loadBalancer } = cluster;
-  const { isControlPlane, hasMember, apiServer, etcd, kubelet, controllers } = portsOf(cluster, node);
-  const hasKeepalived = isControlPlane && loadBalancer.type === 'haproxy-keepalived';
-
-  const tcp = [...apiServer, ...etcd, kubelet].map(({ port }) => port);
-  if (hasKeepalived) {
-    const [forClients] = haproxyPlaces({ cluster, node });
-    tcp.push(forClients.port);
-  }
-  if (networking.plugin === 'cilium') tcp.push(...CILIUM_PORTS);
-  if (monitoring) tcp.push(PORTS.nodeMetricsProxy, ...controllers);
-  if (monitoring && hasMember) tcp.push(PORTS.etcdMetricsProxy);
-
-  const traffic = tcp.map((port) => `port=${port}/tcp`);
-  if (networking.plugin !== 'none') traffic.push(`port=${networking.vxlanPort ?? PORTS.vxlan}/udp`);
-  if (hasKeepalived) traffic.push('protocol=vrrp');
-  return traffic;
-}

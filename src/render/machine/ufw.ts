@@ -1,5 +1,7 @@
 import type { Cluster, ClusterNode } from '../../config/cluster.ts';
-import { inboundTraffic, portsOf } from './node-ports.ts';
+import { familyOf, outermost } from '../../kubernetes/values/addresses.ts';
+import { admittedSources, apiPorts, inboundTraffic, restrictedPorts } from './firewall.ts';
+import { portsOf } from './node-ports.ts';
 
 /** Open ports are not enough: ufw also drops packets that are forwarded for pods (flannel#2055). */
 export const ufwPodCommands = (podSubnets: readonly string[]): readonly string[] =>
@@ -9,22 +11,32 @@ export const ufwPodCommands = (podSubnets: readonly string[]): readonly string[]
     `ufw route allow to ${subnet}`,
   ]);
 
+/** Marks the rules for restricted ports, so that `apply` can update them. */
+export const UFW_MARK = 'comment bootstrap';
+
+interface UfwOptions {
+  /** A part of {@link inboundTraffic}. */
+  readonly traffic?: readonly string[];
+  /** Addresses or ranges at which other nodes connect to this one; `any` if they are unknown. */
+  readonly addresses?: readonly string[];
+  /** What the restricted ports admit. */
+  readonly sources?: readonly string[];
+}
+
 /**
  * The commands that open ports in ufw. Only the API is opened on all addresses of the machine: VXLAN has no authentication, so a
  * cluster in a private network must not accept it on a public address.
- * @param traffic a part of {@link inboundTraffic}
- * @param addresses addresses or ranges at which other nodes connect to this one; `any` if they are unknown
  */
-export function ufwPortCommands(
-  cluster: Cluster,
-  node: ClusterNode,
-  traffic: readonly string[] = inboundTraffic(cluster, node),
-  addresses: readonly string[] = node.addresses,
-): readonly string[] {
-  const { apiServer, etcd } = portsOf(cluster, node);
-  const apiPorts = node.role === 'control-plane' ? [apiServer[0]?.port, cluster.endpoint?.port] : [];
+export function ufwPortCommands(cluster: Cluster, node: ClusterNode, options: UfwOptions = {}): readonly string[] {
+  const {
+    traffic = inboundTraffic(cluster, node),
+    addresses = node.addresses,
+    sources = admittedSources(cluster),
+  } = options;
+  const { etcd } = portsOf(cluster, node);
+  const restricted = restrictedPorts(cluster, node);
   const destinationsOf = (port: number) => {
-    if (apiPorts.includes(port)) return ['any'];
+    if (apiPorts(cluster, node).includes(port)) return ['any'];
     // a flag can make etcd advertise a different address
     const isElsewhere = etcd.some((place) => place.port === port && !node.addresses.includes(place.host));
     return isElsewhere ? ['any'] : addresses;
@@ -32,11 +44,41 @@ export function ufwPortCommands(
 
   return traffic.flatMap((each) => {
     const [, port, protocol] = /^port=(\d+)\/(\w+)$/.exec(each) ?? [];
-    if (port) return destinationsOf(Number(port)).map((to) => `ufw allow to ${to} port ${port} proto ${protocol}`);
-
     // ufw knows the protocol VRRP only since 0.36.2, and Ubuntu 22.04 has 0.36.1
-    return cluster.controlPlaneNodes.map(
-      ({ addresses: [peer] }) => `{ ufw allow from ${peer} proto vrrp || ufw allow from ${peer}; }`,
-    );
+    if (!port)
+      return cluster.controlPlaneNodes.map(
+        ({ addresses: [peer] }) => `{ ufw allow from ${peer} proto vrrp || ufw allow from ${peer}; }`,
+      );
+
+    const destinations = destinationsOf(Number(port));
+    if (!restricted.includes(`${port}/${protocol}`))
+      return destinations.map((to) => `ufw allow to ${to} port ${port} proto ${protocol}`);
+
+    return sources.flatMap((from) => {
+      // the pod network can use an address of the other family, which the cluster file does not list
+      const to = destinations.find((address) => address !== 'any' && familyOf(address) === familyOf(from)) ?? 'any';
+      return `ufw allow from ${from} to ${canonicalRange(to)} port ${port} proto ${protocol} ${UFW_MARK}`;
+    });
   });
+}
+
+const canonicalRange = (text: string): string => outermost([text])[0] ?? text;
+
+/** Whether a rule is about this port or protocol. `8472/tcp` is not about UDP. */
+export function namesTraffic(rule: string, traffic: string): boolean {
+  const [, port, protocol] = /^port=(\d+)\/(\w+)$/.exec(traffic) ?? [];
+  if (!port) return /\b(?:vrrp|112)\b/.test(rule);
+
+  const protocols: readonly string[] = rule.match(/\b(?:tcp|udp)\b/g) ?? [];
+  if (protocols.length && !protocols.includes(protocol ?? '')) return false;
+  const ranges = [...rule.matchAll(/(?<![\w.:/])(\d+)(?:[:-](\d+))?(?![\w.:])/g)];
+  return ranges.some(([, first, last = first]) => Number(first) <= Number(port) && Number(port) <= Number(last));
+}
+
+/** Those of the ports, such as `2379/tcp`, that a command of ufw opens to all sources on all interfaces. */
+export function portsOpenToAll(command: string, ports: readonly string[]): readonly string[] {
+  const rule = command.replace(/ comment .*/, '');
+  const allows = /\bufw (?!.*\b(?:route|out|delete|on)\b).*\b(?:allow|limit)\b/.test(rule);
+  if (!allows || /\bfrom (?!any\b|0\.0\.0\.0\/0|::\/0)/.test(rule)) return [];
+  return ports.filter((port) => namesTraffic(rule, `port=${port}`));
 }

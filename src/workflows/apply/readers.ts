@@ -12,6 +12,7 @@ import { buildDesiredObjects, compareObjects } from './objects/api-objects.ts';
 import type { WorkloadPlan } from './objects/workloads/plan.ts';
 import { planWorkloads } from './objects/workloads/plan.ts';
 import { comparePackages } from './prepare/package-changes.ts';
+import { compareFirewalls } from './repair/firewall-sources.ts';
 import { findMissingFirewallRules } from './repair/firewalld.ts';
 import type { HealthAtPlanTime } from './repair/problems.ts';
 import { checkHealthForPlan, selectProblemsToReport } from './repair/problems.ts';
@@ -35,6 +36,7 @@ export interface ClusterReaders extends ApiReaders {
   anyApi(): Promise<ApiClient | undefined>;
   packages(): ReturnType<typeof comparePackages>;
   closedFirewalls(): ReturnType<typeof findMissingFirewallRules>;
+  firewallSources(): ReturnType<typeof compareFirewalls>;
   health(): Promise<HealthAtPlanTime>;
   /** The problems from `health` that `apply` must repair or report. */
   problems(): Promise<readonly Problem[]>;
@@ -65,6 +67,7 @@ export function addClusterReaders(given: Omit<TaskInput, 'read'>): TaskInput {
     anyApi: once(async () => input.api ?? anyApi(input.connections, input.state)),
     packages: once(() => comparePackages(input)),
     closedFirewalls: once(() => findMissingFirewallRules(input)),
+    firewallSources: once(() => compareFirewalls(input)),
     health: once(() => checkHealthForPlan(input)),
     problems: async () => selectProblemsToReport((await read.health()).problems),
     repairs: once(() => chooseRepairsForPlan(input)),

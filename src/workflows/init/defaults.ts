@@ -19,6 +19,11 @@ const LINES: readonly CommentedLine[] = [
     comment: "with user-data, block the pods of workers from the cloud's metadata service",
   },
   {
+    path: 'networking.firewallSources',
+    value: 'interface',
+    comment: "open etcd, the kubelet and VXLAN only to each node's network, or to a list such as [10.0.0.0/16]",
+  },
+  {
     path: 'encryption.provider',
     value: 'secretbox',
     comment: 'encrypt Secrets in etcd and its snapshots, with a key in pki/',

@@ -18,6 +18,7 @@ import {
 } from '../apply/prepare/packages.ts';
 import { instanceTask, planBucketTest, recordInstance, testBucket } from '../apply/record/bucket.ts';
 import { recordGeneration } from '../apply/record/generation.ts';
+import { closeFirewalls, rejectBlockedNodes } from '../apply/repair/firewall-sources.ts';
 import { alwaysRun, type PhaseListBuilder, type Task } from '../apply/task.ts';
 import { awaitClusterReadyForPods, awaitNetworkOfNewNodes } from '../apply/verify/pod-network.ts';
 import { checkRemainingProblems } from '../apply/verify/result.ts';
@@ -42,6 +43,8 @@ export function emptyClusterTasks(sha256: string): PhaseListBuilder {
     replaceTask(runPreflightChecks, (input) => preflightTask(input, true)),
     replaceTask(testBucket, (input) => planBucketTest(input, true)),
     removeTask(checkForEarlierCluster),
+    removeTask(rejectBlockedNodes),
+    removeTask(closeFirewalls),
     replaceTask(downloadAndInstallPackages, installPackagesOnlyIfMissing),
     replaceTask(recordInstance, instanceTask('recovered')),
     insertBefore(recordGeneration, awaitRestore),

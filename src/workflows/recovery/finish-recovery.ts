@@ -4,6 +4,7 @@ import { BootstrapError, replaceHint } from '../../util/errors.ts';
 import { type ApplyClusterRequest, applyCluster } from '../apply/apply.ts';
 import { findDataOnOldMachines } from '../apply/check/old-volumes.ts';
 import { announceLossOfPods, rejectLossOfPods } from '../apply/check/pod-capacity.ts';
+import { preflightTask, runPreflightChecks } from '../apply/check/preflight.ts';
 import { editTasks, removeTask, replaceTask } from '../apply/edit-tasks.ts';
 import { failIfChartsSkipped, installAddons } from '../apply/finish/addons.ts';
 import { deleteRemovedNodes } from '../apply/finish/removed-nodes.ts';
@@ -16,6 +17,7 @@ import {
 import { checkThatDaemonsCanStart, checkThatPodsCanStart, warnIfPodsCannotStart } from '../apply/prepare/pod-starts.ts';
 import { takeEtcdSnapshot } from '../apply/prepare/snapshot.ts';
 import { planBucketTest, testBucket } from '../apply/record/bucket.ts';
+import { rejectBlockedNodes } from '../apply/repair/firewall-sources.ts';
 import type { ApplyResult } from '../apply/run-tasks.ts';
 import type { PhaseListBuilder, Task } from '../apply/task.ts';
 import { requireHealthyClusterAtEnd } from '../apply/verify/result.ts';
@@ -67,6 +69,8 @@ export async function finishRecovery(run: Run, request: ApplyClusterRequest): Pr
     replaceTask(rejectLossOfPods, announceLossOfPods),
     replaceTask(checkThatPodsCanStart, warnIfPodsCannotStart),
     removeTask(checkThatDaemonsCanStart),
+    removeTask(rejectBlockedNodes),
+    replaceTask(runPreflightChecks, (input) => preflightTask(input, input.force === true, false)),
   );
   const complete = await applyUnlessBlocked(run, { ...request, tasks });
   if (!(complete instanceof BootstrapError)) return complete;

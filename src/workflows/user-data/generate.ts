@@ -1,11 +1,12 @@
 import { poolLabels } from '../../changes/pools.ts';
 import { SECOND_CLUSTER } from '../../changes/without-apply.ts';
-import { allNodes } from '../../config/cluster.ts';
+import { allNodes, type Cluster } from '../../config/cluster.ts';
 import type { NodeFile } from '../../node-files/node-files.ts';
 import type { ClusterDirectory, RenderedCluster, RenderedDirectory } from '../../operation/cluster-directory.ts';
 import { mayHaveMachines } from '../../operation/directory/endpoints.ts';
 import { desiredPools } from '../../operation/pools.ts';
 import { userDataOf } from '../../publish/user-data/fit.ts';
+import { findRestrictedFirewall, missingSources } from '../../publish/user-data/merge-firewall.ts';
 import { readInstallScripts } from '../../publish/user-data/scripts.ts';
 import type { RenderedNode, UserData } from '../../publish/user-data/user-data.ts';
 import { secretPaths, withLabels, withToken } from '../../publish/user-data/worker-group.ts';
@@ -61,6 +62,8 @@ export interface UserDataHooks {
    * @throws to reject the rendered files
    */
   compare(cluster: RenderedCluster, hasWarnings: boolean): Promise<boolean>;
+  /** Calls `rejectBlockedWorkers` in running-cluster.ts. */
+  checkFirewalls(cluster: RenderedCluster): Promise<void>;
   /** Calls `openGroup` in open-group.ts. */
   openGroup(group: string, cluster: RenderedCluster): Promise<GroupAccess>;
 }
@@ -76,6 +79,8 @@ export async function generateUserData(
   hooks: UserDataHooks,
 ): Promise<UserDataResult> {
   const { nodes, group, dryRun } = request;
+  rejectMissingSources(loaded.cluster, request);
+  const hasMachines = mayHaveMachines(space);
   const rendering = await renderForUserData({ space, loaded }, request, hooks.onKey);
   const { rendered, saved } = rendering;
   const desired = { space, loaded, rendered };
@@ -84,6 +89,7 @@ export async function generateUserData(
   const bootsControlPlane = !dryRun && loaded.cluster.controlPlaneNodes.some(({ name }) => nodes.has(name));
   if (bootsControlPlane && mayHaveMachines(space)) rejectSecondEtcd(needsApply);
   hooks.onRendered({ ...rendering, needsApply });
+  if (hasMachines && restrictsListedWorkers(loaded.cluster, request)) await hooks.checkFirewalls(desired);
 
   const { token, isDue = false, oldestApi } = group === undefined ? NO_GROUP : await hooks.openGroup(group, desired);
   const { source, warnings: ofVersion } = await limitToApi(desired, request.clusterOptions, oldestApi);
@@ -118,6 +124,21 @@ export async function generateUserData(
 function rejectSecondEtcd(needsApply: readonly Diagnostic[]): void {
   const found = needsApply.find(({ message }) => message.includes(SECOND_CLUSTER));
   if (found) throw new BootstrapError('refused', found.message, found.hint ? { hint: found.hint } : {});
+}
+
+const mergedLines = ({ settings }: UserDataRequest) => settings.own.flatMap(({ lines }) => lines);
+
+function rejectMissingSources(cluster: Cluster, request: UserDataRequest): void {
+  const nodes = allNodes(cluster).filter(({ name }) => request.nodes.has(name));
+  const diagnostics = missingSources(cluster, nodes, mergedLines(request));
+  if (diagnostics.length)
+    throw new BootstrapError('cluster-file', 'the firewall needs the networks of the cluster', { diagnostics });
+}
+
+/** Whether a merged file sets up a firewall on workers of the cluster file. Then the running nodes probably have one too. */
+function restrictsListedWorkers(cluster: Cluster, request: UserDataRequest): boolean {
+  const workers = cluster.workers.filter(({ name }) => request.nodes.has(name) && name !== request.group);
+  return workers.length > 0 && findRestrictedFirewall(cluster, workers, mergedLines(request)) !== undefined;
 }
 
 const NO_GROUP: Partial<GroupAccess> = {};

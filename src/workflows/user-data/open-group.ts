@@ -1,5 +1,6 @@
 import { randomBytes } from 'node:crypto';
 import { poolOf } from '../../changes/pools.ts';
+import { rejectAll } from '../../changes/reject-changes.ts';
 import { type ApiClient, openApi } from '../../clients/api-client.ts';
 import { ignoreProbeError } from '../../clients/probe-error.ts';
 import { apiAddresses, superAdmin } from '../../health/connect/find-api.ts';
@@ -19,6 +20,7 @@ import { findNewerVersion, newerPoolTexts, readPoolHistory, recordPoolVersion } 
 import { desiredPools } from '../../operation/pools.ts';
 import type { Run } from '../../operation/run.ts';
 import { nameOnNode } from '../../render/static-pods/static-pod.ts';
+import { poolRejections } from '../../rollout/changes/firewalls.ts';
 import { type CreatedToken, extendToken, previewToken } from '../../rollout/token.ts';
 import { textAt } from '../../util/json.ts';
 import { scaled } from '../../util/timeouts.ts';
@@ -46,6 +48,7 @@ export function openGroup(
   const options = { ttl, now: new Date(), random: randomBytes };
   return withDirectApiChange(run, source, async (api, record) => {
     const oldestApi = await oldestApiServer(api, source, run.signal);
+    await rejectBlockedPool(run, api, source, group);
     await compareWithHistory(run, api, source, group, dryRun);
     if (dryRun) return { ...(await previewToken(api, purpose, options)), oldestApi };
     return {
@@ -54,6 +57,16 @@ export function openGroup(
       oldestApi,
     };
   });
+}
+
+/** The firewalls of pools only cause a warning, because their workers are replaced with this user-data. */
+async function rejectBlockedPool(run: Run, api: ApiClient, { loaded: { cluster } }: RenderedCluster, group: string) {
+  const pool = cluster.workers.find(({ name }) => name === group);
+  if (!pool) return;
+
+  const { rejections, ofPools } = await poolRejections(api, cluster, pool);
+  rejectAll(rejections);
+  for (const { what, way } of ofPools) run.warn(what, way);
 }
 
 /** Warns if this user-data would take a pool back to older settings. Records them for the same check in other checkouts. */

@@ -164,6 +164,8 @@ function sourceDigest(
   if (isGroup) parts.push(...node.nodeSubnets);
   if (cluster.networking.blockMetadata && (followsBlockMetadata ?? node.role !== 'control-plane'))
     parts.push('blockMetadata');
+  // the rules for the ufw of a merged file depend on it
+  if (cluster.networking.firewallSources) parts.push(cluster.networking.firewallSources);
   const { bundle } = cluster;
   if (bundle?.url && existsSync(bundle.file))
     parts.push(bundle.url, sha256(openOfflineBundle(bundle.file).read(CHECKSUMS_FILE)));

@@ -28,6 +28,7 @@ import { openPkiStore } from '../../pki/store.ts';
 import { serverIn } from '../../render/credentials/kubeconfig.ts';
 import { PORTS } from '../../render/layout.ts';
 import { hasApi, loopback } from '../../render/view/common.ts';
+import { firewallRejections } from '../../rollout/changes/firewalls.ts';
 import { networkRejections } from '../../rollout/changes/network-objects.ts';
 import { BootstrapError } from '../../util/errors.ts';
 import { etcdNodesIn } from '../apply/needs-apply.ts';
@@ -47,15 +48,31 @@ export async function rejectSplit(run: Run, source: RenderedCluster, first: Firs
 }
 
 /** Undefined if the API does not respond, or does not show its control plane. */
-export async function findSplitsInApi(run: Run, source: RenderedCluster): Promise<readonly Rejection[] | undefined> {
-  const { loaded, rendered } = source;
+export function findSplitsInApi(run: Run, source: RenderedCluster): Promise<readonly Rejection[] | undefined> {
+  return askApi(run, source, async (api) =>
+    compareWithApi(source, api, await lookThroughApi(api, { signal: run.signal })),
+  );
+}
+
+/**
+ * Rejects new nodes that the firewalls of the running cluster would block, if its API responds.
+ * @throws BootstrapError `refused`
+ */
+export async function rejectBlockedWorkers(run: Run, source: RenderedCluster): Promise<void> {
+  rejectAll((await askApi(run, source, (api) => firewallRejections(api, source.loaded.cluster))) ?? []);
+}
+
+async function askApi<T>(
+  run: Run,
+  { loaded, rendered }: RenderedCluster,
+  ask: (api: ApiClient) => Promise<T>,
+): Promise<T | undefined> {
   const { signal } = run;
   if (!hasApi(loaded.cluster)) return undefined;
 
   const api = await run.step('looking for an API', () => tryDirectApi(loaded.cluster, rendered.identities, signal));
   if (api instanceof BootstrapError) return undefined;
-  return lookThroughApi(api, { signal })
-    .then((view) => compareWithApi(source, api, view))
+  return ask(api)
     .catch(ignoreProbeError)
     .finally(() => api.close());
 }
@@ -92,6 +109,7 @@ export async function compareWithApi(
   return [
     ...(await findBootBlockers(source, comparison, new Map())),
     ...(await networkRejections(api, loaded.cluster.networking)),
+    ...(await firewallRejections(api, loaded.cluster)),
     ...(ofFlag.length ? ofFlag : unappliedEncryption(source, record, [...change.running.keys()])),
     ...movedMachines(comparison),
     ...movedEndpoint(source, formatHostPort(installed)),

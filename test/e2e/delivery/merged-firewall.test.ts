@@ -6,6 +6,7 @@ import { edit, must, NAMES, newHosts } from '../support/cluster.ts';
 import { OUT } from '../support/first-boot.ts';
 import { kubectl } from '../support/kube.ts';
 import { needNetworkImages } from '../support/network-images.ts';
+import { EVERYTHING, outsider, reached } from '../support/outsider.ts';
 import { CLUSTER, HOME } from '../support/places.ts';
 import { probeCluster } from '../support/probe.ts';
 import { inHost, rig } from '../support/rig.ts';
@@ -46,4 +47,14 @@ test('a cluster with a pool forms although a merged cloud-config enables ufw', {
   await until('w1 is Ready', () => kubectl('wait', 'node/w1', '--for=condition=Ready'));
   expect(await probeCluster(undefined, nodes)).toBe('');
   must(await bootstrap('status'));
+});
+
+test('its earlier rules are replaced once the cluster file lists its networks', { timeout: 10 * 60_000 }, async () => {
+  const fromOutside = () => reached(outsider('10.99.0.1'), 'cp1', '10.99.0.11');
+  expect(await fromOutside()).toEqual(EVERYTHING);
+
+  edit({ 'spec.networking.firewallSources': ['10.99.0.8/29', '10.99.0.96/28'] });
+  must(await bootstrap('apply', '--yes'));
+  expect(await fromOutside()).toEqual([6443]);
+  expect(await probeCluster(undefined, [...NAMES, 'w1'])).toBe('');
 });

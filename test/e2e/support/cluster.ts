@@ -75,6 +75,7 @@ export function sshToRig() {
 export const WITHOUT_DEFAULTS = {
   'spec.networking.networkPolicy': undefined,
   'spec.networking.blockMetadata': undefined,
+  'spec.networking.firewallSources': undefined,
   'spec.encryption': undefined,
   'spec.pki.extendOnNodes': undefined,
   'spec.etcd.backup': undefined,

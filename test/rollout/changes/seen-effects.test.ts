@@ -44,6 +44,7 @@ const TESTS: readonly (readonly [file: string, title: string, ...fields: readonl
   ['e2e/network/charts', 'gives a Service an address', 'spec.loadBalancer.services'],
   ['e2e/network/company', 'roll back a wrong password', 'spec.registries'],
   ['e2e/network/company', 'get a second runtime', 'spec.containerd', 'spec.nodeGroups', 'spec.nodes[].group'],
+  ['e2e/network/firewalls', 'once the field is set', 'spec.networking.firewallSources'],
   ['e2e/network/monitoring', 'deletes the objects and closes the ports', 'spec.monitoring'],
   ['e2e/security/hardened', 'to the defaults and back', 'spec.leastPrivilege'],
   ['e2e/upgrade/packages', 'are upgraded with one command', 'spec.packages'],

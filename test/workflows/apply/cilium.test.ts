@@ -9,7 +9,7 @@ import { startProxy } from '../../../src/clients/helm-proxy.ts';
 import { CILIUM } from '../../../src/health/checks/network/pods.ts';
 import type { Rollout } from '../../../src/health/checks/work/rollout.ts';
 import { ciliumValues, type LoadedChart, valuesForHelm } from '../../../src/render/cluster/charts.ts';
-import { inboundTraffic } from '../../../src/render/machine/node-ports.ts';
+import { inboundTraffic } from '../../../src/render/machine/firewall.ts';
 import { finishCilium } from '../../../src/rollout/addons/apply-charts.ts';
 import type { JsonMap } from '../../../src/util/json.ts';
 import { resetRestoredNetwork } from '../../../src/workflows/apply/finish/restored-network.ts';

@@ -1,6 +1,14 @@
 import { allNodes } from '../../../config/cluster.ts';
-import { cidrsIn, contains, familyOf, networkOf, networkText } from '../../../kubernetes/values/addresses.ts';
+import {
+  cidrsIn,
+  contains,
+  familyOf,
+  networkOf,
+  networkText,
+  outermost,
+} from '../../../kubernetes/values/addresses.ts';
 import { PORTS } from '../../../render/layout.ts';
+import { admittedSources } from '../../../render/machine/firewall.ts';
 import { ufwPodCommands, ufwPortCommands } from '../../../render/machine/ufw.ts';
 import { groupByKey } from '../../../util/text.ts';
 import { type Finding, finding } from '../../causes/table.ts';
@@ -36,12 +44,20 @@ function ufwFindings({ cluster, nodes }: ClusterObservation, failures: readonly 
 
   const addresses = allNodes(cluster).flatMap((node) => node.addresses);
   const networks = [4, 6].flatMap((family) => networkOf(addresses.filter((each) => familyOf(each) === family)) ?? []);
+  const own = cluster.networking.firewallSources === 'interface' ? attachedNetworks(nodes, addresses) : [];
+  const sources = outermost([...own.map(networkText), ...admittedSources(cluster)]);
   const commands = [
-    ...ufwPortCommands(cluster, first, undefined, networks.map(networkText)),
+    ...ufwPortCommands(cluster, first, { addresses: networks.map(networkText), sources }),
     ...ufwPodCommands(cluster.networking.podSubnets),
   ];
   return [finding('warning', 'ufw-blocks', { nodes: withUfw, commands })];
 }
+
+/** The networks of the interfaces that have these addresses. */
+const attachedNetworks = (nodes: ClusterObservation['nodes'], addresses: readonly string[]) =>
+  nodes
+    .flatMap(({ machine }) => machine.get('address') ?? [])
+    .flatMap(([, cidr = '']) => (addresses.includes(cidr.replace(/\/.*/, '')) ? cidrsIn(cidr) : []));
 
 function outsiderFindings(observed: ClusterObservation, failures: readonly Finding[]): readonly Finding[] {
   const { podNetwork, nodes, cluster } = observed;
@@ -50,9 +66,7 @@ function outsiderFindings(observed: ClusterObservation, failures: readonly Findi
 
   // the machines know their network, which can be larger than their addresses show
   const listed = cluster ? allNodes(cluster).map(({ addresses: [first] }) => first) : [];
-  const attached = nodes
-    .flatMap(({ machine }) => machine.get('address') ?? [])
-    .flatMap(([, cidr = '']) => (listed.includes(cidr.replace(/\/.*/, '')) ? cidrsIn(cidr) : []));
+  const attached = attachedNetworks(nodes, listed);
   const outside = outsiders.filter(({ address }) => !attached.some((network) => contains(network, address)));
 
   const names = new Set(outside.map(({ node }) => node));

@@ -1,4 +1,5 @@
 import { lockObjects } from '../objects/api-objects.ts';
+import { rejectBlockedNodes } from '../repair/firewall-sources.ts';
 import { definePhase } from '../task.ts';
 import { noteNewCaKeys } from './ca-keys.ts';
 import { checkForEarlierCluster } from './earlier-cluster.ts';
@@ -19,6 +20,7 @@ export const CHECK_PHASE = definePhase('check', [
   warnOfCidrMismatch,
   rejectPartialFirstBoot,
   checkForEarlierCluster,
+  rejectBlockedNodes,
   runPreflightChecks,
   checkUpgrade,
   checkMirrors,

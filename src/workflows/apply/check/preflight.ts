@@ -3,14 +3,16 @@ import { runPreflight } from '../../../health/preflight/run.ts';
 import { REGISTRY_HOSTS } from '../../../render/layout.ts';
 import { managesContainerd } from '../../../render/machine/machine-options.ts';
 import { isWithin } from '../../../render/view/common.ts';
+import { isChange } from '../../../rollout/firewall-changes.ts';
 import type { TaskInput } from '../input.ts';
 import type { PlannedTask, Task } from '../task.ts';
 
 /**
  * Checks the machines that were never set up as nodes.
  * @param isAdvice failed checks are only warnings
+ * @param asks false if questions are only warnings
  */
-export async function preflightTask(input: TaskInput, isAdvice: boolean): Promise<PlannedTask> {
+export async function preflightTask(input: TaskInput, isAdvice: boolean, asks = true): Promise<PlannedTask> {
   const { loaded, machines, newMachines, connections, signal } = input;
   const machinesToCheck = machines.filter(({ name }) => newMachines.has(name));
 
@@ -18,10 +20,14 @@ export async function preflightTask(input: TaskInput, isAdvice: boolean): Promis
   const connected = [...connections.controlPlane, ...connections.workers].map(({ node }) => node);
   // nodes with a closed firewall are left out, because their ports are opened only after these checks
   const closed = new Set((await input.read.closedFirewalls()).map(({ name }) => name));
+  for (const { machine, opening } of await input.read.firewallSources())
+    if (isChange(opening)) closed.add(machine.name);
   const peers = connected.filter(({ name }) => !closed.has(name));
 
   const problems = await runPreflight(loaded.cluster, machinesToCheck, signal, peers);
-  const failed = problems.filter(({ severity }) => severity === 'error' && !isAdvice);
+  const failed = problems.filter(
+    ({ severity, isQuestion }) => severity === 'error' && !isAdvice && (asks || !isQuestion),
+  );
   return {
     blockers: findingLines(failed),
     yieldsToForce: true,

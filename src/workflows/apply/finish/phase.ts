@@ -9,6 +9,7 @@ import { restartPodsWithUnusableCa } from '../objects/restored-trust.ts';
 import { testCoreDnsCanaryPod, testNetworkPodsOnWorkers } from '../objects/workloads/tasks.ts';
 import { upgradeInstalledPackages } from '../prepare/packages.ts';
 import { storeInstanceInApi, uploadDirectoryAfterChange } from '../record/bucket.ts';
+import { closeFirewalls } from '../repair/firewall-sources.ts';
 import { definePhase } from '../task.ts';
 import { failIfChartsSkipped, installAddons } from './addons.ts';
 import { addNoExecuteTaints } from './evicting-taints.ts';
@@ -43,6 +44,7 @@ export const FINISH_PHASE = definePhase('finish', [
   storeInstanceInApi,
   uploadDirectoryAfterChange,
   // late: a problem with them must not prevent the tasks above
+  closeFirewalls,
   removeRetiredCas,
   installAddons,
   showAndApproveKubeletCsrs,

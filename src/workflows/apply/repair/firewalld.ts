@@ -1,4 +1,4 @@
-import { firewalldArguments } from '../../../render/machine/machine-options.ts';
+import { openFirewalldArguments } from '../../../render/machine/firewall.ts';
 import { MACHINES_AT_ONCE, mapConcurrent } from '../../../util/concurrency.ts';
 import { BootstrapError } from '../../../util/errors.ts';
 import { count, listed, textsByName } from '../../../util/text.ts';
@@ -10,7 +10,7 @@ export async function findMissingFirewallRules({ machines, loaded: { cluster } }
   const compare = async ({ name, node, firewalld }: (typeof machines)[number]) => {
     if (!firewalld) return [];
 
-    const rules = firewalldArguments(cluster, node);
+    const rules = openFirewalldArguments(cluster, node);
     const missing = await firewalld.missing(rules);
 
     const open = async () => {

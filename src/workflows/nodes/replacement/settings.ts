@@ -8,6 +8,7 @@ import { rosterOf } from '../../../operation/directory/certificates.ts';
 import { endsWithState } from '../../../pki/records/generation.ts';
 import { readJournal } from '../../../pki/rotation/overlay.ts';
 import type { Provider } from '../../../pki/secrets/encryption.ts';
+import { firewallRejections } from '../../../rollout/changes/firewalls.ts';
 import { networkRejections } from '../../../rollout/changes/network-objects.ts';
 import { quotaRejections } from '../../../rollout/changes/quota.ts';
 import { BootstrapError } from '../../../util/errors.ts';
@@ -46,6 +47,7 @@ export async function rejectHarmfulSettings(
   const way = 'restore the encryption settings that the other nodes run with. Changing them needs SSH';
   rejectAll([
     ...(await networkRejections(api, cluster.networking)),
+    ...(await firewallRejections(api, cluster, { replaced: access.node })),
     ...quotaRejections(access.node, runningWith(observed.fileSet), dbSize),
     ...(await findEncryptionChanges(access, directory, observed)).map((what) => ({
       field: 'spec.encryption',

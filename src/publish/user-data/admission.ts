@@ -1,0 +1,28 @@
+import { type Cluster, type ClusterNode, isPoolPlaceholder } from '../../config/cluster.ts';
+import { familyOf, outermost } from '../../kubernetes/values/addresses.ts';
+import { portsOf } from '../../render/machine/node-ports.ts';
+import { posixQuoted } from '../../util/posix-quote.ts';
+
+/**
+ * The values for templates/user-data/admission.sh, as lines of shell. Only the machine knows the address of a pool's worker, and whether
+ * firewalld runs on machines from user-data.
+ * @returns undefined if there is nothing to check
+ */
+export function admissionValues(cluster: Cluster, node: ClusterNode): string | undefined {
+  const { firewallSources } = cluster.networking;
+  if (!firewallSources || node.role === 'control-plane') return undefined;
+
+  const choosesAddress = isPoolPlaceholder(node) && !node.nodeSubnets.length;
+  const stated = choosesAddress && firewallSources !== 'interface' ? outermost(firewallSources) : [];
+  const networks = stated.filter((network) => familyOf(network) === familyOf(node.addresses[0]));
+  const peers = (cluster.packages?.openFirewalld ? cluster.controlPlaneNodes : []).map((peer) => {
+    const { apiServer, kubelet } = portsOf(cluster, peer);
+    return [kubelet.host, apiServer[0]?.port, kubelet.port].join('@');
+  });
+
+  if (!networks.length && !peers.length) return undefined;
+  const values = { networks: networks.join(' '), cloud: cluster.hasCloudProvider ? 'yes' : '', peers: peers.join(' ') };
+  return Object.entries(values)
+    .map(([name, value]) => `${name}=${posixQuoted(value)}\n`)
+    .join('');
+}

@@ -1,0 +1,159 @@
+import type { Cluster, ClusterNode } from '../config/cluster.ts';
+import { familyOf, isCovered, outermost } from '../kubernetes/values/addresses.ts';
+import type { FirewallQuestions, FirewallReport } from '../machines/firewall-sources.ts';
+import { admittedSources, ownAddresses, restrictedPorts } from '../render/machine/firewall.ts';
+import { namesTraffic, portsOpenToAll, UFW_MARK, ufwPortCommands } from '../render/machine/ufw.ts';
+import { advertiseAddress } from '../render/view/common.ts';
+
+/** Which firewalls of a node `apply` compares; undefined if none. */
+export function firewallQuestions(cluster: Cluster, node: ClusterNode): FirewallQuestions | undefined {
+  const { firewallSources } = cluster.networking;
+  const firewalls: FirewallQuestions['firewalls'][number][] = [];
+  if (cluster.packages?.openFirewalld) firewalls.push(firewallSources ? 'firewalld' : 'restricted');
+  if (firewallSources) firewalls.push('ufw');
+  return firewalls.length
+    ? { firewalls, address: advertiseAddress(node), own: ownAddresses(cluster, node) }
+    : undefined;
+}
+
+/** One of our rules for a restricted port. */
+export interface SourceRule {
+  /** As the firewall lists it. */
+  readonly text: string;
+  /** `2379/tcp` */
+  readonly port: string;
+  /** A network or an address that it admits; `any` for an earlier rule of ufw; `others` if it rejects all that no rule admits. */
+  readonly source: string;
+}
+
+interface RuleChange {
+  readonly add: readonly SourceRule[];
+  readonly remove: readonly SourceRule[];
+  /** The new record of the admitted sources; undefined if it is right. */
+  readonly record: readonly string[] | undefined;
+}
+
+/** How the firewall of a node must change for spec.networking.firewallSources. */
+export interface FirewallChanges {
+  /** Blocks nothing, so it comes before all changes of nodes. */
+  readonly opening: RuleChange;
+  /** Must wait until nodes have left or moved. */
+  readonly closing: RuleChange;
+  /** Whether we decide which sources this firewall admits. */
+  readonly isManaged: boolean;
+  /** The user's own rules that open a restricted port to all sources. */
+  readonly exposing: readonly string[];
+}
+
+export const isChange = ({ add, remove, record }: RuleChange): boolean =>
+  add.length + remove.length > 0 || record !== undefined;
+
+/**
+ * Compares the rules of a node with the cluster file. Pure.
+ * @param registered the addresses of all Nodes: with `interface`, the cluster file lacks those of pools and of leaving nodes. If they are
+ *   unknown, all admitted sources are kept
+ */
+export function firewallChanges(
+  cluster: Cluster,
+  node: ClusterNode,
+  report: FirewallReport,
+  registered: readonly string[] = report.record,
+): FirewallChanges {
+  const { firewallSources } = cluster.networking;
+  const discovered = firewallSources === 'interface' ? [...report.networks, ...registered] : [];
+  const sources = outermost([...discovered, ...admittedSources(cluster)]);
+  const found = report.rules.flatMap(({ text }) => readRule(text) ?? []);
+  const own = found.filter(({ port, source }) => source !== 'any' || restrictedPorts(cluster, node).includes(port));
+  const foreign = report.rules.map(({ text }) => text).filter((text) => !own.some((rule) => rule.text === text));
+  const wanted = wantedRules(cluster, node, report, { sources, own, foreign });
+
+  const complete = new Set(report.rules.filter(({ isPartial }) => !isPartial).map(({ text }) => text));
+  const missing = wanted.filter(({ text }) => !complete.has(text));
+  // at first boot, a node also admits the single addresses within its network
+  const isRedundant = ({ port, source }: SourceRule) =>
+    report.firewall === 'firewalld' && wanted.some((rule) => rule.port === port) && isCovered(source, sources);
+  const outdated = own.filter((rule) => !wanted.some(({ text }) => text === rule.text) && !isRedundant(rule));
+
+  const isManaged = wanted.length > 0;
+  const exposing = foreign.filter((text) => portsOpenToAll(text, restrictedPorts(cluster, node)).length);
+  if (!isManaged) {
+    // a firewall that was not checked keeps its rules
+    const isChecked = report.firewall !== undefined || report.isStopped;
+    const opening = { add: [], remove: outdated, record: report.record.length && isChecked ? [] : undefined };
+    return { opening, closing: { add: [], remove: [], record: undefined }, isManaged, exposing };
+  }
+
+  const isRecorded = sources.every((source) => isCovered(source, report.record));
+  const recordsMore = report.record.some((source) => !isCovered(source, sources));
+  return {
+    opening: {
+      add: missing.filter(({ source }) => source !== 'others'),
+      remove: [],
+      record: isRecorded ? undefined : outermost([...report.record, ...sources]),
+    },
+    closing: {
+      add: missing.filter(({ source }) => source === 'others'),
+      remove: outdated,
+      record: recordsMore ? sources : undefined,
+    },
+    isManaged,
+    exposing,
+  };
+}
+
+interface Rules {
+  readonly sources: readonly string[];
+  readonly own: readonly SourceRule[];
+  readonly foreign: readonly string[];
+}
+
+function wantedRules(
+  cluster: Cluster,
+  node: ClusterNode,
+  { firewall }: FirewallReport,
+  rules: Rules,
+): readonly SourceRule[] {
+  const { sources, own, foreign } = rules;
+  const ports = restrictedPorts(cluster, node);
+  if (firewall === 'firewalld')
+    return ports.flatMap((port) => richRules(port, sources)).flatMap((text) => readRule(text) ?? []);
+  // a ufw without any rule of ours is the user's
+  if (!own.length) return [];
+
+  const isOurs = (port: string) =>
+    own.some((rule) => rule.port === port) || !foreign.some((text) => namesTraffic(text, `port=${port}`));
+  const traffic = ports.filter(isOurs).map((port) => `port=${port}`);
+  return ufwPortCommands(cluster, node, { traffic, sources }).flatMap((text) => readRule(text) ?? []);
+}
+
+/** The rules of `restrict_port` (templates/node/red-hat.sh). */
+function richRules(portAndProtocol: string, sources: readonly string[]): readonly string[] {
+  const [number, protocol] = portAndProtocol.split('/');
+  const port = `port port="${number}" protocol="${protocol}"`;
+  return [
+    ...sources.map(
+      (source) => `rule priority="-2380" family="ipv${familyOf(source)}" source address="${source}" ${port} accept`,
+    ),
+    `rule priority="-2379" ${port} reject`,
+  ];
+}
+
+const RICH_PORT = 'port port="(?<number>\\d+)" protocol="(?<protocol>\\w+)"';
+const UFW_PORT = 'to \\S+ port (?<number>\\d+) proto (?<protocol>\\w+)';
+
+/** The forms of our rules, each with its source unless the rule names it. */
+const FORMS = [
+  { pattern: new RegExp(`^rule priority="-2380" family="ipv\\d" source address="(?<source>.+)" ${RICH_PORT} accept$`) },
+  { pattern: new RegExp(`^rule priority="-2379" ${RICH_PORT} reject$`), source: 'others' },
+  { pattern: new RegExp(`^ufw allow from (?<source>\\S+) ${UFW_PORT} ${UFW_MARK}$`) },
+  { pattern: new RegExp(`^ufw allow ${UFW_PORT}$`), source: 'any' },
+];
+
+function readRule(text: string): SourceRule | undefined {
+  for (const { pattern, source } of FORMS) {
+    const parts = pattern.exec(text)?.groups;
+    if (parts)
+      return { text, port: `${parts['number']}/${parts['protocol']}`, source: source ?? parts['source'] ?? '' };
+  }
+  return undefined;
+}

@@ -1,0 +1,173 @@
+import type { ApiClient } from '../../../clients/api-client.ts';
+import { ignoreProbeError } from '../../../clients/probe-error.ts';
+import type { ManagedNode } from '../../../health/connect/managed-node.ts';
+import { listNodes } from '../../../health/state/node-objects.ts';
+import type { FirewallReport } from '../../../machines/firewall-sources.ts';
+import { anyApi } from '../../../operation/connections.ts';
+import { SOURCES_FIELD } from '../../../render/machine/firewall.ts';
+import { firewallRejections, registeredSources } from '../../../rollout/changes/firewalls.ts';
+import { type FirewallChanges, firewallChanges, isChange, type SourceRule } from '../../../rollout/firewall-changes.ts';
+import { MACHINES_AT_ONCE, mapConcurrent } from '../../../util/concurrency.ts';
+import { BootstrapError } from '../../../util/errors.ts';
+import { count, groupByKey, listed, textsByName } from '../../../util/text.ts';
+import type { TaskInput } from '../input.ts';
+import type { PlannedTask, Task } from '../task.ts';
+
+/** The tasks for spec.networking.firewallSources. */
+
+type Step = 'opening' | 'closing';
+
+interface ComparedFirewall extends FirewallChanges {
+  readonly machine: ManagedNode;
+  readonly report: FirewallReport;
+  /** The addresses of the Nodes that these changes admit; undefined if they are unknown. */
+  readonly registered: readonly string[] | undefined;
+}
+
+/** Compares the firewalls of the machines with the cluster file. */
+export async function compareFirewalls(input: TaskInput): Promise<readonly ComparedFirewall[]> {
+  const { cluster } = input.loaded;
+  const look = async (machine: ManagedNode) =>
+    machine.firewallSources ? [{ machine, report: await machine.firewallSources.look() }] : [];
+  const reports = (await mapConcurrent(input.machines, look, MACHINES_AT_ONCE)).flat();
+
+  const needsNodes =
+    cluster.networking.firewallSources === 'interface' && reports.some(({ report }) => report.firewall);
+  const registered = needsNodes ? await addressesIn(await input.read.anyApi()) : undefined;
+  return reports.map((each) => ({
+    ...each,
+    registered,
+    ...firewallChanges(cluster, each.machine.node, each.report, registered),
+  }));
+}
+
+const addressesIn = async (api: ApiClient | undefined) =>
+  (api && (await listNodes(api).catch(ignoreProbeError)))?.flatMap(registeredSources);
+
+/** Rejects new nodes that other firewalls would block, and rules that would block running nodes. */
+export const rejectBlockedNodes: Task = async (input) => {
+  const firewalls = await input.read.firewallSources();
+  const closes = firewalls.some(({ closing }) => isChange(closing));
+  const api = input.newMachines.size || closes ? await input.read.anyApi() : input.api;
+  const updated = new Set(
+    firewalls.filter(({ isManaged, opening }) => isManaged || isChange(opening)).map(({ machine }) => machine.name),
+  );
+
+  const found = api && firewallRejections(api, input.loaded.cluster, { updated, closes });
+  // an API that fails must not prevent its repair
+  const rejections = (await found?.catch(ignoreProbeError)) ?? [];
+  // not `refused`, after which `nodes add` would keep the address in the cluster file
+  if (rejections.length)
+    throw new BootstrapError('cluster-file', `${SOURCES_FIELD}: ${rejections.map(({ what }) => what).join('\n  ')}`, {
+      hint: [...new Set(rejections.map(({ way }) => way))].join('\n  '),
+    });
+
+  const warnings = firewalls.flatMap(({ machine, exposing }) =>
+    exposing.map(
+      (rule) => `${machine.name}: your rule \`${rule}\` admits all sources, despite ${SOURCES_FIELD}: delete it`,
+    ),
+  );
+  return { warnings };
+};
+
+/** Admits new sources on all nodes, before any node needs them. */
+export const admitSources: Task = async (input) => {
+  const firewalls = (await input.read.firewallSources()).filter(({ opening }) => isChange(opening));
+  if (!firewalls.length) return undefined;
+
+  const open = (firewall: ComparedFirewall) => carryOut(input, 'opening', firewall, firewall.registered);
+  return { ...describe('opening', firewalls), run: () => mapConcurrent(firewalls, open, MACHINES_AT_ONCE) };
+};
+
+/** Closes the ports to all other sources. By now, removed nodes have left etcd, and moved ones have their new addresses. */
+export const closeFirewalls: Task = async (input) => {
+  const { cluster } = input.loaded;
+  const all = await input.read.firewallSources();
+  const closing = all.filter((each) => isChange(each.closing));
+  // some of their rules are only kept for Nodes, which this run may remove
+  const mayClose = all.filter(({ machine, report }) =>
+    isChange(firewallChanges(cluster, machine.node, report, []).closing),
+  );
+  const firewalls = [...new Set([...closing, ...mayClose])];
+  if (!firewalls.length) return undefined;
+
+  const run = async () => {
+    const needsNodes = cluster.networking.firewallSources === 'interface';
+    const registered = needsNodes ? await addressesIn(await anyApi(input.connections)) : undefined;
+    const close = (firewall: ComparedFirewall) =>
+      carryOut(input, 'closing', firewall, registered ?? firewall.registered);
+    await mapConcurrent(firewalls, close, MACHINES_AT_ONCE);
+  };
+  return { ...(closing.length > 0 && describe('closing', closing)), run };
+};
+
+/** Reads the rules again, because the installation of packages adds some. Closing includes what is left of the opening. */
+async function carryOut(
+  { loaded }: TaskInput,
+  step: Step,
+  { machine }: ComparedFirewall,
+  registered: ComparedFirewall['registered'],
+): Promise<void> {
+  const { firewallSources: remote, node, name } = machine;
+  if (!remote) return;
+
+  const report = await remote.look();
+  const changes = firewallChanges(loaded.cluster, node, report, registered);
+  const steps = step === 'opening' ? [changes.opening] : [changes.opening, changes.closing];
+  if (!steps.some(isChange)) return;
+
+  const textsOf = (rules: readonly SourceRule[]) => rules.map(({ text }) => text);
+  for (const { add, remove, record } of steps) {
+    if (report.firewall) await remote.change(report.firewall, 'add', textsOf(add));
+    if (report.firewall) await remote.change(report.firewall, 'remove', textsOf(remove));
+    if (record) await remote.record(record);
+  }
+
+  // firewall-cmd reports success if it has changed any of several rules
+  const left = firewallChanges(loaded.cluster, node, await remote.look(), registered)[step];
+  if (!isChange(left)) return;
+  const hint =
+    report.firewall === 'ufw' ? '`ufw show added` there lists its rules' : '`journalctl -u firewalld` there shows why';
+  throw new BootstrapError('failed', `${report.firewall} does not ${describeChange(left)}`, { node: name, hint });
+}
+
+function describe(step: Step, firewalls: readonly ComparedFirewall[]): PlannedTask {
+  const names = firewalls.map(({ machine }) => machine.name);
+  const textsOf = (rules: readonly SourceRule[]) => rules.map(({ text }) => text);
+  const changes = firewalls.map((each) => ({
+    node: each.machine.name,
+    add: textsOf(each[step].add),
+    remove: textsOf(each[step].remove),
+  }));
+
+  return {
+    step: `${step} the firewalls`,
+    part: {
+      label: 'firewall',
+      rows: textsByName(firewalls.map((each) => [describeChange(each[step]), each.machine.name])),
+      summary: [`${step === 'opening' ? 'new' : 'fewer'} sources in ${count(names.length, 'firewall')}`],
+      done:
+        step === 'opening' ? `new sources admitted on ${listed(names)}` : `other sources blocked on ${listed(names)}`,
+      data: step === 'opening' ? { openedFirewalls: changes } : { closedFirewalls: changes },
+    },
+  };
+}
+
+/** `admit 10.0.0.0/16 to 2379/tcp and 2380/tcp`. */
+function describeChange({ add, remove, record }: FirewallChanges[Step]): string {
+  const ofAdded = ({ source }: SourceRule) => (source === 'others' ? 'reject other sources at' : `admit ${source} to`);
+  const ofRemoved = ({ source }: SourceRule) => {
+    if (source === 'others') return 'stop rejecting other sources at';
+    return `remove the rule for ${source === 'any' ? 'all sources' : source} at`;
+  };
+
+  const ports = groupByKey([
+    ...add.map((rule) => [ofAdded(rule), rule.port] as const),
+    ...remove.map((rule) => [ofRemoved(rule), rule.port] as const),
+  ]);
+  const parts = [...ports].map(([action, each]) => `${action} ${listed([...new Set(each)], 20)}`);
+  return (
+    parts.join('; ') ||
+    (record?.length ? `record that it admits ${listed(record)}` : 'delete the record of its sources')
+  );
+}
