@@ -17,11 +17,22 @@ import { until } from '../support/until.ts';
 const GZIP = Buffer.from([0x1f, 0x8b, 8]);
 const SEED = '/var/lib/cloud/seed/nocloud/user-data';
 
+/** The host creates and deletes files in /run all the time. */
+function unlessDeleted<T>(read: () => T, otherwise: T): T {
+  try {
+    return read();
+  } catch (error) {
+    if ((error as NodeJS.ErrnoException).code === 'ENOENT') return otherwise;
+    throw error;
+  }
+}
+
+/** Without the file systems of containers, and the files of namespaces, which cannot be read. */
 const filesBelow = (dir: string): readonly string[] =>
-  readdirSync(dir, { withFileTypes: true }).flatMap((entry) => {
-    // the root file systems of containers
-    if (entry.isDirectory()) return entry.name === 'rootfs' ? [] : filesBelow(join(dir, entry.name));
-    return entry.isFile() && !entry.parentPath.includes('/netns') ? [join(dir, entry.name)] : [];
+  unlessDeleted(() => readdirSync(dir, { withFileTypes: true }), []).flatMap((entry) => {
+    const path = join(dir, entry.name);
+    if (entry.isDirectory()) return ['rootfs', 'netns'].includes(entry.name) ? [] : filesBelow(path);
+    return entry.isFile() ? [path] : [];
   });
 
 /** The private numbers of all keys in `pki/`, and the key for Secrets. */
@@ -62,7 +73,9 @@ function filesWithKeys(host: string, below = ''): readonly string[] {
   const files = [...filesBelow(disk + below), ...filesBelow(`${running}/run${below && '/cloud-init'}`)];
   const secrets = secretsOfCluster();
   const hasKey = (file: string) =>
-    decoded(readFileSync(file)).some((bytes) => secrets.some((secret) => bytes.includes(secret)));
+    decoded(unlessDeleted(() => readFileSync(file), Buffer.alloc(0))).some((bytes) =>
+      secrets.some((secret) => bytes.includes(secret)),
+    );
   return files.filter(hasKey).map((file) => file.replace(disk, '').replace(running, ''));
 }
 
@@ -84,7 +97,7 @@ describe('a cluster from user-data', { timeout: 20 * 60_000 }, () => {
     const nodes = NAMES.map((name) => `--node ${name}=${NODE_ADDRESSES[name]}`).join(' ');
     const options = `--profile ha --endpoint 10.99.0.10 --kubernetes-version ${VERSION} ${RIG_SETTINGS}`;
     await asUser(CLUSTER, `bootstrap init ${options} ${nodes} --worker w1=10.99.0.101`);
-    // without the profile, which requires an odd number of nodes
+    // without the profile, which requires three nodes
     edit({ 'spec.ssh': sshToRig(), 'spec.profiles': undefined, 'spec.packages': undefined });
 
     must(await bootstrap('user-data', '--provider', 'aws', '--node', NAMES.join(), '--out', OUT));
@@ -92,7 +105,17 @@ describe('a cluster from user-data', { timeout: 20 * 60_000 }, () => {
     for (const name of NAMES) await rig('seed', name, join(OUT, `${name}.yaml.gz`));
     await rig('seed', 'w1', join(OUT, 'w1.yaml'));
     await rig('start', ...NAMES, 'w1');
-    const waiting = () => kubectl('get', 'nodes', '-l', 'bootstrap/upkeep', '-o', 'name');
+    const waiting = () =>
+      kubectl(
+        '--kubeconfig',
+        join(CLUSTER, 'super-admin.conf'),
+        'get',
+        'nodes',
+        '-l',
+        'bootstrap/upkeep',
+        '-o',
+        'name',
+      );
     await until('all nodes wait', async () => (await waiting()).match(/.+/g)?.length === 3 || undefined, 400);
     must(await bootstrap('apply', '--objects', '--yes'));
     expect(await waiting()).toBe('');
@@ -101,17 +124,17 @@ describe('a cluster from user-data', { timeout: 20 * 60_000 }, () => {
     expect(await inHost('w1', 'iptables -t mangle -S FORWARD')).toContain('-d 169.254.169.254/32');
   });
 
-  test('leaves no key on a removed node, and only the snapshot that is newer than all others', async () => {
-    for (const host of ['cp3', 'cp1', 'cp3']) await takeSnapshot(host);
+  test('leaves no key on removed nodes, and only the snapshot that is newer than all others', async () => {
+    for (const host of ['cp2', 'cp3', 'cp1', 'cp3']) await takeSnapshot(host);
     const newest = (await snapshotsOn('cp3')).at(-1);
     const copies = filesWithKeys('cp3', '/var/lib/cloud').map((file) => file.split('/').at(-1));
     expect(copies).toEqual(
       expect.arrayContaining(['user-data', 'user-data.txt', 'user-data.txt.i', 'cloud-config.txt', 'obj.pkl']),
     );
 
-    const { stderr } = must(await bootstrap('nodes', 'remove', 'cp3', '--reset', '--yes'));
-    expect(filesWithKeys('cp3')).toEqual([]);
-    expect(await snapshotsOn('cp3')).toEqual([newest]);
+    const { stderr } = must(await bootstrap('nodes', 'remove', 'cp2', 'cp3', '--reset', '--yes'));
+    expect([filesWithKeys('cp2'), filesWithKeys('cp3')]).toEqual([[], []]);
+    expect([await snapshotsOn('cp2'), await snapshotsOn('cp3')]).toEqual([[], [newest]]);
     expect(stderr).toContain(`cp3:${newest}`);
 
     await takeSnapshot('cp1');
@@ -121,7 +144,7 @@ describe('a cluster from user-data', { timeout: 20 * 60_000 }, () => {
     expect(await snapshotsOn('cp3')).toEqual([]);
   });
 
-  test('can still reach that machine after a reboot, which does not run its user-data again', async () => {
+  test('can still reach such a machine after a reboot, which does not run its user-data again', async () => {
     const identity = () => rig('ssh', 'cp3', 'hostname; cat /etc/ssh/ssh_host_*.pub ~ubuntu/.ssh/authorized_keys');
     const before = await identity();
     // like a cloud, which still offers it
@@ -141,6 +164,6 @@ describe('a cluster from user-data', { timeout: 20 * 60_000 }, () => {
     const snapshots = await snapshotsOn('cp1');
     must(await bootstrap('reset', '--all', '--confirm', 'kubernetes'));
     expect(await snapshotsOn('cp1')).toEqual(snapshots);
-    expect(['cp1', 'cp2', 'w1'].flatMap((host) => filesWithKeys(host))).toEqual([]);
+    expect(['cp1', 'w1'].flatMap((host) => filesWithKeys(host))).toEqual([]);
   });
 });
