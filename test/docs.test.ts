@@ -12,7 +12,7 @@ describe('commands', () => {
   });
 
   test('in the documentation run the version of zx that is tested', () => {
-    const used = PAGES.flatMap((page) => read(page).match(/\bnpx .*?zx\S*/g) ?? []);
+    const used = PAGES.flatMap((page) => read(page).match(/\bnpx .*?zx[^\s`]*/g) ?? []);
     expect(new Set(used)).toEqual(new Set([`npx zx@${JSON.parse(read('package.json')).devDependencies.zx}`]));
   });
 

@@ -411,6 +411,8 @@ export interface SourceFile {
   /** Set if a decrypted copy exists. */
   readonly copy?: CopyState | undefined;
   readonly isSecret: boolean;
+  /** Its entry has `sensitive: false`. */
+  readonly isStatedPublic?: boolean;
   /** If it is locked, the ciphertext. */
   readonly content: Buffer;
   readonly at: Tree;

@@ -6,11 +6,11 @@ import { readBytes } from '../config/read/read-file.ts';
 import { isSecret } from '../config/secrecy/secrecy.ts';
 import { AGE_SUFFIX, isEncrypted } from '../pki/store.ts';
 import { MAX_ADDON_BYTES } from '../render/cluster/addons.ts';
-import { type Diagnostic, unlessRejected, warning } from '../util/errors.ts';
-import { git } from '../util/git.ts';
+import { type Diagnostic, unlessInvalid, warning } from '../util/errors.ts';
+import { git, workTreeOf } from '../util/git.ts';
 import { type GitState, gitStates } from '../util/git-secrets.ts';
 import { shellQuoted } from '../util/posix-quote.ts';
-import { patternFor } from './git-exclude.ts';
+import { isExcluded, patternFor } from './git-exclude.ts';
 import { ignoreSecretFiles, stopIgnoring } from './gitignore.ts';
 import { ADDON_NAME, secretsInAddon, valuesPaths } from './load-addons.ts';
 import type { Workspace } from './load-cluster.ts';
@@ -19,47 +19,84 @@ import { filesIn } from './own-files.ts';
 
 /** Keeps the user's secret files out of git: sources, addons and the values of charts. */
 
+interface OwnFile extends GitState {
+  readonly kind: 'source' | 'values' | 'addon';
+  readonly isSecret: boolean;
+}
+
 /** Makes git ignore those that are not encrypted, unless it tracks them or the user has chosen to commit them. */
 export async function ignorePlainSources(space: Workspace, cluster: Cluster): Promise<readonly Diagnostic[]> {
   const { dir } = space;
-  const hasRecipients = isEncrypted(join(dir, 'pki'));
-  const ofCluster = [...secretSources(space, cluster), ...secretValuesFiles(space, cluster)];
-  const addons = await addonsWithNewSecrets(space);
-  const states = [...(await statesOf(dir, [...new Set(ofCluster)])), ...addons];
+  const files = await listOwnFiles(space, cluster);
 
-  const filtered = states.filter(({ choice, isIgnored }) => choice === 'filter' && isIgnored);
-  await stopIgnoring(
-    dir,
-    filtered.map(({ path }) => path),
+  const statedPublic = cluster.sources.filter(({ isStatedPublic }) => isStatedPublic).map(({ path }) => path);
+  const isWanted = ({ path, choice, isSecret }: OwnFile) =>
+    choice === 'filter' || (!isSecret && statedPublic.includes(path));
+  const wanted = files.filter((each) => each.isIgnored && isWanted(each));
+  for (const [home, paths] of byHome(dir, wanted)) await stopIgnoring(home, paths);
+
+  const staged = files.filter(
+    ({ isSecret, choice, isIgnored, isTracked }) => isSecret && !choice && !isIgnored && !isTracked,
   );
-  const stillIgnored = (await gitStates(filtered.map(({ path }) => path))).filter(({ isIgnored }) => isIgnored);
+  for (const [home, paths] of byHome(dir, staged)) await ignoreSecretFiles(home, ...paths);
 
-  const staged = states.filter(({ choice, isIgnored, isTracked }) => !choice && !isIgnored && !isTracked);
-  for (const [home, files] of Map.groupBy(staged, ({ path }) => homeOf(dir, path)))
-    await ignoreSecretFiles(home, ...files.map(({ path }) => path));
-
-  for (const home of addonHomes(dir)) {
-    const hasOurRule = (path: string) => rulesIn(home).includes(patternFor(pathBelow(home, path) ?? ''));
-    await noteIgnoredAddons(
-      home,
-      addons.filter(({ path, choice }) => !choice && hasOurRule(path)).map(({ path }) => path),
-    );
-  }
+  const untracked = files.filter(({ isTracked, choice }) => !isTracked && choice !== 'exception');
+  const listed = untracked.filter(({ path }) => hasOwnRule(dir, path));
+  const addons = byHome(
+    dir,
+    listed.filter(({ kind }) => kind === 'addon'),
+  );
+  for (const home of addonHomes(dir)) await noteIgnoredAddons(home, addons.get(home) ?? []);
 
   // with encrypted keys, the directory is meant to be complete in git
-  const reported = states.filter((each) => staged.includes(each) || (hasRecipients && !each.choice));
-  return [
-    ...reported.map((each) => notEncrypted(space, each, valuesPaths(space, cluster).includes(each.path))),
-    ...stillIgnored.map(({ path }) =>
-      warning(
-        `git ignores ${space.show(path)} despite its filter, so clones lack it`,
-        'remove its line from .gitignore',
-      ),
-    ),
-  ];
+  const hasRecipients = isEncrypted(join(dir, 'pki'));
+  const isExposed = ({ kind, isSecret, isTracked, choice }: OwnFile) =>
+    isSecret && !choice && !(kind === 'addon' && isTracked);
+  const reported = files.filter((each) => staged.includes(each) || (hasRecipients && isExposed(each)));
+  // only the user knows that a file has lost its secret: it may be one that was decrypted
+  const tree = listed.length ? await workTreeOf(dir) : undefined;
+  const wasSecret = ({ path, isSecret }: OwnFile) => !isSecret && tree !== undefined && isExcluded(tree, path);
+  const needless = listed.filter((each) => each.choice === 'filter' || wasSecret(each));
+  return [...reported.map((each) => notEncrypted(space, each)), ...needless.map((each) => stillIgnored(space, each))];
 }
 
-function notEncrypted({ dir, show }: Workspace, { path, isTracked }: GitState, isValuesFile: boolean): Diagnostic {
+/** The files that are not encrypted. */
+async function listOwnFiles(space: Workspace, cluster: Cluster): Promise<readonly OwnFile[]> {
+  const { dir, clusterFile } = space;
+  // the cluster file and the profiles are the whole truth, even if a node gets a copy of one
+  const settings = [clusterFile, ...cluster.layers.map(({ path }) => path)];
+  const sources = cluster.sources.filter(({ state, path }) => state === 'plain' && !settings.includes(path));
+  const values = valuesPaths(space, cluster).filter(isPlain);
+  const addons = addonHomes(dir).flatMap((home) =>
+    filesIn({ ...space, dir: home }, 'addons', ADDON_NAME)
+      .map(({ path }) => path)
+      .filter(isPlain),
+  );
+
+  const states = await statesOf(dir, [...new Set([...sources.map(({ path }) => path), ...values, ...addons])]);
+  const newSecrets = await addonsWithNewSecrets(
+    dir,
+    states.filter(({ path, isTracked }) => addons.includes(path) && !isTracked),
+  );
+  return states.map((state): OwnFile => {
+    const { path } = state;
+    const isSecretSource = sources.some((each) => each.path === path && each.isSecret);
+    if (addons.includes(path))
+      return { ...state, kind: 'addon', isSecret: isSecretSource || newSecrets.includes(path) };
+    if (!values.includes(path)) return { ...state, kind: 'source', isSecret: isSecretSource };
+
+    const hasSecret = isSecret({ kind: 'file', path, content: readIfValid(path) ?? '', isForApi: true });
+    return { ...state, kind: 'values', isSecret: isSecretSource || hasSecret };
+  });
+}
+
+function stillIgnored({ show }: Workspace, { path }: OwnFile): Diagnostic {
+  const hint = `if it has no secret, run \`git add --force ${shellQuoted(show(path))}\`; otherwise encrypt it`;
+  return warning(`git still ignores ${show(path)}, so clones lack it`, hint);
+}
+
+function notEncrypted({ dir, show }: Workspace, { path, isTracked, kind }: OwnFile): Diagnostic {
+  const isValuesFile = kind === 'values';
   const isCommonAddon = pathBelow(join(dirname(dir), 'common/addons'), path) !== undefined;
   const folder = isValuesFile ? 'charts' : 'addons';
   const mustMove = isValuesFile ? pathBelow(join(dir, folder), path) === undefined : isCommonAddon;
@@ -75,40 +112,27 @@ function notEncrypted({ dir, show }: Workspace, { path, isTracked }: GitState, i
   );
 }
 
-/** The cluster file and the profiles are the whole truth, even if a node gets a copy of one. */
-function secretSources({ clusterFile }: Workspace, { sources, layers }: Cluster): readonly string[] {
-  const settings = [clusterFile, ...layers.map(({ path }) => path)];
-  return sources.flatMap((each) =>
-    each.isSecret && each.state === 'plain' && !settings.includes(each.path) ? each.path : [],
-  );
-}
+/** False for a decrypted copy, which git already ignores. */
+const isPlain = (path: string): boolean => existsSync(path) && !existsSync(path + AGE_SUFFIX);
 
-/** Undefined for a decrypted copy, which git already ignores. Loading the file reports other problems. */
-function readPlain(path: string): Buffer | undefined {
-  try {
-    return existsSync(path + AGE_SUFFIX) ? undefined : readBytes(path, path, MAX_ADDON_BYTES);
-  } catch (error) {
-    return unlessRejected(error);
-  }
-}
+/** Loading the file reports its problems. */
+const readIfValid = (path: string) => unlessInvalid(() => readBytes(path, path, MAX_ADDON_BYTES));
 
-const secretValuesFiles = (space: Workspace, cluster: Cluster): readonly string[] =>
-  valuesPaths(space, cluster).filter((path) =>
-    isSecret({ kind: 'file', path, content: readPlain(path) ?? '', isForApi: true }),
-  );
-
-/** A file with a Secret of the last commit must stay in git: after a rename, a pipeline would otherwise prune them. */
-async function addonsWithNewSecrets(space: Workspace): Promise<readonly GitState[]> {
-  const homes = addonHomes(space.dir);
-  const paths = homes.flatMap((dir) => filesIn({ ...space, dir }, 'addons', ADDON_NAME).map(({ path }) => path));
-  const files = (await statesOf(space.dir, paths)).flatMap((state) => {
-    const secrets = state.isTracked ? [] : secretsInAddon(readPlain(state.path));
-    return secrets.length ? { state, secrets } : [];
-  });
+/**
+ * A file with a Secret of the last commit must stay in git: after a rename, a pipeline would otherwise prune them. Other objects with
+ * secrets keep it there only if none of them is new.
+ */
+async function addonsWithNewSecrets(dir: string, untracked: readonly GitState[]): Promise<readonly string[]> {
+  const files = untracked
+    .map(({ path }) => ({ path, secrets: secretsInAddon(readIfValid(path)) }))
+    .filter(({ secrets }) => secrets.length);
   if (!files.length) return [];
 
-  const committed = new Set((await Promise.all(homes.map(committedSecrets))).flat());
-  return files.filter(({ secrets }) => !secrets.some((name) => committed.has(name))).map(({ state }) => state);
+  const committed = new Set((await Promise.all(addonHomes(dir).map(committedSecrets))).flat());
+  const isRenamed = (secrets: readonly string[]) =>
+    secrets.some((name) => name.startsWith('Secret ') && committed.has(name)) ||
+    secrets.every((name) => committed.has(name));
+  return files.filter(({ secrets }) => !isRenamed(secrets)).map(({ path }) => path);
 }
 
 async function committedSecrets(dir: string): Promise<readonly string[]> {
@@ -122,6 +146,18 @@ async function committedSecrets(dir: string): Promise<readonly string[]> {
 function homeOf(dir: string, path: string): string {
   const common = commonDir(dir);
   return common !== undefined && pathBelow(common, path) !== undefined ? common : dir;
+}
+
+const byHome = (dir: string, files: readonly GitState[]) =>
+  Map.groupBy(
+    files.map(({ path }) => path),
+    (path) => homeOf(dir, path),
+  );
+
+/** Whether .gitignore has the rule that we write for this one file. */
+function hasOwnRule(dir: string, path: string): boolean {
+  const home = homeOf(dir, path);
+  return rulesIn(home).includes(patternFor(pathBelow(home, path) ?? ''));
 }
 
 function rulesIn(home: string): readonly string[] {

@@ -147,8 +147,10 @@ export async function loadChecked(
   } = await loadUnchecked(space, options, newFile);
   // an error in the cluster file can be the reason why a template is unknown or lacks a value
   const errors = diagnostics.filter(({ severity }) => severity === 'error');
-  // a command that keeps the settings can do with the encrypted file, which is what the team has
-  const fatal = broken.filter(({ kind, changesFiles }) => (changesFiles && kind !== 'copy') || purpose !== 'keep');
+  // a recovery or a backup can do with the encrypted file, which is what the team has
+  const isTolerated = ({ kind, changesFiles }: BrokenPart) =>
+    kind === 'copy' ? purpose === 'keep' || purpose === 'keep-pods' : purpose === 'keep' && !changesFiles;
+  const fatal = broken.filter((part) => !isTolerated(part));
   // the templates would report the same values again
   if (hasInvalidValues) throw clusterFileError(space.show(space.clusterFile), diagnostics);
   rejectBroken(fatal, errors);

@@ -6,7 +6,7 @@ import { expect, test } from 'vitest';
 import { openCluster } from '../../src/cli/workspace.ts';
 import { renderInMemory } from '../../src/operation/cluster-directory.ts';
 import { newIdentity } from '../../src/pki/age/age.ts';
-import { objectsOf } from '../../src/workflows/desired/objects.ts';
+import { clusterObjects } from '../../src/render/cluster/cluster-objects.ts';
 import { chartArchive } from '../support/charts.ts';
 import { bootstrapWith, emptyDir, filesOf } from '../support/cli.ts';
 import { clusterText, repository } from '../support/repository.ts';
@@ -161,7 +161,7 @@ async function apiObjects(dir: string) {
   Object.assign(process.env, env);
   try {
     const { loaded, rendered } = await renderInMemory(await openCluster({ dir, quiet: true }));
-    const { objects, nodes } = objectsOf(loaded, rendered);
+    const { objects, nodes } = clusterObjects(loaded.cluster, rendered.identities, loaded.context);
     return [
       ...objects.filter(({ kind }) => kind !== 'Secret').map(({ name, data }) => [name, JSON.stringify(data)] as const),
       ['Nodes', JSON.stringify(nodes)] as const,

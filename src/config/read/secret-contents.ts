@@ -28,9 +28,12 @@ export function markSecretContents(spec: Tree, read: Pick<SpecContents, 'files' 
   });
 
   const bySource = new Map(files.map((file) => [at(file.at as Tree, ['source']), file]));
-  const sources = read.sources.map((source) =>
-    source.state === 'plain' ? { ...source, isSecret: isSecretSource(source, bySource.get(source.at)) } : source,
-  );
+  const sources = read.sources.map((source): SourceFile => {
+    if (source.state !== 'plain') return source;
+    const file = bySource.get(source.at);
+    const isStatedPublic = file !== undefined && statedSensitive(file.at as Tree) === false;
+    return { ...source, isSecret: isSecretSource(source, file), ...(isStatedPublic && { isStatedPublic }) };
+  });
   return { files, sources };
 }
 

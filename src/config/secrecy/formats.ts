@@ -18,15 +18,20 @@ const FORMATS = [
   // a password in a URL, unless a variable or a template inserts it
   /:\/\/[^\s/:@"']{0,100}:(?!\$[{(A-Z]|\{\{|<|\[secret)([^\s/@"']{1,500})@/g,
   // the value of an Authorization header
-  /\b(?:Bearer|Basic) +(?![A-Za-z][a-z]*\b(?![.~+/=-]\w))([\w.+/=~-]{6,})/g,
+  /\bAuthorization\W{1,8}(?:Bearer|Basic|Token) +([\w.+/=~-]{4,})/gi,
+  // the end of a URL with which anyone can post to Slack, Discord or Teams
+  /\b(?:hooks\.slack\.com\/services|discord(?:app)?\.com\/api\/webhooks|webhook\.office\.com\/webhookb2)\/([\w@/-]{20,})/g,
   // a JSON Web Token, and the tokens of GitHub, GitLab, Vault, Slack, Tailscale and DigitalOcean
   /\b(eyJ[\w-]{8,}\.[\w-]+\.[\w-]*|(?:gh[pousr]_|github_pat_|glpat-|hv[sb]\.|xox[abp]-|tskey-|dop_v1_)[\w-]{16,})/g,
   // the hash of a password, as in htpasswd and /etc/shadow
   /(\$(?:[156y]|2[aby]|apr1|argon2id?)\$(?:[\w./=,+]+\$){1,3}[\w./+]{20,})/g,
 ];
 
-/** A bootstrap token, and the first field of a line in the file of `--token-auth-file`. Words can have these forms too. */
+/** Words can have these forms too. */
 const IF_RANDOM = [
+  // after a keyword, as in the settings of FRR and strongSwan
+  /\b(?:Bearer|Basic|password|secret|token|PSK) +["']?([^\s"'=:$]{10,}=*)/g,
+  // a bootstrap token, and the first field of a line in the file of `--token-auth-file`
   /(?<![\w.-])([a-z\d]{6}\.[a-z\d]{16})(?![\w.-])/g,
   /^"?([^\s,":=]{10,})"?,[^\s,]+,[^\s,]*(?:,.*)?$/gm,
 ];
@@ -48,14 +53,14 @@ export function credentialsByFormat(text: string): readonly string[] {
 }
 
 const CREDENTIAL_FILES =
-  /(?:^|\.)(?:netrc|pgpass|git-credentials|htpasswd|keytab|p12|pfx|(?<!trust.*)jks|keystore)$|^g?shadow$/;
+  /(?:^|\.)(?:netrc|pgpass|git-credentials|htpasswd|keytab|p12|pfx|(?<!trust.*)jks|keystore)$|^g?shadow$|^(?:ipsec\.secrets|[cp]h?ap-secrets|sasl_passwd|\.?passwd-s3fs)$/;
 
 /** A file of a type that exists only for credentials, or a single word in a file such as `token` or `luks.key`. */
 export function isCredentialFile(path: string, text: string): boolean {
   const name = basename(path);
   if (CREDENTIAL_FILES.test(name)) return true;
-  // containerd's settings have tables for logins and headers
-  if (/containerd.*\.toml$/.test(path) && /password|authorization|token|\bauth\b/i.test(text.replace(/^\s*#.*/gm, '')))
+  // the settings of `containerd.config`, as they are installed, have tables for logins and headers
+  if (/containerd\/bootstrap\/3\d-user\.toml$/.test(path) && /password|authorization|token|\bauth\b/i.test(text))
     return true;
 
   const isNamed = isNamedLikeSecret(name.replace(/\.(?:txt|bin)$/, '')) || /(?:^|[_.-])key(?:file)?$/.test(name);

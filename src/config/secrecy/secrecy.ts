@@ -114,6 +114,8 @@ const withoutExamples = (text: string): string =>
   text.replace(/^[ \t]*#.*/gm, (comment) => (looksRandom(comment) && !/\$\w+\$/.test(comment) ? comment : ''));
 
 function ofObject(data: JsonMap): Secrecy {
+  // its data is encrypted, so that it can be committed
+  if (data['kind'] === 'SealedSecret') return 'none';
   if (data['kind'] === 'Secret' && (data['data'] || data['stringData'])) return 'certain';
 
   // the files in a ConfigMap have their own lines
@@ -133,7 +135,7 @@ function ofSetting({ name, value, outer = [], isProse, isForApi }: Setting): Sec
   }
 
   const isExample = isProse && !looksRandom(value);
-  const isReference = namesNoSecret(name) || (isForApi && mayNameObject(name) && OBJECT_NAME.test(value));
+  const isReference = namesNoSecret(name) || (isForApi && mayNameObject(name) && isObjectName(value));
   return isExample || isReference || isPlaceholder(value) ? 'possible' : 'likely';
 }
 
@@ -147,20 +149,22 @@ function ofVariable({ name, value, isForApi = false }: Variable): Secrecy {
 const isGenerated = (name: string, value: string): boolean =>
   looksRandom(value) && !namesNoSecret(name) && !isPlaceholder(value);
 
-/** `webhook-cert`, or `cert-manager/ca` with its namespace. */
-const OBJECT_NAME = /^[a-z]+(?:\d{1,2}[a-z]*)?(?:[-./](?:[a-z]+(?:\d{1,2}[a-z]*)?|\d{1,4}))*$/;
+/** `webhook-cert`, `cert-manager/ca` with its namespace, or the key `DB_PASSWORD`. */
+const isObjectName = (value: string): boolean => /^[a-z][\w./-]*$/i.test(value) && !looksRandom(value);
 
 /** What stands in the place of a secret, or says how to get one. */
 const PLACEHOLDERS = [
   // switches, and the words of nsswitch.conf, PAM and sudoers
-  /^(?:true|false|yes|no|on|off|null|nil|none|~|all|auto|default|(?:en|dis)abled?|optional|required|files|compat)$/i,
+  /^(?:true|false|yes|no|on|off|null|nil|none|~|all|auto|default|(?:en|dis)abled?|optional|required|files|compat|sss|systemd|ldap|nis|winbind|altfiles|cache)$/i,
   // counts, durations and single characters
   /^.?.?$/,
   /^-?\d{1,5}(?:\.\d+)?(?:ms|[smhd])?$/,
   // variables, templates and commands
   /^(?:\$(?:[{(@*]|\d$|[A-Z_][A-Z\d_]*$|[a-z_]+$)|\{\{|%[({]|`|<[^>]*>$|\[(?:(?:another )?secret|hidden)\]$|[\w.]+[([](?:[)"']|$))/,
+  // what SOPS has encrypted, and references to Vault
+  /^(?:ENC\[|vault:|ref\+\w+:)/,
   // paths, URLs without a login or a random part, and digests of images
-  /^(?:[\w.-]+:)?(?:~|\.{1,2})?\/[a-z.][a-z\d._-]*(?:\/[\w.@-]*)*$/,
+  /^(?:[\w.-]+:)?(?:~|\.{1,2})?\/(?![a-z\d]{12})[a-z.][a-z\d._-]*(?:\/[\w.@-]*)*$/,
   /^https?:\/\/[\w.:-]+(?:\/[a-z._-]*\d?)*$/,
   /(?:^|@)sha256:[\da-f]{64}$/,
 ];

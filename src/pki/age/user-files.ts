@@ -1,11 +1,12 @@
-import { existsSync, readdirSync, rmSync } from 'node:fs';
-import { dirname, join } from 'node:path';
+import { existsSync, readdirSync, readFileSync, rmSync } from 'node:fs';
+import { basename, dirname, join } from 'node:path';
 import { buffer } from 'node:stream/consumers';
 import { recordOfCopy, recordText } from '../../config/read/decrypted-copy.ts';
 import { removeFiles, removeStaleTemps, writeFilesAtomic } from '../../util/atomic-file.ts';
 import { BootstrapError } from '../../util/errors.ts';
+import { git } from '../../util/git.ts';
 import { AGE_SUFFIX } from '../store.ts';
-import { encryptBytes } from './age.ts';
+import { encryptBytes, open } from './age.ts';
 import { type IdentitySource, isAgeFile, readDecrypted } from './stream.ts';
 
 /** The user's encrypted files: addons, values files, and the sources of files and static pods. */
@@ -52,6 +53,21 @@ export async function openUserFiles(paths: readonly string[], identities: Identi
     }
   }
   return failures;
+}
+
+/** Enough for a copy that was forgotten for years. */
+const MAX_VERSIONS = 50;
+
+/** Whether git has an encrypted file with the content of this copy. That shows the age of a copy without a record. */
+export async function isEarlierVersion(path: string, identities: IdentitySource): Promise<boolean> {
+  const [folder, name] = [dirname(path), basename(path) + AGE_SUFFIX];
+  const log = await git(folder, ['log', `-${MAX_VERSIONS}`, '--format=%H', '--', name]);
+  const copy = readFileSync(path, 'utf8');
+  for (const commit of String(log ?? '').match(/\w+/g) ?? []) {
+    const encrypted = await git(folder, ['show', `${commit}:./${name}`]);
+    if (encrypted && (await open(String(encrypted), await identities())) === copy) return true;
+  }
+  return false;
 }
 
 /** Encrypts the decrypted files among these for other recipients. */

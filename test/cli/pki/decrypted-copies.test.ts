@@ -21,18 +21,22 @@ function run(dir: string, command: string, status = 0) {
   return ran.stdout + ran.stderr;
 }
 
-/** Which version commands use. */
-async function usedIn(dir: string) {
+async function withIdentity<T>(work: () => Promise<T>) {
   Object.assign(process.env, env);
   try {
-    const { loaded } = await openCluster({ dir, quiet: true });
-    const files = loaded.cluster.controlPlaneNodes[0]?.files.map(({ content }) => String(content));
-    return /version-(\w+)/.exec(
-      JSON.stringify([files, loaded.addons(), loaded.charts().map(({ values }) => values)]),
-    )?.[1];
+    return await work();
   } finally {
     delete process.env['BOOTSTRAP_AGE_IDENTITY'];
   }
+}
+
+/** Which version commands use. */
+async function usedIn(dir: string) {
+  const { loaded } = await withIdentity(() => openCluster({ dir, quiet: true }));
+  const files = loaded.cluster.controlPlaneNodes[0]?.files.map(({ content }) => String(content));
+  return /version-(\w+)/.exec(
+    JSON.stringify([files, loaded.addons(), loaded.charts().map(({ values }) => values)]),
+  )?.[1];
 }
 
 const errorIn = (dir: string) =>
@@ -121,10 +125,19 @@ describe.for<[string, object]>([
     const output = run(root, `pki encrypt ${file}`, 76);
     run(root, 'certs renew');
     if (file.startsWith('files/')) run(root, 'render', 65);
+    // as `recover` and `etcd restore` open the cluster
+    expect(await withIdentity(() => openCluster({ dir: root, quiet: true }, 'keep-pods'))).toHaveProperty('cluster');
     expect(snapshot(join(root, dirname(file)))).toEqual(before);
 
     follow(root, output, way);
     expect(await usedIn(root)).toBe(version);
+  });
+
+  test("of an earlier release, which has no record, does not replace a colleague's change", () => {
+    const { root, pullChange } = decrypted();
+    rmSync(join(root, `${file.replace('/', '/.')}.decrypted`));
+    pullChange();
+    expect(run(root, `pki encrypt ${file}`, 76)).toContain('an earlier version');
   });
 
   test('that was written by hand stops commands, until it is encrypted', async () => {

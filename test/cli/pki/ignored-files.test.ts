@@ -60,6 +60,15 @@ describe('a file in a format for credentials', () => {
     expect(outputs.join()).not.toContain('Hq4vXw82LmT7zKe5');
   });
 
+  test('is staged as soon as it has `sensitive: false`', () => {
+    const { root, write, staged } = cluster();
+    for (const fields of [{}, { sensitive: false }]) {
+      write({ 'cluster.yaml': text(tokens(fields)), 'files/tokens.csv': TOKENS });
+      said(root, 'render');
+    }
+    expect(staged()).toContain('files/tokens.csv');
+  });
+
   test('stays private in each run if a template has it', () => {
     const { root, write, mode } = cluster();
     const spec = { files: [{ path: '/etc/a', source: 'files/a.hbs' }], values: { word: 'hunter' } };
@@ -128,6 +137,28 @@ describe('an addon that git ignores', () => {
     said(root, 'render');
     commit();
     expect(said(clone(), 'config', 'validate')).not.toContain('missing');
+  });
+
+  test('is still named, and missed in a clone, after it has lost its Secret', () => {
+    const { root, write, commit, clone, git } = cluster();
+    for (const addon of [ADDON, ADDON.replace('Secret', 'ConfigMap').replace(/stringData.*/, '')]) {
+      write({ 'addons/cloud.yaml': addon });
+      expect(said(root, 'render')).toContain('so clones lack it');
+    }
+    commit();
+    expect(said(clone(), 'config', 'validate')).toContain('is missing here');
+
+    git('add', '--force', 'addons/cloud.yaml');
+    expect(said(root, 'render')).not.toContain('clones');
+  });
+
+  test('stays out if a new Secret joins a committed object that only has a password', () => {
+    const other = 'apiVersion: v1\nkind: ConfigMap\nmetadata: {name: a, namespace: b}\ndata: {password: changeme}\n';
+    const { root, write, staged } = cluster({}, { 'addons/a.yaml': other });
+    rmSync(join(root, 'addons/a.yaml'));
+    write({ 'addons/b.yaml': `${other}---\n${ADDON}` });
+    said(root, 'render');
+    expect(staged()).not.toContain('addons/b.yaml');
   });
 
   test('is committed with a ! line', () => {

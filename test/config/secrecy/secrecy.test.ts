@@ -28,6 +28,9 @@ describe('a file', () => {
     ['a map of YAML', `passwords:\n  ann: ${S}\n`],
     ["keepalived's settings", `authentication {\n  auth_pass ${S}\n}\n`],
     ["Redis's settings", `requirepass ${S}\n`],
+    ['a webhook', `url: https://hooks.slack.com/services/T0/B0/${S}\n`],
+    ["FRR's settings", ` neighbor 10.0.0.1 password ${S}\n`],
+    ['a pre-shared key', `10.0.0.1 : PSK "${S}"\n`],
     ['a token in a comment', `# token: ${S}\n`],
     ['a variable with its value first', `env:\n- value: ${S}\n  name: PASSWORD\n`],
   ])('with %s is secret, and no diff shows the secret', ([, text = '']) => {
@@ -43,13 +46,17 @@ describe('a file', () => {
     ['/etc/nginx/users', 'ann:$apr1$OFG3Xybp$ckL0FHDAkoXYIlH9.cysT0\n'],
     ['/root/.pgpass', 'db:5432:*:ann:hunter\n'],
     ['/etc/restic/password', 'hunter\n'],
+    ['/etc/postfix/sasl_passwd', '[smtp]:587 ann:hunter\n'],
+    ['/etc/restic.env', 'RESTIC_PASSWORD=/k3jf8sl2mxq9vbt7\n'],
     ['/etc/krb5.keytab', '\u0005\u0002'],
   ])('%s is secret even with a simple password', ([path, text = '']) => {
     expect(isSecret(file(text, { path }))).toBe(true);
   });
 
   test.for([
-    ['/etc/nsswitch.conf', 'passwd: files systemd\n'],
+    ['/etc/nsswitch.conf', 'passwd: sss files systemd\n'],
+    ['/etc/containerd/certs.d/a/hosts.toml', '[host."https://auth.mirror.example.com"]\n'],
+    ['/etc/motd', 'Basic how-to\nForgot your password: ask the helpdesk\n'],
     ['/etc/pam.d/common-password', 'password required pam_unix.so\n'],
     ['/etc/sudoers.d/ann', 'ann ALL=(ALL) NOPASSWD: ALL\n'],
     ['/etc/ssh/sshd_config', 'PasswordAuthentication no\nPermitRootLogin prohibit-password\n'],
@@ -98,6 +105,15 @@ test.for([
   ['GOMEMLIMIT', '400MiB', 'none'],
 ])('the variable %s=%s has the secrecy %s', ([name = '', value = '', secrecy]) => {
   expect(secrecyOf({ kind: 'variable', name, value })).toBe(secrecy);
+});
+
+test('objects that exist to be committed are public', () => {
+  const sealed = { kind: 'SealedSecret', spec: { encryptedData: { password: `AgB${S}${S}` } } };
+  const external = {
+    kind: 'ExternalSecret',
+    spec: { data: [{ secretKey: 'DB_PASSWORD', remoteRef: { key: 'prod/db' } }] },
+  };
+  expect([sealed, external].filter((data) => isSecret({ kind: 'object', data }))).toEqual([]);
 });
 
 test('flags and variables name credentials, also through a mount', () => {

@@ -14,6 +14,7 @@ import {
   ADDON_FOLDERS,
   encryptedAddonFiles,
   encryptUserFile,
+  isEarlierVersion,
   openedUserFile,
   openUserFiles,
   removeLeftoverCopies,
@@ -70,13 +71,17 @@ async function rejectOutdatedCopies({ ageIdentities, show }: Workspace, paths: r
     ageIdentities,
   );
   for (const path of copies) {
-    // a file that the user has written without `pki decrypt` is meant to replace the encrypted one
     const state = stateOfCopy(path, openedUserFile(path + AGE_SUFFIX));
     if (state === 'conflict') throw copyError(path, state, show);
-    if (state !== 'outdated') continue;
 
     const message = `${show(path)}${AGE_SUFFIX} has changed since ${show(path)} was written`;
-    throw new BootstrapError('refused', message, { hint: howToChoose(path, state, show) });
+    if (state === 'outdated') throw new BootstrapError('refused', message, { hint: howToChoose(path, state, show) });
+
+    // a file that the user has written without `pki decrypt` is meant to replace the encrypted one
+    if (state !== 'unrelated' || !(await isEarlierVersion(path, ageIdentities))) continue;
+    const hint =
+      'the copy is an earlier version, so delete it. To return to that version, decrypt the file, and edit the new copy';
+    throw new BootstrapError('refused', message, { hint });
   }
 }
 
