@@ -134,6 +134,32 @@ describe.for([false, true])('with encrypted keys: %s', (isEncrypted) => {
     }
   });
 
+  test('neither does it with any other command that renders', { timeout: 3_600_000 }, async () => {
+    const source = await newCluster(isEncrypted);
+    editSpec(source, { staticPods: [{ manifest: POD }] });
+    writeFileSync(join(source, 'pod.json'), JSON.stringify({ ...POD, metadata: { name: 'other' } }));
+    run(source, 'render');
+
+    for (const [i, file] of filesOf(join(source, 'pki')).entries()) {
+      const commands = process.env['ALL_COMMANDS'] ? RENDERING : RENDERING.filter((_, n) => n === i % RENDERING.length);
+      for (const command of commands) {
+        const dir = copyWithout(source, [`pki/${file}`]);
+        // the `pki` commands write the same keys in another form
+        const keys = () =>
+          keysOf(dir).map((key) => (command.startsWith('pki ') ? key.replace(/(\.age)? .*/, '') : key));
+        const before = keys();
+        const { status, stderr } = attempt(dir, command);
+        const added = keys().filter((key) => !before.includes(key));
+        const unasked = added.filter(
+          (key) => !(command.startsWith('encryption rotate') && key.startsWith('encryption/')),
+        );
+        expect(unasked, `${command} without ${file}`).toEqual([]);
+        expect(status, `${command} without ${file}: ${stderr}`).not.toBe(70);
+        rmSync(dir, { recursive: true });
+      }
+    }
+  });
+
   test('no command replaces lost keys, even if the records are lost too', async () => {
     const source = await newCluster(isEncrypted);
     editSpec(source, { staticPods: [{ manifest: POD }] });

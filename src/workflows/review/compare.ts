@@ -145,6 +145,7 @@ export async function compareClusters(input: ComparisonInput): Promise<Compariso
       ...servedPart(before.served, after.served, chosen),
       ...poolsPart(base.pools),
       ...(packages.length ? [describePackages(packages, () => '')] : packageSettingsPart(clusters.base, clusters.head)),
+      ...firewallPart(clusters.base, clusters.head),
       ...rotationPart(stores),
       ...recipientsPart(stores),
     ],
@@ -242,6 +243,16 @@ function packageSettingsPart(base: Cluster, head: Cluster): readonly PlanPart[] 
   if (sameJson(settingsOf(base), settingsOf(head))) return [];
   const rows = ['their settings change: the kubelet and containerd restart if they get another version'];
   return [{ label: 'packages', rows, summary: ['packages may change'], restarts: ['kubelet'], data: {} }];
+}
+
+/** No rendered file has the rules. */
+function firewallPart(base: Cluster, head: Cluster): readonly PlanPart[] {
+  const [from, to] = [base, head].map(({ networking }) =>
+    [networking.firewallSources ?? 'all sources'].flat().join(', '),
+  );
+  if (from === to) return [];
+  const rows = [`the internal ports admit ${to} instead of ${from}`];
+  return [{ label: 'firewall', rows, summary: ['firewalls may change'], data: {} }];
 }
 
 function rotationPart({ changed }: Stores): readonly PlanPart[] {

@@ -55,6 +55,11 @@ describe('the plan for one cluster', () => {
     });
   });
 
+  test('shows new sources of the firewalls, although no file changes', () => {
+    const { status, text } = planEdit({}, { networking: { firewallSources: ['10.0.0.0/16'] } });
+    expect([status, text]).toEqual([2, expect.stringContaining('admit 10.0.0.0/16 instead of all sources')]);
+  });
+
   test('counts --set as an edit', () => {
     const { status, stdout } = repository({ 'cluster.yaml': clusterText() }).plan(
       '--set',
