@@ -9,7 +9,9 @@ import { advertiseAddress } from '../render/view/common.ts';
 export function firewallQuestions(cluster: Cluster, node: ClusterNode): FirewallQuestions | undefined {
   const { firewallSources } = cluster.networking;
   const firewalls: FirewallQuestions['firewalls'][number][] = [];
-  if (cluster.packages?.openFirewalld) firewalls.push(firewallSources ? 'firewalld' : 'restricted');
+  const opensFirewalld = cluster.packages?.openFirewalld;
+  // our rules would block new sources, so they follow the field even if the user has taken over the other ports
+  if (opensFirewalld || firewallSources) firewalls.push(opensFirewalld && firewallSources ? 'firewalld' : 'restricted');
   if (firewallSources) firewalls.push('ufw');
   return firewalls.length
     ? { firewalls, address: advertiseAddress(node), own: ownAddresses(cluster, node) }
@@ -79,7 +81,9 @@ export function firewallChanges(
   if (!isManaged) {
     // a firewall that was not checked keeps its rules
     const isChecked = report.firewall !== undefined || report.isStopped;
-    const opening = { add: [], remove: outdated, record: report.record.length && isChecked ? [] : undefined };
+    // the rules that reject go first
+    const remove = outdated.toSorted((a, b) => Number(b.source === 'others') - Number(a.source === 'others'));
+    const opening = { add: [], remove, record: report.record.length && isChecked ? [] : undefined };
     return { opening, closing: { add: [], remove: [], record: undefined }, isManaged, exposing };
   }
 

@@ -49,7 +49,10 @@ look() {
     [ ! -f "$record" ] || runs_ufw || runs_firewalld || echo stopped
     return 0
   fi
-  for own; do printf 'network\t%s\n' "$(find_network "$own")"; done
+  for own; do
+    case $own in @*) networks=$(find_networks "${own#@}") ;; *) networks=$(find_network "$own") ;; esac
+    printf 'network\t%s\n' "$networks"
+  done
 }
 
 change_firewalld() {

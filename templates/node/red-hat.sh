@@ -14,6 +14,14 @@ find_zone() { zone=$("$tool" --get-zone-of-interface="$(ip -o addr show to "$1" 
 # ADDRESS: prints the smallest network with it that has a route. Clouds that assign a /32 add a route to its subnet.
 find_network() { ip route show table 0 match "$1" | grep -o '^[^ ]*/[0-9]*' | sort -t/ -nk2 | tail -n 1; } # if only own
 
+# ADDRESS: prints the networks of the interface that has this address, or leads to it.
+find_networks() { # if only near
+  device=$({ ip -o addr show to "$1" | cut -d ' ' -f 2; ip route get "$1" | sed -n 's/.* dev \([^ ]*\).*/\1/p'; } | head -n 1) # if only near
+  for near in $(ip -o addr show dev "$device" scope global | sed 's/.* inet6* \([^/ ]*\).*/\1/'); do # if only near
+    printf '%s ' "$(find_network "$near")" # if only near
+  done # if only near
+} # if only near
+
 # PORT/PROTOCOL: admits only $from. The priorities mark these rules as ours, and put them before the ports and services of the zone.
 # The file in /var/log tells `bootstrap` which nodes can join.
 restrict_port() { # if only
@@ -37,6 +45,7 @@ open_firewalld() {
       address=*) find_zone "${each#*=}" ;;
       port=*) ports="$ports --add-$each" ;;
       # each only= admits the networks of own=, and each from=
+      own=@*) from="$from $(find_networks "${each#*@}")" ;; # if only near
       own=*) from="$from $(find_network "${each#*=}")" ;; # if only own
       from=*) from="$from ${each#*=}" ;; # if only
       only=*) restrict_port "${each#*=}" || return 1 ;; # if only

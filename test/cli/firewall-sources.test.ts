@@ -83,3 +83,10 @@ test.each([
   const { status, stderr } = await bootstrapHere(emptyDir(), 'init', ...HA_OPTIONS, '--set', `${FIELD}=${value}`);
   expect([status, stderr.replaceAll(/\s+/g, ' ')]).toEqual([65, expect.stringContaining(message)]);
 });
+
+test("a list without a family of the pods is rejected, because it would block flannel's tunnel", async () => {
+  const { run } = await newCluster('[10.0.0.0/24]');
+  const subnets = ['podSubnet=10.244.0.0/16,fd10::/56', 'serviceSubnet=10.96.0.0/12,fd20::/112'];
+  const ran = await run('config', 'validate', ...subnets.flatMap((each) => ['--set', `spec.networking.${each}`]));
+  expect(ran).toMatchObject({ status: 65, stderr: expect.stringContaining('has no IPv6 network') });
+});

@@ -1,6 +1,6 @@
 import { describe, expect, test } from 'vitest';
 import type { FirewallName } from '../../src/machines/firewall-sources.ts';
-import { firewallChanges, isChange } from '../../src/rollout/firewall-changes.ts';
+import { firewallChanges, firewallQuestions, isChange } from '../../src/rollout/firewall-changes.ts';
 import { clusterOf, specOf } from '../support/render-fixtures.ts';
 
 /** A firewall of cp1 that takes the planned changes. */
@@ -63,9 +63,17 @@ describe('firewalld', () => {
     const own = 'rule family="ipv4" source address="198.51.100.1" port port="8472" protocol="udp" accept';
     const firewall = firewallOf('firewalld', [own]);
     firewall.apply(['10.0.0.0/24']);
+    expect(firewall.plan(undefined).opening.remove[0]?.source).toBe('others');
     firewall.take('opening', undefined);
     expect([firewall.ofPort('8472'), firewall.record()]).toEqual([[own], []]);
   });
+});
+
+test('without openFirewalld, only a firewalld that we have restricted still follows the field', () => {
+  const cluster = clusterOf(specOf(1, { networking: { firewallSources: ['10.0.0.0/24'] } }));
+  expect(cluster.controlPlaneNodes.map((node) => firewallQuestions(cluster, node)?.firewalls)).toEqual([
+    ['restricted', 'ufw'],
+  ]);
 });
 
 describe('ufw', () => {

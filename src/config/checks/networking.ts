@@ -33,6 +33,18 @@ export function* checkNetworking(spec: MapTree): Generator<Diagnostic> {
   yield* checkFirewallSources(spec);
 }
 
+/** flannel has a tunnel for each family of the pods, even if the nodes list no address of that family. */
+function* checkTunnelFamilies(spec: MapTree, list: Tree): Generator<Diagnostic> {
+  if (asText(at(spec, ['networking', 'plugin'])) !== 'flannel') return;
+
+  const families = asStrings(list).map(familyOf);
+  for (const { text } of cidrsIn(asText(at(spec, ['networking', 'podSubnet'])) ?? '')) {
+    if (families.includes(familyOf(text))) continue;
+    const message = `has no IPv${familyOf(text)} network, so firewalls would block flannel's tunnel for the pods in ${text}`;
+    yield errorAt(list, message, `add the IPv${familyOf(text)} networks of the nodes`);
+  }
+}
+
 /** A list must contain all nodes and pools, because firewalls would block the others. */
 function* checkFirewallSources(spec: MapTree): Generator<Diagnostic> {
   const list = at(spec, ['networking', 'firewallSources']);
@@ -40,6 +52,7 @@ function* checkFirewallSources(spec: MapTree): Generator<Diagnostic> {
   if (list?.kind !== 'list' || !sources.length) return;
 
   for (const tree of asList(list)) for (const cidr of cidrsIn(asText(tree) ?? '')) yield* checkHostBits(tree, cidr);
+  yield* checkTunnelFamilies(spec, list);
 
   const ofNodes = asList(at(spec, ['nodes'])).flatMap((node) => {
     const addresses = asStrings(at(node, ['addresses'])).filter(isAddress);

@@ -164,6 +164,7 @@ type Feature =
   | 'no-port'
   | 'only'
   | 'own'
+  | 'near'
   | 'ipv6';
 
 /** The features that a machine uses. */
@@ -195,6 +196,7 @@ export function featuresOf(
     'no-port': !prepares('port'),
     only: prepares('only'),
     own: prepares('own'),
-    ipv6: /\b(?:own|from)=\S*:/.test(prepare),
+    near: prepare.includes('own=@'),
+    ipv6: /\b(?:own|from)=\S*[:@]/.test(prepare),
   };
 }

@@ -1,6 +1,6 @@
 import { allNodes, type Cluster, type ClusterNode, isPoolPlaceholder } from '../../config/cluster.ts';
 import { asText, at, entriesOf } from '../../config/tree.ts';
-import { cidrsIn, isAddress, networkOf, outermost, rangeText } from '../../kubernetes/values/addresses.ts';
+import { cidrsIn, familyOf, isAddress, networkOf, outermost, rangeText } from '../../kubernetes/values/addresses.ts';
 import { PORTS } from '../layout.ts';
 import { haproxyPlaces } from '../load-balancer/load-balancer.ts';
 import { advertiseAddress } from '../view/common.ts';
@@ -76,13 +76,20 @@ export function admittedSources(cluster: Cluster): readonly string[] {
 }
 
 /**
- * The addresses whose networks the machine looks up, and admits too. A pool's worker without nodeSubnet is admitted only in the network
- * of the control plane.
+ * The addresses whose networks the machine looks up, and admits too. `@ADDRESS` stands for all addresses of the interface that has this
+ * one, or leads to it. That covers what the cluster file does not know: the address of a pool's worker, and the second family of flannel.
  */
 export function ownAddresses(cluster: Cluster, node: ClusterNode): readonly string[] {
-  if (cluster.networking.firewallSources !== 'interface') return [];
+  const { firewallSources, plugin, podSubnets } = cluster.networking;
+  if (firewallSources !== 'interface') return [];
+
   const own = sourcesOf(cluster, node);
-  return own.length ? own : (cluster.controlPlaneNodes[0]?.addresses ?? []);
+  const lacksFamily =
+    plugin === 'flannel' && podSubnets.some((subnet) => !own.some((each) => familyOf(each) === familyOf(subnet)));
+  if (own.length && !lacksFamily) return own;
+
+  const near = isPoolPlaceholder(node) ? cluster.controlPlaneNodes[0]?.addresses[0] : advertiseAddress(node);
+  return near === undefined ? own : [...own, `@${near}`];
 }
 
 /** Arguments of `open_firewalld` (templates/node/red-hat.sh) for the traffic that is not restricted, and for the pods. */

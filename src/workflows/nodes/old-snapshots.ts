@@ -38,10 +38,10 @@ export async function findOldSnapshots(
  * @param others the paths of the snapshots on the remaining nodes
  */
 export function sortSnapshots(node: string, own: readonly string[], others: readonly string[]): OldSnapshots {
-  // what a remaining node has under the same path is on a shared mount, and not on this machine
-  const local = own.filter((path) => !others.includes(path));
-
   const isSuperseded = (path: string) => {
+    // what a remaining node has under the same path may be on a shared mount
+    if (others.includes(path)) return false;
+
     const origin = originOf(path);
     // a copy that a user has put there is not ours
     const isTakenHere = [node, 'before'].some((taker) => basename(path).startsWith(`${taker}-${origin}-`));
@@ -49,7 +49,7 @@ export function sortSnapshots(node: string, own: readonly string[], others: read
     const isNewer = (other: string) => originOf(other) === origin && takenAt(other) > takenAt(path);
     return origin !== undefined && isTakenHere && others.some(isNewer);
   };
-  return { superseded: local.filter(isSuperseded), kept: local.filter((path) => !isSuperseded(path)) };
+  return { superseded: own.filter(isSuperseded), kept: own.filter((path) => !isSuperseded(path)) };
 }
 
 /** Undefined for a snapshot that was not verified, and for other files. */

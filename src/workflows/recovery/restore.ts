@@ -1,6 +1,6 @@
 import { retryFor } from '../../clients/api-retry.ts';
 import { disarmWhere, endpointStatus, etcdMembers } from '../../clients/etcd-client.ts';
-import { allNodes } from '../../config/cluster.ts';
+import { allNodes, type Cluster } from '../../config/cluster.ts';
 import { CLUSTER_INFO_PATH } from '../../health/certificates/held.ts';
 import { unhealthyComponents } from '../../health/components/failing-processes.ts';
 import { ETCD_MANIFEST, factsRequest, type ManagedNode } from '../../health/connect/managed-node.ts';
@@ -20,6 +20,7 @@ import { shutdownDelay } from '../../render/manifests/process.ts';
 import { nameOnNode } from '../../render/static-pods/static-pod.ts';
 import { withoutGates } from '../../rollout/disrupt-node.ts';
 import { removeOtherSubjects } from '../../rollout/objects/apply-objects.ts';
+import { updateFirewall } from '../../rollout/update-firewall.ts';
 import { BootstrapError } from '../../util/errors.ts';
 import { anyTimedOut, type Pending, pendingLine } from '../../util/failed-check.ts';
 import { type Json, textAt } from '../../util/json.ts';
@@ -170,6 +171,7 @@ export async function restore(run: Run, request: RestoreRequest): Promise<Restor
       resumed && !lacksQuorum && restoreRecords.every((each) => !each || each.state === 'placed');
 
     const change = async () => {
+      if (movedFiles) await admitNewAddresses(run, cluster, nodes);
       if (!runsOnRestoredData) await run.step('stopping the control plane', () => stopAll(run, nodes));
       const kept = await replaceData(run, connections, {
         replaced,
@@ -242,6 +244,16 @@ async function removeRestoredCas(run: Run, { space, loaded, rendered, connection
     if (run.signal.aborted || !(error instanceof BootstrapError)) throw error;
     run.warn(`the API may trust CAs that were removed after the snapshot: ${error.message}`, 'run `bootstrap apply`');
   }
+}
+
+/** The members need each other before `apply` can update the firewalls. A firewall that fails may block nothing, so the restore goes on. */
+async function admitNewAddresses(run: Run, cluster: Cluster, nodes: readonly ManagedNode[]): Promise<void> {
+  const admit = (node: ManagedNode) =>
+    updateFirewall(cluster, node, 'opening').catch((error: unknown) => {
+      if (run.signal.aborted || !(error instanceof BootstrapError)) throw error;
+      run.warn(`the firewall of ${node.name} may block the new addresses: ${error.message}`, error.hint);
+    });
+  await Promise.all(nodes.map(admit));
 }
 
 interface Replacing {

@@ -254,3 +254,36 @@ describe('the cluster of `init --install-packages` from user-data, on an image w
     expect(await onCp1(outsider(ROUTER))).toEqual([6443]);
   });
 });
+
+describe('a cluster with firewalld whose machines boot in another network', LONG, () => {
+  const awaitFirewalld = (name: string) => until('firewalld runs', () => inHost(name, 'firewall-cmd --state'));
+
+  test('is recovered, although the firewalls have admitted only the old network', async () => {
+    await newHosts();
+    for (const name of NAMES) {
+      await rig('fresh', name);
+      await rig('guise', name, 'firewalld');
+      await rig('start', name);
+      await awaitFirewalld(name);
+    }
+    const networking = { ...NETWORKING, firewallSources: ['10.99.0.8/29'] };
+    edit({ ...NO_SHUTDOWN_DELAY, 'spec.networking': networking, 'spec.packages.openFirewalld': true });
+    must(await bootstrap('apply', '--yes'));
+    await kubectl('create', 'configmap', 'before-the-move');
+
+    await rig('kill', ...NAMES);
+    for (const [i, name] of NAMES.entries()) {
+      await rig('move', name, `10.99.0.${33 + i}`);
+      edit({ [`spec.nodes.${i}.addresses`]: [`10.99.0.${33 + i}`] });
+    }
+    await rig('start', ...NAMES);
+    await rig('lb', ...NAMES);
+    for (const name of NAMES) await awaitFirewalld(name);
+    edit({ [FIELD]: ['10.99.0.32/28'] });
+    must(await bootstrap('recover', '--yes'));
+
+    await kubectl('get', 'configmap', 'before-the-move');
+    expect(await reached(NEIGHBOUR, 'cp1', '10.99.0.33')).toEqual([6443]);
+    must(await bootstrap('plan'));
+  });
+});

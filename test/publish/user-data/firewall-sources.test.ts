@@ -83,6 +83,24 @@ describe.runIf(needTool('unshare') && needTool('ip'))('at its first boot', () =>
     expect(booted, booted.stderr).toMatchObject({ isNode: true, open: ['6443/tcp'], toVxlan: [...own, ...listed] });
   });
 
+  test('a node admits the IPv6 network of its interface if only the pods have that family', async () => {
+    const base = specWith('interface', ['10.0.1.11']);
+    const subnets = { podSubnet: '10.244.0.0/16,fd10::/56', serviceSubnet: '10.96.0.0/12,fd20::/112' };
+    const spec = { ...base, networking: { plugin: 'flannel', firewallSources: 'interface', ...subnets } };
+    const cluster = clusterOf(spec);
+    const [node] = cluster.controlPlaneNodes;
+    const [fileSet] = (await render(spec)).fileSets;
+    if (!node || !fileSet) throw new Error('no node');
+
+    const { content } = (await userDataFor(cluster, node, fileSet, PLAIN)).document;
+    expect(bootIn(content, [...ON_SUBNET, 'addr add fd00::11/64 dev eth0 nodad']).toVxlan).toContain('ipv6 fd00::/64');
+  });
+
+  test("a worker of a pool admits its own network, which is not the control plane's", async () => {
+    const userData = await poolUserData(specWith('interface', ['10.0.0.11']));
+    expect(bootIn(userData, ON_SUBNET).toVxlan).toEqual(['ipv4 10.0.1.0/24', 'ipv4 10.0.0.11']);
+  });
+
   test.each([
     ['10.0.1.50', true],
     ['10.0.9.50', false],

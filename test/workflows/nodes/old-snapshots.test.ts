@@ -30,7 +30,7 @@ test.each([
   expect(sortSnapshots('cp3', [own], others)).toEqual({ superseded: [], kept: [own] });
 });
 
-test('snapshots on a mount that the nodes share are neither deleted nor reported', () => {
+test('snapshots that may be on a mount that the nodes share are kept and listed', () => {
   const shared = [on('cp3', 2), on('cp1', 3)];
-  expect(sortSnapshots('cp3', shared, shared)).toEqual({ superseded: [], kept: [] });
+  expect(sortSnapshots('cp3', shared, shared)).toEqual({ superseded: [], kept: shared });
 });

@@ -7,15 +7,14 @@ import { anyApi } from '../../../operation/connections.ts';
 import { SOURCES_FIELD } from '../../../render/machine/firewall.ts';
 import { firewallRejections, registeredSources } from '../../../rollout/changes/firewalls.ts';
 import { type FirewallChanges, firewallChanges, isChange, type SourceRule } from '../../../rollout/firewall-changes.ts';
+import { describeChange, type FirewallStep, updateFirewall } from '../../../rollout/update-firewall.ts';
 import { MACHINES_AT_ONCE, mapConcurrent } from '../../../util/concurrency.ts';
 import { BootstrapError } from '../../../util/errors.ts';
-import { count, groupByKey, listed, textsByName } from '../../../util/text.ts';
+import { count, listed, textsByName } from '../../../util/text.ts';
 import type { TaskInput } from '../input.ts';
 import type { PlannedTask, Task } from '../task.ts';
 
 /** The tasks for spec.networking.firewallSources. */
-
-type Step = 'opening' | 'closing';
 
 interface ComparedFirewall extends FirewallChanges {
   readonly machine: ManagedNode;
@@ -75,7 +74,8 @@ export const admitSources: Task = async (input) => {
   const firewalls = (await input.read.firewallSources()).filter(({ opening }) => isChange(opening));
   if (!firewalls.length) return undefined;
 
-  const open = (firewall: ComparedFirewall) => carryOut(input, 'opening', firewall, firewall.registered);
+  const open = (firewall: ComparedFirewall) =>
+    updateFirewall(input.loaded.cluster, firewall.machine, 'opening', firewall.registered);
   return { ...describe('opening', firewalls), run: () => mapConcurrent(firewalls, open, MACHINES_AT_ONCE) };
 };
 
@@ -95,43 +95,13 @@ export const closeFirewalls: Task = async (input) => {
     const needsNodes = cluster.networking.firewallSources === 'interface';
     const registered = needsNodes ? await addressesIn(await anyApi(input.connections)) : undefined;
     const close = (firewall: ComparedFirewall) =>
-      carryOut(input, 'closing', firewall, registered ?? firewall.registered);
+      updateFirewall(cluster, firewall.machine, 'closing', registered ?? firewall.registered);
     await mapConcurrent(firewalls, close, MACHINES_AT_ONCE);
   };
   return { ...(closing.length > 0 && describe('closing', closing)), run };
 };
 
-/** Reads the rules again, because the installation of packages adds some. Closing includes what is left of the opening. */
-async function carryOut(
-  { loaded }: TaskInput,
-  step: Step,
-  { machine }: ComparedFirewall,
-  registered: ComparedFirewall['registered'],
-): Promise<void> {
-  const { firewallSources: remote, node, name } = machine;
-  if (!remote) return;
-
-  const report = await remote.look();
-  const changes = firewallChanges(loaded.cluster, node, report, registered);
-  const steps = step === 'opening' ? [changes.opening] : [changes.opening, changes.closing];
-  if (!steps.some(isChange)) return;
-
-  const textsOf = (rules: readonly SourceRule[]) => rules.map(({ text }) => text);
-  for (const { add, remove, record } of steps) {
-    if (report.firewall) await remote.change(report.firewall, 'add', textsOf(add));
-    if (report.firewall) await remote.change(report.firewall, 'remove', textsOf(remove));
-    if (record) await remote.record(record);
-  }
-
-  // firewall-cmd reports success if it has changed any of several rules
-  const left = firewallChanges(loaded.cluster, node, await remote.look(), registered)[step];
-  if (!isChange(left)) return;
-  const hint =
-    report.firewall === 'ufw' ? '`ufw show added` there lists its rules' : '`journalctl -u firewalld` there shows why';
-  throw new BootstrapError('failed', `${report.firewall} does not ${describeChange(left)}`, { node: name, hint });
-}
-
-function describe(step: Step, firewalls: readonly ComparedFirewall[]): PlannedTask {
+function describe(step: FirewallStep, firewalls: readonly ComparedFirewall[]): PlannedTask {
   const names = firewalls.map(({ machine }) => machine.name);
   const textsOf = (rules: readonly SourceRule[]) => rules.map(({ text }) => text);
   const changes = firewalls.map((each) => ({
@@ -151,23 +121,4 @@ function describe(step: Step, firewalls: readonly ComparedFirewall[]): PlannedTa
       data: step === 'opening' ? { openedFirewalls: changes } : { closedFirewalls: changes },
     },
   };
-}
-
-/** `admit 10.0.0.0/16 to 2379/tcp and 2380/tcp`. */
-function describeChange({ add, remove, record }: FirewallChanges[Step]): string {
-  const ofAdded = ({ source }: SourceRule) => (source === 'others' ? 'reject other sources at' : `admit ${source} to`);
-  const ofRemoved = ({ source }: SourceRule) => {
-    if (source === 'others') return 'stop rejecting other sources at';
-    return `remove the rule for ${source === 'any' ? 'all sources' : source} at`;
-  };
-
-  const ports = groupByKey([
-    ...add.map((rule) => [ofAdded(rule), rule.port] as const),
-    ...remove.map((rule) => [ofRemoved(rule), rule.port] as const),
-  ]);
-  const parts = [...ports].map(([action, each]) => `${action} ${listed([...new Set(each)], 20)}`);
-  return (
-    parts.join('; ') ||
-    (record?.length ? `record that it admits ${listed(record)}` : 'delete the record of its sources')
-  );
 }

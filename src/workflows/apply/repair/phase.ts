@@ -5,8 +5,9 @@ import { addFirewalldRules } from './firewalld.ts';
 import { restartFailingProcesses } from './tasks.ts';
 /** Repairs come before the rollout, because a node can only change while the others are healthy. */
 export const REPAIR_PHASE = definePhase('repair', [
-  admitSources,
+  // first, because without firewallSources, the next task removes the rules that have admitted the nodes so far
   addFirewalldRules,
+  admitSources,
   restoreCordons,
   restartFailingProcesses,
 ]);
