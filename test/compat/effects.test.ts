@@ -66,13 +66,14 @@ describe.runIf(hasTools)(`the clusters of commit ${COMMIT}`, { timeout: 900_000 
   test.runIf(contains('4ed19357'))('keep their complete user-data within the limit of AWS', () => {
     const options = { cwd: emptyDir(), stdio: 'pipe' } as const;
     execFileSync(process.execPath, [buildCommit(COMMIT), 'init', ...HA_OPTIONS, '--install-packages'], options);
-    const printed = execFileSync(
-      process.execPath,
-      [BOOTSTRAP, 'user-data', '--provider', 'aws', '-o', 'json'],
-      options,
-    );
-    const [{ bytes, upkeep }] = JSON.parse(String(printed)).nodes;
-    expect(upkeep).toBe('included');
+    const generate = (program: string) => {
+      const args = [program, 'user-data', '--provider', 'aws', '-o', 'json'];
+      return JSON.parse(String(execFileSync(process.execPath, args, options))).nodes[0];
+    };
+    // since 0.9.0, `init` turns on timers that only fit if they are sent through the API
+    const expected = contains('eac4ec40') ? generate(buildCommit(COMMIT)).upkeep : 'included';
+    const { bytes, upkeep } = generate(BOOTSTRAP);
+    expect(upkeep).toBe(expected);
     expect(bytes).toBeLessThanOrEqual(16_384);
   });
 });

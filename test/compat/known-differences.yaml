@@ -11,3 +11,7 @@
 #   api/RESOURCE/[NAMESPACE/]NAME  objects that `apply` sends to a new cluster
 #   values/RELEASE                 the values of a chart in a new cluster
 #   update/values/RELEASE          its values after `apply` in the cluster of the last release
+
+- changelog: The bytes of user-data change
+  differences:
+    - "*: user-data/no-secrets/*/etc/bootstrap/install.sh bytes: **"
