@@ -1,5 +1,7 @@
+import { randomBytes } from 'node:crypto';
 import { readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
+import { gunzipSync } from 'node:zlib';
 import { afterAll, beforeAll, describe, expect, test } from 'vitest';
 import { bareHost } from '../support/bare-hosts.ts';
 import { bootstrap } from '../support/bootstrap.ts';
@@ -205,6 +207,17 @@ describe('the cluster of `init --install-packages` from user-data, on an image w
     await rig('start', name);
   }
 
+  /** Like the README's cluster as a replacement, it fits only with the shortest form of the scripts. */
+  async function generateAtLimitOfAws(): Promise<void> {
+    const generate = async () => {
+      must(await bootstrap('user-data', '--provider', 'aws', '--out', OUT));
+      return readFileSync(join(OUT, 'cp1.yaml.gz'));
+    };
+    const content = randomBytes(16_384 - (await generate()).length + 40).toString('base64');
+    edit({ 'spec.files': [{ path: '/etc/filler', content }] });
+    expect(String(gunzipSync(await generate()))).not.toContain('BOOTSTRAP_NODE_ROOT');
+  }
+
   const poolUserData = async () =>
     must(await bootstrap('user-data', '--workers', 'pool1', '--merge', ROUTE, '--out', OUT));
 
@@ -214,7 +227,7 @@ describe('the cluster of `init --install-packages` from user-data, on an image w
     edit({ ...NO_SHUTDOWN_DELAY, 'spec.networking': { ...NETWORKING, firewallSources: 'interface' } });
     await admin('sh', '-c', `ip addr add ${ROUTER}/24 dev br0 && sysctl -qw net.ipv4.ip_forward=1`);
 
-    must(await bootstrap('user-data', '--provider', 'aws', '--out', OUT));
+    await generateAtLimitOfAws();
     for (const name of NAMES) await boot(name, `${name}.yaml.gz`);
     must(await bootstrap('apply', '--objects', '--yes', '--timeout', '10m'));
     await expectWorkingPods([]);

@@ -1,9 +1,11 @@
 import { describe, expect, onTestFinished, test } from 'vitest';
 import { parse } from 'yaml';
+import { firstBootFiles } from '../../../src/publish/user-data/first-boot.ts';
+import { packPayload } from '../../../src/publish/user-data/payload.ts';
 import { FIREWALL_CMD } from '../../support/firewalld.ts';
 import { clusterOf, render, specOf } from '../../support/render-fixtures.ts';
 import { needTool } from '../../support/tools.ts';
-import { scratchBoot, userDataFor } from '../../support/user-data-machine.ts';
+import { machineOf, SCRIPTS, scratchBoot, userDataFor } from '../../support/user-data-machine.ts';
 import { PLAIN, poolUserData } from './pool.ts';
 
 const specWith = (firewallSources: unknown, ...addresses: readonly (readonly string[])[]) => ({
@@ -120,4 +122,19 @@ describe.runIf(needTool('unshare') && needTool('ip'))('at its first boot', () =>
     const userData = await poolUserData(specWith('interface', ['10.0.1.12']));
     expect(bootIn(userData, ON_SUBNET, { '/bin/bash': bash }).isNode).toBe(isNode);
   });
+});
+
+test('the shortest scripts, which make room for the rules on AWS, install the same files', async () => {
+  const [fileSet] = (await render(specOf(1))).fileSets;
+  if (!fileSet) throw new Error('no files');
+
+  const [usual, shortest] = [false, true].map((smallest) => {
+    const boot = scratchBoot();
+    onTestFinished(() => boot.remove());
+    const scripts = SCRIPTS.only({ smallest, tests: true }, 'packed');
+    boot.deliver(firstBootFiles(machineOf(fileSet), { kind: 'inline' }, packPayload(fileSet), scripts));
+    expect(boot.run()).toMatchObject({ status: 0 });
+    return boot.tree('/etc');
+  });
+  expect(shortest).toEqual(usual);
 });
