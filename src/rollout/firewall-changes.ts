@@ -138,7 +138,8 @@ function richRules(portAndProtocol: string, sources: readonly string[]): readonl
     ...sources.map(
       (source) => `rule priority="-2380" family="ipv${familyOf(source)}" source address="${source}" ${port} accept`,
     ),
-    `rule priority="-2379" ${port} reject`,
+    `rule priority="-2379" family="ipv4" ${port} reject type="host-prohib"`,
+    `rule priority="-2379" family="ipv6" ${port} reject type="adm-prohibited"`,
   ];
 }
 
@@ -148,7 +149,7 @@ const UFW_PORT = 'to \\S+ port (?<number>\\d+) proto (?<protocol>\\w+)';
 /** The forms of our rules, each with its source unless the rule names it. */
 const FORMS = [
   { pattern: new RegExp(`^rule priority="-2380" family="ipv\\d" source address="(?<source>.+)" ${RICH_PORT} accept$`) },
-  { pattern: new RegExp(`^rule priority="-2379" ${RICH_PORT} reject$`), source: 'others' },
+  { pattern: new RegExp(`^rule priority="-2379" family="ipv\\d" ${RICH_PORT} reject type=".+"$`), source: 'others' },
   { pattern: new RegExp(`^ufw allow from (?<source>\\S+) ${UFW_PORT} ${UFW_MARK}$`) },
   { pattern: new RegExp(`^ufw allow ${UFW_PORT}$`), source: 'any' },
 ];

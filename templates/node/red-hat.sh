@@ -32,7 +32,10 @@ restrict_port() { # if only
     case $source in *:*) family=6 ;; esac # if only ipv6
     set -- "$@" "--add-rich-rule=rule priority=-2380 family=ipv$family source address=$source $rule accept" # if only
   done # if only
-  allow --zone="$zone" "$@" "--add-rich-rule=rule priority=-2379 $rule reject" && echo "$from" >"$root/var/log/bootstrap-firewall" # if only
+  # with the default type, a blocked worker could not tell this from a stopped kubelet
+  set -- "$@" "--add-rich-rule=rule priority=-2379 family=ipv4 $rule reject type=host-prohib" # if only
+  set -- "$@" "--add-rich-rule=rule priority=-2379 family=ipv6 $rule reject type=adm-prohibited" # if only
+  allow --zone="$zone" "$@" && echo "$from" >"$root/var/log/bootstrap-firewall" # if only
 } # if only
 
 # Opens each port= and protocol= in the zone of address=. Trusts each source=.

@@ -33,7 +33,7 @@ function firewallOf(firewall: FirewallName, initial: readonly string[] = []) {
   return { plan, take, apply, ofPort, sources, record: () => record };
 }
 
-const REJECT = 'rule priority="-2379" port port="8472" protocol="udp" reject';
+const REJECT = [4, 6].map((family) => expect.stringMatching(`family="ipv${family}" .* reject `));
 
 describe('firewalld', () => {
   test('admits a new network before the nodes change, and blocks the old one only afterwards', () => {
@@ -44,9 +44,9 @@ describe('firewalld', () => {
 
     const next = ['10.0.0.0/24', 'fd00:0::/64'];
     firewall.take('opening', next);
-    expect(firewall.sources()).toEqual(['10.0.0.0/24', '10.1.0.0/24', REJECT, 'fd00::/64']);
+    expect(firewall.sources()).toEqual(['10.0.0.0/24', '10.1.0.0/24', ...REJECT, 'fd00::/64']);
     firewall.apply(next);
-    expect(firewall.sources()).toEqual(['10.0.0.0/24', REJECT, 'fd00::/64']);
+    expect(firewall.sources()).toEqual(['10.0.0.0/24', ...REJECT, 'fd00::/64']);
     expect([firewall.record(), firewall.ofPort('6443')]).toEqual([['10.0.0.0/24', 'fd00::/64'], []]);
   });
 
@@ -54,9 +54,9 @@ describe('firewalld', () => {
     const firewall = firewallOf('firewalld');
     firewall.apply('interface', ['10.0.0.50', '10.0.2.50']);
     firewall.apply('interface', undefined);
-    expect(firewall.sources()).toEqual(['10.0.0.0/24', '10.0.2.50', REJECT]);
+    expect(firewall.sources()).toEqual(['10.0.0.0/24', '10.0.2.50', ...REJECT]);
     firewall.apply('interface', ['10.0.0.50']);
-    expect(firewall.sources()).toEqual(['10.0.0.0/24', REJECT]);
+    expect(firewall.sources()).toEqual(['10.0.0.0/24', ...REJECT]);
   });
 
   test('loses only our rules if the field is removed, before a node needs the ports', () => {
