@@ -33,9 +33,8 @@ restrict_port() { # if only
     set -- "$@" "--add-rich-rule=rule priority=-2380 family=ipv$family source address=$source $rule accept" # if only
   done # if only
   # with the default type, a blocked worker could not tell this from a stopped kubelet
-  set -- "$@" "--add-rich-rule=rule priority=-2379 family=ipv4 $rule reject type=host-prohib" # if only
-  set -- "$@" "--add-rich-rule=rule priority=-2379 family=ipv6 $rule reject type=adm-prohibited" # if only
-  allow --zone="$zone" "$@" && echo "$from" >"$root/var/log/bootstrap-firewall" # if only
+  allow --zone="$zone" "$@" "--add-rich-rule=rule priority=-2379 family=ipv4 $rule reject type=host-prohib" "--add-rich-rule=rule priority=-2379 family=ipv6 $rule reject type=adm-prohibited" && # if only
+    echo "$from" >"$root/var/log/bootstrap-firewall" # if only
 } # if only
 
 # Opens each port= and protocol= in the zone of address=. Trusts each source=.
@@ -53,7 +52,7 @@ open_firewalld() {
       from=*) from="$from ${each#*=}" ;; # if only
       only=*) restrict_port "${each#*=}" || return 1 ;; # if only
       # not allowed in one call with ports
-      protocol=*) allow --zone="$zone" "--add-$each" || return 1 ;;
+      protocol=*) allow --zone="$zone" "--add-$each" || return 1 ;; # if protocol
       source=*) allow --zone=trusted "--add-$each" || { echo "firewalld cannot trust ${each#*=}: is it in a different zone?" >&2; return 1; } ;;
     esac
   done

@@ -48,7 +48,26 @@ function compressedForm({ gzip }: CloudProvider, format: Format): Form | undefin
 }
 
 function encodeAs(document: Buffer, form: Form, provider: CloudProvider, format: Format): Encoded {
-  const content = inForm(document, form);
+  const whole = encodeParts([document], form, provider, format);
+  const payload = format === 'cloud-config' && form !== 'plain' ? document.lastIndexOf(GZIP_IN_BASE64) : -1;
+  if (fits(whole, provider) || payload < 0) return whole;
+
+  // text and base64 compress better apart. cloud-init reads all members of a gzip file (RFC 1952, section 2.2)
+  const split = encodeParts([document.subarray(0, payload), document.subarray(payload)], form, provider, format);
+  return split.counted < whole.counted ? split : whole;
+}
+
+/** How the packed payload starts. */
+const GZIP_IN_BASE64 = ' H4sI';
+
+function encodeParts(
+  parts: readonly [Buffer, ...Buffer[]],
+  form: Form,
+  provider: CloudProvider,
+  format: Format,
+): Encoded {
+  const [document] = parts;
+  const content = inForm(parts, form);
   // most providers count bytes, and there are never fewer bytes than characters
   const counted = provider.counts === 'base64' ? 4 * Math.ceil(content.length / 3) : content.length;
   return { content, counted, form, extension: `${baseExtensionOf(document, format)}${EXTENSIONS[form]}` };
@@ -64,9 +83,9 @@ function baseExtensionOf(document: Buffer, format: Format): string {
 }
 
 /** Encodes base64 without line breaks, not even at the end: cloud-init's maybe_b64decode accepts nothing else. */
-function inForm(document: Buffer, form: Form): Buffer {
-  if (form === 'plain') return document;
-  const packed = compressFully(document);
+function inForm(parts: readonly Buffer[], form: Form): Buffer {
+  if (form === 'plain') return Buffer.concat(parts);
+  const packed = Buffer.concat(parts.map(compressFully));
   return form === 'gzip' ? packed : Buffer.from(packed.toString('base64'), 'latin1');
 }
 

@@ -162,6 +162,7 @@ type Feature =
   | 'permissive'
   | 'port'
   | 'no-port'
+  | 'protocol'
   | 'only'
   | 'own'
   | 'near'
@@ -194,6 +195,7 @@ export function featuresOf(
     permissive: prepares('permissive'),
     port: prepares('port'),
     'no-port': !prepares('port'),
+    protocol: prepares('protocol'),
     only: prepares('only'),
     own: prepares('own'),
     near: prepare.includes('own=@'),

@@ -70,6 +70,7 @@ export function readInstallScripts(packageDir: string): InstallScripts {
       ...wanted,
       files: hasFiles,
       payload: !hasFiles,
+      protocol: !smallest || wanted['protocol'] !== false,
       tests,
     };
 
@@ -160,7 +161,7 @@ const VARIABLE =
  * Returns a function that joins the lines of a script, and shortens the names that cannot be words of a message or names of programs.
  * @param all scripts that run in the same shell
  * @param settings mentions the variables that are set elsewhere
- * @param isSmallest also joins the functions, and gives variables the same letters as functions
+ * @param isSmallest also gives variables the same letters as functions, and applies {@link tighten}
  */
 function minifier(all: string, settings: string, isSmallest: boolean): (script: string) => string {
   const code = withoutComments(all);
@@ -177,7 +178,7 @@ function minifier(all: string, settings: string, isSmallest: boolean): (script: 
 
   return (script) => {
     const shortened = joinLines(script).replace(/\w+/g, (word) => short.get(word) ?? word);
-    return isSmallest ? shortened.replace(/(?<=;\})\n(?=\w+\(\))/g, ';') : shortened;
+    return isSmallest ? tighten(shortened) : shortened;
   };
 }
 
@@ -204,3 +205,10 @@ const joinLines = (script: string): string =>
     .replace(/(?<=["a-z}]) (?=>>?["a-z$]|<["a-z/])/g, '')
     .replace(/\(\) \{/g, '(){')
     .replace(/; (?=(?:return|exit|base64|rm|cat|sleep|false|update)\b)/g, ';');
+
+/** Joins the functions, and removes the spaces before more redirections. After `||`, `return` fails without its argument too. */
+const tighten = (script: string): string =>
+  script
+    .replace(/(?<=;\})\n(?=\w+\(\))/g, ';')
+    .replace(/(?<=["'}]) (?=>&2|>\/dev\/null)/g, '')
+    .replace(/\|\|return 1(?=;)/g, '||return');

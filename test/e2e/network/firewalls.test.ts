@@ -209,13 +209,12 @@ describe('the cluster of `init --install-packages` from user-data, on an image w
 
   /** Like the README's cluster as a replacement, it fits only with the shortest form of the scripts. */
   async function generateAtLimitOfAws(): Promise<void> {
-    const generate = async () => {
-      must(await bootstrap('user-data', '--provider', 'aws', '--out', OUT));
-      return readFileSync(join(OUT, 'cp1.yaml.gz'));
-    };
-    const content = randomBytes(16_384 - (await generate()).length + 40).toString('base64');
-    edit({ 'spec.files': [{ path: '/etc/filler', content }] });
-    expect(String(gunzipSync(await generate()))).not.toContain('BOOTSTRAP_NODE_ROOT');
+    for (let bytes = 0; ; bytes += 100) {
+      edit({ 'spec.files': [{ path: '/etc/filler', content: randomBytes(bytes).toString('base64') }] });
+      must(await bootstrap('user-data', '--provider', 'aws', '--packed', '--out', OUT));
+      const text = String(gunzipSync(readFileSync(join(OUT, 'cp1.yaml.gz'))));
+      if (!text.includes('{root%/}')) return;
+    }
   }
 
   const poolUserData = async () =>
