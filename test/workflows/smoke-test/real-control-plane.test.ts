@@ -116,7 +116,9 @@ describe.runIf(needTool('etcd') && needTool('kube-apiserver'))('the checks of th
     });
     vi.useFakeTimers({ toFake: ['Date'], now: Date.now() + 60_000 });
     onTestFinished(() => void vi.useRealTimers());
-    expect(await checkWithLeaders()).toEqual([expect.stringMatching(/1 waiting pod: default\/default-scheduler:/)]);
+    // a minute later, a workload whose status the stand-in has not written yet is a finding too
+    const ofScheduler = (await checkWithLeaders()).filter((finding) => !finding.includes('has not processed'));
+    expect(ofScheduler).toEqual([expect.stringMatching(/1 waiting pod: default\/default-scheduler:/)]);
   });
 
   const connectForTest = () => {
