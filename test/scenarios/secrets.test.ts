@@ -1,5 +1,5 @@
 import { execSync } from 'node:child_process';
-import { mkdirSync, readFileSync, writeFileSync } from 'node:fs';
+import { mkdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { dirname, join } from 'node:path';
 import { gunzipSync } from 'node:zlib';
 import { describe, expect, test } from 'vitest';
@@ -66,6 +66,8 @@ function writeCluster(world: World, usesValues: boolean): void {
     patches: [{ target: 'kube-scheduler', source: 'patches/scheduler.yaml.hbs' }],
   };
   world.clusterFile(spec);
+  // the marked file is secret without encryption, which replaces its encrypted version of the first step
+  if (usesValues) rmSync(join(world.dir, 'files/marked.age'), { force: true });
   run(world.dir, ['pki', 'encrypt', 'files/encrypted', 'files/agent.yaml', ...(usesValues ? [] : ['files/marked'])], {
     env,
     status: 0,

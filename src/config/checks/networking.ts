@@ -57,7 +57,7 @@ function* checkFirewallSources(spec: MapTree): Generator<Diagnostic> {
   const ofNodes = asList(at(spec, ['nodes'])).flatMap((node) => {
     const addresses = asStrings(at(node, ['addresses'])).filter(isAddress);
     if (isPoolPlaceholder({ role: asText(at(node, ['role'])), addresses })) return [];
-    return addresses.map((source) => ({ source, owner: asText(at(node, ['name'])) }));
+    return addresses.map((source) => ({ source, owner: asText(at(node, ['name'])) ?? node.path }));
   });
   const ofPools = entriesOf(at(spec, ['nodeGroups'])).flatMap(([name, group]) =>
     cidrsIn(asText(at(group, ['nodeSubnet'])) ?? '').map(({ text }) => ({ source: text, owner: `the pool ${name}` })),
