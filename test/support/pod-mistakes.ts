@@ -80,3 +80,47 @@ export const NEWER_PODS: readonly (readonly [what: string, pod: object])[] = [
   ['an underscore in a search domain', manifest({ dnsConfig: { searches: ['_a.example.com'] } })],
   ['a restart policy of a container', inContainer({ restartPolicy: 'Always' })],
 ];
+
+const probed = (httpGet: object, spec: object = {}) =>
+  inContainer({ livenessProbe: { httpGet: { port: 80, ...httpGet } } }, spec);
+const secured = (securityContext: object, more: object = {}) => inContainer({ securityContext, ...more });
+const oci = { type: 'OCI', oci: { ref: `example.com/profile@sha256:${'a'.repeat(64)}` } };
+const writable = { cgroupOptions: { mountMode: 'ReadWrite' } };
+
+/** Pods with the fields of recent versions, each with its first minor version. With all feature gates, they are valid since then. */
+export const RECENT_PODS: readonly (readonly [what: string, minor: number, pod: object])[] = [
+  ['a probe with HTTP/2', 37, probed({ protocol: 'HTTP2' })],
+  ['a gRPC probe with TLS', 37, inContainer({ livenessProbe: { grpc: { port: 1, mode: 'TLS' } } })],
+  ['options of a mount', 37, mounted({ bindMountOptions: ['noexec', 'nodev'] })],
+  ['the mode of an emptyDir', 37, mounted({}, { emptyDir: { mode: 0o1777 } })],
+  ['the owner of files', 37, mounted({}, { downwardAPI: { defaultUser: 1000 } })],
+  ['an eviction responder', 37, manifest({ evictionResponders: [{ name: 'example.com/a', priority: 1 }] })],
+  ['an isolated network', 38, manifest({ podNetwork: 'Isolated' })],
+  ["the host's cgroup namespace", 38, inContainer({ hostCgroupNamespace: true })],
+  ['writable cgroups', 38, secured(writable)],
+  ['a seccomp profile from a registry', 38, secured({ seccompProfile: oci })],
+  ['a limit of swap', 38, resources({}, { swap: '1Gi', memory: '1Gi' })],
+  ['a limit of processes', 38, manifest({ resources: { limits: { pids: 1024 } } })],
+];
+
+/** Mistakes in these fields, each with a part of our error. */
+export const INVALID_RECENT_PODS: readonly (readonly [error: string, pod: object])[] = [
+  ['HTTP2 needs scheme: HTTP', probed({ protocol: 'HTTP2', scheme: 'HTTPS' })],
+  ['cannot be set with protocol: HTTP2', probed({ protocol: 'HTTP2', host: 'a' })],
+  ['noexec', mounted({ bindMountOptions: ['noexce'] })],
+  ['has an option twice', mounted({ bindMountOptions: ['nodev', 'nodev'] })],
+  ['for an image volume', mounted({ bindMountOptions: ['nodev'] }, { image: { reference: 'a' } })],
+  ['is not a mode', mounted({}, { emptyDir: { mode: 1777 } })],
+  ['not between 0', mounted({}, { downwardAPI: { defaultUser: -1 } })],
+  ['example.com/name', manifest({ evictionResponders: [{ name: 'a', priority: 1 }] })],
+  ['together with hostNetwork', manifest({ podNetwork: 'Default', hostNetwork: true })],
+  ['with podNetwork: Isolated', probed({}, { podNetwork: 'Isolated' })],
+  ['with hostUsers: false', inContainer({ hostCgroupNamespace: true }, { hostUsers: false })],
+  ['needs privileged', secured(writable, { hostCgroupNamespace: true })],
+  ['cannot be ReadOnly', secured({ privileged: true, cgroupOptions: { mountMode: 'ReadOnly' } })],
+  ['OCI needs oci.ref', secured({ seccompProfile: { type: 'OCI' } })],
+  ['needs type: OCI', secured({ seccompProfile: { ...oci, type: 'RuntimeDefault' } })],
+  ['seccomp profile of type OCI', secured({ privileged: true, seccompProfile: oci })],
+  ['can only be a limit', resources({ swap: '1Gi' })],
+  ['not between 128 and 16384', manifest({ resources: { limits: { pids: 100 } } })],
+];

@@ -121,14 +121,16 @@ const KUBELET_FIELDS: ReadonlyMap<string, string> = availableIn(
   kubeletFields,
 );
 
-/** The fields that are pointers in Go. Source: k8s.io/kubelet/config/v1beta1 of 1.36. */
+/** The fields that are pointers in Go. Source: k8s.io/kubelet/config/v1beta1 of 1.38. */
 const KUBELET_POINTER_FIELDS: ReadonlySet<string> = new Set(
-  `authentication.anonymous.enabled authentication.webhook.enabled cgroupsPerQOS containerLogMaxFiles containerLogMaxWorkers
-  containerLogMonitorInterval cpuCFSQuota cpuCFSQuotaPeriod crashLoopBackOff.maxContainerRestartPeriod
+  `authentication.anonymous.enabled authentication.webhook.enabled cgroupsPerQOS clientCertificateKeyAlgorithm
+  containerLogMaxFiles containerLogMaxWorkers containerLogMonitorInterval cpuCFSQuota cpuCFSQuotaPeriod crashLoopBackOff.maxContainerRestartPeriod
   enableControllerAttachDetach enableDebugFlagsHandler enableDebuggingHandlers enableProfilingHandler enableServer
   enableSystemLogHandler enableSystemLogQuery eventRecordQPS failCgroupV1 failSwapOn healthzPort
   imageGCHighThresholdPercent imageGCLowThresholdPercent iptablesDropBit iptablesMasqueradeBit kubeAPIQPS
   localStorageCapacityIsolation makeIPTablesUtilChains maxParallelImagePulls memoryThrottlingFactor
   mergeDefaultEvictionSettings nodeStatusMaxImages oomScoreAdj podPidsLimit registerNode registryPullQPS resolvConf
-  seccompDefault serializeImagePulls singleProcessOOMKill tracing userNamespaces`.split(/\s+/),
+  seccompDefault serializeImagePulls serverCertificateKeyAlgorithm singleProcessOOMKill tracing userNamespaces`.split(
+    /\s+/,
+  ),
 );

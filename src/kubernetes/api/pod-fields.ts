@@ -20,7 +20,7 @@ const TYPES: Readonly<Record<string, Readonly<Record<string, FieldEntry>>>> = da
 
 const cached = newCache<ReadonlyMap<string, PodField>>();
 
-/** The fields of a type of `k8s.io/api` 1.36 by name, such as `Pod`, `Container` or `Deployment`. Empty for other types. */
+/** The fields of a type of `k8s.io/api` by name, such as `Pod`, `Container` or `Deployment`. Empty for other types. */
 export function fieldsOf(type: string): ReadonlyMap<string, PodField> {
   return cached(type, () => {
     const entries = Object.hasOwn(TYPES, type) ? Object.entries(TYPES[type] ?? {}) : [];

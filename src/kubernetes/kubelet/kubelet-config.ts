@@ -7,7 +7,7 @@ import { readProblem, type ValueProblem } from '../problem.ts';
 import { isAddress } from '../values/addresses.ts';
 import { canonicalDuration, parseDuration } from '../values/duration.ts';
 import { parseGoFloat } from '../values/go-values.ts';
-import { canonicalQuantity, compareQuantities, isQuantity } from '../values/quantity.ts';
+import { canonicalQuantity, compareQuantities, isQuantity, thousandthsOf } from '../values/quantity.ts';
 import { availabilityIn, type Histories, type Program } from '../versions/history.ts';
 
 /** A finding about a field, with its path in the configuration: `['evictionHard', 'memory.available']`. */
@@ -123,13 +123,23 @@ function checkEntry(
   // the limits of a map are its allowed keys and the form of its values: `cpu|memory: amount`
   const [names = '', form = ''] = limits.split(': ');
   const keys = names.split('|');
-  if (form && !keys.includes(key)) {
+  const pageSize = keys.includes('hugepages-SIZE') ? /^hugepages-(.*)/.exec(key)?.[1] : undefined;
+  if (form && pageSize === undefined && !keys.includes(key)) {
     const hint = didYouMean(key, keys) ?? `use ${oneOf(keys)}`;
     return [at(path, error(`${quote(key)} is not allowed in ${mapPath.join('.')}`, hint))];
   }
 
-  const problem = SCALARS[type]?.(value) || (typeof value === 'string' && checkForm(form, value));
+  const problem =
+    SCALARS[type]?.(value) ||
+    (typeof value === 'string' && checkForm(form, value)) ||
+    (pageSize !== undefined && checkPages(pageSize, value));
   return problem ? [invalidValue(path, value, problem)] : [];
+}
+
+/** cmd/kubelet/app/server.go, parseResourceList */
+function checkPages(pageSize: string, amount: Json | undefined): ValueProblem {
+  if (sign(pageSize) <= 0) return 'has no valid page size; write the key like hugepages-2Mi';
+  return thousandthsOf(amount) % thousandthsOf(pageSize) !== 0 && `is not a multiple of the page size ${pageSize}`;
 }
 
 const at = (path: Path, finding: Diagnostic): FieldDiagnostic => ({ ...finding, path });
@@ -175,7 +185,7 @@ export interface KubeletField {
 export function fieldTree(
   version: Pick<Program, 'major' | 'minor'>,
   histories: Histories,
-  limits: Readonly<Record<string, string>>,
+  limits: Histories,
   kind = 'KubeletConfiguration',
 ): KubeletField {
   const root: KubeletField = { kind, path: '', type: 'object', limits: '', isRequired: false, children: new Map() };
@@ -186,7 +196,8 @@ export function fieldTree(
     const availability = availabilityIn(version, histories, path);
     if (availability.kind === 'removed') continue;
 
-    const limit = limits[path] ?? '';
+    const limitInVersion = availabilityIn(version, limits, path);
+    const limit = limitInVersion.kind === 'there' ? limitInVersion.is : '';
     parent?.children.set(name, {
       kind,
       path,

@@ -23,7 +23,7 @@ export interface Reading {
 
 interface DocumentKind {
   /** Values that the program accepts, by field (see `KubeletField.limits`). */
-  readonly takes: Readonly<Record<string, string>>;
+  readonly takes: Histories;
   /** By `apiVersion`: the types of all fields. */
   readonly versions: Readonly<Record<string, Histories>>;
 }

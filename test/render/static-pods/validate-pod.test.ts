@@ -1,8 +1,8 @@
 import { describe, expect, test } from 'vitest';
-import { INVALID_PODS, NEWER_PODS, VALID_PODS } from '../../support/pod-mistakes.ts';
+import { INVALID_PODS, INVALID_RECENT_PODS, NEWER_PODS, RECENT_PODS, VALID_PODS } from '../../support/pod-mistakes.ts';
 import { container, manifest, told } from '../../support/static-pod-fixtures.ts';
 
-describe.each([33, 36])('the rules of the kubelet 1.%i', (minor) => {
+describe.each([33, 36, 38])('the rules of the kubelet 1.%i', (minor) => {
   test.each(INVALID_PODS)('reject a pod with one error: %s', (error, pod) => {
     expect(told(pod, { minor })).toEqual([expect.stringMatching(/^error (spec|metadata)\./)]);
     expect(told(pod, { minor })[0]).toContain(error);
@@ -16,6 +16,16 @@ describe.each([33, 36])('the rules of the kubelet 1.%i', (minor) => {
 test.each(NEWER_PODS)('%s needs 1.35', (_, pod) => {
   expect(told(pod, { minor: 34 })).toEqual([expect.stringMatching(/^error /)]);
   expect(told(pod, { minor: 35 })).toEqual([]);
+});
+
+test.each(RECENT_PODS)('%s needs 1.%i', (_, minor, pod) => {
+  expect(told(pod, { minor: minor - 1 })).toContainEqual(expect.stringMatching(/^error /));
+  expect(told(pod, { minor })).toEqual([]);
+});
+
+test.each(INVALID_RECENT_PODS)('a mistake in a recent field gets one error: %s', (error, pod) => {
+  expect(told(pod, { minor: 38 })).toEqual([expect.stringMatching(/^error spec\./)]);
+  expect(told(pod, { minor: 38 })[0]).toContain(error);
 });
 
 test('memory in thousandths of a byte gets a warning', () => {

@@ -1,6 +1,6 @@
 /**
  * Rules for fields of a pod that depend on each other. The comments name the functions of Kubernetes'
- * pkg/apis/core/validation/validation.go, as of 1.33 to 1.36. Kubernetes fills in defaults first (pkg/apis/core/v1/defaults.go).
+ * pkg/apis/core/validation/validation.go, as of 1.33 to 1.38. Kubernetes fills in defaults first (pkg/apis/core/v1/defaults.go).
  */
 import { asList, asStrings, at, entriesOf, type Tree, toJson } from '../../../config/tree.ts';
 import { fieldsOf } from '../../../kubernetes/api/pod-fields.ts';
@@ -57,7 +57,8 @@ const podSpec: ObjectRule = (spec, { minor }) => {
   const resources = ignoresGates(minor) ? undefined : at(spec, ['resources']);
 
   return [
-    ...(resources ? checkPodResources(resources, spec) : []),
+    ...(resources ? checkPodResources(resources, spec, minor) : []),
+    ...podNetwork(spec),
     ...report(spec, 'containers', hasOnlyInit && 'a pod needs a container'),
     ...unsupported.flatMap((field) => report(spec, field, 'cannot be set in a static pod; remove it')),
     ...needHostUsers.flatMap((field) => report(spec, field, 'cannot be true with hostUsers: false')),
@@ -70,6 +71,21 @@ const podSpec: ObjectRule = (spec, { minor }) => {
     ...listIn(spec, 'initContainers').flatMap((container) => initContainer(container, minor)),
   ];
 };
+
+/** validatePodNetwork, validateIsolatedPodSpec */
+function podNetwork(spec: Tree): readonly Diagnostic[] {
+  if (has(spec, 'podNetwork') && isTrueIn(spec, 'hostNetwork'))
+    return report(spec, 'podNetwork', 'cannot be set together with hostNetwork');
+  if (textIn(spec, 'podNetwork') !== 'Isolated') return [];
+
+  const handlers = ['livenessProbe', 'readinessProbe', 'startupProbe', 'lifecycle.postStart', 'lifecycle.preStop'];
+  const paths = handlers.flatMap((handler) => ['httpGet', 'tcpSocket', 'grpc'].map((kind) => `${handler}.${kind}`));
+  const problem = 'cannot be set with podNetwork: Isolated';
+  return [...listIn(spec, 'containers'), ...listIn(spec, 'initContainers')].flatMap((each) => [
+    ...paths.flatMap((path) => report(each, path, has(each, ...path.split('.')) && `${problem}; use exec`)),
+    ...listIn(each, 'ports').flatMap((port) => report(port, 'hostPort', !!numberIn(port, 'hostPort') && problem)),
+  ]);
+}
 
 /** validateContainers, validatePodHostNetworkDeps */
 function mainContainer(container: Tree, spec: Tree, minor: number): readonly Diagnostic[] {
@@ -100,7 +116,7 @@ function initContainer(container: Tree, minor: number): readonly Diagnostic[] {
 }
 
 /** validateContainerCommon, validateLivenessProbe, validateReadinessProbe, validateStartupProbe, validateMountPropagation */
-const container: ObjectRule = (tree) => {
+const container: ObjectRule = (tree, { pod, minor }) => {
   const resources = at(tree, ['resources']);
   const counted = ['livenessProbe', 'startupProbe'].filter(
     (probe) => Number(numberIn(tree, probe, 'successThreshold')) > 1,
@@ -110,13 +126,41 @@ const container: ObjectRule = (tree) => {
   const noClaim = 'needs a PersistentVolumeClaim, which a static pod cannot use; mount the device with hostPath';
 
   return [
-    ...(resources ? checkResources(resources) : []),
+    ...(resources ? checkResources(resources, minor) : []),
+    ...cgroups(tree, pod),
     ...counted.flatMap((probe) => report(tree, `${probe}.successThreshold`, 'must be 1 in this probe; remove it')),
     ...report(tree, 'readinessProbe.terminationGracePeriodSeconds', hasGracePeriod && 'cannot be set in this probe'),
     ...report(tree, 'volumeDevices', isSetIn(tree, 'volumeDevices') && noClaim),
     ...mounts
       .filter((mount) => textIn(mount, 'mountPropagation') === 'Bidirectional')
       .flatMap((mount) => report(mount, 'mountPropagation', 'Bidirectional needs securityContext.privileged: true')),
+  ];
+};
+
+/** validateHostUsers, validateHostCgroupNamespaceCgroupMountMode, ValidateSecurityContext */
+function cgroups(container: Tree, pod: Tree): readonly Diagnostic[] {
+  const sharesNamespace = isTrueIn(container, 'hostCgroupNamespace');
+  const hasOwnUsers = isFalseIn(pod, 'spec', 'hostUsers');
+  if (sharesNamespace && hasOwnUsers)
+    return report(container, 'hostCgroupNamespace', 'cannot be true with hostUsers: false');
+
+  const path = 'securityContext.cgroupOptions.mountMode';
+  const mode = textIn(container, ...path.split('.'));
+  const isPrivileged = isTrueIn(container, 'securityContext', 'privileged');
+  if (mode === 'ReadOnly') return report(container, path, isPrivileged && 'cannot be ReadOnly with privileged');
+  if (mode !== 'ReadWrite') return [];
+
+  if (hasOwnUsers && isTrueIn(pod, 'spec', 'hostNetwork'))
+    return report(container, path, 'cannot be ReadWrite with hostNetwork and hostUsers: false');
+  return report(container, path, sharesNamespace && !isPrivileged && 'with hostCgroupNamespace, this needs privileged');
+}
+
+/** validateHTTPGetAction */
+const httpGet: ObjectRule = (action) => {
+  if (textIn(action, 'protocol') !== 'HTTP2') return [];
+  return [
+    ...report(action, 'protocol', textIn(action, 'scheme') === 'HTTPS' && 'HTTP2 needs scheme: HTTP'),
+    ...report(action, 'host', isSetIn(action, 'host') && 'cannot be set with protocol: HTTP2; remove it'),
   ];
 };
 
@@ -181,12 +225,16 @@ const downwardFile: ObjectRule = (file) => {
   ];
 };
 
-/** ValidateVolumeMounts, validateMountRecursiveReadOnly */
-const mount: ObjectRule = (tree) => {
+/** ValidateVolumeMounts, validateMountRecursiveReadOnly, validateBindMountOptions */
+const mount: ObjectRule = (tree, { pod }) => {
+  const options = asStrings(at(tree, ['bindMountOptions']));
+  const isImage = volumesOf(pod).some((each) => textIn(each, 'name') === textIn(tree, 'name') && has(each, 'image'));
   const hasTwoPaths = isSetIn(tree, 'subPath') && isSetIn(tree, 'subPathExpr');
   const isRecursive = ['Enabled', 'IfPossible'].includes(textIn(tree, 'recursiveReadOnly'));
   const mayBeRecursive = isTrueIn(tree, 'readOnly') && ['', 'None'].includes(textIn(tree, 'mountPropagation'));
   return [
+    ...report(tree, 'bindMountOptions', new Set(options).size < options.length && 'has an option twice'),
+    ...report(tree, 'bindMountOptions', options.length > 0 && isImage && 'cannot be set for an image volume'),
     ...report(tree, 'subPathExpr', hasTwoPaths && 'cannot be set together with subPath; remove one of them'),
     ...report(
       tree,
@@ -196,12 +244,16 @@ const mount: ObjectRule = (tree) => {
   ];
 };
 
-/** ValidateSecurityContext, which knows the capability only by its long name. */
+/** ValidateSecurityContext, which knows the capability only by its long name, and validatePrivilegedContainersSeccompOCI */
 const securityContext: ObjectRule = (tree, { pod }) => {
   const isAdmin = asStrings(at(tree, ['capabilities', 'add'])).includes('CAP_SYS_ADMIN');
   const escalates = isFalseIn(tree, 'allowPrivilegeEscalation') && (isTrueIn(tree, 'privileged') || isAdmin);
   const unmasksHost = textIn(tree, 'procMount') === 'Unmasked' && !isFalseIn(pod, 'spec', 'hostUsers');
+  const seccomp =
+    textIn(tree, 'seccompProfile', 'type') || textIn(pod, 'spec', 'securityContext', 'seccompProfile', 'type');
+  const ignoresProfile = seccomp === 'OCI' && isTrueIn(tree, 'privileged');
   return [
+    ...report(tree, 'privileged', ignoresProfile && 'cannot be true with a seccomp profile of type OCI'),
     ...report(tree, 'allowPrivilegeEscalation', escalates && 'cannot be false with privileged or CAP_SYS_ADMIN'),
     ...report(tree, 'procMount', unmasksHost && 'Unmasked needs hostUsers: false'),
   ];
@@ -212,6 +264,14 @@ const profile: ObjectRule = (tree) => {
   const hasFile = has(tree, 'localhostProfile');
   if (textIn(tree, 'type') === 'Localhost') return report(tree, 'type', !hasFile && 'Localhost needs localhostProfile');
   return report(tree, 'localhostProfile', hasFile && 'needs type: Localhost');
+};
+
+/** validateSeccompProfileType, and the markers of SeccompProfile in k8s.io/api/core/v1/types.go */
+const seccompProfile: ObjectRule = (tree, context) => {
+  const errors = profile(tree, context);
+  if (textIn(tree, 'type') !== 'OCI') return [...errors, ...report(tree, 'oci', has(tree, 'oci') && 'needs type: OCI')];
+  if (context.minor < 38) return report(tree, 'type', 'OCI needs Kubernetes 1.38');
+  return [...errors, ...report(tree, 'type', !has(tree, 'oci') && 'OCI needs oci.ref')];
 };
 
 /** The sysctls of the namespaces that a pod can share with its host (k8s.io/component-helpers, node/util/sysctl). */
@@ -293,8 +353,10 @@ export const OBJECT_RULES: Readonly<Record<string, ObjectRule>> = {
   DownwardAPIVolumeFile: downwardFile,
   VolumeMount: mount,
   SleepAction: sleep,
+  HTTPGetAction: httpGet,
   SecurityContext: securityContext,
-  SeccompProfile: profile,
+  SeccompProfile: seccompProfile,
+  SecurityProfileOCIBase: profile,
   AppArmorProfile: profile,
   Sysctl: sysctl,
   Toleration: toleration,

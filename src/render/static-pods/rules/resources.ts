@@ -15,9 +15,11 @@ const isHugePages = (name: string) => name.startsWith(HUGE_PAGES);
 const isExtended = (name: string) => name.includes('/') && !name.includes('kubernetes.io/');
 
 /** Checks `resources` of a container like validateResourceRequirements of pkg/apis/core/validation. */
-export function checkResources(resources: Tree): readonly Diagnostic[] {
+export function checkResources(resources: Tree, minor: number): readonly Diagnostic[] {
+  const check = (list: string, name: string, value: Tree) =>
+    (minor >= 38 && name === 'swap' ? checkLimitOnly : checkAmount)(resources, list, name, value);
   const diagnostics = ['requests', 'limits'].flatMap((list) =>
-    entriesOf(at(resources, [list])).flatMap(([name, value]) => checkAmount(resources, list, name, value) ?? []),
+    entriesOf(at(resources, [list])).flatMap(([name, value]) => check(list, name, value) ?? []),
   );
 
   const names = [...keysIn(resources, 'requests'), ...keysIn(resources, 'limits')];
@@ -27,8 +29,10 @@ export function checkResources(resources: Tree): readonly Diagnostic[] {
 }
 
 /** Checks `spec.resources` like validatePodResources, except for huge pages, which get defaults from the containers. */
-export function checkPodResources(resources: Tree, spec: Tree): readonly Diagnostic[] {
+export function checkPodResources(resources: Tree, spec: Tree, minor: number): readonly Diagnostic[] {
   const check = (list: string, name: string, value: Tree) => {
+    if (minor >= 38 && (name === 'swap' || name === 'pids')) return checkLimitOnly(resources, list, name, value);
+
     const problem = podAmountProblem(spec, list, name, value);
     return problem ? errorFrom(locateKey(resources, list, name), problem) : checkAmount(resources, list, name, value);
   };
@@ -57,6 +61,17 @@ function podAmountProblem(spec: Tree, list: string, name: string, value: Tree): 
   return (
     needed > 0 && needed > thousandthsOf(amount) && `${amount} is less than the ${list} of the containers; raise it`
   );
+}
+
+/** A limit without a request, which 1.38 added: `swap`, or `pids` for a whole pod (IsLimitOnlyResource, validatePIDResourceValue). */
+function checkLimitOnly(resources: Tree, list: string, name: string, value: Tree): Diagnostic | undefined {
+  const amount = String(toJson(value)).trim();
+  const isOutOfRange = name === 'pids' && (thousandthsOf(amount) < 128_000 || thousandthsOf(amount) > 16_384_000);
+  const problem =
+    (list === 'requests' && 'can only be a limit; move it to limits') ||
+    amountProblem(name, amount) ||
+    (isQuantity(amount) && isOutOfRange && `${amount} is not between 128 and 16384`);
+  return problem ? errorFrom(locateKey(resources, list, name), problem) : undefined;
 }
 
 function checkAmount(resources: Tree, list: string, name: string, value: Tree): Diagnostic | undefined {

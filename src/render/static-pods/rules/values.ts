@@ -1,6 +1,6 @@
 /**
  * Rules for single values of a pod. The comments name the functions of Kubernetes' pkg/apis/core/validation/validation.go, as of 1.33
- * to 1.36.
+ * to 1.38.
  */
 import type { ValueProblem } from '../../../kubernetes/problem.ts';
 import { isAddress } from '../../../kubernetes/values/addresses.ts';
@@ -95,6 +95,9 @@ export const VALUE_RULES: Readonly<Record<string, ValueRule>> = {
   'PodReadinessGate.conditionType': labelKey,
   'HostAlias.ip': address,
   'HostAlias.hostnames': dnsName,
+  // the markers of EvictionResponder in k8s.io/api/core/v1/types.go
+  'EvictionResponder.name': text((name) => name.includes('/') && isQualifiedName(name), 'is not like example.com/name'),
+  'EvictionResponder.priority': between(0, 100_000),
   // validatePodDNSConfig
   'PodDNSConfig.nameservers': address,
   'PodDNSConfig.searches': searchDomain,
@@ -130,10 +133,14 @@ export const VALUE_RULES: Readonly<Record<string, ValueRule>> = {
   'Volume.name': dnsLabel,
   'HostPathVolumeSource.path': noParent,
   'EmptyDirVolumeSource.sizeLimit': (size) => thousandthsOf(size) < 0 && 'is negative',
+  'EmptyDirVolumeSource.mode': between(0, 0o1777, 'is not a mode; write it in octal with a leading zero, such as 0750'),
   'NFSVolumeSource.path': text((path) => path.startsWith('/'), 'must be an absolute path'),
   'DownwardAPIVolumeSource.defaultMode': fileMode,
   'ProjectedVolumeSource.defaultMode': fileMode,
   'DownwardAPIVolumeFile.mode': fileMode,
+  'DownwardAPIVolumeSource.defaultUser': userOrGroup,
+  'ProjectedVolumeSource.defaultUser': userOrGroup,
+  'DownwardAPIVolumeFile.user': userOrGroup,
   'DownwardAPIVolumeFile.path': (path, minor) =>
     String(path).startsWith('..') ? 'must not begin with ".."' : relativePath(path, minor),
   'VolumeMount.subPath': relativePath,
@@ -146,6 +153,7 @@ export const VALUE_RULES: Readonly<Record<string, ValueRule>> = {
   'PodSecurityContext.fsGroup': userOrGroup,
   'PodSecurityContext.supplementalGroups': userOrGroup,
   'SeccompProfile.localhostProfile': relativePath,
+  'SecurityProfileOCIBase.localhostProfile': relativePath,
   'Sysctl.name': text(isSysctl, 'is not a valid sysctl name'),
   // ValidateTolerations, validateAffinity, validateTopologySpreadConstraints: the kubelet checks them, although it schedules nothing
   'Toleration.key': labelKey,
@@ -174,4 +182,5 @@ export const UNIQUE_FIELDS: Readonly<Record<string, string>> = {
   'Container.ports': 'name',
   'Container.resizePolicy': 'resourceName',
   'PodSecurityContext.sysctls': 'name',
+  'PodSpec.evictionResponders': 'name',
 };
