@@ -111,8 +111,11 @@ with open(os.path.join(os.path.dirname(os.path.realpath(__file__)), "../../src/k
     VERSIONS = json.load(defaults)
 TAGS = {name: (each["tag"],) for name, each in VERSIONS["images"].items()}
 # for scenarios that start with an earlier release
-TAGS["flannel"] += ("v0.28.9",)
-TAGS["kube-vip"] += ("v1.2.3",)
+TAGS["flannel"] += ("v0.28.10", "v0.28.9")
+TAGS["flannel-cni-plugin"] += ("v1.9.1-flannel3",)
+TAGS["haproxy"] += ("3.4.4",)
+TAGS["kube-router"] += ("v2.11.1",)
+TAGS["kube-vip"] += ("v1.2.4", "v1.2.3")
 # also the default of containerd 1, and the one in mkrootfs.sh
 PAUSE = tuple(dict.fromkeys(["3.8", *(each["pause"] for each in VERSIONS["kubernetes"].values()), "3.10.2"]))
 

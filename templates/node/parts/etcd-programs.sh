@@ -1,7 +1,7 @@
 # Uses: lock pods
 
 # The tag of the default etcd 3.6 image (src/kubernetes/versions/etcd-releases.ts). Those before 3.6.5-0 have no program that restores snapshots.
-TAG_WITH_ETCDUTL=3.6.16-0
+TAG_WITH_ETCDUTL=3.6.18-0
 # The directory with etcd and etcdctl after `find_etcd`, ctr after `find_ctr`, and the number of mounted images.
 ETCD_PROGRAMS='' CTR='' MOUNTS=0
 

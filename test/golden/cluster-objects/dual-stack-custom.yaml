@@ -511,7 +511,7 @@ spec:
       - args:
         - "-conf"
         - /etc/coredns/Corefile
-        image: registry.example.com/k8s/coredns:v1.14.6
+        image: registry.example.com/k8s/coredns:v1.14.7
         imagePullPolicy: IfNotPresent
         livenessProbe:
           failureThreshold: 5

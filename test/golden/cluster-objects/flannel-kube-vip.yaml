@@ -609,7 +609,7 @@ spec:
       - args:
         - "-conf"
         - /etc/coredns/Corefile
-        image: registry.k8s.io/coredns/coredns:v1.14.6
+        image: registry.k8s.io/coredns/coredns:v1.14.7
         imagePullPolicy: IfNotPresent
         livenessProbe:
           failureThreshold: 5
@@ -724,7 +724,7 @@ spec:
           value: "10.0.0.10"
         - name: KUBERNETES_SERVICE_PORT
           value: "6443"
-        image: ghcr.io/flannel-io/flannel:v0.28.10
+        image: ghcr.io/flannel-io/flannel:v0.29.0
         imagePullPolicy: IfNotPresent
         livenessProbe:
           httpGet:
@@ -767,7 +767,7 @@ spec:
         - /opt/cni/bin/flannel
         command:
         - cp
-        image: ghcr.io/flannel-io/flannel-cni-plugin:v1.9.1-flannel3
+        image: ghcr.io/flannel-io/flannel-cni-plugin:v1.10.0-flannel1
         imagePullPolicy: IfNotPresent
         name: install-cni-plugin
         volumeMounts:
@@ -778,7 +778,7 @@ spec:
         - /etc/cni/net.d/10-flannel.conflist
         command:
         - /opt/bin/install-conf
-        image: ghcr.io/flannel-io/flannel:v0.28.10
+        image: ghcr.io/flannel-io/flannel:v0.29.0
         imagePullPolicy: IfNotPresent
         name: install-cni
         volumeMounts:

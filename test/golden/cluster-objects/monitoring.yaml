@@ -682,7 +682,7 @@ spec:
       - args:
         - "-conf"
         - /etc/coredns/Corefile
-        image: registry.k8s.io/coredns/coredns:v1.14.6
+        image: registry.k8s.io/coredns/coredns:v1.14.7
         imagePullPolicy: IfNotPresent
         livenessProbe:
           failureThreshold: 5
@@ -839,7 +839,7 @@ spec:
           valueFrom:
             fieldRef:
               fieldPath: status.hostIP
-        image: quay.io/brancz/kube-rbac-proxy:v0.22.1
+        image: quay.io/brancz/kube-rbac-proxy:v0.23.0
         imagePullPolicy: IfNotPresent
         name: kube-rbac-proxy
         ports:
@@ -903,7 +903,7 @@ spec:
           valueFrom:
             fieldRef:
               fieldPath: status.hostIP
-        image: quay.io/brancz/kube-rbac-proxy:v0.22.1
+        image: quay.io/brancz/kube-rbac-proxy:v0.23.0
         imagePullPolicy: IfNotPresent
         name: kube-rbac-proxy
         ports:

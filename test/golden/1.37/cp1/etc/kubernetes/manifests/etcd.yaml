@@ -3,7 +3,7 @@ kind: Pod
 metadata:
   annotations:
     bootstrap/inputs-digest: "7b272b9a85aa6b2a572d49dd63bbdaf35bc291264422eb8af6e83c27265d9e4d"
-    bootstrap/manifest-digest: e056dd49025d6cdc60a5417ed10cfb9daccc89b8ad97c507ec3c55d6e75f293e
+    bootstrap/manifest-digest: "71bf5d5fa2bc3ad0e148fbdb75da7e7b4234754800bcf08863dd2dd508a6a026"
     kubeadm.kubernetes.io/etcd.advertise-client-urls: https://10.0.0.11:2379
   labels:
     component: etcd
@@ -33,7 +33,7 @@ spec:
     - --snapshot-count=10000
     - --trusted-ca-file=/etc/kubernetes/pki/etcd/ca-bundle.crt
     - --watch-progress-notify-interval=5s
-    image: registry.k8s.io/etcd:3.7.3-0
+    image: registry.k8s.io/etcd:3.7.5-0
     imagePullPolicy: IfNotPresent
     livenessProbe:
       failureThreshold: 8

@@ -3,7 +3,7 @@ kind: Pod
 metadata:
   annotations:
     bootstrap/inputs-digest: "87cbee66ab5559f339e98c57780c05ef6dc0f775c61ce6cfe34b518b6503f441"
-    bootstrap/manifest-digest: "5811635ef9cfbf40e033ae81d499ccd686db20a1ebd9ef54da0a1b412ccfe889"
+    bootstrap/manifest-digest: e296eb9cdb35d8bfdb25cf1e8bfd58d57ed82d7e5f6c7baf68189dec3947fcd2
     kubeadm.kubernetes.io/etcd.advertise-client-urls: https://10.0.0.11:2379
   labels:
     component: etcd
@@ -33,7 +33,7 @@ spec:
     - --snapshot-count=10000
     - --trusted-ca-file=/etc/kubernetes/pki/etcd/ca-bundle.crt
     - --watch-progress-notify-interval=5s
-    image: registry.k8s.io/etcd:3.6.16-0
+    image: registry.k8s.io/etcd:3.6.18-0
     imagePullPolicy: IfNotPresent
     livenessProbe:
       failureThreshold: 8

@@ -3,7 +3,7 @@ kind: Pod
 metadata:
   annotations:
     bootstrap/inputs-digest: "7b272b9a85aa6b2a572d49dd63bbdaf35bc291264422eb8af6e83c27265d9e4d"
-    bootstrap/manifest-digest: "248c94c8f759e3bf740ce98aca0c183fabb7579da61de38ba131c205c6c8b213"
+    bootstrap/manifest-digest: afe841aad4b12806abc0c13c55c636ebd79900b0255de19734a262d2acb5c648
     kubeadm.kubernetes.io/etcd.advertise-client-urls: https://10.0.0.11:2379
   labels:
     component: etcd
@@ -34,7 +34,7 @@ spec:
     - --trusted-ca-file=/etc/kubernetes/pki/etcd/ca-bundle.crt
     - --watch-progress-notify-interval=5s
     - --quota-backend-bytes=1073741824
-    image: registry.k8s.io/etcd:3.6.16-0
+    image: registry.k8s.io/etcd:3.6.18-0
     imagePullPolicy: IfNotPresent
     livenessProbe:
       failureThreshold: 8

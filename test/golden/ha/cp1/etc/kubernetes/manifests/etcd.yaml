@@ -3,7 +3,7 @@ kind: Pod
 metadata:
   annotations:
     bootstrap/inputs-digest: "7b272b9a85aa6b2a572d49dd63bbdaf35bc291264422eb8af6e83c27265d9e4d"
-    bootstrap/manifest-digest: "28f56f1a115e40b9e4b9253c5705b6456129a673ef79a7811bef971e6bba9fa7"
+    bootstrap/manifest-digest: "1d853ca03906497b1a1e7fdf2682c7a80a7c08d956042efa70e38b76e22c4b5b"
     kubeadm.kubernetes.io/etcd.advertise-client-urls: https://10.0.0.11:2379
   labels:
     component: etcd
@@ -33,7 +33,7 @@ spec:
     - --snapshot-count=10000
     - --trusted-ca-file=/etc/kubernetes/pki/etcd/ca-bundle.crt
     - --watch-progress-notify-interval=5s
-    image: registry.k8s.io/etcd:3.6.16-0
+    image: registry.k8s.io/etcd:3.6.18-0
     imagePullPolicy: IfNotPresent
     livenessProbe:
       failureThreshold: 8

@@ -3,7 +3,7 @@ kind: Pod
 metadata:
   annotations:
     bootstrap/inputs-digest: "7b272b9a85aa6b2a572d49dd63bbdaf35bc291264422eb8af6e83c27265d9e4d"
-    bootstrap/manifest-digest: "1b70800c8a8e127bfff6de8983292c3901a2c2fe09f9fbe1dbdef74e52895997"
+    bootstrap/manifest-digest: "72ad27c47d0d178b740dfa2ef78c2074b184cbfdd01044c58a6d49e6e8604fdb"
     kubeadm.kubernetes.io/etcd.advertise-client-urls: https://10.0.0.13:2379
   labels:
     component: etcd
@@ -33,7 +33,7 @@ spec:
     - --snapshot-count=10000
     - --trusted-ca-file=/etc/kubernetes/pki/etcd/ca-bundle.crt
     - --watch-progress-notify-interval=5s
-    image: registry.k8s.io/etcd:3.6.16-0
+    image: registry.k8s.io/etcd:3.6.18-0
     imagePullPolicy: IfNotPresent
     livenessProbe:
       failureThreshold: 8

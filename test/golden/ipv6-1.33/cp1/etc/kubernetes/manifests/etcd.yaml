@@ -3,7 +3,7 @@ kind: Pod
 metadata:
   annotations:
     bootstrap/inputs-digest: "7b272b9a85aa6b2a572d49dd63bbdaf35bc291264422eb8af6e83c27265d9e4d"
-    bootstrap/manifest-digest: "24989aa2aad98084c37825cbec503617754c3aa2e4f96f4bf543c1456a9208de"
+    bootstrap/manifest-digest: "1be31567c990fae572a36b5529b531f52df1f666fde87599e9728fcc71cc1d42"
     kubeadm.kubernetes.io/etcd.advertise-client-urls: "https://[fd00::11]:2379"
   labels:
     component: etcd
@@ -33,7 +33,7 @@ spec:
     - --peer-trusted-ca-file=/etc/kubernetes/pki/etcd/ca-bundle.crt
     - --snapshot-count=10000
     - --trusted-ca-file=/etc/kubernetes/pki/etcd/ca-bundle.crt
-    image: registry.k8s.io/etcd:3.5.33-0
+    image: registry.k8s.io/etcd:3.5.37-0
     imagePullPolicy: IfNotPresent
     livenessProbe:
       failureThreshold: 8

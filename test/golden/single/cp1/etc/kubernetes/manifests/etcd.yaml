@@ -3,7 +3,7 @@ kind: Pod
 metadata:
   annotations:
     bootstrap/inputs-digest: "7b272b9a85aa6b2a572d49dd63bbdaf35bc291264422eb8af6e83c27265d9e4d"
-    bootstrap/manifest-digest: "217262e51091d9d822b0c0cca9e5371a55c33177f8d17cfb95bfc4a74ab0c18f"
+    bootstrap/manifest-digest: "63c95665f1cb303b4350f6834ef9c7e2e4ccc68a952f3148b8e069f02e5164a1"
     kubeadm.kubernetes.io/etcd.advertise-client-urls: https://10.0.0.11:2379
   labels:
     component: etcd
@@ -33,7 +33,7 @@ spec:
     - --snapshot-count=10000
     - --trusted-ca-file=/etc/kubernetes/pki/etcd/ca-bundle.crt
     - --watch-progress-notify-interval=5s
-    image: registry.k8s.io/etcd:3.6.16-0
+    image: registry.k8s.io/etcd:3.6.18-0
     imagePullPolicy: IfNotPresent
     livenessProbe:
       failureThreshold: 8
