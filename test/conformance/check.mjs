@@ -1,20 +1,22 @@
 #!/usr/bin/env node
 // Compares the files that `bootstrap init` renders with those of the same kubeadm version for the same cluster.
 //
-//   node test/conformance/check.mjs [--scenarios DIR] [SCENARIO...]     from the project's root
+//   node test/conformance/check.mjs [--scenarios DIR] [--record KUBEADM] [SCENARIO...]     from the project's root
 //
 // Each scenario directory contains a cluster.yaml and expected/<node>/{manifests,kubeconfig,kubelet,certs.json}.
+// With --record, that kubeadm first writes expected/ from the scenario's kubeadm.yaml, which describes the same cluster with one node.
 // Prints every difference with its path; the last line is "N passed, N failed". Exits 1 on any failure.
 //
 // Deliberate differences from kubeadm are listed in test/unlike-kubeadm.json: {"<path>": "why it is better, and where that was
 // measured"}. Paths are written as in the output of this script, and * matches anything. Listed differences are counted, but do not fail.
 import { execFileSync, spawnSync } from 'node:child_process';
-import { cpSync, existsSync, mkdtempSync, readFileSync, readdirSync, rmSync, statSync, writeFileSync } from 'node:fs';
+import { cpSync, existsSync, mkdirSync, mkdtempSync, readFileSync, readdirSync, rmSync, statSync, writeFileSync } from 'node:fs';
 import { createHash } from 'node:crypto';
 import { createRequire } from 'node:module';
 import { tmpdir } from 'node:os';
 import { dirname, join, relative, resolve } from 'node:path';
 import { fileURLToPath } from 'node:url';
+import { parseArgs } from 'node:util';
 
 const project = process.cwd();
 const YAML = createRequire(join(project, 'package.json'))('yaml');
@@ -26,9 +28,12 @@ if (!existsSync(bootstrap)) {
   process.exit(64);
 }
 
-const args = process.argv.slice(2);
-const at = args.indexOf('--scenarios');
-const root = at < 0 ? join(dirname(fileURLToPath(import.meta.url)), 'scenarios') : resolve(args.splice(at, 2)[1]);
+const { values: options, positionals: args } = parseArgs({ options: { scenarios: { type: 'string' }, record: { type: 'string' } }, allowPositionals: true });
+if (options.record && !args.length) {
+  console.error('--record needs the names of the scenarios');
+  process.exit(64);
+}
+const root = resolve(options.scenarios ?? join(dirname(fileURLToPath(import.meta.url)), 'scenarios'));
 const names = args.length ? args : readdirSync(root).sort();
 
 const declared = join(project, 'test/unlike-kubeadm.json');
@@ -181,12 +186,48 @@ function checkNode(expected, rendered) {
   return problems;
 }
 
+/** Runs kubeadm in an empty root directory without a network, and keeps its files without their keys. */
+function record(kubeadm, scenario) {
+  const config = readFileSync(join(scenario, 'kubeadm.yaml'), 'utf8');
+  const { kubernetesVersion, nodeRegistration } = Object.assign({}, ...YAML.parseAllDocuments(config).map((each) => each.toJS()));
+  const version = execFileSync(kubeadm, ['version', '-o', 'short'], { encoding: 'utf8' }).trim();
+  if (version !== kubernetesVersion) throw new Error(`${kubeadm} is ${version}, but kubeadm.yaml has ${kubernetesVersion}`);
+
+  const machine = mkdtempSync(join(tmpdir(), 'conformance-kubeadm-'));
+  try {
+    writeFileSync(join(machine, 'kubeadm.yaml'), config);
+    for (const phase of ['certs all', 'kubeconfig all', 'control-plane all', 'etcd local', 'kubelet-start']) {
+      const argv = ['init', 'phase', ...phase.split(' '), '--rootfs', machine, '--config', '/kubeadm.yaml'];
+      execFileSync('unshare', ['--map-root-user', '--net', kubeadm, ...argv], { env: { PATH: process.env.PATH }, stdio: 'pipe' });
+    }
+
+    const k8s = join(machine, 'etc/kubernetes');
+    const expected = join(scenario, 'expected', nodeRegistration.name);
+    rmSync(dirname(expected), { recursive: true, force: true });
+    cpSync(join(k8s, 'manifests'), join(expected, 'manifests'), { recursive: true });
+    cpSync(join(machine, 'var/lib/kubelet/config.yaml'), join(expected, 'kubelet/config.yaml'));
+
+    const certificates = walk(join(k8s, 'pki')).filter((file) => file.endsWith('.crt')).sort();
+    const certs = Object.fromEntries(certificates.map((file) => [relative(join(k8s, 'pki'), file), certFacts(readFileSync(file))]));
+    mkdirSync(join(expected, 'kubeconfig'));
+    for (const file of ['admin.conf', 'controller-manager.conf', 'kubelet.conf', 'scheduler.conf']) {
+      const text = readFileSync(join(k8s, file), 'utf8');
+      certs[`kubeconfig/${file}`] = certFacts(Buffer.from(YAML.parse(text).users[0].user['client-certificate-data'], 'base64'));
+      writeFileSync(join(expected, 'kubeconfig', file), text.replace(/(?<=-data: ).*/g, '<BASE64-PEM-STRIPPED>'));
+    }
+    writeFileSync(join(expected, 'certs.json'), `${JSON.stringify(certs, null, 1)}\n`);
+  } finally {
+    rmSync(machine, { recursive: true, force: true });
+  }
+}
+
 let passed = 0;
 let failed = 0;
 for (const name of names) {
   const dir = mkdtempSync(join(tmpdir(), 'conformance-'));
   let problems = [];
   try {
+    if (options.record) record(resolve(options.record), join(root, name));
     writeFileSync(join(dir, 'cluster.yaml'), readFileSync(join(root, name, 'cluster.yaml')));
     const init = run(dir, 'init');
     if (init.status !== 0) problems.push(`init exits ${init.status}: ${(init.stderr || init.stdout || String(init.error ?? '')).trim().slice(0, 600)}`);
