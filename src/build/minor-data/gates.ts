@@ -38,32 +38,42 @@ export function featureGates(programs: Programs, help: string, metrics: string):
   return Object.fromEntries(gates.map(([name, state]) => [name, locked.includes(name) ? `${state} locked` : state]));
 }
 
-/**
- * Gate → the gates that it depends on. The API server reports every enabled gate with a disabled dependency. Each run sets every gate
- * to one bit of its index, or to the inverse. Any two indexes differ in a bit, so each pair has a run with only the first gate on.
- * @param previous the source for pairs that cannot be tried, because a gate is locked
- */
-export function gateNeeds(programs: Programs, gates: Table, previous: Table) {
-  const unlocked = Object.keys(gates).filter(
-    (name) => !gates[name]?.endsWith('locked') && !/^All(Alpha|Beta)$/.test(name),
-  );
+/** The errors of the API server for settings in which each of these gates is enabled while each other one is disabled. */
+function tryPairs(programs: Programs, names: readonly string[], ...args: readonly string[]) {
+  // Each run sets every gate to one bit of its index, or to the inverse. Any two indexes differ in a bit.
   const outputs: string[] = [];
-  for (let bit = 0; 2 ** bit < unlocked.length; bit++) {
+  for (let bit = 0; 2 ** bit < names.length; bit++) {
     for (const onValue of [0, 1]) {
-      const flag = gatesFlag(unlocked.map((name, i) => [name, ((i >> bit) & 1) === onValue]));
-      outputs.push(programs.validate('kube-apiserver', flag));
+      const flag = gatesFlag(names.map((name, i) => [name, ((i >> bit) & 1) === onValue]));
+      outputs.push(programs.validate('kube-apiserver', flag, ...args));
     }
   }
+  return outputs.join('\n');
+}
 
-  const pairsOf = (rows: readonly (readonly string[])[]) =>
-    rows.flatMap(([gate = '', needs = '']) => needs.split(' ').map((need) => [gate, need] as const));
-  const error = /(\w+) is enabled, but depends on features that are disabled: \[([\w ]+)\]/g;
-  const found = pairsOf(expectAll(outputs.join('\n'), error, 'dependencies between gates'));
-
-  const copied = pairsOf(Object.entries(previous)).filter(
-    ([gate, need]) =>
-      gates[gate] && gates[need] && (gates[gate].endsWith('off locked') || gates[need].endsWith('on locked')),
+/** The gates that can be set, according to the errors of the API server for both values. */
+function unlockedGates(programs: Programs, gates: Table, ...args: readonly string[]) {
+  const names = Object.keys(gates).filter((name) => !/^All(Alpha|Beta)$/.test(name));
+  const errors = [true, false].map((on) =>
+    programs.validate('kube-apiserver', gatesFlag(names.map((name) => [name, on])), ...args),
   );
-  const needs = [...groupByKey([...found, ...copied])].map(([gate, all]) => [gate, [...new Set(all)].sort().join(' ')]);
-  return { needs: Object.fromEntries(needs) as Table, copied };
+  const fixed = expectAll(errors.join('\n'), /cannot set feature gate (\w+) to/g, 'locked gates').flat();
+  return names.filter((name) => !fixed.includes(name));
+}
+
+/**
+ * Gate → the gates that it depends on. The API server reports every enabled gate with a disabled dependency. A locked gate can still be
+ * set if the server emulates an older minor version, so these are tried too. Dependencies that no setting can violate are not found.
+ */
+export function gateNeeds(programs: Programs, gates: Table, minor: number): Table {
+  const outputs = [0, 1, 2, 3].map((older) => {
+    const emulation = `--emulated-version=1.${minor - older}`;
+    return tryPairs(programs, unlockedGates(programs, gates, emulation), emulation);
+  });
+
+  const error = /(\w+) is enabled, but depends on features that are disabled: \[([\w ]+)\]/g;
+  const pairs = expectAll(outputs.join('\n'), error, 'dependencies between gates').flatMap(([gate = '', needs = '']) =>
+    needs.split(' ').map((need) => [gate, need] as const),
+  );
+  return Object.fromEntries([...groupByKey(pairs)].map(([gate, all]) => [gate, [...new Set(all)].sort().join(' ')]));
 }

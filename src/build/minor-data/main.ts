@@ -77,7 +77,7 @@ async function writeData(programs: Programs, directory: string) {
   const nearestData = read(nearest);
   const existing = minors.includes(minor) ? read(minor) : undefined;
 
-  const { data: measured, toCheck } = await measure(programs, version, nearestData, existing);
+  const { data: measured, toCheck } = await measure(programs, version, nearestData);
   const data = existing ? joinPatches(existing, measured) : measured;
   const decisions = toDecide(programs, data, nearest < minor ? nearestData : undefined, directory);
 

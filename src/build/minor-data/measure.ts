@@ -1,4 +1,4 @@
-import { groupByKey } from '../../util/text.ts';
+import { readFileSync } from 'node:fs';
 import { askApiServer } from './api-server.ts';
 import { flagsOf } from './flags.ts';
 import { featureGates, gateNeeds, gatesInHelp } from './gates.ts';
@@ -12,9 +12,8 @@ const FIRST_WITH_NEEDS = 35;
  * Makes the tables of a minor version from its programs.
  * @param other the data of the nearest other minor version. It provides names to try, and values that the programs do not reveal.
  * Values that are copied from it are reported in `toCheck`.
- * @param existing the data of this minor version, only for dependencies between gates that cannot be tried
  */
-export async function measure(programs: Programs, version: string, other: MinorData, existing: MinorData | undefined) {
+export async function measure(programs: Programs, version: string, other: MinorData) {
   const toCheck: string[] = [];
   const helps = new Map(PROGRAMS.map((program) => [program, programs.run(program, '--help')]));
   const help = (program: ProgramName) => helps.get(program) ?? '';
@@ -36,7 +35,7 @@ export async function measure(programs: Programs, version: string, other: MinorD
     return Object.fromEntries(rows);
   }
 
-  const { apiVersions, metrics } = await askApiServer(programs, Object.keys(other.apiVersions));
+  const { apiVersions, metrics } = await askApiServer(programs, candidateVersions(programs, other));
   const gates = featureGates(programs, help('kube-apiserver'), metrics);
   for (const program of PROGRAMS) {
     const ofProgram = gatesInHelp(help(program));
@@ -49,14 +48,7 @@ export async function measure(programs: Programs, version: string, other: MinorD
       );
   }
 
-  const hasNeeds = Number(version.split('.')[1]) >= FIRST_WITH_NEEDS;
-  const source = existing ?? other;
-  const { needs, copied } = hasNeeds ? gateNeeds(programs, gates, source.gateNeeds) : { needs: {}, copied: [] };
-  for (const [need, dependents] of groupByKey(copied.map(([gate, need]) => [need, gate] as const)))
-    toCheck.push(
-      `gateNeeds: ${need} is copied from ${source.version} for ${dependents.join(', ')}; locked gates cannot be tried`,
-    );
-
+  const minor = Number(version.split('.')[1]);
   const [fields] = programs.structs('kubelet', 'v1beta1.KubeletConfiguration');
   if (!fields) throw new Error('the kubelet has no type v1beta1.KubeletConfiguration: update measure.ts');
 
@@ -68,7 +60,7 @@ export async function measure(programs: Programs, version: string, other: MinorD
     'kube-scheduler': flags('kube-scheduler'),
     kubelet: flags('kubelet'),
     featureGates: gates,
-    gateNeeds: needs,
+    gateNeeds: minor >= FIRST_WITH_NEEDS ? gateNeeds(programs, gates, minor) : {},
     admissionPlugins: tableOf(listIn(help('kube-apiserver'), 'Comma-delimited list of admission plugins')),
     controllers: tableOf([
       ...listIn(help('kube-controller-manager'), 'All controllers'),
@@ -78,6 +70,21 @@ export async function measure(programs: Programs, version: string, other: MinorD
     kubeletConfiguration: { apiVersion, kind, ...rest },
   };
   return { data, toCheck };
+}
+
+/**
+ * API versions that kube-apiserver may decode without serving them: those of the other minor version, and one for each Go package that
+ * converts a version. The first word of a group is the name of its package.
+ */
+function candidateVersions(programs: Programs, other: MinorData) {
+  const known = Object.keys(other.apiVersions);
+  const program = readFileSync(programs.path('kube-apiserver'), 'latin1');
+  const packages = expectAll(program, /k8s\.io\/kubernetes\/pkg\/apis\/(\w+)\/(v\w+)\.RegisterConversions/g, 'APIs');
+  const ofPackages = packages.map(([name = '', version]) => {
+    const group = known.map((one) => one.split('/')[0]).find((one) => one?.split('.')[0] === name);
+    return `${group ?? `${name}.k8s.io`}/${version}`;
+  });
+  return [...new Set([...known, ...ofPackages])];
 }
 
 function listIn(help: string, title: string) {
