@@ -1,6 +1,6 @@
 import { allNodes, type Cluster, type ClusterNode, hasKubeVip, type KeyAlgorithm } from '../config/cluster.ts';
 import { canonicalAddress, isAddress, serviceAddress } from '../kubernetes/values/addresses.ts';
-import { kubeletClientOrganization } from '../kubernetes/versions/facts.ts';
+import { kubeletClientOrganization, minorFacts } from '../kubernetes/versions/facts.ts';
 import { BootstrapError, type Diagnostic, error } from '../util/errors.ts';
 import { didYouMean } from '../util/text.ts';
 import { HOUR_MS } from '../util/time-units.ts';
@@ -14,8 +14,13 @@ export interface DistinguishedName {
 
 export type ExtendedUsage = 'serverAuth' | 'clientAuth';
 
+export interface KeyUsage {
+  /** The certificate gets keyEncipherment only if its key is an RSA key (RFC 8813). Existing certificates are kept either way. */
+  readonly onlyRsaEnciphers?: true;
+}
+
 /** A required CA. Its files are `pki/<path>.crt`, `.key` and, if more CAs are trusted, `<path>-bundle.crt`. */
-export interface AuthorityEntry {
+export interface AuthorityEntry extends KeyUsage {
   readonly name: AuthorityName;
   readonly path: string;
   readonly subject: DistinguishedName;
@@ -29,7 +34,7 @@ type LeafUse =
   | { readonly kind: 'node'; readonly node: string; readonly leaf: NodeLeaf };
 
 /** A required certificate. Its files are `pki/<path>.crt` and `.key`. */
-export interface LeafEntry {
+export interface LeafEntry extends KeyUsage {
   readonly use: LeafUse;
   readonly path: string;
   readonly authority: AuthorityName;
@@ -81,7 +86,7 @@ const authority = (name: AuthorityName, commonName: string): AuthorityEntry => (
 });
 
 /**
- * The CAs, keys and certificates that a cluster needs, with their content. Subjects, usages and names are those of kubeadm 1.36
+ * The CAs, keys and certificates that a cluster needs, with their content. Subjects, usages and names are those of kubeadm
  * (cmd/kubeadm/app/phases/certs, certlist.go and pkiutil). So, like with kubeadm, certificates contain only the first address of a node
  * and the first service subnet of a dual-stack cluster. Without control-plane nodes there is only one CA, which kubelets need to fetch
  * static pods from `bootstrap serve`. It becomes the cluster CA if control-plane nodes are added.
@@ -97,8 +102,10 @@ export function pkiInventory(cluster: Cluster, endpoints?: Endpoints): PkiInvent
     ),
   );
 
+  const usage: KeyUsage = minorFacts(cluster.version.minor).onlyRsaEnciphers ? { onlyRsaEnciphers: true } : {};
+
   return {
-    authorities: authoritiesOf(cluster),
+    authorities: authoritiesOf(cluster).map((entry) => ({ ...entry, ...usage })),
     leaves: [
       leafEntry({ kind: 'admin' }, 'admin', ADMIN),
       leafEntry(
@@ -108,7 +115,7 @@ export function pkiInventory(cluster: Cluster, endpoints?: Endpoints): PkiInvent
       ),
       ...(serve ? [leafEntry({ kind: 'serve' }, 'serve', server(serve.endpoint.host))] : []),
       ...leaves,
-    ],
+    ].map((entry) => ({ ...entry, ...usage })),
     tokens: serve ? nodes.map(({ name }) => ({ node: name, path: `nodes/${name}/static-pod-url.token` })) : [],
     algorithm: cluster.pki.algorithm,
     serviceAccountAlgorithm: cluster.pki.serviceAccountAlgorithm,

@@ -22,6 +22,8 @@ export function minorFacts(minor: number) {
     authenticationConfigVersion: `apiserver.config.k8s.io/${minor >= 34 ? 'v1' : 'v1beta1'}`,
     /** Whether clients reload a changed CA file automatically (gate ClientsAllowCARotation). */
     clientsReloadAuthorities: minor >= 36,
+    /** Whether kubeadm sets the usage keyEncipherment only for RSA keys (pkiutil, canAlgorithmDoKeyEncipherment). */
+    onlyRsaEnciphers: minor >= 38,
   };
 }
 

@@ -3,7 +3,7 @@ import type { asn1 } from 'node-forge';
 import { addressBytes, canonicalAddress } from '../../kubernetes/values/addresses.ts';
 import { BootstrapError } from '../../util/errors.ts';
 import type { Pem, SecretPem } from '../../util/secret.ts';
-import type { AuthorityEntry, DistinguishedName, LeafEntry } from '../inventory.ts';
+import type { AuthorityEntry, DistinguishedName, KeyUsage, LeafEntry } from '../inventory.ts';
 import type { KeyPair } from '../pki.ts';
 import { type Certificate, EXTENDABLE, readCertificate, SUBJECT_KEY_ID } from './certificate.ts';
 import { derContent, derElements } from './der.ts';
@@ -28,7 +28,7 @@ export interface Issuing {
 }
 
 /** The identity and usages in a certificate. */
-type LeafContents = Pick<LeafEntry, 'subject' | 'usages' | 'dnsNames' | 'addresses' | 'isExtendable'>;
+type LeafContents = Pick<LeafEntry, 'subject' | 'usages' | 'dnsNames' | 'addresses' | 'isExtendable'> & KeyUsage;
 
 /** A CA with its parsed key. */
 export interface Signer {
@@ -74,7 +74,7 @@ export async function issueAuthority(entry: AuthorityEntry, key: SecretPem, issu
   const subject = distinguishedName(forge, entry.subject);
 
   const extensions = [
-    { name: 'keyUsage', critical: true, digitalSignature: true, keyEncipherment: true, keyCertSign: true },
+    { ...keyUsage(entry, key), keyCertSign: true },
     { name: 'basicConstraints', critical: true, cA: true },
     { id: OID.subjectKeyIdentifier, value: keyIdentifier(forge, publicKey) },
     subjectAltName([entry.subject.commonName], []),
@@ -98,7 +98,7 @@ export async function issueLeaf(entry: LeafContents, key: SecretPem, signer: Sig
   const forge = await loadForge();
   const { certificate } = signer;
 
-  const extensions = [...leafExtensions(entry)];
+  const extensions = [...leafExtensions(entry, key)];
   const issuerKeyId = certificate.extensions.get(SUBJECT_KEY_ID);
   // omitted if the issuer has no identifier, because OpenSSL rejects any value that differs from the issuer's
   if (issuerKeyId)
@@ -115,10 +115,16 @@ export async function issueLeaf(entry: LeafContents, key: SecretPem, signer: Sig
   });
 }
 
+function keyUsage({ onlyRsaEnciphers }: KeyUsage, key: SecretPem) {
+  const keyEncipherment = !onlyRsaEnciphers || privateKey(key).asymmetricKeyType === 'rsa';
+  return { name: 'keyUsage', critical: true, digitalSignature: true, keyEncipherment };
+}
+
 /** The usages and names of a leaf certificate, as extensions for forge. */
-function leafExtensions({ usages, dnsNames, addresses, isExtendable }: LeafContents): readonly object[] {
+function leafExtensions(entry: LeafContents, key: SecretPem): readonly object[] {
+  const { usages, dnsNames, addresses, isExtendable } = entry;
   return [
-    { name: 'keyUsage', critical: true, digitalSignature: true, keyEncipherment: true },
+    keyUsage(entry, key),
     { name: 'extKeyUsage', ...Object.fromEntries(usages.map((usage) => [usage, true])) },
     { name: 'basicConstraints', critical: true, cA: false },
     ...(dnsNames.length + addresses.length ? [subjectAltName(dnsNames, addresses)] : []),
@@ -147,7 +153,7 @@ export async function requestLeaf(entry: LeafEntry, key: SecretPem): Promise<Pem
   const { asn1 } = forge;
   const signer = privateKey(key);
 
-  const [extensions] = wrappedExtensions(forge, leafExtensions(entry)).value as Asn1[];
+  const [extensions] = wrappedExtensions(forge, leafExtensions(entry, key)).value as Asn1[];
   if (!extensions) throw new BootstrapError('internal', 'a request without extensions');
   const extensionRequest = sequence(forge, [
     primitive(forge, asn1.Type.OID, asn1.oidToDer(OID.extensionRequest).getBytes()),
