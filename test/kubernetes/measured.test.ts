@@ -4,7 +4,7 @@ import { type Catalogue, loadCatalogue } from '../../src/kubernetes/catalogue.ts
 import type { Component } from '../../src/kubernetes/component.ts';
 import { histories, kubeletFields } from '../../src/kubernetes/data.ts';
 import { ETCD_MINORS } from '../../src/kubernetes/versions/etcd-releases.ts';
-import { availableIn, isCompletelyKnown } from '../../src/kubernetes/versions/history.ts';
+import { availableIn } from '../../src/kubernetes/versions/history.ts';
 import { KNOWN_MINORS } from '../../src/kubernetes/versions/version.ts';
 import type { Json } from '../../src/util/json.ts';
 
@@ -27,9 +27,7 @@ const PROGRAMS = ['kube-apiserver', 'kube-controller-manager', 'kube-scheduler',
 
 const readJson = <T>(url: URL) => JSON.parse(readFileSync(url, 'utf8')) as T;
 const tables = <T>(name: string) => readJson<T>(new URL(`../../src/kubernetes/data/${name}.json`, import.meta.url));
-const MINORS = KNOWN_MINORS.filter((minor) => isCompletelyKnown({ major: 1, minor })).map(
-  (minor) => [minor, tables<Minor>(`1.${minor}`)] as const,
-);
+const MINORS = KNOWN_MINORS.map((minor) => [minor, tables<Minor>(`1.${minor}`)] as const);
 
 /** The names that exist in any version. */
 const everyName = (of: (table: Minor) => readonly string[]) => [...new Set(MINORS.flatMap(([, table]) => of(table)))];

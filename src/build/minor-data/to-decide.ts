@@ -32,7 +32,6 @@ export function toDecide(programs: Programs, data: MinorData, previous: MinorDat
 
   const instead = read<{ readonly kubelet: Table }>('instead').kubelet;
   const label = ({ program, name, type }: (typeof flags)[number]) => `${program} --${name} (${type})`;
-  const hasNotes = previous !== undefined && minor in read<object>('release-notes');
 
   const decisions: Decisions = {
     'data/takes.json and rules/: which values of these new flags and fields does the program reject?': [
@@ -51,7 +50,6 @@ export function toDecide(programs: Programs, data: MinorData, previous: MinorDat
     'data/pod-fields.json: update these fields': podFieldChanges(read('pod-fields'), minor, programs),
     'data/documents.json: update these fields': documentChanges(read('documents'), minor, programs),
     'kube-proxy-fields.ts: add these fields': missingKubeProxyFields(programs),
-    'data/release-notes.json': hasNotes ? [`delete the part "${minor}", which is no longer used`] : [],
     [`versions.json: the images of kubeadm, for "1.${minor}"`]: kubeadmImages(programs, data.version),
     'No program shows these:': [
       'versions.json: end of life, supported containerd versions and the default minor version (`npm run versions`)',

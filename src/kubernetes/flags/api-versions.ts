@@ -1,14 +1,7 @@
 import { type Diagnostic, error, warning } from '../../util/errors.ts';
 import { didYouMean, quote } from '../../util/text.ts';
 import { parseGoBool } from '../values/go-values.ts';
-import {
-  absence,
-  availabilityIn,
-  availableIn,
-  type Histories,
-  isCompletelyKnown,
-  type Program,
-} from '../versions/history.ts';
+import { absence, availabilityIn, availableIn, type Histories, type Program } from '../versions/history.ts';
 import { minorText } from '../versions/version.ts';
 
 /** Keys of --runtime-config that select several versions. */
@@ -64,9 +57,7 @@ function checkKey(program: Program, versions: Histories, key: string, emulated: 
 
   const groupVersion = `${group}/${version}`;
   const versionsOfGroup = Object.keys(versions).filter((name) => name.startsWith(`${group}/`));
-  // a well-formed version of a known group may be new, not a typo: consecutive versions differ by only one character
-  const isPlausible = versionsOfGroup.length > 0 && /^v\d+(?:(?:alpha|beta)\d+)?$/.test(version);
-  const absent = absence(program, versions, groupVersion, `API version ${groupVersion}`, { isPlausible });
+  const absent = absence(program, versions, groupVersion, `API version ${groupVersion}`);
   if (absent) return { ...absent, hint: absent.hint ?? `its group has ${versionsOfGroup.join(', ') || 'no versions'}` };
 
   if (resource !== undefined && resource !== resource.toLowerCase())
@@ -91,8 +82,6 @@ function checkResource(
   const minor = minorText(program);
   const resources = availableIn(program, versions).get(groupVersion)?.split(' ') ?? [];
   const servesNothing = resources[0] === '';
-  // the release notes of a version do not list all resources that it adds
-  if (servesNothing && !isCompletelyKnown(program)) return undefined;
   if (servesNothing) return warning(`${groupVersion} has no resources in ${minor}`, 'remove it');
 
   if (resource === undefined || resources.includes(resource)) return undefined;

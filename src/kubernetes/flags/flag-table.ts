@@ -1,5 +1,5 @@
 import type { Component } from '../component.ts';
-import { absence, availableIn, type Histories, hasFlagTable, type Program } from '../versions/history.ts';
+import { absence, availableIn, type Histories, type Program } from '../versions/history.ts';
 
 /** A flag in one minor version. */
 export interface FlagFacts {
@@ -38,8 +38,7 @@ export function flagTable(program: Program, histories: Histories, takes: FlagNot
     program,
     flags: new Map(flags),
     /** Reports a flag that the program does not have. */
-    absence: (name: string) =>
-      absence(program, histories, name, `flag --${name.replace(/^-+/, '')}`, { isComplete: hasFlagTable(program) }),
+    absence: (name: string) => absence(program, histories, name, `flag --${name.replace(/^-+/, '')}`),
     /** What to use instead of a flag; undefined if it has no replacement. */
     instead(name: string) {
       const other = instead.get(name);

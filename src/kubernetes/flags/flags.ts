@@ -3,7 +3,7 @@ import { quote } from '../../util/text.ts';
 import type { Component } from '../component.ts';
 import { readProblem, type ValueProblem } from '../problem.ts';
 import { parseCsvRecord, parseGoInt } from '../values/go-values.ts';
-import { absence, type Histories, isCompletelyKnown, type Program, programText } from '../versions/history.ts';
+import { absence, type Histories, type Program, programText } from '../versions/history.ts';
 import type { FlagFacts, FlagTable } from './flag-table.ts';
 import { checkType, NEGATIVE, REPEATABLE } from './flag-types.ts';
 
@@ -123,9 +123,7 @@ export function checkNames(
     const name = isController ? text.replace(/^-/, '') : text;
     const histories = isController ? data.controllers : data.admissionPlugins;
     const found = absence(program, histories, name, `${kind} ${quote(name)}`);
-    // if the data of this version is incomplete, the name may be new, even if it resembles a known one
-    const severity = isCompletelyKnown(program) ? 'error' : 'warning';
-    return found ? { ...found, severity, message: `--${flag}: ${found.message}` } : [];
+    return found ? { ...found, message: `--${flag}: ${found.message}` } : [];
   });
 }
 

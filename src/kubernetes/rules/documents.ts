@@ -4,7 +4,7 @@ import { below, isMap, type Json, type JsonMap, textAt } from '../../util/json.t
 import { quote } from '../../util/text.ts';
 import { checkKubeletFields as checkTypes, fieldTree, type KubeletField } from '../kubelet/kubelet-config.ts';
 import type { ValueProblem } from '../problem.ts';
-import { availabilityIn, type Histories, isCompletelyKnown, type Program } from '../versions/history.ts';
+import { availabilityIn, type Histories, type Program } from '../versions/history.ts';
 import { firstDocument, type Parsed } from '../yaml/data.ts';
 import { checkFields, type FieldCheck, type FieldChecks, type Violation, valuesAt, violation } from './rule.ts';
 import type { KnownFile, Settings } from './settings.ts';
@@ -75,7 +75,7 @@ export function checkData(reading: Reading, data: Json | undefined, settings: Se
     ({ path, severity: _, isUnknown = false, ...diagnostic }) => ({
       ...diagnostic,
       at: path,
-      isHarmless: isUnknown && (reading.isLenient === true || !isCompletelyKnown(program)),
+      isHarmless: isUnknown && reading.isLenient === true,
     }),
   );
   return [...found, ...checkFields(reading.checks, data, settings)];

@@ -1,5 +1,4 @@
-import { NEWEST_MEASURED_MINOR, NEWEST_MINOR_WITH_FLAGS } from '../../generated/measured.ts';
-import { type Diagnostic, error, warning } from '../../util/errors.ts';
+import { type Diagnostic, error } from '../../util/errors.ts';
 import { didYouMean } from '../../util/text.ts';
 import type { Component } from '../component.ts';
 import { minorText } from './version.ts';
@@ -55,41 +54,17 @@ export function availableIn(program: Program, histories: Histories): ReadonlyMap
 }
 
 /**
- * Whether the data of this version is complete. Without a file `data/1.NN.json`, it comes from the release notes, which omit
- * changes: unknown names may exist.
- */
-export function isCompletelyKnown({ major, minor }: Pick<Program, 'major' | 'minor'>): boolean {
-  // a major version other than 1 is etcd, whose data is always complete
-  return major !== 1 || minor <= NEWEST_MEASURED_MINOR;
-}
-
-/** Whether all flags of this version are known, also if the rest of its data is incomplete. */
-export const hasFlagTable = (program: Program): boolean =>
-  isCompletelyKnown(program) || program.minor <= NEWEST_MINOR_WITH_FLAGS;
-
-/**
  * Reports a name that this version of the program does not have.
  * @param what for messages: `feature gate WatchList`
- * @param isPlausible whether the name may be a new one, although it is similar to a known one
- * @param isComplete whether `histories` has all names of this version
  */
-export function absence(
-  program: Program,
-  histories: Histories,
-  name: string,
-  what: string,
-  { isPlausible = false, isComplete = isCompletelyKnown(program) } = {},
-): Diagnostic | undefined {
+export function absence(program: Program, histories: Histories, name: string, what: string): Diagnostic | undefined {
   const found = availabilityIn(program, histories, name);
   const message = `${programText(program)} has no ${what}`;
   if (found.kind === 'there') return undefined;
   if (found.kind === 'removed') return error(`${message}: it was removed in ${found.in}`, 'remove it');
   if (found.kind === 'later') return error(`${message} yet: it was added in ${found.from}`);
 
-  const hint = name === '' ? undefined : didYouMean(name, availableIn(program, histories).keys());
-  const isMistake = name === '' || (hint && !isPlausible);
-  if (isMistake || isComplete) return error(message, hint);
-  return warning(`unknown ${what} of ${programText(program)}`, 'if it does not exist, the program will not start');
+  return error(message, name === '' ? undefined : didYouMean(name, availableIn(program, histories).keys()));
 }
 
 export function programText(program: Program): string {

@@ -3,12 +3,10 @@ import { type Catalogue, loadCatalogue } from '../../../src/kubernetes/catalogue
 import { COMPONENTS, type Component } from '../../../src/kubernetes/component.ts';
 import { checkType, isKnownType } from '../../../src/kubernetes/flags/flag-types.ts';
 import { ETCD_MINORS } from '../../../src/kubernetes/versions/etcd-releases.ts';
-import { isCompletelyKnown } from '../../../src/kubernetes/versions/history.ts';
 import { KNOWN_MINORS } from '../../../src/kubernetes/versions/version.ts';
 import { etcdCheckFlags, KUBEADM_DEFAULTS } from '../../support/kubeadm-defaults.ts';
 import { errorsOf } from '../rules/check.ts';
 
-const INCOMPLETE = KNOWN_MINORS.filter((minor) => !isCompletelyKnown({ major: 1, minor }));
 const catalogues = new Map<number, Catalogue>();
 const of = (minor: number): Catalogue => {
   const catalogue = catalogues.get(minor);
@@ -132,7 +130,7 @@ describe('an unknown flag', () => {
     },
   );
 
-  it.each(KNOWN_MINORS)('is an error in 1.%i, which has a table of flags', (minor) => {
+  it.each(KNOWN_MINORS)('is an error in 1.%i', (minor) => {
     expect(check('kube-scheduler', 'quite-unheard-of', 'x', minor)).toMatchObject([
       { severity: 'error', message: `kube-scheduler 1.${minor} has no flag --quite-unheard-of` },
     ]);
@@ -373,8 +371,23 @@ describe('admission plugins and controllers', () => {
     ]);
   });
 
-  it.each(INCOMPLETE)('unknown names are only warnings in 1.%i, whose data is incomplete', (minor) => {
-    expect(check('kube-apiserver', 'enable-admission-plugins', 'Mine', minor)).toMatchObject([{ severity: 'warning' }]);
+  it.each(KNOWN_MINORS)('unknown names are errors in 1.%i', (minor) => {
+    expect(check('kube-apiserver', 'enable-admission-plugins', 'Mine', minor)).toMatchObject([{ severity: 'error' }]);
+    expect(check('kube-controller-manager', 'controllers', 'mine', minor)).toMatchObject([{ severity: 'error' }]);
+  });
+
+  it.each([
+    'service',
+    'route',
+    'cloud-node-lifecycle',
+    'service-lb-controller',
+    'node-route-controller',
+    'cloud-node-lifecycle-controller',
+  ])('the cloud controller %s cannot even be turned off since 1.37', (name) => {
+    for (const minor of KNOWN_MINORS) {
+      const messages = check('kube-controller-manager', 'controllers', `*,-${name}`, minor).map((f) => f.message);
+      expect(messages).toEqual(minor < 37 ? [] : [expect.stringContaining(`"${name}": it was removed in 1.37`)]);
+    }
   });
 });
 

@@ -1,10 +1,8 @@
 import { beforeAll, describe, expect, it } from 'vitest';
 import { type Catalogue, loadCatalogue } from '../../../src/kubernetes/catalogue.ts';
 import { readGates } from '../../../src/kubernetes/flags/gates.ts';
-import { isCompletelyKnown } from '../../../src/kubernetes/versions/history.ts';
 import { KNOWN_MINORS } from '../../../src/kubernetes/versions/version.ts';
 
-const INCOMPLETE = KNOWN_MINORS.filter((minor) => !isCompletelyKnown({ major: 1, minor }));
 const catalogues = new Map<number, Catalogue>();
 beforeAll(async () => {
   for (const minor of KNOWN_MINORS) catalogues.set(minor, await loadCatalogue(minor));
@@ -31,6 +29,7 @@ describe('a feature gate', () => {
     ['StructuredAuthorizationConfiguration', 36],
     ['SidecarContainers', 37],
     ['APIServerTracing', 37],
+    ['SchedulerQueueingHints', 37],
   ])('%s does not exist since 1.%i', (gate, removed) => {
     for (const minor of KNOWN_MINORS) {
       const messages = check(minor, `${gate}=true`)
@@ -74,8 +73,9 @@ describe('a feature gate', () => {
     expect(severities(34, 'InPlacePodVerticalScaling=false')).toEqual([]);
   });
 
-  it.each(KNOWN_MINORS)('DynamicResourceAllocation exists in 1.%i', (minor) => {
-    expect(severities(minor, 'DynamicResourceAllocation=true')).not.toContain('error');
+  it.each([['DisableCPUQuotaWithExclusiveCPUs', 37]])('%s cannot be turned off since 1.%i', (gate, locked) => {
+    const isLocked = (minor: number) => check(minor, `${gate}=false`).some((f) => f.message.includes('it is locked'));
+    expect([isLocked(locked - 1), isLocked(locked)]).toEqual([false, true]);
   });
 
   it('a gate that depends on a disabled gate is an error in versions that check dependencies', () => {
@@ -106,10 +106,8 @@ describe('a feature gate', () => {
     expect(check(36, 'AllAlpha=true,AllBeta=false')[0]?.hint).toBe('set StorageVersionAPI=false too');
   });
 
-  it.each(INCOMPLETE)('an unknown gate is only a warning in 1.%i, whose list is incomplete', (minor) => {
-    expect(severities(36, 'QuiteUnheardOf=true')).toEqual(['error']);
-    expect(severities(minor, 'QuiteUnheardOf=true')).toEqual(['warning']);
-    expect(severities(minor, 'WatchLst=true')).toEqual(['error']);
+  it.each(KNOWN_MINORS)('an unknown gate is an error in 1.%i', (minor) => {
+    expect(severities(minor, 'QuiteUnheardOf=true')).toEqual(['error']);
   });
 
   it.each(['constructor', '__proto__', 'toString'])('a gate named %s is an error, like any unknown gate', (gate) => {

@@ -37,10 +37,12 @@ describe('--runtime-config', () => {
     expect(found(value)).toEqual([expect.stringMatching(message)]);
   });
 
-  it('only warns about an unknown API version if the data of the minor version is incomplete', () => {
-    expect(found('scheduling.k8s.io/v1alpha3=true,scheduling.k8s.io/v1beta1=true', 37)).toEqual([]);
-    expect(found('scheduling.k8s.io/v1alpha4=true', 37)).toEqual([expect.stringMatching('^warning: .*unknown API')]);
-    for (const wrong of ['scheduling.k8s.io/v1alpha2', 'scheduling.k8s.io/v1alpa3', 'schedulng.k8s.io/v1'])
+  it('accepts the groups and versions that a minor version adds, and no others', () => {
+    for (const added of ['lifecycle.k8s.io/v1alpha1', 'scheduling.k8s.io/v1alpha3']) {
+      expect(found(`${added}=true`, 37)).toEqual([]);
+      expect(found(`${added}=true`, 36)).toEqual([expect.stringMatching('^error: .*was added in 1.37')]);
+    }
+    for (const wrong of ['scheduling.k8s.io/v1alpha2', 'scheduling.k8s.io/v1alpha4', 'schedulng.k8s.io/v1'])
       expect(found(`${wrong}=true`, 37)).toEqual([expect.stringMatching('^error: ')]);
   });
 
