@@ -39,6 +39,7 @@ import { findSecrets, schemasOf } from './secrets.ts';
 import { buildAccess } from './sections/access.ts';
 import { hostCACertDirs } from './sections/ca-directories.ts';
 import { buildCharts } from './sections/charts.ts';
+import { buildImagePins } from './sections/images.ts';
 import { buildRegistries } from './sections/registries.ts';
 import {
   asBoolean,
@@ -146,6 +147,7 @@ export function buildCluster(
       vxlanPort: asNumber(at(spec, ['networking', 'vxlanPort'])),
     },
     imageRepository: text('imageRepository'),
+    images: buildImagePins(spec),
     mirrorsThirdPartyImages: text('imageRepository') !== 'registry.k8s.io' && text('thirdPartyImages') !== 'upstream',
     etcd: buildEtcd(at(spec, ['etcd']), name, contents),
     encryption: buildEncryption(at(spec, ['encryption'])),

@@ -8,6 +8,7 @@ import type { ValuesSchema } from './profiles/values-schema.ts';
 import type { CopyState } from './read/decrypted-copy.ts';
 import type { Access } from './sections/access.ts';
 import type { Chart } from './sections/charts.ts';
+import type { ImagePins } from './sections/images.ts';
 import type { Registries } from './sections/registries.ts';
 import type { ScalarTree } from './tree.ts';
 import { asList, asText, at, type MapTree, type Segment, type Tree } from './tree.ts';
@@ -63,6 +64,7 @@ export interface Cluster {
     readonly vxlanPort: number | undefined;
   };
   readonly imageRepository: string;
+  readonly images: ImagePins;
   /** Whether `imageRepository` also provides the images that registry.k8s.io lacks, such as flannel. */
   readonly mirrorsThirdPartyImages: boolean;
   readonly etcd: ClusterEtcd;

@@ -334,6 +334,12 @@ export const FIELDS = {
     certificates: 'none',
     sample: 'mirror.example.com',
   },
+  'spec.images': {
+    restarts: [...CONTROL_PLANE, 'containerd', 'load balancer', 'CoreDNS', 'kube-proxy'],
+    only: 'the components whose image reference changes, and containerd for `pause`',
+    note: 'the pods of flannel, kube-router and kube-rbac-proxy are replaced if their references change',
+    certificates: 'none',
+  },
   'spec.thirdPartyImages': {
     restarts: ['load balancer'],
     only: 'if its image changes',

@@ -84,6 +84,8 @@ export interface ClusterOptions {
   readonly retry?: boolean | undefined;
   /** The cluster file describes what a cluster already runs, so none of its settings is new. */
   readonly isRunning?: boolean;
+  /** See {@link RenderContext.allowsMissingPins}. */
+  readonly allowsMissingPins?: boolean;
 }
 
 /** A cluster file that is not on disk yet. */
@@ -274,6 +276,7 @@ export async function loadUnchecked(
       ...context,
       sourceNames: [...(context.sourceNames ?? []), ...templateNames],
       onlyWorkers: options.onlyWorkers,
+      allowsMissingPins: options.allowsMissingPins || options.isRunning,
       openFiles: readOpenFiles(space.dir, cluster, input),
     },
     diagnostics: [

@@ -7,6 +7,7 @@ import { mayKubeletSetLabel } from '../kubernetes/kubelet/node-labels.ts';
 import { formatHostPort } from '../kubernetes/values/addresses.ts';
 import type { RenderContext } from '../render/context.ts';
 import { managesContainerd, needsBridgeFilter } from '../render/machine/machine-options.ts';
+import { imageOf } from '../render/own-images.ts';
 import { readName } from '../render/template/names.ts';
 import { sharedNames, valuesOf } from '../render/template/scope.ts';
 import type { TemplateName } from '../render/template/template.ts';
@@ -115,6 +116,7 @@ function machineSettings(input: PoolInput): object {
     registries: Object.fromEntries(hosts),
     httpProxy: setByUser(input, at(cluster.spec, ['httpProxy'])),
     imageRepository: cluster.imageRepository,
+    pins: workerPins(cluster),
     // of the third-party images, only that of the local load balancer is in the files of a worker
     ...(cluster.loadBalancer.type === 'local' &&
       cluster.imageRepository !== 'registry.k8s.io' &&
@@ -128,6 +130,12 @@ function machineSettings(input: PoolInput): object {
     firewallSources: networking.firewallSources,
     templates: ownTemplates(input, managesContainerd(cluster, node) ? ['containerd/start.sh'] : []),
   };
+}
+
+/** The pinned images in the files of a worker. */
+function workerPins(cluster: Cluster): readonly string[] {
+  const names = cluster.loadBalancer.type === 'local' ? (['pause', 'haproxy'] as const) : (['pause'] as const);
+  return names.filter((name) => cluster.images.has(name)).map((name) => imageOf(cluster, name));
 }
 
 /** A manifest as data, so that its comments do not count. Its environment variables can be passwords. */

@@ -25,9 +25,11 @@ import { checkPodUrl } from './check/pod-url.ts';
 import { checkKubeletRules, checkPodRules, knownFiles } from './check/rules.ts';
 import { findTrustBypasses, type TrustBypass } from './check/trust.ts';
 import {
+  asWarnings,
   type DraftPod,
   getsProtection,
   inSettings,
+  installsSettings,
   type NodeInput,
   narrowWorkers,
   type RenderContext,
@@ -46,6 +48,7 @@ import { type FlagUse, flagUses } from './manifests/flag-use.ts';
 import { dataReader } from './manifests/named-files.ts';
 import { applyPatches, mergePatch } from './manifests/patch.ts';
 import { configurationFiles, type DraftFile } from './node-files.ts';
+import { missingPins } from './own-images.ts';
 import { draftStaticPods } from './static-pods/draft-static-pods.ts';
 import { staticPodListeners } from './static-pods/pod-conflicts.ts';
 import type { DraftStaticPod } from './static-pods/static-pod.ts';
@@ -249,10 +252,20 @@ export function draftCluster(cluster: Cluster, context: RenderContext, signs: bo
 
   // problems between nodes are reported with the first node
   const [first] = drafts;
-  if (first) drafts[0] = { ...first, diagnostics: [...first.diagnostics, ...checkContradictions(cluster, drafts)] };
+  if (first) {
+    const ofCluster = [...checkContradictions(cluster, drafts), ...checkPins(cluster, context)];
+    drafts[0] = { ...first, diagnostics: [...first.diagnostics, ...ofCluster] };
+  }
 
   draftCache.set(cluster, { context, signs, drafts });
   return drafts;
+}
+
+/** A command that must work despite a missing pin uses the tag. */
+function checkPins(cluster: Cluster, context: RenderContext): readonly Diagnostic[] {
+  const missing = missingPins(cluster);
+  if (installsSettings(context) && !context.allowsMissingPins) return missing;
+  return asWarnings(missing).map((each) => ({ ...each, message: `${each.message}, so the tag is used` }));
 }
 
 /** The nodes whose kubelet renews its client certificate itself. */

@@ -10,7 +10,7 @@ import { workloads } from './cluster/cluster-objects.ts';
 import { objectName } from './cluster/object.ts';
 import type { RenderContext } from './context.ts';
 import { draftCluster, type NodeDraft } from './draft-node.ts';
-import { pauseImage } from './machine/machine-options.ts';
+import { imageOf, pinnedEtcdutl } from './own-images.ts';
 import { podNameOf } from './static-pods/static-pod.ts';
 import { hasApi } from './view/common.ts';
 
@@ -43,10 +43,14 @@ export function usedImages(
   const ofNodes = draftCluster(cluster, context, true).flatMap(staticPodImages);
   const objects = hasApi(cluster) ? [...workloads(cluster, context), ...addonObjects] : addonObjects;
   const known = [
-    { image: pauseImage(cluster), usedBy: PAUSE_IMAGE_USER },
+    { image: imageOf(cluster, 'pause'), usedBy: PAUSE_IMAGE_USER },
     ...ofNodes,
     ...objects.flatMap((object) => imagesIn(object.data).map((image) => ({ image, usedBy: objectName(object) }))),
     ...cluster.extraImages.map((image) => ({ image, usedBy: 'spec.extraImages' })),
+    ...cluster.controlPlaneNodes.flatMap((node) => {
+      const image = pinnedEtcdutl(cluster, node);
+      return image ? { image, usedBy: 'etcdutl', node: node.name } : [];
+    }),
   ];
 
   const names = new Set(known.map(({ image }) => fullImageName(image)));

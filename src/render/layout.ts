@@ -19,6 +19,8 @@ export const ENDPOINTS_FILE = `${PKI}/endpoints.json`;
 export const ENCRYPTION_CONFIG = `${PKI}/encryption/config.yaml`;
 /** The names of its providers, without their keys. */
 export const ENCRYPTION_PROVIDERS = `${PKI}/encryption/providers`;
+/** The pinned image from which restores take etcdutl, if etcd's own image has none. */
+export const ETCDUTL_IMAGE_FILE = `${KUBERNETES}/etcdutl-image`;
 export const MANIFESTS = `${KUBERNETES}/manifests`;
 /** Manifests of stopped pods. */
 export const STOPPED_PODS = `${KUBERNETES}/stopped-pods`;

@@ -9,6 +9,7 @@ import { userDeclaration } from './etcd/etcd-user.ts';
 import {
   BUCKET_LOGIN_FILE,
   ETCD_USER_FILE,
+  ETCDUTL_IMAGE_FILE,
   KUBELET_CONFIG,
   KUBELET_DROP_IN,
   KUBELET_UNIT,
@@ -17,6 +18,7 @@ import {
   SYSCTLS_FILE,
 } from './layout.ts';
 import { emitUnit, type Unit } from './machine/systemd-unit.ts';
+import { pinnedEtcdutl } from './own-images.ts';
 import { machinesPlace } from './view/common.ts';
 import { bearer, podUrl } from './view/kubelet.ts';
 
@@ -72,6 +74,8 @@ export function configurationFiles(
     ...backupUnits(cluster, node).map(([path, text]) => draftFile(path, 0o644, () => text)),
     ...bucketFiles(cluster, node).map(([path, text]) => draftFile(path, 0o600, text, path === BUCKET_LOGIN_FILE)),
   );
+  const etcdutl = pinnedEtcdutl(cluster, node);
+  if (etcdutl) files.push(...listFile(ETCDUTL_IMAGE_FILE, [etcdutl]));
   if (etcdUserEntry !== undefined) files.push(draftFile(ETCD_USER_FILE, 0o644, () => etcdUserEntry));
   if (kubeletUnit !== undefined) files.push(draftFile(KUBELET_UNIT, unitMode, () => kubeletUnit));
   return files;

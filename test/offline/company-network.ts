@@ -106,6 +106,16 @@ export async function startNetwork() {
       const options = ['--dest-tls-verify=false', '--dest-creds', `${LOGIN.user}:${LOGIN.password}`];
       for (const image of images) must(['skopeo', 'copy', '-q', ...options, 'oci:image', `docker://${image}`]);
     },
+    /**
+     * Pushes an index for amd64 and arm64, whose images differ for each `build`.
+     * @returns its digest, and the ID of its image for amd64
+     */
+    async pushIndex(build: string, ...images: readonly string[]) {
+      const written = await writeImage(write, build);
+      for (const image of images) must(['skopeo', 'copy', '-q', '--all', 'oci:image', `docker://${image}`]);
+      return written;
+    },
+    socket,
     /** Runs the first-boot script of cp1 below `root`, then containerd as its systemd unit would. @returns containerd */
     async bootNode(trustsCa: boolean) {
       const unit = `[Service]\\nExecStart=containerd \\\\\\n  -a ${socket}\\n`;
@@ -129,33 +139,47 @@ export async function startNetwork() {
       return containerd;
     },
     pull: (image: string) => pullImage(socket, image),
+    /** The ID of the image that the kubelet finds for this reference, without a pull. */
+    idOf: async (image: string) =>
+      /sha256:\w{64}/.exec((await callImageService(socket, 'ImageStatus', image)).response)?.[0],
   };
 }
 
-async function writeImage(write: (path: string, content: string | Buffer) => void): Promise<void> {
+/** @param build if set, the image is an index for two architectures, and contains this text */
+async function writeImage(write: (path: string, content: string | Buffer) => void, build?: string) {
   const digestOf = (content: Buffer) => `sha256:${createHash('sha256').update(content).digest('hex')}`;
   const blob = (type: string, content: Buffer) => {
     write(`image/blobs/${digestOf(content).replace(':', '/')}`, content);
     return { mediaType: `application/vnd.oci.image.${type}`, digest: digestOf(content), size: content.length };
   };
   const json = (value: object) => Buffer.from(JSON.stringify(value));
-  const tar = await packFiles([{ path: 'empty', content: Buffer.alloc(0) }]);
-  const config = blob(
-    'config.v1+json',
-    json({ architecture: 'amd64', os: 'linux', rootfs: { type: 'layers', diff_ids: [digestOf(tar)] } }),
-  );
-  const manifest = {
-    schemaVersion: 2,
-    mediaType: 'application/vnd.oci.image.manifest.v1+json',
-    config,
-    layers: [blob('layer.v1.tar+gzip', gzipSync(tar))],
+  const document = (type: string, fields: object) =>
+    blob(type, json({ schemaVersion: 2, mediaType: `application/vnd.oci.image.${type}`, ...fields }));
+
+  const tar = await packFiles([{ path: 'build', content: Buffer.from(build ?? '') }]);
+  const imageFor = (architecture: string) => {
+    const platform = { architecture, os: 'linux' };
+    const config = blob('config.v1+json', json({ ...platform, rootfs: { type: 'layers', diff_ids: [digestOf(tar)] } }));
+    const layers = [blob('layer.v1.tar+gzip', gzipSync(tar))];
+    return { id: config.digest, manifest: { ...document('manifest.v1+json', { config, layers }), platform } };
   };
-  write('image/index.json', json({ schemaVersion: 2, manifests: [blob('manifest.v1+json', json(manifest))] }));
+
+  const { id, manifest } = imageFor('amd64');
+  const root = build ? document('index.v1+json', { manifests: [manifest, imageFor('arm64').manifest] }) : manifest;
+  write('image/index.json', json({ schemaVersion: 2, manifests: [root] }));
   write('image/oci-layout', '{"imageLayoutVersion": "1.0.0"}');
+  return { digest: root.digest, id };
 }
 
-/** The call of the kubelet (cri-api: PullImageRequest). The name must be shorter than 126 bytes. @returns its error; '' on success */
-async function pullImage(socket: string, image: string): Promise<string> {
+/** @returns the error; '' on success */
+const pullImage = async (socket: string, image: string) => (await callImageService(socket, 'PullImage', image)).error;
+
+/** A call of the kubelet (cri-api), whose request has only the name of an image. That must be shorter than 126 bytes. */
+async function callImageService(
+  socket: string,
+  method: string,
+  image: string,
+): Promise<{ error: string; response: string }> {
   const session = connect('http://localhost', { createConnection: () => createConnection(socket) });
   const field = (content: Buffer) => Buffer.concat([Buffer.from([0x0a, content.length]), content]);
   const message = field(field(Buffer.from(image)));
@@ -164,14 +188,17 @@ async function pullImage(socket: string, image: string): Promise<string> {
       session.on('error', reject);
       const call = session.request({
         ':method': 'POST',
-        ':path': '/runtime.v1.ImageService/PullImage',
+        ':path': `/runtime.v1.ImageService/${method}`,
         'content-type': 'application/grpc',
         te: 'trailers',
       });
+      let response = '';
+      let error = '';
       const end = (headers: Readonly<Record<string, unknown>>) => {
-        if ('grpc-status' in headers) resolve(decodeURIComponent(String(headers['grpc-message'] ?? '')));
+        if ('grpc-status' in headers) error = decodeURIComponent(String(headers['grpc-message'] ?? ''));
       };
-      call.on('response', end).on('trailers', end).on('error', reject).resume();
+      call.on('response', end).on('trailers', end).on('error', reject);
+      call.on('data', (data) => (response += data)).on('close', () => resolve({ error, response }));
       call.end(Buffer.concat([Buffer.from([0, 0, 0, 0, message.length]), message]));
     });
   } finally {

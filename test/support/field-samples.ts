@@ -1,3 +1,4 @@
+import schema from '../../src/config/cluster.schema.json' with { type: 'json' };
 import { FIELD_ENTRIES, type RejectedField } from '../../src/config/fields.ts';
 import type { Json } from '../../src/util/json.ts';
 
@@ -369,6 +370,8 @@ export const ALONE: readonly string[] = [
     (name) => `spec.access.oidc[].${name}`,
   ),
   ...['users', 'groups'].map((name) => `spec.access.admins.${name}`),
+  // a pin must have the tag that the cluster needs: test/cli/image-pins.test.ts
+  ...Object.keys(schema.$defs.spec.properties.images.properties).map((name) => `spec.images.${name}`),
   // these do not change files: test/machines and test/e2e
   'spec.bundle.file',
   'spec.bundle.url',

@@ -1,5 +1,7 @@
 import { statSync } from 'node:fs';
 import { loadChecked } from '../../operation/load-cluster.ts';
+import { missingPins } from '../../render/own-images.ts';
+import { BootstrapError } from '../../util/errors.ts';
 import { bytesInWords, count } from '../../util/text.ts';
 import { createBundle } from '../../workflows/offline/create-bundle.ts';
 import type { OptionsOf } from '../command-parts.ts';
@@ -17,6 +19,9 @@ export async function create(options: BundleOptions, out = ''): Promise<number> 
   const io = processIo(options);
   const space = workspace(options);
   const loaded = await loadChecked(space, options, undefined, 'keep');
+  const diagnostics = missingPins(loaded.cluster);
+  if (diagnostics.length)
+    throw new BootstrapError('cluster-file', 'the bundle would lack pinned images', { diagnostics });
   reportDiagnostics(loaded.warnings, io);
   await unlockAddons(io, space);
 

@@ -1,5 +1,5 @@
 import { existsSync } from 'node:fs';
-import { withImages, withSpec } from '../../config/edit/edit-lists.ts';
+import { withImages, withPins, withSpec } from '../../config/edit/edit-lists.ts';
 import { FORMATS } from '../../config/schema/formats.ts';
 import { unconfirmedImages } from '../../config/sections/registries.ts';
 import { fullImageName, imagesIn } from '../../kubernetes/api/manifest.ts';
@@ -15,8 +15,16 @@ import { BootstrapError } from '../../util/errors.ts';
 import type { Json } from '../../util/json.ts';
 import { count, groupByKey, listed } from '../../util/text.ts';
 import { copyImages, planMirror } from '../../workflows/offline/mirror-images.ts';
+import { pinImages } from '../../workflows/offline/pin-images.ts';
+import { loadVersions } from '../../workflows/upgrade/pins.ts';
+import { wayTo } from '../../workflows/upgrade/upgrade.ts';
 import type { CommonOptions, OptionsOf } from '../command-parts.ts';
-import type { IMAGES_COLLECT_OPTIONS, IMAGES_LOGIN_OPTIONS, IMAGES_MIRROR_OPTIONS } from '../definitions/create.ts';
+import type {
+  IMAGES_COLLECT_OPTIONS,
+  IMAGES_LOGIN_OPTIONS,
+  IMAGES_MIRROR_OPTIONS,
+  IMAGES_PIN_OPTIONS,
+} from '../definitions/create.ts';
 import { processIo } from '../io.ts';
 import { storeLogin } from '../login.ts';
 import { reportDiagnostics } from '../output/format.ts';
@@ -24,6 +32,9 @@ import { changeFile } from '../rollout/change-file.ts';
 import { withRun } from '../run.ts';
 import { unlockAddons } from '../unlock.ts';
 import { openCluster, workspace } from '../workspace.ts';
+
+/** These commands must work before `images pin` has added a missing pin. */
+const ONLY_EDITS = { apply: false, allowsMissingPins: true } as const;
 
 /** `images list`: prints one image per line, for scripts that copy them. */
 export async function listImages(options: CommonOptions): Promise<number> {
@@ -76,7 +87,7 @@ export async function collectImages(options: OptionsOf<typeof IMAGES_COLLECT_OPT
   const running = new Set(nonStatic.flatMap((pod) => imagesIn(pod as Json).map(fullImageName)));
   const images = [...running].filter((image) => !known.has(image) && isImageReference(image)).sort();
 
-  return changeFile({ ...options, apply: false }, 'images collect', ({ current }) => ({
+  return changeFile({ ...options, ...ONLY_EDITS }, 'images collect', ({ current }) => ({
     said: images.length ? `${count(images.length, 'image')} added to spec.extraImages` : 'no image is missing',
     data: { images },
     text: withImages(current, cluster.extraImages, images),
@@ -88,9 +99,9 @@ export async function collectImages(options: OptionsOf<typeof IMAGES_COLLECT_OPT
 /** `images mirror`: copies the images to a registry, then sets `spec.imageRepository` in the cluster file. */
 export function mirrorImages(options: OptionsOf<typeof IMAGES_MIRROR_OPTIONS>, registry = ''): Promise<number> {
   const io = processIo(options);
-  return changeFile({ ...options, apply: false }, 'images mirror', async ({ current, space, cluster }) => {
+  return changeFile({ ...options, ...ONLY_EDITS }, 'images mirror', async ({ current, space, cluster }) => {
     await unlockAddons(io, space);
-    const { copies: planned, registryMirrors, kept } = await planMirror(space, options, cluster, registry);
+    const { copies: planned, registryMirrors, kept, pins } = await planMirror(space, options, cluster, registry);
     const command = 'bootstrap images mirror';
     const copies = options.dryRun ? planned : await withRun(io, { command }, (run) => copyImages(run, planned));
 
@@ -102,11 +113,41 @@ export function mirrorImages(options: OptionsOf<typeof IMAGES_MIRROR_OPTIONS>, r
     // the registry now has these images, so the warning about them does not apply
     const thirdPartyImages = unconfirmedImages(cluster.spec).length ? 'mirrored' : undefined;
     const images = count(copies.length, 'image');
+    const text = withPins(current, cluster, pins);
     return {
       said: options.dryRun ? `would copy ${images} to ${registry}` : `${images} copied to ${registry}`,
       data: { images: copies.map(({ from, to }) => ({ from, to })) },
-      text: withSpec(current, { imageRepository: registry, thirdPartyImages, registryMirrors }),
+      text: withSpec({ ...current, text }, { imageRepository: registry, thirdPartyImages, registryMirrors }),
       nodes: undefined,
+    };
+  });
+}
+
+/** `images pin`: writes the digests of our images to `spec.images`. */
+export function pin(options: OptionsOf<typeof IMAGES_PIN_OPTIONS>): Promise<number> {
+  const io = processIo(options);
+  return changeFile({ ...options, ...ONLY_EDITS }, 'images pin', async ({ current, space, cluster }) => {
+    const { version, upgradedFrom } = cluster;
+    const way = options.to === undefined ? [] : wayTo(cluster, options.to);
+    // `upgrade --undo` and `upgrade --finish` need images too
+    const ofOpenUpgrade = upgradedFrom ? [upgradedFrom.text, version.text] : [];
+    const versions = [
+      await loadChecked(space, options, undefined, 'keep'),
+      ...(await loadVersions(space, options, [...ofOpenUpgrade, ...way])),
+    ];
+
+    const request = { cluster, versions, update: options.update === true };
+    const { pins, images } = await withRun(io, { command: 'bootstrap images pin' }, (run) => pinImages(run, request));
+
+    const changed = images.filter((each) => each.changed);
+    const counted = count(changed.length, 'image');
+    const said = options.dryRun ? `would pin ${counted}` : `${counted} pinned in spec.images`;
+    return {
+      said: changed.length ? said : `all ${count(images.length, 'image')} are already pinned`,
+      data: { images },
+      text: withPins(current, cluster, pins),
+      nodes: undefined,
+      ...(way.length && { next: `bootstrap upgrade --to ${way.at(-1)}` }),
     };
   });
 }

@@ -7,6 +7,7 @@ import { addRolledBackChangeCheck } from '../../workflows/apply/check/rolled-bac
 import { APPLY } from '../../workflows/apply/phases.ts';
 import { type Change, type ChangeInput, checkChange } from '../../workflows/change-cluster-file.ts';
 import { readHistory } from '../../workflows/read-history.ts';
+import { rejectMissingPins } from '../../workflows/upgrade/pins.ts';
 import { firstStepOnly, renewalOfFirstStep, type UpgradeStep, upgradeCluster } from '../../workflows/upgrade/steps.ts';
 import {
   applyFinish,
@@ -40,7 +41,7 @@ type UpgradeOptions = OptionsOf<typeof UPGRADE_OPTIONS>;
 /** `upgrade`: upgrades Kubernetes one minor version at a time; can be undone until `--finish`. */
 export async function upgrade(given: UpgradeOptions): Promise<number> {
   checkSshOptions(given, given.apply === false && 'cannot be used with --no-apply');
-  if (hasSshOptions(given)) await awaitNewMachines(await openCluster(given), given);
+  if (hasSshOptions(given)) await awaitNewMachines(await openCluster({ ...given, allowsMissingPins: true }), given);
 
   const dryRun = Boolean(given.check || given.dryRun);
   // wait for the machines only once, not again for each version
@@ -55,6 +56,7 @@ export async function upgrade(given: UpgradeOptions): Promise<number> {
 async function upgradeToVersion(to: string, options: UpgradeOptions): Promise<number> {
   const { io, space, cluster } = await openCluster(options);
   const versions = planAndAnnounceVersions(io, cluster, to);
+  await rejectMissingPins(space, options, cluster, versions);
   const renewal = renewalOfFirstStep(space, cluster, versions);
   if (versions.length > 1)
     io.note(`upgrading one minor version at a time: ${[cluster.version.text, ...versions].join(', ')}`);
@@ -93,7 +95,8 @@ async function finish(options: UpgradeOptions): Promise<number> {
   return status;
 }
 
-async function undo(options: UpgradeOptions): Promise<number> {
+async function undo(given: UpgradeOptions): Promise<number> {
+  const options = { ...given, allowsMissingPins: true };
   const { cluster } = await loadChecked(workspace(options), options);
   noteEndOfLife(processIo(options), (cluster.upgradedFrom ?? cluster.version).text);
 
@@ -128,6 +131,7 @@ async function rehearse(options: UpgradeOptions): Promise<number> {
   if (options.to === undefined) throw new BootstrapError('usage', '--rehearse needs --to VERSION');
   const { io, space, cluster } = await openCluster(options);
   const [to = '', nextVersion] = planAndAnnounceVersions(io, cluster, options.to);
+  await rejectMissingPins(space, options, cluster, [to]);
 
   // `false`: the new version does not emulate the current one, as after `--finish`
   const { loaded } = await checkChange(space, options, (input) => upgradeTo(input, to, false));
@@ -214,7 +218,9 @@ async function listVersions(options: UpgradeOptions): Promise<number> {
 /** Settings in the cluster file that the version no longer supports. */
 async function blockersTo(space: Workspace, options: UpgradeOptions, release: string): Promise<readonly string[]> {
   try {
-    await checkChange(space, options, (input) => upgradeTo(input, release, true));
+    const change = (input: ChangeInput) => upgradeTo(input, release, true);
+    const { loaded } = await checkChange(space, { ...options, allowsMissingPins: true }, change);
+    await rejectMissingPins(space, options, loaded.cluster, [release]);
     return [];
   } catch (error) {
     if (!(error instanceof BootstrapError)) throw error;

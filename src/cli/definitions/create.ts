@@ -176,12 +176,21 @@ export const IMAGES_MIRROR_OPTIONS = {
   '--dry-run': 'list the copies, change nothing',
 } as const satisfies OptionTable;
 
+export const IMAGES_PIN_OPTIONS = {
+  '--to <version>': 'also pin the images for all steps of `bootstrap upgrade --to`',
+  '--update': 'replace the digests of tags that have moved',
+  '--dry-run': 'show the pins, change nothing',
+} as const satisfies OptionTable;
+
 export const IMAGES_LOGIN_OPTIONS = {
   '--username <user>': { text: 'the user at the registry', required: true },
 } as const satisfies OptionTable;
 
 export function imagesCommand(root: CliCommand): void {
-  const images = root.group('images', 'list the container images of the cluster, and copy them to a registry');
+  const images = root.group(
+    'images',
+    'list the container images of the cluster, pin them, and copy them to a registry',
+  );
 
   images
     .forCluster('list', 'list all images that the nodes pull, also those of static pods and addons')
@@ -206,6 +215,15 @@ export function imagesCommand(root: CliCommand): void {
     .argument('<registry>', 'such as registry.example.com/kubernetes')
     .runs(async () => (await import('../commands/images.ts')).mirrorImages)
     .examples('bootstrap images mirror registry.example.com/kubernetes');
+
+  images
+    .forCluster(
+      'pin',
+      'look up the digests of the images with skopeo, and write them to spec.images',
+      IMAGES_PIN_OPTIONS,
+    )
+    .runs(async () => (await import('../commands/images.ts')).pin)
+    .examples('bootstrap images pin', 'bootstrap images pin --to 1.37');
 
   images
     .forCluster(

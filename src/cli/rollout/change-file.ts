@@ -32,7 +32,7 @@ export type ChangeOptions = ApplyOptions & Parsed<typeof FILE_CHANGE>;
  * @param carryOut applies the changed file, and may do more
  */
 export async function changeFile(
-  options: ChangeOptions & Pick<CheckOptions, 'mayResolve' | 'removesPod'>,
+  options: ChangeOptions & Pick<CheckOptions, 'mayResolve' | 'removesPod' | 'allowsMissingPins'>,
   name: string,
   decide: (input: ChangeInput) => Change | Promise<Change>,
   carryOut: typeof applyChange = applyChange,

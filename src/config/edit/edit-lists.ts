@@ -9,8 +9,11 @@ import {
   type YAMLMap,
   type YAMLSeq,
 } from 'yaml';
+import { joinReference } from '../../kubernetes/values/image-references.ts';
 import { BootstrapError, describeOrigin, errorAt, type Origin } from '../../util/errors.ts';
 import { below, isList, isMap, type Json, type JsonMap, listAt, withEntries } from '../../util/json.ts';
+import type { Cluster } from '../cluster.ts';
+import type { ImagePins } from '../sections/images.ts';
 import { at, itemsOf, LIST_FORMS, type Segment, type Tree } from '../tree.ts';
 
 /** The exact text of a cluster file on disk, including byte-order mark and line endings, and its name in messages. */
@@ -100,6 +103,70 @@ export function withImages(file: ClusterFileText, current: readonly string[], ad
   return edited(file, [[path, [...kept, ...added]]]);
 }
 
+/**
+ * Writes the entries of `spec.images` that differ from those of the cluster, one reference on each line.
+ * @throws BootstrapError `usage` if such an entry comes from an option
+ */
+export function withPins(
+  file: ClusterFileText,
+  { spec, images }: Pick<Cluster, 'spec' | 'images'>,
+  pins: ImagePins,
+): string {
+  const edits: Edit[] = [];
+  for (const [name, parts] of pins) {
+    const references = parts.map(joinReference);
+    if (isDeepStrictEqual(references, images.get(name)?.map(joinReference))) continue;
+
+    const origin = at(spec, ['images', name])?.origin;
+    if (origin?.kind === 'option') throw notInFileError('images', origin, file.shown);
+    const path = ['spec', 'images', name];
+    const isListed = references.length > 1 || isList(below(dataOf(file.text), ...path));
+    edits.push([path, isListed ? references : references[0]]);
+  }
+  return edited(file, edits, undefined, withReferences);
+}
+
+/** Like `withValue`, for an entry of `spec.images`. Each comment stays with its reference. */
+function withReferences(text: string, edit: Edit): string {
+  const [path, value = ''] = edit;
+  const parent = path.slice(0, -1);
+  const name = String(path.at(-1));
+  const images = collectionAt(text, parent);
+  const isFlow = images?.items.length ? images.isFlow : collectionAt(text, ['spec'])?.isFlow;
+  const entry = images?.items.find(({ key }) => key === name);
+  if (isFlow || (entry && !isList(value))) return withValue(text, edit);
+
+  const items = isList(value) ? value.map((each) => `  - ${each}`) : [];
+  const lines = isList(value) ? [`${name}:`, ...items] : [`${name}: ${value}`];
+  if (!images?.items.length)
+    return withItem(without(text, parent), ['spec'], ['images:', ...lines.map((line) => `  ${line}`)]);
+  if (!entry) return withItem(text, parent, lines);
+
+  const list = collectionAt(text, path);
+  if (list?.items.length)
+    return (value as readonly string[]).reduce((all, each, i) => withReference(all, path, i, each), text);
+
+  // a single reference becomes the first item of a list
+  const old = text.slice(entry.start, entry.textEnd);
+  const asItem = old.replace(/:\s+(?=[^\s#]+$)/, `:${lineBreakOf(text)}${' '.repeat(entry.column)}  - `);
+  if (list || asItem === old) return withValue(text, edit);
+  return withReferences(spliced(text, entry.start, entry.textEnd, asItem), edit);
+}
+
+/** Replaces the item with this index in a list of references, or appends it. */
+function withReference(text: string, path: readonly Segment[], index: number, reference: string): string {
+  const { items = [], isFlow } = collectionAt(text, path) ?? {};
+  const item = items[index];
+  if (item) {
+    const old = String(below(dataOf(text), ...path, index));
+    return spliced(text, item.start, item.textEnd, text.slice(item.start, item.textEnd).replace(old, reference));
+  }
+
+  const last = items.at(-1);
+  if (isFlow && last) return spliced(text, last.end, last.end, `, ${reference}`);
+  return withItem(text, path, [reference]);
+}
+
 /** Fields of the spec that commands change; undefined changes nothing. */
 export interface SpecFields {
   readonly imageRepository?: string | undefined;
@@ -147,7 +214,7 @@ function externalOrigin(tree: Tree): Origin | undefined {
 }
 
 /** The error for a list that comes from a profile or an option. */
-function notInFileError(list: List, origin: Origin, clusterFile: string): BootstrapError {
+function notInFileError(list: List | 'images', origin: Origin, clusterFile: string): BootstrapError {
   if (origin.kind === 'profile') {
     const append =
       list === 'staticPods' ? `. To add other pods, first write \`staticPods: {append: []}\` in ${clusterFile}` : '';
@@ -169,9 +236,14 @@ function notInFileError(list: List, origin: Origin, clusterFile: string): Bootst
  * Edits the text, then verifies that the new text parses to exactly the intended values. So the edit functions do not need to
  * handle unusual formatting: their result is rejected if it is wrong.
  */
-function edited({ shown, text }: ClusterFileText, edits: readonly Edit[], byHand = 'change it in an editor'): string {
+function edited(
+  { shown, text }: ClusterFileText,
+  edits: readonly Edit[],
+  byHand = 'change it in an editor',
+  write = withValue,
+): string {
   const addedLineBreak = text.endsWith('\n') ? '' : lineBreakOf(text);
-  const written = edits.reduce(withValue, text + addedLineBreak);
+  const written = edits.reduce(write, text + addedLineBreak);
   const result = written.slice(0, written.length - addedLineBreak.length);
 
   const intended = edits.reduce((data, [path, value]) => editedData(data, path, value), dataOf(text));

@@ -1,8 +1,8 @@
 interface CarriedField {
   /** The path in the cluster file. `spec.nodes[]` is the entry of the node that the document describes. */
   readonly to: string;
-  /** How the value is converted. `args`: to a map of flags. `lowercase`: to lower case, as kubeadm does (GetHostname, LowercaseSANs). */
-  readonly as?: 'args' | 'lowercase';
+  /** How the value is converted. `args`: to a map of flags. `lowercase`: to lower case, as kubeadm does (GetHostname, LowercaseSANs). `tag`: without a digest. */
+  readonly as?: 'args' | 'lowercase' | 'tag';
   /** Values that are skipped without a report, because bootstrap behaves that way anyway. */
   readonly same?: string | number | boolean | readonly string[];
 }
@@ -34,7 +34,8 @@ const CLUSTER: Fields = {
   ...atSamePath('apiServer.certSANs etcd.local.serverCertSANs etcd.local.peerCertSANs', { as: 'lowercase' }),
   // v1beta4 renamed it to timeouts.controlPlaneComponentHealthCheck; 0 means unset (conversion.go of v1beta3)
   'apiServer.timeoutForControlPlane': { to: 'spec.timeouts.controlPlaneComponentHealthCheck', same: '0s' },
-  ...atSamePath('etcd.local.dataDir etcd.local.imageRepository etcd.local.imageTag'),
+  ...atSamePath('etcd.local.dataDir etcd.local.imageRepository'),
+  ...atSamePath('etcd.local.imageTag', { as: 'tag' }),
   ...atSamePath('etcd.external.endpoints etcd.external.caFile etcd.external.certFile etcd.external.keyFile'),
   'etcd.external.httpEndpoints': { why: 'only the etcd health checks of kubeadm use them' },
   encryptionAlgorithm: { to: 'spec.pki.algorithm' },
@@ -54,7 +55,8 @@ const CLUSTER: Fields = {
     same: '/etc/kubernetes/pki',
   },
   'dns.type': { why: 'only CoreDNS is supported', same: 'CoreDNS' },
-  ...atSamePath('dns.imageRepository dns.imageTag'),
+  ...atSamePath('dns.imageRepository'),
+  ...atSamePath('dns.imageTag', { as: 'tag' }),
   ...atSamePath('dns.disabled proxy.disabled', { same: false }),
   useHyperKubeImage: { why: 'this image no longer exists; each component has its own', same: false },
 };

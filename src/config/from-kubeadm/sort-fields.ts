@@ -101,11 +101,22 @@ function isDefault(value: Tree, field: Field): boolean {
   return isSameTime || [null, '', 0, field.same].flat().includes(value.value);
 }
 
-function converted(value: Tree, as: 'args' | 'lowercase' | undefined, outcome: Conversion): Tree {
+function converted(value: Tree, as: 'args' | 'lowercase' | 'tag' | undefined, outcome: Conversion): Tree {
   if (as === 'args') return flagMap(value, outcome);
+  if (as === 'tag') return withoutDigest(value, outcome);
   if (as !== 'lowercase') return value;
   if (value.kind === 'list') return { ...value, items: value.items.map((item) => lowerCase(item)) };
   return lowerCase(value);
+}
+
+/** kubeadm appends the tag to the image's name unchecked, so users add a digest to it. */
+function withoutDigest(value: Tree, { notCarried }: Conversion): Tree {
+  const [tag, digest] = asText(value)?.split('@') ?? [];
+  if (!tag || !digest) return value;
+
+  const why = 'only the tag is used; digests belong in spec.images, which `bootstrap images pin` fills';
+  notCarried.push({ at: withoutValue(value), why });
+  return textTree(value, tag);
 }
 
 function lowerCase(value: Tree): Tree {

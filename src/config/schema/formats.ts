@@ -1,6 +1,6 @@
 import { isAddress, parseCidr, parseCidrList, parseEndpoint } from '../../kubernetes/values/addresses.ts';
 import { parseDuration } from '../../kubernetes/values/duration.ts';
-import { isImageReference } from '../../kubernetes/values/image-references.ts';
+import { isImageReference, splitReference } from '../../kubernetes/values/image-references.ts';
 import {
   isDnsLabel,
   isDnsName,
@@ -124,7 +124,14 @@ export const FORMATS: Readonly<Record<string, FormatCheck>> = {
     'an image repository such as registry.k8s.io or registry.example.com:5000/mirror',
   ),
   image: satisfying(isImageReference, 'an image such as quay.io/calico/node:v3.30.0'),
-  'image-tag': matching(/^[A-Za-z0-9_][A-Za-z0-9_.-]{0,127}$/, 'an image tag'),
+  'image-tag': (text) =>
+    text.includes('sha256:')
+      ? 'contains a digest; set only the tag here, and pin the digest in spec.images, with `bootstrap images pin`'
+      : matching(/^[A-Za-z0-9_][A-Za-z0-9_.-]{0,127}$/, 'an image tag')(text),
+  'image-pin': satisfying(
+    (text) => isImageReference(text) && text.includes('/') && splitReference(text).tag !== '',
+    'a full reference with a tag: REGISTRY/NAME:TAG@sha256:DIGEST, where DIGEST has 64 hexadecimal digits',
+  ),
   registry: matching(/^[a-z0-9][a-z0-9.-]*(?::[0-9]{1,5})?$/, 'a registry such as docker.io'),
   // the messages for `mirror` and `proxy-url` omit the value, because it may contain a password
   mirror: (text) =>

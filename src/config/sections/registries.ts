@@ -6,6 +6,7 @@ import { type Diagnostic, errorAt, placedError, warningAt } from '../../util/err
 import { holdsKey } from '../../util/secret.ts';
 import { groupByKey, listed } from '../../util/text.ts';
 import { asBoolean, asList, asStrings, asText, at, entriesOf, type Tree } from '../tree.ts';
+import { checkImagePins } from './images.ts';
 
 /** `spec.registries` and `spec.registryMirrors`. */
 export interface Registries {
@@ -76,6 +77,7 @@ export function* checkRegistries(spec: Tree): Generator<Diagnostic> {
   yield* checkHosts(spec);
   yield* checkApiServerProxy(spec);
   yield* checkThirdPartyImages(spec);
+  yield* checkImagePins(spec);
 }
 
 /** The cluster's images that registry.k8s.io lacks, unless `spec.thirdPartyImages` says where they are. */

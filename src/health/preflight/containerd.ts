@@ -1,4 +1,4 @@
-import { cgroupDriver, hasOwnPause, managesContainerd, pauseImage } from '../../render/machine/machine-options.ts';
+import { cgroupDriver, hasOwnPause, managesContainerd, sandboxImage } from '../../render/machine/machine-options.ts';
 import type { PreflightProblem } from './checks.ts';
 import { type CheckContext, willInstallPackages } from './context.ts';
 
@@ -88,12 +88,12 @@ function checkRegistryMirrors(context: CheckContext): void {
 }
 
 function checkSandboxImage(context: CheckContext): void {
-  const { sandboxImage } = settingsOf(context);
-  const isFromUpstream = /^(registry\.k8s\.io|k8s\.gcr\.io)\//.test(sandboxImage);
+  const current = settingsOf(context).sandboxImage;
+  const isFromUpstream = /^(registry\.k8s\.io|k8s\.gcr\.io)\//.test(current);
   if (!hasOwnPause(context.cluster) || !isFromUpstream) return;
 
-  const what = `containerd pulls ${sandboxImage}, not from spec.imageRepository`;
-  adviseEdit(context, 'warning', what, `set the sandbox image to ${pauseImage(context.cluster)}`);
+  const what = `containerd pulls ${current}, not from spec.imageRepository`;
+  adviseEdit(context, 'warning', what, `set the sandbox image to ${sandboxImage(context.cluster)}`);
 }
 
 function checkFlannelPlugins(context: CheckContext): void {

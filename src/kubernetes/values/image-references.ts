@@ -15,6 +15,23 @@ const MAX_LENGTH = 512;
 
 export const isImageReference = (text: string): boolean => text.length <= MAX_LENGTH && REFERENCE.test(text);
 
+/** `repository:tag@digest`. A missing part is ''. */
+export interface ImageParts {
+  /** With the registry and the image's own name: `registry.k8s.io/etcd`. */
+  readonly repository: string;
+  readonly tag: string;
+  /** `sha256:…`. */
+  readonly digest: string;
+}
+
+export function splitReference(image: string): ImageParts {
+  const [, repository = image, tag = '', digest = ''] = /^(.*?)(?::([\w.-]+))?(?:@(\w+:\w+))?$/.exec(image) ?? [];
+  return { repository, tag, digest };
+}
+
+export const joinReference = ({ repository, tag, digest }: ImageParts): string =>
+  `${repository}${tag && `:${tag}`}${digest && `@${digest}`}`;
+
 /** Keys, flags and variables such as `image`, `--engine-image`, `sidecarImage` and `RELATED_IMAGE_AGENT`. */
 const IMAGE_KEY = /image$|^RELATED_IMAGE_/i;
 

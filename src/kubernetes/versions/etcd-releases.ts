@@ -91,8 +91,10 @@ function unknownMinorViolations(tag: string): readonly Diagnostic[] {
 }
 
 /** The images that Kubernetes has built have no etcdutl, and etcdctl 3.6 cannot restore snapshots (kubernetes/k8s.io#8530). */
+export const lacksEtcdutl = (tag: string): boolean => /^3\.6\.[0-4]-/.test(tag);
+
 function restoreViolations(tag: string): readonly Diagnostic[] {
-  if (!/^3\.6\.[0-4]-/.test(tag)) return [];
+  if (!lacksEtcdutl(tag)) return [];
   const newest = newestEtcdTag('3.6');
   const message = `the image of etcd ${tag} has no etcdutl: to verify or restore a snapshot, nodes must pull etcd ${newest}`;
   return [warning(message, `use ${newest}; or install etcdutl on nodes without containerd or access to a registry`)];

@@ -3,7 +3,8 @@ import { formatHostPort } from '../../kubernetes/values/addresses.ts';
 import { below, textAt } from '../../util/json.ts';
 import { PORTS } from '../layout.ts';
 import { portArg } from '../manifests/flag-use.ts';
-import { defaultImage, etcdProbe, loopback, securePort } from '../view/common.ts';
+import { imageOf } from '../own-images.ts';
+import { etcdProbe, loopback, securePort } from '../view/common.ts';
 import type { ClusterObject } from './object.ts';
 
 const PREFIX = 'bootstrap-metrics';
@@ -17,7 +18,7 @@ export function monitoringView(cluster: Cluster) {
     name: `${PREFIX}-${name}`,
     // the brackets are for IPv6; Go also accepts them around an IPv4 address
     address: `[$(NODE_IP)]:${port}`,
-    image: defaultImage(cluster, 'kube-rbac-proxy'),
+    image: imageOf(cluster, 'kube-rbac-proxy'),
     isControlPlane: name === 'etcd',
     port,
     upstream: `http://${formatHostPort({ host: loopback(node), port: upstream })}/`,

@@ -7,7 +7,8 @@ import type { Pki } from '../../pki/pki.ts';
 import { below, type Json, type JsonMap, withEntries } from '../../util/json.ts';
 import { authorityOf } from '../credentials/kubeconfig.ts';
 import { PORTS } from '../layout.ts';
-import { apiServerUrl, defaultImage, machinesPlace } from '../view/common.ts';
+import { imageOf } from '../own-images.ts';
+import { apiServerUrl, machinesPlace } from '../view/common.ts';
 import { clusterDNS } from '../view/kubelet.ts';
 
 export function corefileView({ networking: { dnsDomain } }: Cluster) {
@@ -15,15 +16,12 @@ export function corefileView({ networking: { dnsDomain } }: Cluster) {
 }
 
 export function coreDnsView(cluster: Cluster, corefile: string) {
-  const { imageRepository, imageTag } = cluster.dns;
-  // GetDNSImage (cmd/kubeadm/app/images/images.go): the default registry has this image in a subdirectory
-  const repository = imageRepository === 'registry.k8s.io' ? `${imageRepository}/coredns` : imageRepository;
   return {
     clusterIP: clusterDNS(cluster),
     corefile,
     // with one control-plane node and tainted workers, the second pod would never start on another node
     hasSeveralNodes: cluster.controlPlaneNodes.length > 1,
-    image: `${repository}/coredns:${imageTag}`,
+    image: imageOf(cluster, 'coredns'),
   };
 }
 
@@ -31,7 +29,7 @@ export function coreDnsView(cluster: Cluster, corefile: string) {
 export function kubeProxyView(cluster: Cluster) {
   return {
     bindAddress: cluster.controlPlaneNodes[0]?.addresses[0].includes(':') ? '::' : '0.0.0.0',
-    image: `${cluster.imageRepository}/kube-proxy:${cluster.version.text}`,
+    image: imageOf(cluster, 'kube-proxy'),
     // null if pods get their addresses from a different source
     podSubnet: cluster.networking.podSubnets.join(',') || null,
     server: `https://${formatHostPort(machinesPlace(cluster))}`,
@@ -67,11 +65,11 @@ export function flannelView(cluster: Cluster) {
     apiHost: host,
     apiPort: String(port),
     cniConfig: `${JSON.stringify(CNI_CONFIG, null, 2)}\n`,
-    image: defaultImage(cluster, 'flannel'),
+    image: imageOf(cluster, 'flannel'),
     // flanneld detects the network interface by its IPv4 address; with IPv6 first, it needs a flag (pkg/ipmatch/match.go)
     isIPv6First: cluster.controlPlaneNodes[0]?.addresses[0].includes(':') === true,
     networkConfig: `${JSON.stringify(network, null, 2)}\n`,
-    pluginImage: defaultImage(cluster, 'flannel-cni-plugin'),
+    pluginImage: imageOf(cluster, 'flannel-cni-plugin'),
   };
 }
 
@@ -87,7 +85,7 @@ export function kubeRouterView(cluster: Cluster) {
     hasIPv4,
     hasIPv6,
     healthPort: PORTS.kubeRouterHealth,
-    image: defaultImage(cluster, 'kube-router'),
+    image: imageOf(cluster, 'kube-router'),
     // kube-router does not start with a range of a disabled address family (pkg/svcip/validator.go)
     serviceSubnet: serviceSubnets.filter((range) => (familyOf(range) === 6 ? hasIPv6 : hasIPv4)).join(','),
   };

@@ -4,8 +4,9 @@ import type { JsonMap } from '../../util/json.ts';
 import type { ClusterObject } from '../cluster/object.ts';
 import type { NodeInput } from '../context.ts';
 import { KUBERNETES, MANIFESTS, PKI } from '../layout.ts';
+import { imageOf } from '../own-images.ts';
 import { fillAndParse } from '../template/parse.ts';
-import { advertiseAddress, defaultImage, securePort } from '../view/common.ts';
+import { advertiseAddress, securePort } from '../view/common.ts';
 
 export const KUBE_VIP_MANIFEST = `${MANIFESTS}/kube-vip.yaml`;
 
@@ -42,7 +43,7 @@ export function kubeVipPod(input: NodeInput): JsonMap | undefined {
     routerId: node.addresses.find((address) => familyOf(address) === 4) ?? '',
     health: `https://${apiServer}/readyz`,
     node: node.name.toLowerCase(),
-    image: defaultImage(cluster, 'kube-vip'),
+    image: imageOf(cluster, 'kube-vip'),
   });
 }
 

@@ -5,9 +5,10 @@ import type { JsonMap } from '../../util/json.ts';
 import type { NodeInput } from '../context.ts';
 import { HAPROXY_DIR, KEEPALIVED_DIR, PORTS } from '../layout.ts';
 import type { Listener } from '../machine/listeners.ts';
+import { imageOf } from '../own-images.ts';
 import { fillAndParse } from '../template/parse.ts';
 import { templateOf } from '../template/template.ts';
-import { advertiseAddress, defaultImage, loopback, machinesPlace, securePort } from '../view/common.ts';
+import { advertiseAddress, loopback, machinesPlace, securePort } from '../view/common.ts';
 import { KUBE_VIP_START_FILES, kubeVipPod } from './kube-vip.ts';
 
 /** A static pod that forwards connections to the API servers. */
@@ -46,7 +47,7 @@ function draftHaproxy(input: NodeInput): DraftBalancer {
   const haproxy = {
     name: 'haproxy',
     data: fillAndParse(input, 'manifests/haproxy.yaml', {
-      image: defaultImage(cluster, 'haproxy'),
+      image: imageOf(cluster, 'haproxy'),
       healthHost: health.host,
       healthPort: health.port,
     }),
@@ -76,7 +77,7 @@ function draftKeepalived(input: NodeInput, endpoint: HostPort): DraftBalancer {
     name: 'keepalived',
     data: fillAndParse(input, 'manifests/keepalived.yaml', {
       endpoint: formatHostPort(endpoint),
-      image: loadBalancer.keepalivedImage ?? defaultImage(cluster, 'keepalived'),
+      image: imageOf(cluster, 'keepalived'),
     }),
     starts: new Set([KEEPALIVED_DIR]),
   };

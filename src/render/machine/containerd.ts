@@ -10,7 +10,7 @@ import type { NodeInput } from '../context.ts';
 import { CONTAINERD_DIR, CONTAINERD_DROP_IN, CONTAINERD_LOGINS, REGISTRY_HOSTS } from '../layout.ts';
 import { type DraftFile, draftFile } from '../node-files.ts';
 import { templateOf } from '../template/template.ts';
-import { hasOwnPause, managesContainerd, pauseImage, usesContainerd } from './machine-options.ts';
+import { hasOwnPause, managesContainerd, sandboxImage, usesContainerd } from './machine-options.ts';
 
 /** The plugin's name in containerd 1. start.sh translates it for containerd 2. */
 const CRI = 'io.containerd.grpc.v1.cri';
@@ -43,7 +43,7 @@ function settingsFiles(input: NodeInput): readonly DraftFile[] {
   const { hosts, mirrors } = cluster.registries;
   const script = templateOf(input, 'containerd/start.sh').fill({}, input);
   const criSettings = {
-    ...(hasOwnPause(cluster) && { sandbox_image: pauseImage(cluster) }),
+    ...(hasOwnPause(cluster) && { sandbox_image: sandboxImage(cluster) }),
     ...(hosts.size + mirrors.size > 0 && { registry: { config_path: REGISTRY_HOSTS } }),
   };
   const hasLogins = [...hosts.values()].some(({ credentials }) => credentials);
@@ -129,7 +129,7 @@ function checksOf(cluster: Cluster): readonly string[] {
   const prefixAt = (host: string) => repositories.find((each) => registryOf(each) === host) ?? host;
   const checks = [...hosts].map(([host, { credentials }]) => `${credentials ? 'login' : 'connect'} ${prefixAt(host)}`);
 
-  const pause = pauseImage(cluster);
+  const pause = sandboxImage(cluster);
   const settingsAffectPull = cluster.httpProxy || hosts.has(registryOf(pause)) || mirrors.has(registryOf(pause));
   if (settingsAffectPull && !cluster.bundle) checks.push(`pull ${pause}`);
   return checks;

@@ -1,7 +1,9 @@
 import type { Cluster, ClusterNode, FallbackRepositories } from '../../config/cluster.ts';
+import { fullImageName } from '../../kubernetes/api/manifest.ts';
 import { FLEX_VOLUME, minorFacts } from '../../kubernetes/versions/facts.ts';
 import { below } from '../../util/json.ts';
 import { argValue } from '../manifests/flag-use.ts';
+import { imageOf } from '../own-images.ts';
 import { firewalldArguments } from './firewall.ts';
 
 const FALSE = /^(false|f|0)$/i;
@@ -33,7 +35,7 @@ export function prepareArguments(cluster: Cluster, node: ClusterNode, disablesSw
   if (cgroupDriver(node) === 'cgroupfs') args.push('cgroupfs');
   if (!usesContainerd(node)) args.push('other-runtime');
   if (!isManaged && cluster.registries.mirrors.size) args.push('mirrors');
-  if (!isManaged && hasOwnPause(cluster)) args.push(`pause=${pauseImage(cluster)}`);
+  if (!isManaged && hasOwnPause(cluster)) args.push(`pause=${sandboxImage(cluster)}`);
   if (packages?.permissiveSelinux) args.push('permissive');
   if (packages?.openFirewalld) args.push(...firewalldArguments(cluster, node));
   return args;
@@ -43,14 +45,18 @@ export function prepareArguments(cluster: Cluster, node: ClusterNode, disablesSw
 export const usesContainerd = ({ kubelet }: ClusterNode): boolean => kubelet.criSocket.includes('containerd');
 
 /** Whether the node's revision has settings for containerd. Then they include its directory for registries and the pause image. */
-export const managesContainerd = ({ registries }: Cluster, node: ClusterNode): boolean =>
-  usesContainerd(node) && registries.hosts.size + node.containerdConfigs.length > 0;
+export const managesContainerd = ({ registries, images }: Cluster, node: ClusterNode): boolean =>
+  usesContainerd(node) && (registries.hosts.size + node.containerdConfigs.length > 0 || images.has('pause'));
 
-export const pauseImage = ({ imageRepository, version }: Cluster): string =>
-  `${imageRepository}/pause:${minorFacts(version.minor).pauseTag}`;
+/** For containerd's settings. It stores an image with a digest without its tag, and compares this setting with that name. */
+export function sandboxImage(cluster: Cluster): string {
+  const image = imageOf(cluster, 'pause');
+  return image.includes('@') ? fullImageName(image) : image;
+}
 
 /** Whether containerd must not use its default, which is in registry.k8s.io. */
-export const hasOwnPause = ({ imageRepository }: Cluster): boolean => imageRepository !== 'registry.k8s.io';
+export const hasOwnPause = ({ imageRepository, images }: Cluster): boolean =>
+  imageRepository !== 'registry.k8s.io' || images.has('pause');
 
 /** The cgroup driver that the kubelet is configured with. containerd 2 overrides it (KEP 4033). */
 export function cgroupDriver({ kubelet: { config, extraArgs } }: ClusterNode): string {

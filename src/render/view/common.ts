@@ -10,7 +10,6 @@ import {
   parseEtcdUrl,
 } from '../../kubernetes/values/addresses.ts';
 import { isDnsLabel } from '../../kubernetes/values/names.ts';
-import { type ImageName, VERSIONS } from '../../kubernetes/versions/default-versions.ts';
 import { minorFacts } from '../../kubernetes/versions/facts.ts';
 import type { Located } from '../../util/errors.ts';
 import { sha256 } from '../../util/sha256.ts';
@@ -63,12 +62,6 @@ export function localEndpoint(node: ClusterNode): string {
 /** Whether there is an API server; otherwise all kubelets run standalone. */
 export function hasApi({ controlPlaneNodes: nodes }: Pick<Cluster, 'controlPlaneNodes'>): boolean {
   return nodes.length > 0;
-}
-
-/** An image that is not in Kubernetes' registry: from its own repository, or from a custom `imageRepository` that mirrors it. */
-export function defaultImage({ imageRepository, mirrorsThirdPartyImages }: Cluster, name: ImageName): string {
-  const { repository, tag } = VERSIONS.images[name];
-  return `${mirrorsThirdPartyImages ? imageRepository : repository}/${name}:${tag}`;
 }
 
 /** The API endpoint for clients: the load balancer, or the only control-plane node. */

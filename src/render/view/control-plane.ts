@@ -18,6 +18,7 @@ import {
   SSL_CERTS,
 } from '../layout.ts';
 import { argValue, portArg } from '../manifests/flag-use.ts';
+import { imageOf } from '../own-images.ts';
 import type { TemplateName } from '../template/template.ts';
 import {
   ADDRESS,
@@ -54,7 +55,7 @@ function apiServerView({ cluster, node }: ViewInput) {
 
   return {
     ...probeView(cluster, bindAddress(extraArgs, null) ?? advertiseAddress(node), port),
-    image: `${cluster.imageRepository}/kube-apiserver:${cluster.version.text}`,
+    image: imageOf(cluster, 'kube-apiserver'),
     advertiseAddress: advertiseAddress(node),
     checksKubelets: cluster.checksKubelets,
     ...etcdOf(cluster, node),
@@ -206,7 +207,7 @@ function controllerManagerView({ cluster, node, signs }: ViewInput) {
   return {
     ...probeView(cluster, bindAddress(extraArgs, listenAddress(cluster, node)), port),
     bindAddress: listenAddress(cluster, node),
-    image: `${cluster.imageRepository}/kube-controller-manager:${cluster.version.text}`,
+    image: imageOf(cluster, 'kube-controller-manager'),
     clusterName: cluster.name,
     // removed in 1.36 (kubernetes/kubernetes#136423)
     flexVolumeDir: minorFacts(cluster.version.minor).flexVolumeDir ? flexVolumeDir : null,
@@ -245,7 +246,7 @@ function schedulerView({ cluster, node }: ViewInput) {
   return {
     ...probeView(cluster, bindAddress(extraArgs, listenAddress(cluster, node)), port),
     bindAddress: listenAddress(cluster, node),
-    image: `${cluster.imageRepository}/kube-scheduler:${cluster.version.text}`,
+    image: imageOf(cluster, 'kube-scheduler'),
   };
 }
 
@@ -266,7 +267,7 @@ function etcdView({ cluster, node }: ViewInput) {
     ...probeView(cluster, probe.host, probe.port),
     isPortLow: hasLowPort(node),
     isRootless: isRootless(cluster, node),
-    image: `${node.etcd.imageRepository}/etcd:${node.etcd.imageTag}`,
+    image: imageOf(cluster, 'etcd', node),
     clientURL: clientURL(advertiseAddress(node)),
     dataDir: node.etcd.dataDir,
     initialCluster: cluster.controlPlaneNodes.flatMap(memberURLs).join(','),

@@ -186,9 +186,9 @@ function etcdImage(found: JsonMap | undefined, wanted: JsonMap | undefined, at: 
   return settings;
 }
 
-/** `registry.k8s.io/etcd:3.6.8-0`; undefined if the image has no tag. */
+/** `registry.k8s.io/etcd:3.6.8-0`, with or without a digest; undefined if the image has no tag. */
 export function splitImage(image: string): { readonly repository: string; readonly tag: string } | undefined {
-  const [, repository, tag] = /^(.+)\/[^/:@]+:([^/:@]+)$/.exec(image) ?? [];
+  const [, repository, tag] = /^(.+)\/[^/:@]+:([^/:@]+)(?:@\w+:\w+)?$/.exec(image) ?? [];
   return repository === undefined || tag === undefined ? undefined : { repository, tag };
 }
 

@@ -1,7 +1,7 @@
 import type { ClusterNode } from '../../config/cluster.ts';
 import type { PlacedValue } from '../../config/from-kubeadm/documents.ts';
 import { readKubernetesYaml } from '../../config/read/read-yaml.ts';
-import type { Tree } from '../../config/tree.ts';
+import { fromJson, type Tree } from '../../config/tree.ts';
 import { containerOf, parseManifest } from '../../kubernetes/api/manifest.ts';
 import type { NodeAgent } from '../../machines/agent.ts';
 import { openAgent } from '../../machines/open-agent.ts';
@@ -65,7 +65,11 @@ export function readControlPlane(
       if (!managed) rejectMixedClusters(filesByNode);
       return {
         /** Settings of the nodes that differ from the cluster's configuration. */
-        running: [...versionOf(nodes, cluster.version.text), ...placeSettings(nodes.map(({ settings }) => settings))],
+        running: [
+          ...versionOf(nodes, cluster.version.text),
+          ...pinsOf(nodes),
+          ...placeSettings(nodes.map(({ settings }) => settings)),
+        ],
         notCarried: nodes.flatMap(({ left }) => left),
         pki: withGenerations(pkiOf(filesByNode), generationsInApi),
         ...managed,
@@ -173,6 +177,21 @@ function versionOf(nodes: readonly NodeFound[], configured: string): readonly Pl
   const origin = { kind: 'default', rule: 'what all apiservers run' } as const;
   const field = 'spec.kubernetesVersion';
   return [{ path: field, tree: { kind: 'scalar', path: field, origin, value: first, source: first } }];
+}
+
+/** The digests with which the control plane runs, as `spec.images`. */
+function pinsOf(nodes: readonly NodeFound[]): readonly PlacedValue[] {
+  return POD_COMPONENTS.flatMap((component) => {
+    const images = nodes.map(({ files }) => {
+      const pod = parseManifest(files.get(manifestPath(component)) ?? '');
+      return typeof pod === 'string' ? '' : textAt(containerOf(pod, component), 'image');
+    });
+    const [image = '', ...others] = new Set(images);
+    if (others.length || !image.includes('@') || !splitImage(image)) return [];
+
+    const path = `spec.images.${component}`;
+    return { path, tree: fromJson(image, path, { kind: 'default', rule: 'what all control-plane nodes run' }) };
+  });
 }
 
 /** @throws BootstrapError `refused` if the machines belong to different clusters */

@@ -29,7 +29,8 @@ import { PROGRAM_STATUS, runProgram } from '../../util/run-program.ts';
 import { sha256 } from '../../util/sha256.ts';
 import { readScript } from '../../util/shell-script.ts';
 import { listed } from '../../util/text.ts';
-import { skipIfGuessed, skopeoCopy } from './mirror-images.ts';
+import { skipIfGuessed } from './mirror-images.ts';
+import { skopeoCopy } from './skopeo.ts';
 
 export interface BundleRequest extends ClusterDirectory {
   readonly out: string;

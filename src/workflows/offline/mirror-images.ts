@@ -1,17 +1,22 @@
 import type { Cluster } from '../../config/cluster.ts';
+import type { ImagePins } from '../../config/sections/images.ts';
 import { fullImageName, registryOf } from '../../kubernetes/api/manifest.ts';
+import { joinReference, splitReference } from '../../kubernetes/values/image-references.ts';
 import { allAddons } from '../../operation/load-addons.ts';
-import { type ClusterOptions, loadChecked, type Workspace } from '../../operation/load-cluster.ts';
+import { type CheckedCluster, type ClusterOptions, loadChecked, type Workspace } from '../../operation/load-cluster.ts';
 import type { Run } from '../../operation/run.ts';
 import { usedImages } from '../../render/images.ts';
+import { ownImages } from '../../render/own-images.ts';
 import { mapConcurrent } from '../../util/concurrency.ts';
 import { BootstrapError } from '../../util/errors.ts';
-import { PROGRAM_STATUS, runProgram } from '../../util/run-program.ts';
+import { skopeoCopy } from './skopeo.ts';
 
 interface ImageCopy {
   readonly from: string;
   readonly to: string;
   readonly isGuessed: boolean;
+  /** For a pin: the same digest in upstream's repository, because the pin may name a mirror that lacks it. */
+  readonly upstream?: string;
 }
 
 interface MirrorPlan {
@@ -21,6 +26,8 @@ interface MirrorPlan {
   readonly registryMirrors: Readonly<Record<string, string>>;
   /** Registries whose images are not copied, because the user has a mirror for them. */
   readonly kept: readonly string[];
+  /** `spec.images` with the new repositories. */
+  readonly pins: ImagePins;
 }
 
 /** Compares the images that the cluster uses by default with those that it uses with `registry` as `spec.imageRepository`. */
@@ -30,13 +37,17 @@ export async function planMirror(
   cluster: Cluster,
   registry: string,
 ): Promise<MirrorPlan> {
-  const imagesFrom = async (repository: string) => {
+  const loadWith = (repository: string) => {
     const set = [...(options.set ?? []), `spec.imageRepository=${repository}`];
-    const loaded = await loadChecked(space, { ...options, set }, undefined, 'keep');
-    return usedImages(loaded.cluster, loaded.context, await allAddons(loaded));
+    return loadChecked(space, { ...options, set }, undefined, 'keep');
   };
-  const originals = await imagesFrom('registry.k8s.io');
-  const mirrored = await imagesFrom(registry);
+  const source = await loadWith('registry.k8s.io');
+  const target = await loadWith(registry);
+
+  const pins = movedPins(target.cluster);
+  const originals = await imagesWith(source, cluster.images);
+  const upstreamOf = (image: string) => upstreamOfPin(image, pins, source.cluster);
+  const mirrored = await imagesWith(target, pins);
 
   const mirrors = new Map<string, string>();
   const kept = new Set<string>();
@@ -45,6 +56,9 @@ export async function planMirror(
     const from = fullImageName(isGuessed ? image : (originals[i]?.image ?? image));
     // of `name:tag@digest`, the target keeps the tag, because registries may delete images without one
     const taggedName = fullImageName(image.replace(/(:[\w.-]+)@\w+:\w+$/, '$1'));
+    const upstream = isGuessed ? undefined : upstreamOf(image);
+    if (upstream && image.startsWith(`${registry}/`)) return [{ from, to: taggedName, isGuessed, upstream }];
+
     const followsImageRepository = from !== fullImageName(image);
     if (followsImageRepository) return [{ from, to: taggedName, isGuessed }];
 
@@ -62,7 +76,26 @@ export async function planMirror(
     return [{ from, to: mirrorOf(registry, host) + taggedName.slice(host.length), isGuessed }];
   });
 
-  return { copies: withUniqueTargets(copies), registryMirrors: Object.fromEntries(mirrors), kept: [...kept] };
+  return { copies: withUniqueTargets(copies), registryMirrors: Object.fromEntries(mirrors), kept: [...kept], pins };
+}
+
+const imagesWith = async (loaded: CheckedCluster, images: ImagePins) =>
+  usedImages({ ...loaded.cluster, images }, loaded.context, await allAddons(loaded));
+
+/** A copy has the same digest, so only the repository of a pin changes. */
+function movedPins(cluster: Cluster): ImagePins {
+  const pins = new Map(cluster.images);
+  for (const { name, repository, hasOwnRepository } of ownImages(cluster)) {
+    const moved = pins.get(name)?.map((pin) => ({ ...pin, repository }));
+    if (moved && hasOwnRepository) pins.set(name, moved);
+  }
+  return pins;
+}
+
+/** The same digest in upstream's repository; undefined if the image is not one of these pins. */
+function upstreamOfPin(image: string, pins: ImagePins, withoutMirror: Cluster): string | undefined {
+  const own = ownImages(withoutMirror).find(({ name }) => pins.get(name)?.map(joinReference).includes(image));
+  return own && fullImageName(joinReference({ ...splitReference(image), repository: own.repository }));
 }
 
 /** If several images have the same target tag, the one that is pulled by that tag keeps it. The others are stored by digest only. */
@@ -91,11 +124,21 @@ const mirrorOf = (registry: string, host: string): string => `${registry}/${host
  */
 export async function copyImages(run: Run, copies: readonly ImageCopy[]): Promise<readonly ImageCopy[]> {
   const copy = async (each: ImageCopy) => {
-    await run.step(`copying ${each.from}`, () => skopeoCopy(run, each.from, `docker://${each.to}`, ['--all']));
+    await run.step(`copying ${each.from}`, () => copyImage(run, each));
     run.note(`copied ${each.to}`);
     return [each];
   };
   return (await mapConcurrent(copies, (each) => copy(each).catch(skipIfGuessed(run, each.isGuessed)))).flat();
+}
+
+async function copyImage(run: Run, { from, to, upstream }: ImageCopy): Promise<void> {
+  const options = upstream ? ['--all', '--preserve-digests'] : ['--all'];
+  try {
+    await skopeoCopy(run, from, `docker://${to}`, options);
+  } catch (error) {
+    if (!upstream || upstream === from || run.signal.aborted) throw error;
+    await skopeoCopy(run, upstream, `docker://${to}`, options);
+  }
 }
 
 /** Turns the error of a copy into a warning if the image is guessed. */
@@ -109,27 +152,3 @@ export const skipIfGuessed =
     );
     return [];
   };
-
-/**
- * Copies an image from its registry.
- * @throws BootstrapError if that fails, or skopeo is missing
- */
-export async function skopeoCopy(run: Run, from: string, to: string, options: readonly string[]): Promise<void> {
-  const command = ['skopeo', 'copy', '--quiet', '--retry-times', '3', ...options, `docker://${from}`, to];
-  const { status, stderr } = await runProgram(command, { signal: run.signal });
-  if (status === 0) return;
-  if (status === PROGRAM_STATUS.notFound)
-    throw new BootstrapError('failed', 'skopeo is not installed, which copies images', {
-      hint: 'install the package `skopeo` on this machine, and run the command again',
-    });
-
-  // its last log line: time="…" level=fatal msg="…"
-  const why = stderr
-    .toString()
-    .trim()
-    .replace(/^.* msg="(.*)"$/s, '$1')
-    .replaceAll('\\"', '"');
-  throw new BootstrapError('failed', `cannot copy ${from} to ${to.replace('docker://', '')}: ${why}`, {
-    hint: 'run the command again to continue; if the registry requires a login, run `skopeo login` first',
-  });
-}

@@ -36,7 +36,8 @@ export async function limitToApi(
     throw reject(`${bundle ? 'spec.bundle' : 'spec.packages'} has only one version of the kubelet`);
 
   const set = [...(options.set ?? []), `spec.kubernetesVersion=${version}`, 'spec.upgrade=null'];
-  const limited = await loadChecked(space, { ...options, set }).catch((error: unknown) => {
+  // the control plane's images of that patch release may have no pins, and workers do not run them
+  const limited = await loadChecked(space, { ...options, set, allowsMissingPins: true }).catch((error: unknown) => {
     throw error instanceof BootstrapError ? reject('the cluster file is not valid for that version', error) : error;
   });
 

@@ -50,6 +50,8 @@ find_restorer() {
   other=${Image%@*}
   case ${other##*/} in *:*) other=${other%:*} ;; esac
   other=$other:$TAG_WITH_ETCDUTL
+  # its pin in spec.images
+  [ ! -s "$ROOT/etc/kubernetes/etcdutl-image" ] || read -r other <"$ROOT/etc/kubernetes/etcdutl-image"
   mount_image "$other" || { pull_image "$other" && mount_image "$other"; } ||
     no_programs "$why, and $other is not available ($(reason))" etcdutl
   Restorer=$Mounted/usr/local/bin/etcdutl

@@ -90,7 +90,7 @@ do_check_runtime() {
             # more attempts could lock the account
             [ "$verdict" != rejected ] || continue ;;
         esac
-        found=$(printf '%s\n' "$known" "$checks" | sed 's/^pull //; s/:[^/]*$//' | grep -m 1 "^$image/")
+        found=$(printf '%s\n' "$known" "$checks" | sed 's/^pull //; s/[:@][^/]*$//' | grep -m 1 "^$image/")
         image=${found:-$image/library/bootstrap}:bootstrap-check ;;
       *) continue ;;
     esac

@@ -342,3 +342,9 @@ describe('the generated cluster file', () => {
     expect(cluster('', 'v1beta4', { profiles: ['single', 'rhel'] }).spec['profiles']).toEqual(['single', 'rhel']);
   });
 });
+
+it('a digest in the tag of an image is reported with the field for it', () => {
+  const { spec, left } = cluster(`dns: {imageTag: "v1.14.2@sha256:${'7'.repeat(64)}"}`);
+  expect(spec['dns']).toEqual({ imageTag: 'v1.14.2' });
+  expect(left).toEqual([expect.stringMatching(/dns.imageTag: .*spec.images/)]);
+});

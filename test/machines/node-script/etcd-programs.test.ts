@@ -104,6 +104,14 @@ test.each(['example.com:5000/etcd:3.6.4-0', `example.com:5000/etcd:3.6.4-0@sha25
   },
 );
 
+test('a restore takes etcdutl from the pinned image, if the node has a pin for it', async () => {
+  const node = nodeWith('3.6.13');
+  const pin = `${DEFAULT_IMAGE}@sha256:${'7'.repeat(64)}`;
+  node.box.write('/etc/kubernetes/etcdutl-image', `${pin}\n`);
+  node.installEtcdutl(`/registry/${DEFAULT_IMAGE}/usr/local/bin`);
+  await expect(node.restore()).rejects.toThrow(`${pin} is not available`);
+});
+
 test('if no image provides etcdutl, a restore reports what to install, and works afterwards', async () => {
   const node = nodeWith('3.6.13');
   await expect(node.restore()).rejects.toThrow(

@@ -18,7 +18,7 @@ import {
   uidOf,
 } from '../../../kubernetes/api/objects.ts';
 import type { HostPort } from '../../../kubernetes/values/addresses.ts';
-import { pauseImage } from '../../../render/machine/machine-options.ts';
+import { imageOf } from '../../../render/own-images.ts';
 import { oneLine } from '../../../util/text.ts';
 import { type AdmissionInput, testPodAdmission, tryCreateObject } from './admission.ts';
 import { type NetworkTestInput, POD_NETWORK_STEPS, testPodNetwork } from './network.ts';
@@ -48,7 +48,7 @@ export const WORKLOAD_STEPS: readonly Step[] = [...POD_START_STEPS, 'log', ...PO
 
 /** Takes the image of a working CoreDNS pod, because the desired image may be broken. Without such a pod, `pause` is used. */
 export async function chooseTestImage(api: ApiClient, cluster: Cluster): Promise<TestPodImage> {
-  const pause = { kind: 'pause', image: pauseImage(cluster) } as const;
+  const pause = { kind: 'pause', image: imageOf(cluster, 'pause') } as const;
   if (cluster.dns.disabled) return pause;
 
   const pods = await api

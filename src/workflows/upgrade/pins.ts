@@ -1,0 +1,41 @@
+import type { Cluster } from '../../config/cluster.ts';
+import { type CheckedCluster, type ClusterOptions, loadChecked, type Workspace } from '../../operation/load-cluster.ts';
+import { missingPins } from '../../render/own-images.ts';
+import { nothingChanged } from '../../util/changed.ts';
+import { BootstrapError, uniqueDiagnostics } from '../../util/errors.ts';
+
+/**
+ * The cluster at each of these versions, after `upgrade --finish`. While an upgrade is open, it has the images of the new version, and the
+ * etcd image of the previous one.
+ */
+export async function loadVersions(
+  space: Workspace,
+  options: ClusterOptions,
+  versions: readonly string[],
+): Promise<readonly CheckedCluster[]> {
+  const loaded: CheckedCluster[] = [];
+  for (const version of new Set(versions)) {
+    const set = [...(options.set ?? []), `spec.kubernetesVersion=${version}`, 'spec.upgrade=null'];
+    loaded.push(await loadChecked(space, { ...options, set }, undefined, 'keep'));
+  }
+  return loaded;
+}
+
+/**
+ * @param way the versions of an upgrade
+ * @throws BootstrapError `cluster-file` with the pins that any step lacks
+ */
+export async function rejectMissingPins(
+  space: Workspace,
+  options: ClusterOptions,
+  cluster: Cluster,
+  way: readonly string[],
+): Promise<void> {
+  if (!cluster.images.size) return;
+
+  const command = `bootstrap images pin --to ${way.at(-1)}`;
+  const versions = await loadVersions(space, options, way);
+  const diagnostics = uniqueDiagnostics(versions.flatMap((each) => missingPins(each.cluster, command)));
+  if (diagnostics.length)
+    throw new BootstrapError('cluster-file', `the upgrade lacks pins, so ${nothingChanged()}`, { diagnostics });
+}
