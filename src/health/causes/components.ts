@@ -1,3 +1,4 @@
+import { FIRST_TO_READ_OLD_LOG } from '../../kubernetes/versions/etcd-releases.ts';
 import { listed } from '../../util/text.ts';
 import { slowHint } from '../../util/timeouts.ts';
 import {
@@ -47,8 +48,14 @@ function ownAndNeededParts(evidence: unknown, place: Pick<ProblemPlace, 'compone
 /** A symptom, which can have any cause in the component or in what it needs. */
 const SYMPTOM = { code: 'component', what: detail, breaks: ownParts, follows: ownAndNeededParts } as const;
 
-const crashHint = (_: Detail, place: ProblemPlace): string =>
-  rollbackOr(place, `correct what it reports; ${logCommand(place)} shows its log`);
+/** The panic of etcd 3.7.0 to 3.7.3 when they apply a log entry of 3.5, as they log it and as Go prints it. */
+const OLD_LOG_PANIC = /execute job failed: unmarshal should never fail|unmarshal should never fail .*\[recovered/;
+
+function crashHint({ detail }: Detail, place: ProblemPlace): string {
+  if (place.component === 'etcd' && OLD_LOG_PANIC.test(detail))
+    return `its data is intact, but its log has entries of etcd 3.5, which etcd 3.7 reads only since ${FIRST_TO_READ_OLD_LOG}: remove spec.etcd.local.imageTag if it is set, and run ${place.apply}`;
+  return rollbackOr(place, `correct what it reports; ${logCommand(place)} shows its log`);
+}
 
 /** Recognizes the error of runc when the kubelet and the runtime use different cgroup drivers. */
 const hasOtherCgroupDriver = ({ detail }: Detail): boolean => detail.includes('expected cgroupsPath');

@@ -245,7 +245,8 @@ export const unquote = (text: string): string => String(parseJson(text) ?? text)
 function etcdEntry(line: string): Line | undefined {
   const entry = line.startsWith('{') ? parseJson(line) : undefined;
   const message = textAt(entry, 'msg');
-  const error = textAt(entry, 'error');
+  // `panic`: what it has caught while it applied an entry of its log (pkg/schedule/schedule.go)
+  const error = textAt(entry, 'error') || textAt(entry, 'panic');
   if (!message) return undefined;
 
   const text = error ? `${message}: ${error}` : message;

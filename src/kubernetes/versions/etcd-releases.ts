@@ -11,7 +11,7 @@ interface EtcdReleases {
    * upgrade_3_7.md). Otherwise removed members can reappear, or the versions are incompatible.
    */
   readonly after?: string;
-  /** The first version without a known vulnerability. */
+  /** The first version without the vulnerability GHSA-6vch-q96h-7gc3. */
   readonly fixed: string;
 }
 
@@ -71,12 +71,27 @@ export function etcdViolations(tag: string): readonly Diagnostic[] {
   const minor = release && knownMinor(release);
   if (!minor) return unknownMinorViolations(tag);
 
+  return [...vulnerabilities(tag, release, minor), ...restoreViolations(tag), ...oldLogViolations(tag, release, minor)];
+}
+
+function vulnerabilities(tag: string, release: Release, minor: EtcdMinor): readonly Diagnostic[] {
   const fixed = releaseOf(RELEASES[minor].fixed);
   if (!fixed || !isOlder(release, fixed)) return [];
 
   const what = 'any client that can connect to its port can make it hang, without a certificate';
   const message = `etcd ${tag} has a known vulnerability: ${what} (GHSA-6vch-q96h-7gc3)`;
-  return [warning(message, `use ${newestEtcdTag(minor)}`), ...restoreViolations(tag)];
+  return [warning(message, `use ${newestEtcdTag(minor)}`)];
+}
+
+/** The first release of 3.7 that skips the log entries of 3.5, instead of a panic (etcd#22804). */
+export const FIRST_TO_READ_OLD_LOG = '3.7.4';
+
+function oldLogViolations(tag: string, release: Release, minor: EtcdMinor): readonly Diagnostic[] {
+  const first = releaseOf(FIRST_TO_READ_OLD_LOG);
+  if (minor !== '3.7' || !first || !isOlder(release, first)) return [];
+
+  const message = `etcd ${tag} panics at startup if its log still has entries of etcd 3.5`;
+  return [warning(message, `use ${newestEtcdTag(minor)}`)];
 }
 
 /** Flags, probes and the steps of an upgrade can change with each minor version. */

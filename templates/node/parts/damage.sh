@@ -16,7 +16,7 @@ do_damage() {
   log=$(ls -1t -- "$ROOT/var/log/pods/kube-system_$2"_*/etcd/*.log 2>/dev/null | head -n 1)
   [ -n "$log" ] || return 0
   [ "$changed" -le "$(stat -L -c %Y -- "$log")" ] || return 0
-  grep -aE -m 40 ' F (panic: |fatal error: |go\.etcd\.io/bbolt|.* C \| |.*"level":"(panic|fatal)")' -- "$log" | cut -d ' ' -f 4- |
+  grep -aE -m 40 ' F (panic: |fatal error: |go\.etcd\.io/|.* C \| |.*"level":"(panic|fatal)")' -- "$log" | cut -d ' ' -f 4- |
     sed "s/,\"stacktrace\":.*/}/; s/$TAB/ /g; s/^/log$TAB/" | cut -c -2000
 }
 

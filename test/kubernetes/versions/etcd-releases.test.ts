@@ -30,17 +30,23 @@ describe('the etcd denial-of-service vulnerability', () => {
     ['v3.6.13', newestEtcdTag('3.6')],
     ['3.7.0-0', newestEtcdTag('3.7')],
   ])('etcd %s gets a warning that recommends %s', (tag, better) => {
-    expect(etcdViolations(tag)).toEqual([
-      {
-        severity: 'warning',
-        message: expect.stringContaining(`etcd ${tag} has a known vulnerability`),
-        hint: `use ${better}`,
-      },
-    ]);
+    expect(etcdViolations(tag)).toContainEqual({
+      severity: 'warning',
+      message: expect.stringContaining(`etcd ${tag} has a known vulnerability`),
+      hint: `use ${better}`,
+    });
   });
 
-  it.each(['3.5.33-0', '3.6.14-0', '3.7.1-0', '3.7.99-0', 'my-build'])('etcd %s gets no warning', (tag) => {
+  it.each(['3.5.33-0', '3.6.14-0', '3.7.4-0', '3.7.99-0', 'my-build'])('etcd %s gets no warning', (tag) => {
     expect(etcdViolations(tag)).toEqual([]);
+  });
+});
+
+it.each(['3.7.0-0', '3.7.1-0', 'v3.7.3'])('etcd %s gets a warning about log entries of 3.5', (tag) => {
+  expect(etcdViolations(tag)).toContainEqual({
+    severity: 'warning',
+    message: `etcd ${tag} panics at startup if its log still has entries of etcd 3.5`,
+    hint: `use ${newestEtcdTag('3.7')}`,
   });
 });
 

@@ -26,18 +26,19 @@ export type DamagedMembers = ReadonlyMap<string, Damage>;
 
 export const damageText = ({ kind, evidence }: Damage): string => `${DAMAGE_TEXTS[kind]} (${evidence})`;
 
-/** The fatal errors of etcd 3.4 to 3.6, bbolt and raft that are caused by their data (test/recorded/etcd-*.txt). */
+/** The fatal errors of etcd 3.4 to 3.7, bbolt and raft that are caused by their data (test/recorded/etcd-*.txt). */
 const FATAL_WORDS: readonly (readonly [Report['kind'], RegExp])[] = [
   ['outdated', /tocommit\(\d+\) is out of range/],
   ['disagreement', /found data inconsistency with peers/],
+  // before `log`, because the errors about records of the database quote protobuf too
+  [
+    'database',
+    /invalid database|checksum error|file size too small|freepages: |invalid freelist|Page expected to be|invalid page type|recover(?:ing)? (?:v3 )?backend from snapshot|database file \(.*\) (?:does not match|of the backend is missing)|failed to unmarshal mvccpb|cannot unmarshal event|couldn't read members from backend|failed to parse member id from key/,
+  ],
   [
     'log',
     // Google's protobuf prints a space or a no-break space after its name, depending on the build
     /\bwal(?:pb)?: (?:crc mismatch|file |snapshot |slice |conflicting|max entry)|max entry size limit|(?:read|repair) (?:wal|WAL)|cannot use none as id|unexpected block type|state\.commit \d+ is out of range|has already been bootstrapped|\bproto:(?:\s|\\u00a0)|unexpected EOF/,
-  ],
-  [
-    'database',
-    /invalid database|checksum error|file size too small|freepages: |invalid freelist|Page expected to be|invalid page type|recover(?:ing)? (?:v3 )?backend from snapshot|database file \(.*\) (?:does not match|of the backend is missing)|failed to unmarshal mvccpb|cannot unmarshal event/,
   ],
 ];
 
@@ -56,23 +57,66 @@ export function reportIn(records: (word: string) => readonly (readonly string[])
   return kind && { kind, evidence: 'found by an earlier run' };
 }
 
-const MEMORY_FAULT = /^fatal error: fault|^panic: runtime error: (?:index|slice)/;
-const BBOLT_OPEN_FRAME = /^go\.etcd\.io\/bbolt\S*\.(?:Open|\(\*DB\)\.freepages)\b/;
+/** A panic that could have any cause, and the function in its stack trace that shows damaged data to be the cause. */
+interface Crash {
+  readonly kind: Damage['kind'];
+  readonly panic: RegExp;
+  /** Matches the functions of etcd and its libraries, one per line, the innermost first. */
+  readonly stack: RegExp;
+  readonly when: string;
+}
+
+const CRASHES: readonly Crash[] = [
+  // the file is truncated, or its pages refer to pages that do not exist
+  {
+    kind: 'database',
+    panic: /^fatal error: fault|^panic: runtime error: (?:index|slice)/,
+    stack: /^go\.etcd\.io\/bbolt\S*\.(?:Open|\(\*DB\)\.freepages)\b/m,
+    when: 'while opening it',
+  },
+  {
+    kind: 'database',
+    panic: /^panic: .* is not in dotted-tri format/,
+    stack: /^\S+\.ClusterVersionFromBackend\(/m,
+    when: 'while reading its version',
+  },
+  // etcd 3.7 needs the snapshot record with which every log begins (server/etcdserver/bootstrap.go, bootstrap)
+  {
+    kind: 'log',
+    panic: /^panic: runtime error: invalid memory address or nil pointer dereference/,
+    stack: /^\S+\/etcdserver\.bootstrap\(/,
+    when: 'because its first records are missing',
+  },
+  {
+    kind: 'log',
+    panic: /^panic: unmarshal should never fail/,
+    stack: /^\S+(?:\/wal\.|\/etcdserver\.(?:openWALFromSnapshot|readWAL)\()/m,
+    when: 'while reading it',
+  },
+];
+
+/**
+ * A record that this etcd cannot decode. If that happens while it applies an entry, the entry has passed its checksum, and every member
+ * has the same one: etcd 3.7.0 to 3.7.3 panic like this on entries of 3.5 (etcd#22804).
+ */
+const UNDECODABLE = /unmarshal should never fail|failed to unmarshal raft entry|legacy v2 request/;
 
 /** @param lines the fatal errors of etcd, and the functions in their stack traces */
 function reportInLog(lines: readonly string[]): Report | undefined {
-  const fatal = lines.filter((line) => !line.startsWith('go.etcd.io/'));
+  const isFunction = (line: string) => line.startsWith('go.etcd.io/');
+  const fatal = lines.filter((line) => !isFunction(line));
   if (fatal.some((line) => MACHINE_ERRORS.test(line))) return undefined;
 
   const quoted = (line: string) => `"${oneLine(lastMessage(line.replace(/^.* C \| /, '')), 160)}"`;
-  for (const line of fatal) {
+  for (const line of fatal.filter((each) => !UNDECODABLE.test(each))) {
     const [kind] = FATAL_WORDS.find(([, words]) => words.test(line)) ?? [];
     if (kind) return { kind, evidence: quoted(line) };
   }
 
-  // bbolt crashes with a memory fault while it opens a file that is truncated, or whose pages refer to pages that do not exist.
-  const fault = fatal.find((line) => MEMORY_FAULT.test(line));
-  const wasOpening = lines.some((line) => BBOLT_OPEN_FRAME.test(line));
-  if (fault && wasOpening) return { kind: 'database', evidence: `${quoted(fault)} while opening it` };
+  const functions = lines.filter(isFunction).join('\n');
+  for (const { kind, panic, stack, when } of CRASHES) {
+    const line = fatal.find((each) => panic.test(each));
+    if (line && stack.test(functions)) return { kind, evidence: `${quoted(line)} ${when}` };
+  }
   return undefined;
 }

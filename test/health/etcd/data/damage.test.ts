@@ -5,7 +5,7 @@ import { reportIn } from '../../../../src/health/etcd/data/damage.ts';
 import { judgeMembers } from '../../../../src/health/etcd/data/verdict.ts';
 import { recorded } from '../../../recorded/recorded.ts';
 import { dataAt, membersWith } from '../../../support/data-fixtures.ts';
-import { problemsOf } from '../../../support/incident-fixtures.ts';
+import { etcdExits, problemsOf } from '../../../support/incident-fixtures.ts';
 import { makeBox } from '../../../support/node-box.ts';
 import { wellCluster } from '../../../support/status-fixtures.ts';
 
@@ -22,9 +22,14 @@ function nodeWithData() {
   return box;
 }
 
-async function reportAfter(stderr: string, isOld = false) {
+function nodeAfter(stderr: string) {
   const box = nodeWithData();
   box.write(LOG, stderr.replace(/^(?=.)/gm, '2026-12-29T06:55:04.165534000Z stderr F '));
+  return box;
+}
+
+async function reportAfter(stderr: string, isOld = false) {
+  const box = nodeAfter(stderr);
   if (isOld) utimesSync(box.at(LOG), 1, 1);
   return reportIn(await box.agent().damage('/var/lib/etcd'))?.kind;
 }
@@ -38,14 +43,62 @@ const DAMAGES = [
   'log: 1 KiB is random bytes',
 ];
 
-test.each(['3.4.23', '3.5.30', '3.6.13'])('damaged data is recognized in the log of etcd %s', async (version) => {
-  const found = await Promise.all(DAMAGES.map((situation) => damageAfter(version, situation)));
-  expect(found).toEqual(DAMAGES.map((situation) => situation.split(':')[0]));
+test.each(['3.4.23', '3.5.30', '3.6.13', '3.7.5'])(
+  'damaged data is recognized in the log of etcd %s',
+  async (version) => {
+    const found = await Promise.all(DAMAGES.map((situation) => damageAfter(version, situation)));
+    expect(found).toEqual(DAMAGES.map((situation) => situation.split(':')[0]));
+  },
+);
+
+test.each([
+  'database: it has only one page',
+  'database: it is empty',
+  'database: it is missing',
+  'database: it is older than the log',
+  'database: a byte of both headers has changed',
+  'database: a byte of a member has changed',
+  'database: the ID of a member has changed',
+  'database: a byte of the cluster version has changed',
+  'database: two bytes of a key have changed',
+  'log: it is empty',
+  'log: it ends after its second record',
+  'log: a record cannot be decoded',
+  'log: a record has an unknown type',
+  'log: an entry has become metadata',
+  'log: an entry has become a snapshot record',
+  'log: the second of three files is missing',
+  'log: it is missing, in a cluster of three',
+  'outdated: the log is truncated, in a cluster of three',
+  'disagreement: a byte of a value has changed, in a cluster of three',
+])('the crash of etcd 3.7 is recognized: %s', async (situation) => {
+  expect(await damageAfter('3.7.5', situation)).toBe(situation.split(':')[0]);
+});
+
+test('a nil dereference is damage only in the function of etcd that needs the start of the log', async () => {
+  const { stderr } = recorded('etcd-3.7.5', 'log: it is empty');
+  const callee = 'go.etcd.io/etcd/server/v3/etcdserver.bootstrapCluster(...)';
+  expect(await reportAfter(stderr.replace('[running]:', `[running]:\n${callee}`))).toBeUndefined();
+});
+
+test('a record that etcd cannot decode is damage while it reads its log, but not while it applies an entry', async () => {
+  expect(await damageAfter('3.6.18', 'log: an entry has become a snapshot record')).toBe('log');
+  expect(await damageAfter('3.7.3', 'its log has entries of 3.5')).toBeUndefined();
+});
+
+test('if etcd 3.7 panics on log entries of 3.5, `status` advises a newer image, and no replacement', async () => {
+  const box = nodeAfter(recorded('etcd-3.7.3', 'its log has entries of 3.5').stderr);
+  const logs = new Map([['etcd', await box.agent().logs('etcd', 5, 'fatal')]]);
+  const problem = problemsOf(wellCluster(etcdExits('', { logs }))).find(({ component }) => component === 'etcd');
+  expect(problem?.what).toContain('unmarshal should never fail');
+  expect(problem?.hint).toMatch(/^its data is intact, .* since 3\.7\.4: remove spec\.etcd\.local\.imageTag/);
+  expect(problem?.hint).not.toMatch(/replace|recover/);
 });
 
 test('other crashes are no damage, and neither is a crash from before the data was repaired', async () => {
   expect(await damageAfter('3.6.13', 'it may not read its database')).toBeUndefined();
   expect(await damageAfter('3.6.13', 'its address is missing')).toBeUndefined();
+  expect(await damageAfter('3.6.18', 'its data is of 3.7')).toBeUndefined();
   expect(await damageAfter('3.6.13', 'database: pages are zeros', true)).toBeUndefined();
 });
 
