@@ -5,6 +5,7 @@ import { type OutdatedReason, poolLabels, workerState } from '../../src/changes/
 import { workspace } from '../../src/cli/workspace.ts';
 import { leftBehindTexts } from '../../src/health/checks/status/pools.ts';
 import type { Node } from '../../src/kubernetes/api/objects.ts';
+import { minorFacts } from '../../src/kubernetes/versions/facts.ts';
 import { renderInMemory } from '../../src/operation/cluster-directory.ts';
 import { loadChecked } from '../../src/operation/load-cluster.ts';
 import { observePools } from '../../src/operation/observe-pools.ts';
@@ -313,4 +314,15 @@ test('listed and control-plane nodes are in no pool, and labels that record noth
     ['w2', undefined, 'unknown'],
     ['w3', undefined, 'unknown'],
   ]);
+});
+
+test('a worker is outdated by a pin of an image in its files, but not by other pins', async () => {
+  const pinned = (name: string, tag: string, digit: string) =>
+    directoryOf({ images: { [name]: `registry.k8s.io/${name}:${tag}@sha256:${digit.repeat(64)}` } });
+  const pause = (digit: string) => pinned('pause', minorFacts(35).pauseTag, digit);
+  const unpinned = await workerOf(await directoryOf({}));
+
+  expect(await reasonsFor(unpinned, await pinned('kube-scheduler', 'v1.35.3', '1'))).toEqual([]);
+  expect(await reasonsFor(unpinned, await pause('1'))).toEqual(['machine']);
+  expect(await reasonsFor(await workerOf(await pause('1')), await pause('2'))).toEqual(['machine']);
 });

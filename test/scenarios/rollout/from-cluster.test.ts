@@ -11,6 +11,7 @@ import { eventually } from '../../world/world.ts';
 
 // @module-tag slow: 50 s
 const CONFIG_MAPS = '/api/v1/namespaces/default/configmaps';
+const DIGEST = `sha256:${'7'.repeat(64)}`;
 const NODES = ['cp1', 'cp2', 'cp3'];
 
 describe.runIf(needTool('etcd') && needTool('sshd') && needTool('openssl'))(
@@ -71,6 +72,7 @@ describe.runIf(needTool('etcd') && needTool('sshd') && needTool('openssl'))(
       for (const node of NODES) {
         const scheduler = world.node(node).manifests()['kube-scheduler.yaml'];
         expect(scheduler).toContain('--v=3');
+        expect(scheduler).toContain(DIGEST);
         expect(scheduler?.includes('--profiling=false')).toBe(node === 'cp2');
       }
     });
@@ -87,5 +89,6 @@ function edited(node: string, component: string, pod: JsonMap): JsonMap {
   const [container = {}] = listAt(pod, 'spec', 'containers');
   const more = ['--v=3', ...(node === 'cp2' ? ['--profiling=false'] : [])];
   const command = [...listAt(container, 'command'), ...more];
-  return mergePatch(pod, { spec: { containers: [mergePatch(container, { command })] } }) as JsonMap;
+  const image = `${textAt(container, 'image')}@${DIGEST}`;
+  return mergePatch(pod, { spec: { containers: [mergePatch(container, { command, image })] } }) as JsonMap;
 }
