@@ -1,6 +1,7 @@
 import { lastFlag } from '../kubernetes/flags/command-line.ts';
 import {
   emulatedMinor,
+  etcdReleaseOfImage,
   minorsBetween,
   type Release,
   releaseOf,
@@ -45,8 +46,10 @@ export function releaseOn(change: ProcessChange, node: string, component: PodCom
   return releaseOf(change.etcd.versions?.get(node) ?? '');
 }
 
-export const releaseIn = ({ processes }: Pick<Running, 'processes'>, component: PodComponent): Release | undefined =>
-  releaseOfImage(processes.get(component)?.image ?? '');
+export function releaseIn({ processes }: Pick<Running, 'processes'>, component: PodComponent): Release | undefined {
+  const image = processes.get(component)?.image ?? '';
+  return component === 'etcd' ? etcdReleaseOfImage(image) : releaseOfImage(image);
+}
 
 /** Control-plane nodes on which this component changes its minor version, as far as image tags show it. */
 export function minorSteps(change: ProcessChange, component: PodComponent) {

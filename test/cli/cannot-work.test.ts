@@ -134,6 +134,15 @@ describe('a setting that cannot work', () => {
     expect(await run(0, 'user-data --node w1')).toContain('is in the service subnet');
   });
 
+  test.each([
+    ['kube-scheduler', 'registry.k8s.io/scheduler-plugins/kube-scheduler:v0.34.7'],
+    ['kube-controller-manager', 'registry.example.com/controllers:v1.4.0'],
+  ])('is not an image of %s from a project with its own versions', async (target, value) => {
+    const patch = [{ op: 'replace', path: '/spec/containers/0/image', value }];
+    const { run } = editedCluster({ patches: [{ target, type: 'json', patch }] });
+    expect(await run(0, 'init')).not.toMatch(/older release|cluster's version/);
+  });
+
   test('of a pool does not prevent its user-data', async () => {
     const { dir } = await runningWith({ ...offline(), nodeGroups: { pool: SKIPPED } });
     const { stderr } = await bootstrapHere(dir, 'user-data', '--workers', 'pool', '--dry-run');

@@ -96,12 +96,40 @@ export function releaseOf(text: string): Release | undefined {
   return major === undefined ? undefined : { major: Number(major), minor: Number(minor), patch: Number(patch) };
 }
 
-/** The version in the tag of an image; undefined for a digest or a tag such as `latest`. */
+/** The names of Kubernetes' own images, and of builds such as `kube-scheduler-amd64` and `hardened-kubernetes`. */
+const KUBERNETES_IMAGE = /kube-(?:apiserver|controller-manager|scheduler|proxy)|kubernetes|hyperkube/;
+/** Lower minor versions are those of younger projects, not of a Kubernetes that still runs. */
+const OLDEST_PLAUSIBLE_MINOR = 20;
+
+/**
+ * The release of Kubernetes in the tag of an image. Undefined for a digest, a tag such as `latest`, and the image of a project with
+ * its own version numbers, such as `scheduler-plugins/kube-scheduler:v0.34.7` or `vc-scheduler:v1.12.0`.
+ */
 export function releaseOfImage(image: string): Release | undefined {
-  const [name = ''] = image.split('@');
+  const { name, release } = nameAndRelease(image);
+  if (release?.major !== 1) return undefined;
+
+  const { minor } = release;
+  if (KUBERNETES_IMAGE.test(name)) return minor >= OLDEST_PLAUSIBLE_MINOR ? release : undefined;
+  // with any other name, only a version next to the supported ones suggests a build of Kubernetes
+  return KNOWN_MINORS.some((known) => Math.abs(known - minor) <= 1) ? release : undefined;
+}
+
+/** Whether the tag of an image has a version that is not one of Kubernetes. */
+export const isOfOtherProject = (image: string): boolean =>
+  nameAndRelease(image).release !== undefined && !releaseOfImage(image);
+
+/** Like `releaseOfImage`, for etcd. */
+export function etcdReleaseOfImage(image: string): Release | undefined {
+  const { release } = nameAndRelease(image);
+  return release && release.major >= 3 ? release : undefined;
+}
+
+function nameAndRelease(image: string) {
+  const [reference = ''] = image.split('@');
   // a colon before the last slash is followed by a port
-  const [, tag = ''] = name.slice(name.lastIndexOf('/') + 1).split(':');
-  return releaseOf(tag);
+  const [name = '', tag = ''] = reference.slice(reference.lastIndexOf('/') + 1).split(':');
+  return { name, release: releaseOf(tag) };
 }
 
 /** `1.36`. */

@@ -1,4 +1,5 @@
 import type { Cluster } from '../../config/cluster.ts';
+import { isOfOtherProject } from '../../kubernetes/versions/version.ts';
 import { type Diagnostic, warningAt } from '../../util/errors.ts';
 import { type Filled, placeOfResultLine } from './template.ts';
 
@@ -45,6 +46,7 @@ export function checkImages(filled: Filled, { version }: Cluster, view: object =
   return used.flatMap(({ image, name, tag, line }, i) => {
     const wanted = desiredFor(name, i === 0);
     if (!wanted || releaseOf(tag) === releaseOf(wanted.tag)) return [];
+    if (wanted.tag === version.text && isOfOtherProject(image)) return [];
 
     const message = `the image ${image} does not have the cluster's version, ${wanted.tag}`;
     return warningAt(placeOfResultLine(filled, line), message, `write ${wanted.form}, which follows upgrades`);

@@ -1,19 +1,39 @@
 import { describe, expect, it } from 'vitest';
-import { isOlder, minorsBetween, releaseOf, releaseOfImage } from '../../../src/kubernetes/versions/version.ts';
+import {
+  etcdReleaseOfImage,
+  isOlder,
+  minorsBetween,
+  releaseOf,
+  releaseOfImage,
+} from '../../../src/kubernetes/versions/version.ts';
 
 describe('the version of an image', () => {
   const digest = `sha256:${'0'.repeat(64)}`;
 
   it.each([
-    ['registry.k8s.io/kube-apiserver:v1.36.2', { major: 1, minor: 36, patch: 2 }],
     ['registry.example.com:5000/mirror/etcd:3.6.8-0', { major: 3, minor: 6, patch: 8 }],
     [`registry.k8s.io/etcd:3.6.8-0@${digest}`, { major: 3, minor: 6, patch: 8 }],
     [`registry.k8s.io/etcd@${digest}`, undefined],
     ['registry.example.com:5000/etcd', undefined],
     ['registry.k8s.io/etcd:latest', undefined],
+    ['rancher/kine:v0.14.2', undefined],
     ['', undefined],
   ])('the image %s has the version %j', (image, release) => {
-    expect(releaseOfImage(image)).toEqual(release);
+    expect(etcdReleaseOfImage(image)).toEqual(release);
+  });
+
+  it.each([
+    ['registry.k8s.io/kube-apiserver:v1.36.2', 36],
+    [`registry.example.com:5000/kube-scheduler-arm64:v1.28.4@${digest}`, 28],
+    ['rancher/hardened-kubernetes:v1.31.2-rke2r1', 31],
+    ['registry.example.com/our-scheduler:v1.34.0', 34],
+    ['registry.k8s.io/scheduler-plugins/kube-scheduler:v0.34.7', undefined],
+    ['volcanosh/vc-scheduler:v1.12.1', undefined],
+    ['registry.example.com/kube-controller-manager:v1.2.0', undefined],
+    ['registry.example.com/kube-apiserver:4.19.0', undefined],
+    ['registry.example.com/scheduler:v1.104.0', undefined],
+  ])('the image %s has the Kubernetes minor version %s', (image, minor) => {
+    expect(releaseOfImage(image)?.minor).toBe(minor);
   });
 });
 

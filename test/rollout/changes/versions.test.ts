@@ -171,6 +171,8 @@ describe('Kubernetes', () => {
       });
     };
     expect(scheduler('v1.35.1')).toBe('allowed');
+    // kubernetes-sigs/scheduler-plugins has its own version numbers
+    expect(scheduler('v0.34.7')).toBe('allowed');
     expect(scheduler('v1.37.0')).toMatch(/cp1: the image of kube-scheduler would be too new for its kube-apiserver/);
     expect(scheduler('v1.34.0')).toMatch(/cp1: the image of kube-scheduler would be too old for its kube-apiserver/);
   });
