@@ -1,6 +1,8 @@
-import { warning } from '../util/errors.ts';
-import type { JsonMap } from '../util/json.ts';
+import { error, warning } from '../util/errors.ts';
+import { below, type JsonMap, listAt } from '../util/json.ts';
+import { oneOf, quote } from '../util/text.ts';
 import { checkKubeletFields, type FieldDiagnostic, fieldTree } from './kubelet/kubelet-config.ts';
+import { isAddress } from './values/addresses.ts';
 
 /** Field paths by type, with the type names of `data/1.36.json` (k8s.io/kube-proxy/config/v1alpha1/types.go and component-base of 1.36). */
 const FIELDS: Readonly<Record<string, string>> = {
@@ -52,8 +54,39 @@ export function checkKubeProxyConfig(config: JsonMap, minor: number): readonly F
   // despite its name, this checks any document that has a field tree
   const found = checkKubeletFields(fields, versionOfFields.minor, [], config);
 
-  if (config['mode'] !== 'ipvs' || minor < 35) return found;
-  return [...found, { ...warning('"ipvs" is deprecated since Kubernetes 1.35', 'use nftables'), path: ['mode'] }];
+  return [...found, ...checkMode(config, minor), ...checkNodePortAddresses(config, minor)];
+}
+
+function checkMode(config: JsonMap, minor: number): readonly FieldDiagnostic[] {
+  if (config['mode'] !== 'ipvs' || minor < 35) return [];
+
+  const found =
+    below(config, 'featureGates', 'KubeProxyIPVS') === false
+      ? error('"ipvs" needs the feature gate KubeProxyIPVS', 'use nftables, or remove the gate from featureGates')
+      : warning('"ipvs" is deprecated since Kubernetes 1.35', 'use nftables');
+  return [{ ...found, path: ['mode'] }];
+}
+
+/** pkg/proxy/apis/config/validation/validation.go, validateKubeProxyNodePortAddress. */
+function checkNodePortAddresses(config: JsonMap, minor: number): readonly FieldDiagnostic[] {
+  const keywords = minor >= 37 ? ['primary', 'localhost', 'all'] : ['primary'];
+  return listAt(config, 'nodePortAddresses').flatMap((item, i, items) => {
+    if (typeof item !== 'string') return [];
+
+    const report = (message: string, hint: string) => ({ ...error(message, hint), path: ['nodePortAddresses', i] });
+    if (isSubnet(item)) return [];
+    if (!keywords.includes(item))
+      return report(`${quote(item)} is not a subnet`, `write it like 10.0.0.0/24, or use ${oneOf(keywords)}`);
+    if (items.indexOf(item) < i) return report(`${quote(item)} is listed twice`, 'remove one');
+    const mustBeAlone = minor < 37 && items.length > 1;
+    return mustBeAlone ? report('"primary" cannot be combined with subnets before 1.37', 'remove one of them') : [];
+  });
+}
+
+/** Unlike `parseCidr`, Go accepts an address with host bits. */
+function isSubnet(text: string): boolean {
+  const [, address = '', bits] = /^(.*)\/(\d+)$/.exec(text) ?? [];
+  return isAddress(address) && Number(bits) <= (address.includes(':') ? 128 : 32);
 }
 
 /** Pointers in Go: for these, zero or false is a setting; for all others it means the same as no value. */

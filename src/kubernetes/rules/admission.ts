@@ -21,6 +21,7 @@ const WEBHOOK: Reading = {
   kinds: ['WebhookAdmissionConfiguration', 'WebhookAdmission'],
   checks: {
     staticManifestsDir,
+    staticOrder: text((_, __, config) => !config['staticManifestsDir'] && 'needs staticManifestsDir'),
     kubeConfigFile: (path, settings) => {
       if (typeof path !== 'string' || path === '') return settings.minor < 36 && 'is missing';
       // only checks that the file exists: it has only users, so the usual check would reject it for lacking a current context

@@ -4,12 +4,14 @@ import { oneOf, quote } from '../../util/text.ts';
 import { isBase64 } from '../kubelet/kubelet-config.ts';
 import type { ValueProblem } from '../problem.ts';
 import { isObjectName } from '../values/names.ts';
+import { compareQuantities } from '../values/quantity.ts';
+import { emulatedMinor } from '../versions/version.ts';
 import { loggedCredentials } from './audit-secrets.ts';
 import { celProblem } from './cel.ts';
 import { gated, isSet, type Reading, text, unique } from './documents.ts';
 import { checkKubeconfig, hasCertificates, missing } from './kubeconfig.ts';
 import { type FieldCheck, type FieldChecks, valuesAt, violation } from './rule.ts';
-import { endpointProblem } from './shared.ts';
+import { emulatedBy, endpointProblem } from './shared.ts';
 import { findUrlMistake } from './urls.ts';
 
 const DOMAIN_PATH = /^([^/]+)\/([A-Za-z0-9/\-._~%!$&'()*+,;=:]+)$/;
@@ -148,12 +150,17 @@ const AUTHORIZATION: FieldChecks = {
     if (typeof path !== 'string' || path === '') return undefined;
     return path.startsWith('/') ? checkKubeconfig(path, settings) : `${quote(path)} is not an absolute path`;
   },
+  'authorizers[].webhook.conditionsReview': gated('ConditionalAuthorization'),
   'authorizers[].webhook.matchConditions': [tooLong, unique('expression')],
   'authorizers[].webhook.matchConditions[].expression': cel('request', true),
-  'authorizers[].webhook': (webhook) =>
+  'authorizers[].webhook': (webhook) => [
     listAt(webhook, 'matchConditions').length > 0 &&
-    !isSet(webhook, 'matchConditionSubjectAccessReviewVersion') &&
-    'has matchConditions; add matchConditionSubjectAccessReviewVersion: v1',
+      !isSet(webhook, 'matchConditionSubjectAccessReviewVersion') &&
+      'has matchConditions; add matchConditionSubjectAccessReviewVersion: v1',
+    isSet(webhook, 'conditionsReview') &&
+      textAt(webhook, 'subjectAccessReviewVersion') !== 'v1' &&
+      'has conditionsReview; write subjectAccessReviewVersion: v1',
+  ],
 };
 
 const PROVIDERS = ['kms', 'aesgcm', 'aescbc', 'secretbox', 'identity'];
@@ -171,31 +178,35 @@ const groupOf = (resource: string) => withGroupDot(resource).replace(/^[^.]*\./,
 const covers = (wildcard: string, resource: string) =>
   wildcard !== resource && (wildcard === '*.*' || wildcard === `*.${groupOf(resource)}`);
 
-const resourceProblem = (resource: string): ValueProblem => {
+const resourceProblem = (resource: string, done: 'encrypted' | 'compressed'): ValueProblem => {
   const shown = quote(resource);
   const group = groupOf(resource);
   if (resource !== resource.toLowerCase()) return `${shown} contains capital letters; write ${resource.toLowerCase()}`;
   if (resource === '*') return '"*" is not a resource; write "*." for the core group, or "*.*" for all groups';
   if (['apiserveripinfo', 'serviceipallocations', 'servicenodeportallocations'].includes(resource))
-    return `${shown} cannot be encrypted; remove it`;
+    return `${shown} cannot be ${done}; remove it`;
   if (group === 'events.k8s.io') return `${shown} is stored as events; write events`;
   if (group === 'extensions') return `${shown}: the group extensions was removed`;
   return group === '*' && resource !== '*.*' && `${shown} is in several groups; write one group`;
 };
 
 /** Resources that an earlier or wider entry already encrypts (encryptionconfig/config.go, getTransformerOverridesAndKMSPluginProbes). */
-const coveredResources: FieldCheck = (_, __, root) => {
-  const all = valuesAt(root, 'resources[].resources[]').map(([at, value]) => ({ at, name: String(value) }));
-  return all.map(({ at, name }, i) => {
-    const other = all.find((each, j) => {
-      const isSameEntry = each.at[1] === at[1];
-      if (covers(each.name, name)) return isSameEntry || j < i;
-      return !isSameEntry && j < i && each.name === name && name.startsWith('*');
+const coveredResources =
+  (list: string, neverCovered?: string): FieldCheck =>
+  (_, __, root) => {
+    const all = valuesAt(root, `${list}[].resources[]`).map(([at, value]) => ({ at, name: String(value) }));
+    return all.map(({ at, name }, i) => {
+      const other = all.find((each, j) => {
+        if (withGroupDot(name) === neverCovered) return false;
+
+        const isSameEntry = each.at[1] === at[1];
+        if (covers(each.name, name)) return isSameEntry || j < i;
+        return !isSameEntry && j < i && each.name === name && name.startsWith('*');
+      });
+      const problem = `${quote(name)} is already covered by ${quote(other?.name ?? '')}; remove it, or list it in an earlier entry`;
+      return other && violation(at, problem);
     });
-    const problem = `${quote(name)} is already covered by ${quote(other?.name ?? '')}; remove it, or list it in an earlier entry`;
-    return other && violation(at, problem);
-  });
-};
+  };
 
 /** The names of KMS v1 providers must only be unique if the file is reloaded. */
 const duplicateKmsNames: FieldCheck = (_, settings, root) => {
@@ -213,8 +224,8 @@ const duplicateKmsNames: FieldCheck = (_, settings, root) => {
 /** validation_encryption.go, ValidateEncryptionConfiguration. */
 const ENCRYPTION: FieldChecks = {
   'resources[].resources': unique('', withGroupDot),
-  'resources[].resources[]': text(resourceProblem),
-  '': [coveredResources, duplicateKmsNames],
+  'resources[].resources[]': text((resource) => resourceProblem(resource, 'encrypted')),
+  '': [coveredResources('resources'), duplicateKmsNames],
   'resources[].providers[]': (provider) => {
     const found = PROVIDERS.filter((name) => isSet(provider, name)).length;
     return found !== 1 && `has ${found || 'no'} providers; write one of ${PROVIDERS.join(', ')} in each entry`;
@@ -236,6 +247,33 @@ const ENCRYPTION: FieldChecks = {
     if (textAt(kms, 'name').includes(':')) return `has the name ${quote(textAt(kms, 'name'))}; use one without a colon`;
     return typeof kms['cachesize'] === 'number' && 'has a cachesize, which KMS v2 does not support; remove it';
   },
+};
+
+/** staging/src/k8s.io/apiserver/pkg/server/options/compressionconfig/config.go, validateConfig and CheckMinCompatibility. */
+const COMPRESSION: FieldChecks = {
+  'compressionResources[].resources[]': text((resource) => resourceProblem(resource, 'compressed')),
+  'compressionResources[].minSize': (size) =>
+    (compareQuantities(size, 64) === -1 || compareQuantities(size, 1_507_327) === 1) &&
+    `${size} is out of range (64 to 1507327 bytes)`,
+  'compressionResources[].algorithm': (algorithm, settings) => {
+    const oldest = emulatedMinor(settings.text('min-compatibility-version')) ?? emulatedBy(settings) - 1;
+    return (
+      algorithm === 'Deflate' &&
+      oldest < 38 &&
+      'stores data that API servers before 1.38 cannot read; once the upgrade is finished, set min-compatibility-version: "1.38"'
+    );
+  },
+  '': [
+    // wildcards do not select Secrets
+    coveredResources('compressionResources', 'secrets.'),
+    (_, __, root) => {
+      const all = valuesAt(root, 'compressionResources[].resources[]');
+      const names = all.map(([, name]) => withGroupDot(String(name)));
+      return all.map(
+        ([at, name], i) => names.indexOf(names[i] ?? '') < i && violation(at, `${quote(String(name))} is listed twice`),
+      );
+    },
+  ],
 };
 
 const EGRESS = ['controlplane', 'cluster', 'etcd'];
@@ -302,6 +340,7 @@ export const API_SERVER_FILES: Readonly<Record<string, Reading>> = {
   'authentication-config': { kinds: ['AuthenticationConfiguration'], checks: AUTHENTICATION },
   'authorization-config': { kinds: ['AuthorizationConfiguration'], checks: AUTHORIZATION },
   'encryption-provider-config': { kinds: ['EncryptionConfiguration', 'EncryptionConfig'], checks: ENCRYPTION },
+  'storage-compression-config': { kinds: ['StorageCompressionConfiguration'], checks: COMPRESSION },
   'egress-selector-config-file': { kinds: ['EgressSelectorConfiguration'], checks: EGRESS_SELECTOR },
   'tracing-config-file': { kinds: ['TracingConfiguration'], checks: { endpoint: text(endpointProblem) } },
   'audit-policy-file': { kinds: ['Policy'], checks: AUDIT, isLenient: true },

@@ -1,7 +1,7 @@
 import { isIP } from 'node:net';
 import { oneOf, quote } from '../../util/text.ts';
 import { readRuntimeConfig } from '../flags/api-versions.ts';
-import { cidrsIn, parseCidrList } from '../values/addresses.ts';
+import { canonicalAddress, cidrsIn, contains, parseCidrList } from '../values/addresses.ts';
 import { goRegexpProblem, parseGoBool } from '../values/go-values.ts';
 import { holds, isKeyOf } from './pem.ts';
 import {
@@ -116,6 +116,28 @@ const leadershipTimes: FlagCheck = (_, settings) => {
   return [compare(lease, renew), compare(renew, retry)];
 };
 
+/** pkg/apis/core/validation/validation.go, ValidateEndpointIP. */
+const NO_ENDPOINTS = {
+  'a loopback address': '127.0.0.0/8,::1/128',
+  'a link-local address': '169.254.0.0/16,fe80::/10',
+  'a link-local multicast address': '224.0.0.0/24,ff02::/16',
+};
+
+const endpointAddress: FlagCheck = (value, settings) => {
+  const address = canonicalAddress(value.trim());
+  if (!address || settings.text('endpoint-reconciler-type') === 'none') return undefined;
+
+  const [what] =
+    Object.entries(NO_ENDPOINTS).find(([, ranges]) => cidrsIn(ranges).some((range) => contains(range, address))) ?? [];
+  return (
+    what &&
+    `${address} is ${what}, which cannot be an endpoint of the Service kubernetes; use an address of the node, or set endpoint-reconciler-type: none`
+  );
+};
+
+/** pkg/registry/core/pod, DisableablePodSubresources. */
+const POD_SUBRESOURCES = 'attach dynamic ephemeralcontainers eviction exec log portforward proxy resize'.split(' ');
+
 const ADDRESS_TYPES = ['Hostname', 'InternalDNS', 'InternalIP', 'ExternalDNS', 'ExternalIP'];
 
 /** The outer keys cite the place in the source of Kubernetes that has the rule. The inner keys are flag names, separated by spaces. */
@@ -181,6 +203,10 @@ export const API_SERVER_RULES: FlagRules = {
       settings.isOn(flag) &&
       !settings.text('encryption-provider-config') &&
       'needs --encryption-provider-config; remove it, or set spec.encryption',
+    'watch-cache-max-events': (value, settings, flag) => {
+      const events = settings.number(flag, 0);
+      return events !== 0 && events < 100 && `${value} is not allowed; use 0 for the default, or at least 100`;
+    },
     'watch-cache-sizes': eachItem(
       (item, settings) =>
         settings.isOn('watch-cache', true) &&
@@ -367,7 +393,11 @@ export const API_SERVER_RULES: FlagRules = {
       return `${address} is not an IPv${family} address, but the first service subnet is IPv${family}`;
     },
     'apiserver-count': within(1),
+    'disable-pod-subresources': eachItem(
+      (name) => !POD_SUBRESOURCES.includes(name) && `cannot be disabled; use ${oneOf(POD_SUBRESOURCES)}`,
+    ),
   },
+  'pkg/controlplane/instance.go, New': { 'advertise-address': since(37, endpointAddress) },
   'pkg/apis/core/validation/validation.go, ValidateSecurityContext': {
     'allow-privileged': breaksCluster(
       (_, settings, flag) =>

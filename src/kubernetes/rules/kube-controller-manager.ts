@@ -1,8 +1,20 @@
-import { listed } from '../../util/text.ts';
+import { listed, quote } from '../../util/text.ts';
 import { type Cidr, type Family, parseCidr } from '../values/addresses.ts';
+import { isObjectName } from '../values/names.ts';
 import { isControllerEnabled, listDisabledControllers } from './disabled-work.ts';
 import { holds, isKeyOf, keyPair } from './pem.ts';
-import { atFlag, breaksCluster, type FlagRules, REQUIRED, required, type Violation, warns, within } from './rule.ts';
+import {
+  atFlag,
+  breaksCluster,
+  type FlagRules,
+  needs,
+  REQUIRED,
+  required,
+  type Violation,
+  warns,
+  within,
+  withoutGate,
+} from './rule.ts';
 import type { Settings } from './settings.ts';
 import { clientBurst } from './shared.ts';
 
@@ -34,11 +46,30 @@ export const CONTROLLER_MANAGER_RULES: FlagRules = {
     'concurrent-ephemeralvolume-syncs concurrent-horizontal-pod-autoscaler-syncs concurrent-job-syncs': within(1),
     'concurrent-resourceclaim-syncs concurrent-statefulset-syncs': within(1),
     'concurrent-service-endpoint-syncs mirroring-concurrent-service-endpoint-syncs': within(1, 50),
+    'concurrent-eviction-request-syncs concurrent-imperative-eviction-responder-syncs': within(1, 50),
     'max-endpoints-per-slice mirroring-max-endpoints-per-subset': within(1, 1000),
     'attach-detach-reconcile-sync-period': (_, settings, flag) =>
       settings.duration(flag, '1m') < 1000 && 'must be at least 1s',
     'service-cluster-ip-range': (ranges) =>
       ranges.split(',').length > 2 && 'contains more than two networks; write at most one of each IP family',
+  },
+  [`${OPTIONS}/options.go, Validate; staging/src/k8s.io/controller-manager/options/generic.go, Validate`]: {
+    'leader-elect-recovery-deadline': (_, settings, flag) => {
+      const deadline = settings.duration(flag, '0');
+      if (deadline === 0) return undefined;
+      if (deadline < 1000) return 'must be 0, or at least 1s';
+      if (!settings.gate('LeaderElectionRecovery')) return withoutGate('LeaderElectionRecovery');
+      return (
+        settings.gate('CoordinatedLeaderElection') &&
+        'cannot be combined with the feature gate CoordinatedLeaderElection; remove one of them'
+      );
+    },
+  },
+  [`${OPTIONS}/serviceservingsigner.go, Validate`]: {
+    'service-serving-signer-cert': needs('service-serving-signer-key', 'service-serving-trust-bundle'),
+    'service-serving-signer-key service-serving-trust-bundle': needs('service-serving-signer-cert'),
+    'cluster-domain': (domain, settings, flag) =>
+      settings.has(flag) && !isObjectName(domain) && `${quote(domain)} is not a DNS name; write it like cluster.local`,
   },
   'staging/src/k8s.io/client-go/kubernetes/clientset.go, NewForConfigAndClient': {
     'kube-api-burst': clientBurst(20, 30),

@@ -2,6 +2,7 @@ import { entryOf, isMap, type Json, type JsonMap, listAt, textAt, textsAt } from
 import { didYouMean, oneOf, quote } from '../../util/text.ts';
 import type { ValueProblem } from '../problem.ts';
 import { parseGoBool } from '../values/go-values.ts';
+import { isExtendedResource } from '../values/names.ts';
 import { compareQuantities, sumOfQuantities } from '../values/quantity.ts';
 import { type FieldRules, nested, type Violation, violation } from './rule.ts';
 import type { Settings } from './settings.ts';
@@ -24,7 +25,36 @@ const CPU_CONFLICTS = [
   ['prefer-align-cpus-by-uncorecache', 'distribute-cpus-across-numa'],
 ] as const;
 
-const TOPOLOGY_OPTIONS = ['prefer-closest-numa-nodes', 'max-allowable-numa-nodes'];
+type OptionCheck = (value: string) => ValueProblem;
+
+const isBoolean: OptionCheck = (value) =>
+  parseGoBool(value) === undefined && `${quote(value)} is not "true" or "false"`;
+
+const NUMA_STRATEGIES = ['none', 'most-allocated', 'least-allocated'];
+
+interface TopologyOption {
+  readonly check: OptionCheck;
+  readonly since?: number;
+  /** Its feature gate in this minor version, if it needs one. */
+  readonly gate?: (minor: number) => string | undefined;
+}
+
+const ALPHA_IN_38 = { since: 38, gate: () => 'TopologyManagerPolicyAlphaOptions' };
+
+const TOPOLOGY_OPTIONS: Readonly<Record<string, TopologyOption>> = {
+  'prefer-closest-numa-nodes': { check: isBoolean },
+  'max-allowable-numa-nodes': {
+    check: (value) =>
+      !(/^\+?\d+$/.test(value) && Number(value) >= 8) && `${quote(value)} is not a number of at least 8`,
+    gate: (minor) => (minor < 35 ? 'TopologyManagerPolicyBetaOptions' : undefined),
+  },
+  'numa-allocation-strategy': {
+    ...ALPHA_IN_38,
+    check: (value) =>
+      !NUMA_STRATEGIES.includes(value) && `${quote(value)} is not allowed; use ${oneOf(NUMA_STRATEGIES)}`,
+  },
+  'numa-score-weights': { ...ALPHA_IN_38, check: weightsProblem },
+};
 
 /** The managers of CPUs, memory and NUMA nodes, as far as they do not depend on the machine. */
 export const MANAGERS: FieldRules = {
@@ -49,16 +79,8 @@ function reservesCpus(config: JsonMap): boolean {
   );
 }
 
-/** Checks the name of an option, and that its value is a boolean. Only max-allowable-numa-nodes takes a number. */
-function optionProblem(names: readonly string[], name: string, value: string): ValueProblem {
-  if (!names.includes(name))
-    return `${quote(name)} is not an option; ${didYouMean(name, names) ?? `use ${oneOf(names)}`}`;
-  return (
-    parseGoBool(value) === undefined &&
-    name !== 'max-allowable-numa-nodes' &&
-    `${quote(value)} is not "true" or "false"`
-  );
-}
+const unknownOption = (names: readonly string[], name: string): ValueProblem =>
+  !names.includes(name) && `${quote(name)} is not an option; ${didYouMean(name, names) ?? `use ${oneOf(names)}`}`;
 
 function cpuOptionViolations(
   value: Json | undefined,
@@ -78,7 +100,7 @@ function cpuOptionViolations(
     const alignsBySocket = name === 'align-by-socket' && enabled.includes(name);
 
     const problems = [
-      optionProblem(Object.keys(CPU_OPTIONS), name, optionValue),
+      unknownOption(Object.keys(CPU_OPTIONS), name) || isBoolean(optionValue),
       settings.minor < stable && !settings.gate(gate) && `needs the feature gate ${gate}`,
       conflict && `cannot be combined with ${conflict[1]}; remove one of them`,
       alignsBySocket &&
@@ -93,18 +115,33 @@ function topologyOptionViolations(value: Json | undefined, settings: Settings, c
   // the policy "none" ignores them
   if ((textAt(config, 'topologyManagerPolicy') || 'none') === 'none') return [];
 
+  const known = Object.entries(TOPOLOGY_OPTIONS).flatMap(([name, { since = 0 }]) =>
+    since <= settings.minor ? name : [],
+  );
   return Object.entries(textsAt(value)).flatMap(([name, optionValue]) => {
-    const isLimit = name === 'max-allowable-numa-nodes';
-    const gate = 'TopologyManagerPolicyBetaOptions';
+    const option = known.includes(name) ? TOPOLOGY_OPTIONS[name] : undefined;
+    const gate = option?.gate?.(settings.minor);
     const problems = [
-      optionProblem(TOPOLOGY_OPTIONS, name, optionValue),
-      isLimit && settings.minor < 35 && !settings.gate(gate) && `needs the feature gate ${gate}`,
-      isLimit &&
-        !(/^\+?\d+$/.test(optionValue) && Number(optionValue) >= 8) &&
-        `${quote(optionValue)} is not a number of at least 8`,
+      unknownOption(known, name),
+      gate && !settings.gate(gate) && `needs the feature gate ${gate}`,
+      option?.check(optionValue),
     ];
     return nested([name], problems);
   });
+}
+
+/** policy_options.go, parseNUMAScoreWeights. */
+function weightsProblem(value: string): ValueProblem {
+  const seen = new Set<string>();
+  for (const pair of value.split(',').filter((each) => each.trim())) {
+    const [, resource = '', weight] = /^\s*([^=\s]+)\s*=\s*\+?(\d+)\s*$/.exec(pair) ?? [];
+    const isResource = /^(?:cpu$|memory$|hugepages-)/.test(resource) || isExtendedResource(resource);
+    if (!isResource || Number(weight) > 100)
+      return `${quote(pair)} is not a resource with a weight from 0 to 100; write it like cpu=3,example.com/gpu=6`;
+    if (seen.has(resource)) return `${quote(resource)} is listed twice`;
+    seen.add(resource);
+  }
+  return undefined;
 }
 
 const reservationsIn = (config: JsonMap) =>
@@ -135,11 +172,10 @@ function reservationViolations(config: JsonMap): readonly Violation[] {
 function memoryManagerViolation(settings: Settings, config: JsonMap): Violation | undefined {
   if (textAt(config, 'memoryManagerPolicy') !== 'Static') return undefined;
 
-  const all = reservationsIn(config);
-  const pages = all.find(({ resource }) => resource.startsWith('hugepages-'));
-  // kubeReserved and systemReserved cannot contain huge pages
-  if (pages) return violation(pages.path, 'cannot be reserved with memoryManagerPolicy: Static; remove it');
+  const pages = hugePageViolation(settings, config);
+  if (pages) return pages;
 
+  const all = reservationsIn(config).filter(({ resource }) => resource === 'memory');
   const threshold = evictionThreshold(settings, config);
   // a percentage depends on the memory of the machine
   if (threshold.endsWith('%')) return undefined;
@@ -155,6 +191,29 @@ function memoryManagerViolation(settings: Settings, config: JsonMap): Violation 
     [config['reservedMemory'] ? 'reservedMemory' : 'memoryManagerPolicy'],
     `the limits add up to ${reserved}, but kubeReserved, systemReserved and evictionHard reserve ${needed} of memory`,
   );
+}
+
+/** The same for each size of huge pages, which kubeReserved and systemReserved can contain since 1.38. */
+function hugePageViolation({ minor }: Settings, config: JsonMap): Violation | undefined {
+  const all = reservationsIn(config);
+  const totals = ['kubeReserved', 'systemReserved'].map((field) => textsAt(config, field));
+  const resources = [...all.map(({ resource }) => resource), ...totals.flatMap(Object.keys)];
+
+  for (const resource of resources.filter((name) => name.startsWith('hugepages-'))) {
+    const limits = all.filter((each) => each.resource === resource);
+    const reserved = sumOfQuantities(['0', ...limits.map(({ amount }) => amount)]);
+    const needed = sumOfQuantities(totals.map((amounts) => amounts[resource] ?? '0'));
+    if (compareQuantities(reserved, needed) === 0) continue;
+
+    const path = limits[0]?.path ?? ['memoryManagerPolicy'];
+    if (minor < 38)
+      return limits[0] && violation(path, 'cannot be reserved with memoryManagerPolicy: Static; remove it');
+    return violation(
+      path,
+      `reservedMemory has ${reserved} of ${resource}, but kubeReserved and systemReserved reserve ${needed}`,
+    );
+  }
+  return undefined;
 }
 
 /** The hard eviction threshold for memory.available; `0` if there is none. */

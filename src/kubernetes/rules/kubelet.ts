@@ -23,6 +23,12 @@ const gated =
     return `needs the feature gate ${gate}; set featureGates: {${gate}: true}, or remove it`;
   };
 
+/** Values of a field that 1.38 has added behind a feature gate. */
+const gatedWords =
+  (gate: string, ...words: readonly string[]): FieldCheck =>
+  (value, settings, config) =>
+    words.includes(String(value)) && gated(gate, '', 38)(value, settings, config);
+
 /** Durations are compared by value: `1m` equals `60s`. */
 function isUnsetOrEqual(value: Json | undefined, other: Json): boolean {
   if (value === undefined || value === null || sameJson(value, other) || String(value) === '') return true;
@@ -76,7 +82,7 @@ export const KUBELET_FIELDS: FieldRules = {
         ['shutdownGracePeriod', 'shutdownGracePeriodCriticalPods'].some((field) => durationAt(config, field) > 0) &&
         'cannot be combined with shutdownGracePeriod; remove one of them',
     ],
-    'memorySwap.swapBehavior': gated('NodeSwap', ''),
+    'memorySwap.swapBehavior': [gated('NodeSwap', ''), gatedWords('WorkloadControlledSwap', 'WorkloadControlledSwap')],
     'crashLoopBackOff.maxContainerRestartPeriod': gated('KubeletCrashLoopBackOffMax', null),
     imagePullCredentialsVerificationPolicy: gated('KubeletEnsureSecretPulledImages', ''),
     preloadedImagesVerificationAllowlist: gated('KubeletEnsureSecretPulledImages', []),
@@ -85,7 +91,20 @@ export const KUBELET_FIELDS: FieldRules = {
       (query, _, config) =>
         query === true && !isOn(config, 'enableSystemLogHandler', true) && 'needs enableSystemLogHandler: true',
     ],
-    memoryReservationPolicy: gated('MemoryQoS', 'None', 36),
+    memoryReservationPolicy: [
+      gated('MemoryQoS', 'None', 36),
+      gatedWords('NodeMemoryReservationPolicy', 'Soft', 'Hard'),
+    ],
+    defaultPodSysctls: [gated('DefaultPodSysctls', {}, 37), since(37, defaultSysctlViolations)],
+    serverCertificateKeyAlgorithm: since(
+      38,
+      text(
+        (algorithm, _, config) =>
+          algorithm.startsWith('ML-DSA') &&
+          textAt(config, 'tlsMinVersion') !== 'VersionTLS13' &&
+          `${algorithm} needs TLS 1.3; set tlsMinVersion: VersionTLS13`,
+      ),
+    ),
     topologyManagerPolicyOptions: gated('TopologyManagerPolicyOptions', {}),
     'logging.format': gated('LoggingBetaOptions', 'text'),
     'logging.options.text.infoBufferSize': gated('LoggingAlphaOptions', '0'),
@@ -118,8 +137,12 @@ export const KUBELET_FIELDS: FieldRules = {
         return other && `cannot be combined with ${other}; remove one of them`;
       }),
     ],
-    memoryThrottlingFactor: (factor) =>
-      !(Number(factor ?? 0.9) > 0 && Number(factor ?? 0.9) <= 1) && `${factor} must be greater than 0 and at most 1`,
+    memoryThrottlingFactor: [
+      (factor) =>
+        !(Number(factor ?? 0.9) > 0 && Number(factor ?? 0.9) <= 1) && `${factor} must be greater than 0 and at most 1`,
+      // 0.9 was the default before
+      gated('MemoryQoS', 0.9, 37),
+    ],
     podLogsDir: text(
       (dir) =>
         !/^(\/|(\/(?!\.{0,2}(\/|$))[^/\u0080-\uffff]+)*)$/.test(dir) &&
@@ -304,4 +327,15 @@ function sysctlProblem(item: Json | undefined): ValueProblem {
     !NAMESPACED.test(normalizeSysctl(name).replace(/\*.*$/, '')) &&
     `${quote(name)} applies to the whole machine, not to single pods; remove it`
   );
+}
+
+function defaultSysctlViolations(sysctls: Json | undefined): Problems {
+  return Object.keys(textsAt(sysctls)).map((name, i, names) => {
+    const isRepeated = names.slice(0, i).some((other) => normalizeSysctl(other) === normalizeSysctl(name));
+    const isName = SYSCTL.test(name) && !name.includes('*');
+    const problem = isName
+      ? sysctlProblem(name) || (isRepeated && `${quote(name)} is listed twice, with dots and with slashes`)
+      : `${quote(name)} is not a sysctl name; write it like net.core.somaxconn`;
+    return problem && violation([name], problem);
+  });
 }

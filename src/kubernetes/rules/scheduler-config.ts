@@ -1,7 +1,7 @@
 import { below, entryOf, isList, isMap, type Json, listAt, numberAt, sameJson, textAt } from '../../util/json.ts';
 import { didYouMean, quote } from '../../util/text.ts';
 import type { ValueProblem } from '../problem.ts';
-import { isLabelValue, isQualifiedName } from '../values/names.ts';
+import { isExtendedResource, isLabelValue, isQualifiedName } from '../values/names.ts';
 import { checkData, form, gated, isSet, type Reading, unique } from './documents.ts';
 import { checkKubeconfig, missing } from './kubeconfig.ts';
 import { type FieldCheck, type FieldChecks, nested, type Problems, valuesAt, violation } from './rule.ts';
@@ -9,27 +9,31 @@ import { type FieldCheck, type FieldChecks, nested, type Problems, valuesAt, vio
 const FILTER = 'preFilter filter';
 const SCORE = 'preScore score';
 
-/** The plugins of the scheduler and their extension points (pkg/scheduler/framework/plugins). */
+/**
+ * The plugins of the scheduler and their extension points (pkg/scheduler/framework/plugins). `score:35-` exists since 1.35,
+ * `reserve:-35` up to 1.35.
+ */
 const PLUGINS: Readonly<Record<string, string>> = {
   PrioritySort: 'queueSort',
   DefaultBinder: 'bind',
-  DefaultPreemption: 'preEnqueue postFilter',
-  DynamicResources: `preEnqueue ${FILTER} postFilter reserve preBind score`,
-  GangScheduling: 'preEnqueue reserve permit',
+  DefaultPreemption: 'preEnqueue postFilter podGroupPostFilter:37- reserve:38-',
+  DeferredPodScheduling: `${FILTER} permit:-37 bind:38-`,
+  DynamicResources: `preEnqueue ${FILTER} postFilter podGroupPostFilter:37- reserve preBind score:35-`,
+  GangScheduling: 'preEnqueue reserve:-35 permit:-37 placementFeasible:38-',
   ImageLocality: 'score',
   InterPodAffinity: `${FILTER} ${SCORE}`,
   NodeAffinity: `${FILTER} ${SCORE}`,
   NodeDeclaredFeatures: FILTER,
-  NodeName: 'filter',
+  NodeName: 'preFilter:37- filter',
   NodePorts: FILTER,
   NodeResourcesBalancedAllocation: SCORE,
-  NodeResourcesFit: `${FILTER} ${SCORE} placementScore`,
-  NodeUnschedulable: 'filter',
+  NodeResourcesFit: `${FILTER} ${SCORE} placementScore:36-`,
+  NodeUnschedulable: 'preFilter:37-37 filter',
   NodeVolumeLimits: FILTER,
   PodGroupPodsCount: 'placementScore',
   PodTopologySpread: `${FILTER} ${SCORE}`,
   SchedulingGates: 'preEnqueue',
-  TaintToleration: `filter ${SCORE}`,
+  TaintToleration: `preFilter:37-37 filter ${SCORE}`,
   TopologyPlacementGenerator: 'placementGenerate',
   VolumeBinding: `${FILTER} reserve preBind ${SCORE}`,
   VolumeRestrictions: FILTER,
@@ -38,6 +42,7 @@ const PLUGINS: Readonly<Record<string, string>> = {
 
 /** The first minor versions with newer plugins. */
 const SINCE = new Map([
+  ['DeferredPodScheduling', 37],
   ['GangScheduling', 35],
   ['NodeDeclaredFeatures', 35],
   ['PodGroupPodsCount', 36],
@@ -46,15 +51,11 @@ const SINCE = new Map([
 
 const REMOVED = ['AzureDiskLimits', 'CinderLimits', 'EBSLimits', 'GCEPDLimits'];
 
-function extendsPoint(name: string, point: string, minor: number): boolean {
-  if (point === 'multiPoint') return true;
-  if (!entryOf(PLUGINS, name)?.split(' ').includes(point)) return false;
-
-  // these points were added or removed later
-  if (name === 'DynamicResources' && point === 'score') return minor >= 35;
-  if (name === 'GangScheduling' && point === 'reserve') return minor <= 35;
-  if (point === 'placementScore') return minor >= 36;
-  return true;
+function pointsOf(name: string, minor: number): readonly string[] {
+  return (entryOf(PLUGINS, name) ?? '').split(' ').flatMap((entry) => {
+    const [point = '', first, last] = entry.split(/[:-]/);
+    return minor >= Number(first || 0) && minor <= Number(last || Infinity) ? point : [];
+  });
 }
 
 const namesIn = (plugins: Json | undefined, point: string, state: 'enabled' | 'disabled') =>
@@ -86,8 +87,9 @@ function pluginProblem(name: string, point: string, minor: number): ValueProblem
   if (!known.includes(name))
     return ['is not a plugin of the scheduler', didYouMean(name, known)].filter(Boolean).join('; ');
 
-  const points = entryOf(PLUGINS, name)?.replaceAll(' ', ', ');
-  return !extendsPoint(name, point, minor) && `does not support this extension point; it supports ${points}`;
+  const points = pointsOf(name, minor);
+  const isSupported = point === 'multiPoint' || points.includes(point);
+  return !isSupported && `does not support this extension point; it supports ${points.join(', ')}`;
 }
 
 /** @param name the default plugin of this extension point */
@@ -219,6 +221,8 @@ export const SCHEDULER: Reading = {
     'profiles[].plugins': pluginViolations,
     'profiles[].pluginConfig': unique('name'),
     'profiles[].pluginConfig[]': pluginArgs,
+    percentageOfPlacementsToScore: gated('TopologyAwareWorkloadScheduling'),
+    'profiles[].percentageOfPlacementsToScore': gated('TopologyAwareWorkloadScheduling'),
     podMaxBackoffSeconds: (maximum, _, root) => {
       const initial = below(root, 'podInitialBackoffSeconds') ?? 1;
       return (
@@ -234,10 +238,7 @@ export const SCHEDULER: Reading = {
       extenders.filter((extender) => isSet(extender, 'bindVerb')).length > 1 &&
       'has two entries with bindVerb; only one extender can bind pods',
     'extenders[].managedResources[].name': [
-      form(
-        (name) => isQualifiedName(name) && /^[^/]+\//.test(name) && !/^requests\.|kubernetes\.io\//.test(name),
-        'an extended resource; write it with its domain, such as example.com/gpu',
-      ),
+      form(isExtendedResource, 'an extended resource; write it with its domain, such as example.com/gpu'),
       (name, _, root) =>
         valuesAt(root, 'extenders[].managedResources[].name').filter(([, other]) => other === name).length > 1 &&
         `${quote(String(name))} is listed twice`,

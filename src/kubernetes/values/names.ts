@@ -20,6 +20,11 @@ export function isQualifiedName(text: string): boolean {
   return (slash < 0 || isObjectName(text.slice(0, slash))) && QUALIFIED.test(text.slice(slash + 1));
 }
 
+/** A resource of a device or a driver, such as `example.com/gpu` (pkg/apis/core/helper, IsExtendedResourceName). */
+export function isExtendedResource(name: string): boolean {
+  return isQualifiedName(name) && /^[^/]+\//.test(name) && !/^requests\.|kubernetes\.io\//.test(name);
+}
+
 export function isLabelValue(text: string): boolean {
   return text === '' || QUALIFIED.test(text);
 }
