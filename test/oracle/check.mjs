@@ -3,14 +3,15 @@
  * Compares `bootstrap config validate` with the real programs: starts each program with the rendered flags and the setting of a case, and observes whether it exits.
  *
  *   node test/oracle/check.mjs --bin DIR [--program dist/bootstrap.cjs] [--cases cases.json] [--component NAME]
- *                              [--only REGEXP] [--list all|differ|none] [--out results.json [--resume]] [--keep-logs DIR]
+ *                              [--only REGEXP] [--list all|differ|none] [--record] [--resume] [--keep-logs DIR]
  *
  * --bin       directory with kube-apiserver, kube-controller-manager, kube-scheduler, kubelet; missing programs are skipped.
  *             If it has no etcd, the one in PATH is used. The kubelet's container runtime is fakecri.mjs.
- * --resume    skips cases that are already in --out
+ * --record    writes the results to the file of the cases
+ * --resume    skips cases that have a result for this minor version
  *
  * Everything runs in its own user, network, mount and PID namespaces with only a loopback interface, in a root made of the rendered files. Root is not needed.
- * All 1,500 cases take about 45 minutes on two cores. `npm run validation` uses the recorded results instead and takes seconds.
+ * `npm run validation` uses the recorded results instead, and needs no programs.
  */
 import { spawn, spawnSync } from 'node:child_process';
 import { cpSync, existsSync, mkdirSync, mkdtempSync, readFileSync, rmSync, writeFileSync, readdirSync } from 'node:fs';
@@ -20,6 +21,7 @@ import { fileURLToPath } from 'node:url';
 import { parseArgs } from 'node:util';
 import { ADDRESS, clusterFile, DIRECTORY as OURS, merge } from './cluster-file.mjs';
 import { serveCri } from './fakecri.mjs';
+import { isIdle } from './idle.mjs';
 
 const { values: options } = parseArgs({
   options: {
@@ -29,7 +31,7 @@ const { values: options } = parseArgs({
     component: { type: 'string' },
     only: { type: 'string' },
     list: { type: 'string', default: 'differ' },
-    out: { type: 'string' },
+    record: { type: 'boolean', default: false },
     resume: { type: 'boolean', default: false },
     'keep-logs': { type: 'string' },
   },
@@ -40,7 +42,7 @@ if (!options.bin) {
 }
 
 if (!process.env.ORACLE_INSIDE) {
-  const flags = ['--user', '--map-root-user', '--net', '--uts', '--mount', '--pid', '--fork', '--kill-child'];
+  const flags = ['--user', '--map-root-user', '--net', '--uts', '--mount', '--pid', '--mount-proc', '--fork', '--kill-child'];
   const work = mkdtempSync(join(tmpdir(), 'oracle-'));
   const inside = spawn('unshare', [...flags, process.execPath, ...process.argv.slice(1)], {
     stdio: 'inherit',
@@ -51,6 +53,8 @@ if (!process.env.ORACLE_INSIDE) {
   rmSync(work, { recursive: true, force: true });
   process.exit(code);
 }
+
+const { errorsOf, recordedIn, withResult } = await import('./validate-cases.ts');
 
 const PROGRAM = resolve(options.program);
 const BIN = resolve(options.bin);
@@ -67,22 +71,22 @@ const COMPONENTS = ['etcd', 'kube-apiserver', 'kube-controller-manager', 'kube-s
 /** Output that shows that a program has accepted its configuration. */
 const SIGNS = {
   etcd: /ready to serve client requests/,
-  'kube-apiserver': /Adding GroupVersion\s+v1 to ResourceManager|Serving securely/,
+  'kube-apiserver': /Serving securely/,
   'kube-controller-manager': /Attempting to acquire leader lease|Starting GC controller/,
   'kube-scheduler': /Serving securely|Attempting to acquire leader lease/,
   // The kubelet's last step before it runs pods. In this namespace it cannot continue.
   kubelet: /Updating kernel flag failed|Failed to start ContainerManager|Starting kubelet main sync loop/,
 };
-const SERVED = { 'kube-apiserver': /apiregistration\.k8s\.io[ /]v1|Serving securely/ };
+/** kube-apiserver has all of its APIs. It then needs almost as long again for its OpenAPI documents. */
+const APIS_INSTALLED = /Adding GroupVersion apiregistration\.k8s\.io v1|Serving securely/;
+/** Flags that it still reads after that. */
+const SERVING_FLAGS = /^(?:tls-|disable-http2|http2-|runtime-config|feature-gates|emulat)/;
 const DEEP_SIGNS = {
   // The API server syncs some caches before it serves requests, so only look for output after that.
   'kube-apiserver': /Serving securely[^]*(?:Caches are synced|system priority classes are created)/,
   'kube-controller-manager': /Starting GC controller|"Starting controller" name="replicaset"/,
   'kube-scheduler': /Successfully acquired lease/,
 };
-
-const key = ({ component, flags, config, files, spec, deep }) =>
-  JSON.stringify([component, flags, config, files, spec, deep]);
 
 function sh(command, ...args) {
   const done = spawnSync(command, args, { encoding: 'utf8' });
@@ -161,29 +165,6 @@ function writeFiles(directory, files = {}) {
   }
 }
 
-/** Returns the result of `bootstrap config validate`. */
-function ask(test) {
-  writeFiles(join(cluster, 'case'), test.files);
-  writeFileSync(join(cluster, 'case.yaml'), clusterFile(test, version));
-  const done = bootstrap('config', 'validate', '-f', 'case.yaml', '-o', 'json');
-  let answer;
-  try {
-    answer = JSON.parse(done.stdout);
-  } catch {
-    return { verdict: 'broken', says: `status ${done.status}: ${(done.stderr || done.stdout).trim().slice(0, 500)}` };
-  }
-  const say = (severity) =>
-    answer.faults
-      .filter((fault) => fault.severity === severity)
-      .map(({ message, hint }) => (hint ? `${message} (${hint})` : message));
-  const errors = say('error');
-  const warnings = say('warning');
-  return {
-    verdict: answer.valid ? (warnings.length ? 'warned' : 'valid') : 'refused',
-    says: (errors.length ? errors : warnings).join('; '),
-  };
-}
-
 /** Returns the arguments of a program from a directory of rendered files. */
 function rendered(tree, component) {
   if (component === 'kubelet') {
@@ -207,7 +188,8 @@ function withFlags(args, flags = {}) {
 function launch(program, args) {
   const child = spawn('chroot', [root, `/bin/${program}`, ...args], {
     cwd: '/',
-    env: { PATH: '/usr/local/sbin:/usr/sbin:/sbin:/usr/bin:/bin', HOME: '/root' },
+    // fewer threads and garbage collections need less CPU time
+    env: { PATH: '/usr/local/sbin:/usr/sbin:/sbin:/usr/bin:/bin', HOME: '/root', GOMAXPROCS: '1', GOGC: '400' },
     stdio: ['ignore', 'pipe', 'pipe'],
   });
   const run = { child, output: '', ended: undefined, watchers: new Set() };
@@ -224,8 +206,18 @@ function launch(program, args) {
   return run;
 }
 
-/** Waits until the output matches `sign`, the program exits, or the time is over. */
-function follow(run, sign, milliseconds) {
+const TICK_MS = 100;
+const LIMIT_MS = 600_000;
+const NEVER = /(?!)/;
+
+/**
+ * Waits until the output matches `sign`, the program exits, or all programs have been idle for this long. Time in which they work or
+ * wait for a CPU does not count, so the load of the machine does not change the result.
+ * @returns `sign`, `ended`, `idle`, or `busy` after ten minutes
+ */
+function follow(run, sign, idleMilliseconds) {
+  const deadline = Date.now() + LIMIT_MS;
+  let left = idleMilliseconds;
   return new Promise((done) => {
     const finish = (how) => {
       clearTimeout(timer);
@@ -236,18 +228,23 @@ function follow(run, sign, milliseconds) {
       if (run.ended) finish('ended');
       else if (sign.test(run.output)) finish('sign');
     };
-    const timer = setTimeout(() => finish('time'), milliseconds);
+    // looking costs CPU time too, so it is rare while programs work
+    const tick = () => {
+      const isQuiet = isIdle();
+      if (isQuiet) left -= TICK_MS;
+      if (left <= 0) finish('idle');
+      else if (Date.now() > deadline) finish('busy');
+      else timer = setTimeout(tick, isQuiet ? TICK_MS : 5 * TICK_MS);
+    };
+    let timer = setTimeout(tick, Math.min(idleMilliseconds, 10 * TICK_MS));
     run.watchers.add(look);
     look();
   });
 }
 
-const pause = (ms) => new Promise((done) => setTimeout(done, ms));
-
 async function stop(run) {
-  if (run.ended) return;
   run.child.kill('SIGKILL');
-  await follow(run, /(?!)/, 5000);
+  await follow(run, NEVER, Infinity);
 }
 
 /** Extracts the reason for an exit from the output. */
@@ -284,12 +281,17 @@ function makeDirectories(tree, component) {
   }
 }
 
-/** Starts the real program with the settings of a case and observes whether it exits. */
-async function start(test) {
+/**
+ * Starts the real program with the settings of a case and observes whether it exits.
+ * @param isPatient also waits for an error after the program's sign
+ */
+async function start(test, isPatient) {
   const { component } = test;
   number++;
   let tree = base;
   if (test.spec) {
+    writeFiles(join(cluster, 'case'), test.files);
+    writeFileSync(join(cluster, 'case.yaml'), clusterFile(test, version));
     const done = bootstrap('render', '-f', 'case.yaml');
     tree = join(cluster, 'nodes/cp1');
     if (done.status !== 0 || !existsSync(tree)) return { verdict: 'not run', says: '`bootstrap render` fails' };
@@ -322,36 +324,45 @@ async function start(test) {
     if (!existsSync('/sys/fs/cgroup/cgroup.controllers')) config.failCgroupV1 ??= false;
     writeFileSync(join(root, 'var/lib/kubelet/config.yaml'), JSON.stringify(config, null, 1));
   }
-  const at = Date.now();
   const run = launch(component, args);
-  // These settings are only checked when all APIs are available.
-  const isLate = /(^|,)(runtime-config|feature-gates|emulat|proxy-|peer-|coordinated-)/.test(Object.keys(test.flags ?? {}).join());
-  const sign = (test.deep && DEEP_SIGNS[component]) || (isLate && SERVED[component]) || SIGNS[component];
+  const mustServe = test.spec || Object.keys(test.flags ?? {}).some((flag) => SERVING_FLAGS.test(flag));
+  const usualSign = component === 'kube-apiserver' && !mustServe ? APIS_INSTALLED : SIGNS[component];
+  const sign = (test.deep && DEEP_SIGNS[component]) || usualSign;
   let how = await follow(run, sign, component === 'etcd' ? 4000 : test.deep ? 20_000 : 12_000);
-  if (how === 'sign' && !run.ended) {
-    // some errors appear only after this output, on a busy machine seconds later
-    for (let left = test.expected === 'invalid' ? 40 : 1; left > 0 && !run.ended; left--) await pause(150);
-    if (run.ended) how = 'ended';
-  }
-  const took = Date.now() - at;
+  const hasSign = how === 'sign';
+  // kube-apiserver's sign follows all of its checks, and then it works for seconds
+  const hasLaterChecks = isPatient || component !== 'kube-apiserver';
+  if (hasSign && hasLaterChecks) how = await follow(run, NEVER, isPatient ? 3000 : TICK_MS);
   const { ended, output } = run;
   await stop(run);
   if (options['keep-logs']) {
     mkdirSync(options['keep-logs'], { recursive: true });
     writeFileSync(join(options['keep-logs'], `${test.id.replace(/[^\w.-]+/g, '_').slice(0, 120)}.log`), output);
   }
-  // Kubernetes exits with this message, but the build of OpenShift only logs it.
-  const unknown = /unrecognized feature gate: [\w-]+/.exec(output)?.[0];
-  const isPastConfig = component === 'kubelet' && how === 'ended' && PAST_KUBELET.test(reason(output));
-  const accepts = how !== 'ended' || isPastConfig;
-  if (unknown && accepts) return { verdict: 'ends', says: `${unknown} (this build only warns)`, took };
-  // If that build does not even log it, the case contains the message of Kubernetes.
-  if (test.upstream && accepts) return { verdict: 'ends', says: `${test.upstream} (not in this build)`, took };
-  if (isPastConfig) {
-    return { verdict: 'starts', says: `(accepts its configuration, then fails on this machine: ${reason(output).slice(0, 120)})`, took };
-  }
-  if (how === 'ended') return { verdict: 'ends', says: reason(output) || `status ${ended.code}`, took };
-  return { verdict: 'starts', says: how === 'time' ? '(runs, but without the expected output)' : '', took };
+  if (how === 'busy') return { verdict: 'not run', says: 'still busy after ten minutes' };
+  if (how !== 'ended') return { verdict: 'starts', says: hasSign ? '' : '(runs, but without the expected output)' };
+
+  const says = reason(output);
+  if (ended.signal === 'SIGKILL' || OVERLOAD.test(says)) return { verdict: 'not run', says: `${says} (overloaded?)`, mayRetry: true };
+  if (component === 'kubelet' && PAST_KUBELET.test(says))
+    return { verdict: 'starts', says: `(accepts its configuration, then fails on this machine: ${says.slice(0, 120)})` };
+  return { verdict: 'exits', says };
+}
+
+/** The programs' own time limits, which also expire on a busy machine. */
+const OVERLOAD = /deadline exceeded|timed out|i\/o timeout|handshake timeout|Client\.Timeout|(?:renew|update) (?:lease|lock)/i;
+
+/** @param isAccepted by `config validate` */
+async function observe(test, isAccepted) {
+  const last = recordedIn(test, minor) ?? recordedIn(test, minor - 1);
+  const isPatient = !isAccepted || last === 'exits';
+  let done = await start(test, isPatient);
+  if (done.mayRetry) done = await start(test, isPatient);
+
+  // The flags are only merged here. Rendered by `bootstrap`, they may be correct.
+  if (!isAccepted || done.verdict !== 'exits' || test.spec) return done;
+  const exact = await start({ ...test, spec: {} }, true);
+  return exact.verdict === 'not run' ? done : exact;
 }
 
 /** Errors that a kubelet reports after it has accepted its configuration, because this is not a real machine. */
@@ -402,28 +413,27 @@ function prepare() {
 
 const all = JSON.parse(readFileSync(options.cases, 'utf8'));
 const only = options.only && new RegExp(options.only);
-const old = options.resume && options.out && existsSync(options.out) ? readFileSync(options.out, 'utf8') : '[]';
-const isDone = new Set(JSON.parse(old).map((test) => key(test)));
 const wanted = all.filter(
   (test) =>
-    !isDone.has(key(test)) &&
+    !(options.resume && recordedIn(test, minor)) &&
     (!options.component || test.component === options.component) &&
-    (!only || only.test(test.id)) &&
-    (!test.minors || test.minors.includes(minor)),
+    (!only || only.test(test.id)),
 );
 const twice = all.map(({ id }) => id).filter((id, i, ids) => ids.indexOf(id) !== i);
 if (twice.length) console.error(`duplicate ids: ${twice.join(', ')}`);
 
 const results = [];
-const before = options.out && existsSync(options.out) ? JSON.parse(readFileSync(options.out, 'utf8')) : [];
 
+/** Reads the file again, because a run with another version may have changed it. */
 function save() {
-  if (!options.out) return;
-  const done = new Set(results.map(key));
-  const known = new Set(all.map(key));
-  const kept = before.filter((result) => !done.has(key(result)) && known.has(key(result)));
-  writeFileSync(options.out, JSON.stringify([...kept, ...results], null, 1));
+  if (!options.record) return;
+  const observed = new Map(results.filter(({ real }) => real.verdict !== 'not run').map(({ id, real }) => [id, real]));
+  const lines = JSON.parse(readFileSync(options.cases, 'utf8')).map((test) =>
+    JSON.stringify(observed.has(test.id) ? withResult(test, minor, observed.get(test.id)) : test),
+  );
+  writeFileSync(options.cases, `[\n${lines.join(',\n')}\n]\n`);
 }
+
 const helpers = [];
 let status = 0;
 try {
@@ -446,7 +456,7 @@ try {
       helpers.push(api);
       if ((await follow(api, /all system priority classes are created|Caches are synced for cidrallocator/, 60_000)) === 'ended')
         throw new Error(`kube-apiserver: ${reason(api.output)}`);
-      await pause(1500);
+      await follow(api, NEVER, 1000);
     }
     if (component === 'kubelet') await serveCri(join(root, 'run/fakecri.sock'));
     if (!cases.length) continue;
@@ -455,22 +465,17 @@ try {
       continue;
     }
     for (const test of cases) {
-      const told = ask(test);
-      let done = await start(test);
-      const isFine = told.verdict === 'valid' || told.verdict === 'warned';
-      // The flags are only merged here. Rendered by `bootstrap`, they may be correct.
-      if (isFine && done.verdict === 'ends' && !test.spec) {
-        const exact = await start({ ...test, spec: {} });
-        if (exact.verdict !== 'not run') done = exact;
-      }
-      // some settings start, but do not work: both answers are right. If `render` fails too, there is nothing to start.
-      const isEither = test.expected === 'either' || (done.verdict === 'not run' && !isFine);
-      const agree = isEither || (done.verdict === 'not run' ? undefined : isFine === (done.verdict === 'starts'));
-      results.push({ ...test, bootstrap: told, real: done, agree });
+      const errors = await errorsOf(test, version);
+      const isAccepted = errors.length === 0;
+      const real = await observe(test, isAccepted);
+      // if `render` fails too, there is nothing to start
+      const isEither = test.either || (real.verdict === 'not run' && test.spec && !isAccepted);
+      const agree = isEither || (real.verdict === 'not run' ? undefined : isAccepted === (real.verdict === 'starts'));
+      results.push({ id: test.id, real, agree });
       if (results.length % 10 === 0) save();
-      if (options.list === 'none' || (options.list === 'differ' && agree !== false)) continue;
-      const mark = agree === undefined ? '?' : agree ? '=' : isFine ? 'X' : 'x';
-      console.log(`${mark} ${component}  ${test.id}\n    bootstrap ${told.verdict.padEnd(8)} ${told.says}\n    real      ${done.verdict.padEnd(8)} ${done.says}`);
+      if (options.list === 'none' || (options.list === 'differ' && agree)) continue;
+      const mark = agree === undefined ? '?' : agree ? '=' : isAccepted ? 'X' : 'x';
+      console.log(`${mark} ${test.id}\n    bootstrap ${errors.join('; ') || 'valid'}\n    real      ${real.verdict} ${real.says}`);
     }
   }
 } catch (problem) {
@@ -479,15 +484,14 @@ try {
 } finally {
   for (const helper of helpers.reverse()) await stop(helper);
   save();
-  sh('umount', '-l', root);
+  spawnSync('umount', ['-l', root]);
 }
 const count = (test) => results.filter(test).length;
 const seconds = Math.round((Date.now() - began) / 1000);
 console.log(
   `\n${results.length} cases with ${version} in ${seconds} s: ${count(({ agree }) => agree)} agree; ` +
-    `${count(({ agree, real }) => agree === false && real.verdict === 'ends')} are valid for bootstrap, but do not start (X; ` +
-    `${count(({ agree, bootstrap: told }) => agree === false && told.verdict === 'warned')} of them with a warning), ` +
+    `${count(({ agree, real }) => agree === false && real.verdict === 'exits')} are valid for bootstrap, but do not start (X), ` +
     `${count(({ agree, real }) => agree === false && real.verdict === 'starts')} are rejected by bootstrap, but start (x), ` +
     `${count(({ agree }) => agree === undefined)} could not be compared (?)`,
 );
-process.exit(status);
+process.exit(status || (results.every(({ agree }) => agree) ? 0 : 1));

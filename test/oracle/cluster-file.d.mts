@@ -6,7 +6,13 @@ export interface Case {
   readonly config?: object;
   readonly files?: Readonly<Record<string, unknown>>;
   readonly spec?: object;
-  readonly expected: 'valid' | 'invalid' | 'either';
+  /** The minor versions whose program starts with these settings. */
+  readonly starts?: readonly number[];
+  /** The minor versions whose program exits. */
+  readonly exits?: readonly number[];
+  /** The settings may be accepted or rejected, for example because the program starts but cannot work. */
+  readonly either?: true;
+  /** The message with which the program exits. */
   readonly says?: string;
 }
 
