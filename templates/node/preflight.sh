@@ -74,6 +74,18 @@ of_kernel() {
   [ -e "$root/proc/sys/net/bridge" ] || bridge_filter
   [ -d "$root/sys/module/ip_set" ] || ! find_program modprobe || "$tool" -nq ip_set || say no-ipset "$(uname -r)"
   [ "$(line "$root/sys/fs/selinux/enforce")" != 1 ] || say selinux
+  [ ! -f "$root/sys/fs/selinux/enforce" ] || say selinux-enabled
+  [ ! -r "$root/etc/subuid" ] || subordinate_ids <"$root/etc/subuid"
+}
+
+# Whether the kubelet's range for user namespaces reaches the ID that the kernel cannot map (pkg/kubelet/userns/userns_manager.go).
+subordinate_ids() {
+  while IFS=: read -r owner first_id id_count || [ -n "$owner" ]; do
+    case $owner:$first_id:$id_count in
+      *:*[!0-9:]*) ;;
+      kubelet:[1-9]*:[1-9]*) [ $((first_id + id_count)) -le 4294967295 ] || say last-subordinate-id ;;
+    esac
+  done
 }
 
 # Interfaces whose IPv6 default route the kernel has learned from a router (RTF_ADDRCONF, 0x40000), and deletes when forwarding starts.

@@ -272,6 +272,16 @@ test('preflight reports an old pod network, SELinux and firewalls', () => {
   expect(findings({ cp1: lines }).join('\n')).not.toMatch(/cilium|cni0/);
 });
 
+test('a machine reports what the upgrade notes depend on', () => {
+  const reports = (files: Readonly<Record<string, string>>) =>
+    ['selinux-enabled', 'last-subordinate-id'].filter((keyword) => lookAt({ ...READY, ...files }).has(keyword));
+  expect(reports({ 'etc/subuid': 'ann:65536:4294901760\nkubelet:65536:4294836224\nkubelet:x:1\n' })).toEqual([]);
+  expect(reports({ 'sys/fs/selinux/enforce': '0', 'etc/subuid': 'kubelet:65536:4294901760' })).toEqual([
+    'selinux-enabled',
+    'last-subordinate-id',
+  ]);
+});
+
 const firewallHints = (files: Readonly<Record<string, string>>) => {
   const withPods = clusterOf(specOf(3, { networking: { podSubnet: '10.32.0.0/16' } }));
   const lines = lookAt({ ...READY, ...files });

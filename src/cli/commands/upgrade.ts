@@ -7,6 +7,7 @@ import { addRolledBackChangeCheck } from '../../workflows/apply/check/rolled-bac
 import { APPLY } from '../../workflows/apply/phases.ts';
 import { type Change, type ChangeInput, checkChange } from '../../workflows/change-cluster-file.ts';
 import { readHistory } from '../../workflows/read-history.ts';
+import { listNotesFromFiles } from '../../workflows/upgrade/notes.ts';
 import { rejectMissingPins } from '../../workflows/upgrade/pins.ts';
 import { firstStepOnly, renewalOfFirstStep, type UpgradeStep, upgradeCluster } from '../../workflows/upgrade/steps.ts';
 import {
@@ -34,7 +35,7 @@ import { table } from '../output/format.ts';
 import { adviseKubelets } from '../rollout/advise-kubelets.ts';
 import { changeFile } from '../rollout/change-file.ts';
 import { withRun } from '../run.ts';
-import { openCluster, workspace } from '../workspace.ts';
+import { type OpenedCluster, openCluster, workspace } from '../workspace.ts';
 
 type UpgradeOptions = OptionsOf<typeof UPGRADE_OPTIONS>;
 
@@ -54,7 +55,8 @@ export async function upgrade(given: UpgradeOptions): Promise<number> {
 }
 
 async function upgradeToVersion(to: string, options: UpgradeOptions): Promise<number> {
-  const { io, space, cluster } = await openCluster(options);
+  const opened = await openCluster(options);
+  const { io, space, cluster } = opened;
   const versions = planAndAnnounceVersions(io, cluster, to);
   await rejectMissingPins(space, options, cluster, versions);
   const renewal = renewalOfFirstStep(space, cluster, versions);
@@ -69,7 +71,8 @@ async function upgradeToVersion(to: string, options: UpgradeOptions): Promise<nu
       step.edit,
       step.apply,
     );
-  if (options.dryRun || options.apply === false) return takeStep(firstStepOnly(request));
+  if (options.apply === false) return takeStep(await withUpgradeNotes(firstStepOnly(request), opened, versions));
+  if (options.dryRun) return takeStep(firstStepOnly(request));
 
   const { status, isComplete } = await upgradeCluster(request, takeStep);
   if (!isComplete) return status;
@@ -80,6 +83,23 @@ async function upgradeToVersion(to: string, options: UpgradeOptions): Promise<nu
       `\`bootstrap upgrade --undo\` returns to ${upgraded.upgradedFrom.text}; \`bootstrap upgrade --finish\` completes the upgrade`,
     );
   return status;
+}
+
+/** Without a plan, the upgrade notes are printed here, and added to the result. */
+async function withUpgradeNotes(
+  step: UpgradeStep,
+  opened: OpenedCluster,
+  way: readonly string[],
+): Promise<UpgradeStep> {
+  const { warnings, notes } = await listNotesFromFiles(opened, way.at(-1) ?? '');
+  for (const text of warnings) opened.io.warn(text);
+  for (const text of notes) opened.io.note(text);
+
+  const edit = (input: ChangeInput) => {
+    const change = step.edit(input);
+    return warnings.length || notes.length ? { ...change, data: { ...change.data, warnings, notes } } : change;
+  };
+  return { ...step, edit };
 }
 
 async function finish(options: UpgradeOptions): Promise<number> {

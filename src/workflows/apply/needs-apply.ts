@@ -1,5 +1,6 @@
 import type { Rejection } from '../../changes/rejection.ts';
 import { readerOf, readSettings } from '../../changes/settings.ts';
+import { findUpgradeSpan } from '../../changes/upgrade-notes.ts';
 import { findEtcdSteps, findMachineSteps, kubeletState } from '../../changes/without-apply.ts';
 import type { ApiView } from '../../health/state/through-api.ts';
 import { readManifest } from '../../kubernetes/api/manifest.ts';
@@ -59,6 +60,9 @@ const compareNodes = (seen: readonly NodeInApi[], chosen: ReadonlySet<string>) =
 /** The warnings about new kubelet settings that harm some nodes. */
 export const listRestartRisks = (seen: readonly NodeInApi[], chosen: ReadonlySet<string>): readonly string[] =>
   describeRestartRisks(compareNodes(seen, chosen));
+
+export const findUpgradeIn = (seen: readonly NodeInApi[], chosen: ReadonlySet<string>) =>
+  findUpgradeSpan(compareNodes(seen, chosen).filter(({ isChosen }) => isChosen));
 
 /** The changes that copying files cannot make. */
 export function listApplyOnlyChanges(

@@ -27,8 +27,15 @@ import { planNode } from '../../rollout/plan/make-plan.ts';
 import type { FileChange, NodePlan, Plan } from '../../rollout/plan/types.ts';
 import { unlessRejected } from '../../util/errors.ts';
 import { listed } from '../../util/text.ts';
+import { listUpgradeNotes } from './check/upgrade-notes.ts';
 import { describeNodeRemovals, listRemovedNodes } from './finish/removed-nodes.ts';
-import { compareKubeletConfig, kubeletVersionsIn, listApplyOnlyChanges, listRestartRisks } from './needs-apply.ts';
+import {
+  compareKubeletConfig,
+  findUpgradeIn,
+  kubeletVersionsIn,
+  listApplyOnlyChanges,
+  listRestartRisks,
+} from './needs-apply.ts';
 import { APPLY, buildApiOnlyPhases, selectTasksForOutdatedDirectory } from './phases.ts';
 import { planApiTasks } from './plan.ts';
 import { addApiReaders } from './readers.ts';
@@ -82,6 +89,9 @@ async function compareCluster({ signal, warn }: Run, input: ApiPlanRequest, cont
   if (removed.length && !data) unchecked.push('the local volumes of the removed nodes');
   if (hidden.length) unchecked.push(listed(hidden, 4));
 
+  const upgrade = outdated ? undefined : findUpgradeIn(nodesSeen, chosen);
+  const upgradeNotes = await listUpgradeNotes(upgrade, { space, cluster, fileSets }, { api });
+
   const isControlPlaneNode = ({ node }: NodePlan) => cluster.controlPlaneNodes.some(({ name }) => name === node);
   return {
     ...plan,
@@ -89,7 +99,8 @@ async function compareCluster({ signal, warn }: Run, input: ApiPlanRequest, cont
     workers: plans.filter((plan) => !isControlPlaneNode(plan)),
     outdated,
     pools,
-    warnings: [...plan.warnings, ...listRestartRisks(nodesSeen, chosen)],
+    warnings: [...plan.warnings, ...listRestartRisks(nodesSeen, chosen), ...upgradeNotes.warnings],
+    notes: [...(plan.notes ?? []), ...upgradeNotes.notes],
     needsApply: outdated ? [] : summarizeRejections(applyOnly),
     parts: removed.length ? [...plan.parts, describeNodeRemovals(removed, data ?? NO_MACHINE_DATA)] : plan.parts,
     unchecked,

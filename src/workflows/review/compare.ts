@@ -2,6 +2,7 @@ import { reasonsText } from '../../changes/pools.ts';
 import { summarizeRejections } from '../../changes/reject-changes.ts';
 import type { Rejection } from '../../changes/rejection.ts';
 import { readerOf } from '../../changes/settings.ts';
+import { findUpgradeSpan } from '../../changes/upgrade-notes.ts';
 import { type EmulationEnd, findEmulationEnd } from '../../changes/versions.ts';
 import { asProcessChange } from '../../changes/without-apply.ts';
 import { allNodes, type Cluster } from '../../config/cluster.ts';
@@ -32,6 +33,7 @@ import type { NodePlan, Plan, PlanPart } from '../../rollout/plan/types.ts';
 import { sameJson } from '../../util/json.ts';
 import { count, listed, oneLine, textsByName } from '../../util/text.ts';
 import { describeNewCaKeys } from '../apply/check/ca-keys.ts';
+import { listUpgradeNotes } from '../apply/check/upgrade-notes.ts';
 import { describeNodeRemovals } from '../apply/finish/removed-nodes.ts';
 import { describePackages, type PlannedPackages } from '../apply/prepare/packages.ts';
 import type { BaseFiles } from './base-files.ts';
@@ -122,6 +124,8 @@ export async function compareClusters(input: ComparisonInput): Promise<Compariso
   const end = findEmulationEnd(asProcessChange(settings));
   // manifests show only the minor version that they emulate
   const emulationEnd = end && { ...end, from: (!end.untried.length && clusters.base.upgradedFrom?.text) || end.from };
+  const span = findUpgradeSpan(settings.nodes, emulationEnd?.from);
+  const upgradeNotes = await listUpgradeNotes(span, { space, cluster: clusters.head, fileSets: after.fileSets });
   const plan = {
     ...emptyPlan(clusters.head.name),
     nodes: withDrains(plans.filter(({ node }) => controlPlane.has(node))),
@@ -133,11 +137,13 @@ export async function compareClusters(input: ComparisonInput): Promise<Compariso
     notes: [
       ...(kept.length ? [`apply no longer manages ${listed(kept, 10)}, but does not delete them`] : []),
       ...describeNewCaKeys(clusters.head, plans),
+      ...upgradeNotes.notes,
     ],
     needsApply: summarizeRejections(needsApply),
     warnings: [
       ...summarizeRejections(doubtful).map((text) => `unless a rotation has made this change, apply rejects ${text}`),
       ...describeRestartRisks(settings.nodes),
+      ...upgradeNotes.warnings,
     ],
     parts: [
       ...(removed.length ? [describeNodeRemovals(removed, NO_MACHINE_DATA)] : []),

@@ -1,4 +1,4 @@
-import { readdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
+import { mkdirSync, readdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { setTimeout as delay } from 'node:timers/promises';
 import { describe, expect, test } from 'vitest';
@@ -26,7 +26,16 @@ describe.runIf(needTool('etcd') && needTool('sshd') && needTool('openssl'))(
       const before = file();
       const { stdout } = run(given().dir, ['upgrade', '--to', '1.37', '--check'], { status: 2 });
       expect(stdout).toContain('--emulated-version=1.36');
+      expect(stdout).not.toContain('SELinuxMount');
       expect(file()).toBe(before);
+
+      const selinux = join(given().node('cp1').root, 'sys/fs/selinux');
+      mkdirSync(selinux, { recursive: true });
+      writeFileSync(join(selinux, 'enforce'), '0');
+      const plan = run(given().dir, ['upgrade', '--to', '1.37', '--check', '-o', 'json'], { status: 2 });
+      expect(JSON.parse(plan.stdout).warnings).toEqual([expect.stringMatching(/SELinuxMount.*Affected nodes: cp1$/)]);
+      rmSync(selinux, { recursive: true });
+
       const { stderr } = upgrade(0, '--to', '1.37');
       expect(stderr).toContain('`bootstrap upgrade --undo` returns to v1.36.2');
       for (const name of ['kube-apiserver', 'kube-controller-manager', 'kube-scheduler'])

@@ -1,0 +1,40 @@
+import { runningWith } from '../../../changes/running.ts';
+import { describeNotes, type NodeSetup, selectNotes, type UpgradeSpan } from '../../../changes/upgrade-notes.ts';
+import type { Cluster, ClusterNode } from '../../../config/cluster.ts';
+import { readEvidence } from '../../../health/checks/upgrade-evidence.ts';
+import type { NodeFiles } from '../../../node-files/node-files.ts';
+import type { Workspace } from '../../../operation/load-cluster.ts';
+import { poolWorkers } from '../../../operation/pools.ts';
+import { isMap } from '../../../util/json.ts';
+
+interface UpgradedCluster {
+  readonly space: Workspace;
+  readonly cluster: Cluster;
+  /** The desired files of all nodes. */
+  readonly fileSets: readonly NodeFiles[];
+}
+
+/**
+ * The urgent upgrade notes of Kubernetes that concern this cluster, as warnings and notes of a plan.
+ * @param running the running cluster, if the command can read it
+ */
+export async function listUpgradeNotes(
+  span: UpgradeSpan | undefined,
+  { space, cluster, fileSets }: UpgradedCluster,
+  running: Parameters<typeof readEvidence>[1] = { api: undefined },
+): Promise<ReturnType<typeof describeNotes>> {
+  if (!span) return describeNotes([]);
+
+  const setups = new Map<string, NodeSetup>(fileSets.map((fileSet) => [fileSet.node, runningWith(fileSet)]));
+  for (const worker of await poolWorkers(space, cluster)) setups.set(`the pool ${worker.group}`, setupOfPool(worker));
+
+  const selected = selectNotes(span, setups);
+  const kinds = selected.flatMap(({ evidence }) => evidence ?? []);
+  return describeNotes(selected, await readEvidence(kinds, running));
+}
+
+/** No rendered file has the settings of a pool. */
+function setupOfPool({ kubelet: { config, extraArgs } }: ClusterNode): NodeSetup {
+  const flags = extraArgs.flatMap(({ name, values }) => (values ? [[name, values] as const] : []));
+  return { processes: new Map(), kubelet: isMap(config) ? config : undefined, kubeletFlags: new Map(flags) };
+}

@@ -1,0 +1,15 @@
+import { releaseOf } from '../../kubernetes/versions/version.ts';
+import type { ClusterDirectory } from '../../operation/cluster-directory.ts';
+import { inventoryOf } from '../../operation/directory/certificates.ts';
+import { confinedStore, placeholderPki } from '../../operation/without-keys.ts';
+import { renderCluster } from '../../render/render.ts';
+import { listUpgradeNotes } from '../apply/check/upgrade-notes.ts';
+
+/** The upgrade notes for `--no-apply`, which has neither keys nor the running cluster. */
+export async function listNotesFromFiles({ space, loaded: { cluster, context } }: ClusterDirectory, version: string) {
+  const from = releaseOf(cluster.version.text);
+  const to = releaseOf(version);
+  const identities = await placeholderPki(cluster, inventoryOf(space, cluster), confinedStore(space));
+  const { fileSets } = renderCluster(cluster, identities, context);
+  return listUpgradeNotes(from && to && { from, to }, { space, cluster, fileSets });
+}
