@@ -1,6 +1,6 @@
 import { buffer, text as readText } from 'node:stream/consumers';
 import { ReadableStream } from 'node:stream/web';
-import type { Decrypter } from 'age-encryption';
+import type { Decrypter, Recipient } from 'age-encryption';
 import { decodeText } from '../../config/read/read-file.ts';
 import { BootstrapError } from '../../util/errors.ts';
 import { SecretText } from '../../util/secret.ts';
@@ -67,8 +67,15 @@ export async function encrypterFor(recipients: readonly string[]) {
   const { Encrypter } = await loadAge();
   const encrypter = new Encrypter();
   for (const recipient of recipients) addRecipient(encrypter, recipient);
-  // not a real recipient: it only adds the stanza to the header
-  encrypter.addRecipient({ wrapFileKey: () => [{ args: [RECIPIENTS_STANZA, ...recipients], body: new Uint8Array() }] });
+
+  // The library takes a recipient with only an unknown stanza for a post-quantum one, and does not mix that with others. It
+  // does not export its own recipients, so they are taken from the encrypter, and combined with the stanza.
+  // biome-ignore lint/complexity/useLiteralKeys: the property is private
+  const parsed: readonly Recipient[] = encrypter['recipients'].splice(0);
+  const list = { args: [RECIPIENTS_STANZA, ...recipients], body: new Uint8Array() };
+  encrypter.addRecipient({
+    wrapFileKey: async (key) => [...(await Promise.all(parsed.map((each) => each.wrapFileKey(key)))).flat(), list],
+  });
   return encrypter;
 }
 
