@@ -32,6 +32,7 @@ const CLUSTERS: Readonly<Record<string, { readonly spec: string; readonly nodes:
     nodes: ['cp1'],
   },
   '1.37': { spec: 'kubernetesVersion: v1.37.1\nnodes: [{name: cp1, addresses: [10.0.0.11]}]', nodes: ['cp1'] },
+  '1.38': { spec: 'kubernetesVersion: v1.38.0\nnodes: [{name: cp1, addresses: [10.0.0.11]}]', nodes: ['cp1'] },
 };
 
 describe.each(Object.entries(CLUSTERS))('the files of a cluster of kind %s', (name, { spec, nodes }) => {

@@ -162,3 +162,28 @@ describe.runIf(needTool('openssl'))('the serving certificate for static pods', (
     expect(opensslVerify(ca, certificate, '-purpose', 'sslserver', '-verify_ip', '10.0.0.5')).toBe('OK');
   });
 });
+
+describe.runIf(needTool('openssl'))('key encipherment in Kubernetes 1.38', () => {
+  const version = { text: 'v1.38.0', minor: 38, patch: 0 };
+
+  test.each([
+    ['RSA-2048', true],
+    ['ECDSA-P256', false],
+  ] as const)('is a usage of new certificates with %s keys: %s', async (algorithm, expected) => {
+    const dir = temporaryDirectory();
+    await ensure(pkiInventory(testCluster({ algorithm, version })), dir);
+
+    const certificates = Object.entries(contents(join(dir, 'pki'))).filter(([path]) => path.endsWith('.crt'));
+    const enciphers = certificates.map(([, pem]) => certificateFacts(pem).keyUsage.includes('Key Encipherment'));
+    expect(new Set(enciphers)).toEqual(new Set([expected]));
+  });
+
+  test('is no reason to replace the certificates of an upgraded cluster', async () => {
+    const dir = temporaryDirectory();
+    await ensure(pkiInventory(testCluster({ algorithm: 'ECDSA-P256' })), dir);
+    const before = contents(join(dir, 'pki'));
+
+    await ensure(pkiInventory(testCluster({ algorithm: 'ECDSA-P256', version })), dir);
+    expect(contents(join(dir, 'pki'))).toEqual(before);
+  });
+});

@@ -7,11 +7,25 @@ const gatesFlag = (gates: readonly (readonly [string, boolean])[]) =>
   `--feature-gates=${gates.map(([name, on]) => `${name}=${on}`).join()}`;
 
 /** The alpha and beta gates of a program → `beta on`. The help omits all others. */
-export function gatesInHelp(help: string): Table {
+function gatesInHelp(help: string): Table {
   const rows = expectAll(help, /(\w+)=true\|false \((\w+) - default=(\w+)\)/g, 'the feature gates in the help');
   return Object.fromEntries(
     rows.map(([name, stage = '', on]) => [name, `${stage.toLowerCase()} ${on === 'true' ? 'on' : 'off'}`]),
   );
+}
+
+/**
+ * The gates that only some programs have: their states, and the programs that lack them.
+ * @param helps by program
+ */
+export function gatesOfSomePrograms(helps: ReadonlyMap<string, string>): { states: Table; missingIn: Table } {
+  const tables = [...helps].map(([program, help]) => ({ program, gates: gatesInHelp(help) }));
+  const lacking = (gate: string) => tables.filter(({ gates }) => !gates[gate]).map(({ program }) => program);
+  const rows = tables.flatMap(({ gates }) => Object.entries(gates)).filter(([gate]) => lacking(gate).length);
+  return {
+    states: Object.fromEntries(rows),
+    missingIn: Object.fromEntries(rows.map(([gate]) => [gate, lacking(gate).join(' ')])),
+  };
 }
 
 /**

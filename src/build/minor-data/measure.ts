@@ -1,7 +1,7 @@
 import { readFileSync } from 'node:fs';
 import { askApiServer } from './api-server.ts';
 import { flagsOf } from './flags.ts';
-import { featureGates, gateNeeds, gatesInHelp } from './gates.ts';
+import { featureGates, gateNeeds, gatesOfSomePrograms } from './gates.ts';
 import { expectAll, type Programs } from './programs.ts';
 import { type MinorData, PROGRAMS, type ProgramName, type Table, tableOf } from './tables.ts';
 
@@ -37,16 +37,7 @@ export async function measure(programs: Programs, version: string, other: MinorD
 
   const { apiVersions, metrics } = await askApiServer(programs, candidateVersions(programs, other));
   const gates = featureGates(programs, help('kube-apiserver'), metrics);
-  for (const program of PROGRAMS) {
-    const ofProgram = gatesInHelp(help(program));
-    const ofApiServer = gatesInHelp(help('kube-apiserver'));
-    for (const gate of Object.keys({ ...ofProgram, ...ofApiServer }).filter(
-      (name) => !ofProgram[name] || !ofApiServer[name],
-    ))
-      toCheck.push(
-        `featureGates ${gate}: only one of ${program} and kube-apiserver has it; see NOT_EVERYWHERE in gates.ts`,
-      );
-  }
+  const partial = gatesOfSomePrograms(helps);
 
   const minor = Number(version.split('.')[1]);
   const [fields] = programs.structs('kubelet', 'v1beta1.KubeletConfiguration');
@@ -59,7 +50,8 @@ export async function measure(programs: Programs, version: string, other: MinorD
     'kube-controller-manager': flags('kube-controller-manager'),
     'kube-scheduler': flags('kube-scheduler'),
     kubelet: flags('kubelet'),
-    featureGates: gates,
+    featureGates: { ...partial.states, ...gates },
+    gatesMissingIn: partial.missingIn,
     gateNeeds: minor >= FIRST_WITH_NEEDS ? gateNeeds(programs, gates, minor) : {},
     admissionPlugins: tableOf(listIn(help('kube-apiserver'), 'Comma-delimited list of admission plugins')),
     controllers: tableOf([

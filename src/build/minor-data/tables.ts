@@ -10,6 +10,7 @@ const LISTS = ['admissionPlugins', 'controllers'] as const;
 export const KINDS = [
   ...PROGRAMS,
   'featureGates',
+  'gatesMissingIn',
   'gateNeeds',
   ...LISTS,
   'apiVersions',

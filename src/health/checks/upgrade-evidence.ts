@@ -6,7 +6,7 @@ import { namespaceOf, PATHS, type Pod } from '../../kubernetes/api/objects.ts';
 import { below, type Json, listAt, textAt } from '../../util/json.ts';
 
 /** The machines that a command has inspected. */
-export interface InspectedMachines {
+interface InspectedMachines {
   /** The keywords of templates/node/preflight.sh, by the name of the Node. */
   readonly reports: ReadonlyMap<string, { has: (keyword: string) => boolean }>;
   /** The static pods that bootstrap does not manage, by the name of the Node. */

@@ -1,4 +1,4 @@
-/** Finds in the kubelet's log why it, or the API server, has rejected a static pod. The lines are those of 1.33 to 1.36. */
+/** Finds in the kubelet's log why it, or the API server, has rejected a static pod. The lines are those of 1.33 to 1.38. */
 import { parsePodName } from '../../render/static-pods/static-pod.ts';
 import { oneLine } from '../../util/text.ts';
 import { unquote } from './problems.ts';

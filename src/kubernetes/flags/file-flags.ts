@@ -44,6 +44,7 @@ const ROWS: Readonly<Record<Component, readonly Row[]>> = {
     ],
     ['authorization-policy-file authorization-webhook-config-file egress-selector-config-file tracing-config-file'],
     ['etcd-cafile oidc-ca-file peer-ca-file token-auth-file service-account-key-file service-account-signing-key-file'],
+    ['storage-compression-config'],
     // counts as read once: the API server reloads it, but ignores the whole new file if `anonymous` differs
     ['authentication-config'],
     ['authorization-config etcd-certfile etcd-keyfile', RELOADED],
@@ -65,6 +66,7 @@ const ROWS: Readonly<Record<Component, readonly Row[]>> = {
     KUBECONFIGS,
     ['cloud-config leader-migration-config root-ca-file service-account-private-key-file'],
     ['pv-recycler-pod-template-filepath-hostpath pv-recycler-pod-template-filepath-nfs'],
+    ['service-serving-signer-cert service-serving-signer-key service-serving-trust-bundle'],
     ['cluster-signing-cert-file cluster-signing-key-file', RELOADED],
     ['cluster-signing-kube-apiserver-client-cert-file cluster-signing-kube-apiserver-client-key-file', RELOADED],
     ['cluster-signing-kubelet-client-cert-file cluster-signing-kubelet-client-key-file', RELOADED],

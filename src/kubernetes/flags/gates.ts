@@ -10,20 +10,16 @@ import {
 } from '../versions/history.ts';
 import { minorText } from '../versions/version.ts';
 
-/** Stage and default of each gate (`beta on`, `GA on locked`), and the gates that it depends on. */
+/** Stage and default of each gate (`beta on`, `GA on locked`), the programs that lack it, and the gates that it depends on. */
 export interface GateData {
   readonly featureGates: Histories;
+  readonly gatesMissingIn?: Histories;
   readonly gateNeeds?: Histories;
 }
 
 export interface GateDiagnostic extends Diagnostic {
   readonly gate: string;
 }
-
-/** Gates that one program does not have, although the others of the same version do (seen with 1.36.2). */
-const NOT_EVERYWHERE: ReadonlySet<string> = new Set([
-  'kube-scheduler ControllerManagerReleaseLeaderElectionLockOnExit',
-]);
 
 /**
  * Checks feature gates (name → value) of a program.
@@ -40,7 +36,7 @@ export function checkGates(
 
   const asEmulated = { ...program, minor: emulated };
   const findings = [...gates].flatMap(([gate, value]) => {
-    const finding = checkGate(program, asEmulated, data.featureGates, gate, value);
+    const finding = checkGate(program, asEmulated, data, gate, value);
     return finding ? [{ ...finding, gate }] : [];
   });
   if (!data.gateNeeds) return findings;
@@ -56,9 +52,13 @@ function stateOf(text: string) {
 }
 
 /** Checks that a gate exists, also in the emulated version, and is not locked there. */
-function checkGate(program: Program, asEmulated: Program, gates: Histories, gate: string, value: boolean) {
+function checkGate(program: Program, asEmulated: Program, data: GateData, gate: string, value: boolean) {
+  const { featureGates: gates, gatesMissingIn = {} } = data;
   const text = programText(program);
-  if (NOT_EVERYWHERE.has(`${program.name} ${gate}`)) return error(`${text} has no feature gate ${gate}`);
+  const lacking = availabilityIn(program, gatesMissingIn, gate);
+  if (lacking.kind === 'there' && lacking.is.split(' ').includes(program.name))
+    return error(`${text} has no feature gate ${gate}`, 'set it only for the components that have it');
+
   const absent = absence(program, gates, gate, `feature gate ${gate}`);
   if (absent) return absent;
 

@@ -30,6 +30,7 @@ describe('a feature gate', () => {
     ['SidecarContainers', 37],
     ['APIServerTracing', 37],
     ['SchedulerQueueingHints', 37],
+    ['DynamicResourceAllocation', 38],
   ])('%s does not exist since 1.%i', (gate, removed) => {
     for (const minor of KNOWN_MINORS) {
       const messages = check(minor, `${gate}=true`)
@@ -73,7 +74,10 @@ describe('a feature gate', () => {
     expect(severities(34, 'InPlacePodVerticalScaling=false')).toEqual([]);
   });
 
-  it.each([['DisableCPUQuotaWithExclusiveCPUs', 37]])('%s cannot be turned off since 1.%i', (gate, locked) => {
+  it.each([
+    ['DisableCPUQuotaWithExclusiveCPUs', 37],
+    ['PortForwardWebsockets', 38],
+  ])('%s cannot be turned off since 1.%i', (gate, locked) => {
     const isLocked = (minor: number) => check(minor, `${gate}=false`).some((f) => f.message.includes('it is locked'));
     expect([isLocked(locked - 1), isLocked(locked)]).toEqual([false, true]);
   });
@@ -96,6 +100,13 @@ describe('a feature gate', () => {
     expect(catalogues.get(36)?.checkFlag('kube-scheduler', 'feature-gates', [gate])).toMatchObject([
       { severity: 'error' },
     ]);
+  });
+
+  it('can be those of the controller manager alone', () => {
+    const findings = (['kube-apiserver', 'kube-controller-manager', 'kube-scheduler'] as const).map((program) =>
+      catalogues.get(38)?.checkFlag(program, 'feature-gates', ['LeaderElectionRecovery=true']),
+    );
+    expect(findings.map((each) => each?.some(({ severity }) => severity === 'error'))).toEqual([true, false, true]);
   });
 
   it('can have a dependency disabled through AllAlpha or AllBeta', () => {

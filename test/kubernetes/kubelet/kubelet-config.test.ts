@@ -192,3 +192,25 @@ describe('the values in a kubelet configuration', () => {
     });
   });
 });
+
+describe('values that 1.38 added to old fields', () => {
+  it.each([
+    { systemReserved: { cpu: '1', 'hugepages-2Mi': '64Mi' } },
+    { kubeReserved: { 'hugepages-1Gi': '2Gi' } },
+    { memoryReservationPolicy: 'Soft' },
+  ])('%j is an error only before 1.38', (config) => {
+    expect(check(config, 37)).toMatchObject([{ severity: 'error' }]);
+    expect(check(config, 38)).toEqual([]);
+  });
+
+  it.each([
+    [{ 'hugepages-2Mi': '3Mi' }, 'is not a multiple of the page size 2Mi'],
+    [{ 'hugepages-2Mi': '-2Mi' }, 'is not a positive quantity'],
+    [{ 'hugepages-big': '2Mi' }, 'has no valid page size'],
+    [{ hugepages: '2Mi' }, 'is not allowed in systemReserved'],
+  ])('the reservation %j is an error', (systemReserved, message) => {
+    expect(check({ systemReserved }, 38)).toMatchObject([
+      { severity: 'error', message: expect.stringContaining(message) },
+    ]);
+  });
+});

@@ -21,14 +21,14 @@ describe('a Kubernetes version', () => {
   it('a version without a patch number is rejected, and the newest patch release is suggested', () => {
     expect(parseVersion('1.36')).toEqual({
       error: '"1.36" is not a full version: the patch number is missing',
-      hint: `write ${newestVersion(36)}, the newest known; supported minor versions: 1.33, 1.34, 1.35, 1.36, 1.37`,
+      hint: `write ${newestVersion(36)}, the newest known; supported minor versions: 1.33, 1.34, 1.35, 1.36, 1.37, 1.38`,
     });
   });
 
   it.each(['v1.32.9', '1.3.0', 'v0.36.0', '1.32'])('%s is rejected with the supported minor versions', (text) => {
     const result = parseVersion(text);
     expect(result).toMatchObject({ error: expect.stringContaining('is not supported by this version of bootstrap') });
-    expect(result).toMatchObject({ hint: 'supported minor versions: 1.33, 1.34, 1.35, 1.36, 1.37' });
+    expect(result).toMatchObject({ hint: 'supported minor versions: 1.33, 1.34, 1.35, 1.36, 1.37, 1.38' });
   });
 
   it.each([`1.${Math.max(...KNOWN_MINORS) + 1}.0`, '1.99', 'v2.0.0'])('%s needs a newer bootstrap', (text) => {

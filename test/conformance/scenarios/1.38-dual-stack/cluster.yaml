@@ -1,0 +1,13 @@
+# One control-plane node behind an endpoint, stacked etcd, ECDSA keys, IPv4 and IPv6.
+apiVersion: bootstrap/v1alpha1
+kind: Cluster
+spec:
+  profiles: [single]
+  kubernetesVersion: v1.38.0
+  controlPlaneEndpoint: lb.example.com:6443
+  nodes:
+    - {name: master-0, addresses: [10.0.0.11, "fd00:10::11"]}
+  networking:
+    serviceSubnet: 10.96.0.0/16,fd00:96::/112
+    podSubnet: 10.244.0.0/16,fd00:244::/56
+  apiServer: {certSANs: [10.0.0.10]}
