@@ -19,6 +19,8 @@ export interface KubeadmOptions {
   readonly profiles?: readonly string[] | undefined;
   /** `--set`, applied to the cluster file. */
   readonly sets?: readonly string[];
+  /** The version if the configuration has none, or an alias without a minor version. Default: that of new clusters. */
+  readonly defaultVersion?: string | undefined;
 }
 
 /** A value for the cluster file, its path, and an optional comment. */
@@ -59,7 +61,7 @@ export function resolveDocuments(
   return [
     // if `--set` replaces the nodes, their number is unknown here; 0 selects no profile
     ...settleProfiles(options.profiles, outcome.setBy('spec.nodes') ? 0 : nodes.count, external !== undefined),
-    settleVersion(values, outcome),
+    settleVersion(values, options.defaultVersion ?? DEFAULT_VERSION, outcome),
     ...settleAlgorithm(values, outcome),
     ...nodes.placed,
     // an empty block also means external etcd
@@ -162,18 +164,18 @@ function take(values: FieldValues, path: string) {
  * An exact version is kept. Aliases that kubeadm looks up on the internet (stable-1, latest-1.35, ci/…) are replaced by the newest
  * known patch of their minor version, or by the default version.
  */
-function settleVersion(values: FieldValues, outcome: Conversion): PlacedValue {
+function settleVersion(values: FieldValues, defaultVersion: string, outcome: Conversion): PlacedValue {
   const path = 'spec.kubernetesVersion';
   const field = take(values, 'kubernetesVersion');
   const origin = { kind: 'default', rule: "bootstrap's default" } as const;
   if (!field) {
     const comment = "the configuration has no version; this is bootstrap's default";
-    return { path, tree: fromJson(DEFAULT_VERSION, path, origin), comment };
+    return { path, tree: fromJson(defaultVersion, path, origin), comment };
   }
 
   const text = field.tree.kind === 'scalar' ? field.tree.source : '';
   const [alias] = /^(?:(?:release|ci)\/.*|(?:latest|stable)(?:-1(?:\.\d{1,3})?)?)$/.exec(text) ?? [];
-  const version = parseVersion(alias === undefined ? text : versionOfAlias(alias));
+  const version = parseVersion(alias === undefined ? text : versionOfAlias(alias, defaultVersion));
 
   if ('error' in version) {
     // continue with the default version, so that the other fields can still be checked
@@ -189,9 +191,9 @@ function settleVersion(values: FieldValues, outcome: Conversion): PlacedValue {
   return { path, tree: textTree(field.tree, version.text) };
 }
 
-function versionOfAlias(alias: string): string {
+function versionOfAlias(alias: string, defaultVersion: string): string {
   const [, minor] = /(?:latest|stable)-1\.(\d{1,3})$/.exec(alias) ?? [];
-  if (minor === undefined) return DEFAULT_VERSION;
+  if (minor === undefined) return defaultVersion;
 
   const patch = newestPatch(Number(minor));
   return patch === undefined ? `v1.${minor}` : `v1.${minor}.${patch}`;

@@ -2,7 +2,7 @@ import data from '../versions.json' with { type: 'json' };
 
 /** The content of `versions.json`, the only place for default versions. `npm run versions` compares it with upstream. */
 export interface DefaultVersions {
-  /** The Kubernetes minor version of new clusters: `1.36`. */
+  /** The Kubernetes minor version of new clusters: `1.37`. */
   readonly default: string;
   /** The supported minor versions, oldest first. */
   readonly kubernetes: Readonly<Record<string, MinorVersions>>;

@@ -21,8 +21,14 @@ const minorOf = (text: string): number => Number(text.slice('1.'.length));
 /** Oldest first. */
 export const KNOWN_MINORS = Object.keys(VERSIONS.kubernetes).map(minorOf) as [number, ...number[]];
 
-/** The newest patch of the default minor version. */
+/** The version that `init` writes for a new cluster: the newest patch of the default minor version. */
 export const DEFAULT_VERSION = newestVersion(minorOf(VERSIONS.default));
+
+/**
+ * The version of a cluster that may already run, if nothing states it. Its minor version never changes: that would upgrade
+ * each cluster whose file has no `kubernetesVersion`.
+ */
+export const UNSTATED_VERSION = newestVersion(36);
 
 const supportedHint = `supported minor versions: ${KNOWN_MINORS.map((m) => `1.${m}`).join(', ')}`;
 

@@ -56,7 +56,7 @@ export async function draftWithDefaults(
   pkiDir: string,
 ): Promise<LoadedDraft> {
   const load = async (lines: readonly CommentedLine[]): Promise<LoadedDraft> => {
-    const draft = draftFromOptions(space, description, false, lines);
+    const draft = draftFromOptions(space, description, undefined, lines);
     return { draft, loaded: await loadDraft(space, draft) };
   };
   const tryLoad = (lines: readonly CommentedLine[]) =>

@@ -12,13 +12,18 @@ import type { ClusterDescription, FromKubeadm } from './source.ts';
 
 /**
  * Converts a kubeadm configuration.
+ * @param defaultVersion if the configuration names none. Default: that of new clusters
  * @throws BootstrapError if it cannot be read
  */
-export function draftFromKubeadm(space: Workspace, { file, description }: FromKubeadm): Promise<Draft> {
+export function draftFromKubeadm(
+  space: Workspace,
+  { file, description }: FromKubeadm,
+  defaultVersion?: string,
+): Promise<Draft> {
   const settings = clusterWideSettings(space, description);
   return withDiagnosticsAsWritten(settings, async () => {
     const text = readTextFile(resolve(file), file);
-    const conversion = convertKubeadm({ ...kubeadmOptions(space, description, settings), file, text });
+    const conversion = convertKubeadm({ ...kubeadmOptions(space, description, settings), defaultVersion, file, text });
     const notes = conversion.notCarried.map(notCarriedText);
     return { file: convertedFile(file, conversion), origin: { kind: 'created' }, settings, notes, conversion };
   });

@@ -27,17 +27,17 @@ export interface CommentedLine {
 
 /**
  * Generates the cluster file of a new cluster.
- * @param mayBeRunning keeps the default ranges, because a running cluster cannot change them
+ * @param runningVersion of a cluster that may already run. Such a cluster keeps the default ranges, because it cannot change them
  * @throws BootstrapError if it would be too large
  */
 export function draftFromOptions(
   space: Workspace,
   description: ClusterDescription,
-  mayBeRunning = false,
+  runningVersion?: string,
   lines: readonly CommentedLine[] = [],
 ): Draft {
   const shown = space.show(space.clusterFile);
-  const text = clusterFileText(space, description, lines);
+  const text = clusterFileText(space, description, runningVersion ?? DEFAULT_VERSION, lines);
   // the size is checked first, because the next steps would take long for a text that is too large
   checkNewClusterFile(text, shown);
 
@@ -49,7 +49,7 @@ export function draftFromOptions(
   const settings = settingsOf(description, description.machines ?? [], space);
   const givenSets = setsOf(settings, description);
   const spec = uncheckedSpec(space, givenSets.reduce(applySet, tree));
-  const ranges = mayBeRunning ? {} : chooseRanges(spec);
+  const ranges = runningVersion ? {} : chooseRanges(spec);
   const rangeSettings = Object.entries(ranges).map(
     ([field, value]): Setting => ({ source: 'bootstrap init', path: `spec.networking.${field}`, value }),
   );
@@ -89,10 +89,15 @@ const COMMENTS = {
 };
 
 /** Fields that are undefined are left out. */
-function clusterFileText(space: Workspace, description: ClusterDescription, lines: readonly CommentedLine[]): string {
+function clusterFileText(
+  space: Workspace,
+  description: ClusterDescription,
+  version: string,
+  lines: readonly CommentedLine[],
+): string {
   const name = description.name ?? nameInFleet(space);
   const inherited = inheritedSpec(space, description);
-  const spec = specOf(space, description, inherited);
+  const spec = specOf(space, description, version, inherited);
   const document = new Document({
     apiVersion: 'bootstrap/v1alpha1',
     kind: 'Cluster',
@@ -125,7 +130,7 @@ function clusterFileText(space: Workspace, description: ClusterDescription, line
 }
 
 /** The spec contains the profiles, and the version unless they set it, so that later runs give the same result. */
-function specOf(space: Workspace, description: ClusterDescription, inherited: Tree | undefined) {
+function specOf(space: Workspace, description: ClusterDescription, version: string, inherited: Tree | undefined) {
   const { profile: profileNames = [], machines = [], loadBalancer } = description;
   const inProfiles = (...path: readonly string[]) => {
     const field = at(inherited, path);
@@ -136,7 +141,7 @@ function specOf(space: Workspace, description: ClusterDescription, inherited: Tr
 
   const spec: Record<string, Json | undefined> = {};
   if (profileNames.length) spec['profiles'] = profilesForFile(profileNames, space);
-  if (!inProfiles('kubernetesVersion')) spec['kubernetesVersion'] = DEFAULT_VERSION;
+  if (!inProfiles('kubernetesVersion')) spec['kubernetesVersion'] = version;
   spec['controlPlaneEndpoint'] = writtenEndpoint(description);
   if (loadBalancer) spec['loadBalancer'] = { type: loadBalancer };
   if (hasControlPlane && !inProfiles('networking', 'plugin')) spec['networking'] = { plugin: 'flannel' };

@@ -18,6 +18,7 @@ import type { AuthorityName } from '../../pki/pki.ts';
 import { makeDirectory } from '../../util/atomic-file.ts';
 import { draftWithDefaults } from './defaults.ts';
 import { type Draft, loadDraft, saveDraft } from './draft.ts';
+import { assumedVersionNotes, earlierVersion } from './earlier-version.ts';
 import { draftFromFile, keepExistingFile } from './from-file.ts';
 import { draftFromKubeadm } from './from-kubeadm.ts';
 import { draftFromOptions } from './from-options.ts';
@@ -73,23 +74,32 @@ export async function initCluster(
 
 async function loadClusterFile(space: Workspace, request: InitRequest) {
   const { source, pkiDir } = request;
-  const isUnused = pkiDir === undefined && !mayHaveMachines(space);
-  if (source.kind === 'options' && (isUnused || !hasKeysOfCluster(space, pkiDir)))
-    return draftWithDefaults(space, source.description, pkiDir ?? resolve(space.dir, 'pki'));
+  const keys = pkiDir === undefined ? resolve(space.dir, 'pki') : resolve(pkiDir);
+  const mayBeRunning = hasKeysOfCluster(keys) && (pkiDir !== undefined || mayHaveMachines(space));
+  if (source.kind === 'options' && !mayBeRunning) return draftWithDefaults(space, source.description, keys);
 
-  const draft = await draftClusterFile(space, request);
-  const isRunning = pkiDir === undefined ? draft.origin.kind !== 'created' : hasKeysOfCluster(space, pkiDir);
-  return { draft, loaded: await loadDraft(space, draft, isRunning) };
+  const needsVersion = mayBeRunning && (source.kind === 'options' || source.kind === 'kubeadm');
+  const earlier = needsVersion ? earlierVersion(keys) : undefined;
+  const draft = await draftClusterFile(space, request, earlier?.text);
+  const isRunning = pkiDir === undefined ? draft.origin.kind !== 'created' : mayBeRunning;
+  const loaded = await loadDraft(space, draft, isRunning);
+
+  const notes = draft.file.kind === 'generated' ? assumedVersionNotes(earlier, loaded.cluster.version.text) : [];
+  return { draft: { ...draft, notes: [...draft.notes, ...notes] }, loaded };
 }
 
-async function draftClusterFile(space: Workspace, { source, dryRun }: InitRequest): Promise<Draft> {
+async function draftClusterFile(
+  space: Workspace,
+  { source, dryRun }: InitRequest,
+  runningVersion: string | undefined,
+): Promise<Draft> {
   switch (source.kind) {
     case 'options':
-      return draftFromOptions(space, source.description, true);
+      return draftFromOptions(space, source.description, runningVersion);
     case 'file':
       return draftFromFile(space, source.description);
     case 'kubeadm':
-      return keepExistingFile(space, await draftFromKubeadm(space, source), source);
+      return keepExistingFile(space, await draftFromKubeadm(space, source, runningVersion), source);
     case 'running cluster': {
       const { draftFromRunningCluster } = await import('./from-running-cluster.ts');
       return keepExistingFile(space, await draftFromRunningCluster(space, source, dryRun), source);
@@ -98,7 +108,7 @@ async function draftClusterFile(space: Workspace, { source, dryRun }: InitReques
 }
 
 /** CAs may be prepared for a new cluster, but a service-account key usually comes from an existing one. */
-function hasKeysOfCluster({ dir }: Workspace, pkiDir = resolve(dir, 'pki')): boolean {
+function hasKeysOfCluster(pkiDir: string): boolean {
   return ['sa.key', 'sa.pub'].some((file) => existsSync(resolve(pkiDir, file)));
 }
 
