@@ -4,7 +4,7 @@ import { join } from 'node:path';
 import { fileURLToPath } from 'node:url';
 import { createColors } from 'picocolors';
 import { describe, expect, test } from 'vitest';
-import { planText } from '../../src/cli/output/plan-text.ts';
+import { planSummary, planText } from '../../src/cli/output/plan-text.ts';
 import type { NodeFiles } from '../../src/node-files/node-files.ts';
 import { ensurePki } from '../../src/pki/ensure.ts';
 import { pkiInventory } from '../../src/pki/inventory.ts';
@@ -148,6 +148,20 @@ describe('the text of a plan', () => {
     );
     onRecord('another-name', textOf(plan));
     expect(textOf(plan, { verbose: true })).toMatch(/\+ {3}for .*new\.example\.com/);
+  });
+
+  test('names the workloads that get a new image in its last line, and does not say that nothing else stops', () => {
+    const fields = ['spec.template.spec.containers'];
+    const plan = planOf(
+      fileSets,
+      changed((node) => edited(node, `${MANIFESTS}/kube-scheduler.yaml`, undefined)),
+    );
+    expect(planSummary(plan)).toMatch(/nothing (else )?stops$/);
+
+    const objects = [{ kind: 'change', object: 'Deployment kube-system/coredns', fields }] as const;
+    const summary = planSummary({ ...plan, objects });
+    expect(summary).toContain('pods are replaced: Deployment kube-system/coredns');
+    expect(summary).not.toContain('nothing');
   });
 
   test('the plan for a new endpoint shows the clients of the old endpoint, and the names that are removed', () => {

@@ -2,7 +2,7 @@ import { certificateName } from '../../health/certificates/inventory.ts';
 import { outdatedDirectoryHint, outdatedDirectoryLines } from '../../health/state/generations.ts';
 import { nodeChanges, planChanges, plansInFileOrder, processChanges } from '../../rollout/plan/has-changes.ts';
 import type { NodePlan, ObjectChange, Plan } from '../../rollout/plan/types.ts';
-import { count, groupByKey, oneLine } from '../../util/text.ts';
+import { count, groupByKey, listed, oneLine } from '../../util/text.ts';
 import type { TextOptions } from '../io.ts';
 import { endpointLines } from './endpoint-text.ts';
 import { wrap } from './format.ts';
@@ -178,7 +178,7 @@ function quorumText(plan: Plan): readonly string[] {
 export function planSummary(plan: Plan): string {
   const { objects, members, parts: taskParts } = plan;
   const changed = plansInFileOrder(plan).filter(nodeChanges);
-  const hasOtherRestarts = taskParts.some(({ restarts }) => restarts?.length);
+  const hasOtherRestarts = taskParts.some(({ restarts }) => restarts?.length) || (objects ?? []).some(replacesPods);
 
   const parts = [
     nodesSummary(changed, plan),
@@ -200,16 +200,20 @@ function nodesSummary(changed: readonly NodePlan[], { unchecked }: Plan): string
   return files ? `${nodes} (${count(files, 'file')})` : nodes;
 }
 
-/** `3 API objects to apply`, `2 API objects to delete`, `1 chart to downgrade`. */
+const replacesPods = ({ fields }: ObjectChange): boolean => fields.some((field) => field.startsWith('spec.template.'));
+
+/** `3 API objects to apply`, `2 API objects to delete`, `1 chart to downgrade`, and the workloads that restart. */
 export function objectSummaries(objects: readonly ObjectChange[]): readonly string[] {
   const counted = (noun: string, verb: string, is: (change: ObjectChange) => unknown) => {
     const { length } = objects.filter(is);
     return length ? [`${count(length, noun)} to ${verb}`] : [];
   };
+  const workloads = objects.filter(replacesPods).map(({ object }) => object);
   return [
     ...counted('API object', 'apply', ({ kind }) => kind !== 'delete'),
     ...counted('API object', 'delete', ({ kind }) => kind === 'delete'),
     ...counted('chart', 'downgrade', ({ isDowngrade }) => isDowngrade),
+    ...(workloads.length ? [`pods are replaced: ${listed(workloads, 6)}`] : []),
   ];
 }
 
@@ -255,12 +259,12 @@ export function objectLines(
   if (!objects.length) return [];
   return [
     'objects',
-    ...objects.flatMap(({ kind, object, fields, added = [], removed = [] }) => {
+    ...objects.flatMap((change) => {
+      const { kind, object, fields, added = [], removed = [] } = change;
       const mark = { create: color.green('+'), change: color.yellow('~'), delete: color.red('-') }[kind];
       const what = kind === 'change' && fields.length ? `: ${fields.join(', ')}` : '';
-      const restarts = fields.some((field) => field.startsWith('spec.template.'));
       return [
-        `  ${mark} ${object}${what}${restarts ? '; its pods are replaced in a rolling update' : ''}`,
+        `  ${mark} ${object}${what}${replacesPods(change) ? '; its pods are replaced in a rolling update' : ''}`,
         ...removed.map((name) => `      ${color.red('-')} ${oneLine(name, 500)}`),
         ...added.map((name) => `      ${color.green('+')} ${oneLine(name, 500)}`),
       ];
