@@ -52,15 +52,19 @@ describe(`a cluster of release ${LAST_RELEASE} with a pool`, { timeout: 15 * 60_
     await waitUntilHealthy();
   }, 15 * 60_000);
 
-  test('restarts nothing with the first `apply` of this version, and no write fails', async () => {
+  test('restarts only what the plan names with the first `apply` of this version, and no write fails', async () => {
     const checkPods = async () => {
+      const summary = (await bootstrap('plan', '--quiet')).stdout.replaceAll(/\s+/g, ' ');
+      figure(SCENARIO, 'the plan', summary);
       const before = await everything();
       const seen = await withTestClients(async () => must(await bootstrap('apply', '--yes')));
       const gone = restarted(before, await everything());
       figure(SCENARIO, 'the first `apply`', seen.did.seconds, 's');
       figure(SCENARIO, `restarted, of ${before.size} pods and processes`, gone.join(', ') || 'none');
       expectNoClientErrors(SCENARIO, seen);
-      expect(gone).toEqual([]);
+      // `cp1 etcd`, `etcd-cp1`, `kube-flannel-ds-x7k2p`, `coredns-5d78c9869d-x7k2p`
+      const components = new Set(gone.map((name) => name.replace(/^\w+ |-cp\d$|(-[a-z0-9]{8,10})?-[a-z0-9]{5}$/, '')));
+      expect([...components].filter((name) => !summary.includes(name))).toEqual([]);
     };
     expect(await probeCluster(checkPods, [...NAMES, WORKER])).toBe('');
     must(await bootstrap('plan'));

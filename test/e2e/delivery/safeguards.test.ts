@@ -7,28 +7,15 @@ import { ENDPOINT, edit, initAgainWith, must, NAMES, newHosts, waitUntilHealthy 
 import { figure } from '../support/figures.ts';
 import { kubectl } from '../support/kube.ts';
 import { apiServerStatus, keepCredentials } from '../support/old-credentials.ts';
-import { CLUSTER, HOME, RIG_SCRIPTS, ROOT } from '../support/places.ts';
+import { HOME, RIG_SCRIPTS } from '../support/places.ts';
 import { restarted, runningInstances } from '../support/processes.ts';
 import { inHost } from '../support/rig.ts';
-import { asUser } from '../support/shell.ts';
 import { startWatcher, withoutRetries } from '../support/test-clients.ts';
 import { until } from '../support/until.ts';
+import { FOLLOW, nextPhase, onAll, PHASE, ROTATE, rotateByScript, script, succeeds, zx } from '../support/zx-script.ts';
 
 const SCENARIO = 'the zx script beside apply';
 const ALL = NAMES.join(' ');
-const zx = (via = `${RIG_SCRIPTS}/rig exec {}`) =>
-  `${ROOT}node_modules/.bin/zx nodes/.delivery/deliver.mjs --via '${via}'`;
-
-const onAll = (command: string) => Promise.all(NAMES.map((node) => inHost(node, command)));
-
-/** Runs shell commands while no node has an sshd. */
-async function script(commands: string) {
-  await onAll('systemctl stop ssh.socket 2>/dev/null; systemctl stop ssh');
-  const output = await asUser(CLUSTER, `(set +e; ${commands}) 2>&1 && echo status 0 || echo status $?`);
-  await onAll('systemctl start ssh');
-  return { status: Number(/status (\d+)\s*$/.exec(output)?.[1]), output };
-}
-
 async function apply(...options: readonly string[]) {
   const { status, stdout, stderr } = await bootstrap('apply', '--yes', ...options);
   return { status: status ?? 1, output: stdout + stderr };
@@ -47,8 +34,6 @@ async function measure(what: string, work: () => ReturnType<typeof script>) {
   return did;
 }
 
-const succeeds = ({ status, output }: Awaited<ReturnType<typeof script>>) => expect(status, output).toBe(0);
-
 let value = 9000;
 async function change(extraArgs: object = { 'snapshot-count': ++value }) {
   edit({ 'spec.etcd.local.extraArgs': extraArgs });
@@ -60,20 +45,6 @@ async function expectNothingToChange() {
   await waitUntilHealthy();
   must(await bootstrap('plan'));
 }
-
-const ROTATE = ['certs', 'rotate-ca', 'all', '--settle', '15s'];
-const PHASE = join(HOME, 'phase.json');
-
-/** Continues after each manual step. */
-const FOLLOW = `from=1; until ${zx()} steps ${PHASE} --from $from >${PHASE}.out; do
-  [ $? = 2 ] || { cat ${PHASE}.out; exit 1; }; from=$(sed -n 's/.*--from //p' ${PHASE}.out); done`;
-
-const nextPhase = (release = bootstrap) =>
-  until(
-    'the next phase begins',
-    async () => must(await release(...ROTATE, '--next-phase', '--yes', '-o', 'json')).stdout,
-    120,
-  );
 
 describe('the zx script, without sshd,', { timeout: 40 * 60_000 }, () => {
   const earlier = earlierRelease(LAST_RELEASE);
@@ -192,14 +163,7 @@ printf '%s\\n' "$input" | ${RIG_SCRIPTS}/rig exec "$@"`;
 
   test('rotates all CAs', async () => {
     const old = await keepCredentials('by-script');
-    const rotate = async () => {
-      for (const _ of ['trust', 'issue', 'distrust']) {
-        writeFileSync(PHASE, await nextPhase());
-        succeeds(await script(FOLLOW));
-      }
-      return { status: JSON.parse(await nextPhase()).outcome === 'done' ? 0 : 1, output: '' };
-    };
-    succeeds(await measure('rotation: script', rotate));
+    succeeds(await measure('rotation: script', rotateByScript));
     for (const node of NAMES) expect(await apiServerStatus(node, old)).toBe('401');
     await expectNothingToChange();
 

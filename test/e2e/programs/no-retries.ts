@@ -19,6 +19,8 @@ interface Request {
   /** When it was sent, in milliseconds since the epoch. */
   readonly at: number;
   readonly seconds: number;
+  /** What a write creates: `configmaps/write-7-1`. */
+  readonly object?: string;
   readonly error?: string;
 }
 
@@ -68,7 +70,8 @@ while (!isOver)
     for (const server of servers) {
       // generateName has too few random characters for thousands of objects
       const body = { metadata: { name: `write-${process.pid}-${writes.length}` }, ...content };
-      writes.push(send(server, 'POST', `/${api}/namespaces/default/${resource}`, body));
+      const sent = send(server, 'POST', `/${api}/namespaces/default/${resource}`, body);
+      writes.push(sent.then((request) => ({ ...request, object: `${resource}/${body.metadata.name}` })));
       if (writes.length % 5 === 0) checks.push(...servers.map((each) => send(each, 'GET', '/readyz')));
       await sleep(100);
     }

@@ -56,12 +56,18 @@ export async function readmeCluster(
   await bareHosts();
   await rig('start', ...NAMES);
   await prepare();
+  await initAsInReadme();
+  edit(typeof changes === 'function' ? changes() : changes);
+  must(await bootstrap('apply', '--yes'));
+}
+
+/** Creates the cluster directory of the README's quick start. */
+export async function initAsInReadme(): Promise<void> {
   rmSync(CLUSTER, { recursive: true, force: true });
   mkdirSync(CLUSTER, { recursive: true, mode: 0o700 });
   const [, ...init] = forRig(QUICK_START[0] ?? '')
     .replace('--dir prod ', '')
     .split(/[\s\\]+/);
   must(await bootstrap(...init));
-  edit({ 'spec.ssh': { ...sshToRig(), user: 'ubuntu' }, ...(typeof changes === 'function' ? changes() : changes) });
-  must(await bootstrap('apply', '--yes'));
+  edit({ 'spec.ssh': { ...sshToRig(), user: 'ubuntu' } });
 }

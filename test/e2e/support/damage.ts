@@ -11,6 +11,7 @@ export const overwriteText = (file: string, text: string, by: string) =>
 /** What power failures and failing disks do. */
 const DAMAGES = {
   database: `dd if=/dev/zero of=${MEMBER}/snap/db bs=4k count=2 conv=notrunc status=none`,
+  'zeroed log': `for wal in ${MEMBER}/wal/*.wal; do dd if=/dev/zero of=$wal bs=1M count=64 conv=notrunc status=none; done`,
   log: `wal=$(ls ${MEMBER}/wal/*.wal | tail -n 1); ${overwriteText('$wal', '/kube-system/kube-scheduler', 'xxxx')}`,
 };
 

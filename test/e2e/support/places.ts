@@ -1,5 +1,5 @@
 import { spawnSync } from 'node:child_process';
-import { existsSync } from 'node:fs';
+import { existsSync, globSync } from 'node:fs';
 import { join, resolve } from 'node:path';
 import { fileURLToPath } from 'node:url';
 
@@ -17,6 +17,12 @@ export const OLDER_BIN = join(RIG, 'older');
 /** Their Kubernetes versions, such as `v1.34.3`; '' if the rig is not built. */
 export const VERSION = versionIn(KUBE_BIN);
 export const OLDER = versionIn(OLDER_BIN);
+/** The directories of all versions of the rig, by version, oldest first. */
+export const ALL_VERSIONS = new Map(
+  [...globSync(join(RIG, 'more/*')), OLDER_BIN, KUBE_BIN]
+    .map((dir) => [versionIn(dir), dir] as const)
+    .sort(([one], [other]) => one.localeCompare(other, 'en', { numeric: true })),
+);
 /** The minor version of `VERSION`, for facts that differ. */
 export const MINOR = Number(VERSION.split('.')[1]);
 /** The command that is tested: the one that was just built, or an installed one. */

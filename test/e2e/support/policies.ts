@@ -38,7 +38,9 @@ const RESTRICTED = {
 
 function podObject(name: string, namespace: string, role: TestPod['role'], nodeName: string) {
   const command = ['sh', '-c', `httpd -p 8081; exec httpd -f -p 8080 -r ${name}`];
-  const containers = [{ name: 'web', image: 'busybox:1.37.0', command, securityContext: RESTRICTED }];
+  // strangers listen at this port too, but do not name it
+  const ports = role === 'stranger' ? [] : [{ name: 'web', containerPort: 8080 }];
+  const containers = [{ name: 'web', image: 'busybox:1.37.0', command, ports, securityContext: RESTRICTED }];
   const spec = { nodeName, terminationGracePeriodSeconds: 1, automountServiceAccountToken: false, containers };
   return { apiVersion: 'v1', kind: 'Pod', metadata: { name, namespace, labels: { 'policy-test': role } }, spec };
 }
@@ -166,6 +168,11 @@ const BY_NAMESPACE: Rule = {
 
 const BY_PORT: Rule = { ports: [{ port: 8081 }], allows: (_, port) => port === 8081 };
 
+export const BY_PORT_NAME: Rule = {
+  ports: [{ port: 'web' }],
+  allows: ({ role }, port, direction) => port === 8080 && (direction === 'Ingress' || role !== 'stranger'),
+};
+
 function byAddressBlock(pods: readonly TestPod[]): Rule {
   const strangers = pods.filter(({ role }) => role === 'stranger').flatMap(({ addresses }) => addresses);
   const ipv4 = strangers.filter((address) => !address.includes(':'));
@@ -188,15 +195,15 @@ export function allow({ peers, ports }: Rule, policyTypes: readonly Direction[] 
   });
 }
 
-/** Default deny, and rules by pod, namespace, port and address block, each in one direction at a time. */
+/** Default deny, and rules by pod, namespace, port number, port name and address block, each in one direction at a time. */
 export async function expectEveryRule(): Promise<void> {
   await setPolicies(denyAll());
   await expectTraffic(() => false);
 
-  // with Cilium, an ipBlock selects no pods
+  // with Cilium, an ipBlock selects no pods, and port names are not tested
   const hasCilium = await kubectl('get', 'daemonset/cilium', '-n', 'kube-system', '--ignore-not-found');
-  const byAddress = hasCilium ? [] : [byAddressBlock(await readTestPods())];
-  for (const rule of [BY_POD, BY_NAMESPACE, BY_PORT, ...byAddress])
+  const moreRules = hasCilium ? [] : [BY_PORT_NAME, byAddressBlock(await readTestPods())];
+  for (const rule of [BY_POD, BY_NAMESPACE, BY_PORT, ...moreRules])
     for (const limited of DIRECTIONS) {
       await setPolicies(allow(rule, [limited]));
       await expectTraffic((peer, port, direction) => direction !== limited || rule.allows(peer, port, direction));

@@ -53,7 +53,8 @@ export async function withoutRetries<T>(servers: readonly string[], work: () => 
     const failedOf = (requests: Requests['writes']) => requests.filter(({ error }) => error !== undefined);
     const [failed, slowest] = [failedOf(writes), Math.max(...writes.map(({ seconds }) => seconds))];
     const summary = `${failed.length} of ${writes.length} writes failed; the slowest took ${slowest.toFixed(1)} s`;
-    return { did, failed, slowest, summary, unready: failedOf(checks) };
+    const acknowledged = writes.flatMap(({ error, object }) => (error === undefined && object ? [object] : []));
+    return { did, failed, acknowledged, slowest, summary, unready: failedOf(checks) };
   } finally {
     client.stop();
   }
