@@ -1,5 +1,5 @@
 import type { Component } from '../kubernetes/component.ts';
-import { DEFAULT_VERSION } from '../kubernetes/versions/version.ts';
+import { UNSTATED_VERSION } from '../kubernetes/versions/version.ts';
 import { entryOf, type Json } from '../util/json.ts';
 import {
   type DefaultRule,
@@ -109,8 +109,8 @@ export const FIELDS = {
       instead: ['upgrade one minor version at a time, always to the latest patch release'],
     },
     default: [
-      DEFAULT_VERSION,
-      'the newest patch of the most widely used minor version that this version of bootstrap supports',
+      UNSTATED_VERSION,
+      'the newest known patch of 1.36, so that a file without this field keeps its minor version. `init` writes a newer version',
     ],
   },
   'spec.upgrade': {
@@ -338,6 +338,11 @@ export const FIELDS = {
     restarts: [...CONTROL_PLANE, 'containerd', 'load balancer', 'CoreDNS', 'kube-proxy'],
     only: 'the components whose image reference changes, and containerd for `pause`',
     note: 'the pods of flannel, kube-router and kube-rbac-proxy are replaced if their references change',
+    refused: {
+      when: 'the tag of etcd or a control-plane component changes to another version, but its digest stays the same',
+      why: 'the digest selects the image, so the current version would keep running',
+      instead: ['run `bootstrap images pin` instead of editing a tag'],
+    },
     certificates: 'none',
   },
   'spec.thirdPartyImages': {

@@ -29,7 +29,7 @@ export interface RenderContext {
   readonly readRendered?: (node: string, path: string) => Buffer | undefined;
   /** Invalid static pods of the user are warnings, because the command must work despite them, as a recovery must. */
   readonly keepsPods?: boolean;
-  /** Missing pins are warnings, because the command adds them, or returns to an earlier version. */
+  /** Missing pins are warnings, because the command adds them, repairs the cluster, or returns to an earlier version. */
   readonly allowsMissingPins?: boolean | undefined;
   /** All errors are warnings, because the command uses only the rendered certificates and keys. Other files may be wrong. */
   readonly onlyCertificates?: boolean;

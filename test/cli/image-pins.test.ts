@@ -2,7 +2,7 @@ import { readFileSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { expect, test } from 'vitest';
 import { VERSIONS } from '../../src/kubernetes/versions/default-versions.ts';
-import { bootstrap, emptyDir } from '../support/cli.ts';
+import { bootstrap, emptyDir, HA_OPTIONS } from '../support/cli.ts';
 import { file } from '../support/spec.ts';
 
 const DIGEST = `sha256:${'7'.repeat(64)}`;
@@ -82,6 +82,21 @@ test('a missing pin does not block `upgrade --undo`', () => {
   const { status, stderr } = run('upgrade', '--undo', '--no-apply');
   expect([status, stderr]).toEqual([0, expect.stringContaining('so the tag is used')]);
   expect(read()).toContain('kubernetesVersion: v1.34.3');
+});
+
+test('a missing pin blocks neither the replacement or removal of a machine, nor the user-data of a pool', () => {
+  const dir = emptyDir();
+  expect(bootstrap(dir, 'init', ...HA_OPTIONS, '--worker', 'w1=10.0.0.14').status).toBe(0);
+  const stale = ['--set', `spec.images.etcd=registry.k8s.io/etcd:3.6.1-0@${DIGEST}`];
+
+  for (const command of [
+    ['nodes', 'replace', 'cp1', '--address', '10.0.0.21', '--no-apply'],
+    ['nodes', 'remove', 'w1', '--no-apply'],
+    ['user-data', '--workers', '--dry-run'],
+  ]) {
+    const { status, stderr } = bootstrap(dir, ...command, ...stale);
+    expect([status, stderr]).toEqual([0, expect.stringContaining('so the tag is used')]);
+  }
 });
 
 test('an upgrade reports the missing pins of all its steps before it changes anything', () => {

@@ -73,6 +73,13 @@ describe.runIf(canHaveNetwork())('pins with real programs', { timeout: 600_000 }
     await network.pushIndex('second', mirroredEtcd);
     expect(must(bootstrap('images', 'pin', '--update')).stdout).toContain('1 image pinned');
     expect(list()).toContain(`${mirroredEtcd}@${second.digest}`);
+
+    const withoutMirror = must(bootstrap('images', 'pin', '--set', 'spec.imageRepository=null'));
+    expect(withoutMirror.stderr).toContain(`nodes pull from ${mirror}/`);
+
+    const ownBuild = ['--set', `spec.images.etcd=${etcd.replace('registry.k8s.io', 'harbor.test:8443/missing')}`];
+    const replaced = run(bootstrap('images', 'mirror', 'harbor.test:8443/next', ...ownBuild));
+    expect([replaced.status, replaced.stderr]).toEqual([1, expect.stringContaining('missing/etcd')]);
   });
 
   test('a bundle has the pinned images, which containerd finds without a registry', async () => {
@@ -90,7 +97,7 @@ describe.runIf(canHaveNetwork())('pins with real programs', { timeout: 600_000 }
     must(['sh', '-ec', 'mkdir unpacked; tar -C unpacked -xf offline.tar']);
     must(['env', `CONTAINERD_ADDRESS=${network.socket}`, 'sh', 'unpacked/install.sh', 'unpacked', 'unpacked']);
 
-    for (const image of network.list()) expect(await network.idOf(image), image).toBe(first.id);
+    for (const image of [...network.list(), ...tags]) expect(await network.idOf(image), image).toBe(first.id);
   });
 
   test('`images pin --to` pins all steps of an upgrade, and keeps the current pins', async () => {

@@ -16,7 +16,8 @@ import { type OpenedCluster, openCluster } from '../workspace.ts';
 type ResetOptions = OptionsOf<typeof RESET_OPTIONS>;
 
 /** `reset`: removes everything that bootstrap installed on machines. */
-export async function reset(options: ResetOptions): Promise<number> {
+export async function reset(given: ResetOptions): Promise<number> {
+  const options = { ...given, allowsMissingPins: true };
   const { all: isAll = false, address, dryRun = false } = options;
   const { force = false, skipUnreachable = false, keepData = false } = options;
   const selected = selectedNames(options);

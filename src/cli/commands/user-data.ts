@@ -35,7 +35,9 @@ export async function userData(given: UserDataOptions): Promise<number> {
   const first = await readCompared(given);
 
   const selected = given.workers === undefined ? given : withGroup(given, given.workers);
-  const options = { ...selected, onlyWorkers: selected.node?.length ? selected.node : undefined };
+  const onlyWorkers = selected.node?.length ? selected.node : undefined;
+  // this command also extends the token of a pool, which must not expire
+  const options = { ...selected, onlyWorkers, allowsMissingPins: given.workers !== undefined };
   const opened = await openCluster(options);
   const { io } = opened;
 

@@ -52,9 +52,9 @@ const SYMPTOM = { code: 'component', what: detail, breaks: ownParts, follows: ow
 const OLD_LOG_PANIC = /execute job failed: unmarshal should never fail|unmarshal should never fail .*\[recovered/;
 
 function crashHint({ detail }: Detail, place: ProblemPlace): string {
-  if (place.component === 'etcd' && OLD_LOG_PANIC.test(detail))
-    return `its data is intact, but its log has entries of etcd 3.5, which etcd 3.7 reads only since ${FIRST_TO_READ_OLD_LOG}: remove spec.etcd.local.imageTag if it is set, and run ${place.apply}`;
-  return rollbackOr(place, `correct what it reports; ${logCommand(place)} shows its log`);
+  const general = rollbackOr(place, `correct what it reports; ${logCommand(place)} shows its log`);
+  if (place.component !== 'etcd' || !OLD_LOG_PANIC.test(detail)) return general;
+  return `if this is etcd 3.7 before ${FIRST_TO_READ_OLD_LOG}, its data is intact, but it cannot read log entries of 3.5: remove spec.etcd.local.imageTag if it is set, and run ${place.apply}. Otherwise, ${general}`;
 }
 
 /** Recognizes the error of runc when the kubelet and the runtime use different cgroup drivers. */

@@ -14,6 +14,7 @@ import { isSea } from 'node:sea';
 import { type Cluster, s3Of } from '../../config/cluster.ts';
 import { PUBLIC_PACKAGES } from '../../config/merge/default-values.ts';
 import { containersIn, fullImageName } from '../../kubernetes/api/manifest.ts';
+import { joinReference, splitReference } from '../../kubernetes/values/image-references.ts';
 import { containerdChoices, minimumContainerd } from '../../kubernetes/versions/containerd-releases.ts';
 import { blobPath, blobsOf, CHECKSUMS_FILE, type Descriptor, IMAGE_NAME } from '../../offline/bundle.ts';
 import type { ClusterDirectory } from '../../operation/cluster-directory.ts';
@@ -70,7 +71,7 @@ export async function createBundle(run: Run, request: BundleRequest): Promise<re
 
   writeFileSync(
     join(dir, 'index.json'),
-    JSON.stringify({ schemaVersion: 2, mediaType: OCI_INDEX_TYPE, manifests: imageIndexes }),
+    JSON.stringify({ schemaVersion: 2, mediaType: OCI_INDEX_TYPE, manifests: withTags(imageIndexes, used) }),
   );
   writeFileSync(join(dir, 'oci-layout'), JSON.stringify({ imageLayoutVersion: '1.0.0' }));
   writeFileSync(join(dir, INSTALLER), readScript(join(space.packageDir, 'templates/node/packages.sh')));
@@ -87,6 +88,19 @@ export async function createBundle(run: Run, request: BundleRequest): Promise<re
   await run.step(`writing ${request.out}`, () => pack(run, dir, out, space.packageDir, [...new Set(blobs)]));
   rmSync(dir, { recursive: true });
   return images;
+}
+
+/** Lists each pinned image under its tag too, which a rollback or a recovery uses if the pin has been deleted. */
+function withTags(indexes: readonly Descriptor[], used: readonly { readonly image: string }[]): readonly Descriptor[] {
+  const byName = new Map(indexes.map((index) => [index.annotations?.[IMAGE_NAME], index]));
+  for (const { image } of used) {
+    const parts = splitReference(image);
+    const index = byName.get(fullImageName(image));
+    const tagged = fullImageName(joinReference({ ...parts, digest: '' }));
+    if (index && parts.tag && !byName.has(tagged))
+      byName.set(tagged, { ...index, annotations: { [IMAGE_NAME]: tagged } });
+  }
+  return [...byName.values()];
 }
 
 /**

@@ -136,7 +136,8 @@ async function copyImage(run: Run, { from, to, upstream }: ImageCopy): Promise<v
   try {
     await skopeoCopy(run, from, `docker://${to}`, options);
   } catch (error) {
-    if (!upstream || upstream === from || run.signal.aborted) throw error;
+    // without a digest, upstream's image could be another build than the user's
+    if (!upstream?.includes('@') || upstream === from || run.signal.aborted) throw error;
     await skopeoCopy(run, upstream, `docker://${to}`, options);
   }
 }

@@ -8,6 +8,7 @@ import { usedImages } from '../../render/images.ts';
 import { etcdutlImage, type OwnImage, ownImages, pinOf, uniqueImages } from '../../render/own-images.ts';
 import { mapConcurrent } from '../../util/concurrency.ts';
 import { BootstrapError } from '../../util/errors.ts';
+import { listed } from '../../util/text.ts';
 import { skopeoDigest } from './skopeo.ts';
 
 interface PinRequest {
@@ -59,6 +60,7 @@ export async function pinImages(run: Run, { cluster, versions, update }: PinRequ
   });
 
   warnAboutTags(run, versions, pins);
+  warnAboutRepositories(run, needed, pins);
   return { pins, images };
 }
 
@@ -66,7 +68,7 @@ export async function pinImages(run: Run, { cluster, versions, update }: PinRequ
 function imagesToPin({ cluster, context }: CheckedCluster): readonly OwnImage[] {
   const used = new Set(usedImages(cluster, context).map(({ image }) => image));
   const isUsed = (image: OwnImage) => cluster.images.has(image.name) || used.has(joinReference(image));
-  return ownImages(cluster).filter((image) => !image.digest && isUsed(image));
+  return ownImages(cluster).filter((image) => image.tag && !image.digest && isUsed(image));
 }
 
 const etcdutlImages = ({ cluster }: CheckedCluster): readonly OwnImage[] =>
@@ -105,6 +107,20 @@ async function resolvePin(
   });
   run.warn(`${tagged} has moved to ${digest}; its pin is kept`, hint);
   return kept;
+}
+
+/** A pin keeps its repository, which may be a mirror that the cluster file no longer names. */
+function warnAboutRepositories(run: Run, images: readonly OwnImage[], pins: ImagePins): void {
+  const elsewhere = images.flatMap((image) => {
+    const { repository } = pinOf({ images: pins }, image) ?? image;
+    return repository === image.repository ? [] : [repository];
+  });
+  if (!elsewhere.length) return;
+
+  run.warn(
+    `because of spec.images, nodes pull from ${listed([...new Set(elsewhere)])}`,
+    "to use upstream's repositories, delete these entries, and run `bootstrap images pin` again",
+  );
 }
 
 /** Templates, patches and static pods of the user can name one of our images themselves. */

@@ -38,6 +38,7 @@ const TESTS: readonly (readonly [file: string, title: string, ...fields: readonl
   ['e2e/changes/rolling-change', 'restarts for a changed flag', 'spec.etcd.local'],
   ['e2e/changes/rolling-change', 'a changed kubelet setting', 'spec.kubelet'],
   ['e2e/delivery/offline', 'is upgraded from a second file', 'spec.bundle'],
+  ['e2e/delivery/pinned', 'although a pin is missing', 'spec.images'],
   ['e2e/etcd/backup', 'stops the timer', 'spec.etcd.backup'],
   ['e2e/faults/bad-changes', 'a different CPU manager policy', 'spec.kubelet.config.cpuManagerPolicy'],
   ['e2e/faults/pod-starts', 'after a new --root-dir', 'spec.kubelet.extraArgs.root-dir'],

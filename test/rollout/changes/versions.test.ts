@@ -297,3 +297,22 @@ describe('etcd', () => {
     expect(unknownVersions(etcd('@sha256:1', '@sha256:1'))).toEqual([]);
   });
 });
+
+describe('a pinned image', () => {
+  const whats = (from: string, to: string, more?: More) => versions(change(from, to, more)).map(({ what }) => what);
+
+  test.each([
+    ['v1.36.7@sha256:1', 'v1.36.8@sha256:1', 'kube-apiserver, kube-controller-manager and kube-scheduler'],
+    ['v1.36.8@sha256:1', 'v1.36.7@sha256:1', 'kube-apiserver, kube-controller-manager and kube-scheduler'],
+    ['v1.36.8 3.6.16-0@sha256:1', 'v1.36.8 3.6.18-0@sha256:1', 'etcd'],
+  ])('cannot go from %s to %s, except in a rollback', (from, to, components) => {
+    expect(whats(from, to)).toEqual([expect.stringContaining(`the tag of ${components} names another version`)]);
+    expect(whats(from, to, { returning: NODES })).toEqual([]);
+  });
+
+  test('can get a new digest, a first one, and another tag of the same version', () => {
+    expect(whats('v1.36.7@sha256:1', 'v1.36.8@sha256:2')).toEqual([]);
+    expect(whats('v1.36.7', 'v1.36.8@sha256:2')).toEqual([]);
+    expect(whats('v1.36.8 3.6.18@sha256:1', 'v1.36.8 3.6.18-0@sha256:1')).toEqual([]);
+  });
+});

@@ -69,8 +69,9 @@ export function add(options: OptionsOf<typeof NODES_ADD_OPTIONS>, ...described: 
 }
 
 /** `nodes replace`: sets a node up again, or replaces the workers of a pool. */
-export async function replace(options: ReplaceOptions, ...names: readonly string[]): Promise<number> {
-  if (options.group !== undefined) return replacePool(options, options.group, names);
+export async function replace(given: ReplaceOptions, ...names: readonly string[]): Promise<number> {
+  if (given.group !== undefined) return replacePool(given, given.group, names);
+  const options = { ...given, allowsMissingPins: true };
 
   const [name, second] = names;
   const hint = 'for the workers of a pool, use `bootstrap nodes replace --group NAME --with PROGRAM`';
@@ -150,7 +151,8 @@ async function replaceOverSsh(
 }
 
 /** `nodes remove NAME…`: removes nodes from the cluster file, then from the cluster. */
-export async function remove(options: RemoveOptions, ...names: readonly string[]): Promise<number> {
+export async function remove(given: RemoveOptions, ...names: readonly string[]): Promise<number> {
+  const options = { ...given, allowsMissingPins: true };
   const io = processIo(options);
   const { reset: willReset = false, force = false, address } = options;
   const apply = applyShowingDiff(options);

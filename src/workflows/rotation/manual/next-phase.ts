@@ -20,6 +20,7 @@ import { readJournal, withRotation } from '../../../pki/rotation/overlay.ts';
 import { commandOf, hasReached } from '../../../pki/rotation/phases.ts';
 import { writeJournal } from '../../../pki/rotation/prepare.ts';
 import type { PkiStore } from '../../../pki/store.ts';
+import { missingPins } from '../../../render/own-images.ts';
 import { BootstrapError } from '../../../util/errors.ts';
 import { pendingText } from '../../../util/failed-check.ts';
 import { count, listed } from '../../../util/text.ts';
@@ -141,11 +142,12 @@ export async function forgetPrinted(store: PkiStore): Promise<void> {
 }
 
 /** The delivery of the phase would also make other changes. */
-function rejectOutdatedFiles({ rendered: { nodes } }: PhaseContext): void {
+function rejectOutdatedFiles({ run, rendered: { nodes } }: PhaseContext): void {
   if (!nodes.changes.length) return;
   const message = `nodes/ is not up to date, and a rotation does not deliver other changes: ${listed(nodes.changes.map(({ path }) => path))}`;
+  const pin = missingPins(run.loaded.cluster).length ? '`bootstrap images pin` and ' : '';
   throw new BootstrapError('refused', message, {
-    hint: 'run `bootstrap render`, deliver the files that the nodes lack, and run the same command again',
+    hint: `run ${pin}\`bootstrap render\`, deliver the files that the nodes lack, and run the same command again`,
   });
 }
 

@@ -91,7 +91,7 @@ test('if etcd 3.7 panics on log entries of 3.5, `status` advises a newer image, 
   const logs = new Map([['etcd', await box.agent().logs('etcd', 5, 'fatal')]]);
   const problem = problemsOf(wellCluster(etcdExits('', { logs }))).find(({ component }) => component === 'etcd');
   expect(problem?.what).toContain('unmarshal should never fail');
-  expect(problem?.hint).toMatch(/^its data is intact, .* since 3\.7\.4: remove spec\.etcd\.local\.imageTag/);
+  expect(problem?.hint).toMatch(/before 3\.7\.4, its data is intact, .*: remove spec\.etcd\.local\.imageTag/);
   expect(problem?.hint).not.toMatch(/replace|recover/);
 });
 
