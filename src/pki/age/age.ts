@@ -70,7 +70,6 @@ export async function encrypterFor(recipients: readonly string[]) {
 
   // The library takes a recipient with only an unknown stanza for a post-quantum one, and does not mix that with others. It
   // does not export its own recipients, so they are taken from the encrypter, and combined with the stanza.
-  // biome-ignore lint/complexity/useLiteralKeys: the property is private
   const parsed: readonly Recipient[] = encrypter['recipients'].splice(0);
   const list = { args: [RECIPIENTS_STANZA, ...recipients], body: new Uint8Array() };
   encrypter.addRecipient({
