@@ -72,6 +72,8 @@ describe('commands', () => {
       [],
     ],
     [/from-kubeadm|(?:commands|workflows)\/init|read-kubeadm|pki\/import/, ['init']],
+    // flags of the kubelet
+    [/changes\/upgrade-notes/, []],
     // a flag of kubelogin
     [/sections\/access/, []],
     [/merge-kubeconfig/, ['kubeconfig']],

@@ -84,7 +84,7 @@ test('a missing pin does not block `upgrade --undo`', () => {
   expect(read()).toContain('kubernetesVersion: v1.34.3');
 });
 
-test('a missing pin blocks neither the replacement or removal of a machine, nor the user-data of a pool', () => {
+test('a missing pin blocks neither the replacement nor the removal of a machine', () => {
   const dir = emptyDir();
   expect(bootstrap(dir, 'init', ...HA_OPTIONS, '--worker', 'w1=10.0.0.14').status).toBe(0);
   const stale = ['--set', `spec.images.etcd=registry.k8s.io/etcd:3.6.1-0@${DIGEST}`];
@@ -92,7 +92,6 @@ test('a missing pin blocks neither the replacement or removal of a machine, nor 
   for (const command of [
     ['nodes', 'replace', 'cp1', '--address', '10.0.0.21', '--no-apply'],
     ['nodes', 'remove', 'w1', '--no-apply'],
-    ['user-data', '--workers', '--dry-run'],
   ]) {
     const { status, stderr } = bootstrap(dir, ...command, ...stale);
     expect([status, stderr]).toEqual([0, expect.stringContaining('so the tag is used')]);

@@ -17,6 +17,13 @@ describe.runIf(needTool('etcd') && needTool('kube-apiserver'))('`user-data --wor
     expect(await generate()).not.toContain('other secrets');
   });
 
+  test('extends the token although a pin is missing', async () => {
+    const stale = `spec.images.etcd=registry.k8s.io/etcd:3.6.1-0@sha256:${'7'.repeat(64)}`;
+    const output = await api.run(0, 'user-data', '--workers', 'pool', '-o', 'json', '--set', stale);
+    expect(output).toContain('"isNew": false');
+    expect(output).toContain('has no pin');
+  });
+
   test('calls a token new after the previous one was deleted, also with --quiet', async () => {
     const quietly = () => api.run(0, 'user-data', '--workers', 'pool', '-q', '-o', 'json');
     const extended = await quietly();

@@ -17,6 +17,7 @@ type Table = Readonly<Record<string, string>>;
 
 interface Minor extends Readonly<Record<(typeof PROGRAMS)[number], Table>> {
   readonly featureGates: Table;
+  readonly gatesMissingIn?: Table;
   readonly gateNeeds?: Table;
   readonly admissionPlugins: readonly string[];
   readonly controllers: readonly string[];
@@ -88,6 +89,7 @@ describe.each(MINORS)('in Kubernetes 1.%i', (minor, table) => {
       return [gate, taken.join()];
     });
     const states = gates.map((gate) => {
+      if (table.gatesMissingIn?.[gate]?.includes('kube-apiserver')) return [gate, ''];
       const [, on, locked] = table.featureGates[gate]?.split(' ') ?? [];
       return [gate, on && (locked ? String(on === 'on') : 'true,false')];
     });

@@ -4,6 +4,7 @@ import { ignoreProbeError } from '../../clients/probe-error.ts';
 import { nameOf } from '../../kubernetes/api/manifest.ts';
 import { namespaceOf, PATHS, type Pod } from '../../kubernetes/api/objects.ts';
 import { below, type Json, listAt, textAt } from '../../util/json.ts';
+import { listNodes } from '../state/node-objects.ts';
 
 /** The machines that a command has inspected. */
 interface InspectedMachines {
@@ -37,7 +38,7 @@ const onMachines =
     const found = find(machines);
     if (found.length) return found;
 
-    const nodes = await api?.list(PATHS.nodes.all, { metadataOnly: true });
+    const nodes = api && (await listNodes(api, { metadataOnly: true }));
     return nodes?.every((node) => machines.reports.has(nameOf(node))) ? [] : undefined;
   };
 
@@ -98,7 +99,7 @@ const READERS: Readonly<Record<EvidenceKind, Reader>> = {
   envFiles: podsThat('status.phase!=Succeeded,status.phase!=Failed', readsEnvFile),
   windowsNodes: inApi(async (api) => {
     const query = { labelSelector: 'kubernetes.io/os=windows' };
-    return (await api.list(PATHS.nodes.all, { query, metadataOnly: true })).map(nameOf);
+    return (await listNodes(api, { query, metadataOnly: true })).map(nameOf);
   }),
 };
 

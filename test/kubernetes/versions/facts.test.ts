@@ -15,17 +15,13 @@ describe('the facts of a minor version', () => {
   });
 
   it('contain the newest patch of the etcd version that kubeadm uses', () => {
-    expect(KNOWN_MINORS.map(etcdImageTag)).toEqual((['3.5', '3.6', '3.6', '3.6', '3.7'] as const).map(newestEtcdTag));
+    expect(KNOWN_MINORS.map(etcdImageTag)).toEqual(
+      (['3.5', '3.6', '3.6', '3.6', '3.7', '3.7'] as const).map(newestEtcdTag),
+    );
   });
 
   it('differ between kubeadm 1.33 and later ones', () => {
-    expect(KNOWN_MINORS.map((minor) => minorFacts(minor).probePort)).toEqual([
-      'number',
-      'named',
-      'named',
-      'named',
-      'named',
-    ]);
+    expect(KNOWN_MINORS.filter((minor) => minorFacts(minor).probePort !== 'named')).toEqual([33]);
     expect(KNOWN_MINORS.filter((minor) => minorFacts(minor).flexVolumeDir)).toEqual([33, 34, 35]);
   });
 

@@ -60,7 +60,7 @@ describe('a Kubernetes version', () => {
   });
 
   it('every supported minor version has a newest patch release', () => {
-    for (const minor of KNOWN_MINORS) expect(newestPatch(minor)).toBeGreaterThan(0);
+    for (const minor of KNOWN_MINORS) expect(newestPatch(minor)).toBeGreaterThanOrEqual(0);
     expect(newestPatch(32)).toBeUndefined();
   });
 

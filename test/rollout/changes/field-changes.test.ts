@@ -43,6 +43,8 @@ test('every change that is documented as rejected is tested', () => {
   const isTried = (field: string) =>
     // depends on the machine: test/workflows/apply/runtime-places.test.ts
     field === 'spec.containerd' ||
+    // needs pins before and after: versions.test.ts
+    field === 'spec.images' ||
     // depends on the database: quota.test.ts
     field === 'spec.etcd.local.extraArgs.quota-backend-bytes' ||
     DANGERS.some(([, , , named]) => named === field) ||

@@ -29,7 +29,7 @@ test('an upgrade path includes the newest patch release of every intermediate mi
 
 test('the available upgrades are the newest patch releases of the current and the next minor version', () => {
   expect(versionsAhead(at('v1.36.2'))).toEqual({ patch: newestVersion(36), nextMinor: newestVersion(37) });
-  expect(versionsAhead(at(newestVersion(37)))).toEqual({ patch: undefined, nextMinor: undefined });
+  expect(versionsAhead(at(newestVersion(38)))).toEqual({ patch: undefined, nextMinor: undefined });
 });
 
 test('editing spec.upgrade keeps its other fields and their comments', () => {
