@@ -16,17 +16,30 @@ const staticManifestsDir = text((path, settings) => {
   return settings.isUnmounted?.(path) && `${path} is not in the container; mount it with spec.apiServer.extraVolumes`;
 });
 
+const lacksDirectory = (config: Json) => !isSet(config, 'staticManifestsDir') && 'needs staticManifestsDir';
+
 /** staging/src/k8s.io/apiserver/pkg/admission/plugin/webhook/config/kubeconfig.go, LoadConfig. */
 const WEBHOOK: Reading = {
   kinds: ['WebhookAdmissionConfiguration', 'WebhookAdmission'],
   checks: {
     staticManifestsDir,
-    staticOrder: text((_, __, config) => !config['staticManifestsDir'] && 'needs staticManifestsDir'),
+    staticOrder: text((_, __, config) => lacksDirectory(config)),
     kubeConfigFile: (path, settings) => {
       if (typeof path !== 'string' || path === '') return settings.minor < 36 && 'is missing';
       // only checks that the file exists: it has only users, so the usual check would reject it for lacking a current context
       return path.startsWith('/') ? missing(path, settings) : `${quote(path)} is not an absolute path`;
     },
+  },
+};
+
+/** Validating webhooks run in parallel, so their order cannot be chosen (plugin/webhook/validating/plugin.go). */
+const VALIDATING_WEBHOOK: Reading = {
+  ...WEBHOOK,
+  checks: {
+    ...WEBHOOK.checks,
+    staticOrder: text((order, _, config) =>
+      order === 'StaticFirst' ? lacksDirectory(config) : 'is only supported for mutating webhooks; remove it',
+    ),
   },
 };
 
@@ -128,7 +141,7 @@ const PLUGINS: Readonly<Record<string, Plugin>> = {
   PodSecurity: { reading: POD_SECURITY, isDefault: true },
   ResourceQuota: { reading: QUOTA, isDefault: true },
   MutatingAdmissionWebhook: { reading: WEBHOOK, isDefault: true },
-  ValidatingAdmissionWebhook: { reading: WEBHOOK, isDefault: true },
+  ValidatingAdmissionWebhook: { reading: VALIDATING_WEBHOOK, isDefault: true },
   MutatingAdmissionPolicy: policyPlugin('MutatingAdmissionPolicyConfiguration'),
   ValidatingAdmissionPolicy: policyPlugin('ValidatingAdmissionPolicyConfiguration'),
   EventRateLimit: { reading: EVENT_LIMITS, needsConfiguration: true },

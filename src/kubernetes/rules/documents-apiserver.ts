@@ -10,7 +10,8 @@ import { loggedCredentials } from './audit-secrets.ts';
 import { celProblem } from './cel.ts';
 import { gated, isSet, type Reading, text, unique } from './documents.ts';
 import { checkKubeconfig, hasCertificates, missing } from './kubeconfig.ts';
-import { type FieldCheck, type FieldChecks, valuesAt, violation } from './rule.ts';
+import { type FieldCheck, type FieldChecks, type Problems, valuesAt, violation } from './rule.ts';
+import type { Settings } from './settings.ts';
 import { emulatedBy, endpointProblem } from './shared.ts';
 import { findUrlMistake } from './urls.ts';
 
@@ -130,6 +131,13 @@ const AUTHENTICATION: FieldChecks = {
     'has conditions, but is not enabled; write enabled: true',
 };
 
+/** A webhook can review conditions with another context of its kubeconfig (pkg/kubeapiserver/authorizer/reload.go). */
+function conditionsContext(webhook: Json | undefined, settings: Settings): Problems {
+  const context = textAt(webhook, 'conditionsReview', 'kubeConfigContextName');
+  const path = textAt(webhook, 'connectionInfo', 'kubeConfigFile');
+  return context && settings.file(path) ? checkKubeconfig(path, settings, context) : [];
+}
+
 /** ValidateAuthorizationConfiguration; pkg/kubeapiserver/authorizer/config.go, LoadAndValidateData. */
 const AUTHORIZATION: FieldChecks = {
   // only the type Webhook may be repeated; `unique` ignores the key ''
@@ -153,7 +161,8 @@ const AUTHORIZATION: FieldChecks = {
   'authorizers[].webhook.conditionsReview': gated('ConditionalAuthorization'),
   'authorizers[].webhook.matchConditions': [tooLong, unique('expression')],
   'authorizers[].webhook.matchConditions[].expression': cel('request', true),
-  'authorizers[].webhook': (webhook) => [
+  'authorizers[].webhook': (webhook, settings) => [
+    ...conditionsContext(webhook, settings),
     listAt(webhook, 'matchConditions').length > 0 &&
       !isSet(webhook, 'matchConditionSubjectAccessReviewVersion') &&
       'has matchConditions; add matchConditionSubjectAccessReviewVersion: v1',

@@ -12,27 +12,30 @@ import { findUrlMistake } from './urls.ts';
 export const missing = (path: string, settings: Settings, at: Path = []): Violation | false =>
   settings.isMissing(path) && { ...violation(at, `${path} does not exist; add it to spec.files`), dependsOnNode: true };
 
-/** A kubeconfig at an absolute path (client-go/tools/clientcmd, ClientConfig). Findings are at their place in the kubeconfig. */
-export function checkKubeconfig(path: string, settings: Settings): Problems {
+/**
+ * A kubeconfig at an absolute path (client-go/tools/clientcmd, ClientConfig). Findings are at their place in the kubeconfig.
+ * @param context instead of the current one
+ */
+export function checkKubeconfig(path: string, settings: Settings, context = ''): Problems {
   const file = settings.file(path);
-  return file ? checkFile(kubeconfigIn(dirname(path)), file, settings) : [missing(path, settings)];
+  return file ? checkFile(kubeconfigIn(dirname(path), context), file, settings) : [missing(path, settings)];
 }
 
-export const kubeconfigIn = (directory: string): Reading => ({
+export const kubeconfigIn = (directory: string, context = ''): Reading => ({
   kinds: ['Config'],
   isLenient: true,
   isUntyped: true,
-  checks: { '': (root, settings) => checkCurrentContext(root, directory, settings) },
+  checks: { '': (root, settings) => checkContext(root, context, directory, settings) },
 });
 
-/** Only the current context is checked, like in the program. */
-function checkCurrentContext(root: Json | undefined, directory: string, settings: Settings): Problems {
-  const context = textAt(root, 'current-context');
+/** Only the chosen or the current context is checked, like in the program. */
+function checkContext(root: Json | undefined, chosen: string, directory: string, settings: Settings): Problems {
+  const context = chosen || textAt(root, 'current-context');
   const indexIn = (list: string, name: string) => listAt(root, list).findIndex((item) => textAt(item, 'name') === name);
   if (!context) return [violation(['current-context'], 'is missing')];
 
   const contextIndex = indexIn('contexts', context);
-  if (contextIndex < 0) return [violation(['current-context'], `context ${quote(context)} does not exist`)];
+  if (contextIndex < 0) return [violation([chosen ? 'contexts' : 'current-context'], `context ${quote(context)} does not exist`)];
 
   const used = below(root, 'contexts', contextIndex, 'context');
   const clusterName = textAt(used, 'cluster');
