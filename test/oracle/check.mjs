@@ -208,15 +208,17 @@ function launch(program, args) {
 
 const TICK_MS = 100;
 const LIMIT_MS = 600_000;
+/** Some settings, such as a period of 0, keep a program busy for ever after it has started. */
+const LIMIT_AFTER_SIGN_MS = 20_000;
 const NEVER = /(?!)/;
 
 /**
  * Waits until the output matches `sign`, the program exits, or all programs have been idle for this long. Time in which they work or
  * wait for a CPU does not count, so the load of the machine does not change the result.
- * @returns `sign`, `ended`, `idle`, or `busy` after ten minutes
+ * @returns `sign`, `ended`, `idle`, or `busy` at the limit
  */
-function follow(run, sign, idleMilliseconds) {
-  const deadline = Date.now() + LIMIT_MS;
+function follow(run, sign, idleMilliseconds, limit = LIMIT_MS) {
+  const deadline = Date.now() + limit;
   let left = idleMilliseconds;
   return new Promise((done) => {
     const finish = (how) => {
@@ -332,14 +334,14 @@ async function start(test, isPatient) {
   const hasSign = how === 'sign';
   // kube-apiserver's sign follows all of its checks, and then it works for seconds
   const hasLaterChecks = isPatient || component !== 'kube-apiserver';
-  if (hasSign && hasLaterChecks) how = await follow(run, NEVER, isPatient ? 3000 : TICK_MS);
+  if (hasSign && hasLaterChecks) how = await follow(run, NEVER, isPatient ? 3000 : TICK_MS, LIMIT_AFTER_SIGN_MS);
   const { ended, output } = run;
   await stop(run);
   if (options['keep-logs']) {
     mkdirSync(options['keep-logs'], { recursive: true });
     writeFileSync(join(options['keep-logs'], `${test.id.replace(/[^\w.-]+/g, '_').slice(0, 120)}.log`), output);
   }
-  if (how === 'busy') return { verdict: 'not run', says: 'still busy after ten minutes' };
+  if (how === 'busy' && !hasSign) return { verdict: 'not run', says: 'still busy after ten minutes' };
   if (how !== 'ended') return { verdict: 'starts', says: hasSign ? '' : '(runs, but without the expected output)' };
 
   const says = reason(output);
