@@ -334,7 +334,8 @@ async function start(test, isPatient) {
   const hasSign = how === 'sign';
   // kube-apiserver's sign follows all of its checks, and then it works for seconds
   const hasLaterChecks = isPatient || component !== 'kube-apiserver';
-  if (hasSign && hasLaterChecks) how = await follow(run, NEVER, isPatient ? 3000 : TICK_MS, LIMIT_AFTER_SIGN_MS);
+  const wait = (test.waitSeconds ?? 0) * 1000 || (isPatient ? 3000 : TICK_MS);
+  if (hasSign && hasLaterChecks) how = await follow(run, NEVER, wait, wait + LIMIT_AFTER_SIGN_MS);
   const { ended, output } = run;
   await stop(run);
   if (options['keep-logs']) {

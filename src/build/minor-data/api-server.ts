@@ -1,5 +1,6 @@
 import { type ChildProcess, spawn } from 'node:child_process';
 import { generateKeyPairSync, randomUUID } from 'node:crypto';
+import { once } from 'node:events';
 import { existsSync, readFileSync, writeFileSync } from 'node:fs';
 import { get } from 'node:https';
 import { join } from 'node:path';
@@ -10,8 +11,8 @@ import { expectAll, type Programs } from './programs.ts';
 import { type Table, tableOf } from './tables.ts';
 
 /**
- * Runs kube-apiserver with all APIs and all alpha and beta gates, on the loopback interface of the script's network namespace.
- * Returns its metrics, and each API version that it can decode with the resources that it serves.
+ * Runs kube-apiserver on the loopback interface of the script's network namespace. Returns its metrics with the default gates, and each
+ * API version that it can decode with the resources that it serves if all APIs and gates are enabled.
  * @param candidates API versions to try. The server does not list groups that it only decodes, such as admission.k8s.io.
  */
 export async function askApiServer(programs: Programs, candidates: readonly string[]) {
@@ -48,6 +49,11 @@ export async function askApiServer(programs: Programs, candidates: readonly stri
     return run;
   }
 
+  async function stopLast() {
+    const child = children.pop();
+    if (child?.kill('SIGKILL')) await once(child, 'close');
+  }
+
   const etcd = start(
     existsSync(programs.path('etcd')) ? programs.path('etcd') : 'etcd',
     '--listen-client-urls=http://127.0.0.1:2379',
@@ -56,7 +62,7 @@ export async function askApiServer(programs: Programs, candidates: readonly stri
   );
 
   /** Starts the server with these API versions, and retries without those that it rejects. Returns the versions that it can decode. */
-  async function serve(versions: readonly string[]): Promise<readonly string[]> {
+  async function serve(versions: readonly string[], ...args: readonly string[]): Promise<readonly string[]> {
     const server = start(
       programs.path('kube-apiserver'),
       '--etcd-servers=http://127.0.0.1:2379',
@@ -68,8 +74,8 @@ export async function askApiServer(programs: Programs, candidates: readonly stri
       '--service-account-issuer=https://localhost',
       '--service-account-key-file=sa.key',
       '--service-account-signing-key-file=sa.key',
-      '--feature-gates=AllAlpha=true,AllBeta=true',
-      `--runtime-config=${['api/all', ...versions].map((version) => `${version}=true`).join()}`,
+      ...args,
+      ...versions.map((version) => `--runtime-config=${version}=true`),
     );
 
     const deadline = Date.now() + 120_000;
@@ -90,11 +96,19 @@ export async function askApiServer(programs: Programs, candidates: readonly stri
     );
     if (notRejected.length === versions.length)
       throw new Error(`kube-apiserver does not start:\n${server.log.slice(-1000)}`);
-    return serve(notRejected);
+    return serve(notRejected, ...args);
   }
 
   try {
-    const decoded = await serve(candidates);
+    await serve([]);
+    const metrics = await request('/metrics');
+    await stopLast();
+
+    const decoded = await serve(
+      candidates,
+      '--feature-gates=AllAlpha=true,AllBeta=true',
+      '--runtime-config=api/all=true',
+    );
     const served = listAt(parseJson(await request('/apis')), 'groups').flatMap((group) =>
       listAt(group, 'versions').map((version) => textAt(version, 'groupVersion')),
     );
@@ -108,7 +122,7 @@ export async function askApiServer(programs: Programs, candidates: readonly stri
         .sort()
         .join(' ');
     }
-    return { apiVersions: apiVersions as Table, metrics: await request('/metrics') };
+    return { apiVersions: apiVersions as Table, metrics };
   } finally {
     for (const child of children) child.kill('SIGKILL');
   }

@@ -30,7 +30,7 @@ export function gatesOfSomePrograms(helps: ReadonlyMap<string, string>): { state
 
 /**
  * Gate → stage, default, and whether it is locked.
- * @param metrics of an API server with only AllAlpha and AllBeta set, so that all other stages have their defaults
+ * @param metrics of an API server without gates. They decide, because the help shows defaults that need `--min-compatibility-version`
  */
 export function featureGates(programs: Programs, help: string, metrics: string): Table {
   const rows = expectAll(
@@ -43,7 +43,7 @@ export function featureGates(programs: Programs, help: string, metrics: string):
     // gates of later versions
     .filter(([, stage]) => stage !== 'PRE_ALPHA')
     .map(([name, stage = '', on]) => [name, `${stage.toLowerCase() || 'GA'} ${on === '1' ? 'on' : 'off'}`]);
-  const gates = Object.entries<string>({ ...Object.fromEntries(inMetrics), ...gatesInHelp(help) });
+  const gates = Object.entries<string>({ ...gatesInHelp(help), ...Object.fromEntries(inMetrics) });
 
   // a locked gate shows itself by rejecting the opposite of its default
   const opposite = gatesFlag(gates.map(([name, state]) => [name, state.endsWith(' off')]));

@@ -65,6 +65,12 @@ export const CONTROLLER_MANAGER_RULES: FlagRules = {
       );
     },
   },
+  'cmd/kube-controller-manager/app/controllermanager.go, CreateControllerContext': {
+    'enable-leader-migration': (_, settings, flag) =>
+      settings.minor >= 36 &&
+      settings.isOn(flag) &&
+      'makes this version exit once it gets the migration lock ("informer name is already registered"); remove it',
+  },
   [`${OPTIONS}/serviceservingsigner.go, Validate`]: {
     'service-serving-signer-cert': needs('service-serving-signer-key', 'service-serving-trust-bundle'),
     'service-serving-signer-key service-serving-trust-bundle': needs('service-serving-signer-cert'),

@@ -35,7 +35,8 @@ function checkContext(root: Json | undefined, chosen: string, directory: string,
   if (!context) return [violation(['current-context'], 'is missing')];
 
   const contextIndex = indexIn('contexts', context);
-  if (contextIndex < 0) return [violation([chosen ? 'contexts' : 'current-context'], `context ${quote(context)} does not exist`)];
+  if (contextIndex < 0)
+    return [violation([chosen ? 'contexts' : 'current-context'], `context ${quote(context)} does not exist`)];
 
   const used = below(root, 'contexts', contextIndex, 'context');
   const clusterName = textAt(used, 'cluster');
