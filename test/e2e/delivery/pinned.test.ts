@@ -103,7 +103,7 @@ describe('a cluster with pinned images', { timeout: 10 * 60_000 }, () => {
 
     const snapshot = join(USER_HOME, 'etcd.db');
     must(await bootstrap('certs', 'renew', '--apply', '--yes'));
-    must(await bootstrap('etcd', 'snapshot', snapshot));
+    must(await bootstrap('etcd', 'snapshot', '--out', snapshot));
     must(await bootstrap('etcd', 'restore', snapshot, '--yes'));
 
     edit({ 'spec.images.kube-scheduler': pinOf('kube-scheduler') });
