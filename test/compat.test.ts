@@ -42,9 +42,9 @@ const NO_WAIT = [...APPLY, '--settle', '2s'];
 /** A change that only `apply` may install, in addition to the files that this version renders differently. */
 const PENDING = { apiServer: { extraArgs: { v: '5' } } };
 
-/** Versions that record the settings of a rotation do not begin its first phase while a change is pending. */
-const pendingBeforeTrust = (dir: string) =>
-  JSON.parse(readFileSync(join(dir, 'pki/rotation.json'), 'utf8')).settings?.startsWith('cluster-file:') ? {} : PENDING;
+/** Versions that record the settings of a rotation do not begin its first phase while a change is pending, such as a new default image. */
+const needsApplyBeforeTrust = (dir: string): boolean =>
+  JSON.parse(readFileSync(join(dir, 'pki/rotation.json'), 'utf8')).settings?.startsWith('cluster-file:');
 
 const hasTools = needTool('etcd') && needTool('sshd') && needTool('openssl');
 
@@ -94,10 +94,14 @@ describe.runIf(hasTools)(`a cluster of commit ${COMMIT}`, { timeout: 1_800_000 }
     { subject: 'all', ca: 'ca', phase: 'distrust', rollback: [] },
   ])('ends a rotation of $subject that has paused before $phase, with $rollback', async (row) => {
     const { earlier, world, attempt, run, settings, trusted, stored } = await applied();
-    const [before, first] = [settings(), stored(row.ca)];
+    const first = stored(row.ca);
+    let before = settings();
     const command = ['certs', 'rotate-ca', row.subject, ...NO_WAIT];
     run(earlier, ...command, '--pause-before', row.phase);
-    world.clusterFile(row.phase === 'trust' ? pendingBeforeTrust(world.dir) : PENDING);
+    if (row.phase === 'trust' && needsApplyBeforeTrust(world.dir)) {
+      run(BOOTSTRAP, 'apply', '--yes');
+      before = settings();
+    } else world.clusterFile(PENDING);
 
     // a rollback that reaches no node leaves the journal as it was
     const stranger = ['--set', 'spec.nodes[0].ssh.user=no-such-user'];
@@ -181,7 +185,8 @@ describe.runIf(hasTools)(`a cluster of commit ${COMMIT}`, { timeout: 1_800_000 }
     run(earlier, 'apply', '--yes');
     world.clusterFile({ encryption: { provider: 'secretbox' } });
     run(earlier, ...command, '--pause-before', 'trust');
-    world.clusterFile({ encryption: { provider: 'secretbox' }, ...pendingBeforeTrust(world.dir) });
+    if (needsApplyBeforeTrust(world.dir)) run(BOOTSTRAP, 'apply', '--yes');
+    else world.clusterFile({ encryption: { provider: 'secretbox' }, ...PENDING });
     run(BOOTSTRAP, ...command);
     expect(read('cp1', API_SERVER)).toContain('--encryption-provider-config=');
     expect(read('cp1', API_SERVER)).not.toContain('--v=5');
