@@ -15,3 +15,14 @@
 - changelog: The bytes of user-data change
   differences:
     - "*: user-data/no-secrets/*/etc/bootstrap/install.sh bytes: **"
+    - "*: user-data/plain/*/etc/bootstrap/root/var/lib/bootstrap/node.sh bytes: **"
+
+- changelog: If you use a mirror or a bundle, copy the new images first
+  differences:
+    - '*: nodes/*/etcd.yaml *.image: "*/etcd:3.6.16-0" → "*/etcd:3.6.18-0"'
+    - '*: nodes/*/haproxy.yaml *.image: "*/haproxy:3.4.4" → "*/haproxy:3.4.11"'
+    - '*: nodes/*/kube-vip.yaml *.image: "*/kube-vip:v1.2.4" → "*/kube-vip:v1.3.3"'
+    - '*: api/deployments/kube-system/coredns *.image: "*/coredns:v1.14.6" → "*/coredns:v1.14.7"'
+    - '*: api/daemonsets/kube-flannel/* *.image: "*/flannel:v0.28.10" → "*/flannel:v0.29.0"'
+    - '*: api/daemonsets/kube-flannel/* *.image: "*/flannel-cni-plugin:v1.9.1-flannel3" → "*/flannel-cni-plugin:v1.10.0-flannel1"'
+    - '*: api/daemonsets/kube-system/* *.image: "*/kube-rbac-proxy:v0.22.1" → "*/kube-rbac-proxy:v0.23.0"'
