@@ -63,7 +63,7 @@ export async function differences(cases: readonly Case[], minor: number) {
     const verdict = recordedIn(test, minor);
     if (!verdict) continue;
 
-    const errors = await errorsOf(test, newestVersion(minor));
+    const errors = await errorsOf(test, newestVersion(minor).slice(1));
     if (test.either || errors.length > 0 === (verdict === 'exits')) continue;
     const real = verdict === 'exits' ? `exits: ${test.says}` : 'starts';
     found.push(`${test.id}: 1.${minor} ${real}; reported: ${errors.join('; ') || 'valid'}`);

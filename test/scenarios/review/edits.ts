@@ -129,6 +129,7 @@ const VALUES: Readonly<Record<string, Edit | string | number | boolean | readonl
   'spec.kubelet.config.enableControllerAttachDetach': false,
   'spec.kubelet.criSocket': 'unix:///var/run/crio/crio.sock',
   'spec.dns': { 'spec.dns.imageTag': 'v1.14.3' },
+  'spec.images': { 'spec.images.kube-scheduler': `registry.k8s.io/kube-scheduler:${VERSION}@sha256:${'7'.repeat(64)}` },
   'spec.proxy.config': { 'spec.proxy.config.mode': 'nftables' },
   'spec.access.oidc': [{ issuer: 'https://127.0.0.1:1', clientID: 'kubernetes' }],
   'spec.access.admins': { 'spec.access.admins.users': ['ann'] },

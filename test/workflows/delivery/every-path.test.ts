@@ -36,9 +36,16 @@ import { reportsIn } from './copies.ts';
 // @module-tag slow: 30 s
 const node = (i: number) => ({ name: `cp${i}`, addresses: [`10.0.0.1${i}`] });
 const BASE = { kubernetesVersion: 'v1.34.3', controlPlaneEndpoint: 'api.example.com:6443', nodes: [node(1)] };
+/** The digest stays the same in each version. */
+const pinnedAt = (version: string) => ({
+  ...BASE,
+  kubernetesVersion: version,
+  images: { 'kube-apiserver': `registry.k8s.io/kube-apiserver:${version}@sha256:${'7'.repeat(64)}` },
+});
 const SPECS = {
   ...SITES,
   one: BASE,
+  pinned: pinnedAt('v1.34.3'),
   issuer: { ...BASE, apiServer: { extraArgs: { 'service-account-issuer': 'https://tokens.example.com' } } },
   local: { ...BASE, loadBalancer: { type: 'local' } },
   encrypted: { ...BASE, encryption: { provider: 'secretbox' } },
@@ -74,6 +81,7 @@ const ROWS: readonly Row[] = [
   ),
   ['one', 'spec.kubernetesVersion', 'v1.36.2', ALL],
   ['one', 'spec.kubernetesVersion', 'v1.35.10', ['user-data', 'replacement']],
+  ['pinned', 'spec', pinnedAt('v1.34.10'), ALL, 'spec.images'],
   ['single', 'spec.networking.podSubnet', '10.245.0.0/16', ALL],
   ['issuer', 'spec.networking.dnsDomain', 'other.local', ALL],
   ['one', 'spec.kubelet.config.clusterDomain', 'other.local', []],
