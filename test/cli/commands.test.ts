@@ -2,7 +2,7 @@ import { execFileSync, spawnSync } from 'node:child_process';
 import { mkdirSync, readFileSync, symlinkSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { describe, expect, test } from 'vitest';
-import { DEFAULT_VERSION } from '../../src/kubernetes/versions/version.ts';
+import { UNSTATED_VERSION } from '../../src/kubernetes/versions/version.ts';
 import { BOOTSTRAP, bootstrap, bootstrapProcess, clusterDir, emptyDir, HA_OPTIONS } from '../support/cli.ts';
 import { file, THREE } from '../support/spec.ts';
 import { needTool, type Tool } from '../support/tools.ts';
@@ -14,7 +14,7 @@ describe('config', () => {
     const good = bootstrap(clusterDir(file(`profiles: [ha]\n${THREE}`)), 'config', 'validate');
     expect([good.status, good.stdout, good.stderr]).toEqual([
       0,
-      `cluster.yaml is valid: 3 nodes, Kubernetes ${DEFAULT_VERSION}, ha\n`,
+      `cluster.yaml is valid: 3 nodes, Kubernetes ${UNSTATED_VERSION}, ha\n`,
       '',
     ]);
     const dir = clusterDir(file(`${THREE}\nimageRepositry: x\napiServer: {extraArgs: {secure-port: banana}}`));

@@ -45,14 +45,18 @@ const NODES = `preflight plan apply upgrade rollback history recover reset statu
   |pods logs|certs schedule|certs rotate-ca|certs rotate-sa-key|certs import|pki credential|pki encrypt|pki rekey|pki decrypt|etcd members|etcd alarms
   |etcd defrag|etcd snapshot|etcd snapshots|etcd open|etcd login|etcd prune|etcd restore|encryption status|encryption rotate|token create|token list|token delete|__complete`;
 
-test('only `bundle create` and `images mirror` need the internet', () => {
+test('only `bundle create`, `images mirror` and `images pin` need the internet', () => {
   const paths = Object.keys(HELP).filter(
     (path) => path && !Object.keys(HELP).some((each) => each.startsWith(`${path} `)),
   );
   const [single = '', ...others] = NODES.split('|').map((path) => path.trim());
   const known = [...single.split(' '), ...others];
   const isLocal = (path: string) => LOCAL.some((line) => line === path || line.startsWith(`${path} `));
-  expect(paths.filter((path) => !known.includes(path) && !isLocal(path))).toEqual(['images mirror', 'bundle create']);
+  expect(paths.filter((path) => !known.includes(path) && !isLocal(path))).toEqual([
+    'images mirror',
+    'images pin',
+    'bundle create',
+  ]);
 });
 
 const POD = 'apiVersion: v1\nkind: Pod\nmetadata: {name: web}\nspec: {containers: [{name: web, image: nginx}]}\n';
