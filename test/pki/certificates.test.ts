@@ -178,7 +178,7 @@ describe.runIf(needTool('openssl'))('key encipherment in Kubernetes 1.38', () =>
     expect(new Set(enciphers)).toEqual(new Set([expected]));
   });
 
-  test('is no reason to replace the certificates of an upgraded cluster', async () => {
+  test('does not replace the certificates of an upgraded cluster', async () => {
     const dir = temporaryDirectory();
     await ensure(pkiInventory(testCluster({ algorithm: 'ECDSA-P256' })), dir);
     const before = contents(join(dir, 'pki'));
