@@ -1,4 +1,4 @@
-import type { ApiClient, CallOptions } from '../../clients/api-client.ts';
+import type { ApiClient, CallOptions, ListOptions } from '../../clients/api-client.ts';
 import { nameOf } from '../../kubernetes/api/manifest.ts';
 import { type Lease, type Node, PATHS } from '../../kubernetes/api/objects.ts';
 import { UPKEEP_LABEL } from '../../render/layout.ts';
@@ -8,7 +8,7 @@ import { UPKEEP_LABEL } from '../../render/layout.ts';
  * a `ClusterState`, each object is read once. Each function throws a ProbeError if its request fails.
  */
 
-export const listNodes = (api: Pick<ApiClient, 'list'>, options: CallOptions = {}): Promise<readonly Node[]> =>
+export const listNodes = (api: Pick<ApiClient, 'list'>, options: ListOptions = {}): Promise<readonly Node[]> =>
   api.list(PATHS.nodes.all, options);
 
 /**
