@@ -1,4 +1,4 @@
-import { readManifest } from '../kubernetes/api/manifest.ts';
+import { imagesIn, readManifest } from '../kubernetes/api/manifest.ts';
 import { valuesByName } from '../kubernetes/flags/command-line.ts';
 import { kubeletFlagsOf, unitCommand } from '../kubernetes/kubelet/kubelet-unit.ts';
 import type { KubeletSetup } from '../kubernetes/kubelet/pod-state.ts';
@@ -70,13 +70,20 @@ export function runningBy(contents: ReadonlyMap<string, Buffer>, readOther = (pa
   };
   const user = below(read(KUBELET_KUBECONFIG), 'users', 0, 'name');
   const kubeletFlags = flagsInDropIn(contents.get(KUBELET_DROP_IN));
-  const keepalived = read(KEEPALIVED_MANIFEST);
+  const balancers = new Map([
+    ['kube-vip', read(KUBE_VIP_MANIFEST)],
+    ['haproxy', read(HAPROXY_MANIFEST)],
+    ['keepalived', read(KEEPALIVED_MANIFEST)],
+  ]);
+  const keepalived = balancers.get('keepalived');
 
   return {
     /** The API address that the control-plane nodes hold for clients; undefined if there is none. */
-    held: heldBy('kube-vip', kubeVipPlace(read(KUBE_VIP_MANIFEST))) ?? heldBy('keepalived', endpointOf(keepalived)),
+    held: heldBy('kube-vip', kubeVipPlace(balancers.get('kube-vip'))) ?? heldBy('keepalived', endpointOf(keepalived)),
     /** Processes on the machines connect to the API through an HAProxy on each machine. */
-    hasOwnBalancer: !keepalived && read(HAPROXY_MANIFEST) !== undefined,
+    hasOwnBalancer: !keepalived && balancers.get('haproxy') !== undefined,
+    /** The images of the load balancer's pods, by their names. */
+    balancerImages: new Map([...balancers].map(([name, manifest]) => [name, imagesIn(manifest)])),
     /** Components with a readable manifest. */
     processes: new Map(processes),
     /** The KubeletConfiguration. */

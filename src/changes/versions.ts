@@ -1,4 +1,3 @@
-import { splitReference } from '../kubernetes/values/image-references.ts';
 import {
   KNOWN_MINORS,
   minorsBetween,
@@ -8,9 +7,10 @@ import {
   releaseOf,
   skewOf,
 } from '../kubernetes/versions/version.ts';
-import { POD_COMPONENTS, type PodComponent } from '../render/layout.ts';
+import type { PodComponent } from '../render/layout.ts';
 import { listed } from '../util/text.ts';
 import { etcdVersions } from './etcd.ts';
+import { editedTagsOfPods } from './pins.ts';
 import { replaceCommand } from './pools.ts';
 import { leavesUnusedRevision, type ProcessChange, type Rejection, type Rule } from './rejection.ts';
 import {
@@ -32,7 +32,7 @@ export const versions: Rule<ProcessChange> = (change) => {
   const steps = minorSteps(change, API_SERVER);
   // upgrades must not skip a minor version, and downgrades are limited to those that Kubernetes supports
   const refused = [
-    ...unchangedDigests(change),
+    ...editedTagsOfPods(change),
     ...skippedMinors(steps),
     ...unfinishedEmulation(change),
     ...unsupportedDowngrades(change, steps),
@@ -84,25 +84,6 @@ function kubernetesSkew(change: ProcessChange, steps: readonly MinorStep[]): rea
     ...kubeletSkew(change, steps, before, after),
     ...controllerSkew(change),
   ];
-}
-
-/** The runtime ignores the tag of an image that has a digest, so an edited tag would only pretend to be another version. */
-function unchangedDigests({ controlPlane }: ProcessChange): readonly Rejection[] {
-  const components = POD_COMPONENTS.filter((component) =>
-    controlPlane.some(({ now, wanted, isRollback }) => {
-      const [before, after] = [now, wanted].map(({ processes }) =>
-        splitReference(processes.get(component)?.image ?? ''),
-      );
-      const [from, to] = [now, wanted].map((each) => releaseIn(each, component));
-      const isOtherVersion = from && to && releaseText(from) !== releaseText(to);
-      return isOtherVersion && !isRollback && before?.digest && before.digest === after?.digest;
-    }),
-  );
-  if (!components.length) return [];
-
-  const what = `the tag of ${listed(components, components.length)} names another version, but the digest is the same, so the current version would keep running`;
-  const way = 'restore the tags in spec.images, and run `bootstrap images pin`, which adds the pins of the new version';
-  return [{ field: 'spec.images', what, way }];
 }
 
 function skippedMinors(steps: readonly MinorStep[]): readonly Rejection[] {

@@ -7,7 +7,7 @@ import { mayKubeletSetLabel } from '../kubernetes/kubelet/node-labels.ts';
 import { formatHostPort } from '../kubernetes/values/addresses.ts';
 import type { RenderContext } from '../render/context.ts';
 import { managesContainerd, needsBridgeFilter } from '../render/machine/machine-options.ts';
-import { imageOf } from '../render/own-images.ts';
+import { imageOf, workerImages } from '../render/own-images.ts';
 import { readName } from '../render/template/names.ts';
 import { sharedNames, valuesOf } from '../render/template/scope.ts';
 import type { TemplateName } from '../render/template/template.ts';
@@ -134,8 +134,7 @@ function machineSettings(input: PoolInput): object {
 
 /** The pinned images in the files of a worker. */
 function workerPins(cluster: Cluster): readonly string[] {
-  const names = cluster.loadBalancer.type === 'local' ? (['pause', 'haproxy'] as const) : (['pause'] as const);
-  return names.filter((name) => cluster.images.has(name)).map((name) => imageOf(cluster, name));
+  return workerImages(cluster).flatMap(({ name }) => (cluster.images.has(name) ? imageOf(cluster, name) : []));
 }
 
 /** A manifest as data, so that its comments do not count. Its environment variables can be passwords. */

@@ -111,14 +111,24 @@ export const uniqueImages = (images: readonly OwnImage[]): readonly OwnImage[] =
   ...new Map(images.map((image) => [joinReference(image), image])).values(),
 ];
 
+/** The images that the files of a worker name. */
+export const workerImages = (cluster: Cluster): readonly OwnImage[] =>
+  ownImages(cluster).filter(
+    ({ name }) => name === 'pause' || (name === 'haproxy' && cluster.loadBalancer.type === 'local'),
+  );
+
 /**
  * Errors for images that are pinned, but not for the tag or repository that the cluster needs.
- * @param command the command that adds these pins
+ * @param options.command the command that adds these pins
+ * @param options.images by default, all that the cluster runs
  */
-export function missingPins(cluster: Cluster, command?: string): readonly Diagnostic[] {
+export function missingPins(
+  cluster: Cluster,
+  { command, images }: { readonly command?: string; readonly images?: readonly OwnImage[] } = {},
+): readonly Diagnostic[] {
   if (!cluster.images.size) return [];
 
-  return ownImages(cluster).flatMap((image) => {
+  return (images ?? ownImages(cluster)).flatMap((image) => {
     const pins = cluster.images.get(image.name);
     if (!pins || image.digest || pinOf(cluster, image)) return [];
 

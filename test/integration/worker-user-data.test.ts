@@ -1,6 +1,6 @@
 // @module-tag slow: 28 s
 import { spawnSync } from 'node:child_process';
-import { readFileSync } from 'node:fs';
+import { existsSync, readFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { describe, expect, test } from 'vitest';
 import { parse } from 'yaml';
@@ -22,6 +22,13 @@ describe.runIf(needTool('etcd') && needTool('kube-apiserver'))('`user-data --wor
     const output = await api.run(0, 'user-data', '--workers', 'pool', '-o', 'json', '--set', stale);
     expect(output).toContain('"isNew": false');
     expect(output).toContain('has no pin');
+  });
+
+  test('writes nothing for workers that would run an image without its pin', async () => {
+    const stale = `spec.images.pause=registry.k8s.io/pause:3.1@sha256:${'7'.repeat(64)}`;
+    const output = await api.run(65, 'user-data', '--workers', 'pool', '--out', 'unpinned', '--set', stale);
+    expect(output).toContain('run `bootstrap images pin`');
+    expect(existsSync(join(api.dir, 'unpinned'))).toBe(false);
   });
 
   test('calls a token new after the previous one was deleted, also with --quiet', async () => {

@@ -35,7 +35,7 @@ export async function rejectMissingPins(
 
   const command = `bootstrap images pin --to ${way.at(-1)}`;
   const versions = await loadVersions(space, options, way);
-  const diagnostics = uniqueDiagnostics(versions.flatMap((each) => missingPins(each.cluster, command)));
+  const diagnostics = uniqueDiagnostics(versions.flatMap((each) => missingPins(each.cluster, { command })));
   if (diagnostics.length)
     throw new BootstrapError('cluster-file', `the upgrade lacks pins, so ${nothingChanged()}`, { diagnostics });
 }

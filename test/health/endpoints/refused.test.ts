@@ -13,6 +13,7 @@ const controlPlaneNode = (names: readonly string[], known?: Endpoints): Running 
   nodeName: undefined,
   held: undefined,
   hasOwnBalancer: false,
+  balancerImages: new Map(),
   untrustedSni: [],
   encryption: new Map(),
   reachable: { names, endpoints: known },

@@ -30,6 +30,7 @@ function runs(text: string, images: Partial<Record<PodComponent, string>> = {}):
     nodeName: undefined,
     held: undefined,
     hasOwnBalancer: false,
+    balancerImages: new Map(),
     untrustedSni: [],
     encryption: new Map(),
     reachable: { names: [], endpoints: undefined },
@@ -308,6 +309,16 @@ describe('a pinned image', () => {
   ])('cannot go from %s to %s, except in a rollback', (from, to, components) => {
     expect(whats(from, to)).toEqual([expect.stringContaining(`the tag of ${components} names another version`)]);
     expect(whats(from, to, { returning: NODES })).toEqual([]);
+  });
+
+  test('of the load balancer cannot get the tag of another version either', () => {
+    const withKubeVip = (tag: string): Running => ({
+      ...runs('v1.36.8'),
+      balancerImages: new Map([['kube-vip', [`ghcr.io/kube-vip/kube-vip:${tag}@sha256:1`]]]),
+    });
+    const node = { node: 'cp1', now: withKubeVip('v1.2.4'), wanted: withKubeVip('v1.3.3'), etcdData: [] };
+    const rejections = versions({ ...change('v1.36.8', 'v1.36.8'), controlPlane: [{ ...node, isRollback: false }] });
+    expect(rejections).toMatchObject([{ what: expect.stringContaining('the tag of kube-vip names another version') }]);
   });
 
   test('can get a new digest, a first one, and another tag of the same version', () => {

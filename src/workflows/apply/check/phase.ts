@@ -3,6 +3,7 @@ import { rejectBlockedNodes } from '../repair/firewall-sources.ts';
 import { definePhase } from '../task.ts';
 import { noteNewCaKeys } from './ca-keys.ts';
 import { checkForEarlierCluster } from './earlier-cluster.ts';
+import { rejectEditedTags } from './edited-tags.ts';
 import { rejectPartialFirstBoot } from './first-boot.ts';
 import { checkOidcIssuers } from './issuers.ts';
 import { warnOfCidrMismatch } from './networks.ts';
@@ -23,6 +24,7 @@ export const CHECK_PHASE = definePhase('check', [
   rejectBlockedNodes,
   runPreflightChecks,
   checkUpgrade,
+  rejectEditedTags,
   checkMirrors,
   rejectMovedContainerdDirs,
   rejectInvalidPods,

@@ -1,0 +1,43 @@
+import { splitReference } from '../kubernetes/values/image-references.ts';
+import { releaseOf } from '../kubernetes/versions/version.ts';
+import { listed } from '../util/text.ts';
+import type { ProcessChange, Rejection } from './rejection.ts';
+import { releaseText } from './releases.ts';
+import type { Running } from './running.ts';
+
+/** The runtime ignores the tag of an image that has a digest, so an edited tag would only pretend to be another version. */
+function isEditedTag(before: string, after: string): boolean {
+  const [old, edited] = [splitReference(before), splitReference(after)];
+  const [from, to] = [releaseOf(old.tag), releaseOf(edited.tag)];
+  return Boolean(old.digest && old.digest === edited.digest && from && to && releaseText(from) !== releaseText(to));
+}
+
+/**
+ * Rejects pins whose tag names another version, while their digest stays the same.
+ * @param images of each component that changes, by its name
+ */
+export function editedTags(
+  images: readonly { readonly name: string; readonly before: readonly string[]; readonly after: readonly string[] }[],
+): readonly (Rejection & { readonly way: string })[] {
+  const edited = images.filter(({ before, after }) => before.some((old, i) => isEditedTag(old, after[i] ?? '')));
+  const names = [...new Set(edited.map(({ name }) => name))];
+  if (!names.length) return [];
+
+  const what = `the tag of ${listed(names, names.length)} names another version, but the digest is the same, so the current version would keep running`;
+  const way = 'restore the tags in spec.images, and run `bootstrap images pin`, which adds the pins of the new version';
+  return [{ field: 'spec.images', what, way }];
+}
+
+const imagesOf = ({ processes, balancerImages }: Running): ReadonlyMap<string, readonly string[]> =>
+  new Map([...[...processes].map(([name, { image }]) => [name, [image]] as const), ...balancerImages]);
+
+/** {@link editedTags} for the static pods of the control-plane nodes. */
+export function editedTagsOfPods({ controlPlane }: ProcessChange): readonly Rejection[] {
+  const images = controlPlane
+    .filter(({ isRollback }) => !isRollback)
+    .flatMap(({ now, wanted }) => {
+      const desired = imagesOf(wanted);
+      return [...imagesOf(now)].map(([name, before]) => ({ name, before, after: desired.get(name) ?? [] }));
+    });
+  return editedTags(images);
+}
