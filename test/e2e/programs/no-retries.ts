@@ -3,10 +3,10 @@ import { setTimeout as sleep } from 'node:timers/promises';
 import { connections, requestText } from './identity.ts';
 
 /**
- * Creates ten objects a second over persistent connections, without waiting for earlier responses and without retries. They have twelve
- * resource types, because an API server has separate connections to etcd for each. Also requests `/readyz` twice a second.
+ * Creates objects at a fixed rate over persistent connections, without waiting for earlier responses and without retries. They have twelve
+ * resource types, because an API server has separate connections to etcd for each. After every fifth, it requests `/readyz`.
  *
- *     node --import tsx no-retries.ts KUBECONFIG HOST:PORT...
+ *     node --import tsx no-retries.ts KUBECONFIG PER_SECOND HOST:PORT...
  *
  * Runs until its stdin closes, then prints the result as JSON (`Requests`).
  */
@@ -24,22 +24,27 @@ interface Request {
   readonly error?: string;
 }
 
+/** No controller deletes these, unlike Endpoints without a Service. */
 const TYPES: readonly (readonly [api: string, resource: string, content?: object])[] = [
   ['api/v1', 'configmaps'],
   ['api/v1', 'secrets'],
-  ['api/v1', 'endpoints'],
   ['api/v1', 'serviceaccounts'],
   ['api/v1', 'limitranges'],
   ['api/v1', 'services', { spec: { type: 'ExternalName', externalName: 'example.com' } }],
   ['api/v1', 'podtemplates', { template: { spec: { containers: [{ name: 'web', image: 'nginx' }] } } }],
   ['apis/coordination.k8s.io/v1', 'leases'],
   ['apis/rbac.authorization.k8s.io/v1', 'roles'],
+  [
+    'apis/rbac.authorization.k8s.io/v1',
+    'rolebindings',
+    { roleRef: { apiGroup: 'rbac.authorization.k8s.io', kind: 'Role', name: 'none' } },
+  ],
   ['apis/networking.k8s.io/v1', 'networkpolicies', { spec: { podSelector: { matchLabels: { app: 'none' } } } }],
   ['apis/discovery.k8s.io/v1', 'endpointslices', { addressType: 'IPv4' }],
   ['apis/apps/v1', 'controllerrevisions', { revision: 1, data: {} }],
 ];
 
-const [kubeconfig = '', ...servers] = process.argv.slice(2);
+const [kubeconfig = '', perSecond = '', ...servers] = process.argv.slice(2);
 const credentials = connections(kubeconfig);
 /** Parallel connections for each version of the kubeconfig. */
 const pools = new WeakMap<Agent, Agent>();
@@ -73,7 +78,7 @@ while (!isOver)
       const sent = send(server, 'POST', `/${api}/namespaces/default/${resource}`, body);
       writes.push(sent.then((request) => ({ ...request, object: `${resource}/${body.metadata.name}` })));
       if (writes.length % 5 === 0) checks.push(...servers.map((each) => send(each, 'GET', '/readyz')));
-      await sleep(100);
+      await sleep(1000 / Number(perSecond));
     }
 const result: Requests = { writes: await Promise.all(writes), checks: await Promise.all(checks) };
 process.stdout.write(JSON.stringify(result), () => process.exit(0));

@@ -1,5 +1,5 @@
 import { spawnSync } from 'node:child_process';
-import { existsSync, globSync } from 'node:fs';
+import { existsSync, globSync, statfsSync } from 'node:fs';
 import { join, resolve } from 'node:path';
 import { fileURLToPath } from 'node:url';
 
@@ -60,6 +60,14 @@ export function findMissing(): readonly string[] {
       ? [
           `the files of the rig: ${unbuilt.join(', ')} not found in ${RIG} (run RIG=${RIG} ${RIG_SCRIPTS}/build, or set RIG)`,
         ]
-      : []),
+      : lackOfDisk()),
   ];
+}
+
+/** The hosts share this file system, and their kubelets report disk pressure if less than 15 % of it is free. */
+function lackOfDisk(): readonly string[] {
+  const { blocks, bavail, bsize } = statfsSync(RIG);
+  const forHosts = 8e9;
+  const gigabytes = Math.ceil(((0.15 * blocks - bavail) * bsize + forHosts) / 1e9);
+  return gigabytes > 0 ? [`${gigabytes} GB more free space in ${RIG}: kubelets evict pods below 15 %`] : [];
 }

@@ -45,8 +45,8 @@ export async function withTestClients<T>(
 }
 
 /** Runs some work while a client writes to these servers, such as `10.99.0.11:6443`, and does not retry. */
-export async function withoutRetries<T>(servers: readonly string[], work: () => Promise<T>) {
-  const client = await startProgram<Requests>('no-retries', join(CLUSTER, 'admin.conf'), ...servers);
+export async function withoutRetries<T>(servers: readonly string[], work: () => Promise<T>, perSecond = 10) {
+  const client = await startProgram<Requests>('no-retries', join(CLUSTER, 'admin.conf'), `${perSecond}`, ...servers);
   try {
     const did = await work();
     const { writes, checks } = await client.found();

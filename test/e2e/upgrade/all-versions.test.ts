@@ -18,6 +18,8 @@ const [FIRST = '', ...LATER] = ALL_VERSIONS.keys();
 const SCENARIO = `from ${FIRST} to ${LATER.at(-1)}`;
 const SHELF = join(HOME, 'packages');
 const WORKER = 'w2';
+/** The objects add up over all steps. */
+const WRITES_PER_SECOND = 5;
 const ALL = [...NAMES, WORKER];
 
 const etcdOf = (version: string) => minorFacts(Number(version.split('.')[1])).etcd;
@@ -36,8 +38,9 @@ async function lostWrites(): Promise<readonly string[]> {
 }
 
 async function upgrade(step: string, ...args: readonly string[]): Promise<void> {
-  const seen = await withoutRetries([ENDPOINT], async () => must(await bootstrap('upgrade', ...args, '--yes')));
-  const errors = [...new Set(seen.failed.map(({ error = '' }) => error.slice(0, 80)))];
+  const work = async () => must(await bootstrap('upgrade', ...args, '--yes'));
+  const seen = await withoutRetries([ENDPOINT], work, WRITES_PER_SECOND);
+  const errors = [...new Set(seen.failed.map(({ error = '' }) => error.replace(/\{.*"message":/, '').slice(0, 120)))];
   figure(SCENARIO, step, [`${Math.round(seen.did.seconds)} s`, seen.summary, ...errors].join('; '));
   for (const object of seen.acknowledged) acknowledged.add(object);
 }
@@ -96,7 +99,7 @@ describe(`one cluster that is upgraded ${SCENARIO}`, { timeout: 40 * 60_000 }, (
 
     await upgrade(`--finish ${version}`, '--finish');
     await expectRunning(version, version);
-    expect(await lostWrites()).toEqual([]);
+    expect.soft(await lostWrites()).toEqual([]);
   });
 
   test('runs a Deployment on each node, and has nothing left to change', async () => {
