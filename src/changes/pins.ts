@@ -24,7 +24,8 @@ export function editedTags(
   if (!names.length) return [];
 
   const what = `the tag of ${listed(names, names.length)} names another version, but the digest is the same, so the current version would keep running`;
-  const way = 'restore the tags in spec.images, and run `bootstrap images pin`, which adds the pins of the new version';
+  const way =
+    'restore the tags in spec.images, and run `bootstrap images pin`, which adds the pins of the new version. If a digest does belong to its tag, remove that entry for one `apply`';
   return [{ field: 'spec.images', what, way }];
 }
 

@@ -339,7 +339,7 @@ export const FIELDS = {
     only: 'the components whose image reference changes, and containerd for `pause`',
     note: 'the pods of flannel, kube-router and kube-rbac-proxy are replaced if their references change',
     refused: {
-      when: 'the tag of an image changes to another version, but its digest stays the same',
+      when: 'the tag of an image other than `pause` changes to another version, but its digest stays the same',
       why: 'the digest selects the image, so the current version would keep running',
       instead: ['run `bootstrap images pin` instead of editing a tag'],
     },

@@ -1,4 +1,4 @@
-// @module-tag slow: 12 s
+// @module-tag slow: 20 s
 import { describe, expect, test } from 'vitest';
 import { realApi } from '../support/real-api.ts';
 import { needTool } from '../support/tools.ts';
@@ -19,9 +19,17 @@ describe.runIf(needTool('etcd') && needTool('kube-apiserver'))('the pin of a wor
     expect(await running()).toBe(coreDns('v1.12.1', '1'));
   });
 
-  test('can get that tag with a new digest', async () => {
-    api.setSpec(pinned('v1.12.4', '2'));
+  test('can get it after one run without the pin, as the error advises', async () => {
+    api.setSpec({ dns: { imageTag: 'v1.12.4' } });
     await api.apply();
-    expect(await running()).toBe(coreDns('v1.12.4', '2'));
+    api.setSpec(pinned('v1.12.4', '1'));
+    await api.apply();
+    expect(await running()).toBe(coreDns('v1.12.4', '1'));
+  });
+
+  test('can get another tag with a new digest', async () => {
+    api.setSpec(pinned('v1.12.5', '2'));
+    await api.apply();
+    expect(await running()).toBe(coreDns('v1.12.5', '2'));
   });
 });

@@ -24,9 +24,27 @@ describe.runIf(needTool('etcd') && needTool('kube-apiserver'))('`user-data --wor
     expect(output).toContain('has no pin');
   });
 
-  test('writes nothing for workers that would run an image without its pin', async () => {
+  test('extends the token, but writes nothing, if the workers would run an image without its pin', async () => {
     const stale = `spec.images.pause=registry.k8s.io/pause:3.1@sha256:${'7'.repeat(64)}`;
-    const output = await api.run(65, 'user-data', '--workers', 'pool', '--out', 'unpinned', '--set', stale);
+    const expiries = async () =>
+      JSON.stringify(
+        (await api.get('/api/v1/namespaces/kube-system/secrets')).items.map(({ data }: never) => data?.['expiration']),
+      );
+    const before = await expiries();
+
+    const output = await api.run(
+      65,
+      'user-data',
+      '--workers',
+      'pool',
+      '--ttl',
+      '30d',
+      '--out',
+      'unpinned',
+      '--set',
+      stale,
+    );
+    expect(await expiries()).not.toBe(before);
     expect(output).toContain('run `bootstrap images pin`');
     expect(existsSync(join(api.dir, 'unpinned'))).toBe(false);
   });

@@ -7,7 +7,6 @@ import { USER_DATA } from '../../operation/own-files.ts';
 import { type Own, readOwn, readOwnBytes } from '../../publish/user-data/merge.ts';
 import type { UserDataSettings } from '../../publish/user-data/user-data.ts';
 import { groupEntry } from '../../publish/user-data/worker-group.ts';
-import { missingPins, workerImages } from '../../render/own-images.ts';
 import { BootstrapError, systemErrorReason } from '../../util/errors.ts';
 import { parseJson, textAt } from '../../util/json.ts';
 import { shellQuoted } from '../../util/posix-quote.ts';
@@ -37,14 +36,10 @@ export async function userData(given: UserDataOptions): Promise<number> {
 
   const selected = given.workers === undefined ? given : withGroup(given, given.workers);
   const onlyWorkers = selected.node?.length ? selected.node : undefined;
-  // this command also extends the token of a pool, which the pins of the control plane must not prevent
+  // this command also extends the token of a pool, which must not expire
   const options = { ...selected, onlyWorkers, allowsMissingPins: given.workers !== undefined };
   const opened = await openCluster(options);
-  const { io, cluster } = opened;
-
-  const diagnostics = missingPins(cluster, { images: workerImages(cluster) });
-  if (diagnostics.length)
-    throw new BootstrapError('cluster-file', 'the workers would run an image without its pin', { diagnostics });
+  const { io } = opened;
 
   const request = requestOf(options, settings, opened);
   await checkRequest(opened, request);

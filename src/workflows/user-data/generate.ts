@@ -11,6 +11,7 @@ import { readInstallScripts } from '../../publish/user-data/scripts.ts';
 import type { RenderedNode, UserData } from '../../publish/user-data/user-data.ts';
 import { secretPaths, withLabels, withToken } from '../../publish/user-data/worker-group.ts';
 import { PKI } from '../../render/layout.ts';
+import { missingPins, workerImages } from '../../render/own-images.ts';
 import { podUrl } from '../../render/view/kubelet.ts';
 import type { CreatedToken } from '../../rollout/token.ts';
 import { BootstrapError, type Diagnostic, warning } from '../../util/errors.ts';
@@ -93,6 +94,7 @@ export async function generateUserData(
 
   const { token, isDue = false, oldestApi } = group === undefined ? NO_GROUP : await hooks.openGroup(group, desired);
   const { source, warnings: ofVersion } = await limitToApi(desired, request.clusterOptions, oldestApi);
+  if (group !== undefined) rejectUnpinnedWorkers(source.loaded.cluster, loaded.cluster);
   const made = await documentsOf(source, request, token);
 
   const warnings = userDataWarnings(source, request, made);
@@ -119,6 +121,17 @@ export async function generateUserData(
       ...replaced,
     ],
   };
+}
+
+/**
+ * This check comes after the token of the pool is extended, which a missing pin must not prevent.
+ * @param cluster in the version that the workers get
+ */
+function rejectUnpinnedWorkers(cluster: Cluster, desired: Cluster): void {
+  const set = cluster === desired ? '' : ` --set spec.kubernetesVersion=${cluster.version.text}`;
+  const diagnostics = missingPins(cluster, { images: workerImages(cluster), command: `bootstrap images pin${set}` });
+  if (diagnostics.length)
+    throw new BootstrapError('cluster-file', 'the workers would run an image without its pin', { diagnostics });
 }
 
 function rejectSecondEtcd(needsApply: readonly Diagnostic[]): void {
