@@ -49,7 +49,7 @@ const TEXT_PREFIX = 'text:';
 const INPUT_KEY = 'input:';
 
 /** The key for the wrong settings that the cluster already has. With a new number, it has all that the next run finds. */
-const WRONG_SETTINGS_KEY = 'wrong-settings:1';
+const WRONG_SETTINGS_KEY = 'wrong-settings:2';
 
 /** See `wrongSettingsIn`. Undefined if an earlier release has rendered the files. */
 export const recordedWrongSettings = (root: string): readonly string[] | undefined =>

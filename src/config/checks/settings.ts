@@ -26,6 +26,7 @@ import {
   type MapTree,
   type Tree,
 } from '../tree.ts';
+import { checkSchedule } from './schedule.ts';
 
 const MAX_CA_DAYS = 36_525;
 const MAX_SHUTDOWN_DELAY_MS = 600_000;
@@ -38,6 +39,7 @@ export function* checkSettings(spec: MapTree): Generator<Diagnostic> {
   yield* checkLoadBalancer(spec);
   yield* checkVirtualAddress(spec);
   yield* checkEtcd(spec);
+  yield* checkSchedule(spec);
   yield* checkValidity(spec);
   yield* checkNodeLists(spec);
   yield* checkFiles(spec);
