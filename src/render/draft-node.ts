@@ -9,6 +9,7 @@ import { checkContradictions } from './check/contradictions.ts';
 import { checkFlags } from './check/flags.ts';
 import { checkIgnoredFiles } from './check/ignored-files.ts';
 import { checkKubeadmFiles } from './check/kubeadm-files.ts';
+import { checkKubeletDropIns } from './check/kubelet-drop-ins.ts';
 import { checkDelivered } from './check/mounts.ts';
 import {
   checkDataDir,
@@ -146,7 +147,8 @@ function draftParts(
     ...pods.flatMap((pod) => pod.blaming((each) => checkPodRules(input, each, known))),
     ...(kubelet ? [...checkKubeletRules(input, kubelet, known), ...checkIgnoredFiles(input, kubelet)] : []),
     ...checkReach(input, pods),
-    ...checkCombinations(input, pods, kubelet),
+    ...checkCombinations(input, pods),
+    ...(kubelet ? checkKubeletDropIns(input, kubelet, known) : []),
     ...checkPorts([...listeners, ...staticPodListeners(staticPods)]),
   ];
 

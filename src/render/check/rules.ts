@@ -2,6 +2,7 @@ import type { Cluster } from '../../config/cluster.ts';
 import type { Segment } from '../../config/tree.ts';
 import { lastFlag, valuesByName } from '../../kubernetes/flags/command-line.ts';
 import { readGates } from '../../kubernetes/flags/gates.ts';
+import type { FieldDiagnostic } from '../../kubernetes/kubelet/kubelet-config.ts';
 import { readDocument } from '../../kubernetes/rules/documents.ts';
 import { FIELD_RULES, FLAG_RULES } from '../../kubernetes/rules/index.ts';
 import {
@@ -114,12 +115,20 @@ const withoutFindings = new WeakMap<Cluster, Set<string>>();
 /** Left out of that key unless the user sets them: the template gives them a different, valid value on each node. */
 const PER_NODE: ReadonlySet<string> = new Set(['node-ip', 'hostname-override']);
 
-function findKubeletProblems(input: NodeInput, kubelet: DraftKubelet, files: KnownFiles): readonly Diagnostic[] {
+type FieldPlacer = (finding: FieldDiagnostic) => Diagnostic;
+
+/** @param place gives a finding about a field of the configuration its place */
+export function findKubeletProblems(
+  input: NodeInput,
+  kubelet: DraftKubelet,
+  files: KnownFiles,
+  place: FieldPlacer = (finding) => placedAtField(input, kubelet, finding),
+): readonly Diagnostic[] {
   const { catalogue } = input;
   const config = catalogue.withKubeletFlags(kubelet.config, valuesByName(kubelet.flags));
   return [
-    ...catalogue.checkKubeletConfig(config).map((finding) => placedAtField(input, kubelet, finding)),
-    ...checkProcess(input, kubelet, files, FLAG_RULES.kubelet, config),
+    ...catalogue.checkKubeletConfig(config).map(place),
+    ...checkProcess(input, kubelet, files, FLAG_RULES.kubelet, config, place),
   ];
 }
 
@@ -142,6 +151,7 @@ function checkProcess(
   files: KnownFiles,
   rules: readonly FlagRules[],
   config?: JsonMap,
+  place?: FieldPlacer,
 ): readonly Diagnostic[] {
   const { component, flags } = process;
   const mounts = process.component === 'kubelet' ? [] : mountsOf(process);
@@ -155,11 +165,24 @@ function checkProcess(
     const use = lastFlag(flags, flag);
     const document = file ? { path: onHost(mounts, file), data: settings.file(file)?.data } : undefined;
     const finding = isUnsafe && use ? errorIfNew(rest, component, use, document) : rest;
-    if (process.component === 'kubelet' && field) return placedAtField(input, process, { ...finding, path: field });
+    if (process.component === 'kubelet' && field) {
+      const ofField = { ...finding, path: field };
+      return place ? place(ofField) : placedAtField(input, process, ofField);
+    }
 
     const at = placeInFile(input, onHost(mounts, file), inFile) ?? placeOfFlag(input, component, use, flag);
-    return { ...finding, at };
+    return { ...finding, at, ...(isOnlyOnControlPlane(input, use?.value, files) && { hint: ONLY_ON_CONTROL_PLANE }) };
   });
+}
+
+const ONLY_ON_CONTROL_PLANE =
+  'workers do not get this file: spec.files is for control-plane nodes, unless its entry has `nodes`. List the workers there, or add the file to their node group';
+
+/** Whether a flag of a worker names a file or directory that the user has given only to control-plane nodes. */
+function isOnlyOnControlPlane({ cluster, node }: NodeInput, value: string | undefined, files: KnownFiles): boolean {
+  const wanted = value?.replace(/\/+$/, '');
+  if (node.role === 'control-plane' || !wanted || files(wanted)) return false;
+  return cluster.controlPlaneNodes.some((each) => each.files.some(({ path }) => isWithin(path, wanted)));
 }
 
 /** What the rules may know about a process. */

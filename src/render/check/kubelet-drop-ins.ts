@@ -1,0 +1,72 @@
+import { childPath } from '../../config/tree.ts';
+import { lastFlag } from '../../kubernetes/flags/command-line.ts';
+import type { FieldDiagnostic } from '../../kubernetes/kubelet/kubelet-config.ts';
+import { readDocument } from '../../kubernetes/rules/documents.ts';
+import { asErrorIfNew, type Diagnostic, warningAt } from '../../util/errors.ts';
+import { isMap, type JsonMap } from '../../util/json.ts';
+import type { NodeInput } from '../context.ts';
+import type { DraftKubelet } from '../draft-node.ts';
+import { mergePatch } from '../manifests/patch.ts';
+import { isWithin } from '../view/common.ts';
+import { findKubeletProblems, type KnownFiles } from './rules.ts';
+
+type UserFile = NodeInput['node']['files'][number];
+
+const HEAD = '`apiVersion: kubelet.config.k8s.io/v1beta1` and `kind: KubeletConfiguration`';
+
+/**
+ * Checks the files in the kubelet's `--config-dir`, which override its configuration (cmd/kubelet/app/server.go,
+ * mergeKubeletConfigurations). A cluster that already has a wrong one may keep it.
+ */
+export function checkKubeletDropIns(input: NodeInput, kubelet: DraftKubelet, known: KnownFiles): readonly Diagnostic[] {
+  const directory = lastFlag(kubelet.flags, 'config-dir')?.value?.replace(/\/+$/, '');
+  if (!directory) return [];
+
+  const files = input.node.files.filter(({ path, isLocked }) => !isLocked && isWithin(path, directory));
+  const problems: Diagnostic[] = [];
+  const dropIns: DropIn[] = [];
+  for (const file of files.toSorted((a, b) => (a.path < b.path ? -1 : 1))) {
+    const { path, content, at } = file;
+    const config = readDocument(content.toString());
+    const isConfig = isMap(config) && config['kind'] === 'KubeletConfiguration' && config['apiVersion'];
+    const isRead = path.endsWith('.conf');
+
+    if (isConfig && isRead) dropIns.push({ file, config });
+    else if (isConfig) problems.push(warningAt(at, `the kubelet skips ${path}`, 'end its name in .conf'));
+    else if (isRead)
+      problems.push(warningAt(at, `the kubelet does not start with ${path}`, `write YAML that begins with ${HEAD}`));
+  }
+  return [...problems.map(asErrorIfNew), ...checkMerged(input, kubelet, known, dropIns)];
+}
+
+interface DropIn {
+  readonly file: UserFile;
+  readonly config: JsonMap;
+}
+
+const withField = ({ path, ...finding }: FieldDiagnostic): Diagnostic => ({
+  ...finding,
+  message: `${path.reduce<string>(childPath, '')}: ${finding.message}`,
+});
+
+/** Applies the rules for `spec.kubelet.config` to the merged configuration. Each finding is reported at the file that has added it. */
+function checkMerged(input: NodeInput, kubelet: DraftKubelet, known: KnownFiles, dropIns: readonly DropIn[]) {
+  if (!dropIns.length) return [];
+  const findingsOf = (config: JsonMap) => findKubeletProblems(input, { ...kubelet, config }, known, withField);
+
+  let merged = kubelet.config;
+  let findings = findingsOf(merged);
+  const addedBy = new Map<string, UserFile | undefined>(findings.map(({ message }) => [message, undefined]));
+  for (const { file, config } of dropIns) {
+    merged = input.catalogue.canonicalKubeletConfig(mergePatch(merged, config)) as JsonMap;
+    findings = findingsOf(merged);
+    for (const { message } of findings) addedBy.getOrInsert(message, file);
+  }
+
+  return findings.flatMap(({ severity, message, hint }) => {
+    const file = addedBy.get(message);
+    if (!file) return [];
+    const finding = warningAt(file.at, `${file.path}: ${message}`, hint);
+    return severity === 'error' ? asErrorIfNew(finding) : finding;
+  });
+}
