@@ -55,6 +55,9 @@ describe('a setting that cannot work', () => {
     ['the kubelet does not start with', dropIn('10.conf', 'maxPods: 200\n')],
     ['the kubelet skips', SKIPPED],
     ['10.conf: maxPods', dropIn('10.conf', `${HEAD}maxPods: many\n`)],
+    ['10.conf: staticPodPath: must stay', dropIn('10.conf', `${HEAD}staticPodPath: /etc/kubelet.d\n`)],
+    ['10.conf: imageGCLowThresholdPercent', dropIn('10.conf', `${HEAD}imageGCLowThresholdPercent: 95\n`)],
+    ['no snapshot is taken', { etcd: { backup: { schedule: 'Fri..Mon 03:00' } } }],
     ['hostUsers: false together with hostNetwork', AGENT],
     ['etcd gets no quorum', allowedNames('etcd-peer')],
     ['keeps kube-apiserver on', pinned('v1.36.5')],
@@ -68,6 +71,25 @@ describe('a setting that cannot work', () => {
     // a renewal does not make it an old setting
     await bootstrapHere(dir, 'certs', 'renew');
     expect(await run(65, 'user-data')).toContain(message);
+  });
+
+  test("is not a value that a later file in the kubelet's directory corrects", async () => {
+    const wrong = dropIn('10.conf', `${HEAD}imageGCLowThresholdPercent: 90\n`);
+    const { files } = dropIn('20.conf', `${HEAD}imageGCHighThresholdPercent: 95\n`);
+    expect(await editedCluster({ ...wrong, files: [...files, ...wrong.files] }).run(0, 'init')).not.toContain('.conf:');
+  });
+
+  test('includes a flag of workers whose file only the control-plane nodes get', async () => {
+    const nodes = [
+      { name: 'cp1', addresses: ['192.0.2.11'] },
+      { name: 'w1', role: 'worker', addresses: ['192.0.2.21'] },
+    ];
+    const spec = { ...dropIn('10.conf', HEAD), nodes };
+    const { run, edit } = editedCluster(spec);
+    expect(await run(65, 'init')).toContain('workers do not get this file');
+
+    edit({ ...spec, files: spec.files.map((file) => ({ ...file, nodes: ['cp1', 'w1'] })) });
+    await run(0, 'init');
   });
 
   test('includes a directory of admission policies that is not mounted', async () => {
@@ -160,7 +182,9 @@ describe('a setting that cannot work', () => {
 
 describe('user-data', () => {
   const MIRRORS = `write_files: [{path: /etc/containerd/config.toml, content: '[plugins."io.containerd.grpc.v1.cri".registry.mirrors."docker.io"]'}]`;
-  const HOSTS = 'manage_etc_hosts: true\nruncmd: [echo 192.0.2.10 api.example.com >>/etc/hosts]';
+  const MANAGED = 'manage_etc_hosts: true\n';
+  const HOSTS = `${MANAGED}runcmd: [echo 192.0.2.10 api.example.com >>/etc/hosts]`;
+  const fileAt = (path: string) => ({ files: [{ path, content: 'a\n' }] });
   const REGISTRIES = { registries: { 'quay.io': { mirrors: ['https://cache.example.com'] } } };
 
   test.each([
@@ -172,6 +196,12 @@ describe('user-data', () => {
     ],
     ['if /usr is read-only', { kubernetesVersion: 'v1.35.9' }, '--format ignition', ''],
     ['rewrites /etc/hosts', {}, '', HOSTS],
+    ['rewrites /etc/hosts', {}, '', `${MANAGED}runcmd: ["cat >>/etc/hosts <<EOF\\n192.0.2.10 api.example.com\\nEOF"]`],
+    ['rewrites /etc/hosts', {}, '', `${MANAGED}runcmd: ['printf "192.0.2.10\\tapi.example.com\\n" >>/etc/hosts']`],
+    ['rewrites /etc/hosts', fileAt('/etc/hosts'), '', MANAGED],
+    ['the machine does not boot', fileAt('/usr/share/ca-certificates/a.crt'), '--format ignition', ''],
+    ['the machine does not boot', fileAt('/lib/systemd/system/a.service'), '--format ignition', ''],
+    ['the machine does not get the file', fileAt('/run/setup/a.env'), '--format ignition', ''],
     ['loads no CRI plugin', REGISTRIES, '', MIRRORS],
     ['firewalld would block', {}, '', 'packages: [firewalld]\nruncmd: [systemctl enable --now firewalld]'],
     ['lacks scripts_per_boot', {}, '', 'cloud_final_modules: [scripts_user]'],
@@ -189,6 +219,19 @@ describe('user-data', () => {
       expect(await run(0, command)).toContain(message);
     },
   );
+
+  test('is not rejected for commands that only read /etc/hosts', async () => {
+    const { dir, run, write } = editedCluster();
+    write('own.yaml', `#cloud-config\n${MANAGED}runcmd: [cat /etc/hosts, getent hosts api.example.com]\n`);
+    await run(0, 'init');
+    expect(await run(0, `user-data --node cp1 --merge ${join(dir, 'own.yaml')}`)).not.toContain('/etc/hosts');
+  });
+
+  test('can have a file below /run if a script installs it after the boot', async () => {
+    const { run } = editedCluster(fileAt('/run/setup/a.env'));
+    await run(0, 'init');
+    await run(0, 'user-data --node cp1 --format ignition --secrets fetch --url https://files.example.com/');
+  });
 
   test('is rejected for new etcd members, with advice that works if nothing has booted', async () => {
     const { dir, run, edit } = editedCluster({ nodes: [{ name: 'cp1', addresses: ['192.0.2.11'] }] });

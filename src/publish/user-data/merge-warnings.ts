@@ -1,9 +1,10 @@
 import { posix } from 'node:path';
-import type { Cluster } from '../../config/cluster.ts';
+import type { Cluster, ClusterNode } from '../../config/cluster.ts';
 import { asBoolean, asList, asText, at, entriesOf, type MapTree, type Tree } from '../../config/tree.ts';
+import { isAddress } from '../../kubernetes/values/addresses.ts';
 import { asErrorIfNew, type Diagnostic, type Located, warningAt } from '../../util/errors.ts';
 import type { Own } from './merge.ts';
-import { commandText, decodedContent } from './merge-lines.ts';
+import { commandText, decodedContent, type OwnLine } from './merge-lines.ts';
 
 /** Warnings about a cloud-config of the user that may prevent the installation of the node, or the login to it. */
 export function cloudConfigWarnings(config: MapTree): readonly Diagnostic[] {
@@ -22,17 +23,18 @@ export function cloudConfigWarnings(config: MapTree): readonly Diagnostic[] {
 }
 
 /** What the user's files would break together with the settings of the cluster. */
-export function* conflictsWithCluster({ endpoint, registries }: Cluster, own: readonly Own[]): Generator<Diagnostic> {
+export function* conflictsWithCluster(
+  { endpoint, registries }: Cluster,
+  nodes: readonly ClusterNode[],
+  own: readonly Own[],
+): Generator<Diagnostic> {
   const lines = own.flatMap((file) => file.lines);
   const managed = own
     .map(({ config }) => at(config, ['manage_etc_hosts']))
     .find((each) => asBoolean(each) || asText(each) === 'template');
-  const entry = lines.find(
-    ({ text, path }) =>
-      endpoint && text.split(/[ >]/).includes(endpoint.host) && `${path} ${text}`.includes('/etc/hosts'),
-  );
-  if (managed && entry && !lines.some(({ text, path }) => `${path} ${text}`.includes('/etc/cloud/templates/hosts'))) {
-    const message = `rewrites /etc/hosts at each boot, so the entry for ${endpoint?.host} is lost`;
+  const lost = managed && findLostHosts(endpoint?.host, nodes, lines);
+  if (lost) {
+    const message = `rewrites /etc/hosts at each boot, so ${lost} is lost`;
     yield asErrorIfNew(warningAt(managed, message, 'write `manage_etc_hosts: localhost`'));
   }
 
@@ -42,6 +44,25 @@ export function* conflictsWithCluster({ endpoint, registries }: Cluster, own: re
     yield asErrorIfNew(warningAt(mirror.at, message, 'move these mirrors to spec.registries'));
   }
 }
+
+/** What the user adds to /etc/hosts, but not to cloud-init's template for that file. */
+function findLostHosts(endpoint: string | undefined, nodes: readonly ClusterNode[], lines: readonly OwnLine[]) {
+  const paths = nodes.flatMap(({ files }) => files.map(({ path }) => path));
+  const mentions = (file: string) => lines.some(({ text, path }) => `${path} ${text}`.includes(file));
+  if (mentions(HOSTS_TEMPLATE) || paths.some((path) => path.startsWith(HOSTS_TEMPLATE))) return undefined;
+  if (paths.includes('/etc/hosts')) return 'that file of the cluster file';
+
+  const hasName = ({ text }: OwnLine) => text.split(/[ >|;]|\\[tn]/).some((word) => word === endpoint);
+  // the entry can be on another line than the path, as in a here-document
+  const isEntry = ({ text }: OwnLine) => text.includes('/etc/hosts') || BEGINS_WITH_ADDRESS.test(text);
+  const hasEntry = endpoint && !isAddress(endpoint) && mentions('/etc/hosts') && lines.filter(isEntry).some(hasName);
+  return hasEntry ? `the entry for ${endpoint}` : undefined;
+}
+
+/** Or with a variable, also after the command that prints the line. */
+const BEGINS_WITH_ADDRESS = /^(?:(?:echo|printf) (?:-e )?)?(?:\d+\.\d|[\da-f]*:|\$)/;
+
+const HOSTS_TEMPLATE = '/etc/cloud/templates/hosts';
 
 /** Words that can precede the script in a command: `sudo /bin/bash -e SCRIPT`. */
 const BEFORE_SCRIPT = /^(?:|sudo|-\w+|(?:\S*\/)?(?:ba)?sh)$/;

@@ -10,6 +10,7 @@ import { sameEndpoint } from '../../pki/records/endpoints.ts';
 import { readStored } from '../../pki/store.ts';
 import { unsupportedSettings } from '../../publish/user-data/additions.ts';
 import { rebootWarnings } from '../../publish/user-data/ignition.ts';
+import { pathWarnings } from '../../publish/user-data/ignition-paths.ts';
 import { ownWarnings } from '../../publish/user-data/merge.ts';
 import { containerdWarnings } from '../../publish/user-data/merge-containerd.ts';
 import { firewallWarnings } from '../../publish/user-data/merge-firewall.ts';
@@ -84,8 +85,9 @@ function bootWarnings(
   request: UserDataRequest,
   made: readonly UserData[],
 ): readonly Diagnostic[] {
-  const { own, format } = request.settings;
-  if (format === 'ignition') return rebootWarnings(cluster, nodes);
+  const { own, format, secrets } = request.settings;
+  if (format === 'ignition')
+    return [...pathWarnings(nodes, secrets.kind === 'fetch'), ...rebootWarnings(cluster, nodes)];
   if (!own.length) return [];
 
   const installsPackages = made.every(({ packages }) => packages === 'repositories');
@@ -94,7 +96,7 @@ function bootWarnings(
     ...ownWarnings(own),
     ...firewallWarnings(cluster, nodes, lines),
     ...containerdWarnings(cluster, lines, installsPackages),
-    ...conflictsWithCluster(cluster, own),
+    ...conflictsWithCluster(cluster, nodes, own),
   ];
 }
 
