@@ -8,7 +8,7 @@ import { hideSecrets } from '../util/known-secrets.ts';
 import { emitYaml } from '../util/yaml-emit.ts';
 import type { CommonOptions } from './command-parts.ts';
 import { startedAs } from './entry/started-as.ts';
-import { advisedAs, clusterFlagsOf, printable, withClusterFlags } from './output/format.ts';
+import { advisedAs, clusterFlagsOf, printable, withClusterFlags, withoutFences } from './output/format.ts';
 import { withManualPaths } from './output/manual-paths.ts';
 import { withOutOption } from './output/user-data-advice.ts';
 import { requireCompleteOutput } from './streams.ts';
@@ -93,7 +93,8 @@ export function processIo(options: IoOptions, proc: ProcessLike = process): Io {
 
   const print = (text: string) => void stdout.write(`${escapeOutput(text)}\n`);
   const out = (text: string) => print(hideSecrets(text));
-  const err = (text: string) => void stderr.write(`${escapeOutput(hideSecrets(adaptSuggestions(text)))}\n`);
+  const err = (text: string) =>
+    void stderr.write(`${escapeOutput(withoutFences(hideSecrets(adaptSuggestions(text))))}\n`);
   const printResult = (data: Data, text: () => string | readonly string[], hide: (text: string) => string) => {
     const shown = () => JSON.parse(jsonText(data), (_, value) => (typeof value === 'string' ? hide(value) : value));
     if (output === 'json') print(jsonText(shown()));

@@ -18,7 +18,7 @@ import type { PLAN_OPTIONS } from '../definitions/change.ts';
 import { clusterTable, expandPattern, nameMatcher, warnOfSkippedClusters, worstStatus } from '../each-cluster.ts';
 import { type Io, onSignal, processIo } from '../io.ts';
 import type { Parsed } from '../option-table.ts';
-import { errorData, reportDiagnostics, reportError, shownPath, wrap } from '../output/format.ts';
+import { errorData, reportDiagnostics, reportError, shownPath, withoutFences, wrap } from '../output/format.ts';
 import { hasChanges, reviewData, reviewSections, reviewSummary } from '../output/review-text.ts';
 import { workspace } from '../workspace.ts';
 
@@ -35,7 +35,7 @@ export async function planBase(base: string, options: BaseOptions): Promise<numb
 
   const sections = sectionsOf(review, io, options);
   const rejected = rejectedIn(review);
-  if (rejected.length && sections.length && !io.isData) io.out(sections.join('\n\n'));
+  if (rejected.length && sections.length && !io.isData) io.out(withoutFences(sections.join('\n\n')));
   rejectAll(rejected);
 
   const summary = wrap(
@@ -78,7 +78,7 @@ const LONG_TEXT = 20_000;
 /** A long text also begins with its summary. */
 function withSummary(details: readonly string[], summary: string): string {
   const text = [...details, summary].join('\n\n');
-  return text.length > LONG_TEXT ? `${summary}\n\n${text}` : text;
+  return withoutFences(text.length > LONG_TEXT ? `${summary}\n\n${text}` : text);
 }
 
 type Outcome = Awaited<ReturnType<typeof outcomeOf>>;

@@ -230,6 +230,10 @@ export function printable(text: string): string {
   );
 }
 
+/** Pipelines post reviews and their errors in a code block of Markdown, which a line from a user's text must not end. */
+export const withoutFences = (text: string): string =>
+  text.replace(/(?<=^ {0,3})([`~])(?=\1{2})/gm, (char) => `\\u00${char.charCodeAt(0).toString(16)}`);
+
 export function paintedDiff(lines: readonly string[], color: TextOptions['color']): readonly string[] {
   return lines.map((line) => {
     if (line.startsWith('+')) return color.green(line);
