@@ -1,9 +1,9 @@
 import { existsSync, statSync } from 'node:fs';
 import { dirname, join, relative } from 'node:path';
-import { git } from '../util/git.ts';
+import { git, workTreeRoot } from '../util/git.ts';
 import { sha256 } from '../util/sha256.ts';
 import type { ClusterDirectory } from './cluster-directory.ts';
-import { inputPaths } from './input-digest.ts';
+import { inputPaths, optionalInputPaths } from './input-digest.ts';
 
 /** Which version of the user's files a command has run with. A type, so that it can be stored as JSON. */
 export type Checkout = {
@@ -17,8 +17,6 @@ export type Checkout = {
   readonly files?: string;
 };
 
-const FOLDERS = ['addons', 'templates'];
-
 /** The submodule that has this file, but not the cluster directory. Commits only record its version. */
 function submoduleOf(path: string, clusterDir: string): string | undefined {
   const parent = dirname(path);
@@ -30,9 +28,13 @@ function submoduleOf(path: string, clusterDir: string): string | undefined {
 function gitOn({ space, loaded }: ClusterDirectory) {
   const paths = inputPaths(space, loaded.cluster);
   const ask = async (...words: readonly string[]) => (await git(space.dir, words))?.toString().trim();
-  const inRepository = paths.map((path) => relative(space.dir, submoduleOf(path, space.dir) ?? path));
-  // a deleted template or addon is a change too
-  const askAboutFiles = (...words: readonly string[]) => ask(...words, '--', ...inRepository, ...FOLDERS);
+  // a deleted profile, template or addon is a change too
+  const root = workTreeRoot(space.dir) ?? space.dir;
+  const optional = [join(space.dir, 'addons'), ...optionalInputPaths(space, loaded.cluster)].filter(
+    (path) => !relative(root, path).startsWith('..'),
+  );
+  const inRepository = [...paths, ...optional].map((path) => relative(space.dir, submoduleOf(path, space.dir) ?? path));
+  const askAboutFiles = (...words: readonly string[]) => ask(...words, '--', ...inRepository);
   const filesIn = async (commit: string) =>
     sha256((await askAboutFiles('ls-tree', '-r', commit)) ?? commit).slice(0, 10);
   return { paths, ask, askAboutFiles, filesIn };

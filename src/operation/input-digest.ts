@@ -42,6 +42,17 @@ export function inputPaths(space: Workspace, cluster: Cluster): readonly string[
   return [space.clusterFile, ...paths].filter((path) => existsSync(path));
 }
 
+/** Where a file of the user would replace a profile of this cluster, or add a template. These paths need not exist. */
+export function optionalInputPaths(space: Workspace, cluster: Cluster): readonly string[] {
+  const named = cluster.layers.filter(({ isByPath }) => !isByPath);
+  // the last folder has the built-in profiles
+  const profiles = space.profileFolders
+    .slice(0, -1)
+    .flatMap(({ path }) => named.map(({ name }) => join(path, `${name}.yaml`)));
+  const templates = templateFolders(space, ownProfiles(space, cluster)).map(({ dir, path }) => join(dir, path));
+  return [...profiles, ...templates];
+}
+
 const ownProfiles = ({ packageDir }: Workspace, { layers }: Cluster) =>
   layers.filter(({ folder }) => folder.path !== join(packageDir, 'profiles'));
 
