@@ -21,6 +21,18 @@ export const otherNode = (now: Running, wanted: Running) => changed(now.nodeName
 const changed = (from: string | undefined, to: string | undefined) =>
   from === undefined || to === undefined || from === to ? undefined : { from, to };
 
+/** The API does not allow a change of a Node's provider ID. */
+export function changedProviderId(
+  name: string,
+  current: string | undefined,
+  wanted: string | undefined,
+): readonly Rejection[] {
+  if (!wanted || !current || wanted === current) return [];
+  const what = `the Node ${name} has the ID ${current}, which cannot be changed to ${wanted}`;
+  const way = `restore it. For a new machine, run \`bootstrap nodes replace ${name} --provider-id ID\``;
+  return [{ field: 'spec.nodes[].providerID', what, way }];
+}
+
 /** A kubelet manages only the containers of its own runtime: those of the previous one would keep running next to the new ones. */
 export const containerRuntime: Rule<ProcessChange> = ({ controlPlane, etcd, readyApis }) =>
   controlPlane.flatMap(({ node, now, wanted }) => {

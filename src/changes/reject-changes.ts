@@ -1,9 +1,6 @@
 import { FIELDS, insteadLines } from '../config/fields.ts';
 import { nothingChanged } from '../util/changed.ts';
 import { BootstrapError } from '../util/errors.ts';
-import { dataDirectory, storedData } from './etcd.ts';
-import { apiPort, endpoints, heldAddress } from './network.ts';
-import { containerRuntime, nodeName, servedCertificate, serviceTokens, tokenAudiences } from './node.ts';
 import {
   type AskingRule,
   type ControlPlaneNodeChange,
@@ -12,7 +9,6 @@ import {
   type Rejection,
   type Rule,
 } from './rejection.ts';
-import { versions } from './versions.ts';
 
 /** Applies a rule only to some of the nodes that change. */
 function forNodes(isProtected: (node: ControlPlaneNodeChange) => boolean) {
@@ -26,26 +22,6 @@ export const onceConfirmed = forNodes(({ isRollback }) => !isRollback);
 
 /** For settings that stored data and tokens depend on as soon as the API server has served. */
 export const onceServed = forNodes((node) => !leavesUnusedRevision(node));
-
-/** Rules that compare only how the processes are configured, which the Kubernetes API also shows. */
-export const PROCESS_RULES = [
-  versions,
-  onceConfirmed(nodeName),
-  onceConfirmed(dataDirectory),
-  onceServed(storedData),
-  onceServed(serviceTokens),
-  onceConfirmed(tokenAudiences),
-  onceConfirmed(servedCertificate),
-  onceConfirmed(apiPort),
-  onceConfirmed(heldAddress),
-  onceConfirmed(containerRuntime),
-  onceConfirmed<ProcessChange>(endpoints),
-];
-
-/** Finds the harmful changes among those that a `ProcessChange` describes. */
-export async function processRejections(change: ProcessChange): Promise<readonly Rejection[]> {
-  return (await Promise.all(PROCESS_RULES.map((rule) => rule(change)))).flat();
-}
 
 /** The error of `rejectAll`. */
 export class RejectedChange extends BootstrapError {
@@ -72,6 +48,12 @@ export function summarizeRejections(rejections: readonly Rejection[]): readonly 
   }
   return [...texts.values()];
 }
+
+/** Warnings of a preview about changes that only `apply` can judge. */
+export const describeUndecided = (rejections: readonly Rejection[]): readonly string[] =>
+  [...Map.groupBy(rejections, ({ unless }) => unless)].flatMap(([unless, group]) =>
+    summarizeRejections(group).map((text) => `unless ${unless}, apply rejects ${text}`),
+  );
 
 /** @throws BootstrapError `refused` with each change, its consequence and what to do instead */
 export function rejectAll(rejections: readonly Rejection[]): void {

@@ -73,6 +73,8 @@ export interface DataChange extends ProcessChange {
 export type Rejection = {
   /** The current state, the desired state and the consequence. */
   readonly what: string;
+  /** What would make the change harmless, if only `apply` can see that: `the machine is new`. */
+  readonly unless?: string;
 } & (
   | {
       /** The field that causes the change. src/config/fields.ts lists what to do instead. */

@@ -263,6 +263,18 @@ export function targetMinor({ controlPlane }: ProcessChange): number | undefined
   return targets.length ? Math.max(...targets) : undefined;
 }
 
+/** New machines can replace the nodes of a cluster, but not upgrade it. */
+export const upgradeByNewMachines: Rule<ProcessChange> = (change) => {
+  const minor = targetMinor(change);
+  if (minor === undefined || versions(change).some(({ field }) => field === FIELD)) return [];
+
+  const keepsFormat = change.controlPlane.every(({ now, wanted }) => behaviourOf(wanted) <= behaviourOf(now));
+  const what = keepsFormat
+    ? `new machines would run 1.${minor} without the checks of an upgrade, and could not be rolled back`
+    : `the first new machine would upgrade the stored data to 1.${minor}, without checks or a rollback`;
+  return [{ field: FIELD, what, way: 'run `bootstrap apply`: an upgrade needs SSH' }];
+};
+
 /** An upgrade to a minor version without emulation, after which a downgrade is impossible. */
 export interface EmulationEnd {
   /** The newest known release of the minor version that all kube-apiservers have emulated or run so far. */

@@ -1,17 +1,16 @@
-import { readManifest } from '../kubernetes/api/manifest.ts';
+import { nameOf, readManifest } from '../kubernetes/api/manifest.ts';
+import type { Node } from '../kubernetes/api/objects.ts';
 import { type KubeletSetup, listStateChanges } from '../kubernetes/kubelet/pod-state.ts';
 import { manifestPath } from '../render/draft-node.ts';
 import { etcdOwner } from '../render/etcd/etcd-user.ts';
 import { etcdDataDir, etcdSetting } from '../render/manifests/process.ts';
 import { ROOT } from '../render/node-files.ts';
+import { textAt } from '../util/json.ts';
 import { bytesInWords, listed } from '../util/text.ts';
 import { containerdDirectories, describeMove } from './containerd.ts';
-import { demotedNodes, encryption, quotaOf } from './etcd.ts';
-import { otherDomain } from './network.ts';
-import { otherNode, otherRuntime } from './node.ts';
-import { ownKeys } from './own-keys.ts';
-import { processRejections } from './reject-changes.ts';
-import type { DataChange, ProcessChange, Rejection } from './rejection.ts';
+import { quotaOf } from './etcd.ts';
+import { changedProviderId, otherNode, otherRuntime } from './node.ts';
+import type { DataChange, ProcessChange, Rejection, Rule } from './rejection.ts';
 import type { NodeSettings } from './settings.ts';
 
 export interface ComparedNode {
@@ -31,6 +30,8 @@ export interface FileComparison
   readonly members: readonly string[];
   /** The first installation has finished, so a machine without etcd cannot be an initial member that has not started yet. */
   readonly isInstalled: boolean;
+  /** The Nodes, if the command has read them. */
+  readonly nodeObjects?: readonly Node[] | undefined;
 }
 
 const existingNodes = ({ nodes }: FileComparison) =>
@@ -60,36 +61,26 @@ export function asProcessChange(comparison: FileComparison): ProcessChange {
   };
 }
 
-/** The changes of the control plane that `apply` rejects too, except for those of the subnets. */
-export async function findHarmfulChanges(comparison: FileComparison): Promise<readonly Rejection[]> {
+/** Adds the encryption keys in the files. Whether etcd has stored data with them is unknown. */
+export function asDataChange(comparison: FileComparison): DataChange {
   const writers = comparison.nodes.filter(({ isChosen, wanted }) => isChosen && wanted.processes.size);
-  const change = {
+  return {
     ...asProcessChange(comparison),
     encryption: new Map(writers.map(({ node, wanted }) => [node, wanted.encryption])),
     retired: comparison.retired ?? new Set<string>(),
     isStored: async () => undefined,
   };
-
-  const rules = [processRejections, demotedNodes, otherDomain, encryption, ownKeys];
-  return (await Promise.all(rules.map((rule) => rule(change)))).flat();
 }
 
-/** Changes that `apply` makes, or checks, by connecting to etcd. */
-export function findEtcdSteps(comparison: FileComparison): readonly Rejection[] {
-  const chosen = existingNodes(comparison).filter(({ isChosen }) => isChosen);
-  if (!comparison.nodes.some(({ isChosen, wanted }) => isChosen && wanted.processes.has('etcd'))) return [];
+/** Applies a rule to each chosen node that has files already. */
+export const eachMachine =
+  (rule: (node: ExistingNode, comparison: FileComparison) => readonly Rejection[]): Rule<FileComparison> =>
+  (comparison) =>
+    existingNodes(comparison).flatMap((node) => (node.isChosen ? rule(node, comparison) : []));
 
-  // a single member has no peers
-  const moved = comparison.members.length > 1 ? chosen.flatMap(movedMember) : [];
-  return [...newMembers(comparison), ...removedMembers(comparison), ...moved, ...chosen.flatMap(lowerQuota)];
-}
-
-/** Changes that a new machine can boot with, but that need more than new files on a running one. */
-export function findMachineSteps(comparison: FileComparison): readonly Rejection[] {
-  const rules = [kubeletState, workerNameOrRuntime, movedContainers, newEtcdUser];
-  const chosen = existingNodes(comparison).filter(({ isChosen }) => isChosen);
-  return chosen.flatMap((node) => rules.flatMap((rule) => rule(node)));
-}
+/** The members matter only if one of them gets files. */
+const deliversEtcd = ({ nodes }: FileComparison): boolean =>
+  nodes.some(({ isChosen, wanted }) => isChosen && wanted.processes.has('etcd'));
 
 function etcdFlag(settings: NodeSettings | undefined, name: string): string | undefined {
   const etcd = settings?.processes.get('etcd');
@@ -106,8 +97,9 @@ const isPreparedToJoin = (wanted: NodeSettings): boolean => etcdFlag(wanted, 'in
 export const SECOND_CLUSTER = 'would not join the existing members: it would fail, or form a second, empty cluster';
 
 /** Rejects nodes that would start etcd, although the existing members do not expect them. */
-function newMembers({ nodes, members, isInstalled }: FileComparison): readonly Rejection[] {
-  if (!members.length) return [];
+export function newMembers(comparison: FileComparison): readonly Rejection[] {
+  const { nodes, members, isInstalled } = comparison;
+  if (!members.length || !deliversEtcd(comparison)) return [];
 
   const founders = nodes.flatMap(({ now }) => etcdFlag(now, 'initial-cluster')?.split(',') ?? []);
   const added = nodes.filter(({ node, now, wanted, isChosen }) => {
@@ -127,14 +119,18 @@ function newMembers({ nodes, members, isInstalled }: FileComparison): readonly R
   return [{ field: 'spec.nodes', what, way }];
 }
 
-function removedMembers({ nodes, members }: FileComparison): readonly Rejection[] {
+export function removedMembers(comparison: FileComparison): readonly Rejection[] {
+  const { nodes, members } = comparison;
   const removed = members.filter((member) => !nodes.some(({ node }) => isSameNode(node, member)));
-  if (!removed.length) return [];
+  if (!removed.length || !deliversEtcd(comparison)) return [];
   const what = `etcd would still count ${listed(removed)} for its quorum, and could lose it when a machine is turned off`;
   return [{ field: 'spec.nodes', what, way: 'run `bootstrap apply`, which removes etcd members one at a time' }];
 }
 
-function movedMember({ node, now, wanted }: ExistingNode): readonly Rejection[] {
+export const movedMembers = eachMachine(({ node, now, wanted }, { members }) => {
+  // a single member has no peers
+  if (members.length < 2) return [];
+
   const from = etcdFlag(now, PEER_URLS);
   const to = etcdFlag(wanted, PEER_URLS);
   if (!from || !to || from === to || isPreparedToJoin(wanted)) return [];
@@ -143,14 +139,14 @@ function movedMember({ node, now, wanted }: ExistingNode): readonly Rejection[] 
   const way =
     'run `bootstrap apply`, which updates the member list. If most members have moved, run `bootstrap recover`';
   return [{ field: 'spec.nodes[].addresses', what, way }];
-}
+});
 
-function lowerQuota({ node, now, wanted }: ExistingNode): readonly Rejection[] {
-  if (!now.processes.has('etcd') || quotaOf(wanted) >= quotaOf(now)) return [];
+export const lowerQuotas = eachMachine(({ node, now, wanted }, comparison) => {
+  if (!now.processes.has('etcd') || !deliversEtcd(comparison) || quotaOf(wanted) >= quotaOf(now)) return [];
   const what = `${node}: if its database is larger than ${bytesInWords(quotaOf(wanted))}, the cluster would accept no writes`;
   const way = 'run `bootstrap apply`, which checks the size first';
   return [{ field: 'spec.etcd.local.extraArgs.quota-backend-bytes', what, way }];
-}
+});
 
 /** Kubelet settings that need an empty node. */
 export function kubeletState({
@@ -169,23 +165,41 @@ export function kubeletState({
   }));
 }
 
-/** Rejects a new name or container runtime of a worker. The rules `nodeName` and `containerRuntime` cover control-plane nodes. */
-function workerNameOrRuntime({ node, now, wanted }: ExistingNode): readonly Rejection[] {
-  if (now.processes.size) return [];
+/** The rule `nodeName` covers control-plane nodes. */
+export function workerName({ node, now, wanted }: ExistingNode): readonly Rejection[] {
   const name = otherNode(now, wanted);
-  if (name) return [{ field: 'spec.nodes[].name', what: `the machine of ${node} is already the node ${name.from}` }];
+  if (!name || now.processes.size) return [];
+  return [{ field: 'spec.nodes[].name', what: `the machine of ${node} is already the node ${name.from}` }];
+}
 
+/** The rule `containerRuntime` covers control-plane nodes. A machine of another node has that node's runtime. */
+export function workerRuntime({ node, now, wanted }: ExistingNode): readonly Rejection[] {
   const runtime = otherRuntime(now, wanted);
-  if (!runtime) return [];
+  if (!runtime || now.processes.size || otherNode(now, wanted)) return [];
   const what = `${node}: its pods run in ${runtime.from}, which ${runtime.to} does not manage`;
   return [{ field: 'spec.kubelet.criSocket', what }];
 }
 
-function movedContainers({ node, now, wanted }: ExistingNode): readonly Rejection[] {
+/** Only an edit counts, so that an earlier mismatch does not prevent a renewal. */
+export function otherProviderId({ node, now, wanted }: ExistingNode, { nodeObjects }: FileComparison) {
+  const [installed, desired] = [now, wanted].map(({ kubelet }) => textAt(kubelet, 'providerID'));
+  if (installed === desired) return [];
+
+  const registered = nodeObjects?.find((each) => nameOf(each) === node.toLowerCase())?.spec?.providerID;
+  const rejections = changedProviderId(node, nodeObjects ? registered : installed, desired);
+  return rejections.map((rejection): Rejection => ({ ...rejection, unless: 'the machine is new' }));
+}
+
+export function movedContainers({ node, now, wanted }: ExistingNode): readonly Rejection[] {
   const before = containerdDirectories(now.contents);
+  const unless = 'containerd already uses these directories, or runs no container';
   return containerdDirectories(wanted.contents)
     .flatMap(({ key, own, standard }, i) => describeMove(key, before[i]?.own ?? standard, own ?? standard))
-    .map((move) => ({ field: 'spec.containerd', what: `${node}: ${move}, so containerd would lose its containers` }));
+    .map((move) => ({
+      field: 'spec.containerd',
+      what: `${node}: ${move}, so containerd would lose its containers`,
+      unless,
+    }));
 }
 
 function etcdUserOf({ contents }: NodeSettings) {
@@ -193,7 +207,7 @@ function etcdUserOf({ contents }: NodeSettings) {
   return data && etcdOwner([{ component: 'etcd', data }]);
 }
 
-function newEtcdUser({ node, now, wanted }: ExistingNode): readonly Rejection[] {
+export function newEtcdUser({ node, now, wanted }: ExistingNode): readonly Rejection[] {
   const from = etcdUserOf(now);
   const to = etcdUserOf(wanted);
   if (!from || !to || from === to || to === ROOT) return [];

@@ -1,17 +1,11 @@
 import { existsSync, rmSync } from 'node:fs';
 import { join } from 'node:path';
-import { renderedObjectRejections, subnetRejections } from '../../changes/network.ts';
 import { findKeyFile, type OwnKeys } from '../../changes/own-keys.ts';
 import type { Rejection } from '../../changes/rejection.ts';
 import { apiServerFlag } from '../../changes/releases.ts';
+import { evidenceOfFiles, findRejections, type Way } from '../../changes/rules.ts';
 import { type NodeSettings, readerOf, readSettings } from '../../changes/settings.ts';
-import { targetMinor } from '../../changes/versions.ts';
-import {
-  asProcessChange,
-  type FileComparison,
-  findEtcdSteps,
-  findHarmfulChanges,
-} from '../../changes/without-apply.ts';
+import type { FileComparison } from '../../changes/without-apply.ts';
 import { allNodes } from '../../config/cluster.ts';
 import type { NodeFiles } from '../../node-files/node-files.ts';
 import { isOmitted } from '../../node-files/secret-files.ts';
@@ -62,7 +56,7 @@ export async function keepInstalled(
 
   const kept = readInstalled(space);
   const installed = kept ?? previousSettings(source);
-  const blockers = await findBootBlockers(source, compareSettings(installed, source), installed.objects);
+  const blockers = await findBlockers('user-data', source, compareSettings(installed, source), installed.objects);
   if (!blockers.length) return forgetInstalled(space);
   if (kept) return;
 
@@ -188,38 +182,20 @@ function isSameMachine(one: NodeSettings, other: NodeSettings): boolean {
 }
 
 /**
- * The changes that neither copied files nor new machines can make on a running cluster.
+ * The changes that copied files or new machines cannot make on a running cluster.
  * @param objects the installed API objects
  */
-export async function findClusterBlockers(
+export function findBlockers(
+  way: Exclude<Way, 'apply'>,
   { loaded, rendered }: RenderedCluster,
   comparison: FileComparison,
   objects: InstalledSettings['objects'],
 ): Promise<readonly Rejection[]> {
   const desired = objects.size ? objectTexts(loaded, rendered.identities) : undefined;
-  const ifChanged = (name: string) =>
+  const previous = (name: string) =>
     desired && desired.get(name) !== objects.get(name) ? objects.get(name) : undefined;
-  return [
-    ...(await findHarmfulChanges(comparison)),
-    ...subnetRejections(asProcessChange(comparison)),
-    ...renderedObjectRejections(ifChanged, loaded.cluster.networking),
-    ...findEtcdSteps(comparison),
-  ];
-}
-
-/** Like {@link findClusterBlockers}, for user-data. `nodes replace --user-data` also rejects a machine with a new minor version. */
-export async function findBootBlockers(
-  source: RenderedCluster,
-  comparison: FileComparison,
-  objects: InstalledSettings['objects'],
-): Promise<readonly Rejection[]> {
-  const found = await findClusterBlockers(source, comparison, objects);
-  const field = 'spec.kubernetesVersion';
-  const minor = targetMinor(asProcessChange(comparison));
-  if (minor === undefined || found.some((each) => each.field === field)) return found;
-
-  const what = `the first new machine would upgrade the stored data to 1.${minor}, without checks or a rollback`;
-  return [...found, { field, what, way: 'run `bootstrap apply`: an upgrade needs SSH' }];
+  const { networking } = loaded.cluster;
+  return findRejections(way, { ...evidenceOfFiles(comparison), objects: { previous, networking } });
 }
 
 /** The settings of the control plane as JSON. It may be committed, so it lacks all files with secrets. */

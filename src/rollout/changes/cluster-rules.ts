@@ -1,7 +1,7 @@
-import { earlierMembers, encryption } from '../../changes/etcd.ts';
-import { ownKeys } from '../../changes/own-keys.ts';
-import { onceConfirmed, onceServed, PROCESS_RULES } from '../../changes/reject-changes.ts';
+import { earlierMembers } from '../../changes/etcd.ts';
+import { onceConfirmed, onceServed } from '../../changes/reject-changes.ts';
 import type { Rejection, Rule } from '../../changes/rejection.ts';
+import { findRejections } from '../../changes/rules.ts';
 import type { ClusterChange } from './cluster-change.ts';
 import { networks, ownBalancers } from './network-objects.ts';
 import { etcdQuota } from './quota.ts';
@@ -17,12 +17,10 @@ const etcdMembership: Rule<ClusterChange> = ({ etcd, workers }) =>
       what: `${name} is a control-plane node with an etcd member (ID ${BigInt(id).toString(16)})`,
     }));
 
-/** Rules that need more than the configuration of the processes, such as the state of etcd or the encryption keys. */
+/** Rules that query etcd or the API. The others are in src/changes/rules.ts. */
 const RULES = [
   etcdMembership,
   earlierMembers,
-  encryption,
-  ownKeys,
   onceConfirmed(ownBalancers),
   onceServed(networks),
   onceConfirmed(noEtcdAlarms),
@@ -32,5 +30,6 @@ const RULES = [
 
 /** Finds all changes that would harm a running cluster. Rollbacks pass the same rules. */
 export async function rejectionsOf(change: ClusterChange): Promise<readonly Rejection[]> {
-  return (await Promise.all([...PROCESS_RULES, ...RULES].map((rule) => rule(change)))).flat();
+  const ofTable = findRejections('apply', { processes: change, keys: change });
+  return (await Promise.all([ofTable, ...RULES.map((rule) => rule(change))])).flat();
 }

@@ -1,7 +1,8 @@
 import type { Rejection } from '../../changes/rejection.ts';
+import { previewRejections } from '../../changes/rules.ts';
 import { readerOf, readSettings } from '../../changes/settings.ts';
 import { findUpgradeSpan } from '../../changes/upgrade-notes.ts';
-import { findEtcdSteps, findMachineSteps, kubeletState } from '../../changes/without-apply.ts';
+import { kubeletState } from '../../changes/without-apply.ts';
 import type { ApiView } from '../../health/state/through-api.ts';
 import { readManifest } from '../../kubernetes/api/manifest.ts';
 import { nodeNameOf, PATHS } from '../../kubernetes/api/objects.ts';
@@ -64,12 +65,9 @@ export const listRestartRisks = (seen: readonly NodeInApi[], chosen: ReadonlySet
 export const findUpgradeIn = (seen: readonly NodeInApi[], chosen: ReadonlySet<string>) =>
   findUpgradeSpan(compareNodes(seen, chosen).filter(({ isChosen }) => isChosen));
 
-/** The changes that copying files cannot make. */
-export function listApplyOnlyChanges(
-  seen: readonly NodeInApi[],
-  chosen: ReadonlySet<string>,
-  view: ApiView,
-): readonly Rejection[] {
-  const comparison = { nodes: compareNodes(seen, chosen), members: etcdNodesIn(view), isInstalled: true };
-  return [...findEtcdSteps(comparison), ...findMachineSteps(comparison)];
+/** Judges the changes of etcd's members and of the machines. See {@link previewRejections}. */
+export function previewMachineChanges(seen: readonly NodeInApi[], chosen: ReadonlySet<string>, view: ApiView) {
+  const nodeObjects = [...view.nodes.values()];
+  const comparison = { nodes: compareNodes(seen, chosen), members: etcdNodesIn(view), isInstalled: true, nodeObjects };
+  return previewRejections({ members: comparison, machines: comparison });
 }

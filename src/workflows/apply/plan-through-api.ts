@@ -1,10 +1,10 @@
 import { existsSync } from 'node:fs';
 import { join } from 'node:path';
-import { demotedNodes, encryptionFlag } from '../../changes/etcd.ts';
-import { processRejections, rejectAll, summarizeRejections } from '../../changes/reject-changes.ts';
+import { describeUndecided, rejectAll, summarizeRejections } from '../../changes/reject-changes.ts';
 import type { ProcessChange } from '../../changes/rejection.ts';
+import { findRejections } from '../../changes/rules.ts';
 import { runningBy, runningWith } from '../../changes/running.ts';
-import { type EmulationEnd, findEmulationEnd, versions } from '../../changes/versions.ts';
+import { type EmulationEnd, findEmulationEnd } from '../../changes/versions.ts';
 import { allNodes, type Cluster } from '../../config/cluster.ts';
 import { ETCD_MANIFEST } from '../../health/connect/managed-node.ts';
 import { isOfControlPlane, nodeThroughApi } from '../../health/state/through-api.ts';
@@ -33,8 +33,8 @@ import {
   compareKubeletConfig,
   findUpgradeIn,
   kubeletVersionsIn,
-  listApplyOnlyChanges,
   listRestartRisks,
+  previewMachineChanges,
 } from './needs-apply.ts';
 import { APPLY, buildApiOnlyPhases, selectTasksForOutdatedDirectory } from './phases.ts';
 import { planApiTasks } from './plan.ts';
@@ -63,6 +63,8 @@ async function compareCluster({ signal, warn }: Run, input: ApiPlanRequest, cont
     .filter(({ wanted }) => chosen.has(wanted.node))
     .map((seen) => planNodeFromApi({ ...seen, files: seen.files.map(withSecrets(seen.wanted.node)) }, reissued));
   const emulationEnd = outdated ? undefined : await rejectHarmfulChanges(nodesSeen, chosen, context);
+  const ofMachines = await previewMachineChanges(nodesSeen, chosen, context.view);
+  if (!outdated) rejectAll(ofMachines.rejected);
 
   // removed nodes. pki/nodes lists the previous ones, but a git checkout lacks it if the keys are not encrypted
   const knowsFormer = existsSync(join(space.dir, 'pki/nodes'));
@@ -78,10 +80,7 @@ async function compareCluster({ signal, warn }: Run, input: ApiPlanRequest, cont
   const taskInput = addApiReaders({ space, loaded, chosen, signal, warn, rendered: context, ...access });
   const { plan } = await planApiTasks(taskInput, tasks);
 
-  const applyOnly = [
-    ...listApplyOnlyChanges(nodesSeen, chosen, context.view),
-    ...(await compareKubeletConfig(loaded, context, plan)),
-  ];
+  const applyOnly = [...ofMachines.needsApply, ...(await compareKubeletConfig(loaded, context, plan))];
 
   const { pools, unchecked: ofPools } = await observePoolsAsReader(input, context);
   const unchecked = [...listUnchecked(cluster, context, { knowsFormer }), ...ofPools];
@@ -99,7 +98,12 @@ async function compareCluster({ signal, warn }: Run, input: ApiPlanRequest, cont
     workers: plans.filter((plan) => !isControlPlaneNode(plan)),
     outdated,
     pools,
-    warnings: [...plan.warnings, ...listRestartRisks(nodesSeen, chosen), ...upgradeNotes.warnings],
+    warnings: [
+      ...plan.warnings,
+      ...describeUndecided(ofMachines.undecided),
+      ...listRestartRisks(nodesSeen, chosen),
+      ...upgradeNotes.warnings,
+    ],
     notes: [...(plan.notes ?? []), ...upgradeNotes.notes],
     needsApply: outdated ? [] : summarizeRejections(applyOnly),
     parts: removed.length ? [...plan.parts, describeNodeRemovals(removed, data ?? NO_MACHINE_DATA)] : plan.parts,
@@ -178,10 +182,9 @@ export async function rejectHarmfulChanges(
   };
 
   const emulationEnd = findEmulationEnd(change);
-  const rejections = [...(await processRejections(change)), ...encryptionFlag(change), ...demotedNodes(change)];
+  const rejections = await findRejections('apply', { processes: change, mirrorPods: change });
   // `apply` would add flags that keep emulating the old minor version, so the version rules do not apply to these files
-  const ignored = emulationEnd ? versions(change).map(({ what }) => what) : [];
-  rejectAll(rejections.filter(({ what }) => !ignored.includes(what)));
+  rejectAll(rejections.filter(({ code }) => !emulationEnd || code !== 'version-skew'));
   return emulationEnd;
 }
 

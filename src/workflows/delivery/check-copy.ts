@@ -1,16 +1,9 @@
 import { existsSync, readFileSync } from 'node:fs';
-import { subnetRejections } from '../../changes/network.ts';
 import { rejectAll } from '../../changes/reject-changes.ts';
 import type { Rejection } from '../../changes/rejection.ts';
+import { evidenceOfFiles, findRejections } from '../../changes/rules.ts';
 import { readSettings } from '../../changes/settings.ts';
-import {
-  asProcessChange,
-  type ComparedNode,
-  type FileComparison,
-  findEtcdSteps,
-  findHarmfulChanges,
-  findMachineSteps,
-} from '../../changes/without-apply.ts';
+import type { ComparedNode, FileComparison } from '../../changes/without-apply.ts';
 import { openApi } from '../../clients/api-client.ts';
 import { servedCertificate } from '../../clients/https-client.ts';
 import { ignoreProbeError, ProbeError } from '../../clients/probe-error.ts';
@@ -74,6 +67,7 @@ export async function checkCopy(run: Run, request: CopyRequest): Promise<void> {
     nodes,
     members: listMembers(nodes, api),
     isInstalled: Boolean(api?.record.generations.length) || pods.some((uid) => uid.includes('-')),
+    nodeObjects: api && [...api.view.nodes.values()],
     kubelets: api && kubeletVersionsIn(api.view),
     endpointAnswers: async () => api !== undefined,
     endpointHost: hasControlPlane ? serverIn(readFileSync(request.kubeconfig, 'utf8'))?.host : undefined,
@@ -88,10 +82,7 @@ export async function checkCopy(run: Run, request: CopyRequest): Promise<void> {
   rejectAll([
     ...(outdated.length ? outdated : certificateRejections(source, ofChosen)),
     ...oldQuorumRejections(members, old, chosen),
-    ...(await findHarmfulChanges(comparison)),
-    ...subnetRejections(asProcessChange(comparison), api && [...api.view.nodes.values()]),
-    ...findEtcdSteps(comparison),
-    ...findMachineSteps({ ...comparison, nodes: inUse }),
+    ...(await findRejections('copy', { ...evidenceOfFiles(comparison), machines: { ...comparison, nodes: inUse } })),
     ...inUse.flatMap((node) => evictionRejections(node, reports.get(node.node))),
   ]);
 

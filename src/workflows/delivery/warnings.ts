@@ -1,12 +1,10 @@
 import { summarizeRejections } from '../../changes/reject-changes.ts';
-import { findMachineSteps } from '../../changes/without-apply.ts';
 import { describeRestartRisks } from '../../kubernetes/kubelet/restart-risks.ts';
 import type { RenderedCluster } from '../../operation/cluster-directory.ts';
 import {
   changedNodes,
   compareSettings,
-  findBootBlockers,
-  findClusterBlockers,
+  findBlockers,
   type InstalledSettings,
   installedFile,
   previousSettings,
@@ -24,7 +22,7 @@ export async function warnOfCopying(source: RenderedCluster): Promise<readonly D
   const ofAll = compareSettings(previous, source);
   const comparison = { ...ofAll, nodes: ofAll.nodes.map((each) => ({ ...each, isChosen: changed.has(each.node) })) };
 
-  const found = [...(await findClusterBlockers(source, comparison, previous.objects)), ...findMachineSteps(comparison)];
+  const found = await findBlockers('copy', source, comparison, previous.objects);
   return summarizeRejections(found).map((text) => asWarning('copying files', text));
 }
 
@@ -41,7 +39,7 @@ export async function warnOfBooting(
   if (!kept && !before && !hasChanges(source)) return [];
 
   const installed = kept ?? before ?? previousSettings(source);
-  const found = await findBootBlockers(source, compareSettings(installed, source), installed.objects);
+  const found = await findBlockers('user-data', source, compareSettings(installed, source), installed.objects);
   const hint =
     kept && `if the cluster does not exist yet, or already has this change, delete ${space.show(installedFile(space))}`;
   return summarizeRejections(found).map((text) => asWarning('user-data', text, hint));

@@ -1,3 +1,4 @@
+import { changedProviderId } from '../../changes/node.ts';
 import { rejectAll } from '../../changes/reject-changes.ts';
 import type { Rejection } from '../../changes/rejection.ts';
 import { minorSteps } from '../../changes/releases.ts';
@@ -29,7 +30,6 @@ import { rejectBlockedPlan } from '../apply/blockers.ts';
 import { checkOidcIssuers } from '../apply/check/issuers.ts';
 import { findMovedContainerdDirs } from '../apply/check/runtime-places.ts';
 import { checkMachinesForUpgrade } from '../apply/check/upgrade-checks.ts';
-import { findProviderIdChange } from '../apply/control-plane/provider-ids.ts';
 import { revertsKubeletEdit } from '../apply/verify/test-plan.ts';
 import { resolveEndpoints } from '../desired/endpoints.ts';
 import { stillStored } from '../encryption-status.ts';
@@ -194,7 +194,7 @@ async function findEditedProviderId(
   const stored = await findNode(apiOfStored(objects), name);
   const edits = changedLines(planned, KUBELET_CONFIG) + changedLines(planned, KUBELET_DROP_IN);
   if (!/provider-?id/i.test(edits)) return [];
-  return findProviderIdChange(name, stored?.spec?.providerID, node.providerID);
+  return changedProviderId(name, stored?.spec?.providerID, node.providerID);
 }
 
 /** Lines that a plan adds to or removes from this file. */

@@ -1,6 +1,7 @@
 import { reasonsText } from '../../changes/pools.ts';
-import { summarizeRejections } from '../../changes/reject-changes.ts';
+import { describeUndecided, summarizeRejections } from '../../changes/reject-changes.ts';
 import type { Rejection } from '../../changes/rejection.ts';
+import { evidenceOfFiles, previewRejections } from '../../changes/rules.ts';
 import { readerOf } from '../../changes/settings.ts';
 import { findUpgradeSpan } from '../../changes/upgrade-notes.ts';
 import { type EmulationEnd, findEmulationEnd } from '../../changes/versions.ts';
@@ -50,7 +51,7 @@ import {
   type ReviewedObject,
 } from './objects.ts';
 import type { OutdatedPool } from './pools.ts';
-import { checkRules, compareSettings } from './rules.ts';
+import { compareSettings } from './settings.ts';
 
 export interface ComparisonInput {
   readonly space: Workspace;
@@ -111,8 +112,9 @@ export async function compareClusters(input: ComparisonInput): Promise<Compariso
   // rules
   const changing = new Set(plans.filter(nodeChanges).map(({ node }) => node));
   const settings = compareSettings(pairs, changing, { ...clusters, pki: pki.after });
-  const previousObject = (name: string) => rendered.find((each) => each.name === name)?.before;
-  const { rejected, needsApply } = await checkRules(settings, clusters.head, previousObject);
+  const previous = (name: string) => rendered.find((each) => each.name === name)?.before;
+  const evidence = { ...evidenceOfFiles(settings), objects: { previous, networking: clusters.head.networking } };
+  const { rejected, undecided, needsApply } = await previewRejections(evidence);
   // a rotation changes the encryption in phases, which are applied before their result is committed
   const isRotated = stores.after.read(JOURNAL) || stores.changed.some((path) => path.startsWith('encryption/'));
   const doubtful = rejected.filter(({ field }) => isRotated && field === 'spec.encryption');
@@ -141,7 +143,10 @@ export async function compareClusters(input: ComparisonInput): Promise<Compariso
     ],
     needsApply: summarizeRejections(needsApply),
     warnings: [
-      ...summarizeRejections(doubtful).map((text) => `unless a rotation has made this change, apply rejects ${text}`),
+      ...describeUndecided([
+        ...doubtful.map((each) => ({ ...each, unless: 'a rotation has made this change' })),
+        ...undecided,
+      ]),
       ...describeRestartRisks(settings.nodes),
       ...upgradeNotes.warnings,
     ],

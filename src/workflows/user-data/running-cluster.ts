@@ -20,7 +20,7 @@ import { formatHostPort } from '../../kubernetes/values/addresses.ts';
 import { tryDirectApi } from '../../operation/api-fallback.ts';
 import type { RenderedCluster } from '../../operation/cluster-directory.ts';
 import { rosterOf } from '../../operation/directory/certificates.ts';
-import { compareSettings, findBootBlockers } from '../../operation/directory/installed-settings.ts';
+import { compareSettings, findBlockers } from '../../operation/directory/installed-settings.ts';
 import type { Run } from '../../operation/run.ts';
 import { endsWithState, rosterEntry } from '../../pki/records/generation.ts';
 import { readJournal } from '../../pki/rotation/overlay.ts';
@@ -107,7 +107,7 @@ export async function compareWithApi(
   const installed = isLocal ? { host: loopback(node), port: PORTS.ownBalancer } : published;
   const ofFlag = encryptionFlag(change);
   return [
-    ...(await findBootBlockers(source, comparison, new Map())),
+    ...(await findBlockers('user-data', source, comparison, new Map())),
     ...(await networkRejections(api, loaded.cluster.networking)),
     ...(await firewallRejections(api, loaded.cluster)),
     ...(ofFlag.length ? ofFlag : unappliedEncryption(source, record, [...change.running.keys()])),
@@ -140,7 +140,7 @@ export async function compareWithFirst(source: RenderedCluster, first: FirstSett
   const comparison = compareSettings(first, source, source.rendered.fileSets);
   return [
     ...otherAuthorities(source, first),
-    ...(await findBootBlockers(source, comparison, first.objects)),
+    ...(await findBlockers('user-data', source, comparison, first.objects)),
     ...movedMachines(comparison),
     ...movedEndpoint(source, first.endpoint),
   ];

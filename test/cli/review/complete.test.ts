@@ -23,12 +23,50 @@ test('a long review mentions a removed node before any diff', () => {
   expect(stdout.slice(0, 2000)).toContain('w7');
 });
 
-test('a line break in a name cannot end the code block of a review', () => {
+const FENCED = 'ann\n```\n ~~~\nmore';
+
+test.each([
+  ['a user', { 'cluster.yaml': clusterText({ access: { admins: { users: [FENCED] } } }) }],
+  ['a value', { 'cluster.yaml': clusterText({ values: { [FENCED]: 1 } }) }],
+  [
+    'an object',
+    {
+      'addons/a.yaml': JSON.stringify({
+        apiVersion: 'rbac.authorization.k8s.io/v1',
+        kind: 'ClusterRole',
+        metadata: { name: FENCED },
+      }),
+    },
+  ],
+])('a line break in the name of %s cannot end the code block of a review', (_, files) => {
   const repo = repository({ 'cluster.yaml': clusterText() });
-  repo.write({ 'cluster.yaml': clusterText({ access: { admins: { users: ['ann\n```\nmore'] } } }) });
+  repo.write(files);
   const { stdout, stderr } = repo.plan();
   expect(stdout + stderr).toContain('ann');
-  expect(stdout + stderr).not.toMatch(/^ {0,3}``` *$/m);
+  expect(stdout + stderr).not.toMatch(/^ {0,3}(?:```|~~~)/m);
+});
+
+test('a template keeps such a line when it is shown', () => {
+  const text = '```\n~~~~\n';
+  const files = [{ path: '/etc/motd', source: 'motd.hbs' }];
+  const { root } = repository({ 'cluster.yaml': clusterText({ files }), 'templates/motd.hbs': text });
+  expect(bootstrap(root, 'templates', 'show', 'motd').stdout).toContain(text);
+});
+
+test('a review names `apply` as the command that judges new directories of containerd', () => {
+  const repo = repository({ 'cluster.yaml': clusterText(), 'moved.toml': 'root = "/data/containerd"\n' });
+  repo.write({ 'cluster.yaml': clusterText({ containerd: { config: 'moved.toml' } }) });
+  expect(repo.plan().stdout.replace(/\s+/g, ' ')).toContain('or runs no container, apply rejects spec.containerd');
+});
+
+test('a review names `apply` as the command that judges a new provider ID', () => {
+  const withId = (providerID: string) =>
+    clusterText({ nodes: THREE_NODES.with(0, { ...THREE_NODES[0], providerID } as never) });
+  const repo = repository({ 'cluster.yaml': withId('lab://one') });
+  repo.write({ 'cluster.yaml': withId('lab://two') });
+  expect(repo.plan().stdout.replace(/\s+/g, ' ')).toContain(
+    'unless the machine is new, apply rejects spec.nodes[].providerID: the Node cp1 has the ID lab://one',
+  );
 });
 
 test('nodes that only get a new file do not get their first revision', () => {
@@ -49,28 +87,47 @@ test.skipIf(!needTool('git-crypt'))('an unlocked clone with git-crypt has no cha
   expect(repo.plan()).toMatchObject({ status: 0, stdout: 'no changes since HEAD\n' });
 });
 
-test.each(['moves a submodule', 'deletes an addon'])('a checkout is behind a commit that only %s', async (kind) => {
-  const shared = repository({ 'acme.yaml': profileText({ kubelet: { config: { maxPods: 100 } } }) });
-  const repo = repository({
-    'prod/cluster.yaml': clusterText({ profiles: ['../shared/acme.yaml'] }),
-    'prod/addons/a.yaml': configMap('old'),
-  });
-  repo.git('submodule', '-q', 'add', shared.root, 'shared');
-  repo.commit();
-  const old = repo.clone('--recurse-submodules');
+const DELETED = {
+  'deletes an addon': 'prod/addons/a.yaml',
+  'deletes its version of a built-in profile': 'prod/profiles/small.yaml',
+  'deletes a common profile': 'common/profiles/ha.yaml',
+  'deletes a common template': 'common/templates/motd.hbs',
+};
 
-  if (kind === 'deletes an addon') rmSync(join(repo.root, 'prod/addons/a.yaml'));
-  else {
-    shared.commit({ 'acme.yaml': profileText({ kubelet: { config: { maxPods: 200 } } }) });
-    repo.git('-C', 'shared', 'pull', '-q');
-  }
-  repo.commit();
+test.each([['moves a submodule', ''], ...Object.entries(DELETED)])(
+  'a checkout is behind a commit that only %s',
+  async (_, deleted) => {
+    const shared = repository({
+      'acme.yaml': profileText({ kubelet: { config: { maxPods: 100 } } }),
+      'acme/templates/motd.hbs': 'acme\n',
+    });
+    const repo = repository({
+      'prod/cluster.yaml': clusterText({
+        profiles: ['ha', 'small', '../shared/acme.yaml'],
+        files: [{ path: '/etc/motd', source: 'motd.hbs' }],
+      }),
+      'prod/profiles/small.yaml': profileText({}),
+      'common/profiles/ha.yaml': profileText({}),
+      'common/templates/motd.hbs': 'hello\n',
+      'prod/addons/a.yaml': configMap('old'),
+    });
+    repo.git('submodule', '-q', 'add', shared.root, 'shared');
+    repo.commit();
+    const old = repo.clone('--recurse-submodules');
 
-  const open = async (root: string) => {
-    const space = workspace({ dir: join(root, 'prod') });
-    return { space, loaded: await loadChecked(space, {}) };
-  };
-  const [older, newer] = [await open(old), await open(repo.root)];
-  expect(await isBehind(older, await readCheckout(newer))).toBe(true);
-  expect(await isBehind(newer, await readCheckout(older))).toBe(false);
-});
+    if (deleted) rmSync(join(repo.root, deleted));
+    else {
+      shared.commit({ 'acme.yaml': profileText({ kubelet: { config: { maxPods: 200 } } }) });
+      repo.git('-C', 'shared', 'pull', '-q');
+    }
+    repo.commit();
+
+    const open = async (root: string) => {
+      const space = workspace({ dir: join(root, 'prod') });
+      return { space, loaded: await loadChecked(space, {}) };
+    };
+    const [older, newer] = [await open(old), await open(repo.root)];
+    expect(await isBehind(older, await readCheckout(newer))).toBe(true);
+    expect(await isBehind(newer, await readCheckout(older))).toBe(false);
+  },
+);

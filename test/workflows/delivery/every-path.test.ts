@@ -18,7 +18,7 @@ import { rejectionsOf } from '../../../src/rollout/changes/cluster-rules.ts';
 import { networkRejections } from '../../../src/rollout/changes/network-objects.ts';
 import { BootstrapError } from '../../../src/util/errors.ts';
 import { below, type Json, textAt } from '../../../src/util/json.ts';
-import { compareKubeletConfig, listApplyOnlyChanges } from '../../../src/workflows/apply/needs-apply.ts';
+import { compareKubeletConfig, previewMachineChanges } from '../../../src/workflows/apply/needs-apply.ts';
 import { buildNodeApiView, rejectHarmfulChanges } from '../../../src/workflows/apply/plan-through-api.ts';
 import { checkCopy } from '../../../src/workflows/delivery/check-copy.ts';
 import { sourceOnDisk } from '../../../src/workflows/delivery/source.ts';
@@ -46,6 +46,7 @@ const SPECS = {
   ...SITES,
   one: BASE,
   pinned: pinnedAt('v1.34.3'),
+  identified: { ...BASE, nodes: [{ ...node(1), providerID: 'lab://one' }] },
   issuer: { ...BASE, apiServer: { extraArgs: { 'service-account-issuer': 'https://tokens.example.com' } } },
   local: { ...BASE, loadBalancer: { type: 'local' } },
   encrypted: { ...BASE, encryption: { provider: 'secretbox' } },
@@ -197,7 +198,7 @@ const PATHS: Readonly<Record<Path, (before: State, after: State) => Promise<unkn
     const chosen = new Set(after.fileSets.map(({ node }) => node));
     await rejectHarmfulChanges(nodes, chosen, context);
     rejectAll(await networkRejections(apiOf(before), after.cluster.networking));
-    return listApplyOnlyChanges(nodes, chosen, context.view);
+    return Object.values(await previewMachineChanges(nodes, chosen, context.view)).flat();
   },
   replacement(before, after) {
     const get = async () => ({ data: { generations: generationsText(before.rendered.trust.generations) } });
@@ -283,6 +284,30 @@ test('plan finds a kubelet setting in the API after it was rendered', { timeout:
   const plan = { objects: [{ kind: 'change', object: 'ConfigMap kube-system/kubelet-config' }] };
   const found = await compareKubeletConfig(loaded, { ...rendered, api } as never, plan as never);
   expect(found).toMatchObject([{ field: 'spec.kubelet.config.podLogsDir' }]);
+});
+
+test.for([
+  [{ upgrade: { from: 'v1.34.3' } }, 'would run 1.35 without the checks of an upgrade'],
+  [{}, 'would upgrade the stored data to 1.35'],
+] as const)('with %j, user-data says that new machines %s', { timeout: 120_000 }, async ([more, text]) => {
+  const dir = emptyDir();
+  cpSync((installed.get('one') ?? (await install('one'))).space.dir, dir, { recursive: true });
+  const spec = { ...BASE, kubernetesVersion: 'v1.35.10', ...more };
+  writeFileSync(join(dir, 'cluster.yaml'), JSON.stringify({ ...documentOf('one'), spec }));
+  expect(await warnOfBooting(await render(dir))).toMatchObject([{ message: expect.stringContaining(text) }]);
+});
+
+test('copied files cannot change the provider ID of a running machine', { timeout: 120_000 }, async () => {
+  const before = await install('identified');
+  const dir = emptyDir();
+  cpSync(before.space.dir, dir, { recursive: true });
+  const edited = changed(documentOf('identified'), ['spec', 'nodes', 0, 'providerID'], 'lab://two');
+  writeFileSync(join(dir, 'cluster.yaml'), JSON.stringify(edited));
+  const after = await render(dir);
+
+  await expect(PATHS.recipe(before, after)).rejects.toThrow('cannot be changed to lab://two');
+  expect(await PATHS.render(before, after)).toHaveLength(1);
+  expect(await PATHS['user-data'](before, after)).toEqual([]);
 });
 
 test('render warns once, and user-data always fails, also with --quiet', { timeout: 120_000 }, async () => {

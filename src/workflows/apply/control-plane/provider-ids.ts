@@ -1,5 +1,5 @@
+import { changedProviderId } from '../../../changes/node.ts';
 import { rejectAll } from '../../../changes/reject-changes.ts';
-import type { Rejection } from '../../../changes/rejection.ts';
 import { isSuccess } from '../../../clients/api-client.ts';
 import { patchObject, rejection, retryFor } from '../../../clients/api-retry.ts';
 import { listNodes } from '../../../health/state/node-objects.ts';
@@ -41,7 +41,7 @@ export const updateProviderIds: Task = async (input) => {
   });
 
   const running = registered.filter(({ isNewMachine }) => !isNewMachine);
-  rejectAll(running.flatMap(({ name, current, wanted }) => findProviderIdChange(name, current, wanted)));
+  rejectAll(running.flatMap(({ name, current, wanted }) => changedProviderId(name, current, wanted)));
 
   const withoutAnyId = running
     .filter(({ wanted, current, awaitsCloud }) => !wanted && !current && !awaitsCloud)
@@ -69,14 +69,3 @@ export const updateProviderIds: Task = async (input) => {
     },
   };
 };
-
-export function findProviderIdChange(
-  name: string,
-  current: string | undefined,
-  wanted: string | undefined,
-): Rejection[] {
-  if (!wanted || !current || wanted === current) return [];
-  const what = `the Node ${name} has the ID ${current}, which cannot be changed to ${wanted}`;
-  const way = `restore it. For a new machine, run \`bootstrap nodes replace ${name} --provider-id ID\``;
-  return [{ field: 'spec.nodes[].providerID', what, way }];
-}

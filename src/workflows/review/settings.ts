@@ -1,13 +1,5 @@
-import { renderedObjectRejections, subnetRejections } from '../../changes/network.ts';
-import type { Rejection } from '../../changes/rejection.ts';
 import { readerOf, readSettings } from '../../changes/settings.ts';
-import {
-  asProcessChange,
-  type FileComparison,
-  findEtcdSteps,
-  findHarmfulChanges,
-  findMachineSteps,
-} from '../../changes/without-apply.ts';
+import type { FileComparison } from '../../changes/without-apply.ts';
 import type { Cluster } from '../../config/cluster.ts';
 import type { Pki } from '../../pki/pki.ts';
 import type { NodePair } from './nodes.ts';
@@ -38,28 +30,5 @@ export function compareSettings(
     endpointAnswers: async () => head.endpoint !== undefined,
     endpointHost: head.endpoint?.host,
     retired: pki.encryption?.retired ?? new Set(),
-  };
-}
-
-/**
- * @param previousObject the text that a changed API object has in the revision
- * @returns `rejected`: by `apply`. `needsApply`: by the delivery scripts
- */
-export async function checkRules(
-  comparison: FileComparison,
-  { networking }: Cluster,
-  previousObject: (name: string) => string | undefined,
-): Promise<Record<'rejected' | 'needsApply', readonly Rejection[]>> {
-  const onMachines = findMachineSteps(comparison);
-  // the alternative of all other steps is `apply`
-  const isRejected = ({ way }: Rejection) => way === undefined;
-  return {
-    rejected: [
-      ...(await findHarmfulChanges(comparison)),
-      ...subnetRejections(asProcessChange(comparison)),
-      ...renderedObjectRejections(previousObject, networking),
-      ...onMachines.filter(isRejected),
-    ],
-    needsApply: [...findEtcdSteps(comparison), ...onMachines.filter((each) => !isRejected(each))],
   };
 }
