@@ -185,6 +185,8 @@ def main(programs):
     used = used_by_default(programs)
     if any(name.startswith(f"{K8S}/etcd:3.6.") for name in used):
         used += [f"{K8S}/etcd:3.6.4-0", f"{K8S}/etcd:3.6.16-0"]  # those of kubeadm 1.34.0 and of earlier releases
+    if any(name.startswith(f"{K8S}/etcd:3.7.") for name in used):
+        used.append(f"{K8S}/etcd:3.7.3-0")
     if f"{K8S}/coredns/coredns:v1.14.7" in used:
         used.append(f"{K8S}/coredns/coredns:v1.14.6")
     for repository, _, base, copies, config, setcap, above, tags, when in IMAGES:
