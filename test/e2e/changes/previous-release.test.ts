@@ -49,7 +49,8 @@ describe(`a cluster of release ${LAST_RELEASE} with a pool`, { timeout: 15 * 60_
     await rig('start', WORKER);
     vi.unstubAllEnvs();
     await until(`${WORKER} is Ready`, async () => (await listWorkers()).some(isReady) || undefined, 300);
-    await waitUntilHealthy();
+    // for this version, the new images are pending
+    await waitUntilHealthy(earlier);
   }, 15 * 60_000);
 
   test('restarts only what the plan names with the first `apply` of this version, and no write fails', async () => {

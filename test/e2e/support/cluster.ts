@@ -123,10 +123,10 @@ export async function ensureClusterWith(changes: Readonly<Record<string, unknown
 }
 
 /** Waits until `status` reports no problems. @throws Error after four minutes */
-export async function waitUntilHealthy(): Promise<void> {
+export async function waitUntilHealthy(release = bootstrap): Promise<void> {
   await until(
     '`status` reports no problems',
-    async () => ((await bootstrap('status')).status === 0 ? true : undefined),
+    async () => ((await release('status')).status === 0 ? true : undefined),
     240,
   );
 }
