@@ -57,9 +57,19 @@ function clusterRows(plan: Plan, io: PlanTextOptions): readonly string[] {
   const managed = [...plan.workers.map(({ node }) => node), ...workersWithOldEndpoint(plan.pools)];
   rows.push(...endpointLines(endpointsAfter(plan), managed, io));
   rows.push(...leftBehindLines(plan.pools, io, 'pool     '));
-  add('note', plan.notes ?? []);
+  add('note', [...leaderRestarts(plan), ...(plan.notes ?? [])]);
   add('unknown', plan.unchecked ?? []);
   return rows;
+}
+
+/** These programs use only the API server of their node, and exit if they cannot renew their Lease for 10 s. */
+function leaderRestarts({ nodes }: Plan): readonly string[] {
+  const restarts = ({ pods }: NodePlan, name: string) =>
+    pods.some(({ pod, kind }) => pod === name && kind === 'restart');
+  const affected = ['kube-controller-manager', 'kube-scheduler'].filter((name) =>
+    nodes.some((node) => restarts(node, 'kube-apiserver') && !restarts(node, name)),
+  );
+  return affected.length ? [`a leading ${affected.join(' or ')} may restart with the API server of its node`] : [];
 }
 
 /** If the cluster directory is out of date, that is more important than the changes. */

@@ -55,7 +55,9 @@ describe(`a cluster of release ${LAST_RELEASE} with a pool`, { timeout: 15 * 60_
 
   test('restarts only what the plan names with the first `apply` of this version, and no write fails', async () => {
     const checkPods = async () => {
-      const summary = (await bootstrap('plan', '--quiet')).stdout.replaceAll(/\s+/g, ' ');
+      const plan = (await bootstrap('plan')).stdout;
+      // the notes and the summary: the diffs name programs that do not restart
+      const summary = plan.slice(plan.search(/^note /m)).replaceAll(/\s+/g, ' ');
       figure(SCENARIO, 'the plan', summary);
       const before = await everything();
       const seen = await withTestClients(async () => must(await bootstrap('apply', '--yes')));
