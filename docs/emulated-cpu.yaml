@@ -1,5 +1,5 @@
 # For one node in QEMU without hardware virtualization: see guides/laptop.md. Not for production: a component that hangs is not restarted.
-apiVersion: bootstrap/v1alpha1
+apiVersion: bootstrap/v1beta1
 kind: Profile
 description: one control-plane node on an emulated CPU
 requires:

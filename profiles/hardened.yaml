@@ -2,7 +2,7 @@
 # Read docs/guides/hardening.md before you use it on an existing cluster.
 # It requires nothing; add it to a topology, as in `profiles: [ha, hardened]`.
 # All its settings are below, and the policies that they name are in templates/policy.
-apiVersion: bootstrap/v1alpha1
+apiVersion: bootstrap/v1beta1
 kind: Profile
 description: overlay, recommendations of the CIS benchmark
 spec:

@@ -1,6 +1,6 @@
 # Overlay for machines with about 2 GiB of memory: smaller requests, and lower memory usage.
 # It requires nothing; add it to a topology, as in `profiles: [ha, small]`. All its settings are below.
-apiVersion: bootstrap/v1alpha1
+apiVersion: bootstrap/v1beta1
 kind: Profile
 description: overlay, requests and limits for control-plane nodes with 2 GiB of memory
 spec:

@@ -149,7 +149,7 @@ describe('YAML examples', () => {
   );
 
   const POD = 'apiVersion: v1\nkind: Pod\nmetadata: {name: web}\nspec:\n  containers: [{name: web, image: nginx}]\n';
-  const PROFILE = 'apiVersion: bootstrap/v1alpha1\nkind: Profile\n';
+  const PROFILE = 'apiVersion: bootstrap/v1beta1\nkind: Profile\n';
 
   test.for([
     ['a pod with `spec:` twice', POD.replace('spec:\n', 'spec:\nspec:\n'), 'keys must be unique'],

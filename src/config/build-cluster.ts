@@ -26,6 +26,7 @@ import {
   type PackageSettings,
   type Patch,
   type ProxySettings,
+  type RuleException,
   type S3Settings,
   type ServeSettings,
   type SshSettings,
@@ -98,8 +99,13 @@ export interface SpecContents {
  * @param base the directory of the cluster file
  */
 export function buildCluster(
-  metadata: Tree,
-  layers: Cluster['layers'],
+  {
+    apiVersion,
+    apiVersionAt,
+    metadata,
+    layers,
+    addedProtections,
+  }: Pick<Cluster, 'apiVersion' | 'apiVersionAt' | 'metadata' | 'layers' | 'addedProtections'>,
   spec: MapTree,
   contents: SpecContents,
   base: string,
@@ -119,6 +125,9 @@ export function buildCluster(
   const name = asText(at(metadata, ['name'])) ?? '';
 
   return {
+    apiVersion,
+    apiVersionAt,
+    addedProtections,
     name,
     metadata,
     profiles: layers.map(({ name, file, isByPath }) => (isByPath ? file : name)),
@@ -177,6 +186,8 @@ export function buildCluster(
     },
     serve: buildServe(at(spec, ['serve'])),
     healthCheckSeconds: duration('timeouts', 'controlPlaneComponentHealthCheck') / 1000,
+    enforcesBaseline: text('podSecurity') === 'baseline',
+    exceptions: asList(at(spec, ['exceptions'])).map((entry) => ({ ...asChecked<RuleException>(entry), at: entry })),
     leastPrivilege: asBoolean(at(spec, ['leastPrivilege'])),
     hostCACertDirs: hostCACertDirs(spec, contents),
     spec,

@@ -3,6 +3,7 @@ import type { HostPort } from '../kubernetes/values/addresses.ts';
 import type { KubernetesVersion } from '../kubernetes/versions/version.ts';
 import type { Located, Origin, Place } from '../util/errors.ts';
 import type { Json } from '../util/json.ts';
+import type { ApiVersion } from './api-version.ts';
 import type { ProfileFile, ProfileRequest, ProfileText } from './profiles/find.ts';
 import type { ValuesSchema } from './profiles/values-schema.ts';
 import type { CopyState } from './read/decrypted-copy.ts';
@@ -22,8 +23,31 @@ interface ProfileLayer extends ProfileFile {
   readonly spec: Tree;
 }
 
+/** A setting that `bootstrap/v1beta1` changes. */
+export interface AddedProtection {
+  /** Below `spec`. */
+  readonly path: readonly Segment[];
+  readonly value: Json;
+  /** The value for the cluster file with which the cluster stays as it is. */
+  readonly keep: Json;
+}
+
+/** An entry of `spec.exceptions`. */
+export interface RuleException {
+  readonly code: string;
+  readonly setting: string;
+  readonly at: Located;
+}
+
 /** The cluster file after profiles, defaults and validation. Immutable; every leaf can be located. */
 export interface Cluster {
+  readonly apiVersion: ApiVersion;
+  readonly apiVersionAt: Located;
+  /** The settings that would be different with `bootstrap/v1alpha1`. */
+  readonly addedProtections: () => readonly AddedProtection[];
+  /** The PodSecurity level of namespaces without a label. */
+  readonly enforcesBaseline: boolean;
+  readonly exceptions: readonly RuleException[];
   /** In a review, the secret for each placeholder in `values`. Templates compare with it, but never insert it. */
   readonly originalValues?: ReadonlyMap<string, string> | undefined;
   readonly name: string;

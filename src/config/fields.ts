@@ -88,7 +88,10 @@ const LOSES_ACCESS = 'all pods would lose access to the API';
  * `spec.nodes[]` is about adding and removing nodes.
  */
 export const FIELDS = {
-  apiVersion: { restarts: [] },
+  apiVersion: {
+    restarts: [],
+    note: 'however, bootstrap/v1beta1 turns on the protections that the file does not mention. `bootstrap config migrate` changes the version, and keeps the cluster as it is',
+  },
   kind: { restarts: [] },
   'metadata.name': { restarts: ['kube-controller-manager', 'kube-scheduler', 'kubelet'] },
   'spec.profiles': {
@@ -110,7 +113,7 @@ export const FIELDS = {
     },
     default: [
       UNSTATED_VERSION,
-      'the newest known patch of 1.36, so that a file without this field keeps its minor version. `init` writes a newer version',
+      'the newest known patch of 1.36, so that a file of bootstrap/v1alpha1 without this field keeps its minor version',
     ],
   },
   'spec.upgrade': {
@@ -625,6 +628,17 @@ export const FIELDS = {
   },
   'spec.timeouts': { restarts: CONTROL_PLANE, certificates: 'none' },
   'spec.timeouts.controlPlaneComponentHealthCheck': { default: ['4m', KUBEADM] },
+  'spec.podSecurity': {
+    restarts: ['kube-apiserver'],
+    note: 'pods that violate `baseline` keep running, but cannot be re-created. docs/guides/protections.md shows how to find these pods',
+    certificates: 'none',
+    sample: 'baseline',
+  },
+  'spec.exceptions': {
+    restarts: [],
+    certificates: 'none',
+    sample: [{ code: 'read-only-usr', setting: 'kube-controller-manager' }],
+  },
   'spec.leastPrivilege': { restarts: CONTROL_PLANE, sample: true },
   'spec.hostCACertDirs': {
     restarts: ['kube-apiserver', 'kube-controller-manager'],

@@ -2,7 +2,9 @@ import { dirname } from 'node:path';
 import { BootstrapError, type Diagnostic, errorAt, type Origin, uniqueDiagnostics } from '../util/errors.ts';
 import { noteSecrets } from '../util/known-secrets.ts';
 import { count, listed } from '../util/text.ts';
+import { API_VERSION, apiVersionOf, OLD_API_VERSION } from './api-version.ts';
 import { buildCluster, type SpecContents } from './build-cluster.ts';
+import { checkApiVersion } from './checks/api-version.ts';
 import { checkNetworking } from './checks/networking.ts';
 import { checkNodes } from './checks/nodes.ts';
 import { checkSettings } from './checks/settings.ts';
@@ -10,7 +12,15 @@ import type { Cluster } from './cluster.ts';
 import { withDefaults, withName } from './merge/defaults.ts';
 import { checkLayers, withListForms } from './merge/layers.ts';
 import { checkGroups, withGroups } from './merge/node-groups.ts';
-import { checkRequires, hasTooFewNodes, type Profile, requestsIn, resolveProfiles } from './merge/profiles.ts';
+import {
+  checkRequires,
+  hasTooFewNodes,
+  type Profile,
+  readProtections,
+  requestsIn,
+  resolveProfiles,
+} from './merge/profiles.ts';
+import { findAddedProtections, withAppendedResources, withProtections } from './merge/protections.ts';
 import { applySet, parsePath } from './merge/set-option.ts';
 import type { ProfileFolder, ProfileRequest, ProfileSearch } from './profiles/find.ts';
 import { withValueDefaults } from './profiles/values-schema.ts';
@@ -107,15 +117,14 @@ export function inspectCluster(options: LoadOptions): InspectedCluster {
   const schemaProblems = validateDocument(document, 'Cluster');
 
   const { file: clusterFile, dir = dirname(clusterFile), trusted = false, show = String, profileFolders } = options;
-  const { profiles: unfilled, diagnostics: profileProblems } = resolveProfiles(
-    chosenProfiles(document, clusterFile, options.profiles),
-    { profileFolders, dir, clusterFile, trusted, show },
-  );
+  const search = { profileFolders, dir, clusterFile, trusted, show };
+  const requests = chosenProfiles(document, clusterFile, options.profiles);
+  const { profiles: unfilled, diagnostics: profileProblems } = resolveProfiles(requests, search);
   const filled = fillProfiles(document, unfilled, options.fillProfile);
   const { profiles } = filled;
-  const spec = withDefaults(mergedSpec(filled, document));
+  const spec = effectiveSpec(document, filled, search);
   const validSpec = schemaProblems.length
-    ? withDefaults(mergedSpec(filled, withoutInvalid(document, schemaProblems)))
+    ? effectiveSpec(withoutInvalid(document, schemaProblems), filled, search)
     : spec;
 
   const { values, others } = findSecrets(spec, schemasOf(profiles));
@@ -138,11 +147,12 @@ export function inspectCluster(options: LoadOptions): InspectedCluster {
   // the schema reports values of the wrong type; the other checks ignore them
   const diagnostics = [
     ...schemaProblems,
+    ...checkApiVersion(document, spec, requests, profiles),
     ...profileProblems,
     ...valueProblems,
     // the errors of templates would only repeat those of the values
     ...(hasInvalidValues ? [] : filled.diagnostics),
-    ...checkLayers([...defaultsOfSchemas(filled), ...filled.specs, at(document, ['spec']) ?? document]),
+    ...checkLayers([...defaultsOfSchemas(filled), ...layersOf(document, filled)]),
     ...checkNodes(spec, hasTooFewNodes(spec, profiles)),
     ...checkNetworking(spec),
     ...checkSettings(spec),
@@ -161,9 +171,14 @@ export function inspectCluster(options: LoadOptions): InspectedCluster {
   if (profileProblems.length || filled.hasFailed || isWronglyFilled) omitted.push('spec.profiles');
 
   const hasValidNode = asList(at(validSpec, ['nodes'])).length > 0;
-  const cluster = hasValidNode
-    ? buildCluster(withName(at(document, ['metadata'])), profiles, validSpec, contents, dirname(options.file))
-    : undefined;
+  const head = {
+    apiVersion: apiVersionOf(document),
+    apiVersionAt: locate(document, ['apiVersion']),
+    metadata: withName(at(document, ['metadata'])),
+    layers: profiles,
+    addedProtections: () => findAddedProtections(withDefaults(mergedSpec(filled, asOldVersion(document))), spec),
+  };
+  const cluster = hasValidNode ? buildCluster(head, validSpec, contents, dirname(options.file)) : undefined;
   return {
     cluster: cluster && { ...cluster, secrets: [...cluster.secrets, ...ofPatches] },
     diagnostics: uniqueDiagnostics(diagnostics.map((diagnostic) => withPlaceInFile(diagnostic, spec))),
@@ -200,8 +215,18 @@ export function profilesOf(document: Tree, search: ProfileSearch, fill: FillProf
 }
 
 /** The `spec` of a cluster file with its profiles and the defaults. */
-export function effectiveSpec(document: Tree, profiles: FilledProfiles): MapTree {
-  return withDefaults(mergedSpec(profiles, document));
+export function effectiveSpec(document: Tree, profiles: FilledProfiles, search: ProfileSearch): MapTree {
+  const protections = apiVersionOf(document) === API_VERSION ? readProtections(search).spec : undefined;
+  return withDefaults(mergedSpec(profiles, document, protections));
+}
+
+const asOldVersion = (document: Tree): Tree =>
+  setAt(document, ['apiVersion'], fromJson(OLD_API_VERSION, 'apiVersion', document.origin));
+
+/** The specs of the profiles and of the cluster file, in merge order. */
+function layersOf(document: Tree, { specs }: FilledProfiles): readonly Tree[] {
+  const layers = [...specs, at(document, ['spec']) ?? fromJson({}, 'spec', document.origin)];
+  return apiVersionOf(document) === API_VERSION ? layers.map(withAppendedResources) : layers;
 }
 
 /** A layer with the defaults of the schemas, to which other layers can append. */
@@ -260,13 +285,13 @@ function chosenProfiles(document: Tree, file: string, options: readonly string[]
   return options.map((name) => ({ name, at: fromJson(name, '', { kind: 'option', text: `--profile ${name}` }) }));
 }
 
-function mergedSpec({ specs, values, schemas }: FilledProfiles, document: Tree): MapTree {
-  const own = at(document, ['spec']);
+function mergedSpec(profiles: FilledProfiles, document: Tree, protections?: Tree): MapTree {
   const empty = fromJson({}, 'spec', document.origin);
-  const layers = [...specs, own ?? empty];
-  const merged = pruneNulls(layers.reduce<Tree>((base, over) => mergeTrees(base, over) ?? base, empty));
-  if (merged.kind !== 'map') return empty as MapTree;
+  const withNulls = layersOf(document, profiles).reduce<Tree>((base, over) => mergeTrees(base, over) ?? base, empty);
+  const stated = pruneNulls(withNulls);
+  if (stated.kind !== 'map') return empty as MapTree;
 
-  const complete = schemas.length ? setAt(merged, ['values'], values) : merged;
+  const merged = protections ? withProtections(stated, withNulls, protections) : stated;
+  const complete = profiles.schemas.length ? setAt(merged, ['values'], profiles.values) : merged;
   return withGroups(withHelmValues(withFileModes(complete) as MapTree));
 }

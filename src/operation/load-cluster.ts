@@ -1,5 +1,6 @@
-import { existsSync, readdirSync } from 'node:fs';
-import { join, resolve } from 'node:path';
+import { existsSync } from 'node:fs';
+import { resolve } from 'node:path';
+import { judgeSettings, unusedExceptions } from '../changes/unsafe-settings.ts';
 import { allNodes, type Cluster, type PackageSettings } from '../config/cluster.ts';
 import {
   clusterFileError,
@@ -15,13 +16,11 @@ import { findProfile, type ProfileFolder } from '../config/profiles/find.ts';
 import type { FillProfile } from '../config/profiles/with-values.ts';
 import { OUTSIDE } from '../config/read/allowed-paths.ts';
 import type { GivenSources } from '../config/read/sources.ts';
-import { locate, mergeTrees, type Tree } from '../config/tree.ts';
+import { mergeTrees, type Tree } from '../config/tree.ts';
 import { loadCatalogue } from '../kubernetes/catalogue.ts';
 import { openOfflineBundle } from '../offline/bundle.ts';
 import type { IdentitySource } from '../pki/age/stream.ts';
 import type { KeyPool } from '../pki/x509/keys.ts';
-import { readerOfRendered, recordedWrongSettings, wasRendered } from '../publish/directory.ts';
-import { withNewSettingsAsErrors } from '../render/check/new-settings.ts';
 import { type Addon, addonWarnings } from '../render/cluster/addons.ts';
 import { lockedFiles, type OwnAddons, type RenderedChart } from '../render/cluster/charts.ts';
 import { missingProxy, policiesWithoutEffect } from '../render/cluster/network-addons.ts';
@@ -45,7 +44,6 @@ import {
 import { renewLocksInThread } from '../util/lock.ts';
 import { HelmMissing, hasHelm } from '../util/run-helm.ts';
 import { checkArchives, storeCharts } from './chart-archives.ts';
-import { hasKeysElsewhere } from './directory/guard-pki.ts';
 import { readOpenFiles } from './directory/open-files.ts';
 import { type ValuesEditor, withEditedValues } from './edit-values.ts';
 import { inputDigest } from './input-digest.ts';
@@ -82,8 +80,8 @@ export interface ClusterOptions {
   readonly frozen?: boolean | undefined;
   /** Repeat upgrades of charts that were rolled back. */
   readonly retry?: boolean | undefined;
-  /** The cluster file describes what a cluster already runs, so none of its settings is new. */
-  readonly isRunning?: boolean;
+  /** The command replaces a machine, or continues a rotation: settings that cannot work are only warnings. */
+  readonly allowsUnsafeSettings?: boolean;
   /** See {@link RenderContext.allowsMissingPins}. */
   readonly allowsMissingPins?: boolean;
 }
@@ -125,13 +123,16 @@ export interface UncheckedCluster
  * Loads the cluster of this workspace.
  * @throws BootstrapError with every error in the cluster file
  */
-export const load = (space: Workspace, options: ClusterOptions, newFile?: NewClusterFile): LoadedCluster =>
-  withHint(space, () => loadCluster(loadOptions(space, options, newFile)));
+export function load(space: Workspace, options: ClusterOptions, newFile?: NewClusterFile): LoadedCluster {
+  const { cluster, warnings } = withHint(space, () => loadCluster(loadOptions(space, options, newFile)));
+  return { cluster, warnings: judgeSettings(cluster, warnings, 'warning') };
+}
 
 /**
  * Loads the cluster and also runs the checks that need rendering: flags, patches, files, ports.
  * @param purpose with `validate`, files that the cluster file does not install count as missing. With `keep`, the command installs no
- * settings, so errors in them are only warnings. With `keep-pods`, that applies only to invalid static pods of the user.
+ * settings, so errors in them are only warnings. With `keep-pods`, that applies only to invalid static pods of the user, and to
+ * settings that need an exception.
  * @throws BootstrapError with all errors from loading and from these checks
  */
 export async function loadChecked(
@@ -164,8 +165,9 @@ export async function loadChecked(
     ...diagnostics,
     ...checkCluster(loaded.cluster, loaded.context),
   ];
+  const allowsUnsafe = context.keepsSettings || context.keepsPods || options.allowsUnsafeSettings;
   const judge = (each: readonly Diagnostic[]) =>
-    purpose === 'keep' || options.isRunning ? each : checkNewSettings(space, each, hasPool(loaded.cluster));
+    judgeSettings(loaded.cluster, each, allowsUnsafe ? 'warning' : 'error');
   const all = uniqueDiagnostics(
     judge(found).map((diagnostic) =>
       purpose === 'validate' && diagnostic.dependsOnNode ? { ...diagnostic, severity: 'error' } : diagnostic,
@@ -177,41 +179,15 @@ export async function loadChecked(
     throw clusterFileError(space.show(space.clusterFile), [...causes, ...all]);
   }
 
-  const templateDiagnostics = judge(checkUserTemplates(loaded.cluster, loaded.context));
+  const ofTemplates = checkUserTemplates(loaded.cluster, loaded.context);
+  const templateDiagnostics = judge(ofTemplates);
   // other commands only warn here, and fail later if they need the API objects of these templates
-  const isFatal = ({ severity, isErrorIfNew }: Diagnostic) =>
-    severity === 'error' && (purpose === 'validate' || isErrorIfNew);
+  const isFatal = ({ severity, unsafe }: Diagnostic) => severity === 'error' && (purpose === 'validate' || unsafe);
   if (templateDiagnostics.some(isFatal))
     throw clusterFileError(space.show(space.clusterFile), [...all, ...templateDiagnostics]);
 
-  return { ...loaded, warnings: [...all, ...asWarnings(templateDiagnostics)] };
-}
-
-/** The node that stands for a pool comes from `--set`. */
-const hasPool = ({ spec, workers }: Cluster): boolean =>
-  workers.some(({ index }) => locate(spec, ['nodes', index]).origin.kind === 'option');
-
-/**
- * Makes errors of the unsafe settings that `nodes/` lacks. A checkout with keys, but without `nodes/`, cannot tell which are new.
- * @param isPool `nodes/` does not record the wrong settings of a pool
- */
-export function checkNewSettings(
-  { dir }: Workspace,
-  diagnostics: readonly Diagnostic[],
-  isPool = false,
-): readonly Diagnostic[] {
-  if (!diagnostics.some(({ isInstalledBy, isErrorIfNew }) => isInstalledBy || isErrorIfNew)) return diagnostics;
-
-  const root = join(dir, 'nodes');
-  if (!wasRendered(root) && (existsSync(join(dir, 'pki/sa.pub')) || hasKeysElsewhere(dir))) return diagnostics;
-  const nodes = wasRendered(root) ? readdirSync(root) : [];
-  const read = readerOfRendered(root);
-  const recorded = wasRendered(root) ? recordedWrongSettings(root) : [];
-  return withNewSettingsAsErrors(
-    diagnostics,
-    nodes.map((node) => (path) => read(node, path)?.toString()),
-    isPool ? undefined : recorded,
-  );
+  const unused = purpose === 'validate' ? unusedExceptions(loaded.cluster, [...found, ...ofTemplates]) : [];
+  return { ...loaded, warnings: [...all, ...asWarnings(templateDiagnostics), ...unused] };
 }
 
 /** @throws BootstrapError with the error of the bundle or a copy, or with the errors in all templates */
@@ -276,7 +252,7 @@ export async function loadUnchecked(
       ...context,
       sourceNames: [...(context.sourceNames ?? []), ...templateNames],
       onlyWorkers: options.onlyWorkers,
-      allowsMissingPins: options.allowsMissingPins || options.isRunning,
+      allowsMissingPins: options.allowsMissingPins,
       openFiles: readOpenFiles(space.dir, cluster, input),
     },
     diagnostics: [
@@ -384,7 +360,7 @@ export const specOfProfiles = (space: Workspace, document: Tree): Tree | undefin
 
 /** The `spec` of a cluster file with its profiles and the defaults. Nothing is validated. */
 export const uncheckedSpec = (space: Workspace, document: Tree): Tree =>
-  effectiveSpec(document, profilesOf(document, space, fillerFor(space)));
+  effectiveSpec(document, profilesOf(document, space, fillerFor(space)), space);
 
 /** Adds a hint to the error for a missing cluster file. */
 export function withHint<T>({ clusterFile, show }: Workspace, read: () => T): T {

@@ -1,5 +1,6 @@
 import { existsSync } from 'node:fs';
 import { dirname, resolve } from 'node:path';
+import { judgeSettings } from '../changes/unsafe-settings.ts';
 import { clusterFileError } from '../config/load.ts';
 import { whyNotRead } from '../config/read/allowed-paths.ts';
 import { readBytes } from '../config/read/read-file.ts';
@@ -55,11 +56,14 @@ export async function checkAvailableParts(space: Workspace, unchecked: Unchecked
   const allowed = named.filter((path) => space.trusted || !whyNotRead(path, space.dir, base));
   const unavailable = await unavailableAmong(allowed);
 
-  const all = uniqueDiagnostics([
+  const found = [
     ...diagnostics.filter((each) => !unavailable.includes(pathAt(each))),
     ...broken.filter(({ changesFiles }) => changesFiles).flatMap((part) => part.diagnostics),
     ...checkCluster(loaded.cluster, loaded.context),
-  ]);
+  ];
+  const all = uniqueDiagnostics(
+    judgeSettings(loaded.cluster, found, loaded.context.keepsSettings ? 'warning' : 'error'),
+  );
   if (all.some(({ severity }) => severity === 'error')) throw clusterFileError(space.show(space.clusterFile), all);
   return { ...loaded, warnings: all, unavailable };
 }

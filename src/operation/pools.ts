@@ -113,7 +113,7 @@ function placeholders(space: Workspace, cluster: Cluster, names: readonly string
   const finder = templateFinder(space, cluster.layers);
   const given = manifestsOf(cluster, base);
   const contents = readContents(spec, { base, dir: space.dir, trusted: space.trusted, finder, given });
-  return buildCluster(cluster.metadata, cluster.layers, spec, contents, base);
+  return buildCluster(cluster, spec, contents, base);
 }
 
 /** The manifests of static pods that are already read. `pods add` writes a new one only after its plan. */

@@ -48,15 +48,13 @@ const TEXT_PREFIX = 'text:';
 /** The key for the digest of the input. */
 const INPUT_KEY = 'input:';
 
-/** The key for the wrong settings that the cluster already has. With a new number, it has all that the next run finds. */
-const WRONG_SETTINGS_KEY = 'wrong-settings:2';
-
-/** See `wrongSettingsIn`. Undefined if an earlier release has rendered the files. */
-export const recordedWrongSettings = (root: string): readonly string[] | undefined =>
-  readIndex(root)[WRONG_SETTINGS_KEY]?.split(' ');
-
 /** The digest of the input of the last complete run. Releases up to 0.4.0 recorded none. */
 export const recordedInput = (root: string): string | undefined => readIndex(root)[INPUT_KEY];
+
+/** After an edit of the input that changes no file: files that were rendered from the old input count as those of the new one. */
+export async function replaceRecordedInput(root: string, old: string, input: string): Promise<void> {
+  if (recordedInput(root) === old) await writeIndex(root, withRecords(readIndex(root), { input }));
+}
 
 /** The SHA-256 of each file when it was rendered, by its path: `cp1/etc/kubernetes/…`. */
 export const recordedDigests = (root: string): Index => readIndex(root);
@@ -312,8 +310,6 @@ interface Records {
   readonly objects?: ReadonlyMap<string, string> | undefined;
   /** See {@link recordedInput}. */
   readonly input?: string | undefined;
-  /** See {@link recordedWrongSettings}. */
-  readonly wrongSettings?: readonly string[] | undefined;
   /** See {@link recordedOpenFiles}. */
   readonly open?: ReadonlySet<string> | undefined;
   /** By path, for the files that git ignores for their secrets. */
@@ -353,14 +349,13 @@ export async function writeDirectory(
   await writeIndex(root, withRecords(index, records));
 }
 
-function withRecords(index: Index, { input, open, wrongSettings, texts = new Map() }: Records): Index {
+function withRecords(index: Index, { input, open, texts = new Map() }: Records): Index {
   const kept = Object.entries(index).filter(([key]) => !open || !key.startsWith(OPEN_PREFIX));
   return Object.fromEntries([
     ...kept,
     ...[...texts].map(([path, text]) => [TEXT_PREFIX + path, text]),
     ...[...(open ?? [])].map((path) => [OPEN_PREFIX + path, '']),
     ...(input === undefined ? [] : [[INPUT_KEY, input]]),
-    ...(wrongSettings ? [[WRONG_SETTINGS_KEY, wrongSettings.join(' ')]] : []),
   ]);
 }
 

@@ -1,5 +1,5 @@
 import { allNodes, type Cluster } from '../config/cluster.ts';
-import { argsWithProtections, configWithProtections } from '../config/merge/protections.ts';
+import { argsWithProtections, configWithProtections } from '../config/merge/protected-flags.ts';
 import type { Diagnostic } from '../util/errors.ts';
 import { below, type JsonMap } from '../util/json.ts';
 import { type Policy, policiesOf, policyTemplates } from './api-server/policies.ts';
@@ -173,7 +173,7 @@ function draftParts(
       ...inSettings(input, withoutConsequences(ofOtherNodes, ofSettings)),
       ...bypasses.map(({ warning }) => warning),
       // a policy whose template has an error is not missing
-      ...checkDelivered(input, pods, [...renderedPaths, ...policyTemplates(node).keys()]),
+      ...checkDelivered(input, pods, [...renderedPaths, ...policyTemplates(input.cluster, node).keys()]),
       ...checkFiles(node.files, renderedPaths),
       ...checkKubeadmFiles(input, { pods, staticPods: staticPods.map(({ pod }) => pod), kubeconfigs, installed }),
     ],

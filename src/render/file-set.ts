@@ -110,7 +110,8 @@ export function checkExtension(draft: NodeDraft): readonly Diagnostic[] {
     if (process === undefined) return [];
 
     const message = `${process} reads ${path} only at startup, and nodes restart nothing when they extend a certificate`;
-    const hint = 'change the flag, volume or feature gate that causes this, or use `bootstrap certs schedule` instead';
+    const hint =
+      'change the flag, volume or feature gate that causes this, or set spec.pki.extendOnNodes to false and use `bootstrap certs schedule`';
     return [errorAt(locate(cluster.spec, ['pki', 'extendOnNodes']), message, hint)];
   });
 }

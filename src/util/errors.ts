@@ -1,3 +1,5 @@
+import type { UnsafeSetting } from './unsafe-setting.ts';
+
 /** Error codes and their process exit statuses (as in sysexits, if there is an equivalent). */
 export const EXIT_STATUS = {
   failed: 1,
@@ -86,14 +88,9 @@ export interface Diagnostic {
   readonly hint?: string;
   /** The node may have what is missing in the cluster file, such as a file or an address. Only `config validate` treats this as an error. */
   readonly dependsOnNode?: true;
-  /** For an unsafe setting, which is an error unless a node already has it: whether these earlier files of a node do. */
-  readonly isInstalledBy?: (read: (path: string) => string | undefined) => boolean;
-  /** For a wrong setting that the files of a node do not show: it is an error, unless the cluster had the same message before. */
-  readonly isErrorIfNew?: true;
+  /** The cluster cannot work with this setting, although its programs start. */
+  readonly unsafe?: UnsafeSetting;
 }
-
-/** After a change of a message with this mark, or for a new one, raise `WRONG_SETTINGS_KEY` in src/publish/directory.ts. */
-export const asErrorIfNew = (warning: Diagnostic): Diagnostic => ({ ...warning, isErrorIfNew: true });
 
 /** The message of anything that was thrown. */
 export const errorText = (error: unknown): string => (error instanceof Error ? error.message : String(error));

@@ -274,7 +274,7 @@ export function readCurrent(space: Workspace): CurrentFile {
  * Writes a changed cluster file after the new files that it refers to. The caller must hold the lock of the cluster directory.
  * @throws BootstrapError `locked` if the cluster file was changed, or one of the new files created, since they were read
  */
-async function writeCurrent(
+export async function writeCurrent(
   { clusterFile }: Workspace,
   current: CurrentFile,
   text: string,

@@ -2,6 +2,7 @@ import { mkdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { expect, test } from 'vitest';
 import { bootstrapHere, emptyDir } from '../support/cli.ts';
+import { withoutProtections } from '../support/without-protections.ts';
 
 // @module-tag slow: 5 s
 
@@ -61,7 +62,7 @@ test.each([
 ])('an existing cluster at %s has the default ranges, also after its file was lost', async (addresses, ranges) => {
   const dir = emptyDir();
   const spec = { networking: { plugin: 'flannel' }, nodes: [{ name: 'cp1', addresses: addresses.split(',') }] };
-  writeFileSync(join(dir, 'cluster.yaml'), JSON.stringify({ apiVersion: 'bootstrap/v1alpha1', kind: 'Cluster', spec }));
+  writeFileSync(join(dir, 'cluster.yaml'), JSON.stringify(withoutProtections(spec)));
   const running = emptyDir();
   await rangesAfterInit(running, '--node cp1=10.0.0.11');
   expect(await rangesAfterInit(dir, `--pki ${join(running, 'pki')}`)).toEqual(ranges);

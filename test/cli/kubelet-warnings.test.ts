@@ -6,6 +6,7 @@ import { KUBELET_CONFIG } from '../../src/render/layout.ts';
 import { sourceOnDisk } from '../../src/workflows/delivery/source.ts';
 import { bootstrap, emptyDir } from '../support/cli.ts';
 import { checkCopy } from '../support/delivery.ts';
+import { withoutProtections } from '../support/without-protections.ts';
 import { reportsIn } from '../workflows/delivery/copies.ts';
 
 test('render and the recipes warn of more reserved CPUs and fewer sysctls, but do not demand `apply`', async () => {
@@ -17,10 +18,7 @@ test('render and the recipes warn of more reserved CPUs and fewer sysctls, but d
       nodes: [{ name: 'w1', role: 'worker', addresses: ['10.0.0.11'] }],
       kubelet,
     };
-    writeFileSync(
-      join(dir, 'cluster.yaml'),
-      JSON.stringify({ apiVersion: 'bootstrap/v1alpha1', kind: 'Cluster', spec }),
-    );
+    writeFileSync(join(dir, 'cluster.yaml'), JSON.stringify(withoutProtections(spec)));
   };
   write('500m', 'net.core.somaxconn');
   expect(bootstrap(dir, 'init')).toMatchObject({ status: 0 });

@@ -3,6 +3,7 @@ import { join } from 'node:path';
 import { describe, expect, test } from 'vitest';
 import { bootstrap, clusterDir } from '../support/cli.ts';
 import { needTool } from '../support/tools.ts';
+import { withoutProtections } from '../support/without-protections.ts';
 import { run, sharedWorld, TIMEOUT_MS } from '../world/commands.ts';
 import type { JsonMap } from '../world/json.ts';
 
@@ -36,7 +37,7 @@ test.each([
     nodes: [{ name: 'cp1', addresses: ['192.0.2.11'] }],
     networking: { plugin, podSubnet: '10.244.0.0/16' },
   };
-  const dir = clusterDir(JSON.stringify({ apiVersion: 'bootstrap/v1alpha1', kind: 'Cluster', spec }));
+  const dir = clusterDir(JSON.stringify(withoutProtections(spec)));
   writeAddon(dir, objects);
   const { status, stderr } = bootstrap(dir, 'config', 'validate');
   expect([status, stderr.includes(WARNING)], stderr).toEqual([0, warns]);
@@ -52,7 +53,7 @@ test.each([
     nodes: [{ name: 'cp1', addresses: ['192.0.2.11'] }],
     networking: { networkPolicy: true, ...settings },
   };
-  const dir = clusterDir(JSON.stringify({ apiVersion: 'bootstrap/v1alpha1', kind: 'Cluster', spec }));
+  const dir = clusterDir(JSON.stringify(withoutProtections(spec)));
   writeAddon(dir, [POLICY]);
   const result = bootstrap(dir, 'config', 'validate');
   expect(result).toMatchObject({ status, stderr: expect.stringContaining(error) });

@@ -2,6 +2,7 @@ import { appendFileSync, existsSync, mkdirSync, readFileSync, rmSync, writeFileS
 import { join } from 'node:path';
 import { describe, expect, test } from 'vitest';
 import { bootstrap, emptyDir, snapshot } from '../support/cli.ts';
+import { withoutProtections } from '../support/without-protections.ts';
 
 // @module-tag slow: 8 s
 
@@ -22,7 +23,7 @@ const statusOf = (command: string) => (/^user-data(?!.*--dry-run)/.test(command)
 function cluster() {
   const dir = emptyDir();
   const edit = (spec: object) => {
-    const document = { apiVersion: 'bootstrap/v1alpha1', kind: 'Cluster', spec: { ...BASE, ...spec } };
+    const document = withoutProtections({ ...BASE, ...spec });
     writeFileSync(join(dir, 'cluster.yaml'), JSON.stringify(document, null, 1));
   };
   const run = (args: string, status = 0) => {

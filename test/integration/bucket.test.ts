@@ -13,6 +13,7 @@ import { BOOTSTRAP, bootstrapWith, emptyDir, filesOf } from '../support/cli.ts';
 import { facts, makeBox } from '../support/node-box.ts';
 import { BUCKET, WRITER } from '../support/s3-server.ts';
 import { needTool } from '../support/tools.ts';
+import { withoutProtections } from '../support/without-protections.ts';
 import { run, sharedWorld } from '../world/commands.ts';
 
 const SETTINGS = '/etc/kubernetes/backup';
@@ -47,7 +48,7 @@ describe.runIf(hasBucketTools())('with SeaweedFS', { timeout: 120_000 }, () => {
     beforeAll(() => {
       const backup = { s3: s3Settings(prefix), recipients: [bucket.recipient] };
       const nodes = [{ name: 'cp1', addresses: ['192.0.2.11'], ssh: { host: '127.0.0.1', port: 1 } }];
-      const file = { apiVersion: 'bootstrap/v1alpha1', kind: 'Cluster', spec: { nodes, etcd: { backup } } };
+      const file = withoutProtections({ nodes, etcd: { backup } });
       mkdirSync(home, { recursive: true });
       writeFileSync(join(home, 'cluster.yaml'), JSON.stringify(file));
       copyFileSync(join(dir, 'ca.crt'), join(home, 'ca.crt'));

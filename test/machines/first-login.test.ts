@@ -5,6 +5,7 @@ import { describe, expect, onTestFinished, test } from 'vitest';
 import { bootstrap, bootstrapHere, clusterDir, emptyDir } from '../support/cli.ts';
 import { type Sshd, sshConfigIn, startSshd } from '../support/sshd.ts';
 import { needTool } from '../support/tools.ts';
+import { withoutProtections } from '../support/without-protections.ts';
 
 // @module-tag slow: 20 s
 
@@ -19,7 +20,7 @@ function clusterAt(sshd: Sshd, more: object = {}): string {
   const dir = clusterDir('');
   const ssh = { host: sshd.host, port: sshd.port, configFile: sshConfigIn(dir, sshd), ...more };
   const spec = { nodes: [{ name: 'w1', role: 'worker', addresses: ['10.0.0.21'], ssh }] };
-  writeFileSync(join(dir, 'cluster.yaml'), JSON.stringify({ apiVersion: 'bootstrap/v1alpha1', kind: 'Cluster', spec }));
+  writeFileSync(join(dir, 'cluster.yaml'), JSON.stringify(withoutProtections(spec)));
   return dir;
 }
 

@@ -2,6 +2,7 @@ import { mkdirSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { vi } from 'vitest';
 import type { Ran } from '../support/cli.ts';
+import { withoutProtections } from '../support/without-protections.ts';
 import { publishCas } from './api.ts';
 import { type Backup, backUp, type Copy, restore, SOURCES } from './directories.ts';
 import { openShell, type Shell } from './git.ts';
@@ -74,10 +75,7 @@ export async function found(team: Team, name: string, { isEncrypted, gitCrypt, e
     nodes,
     ...(extendsOnNodes && { pki: { extendOnNodes: true } }),
   };
-  writeFileSync(
-    join(copy.dir, 'cluster.yaml'),
-    JSON.stringify({ apiVersion: 'bootstrap/v1alpha1', kind: 'Cluster', spec }),
-  );
+  writeFileSync(join(copy.dir, 'cluster.yaml'), JSON.stringify(withoutProtections(spec)));
 
   if (isEncrypted) mustSucceed(await run(team, copy, 'pki encrypt'));
   if (gitCrypt === 'before init') await team.shell.run(copy.dir, SET_UP_GIT_CRYPT);

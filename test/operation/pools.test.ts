@@ -14,6 +14,7 @@ import type { Authority } from '../../src/pki/pki.ts';
 import { readAsset } from '../../src/util/assets.ts';
 import { type Pem, SecretPem, SecretText } from '../../src/util/secret.ts';
 import { bootstrap, emptyDir } from '../support/cli.ts';
+import { withoutProtections } from '../support/without-protections.ts';
 
 type Files = Readonly<Record<string, string>>;
 
@@ -30,7 +31,7 @@ const PKI = pkiWith('key');
 
 async function directoryOf(spec: object, files: Files = {}) {
   const dir = emptyDir();
-  const cluster = JSON.stringify({ apiVersion: 'bootstrap/v1alpha1', kind: 'Cluster', spec: { ...BASE, ...spec } });
+  const cluster = JSON.stringify(withoutProtections({ ...BASE, ...spec }));
   for (const [name, text] of Object.entries({ ...files, 'cluster.yaml': cluster })) {
     mkdirSync(dirname(join(dir, name)), { recursive: true });
     writeFileSync(join(dir, name), text);

@@ -2,6 +2,7 @@ import { readFileSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { expect } from 'vitest';
 import { bootstrapHere, emptyDir } from './cli.ts';
+import { withoutProtections } from './without-protections.ts';
 
 const NODES = [1, 2, 3].map((i) => ({ name: `cp${i}`, addresses: [`192.0.2.1${i}`] }));
 
@@ -12,7 +13,7 @@ export function editedCluster(first: object = {}) {
   /** Replaces the settings of the last call. */
   const edit = (more: object) => {
     const spec = { kubernetesVersion: 'v1.36.6', controlPlaneEndpoint: 'api.example.com', nodes: NODES, ...more };
-    write('cluster.yaml', JSON.stringify({ apiVersion: 'bootstrap/v1alpha1', kind: 'Cluster', spec }, null, 1));
+    write('cluster.yaml', JSON.stringify(withoutProtections(spec), null, 1));
   };
   edit(first);
 

@@ -3,6 +3,7 @@ import { join } from 'node:path';
 import { expect } from 'vitest';
 import { freePorts } from '../world/ports.ts';
 import { bootstrap, clusterDir } from './cli.ts';
+import { withoutProtections } from './without-protections.ts';
 
 /** A cluster file for cp1 and w1. All addresses of its API are on loopback, where nothing responds. */
 export async function offlineCluster(more: object = {}) {
@@ -16,7 +17,7 @@ export async function offlineCluster(more: object = {}) {
     apiServer: { bindPort: port, extraArgs: { 'bind-address': '127.0.0.1' } },
     ...more,
   };
-  const dir = clusterDir(JSON.stringify({ apiVersion: 'bootstrap/v1alpha1', kind: 'Cluster', spec }, null, 1));
+  const dir = clusterDir(JSON.stringify(withoutProtections(spec), null, 1));
   const check = (status: number, args: readonly string[]) => {
     const ran = bootstrap(dir, ...args);
     expect(ran.status, `${ran.stdout}${ran.stderr}`).toBe(status);

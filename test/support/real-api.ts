@@ -13,6 +13,7 @@ import { chartArchive } from './charts.ts';
 import { bootstrap } from './cli.ts';
 import { reusedProcess } from './reused-process.ts';
 import { needTool } from './tools.ts';
+import { withoutProtections } from './without-protections.ts';
 import { BROKEN, startStatusWriter, workloadStatus } from './workload-status.ts';
 
 export const hasChartTools = (): boolean => needTool('etcd') && needTool('kube-apiserver') && needTool('helm');
@@ -42,10 +43,7 @@ export function realApi({ spec = () => ({}), flags = {}, controllers }: ApiOptio
     writeFileSync(join(dir, name), content);
   };
   const setSpec = (spec: object) =>
-    write(
-      'cluster.yaml',
-      JSON.stringify({ apiVersion: 'bootstrap/v1alpha1', kind: 'Cluster', spec: { ...base, ...spec } }, null, 1),
-    );
+    write('cluster.yaml', JSON.stringify(withoutProtections({ ...base, ...spec }), null, 1));
   // biome-ignore lint/suspicious/noExplicitAny: any object of the API
   const get = async (path: string): Promise<any> => {
     const { status, body } = await api.request(path, { timeoutMs: 30_000 });

@@ -1,5 +1,6 @@
 import { stringify } from 'yaml';
 import type { Sshd } from '../support/sshd.ts';
+import { withoutProtections } from '../support/without-protections.ts';
 import { isMap, type Json, type JsonMap } from './json.ts';
 
 /** The ports of one node; all nodes have the address 127.0.0.1. */
@@ -103,11 +104,9 @@ export function clusterFile(
       isMap(perNode) ? (perNode[name] ?? {}) : {},
     ),
   );
-  return stringify({
-    apiVersion: 'bootstrap/v1alpha1',
-    kind: 'Cluster',
-    spec: { ...(laidOver(standard, rest) as JsonMap), nodes: [...entries, ...hosts.map(hostEntry)] },
-  });
+  return stringify(
+    withoutProtections({ ...(laidOver(standard, rest) as JsonMap), nodes: [...entries, ...hosts.map(hostEntry)] }),
+  );
 }
 
 /** Merges maps; null is kept, because it has a meaning in a cluster file. */

@@ -1,4 +1,4 @@
-apiVersion: bootstrap/v1alpha1
+apiVersion: bootstrap/v1beta1
 kind: Profile
 description: the clusters of Acme, with an audit log
 extends: [ha]

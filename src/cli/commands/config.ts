@@ -1,5 +1,6 @@
 import type { Cluster } from '../../config/cluster.ts';
 import { withCompleteLists } from '../../config/merge/layers.ts';
+import { withProtectionsOff } from '../../config/merge/protections.ts';
 import { editorSchemaText } from '../../config/schema/editor-schema.ts';
 import { withHiddenSecrets } from '../../config/secrets.ts';
 import { toJson } from '../../config/tree.ts';
@@ -58,11 +59,12 @@ export function showConfig(options: CommonOptions): number {
   const { cluster, warnings } = load(workspace(options), options);
   reportDiagnostics(warnings, io);
 
+  const spec = withCompleteLists(withHiddenSecrets(withProtectionsOff(cluster), cluster));
   const data = {
-    apiVersion: 'bootstrap/v1alpha1',
+    apiVersion: cluster.apiVersion,
     kind: 'Cluster',
     metadata: { name: cluster.name },
-    spec: toJson(withCompleteLists(withHiddenSecrets(cluster.spec, cluster))),
+    spec: toJson(spec),
   };
   io.result(data, () => '');
   return 0;

@@ -3,6 +3,7 @@ import { join, resolve } from 'node:path';
 import { readBytes } from '../../config/read/read-file.ts';
 import { load } from '../../operation/load-cluster.ts';
 import { chosenNodes } from '../../operation/nodes.ts';
+import { hasOpenWork } from '../../operation/open-work.ts';
 import { USER_DATA } from '../../operation/own-files.ts';
 import { type Own, readOwn, readOwnBytes } from '../../publish/user-data/merge.ts';
 import type { UserDataSettings } from '../../publish/user-data/user-data.ts';
@@ -37,7 +38,13 @@ export async function userData(given: UserDataOptions): Promise<number> {
   const selected = given.workers === undefined ? given : withGroup(given, given.workers);
   const onlyWorkers = selected.node?.length ? selected.node : undefined;
   // this command also extends the token of a pool, which must not expire
-  const options = { ...selected, onlyWorkers, allowsMissingPins: given.workers !== undefined };
+  const allowsMissingPins = given.workers !== undefined;
+  const options = {
+    ...selected,
+    onlyWorkers,
+    allowsMissingPins,
+    allowsUnsafeSettings: hasOpenWork(workspace(given).dir),
+  };
   const opened = await openCluster(options);
   const { io } = opened;
 

@@ -2,6 +2,7 @@ import { readFileSync } from 'node:fs';
 import { join } from 'node:path';
 import lt from 'semver/functions/lt.js';
 import valid from 'semver/functions/valid.js';
+import { API_VERSION, OLD_API_VERSION } from '../../config/api-version.ts';
 import { DEFAULT_VERSION, KNOWN_MINORS } from '../../kubernetes/versions/version.ts';
 import { VERSION_FILE } from '../../operation/own-files.ts';
 import type { CommonOptions } from '../command-parts.ts';
@@ -22,7 +23,7 @@ export function version(options: CommonOptions): number {
     version: own,
     kubernetes,
     defaultKubernetesVersion: DEFAULT_VERSION,
-    clusterFile: ['bootstrap/v1alpha1'],
+    clusterFile: [API_VERSION, OLD_API_VERSION],
     kubeadm: KUBEADM_API_VERSIONS,
     changedBy,
   };

@@ -1,10 +1,14 @@
 import { Argument } from 'commander';
 import type { CliCommand } from '../command-parts.ts';
 import type { OptionTable } from '../option-table.ts';
-import { DIRECTORY } from '../shared-options.ts';
+import { clusterOptions, DIRECTORY, DRY_RUN } from '../shared-options.ts';
+
+// options that override the cluster file would change what is written
+const { '-p, --profile <name>': _, '--set <path=value>': __, ...FILE_OPTIONS } = clusterOptions('migrate');
+export const MIGRATE_OPTIONS = { ...DIRECTORY, ...FILE_OPTIONS, ...DRY_RUN } as const satisfies OptionTable;
 
 export function configCommand(root: CliCommand): void {
-  const config = root.group('config', 'check and show the cluster file');
+  const config = root.group('config', 'check, show and migrate the cluster file');
 
   config
     .forClusters('validate', 'check the cluster file and all flags in it; write nothing', {})
@@ -15,6 +19,11 @@ export function configCommand(root: CliCommand): void {
     .forCluster('show', 'print the cluster file merged with profiles and defaults')
     .runs(async () => (await import('../commands/config.ts')).showConfig)
     .examples('bootstrap config show', 'bootstrap config show --profile ha,small -o json');
+
+  config
+    .standalone('migrate', 'rewrite the cluster file as bootstrap/v1beta1, with the same meaning', MIGRATE_OPTIONS)
+    .runs(async () => (await import('../commands/config-migrate.ts')).migrate)
+    .examples('bootstrap config migrate --dry-run', 'bootstrap config migrate --dir prod');
 
   config
     .standalone('schema', 'print the JSON Schema of the cluster file, for editors')

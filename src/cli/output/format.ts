@@ -299,6 +299,7 @@ export function diagnosticData(found: Diagnostic): { readonly [key: string]: Jso
   return {
     severity: diagnostic.severity,
     message: diagnostic.message,
+    ...diagnostic.unsafe,
     ...(diagnostic.hint && { hint: diagnostic.hint }),
     ...(diagnostic.at && placeData(diagnostic.at)),
   };

@@ -1,4 +1,5 @@
 import type { SeenApi } from '../../health/connect/find-api.ts';
+import { hasOpenWork } from '../../operation/open-work.ts';
 import { notRegistered } from '../../rollout/objects/mark-nodes.ts';
 import { objectData, poolsData } from '../../rollout/plan/plan-data.ts';
 import { BootstrapError, EXIT_STATUS } from '../../util/errors.ts';
@@ -12,7 +13,7 @@ import { leftBehindLines, outdatedPoolsText } from '../output/pool-text.ts';
 import { waitingLine } from '../output/progress.ts';
 import { warnOfUndelivered } from '../output/undelivered-text.ts';
 import { withRun } from '../run.ts';
-import { openCluster } from '../workspace.ts';
+import { openCluster, workspace } from '../workspace.ts';
 import { type ApplyOptions, confirm, rejectIfCannotAsk } from './rollout-request.ts';
 import { bootSeconds } from './rollout-times.ts';
 
@@ -22,7 +23,8 @@ export async function objectsAlone(options: ApplyOptions, tasks: PhaseListBuilde
   const { dryRun = false, yes } = options;
   // a dry run does not wait for the API, unless --timeout is set
   const seconds = dryRun && options.timeout === undefined ? 0 : bootSeconds(options);
-  const { io, space, loaded, cluster } = await openCluster(options);
+  const allowsUnsafeSettings = hasOpenWork(workspace(options).dir);
+  const { io, space, loaded, cluster } = await openCluster({ ...options, allowsUnsafeSettings });
 
   const showApiWait = waitingLine(io);
   const showNodeWait = waitingLine(io);

@@ -9,8 +9,9 @@ import {
   overlaps,
   unusableAddress,
 } from '../../kubernetes/values/addresses.ts';
-import { asErrorIfNew, type Diagnostic, errorAt, warningAt } from '../../util/errors.ts';
+import { type Diagnostic, errorAt, warningAt } from '../../util/errors.ts';
 import { listed } from '../../util/text.ts';
+import { asUnsafe } from '../../util/unsafe-setting.ts';
 import { isPoolPlaceholder } from '../cluster.ts';
 import { asBoolean, asList, asStrings, asText, at, entriesOf, type MapTree, type Tree } from '../tree.ts';
 
@@ -157,7 +158,7 @@ function* checkNetworkPolicy(spec: MapTree, pods: readonly Cidr[]): Generator<Di
     if (!list || !families.length || !missing) continue;
 
     const message = `has no IPv${missing.family} address, which spec.networking.networkPolicy needs for the pods in ${missing.text}`;
-    yield errorAt(list, message, `add the node's IPv${missing.family} address`);
+    yield errorAt(list, message, `add the node's IPv${missing.family} address, or set that field to false`);
   }
 }
 
@@ -228,6 +229,7 @@ function* checkHostBits(tree: Tree, cidr: Cidr): Generator<Diagnostic> {
 }
 
 function* checkNode(node: Tree, services: readonly Cidr[], pods: readonly Cidr[]): Generator<Diagnostic> {
+  const name = asText(at(node, ['name'])) ?? '';
   const list = at(node, ['addresses']);
   for (const tree of asList(list)) {
     const text = asText(tree) ?? '';
@@ -237,11 +239,10 @@ function* checkNode(node: Tree, services: readonly Cidr[], pods: readonly Cidr[]
     const network = `the ${services.includes(clash) ? 'service' : 'pod'} subnet ${clash.text}`;
     // a running cluster works until a service or pod gets this address, which can take years
     const effect = 'a service or pod can get the same address, which makes the node unreachable';
-    const hint = 'use other ranges in spec.networking';
-    // without the address, so that a machine can be replaced at another one
+    const hint = 'give the node another address; a new cluster can also use other ranges in spec.networking';
     const problem = warningAt(tree, `is in ${network}: ${effect}`, hint);
     // a pod network may assign its own ranges
-    yield services.includes(clash) ? asErrorIfNew(problem) : problem;
+    yield services.includes(clash) ? asUnsafe('node-in-service-subnet', name, problem) : problem;
   }
 
   // a node with one IP family in a dual-stack cluster works, but is seldom intended: its pods have only that family

@@ -1,4 +1,5 @@
-import { asErrorIfNew, type Diagnostic, warningAt } from '../../util/errors.ts';
+import { type Diagnostic, warningAt } from '../../util/errors.ts';
+import { asUnsafe } from '../../util/unsafe-setting.ts';
 import { asText, at, type MapTree } from '../tree.ts';
 
 /**
@@ -12,7 +13,8 @@ export function* checkSchedule(spec: MapTree): Generator<Diagnostic> {
   if (!problem) return;
 
   const message = `systemd rejects this schedule, so no snapshot is taken: ${problem}`;
-  yield asErrorIfNew(warningAt(tree, message, 'correct it; `systemd-analyze calendar` shows when a schedule runs'));
+  const hint = 'correct it; `systemd-analyze calendar` shows when a schedule runs';
+  yield asUnsafe('backup-schedule', 'spec.etcd.backup.schedule', warningAt(tree, message, hint));
 }
 
 function problemsIn(word: string, isFirst: boolean): readonly string[] {

@@ -275,6 +275,7 @@ function* checkEncryption(spec: MapTree): Generator<Diagnostic> {
   const encryption = at(spec, ['encryption']);
   const provider = asText(at(encryption, ['provider']));
   const kms = at(encryption, ['kms']);
+  if (encryption?.kind === 'map' && !at(encryption, ['provider'])) yield errorAt(encryption, '"provider" is missing');
   if (!encryption || provider === undefined) return;
 
   if (provider === 'kms' && !kms)

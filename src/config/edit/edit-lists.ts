@@ -24,6 +24,7 @@ export interface ClusterFileText {
 
 /** Lists of the spec that `bootstrap` commands can edit. */
 interface Lists {
+  readonly exceptions: { readonly code: string; readonly setting: string };
   readonly staticPods: {
     readonly source: string;
     readonly name?: string;
@@ -53,7 +54,7 @@ export interface EntryFields {
 }
 
 /** A value to set in the cluster file; undefined removes it, together with a list or map that is then empty. */
-type Edit = readonly [path: readonly Segment[], value: Json | undefined];
+export type Edit = readonly [path: readonly Segment[], value: Json | undefined];
 
 /**
  * Adds an entry at the end of a list of the spec. All other bytes of the file are preserved: `Document.toString()` would move
@@ -190,6 +191,27 @@ export function withSpec(file: ClusterFileText, { upgrade = {}, registryMirrors 
 }
 
 /**
+ * Sets any fields.
+ * @param byHand what to do if the file cannot be edited
+ */
+export const withEdits = (file: ClusterFileText, edits: readonly Edit[], byHand?: string): string =>
+  edited(file, edits, byHand, (text, edit) => withReplaceForm(text, edit) ?? withValue(text, edit));
+
+/** Puts `replace:` before a list that has these items, so that their comments are kept. Undefined for any other edit. */
+function withReplaceForm(text: string, [path, value]: Edit): string | undefined {
+  const list = collectionAt(text, path);
+  const [first, last] = [list?.items[0], list?.items.at(-1)];
+  if (!list || !first || !last || !isDeepStrictEqual(value, { replace: below(dataOf(text), ...path) }))
+    return undefined;
+  if (list.isFlow)
+    return spliced(text, list.start, list.end, `{${inline('replace', text)}: ${text.slice(list.start, list.end)}}`);
+
+  const start = first.start - first.column;
+  const lines = `${' '.repeat(first.column)}replace:${lineBreakOf(text)}${text.slice(start, last.end)}`;
+  return spliced(text, start, last.end, lines.replace(/^(?=.)/gm, '  '));
+}
+
+/**
  * The entries of a list that is written in the cluster file itself.
  * @param clusterFile its name in messages
  * @throws BootstrapError if the list comes from a profile or an option: editing the file would have no effect, or would hide it
@@ -296,16 +318,26 @@ function withValue(text: string, [path, value]: Edit): string {
     return hasListForm(parent) ? withItem(text, parent, fields) : withListEntry(text, String(parent.at(-1)), fields);
   }
 
-  const { items = [] } = collectionAt(text, parent) ?? {};
-  // a missing block is created with its first field
-  if (!items.length) return withValue(without(text, parent), [parent, { [key]: value }]);
-
+  const { items = [], isMap: isBlock } = collectionAt(text, parent) ?? {};
   const [field = ''] = fieldsOf({ [key]: value }, text);
+  // a missing block is created with its first field
+  if (!isBlock) return withFirstField(text, parent, field) ?? withValue(text, [parent, { [key]: value }]);
+
   const existing = items.find((item) => item.key === key);
   if (!existing) return withItem(text, parent, [field]);
   return hasComment(text, existing.start, existing.textEnd)
     ? text
     : spliced(text, existing.start, existing.textEnd, field);
+}
+
+/** Adds a line below a key without a value, such as `networking:`. Undefined if there is no such key. */
+function withFirstField(text: string, path: readonly Segment[], field: string): string | undefined {
+  const owner = collectionAt(text, path.slice(0, -1));
+  const entry = owner?.items.find(({ key }) => key === path.at(-1));
+  if (!entry || owner?.isFlow || !text.slice(entry.start, entry.textEnd).endsWith(':')) return undefined;
+
+  const end = text.indexOf('\n', entry.start) + 1;
+  return spliced(text, end, end, ' '.repeat(entry.column + 2) + field + lineBreakOf(text));
 }
 
 /** Adds an entry to a list, which is created at the end of the spec if it is missing or empty. */

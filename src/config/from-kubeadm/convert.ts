@@ -1,7 +1,8 @@
 import { Document, isNode, isScalar, visit } from 'yaml';
 import { describeOrigin, errorAt, type Located, warningAt } from '../../util/errors.ts';
+import { API_VERSION, type ApiVersion, OLD_API_VERSION } from '../api-version.ts';
 import { clusterFileError } from '../load.ts';
-import { withoutNewProtections } from '../merge/protections.ts';
+import { withoutNewProtections } from '../merge/protected-flags.ts';
 import { applySet, parsePath, parseSet, withSets } from '../merge/set-option.ts';
 import { wordAsText } from '../read/read-yaml.ts';
 import { FILE_HEAD } from '../schema/editor-schema.ts';
@@ -20,6 +21,8 @@ export interface KubeadmInput extends Source, KubeadmOptions {
   readonly running?: readonly PlacedValue[];
   /** The command and source that generated the cluster file, for its head comment. */
   readonly madeBy?: string;
+  /** No machine runs this configuration yet, so the cluster gets all protections. Otherwise it keeps exactly kubeadm's settings. */
+  readonly isNewCluster?: boolean;
 }
 
 export type KubeadmConversion = ReturnType<typeof convertKubeadm>;
@@ -39,8 +42,13 @@ export function convertKubeadm(input: KubeadmInput) {
   const outcome: Conversion = { notCarried: [...documents.notCarried], diagnostics: [...documents.diagnostics], setBy };
 
   const placed = [...resolveDocuments(documents, input, start, outcome), ...running];
-  const assembled = assemble(placed, documents.cluster?.at ?? start);
-  const tree = withoutNewProtections(fitToSchema(assembled, CLUSTER_SCHEMA, outcome));
+  const assembled = assemble(
+    placed,
+    documents.cluster?.at ?? start,
+    input.isNewCluster ? API_VERSION : OLD_API_VERSION,
+  );
+  const fitted = fitToSchema(assembled, CLUSTER_SCHEMA, outcome);
+  const tree = input.isNewCluster ? fitted : withoutNewProtections(fitted);
   const notOverridden = placed.filter(({ path }) => setBy(path) === undefined);
 
   return {
@@ -102,9 +110,9 @@ function readDocuments({ text, file, others = [] }: KubeadmInput, start: Located
 }
 
 /** Builds the cluster document. Each value keeps its path in the kubeadm configuration, so that messages refer to that file. */
-function assemble(placed: readonly PlacedValue[], { origin }: Located): Tree {
+function assemble(placed: readonly PlacedValue[], { origin }: Located, apiVersion: ApiVersion): Tree {
   const metadata = placed.some(({ path }) => path.startsWith('metadata.')) ? { metadata: {} } : {};
-  const head = fromJson({ apiVersion: 'bootstrap/v1alpha1', kind: 'Cluster', ...metadata, spec: {} }, '', origin);
+  const head = fromJson({ apiVersion, kind: 'Cluster', ...metadata, spec: {} }, '', origin);
 
   // in the order of the schema
   const fields = Object.keys(definition('spec').properties ?? {});

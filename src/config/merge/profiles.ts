@@ -1,10 +1,12 @@
 import { isEmbedded, readAsset } from '../../util/assets.ts';
 import { BootstrapError, type Diagnostic, diagnosticsOf, errorAt, placedError } from '../../util/errors.ts';
 import { count } from '../../util/text.ts';
+import { API_VERSION } from '../api-version.ts';
 import { controlPlaneTrees } from '../cluster.ts';
 import {
   findProfile,
   type ProfileFile,
+  type ProfileFolder,
   type ProfileRequest,
   type ProfileSearch,
   type ProfileText,
@@ -16,6 +18,7 @@ import { readYaml } from '../read/read-yaml.ts';
 import { validateDocument } from '../schema/validate-document.ts';
 import { asList, asText, at, fromJson, locate, type MapTree, type Tree, toJson } from '../tree.ts';
 import { withListForms } from './layers.ts';
+import { PROTECTIONS_PROFILE } from './protections.ts';
 
 interface ProfileRequires {
   readonly nodes?: { readonly min?: number; readonly max?: number; readonly odd?: boolean };
@@ -61,7 +64,7 @@ export function readProfile(found: ProfileFile, search: ProfileSearch, requested
   // a path can lead to any YAML file of the work tree, and the errors below would quote it
   const isProfile = HEAD.every((line) => line.test(text)) && (!written || asText(at(written, ['kind'])) === 'Profile');
   if (found.isByPath && !isProfile) {
-    const hint = 'a profile starts with the lines `apiVersion: bootstrap/v1alpha1` and `kind: Profile`';
+    const hint = `a profile starts with the lines \`apiVersion: ${API_VERSION}\` and \`kind: Profile\``;
     throw placedError(requestedAt, `${file} is not a profile`, hint);
   }
 
@@ -89,11 +92,15 @@ export function readProfile(found: ProfileFile, search: ProfileSearch, requested
   };
 }
 
+/** The built-in profile with the protections. A file of the user with this name is an ordinary profile, and does not replace it. */
+export const readProtections = (search: ProfileSearch): Profile =>
+  readProfile(findProfile({ name: PROTECTIONS_PROFILE }, search, search.profileFolders.slice(-1)), search);
+
 const MAX_PROFILES = 100;
 
 /**
  * Resolves a list of profiles to the profiles in merge order: a profile comes after the ones that it extends, and each one is
- * listed once. Invalid profiles are left out.
+ * listed once. Invalid profiles are left out, and so are the built-in protections, about which `apiVersion` decides.
  */
 export function resolveProfiles(
   requests: readonly ProfileRequest[],
@@ -103,7 +110,7 @@ export function resolveProfiles(
   const done = new Map<string, Profile>();
   const visit = (request: ProfileRequest, chain: readonly Profile[], folders = profileFolders): void => {
     const found = findProfile(request, search, folders);
-    if (done.has(found.path)) return;
+    if (done.has(found.path) || isProtections(found, search)) return;
 
     const repeated = chain.findIndex(({ path }) => path === found.path);
     if (repeated >= 0) {
@@ -114,11 +121,7 @@ export function resolveProfiles(
       throw placedError(request.at, `the cluster has more than ${MAX_PROFILES} profiles`, 'merge some of them');
 
     const profile = readProfile(found, search, request.at);
-    for (const base of profile.extends) {
-      // a profile that extends its own name extends the one that it hides
-      const hidden = profileFolders.slice(profileFolders.indexOf(profile.folder) + 1);
-      visit(base, [...chain, profile], base.name === profile.name ? hidden : profileFolders);
-    }
+    for (const base of profile.extends) visit(base, [...chain, profile], foldersFor(base, profile, search));
     done.set(profile.path, profile);
   };
 
@@ -132,6 +135,19 @@ export function resolveProfiles(
     }
   }
   return { profiles: [...done.values()], diagnostics };
+}
+
+const isBuiltin = ({ folder }: ProfileFile, search: ProfileSearch) => folder === search.profileFolders.at(-1);
+
+const isProtections = (found: ProfileFile, search: ProfileSearch) =>
+  found.name === PROTECTIONS_PROFILE && isBuiltin(found, search);
+
+/** Where an entry of `extends` is searched. */
+function foldersFor(base: ProfileRequest, profile: Profile, search: ProfileSearch): readonly ProfileFolder[] {
+  const { profileFolders } = search;
+  if (isBuiltin(profile, search)) return [profile.folder];
+  // a profile that extends its own name extends the one that it hides
+  return base.name === profile.name ? profileFolders.slice(profileFolders.indexOf(profile.folder) + 1) : profileFolders;
 }
 
 const GROWTH_HINT =

@@ -1,142 +1,173 @@
-import { EVICTION_DEFAULTS } from '../../kubernetes/kubelet/allocatable.ts';
-import { below, isMap, type Json, type JsonMap, mapOf, withEntries } from '../../util/json.ts';
-import type { Cluster, ClusterNode, ExtraArg } from '../cluster.ts';
-import { asStrings, asText, at, child, fromJson, mapValues, setAt, type Tree, toJson } from '../tree.ts';
+import { isMap, type Json, sameJson } from '../../util/json.ts';
+import { API_VERSION } from '../api-version.ts';
+import { type AddedProtection, type Cluster, controlPlaneTrees, isWorker } from '../cluster.ts';
+import {
+  asList,
+  asStrings,
+  asText,
+  at,
+  childPath,
+  fromJson,
+  isNull,
+  type MapTree,
+  mergeTrees,
+  type Segment,
+  setAt,
+  type Tree,
+  toJson,
+} from '../tree.ts';
 
-/** What the user adds to a list or a map of protections is added to them, although other values replace their defaults. */
+/** All that `bootstrap/v1beta1` adds to the settings of a cluster, and the lines that undo it. */
 
-interface ProtectedFlag {
-  /** Of the component's block in the spec. */
+/** The built-in profile with the values. */
+export const PROTECTIONS_PROFILE = 'protections';
+
+interface Protection {
   readonly path: readonly string[];
-  readonly flag: string;
-  readonly defaults: readonly string[];
-  /** Another flag in which the user can decide about a protection. */
-  readonly decides: (arg: ExtraArg) => readonly string[];
+  /** The value that turns it off. */
+  readonly off: Json;
+  /** Default: for every cluster with a control plane. */
+  readonly applies?: (spec: Tree) => boolean;
 }
 
-const itemsIn = (values: readonly string[] | null): readonly string[] =>
-  (values ?? []).flatMap((value) => value.split(',').map((item) => item.trim())).filter(Boolean);
+const hasApiServerFlag = (owner: Tree, flag: string) => at(owner, ['apiServer', 'extraArgs', flag]) !== undefined;
 
-/** `Gate` for `Gate=true`, and `memory.available` for `memory.available<100Mi`. */
-const nameIn = (item: string): string => item.replace(/\s*[=<].*/, '');
-
-const PROTECTED_FLAGS = {
-  apiServer: {
-    path: ['apiServer'],
-    flag: 'enable-admission-plugins',
-    defaults: ['NodeRestriction'],
-    decides: ({ name, values }) => (name === 'disable-admission-plugins' ? itemsIn(values) : []),
+const PROTECTIONS: readonly Protection[] = [
+  {
+    path: ['podSecurity'],
+    off: 'privileged',
+    applies: (spec) => !hasApiServerFlag(spec, 'admission-control-config-file'),
   },
-  etcd: {
-    path: ['etcd', 'local'],
-    flag: 'feature-gates',
-    defaults: ['InitialCorruptCheck=true'],
-    decides: ({ name }) => (name === 'experimental-initial-corrupt-check' ? ['InitialCorruptCheck'] : []),
+  {
+    path: ['encryption'],
+    off: null,
+    applies: (spec) =>
+      ![spec, ...controlPlaneTrees(spec)].some((owner) => hasApiServerFlag(owner, 'encryption-provider-config')),
   },
-  kubelet: {
-    path: ['kubelet'],
-    flag: 'eviction-hard',
-    defaults: Object.entries(EVICTION_DEFAULTS).map(([signal, threshold]) => `${signal}<${threshold}`),
-    decides: () => [],
+  { path: ['etcd', 'backup'], off: null, applies: (spec) => !at(spec, ['etcd', 'external']) },
+  {
+    path: ['networking', 'networkPolicy'],
+    off: false,
+    applies: (spec) => asText(at(spec, ['networking', 'plugin'])) === 'flannel',
   },
-} satisfies Record<string, ProtectedFlag>;
+  { path: ['networking', 'blockMetadata'], off: false },
+  { path: ['networking', 'firewallSources'], off: null },
+  { path: ['pki', 'extendOnNodes'], off: false },
+];
 
-const isProtected = (block: string): block is keyof typeof PROTECTED_FLAGS => block in PROTECTED_FLAGS;
+/** Flags whose built-in entries are kept, unless the user's value mentions them by one of their names. */
+const ADDITIVE_FLAGS = [
+  {
+    path: ['controllerManager', 'extraArgs', 'controllers'],
+    entries: [
+      ['bootstrapsigner', 'bootstrap-signer-controller'],
+      ['tokencleaner', 'token-cleaner-controller'],
+    ],
+  },
+  { path: ['apiServer', 'extraArgs', 'requestheader-allowed-names'], entries: [['front-proxy-client']] },
+] as const;
 
-/** Whether the protection with this name may be added to this flag or field. */
-type Filter = (setting: string, name: string) => boolean;
+const RESOURCES = ['encryption', 'resources'];
 
-/** With this policy, reservedMemory must add up to the thresholds exactly. */
-const isFixed = (signal: string, config: Json | undefined): boolean =>
-  signal === 'memory.available' && below(config, 'memoryManagerPolicy') === 'Static';
+/** Makes a layer's encrypted resources add to those of the earlier layers, and to Secrets. */
+export function withAppendedResources(layer: Tree): Tree {
+  const list = at(layer, RESOURCES);
+  return list?.kind === 'list' && !list.form ? setAt(layer, RESOURCES, { ...list, form: 'append' }) : layer;
+}
 
-/** The flags of a component, with the protections of the default, the profiles and the cluster that they do not mention. */
-export function argsWithProtections(
-  cluster: Cluster,
-  block: string,
-  { extraArgs: args, config }: { readonly extraArgs: readonly ExtraArg[]; readonly config?: Json },
-  mayAdd: Filter = () => true,
-) {
-  if (!isProtected(block)) return args;
+/**
+ * Adds the protections that no layer has set or turned off.
+ * @param spec the merged layers
+ * @param withNulls the same, before the keys without a value were removed
+ * @param profile the spec of the built-in profile
+ */
+export function withProtections(spec: MapTree, withNulls: Tree, profile: Tree): MapTree {
+  if (!controlPlaneTrees(spec).length) return spec;
 
-  const { path, flag, defaults, decides }: ProtectedFlag = PROTECTED_FLAGS[block];
-  const own = args.find(({ name }) => name === flag);
-  // an empty value turns all of them off on purpose
-  if (!own?.values || !itemsIn(own.values).length || own.isComplete) return args;
+  let result: Tree = spec;
+  for (const { path, applies = () => true } of PROTECTIONS) {
+    const value = mergeTrees(at(profile, path), at(spec, path));
+    if (!value || !applies(spec) || isWrittenNull(at(withNulls, path))) continue;
 
-  const ofProfiles = cluster.layers.flatMap(({ spec }) => valuesIn(at(spec, [...path, 'extraArgs', flag])));
-  const ofCluster = cluster.common[block].extraArgs.find(({ name }) => name === flag)?.values ?? [];
-  // the kubelet's flag replaces its field
-  const ofField = Object.entries(below(config, 'evictionHard') ?? {}).map(
-    ([name, value]) => `${name}<${value ?? '0%'}`,
+    // errors about other fields of a new block belong to the cluster file, not to the profile
+    const parent = path.slice(0, -1);
+    const block = at(result, parent) ?? fromJson({}, parent.reduce(childPath, 'spec'), spec.origin);
+    result = setAt(setAt(result, parent, block), path, value);
+  }
+
+  for (const { path, entries } of additiveFlagsIn(spec)) {
+    const flag = at(spec, path);
+    if (flag) result = setAt(result, path, withEntriesAdded(flag, entries));
+  }
+  return result as MapTree;
+}
+
+/** A key without a value, such as a block whose lines are commented out, turns nothing off. */
+const isWrittenNull = (tree: Tree | undefined): boolean =>
+  tree?.kind === 'scalar' && isNull(tree) && tree.source !== '';
+
+/** Their places in the spec and in each control-plane node. */
+function additiveFlagsIn(spec: Tree) {
+  const nodes = asList(at(spec, ['nodes'])).flatMap((node, i) => (isWorker(node) ? [] : [['nodes', i]]));
+  return [[], ...nodes].flatMap((owner) =>
+    ADDITIVE_FLAGS.map(({ path, entries }) => ({ path: [...owner, ...path], entries })),
   );
-  const all = itemsIn([...defaults, ...ofField, ...ofProfiles, ...ofCluster]);
-  const inherited = new Map(all.map((item) => [nameIn(item), item]));
-  for (const item of [...itemsIn(own.values), ...args.flatMap(decides)]) inherited.delete(nameIn(item));
-
-  const missing = [...inherited]
-    .filter(([name]) => mayAdd(flag, name) && !isFixed(name, config))
-    .map(([, item]) => item);
-  if (!missing.length) return args;
-
-  const [first, ...rest] = own.values;
-  const values = [[...missing, first].filter(Boolean).join(), ...rest];
-  return args.map((arg) => (arg === own ? { ...own, values } : arg));
 }
 
-const valuesIn = (flag: Tree | undefined): readonly string[] => [asText(flag) ?? '', ...asStrings(flag)];
+const valuesOf = (tree: Tree | undefined): readonly string[] =>
+  tree?.kind === 'list' ? asStrings(tree) : [asText(tree) ?? ''];
 
-/** The signals that a kubelet would no longer watch: it uses its default thresholds only if the configuration has none. */
-function listLostSignals(config: Json | undefined): readonly string[] {
-  const given = below(config, 'evictionHard');
-  // an empty map turns all of them off on purpose
-  if (!isMap(given) || !Object.keys(given).length || below(config, 'mergeDefaultEvictionSettings') !== undefined)
-    return [];
-  return Object.keys(EVICTION_DEFAULTS).filter((signal) => !(signal in given));
+function withEntriesAdded(flag: Tree, entries: readonly (readonly string[])[]): Tree {
+  if (flag.kind === 'list' && flag.form) return flag;
+
+  const given = valuesOf(flag).flatMap((value) => value.split(',').map((item) => item.trim().replace(/^-/, '')));
+  const missing = entries.filter((names) => !names.some((name) => given.includes(name))).map(([name]) => name);
+  // an empty value or null removes them on purpose
+  if (!missing.length || !given.some(Boolean)) return flag;
+
+  return fromJson([...valuesOf(flag), ...missing].join(), flag.path, flag.origin);
 }
 
-/** The kubelet's configuration with the default thresholds that the user has neither set nor removed with null. */
-export function configWithProtections(
-  config: JsonMap,
-  own: ClusterNode['kubelet']['config'],
-  mayAdd: Filter = () => true,
-) {
-  const given = config['evictionHard'];
-  const missing = listLostSignals(config).filter(
-    (signal) =>
-      below(own, 'evictionHard', signal) !== null && !isFixed(signal, config) && mayAdd('evictionHard', signal),
+/** The spec with the lines that merging has removed, and without which a copy of it would get these protections again. */
+export function withProtectionsOff({ apiVersion, spec }: Pick<Cluster, 'apiVersion' | 'spec'>): Tree {
+  if (apiVersion !== API_VERSION || !controlPlaneTrees(spec).length) return spec;
+
+  const off = PROTECTIONS.filter(({ path, applies = () => true }) => applies(spec) && !at(spec, path));
+  const lists = [RESOURCES, ...additiveFlagsIn(spec).map(({ path }) => path)].flatMap((path) => {
+    const list = at(spec, path);
+    return list?.kind === 'list' && list.form === 'replace' ? { path, off: exactly(toJson(list)) } : [];
+  });
+  return [...off, ...lists].reduce<Tree>(
+    (all, { path, off }) => setAt(all, path, fromJson(off, '', spec.origin)),
+    spec,
   );
-  if (!missing.length || !isMap(given)) return config;
-
-  const added = mapOf(missing.map((signal) => [signal, EVICTION_DEFAULTS[signal] ?? null]));
-  return withEntries(config, { evictionHard: withEntries(given, added) });
 }
 
-/** A cluster file that was converted from kubeadm's configuration, with the words that keep off what was off there. */
-export function withoutNewProtections(document: Tree): Tree {
-  const isMerged = at(document, ['spec', 'kubelet', 'config', 'mergeDefaultEvictionSettings']) !== undefined;
-  const convert = (owner: Tree): Tree => {
-    let converted = owner;
-    for (const { path, flag, defaults } of Object.values(PROTECTED_FLAGS)) {
-      const place = [...path, 'extraArgs', flag];
-      const value = at(owner, place);
-      const values = valuesIn(value).filter(Boolean);
-      const names = itemsIn(values).map(nameIn);
-      if (value && values.length && defaults.some((item) => !names.includes(nameIn(item))))
-        converted = setAt(converted, place, fromJson({ replace: values }, value.path, value.origin));
-    }
-
-    const config = at(owner, ['kubelet', 'config']);
-    if (!config || isMerged || !listLostSignals(toJson(config)).length) return converted;
-    return setAt(
-      converted,
-      ['kubelet', 'config', 'mergeDefaultEvictionSettings'],
-      fromJson(false, config.path, config.origin),
-    );
+/** Compares two specs, each merged with its profiles and the defaults. */
+export function findAddedProtections(before: Tree, after: Tree): readonly AddedProtection[] {
+  const jsonAt = (spec: Tree, path: readonly Segment[]) => {
+    const tree = at(spec, path);
+    return tree && toJson(tree);
   };
 
-  const spec = child(document, 'spec');
-  if (!spec) return document;
-  const withNodes = mapValues(spec, (value, key) => (key === 'nodes' ? mapValues(value, convert) : value));
-  return setAt(document, ['spec'], convert(withNodes));
+  const ofFields = PROTECTIONS.flatMap(({ path, off }): readonly AddedProtection[] => {
+    const [old = off, value = off] = [jsonAt(before, path), jsonAt(after, path)];
+    if (!isMap(old) || !isMap(value)) return sameJson(old, value) ? [] : [{ path, value, keep: old }];
+
+    const changed = Object.keys(old).filter((key) => !hasSameItems(old[key], value[key]));
+    return changed.map((key) => ({ path: [...path, key], value: value[key] ?? null, keep: exactly(old[key] ?? null) }));
+  });
+
+  const ofFlags = additiveFlagsIn(before).flatMap(({ path }) => {
+    const [old, value] = [valuesOf(at(before, path)), valuesOf(at(after, path))];
+    return old.join() === value.join() ? [] : { path, value: value.join(), keep: exactly(old) };
+  });
+  return [...ofFields, ...ofFlags];
+}
+
+const exactly = (value: Json): Json => (Array.isArray(value) ? { replace: value } : value);
+
+function hasSameItems(one: Json | undefined, other: Json | undefined): boolean {
+  const asSet = (value: Json | undefined) => (Array.isArray(value) ? [...new Set(value)].sort() : value);
+  return sameJson(asSet(one), asSet(other));
 }

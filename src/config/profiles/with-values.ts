@@ -8,6 +8,7 @@ import {
   type Place,
   placedError,
 } from '../../util/errors.ts';
+import { API_VERSION } from '../api-version.ts';
 import { withName } from '../merge/defaults.ts';
 import { withListForms } from '../merge/layers.ts';
 import type { Profile } from '../merge/profiles.ts';
@@ -124,7 +125,7 @@ function readResult(profile: string, file: string, { text, sourceOf }: FilledPro
   if (written.kind !== 'map') throw placedError(written, 'must be a map', 'start the template with `spec:`');
 
   // `apiVersion` and `kind` are optional
-  const head = fromJson({ apiVersion: 'bootstrap/v1alpha1', kind: 'Cluster' }, '', written.origin);
+  const head = fromJson({ apiVersion: API_VERSION, kind: 'Cluster' }, '', written.origin);
   const document = withListForms(mergeTrees(head, written) as Tree);
   const given = child(document, 'spec');
   const spec = given && !isNull(given) ? given : fromJson({}, 'spec', written.origin);

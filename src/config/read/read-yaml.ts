@@ -1,3 +1,4 @@
+import { basename } from 'node:path';
 import {
   type Alias,
   type Document,
@@ -19,7 +20,6 @@ import { parseYamlScalar } from '../../kubernetes/values/go-values.ts';
 import { lineCounterOf } from '../../kubernetes/yaml/data.ts';
 import { NO_ANCHOR, parseKubernetesYaml } from '../../kubernetes/yaml/parser.ts';
 import {
-  asErrorIfNew,
   BootstrapError,
   type Diagnostic,
   errorAt,
@@ -31,6 +31,7 @@ import {
 } from '../../util/errors.ts';
 import { HIDDEN } from '../../util/known-secrets.ts';
 import { bytesInWords, quote } from '../../util/text.ts';
+import { asUnsafe } from '../../util/unsafe-setting.ts';
 import { fieldPaths } from '../schema/schema.ts';
 import { childPath, copyToPath, type MapTree, type ScalarTree, type Tree } from '../tree.ts';
 
@@ -159,7 +160,9 @@ export const duplicateKeyWarning = (at: Located, key: string): Diagnostic =>
   warningAt(at, `duplicate key ${quote(key)}: the last one applies`);
 
 export const ignoredTextWarning = (at: Located): Diagnostic =>
-  asErrorIfNew(
+  asUnsafe(
+    'ignored-yaml',
+    'place' in at.origin ? basename(at.origin.place.file) : at.path,
     warningAt(at, 'the rest of this document is ignored', 'check the indentation and the brackets before it'),
   );
 

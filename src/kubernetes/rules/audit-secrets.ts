@@ -58,7 +58,7 @@ export function loggedCredentials(value: Json | undefined): readonly Violation[]
     const found = violation([i], `writes ${what} into the audit log; ${fix}`);
     const namesSecrets = listAt(rule, 'resources').some((entry) => listAt(entry, 'resources').includes('secrets'));
     const isAccident = !namesSecrets && logged.some(({ resource }) => resource === 'secrets');
-    return isAccident ? { ...found, isUnsafe: true } : { ...found, isHarmless: true };
+    return isAccident ? { ...found, unsafeCode: 'secrets-in-audit-log' } : { ...found, isHarmless: true };
   });
 }
 

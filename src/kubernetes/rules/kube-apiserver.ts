@@ -6,7 +6,6 @@ import { goRegexpProblem, parseGoBool } from '../values/go-values.ts';
 import { holds, isKeyOf } from './pem.ts';
 import {
   atFlag,
-  breaksCluster,
   eachItem,
   excludes,
   type FlagCheck,
@@ -398,12 +397,6 @@ export const API_SERVER_RULES: FlagRules = {
     ),
   },
   'pkg/controlplane/instance.go, New': { 'advertise-address': since(37, endpointAddress) },
-  'pkg/apis/core/validation/validation.go, ValidateSecurityContext': {
-    'allow-privileged': breaksCluster(
-      (_, settings, flag) =>
-        !settings.isOn(flag, true) && `--${flag}=false: the pods of kube-proxy and most network plugins are rejected`,
-    ),
-  },
   'pkg/kubelet/client/kubelet_client.go, NewNodeConnectionInfoGetter': {
     'kubelet-preferred-address-types': warns(
       eachItem((type) => !ADDRESS_TYPES.includes(type) && `is not a type of address; use ${oneOf(ADDRESS_TYPES)}`),

@@ -28,7 +28,7 @@ const SIGNERS = ['kube-apiserver-client', 'kubelet-client', 'kubelet-serving', '
 /** The outer keys cite the place in the source of Kubernetes that has the rule. The inner keys are flag names, separated by spaces. */
 export const CONTROLLER_MANAGER_RULES: FlagRules = {
   'staging/src/k8s.io/controller-manager/app/helper.go, IsControllerEnabled': {
-    controllers: breaksCluster((_, settings) => {
+    controllers: breaksCluster('workload-controllers', (_, settings) => {
       const disabled = listDisabledControllers(controllersOf(settings));
       return (
         disabled.length > 0 &&

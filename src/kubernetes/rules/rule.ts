@@ -1,6 +1,7 @@
 import type { Diagnostic } from '../../util/errors.ts';
 import { below, isMap, type Json, type JsonMap, listAt } from '../../util/json.ts';
 import { quote } from '../../util/text.ts';
+import type { UnsafeCode } from '../../util/unsafe-setting.ts';
 import { readProblem, type ValueProblem } from '../problem.ts';
 import type { Settings } from './settings.ts';
 
@@ -19,8 +20,8 @@ export interface Violation extends Pick<Diagnostic, 'message' | 'hint' | 'depend
   readonly at: Path;
   /** The program starts anyway. */
   readonly isHarmless?: boolean;
-  /** It starts, but loses or leaks data, or the cluster cannot work. Only clusters that already have this setting may keep it. */
-  readonly isUnsafe?: true;
+  /** It starts, but loses or leaks data, or the cluster cannot work. */
+  readonly unsafeCode?: UnsafeCode;
   /** The flag where it is reported, if it is not the checked one. */
   readonly flag?: string;
   /** The file that it is about, by its path in the container. */
@@ -45,7 +46,7 @@ export type FieldCheck = Check<Json | undefined, JsonMap>;
 export type FieldChecks = Readonly<Record<string, FieldCheck | readonly FieldCheck[]>>;
 
 /** What is wrong, reported where the flag or the field is set. */
-export interface RuleDiagnostic extends Diagnostic, Pick<Violation, 'isUnsafe'> {
+export interface RuleDiagnostic extends Diagnostic, Pick<Violation, 'unsafeCode'> {
   readonly flag: string;
   /** For the kubelet: the field of KubeletConfiguration, if the value comes from there. */
   readonly field?: Path;
@@ -56,7 +57,7 @@ export interface RuleDiagnostic extends Diagnostic, Pick<Violation, 'isUnsafe'> 
 
 const diagnosticOf = ({ at, isHarmless, ...violation }: Violation): Diagnostic => ({
   ...violation,
-  severity: isHarmless || violation.isUnsafe || violation.dependsOnNode ? 'warning' : 'error',
+  severity: isHarmless || violation.unsafeCode || violation.dependsOnNode ? 'warning' : 'error',
 });
 
 /** Applies tables to the flags of a process. */
@@ -99,9 +100,9 @@ export const warns =
 
 /** A rule for settings with which the program starts, but the cluster cannot work. */
 export const breaksCluster =
-  <Value, Place>(check: Check<Value, Place>): Check<Value, Place> =>
+  <Value, Place>(unsafeCode: UnsafeCode, check: Check<Value, Place>): Check<Value, Place> =>
   (value, settings, place) =>
-    violationsOf([check(value, settings, place)].flat()).map((violation) => ({ ...violation, isUnsafe: true }));
+    violationsOf([check(value, settings, place)].flat()).map((violation) => ({ ...violation, unsafeCode }));
 
 export function checkFields(checks: FieldChecks, root: JsonMap, settings: Settings): readonly Violation[] {
   return Object.entries(checks).flatMap(([path, checksOfPath]) =>

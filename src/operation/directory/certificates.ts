@@ -81,6 +81,8 @@ interface CertificatePlan {
   readonly absentKeys: AbsentKeys;
   /** No machine can have these keys yet. CAs may be prepared for a new cluster, but a service-account key comes from an existing one. */
   readonly isNewCluster: boolean;
+  /** `pki/` as it will be after the import. */
+  readonly trial: PkiStore;
 }
 
 /** The state of `pki/` after a run. */
@@ -136,7 +138,7 @@ export async function planCertificates(
   rejectOutsidePaths(space, join(space.dir, 'nodes'));
 
   const isNewCluster = hasApi(cluster) && !readJournal(onDisk) && !trial.read('sa.key');
-  return { options, inventory, known, onDisk, absentKeys, isNewCluster };
+  return { options, inventory, known, onDisk, absentKeys, isNewCluster, trial };
 }
 
 /** Imports, issues and renews certificates and keys. Except in a dry run, the caller must hold the lock of the directory. */

@@ -16,7 +16,6 @@ import {
   wasRendered,
   writeDirectory,
 } from '../../publish/directory.ts';
-import { wrongSettingsIn } from '../../render/check/new-settings.ts';
 import { findExpiring, warnOfExpiredExternalCas } from '../../render/credentials/expiring.ts';
 import { clusterKubeconfigs, renderCluster } from '../../render/render.ts';
 import { withSecretDigests } from '../../render/secret-values.ts';
@@ -110,9 +109,8 @@ export async function renderFiles(
   // the input digest is recorded only if the input was checked and rendered completely
   const input = objects && !context.keepsSettings ? loaded.input : undefined;
   const open = isComplete ? openFilesToRecord(loaded, fileSets) : undefined;
-  const wrongSettings = input === undefined || !isComplete ? undefined : wrongSettingsIn(loaded.warnings);
   if (!context.onlyCertificates || nodesPlan.changes.length || nodesPlan.restored.length)
-    await writeDirectory(root, toWrite, nodesPlan, { objects, input, open, wrongSettings, texts });
+    await writeDirectory(root, toWrite, nodesPlan, { objects, input, open, texts });
   const chosen = placed.filter(({ node }) => options.nodes?.has(node) ?? true);
   await writeDeliveryFiles(directory, chosen);
   await writeFilesAtomic(kubeconfigs, { durable: false });

@@ -14,8 +14,9 @@ import {
   needsWritableUsr,
   usesContainerd,
 } from '../../render/machine/machine-options.ts';
-import { asErrorIfNew, BootstrapError, type Diagnostic, warning } from '../../util/errors.ts';
+import { BootstrapError, type Diagnostic, warning } from '../../util/errors.ts';
 import { posixQuoted } from '../../util/posix-quote.ts';
+import { asUnsafe } from '../../util/unsafe-setting.ts';
 import type { Format } from './encode.ts';
 import { NODE_IP_SCRIPT, nodeIpLines } from './node-ip.ts';
 import type { RecordFile } from './payload.ts';
@@ -280,14 +281,17 @@ export function unsupportedSettings(cluster: Cluster, format: Format, name: Prov
 
   if (format === 'ignition' && cluster.controlPlaneNodes.some((node) => needsWritableUsr(cluster, node))) {
     const message = 'kube-controller-manager does not start if /usr is read-only, as on Flatcar and Fedora CoreOS';
-    warnings.push(asErrorIfNew(warning(message, FLEX_VOLUME_HINT)));
+    warnings.push(asUnsafe('read-only-usr', 'kube-controller-manager', warning(message, FLEX_VOLUME_HINT)));
   }
 
   if (virtualIp && holdsAddress(cluster) && !loadBalancer.bgp) {
     const message = `spec.loadBalancer.type ${loadBalancer.type} moves an address between nodes, which ${title} ${virtualIp}`;
     const hint =
       'use the type external with a load balancer of the cloud, or the type local (docs/guides/load-balancer.md)';
-    warnings.push(virtualIp === NO_ARP ? asErrorIfNew(warning(message, hint)) : warning(message, hint));
+    const problem = warning(message, hint);
+    warnings.push(
+      virtualIp === NO_ARP ? asUnsafe('virtual-address-in-cloud', 'spec.loadBalancer.type', problem) : problem,
+    );
   }
   return warnings;
 }

@@ -1,5 +1,6 @@
 import type { ClusterNode } from '../../config/cluster.ts';
-import { asErrorIfNew, type Diagnostic, uniqueDiagnostics, warningAt } from '../../util/errors.ts';
+import { type Diagnostic, uniqueDiagnostics, warningAt } from '../../util/errors.ts';
+import { asUnsafe } from '../../util/unsafe-setting.ts';
 
 /** Directories of Flatcar and Fedora CoreOS in which a file from Ignition does not work. The first match counts. */
 const DIRECTORIES = [
@@ -32,7 +33,7 @@ export function pathWarnings(nodes: readonly ClusterNode[], isFetched: boolean):
 
       const message = `with Ignition, the directory of ${path} ${directory.problem}`;
       const warning = warningAt(at, message, 'use a path below /etc, /opt or /var/lib');
-      return directory.isCertain ? asErrorIfNew(warning) : warning;
+      return directory.isCertain ? asUnsafe('ignition-path', path, warning) : warning;
     });
   return uniqueDiagnostics(warnings);
 }

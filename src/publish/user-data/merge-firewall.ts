@@ -8,8 +8,9 @@ import {
   stateSourcesHint,
 } from '../../render/machine/firewall.ts';
 import { namesTraffic, portsOpenToAll, ufwPodCommands, ufwPortCommands } from '../../render/machine/ufw.ts';
-import { asErrorIfNew, type Diagnostic, errorAt, warningAt } from '../../util/errors.ts';
+import { type Diagnostic, errorAt, warningAt } from '../../util/errors.ts';
 import { listed } from '../../util/text.ts';
+import { asUnsafe } from '../../util/unsafe-setting.ts';
 import { type OwnLine, simpleCommands } from './merge-lines.ts';
 
 /** Patterns for the commands, and the lines of files, that concern a firewall. */
@@ -191,7 +192,7 @@ export function* firewallWarnings(
     // rules that we do not understand may admit this traffic
     yield lines.some(({ text, path }) => /firewall-(?:offline-)?cmd|\/etc\/firewalld/.test(`${path} ${text}`))
       ? problem
-      : asErrorIfNew(problem);
+      : asUnsafe('blocked-by-firewalld', 'spec.packages.openFirewalld', problem);
   }
 
   const filter = findFirewall(lines, PACKET_FILTER);

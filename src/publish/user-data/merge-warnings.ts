@@ -2,7 +2,8 @@ import { posix } from 'node:path';
 import type { Cluster, ClusterNode } from '../../config/cluster.ts';
 import { asBoolean, asList, asText, at, entriesOf, type MapTree, type Tree } from '../../config/tree.ts';
 import { isAddress } from '../../kubernetes/values/addresses.ts';
-import { asErrorIfNew, type Diagnostic, type Located, warningAt } from '../../util/errors.ts';
+import { type Diagnostic, type Located, warningAt } from '../../util/errors.ts';
+import { asUnsafe } from '../../util/unsafe-setting.ts';
 import type { Own } from './merge.ts';
 import { commandText, decodedContent, type OwnLine } from './merge-lines.ts';
 
@@ -35,13 +36,21 @@ export function* conflictsWithCluster(
   const lost = managed && findLostHosts(endpoint?.host, nodes, lines);
   if (lost) {
     const message = `rewrites /etc/hosts at each boot, so ${lost} is lost`;
-    yield asErrorIfNew(warningAt(managed, message, 'write `manage_etc_hosts: localhost`'));
+    yield asUnsafe(
+      'lost-hosts-file',
+      'manage_etc_hosts',
+      warningAt(managed, message, 'write `manage_etc_hosts: localhost`'),
+    );
   }
 
   const mirror = lines.find(({ text }) => /^\s*\[plugins\..*\.registry\.mirrors\./.test(text));
   if (mirror && registries.hosts.size) {
     const message = 'containerd loads no CRI plugin with both registry.mirrors and the config_path of spec.registries';
-    yield asErrorIfNew(warningAt(mirror.at, message, 'move these mirrors to spec.registries'));
+    yield asUnsafe(
+      'containerd-mirrors',
+      'registry.mirrors',
+      warningAt(mirror.at, message, 'move these mirrors to spec.registries'),
+    );
   }
 }
 
@@ -108,7 +117,9 @@ function* missingModules(config: MapTree): Generator<Diagnostic> {
     const names = asList(list).map(moduleName);
     const missing = needed.filter((name) => !names.includes(name)).join(' and ');
     if (missing)
-      yield asErrorIfNew(
+      yield asUnsafe(
+        'cloud-init-modules',
+        stage,
         warningAt(
           list,
           `lacks ${missing}, which the installation of the node needs`,
@@ -131,7 +142,9 @@ function* fileWarnings(file: Tree): Generator<Diagnostic> {
   const content = at(file, ['content']);
   const text = asText(content) ?? '';
   if (content && /^#!.*\r/.test(text))
-    yield asErrorIfNew(
+    yield asUnsafe(
+      'script-line-ends',
+      asText(at(file, ['path'])) ?? '',
       warningAt(content, 'has Windows line endings (CRLF), which break a script', 'convert them to LF'),
     );
   if (content && INSTANCE_DATA.pattern.test(text) && !INSTANCE_DATA.except.test(text))

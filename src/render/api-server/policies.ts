@@ -29,16 +29,25 @@ export const policyPath = (template: TemplateName): string => `${POLICIES}/${tem
  * The policy files of a node and their templates: those that a flag of its kube-apiserver refers to, unless the user installs a
  * different file there.
  */
-export function policyTemplates({ role, apiServer, files }: ClusterNode): ReadonlyMap<string, TemplateName> {
+export function policyTemplates(cluster: Cluster, node: ClusterNode): ReadonlyMap<string, TemplateName> {
+  const { role, apiServer, files } = node;
   if (role !== 'control-plane') return new Map();
 
-  const templates = new Map<string, TemplateName>();
-  for (const [flag, template] of Object.entries(POLICY_TEMPLATES)) {
-    const path = policyPath(template);
-    const isReferenced = argValue(apiServer.extraArgs, flag) === path;
-    if (isReferenced && !files.some((file) => file.path === path)) templates.set(path, template);
-  }
-  return templates;
+  const referenced: TemplateName[] = Object.entries(POLICY_TEMPLATES)
+    .filter(([flag, template]) => argValue(apiServer.extraArgs, flag) === policyPath(template))
+    .map(([, template]) => template);
+  if (podSecurityConfig(cluster, node)) referenced.push(POD_SECURITY);
+
+  const entries = referenced.map((template) => [policyPath(template), template] as const);
+  return new Map(entries.filter(([path]) => !files.some((file) => file.path === path)));
+}
+
+const POD_SECURITY = 'policy/pod-security.yaml';
+
+/** The path of the file for `spec.podSecurity`; '' if the node needs none, or the user has set or removed the flag. */
+export function podSecurityConfig({ enforcesBaseline }: Cluster, { apiServer }: ClusterNode): string {
+  const isOverridden = argValue(apiServer.extraArgs, 'admission-control-config-file') !== undefined;
+  return enforcesBaseline && !isOverridden ? policyPath(POD_SECURITY) : '';
 }
 
 /**
@@ -47,7 +56,7 @@ export function policyTemplates({ role, apiServer, files }: ClusterNode): Readon
  */
 export function policiesOf(input: NodeInput): readonly Policy[] {
   const { cluster, node } = input;
-  const templates = policyTemplates(node);
+  const templates = policyTemplates(cluster, node);
   const hasIssuers = cluster.access.oidc.length > 0 && node.role === 'control-plane';
   if (hasIssuers && !templates.has(AUTHENTICATION_CONFIG)) {
     const message = `conflicts with your own authentication file on ${node.name}`;

@@ -1,3 +1,4 @@
+import type { Cluster } from '../../config/cluster.ts';
 import { PATHS } from '../../kubernetes/api/objects.ts';
 import type { Component } from '../../kubernetes/component.ts';
 import { lastFlag } from '../../kubernetes/flags/command-line.ts';
@@ -20,7 +21,7 @@ import {
 } from '../../kubernetes/values/addresses.ts';
 import { minorFacts } from '../../kubernetes/versions/facts.ts';
 import { below, type Json, listAt, textAt } from '../../util/json.ts';
-import { quote } from '../../util/text.ts';
+import { listed, quote } from '../../util/text.ts';
 import type { DraftPod, NodeInput } from '../context.ts';
 import { KUBELET_CONFIG, KUBELET_KUBECONFIG } from '../layout.ts';
 import type { FlagUse } from '../manifests/flag-use.ts';
@@ -65,10 +66,18 @@ function isSetByUser(flags: readonly FlagUse[], flag: string): boolean {
 function apiServerChecks({ cluster, node }: NodeInput, flags: readonly FlagUse[]): FlagChecks {
   const { serviceSubnets } = cluster.networking;
   return {
-    'authorization-mode': warns((_, settings, flag) => missingAuthorizers(settings.list(flag))),
-    'authorization-config': warns((path, settings) => {
+    'authorization-mode': (_, settings, flag) => missingAuthorizers(settings.list(flag)),
+    'authorization-config': (path, settings) => {
       const authorizers = listAt(settings.file(path)?.data, 'authorizers');
       return missingAuthorizers(authorizers.map((authorizer) => textAt(authorizer, 'type')));
+    },
+
+    // pkg/apis/core/validation/validation.go, ValidateSecurityContext
+    'allow-privileged': breaksCluster('privileged-pods', (_, settings, flag) => {
+      const users = privilegedWorkloads(cluster);
+      return (
+        !settings.isOn(flag, true) && users.length > 0 && `--${flag}=false: the pods of ${listed(users)} are rejected`
+      );
     }),
 
     'service-cluster-ip-range': (value) =>
@@ -88,22 +97,32 @@ function apiServerChecks({ cluster, node }: NodeInput, flags: readonly FlagUse[]
   };
 }
 
+function privilegedWorkloads({ proxy, networking }: Cluster): readonly string[] {
+  const names = proxy.disabled ? [] : ['kube-proxy'];
+  if (networking.networkPolicy) names.push('kube-router');
+  if (networking.plugin === 'cilium') names.push('Cilium');
+  return names;
+}
+
 /** The cluster's own clients get their permissions from these authorizers. */
 const NEEDED_AUTHORIZERS = [
-  ['Node', 'kubelets cannot register their Nodes or read their pods'],
-  ['RBAC', 'the controller-manager, the scheduler and admin.conf have no permissions'],
+  ['Node', 'node-authorizer', 'kubelets cannot register their Nodes or read their pods'],
+  ['RBAC', 'rbac-authorizer', 'the controller-manager, the scheduler and admin.conf have no permissions'],
 ] as const;
 
-/** Only a warning: a webhook or the user's own role bindings can grant the same permissions. */
-function missingAuthorizers(types: readonly string[]): readonly string[] {
+/** A webhook or the user's own role bindings can grant the same permissions; such a cluster needs an exception. */
+function missingAuthorizers(types: readonly string[]): readonly Violation[] {
   if (!types.length || types.includes('AlwaysAllow')) return [];
 
   // other rules report a wrong spelling
   const isListed = (needed: string) => types.some((type) => type.trim().toLowerCase() === needed.toLowerCase());
-  return NEEDED_AUTHORIZERS.filter(([type]) => !isListed(type)).map(
-    ([type, effect]) =>
+  return NEEDED_AUTHORIZERS.filter(([type]) => !isListed(type)).map(([type, unsafeCode, effect]) => ({
+    ...violation(
+      [],
       `without the authorizer ${type}, ${effect}; add ${type}, unless you grant this access in another way`,
-  );
+    ),
+    unsafeCode,
+  }));
 }
 
 function controllerManagerChecks(input: NodeInput): FlagChecks {
@@ -152,7 +171,7 @@ function etcdChecks({ cluster, node }: NodeInput, flags: readonly FlagUse[]): Fl
       !node.patches.some(({ target }) => target === 'etcd') &&
       nodeDependent('etcd does not start without the capability IPC_LOCK; remove it, or add it with a patch'),
 
-    'peer-cert-allowed-cn': breaksCluster((_, settings, flag) => {
+    'peer-cert-allowed-cn': breaksCluster('etcd-peer-names', (_, settings, flag) => {
       const names = cluster.controlPlaneNodes.map(({ name }) => name);
       const rejected = names.filter((name) => name !== node.name && !settings.list(flag).includes(name));
       return (

@@ -12,8 +12,9 @@ import {
 } from '../../kubernetes/values/addresses.ts';
 import { parseDuration } from '../../kubernetes/values/duration.ts';
 import { parseGoBool } from '../../kubernetes/values/go-values.ts';
-import { asErrorIfNew, type Diagnostic } from '../../util/errors.ts';
+import type { Diagnostic } from '../../util/errors.ts';
 import { below, type JsonMap, jsonText, listAt, numberAt, textAt } from '../../util/json.ts';
+import { asUnsafe } from '../../util/unsafe-setting.ts';
 import type { DraftPod, NodeInput } from '../context.ts';
 import type { NodeDraft } from '../draft-node.ts';
 import { PORTS, type PodComponent } from '../layout.ts';
@@ -138,7 +139,7 @@ function* checkPodRanges(cluster: Cluster, managerFlags: readonly FlagUse[], kub
   const allocates = lastFlag(managerFlags, 'allocate-node-cidrs');
   if (allocates?.at && parseGoBool(allocates.value ?? '') === false) {
     const problem = `--${allocates.name}: flannel does not start on a Node without a pod range; remove the flag, or change spec.networking.plugin`;
-    yield asErrorIfNew(warningFrom(allocates.at, problem));
+    yield asUnsafe('pod-ranges', 'kube-controller-manager --allocate-node-cidrs', warningFrom(allocates.at, problem));
     return;
   }
 
@@ -150,7 +151,9 @@ function* checkPodRanges(cluster: Cluster, managerFlags: readonly FlagUse[], kub
   const rangeCount = 2 ** (mask - subnet.bits);
   const nodeCount = cluster.controlPlaneNodes.length + cluster.workers.length;
   if (rangeCount < nodeCount)
-    yield asErrorIfNew(
+    yield asUnsafe(
+      'pod-ranges',
+      'spec.networking.podSubnet',
       warningFrom(
         flag?.at ?? locate(cluster.spec, ['networking', 'podSubnet']),
         `${subnet.text} has a /${mask} range for only ${rangeCount} nodes, so the others cannot run pods; use a larger spec.networking.podSubnet, or raise node-cidr-mask-size in spec.controllerManager.extraArgs`,

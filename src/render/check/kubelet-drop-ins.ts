@@ -2,8 +2,9 @@ import { childPath } from '../../config/tree.ts';
 import { lastFlag } from '../../kubernetes/flags/command-line.ts';
 import type { FieldDiagnostic } from '../../kubernetes/kubelet/kubelet-config.ts';
 import { readDocument } from '../../kubernetes/rules/documents.ts';
-import { asErrorIfNew, type Diagnostic, warningAt } from '../../util/errors.ts';
+import { type Diagnostic, warningAt } from '../../util/errors.ts';
 import { isMap, type JsonMap } from '../../util/json.ts';
+import { asUnsafe } from '../../util/unsafe-setting.ts';
 import type { NodeInput } from '../context.ts';
 import type { DraftKubelet } from '../draft-node.ts';
 import { mergePatch } from '../manifests/patch.ts';
@@ -31,12 +32,13 @@ export function checkKubeletDropIns(input: NodeInput, kubelet: DraftKubelet, kno
     const isConfig = isMap(config) && config['kind'] === 'KubeletConfiguration' && config['apiVersion'];
     const isRead = path.endsWith('.conf');
 
+    const report = (message: string, hint: string) =>
+      problems.push(asUnsafe('kubelet-drop-in', path, warningAt(at, message, hint)));
     if (isConfig && isRead) dropIns.push({ file, config });
-    else if (isConfig) problems.push(warningAt(at, `the kubelet skips ${path}`, 'end its name in .conf'));
-    else if (isRead)
-      problems.push(warningAt(at, `the kubelet does not start with ${path}`, `write YAML that begins with ${HEAD}`));
+    else if (isConfig) report(`the kubelet skips ${path}`, 'end its name in .conf');
+    else if (isRead) report(`the kubelet does not start with ${path}`, `write YAML that begins with ${HEAD}`);
   }
-  return [...problems.map(asErrorIfNew), ...checkMerged(input, kubelet, known, dropIns)];
+  return [...problems, ...checkMerged(input, kubelet, known, dropIns)];
 }
 
 interface DropIn {
@@ -67,6 +69,6 @@ function checkMerged(input: NodeInput, kubelet: DraftKubelet, known: KnownFiles,
     const file = addedBy.get(message);
     if (!file) return [];
     const finding = warningAt(file.at, `${file.path}: ${message}`, hint);
-    return severity === 'error' ? asErrorIfNew(finding) : finding;
+    return severity === 'error' ? asUnsafe('kubelet-drop-in', file.path, finding) : finding;
   });
 }

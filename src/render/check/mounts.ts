@@ -7,11 +7,11 @@ import { errorFrom, warningFrom } from '../../kubernetes/problem.ts';
 import { type Diagnostic, errorAt, type Located, warningAt } from '../../util/errors.ts';
 import { below, type Json, listAt, textAt } from '../../util/json.ts';
 import { quote } from '../../util/text.ts';
+import { asUnsafe } from '../../util/unsafe-setting.ts';
 import type { DraftPod, NodeInput } from '../context.ts';
 import { BLOCK_OF, KUBERNETES, PKI, SSL_CERTS } from '../layout.ts';
 import type { FlagUse } from '../manifests/flag-use.ts';
 import { isWithin, normalPath } from '../view/common.ts';
-import { errorIfNew } from './new-settings.ts';
 import { isSystemDirectory } from './node.ts';
 import { placeOfFlag, settingPath } from './place.ts';
 
@@ -182,7 +182,8 @@ function notMounted(input: NodeInput, { component }: DraftPod, use: FlagUse, pat
     const hint = hintFor('pathType: DirectoryOrCreate');
     if (use.name === 'data-dir') return errorAt(at, message, 'set spec.etcd.local.dataDir instead of --data-dir');
     if (holds === 'database') return errorAt(at, message, hint);
-    return holds ? errorIfNew(warningAt(at, message, hint), component, use) : warningAt(at, message, hint);
+    const problem = warningAt(at, message, hint);
+    return holds ? asUnsafe('lost-writes', `${component} --${use.name}`, problem) : problem;
   }
 
   const needsFile = access === 'read' && is !== 'directory' && !separateDirectoryHint(use, directory);

@@ -2,8 +2,9 @@ import type { Patch } from '../../config/cluster.ts';
 import { at, locate } from '../../config/tree.ts';
 import { containerOf } from '../../kubernetes/api/manifest.ts';
 import { compareQuantities } from '../../kubernetes/values/quantity.ts';
-import { asErrorIfNew, type Diagnostic, errorAt, warningAt } from '../../util/errors.ts';
+import { type Diagnostic, errorAt, warningAt } from '../../util/errors.ts';
 import { below, isMap } from '../../util/json.ts';
+import { asUnsafe } from '../../util/unsafe-setting.ts';
 import type { DraftPod, NodeInput } from '../context.ts';
 import { pkiFiles } from '../credentials/pki-files.ts';
 import { BLOCK_OF, ETCD_PART, ETCD_PKI, KUBERNETES, PKI, PKI_PARTS, type PodComponent } from '../layout.ts';
@@ -97,7 +98,7 @@ export function checkSources(input: NodeInput, pod: DraftPod): readonly Diagnost
     const isDataDir = component === 'etcd' && use.name === 'data-dir' && path === node.etcd.dataDir;
     if (!isDataDir || source === path) return undefined;
     const message = `etcd: its data would be in ${source}, but spec.etcd.local.dataDir is ${path}`;
-    return asErrorIfNew(warningAt(at, message, `set spec.etcd.local.dataDir to ${source}`));
+    return asUnsafe('etcd-data-volume', source, warningAt(at, message, `set spec.etcd.local.dataDir to ${source}`));
   };
 
   // only the first problem of each volume is reported

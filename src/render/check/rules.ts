@@ -18,6 +18,7 @@ import { etcdMinorFor } from '../../kubernetes/versions/facts.ts';
 import { emulatedMinor } from '../../kubernetes/versions/version.ts';
 import type { Diagnostic, Located } from '../../util/errors.ts';
 import type { JsonMap } from '../../util/json.ts';
+import { asUnsafe } from '../../util/unsafe-setting.ts';
 import { policyTemplates } from '../api-server/policies.ts';
 import type { DraftPod, NodeInput } from '../context.ts';
 import type { DraftKubelet, NodeDraft } from '../draft-node.ts';
@@ -27,7 +28,6 @@ import { placeOfField } from '../template/fill.ts';
 import { isWithin } from '../view/common.ts';
 import { allowsAnonymous, anonymousProbes, CLUSTER_INFO_PATH, clusterRules } from './cluster-rules.ts';
 import { type Mount, mountFor, mountsOf, onHost } from './mounts.ts';
-import { errorIfNew } from './new-settings.ts';
 import { placedAtField, placeOfFlag } from './place.ts';
 
 /** The files of a node that flags can refer to: path on the host → what is known about it. */
@@ -161,10 +161,9 @@ function checkProcess(
     ...(config ? checkFieldRules([...FIELD_RULES, FIXED], settings) : []),
   ];
 
-  return found.map(({ flag, field, file = '', inFile = [], isUnsafe, ...rest }) => {
+  return found.map(({ flag, field, file = '', inFile = [], unsafeCode, ...rest }) => {
     const use = lastFlag(flags, flag);
-    const document = file ? { path: onHost(mounts, file), data: settings.file(file)?.data } : undefined;
-    const finding = isUnsafe && use ? errorIfNew(rest, component, use, document) : rest;
+    const finding = unsafeCode ? asUnsafe(unsafeCode, `${component} --${flag}`, rest) : rest;
     if (process.component === 'kubelet' && field) {
       const ofField = { ...finding, path: field };
       return place ? place(ofField) : placedAtField(input, process, ofField);
@@ -226,8 +225,12 @@ function settingsOf(
 }
 
 /** The place of a field in the user's template for the file at this path on the host. */
-function placeInFile({ node, templates }: NodeInput, path: string, field: readonly Segment[]): Located | undefined {
-  const name = policyTemplates(node).get(path);
+function placeInFile(
+  { cluster, node, templates }: NodeInput,
+  path: string,
+  field: readonly Segment[],
+): Located | undefined {
+  const name = policyTemplates(cluster, node).get(path);
   const template = name && templates.get(name);
   if (template && !template.builtin) return placeOfField(template, field);
   return node.files.find((file) => file.path === path)?.placeOf?.(field);

@@ -1,5 +1,5 @@
 import { type Cluster, hasKubeVip } from '../../config/cluster.ts';
-import { configWithProtections } from '../../config/merge/protections.ts';
+import { configWithProtections } from '../../config/merge/protected-flags.ts';
 import { API_KINDS, apiKind, apiVersionOf, applyRank } from '../../kubernetes/api/api-kinds.ts';
 import { isProtectedKind } from '../../kubernetes/api/protected-kinds.ts';
 import { kubeVipUser } from '../../pki/inventory.ts';

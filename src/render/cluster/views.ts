@@ -1,5 +1,5 @@
 import type { Cluster, ComponentSettings, ExtraArg, ExtraEnv, ExtraVolume } from '../../config/cluster.ts';
-import { argsWithProtections } from '../../config/merge/protections.ts';
+import { argsWithProtections } from '../../config/merge/protected-flags.ts';
 import { familyOf, formatHostPort } from '../../kubernetes/values/addresses.ts';
 import { canonicalDuration } from '../../kubernetes/values/duration.ts';
 import { etcdImageTag, minorFacts } from '../../kubernetes/versions/facts.ts';

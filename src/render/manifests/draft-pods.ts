@@ -1,5 +1,5 @@
 import type { Patch } from '../../config/cluster.ts';
-import { argsWithProtections } from '../../config/merge/protections.ts';
+import { argsWithProtections } from '../../config/merge/protected-flags.ts';
 import { BootstrapError, type Diagnostic, warningAt } from '../../util/errors.ts';
 import type { JsonMap } from '../../util/json.ts';
 import { checkFlags } from '../check/flags.ts';

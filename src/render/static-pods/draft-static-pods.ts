@@ -1,8 +1,9 @@
 import type { NodeFile, StaticPodSource } from '../../config/cluster.ts';
 import { asBoolean, asText, at, setAt, type Tree, toJson } from '../../config/tree.ts';
 import { warningFrom } from '../../kubernetes/problem.ts';
-import { asErrorIfNew, type Diagnostic, errorAt, warningAt } from '../../util/errors.ts';
+import { type Diagnostic, errorAt, warningAt } from '../../util/errors.ts';
 import type { JsonMap } from '../../util/json.ts';
+import { asUnsafe } from '../../util/unsafe-setting.ts';
 import { asWarnings, inSettings, type NodeInput } from '../context.ts';
 import { inputsDigest, stampPod, withSortedKeys } from '../manifests/stamp.ts';
 import { hasApi, isWithin, normalPath } from '../view/common.ts';
@@ -139,7 +140,10 @@ export function stampStaticPods(pods: readonly DraftStaticPod[], files: readonly
 const HOST_NETWORK_GATE = 'UserNamespacesHostNetworkSupport';
 
 /** pkg/apis/core/validation/validation.go, validateHostUsers. `validatePod` has this rule for the versions without the gate. */
-function checkHostUsers({ cluster, node, catalogue }: NodeInput, { tree }: StaticPod): readonly Diagnostic[] {
+function checkHostUsers(
+  { cluster, node, catalogue }: NodeInput,
+  { tree, namespace, name }: StaticPod,
+): readonly Diagnostic[] {
   const hostUsers = at(tree, ['spec', 'hostUsers']);
   if (!hostUsers || asBoolean(hostUsers) || !asBoolean(at(tree, ['spec', 'hostNetwork']))) return [];
 
@@ -147,5 +151,11 @@ function checkHostUsers({ cluster, node, catalogue }: NodeInput, { tree }: Stati
   if (ignoresGates(cluster.version.minor) || isMentioned || catalogue.isGateOn('kubelet', HOST_NETWORK_GATE, new Map()))
     return [];
   const hint = `remove one of them, or set ${HOST_NETWORK_GATE}: true in spec.kubelet.config.featureGates`;
-  return [asErrorIfNew(warningAt(hostUsers, 'the kubelet rejects hostUsers: false together with hostNetwork', hint))];
+  return [
+    asUnsafe(
+      'host-users',
+      `${namespace}/${name}`,
+      warningAt(hostUsers, 'the kubelet rejects hostUsers: false together with hostNetwork', hint),
+    ),
+  ];
 }

@@ -1,14 +1,8 @@
+import { basename } from 'node:path';
 import { readKubernetesYaml } from '../../config/read/read-yaml.ts';
 import { child, type Segment, type Tree } from '../../config/tree.ts';
-import {
-  asErrorIfNew,
-  BootstrapError,
-  errorAt,
-  type Located,
-  type Origin,
-  type Place,
-  warningAt,
-} from '../../util/errors.ts';
+import { BootstrapError, errorAt, type Located, type Origin, type Place, warningAt } from '../../util/errors.ts';
+import { asUnsafe } from '../../util/unsafe-setting.ts';
 import {
   type Argument,
   type Context,
@@ -91,7 +85,7 @@ export function fillTemplate(template: Fillable, view: object, scope: Scope | Ea
     // the warnings are collected after `insertValues`, because quoting adds some
     const warnings = [...state.warnings.values()].map(([argument, problem, isWrong]) => {
       const warning = warningAt(placeOf(argument), `${subjectOf(argument)} ${problem}`);
-      return isWrong ? asErrorIfNew(warning) : warning;
+      return isWrong ? asUnsafe('template-result', basename(fileOf(argument.source)), warning) : warning;
     });
     return { file, text: quoted, lines, files, warnings };
   } catch (error) {

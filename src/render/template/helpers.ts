@@ -92,7 +92,7 @@ export interface FillState {
   size: number;
 }
 
-/** @param isWrong the result cannot be intended, so only a cluster that already has it may keep it */
+/** @param isWrong the result cannot be intended, so it needs an exception */
 export function warn(state: FillState, argument: Argument, problem: string, isWrong = false): void {
   state.warnings.set(`${argument.source}:${argument.line}`, [argument, problem, isWrong]);
 }

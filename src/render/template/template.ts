@@ -36,6 +36,7 @@ export const TEMPLATE_NAMES = [
   'policy/admission.yaml',
   'policy/audit.yaml',
   'policy/authentication.yaml',
+  'policy/pod-security.yaml',
 ] as const;
 
 export type TemplateName = (typeof TEMPLATE_NAMES)[number];

@@ -4,7 +4,7 @@ import { formatHostPort } from '../../kubernetes/values/addresses.ts';
 import { parseDuration } from '../../kubernetes/values/duration.ts';
 import { etcdMinorFor, FLEX_VOLUME, minorFacts } from '../../kubernetes/versions/facts.ts';
 import { socketDirs } from '../api-server/encryption.ts';
-import { policyTemplates } from '../api-server/policies.ts';
+import { podSecurityConfig, policyTemplates } from '../api-server/policies.ts';
 import { ETCD_USER, hasLowPort, isRootless } from '../etcd/etcd-user.ts';
 import {
   ENCRYPTION_CONFIG,
@@ -51,7 +51,7 @@ import { KUBELET_DROP_IN_SOURCES } from './kubelet.ts';
 function apiServerView({ cluster, node }: ViewInput) {
   const { extraArgs } = node.apiServer;
   const port = securePort(node);
-  const hostDirs = [...certDirs(cluster, node.apiServer), ...etcdCertDirs(cluster), ...policyDirs(node)];
+  const hostDirs = [...certDirs(cluster, node.apiServer), ...etcdCertDirs(cluster), ...policyDirs(cluster, node)];
 
   return {
     ...probeView(cluster, bindAddress(extraArgs, null) ?? advertiseAddress(node), port),
@@ -65,6 +65,7 @@ function apiServerView({ cluster, node }: ViewInput) {
     hostDirs: [...hostDirs, ...socketDirs(cluster, [PKI, SSL_CERTS, ...hostDirs.map(({ path }) => path)])],
     localEndpoint: localEndpoint(node),
     pkiDir: pkiDir(cluster, 'kube-apiserver'),
+    podSecurityConfig: podSecurityConfig(cluster, node),
     securePort: port,
     serviceAccountIssuer: `https://kubernetes.default.svc.${cluster.networking.dnsDomain}`,
     serviceSubnets: cluster.networking.serviceSubnets,
@@ -110,8 +111,9 @@ const isMounted = ({ extraVolumes }: Pick<ComponentSettings, 'extraVolumes'>, pa
 const certDirs = (cluster: Cluster, settings: ComponentSettings) =>
   caCertDirs(cluster).filter(({ path }) => !isMounted(settings, path));
 
-function policyDirs(node: ClusterNode): readonly HostDir[] {
-  return policyTemplates(node).size && !isMounted(node.apiServer, POLICIES) ? [{ name: 'policy', path: POLICIES }] : [];
+function policyDirs(cluster: Cluster, node: ClusterNode): readonly HostDir[] {
+  const isNeeded = policyTemplates(cluster, node).size > 0 || podSecurityConfig(cluster, node) !== '';
+  return isNeeded && !isMounted(node.apiServer, POLICIES) ? [{ name: 'policy', path: POLICIES }] : [];
 }
 
 /** The directory to mount for the audit log. Only spec.leastPrivilege needs one, because it makes the root file system read-only. */
@@ -176,6 +178,7 @@ const API_SERVER_SOURCES: ViewSources<ReturnType<typeof apiServerView>> = {
   etcdKeyFile: [['spec', 'etcd', 'external', 'keyFile']],
   etcdServers: [{ firstOf: [EXTERNAL_ETCD, ['block', 'etcd', 'extraArgs', 'advertise-client-urls'], ADDRESS] }],
   encryptionConfig: [['spec', 'encryption']],
+  podSecurityConfig: [['spec', 'podSecurity']],
   hostDirs: [
     ['spec', 'hostCACertDirs'],
     ['spec', 'etcd', 'external'],

@@ -1,8 +1,9 @@
 import { createHash } from 'node:crypto';
+import { firstAnswer } from '../../health/connect/node-client.ts';
 import { isUnprovisioned } from '../../health/preflight/checks.ts';
 import type { ClusterState } from '../../health/state/cluster-state.ts';
 import { type NodeFiles, nodeFilesDigest } from '../../node-files/node-files.ts';
-import { newClusterState, rejectUnreachable } from '../../operation/connections.ts';
+import { apisOf, newClusterState, rejectUnreachable } from '../../operation/connections.ts';
 import type { CheckedCluster } from '../../operation/load-cluster.ts';
 import type { Loss } from '../../operation/losses.ts';
 import type { Run } from '../../operation/run.ts';
@@ -12,6 +13,7 @@ import type { Plan } from '../../rollout/plan/types.ts';
 import { jsonText } from '../../util/json.ts';
 import { inOrderOf, mapInOrderOf } from '../../util/order.ts';
 import { collectPlanBlockers } from './blockers.ts';
+import { explainRejection, findNewProtections } from './check/new-protections.ts';
 import type { TaskContext } from './context.ts';
 import type { ApiTaskInput, NodePlanningInput, NodePlans, TaskInput } from './input.ts';
 import { addClusterReaders } from './readers.ts';
@@ -46,7 +48,11 @@ export function planTasks(
 
 async function planPhases(planningInput: NodePlanningInput, phases: readonly Phase[]): Promise<PlanWithTasks> {
   // the tasks that update nodes are planned first, because their plans are the input of all other tasks
-  const { nodes: nodePlans, nodeTasks } = await planNodeUpdateTasks(planningInput, phases);
+  const { nodes: nodePlans, nodeTasks } = await planNodeUpdateTasks(planningInput, phases).catch((error: unknown) => {
+    const find = () =>
+      firstAnswer(apisOf(planningInput.connections), (api) => findNewProtections(api, planningInput.loaded.cluster));
+    return explainRejection(error, find, planningInput.warn);
+  });
   const input = buildTaskInput(planningInput, nodePlans);
 
   const onPlanError = phases.find((each) => each.onPlanError)?.onPlanError;

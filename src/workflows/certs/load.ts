@@ -1,10 +1,10 @@
+import { judgeSettings } from '../../changes/unsafe-settings.ts';
 import { effectOnCertificates } from '../../config/fields.ts';
 import { clusterFileError } from '../../config/load.ts';
 import { inventoryOf } from '../../operation/directory/certificates.ts';
 import {
   type CheckedCluster,
   type ClusterOptions,
-  checkNewSettings,
   loadUnchecked,
   type UncheckedCluster,
   type Workspace,
@@ -29,7 +29,7 @@ export interface CertifiableCluster extends CheckedCluster {
   readonly tolerated: readonly Diagnostic[];
   /** The errors that prevent rendering files or API objects. */
   readonly errors: readonly Diagnostic[];
-  /** Whether this cluster's own files have errors. Templates in `common/` and those of API objects do not count. */
+  /** Whether this cluster's own files have errors. Templates in `common/` or of API objects, and missing exceptions do not count. */
   readonly hasOwnErrors: boolean;
 }
 
@@ -44,9 +44,10 @@ export async function loadForCertificates(space: Workspace, options: ClusterOpti
   const { cluster, input, addons, charts, renderCharts, prunes } = unchecked;
   const store = openPkiStore(space.dir);
   const hasCaKey = store.read('ca.key') !== undefined;
-  const check = (context: RenderContext) => checkNewSettings(space, checkCluster(cluster, context, hasCaKey));
+  const judge = (diagnostics: readonly Diagnostic[]) => judgeSettings(cluster, diagnostics, 'error');
+  const check = (context: RenderContext) => judge(checkCluster(cluster, context, hasCaKey));
   const found = uniqueDiagnostics([
-    ...checkNewSettings(space, unchecked.diagnostics),
+    ...judge(unchecked.diagnostics),
     ...check(unchecked.context),
     ...missingLogins(cluster.registries, store),
   ]);
@@ -57,7 +58,7 @@ export async function loadForCertificates(space: Workspace, options: ClusterOpti
   const commonErrors = [...failing].filter(([{ file }]) => !isOwnTemplate(space, file)).flatMap(([, errors]) => errors);
   const brokenTemplates = unchecked.broken.filter(({ kind }) => kind === 'template');
   const ownErrors = [
-    ...foundErrors.filter((diagnostic) => !includes(commonErrors, diagnostic)),
+    ...foundErrors.filter((diagnostic) => !diagnostic.unsafe && !includes(commonErrors, diagnostic)),
     ...diagnosticsIn(brokenTemplates),
   ];
   if (ownErrors.length && affectsCertificates(space, unchecked))
@@ -69,8 +70,8 @@ export async function loadForCertificates(space: Workspace, options: ClusterOpti
   const usable = isIncomplete
     ? { ...withoutTemplates(unchecked.context, [...failing.keys()]), onlyCertificates: true }
     : unchecked.context;
-  const ofTemplates = checkNewSettings(space, checkUserTemplates(cluster, usable));
-  const hasWrongResult = errorsIn(ofTemplates).some(({ isErrorIfNew }) => isErrorIfNew);
+  const ofTemplates = judge(checkUserTemplates(cluster, usable));
+  const hasWrongResult = errorsIn(ofTemplates).some(({ unsafe }) => unsafe);
   const context = hasWrongResult ? { ...usable, onlyCertificates: true } : usable;
 
   const tolerated = asWarnings([...foundErrors, ...diagnosticsIn(unchecked.broken)]);
@@ -89,7 +90,7 @@ export async function loadForCertificates(space: Workspace, options: ClusterOpti
     warnings,
     tolerated,
     errors,
-    hasOwnErrors: ownErrors.length > 0 || hasWrongResult,
+    hasOwnErrors: ownErrors.length > 0,
   };
 }
 

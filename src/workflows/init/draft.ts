@@ -71,19 +71,21 @@ interface Conversion {
 
 /**
  * Validates the cluster file and all its flags.
+ * @param isRunning the file describes a cluster that already runs with these settings
  * @throws BootstrapError with all errors, at the places that the user wrote
  */
-export function loadDraft(space: Workspace, { file, settings }: Draft, isRunning = false): Promise<CheckedCluster> {
+export function loadDraft(space: Workspace, { file, settings }: Draft, isRunning: boolean): Promise<CheckedCluster> {
+  const options = { allowsMissingPins: isRunning, allowsUnsafeSettings: isRunning };
   return withDiagnosticsAsWritten(settings, () => {
-    if (file.kind === 'generated') return loadGenerated(space, file, isRunning);
-    return loadChecked(space, { ...file.overrides, isRunning }, { text: file.text });
+    if (file.kind === 'generated') return loadGenerated(space, file, options);
+    return loadChecked(space, { ...file.overrides, ...options }, { text: file.text });
   });
 }
 
-async function loadGenerated(space: Workspace, file: GeneratedFile, isRunning: boolean): Promise<CheckedCluster> {
+async function loadGenerated(space: Workspace, file: GeneratedFile, options: ClusterOptions): Promise<CheckedCluster> {
   let found: readonly Diagnostic[];
   try {
-    const loaded = await loadChecked(space, { isRunning }, { text: file.text });
+    const loaded = await loadChecked(space, options, { text: file.text });
     if (!file.sourceErrors.length) return loaded;
     found = loaded.warnings;
   } catch (error) {

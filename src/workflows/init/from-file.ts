@@ -65,20 +65,26 @@ export function draftFromFile(space: Workspace, description: ClusterDescription)
 
 /**
  * For a second run of a conversion: keeps the cluster file of the first one.
- * @throws BootstrapError `usage` if it differs from the converted one
+ * @param others the texts that the conversion gives in another state of the cluster, or has given in an earlier release
+ * @throws BootstrapError `usage` if it is none of them
  */
-export function keepExistingFile(space: Workspace, draft: Draft, source: FromKubeadm | FromRunningCluster): Draft {
+export async function keepExistingFile(
+  space: Workspace,
+  draft: Draft,
+  source: FromKubeadm | FromRunningCluster,
+  others: AsyncIterable<string>,
+): Promise<Draft> {
   const { file, settings } = draft;
-  if (file.kind === 'existing' || !hasClusterFile(space)) return draft;
-
   const shown = space.show(space.clusterFile);
   const text = readTextFile(space.clusterFile, shown);
-  if (file.sourceErrors.length)
+  if (file.kind === 'generated' && file.sourceErrors.length)
     throw clusterFileError(file.sourceName, diagnosticsAsWritten(file.sourceErrors, settings));
-  if (!isDeepStrictEqual(parse(file.text), parse(text)))
-    throw conflict(shown, `it differs from the result of --from-${source.kind === 'kubeadm' ? 'kubeadm' : 'cluster'}`);
 
-  return { ...draft, file: existingFile(text, settings, source.description) };
+  const kept = { ...draft, file: existingFile(text, settings, source.description) };
+  const isSame = (converted: string) => isDeepStrictEqual(parse(converted), parse(text));
+  if (isSame(file.text)) return kept;
+  for await (const other of others) if (isSame(other)) return kept;
+  throw conflict(shown, `it differs from the result of --from-${source.kind === 'kubeadm' ? 'kubeadm' : 'cluster'}`);
 }
 
 function existingFile(text: string, settings: readonly Setting[], description: ClusterDescription): Draft['file'] {

@@ -12,7 +12,7 @@ import type { ClusterDescription, FromKubeadm } from './source.ts';
 
 /**
  * Converts a kubeadm configuration.
- * @param defaultVersion if the configuration names none. Default: that of new clusters
+ * @param defaultVersion of a cluster that may already run, if the configuration names none; undefined for a new cluster
  * @throws BootstrapError if it cannot be read
  */
 export function draftFromKubeadm(
@@ -23,7 +23,8 @@ export function draftFromKubeadm(
   const settings = clusterWideSettings(space, description);
   return withDiagnosticsAsWritten(settings, async () => {
     const text = readTextFile(resolve(file), file);
-    const conversion = convertKubeadm({ ...kubeadmOptions(space, description, settings), defaultVersion, file, text });
+    const options = { ...kubeadmOptions(space, description, settings), defaultVersion, isNewCluster: !defaultVersion };
+    const conversion = convertKubeadm({ ...options, file, text });
     const notes = conversion.notCarried.map(notCarriedText);
     return { file: convertedFile(file, conversion), origin: { kind: 'created' }, settings, notes, conversion };
   });

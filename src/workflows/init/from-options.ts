@@ -1,4 +1,5 @@
 import { Document, isCollection, isScalar } from 'yaml';
+import { API_VERSION, OLD_API_VERSION } from '../../config/api-version.ts';
 import { applySet, parsePath, withSets } from '../../config/merge/set-option.ts';
 import { profilesForFile } from '../../config/profiles/find.ts';
 import { checkNewClusterFile } from '../../config/read/read-file.ts';
@@ -18,26 +19,15 @@ import { chooseRanges } from './ranges.ts';
 import { type Setting, setsOf, settingsOf } from './settings.ts';
 import type { ClusterDescription } from './source.ts';
 
-export interface CommentedLine {
-  /** Below `spec`. */
-  readonly path: string;
-  readonly value: string | boolean;
-  readonly comment: string;
-}
-
 /**
  * Generates the cluster file of a new cluster.
- * @param runningVersion of a cluster that may already run. Such a cluster keeps the default ranges, because it cannot change them
+ * @param runningVersion of a cluster that may already run. Such a cluster keeps the default ranges, because it cannot change them.
+ * Its file has the old version, which turns nothing on
  * @throws BootstrapError if it would be too large
  */
-export function draftFromOptions(
-  space: Workspace,
-  description: ClusterDescription,
-  runningVersion?: string,
-  lines: readonly CommentedLine[] = [],
-): Draft {
+export function draftFromOptions(space: Workspace, description: ClusterDescription, runningVersion?: string): Draft {
   const shown = space.show(space.clusterFile);
-  const text = clusterFileText(space, description, runningVersion ?? DEFAULT_VERSION, lines);
+  const text = clusterFileText(space, description, runningVersion);
   // the size is checked first, because the next steps would take long for a text that is too large
   checkNewClusterFile(text, shown);
 
@@ -84,6 +74,7 @@ export function writtenEndpoint({ endpoint, loadBalancer }: ClusterDescription):
 }
 
 const COMMENTS = {
+  apiVersion: 'with the defaults that `bootstrap profiles show protections` prints',
   'spec.networking.plugin': 'pod network: flannel, cilium, or none to install a different one yourself, such as Calico',
   'spec.packages.repository': 'apply installs kubelet and containerd; remove `packages` to install them yourself',
 };
@@ -92,14 +83,13 @@ const COMMENTS = {
 function clusterFileText(
   space: Workspace,
   description: ClusterDescription,
-  version: string,
-  lines: readonly CommentedLine[],
+  runningVersion: string | undefined,
 ): string {
   const name = description.name ?? nameInFleet(space);
   const inherited = inheritedSpec(space, description);
-  const spec = specOf(space, description, version, inherited);
+  const spec = specOf(space, description, runningVersion, inherited);
   const document = new Document({
-    apiVersion: 'bootstrap/v1alpha1',
+    apiVersion: runningVersion ? OLD_API_VERSION : API_VERSION,
     kind: 'Cluster',
     metadata: name && { name },
     spec,
@@ -108,13 +98,6 @@ function clusterFileText(
   const repositories = 'packages' in spec ? notInProfiles(PUBLIC_REPOSITORIES, inherited) : [];
   for (const { field, value } of repositories)
     document.setIn(parsePath(`spec.packages.${field}`), document.createNode(value));
-
-  for (const { path, value, comment } of lines)
-    document.setIn(parsePath(`spec.${path}`), Object.assign(document.createNode(value), { comment: ` ${comment}` }));
-  // the list of nodes stays last, where `nodes add` and users append to it
-  const nodes: unknown = document.getIn(['spec', 'nodes']);
-  document.deleteIn(['spec', 'nodes']);
-  document.setIn(['spec', 'nodes'], nodes);
 
   document.commentBefore = FILE_HEAD.map((line) => ` ${line}`).join('\n');
   const inlineLists = [['spec', 'profiles'], ...spec.nodes.map((_, i) => ['spec', 'nodes', i, 'addresses'])];
@@ -130,7 +113,12 @@ function clusterFileText(
 }
 
 /** The spec contains the profiles, and the version unless they set it, so that later runs give the same result. */
-function specOf(space: Workspace, description: ClusterDescription, version: string, inherited: Tree | undefined) {
+function specOf(
+  space: Workspace,
+  description: ClusterDescription,
+  runningVersion: string | undefined,
+  inherited: Tree | undefined,
+) {
   const { profile: profileNames = [], machines = [], loadBalancer } = description;
   const inProfiles = (...path: readonly string[]) => {
     const field = at(inherited, path);
@@ -141,12 +129,13 @@ function specOf(space: Workspace, description: ClusterDescription, version: stri
 
   const spec: Record<string, Json | undefined> = {};
   if (profileNames.length) spec['profiles'] = profilesForFile(profileNames, space);
-  if (!inProfiles('kubernetesVersion')) spec['kubernetesVersion'] = version;
+  if (!inProfiles('kubernetesVersion')) spec['kubernetesVersion'] = runningVersion ?? DEFAULT_VERSION;
   spec['controlPlaneEndpoint'] = writtenEndpoint(description);
   if (loadBalancer) spec['loadBalancer'] = { type: loadBalancer };
   if (hasControlPlane && !inProfiles('networking', 'plugin')) spec['networking'] = { plugin: 'flannel' };
-  // encryption is not part of the profile: on a running cluster, `encryption rotate` must introduce it
-  if (profileNames.includes('hardened') && !inProfiles('encryption')) spec['encryption'] = { provider: 'secretbox' };
+  // `init` has always encrypted the Secrets of a hardened cluster
+  if (runningVersion && profileNames.includes('hardened') && !inProfiles('encryption'))
+    spec['encryption'] = { provider: 'secretbox' };
   if (description.installPackages || machines.some(({ lacksKubelet }) => lacksKubelet)) spec['packages'] = {};
   return { ...spec, nodes: machines.map((machine) => nodeEntry(machine, profileNames)) };
 }

@@ -7,21 +7,19 @@ import {
   planCertificates,
 } from '../../operation/directory/certificates.ts';
 import { withCopyCheck } from '../../operation/directory/copied.ts';
-import { mayHaveMachines } from '../../operation/directory/endpoints.ts';
+import { recordUnapplied } from '../../operation/directory/endpoints.ts';
 import { renderFiles } from '../../operation/directory/files.ts';
 import { rejectSecondPki } from '../../operation/directory/guard-pki.ts';
+import { rejectUnsafeNewCluster } from '../../operation/directory/new-cluster.ts';
 import { ignoreImportedKeys } from '../../operation/gitignore.ts';
 import type { Workspace } from '../../operation/load-cluster.ts';
 import { pkiDirectory } from '../../pki/import.ts';
 import { AUTHORITY_PATHS } from '../../pki/inventory.ts';
 import type { AuthorityName } from '../../pki/pki.ts';
+import { apiPlace } from '../../render/view/common.ts';
 import { makeDirectory } from '../../util/atomic-file.ts';
-import { draftWithDefaults } from './defaults.ts';
-import { type Draft, loadDraft, saveDraft } from './draft.ts';
-import { assumedVersionNotes, earlierVersion } from './earlier-version.ts';
-import { draftFromFile, keepExistingFile } from './from-file.ts';
-import { draftFromKubeadm } from './from-kubeadm.ts';
-import { draftFromOptions } from './from-options.ts';
+import { loadClusterFile } from './cluster-file.ts';
+import { type Draft, saveDraft } from './draft.ts';
 import type { ClusterSource } from './source.ts';
 
 interface InitRequest extends Pick<CertificateOptions, 'renewBefore' | 'onKey'> {
@@ -61,8 +59,12 @@ export async function initCluster(
     // certificates
     const plan = await planCertificates(directory, { ...request, ...keys, founding: true });
     if (!keys.importFrom) rejectSecondPki(space);
+    const isNew = plan.isNewCluster && draft.origin.kind === 'created';
+    if (isNew) rejectUnsafeNewCluster(space, loaded.cluster, plan.trial);
     // saved only after the keys were imported: if the file existed after a failed import, the next run would create new CAs
     if (!dryRun) await saveDraft(space, draft);
+    // before the first key: a directory with keys, but without this record, counts as a cluster that may have machines
+    if (!dryRun && isNew) await recordUnapplied(space, apiPlace(loaded.cluster));
     if (!dryRun && pkiDir !== undefined) await ignoreImportedKeys(space.dir, [pkiDir, ...originalKeys]);
     const certificates = await withCopyCheck(directory, dryRun, () => ensureCertificates(directory, plan));
 
@@ -70,46 +72,6 @@ export async function initCluster(
     const rendered = await renderFiles(directory, certificates, request);
     return { space, loaded, rendered, draft, dryRun, originalKeys };
   });
-}
-
-async function loadClusterFile(space: Workspace, request: InitRequest) {
-  const { source, pkiDir } = request;
-  const keys = pkiDir === undefined ? resolve(space.dir, 'pki') : resolve(pkiDir);
-  const mayBeRunning = hasKeysOfCluster(keys) && (pkiDir !== undefined || mayHaveMachines(space));
-  if (source.kind === 'options' && !mayBeRunning) return draftWithDefaults(space, source.description, keys);
-
-  const needsVersion = mayBeRunning && (source.kind === 'options' || source.kind === 'kubeadm');
-  const earlier = needsVersion ? earlierVersion(keys) : undefined;
-  const draft = await draftClusterFile(space, request, earlier?.text);
-  const isRunning = pkiDir === undefined ? draft.origin.kind !== 'created' : mayBeRunning;
-  const loaded = await loadDraft(space, draft, isRunning);
-
-  const notes = draft.file.kind === 'generated' ? assumedVersionNotes(earlier, loaded.cluster.version.text) : [];
-  return { draft: { ...draft, notes: [...draft.notes, ...notes] }, loaded };
-}
-
-async function draftClusterFile(
-  space: Workspace,
-  { source, dryRun }: InitRequest,
-  runningVersion: string | undefined,
-): Promise<Draft> {
-  switch (source.kind) {
-    case 'options':
-      return draftFromOptions(space, source.description, runningVersion);
-    case 'file':
-      return draftFromFile(space, source.description);
-    case 'kubeadm':
-      return keepExistingFile(space, await draftFromKubeadm(space, source, runningVersion), source);
-    case 'running cluster': {
-      const { draftFromRunningCluster } = await import('./from-running-cluster.ts');
-      return keepExistingFile(space, await draftFromRunningCluster(space, source, dryRun), source);
-    }
-  }
-}
-
-/** CAs may be prepared for a new cluster, but a service-account key usually comes from an existing one. */
-function hasKeysOfCluster(pkiDir: string): boolean {
-  return ['sa.key', 'sa.pub'].some((file) => existsSync(resolve(pkiDir, file)));
 }
 
 function keysToImport({ origin }: Draft, { pkiDir }: InitRequest): CertificateOptions {

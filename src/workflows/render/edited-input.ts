@@ -2,6 +2,7 @@ import { join } from 'node:path';
 import { clusterFileError } from '../../config/load.ts';
 import { inventoryOf } from '../../operation/directory/certificates.ts';
 import type { Workspace } from '../../operation/load-cluster.ts';
+import { hasOpenWork } from '../../operation/open-work.ts';
 import { rejectOutsidePaths } from '../../operation/own-files.ts';
 import { listPki } from '../../pki/list.ts';
 import { openPkiStore } from '../../pki/store.ts';
@@ -26,6 +27,17 @@ export function rejectionOfEdit(
   // If it is unknown whether the input was edited, the command fails only for this cluster's own errors, and not if a renewal is due:
   // a pipeline must be able to commit renewed certificates, also those of its other clusters.
   if (state === 'unknown' && (!loaded.hasOwnErrors || isRenewalDue(space, loaded, options))) return undefined;
+  return clusterFileError(space.show(space.clusterFile), loaded.errors);
+}
+
+/** A setting that needs an exception fails `render` with and without `nodes/`, unless the command serves a renewal or a rotation. */
+export function rejectionOfSettings(
+  space: Workspace,
+  options: RenewalTime,
+  loaded: CertifiableCluster,
+): BootstrapError | undefined {
+  if (!loaded.errors.some(({ unsafe }) => unsafe) || hasOpenWork(space.dir) || isRenewalDue(space, loaded, options))
+    return undefined;
   return clusterFileError(space.show(space.clusterFile), loaded.errors);
 }
 

@@ -16,7 +16,7 @@ import { BootstrapError, type Diagnostic, warning } from '../../util/errors.ts';
 import { forRenewal, loadForCertificates } from '../certs/load.ts';
 import { writeCompleteFiles } from '../delivery/complete-files.ts';
 import { warnOfCopying, warnOfKubeletRestarts } from '../delivery/warnings.ts';
-import { isRenewalDue, rejectionOfEdit } from './edited-input.ts';
+import { isRenewalDue, rejectionOfEdit, rejectionOfSettings } from './edited-input.ts';
 import { warnOfConvertedFiles } from './line-ends.ts';
 import { previewWithoutKeys } from './without-keys.ts';
 
@@ -62,7 +62,8 @@ export async function renderDirectory(
   await access.decryptKeys(loaded.cluster);
   if (request.publish && loaded.context.onlyCertificates) throw cannotPublish();
   const nodes = chosenNodes(loaded.cluster, request.node);
-  const rejection = rejectionOfEdit(space, request, loaded);
+  const ofSettings = out === undefined ? rejectionOfSettings(space, request, loaded) : undefined;
+  const rejection = ofSettings ?? rejectionOfEdit(space, request, loaded);
   // with encrypted keys, only --out provides the files of an earlier renewal
   if (rejection && out === undefined && !isRenewalDue(space, loaded, request)) throw rejection;
 

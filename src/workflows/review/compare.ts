@@ -1,16 +1,16 @@
+import { describeNewProtections } from '../../changes/new-protections.ts';
 import { reasonsText } from '../../changes/pools.ts';
 import { describeUndecided, summarizeRejections } from '../../changes/reject-changes.ts';
 import type { Rejection } from '../../changes/rejection.ts';
 import { evidenceOfFiles, previewRejections } from '../../changes/rules.ts';
-import { readerOf } from '../../changes/settings.ts';
+import { isAccepted } from '../../changes/unsafe-settings.ts';
 import { findUpgradeSpan } from '../../changes/upgrade-notes.ts';
 import { type EmulationEnd, findEmulationEnd } from '../../changes/versions.ts';
 import { asProcessChange } from '../../changes/without-apply.ts';
 import { allNodes, type Cluster } from '../../config/cluster.ts';
-import { clusterFileError } from '../../config/load.ts';
 import { at, toJson } from '../../config/tree.ts';
 import { describeRestartRisks } from '../../kubernetes/kubelet/restart-risks.ts';
-import type { NodeFile, NodeFiles } from '../../node-files/node-files.ts';
+import type { NodeFile } from '../../node-files/node-files.ts';
 import { openFilesIn } from '../../node-files/secret-files.ts';
 import type { Workspace } from '../../operation/load-cluster.ts';
 import { type ReviewedCluster, readIfPossible } from '../../operation/load-for-review.ts';
@@ -22,7 +22,6 @@ import type { Pki } from '../../pki/pki.ts';
 import { JOURNAL } from '../../pki/rotation/journal.ts';
 import { RECIPIENTS, recipientsIn } from '../../pki/store.ts';
 import { podChanges } from '../../publish/serve/published.ts';
-import { withNewSettingsAsErrors, wrongSettingsIn } from '../../render/check/new-settings.ts';
 import { releaseName } from '../../render/cluster/charts.ts';
 import { clusterObjects } from '../../render/cluster/cluster-objects.ts';
 import type { ServedNode } from '../../render/layout.ts';
@@ -86,7 +85,6 @@ export async function compareClusters(input: ComparisonInput): Promise<Compariso
   const before = { cluster: encrypted.base, ...renderCluster(encrypted.base, pki.before, base.loaded.context) };
   const headContext = { ...head.context, openFiles: openFilesIn(before.fileSets.flatMap(({ files }) => files)) };
   const after = { cluster: encrypted.head, ...renderCluster(encrypted.head, pki.after, headContext) };
-  rejectNewUnsafeSettings(space, head, base.loaded, before.fileSets);
   const { pairs, removed: unlisted } = pairNodes(before, after);
   const borrowed = [...files.borrowed].flatMap((path) => files.read(path) ?? []);
   const isPrivate = ({ content }: NodeFile) => content.length > 0 && borrowed.some((each) => each.equals(content));
@@ -143,6 +141,7 @@ export async function compareClusters(input: ComparisonInput): Promise<Compariso
     ],
     needsApply: summarizeRejections(needsApply),
     warnings: [
+      ...describeNewProtections(clusters.base.apiVersion, clusters.head),
       ...describeUndecided([
         ...doubtful.map((each) => ({ ...each, unless: 'a rotation has made this change' })),
         ...undecided,
@@ -157,6 +156,7 @@ export async function compareClusters(input: ComparisonInput): Promise<Compariso
       ...poolsPart(base.pools),
       ...(packages.length ? [describePackages(packages, () => '')] : packageSettingsPart(clusters.base, clusters.head)),
       ...firewallPart(clusters.base, clusters.head),
+      ...exceptionsPart(clusters.base, clusters.head),
       ...rotationPart(stores),
       ...recipientsPart(stores),
     ],
@@ -188,20 +188,6 @@ export async function compareClusters(input: ComparisonInput): Promise<Compariso
 }
 
 const isSameContent = (one: Buffer | undefined, other: Buffer | undefined) => one && other?.equals(one);
-
-/** A pipeline has no `nodes/`, so only its review can tell that a setting is new. */
-function rejectNewUnsafeSettings(
-  space: Workspace,
-  { warnings }: ReviewedCluster,
-  base: ReviewedCluster,
-  fileSets: readonly NodeFiles[],
-): void {
-  const earlier = fileSets.map((fileSet) => (path: string) => readerOf(fileSet)(path)?.toString());
-  const errors = withNewSettingsAsErrors(warnings, earlier, wrongSettingsIn(base.warnings)).filter(
-    ({ severity }) => severity === 'error',
-  );
-  if (errors.length) throw clusterFileError(space.show(space.clusterFile), errors);
-}
 
 /** `apply` finishes an upgrade only after all control-plane nodes have run the new version. */
 function untriedFinish({ version, isUpgradeFinished }: Cluster, end: EmulationEnd | undefined): readonly Rejection[] {
@@ -264,6 +250,17 @@ function firewallPart(base: Cluster, head: Cluster): readonly PlanPart[] {
   if (from === to) return [];
   const rows = [`the internal ports admit ${to} instead of ${from}`];
   return [{ label: 'firewall', rows, summary: ['firewalls may change'], data: {} }];
+}
+
+/** No node changes, but a rule no longer protects the cluster. */
+function exceptionsPart(base: Cluster, head: Cluster): readonly PlanPart[] {
+  const added = head.exceptions
+    .filter((each) => !isAccepted(base, each))
+    .map(({ code, setting }) => ({ code, setting }));
+  if (!added.length) return [];
+
+  const rows = added.map(({ code, setting }) => oneLine(`the rule ${code} no longer rejects ${setting}`, 200));
+  return [{ label: 'accepts', rows, summary: [count(added.length, 'new exception')], data: { exceptions: added } }];
 }
 
 function rotationPart({ changed }: Stores): readonly PlanPart[] {

@@ -180,7 +180,7 @@ function sourceDigest(
 async function tryRendering(space: Workspace, options: () => ClusterOptions): Promise<RenderedCluster | undefined> {
   try {
     const given = options();
-    const loaded = await loadChecked(space, given);
+    const loaded = await loadChecked(space, { ...given, allowsUnsafeSettings: true });
     // a group is also added with `set`, but needs no reproducible certificates, because its user-data contains none
     const hasOverrides = !given.onlyWorkers && (given.set?.length || given.profile?.length);
     if (hasOverrides) return { space, loaded, rendered: await previewOverridden({ space, loaded }) };

@@ -10,6 +10,7 @@ import { rejectCopy } from '../../operation/directory/copied.ts';
 import { isMarkedUnapplied, markApplied, overriddenEndpoints } from '../../operation/directory/endpoints.ts';
 import { readInstalled } from '../../operation/directory/installed-settings.ts';
 import { type CheckedCluster, loadChecked } from '../../operation/load-cluster.ts';
+import { hasOpenWork } from '../../operation/open-work.ts';
 import { lifeState } from '../../pki/checks/life.ts';
 import { pkiInventory } from '../../pki/inventory.ts';
 import { isIrreplaceable } from '../../pki/irreplaceable.ts';
@@ -126,7 +127,10 @@ export async function previewOverridden(directory: ClusterDirectory): Promise<Re
 
 /** Undefined if the cluster file is not valid without `--set` and `--profile`. */
 async function loadWithoutOverrides({ space, loaded }: ClusterDirectory): Promise<CheckedCluster | undefined> {
-  return loadChecked(space, { onlyWorkers: loaded.context.onlyWorkers }).catch(unlessRejected);
+  return loadChecked(space, {
+    onlyWorkers: loaded.context.onlyWorkers,
+    allowsUnsafeSettings: hasOpenWork(space.dir),
+  }).catch(unlessRejected);
 }
 
 /** Renders without saving. Certificates that only the overrides need are the same in each run, so the user-data does not change. */

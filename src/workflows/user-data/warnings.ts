@@ -1,10 +1,10 @@
 import { join } from 'node:path';
 import { readerOf, readSettings } from '../../changes/settings.ts';
+import { judgeSettings } from '../../changes/unsafe-settings.ts';
 import { allNodes, type Cluster, type ClusterNode } from '../../config/cluster.ts';
 import { mayKubeletSetLabel } from '../../kubernetes/kubelet/node-labels.ts';
 import { formatHostPort } from '../../kubernetes/values/addresses.ts';
 import type { RenderedCluster } from '../../operation/cluster-directory.ts';
-import { mayHaveMachines } from '../../operation/directory/endpoints.ts';
 import { warnIfUnpublished } from '../../operation/served-pods.ts';
 import { sameEndpoint } from '../../pki/records/endpoints.ts';
 import { readStored } from '../../pki/store.ts';
@@ -23,7 +23,8 @@ import { findHiddenName, SNI_ADVICE, SNI_FLAG } from '../../render/check/sni.ts'
 import { serverIn } from '../../render/credentials/kubeconfig.ts';
 import { argValue } from '../../render/manifests/flag-use.ts';
 import { advertiseAddress, apiPlace, hasApi } from '../../render/view/common.ts';
-import { asErrorIfNew, BootstrapError, type Diagnostic, warning } from '../../util/errors.ts';
+import { BootstrapError, type Diagnostic, warning } from '../../util/errors.ts';
+import { asUnsafe } from '../../util/unsafe-setting.ts';
 import type { UserDataRequest } from './request.ts';
 
 const NO_PACKAGES = warning(
@@ -33,14 +34,14 @@ const NO_PACKAGES = warning(
 
 /**
  * All warnings of a run, including those about the cluster file.
- * @throws BootstrapError if the machines of a new cluster cannot work. Those of an existing one must stay replaceable
+ * @throws BootstrapError if the machines cannot work, and the cluster file has no exception for that
  */
 export function userDataWarnings(
   source: RenderedCluster,
   request: UserDataRequest,
   made: readonly UserData[],
 ): readonly Diagnostic[] {
-  const { space, loaded, rendered } = source;
+  const { loaded, rendered } = source;
   const { cluster } = loaded;
   const { settings, group } = request;
   const warnings = [
@@ -58,11 +59,10 @@ export function userDataWarnings(
   const images = PROVIDERS[settings.provider].unfitImages;
   if (images && images.distribution === settings.distribution) warnings.push(warning(images.problem, images.fix));
 
-  const errors = mayHaveMachines(space) ? [] : warnings.filter(({ isErrorIfNew }) => isErrorIfNew);
-  if (!errors.length) return [...loaded.warnings, ...rendered.warnings, ...warnings];
-  throw new BootstrapError('cluster-file', 'machines with this user-data would not work', {
-    diagnostics: errors.map((each) => ({ ...each, severity: 'error' })),
-  });
+  const judged = judgeSettings(cluster, warnings, request.clusterOptions.allowsUnsafeSettings ? 'warning' : 'error');
+  const diagnostics = judged.filter(({ severity, unsafe }) => unsafe && severity === 'error');
+  if (!diagnostics.length) return [...loaded.warnings, ...rendered.warnings, ...judged];
+  throw new BootstrapError('cluster-file', 'machines with this user-data would not work', { diagnostics });
 }
 
 /** `apply` rejects these too; see `servedCertificate`. */
@@ -74,7 +74,7 @@ function untrustedCertificates({ loaded: { cluster }, rendered }: RenderedCluste
   return readSettings(readerOf(fileSet)).untrustedSni.flatMap((sni) => {
     const name = findHiddenName(sni, [cluster.endpoint?.host ?? [], advertiseAddress(node)].flat());
     const message = `--${SNI_FLAG}: the cluster's own clients would reject ${sni.path} for ${name}`;
-    return name ? asErrorIfNew(warning(message, SNI_ADVICE)) : [];
+    return name ? asUnsafe('untrusted-certificate', sni.path, warning(message, SNI_ADVICE)) : [];
   });
 }
 

@@ -5,7 +5,7 @@ const secrets = (more = {}) => ({ resources: [{ group: '', resources: ['secrets'
 const hidden = (more = {}) => ({ level: 'Metadata', ...secrets(), ...more });
 const all = (more = {}) => ({ level: 'RequestResponse', ...more });
 const isRejected = (rules: readonly object[]) =>
-  loggedCredentials(JSON.parse(JSON.stringify(rules))).some((each) => each.isUnsafe);
+  loggedCredentials(JSON.parse(JSON.stringify(rules))).some((each) => each.unsafeCode);
 
 test.for<[string, readonly object[]]>([
   ['for one user', [hidden({ level: 'None', users: ['ann'] }), all()]],

@@ -12,6 +12,7 @@ import {
   specOf,
   textOf,
 } from '../../support/render-fixtures.ts';
+import { withoutProtections } from '../../support/without-protections.ts';
 
 const held = (more: object = {}) =>
   specOf(3, { controlPlaneEndpoint: '10.0.0.10', loadBalancer: { type: 'kube-vip', interface: 'eth1' }, ...more });
@@ -122,7 +123,7 @@ test('a BGP peer of the wrong address family is an error, or a warning if anothe
   const diagnostics = (...routers: readonly string[]) => {
     const bgp = { as: 65000, peers: routers.map((address) => ({ address, as: 65001 })) };
     const spec = held({ loadBalancer: { type: 'kube-vip', bgp } });
-    const text = JSON.stringify({ apiVersion: 'bootstrap/v1alpha1', kind: 'Cluster', spec });
+    const text = JSON.stringify(withoutProtections(spec));
     return inspectCluster({
       file: '/nowhere/cluster.yaml',
       shown: 'cluster.yaml',

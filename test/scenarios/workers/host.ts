@@ -4,6 +4,7 @@ import { join } from 'node:path';
 import { afterAll, beforeAll } from 'vitest';
 import { stringify } from 'yaml';
 import { sshConfigIn } from '../../support/sshd.ts';
+import { withoutProtections } from '../../support/without-protections.ts';
 import { hostEntry } from '../../world/cluster-file.ts';
 import type { JsonMap } from '../../world/json.ts';
 import { startNode, type WorldNode } from '../../world/node.ts';
@@ -58,7 +59,7 @@ export function sharedHost(name: string): () => Host {
       node,
       clusterFile(spec = {}, others = []) {
         const whole = { kubernetesVersion: 'v1.36.2', ...spec, nodes: [entry, ...others] };
-        const file = { apiVersion: 'bootstrap/v1alpha1', kind: 'Cluster', spec: whole };
+        const file = withoutProtections(whole);
         writeFileSync(join(dir, 'cluster.yaml'), stringify(file));
       },
     };

@@ -1,4 +1,4 @@
-apiVersion: bootstrap/v1alpha1
+apiVersion: bootstrap/v1beta1
 kind: Cluster
 metadata:
   name: staging

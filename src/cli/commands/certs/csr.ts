@@ -1,12 +1,14 @@
 import { dirname, join, resolve } from 'node:path';
 import { countedKeys, inventoryOf } from '../../../operation/directory/certificates.ts';
-import { guardPki } from '../../../operation/directory/guard-pki.ts';
+import { guardPki, hasKeysElsewhere } from '../../../operation/directory/guard-pki.ts';
+import { rejectUnsafeNewCluster } from '../../../operation/directory/new-cluster.ts';
 import type { Workspace } from '../../../operation/load-cluster.ts';
 import { daysLeft } from '../../../pki/checks/life.ts';
 import { type LeafRequest, makeRequests, type Requests } from '../../../pki/external/requests.ts';
 import { leafName, leafNode, type PkiInventory } from '../../../pki/inventory.ts';
 import { openPkiStore, openPlainStore, readStored } from '../../../pki/store.ts';
 import { subjectText } from '../../../pki/x509/certificate.ts';
+import { hasApi } from '../../../render/view/common.ts';
 import { makeDirectory, writeFilesAtomic } from '../../../util/atomic-file.ts';
 import { BootstrapError } from '../../../util/errors.ts';
 import { shellQuoted } from '../../../util/posix-quote.ts';
@@ -33,6 +35,8 @@ export async function certsCsr(options: CsrOptions, ...names: readonly string[])
     // it creates only the service-account key of a new cluster, and records no generation
     const keys = { founding: true, removesKeys: true, withoutEncryptionKey: 'ignore' } as const;
     guardPki({ space, loaded }, inventory, openPlainStore(space.dir), keys);
+    if (hasApi(cluster) && !store.read('sa.pub') && !hasKeysElsewhere(space.dir))
+      rejectUnsafeNewCluster(space, cluster, store);
     const done = await makeRequests(inventory, store, {
       now: new Date(),
       generateKey: countedKeys(space, keyProgress(io)),

@@ -29,6 +29,25 @@ export function settingsToReview(result: InitResult, { columns }: TextOptions): 
   return notes.length ? ['', ...notes.flatMap((note) => wrap(note, columns))] : [];
 }
 
+/** What protects a new cluster, however its file was made. */
+export function protectionsNote(
+  { draft, loaded: { cluster }, rendered }: InitResult,
+  { columns }: TextOptions,
+): readonly string[] {
+  const isFirstRun = draft.origin.kind === 'created' && rendered.endpointMove === 'new';
+  const enforced = [
+    cluster.enforcesBaseline && 'the PodSecurity level baseline',
+    cluster.networking.networkPolicy && 'NetworkPolicies',
+  ].filter((each) => each !== false);
+  const effects = [
+    cluster.encryption.some(({ resources }) => resources.includes('secrets')) && 'encrypts Secrets',
+    cluster.etcd.kind === 'local' && cluster.etcd.backup !== undefined && 'takes etcd snapshots',
+    enforced.length > 0 && `enforces ${listed(enforced)}`,
+  ].filter((each) => each !== false);
+  if (!isFirstRun || !effects.length) return [];
+  return ['', ...wrap(`The cluster ${listed(effects)}.`, columns)];
+}
+
 /** Reminds the user to provide a load balancer: an endpoint IP address is easily mistaken for a virtual one that the nodes hold. */
 export function balancerNote(result: InitResult): readonly string[] {
   if (!isNewCluster(result)) return [];

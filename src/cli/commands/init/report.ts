@@ -15,7 +15,7 @@ import type { Data, Io, TextOptions } from '../../io.ts';
 import { expiryLines } from '../../output/expiry-text.ts';
 import { list, machinesIn, placeData, reportDiagnostics } from '../../output/format.ts';
 import { renderedData, renderedLines } from '../../output/render-text.ts';
-import { balancerNote, nextSteps, nodeNames, settingsToReview } from './next-steps.ts';
+import { balancerNote, nextSteps, nodeNames, protectionsNote, settingsToReview } from './next-steps.ts';
 
 /** What the file of `--nodes` contains in addition to the machines. */
 type UnusedInventory = readonly NotCarried[] | undefined;
@@ -105,7 +105,7 @@ function initText(result: InitResult, io: TextOptions): readonly string[] {
 
   const lines = [`${whatWasDone(result)} in ${io.color.bold(where)} (${summary})`];
   if (io.quiet) return lines;
-  lines.push('', fileTable(result), ...settingsToReview(result, io));
+  lines.push('', fileTable(result), ...protectionsNote(result, io), ...settingsToReview(result, io));
   if (!dryRun) lines.push(...expiryLines(space, loaded.cluster, io.clusterFlags), '', 'Next', ...nextSteps(result, io));
   return lines;
 }

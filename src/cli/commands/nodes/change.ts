@@ -71,7 +71,7 @@ export function add(options: OptionsOf<typeof NODES_ADD_OPTIONS>, ...described: 
 /** `nodes replace`: sets a node up again, or replaces the workers of a pool. */
 export async function replace(given: ReplaceOptions, ...names: readonly string[]): Promise<number> {
   if (given.group !== undefined) return replacePool(given, given.group, names);
-  const options = { ...given, allowsMissingPins: true };
+  const options = { ...given, allowsMissingPins: true, allowsUnsafeSettings: true };
 
   const [name, second] = names;
   const hint = 'for the workers of a pool, use `bootstrap nodes replace --group NAME --with PROGRAM`';

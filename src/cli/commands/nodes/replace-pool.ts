@@ -27,7 +27,7 @@ type ReplaceOptions = OptionsOf<typeof NODES_REPLACE_OPTIONS>;
 export async function replacePool(options: ReplaceOptions, pool: string, given: readonly string[]): Promise<number> {
   const { dryRun = false, yes } = options;
   const settings = settingsOf(options, pool);
-  const opened = await openCluster(options);
+  const opened = await openCluster({ ...options, allowsUnsafeSettings: true });
   const { io, space, loaded } = opened;
 
   const shownProgram = options.with ?? 'the program';

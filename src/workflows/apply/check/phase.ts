@@ -7,6 +7,7 @@ import { rejectEditedTags } from './edited-tags.ts';
 import { rejectPartialFirstBoot } from './first-boot.ts';
 import { checkOidcIssuers } from './issuers.ts';
 import { warnOfCidrMismatch } from './networks.ts';
+import { warnOfNewProtections } from './new-protections.ts';
 import { findDataOnOldMachines } from './old-volumes.ts';
 import { rejectLossOfPods } from './pod-capacity.ts';
 import { rejectInvalidPods } from './pod-dry-run.ts';
@@ -32,6 +33,7 @@ export const CHECK_PHASE = definePhase('check', [
   warnOfPodsThatNeedOldLabels,
   findDataOnOldMachines,
   noteNewCaKeys,
+  warnOfNewProtections,
   checkOidcIssuers,
   comparePools,
 ]);

@@ -1,15 +1,15 @@
 # External etcd, RSA keys, IPv4 subnets and domain changed, flags and environment of the API server, GOGC.
-apiVersion: bootstrap/v1alpha1
+apiVersion: bootstrap/v1beta1
 kind: Cluster
 metadata: {name: edge}
 spec:
   profiles: [single]
   kubernetesVersion: v1.38.0
   controlPlaneEndpoint: lb.example.com:6443
-  pki: {algorithm: RSA-2048}
+  pki: {algorithm: RSA-2048, extendOnNodes: false}
   nodes:
     - {name: master-0, addresses: [10.0.0.11]}
-  networking: {serviceSubnet: 10.20.0.0/20, podSubnet: 10.64.0.0/12, dnsDomain: edge.local}
+  networking: {serviceSubnet: 10.20.0.0/20, podSubnet: 10.64.0.0/12, dnsDomain: edge.local, blockMetadata: false, firewallSources: null}
   kubelet:
     criSocket: unix:///var/run/crio/crio.sock
   etcd:
@@ -34,3 +34,5 @@ spec:
     extraArgs: {config: /etc/kubernetes/sched/config.yaml}
     extraVolumes:
       - {name: sched-config, hostPath: /etc/kubernetes/sched, mountPath: /etc/kubernetes/sched, readOnly: true, pathType: Directory}
+  podSecurity: privileged
+  encryption: null

@@ -1,0 +1,61 @@
+import { OLD_API_VERSION } from '../config/api-version.ts';
+import type { Cluster } from '../config/cluster.ts';
+import { type Diagnostic, warningAt } from '../util/errors.ts';
+import { didYouMean, quote } from '../util/text.ts';
+import type { UnsafeCode, UnsafeSetting } from '../util/unsafe-setting.ts';
+import { SETTING_RULES, type SettingRule } from './setting-rules.ts';
+
+type Accepting = Pick<Cluster, 'apiVersion' | 'exceptions'>;
+
+type Entry = Record<keyof UnsafeSetting, string>;
+
+const isSame = (one: Entry, other: Entry) => one.code === other.code && one.setting === other.setting;
+
+export const isAccepted = ({ exceptions }: Accepting, finding: Entry): boolean =>
+  exceptions.some((each) => isSame(each, finding));
+
+/**
+ * The verdict on settings that cannot work, which depends only on the cluster file. Findings that it accepts are removed.
+ * @param severity of the others: `warning` for a command that keeps a running cluster alive
+ */
+export function judgeSettings(
+  cluster: Accepting,
+  diagnostics: readonly Diagnostic[],
+  severity: Diagnostic['severity'],
+): readonly Diagnostic[] {
+  return diagnostics.flatMap((diagnostic) => {
+    const { unsafe, hint } = diagnostic;
+    if (!unsafe) return diagnostic;
+    if (isAccepted(cluster, unsafe)) return [];
+
+    const migrates =
+      cluster.apiVersion === OLD_API_VERSION ? ', or run `bootstrap config migrate` for an existing cluster' : '';
+    const accept = `to accept this, add \`- {code: ${unsafe.code}, setting: ${JSON.stringify(unsafe.setting)}}\` to spec.exceptions${migrates}`;
+    return { ...diagnostic, severity, hint: hint ? `${hint}; ${accept}` : accept };
+  });
+}
+
+/** The entries for `spec.exceptions` that accept these findings. */
+export function exceptionsFor(diagnostics: readonly Diagnostic[]): readonly UnsafeSetting[] {
+  const all = diagnostics.flatMap(({ unsafe }) => unsafe ?? []);
+  return all.filter((each, i) => all.findIndex((other) => isSame(each, other)) === i);
+}
+
+/** Warns about exceptions that match none of these findings of the cluster file. They would accept a later mistake. */
+export function unusedExceptions({ exceptions }: Accepting, diagnostics: readonly Diagnostic[]): readonly Diagnostic[] {
+  const needed = exceptionsFor(diagnostics);
+  return exceptions.flatMap((exception) => {
+    const { code, at } = exception;
+    if (!Object.hasOwn(SETTING_RULES, code)) {
+      const hint =
+        didYouMean(code, Object.keys(SETTING_RULES)) ?? 'docs/reference/rules.md lists the rules that allow one';
+      return warningAt(at, `has no effect: no rule with the code ${quote(code)} has exceptions`, hint);
+    }
+
+    const { decidedBy }: SettingRule = SETTING_RULES[code as UnsafeCode];
+    const isUnused = decidedBy === undefined && !needed.some((each) => isSame(each, exception));
+    return isUnused
+      ? warningAt(at, 'matches no finding on the nodes of the cluster file', 'remove it, unless a pool needs it')
+      : [];
+  });
+}

@@ -1,0 +1,136 @@
+import { existsSync } from 'node:fs';
+import { resolve } from 'node:path';
+import { API_VERSION } from '../../config/api-version.ts';
+import { withEdits } from '../../config/edit/edit-lists.ts';
+import { mayHaveMachines } from '../../operation/directory/endpoints.ts';
+import type { CheckedCluster, Workspace } from '../../operation/load-cluster.ts';
+import { AUTHORITY_PATHS } from '../../pki/inventory.ts';
+import { placedMessage } from '../../util/errors.ts';
+import { describeEdit, migrateText } from '../migrate.ts';
+import { type Draft, loadDraft } from './draft.ts';
+import { assumedVersionNotes, earlierVersion } from './earlier-version.ts';
+import { draftFromFile, hasClusterFile, keepExistingFile } from './from-file.ts';
+import { draftFromKubeadm } from './from-kubeadm.ts';
+import { draftFromOptions } from './from-options.ts';
+import type { ClusterSource } from './source.ts';
+
+interface FileRequest {
+  readonly source: ClusterSource;
+  readonly pkiDir: string | undefined;
+  readonly dryRun: boolean;
+}
+
+interface LoadedDraft {
+  readonly draft: Draft;
+  readonly loaded: CheckedCluster;
+}
+
+/**
+ * The cluster file of `init`, which is not written yet. A new cluster gets all protections; one that may already run stays as it is.
+ * @throws BootstrapError with all errors in it
+ */
+export async function loadClusterFile(space: Workspace, request: FileRequest): Promise<LoadedDraft> {
+  const { source, pkiDir } = request;
+  const keys = pkiDir === undefined ? resolve(space.dir, 'pki') : resolve(pkiDir);
+  const mayBeRunning = hasKeysOfCluster(keys) && (pkiDir !== undefined || mayHaveMachines(space));
+  const earlier = mayBeRunning && ['options', 'kubeadm'].includes(source.kind) ? earlierVersion(keys) : undefined;
+
+  const first = await draftClusterFile(space, request, earlier?.text);
+  const draft = await unlessWritten(space, source, first, keys);
+
+  const isGenerated = draft.file.kind === 'generated';
+  const isRunning = draft.origin.kind !== 'created' || (mayBeRunning && (isGenerated || pkiDir !== undefined));
+  const found = { draft, loaded: await loadDraft(space, draft, isRunning) };
+  if (!isGenerated) return found;
+  if (!isRunning) return hasExternalCa(keys) ? withoutExtension(space, found) : found;
+
+  const notes = [...draft.notes, ...assumedVersionNotes(earlier, found.loaded.cluster.version.text)];
+  const noted = { ...found, draft: { ...draft, notes } };
+  // the file that the API has stored belongs to the user, and is restored unchanged
+  const isStored = source.kind === 'running cluster' && !draft.conversion;
+  return isStored ? noted : migrated(space, noted);
+}
+
+async function draftClusterFile(
+  space: Workspace,
+  { source, dryRun }: FileRequest,
+  runningVersion: string | undefined,
+): Promise<Draft> {
+  switch (source.kind) {
+    case 'options':
+      return draftFromOptions(space, source.description, runningVersion);
+    case 'file':
+      return draftFromFile(space, source.description);
+    case 'kubeadm':
+      return draftFromKubeadm(space, source, runningVersion);
+    case 'running cluster':
+      return (await import('./from-running-cluster.ts')).draftFromRunningCluster(space, source, dryRun);
+  }
+}
+
+/** A second run of a conversion keeps the file of the first one. */
+function unlessWritten(space: Workspace, source: ClusterSource, draft: Draft, keys: string): Draft | Promise<Draft> {
+  if (source.kind === 'options' || source.kind === 'file' || !hasClusterFile(space)) return draft;
+  return keepExistingFile(space, draft, source, otherTexts(space, source, draft, keys));
+}
+
+/** What an earlier run of the same conversion may have written. */
+async function* otherTexts(
+  space: Workspace,
+  source: ClusterSource,
+  draft: Draft,
+  keys: string,
+): AsyncGenerator<string> {
+  let ofRunning = draft;
+  if (source.kind === 'kubeadm') {
+    const { text } = (await draftFromKubeadm(space, source)).file;
+    yield text;
+    yield withEdits({ shown: '', text }, [NO_EXTENSION]);
+    ofRunning = await draftFromKubeadm(space, source, earlierVersion(keys).text);
+    yield ofRunning.file.text;
+  }
+
+  const loaded = await loadDraft(space, ofRunning, true);
+  yield (await migrated(space, { draft: ofRunning, loaded })).draft.file.text;
+}
+
+/** States what the cluster does not have, so that its file can have the new version. */
+async function migrated(space: Workspace, { draft, loaded }: LoadedDraft): Promise<LoadedDraft> {
+  if (loaded.cluster.apiVersion === API_VERSION) return { draft, loaded };
+
+  const shown = space.show(space.clusterFile);
+  const { text, stated, accepted } = await migrateText(space, { shown, text: draft.file.text }, loaded);
+  const notes = [...draft.notes, ...accepted.map((each) => `accepted in spec.exceptions: ${placedMessage(each)}`)];
+  if (stated.length)
+    notes.push(
+      `the cluster may already run, so ${shown} keeps protections off: ${stated.map(describeEdit).join(', ')}`,
+    );
+  return withText(space, { ...draft, notes }, text);
+}
+
+const NO_EXTENSION = [['spec', 'pki', 'extendOnNodes'], false] as const;
+
+/** The nodes cannot extend certificates without the keys of all CAs. */
+function withoutExtension(space: Workspace, { draft, loaded }: LoadedDraft): Promise<LoadedDraft> | LoadedDraft {
+  const isDefault = loaded.cluster.addedProtections().some(({ path }) => path.includes('extendOnNodes'));
+  if (!isDefault) return { draft, loaded };
+  return withText(
+    space,
+    draft,
+    withEdits({ shown: space.show(space.clusterFile), text: draft.file.text }, [NO_EXTENSION]),
+  );
+}
+
+async function withText(space: Workspace, given: Draft, text: string): Promise<LoadedDraft> {
+  const draft = { ...given, file: { ...given.file, text } };
+  return { draft, loaded: await loadDraft(space, draft, true) };
+}
+
+/** CAs may be prepared for a new cluster, but a service-account key usually comes from an existing one. */
+const hasKeysOfCluster = (pkiDir: string): boolean =>
+  ['sa.key', 'sa.pub'].some((file) => existsSync(resolve(pkiDir, file)));
+
+function hasExternalCa(pkiDir: string): boolean {
+  const has = (file: string) => existsSync(resolve(pkiDir, file));
+  return Object.values(AUTHORITY_PATHS).some((path) => has(`${path}.crt`) && !has(`${path}.key`));
+}

@@ -1,0 +1,102 @@
+import { join } from 'node:path';
+import { exceptionsFor } from '../changes/unsafe-settings.ts';
+import { API_VERSION } from '../config/api-version.ts';
+import type { Cluster } from '../config/cluster.ts';
+import { type ClusterFileText, type Edit, withEdits, withEntry } from '../config/edit/edit-lists.ts';
+import { withListForms } from '../config/merge/layers.ts';
+import { findAddedProtections } from '../config/merge/protections.ts';
+import { readYaml } from '../config/read/read-yaml.ts';
+import { at, childPath, entriesOf } from '../config/tree.ts';
+import { type CheckedCluster, loadChecked, uncheckedSpec, type Workspace } from '../operation/load-cluster.ts';
+import { replaceRecordedInput } from '../publish/directory.ts';
+import { groupEntry } from '../publish/user-data/worker-group.ts';
+import { BootstrapError, type Diagnostic, unlessRejected } from '../util/errors.ts';
+import type { UnsafeSetting } from '../util/unsafe-setting.ts';
+import { flowValue } from '../util/yaml-emit.ts';
+import { asRead, type CurrentFile, readCurrent, writeCurrent } from './change-cluster-file.ts';
+
+/** The cluster file in the new version, with the same meaning. */
+interface Migration {
+  readonly text: string;
+  /** The fields that it now states, so that the protections and the Kubernetes version do not change. */
+  readonly stated: readonly Edit[];
+  readonly exceptions: readonly UnsafeSetting[];
+  /** The findings that the exceptions accept. */
+  readonly accepted: readonly Diagnostic[];
+}
+
+/**
+ * Converts the text of a cluster file to `bootstrap/v1beta1`. Comments and formatting are kept.
+ * @param old the cluster of this text, loaded with its findings as warnings
+ * @throws BootstrapError `cluster-file` if the text cannot be edited safely
+ */
+export async function migrateText(space: Workspace, file: ClusterFileText, old: CheckedCluster): Promise<Migration> {
+  const { spec, version } = old.cluster;
+  const hasVersion = at(spec, ['kubernetesVersion'])?.origin.kind !== 'default';
+  const head: Edit = [['apiVersion'], API_VERSION];
+  const ofVersion: readonly Edit[] = hasVersion ? [] : [[['spec', 'kubernetesVersion'], version.text]];
+
+  const changedBy = (text: string) => {
+    const [document] = readYaml({ file: file.shown, text: asRead(text) }).documents;
+    return document ? findAddedProtections(spec, uncheckedSpec(space, withListForms(document))) : [];
+  };
+  const ofProtections = changedBy(withEdits(file, [head])).map(({ path, keep }): Edit => [['spec', ...path], keep]);
+  const stated = [...ofVersion, ...ofProtections];
+
+  const accepted = [...old.warnings, ...(await findingsOfPools(space, file, old.cluster))].filter(
+    ({ unsafe }) => unsafe,
+  );
+  const exceptions = exceptionsFor(accepted);
+  const byHand = `write ${[head, ...stated].map(describeEdit).join(', ')} in an editor`;
+  const text = exceptions.reduce(
+    (current, entry) => withEntry('exceptions', { ...file, text: current }, entry),
+    withEdits(file, [head, ...stated], byHand),
+  );
+
+  const [left] = changedBy(text);
+  if (left)
+    throw new BootstrapError('cluster-file', `${file.shown} cannot be migrated automatically`, {
+      hint: `write ${describeEdit([['spec', ...left.path], left.keep])} where that field is set, and run the command again`,
+    });
+  return { text, stated, exceptions, accepted };
+}
+
+export const describeEdit = ([path, value = null]: Edit): string =>
+  `${path.reduce(childPath, '')}: ${flowValue(value)}`;
+
+/** Only `user-data --workers` renders the settings of a pool. */
+async function findingsOfPools(space: Workspace, { text }: ClusterFileText, cluster: Cluster) {
+  const findings: Diagnostic[] = [];
+  for (const [group] of entriesOf(at(cluster.spec, ['nodeGroups']))) {
+    const load = async () =>
+      loadChecked(space, { set: [groupEntry(cluster, group)], onlyWorkers: [group] }, { text: asRead(text) }, 'keep');
+    // not every group can be a pool
+    findings.push(...((await load().catch(unlessRejected))?.warnings ?? []));
+  }
+  return findings;
+}
+
+interface PreparedMigration {
+  readonly current: CurrentFile;
+  /** Undefined if the file already has the new version. */
+  readonly migration: Migration | undefined;
+  /** The caller must hold the lock of the directory. */
+  readonly write: () => Promise<void>;
+}
+
+/** `config migrate`. It needs neither keys nor nodes. */
+export async function migrateClusterFile(space: Workspace): Promise<PreparedMigration> {
+  const current = readCurrent(space);
+  const load = (text: string) => loadChecked(space, {}, { text: asRead(text) }, 'keep');
+  const old = await load(current.text);
+  if (old.cluster.apiVersion === API_VERSION) return { current, migration: undefined, write: async () => {} };
+
+  const migration = await migrateText(space, current, old);
+  const migrated = await load(migration.text);
+  const write = async () => {
+    await writeCurrent(space, current, migration.text, []);
+    // otherwise this would count as an edit, after which files with secrets get another mode
+    await replaceRecordedInput(join(space.dir, 'nodes'), old.input, migrated.input);
+  };
+  return { current, migration, write };
+}
