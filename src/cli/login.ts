@@ -1,11 +1,11 @@
 import { textOf } from '../config/read/read-file.ts';
+import { readCurrent } from '../operation/cluster-file.ts';
 import { rejectSecondPki } from '../operation/directory/guard-pki.ts';
 import { protectKeysFromCheckouts, warningsAboutGit, writeGitignore } from '../operation/gitignore.ts';
 import { AGE_SUFFIX, isEncrypted, openPlainStore } from '../pki/store.ts';
 import { BootstrapError } from '../util/errors.ts';
 import { SecretText } from '../util/secret.ts';
 import { capitalized } from '../util/text.ts';
-import { readCurrent } from '../workflows/change-cluster-file.ts';
 import type { CommonOptions } from './command-parts.ts';
 import { type Io, processIo, readStdin } from './io.ts';
 import { reportDiagnostics } from './output/format.ts';

@@ -1,11 +1,10 @@
-import { chownSync, existsSync, readdirSync, readFileSync, realpathSync, rmdirSync, statSync } from 'node:fs';
+import { existsSync, readdirSync, rmdirSync } from 'node:fs';
 import { dirname, join, resolve } from 'node:path';
 import type { Cluster } from '../config/cluster.ts';
-import type { ClusterFileText } from '../config/edit/edit-lists.ts';
-import { readTextFile } from '../config/read/read-file.ts';
 import type { GivenSources } from '../config/read/sources.ts';
 import { asList, asText, at } from '../config/tree.ts';
 import { renderClusterDirectory } from '../operation/cluster-directory.ts';
+import { asRead, type CurrentFile, readCurrent, writeCurrent } from '../operation/cluster-file.ts';
 import {
   type CheckedCluster,
   type ClusterOptions,
@@ -13,12 +12,11 @@ import {
   loadChecked,
   loadUnchecked,
   type Workspace,
-  withHint,
 } from '../operation/load-cluster.ts';
 import { LossError } from '../operation/losses.ts';
 import { chosenNodes } from '../operation/nodes.ts';
 import type { Run } from '../operation/run.ts';
-import { type AtomicFile, makeDirectory, removeFiles, writeFilesAtomic } from '../util/atomic-file.ts';
+import { type AtomicFile, removeFiles } from '../util/atomic-file.ts';
 import { BootstrapError, type Diagnostic, errorText, warningAt } from '../util/errors.ts';
 import type { Json } from '../util/json.ts';
 import { type ApplyClusterRequest, applyCluster } from './apply/apply.ts';
@@ -26,11 +24,6 @@ import type { ApplyResult } from './apply/run-tasks.ts';
 
 /** The directory for copies of manifests, relative to the cluster directory. */
 export const COPIES = 'static-pods';
-
-/** The exact content of the cluster file. */
-export interface CurrentFile extends ClusterFileText {
-  readonly bytes: Buffer;
-}
 
 /** The input for deciding on a change of the cluster file. */
 export interface ChangeInput {
@@ -162,9 +155,6 @@ function atCurrentLines(error: BootstrapError, currentErrors: readonly Diagnosti
   return new BootstrapError(error.code, error.message, { diagnostics, ...(error.hint && { hint: error.hint }) });
 }
 
-/** Normalizes the text of the cluster file: no byte-order mark, LF line endings. */
-export const asRead = (text: string): string => text.replace(/^\ufeff/, '').replace(/\r\n/g, '\n');
-
 /**
  * Applies the changed cluster. The cluster file is written after the user has confirmed the plan. It is not reverted if `apply`
  * fails, because some nodes may already be updated.
@@ -255,50 +245,4 @@ async function removeCopies(run: Run, space: Workspace, { copies, options }: Che
   } catch (error) {
     run.warn(`${copies.leftBehind}: ${errorText(error)}`);
   }
-}
-
-/** @throws BootstrapError like every command that reads the cluster file */
-export function readCurrent(space: Workspace): CurrentFile {
-  const { clusterFile } = space;
-  const shown = space.show(clusterFile);
-  // reports the same errors as every command that reads the file
-  const text = withHint(space, () => readTextFile(clusterFile, shown));
-  const bytes = readFileSync(clusterFile);
-  const asWritten = bytes.toString('utf8');
-  // keep a byte-order mark and CRLF; a file in another encoding is saved as UTF-8
-  const isKept = asRead(asWritten) === text;
-  return { shown, bytes, text: isKept ? asWritten : text };
-}
-
-/**
- * Writes a changed cluster file after the new files that it refers to. The caller must hold the lock of the cluster directory.
- * @throws BootstrapError `locked` if the cluster file was changed, or one of the new files created, since they were read
- */
-export async function writeCurrent(
-  { clusterFile }: Workspace,
-  current: CurrentFile,
-  text: string,
-  files: readonly AtomicFile[],
-): Promise<void> {
-  if (!existsSync(clusterFile) || !readFileSync(clusterFile).equals(current.bytes))
-    throw concurrentChangeError(current.shown);
-  for (const { path, content } of files) {
-    if (existsSync(path) && !readFileSync(path).equals(Buffer.from(content))) throw concurrentChangeError(path);
-    await makeDirectory(dirname(path), 0o755);
-  }
-
-  // write to the target of a symbolic link, so that the link is kept
-  const path = realpathSync(clusterFile);
-  const { mode, uid, gid } = statSync(path);
-  await writeFilesAtomic([...files, { path, content: text, mode: mode & 0o7777 }]);
-
-  // under sudo, keep the user as the owner
-  const written = statSync(path);
-  if (written.uid !== uid || written.gid !== gid) chownSync(path, uid, gid);
-}
-
-function concurrentChangeError(what: string): BootstrapError {
-  return new BootstrapError('locked', `${what} was changed by another process in the meantime; nothing was written`, {
-    hint: 'run the command again',
-  });
 }

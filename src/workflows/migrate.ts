@@ -7,13 +7,13 @@ import { withListForms } from '../config/merge/layers.ts';
 import { findAddedProtections } from '../config/merge/protections.ts';
 import { readYaml } from '../config/read/read-yaml.ts';
 import { at, childPath, entriesOf } from '../config/tree.ts';
+import { asRead, type CurrentFile, readCurrent, writeCurrent } from '../operation/cluster-file.ts';
 import { type CheckedCluster, loadChecked, uncheckedSpec, type Workspace } from '../operation/load-cluster.ts';
 import { replaceRecordedInput } from '../publish/directory.ts';
 import { groupEntry } from '../publish/user-data/worker-group.ts';
 import { BootstrapError, type Diagnostic, unlessRejected } from '../util/errors.ts';
 import type { UnsafeSetting } from '../util/unsafe-setting.ts';
 import { flowValue } from '../util/yaml-emit.ts';
-import { asRead, type CurrentFile, readCurrent, writeCurrent } from './change-cluster-file.ts';
 
 /** The cluster file in the new version, with the same meaning. */
 interface Migration {

@@ -181,8 +181,9 @@ export function snapshot(dir: string): Readonly<Record<string, string>> {
   );
 }
 
-/** Options of `init` for a cluster file without the features that it turns on, as earlier releases wrote it. */
+/** Options of `init` for a cluster file without the protections. */
 export const WITHOUT_DEFAULTS = [
+  'podSecurity',
   'networking.networkPolicy',
   'networking.blockMetadata',
   'networking.firewallSources',

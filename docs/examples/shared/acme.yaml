@@ -6,13 +6,8 @@ spec:
   kubernetesVersion: v1.36.6
   networking:
     plugin: flannel
-    networkPolicy: true # enforce NetworkPolicies
-    blockMetadata: true # with user-data, block the pods of workers from the cloud's metadata service
-    firewallSources: interface # open etcd, the kubelet and VXLAN only to each node's network
-  encryption: {provider: secretbox} # encrypt Secrets in etcd
-  pki: {extendOnNodes: true} # control-plane nodes extend their certificates
   etcd:
-    backup: {schedule: daily} # each member takes snapshots
+    backup: {schedule: daily} # instead of twice a day
   apiServer:
     extraArgs:
       # filled from acme/templates/policy/audit.yaml.hbs

@@ -284,7 +284,8 @@ function* checkEncryption(spec: MapTree): Generator<Diagnostic> {
 
   for (const tree of [spec, ...controlPlaneTrees(spec)]) {
     const userConfig = at(tree, ['apiServer', 'extraArgs', 'encryption-provider-config']);
-    const hint = 'remove spec.encryption: migrating from your own encryption configuration is not supported yet';
+    const hint =
+      'remove spec.encryption from the cluster file and its profiles: migrating from your own encryption configuration is not supported yet';
     if (userConfig) yield errorAt(userConfig, 'conflicts with spec.encryption, which generates this file', hint);
   }
 }

@@ -11,6 +11,7 @@ import type { InstalledFiles, NodeAgent } from '../../machines/agent.ts';
 import { withNodeLocks } from '../../machines/node-locks.ts';
 import { foundFile, makeNodeFiles, manifestEffect } from '../../node-files/node-files.ts';
 import type { ClusterDirectory } from '../../operation/cluster-directory.ts';
+import { asRead, readCurrent } from '../../operation/cluster-file.ts';
 import { anyApi, type Connections, refreshAll } from '../../operation/connections.ts';
 import { type ClusterOptions, loadChecked, type Workspace } from '../../operation/load-cluster.ts';
 import { nodeNamed } from '../../operation/nodes.ts';
@@ -35,7 +36,6 @@ import { BootstrapError } from '../../util/errors.ts';
 import { listed } from '../../util/text.ts';
 import { checkResult, waitFor } from '../../util/wait.ts';
 import { takeSnapshot } from '../backup/automatic-snapshot.ts';
-import { asRead, readCurrent } from '../change-cluster-file.ts';
 import { findOldSnapshots, type OldSnapshots } from './old-snapshots.ts';
 
 /** What was found on a machine that will be reset. */

@@ -184,7 +184,7 @@ function rejectRepeatedPlugin(encryption: NonNullable<Journal['encryption']>): v
   const message =
     'the resources or endpoint of a KMS plugin cannot be changed in one rotation: an API server supports each plugin name only once';
   const hint =
-    'if only the endpoint changes, rename the plugin too. Otherwise remove spec.encryption and run this command until it is finished; then set the new configuration and run it again';
+    'if only the endpoint changes, rename the plugin too. Otherwise set spec.encryption to null and run this command until it is finished; then set the new configuration and run it again';
   throw new BootstrapError('refused', message, { hint });
 }
 

@@ -5,6 +5,7 @@ import { type NewEntry, withEntry, withFields } from '../../config/edit/edit-lis
 import { GENERATED_DIRS, pathBelow } from '../../config/read/allowed-paths.ts';
 import { locate } from '../../config/tree.ts';
 import { isObjectName } from '../../kubernetes/values/names.ts';
+import type { CurrentFile } from '../../operation/cluster-file.ts';
 import type { Workspace } from '../../operation/load-cluster.ts';
 import { nodeOptions } from '../../operation/nodes.ts';
 import { readPods } from '../../render/static-pods/read-pods.ts';
@@ -12,7 +13,7 @@ import { podNameOf, type StaticPod } from '../../render/static-pods/static-pod.t
 import { BootstrapError, type Diagnostic, errorAt, type Located } from '../../util/errors.ts';
 import { shellQuoted } from '../../util/posix-quote.ts';
 import { count } from '../../util/text.ts';
-import type { Change, ChangeInput, CurrentFile } from '../change-cluster-file.ts';
+import type { Change, ChangeInput } from '../change-cluster-file.ts';
 import { COPIES } from '../change-cluster-file.ts';
 import { type Entry, placeOf, podEntriesOf } from './entries.ts';
 

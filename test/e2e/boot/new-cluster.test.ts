@@ -1,5 +1,5 @@
 import { execFileSync } from 'node:child_process';
-import { appendFileSync, cpSync, mkdirSync, readFileSync, rmSync, symlinkSync } from 'node:fs';
+import { appendFileSync, cpSync, mkdirSync, readFileSync, rmSync, symlinkSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { setTimeout as delay } from 'node:timers/promises';
 import { describe, expect, onTestFinished, test } from 'vitest';
@@ -10,10 +10,11 @@ import { servedCertificate } from '../support/certificates.ts';
 import { edit, must, NAMES, NODE_ADDRESSES, sshToRig, WITHOUT_DEFAULTS, waitUntilHealthy } from '../support/cluster.ts';
 import { figure } from '../support/figures.ts';
 import { OUT } from '../support/first-boot.ts';
-import { etcdMembers, kubectl } from '../support/kube.ts';
+import { etcdMembers, kubectl, kubeJson } from '../support/kube.ts';
 import { needNetworkImages } from '../support/network-images.ts';
 import { CLUSTER, HOME, PROGRAM, RIG_SCRIPTS, ROOT, VERSION } from '../support/places.ts';
 import { createTestPods, denyAll, expectTraffic, setPolicies } from '../support/policies.ts';
+import { createObjects } from '../support/probe.ts';
 import { restarted, runningInstances } from '../support/processes.ts';
 import { RIG_SETTINGS } from '../support/quick-start.ts';
 import { inHost, rig, tryRig } from '../support/rig.ts';
@@ -122,6 +123,149 @@ describe("the README's cluster is safe", { timeout: 30 * 60_000 }, () => {
     await expectExtension();
     edit({ 'spec.packages': undefined });
     await expectSnapshotRestores();
+  });
+});
+
+/** Reads the key of the cluster CA. */
+const THIEF = {
+  nodeName: 'cp1',
+  terminationGracePeriodSeconds: 1,
+  automountServiceAccountToken: false,
+  containers: [
+    {
+      name: 'thief',
+      image: 'busybox:1.37.0',
+      command: ['sh', '-c', 'exec httpd -f -p 8080'],
+      volumeMounts: [{ name: 'keys', mountPath: '/keys' }],
+    },
+  ],
+  volumes: [{ name: 'keys', hostPath: { path: '/etc/kubernetes/pki' } }],
+};
+
+describe('a cluster from a written file', { timeout: 30 * 60_000 }, () => {
+  const write = (name: string, text: string) => {
+    mkdirSync(join(CLUSTER, name, '..'), { recursive: true });
+    writeFileSync(join(CLUSTER, name), text);
+  };
+  const pod = (name: string, namespace: string, spec: object) =>
+    JSON.stringify({ apiVersion: 'v1', kind: 'Pod', metadata: { name, namespace }, spec });
+
+  test('of ten lines has all protections', async () => {
+    await preparedHosts();
+    needNetworkImages(['flannel', 'flannel-cni-plugin', 'kube-router']);
+    rmSync(CLUSTER, { recursive: true, force: true });
+    mkdirSync(CLUSTER, { recursive: true, mode: 0o700 });
+    const ofRig = {
+      ssh: sshToRig(),
+      loadBalancer: { shutdownDelay: '0s' },
+      networking: { podSubnet: '10.245.0.0/16', serviceSubnet: '10.32.0.0/16' },
+      proxy: { config: { conntrack: { maxPerCore: 0 } } },
+      kubelet: { config: { failCgroupV1: false } },
+    };
+    write('profiles/rig.yaml', JSON.stringify({ apiVersion: 'bootstrap/v1alpha1', kind: 'Profile', spec: ofRig }));
+    const nodes = NAMES.map((name) => `  - {name: ${name}, addresses: [${NODE_ADDRESSES[name]}], taints: []}`);
+    const spec = `profiles: [ha, rig]\n  kubernetesVersion: ${VERSION}\n  controlPlaneEndpoint: 10.99.0.10\n  networking: {plugin: flannel}`;
+    write(
+      'cluster.yaml',
+      `apiVersion: bootstrap/v1beta1\nkind: Cluster\nspec:\n  ${spec}\n  nodes:\n${nodes.join('\n')}\n`,
+    );
+    must(await bootstrap('init'));
+    must(await bootstrap('apply', '--yes'));
+
+    await expectSecretsEncrypted();
+    await expectPolicyBlocks();
+    for (const timer of ['backup', 'extend'])
+      expect(await onAll(`systemctl is-active bootstrap-${timer}.timer`)).toEqual(Array(3).fill('active\n'));
+  });
+
+  test('keeps the editor of a namespace from the files and the network of a node', async () => {
+    await kubectl('create', 'namespace', 'team');
+    await kubectl('create', 'rolebinding', 'ann', '-n', 'team', '--clusterrole=edit', '--user=ann');
+    await until('team has its service account', () => kubectl('get', 'serviceaccount/default', '-n', 'team'));
+    const createAsAnn = (spec: object) => {
+      write('pod.json', pod('thief', 'team', spec));
+      return kubectl('create', '--as=ann', '-f', join(CLUSTER, 'pod.json'), '--warnings-as-errors');
+    };
+    const plain = { ...THIEF, volumes: [{ name: 'keys', emptyDir: {} }] };
+
+    await expect(createAsAnn(THIEF)).rejects.toThrow(/violates PodSecurity "baseline.*hostPath/);
+    await expect(createAsAnn({ ...plain, hostNetwork: true })).rejects.toThrow(/violates PodSecurity/);
+    const label = 'pod-security.kubernetes.io/enforce=privileged';
+    await expect(kubectl('label', '--as=ann', 'namespace', 'team', label)).rejects.toThrow(/forbidden/);
+    // it runs as root, which `restricted` would warn about
+    await createAsAnn(plain);
+    await kubectl('wait', 'pod/thief', '-n', 'team', '--for=condition=Ready', '--timeout=120s');
+  });
+
+  test('runs a privileged addon in a labelled namespace, and static pods in each namespace', async () => {
+    const labels = Object.fromEntries(
+      ['enforce', 'warn'].map((mode) => [`pod-security.kubernetes.io/${mode}`, 'privileged']),
+    );
+    write(
+      'addons/01-namespace.yaml',
+      JSON.stringify({ apiVersion: 'v1', kind: 'Namespace', metadata: { name: 'driver', labels } }),
+    );
+    const template = { metadata: { labels: { app: 'driver' } }, spec: THIEF };
+    const spec = { selector: { matchLabels: { app: 'driver' } }, template };
+    write(
+      'addons/02-driver.yaml',
+      JSON.stringify({
+        apiVersion: 'apps/v1',
+        kind: 'Deployment',
+        metadata: { name: 'driver', namespace: 'driver' },
+        spec,
+      }),
+    );
+    must(await bootstrap('apply', '--yes'));
+    await kubectl('wait', 'deployment/driver', '-n', 'driver', '--for=condition=Available', '--timeout=120s');
+
+    const { nodeName: _, ...staticSpec } = THIEF;
+    for (const namespace of ['kube-system', 'default']) {
+      write(`${namespace}.json`, pod(`in-${namespace}`, namespace, staticSpec));
+      const added = must(await bootstrap('pods', 'add', `${namespace}.json`, '--node', 'cp2', '--yes'));
+      figure(SCENARIO, `pods add in ${namespace}`, `${Math.round(added.seconds)} s\n${added.stderr}${added.stdout}`);
+      expect(await inHost('cp2', `crictl pods --name in-${namespace} --state ready --quiet`)).not.toBe('');
+    }
+    await kubectl('get', 'pod/in-kube-system-cp2', '-n', 'kube-system');
+    figure(SCENARIO, 'pods list', (await bootstrap('pods', 'list')).stdout);
+    figure(SCENARIO, 'status', (await bootstrap('status')).stdout);
+    figure(SCENARIO, 'status by API', (await bootstrap('status', '--kubeconfig', 'admin.conf')).stdout);
+    edit({ 'spec.kubelet.config.maxPods': 100 });
+    must(await bootstrap('apply', '--yes'));
+    must(await bootstrap('pods', 'remove', 'in-default', '--yes'));
+  });
+
+  test("admits the API servers with the manual's policies", async () => {
+    await createTestPods('cp1', 'cp1');
+    const server = `--server=https://${NODE_ADDRESSES.cp2}:6443`;
+    const path = '/api/v1/namespaces/inside/pods/subject:8080/proxy/';
+    // busybox has no page to serve, so a 404 shows that the API server has connected
+    const isReached = () =>
+      kubectl('get', '--raw', path, server, '--request-timeout=4s').then(
+        () => true,
+        (error) => /NotFound|could not find/.test(String(error)),
+      );
+    const admit = async (rule: object) => {
+      await kubectl('delete', 'networkpolicy', '--all', '-n', 'inside');
+      const metadata = { name: 'admit', namespace: 'inside' };
+      await createObjects({
+        apiVersion: 'networking.k8s.io/v1',
+        kind: 'NetworkPolicy',
+        metadata,
+        spec: { podSelector: {}, ingress: [rule] },
+      });
+    };
+    const from = (...cidrs: readonly string[]) => ({ from: cidrs.map((cidr) => ({ ipBlock: { cidr } })) });
+    const { items } = await kubeJson('get', 'nodes', '-l', 'node-role.kubernetes.io/control-plane');
+    const firstAddresses = items.map(({ spec }: { spec: { podCIDR: string } }) => spec.podCIDR.replace(/\d+$/, '32'));
+
+    for (const rule of [from(...firstAddresses), { ports: [{ port: 8080 }] }]) {
+      await admit(from('10.99.0.0/24'));
+      await expect.poll(isReached, { timeout: 60_000 }).toBe(false);
+      await admit(rule);
+      await delay(5000);
+      await expect.poll(isReached, { timeout: 60_000 }).toBe(true);
+    }
   });
 });
 
@@ -269,7 +413,7 @@ test.each([
   ['ha', NAMES],
   ['single,small', ['cp1']],
 ] as const)(
-  'the time and memory of %s, with and without the lines of `init`',
+  'the time and memory of %s, with and without the protections',
   { timeout: 20 * 60_000 },
   async (profiles, names) => {
     for (const [what, changes] of [
@@ -281,7 +425,7 @@ test.each([
       edit({ 'spec.packages': undefined, ...changes });
       const { seconds } = must(await bootstrap('apply', '--yes'));
       const memory = await idleMemory('cp1');
-      figure(SCENARIO, `${profiles}, ${what} the lines`, `${Math.round(seconds)} s; ${memory} MiB`);
+      figure(SCENARIO, `${profiles}, ${what} the protections`, `${Math.round(seconds)} s; ${memory} MiB`);
       // of 2 GiB, the rest is for the kernel and for pods
       expect(memory).toBeLessThan(1400);
     }

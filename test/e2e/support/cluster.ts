@@ -52,6 +52,7 @@ export async function newHosts(...options: readonly string[]): Promise<void> {
 export async function initAgainWith(release: typeof bootstrap): Promise<void> {
   for (const name of readdirSync(CLUSTER))
     if (!/^(cluster\.yaml|ssh_config|known_hosts|id_)/.test(name)) rmSync(join(CLUSTER, name), { recursive: true });
+  if (release === bootstrap) must(await bootstrap('config', 'migrate'));
   must(await release('init'));
 }
 
@@ -71,22 +72,15 @@ export function sshToRig() {
   return { user: 'root', identityFile: join(RIG, 'id_ed25519'), configFile: 'ssh_config' };
 }
 
-/** Removes the lines with which `init` turns features on. */
-export const WITHOUT_DEFAULTS = {
-  'spec.networking.networkPolicy': undefined,
-  'spec.networking.blockMetadata': undefined,
-  'spec.networking.firewallSources': undefined,
-  'spec.encryption': undefined,
-  'spec.pki.extendOnNodes': undefined,
-  'spec.etcd.backup': undefined,
-};
+/** Turns all protections off. Earlier releases can read such a file too. */
+export const WITHOUT_DEFAULTS = { apiVersion: 'bootstrap/v1alpha1' };
 
 /** Adds the settings that the rig's hosts need to the cluster file. Each scenario turns on the features that it tests. */
 export function addRigSettings(): void {
-  const { profiles = [], encryption } = parse(readFileSync(FILE, 'utf8')).spec;
+  const { profiles = [] } = parse(readFileSync(FILE, 'utf8')).spec;
   edit({
     ...WITHOUT_DEFAULTS,
-    ...(profiles.includes('hardened') && { 'spec.encryption': encryption }),
+    ...(profiles.includes('hardened') && { 'spec.encryption': { provider: 'secretbox' } }),
     'spec.ssh': sshToRig(),
     // the hosts already have a pod network
     'spec.networking.plugin': 'none',
