@@ -46,13 +46,13 @@ load_bridge_filter() {
   [ ! -e "$root/proc/sys/net/bridge" ] && find_program modprobe || return 0
   loader=$tool remedy='install or enable it'
   cause=$("$loader" br_netfilter 2>&1) && return
-  if uses_dnf; then
-    if cause=$("$tool" -qy install "kernel-modules-extra-$(uname -r)" 2>&1); then
-      cause=$("$loader" br_netfilter 2>&1) && return
-    else
-      remedy='if dnf has no modules for this kernel, run "dnf upgrade" and reboot'
-    fi
-  fi
+  if uses_dnf; then # if dnf-modules
+    if cause=$("$tool" -qy install "kernel-modules-extra-$(uname -r)" 2>&1); then # if dnf-modules
+      cause=$("$loader" br_netfilter 2>&1) && return # if dnf-modules
+    else # if dnf-modules
+      remedy='if dnf has no modules for this kernel, run "dnf upgrade" and reboot' # if dnf-modules
+    fi # if dnf-modules
+  fi # if dnf-modules
   printf 'the kernel module br_netfilter cannot be loaded: %s\n%s\n' "$cause" "$remedy" >&2
   case " $* " in *' no-bridge '*) return 0 ;; esac # if no-bridge
   return 1

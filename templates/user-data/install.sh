@@ -11,6 +11,7 @@
 #   files/<path> the files of the node
 #   list         their modes and owners, in the order of installation
 #   payload      instead of these two, in packed user-data (src/publish/user-data/payload.ts)
+#   text         the start of the payload, if that makes the user-data fit
 #   fetch.sh     instead of a payload that has to be downloaded
 #   bundle.sh    for machines without internet access
 #   packages.sh  installs spec.packages
@@ -104,6 +105,8 @@ pem() {
 # Unpacks the payload: list and files/<path>.
 read_payload() {
   gzip -dc "$here/payload" >all
+  cat "$here/text" all >list # if plain-text
+  mv list all # if plain-text
   sed '/^end$/q' all >list
   tail -c +$(($(wc -c <list) + 1)) all | {
     while IFS=$tab read -r op one two _ path <&3; do
@@ -239,6 +242,7 @@ delete_user_data() {
   what="$here cannot be deleted"
   release_lock
   rm -rf "$here/files" # if files
+  rm -f "$here/text" # if plain-text
   rm -f "$here/key" # if fetch
   rm -rf "$work" "$here/payload" "$here" "$retry"
 }
@@ -294,6 +298,7 @@ else
   case $(systemd show -p LoadState kubelet.service) in
     *not-found)
       gzip -dc "$here/payload" | grep -aq '/system/kubelet.service$' || # if unit payload
+        grep -q '/system/kubelet.service$' "$here/text" || # if unit plain-text
         grep -q '/system/kubelet.service$' "$here/list" || # if unit files
         fail_unchanged 'kubelet.service not found: install the kubelet in the image' ;;
     *) systemd stop kubelet.service ;;

@@ -38,12 +38,13 @@ export async function unpackUserData(dir: string, name: string): Promise<UserDat
   const payload = upload
     ? execFileSync('openssl', [...decrypt, join(dir, upload)])
     : data.files.get(`${HERE}/payload`)?.content;
-  if (payload) addPayload(data, gunzipSync(payload));
+  const text = data.files.get(`${HERE}/text`)?.content ?? Buffer.alloc(0);
+  if (payload) addPayload(data, Buffer.concat([text, gunzipSync(payload)]));
   const list = data.files.get(`${HERE}/list`);
   if (list) addPayload(data, list.content);
   // like a payload, they only carry the files
   for (const path of data.files.keys())
-    if (path === `${HERE}/list` || path.startsWith(`${HERE}/files/`)) data.files.delete(path);
+    if ([`${HERE}/list`, `${HERE}/text`].includes(path) || path.startsWith(`${HERE}/files/`)) data.files.delete(path);
   return data;
 }
 

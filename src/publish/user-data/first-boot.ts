@@ -1,4 +1,3 @@
-import { isUtf8 } from 'node:buffer';
 import {
   CONTAINERD_DROP_IN,
   EXTENSION_TIMER,
@@ -7,7 +6,7 @@ import {
   SYSCTLS_FILE,
 } from '../../render/layout.ts';
 import { posixQuoted } from '../../util/posix-quote.ts';
-import type { Payload, PlainFiles } from './payload.ts';
+import { isTextFile, type Payload, type PlainFiles } from './payload.ts';
 import type { InstallScripts } from './scripts.ts';
 import type { Secrets, UserDataMachine } from './seal.ts';
 
@@ -49,15 +48,16 @@ export function firstBootFiles(
   for (const { path, content } of machine.additional ?? []) common.push(text(`root${path}`, content.toString()));
 
   if ('files' in payload) {
-    const files = payload.files.map(({ path, content }) => ({
-      path: `${FIRST_BOOT_DIR}/files${path}`,
-      content,
+    const files = payload.files.map((file) => ({
+      path: `${FIRST_BOOT_DIR}/files${file.path}`,
+      content: file.content,
       mode: 0o600,
-      isText: isUtf8(content) && !content.includes(0),
+      isText: isTextFile(file),
     }));
     return [...common, text('list', payload.list.toString()), ...files];
   }
 
+  if (payload.text) common.push(text('text', payload.text.toString()));
   if (secrets.kind !== 'fetch')
     return [...common, { path: `${FIRST_BOOT_DIR}/payload`, content: payload.content, mode: 0o600, isText: false }];
   return [

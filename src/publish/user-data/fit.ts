@@ -1,8 +1,9 @@
 import type { Cluster } from '../../config/cluster.ts';
 import { BootstrapError } from '../../util/errors.ts';
 import { fits } from './encode.ts';
+import { isTextFile } from './payload.ts';
 import { PROVIDERS } from './providers.ts';
-import type { InstallScripts, Layout } from './scripts.ts';
+import type { Layout } from './scripts.ts';
 import {
   buildUserData,
   checkSettings,
@@ -57,9 +58,16 @@ async function smallEnough(input: UserDataInput, node: RenderedNode, layout: Lay
   if (layout === 'readable' || isWithinLimit(input, usual)) return usual;
 
   // only as a last resort, because user-data that fits must keep its bytes: Terraform would show a change
-  const only: InstallScripts['only'] = (features) => input.scripts.only({ ...features, smallest: true }, layout);
-  return buildUserData({ ...input, scripts: { ...input.scripts, only } }, node, usual.upkeep, layout);
+  const smallest = await buildUserData({ ...input, isSmallest: true }, node, usual.upkeep, layout);
+  if (!canHavePlainText(input.settings, node)) return smallest;
+
+  // larger if the provider takes no compressed user-data
+  const other = await buildUserData({ ...input, isSmallest: true, hasPlainText: true }, node, usual.upkeep, layout);
+  return other.document.counted < smallest.document.counted ? other : smallest;
 }
+
+const canHavePlainText = ({ format, secrets }: UserDataSettings, { fileSet }: RenderedNode): boolean =>
+  format === 'cloud-config' && secrets.kind !== 'fetch' && fileSet.files.every(isTextFile);
 
 async function withFittingUpkeep(input: UserDataInput, node: RenderedNode, layout: Layout): Promise<UserData> {
   const [preferred, other] = upkeepChoices(input, node);

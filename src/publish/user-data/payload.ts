@@ -1,3 +1,4 @@
+import { isUtf8 } from 'node:buffer';
 import { createHash } from 'node:crypto';
 import { dirname } from 'node:path/posix';
 import type { NodeDirectory, NodeFile, NodeFiles } from '../../node-files/node-files.ts';
@@ -13,6 +14,8 @@ export interface Payload {
   readonly content: Buffer;
   /** SHA-256 (hex) of the list followed by the contents of all files in the order of the list, to verify the unpacked files. */
   readonly sha256: string;
+  /** The start of the unpacked payload, if `content` has only the rest. */
+  readonly text?: Buffer;
 }
 
 /**
@@ -35,6 +38,19 @@ export function packPayload(fileSet: NodeFiles): Payload {
   const parts = [head, bytesOf(segments, ['text']), bytesOf(segments, ['key']), bytesOf(segments, OTHER_DER)];
   return { content: compressFully(Buffer.concat(parts)), sha256 };
 }
+
+/**
+ * A payload whose list and text are not compressed. In a cloud-config that is compressed itself, they then share their paths, names and
+ * addresses with the scripts, and need no base64. All files must be text.
+ */
+export function packPayloadWithPlainText(fileSet: NodeFiles): Payload {
+  const { head, segments, sha256 } = listOf(fileSet, segmentsOf);
+  const binary = Buffer.concat([bytesOf(segments, ['key']), bytesOf(segments, OTHER_DER)]);
+  return { text: Buffer.concat([head, bytesOf(segments, ['text'])]), content: compressFully(binary), sha256 };
+}
+
+/** Whether a cloud-config can contain the file without an encoding. */
+export const isTextFile = ({ content }: NodeFile): boolean => isUtf8(content) && !content.includes(0);
 
 /** The files of one machine for readable user-data: each under its own name, and the list of a payload without segments. */
 export interface PlainFiles extends Pick<Payload, 'sha256'> {

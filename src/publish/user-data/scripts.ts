@@ -67,6 +67,7 @@ export function readInstallScripts(packageDir: string): InstallScripts {
       'old-runtime': false,
       'provider-id': false,
       'late-network': false,
+      'plain-text': false,
       ...wanted,
       files: hasFiles,
       payload: !hasFiles,

@@ -33,15 +33,30 @@ const KEYS = [`${PKI}/etcd/ca.key`, `${PKI}/front-proxy-ca.key`, ADMIN_KUBECONFI
 
 export const isForBucket = ({ path }: NodeFile): boolean => dirname(path) === BUCKET_DIR;
 
-/** All files that user-data can leave to `apply --objects`. */
-export const isUpkeep = (file: NodeFile): boolean =>
+/** The client certificate for etcdctl. No component and no script on a node uses it, and `bootstrap` has its own copy. */
+const ETCD_CLIENT = 'healthcheck-client';
+
+const isEtcdClient = ({ path }: NodeFile): boolean =>
+  ['crt', 'key'].some((extension) => path === `${PKI}/etcd/${ETCD_CLIENT}.${extension}`);
+
+const isAlwaysLeftOut = (file: NodeFile): boolean =>
   UNITS.includes(file.path) || KEYS.includes(file.path) || isForBucket(file);
+
+/** All files that user-data can leave to `apply --objects`. */
+export const isUpkeep = (file: NodeFile): boolean => isAlwaysLeftOut(file) || isEtcdClient(file);
 
 /** The files for the first boot. They include a key that one of them refers to, as a user's static pod can. */
 export function withoutUpkeep({ node, directories, files }: NodeFiles): NodeFiles {
-  const others = files.filter((file) => !isUpkeep(file));
+  const others = files.filter((file) => !isAlwaysLeftOut(file));
   const isUsed = ({ path }: NodeFile) => KEYS.includes(path) && others.some(({ content }) => content.includes(path));
   return makeNodeFiles(node, directories, [...others, ...files.filter(isUsed)]);
+}
+
+/** Keeps the certificate if a file has its name. A user's static pod can mount its directory at any path. */
+export function withoutEtcdClient(fileSet: NodeFiles): NodeFiles {
+  const others = fileSet.files.filter((file) => !isEtcdClient(file));
+  const isUsed = others.some(({ content }) => content.includes(ETCD_CLIENT));
+  return isUsed ? fileSet : makeNodeFiles(fileSet.node, fileSet.directories, others);
 }
 
 const COMMAND = /^ExecStart=.(?:.*\\\n)*.*/gm;

@@ -20,9 +20,9 @@ import { checkOwn, mergeOwn, type Own } from './merge.ts';
 import { mayReplaceContainerd } from './merge-containerd.ts';
 import { ufwScript } from './merge-firewall.ts';
 import { withNodeIpVariable } from './node-ip.ts';
-import { packPayload, plainFiles, tarOf } from './payload.ts';
+import { packPayload, packPayloadWithPlainText, plainFiles, tarOf } from './payload.ts';
 import { findsProviderId, withProviderIdVariable } from './provider-id.ts';
-import { type Distribution, metadataAddresses, PROVIDERS, type ProviderName } from './providers.ts';
+import { type Distribution, metadataAddresses, PACKAGE_MANAGERS, PROVIDERS, type ProviderName } from './providers.ts';
 import type { InstallScripts, Layout } from './scripts.ts';
 import {
   type SealedPayload,
@@ -33,7 +33,7 @@ import {
   urlFor,
   withoutSecretFiles,
 } from './seal.ts';
-import { awaitingUpkeep, isForBucket, withoutUpkeep } from './upkeep.ts';
+import { awaitingUpkeep, isForBucket, withoutEtcdClient, withoutUpkeep } from './upkeep.ts';
 
 export interface UserDataSettings {
   readonly format: Format;
@@ -82,6 +82,10 @@ export interface UserDataInput {
   readonly cluster: Cluster;
   readonly settings: UserDataSettings;
   readonly scripts: InstallScripts;
+  /** A last resort of fit.ts: shortens the scripts further, and leaves out more. */
+  readonly isSmallest?: boolean;
+  /** Another one, for a packed cloud-config that contains its payload: see `packPayloadWithPlainText`. */
+  readonly hasPlainText?: boolean;
 }
 
 export interface RenderedNode {
@@ -116,9 +120,12 @@ export function upkeepChoices(
   });
 }
 
-function filesFor(upkeep: Upkeep, cluster: Cluster, node: ClusterNode, fileSet: NodeFiles): NodeFiles {
+function filesFor(upkeep: Upkeep, { cluster, isSmallest }: UserDataInput, node: ClusterNode, fileSet: NodeFiles) {
   if (upkeep === 'included') return fileSet;
-  return (upkeep === 'api' && awaitingUpkeep(cluster, node, fileSet)) || withoutUpkeep(fileSet);
+
+  const awaiting = upkeep === 'api' && awaitingUpkeep(cluster, node, fileSet);
+  if (!awaiting) return withoutUpkeep(fileSet);
+  return isSmallest ? withoutEtcdClient(awaiting) : awaiting;
 }
 
 /** Whether pods could get the keys of the cluster from the metadata service. It is then blocked whatever the cluster file says. */
@@ -139,10 +146,10 @@ export async function buildUserData(
   upkeep: Upkeep,
   layout: Layout,
 ): Promise<UserData> {
-  const { cluster, settings } = input;
+  const { cluster, settings, isSmallest = false, hasPlainText = false } = input;
   const { format, distribution, generations = [] } = settings;
 
-  const included = filesFor(upkeep, cluster, node, fileSet);
+  const included = filesFor(upkeep, input, node, fileSet);
   const has = (wanted: string) => included.files.some(({ path }) => path === wanted);
   const hasProviderId = findsProviderId(cluster, settings);
   const installed = hasProviderId ? withProviderIdVariable(included) : included;
@@ -163,6 +170,9 @@ export async function buildUserData(
     'old-runtime': replacesRuntime,
     'provider-id': hasProviderId,
     'late-network': settings.provider === 'hetzner' && format === 'cloud-config',
+    smallest: isSmallest,
+    'plain-text': hasPlainText,
+    'dnf-modules': !isSmallest || !distribution || PACKAGE_MANAGERS[distribution] === 'dnf',
   };
   const scripts = input.scripts.only(features, layout);
 
@@ -181,7 +191,7 @@ export async function buildUserData(
   const machine = { ...withoutAdditions, packages, additional: additionalFiles(additional, scripts), ufw, admission };
 
   return {
-    ...(await documentOf(machine, settings, scripts, layout)),
+    ...(await documentOf(machine, { ...input, scripts }, layout)),
     node: node.name,
     hostname: machine.hostname,
     upkeep,
@@ -207,14 +217,10 @@ function etcdDataMarkerOf({ fileSet, etcdDataDir }: UserDataMachine): string {
   return hasEtcdFlag(fileSet, '--wal-dir=') ? `${etcdDataDir}/member` : `${etcdDataDir}/member/wal`;
 }
 
-async function documentOf(
-  machine: UserDataMachine,
-  settings: UserDataSettings,
-  scripts: InstallScripts,
-  layout: Layout,
-) {
+async function documentOf(machine: UserDataMachine, input: UserDataInput, layout: Layout) {
+  const { settings, scripts, isSmallest, hasPlainText } = input;
   const fileSet = settings.secrets.kind === 'none' ? withoutSecretFiles(machine.fileSet) : machine.fileSet;
-  const payload = packPayload(fileSet);
+  const payload = hasPlainText ? packPayloadWithPlainText(fileSet) : packPayload(fileSet);
   const { secrets, upload } = secretsOf(settings, fileSet.node, payload.content);
 
   const provider = PROVIDERS[settings.provider];
@@ -226,7 +232,9 @@ async function documentOf(
   switch (settings.format) {
     case 'cloud-config': {
       const files = layout === 'readable' && secrets.kind !== 'fetch' ? plainFiles(fileSet) : payload;
-      const ours = cloudConfig(machine.hostname, firstBootFiles(machine, secrets, files, scripts));
+      const config = cloudConfig(machine.hostname, firstBootFiles(machine, secrets, files, scripts));
+      // text after the base64 of the payload compresses badly (encode.ts)
+      const ours = isSmallest ? { runcmd: [], ...config } : config;
       return encoded(Buffer.from(settings.own.length ? mergeOwn(ours, settings.own) : cloudConfigText(ours)));
     }
     case 'ignition': {

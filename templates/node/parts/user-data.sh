@@ -34,7 +34,7 @@ find_user_data() {
   done
   # a first boot that has not finished
   ! is_user_data "$FIRST_BOOT/install.sh" ||
-    add_copies "$CLOUD/scripts/per-boot/bootstrap" "$FIRST_BOOT/files" "$FIRST_BOOT/payload" "$FIRST_BOOT/key" "$FIRST_BOOT/fetch" "$FIRST_BOOT"
+    add_copies "$CLOUD/scripts/per-boot/bootstrap" "$FIRST_BOOT/files" "$FIRST_BOOT/payload" "$FIRST_BOOT/text" "$FIRST_BOOT/key" "$FIRST_BOOT/fetch" "$FIRST_BOOT"
 }
 
 # PATH…: adds those that exist to $Copies.

@@ -7,14 +7,16 @@ import { describe, expect, onTestFinished, test } from 'vitest';
 import { parse } from 'yaml';
 import type { NodeFiles } from '../../../src/node-files/node-files.ts';
 import { readOwn } from '../../../src/publish/user-data/merge.ts';
+import type { InstallScripts } from '../../../src/publish/user-data/scripts.ts';
 import { upkeepAnnotations } from '../../../src/publish/user-data/upkeep-script.ts';
-import type { UserData, UserDataSettings } from '../../../src/publish/user-data/user-data.ts';
+import { buildUserData, type UserData, type UserDataSettings } from '../../../src/publish/user-data/user-data.ts';
 import { BootstrapError } from '../../../src/util/errors.ts';
 import { needTool } from '../../support/tools.ts';
 import {
   filesOf,
   PACKAGE,
   realCluster,
+  SCRIPTS,
   type ScratchBoot,
   scratchBoot,
   userDataFor,
@@ -39,7 +41,15 @@ async function firstNode(more: object) {
   const { cluster, fileSets } = await realCluster(lines.join('\n'));
   const [[node], [fileSet]] = [cluster.controlPlaneNodes, fileSets];
   if (!node || !fileSet) throw new Error('no node');
-  return { fileSet, userData: (settings: UserDataSettings) => userDataFor(cluster, node, fileSet, settings) };
+
+  // the smallest scripts would otherwise install into the root directory
+  const only: InstallScripts['only'] = (features, layout) => SCRIPTS.only({ ...features, tests: true }, layout);
+  const input = { cluster, settings: AWS, scripts: { ...SCRIPTS, only }, isSmallest: true };
+  return {
+    fileSet,
+    userData: (settings: UserDataSettings) => userDataFor(cluster, node, fileSet, settings),
+    smallest: (hasPlainText: boolean) => buildUserData({ ...input, hasPlainText }, { node, fileSet }, 'api', 'packed'),
+  };
 }
 
 /** A machine after its first boot. Its curl stands for the API server: it returns the file `node`, and saves a report as `patch`. */
@@ -174,6 +184,36 @@ describe.runIf(needTool('openssl'))('a node whose user-data has no room for its 
     const { userData } = await firstNode({ ...FEATURES, files });
     const boot = booted(await userData(AWS));
     expect([boot.has('/etc/kubernetes/admin.conf'), hasTimer(boot)]).toEqual([true, false]);
+  });
+});
+
+describe.runIf(needTool('openssl'))('a node from the smallest user-data', { timeout: 120_000 }, () => {
+  const ETCD_CLIENT = ['crt', 'key'].map((extension) => `/etc/kubernetes/pki/etcd/healthcheck-client.${extension}`);
+
+  test.for([false, true])(
+    'gets the certificate for etcdctl later, without a restart (plain text: %s)',
+    async (plain) => {
+      const files = [{ path: '/etc/own.txt', content: '\tgrüße \n\n  no line break at the end ' }];
+      const { fileSet, smallest } = await firstNode({ ...FEATURES, files });
+      const boot = booted(await smallest(plain));
+      expect([...ETCD_CLIENT, '/etc/bootstrap'].filter(boot.has)).toEqual([]);
+      const manifests = boot.tree('/etc/kubernetes/manifests');
+      boot.systemctl();
+
+      expect(send(boot, await annotationsFor(fileSet))).toMatchObject(CONFIRMED);
+      expect(boot.tree()).toMatchObject(filesOf(fileSet));
+      expect(boot.tree('/etc/kubernetes/manifests')).toEqual(manifests);
+      expect(boot.systemctl().join('\n')).not.toContain('kubelet');
+      // `status` and `plan` compare the files with this index
+      const indexed = boot.read('/var/lib/bootstrap/revisions/2/index').match(/(?<=^f\t.*\t)\/.*/gm);
+      expect(indexed?.toSorted()).toEqual(fileSet.files.map(({ path }) => path).toSorted());
+    },
+  );
+
+  test('has that certificate from its first boot if a file names it, in any directory', async () => {
+    const files = [{ path: '/etc/own.sh', content: 'etcdctl --cert /certs/healthcheck-client.crt' }];
+    const { smallest } = await firstNode({ ...FEATURES, files });
+    expect(ETCD_CLIENT.filter(booted(await smallest(true)).has)).toEqual(ETCD_CLIENT);
   });
 });
 
