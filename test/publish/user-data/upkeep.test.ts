@@ -6,6 +6,7 @@ import * as fc from 'fast-check';
 import { describe, expect, onTestFinished, test } from 'vitest';
 import { parse } from 'yaml';
 import type { NodeFiles } from '../../../src/node-files/node-files.ts';
+import { userDataOf } from '../../../src/publish/user-data/fit.ts';
 import { readOwn } from '../../../src/publish/user-data/merge.ts';
 import type { InstallScripts } from '../../../src/publish/user-data/scripts.ts';
 import { upkeepAnnotations } from '../../../src/publish/user-data/upkeep-script.ts';
@@ -19,7 +20,6 @@ import {
   SCRIPTS,
   type ScratchBoot,
   scratchBoot,
-  userDataFor,
 } from '../../support/user-data-machine.ts';
 
 // @module-tag slow: 40 s
@@ -43,11 +43,17 @@ async function firstNode(more: object) {
   if (!node || !fileSet) throw new Error('no node');
 
   // the smallest scripts would otherwise install into the root directory
-  const only: InstallScripts['only'] = (features, layout) => SCRIPTS.only({ ...features, tests: true }, layout);
-  const input = { cluster, settings: AWS, scripts: { ...SCRIPTS, only }, isSmallest: true };
+  const only: InstallScripts['only'] = (features, layout) =>
+    SCRIPTS.only(features['smallest'] ? { ...features, tests: true } : features, layout);
+  const scripts = { ...SCRIPTS, only };
+  const input = { cluster, settings: AWS, scripts, isSmallest: true };
   return {
     fileSet,
-    userData: (settings: UserDataSettings) => userDataFor(cluster, node, fileSet, settings),
+    userData: async (settings: UserDataSettings) => {
+      const [made] = await userDataOf({ cluster, settings, scripts }, [{ node, fileSet }]);
+      if (!made) throw new Error('no user-data');
+      return made;
+    },
     smallest: (hasPlainText: boolean) => buildUserData({ ...input, hasPlainText }, { node, fileSet }, 'api', 'packed'),
   };
 }
