@@ -90,7 +90,7 @@ test.each(Object.entries(FILES))('`config migrate` keeps the meaning and the com
     '--set',
     `spec.exceptions=${JSON.stringify(exceptions)}`,
   );
-  expect(JSON.parse(dryRun)).toMatchObject({ changes: [], objects: [] });
+  expect(JSON.parse(dryRun)).toMatchObject({ files: [], objects: [] });
 });
 
 test('it writes the exceptions that a pool needs', () => {

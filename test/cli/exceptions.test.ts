@@ -142,8 +142,10 @@ describe('a finding without an exception', () => {
 
   test('does not block a rotation, nor the user-data that it needs', () => {
     const { dir, run } = running();
-    rmSync(join(dir, 'nodes'), { recursive: true });
     expect(run('certs', 'rotate-ca', 'front-proxy', '--next-phase', '--yes').status).toBe(0);
+    rmSync(join(dir, 'nodes'), { recursive: true });
+    expect(run('render').status).toBe(0);
+    expect(readFileSync(join(dir, 'nodes/cp1/etc/kubernetes/manifests/etcd.yaml'), 'utf8')).toContain('kind: Pod');
     const bundle = readFileSync(join(dir, 'nodes/cp1/etc/kubernetes/pki/front-proxy-ca-bundle.crt'), 'utf8');
     expect(bundle.match(/BEGIN/g)).toHaveLength(2);
     expect(run('user-data', '--dry-run').status).not.toBe(65);

@@ -103,8 +103,11 @@ export function withProtections(spec: MapTree, withNulls: Tree, profile: Tree): 
 }
 
 /** A key without a value, such as a block whose lines are commented out, turns nothing off. */
-const isWrittenNull = (tree: Tree | undefined): boolean =>
-  tree?.kind === 'scalar' && isNull(tree) && tree.source !== '';
+function isWrittenNull(tree: Tree | undefined): boolean {
+  if (tree?.kind !== 'scalar' || !isNull(tree)) return false;
+  const [start = 0, end = tree.source.length] = tree.range ?? [];
+  return end > start;
+}
 
 /** Their places in the spec and in each control-plane node. */
 function additiveFlagsIn(spec: Tree) {

@@ -2,7 +2,6 @@ import { join } from 'node:path';
 import { clusterFileError } from '../../config/load.ts';
 import { inventoryOf } from '../../operation/directory/certificates.ts';
 import type { Workspace } from '../../operation/load-cluster.ts';
-import { hasOpenWork } from '../../operation/open-work.ts';
 import { rejectOutsidePaths } from '../../operation/own-files.ts';
 import { listPki } from '../../pki/list.ts';
 import { openPkiStore } from '../../pki/store.ts';
@@ -30,14 +29,13 @@ export function rejectionOfEdit(
   return clusterFileError(space.show(space.clusterFile), loaded.errors);
 }
 
-/** A setting that needs an exception fails `render` with and without `nodes/`, unless the command serves a renewal or a rotation. */
+/** A setting that needs an exception fails `render` with and without `nodes/`, unless a renewal is due. */
 export function rejectionOfSettings(
   space: Workspace,
   options: RenewalTime,
   loaded: CertifiableCluster,
 ): BootstrapError | undefined {
-  if (!loaded.errors.some(({ unsafe }) => unsafe) || hasOpenWork(space.dir) || isRenewalDue(space, loaded, options))
-    return undefined;
+  if (!loaded.errors.some(({ unsafe }) => unsafe) || isRenewalDue(space, loaded, options)) return undefined;
   return clusterFileError(space.show(space.clusterFile), loaded.errors);
 }
 

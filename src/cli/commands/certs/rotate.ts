@@ -137,7 +137,11 @@ async function loadForRotation(space: Workspace, options: RotationOptions, io: I
   await unlock(io, space, loaded.cluster);
 
   if (options.nextPhase && !options.rollback) {
-    const rejection = rejectionOfEdit(space, {}, await loadForCertificates(space, options));
+    const rejection = rejectionOfEdit(
+      space,
+      {},
+      await loadForCertificates(space, { ...options, allowsUnsafeSettings: true }),
+    );
     if (rejection) throw rejection;
   }
   return loaded;
