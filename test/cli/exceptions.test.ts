@@ -122,7 +122,9 @@ test('user-data that cannot work is rejected also after a review of it, until it
 describe('a finding without an exception', () => {
   /** As after an update of `bootstrap`, or a `git pull` without the generated files. */
   function running() {
-    const accepted = cluster();
+    // a rotation queries the API, which must be on loopback
+    const onLoopback = 'spec.apiServer={bindPort: 1, extraArgs: {bind-address: 127.0.0.1}}';
+    const accepted = cluster('--endpoint', 'localhost:1', '--set', onLoopback);
     accepted.edit({
       ...NO_CONTROLLERS,
       exceptions: [{ code: 'workload-controllers', setting: 'kube-controller-manager --controllers' }],
@@ -142,7 +144,8 @@ describe('a finding without an exception', () => {
 
   test('does not block a rotation, nor the user-data that it needs', () => {
     const { dir, run } = running();
-    expect(run('certs', 'rotate-ca', 'front-proxy', '--next-phase', '--yes').status).toBe(0);
+    const { status, output } = run('certs', 'rotate-ca', 'front-proxy', '--next-phase', '--yes');
+    expect(status, output).toBe(0);
     rmSync(join(dir, 'nodes'), { recursive: true });
     expect(run('render').status).toBe(0);
     expect(readFileSync(join(dir, 'nodes/cp1/etc/kubernetes/manifests/etcd.yaml'), 'utf8')).toContain('kind: Pod');
