@@ -42,7 +42,7 @@ export function policyTemplates(cluster: Cluster, node: ClusterNode): ReadonlyMa
   return new Map(entries.filter(([path]) => !files.some((file) => file.path === path)));
 }
 
-const POD_SECURITY = 'policy/pod-security.yaml';
+export const POD_SECURITY = 'policy/pod-security.yaml';
 
 /** The path of the file for `spec.podSecurity`; '' if the node needs none, or the user has set or removed the flag. */
 export function podSecurityConfig({ enforcesBaseline }: Cluster, { apiServer }: ClusterNode): string {

@@ -161,6 +161,7 @@ export function kubeadmFiles(
 
 /** Flags that bootstrap sets for fields of the cluster file, and that kubeadm must keep. */
 const KEPT_FLAGS = new Set([
+  'admission-control-config-file',
   'encryption-provider-config',
   'encryption-provider-config-automatic-reload',
   'kubelet-certificate-authority',

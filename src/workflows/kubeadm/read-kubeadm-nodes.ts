@@ -28,6 +28,7 @@ import {
   splitImage,
 } from './differences.ts';
 import { kubeletDifferences, readKubelet } from './read-kubelet.ts';
+import { POD_SECURITY, policyPath } from '../../render/api-server/policies.ts';
 
 interface NodeFound extends Differences {
   readonly files: ReadonlyMap<string, string>;
@@ -127,7 +128,7 @@ async function readNode(
 
   if (!isManaged) return { files, settings, left: [...manifests, commandDifferences].flatMap(({ left }) => left) };
 
-  const ownSettings = settings.filter(({ path }) => !SET_BY_BOOTSTRAP.test(path.join('.')));
+  const ownSettings = settings.filter(({ path }) => !SET_BY_BOOTSTRAP.test(path.join('.'))).map(asPodSecurity);
   // `plan` shows the differences that have no setting
   return { files, settings: [...ownSettings, ...encryptionOf(node, files)], left: [] };
 }
@@ -135,6 +136,10 @@ async function readNode(
 /** Settings that follow from other fields of the cluster file. */
 const SET_BY_BOOTSTRAP =
   /^(?:apiServer\.extraArgs\.(?:encryption-provider-config|etcd-servers)|kubelet\.extraArgs\.node-labels|kubelet\.config\.(?:authentication\.x509|resolvConf|staticPodURL|syncFrequency))/;
+
+/** The flag for the generated file follows from spec.podSecurity. */
+const asPodSecurity = (setting: FoundSetting): FoundSetting =>
+  setting.value === policyPath(POD_SECURITY) ? { ...setting, path: ['podSecurity'], value: 'baseline' } : setting;
 
 /** The setting of spec.encryption, unless a KMS plugin encrypts. */
 function encryptionOf({ name }: ClusterNode, files: ReadonlyMap<string, string>): readonly FoundSetting[] {
