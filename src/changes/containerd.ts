@@ -1,6 +1,7 @@
 import { parse } from 'smol-toml';
 import { CONTAINERD_DIR } from '../render/layout.ts';
 import { type Json, textAt } from '../util/json.ts';
+import type { Rejection } from './rejection.ts';
 
 /** The settings that tell containerd where its containers are, with their defaults. */
 const DIRECTORIES = [
@@ -30,3 +31,28 @@ export function describeMove(key: string, before = '', after = ''): readonly str
 
 /** /var/run is a link to /run. */
 const normalizePath = (path: string): string => path.replace(/^\/var\/run\//, '/run/').replace(/\/+$/, '');
+
+/** What a machine reports about its containerd. */
+export interface RunningContainerd {
+  readonly node: string;
+  /** The desired files of the node. */
+  readonly contents: Iterable<readonly [path: string, content: Buffer]>;
+  /** `running`: what containerd uses now. `changed`: what bootstrap's files set. `machine`: the value without those files. */
+  readonly directoryIn: (source: 'running' | 'changed' | 'machine', key: string) => string | undefined;
+  readonly runsContainers: () => Promise<boolean>;
+}
+
+/** containerd would forget its containers. They would keep running next to new ones, also after a rollback. */
+export async function forgottenContainers(containerd: RunningContainerd): Promise<readonly Rejection[]> {
+  const { node, contents, directoryIn, runsContainers } = containerd;
+  const desired = containerdDirectories(contents);
+  const moves = desired.flatMap(({ key, own: fromClusterFile }) => {
+    // a setting that is removed from the cluster file returns to the machine's own value
+    if (fromClusterFile === undefined && directoryIn('changed', key) === undefined) return [];
+    return describeMove(key, directoryIn('running', key), fromClusterFile ?? directoryIn('machine', key));
+  });
+  if (!moves.length) return [];
+
+  if (!(await runsContainers())) return [];
+  return moves.map((move) => ({ field: 'spec.containerd', what: `${node}: ${move}, while pods run there` }));
+}

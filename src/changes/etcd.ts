@@ -6,10 +6,12 @@ import { IDENTITY, type ProviderLists } from '../pki/secrets/encryption.ts';
 import { onHost } from '../render/check/mounts.ts';
 import { ENCRYPTION_CONFIG, MANIFESTS } from '../render/layout.ts';
 import { etcdDataDir, etcdSetting, type Process } from '../render/manifests/process.ts';
+import { bytesInWords } from '../util/text.ts';
 import {
   type AskingRule,
   type DataChange,
   isTaken,
+  type LiveChange,
   type ProcessChange,
   type Rejection,
   type Rule,
@@ -94,6 +96,16 @@ export function mayStart(
   if (worksAs && minorsBetween(worksAs, release) >= 0) return true;
   return [...releases].some(([node, other]) => healthy.has(node) && minorsBetween(other, release) >= 0);
 }
+
+/** Rejects turning a node with an etcd member into a worker: its static pods would keep running. */
+export const etcdMembership: Rule<LiveChange> = ({ etcd, workers }) =>
+  etcd.members
+    .filter(({ name }) => workers.includes(name))
+    .map(({ name, id }) => ({
+      field: 'spec.nodes[].role',
+      // etcdctl prints and reads member IDs in this format
+      what: `${name} is a control-plane node with an etcd member (ID ${BigInt(id).toString(16)})`,
+    }));
 
 /** Like `etcdMembership`, but from the manifests alone, if the etcd members cannot be listed. */
 export const demotedNodes: Rule<ProcessChange> = ({ controlPlane }) =>
@@ -358,4 +370,21 @@ export function quotaOf({ processes }: Running): number {
   const setting = etcd && etcdSetting(etcd, 'quota-backend-bytes');
   const quota = Number(setting) || DEFAULT_QUOTA;
   return quota < 0 ? Number.POSITIVE_INFINITY : quota;
+}
+
+/** One member that exceeds its quota stops the writes of all. */
+export const etcdQuota: Rule<LiveChange> = ({ controlPlane, etcd }) =>
+  controlPlane.flatMap(({ node, now, wanted }) => {
+    if (quotaOf(wanted) === quotaOf(now)) return [];
+
+    const member = etcd.members.find(({ endpointNode }) => endpointNode === node);
+    return quotaRejections(node, wanted, member?.dbSize ?? 0);
+  });
+
+/** @param dbSize of the node's member, in bytes */
+export function quotaRejections(node: string, wanted: Running, dbSize: number): readonly Rejection[] {
+  const quota = quotaOf(wanted);
+  if (quota > dbSize) return [];
+  const what = `the database of ${node} has ${bytesInWords(dbSize)}, so with a quota of ${bytesInWords(quota)} the cluster would accept no writes`;
+  return [{ field: 'spec.etcd.local.extraArgs.quota-backend-bytes', what }];
 }

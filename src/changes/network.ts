@@ -16,14 +16,21 @@ import { PORTS } from '../render/layout.ts';
 import { below, type Json, listAt, parseJson, sameJson, textAt } from '../util/json.ts';
 import { listed } from '../util/text.ts';
 import { isFor } from './reachable.ts';
-import { type AskingRule, isTaken, type ProcessChange, type Rejection, type Rule } from './rejection.ts';
+import {
+  type AskingRule,
+  isTaken,
+  type LiveChange,
+  type ProcessChange,
+  type Rejection,
+  type Rule,
+} from './rejection.ts';
 import { apiServerFlag, runsApiServer } from './releases.ts';
 import type { HeldPlace, Running } from './running.ts';
 
 export type Networking = Cluster['networking'];
 
 /**
- * Checks the subnets as `networks` does, but compares the flags of the components instead of querying the API.
+ * Checks the subnets as `subnetsInUse` does, but compares the flags of the components instead of querying the API.
  * @param nodes the Node objects; without them, any range of the old pod subnet may be in use
  */
 export function subnetRejections(
@@ -59,27 +66,73 @@ export const otherDomain: Rule<ProcessChange> = ({ controlPlane }) =>
     return domainRejections(domain, { dnsDomain: textAt(wanted.kubelet, 'clusterDomain') });
   });
 
-/**
- * Checks the DNS domain, the network plugin and the VXLAN port as `networkRejections` does, but from rendered objects.
- * @param previous the last rendered text of an API object that has changed since
- */
-export function renderedObjectRejections(
-  previous: (object: string) => string | undefined,
-  networking: Networking,
-): readonly Rejection[] {
-  const dataOf = (name: string) => below(readManifest(previous(`ConfigMap ${name}`) ?? ''), 'data');
-  const domain = below(dataOf('kube-system/kubeadm-config'), 'ClusterConfiguration', 'networking', 'dnsDomain');
-  const plugin = PLUGINS.find(([, namespace, name]) => previous(`DaemonSet ${namespace}/${name}`));
-  const flannel = listAt(dataOf('kube-flannel/kube-flannel-cfg'), 'net-conf.json').join('\n');
+/** The networks of a cluster according to its API objects, which are live, stored in etcd data, or rendered. What is unknown is left out. */
+export interface NetworkObjects {
+  readonly desired: Networking;
+  /** The address of the Service `kubernetes`. */
+  readonly serviceAddress?: string | undefined;
+  readonly podSubnet?: Json | undefined;
+  readonly dnsDomain?: Json | undefined;
+  /** They matter only if a subnet changes. */
+  readonly nodes?: readonly Node[];
+  readonly plugin?: (typeof PLUGINS)[number] | undefined;
+  /** flannel's `net-conf.json`, if `apply` would replace it. */
+  readonly flannelConfig?: string | undefined;
+}
 
+/** Services and nodes keep the addresses that they were created with. */
+export function subnetsInUse({ desired, serviceAddress, podSubnet, nodes = [] }: NetworkObjects): readonly Rejection[] {
   return [
-    ...domainRejections(domain, networking),
-    ...(plugin ? pluginChangeRejections(plugin, networking.plugin) : []),
-    ...(usesDefaultPort(networking) ? customPortRejections(flannel) : []),
+    ...serviceRejections(serviceAddress, desired),
+    ...(podSubnet === desired.podSubnets.join() ? [] : podRejections(nodes, desired)),
+    ...overlapRejections(nodes, desired),
   ];
 }
 
-export const losesPodRanges = (from: Subnets, to: Subnets): boolean =>
+/** Checks the subnets that a rollback would restore. They are read from the component flags of the previous revision. */
+export async function earlierSubnets(change: LiveChange): Promise<readonly Rejection[]> {
+  const { controlPlane, rollback, appliesObjects } = change;
+  if (!rollback || appliesObjects) return [];
+
+  const rejectionsPerNode = controlPlane.map(async ({ now, wanted, hasServed }) => {
+    const from = readSubnets(now);
+    const to = readSubnets(wanted);
+    const services = to.serviceSubnets.length ? serviceRejections(apiAddress(from.serviceSubnets), to) : [];
+    if (!losesPodRanges(from, to)) return services;
+
+    // the Nodes are optional, because the API may be down until this rollback repairs it
+    const nodes = await change.listNodes();
+    const rejections = [...services, ...podRejections(nodes, to)];
+
+    // if only some Nodes lack a pod range, the previous subnet is exhausted. They may get a range from the new subnet before
+    // the node's rollback timer fires, and the timer cannot check that
+    const withoutRange = hasServed ? nodes.filter(({ spec }) => !spec?.podCIDRs?.length).map(nameOf) : [];
+    const isExhausted = withoutRange.length > 0 && withoutRange.length < nodes.length;
+    if (isExhausted) {
+      const what = `${listed(withoutRange, 2)} may have got a pod range outside of ${to.podSubnets.join()}`;
+      rejections.push({ field: 'spec.networking.podSubnet', what });
+    }
+    return rejections;
+  });
+
+  return (await Promise.all(rejectionsPerNode)).find((rejections) => rejections.length) ?? [];
+}
+
+/** @param previous the last rendered text of an API object that has changed since */
+export function networkInRendered(
+  previous: (object: string) => string | undefined,
+  desired: Networking,
+): NetworkObjects {
+  const dataOf = (name: string) => below(readManifest(previous(`ConfigMap ${name}`) ?? ''), 'data');
+  return {
+    desired,
+    dnsDomain: below(dataOf('kube-system/kubeadm-config'), 'ClusterConfiguration', 'networking', 'dnsDomain'),
+    plugin: PLUGINS.find(([, namespace, name]) => previous(`DaemonSet ${namespace}/${name}`)),
+    flannelConfig: listAt(dataOf('kube-flannel/kube-flannel-cfg'), 'net-conf.json').join('\n'),
+  };
+}
+
+const losesPodRanges = (from: Subnets, to: Subnets): boolean =>
   to.podSubnets.length > 0 && from.podSubnets.some((range, i) => !isWithin(range, to.podSubnets[i] ?? ''));
 
 type Subnets = Pick<Networking, 'serviceSubnets' | 'podSubnets'>;
@@ -98,10 +151,9 @@ export const PLUGINS = [
   ['calico', 'kube-system', 'calico-node'],
 ] as const;
 
-export function pluginChangeRejections(
-  [running, namespace, name]: (typeof PLUGINS)[number],
-  plugin: string,
-): readonly Rejection[] {
+export function otherPlugin({ plugin: found, desired: { plugin } }: NetworkObjects): readonly Rejection[] {
+  if (!found) return [];
+  const [running, namespace, name] = found;
   if (plugin === running || plugin === 'none') return [];
   const what = `the cluster runs ${running} (DaemonSet ${namespace}/${name}), whose pods could not connect to those of ${plugin}`;
   const way = `keep ${running}, or set \`plugin: none\` and migrate by hand, as the documentation of ${plugin} describes`;
@@ -114,8 +166,10 @@ const VXLAN_PORT = 8472;
 export const usesDefaultPort = ({ plugin, vxlanPort }: Networking): boolean =>
   plugin === 'flannel' && vxlanPort === undefined;
 
-export function customPortRejections(netConf: string): readonly Rejection[] {
-  const port = below(parseJson(netConf), 'Backend', 'Port');
+/** Without a port in its configuration, flannel keeps an existing network interface with any port (device.go, vxlanLinksIncompat). */
+export function removedVxlanPort({ desired, flannelConfig = '' }: NetworkObjects): readonly Rejection[] {
+  if (!usesDefaultPort(desired)) return [];
+  const port = below(parseJson(flannelConfig), 'Backend', 'Port');
   if (typeof port !== 'number' || port === VXLAN_PORT) return [];
   const what = `nodes would keep the port ${port} until they reboot, and then use ${VXLAN_PORT}`;
   return [{ field: 'spec.networking.vxlanPort', what }];
@@ -127,7 +181,7 @@ export function apiAddress([range = '']: readonly string[]): string | undefined 
   return 'error' in cidr ? undefined : nthAddress(cidr, 1);
 }
 
-export function serviceRejections(address: string | undefined, { serviceSubnets }: Subnets): readonly Rejection[] {
+function serviceRejections(address: string | undefined, { serviceSubnets }: Subnets): readonly Rejection[] {
   const wanted = apiAddress(serviceSubnets);
   if (address === undefined || address === wanted) return [];
   const what = `the Service \`kubernetes\` has the address ${address}; with ${serviceSubnets.join()} it would need ${wanted}`;
@@ -138,7 +192,7 @@ export function serviceRejections(address: string | undefined, { serviceSubnets 
  * The n-th pod range of a node must be within the n-th range of the cluster (pkg/controller/nodeipam/ipam/range_allocator.go,
  * occupyCIDRs).
  */
-export function podRejections(nodes: readonly Node[], { podSubnets }: Subnets): readonly Rejection[] {
+function podRejections(nodes: readonly Node[], { podSubnets }: Subnets): readonly Rejection[] {
   const outside = nodes.flatMap((node) => {
     const range = node.spec?.podCIDRs?.find((each, i) => !isWithin(each, podSubnets[i] ?? ''));
     return range === undefined ? [] : [`${nameOf(node)} has ${range}`];
@@ -148,10 +202,7 @@ export function podRejections(nodes: readonly Node[], { podSubnets }: Subnets): 
 }
 
 /** A service subnet may be within the pod subnet, but only new nodes get their pod ranges outside of it. */
-export function overlapRejections(
-  nodes: readonly Node[],
-  { podSubnets, serviceSubnets }: Subnets,
-): readonly Rejection[] {
+function overlapRejections(nodes: readonly Node[], { podSubnets, serviceSubnets }: Subnets): readonly Rejection[] {
   const nested = serviceSubnets.filter((range) => podSubnets.some((subnet) => isWithin(range, subnet)));
   const services = nested.flatMap(cidrsIn);
   const overlapping = nodes.flatMap((node) => {
@@ -258,3 +309,27 @@ export const apiPort: AskingRule<ProcessChange> = async ({ controlPlane, running
 };
 
 const portOf = (running: Running): string => apiServerFlag(running, 'secure-port') ?? String(PORTS.apiServer);
+
+/** The nodes of a cluster whose kube-proxy is going to connect to the API through an HAProxy on its own machine. */
+export interface Balancers {
+  readonly nodes: readonly string[];
+  /** The names of the mirror pods of HAProxy and keepalived. */
+  readonly pods: readonly string[];
+  /** The nodes that get their HAProxy in this run. */
+  readonly served: readonly string[];
+}
+
+/** Every node must run its own HAProxy before kube-proxy is configured to use it. */
+export function missingBalancers({ nodes, pods, served }: Balancers): readonly Rejection[] {
+  const gettingBalancer = new Set(served.map((name) => name.toLowerCase()));
+  const hasStaticPod = (pod: string, node: string) => pods.includes(`${pod}-${node}`);
+  // with keepalived, HAProxy listens on a different port
+  const hasOwn = (node: string) => hasStaticPod('haproxy', node) && !hasStaticPod('keepalived', node);
+  const withoutBalancer = nodes.filter((node) => !gettingBalancer.has(node) && !hasOwn(node));
+  if (!withoutBalancer.length) return [];
+
+  const what = `${listed(withoutBalancer, 9)} would lose access to the API: kube-proxy would use an HAProxy on the same machine, which does not exist there`;
+  const way =
+    'run `bootstrap apply` for all nodes together, without --node and --objects, while all are reachable; add missing nodes with `bootstrap nodes add`. Or keep the type';
+  return [{ field: 'spec.loadBalancer', what, way }];
+}

@@ -12,13 +12,15 @@ function isEditedTag(before: string, after: string): boolean {
   return Boolean(old.digest && old.digest === edited.digest && from && to && releaseText(from) !== releaseText(to));
 }
 
-/**
- * Rejects pins whose tag names another version, while their digest stays the same.
- * @param images of each component that changes, by its name
- */
-export function editedTags(
-  images: readonly { readonly name: string; readonly before: readonly string[]; readonly after: readonly string[] }[],
-): readonly (Rejection & { readonly way: string })[] {
+/** The current and the desired images of a component or a workload. */
+export interface ImageChange {
+  readonly name: string;
+  readonly before: readonly string[];
+  readonly after: readonly string[];
+}
+
+/** Rejects pins whose tag names another version, while their digest stays the same. */
+export function editedTags(images: readonly ImageChange[]): readonly Rejection[] {
   const edited = images.filter(({ before, after }) => before.some((old, i) => isEditedTag(old, after[i] ?? '')));
   const names = [...new Set(edited.map(({ name }) => name))];
   if (!names.length) return [];

@@ -23,31 +23,51 @@ export const onceConfirmed = forNodes(({ isRollback }) => !isRollback);
 /** For settings that stored data and tokens depend on as soon as the API server has served. */
 export const onceServed = forNodes((node) => !leavesUnusedRevision(node));
 
+/** An error that keeps its rejections, for `-o json`. */
+export class RuleError extends BootstrapError {
+  readonly rejections: readonly Rejection[];
+
+  constructor(rejections: readonly Rejection[], ...error: ConstructorParameters<typeof BootstrapError>) {
+    super(...error);
+    this.rejections = rejections;
+  }
+}
+
 /** The error of `rejectAll`. */
-export class RejectedChange extends BootstrapError {
+export class RejectedChange extends RuleError {
   /** Indented lines with each consequence, and what to do instead. */
   readonly reasons: readonly string[];
 
-  constructor(reasons: readonly string[]) {
+  constructor(reasons: readonly string[], rejections: readonly Rejection[] = []) {
     const message = [`these changes would break the running cluster, so ${nothingChanged()}:`, ...reasons].join('\n');
-    super('refused', message, { hint: '`bootstrap explain FIELD` describes the effect of a change' });
+    super(rejections, 'refused', message, { hint: '`bootstrap explain FIELD` describes the effect of a change' });
     this.reasons = reasons;
   }
 }
 
+/** The consequence, with the code of its rule. */
+export const whatWithCode = ({ what, code }: Rejection): string => (code ? `${what} [${code}]` : what);
+
 const insteadOf = ({ field, way }: Rejection): readonly string[] =>
   way === undefined ? FIELDS[field].refused.instead : [way];
 
-/** One text for each kind of rejection, for warnings: the field, the consequence on the first node, and what to do instead. */
-export function summarizeRejections(rejections: readonly Rejection[]): readonly string[] {
-  const texts = new Map<string, string>();
+/** The first rejection of each kind, with a text for warnings: the field, the consequence, and what to do instead. */
+export function summarizeByKind(rejections: readonly Rejection[]) {
+  const kinds = new Map<string, { readonly rejection: Rejection; readonly text: string }>();
   for (const rejection of rejections) {
-    const { field, what } = rejection;
+    const { field } = rejection;
     const instead = insteadLines(insteadOf(rejection)).join('; ');
-    if (!texts.has(field + instead)) texts.set(field + instead, `${field}: ${what}. Instead: ${instead}`);
+    kinds.getOrInsert(field + instead, {
+      rejection,
+      text: `${field}: ${whatWithCode(rejection)}. Instead: ${instead}`,
+    });
   }
-  return [...texts.values()];
+  return [...kinds.values()];
 }
+
+/** The texts of {@link summarizeByKind}. */
+export const summarizeRejections = (rejections: readonly Rejection[]): readonly string[] =>
+  summarizeByKind(rejections).map(({ text }) => text);
 
 /** Warnings of a preview about changes that only `apply` can judge. */
 export const describeUndecided = (rejections: readonly Rejection[]): readonly string[] =>
@@ -62,10 +82,10 @@ export function rejectAll(rejections: readonly Rejection[]): void {
   const lines: string[] = [];
   for (const field of new Set(rejections.map(({ field }) => field))) {
     const ofField = rejections.filter((rejection) => rejection.field === field);
-    for (const { what } of ofField) lines.push(`  ${field.replace(/\[\]$/, '')}: ${what}`);
+    for (const what of ofField.map(whatWithCode)) lines.push(`  ${field.replace(/\[\]$/, '')}: ${what}`);
 
     const alternatives = new Set(ofField.map((rejection) => insteadLines(insteadOf(rejection)).join('\n    ')));
     for (const text of alternatives) lines.push(`    ${text}`);
   }
-  throw new RejectedChange(lines);
+  throw new RejectedChange(lines, rejections);
 }

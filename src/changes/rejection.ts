@@ -1,4 +1,5 @@
 import type { RejectedField } from '../config/fields.ts';
+import type { Node } from '../kubernetes/api/objects.ts';
 import type { Release } from '../kubernetes/versions/version.ts';
 import type { Provider, ProviderLists } from '../pki/secrets/encryption.ts';
 import type { Running } from './running.ts';
@@ -69,8 +70,33 @@ export interface DataChange extends ProcessChange {
   };
 }
 
+/** An etcd member, as etcd reports it. */
+interface Member {
+  readonly name: string;
+  readonly id: string;
+  readonly alarms: readonly string[];
+  readonly endpointNode: string | undefined;
+  /** In bytes. */
+  readonly dbSize: number | undefined;
+}
+
+/** Adds what only etcd and the API can report. */
+export interface LiveChange extends DataChange {
+  readonly etcd: DataChange['etcd'] & { readonly members: readonly Member[] };
+  /** Names of the worker nodes in the cluster file. */
+  readonly workers: readonly string[];
+  /** Whether the API objects get their desired state too. */
+  readonly appliesObjects: boolean;
+  /** Empty if the API is down. */
+  readonly listNodes: () => Promise<readonly Node[]>;
+  /** The resources with stored objects that this minor version cannot read. Empty if the API is down. */
+  readonly listUnreadable: (minor: number) => Promise<readonly string[]>;
+}
+
 /** A change that would break a running cluster, or that this version does not support yet. */
 export type Rejection = {
+  /** The rule that has found it. Faults of the cluster directory, such as outdated keys, have none. */
+  readonly code?: string;
   /** The current state, the desired state and the consequence. */
   readonly what: string;
   /** What would make the change harmless, if only `apply` can see that: `the machine is new`. */

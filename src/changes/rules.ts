@@ -1,17 +1,67 @@
-import { dataDirectory, demotedNodes, encryption, encryptionFlag, storedData } from './etcd.ts';
+import type { Cluster } from '../config/cluster.ts';
+import { imagesIn, readManifest } from '../kubernetes/api/manifest.ts';
+import { listed } from '../util/text.ts';
+import { forgottenContainers, type RunningContainerd } from './containerd.ts';
+import {
+  addsOwnBalancers,
+  changesEndpoint,
+  changesMinor,
+  changesSources,
+  changesThresholds,
+  movesOnlyNode,
+} from './edits.ts';
+import {
+  dataDirectory,
+  demotedNodes,
+  earlierMembers,
+  encryption,
+  encryptionFlag,
+  etcdMembership,
+  etcdQuota,
+  quotaRejections,
+  storedData,
+} from './etcd.ts';
+import { blockedNodes, blockedPool, type FirewallOptions, type Firewalls, type PoolFirewalls } from './firewalls.ts';
+import { crossedThresholds, type NodeWithDisks, type RecoveredKubelet, uncheckedCapacity } from './kubelet.ts';
 import {
   apiPort,
+  type Balancers,
+  domainRejections,
+  earlierSubnets,
   endpoints,
   heldAddress,
+  missingBalancers,
   type Networking,
+  type NetworkObjects,
+  networkInRendered,
   otherDomain,
-  renderedObjectRejections,
+  otherPlugin,
+  removedVxlanPort,
   subnetRejections,
+  subnetsInUse,
 } from './network.ts';
-import { containerRuntime, nodeName, servedCertificate, serviceTokens, tokenAudiences } from './node.ts';
+import {
+  conflictingEncryption,
+  movedEndpoint,
+  movedMachines,
+  type NewMachines,
+  type Replacement,
+  unappliedEncryption,
+  upgradeByReplacement,
+} from './new-machines.ts';
+import {
+  changedProviderId,
+  containerRuntime,
+  nodeName,
+  servedCertificate,
+  serviceTokens,
+  tokenAudiences,
+} from './node.ts';
 import { ownKeys } from './own-keys.ts';
+import { editedTags, editedTagsOfPods, type ImageChange } from './pins.ts';
 import { onceConfirmed, onceServed } from './reject-changes.ts';
-import type { DataChange, ProcessChange, Rejection, Rule } from './rejection.ts';
+import type { DataChange, LiveChange, ProcessChange, Rejection, Rule } from './rejection.ts';
+import { newUpgrades, noEtcdAlarms, readableObjects } from './upgrades.ts';
 import { upgradeByNewMachines, versions } from './versions.ts';
 import {
   asDataChange,
@@ -47,12 +97,39 @@ export interface Evidence {
   readonly members: FileComparison;
   /** The same, for the machines whose kubelets have run. */
   readonly machines: FileComparison;
-  /** `previous` returns the last rendered text of an API object that has changed since. */
-  readonly objects: { readonly previous: (name: string) => string | undefined; readonly networking: Networking };
+  /** The networks that the API objects show. */
+  readonly network: NetworkObjects;
+  /** The images of the workloads among the API objects. */
+  readonly workloads: readonly ImageChange[];
+  /** The kubelet configuration that the API has for all nodes. */
+  readonly sharedKubelet: Parameters<typeof kubeletState>[0];
+  readonly live: LiveChange;
+  readonly balancers: Balancers;
+  readonly firewalls: Firewalls & FirewallOptions;
+  readonly poolFirewalls: PoolFirewalls;
+  /** The provider IDs of the Nodes whose machines are kept. */
+  readonly providerIds: readonly { name: string; current: string | undefined; wanted: string | undefined }[];
+  readonly containerd: RunningContainerd;
+  readonly disks: readonly NodeWithDisks[];
+  readonly newMachines: NewMachines;
+  readonly replacement: Replacement;
+  /** The change of a recovery that moves the cluster to new addresses. */
+  readonly move: ProcessChange;
+  readonly recoveredKubelet: RecoveredKubelet;
 }
+
+export type GivenEvidence = { readonly [Kind in keyof Evidence]?: Evidence[Kind] | undefined };
 
 type Check<Given> = (evidence: Given) => readonly Rejection[] | Promise<readonly Rejection[]>;
 type Checks = { readonly [Kind in keyof Evidence]?: Check<Evidence[Kind]> };
+
+interface Row extends Checks {
+  /** For docs/reference/rules.md. */
+  readonly prevents: string;
+  readonly blocks: readonly Way[];
+  /** For a rule that a review cannot decide: whether this edit of the cluster file may concern it. */
+  readonly concerns?: (before: Cluster, after: Cluster) => boolean;
+}
 
 const ALL: readonly Way[] = ['apply', 'copy', 'user-data'];
 /** `apply` makes the change in steps, or checks first that it is safe. */
@@ -66,74 +143,313 @@ const ofProcesses =
     rule(asProcessChange(comparison));
 
 /** The rules against harmful changes, by their codes: the ways that each one blocks, and its check for each kind of evidence. */
-const RULES = {
-  'version-skew': { blocks: ALL, processes: versions },
-  'upgrade-by-new-machines': { blocks: ['user-data'], processes: upgradeByNewMachines },
-  'node-name': { blocks: ALL, processes: onceConfirmed(nodeName) },
-  'etcd-data-directory': { blocks: ALL, processes: onceConfirmed(dataDirectory) },
-  'stored-data': { blocks: ALL, processes: onceServed(storedData) },
-  'token-issuer': { blocks: ALL, processes: onceServed(serviceTokens) },
-  'token-audiences': { blocks: ALL, processes: onceConfirmed(tokenAudiences) },
-  'served-certificate': { blocks: ALL, processes: onceConfirmed(servedCertificate) },
-  'api-port': { blocks: ALL, processes: onceConfirmed(apiPort) },
-  'virtual-address': { blocks: ALL, processes: onceConfirmed(heldAddress) },
-  'container-runtime': { blocks: ALL, processes: onceConfirmed(containerRuntime) },
-  'api-endpoint': { blocks: ALL, processes: onceConfirmed<ProcessChange>(endpoints) },
-  'demoted-node': { blocks: ALL, mirrorPods: demotedNodes, files: ofProcesses(demotedNodes) },
-  'dns-domain': { blocks: ALL, files: ofProcesses(otherDomain) },
-  encryption: { blocks: ALL, keys: encryption, mirrorPods: encryptionFlag },
-  'own-encryption-keys': { blocks: ALL, keys: ownKeys },
-  subnets: { blocks: ALL, files: (each) => subnetRejections(asProcessChange(each), each.nodeObjects) },
-  'network-objects': { blocks: ALL, objects: (each) => renderedObjectRejections(each.previous, each.networking) },
-  'new-etcd-member': { blocks: WITHOUT_APPLY, members: newMembers },
-  'removed-etcd-member': { blocks: WITHOUT_APPLY, members: removedMembers },
-  'moved-etcd-member': { blocks: WITHOUT_APPLY, members: movedMembers },
-  'lower-etcd-quota': { blocks: WITHOUT_APPLY, members: lowerQuotas },
-  'kubelet-state': { blocks: ['copy'], machines: eachMachine(kubeletState) },
-  'etcd-user': { blocks: ['copy'], machines: eachMachine(newEtcdUser) },
-  'worker-name': { blocks: ON_RUNNING_MACHINES, machines: eachMachine(workerName) },
-  'worker-runtime': { blocks: ON_RUNNING_MACHINES, machines: eachMachine(workerRuntime) },
-  'containerd-directories': { blocks: ON_RUNNING_MACHINES, machines: eachMachine(movedContainers) },
-  'provider-id': { blocks: ON_RUNNING_MACHINES, machines: eachMachine(otherProviderId) },
-} satisfies Record<string, Checks & { readonly blocks: readonly Way[] }>;
+export const RULES = {
+  'version-skew': {
+    prevents: 'Versions of Kubernetes or etcd that must not follow each other, or run together',
+    blocks: ALL,
+    processes: versions,
+  },
+  'upgrade-by-new-machines': {
+    prevents: 'A minor upgrade without its checks and without a rollback',
+    blocks: ['user-data'],
+    processes: upgradeByNewMachines,
+    replacement: upgradeByReplacement,
+    concerns: changesMinor,
+  },
+  'upgrade-during-move': {
+    prevents: 'A minor upgrade while `recover` moves the cluster to new addresses',
+    blocks: ['apply'],
+    move: newUpgrades,
+  },
+  'etcd-alarm': {
+    prevents: 'A minor upgrade while an etcd member has an alarm',
+    blocks: ['apply'],
+    live: onceConfirmed(noEtcdAlarms),
+    concerns: changesMinor,
+  },
+  'unreadable-objects': {
+    prevents: 'An upgrade to a version that cannot read stored objects',
+    blocks: ['apply'],
+    live: onceConfirmed(readableObjects),
+    concerns: changesMinor,
+  },
+  'edited-tag': {
+    prevents: 'A pin of a static pod with the tag of another version, but the same digest',
+    blocks: ALL,
+    processes: editedTagsOfPods,
+  },
+  'edited-workload-tag': {
+    prevents: 'Such a pin of CoreDNS, kube-proxy or another built-in workload',
+    blocks: ['apply'],
+    workloads: editedTags,
+  },
+  'node-name': {
+    prevents: 'A new name for the machine of a control-plane node',
+    blocks: ALL,
+    processes: onceConfirmed(nodeName),
+  },
+  'etcd-data-directory': {
+    prevents: 'An etcd member that starts without its data',
+    blocks: ALL,
+    processes: onceConfirmed(dataDirectory),
+  },
+  'stored-data': {
+    prevents: 'An API server that no longer finds or decrypts its data',
+    blocks: ALL,
+    processes: onceServed(storedData),
+  },
+  'token-issuer': {
+    prevents: 'An issuer or key that invalidates the tokens of all pods',
+    blocks: ALL,
+    processes: onceServed(serviceTokens),
+  },
+  'token-audiences': {
+    prevents: 'Audiences that invalidate the tokens of all pods',
+    blocks: ALL,
+    processes: onceConfirmed(tokenAudiences),
+  },
+  'served-certificate': {
+    prevents: 'An API certificate that the nodes do not trust',
+    blocks: ALL,
+    processes: onceConfirmed(servedCertificate),
+  },
+  'api-port': {
+    prevents: 'A new port on all API servers, which the endpoint does not reach',
+    blocks: ALL,
+    processes: onceConfirmed(apiPort),
+  },
+  'virtual-address': {
+    prevents: 'The release of a virtual IP address that clients use',
+    blocks: ALL,
+    processes: onceConfirmed(heldAddress),
+  },
+  'missing-balancer': {
+    prevents: 'A kube-proxy that uses a local HAProxy on nodes without one',
+    blocks: ['apply'],
+    balancers: missingBalancers,
+    concerns: addsOwnBalancers,
+  },
+  'container-runtime': {
+    prevents: 'Another container runtime under a running control plane',
+    blocks: ALL,
+    processes: onceConfirmed(containerRuntime),
+  },
+  'api-endpoint': {
+    prevents: 'An API certificate without a name that clients use',
+    blocks: ALL,
+    processes: onceConfirmed<ProcessChange>(endpoints),
+  },
+  'moved-endpoint': {
+    prevents: 'An API endpoint that only new machines use',
+    blocks: ['user-data'],
+    newMachines: movedEndpoint,
+    concerns: changesEndpoint,
+  },
+  'moved-machine': {
+    prevents: 'A new address for the only control-plane node',
+    blocks: ['user-data'],
+    newMachines: movedMachines,
+    concerns: movesOnlyNode,
+  },
+  'demoted-node': {
+    prevents: 'A worker that keeps its control plane and its etcd member',
+    blocks: ALL,
+    mirrorPods: demotedNodes,
+    files: ofProcesses(demotedNodes),
+    live: etcdMembership,
+  },
+  'dns-domain': {
+    prevents: 'A DNS domain in which pods no longer find Services',
+    blocks: ALL,
+    files: ofProcesses(otherDomain),
+    network: ({ dnsDomain, desired }) => domainRejections(dnsDomain, desired),
+  },
+  encryption: {
+    prevents: 'API servers that cannot read what another one has encrypted',
+    blocks: ALL,
+    keys: encryption,
+    mirrorPods: encryptionFlag,
+    newMachines: unappliedEncryption,
+    replacement: conflictingEncryption,
+  },
+  'own-encryption-keys': {
+    prevents: 'The same with your own EncryptionConfiguration',
+    blocks: ALL,
+    keys: ownKeys,
+  },
+  subnets: {
+    prevents: 'Subnets that exclude the addresses of existing Services or nodes',
+    blocks: ALL,
+    files: (each) => subnetRejections(asProcessChange(each), each.nodeObjects),
+    network: subnetsInUse,
+    live: onceServed(earlierSubnets),
+  },
+  'network-plugin': {
+    prevents: 'A second network plugin next to the running one',
+    blocks: ALL,
+    network: otherPlugin,
+  },
+  'vxlan-port': {
+    prevents: 'Nodes that switch to the default VXLAN port only when they reboot',
+    blocks: ALL,
+    network: removedVxlanPort,
+  },
+  'firewall-sources': {
+    prevents: 'Firewalls that block a new or a running node',
+    blocks: ['apply', 'user-data'],
+    firewalls: blockedNodes,
+    poolFirewalls: blockedPool,
+    concerns: changesSources,
+  },
+  'new-etcd-member': {
+    prevents: 'An etcd member that the others do not expect',
+    blocks: WITHOUT_APPLY,
+    members: newMembers,
+  },
+  'removed-etcd-member': {
+    prevents: 'A removed node that still counts for the quorum',
+    blocks: WITHOUT_APPLY,
+    members: removedMembers,
+  },
+  'moved-etcd-member': {
+    prevents: 'An etcd member at an address that the others do not know',
+    blocks: WITHOUT_APPLY,
+    members: movedMembers,
+  },
+  'earlier-etcd-members': {
+    prevents: 'A rollback to revisions that list other etcd members',
+    blocks: ['apply'],
+    live: earlierMembers,
+  },
+  'lower-etcd-quota': {
+    prevents: 'A lower etcd quota without a check of the database size',
+    blocks: WITHOUT_APPLY,
+    members: lowerQuotas,
+  },
+  'exceeded-etcd-quota': {
+    prevents: 'An etcd quota below the size of the database',
+    blocks: ['apply', 'user-data'],
+    live: onceServed(etcdQuota),
+    replacement: ({ node, wanted, dbSize }) => quotaRejections(node, wanted, dbSize),
+  },
+  'kubelet-state': {
+    prevents: 'Kubelet settings that need an empty node, without a drain',
+    blocks: ['copy'],
+    machines: eachMachine(kubeletState),
+    sharedKubelet: kubeletState,
+  },
+  'eviction-threshold': {
+    prevents: 'An eviction threshold that a node has already crossed',
+    blocks: ON_RUNNING_MACHINES,
+    disks: (nodes) => nodes.flatMap(crossedThresholds),
+    concerns: changesThresholds,
+  },
+  'capacity-during-recovery': {
+    prevents: 'Kubelet settings that may stop pods, while `recover` cannot check them',
+    blocks: ['apply'],
+    recoveredKubelet: uncheckedCapacity,
+  },
+  'etcd-user': {
+    prevents: 'An etcd user that cannot read the existing data',
+    blocks: ['copy'],
+    machines: eachMachine(newEtcdUser),
+  },
+  'worker-name': {
+    prevents: 'A new name for the machine of a worker',
+    blocks: ON_RUNNING_MACHINES,
+    machines: eachMachine(workerName),
+  },
+  'worker-runtime': {
+    prevents: 'Another container runtime under the pods of a worker',
+    blocks: ON_RUNNING_MACHINES,
+    machines: eachMachine(workerRuntime),
+  },
+  'containerd-directories': {
+    prevents: 'New directories, with which containerd loses its containers',
+    blocks: ON_RUNNING_MACHINES,
+    machines: eachMachine(movedContainers),
+    containerd: forgottenContainers,
+  },
+  'provider-id': {
+    prevents: 'Another provider ID for an existing Node',
+    blocks: ON_RUNNING_MACHINES,
+    machines: eachMachine(otherProviderId),
+    providerIds: (nodes) => nodes.flatMap(({ name, current, wanted }) => changedProviderId(name, current, wanted)),
+  },
+} satisfies Record<string, Row>;
 
-export type RuleRejection = Rejection & { readonly code: keyof typeof RULES; readonly blocks: readonly Way[] };
+type Code = keyof typeof RULES;
+const ROWS = Object.entries<Row>(RULES) as readonly (readonly [Code, Row])[];
+
+export type RuleRejection = Rejection & { readonly code: Code; readonly blocks: readonly Way[] };
 
 /** The changes that this way cannot make, as far as the evidence shows them. */
-export async function findRejections(way: Way, evidence: Partial<Evidence>): Promise<readonly RuleRejection[]> {
+export const findRejections = (way: Way, evidence: GivenEvidence): Promise<readonly RuleRejection[]> =>
+  runRules([way], evidence);
+
+async function runRules(ways: readonly Way[], evidence: GivenEvidence): Promise<readonly RuleRejection[]> {
   const check = async <Kind extends keyof Evidence>(checks: Checks, kind: Kind) => {
     const given = evidence[kind];
     return (given && checks[kind]?.(given)) ?? [];
   };
 
-  const codes = Object.keys(RULES) as (keyof typeof RULES)[];
   const kinds = Object.keys(evidence) as (keyof Evidence)[];
-  const found = codes.map(async (code) => {
-    const rule: Checks & { readonly blocks: readonly Way[] } = RULES[code];
-    if (!rule.blocks.includes(way)) return [];
-    const rejections = await Promise.all(kinds.map((kind) => check(rule, kind)));
-    return rejections.flat().map((rejection) => ({ ...rejection, code, blocks: rule.blocks }));
+  const found = ROWS.map(async ([code, rule]) => {
+    if (!ways.some((way) => rule.blocks.includes(way))) return [];
+    const rejections = (await Promise.all(kinds.map((kind) => check(rule, kind)))).flat();
+    // several kinds of evidence can show the same harm
+    const unique = new Map(rejections.map((each) => [each.field + each.what, each]));
+    return [...unique.values()].map((rejection) => ({ ...rejection, code, blocks: rule.blocks }));
   });
   return (await Promise.all(found)).flat();
 }
 
 /** All evidence that the files of the nodes give. */
-export function evidenceOfFiles(files: FileComparison): Omit<Evidence, 'mirrorPods' | 'objects'> {
+export function evidenceOfFiles(files: FileComparison): GivenEvidence {
   const keys = asDataChange(files);
   return { processes: keys, keys, files, members: files, machines: files };
+}
+
+/** All evidence that the texts of changed API objects give. */
+export function evidenceOfRendered(
+  changes: readonly { name: string; before: string | undefined; after: string | undefined }[],
+  networking: Networking,
+): GivenEvidence {
+  const previous = (name: string) => changes.find((each) => each.name === name)?.before;
+  const imagesOf = (text = '') => imagesIn(readManifest(text));
+  return {
+    network: networkInRendered(previous, networking),
+    workloads: changes.map(({ name, before, after }) => ({ name, before: imagesOf(before), after: imagesOf(after) })),
+  };
 }
 
 /**
  * For a preview, which does not see the machines.
  * @returns `rejected`: by `apply`. `undecided`: by `apply`, unless it finds what the rejection names. `needsApply`: only by the other ways
  */
-export async function previewRejections(evidence: Partial<Evidence>) {
-  // each rule that blocks `apply` also blocks copied files
-  const found = await findRejections('copy', evidence);
+export async function previewRejections(evidence: GivenEvidence) {
+  const found = await runRules(['apply', 'copy'], evidence);
   const ofApply = found.filter(({ blocks }) => blocks.includes('apply'));
   return {
     rejected: ofApply.filter(({ unless }) => unless === undefined),
     undecided: ofApply.filter(({ unless }) => unless !== undefined),
     needsApply: found.filter((each) => !ofApply.includes(each)),
   };
+}
+
+/** The rules that this edit may concern, and that a review cannot decide, with the commands that do. */
+export function listUndecidedRules(before: Cluster, after: Cluster): readonly string[] {
+  const concerned = ROWS.filter(([, { concerns }]) => concerns?.(before, after));
+  const byCommand = Map.groupBy(concerned, ([, { blocks }]) =>
+    blocks.includes('apply')
+      ? '`bootstrap apply` decides'
+      : 'for new machines, `bootstrap user-data --dry-run --compare FILE` decides',
+  );
+  return [...byCommand].map(
+    ([decider, rows]) =>
+      `whether it passes ${listed(
+        rows.map(([code]) => `[${code}]`),
+        9,
+      )}: ${decider}`,
+  );
 }

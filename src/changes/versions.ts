@@ -10,7 +10,6 @@ import {
 import type { PodComponent } from '../render/layout.ts';
 import { listed } from '../util/text.ts';
 import { etcdVersions } from './etcd.ts';
-import { editedTagsOfPods } from './pins.ts';
 import { replaceCommand } from './pools.ts';
 import { leavesUnusedRevision, type ProcessChange, type Rejection, type Rule } from './rejection.ts';
 import {
@@ -32,7 +31,6 @@ export const versions: Rule<ProcessChange> = (change) => {
   const steps = minorSteps(change, API_SERVER);
   // upgrades must not skip a minor version, and downgrades are limited to those that Kubernetes supports
   const refused = [
-    ...editedTagsOfPods(change),
     ...skippedMinors(steps),
     ...unfinishedEmulation(change),
     ...unsupportedDowngrades(change, steps),

@@ -94,7 +94,7 @@ const isSameNode = (one: string, other: string): boolean => one.toLowerCase() ==
 /** Whether `nodes replace --user-data` has added an etcd learner for this node. */
 const isPreparedToJoin = (wanted: NodeSettings): boolean => etcdFlag(wanted, 'initial-cluster-state') === 'existing';
 
-export const SECOND_CLUSTER = 'would not join the existing members: it would fail, or form a second, empty cluster';
+const SECOND_CLUSTER = 'would not join the existing members: it would fail, or form a second, empty cluster';
 
 /** Rejects nodes that would start etcd, although the existing members do not expect them. */
 export function newMembers(comparison: FileComparison): readonly Rejection[] {

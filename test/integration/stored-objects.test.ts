@@ -1,9 +1,12 @@
 import { readFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { describe, expect, test } from 'vitest';
+import { findRejections } from '../../src/changes/rules.ts';
 import { readContents } from '../../src/health/etcd/data/contents.ts';
 import { apiOfStored, type StoredObject } from '../../src/health/etcd/data/stored-objects.ts';
-import { balancerRejections, networkRejections } from '../../src/rollout/changes/network-objects.ts';
+import { imagesIn } from '../../src/kubernetes/api/manifest.ts';
+import { readBalancers } from '../../src/rollout/changes/network-objects.ts';
+import { networkRejections } from '../rollout/changes/change.ts';
 import { realApi } from '../support/real-api.ts';
 import { clusterOf, specOf } from '../support/render-fixtures.ts';
 import { needTool } from '../support/tools.ts';
@@ -29,6 +32,10 @@ describe.runIf(needTool('etcd') && needTool('kube-apiserver'))('the etcd data of
     });
     expect(node()?.data).toMatchObject({ spec });
 
+    const imagesOf = (name: string) => imagesIn(objects.find(({ path }) => path.endsWith(name))?.data);
+    expect(imagesOf('/deployments/coredns')).toEqual([expect.stringContaining('/coredns:')]);
+    expect(imagesOf('/daemonsets/kube-flannel-ds')).toContainEqual(expect.stringContaining('/flannel-cni-plugin:'));
+
     const api = apiOfStored(objects);
     const current = clusterOf(specOf(1, { networking })).networking;
     const rejected = async (edit: Partial<typeof current>) =>
@@ -40,6 +47,9 @@ describe.runIf(needTool('etcd') && needTool('kube-apiserver'))('the etcd data of
     expect(await rejected({ dnsDomain: 'example.org' })).toEqual(['dnsDomain']);
     expect(await rejected({ vxlanPort: undefined })).toEqual(['vxlanPort']);
     expect(await rejected({ plugin: 'cilium' })).toEqual(['plugin']);
-    expect(await balancerRejections(api, ['cp1'])).toMatchObject([{ what: expect.stringMatching(/^w1 would lose/) }]);
+    const balancers = await readBalancers(api, ['cp1']);
+    expect(await findRejections('apply', { balancers })).toMatchObject([
+      { what: expect.stringMatching(/^w1 would lose/) },
+    ]);
   });
 });

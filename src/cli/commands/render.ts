@@ -1,4 +1,5 @@
 import { join, resolve } from 'node:path';
+import { mayHaveMachines } from '../../operation/directory/endpoints.ts';
 import { describePodChanges, type ServePlan, servedData, serveFolder } from '../../operation/served-pods.ts';
 import { wasRendered } from '../../publish/directory.ts';
 import { BootstrapError } from '../../util/errors.ts';
@@ -8,7 +9,7 @@ import { type Rendered, renderDirectory, renderForReview } from '../../workflows
 import type { OptionsOf } from '../command-parts.ts';
 import type { RENDER_OPTIONS } from '../definitions/change.ts';
 import { type Data, type Io, processIo } from '../io.ts';
-import { parseTime, reportDiagnostics } from '../output/format.ts';
+import { parseTime, rejectionsData, reportDiagnostics } from '../output/format.ts';
 import { deliverySteps, noteRendered, renderedData, renderedDiff, renderedLines } from '../output/render-text.ts';
 import { printCompletely } from '../streams.ts';
 import { hasNoKeys } from '../unlock.ts';
@@ -38,6 +39,7 @@ export async function render(options: OptionsOf<typeof RENDER_OPTIONS>): Promise
   }
   reportDiagnostics([...result.warnings, ...result.needsApply], io);
   if (isKeyless) io.note(noteWithoutKeys(result));
+  if (mayHaveMachines(space)) io.note(UNDECIDED);
   if (dryRun && !rendered.objects && rendered.nodes.unchanged)
     io.note(`API objects were not compared; \`bootstrap plan${io.clusterFlags}\` shows their changes`);
   const copy = out && space.show(out);
@@ -45,6 +47,9 @@ export async function render(options: OptionsOf<typeof RENDER_OPTIONS>): Promise
   io.result(renderData(result, copy), () => text);
   return 0;
 }
+
+/** `nodes/` may be missing, or already have an edit that no node has. */
+const UNDECIDED = 'the nodes were not compared: `bootstrap apply` or the delivery script decides on changes';
 
 function noteWithoutKeys({ space }: Rendered): string {
   const text = 'no keys can be read here, so secret files are left out';
@@ -75,6 +80,7 @@ function renderData({ rendered, published, needsApply }: Rendered, out: string |
     ...renderedData(rendered),
     objects,
     needsApply: needsApply.map(({ message }) => message),
+    ...rejectionsData(needsApply.map(({ rejection }) => rejection)),
     ...(out && { out }),
   };
   return published ? { ...data, served: servedData(published.changes) } : data;

@@ -1,6 +1,7 @@
 import { accessSync, constants } from 'node:fs';
 import { join, resolve } from 'node:path';
 import { readBytes } from '../../config/read/read-file.ts';
+import { mayHaveMachines } from '../../operation/directory/endpoints.ts';
 import { load } from '../../operation/load-cluster.ts';
 import { chosenNodes } from '../../operation/nodes.ts';
 import { USER_DATA } from '../../operation/own-files.ts';
@@ -28,6 +29,9 @@ import { keyProgress, type OpenedCluster, openCluster, withLockInTurn, workspace
 type UserDataOptions = OptionsOf<typeof USER_DATA_OPTIONS>;
 
 const COMMAND = 'bootstrap user-data';
+
+/** `nodes/` may be missing, or already have an edit that no machine has. */
+const UNDECIDED = 'no running cluster was compared: `bootstrap user-data --dry-run --compare FILE` decides on changes';
 
 /** `user-data`: writes user-data for the first boot of each machine. */
 export async function userData(given: UserDataOptions): Promise<number> {
@@ -91,6 +95,7 @@ function hooksOf(
     },
     async compare(source, hasWarnings) {
       const checksWarnings = workers !== undefined && hasWarnings;
+      if (!first && workers === undefined && mayHaveMachines(source.space)) io.note(UNDECIDED);
       if (!first && !checksWarnings) return false;
 
       const { findSplitsInApi, rejectSplit } = await import('../../workflows/user-data/running-cluster.ts');

@@ -7,7 +7,11 @@ export function configCommand(root: CliCommand): void {
   const config = root.group('config', 'check and show the cluster file');
 
   config
-    .forClusters('validate', 'check the cluster file and all flags in it; write nothing', {})
+    .forClusters(
+      'validate',
+      'check the cluster file and all flags in it; write nothing. `plan` checks changes of a running cluster',
+      {},
+    )
     .runs(async () => (await import('../commands/config.ts')).validate)
     .examples('bootstrap config validate', 'bootstrap config validate -f staging.yaml -o json');
 

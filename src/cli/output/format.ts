@@ -1,4 +1,6 @@
 import { isAbsolute, relative, resolve } from 'node:path';
+import type { RuleError } from '../../changes/reject-changes.ts';
+import type { Rejection } from '../../changes/rejection.ts';
 import { parseDuration } from '../../kubernetes/values/duration.ts';
 import { nothingChanged } from '../../util/changed.ts';
 import {
@@ -286,7 +288,20 @@ export function errorData(error: unknown): Json {
     message,
     ...(hint && { hint }),
     faults: uniqueDiagnostics(diagnostics).map(diagnosticData),
+    ...rejectionsData(rejectionsIn(error)),
   };
+}
+
+/** Those of a `RuleError`, also after its hint was replaced. */
+function rejectionsIn(error: unknown): readonly Rejection[] {
+  if (!(error instanceof BootstrapError)) return [];
+  return 'rejections' in error ? (error as RuleError).rejections : rejectionsIn(error.cause);
+}
+
+/** The key `rejections`, if there are any. */
+export function rejectionsData(found: readonly Rejection[]): { readonly [key: string]: Json } {
+  if (!found.length) return {};
+  return { rejections: found.map(({ code, field, what }) => ({ ...(code && { code }), field, message: what })) };
 }
 
 export function placeData({ path, origin }: Located): { readonly [key: string]: Json } {

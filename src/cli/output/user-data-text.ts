@@ -7,7 +7,7 @@ import { listed } from '../../util/text.ts';
 import type { Contents, UserDataResult } from '../../workflows/user-data/generate.ts';
 import { TO_STDOUT, type Written } from '../../workflows/user-data/write-files.ts';
 import type { Data, TextOptions } from '../io.ts';
-import { table, wrap } from './format.ts';
+import { rejectionsData, table, wrap } from './format.ts';
 import { undeliveredData } from './undelivered-text.ts';
 
 /** A table of the files with their size and the limit of the provider. */
@@ -35,6 +35,7 @@ export function userDataData(
     renewed,
     undelivered: undeliveredData(undelivered),
     warnings: [...warnings, ...needsApply].map(describeDiagnostic),
+    ...rejectionsData(needsApply.map(({ rejection }) => rejection)),
     ...review,
     nodes: written.map(({ made: { node, document, upload, layout, upkeep }, file, metaData, iso, ...files }) => ({
       node,

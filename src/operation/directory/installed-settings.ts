@@ -1,5 +1,6 @@
 import { existsSync, rmSync } from 'node:fs';
 import { join } from 'node:path';
+import { networkInRendered } from '../../changes/network.ts';
 import { findKeyFile, type OwnKeys } from '../../changes/own-keys.ts';
 import type { Rejection } from '../../changes/rejection.ts';
 import { apiServerFlag } from '../../changes/releases.ts';
@@ -194,8 +195,8 @@ export function findBlockers(
   const desired = objects.size ? objectTexts(loaded, rendered.identities) : undefined;
   const previous = (name: string) =>
     desired && desired.get(name) !== objects.get(name) ? objects.get(name) : undefined;
-  const { networking } = loaded.cluster;
-  return findRejections(way, { ...evidenceOfFiles(comparison), objects: { previous, networking } });
+  const network = networkInRendered(previous, loaded.cluster.networking);
+  return findRejections(way, { ...evidenceOfFiles(comparison), network });
 }
 
 /** The settings of the control plane as JSON. It may be committed, so it lacks all files with secrets. */

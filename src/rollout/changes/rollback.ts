@@ -5,7 +5,7 @@ import { parseGoBool } from '../../kubernetes/values/go-values.ts';
 import type { RollbackGuards } from '../../machines/rollback-guards.ts';
 import { IDENTITY } from '../../pki/secrets/encryption.ts';
 import type { ClusterChange } from './cluster-change.ts';
-import { rejectionsOf } from './cluster-rules.ts';
+import { rejectionsOf } from './evidence.ts';
 
 /** The return of one control-plane node from an unconfirmed revision. */
 interface NodeRollback {

@@ -1,38 +1,8 @@
-import type { AskingRule, Rule } from '../../changes/rejection.ts';
-import { minorSteps } from '../../changes/releases.ts';
 import { targetMinor } from '../../changes/versions.ts';
 import { seenIn } from '../../clients/probe-error.ts';
-import { deadWebhooks, removedApis, unreadableObjects } from '../../health/checks/upgrade-findings.ts';
+import { deadWebhooks, removedApis } from '../../health/checks/upgrade-findings.ts';
 import { listed } from '../../util/text.ts';
 import type { ClusterChange } from './cluster-change.ts';
-
-/** An alarm means that etcd rejects writes or has found corrupt data. It must be resolved before an upgrade. */
-export const noEtcdAlarms: Rule<ClusterChange> = (change) => {
-  if (targetMinor(change) === undefined && !minorSteps(change, 'etcd').length) return [];
-
-  return change.etcd.members
-    .filter((member) => member.alarms.length)
-    .map(({ name, alarms: raised }) => ({
-      field: 'spec.kubernetesVersion',
-      what: `the etcd member ${name} has raised the alarm ${listed(raised)}`,
-      way: '`bootstrap status` shows how to resolve it; then run this command again',
-    }));
-};
-
-/** Stored objects that the next minor version cannot read. */
-export const readableObjects: AskingRule<ClusterChange> = async (change) => {
-  const nextMinor = targetMinor(change);
-  if (nextMinor === undefined) return [];
-  const api = await change.api();
-  if (!api) return [];
-
-  const stored = await unreadableObjects(api, nextMinor);
-  return stored.map((resource) => ({
-    field: 'spec.kubernetesVersion',
-    what: `the cluster contains ${resource}, which 1.${nextMinor} cannot read`,
-    way: `first \`kubectl delete ${resource} --all --all-namespaces\``,
-  }));
-};
 
 /** What the running cluster reports about an upgrade: possible problems, and what could not be checked. */
 export async function upgradeFindings(

@@ -6,7 +6,7 @@ import type { ClusterState } from '../../health/state/cluster-state.ts';
 import { BootstrapError } from '../../util/errors.ts';
 import { rejectMovedCluster } from '../changes/addresses.ts';
 import { type ClusterChange, clusterChange } from '../changes/cluster-change.ts';
-import { rejectionsOf } from '../changes/cluster-rules.ts';
+import { rejectionsOf } from '../changes/evidence.ts';
 import { upgradeFindings } from '../changes/upgrade.ts';
 import { nodeChanges } from '../plan/has-changes.ts';
 import { withDrainsForMovedPods } from '../plan/kubelet-state.ts';

@@ -1,8 +1,7 @@
 import type { Rejection } from '../../changes/rejection.ts';
-import { previewRejections } from '../../changes/rules.ts';
+import { findRejections, previewRejections } from '../../changes/rules.ts';
 import { readerOf, readSettings } from '../../changes/settings.ts';
 import { findUpgradeSpan } from '../../changes/upgrade-notes.ts';
-import { kubeletState } from '../../changes/without-apply.ts';
 import type { ApiView } from '../../health/state/through-api.ts';
 import { readManifest } from '../../kubernetes/api/manifest.ts';
 import { nodeNameOf, PATHS } from '../../kubernetes/api/objects.ts';
@@ -47,7 +46,8 @@ export async function compareKubeletConfig(
 
   const setupIn = (configMap: Json | undefined) => ({ kubelet: readManifest(textAt(configMap, 'data', 'kubelet')) });
   // `node` is only the prefix of the messages, and these settings apply to all nodes
-  return kubeletState({ node: 'on each node', now: setupIn(applied), wanted: setupIn(desired?.data) });
+  const sharedKubelet = { node: 'on each node', now: setupIn(applied), wanted: setupIn(desired?.data) };
+  return findRejections('copy', { sharedKubelet });
 }
 
 const compareNodes = (seen: readonly NodeInApi[], chosen: ReadonlySet<string>) =>

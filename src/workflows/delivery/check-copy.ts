@@ -1,6 +1,5 @@
 import { existsSync, readFileSync } from 'node:fs';
 import { rejectAll } from '../../changes/reject-changes.ts';
-import type { Rejection } from '../../changes/rejection.ts';
 import { evidenceOfFiles, findRejections } from '../../changes/rules.ts';
 import { readSettings } from '../../changes/settings.ts';
 import type { ComparedNode, FileComparison } from '../../changes/without-apply.ts';
@@ -9,8 +8,6 @@ import { servedCertificate } from '../../clients/https-client.ts';
 import { ignoreProbeError, ProbeError } from '../../clients/probe-error.ts';
 import { type GenerationRecord, readApiRecord } from '../../health/state/generations.ts';
 import { type ApiView, lookThroughApi } from '../../health/state/through-api.ts';
-import { listCrossedThresholds } from '../../kubernetes/kubelet/allocatable.ts';
-import { asSettings } from '../../kubernetes/kubelet/pod-state.ts';
 import { describeRestartRisks } from '../../kubernetes/kubelet/restart-risks.ts';
 import { recordInstalled } from '../../operation/directory/copied.ts';
 import { CONTROL_PLANE_LIST } from '../../operation/directory/delivery-files.ts';
@@ -42,6 +39,8 @@ export interface CopyRequest {
   readonly chosen: readonly string[];
   readonly reports: ReadonlyMap<string, InstalledFiles>;
 }
+
+const OBJECTS_UNDECIDED = 'API objects are not compared: `bootstrap apply --objects` decides on their changes';
 
 interface ApiFacts {
   readonly view: ApiView;
@@ -79,29 +78,24 @@ export async function checkCopy(run: Run, request: CopyRequest): Promise<void> {
   const outdated = outdatedTrustRejections(source, store, nodes, api?.record);
   const old = nodes.map(({ node }) => node).filter((node) => isOldMember(reports.get(node), trust));
   const members = readList(source, CONTROL_PLANE_LIST);
+  const machines = { ...comparison, nodes: inUse };
+  const disks = inUse.flatMap(({ node, now, wanted, isChosen }) =>
+    isChosen && now ? [{ node, now, wanted, disks: reports.get(node)?.disks }] : [],
+  );
   rejectAll([
     ...(outdated.length ? outdated : certificateRejections(source, ofChosen)),
     ...oldQuorumRejections(members, old, chosen),
-    ...(await findRejections('copy', { ...evidenceOfFiles(comparison), machines: { ...comparison, nodes: inUse } })),
-    ...inUse.flatMap((node) => evictionRejections(node, reports.get(node.node))),
+    ...(await findRejections('copy', { ...evidenceOfFiles(comparison), machines, disks })),
   ]);
 
   for (const risk of describeRestartRisks(inUse)) run.warn(risk);
+  if (inUse.some(({ now }) => now?.processes.size)) run.note(OBJECTS_UNDECIDED);
   if (answer instanceof ProbeError && nodes.some(({ now }) => now?.processes.size))
     run.warn(`only the files on the nodes were compared, because the API cannot be used: ${answer.seen}`);
 
   markApplied(space);
   await recordInstalled(space);
   if (nodes.some(({ isChosen, wanted }) => isChosen && wanted.processes.size)) forgetInstalled(space);
-}
-
-function evictionRejections({ node, now, wanted, isChosen }: ComparedNode, report?: InstalledFiles): Rejection[] {
-  if (!isChosen || !now) return [];
-  return listCrossedThresholds(report?.disks, asSettings(now), asSettings(wanted)).map((signal) => ({
-    field: 'spec.kubelet.config.evictionHard',
-    what: `${node}: ${signal} is already below its new threshold, so pods would be evicted`,
-    way: 'free space on this node, or lower the threshold (0% for none)',
-  }));
 }
 
 const certificateRejections = (source: DeliverySource, reports: CopyRequest['reports']) => [

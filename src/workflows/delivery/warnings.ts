@@ -1,4 +1,5 @@
-import { summarizeRejections } from '../../changes/reject-changes.ts';
+import { summarizeByKind } from '../../changes/reject-changes.ts';
+import type { Rejection } from '../../changes/rejection.ts';
 import { describeRestartRisks } from '../../kubernetes/kubelet/restart-risks.ts';
 import type { RenderedCluster } from '../../operation/cluster-directory.ts';
 import {
@@ -13,8 +14,11 @@ import {
 import { KUBELET_CONFIG, KUBELET_DROP_IN } from '../../render/layout.ts';
 import { type Diagnostic, warning } from '../../util/errors.ts';
 
+/** A warning of a change that a rule rejects if the cluster is running. */
+export type RuleWarning = Diagnostic & { readonly rejection: Rejection };
+
 /** Warns of changes since the last rendering that copying `nodes/` cannot make on a running cluster. */
-export async function warnOfCopying(source: RenderedCluster): Promise<readonly Diagnostic[]> {
+export async function warnOfCopying(source: RenderedCluster): Promise<readonly RuleWarning[]> {
   if (!hasChanges(source)) return [];
 
   const previous = previousSettings(source);
@@ -23,7 +27,7 @@ export async function warnOfCopying(source: RenderedCluster): Promise<readonly D
   const comparison = { ...ofAll, nodes: ofAll.nodes.map((each) => ({ ...each, isChosen: changed.has(each.node) })) };
 
   const found = await findBlockers('copy', source, comparison, previous.objects);
-  return summarizeRejections(found).map((text) => asWarning('copying files', text));
+  return asWarnings('copying files', found);
 }
 
 /**
@@ -33,7 +37,7 @@ export async function warnOfCopying(source: RenderedCluster): Promise<readonly D
 export async function warnOfBooting(
   source: RenderedCluster,
   before?: InstalledSettings,
-): Promise<readonly Diagnostic[]> {
+): Promise<readonly RuleWarning[]> {
   const { space } = source;
   const kept = readInstalled(space);
   if (!kept && !before && !hasChanges(source)) return [];
@@ -42,7 +46,7 @@ export async function warnOfBooting(
   const found = await findBlockers('user-data', source, compareSettings(installed, source), installed.objects);
   const hint =
     kept && `if the cluster does not exist yet, or already has this change, delete ${space.show(installedFile(space))}`;
-  return summarizeRejections(found).map((text) => asWarning('user-data', text, hint));
+  return asWarnings('user-data', found, hint);
 }
 
 /** Warns of kubelet settings since the last rendering that can be copied, but that harm some nodes. */
@@ -60,5 +64,8 @@ export function warnOfKubeletRestarts(source: RenderedCluster): readonly Diagnos
 const hasChanges = ({ loaded, rendered }: RenderedCluster): boolean =>
   !loaded.context.onlyCertificates && (rendered.nodes.changes.length > 0 || Boolean(rendered.objects?.length));
 
-const asWarning = (means: string, text: string, hint?: string): Diagnostic =>
-  warning(`if the cluster is running, ${means} cannot change ${text}`, hint);
+const asWarnings = (means: string, found: readonly Rejection[], hint?: string): readonly RuleWarning[] =>
+  summarizeByKind(found).map(({ rejection, text }) => ({
+    ...warning(`if the cluster is running, ${means} cannot change ${text}`, hint),
+    rejection,
+  }));

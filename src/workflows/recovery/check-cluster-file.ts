@@ -1,32 +1,30 @@
-import { changedProviderId } from '../../changes/node.ts';
 import { rejectAll } from '../../changes/reject-changes.ts';
 import type { Rejection } from '../../changes/rejection.ts';
-import { minorSteps } from '../../changes/releases.ts';
+import { findRejections } from '../../changes/rules.ts';
 import { runningWith } from '../../changes/running.ts';
+import { newUpgrades } from '../../changes/upgrades.ts';
 import { nodeNames } from '../../config/cluster.ts';
 import type { ManagedNode } from '../../health/connect/managed-node.ts';
 import { apiOfStored, type StoredObject } from '../../health/etcd/data/stored-objects.ts';
 import { findNode } from '../../health/state/node-objects.ts';
 import { imagesIn, readManifest } from '../../kubernetes/api/manifest.ts';
-import { computeAllocatable, type Resource } from '../../kubernetes/kubelet/allocatable.ts';
-import { listStateChanges } from '../../kubernetes/kubelet/pod-state.ts';
 import { REVISIONS } from '../../machines/revisions.ts';
 import type { ClusterDirectory } from '../../operation/cluster-directory.ts';
 import { anyApi, refreshAll } from '../../operation/connections.ts';
 import { type ConnectedCluster, withCluster } from '../../operation/open-cluster.ts';
 import type { Run } from '../../operation/run.ts';
+import { clusterObjects } from '../../render/cluster/cluster-objects.ts';
 import { KUBELET_CONFIG, KUBELET_DROP_IN, MANIFESTS } from '../../render/layout.ts';
 import { type ClusterChange, clusterChange } from '../../rollout/changes/cluster-change.ts';
-import { rejectionsOf } from '../../rollout/changes/cluster-rules.ts';
-import { networks, ownBalancers } from '../../rollout/changes/network-objects.ts';
+import { evidenceOfObjects, rejectionsOf } from '../../rollout/changes/evidence.ts';
 import { restartsRuntime } from '../../rollout/plan/has-changes.ts';
 import { changesRuntime, needsCredentials, startingImages } from '../../rollout/runtime.ts';
 import { type PlannedNode, planNodeChanges, type Survey, surveyNode } from '../../rollout/survey.ts';
 import { planWorker } from '../../rollout/workers/plan.ts';
 import { MACHINES_AT_ONCE, mapConcurrent } from '../../util/concurrency.ts';
-import { BootstrapError, replaceHint } from '../../util/errors.ts';
-import type { JsonMap } from '../../util/json.ts';
+import { BootstrapError, replaceHint, unlessInvalid } from '../../util/errors.ts';
 import { rejectBlockedPlan } from '../apply/blockers.ts';
+import { readWorkloads } from '../apply/check/edited-tags.ts';
 import { checkOidcIssuers } from '../apply/check/issuers.ts';
 import { findMovedContainerdDirs } from '../apply/check/runtime-places.ts';
 import { checkMachinesForUpgrade } from '../apply/check/upgrade-checks.ts';
@@ -67,7 +65,8 @@ export async function checkClusterFile(
     await run.step('checking the cluster file', async () => {
       try {
         const change = await readClusterChange(desired, recovery);
-        rejectAll(await findHarmfulChanges(change, recovery));
+        const editedTags = await findEditedTags(desired, change, recovery);
+        rejectAll([...(await findHarmfulChanges(change, recovery)), ...editedTags]);
         await checkMachines(run, desired, recovery, {
           force,
           repeatsRolledBack,
@@ -106,14 +105,27 @@ async function readClusterChange(
 }
 
 async function findHarmfulChanges(change: ClusterChange, { isMove, objects }: Recovery): Promise<readonly Rejection[]> {
-  let rejections = await rejectionsOf(change);
   // a move may change the load balancer, because no client can use the old virtual IP anyway
-  if (isMove) rejections = [...rejections.filter(({ field }) => field !== 'spec.loadBalancer'), ...newUpgrades(change)];
-  if (!objects) return rejections;
+  const ofNodes = (await rejectionsOf(change)).filter(({ field }) => !isMove || field !== 'spec.loadBalancer');
+  const stored = objects && (await evidenceOfObjects(change, apiOfStored(objects)));
+  const ofRecovery = await findRejections('apply', { ...stored, move: isMove ? change : undefined });
+  return [...new Map([...ofNodes, ...ofRecovery].map((each) => [each.what, each])).values()];
+}
 
-  const stored = { ...change, api: async () => apiOfStored(objects) };
-  const all = [...rejections, ...(await networks(stored)), ...(await ownBalancers(stored))];
-  return [...new Map(all.map((each) => [each.what, each])).values()];
+/** Compares the pinned images with those of the workloads in the data that will be restored, or in the API. */
+async function findEditedTags(
+  { loaded: { cluster, context }, rendered }: ConnectedCluster,
+  change: ClusterChange,
+  { objects }: Recovery,
+): Promise<readonly Rejection[]> {
+  if (!cluster.images.size) return [];
+
+  const api = await change.api();
+  const desired = unlessInvalid(() => clusterObjects(cluster, rendered.identities, context).objects);
+  const workloads = await readWorkloads(desired ?? [], async (path) =>
+    objects ? objects.find((each) => each.path === path)?.data : api?.get(path),
+  );
+  return findRejections('apply', { workloads });
 }
 
 /** A recovery clears etcd's alarms, and removes the members that are no longer control-plane nodes. */
@@ -121,20 +133,6 @@ function afterRecovery(change: ClusterChange, nodes: readonly string[]): Cluster
   const members = change.etcd.members.filter(({ name }) => nodes.includes(name));
   return { ...change, etcd: { ...change.etcd, members: members.map((member) => ({ ...member, alarms: [] })) } };
 }
-
-const VERSION_FIELDS = [
-  ['kube-apiserver', 'spec.kubernetesVersion'],
-  ['etcd', 'spec.etcd.local.imageTag'],
-] as const;
-
-/** Rejects new minor upgrades, because their checks need the API. An upgrade that has begun can continue. */
-const newUpgrades = (change: ClusterChange): readonly Rejection[] =>
-  VERSION_FIELDS.flatMap(([component, field]) => {
-    const steps = minorSteps(change, component).length;
-    const what = `${component} would get another minor version during the move`;
-    const way = 'keep the previous version until `bootstrap recover` has finished';
-    return steps && steps === change.controlPlane.length ? [{ field, what, way }] : [];
-  });
 
 async function checkMachines(
   { signal }: Run,
@@ -160,7 +158,7 @@ async function checkMachines(
     blockers.push(...planned.kubeletBlockers);
 
     const rejections = [...(await findEditedProviderId(planned, objects))];
-    if (!force) rejections.push(...findCapacityChange(planned));
+    if (!force) rejections.push(...(await findCapacityChange(planned)));
     if (!repeatsRolledBack) rejections.push(...(await findRolledBackEdit(planned)));
     if (restartsRuntime(planned.plan)) rejections.push(...(await findMovedContainerdDirs(node)));
     return [{ ...planned, rejections, blockers: blockers.map((what) => `${node.name}: ${what}`) }];
@@ -194,7 +192,9 @@ async function findEditedProviderId(
   const stored = await findNode(apiOfStored(objects), name);
   const edits = changedLines(planned, KUBELET_CONFIG) + changedLines(planned, KUBELET_DROP_IN);
   if (!/provider-?id/i.test(edits)) return [];
-  return changedProviderId(name, stored?.spec?.providerID, node.providerID);
+  return findRejections('apply', {
+    providerIds: [{ name, current: stored?.spec?.providerID, wanted: node.providerID }],
+  });
 }
 
 /** Lines that a plan adds to or removes from this file. */
@@ -204,48 +204,20 @@ const changedLines = ({ plan }: PlannedNode, file: string): string =>
     ?.diff?.match(/^[-+].*/gm)
     ?.join('\n') ?? '';
 
-/**
- * Stand-ins for the real capacity, which is unknown without an API. Thresholds can be percentages, so the same edit can leave less for
- * pods on a small node and more on a large one.
- */
-const SAMPLE_NODES = [
-  { status: { capacity: { cpu: '2', memory: '4Gi', 'ephemeral-storage': '20Gi' } } },
-  { status: { capacity: { cpu: '64', memory: '256Gi', 'ephemeral-storage': '1Ti' } } },
-];
-
-/**
- * Whether new kubelet settings leave less for pods, or place them differently.
- * @param flagDiff the changed lines of the kubelet's drop-in
- */
-export function mayStopPods(now: JsonMap, desired: JsonMap | undefined, flagDiff: string): boolean {
-  const settings = (config: JsonMap | undefined, sign: '-' | '+') => ({
-    config,
-    flag: (name: string) => new RegExp(`^[${sign}].*--${name}=([^\\s"]+)`, 'm').exec(flagDiff)?.[1],
-  });
-  const before = settings(now, '-');
-  const after = settings(desired, '+');
-
-  const shrinks = (resource: Resource) =>
-    SAMPLE_NODES.some((node) => computeAllocatable(node, after, resource) < computeAllocatable(node, before, resource));
-  if ((['cpu', 'memory', 'ephemeral-storage', 'pods'] as const).some(shrinks)) return true;
-  return listStateChanges({ kubelet: now }, { kubelet: desired }).length > 0;
-}
-
-/** Rejects kubelet settings that may stop running pods. Only a working API could show whether the pods survive them. */
-export function findCapacityChange(planned: PlannedNode): readonly Rejection[] {
+/** Judges new kubelet settings without an API. */
+export async function findCapacityChange(planned: PlannedNode): Promise<readonly Rejection[]> {
   const { node, running, plan } = planned;
   if (!running.kubelet || (plan.recorded && !revertsKubeletEdit(planned))) return [];
 
-  const isRisky =
-    plan.staleState !== undefined ||
-    mayStopPods(running.kubelet, runningWith(node.fileSet).kubelet, changedLines(planned, KUBELET_DROP_IN));
-  if (!isRisky) return [];
-
-  const what = `the new kubelet settings of ${node.name} may stop running pods, which cannot be checked during a recovery`;
-  const way = plan.recorded
-    ? `the kubelet's settings were edited on ${node.name}: copy them from ${KUBELET_CONFIG} and its drop-in to the cluster file`
-    : 'keep the previous values until the recovery has finished';
-  return [{ field: 'spec.kubelet', what, way: `${way}, or use --force` }];
+  const recoveredKubelet = {
+    node: node.name,
+    now: running.kubelet,
+    desired: runningWith(node.fileSet).kubelet,
+    flagDiff: changedLines(planned, KUBELET_DROP_IN),
+    hasStaleState: plan.staleState !== undefined,
+    isEditedOnNode: Boolean(plan.recorded),
+  };
+  return findRejections('apply', { recoveredKubelet });
 }
 
 /** Pulls the images that an edit adds, and lists the failures. Other images are not checked: their registry may run in this cluster. */

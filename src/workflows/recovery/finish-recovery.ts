@@ -2,7 +2,7 @@ import type { Run } from '../../operation/run.ts';
 import { markChanged } from '../../util/changed.ts';
 import { BootstrapError, replaceHint } from '../../util/errors.ts';
 import { type ApplyClusterRequest, applyCluster } from '../apply/apply.ts';
-import { rejectEditedTags } from '../apply/check/edited-tags.ts';
+import { rejectEditedTags, warnOfEditedTags } from '../apply/check/edited-tags.ts';
 import { findDataOnOldMachines } from '../apply/check/old-volumes.ts';
 import { announceLossOfPods, rejectLossOfPods } from '../apply/check/pod-capacity.ts';
 import { preflightTask, runPreflightChecks } from '../apply/check/preflight.ts';
@@ -71,7 +71,7 @@ export async function finishRecovery(run: Run, request: ApplyClusterRequest): Pr
     replaceTask(checkThatPodsCanStart, warnIfPodsCannotStart),
     removeTask(checkThatDaemonsCanStart),
     removeTask(rejectBlockedNodes),
-    removeTask(rejectEditedTags),
+    replaceTask(rejectEditedTags, warnOfEditedTags),
     replaceTask(runPreflightChecks, (input) => preflightTask(input, input.force === true, false)),
   );
   const complete = await applyUnlessBlocked(run, { ...request, tasks });

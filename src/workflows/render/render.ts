@@ -15,7 +15,7 @@ import { planServeFolder, type ServePlan, warnIfUnpublished } from '../../operat
 import { BootstrapError, type Diagnostic, warning } from '../../util/errors.ts';
 import { forRenewal, loadForCertificates } from '../certs/load.ts';
 import { writeCompleteFiles } from '../delivery/complete-files.ts';
-import { warnOfCopying, warnOfKubeletRestarts } from '../delivery/warnings.ts';
+import { type RuleWarning, warnOfCopying, warnOfKubeletRestarts } from '../delivery/warnings.ts';
 import { isRenewalDue, rejectionOfEdit } from './edited-input.ts';
 import { warnOfConvertedFiles } from './line-ends.ts';
 import { previewWithoutKeys } from './without-keys.ts';
@@ -35,7 +35,7 @@ export interface Rendered extends RenderedCluster {
   readonly published: ServePlan | undefined;
   readonly warnings: readonly Diagnostic[];
   /** Changes that copying the files cannot make on a running cluster. */
-  readonly needsApply: readonly Diagnostic[];
+  readonly needsApply: readonly RuleWarning[];
 }
 
 /** An edit has errors, but the certificates that were due are renewed. */

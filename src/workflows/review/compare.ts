@@ -1,7 +1,7 @@
 import { reasonsText } from '../../changes/pools.ts';
 import { describeUndecided, summarizeRejections } from '../../changes/reject-changes.ts';
 import type { Rejection } from '../../changes/rejection.ts';
-import { evidenceOfFiles, previewRejections } from '../../changes/rules.ts';
+import { evidenceOfFiles, evidenceOfRendered, previewRejections } from '../../changes/rules.ts';
 import { readerOf } from '../../changes/settings.ts';
 import { findUpgradeSpan } from '../../changes/upgrade-notes.ts';
 import { type EmulationEnd, findEmulationEnd } from '../../changes/versions.ts';
@@ -112,8 +112,7 @@ export async function compareClusters(input: ComparisonInput): Promise<Compariso
   // rules
   const changing = new Set(plans.filter(nodeChanges).map(({ node }) => node));
   const settings = compareSettings(pairs, changing, { ...clusters, pki: pki.after });
-  const previous = (name: string) => rendered.find((each) => each.name === name)?.before;
-  const evidence = { ...evidenceOfFiles(settings), objects: { previous, networking: clusters.head.networking } };
+  const evidence = { ...evidenceOfFiles(settings), ...evidenceOfRendered(rendered, clusters.head.networking) };
   const { rejected, undecided, needsApply } = await previewRejections(evidence);
   // a rotation changes the encryption in phases, which are applied before their result is committed
   const isRotated = stores.after.read(JOURNAL) || stores.changed.some((path) => path.startsWith('encryption/'));

@@ -1,4 +1,5 @@
 import { existsSync } from 'node:fs';
+import { listUndecidedRules } from '../../changes/rules.ts';
 import type { Cluster } from '../../config/cluster.ts';
 import { newestVersion } from '../../kubernetes/versions/version.ts';
 import type { ClusterDirectory } from '../../operation/cluster-directory.ts';
@@ -80,7 +81,7 @@ export async function reviewCluster(revision: Revision, space: Workspace, reques
   return {
     ...(await foundSince(base.loaded.cluster)),
     ...comparison,
-    unchecked: [...unchecked, ...assumed, ...comparison.unchecked],
+    unchecked: [...unchecked, ...assumed, ...comparison.unchecked, ...listUndecidedRules(base.loaded.cluster, cluster)],
     state: 'compared',
   };
 }

@@ -1,5 +1,5 @@
 import { poolLabels } from '../../changes/pools.ts';
-import { SECOND_CLUSTER } from '../../changes/without-apply.ts';
+import { RuleError } from '../../changes/reject-changes.ts';
 import { allNodes, type Cluster } from '../../config/cluster.ts';
 import type { NodeFile } from '../../node-files/node-files.ts';
 import type { ClusterDirectory, RenderedCluster, RenderedDirectory } from '../../operation/cluster-directory.ts';
@@ -134,9 +134,9 @@ function rejectUnpinnedWorkers(cluster: Cluster, desired: Cluster): void {
     throw new BootstrapError('cluster-file', 'the workers would run an image without its pin', { diagnostics });
 }
 
-function rejectSecondEtcd(needsApply: readonly Diagnostic[]): void {
-  const found = needsApply.find(({ message }) => message.includes(SECOND_CLUSTER));
-  if (found) throw new BootstrapError('refused', found.message, found.hint ? { hint: found.hint } : {});
+function rejectSecondEtcd(needsApply: UserDataRendering['needsApply']): void {
+  const found = needsApply.find(({ rejection }) => rejection.code === 'new-etcd-member');
+  if (found) throw new RuleError([found.rejection], 'refused', found.message, found.hint ? { hint: found.hint } : {});
 }
 
 const mergedLines = ({ settings }: UserDataRequest) => settings.own.flatMap(({ lines }) => lines);

@@ -18,9 +18,9 @@ import { openPkiStore, type PkiStore } from '../../pki/store.ts';
 import { certificatesIn } from '../../pki/x509/certificate.ts';
 import { BACKDATED_MS } from '../../pki/x509/x509.ts';
 import { apiPlace, hasApi } from '../../render/view/common.ts';
-import { BootstrapError, type Diagnostic, unlessRejected, warning } from '../../util/errors.ts';
+import { BootstrapError, unlessRejected, warning } from '../../util/errors.ts';
 import { listed } from '../../util/text.ts';
-import { warnOfBooting } from '../delivery/warnings.ts';
+import { type RuleWarning, warnOfBooting } from '../delivery/warnings.ts';
 import type { UserDataRequest } from './request.ts';
 
 export interface UserDataRendering {
@@ -29,7 +29,7 @@ export interface UserDataRendering {
   /** What was written to the cluster directory, if anything, or would be without `--dry-run`. */
   readonly saved: RenderedDirectory | undefined;
   /** Changes that new machines cannot make on a running cluster. */
-  readonly needsApply: readonly Diagnostic[];
+  readonly needsApply: readonly RuleWarning[];
 }
 
 /** Renders the files like `apply`. What exists only in this run is not saved: the node of a group, and the effects of `--set`. */

@@ -1,9 +1,8 @@
-import { encryptionFlag } from '../../changes/etcd.ts';
 import { rejectAll } from '../../changes/reject-changes.ts';
 import type { Rejection } from '../../changes/rejection.ts';
-import { apiServerFlag } from '../../changes/releases.ts';
+import { evidenceOfFiles, findRejections } from '../../changes/rules.ts';
 import { readerOf, readSettings } from '../../changes/settings.ts';
-import { asProcessChange, type FileComparison } from '../../changes/without-apply.ts';
+import { asProcessChange } from '../../changes/without-apply.ts';
 import type { ApiClient } from '../../clients/api-client.ts';
 import { ignoreProbeError } from '../../clients/probe-error.ts';
 import { CLUSTER_INFO_PATH } from '../../health/certificates/held.ts';
@@ -28,8 +27,8 @@ import { openPkiStore } from '../../pki/store.ts';
 import { serverIn } from '../../render/credentials/kubeconfig.ts';
 import { PORTS } from '../../render/layout.ts';
 import { hasApi, loopback } from '../../render/view/common.ts';
-import { firewallRejections } from '../../rollout/changes/firewalls.ts';
-import { networkRejections } from '../../rollout/changes/network-objects.ts';
+import { observeFirewalls } from '../../rollout/changes/firewalls.ts';
+import { readNetwork } from '../../rollout/changes/network-objects.ts';
 import { BootstrapError } from '../../util/errors.ts';
 import { etcdNodesIn } from '../apply/needs-apply.ts';
 import { buildNodeApiView } from '../apply/plan-through-api.ts';
@@ -59,7 +58,9 @@ export function findSplitsInApi(run: Run, source: RenderedCluster): Promise<read
  * @throws BootstrapError `refused`
  */
 export async function rejectBlockedWorkers(run: Run, source: RenderedCluster): Promise<void> {
-  rejectAll((await askApi(run, source, (api) => firewallRejections(api, source.loaded.cluster))) ?? []);
+  const judge = async (api: ApiClient) =>
+    findRejections('user-data', { firewalls: await observeFirewalls(api, source.loaded.cluster) });
+  rejectAll((await askApi(run, source, judge)) ?? []);
 }
 
 async function askApi<T>(
@@ -105,44 +106,43 @@ export async function compareWithApi(
   const [node] = loaded.cluster.controlPlaneNodes;
   const isLocal = node && nodes.some(({ now }) => now.hasOwnBalancer);
   const installed = isLocal ? { host: loopback(node), port: PORTS.ownBalancer } : published;
-  const ofFlag = encryptionFlag(change);
-  return [
-    ...(await findBlockers('user-data', source, comparison, new Map())),
-    ...(await networkRejections(api, loaded.cluster.networking)),
-    ...(await firewallRejections(api, loaded.cluster)),
-    ...(ofFlag.length ? ofFlag : unappliedEncryption(source, record, [...change.running.keys()])),
-    ...movedMachines(comparison),
-    ...movedEndpoint(source, formatHostPort(installed)),
-  ];
+  const newMachines = {
+    ...comparison,
+    endpoint: endpointChange(source, formatHostPort(installed)),
+    isRecorded: isEncryptionRecorded(source, record, [...change.running.keys()]),
+  };
+  return findRejections('user-data', {
+    ...evidenceOfFiles(comparison),
+    newMachines,
+    network: await readNetwork(api, loaded.cluster.networking),
+    firewalls: await observeFirewalls(api, loaded.cluster),
+  });
 }
 
 /**
  * The API does not show the encryption keys, but it records a digest of them and of the control-plane nodes.
  * @param running the control-plane nodes that exist
  */
-function unappliedEncryption(
+function isEncryptionRecorded(
   { space, loaded: { cluster }, rendered }: RenderedCluster,
   { generations }: GenerationRecord,
   running: readonly string[],
-): readonly Rejection[] {
+): boolean {
   // the files of each phase of a rotation work with those of the previous phase
-  if (!cluster.encryption.length || !generations.length || readJournal(openPkiStore(space.dir))) return [];
+  if (!cluster.encryption.length || !generations.length || readJournal(openPkiStore(space.dir))) return true;
 
   const isRecorded = (roster: readonly string[]) =>
     endsWithState(generations, new Set([...rendered.trust.trust, ...roster]));
-  if (isRecorded(rosterOf(cluster)) || isRecorded(running.map(rosterEntry))) return [];
-
-  const what = 'the keys, the encrypted resources or the control-plane nodes differ from those that were last applied';
-  return [{ field: 'spec.encryption', what, way: 'run `bootstrap apply`: changing them needs SSH' }];
+  return isRecorded(rosterOf(cluster)) || isRecorded(running.map(rosterEntry));
 }
 
 export async function compareWithFirst(source: RenderedCluster, first: FirstSettings): Promise<readonly Rejection[]> {
   const comparison = compareSettings(first, source, source.rendered.fileSets);
+  const newMachines = { ...comparison, endpoint: endpointChange(source, first.endpoint) };
   return [
     ...otherAuthorities(source, first),
     ...(await findBlockers('user-data', source, comparison, first.objects)),
-    ...movedMachines(comparison),
-    ...movedEndpoint(source, first.endpoint),
+    ...(await findRejections('user-data', { newMachines })),
   ];
 }
 
@@ -156,26 +156,5 @@ function otherAuthorities({ rendered }: RenderedCluster, { nodes }: FirstSetting
   return [{ field: 'pki/', what, way }];
 }
 
-/** Only for a node without etcd peers. The rules for etcd cover the others. */
-function movedMachines({ nodes, members }: FileComparison): readonly Rejection[] {
-  if (members.length > 1) return [];
-
-  return nodes.flatMap(({ node, now, wanted }) => {
-    const from = now && apiServerFlag(now, 'advertise-address');
-    const to = apiServerFlag(wanted, 'advertise-address');
-    if (!from || !to || from === to) return [];
-
-    const what = `${node} runs at ${from}, and a new machine at ${to} would not take its place`;
-    return [
-      { field: 'spec.nodes[].addresses', what, way: 'change the address of the machine, and run `bootstrap apply`' },
-    ];
-  });
-}
-
-function movedEndpoint(source: RenderedCluster, installed: string): readonly Rejection[] {
-  if (!hasApi(source.loaded.cluster) || endpointOf(source) === installed) return [];
-
-  const what = `the running machines use the API at ${installed}, and only new machines would use ${endpointOf(source)}`;
-  const way = 'run `bootstrap apply`, which gives the API servers certificates for it, and then moves their clients';
-  return [{ field: 'spec.controlPlaneEndpoint', what, way }];
-}
+const endpointChange = (source: RenderedCluster, installed: string) =>
+  hasApi(source.loaded.cluster) ? { installed, desired: endpointOf(source) } : undefined;

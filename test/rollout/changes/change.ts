@@ -1,8 +1,11 @@
+import type { Networking } from '../../../src/changes/network.ts';
+import { findRejections } from '../../../src/changes/rules.ts';
 import { runningWith } from '../../../src/changes/running.ts';
 import type { ApiClient } from '../../../src/clients/api-client.ts';
 import type { EtcdMemberView } from '../../../src/health/etcd/quorum.ts';
 import { etcdSetting } from '../../../src/render/manifests/process.ts';
 import type { ClusterChange } from '../../../src/rollout/changes/cluster-change.ts';
+import { type ObjectReader, readNetwork } from '../../../src/rollout/changes/network-objects.ts';
 import type { JsonMap } from '../../../src/util/json.ts';
 import type { State } from '../../support/field-changes.ts';
 
@@ -93,3 +96,7 @@ export function apiOf({ objects }: State, pods: readonly string[] = []): ApiClie
     path.endsWith('/pods') ? pods.map((name): JsonMap => ({ metadata: { name } })) : nodes;
   return { what: 'the apiserver', request, list } as unknown as ApiClient;
 }
+
+/** The verdict of `apply --objects` on this networking. */
+export const networkRejections = async (api: ObjectReader, networking: Networking) =>
+  findRejections('apply', { network: await readNetwork(api, networking) });

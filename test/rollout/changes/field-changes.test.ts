@@ -2,7 +2,7 @@ import { afterAll, beforeAll, describe, expect, test } from 'vitest';
 import { FIELD_CHANGES, type FieldChange, fieldChange, fieldOf } from '../../../src/config/fields.ts';
 import { parsePath } from '../../../src/config/merge/set-option.ts';
 import { CLUSTER_SCHEMA, resolveReference, type SchemaNode } from '../../../src/config/schema/schema.ts';
-import { rejectionsOf } from '../../../src/rollout/changes/cluster-rules.ts';
+import { rejectionsOf } from '../../../src/rollout/changes/evidence.ts';
 import { changed, restartsBetween, type States, startStates } from '../../support/field-changes.ts';
 import { ALONE, DANGERS, SAMPLES, SITES, type Site } from '../../support/field-samples.ts';
 import { changeBetween } from './change.ts';

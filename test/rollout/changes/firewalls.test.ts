@@ -1,7 +1,8 @@
 import { expect, test } from 'vitest';
+import { findRejections } from '../../../src/changes/rules.ts';
 import type { ApiRequest, ReadingApi } from '../../../src/clients/api-client.ts';
 import { groupEntry } from '../../../src/publish/user-data/worker-group.ts';
-import { firewallRejections, poolRejections } from '../../../src/rollout/changes/firewalls.ts';
+import { observeFirewalls, poolRejections } from '../../../src/rollout/changes/firewalls.ts';
 import { clusterOf, specOf } from '../../support/render-fixtures.ts';
 
 interface Running {
@@ -49,7 +50,8 @@ function specWith(firewallSources: unknown, cp2 = '10.0.2.11') {
 }
 
 async function replacing(running: Parameters<typeof apiOf>[0], ...spec: Parameters<typeof specWith>) {
-  const found = await firewallRejections(apiOf(running), clusterOf(specWith(...spec)), { replaced: 'cp2' });
+  const firewalls = await observeFirewalls(apiOf(running), clusterOf(specWith(...spec)), { replaced: 'cp2' });
+  const found = await findRejections('user-data', { firewalls });
   return found.map(({ what }) => what).join();
 }
 

@@ -1,7 +1,7 @@
 import { expect, test } from 'vitest';
 import type { ApiClient } from '../../../src/clients/api-client.ts';
-import { networkRejections } from '../../../src/rollout/changes/network-objects.ts';
 import { clusterOf, specOf } from '../../support/render-fixtures.ts';
+import { networkRejections } from './change.ts';
 
 const podSubnet = '10.244.0.0/16,2001:db8:42::/56';
 const applied = {

@@ -1,8 +1,10 @@
 import { expect, test } from 'vitest';
+import { etcdQuota } from '../../../src/changes/etcd.ts';
+import type { LiveChange } from '../../../src/changes/rejection.ts';
 import type { Running } from '../../../src/changes/running.ts';
 import { flagsIn } from '../../../src/kubernetes/flags/command-line.ts';
 import type { ClusterChange } from '../../../src/rollout/changes/cluster-change.ts';
-import { etcdQuota, relievesAlarm } from '../../../src/rollout/changes/quota.ts';
+import { relievesAlarm } from '../../../src/rollout/changes/quota.ts';
 
 const GIB = 1024 ** 3;
 
@@ -23,7 +25,7 @@ test.each([
   [2, 2, false],
 ])('with a database of 3 GiB, a change of the quota from %s to %s GiB is rejected: %s', (from, to, isRejected) => {
   const controlPlane = [{ node: 'cp1', now: withQuota(from), wanted: withQuota(to) }];
-  expect(etcdQuota({ controlPlane, etcd: etcdWith([]) } as unknown as ClusterChange).length > 0).toBe(isRejected);
+  expect(etcdQuota({ controlPlane, etcd: etcdWith([]) } as unknown as LiveChange).length > 0).toBe(isRejected);
 });
 
 test.each([

@@ -1,7 +1,7 @@
 import { afterAll, beforeAll, expect, test } from 'vitest';
 import { runningWith } from '../../../src/changes/running.ts';
 import { type ClusterChange, loadOwnKeys } from '../../../src/rollout/changes/cluster-change.ts';
-import { rejectionsOf } from '../../../src/rollout/changes/cluster-rules.ts';
+import { rejectionsOf } from '../../../src/rollout/changes/evidence.ts';
 import { judgeRollback } from '../../../src/rollout/changes/rollback.ts';
 import type { Json } from '../../../src/util/json.ts';
 import { type State, type States, startStates } from '../../support/field-changes.ts';

@@ -2,7 +2,7 @@ import { afterAll, beforeAll, describe, expect, test, vi } from 'vitest';
 import { rejectAll } from '../../../src/changes/reject-changes.ts';
 import { parsePath } from '../../../src/config/merge/set-option.ts';
 import type { ClusterChange } from '../../../src/rollout/changes/cluster-change.ts';
-import { rejectionsOf } from '../../../src/rollout/changes/cluster-rules.ts';
+import { rejectionsOf } from '../../../src/rollout/changes/evidence.ts';
 import type { Json } from '../../../src/util/json.ts';
 import { changed, type State, type States, startStates } from '../../support/field-changes.ts';
 import { SITES } from '../../support/field-samples.ts';

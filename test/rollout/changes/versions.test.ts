@@ -1,4 +1,5 @@
 import { describe, expect, test } from 'vitest';
+import { editedTagsOfPods } from '../../../src/changes/pins.ts';
 import type { Running } from '../../../src/changes/running.ts';
 import { unknownVersions, versions } from '../../../src/changes/versions.ts';
 import { newestEtcdTag } from '../../../src/kubernetes/versions/etcd-releases.ts';
@@ -300,7 +301,8 @@ describe('etcd', () => {
 });
 
 describe('a pinned image', () => {
-  const whats = (from: string, to: string, more?: More) => versions(change(from, to, more)).map(({ what }) => what);
+  const whats = (from: string, to: string, more?: More) =>
+    editedTagsOfPods(change(from, to, more)).map(({ what }) => what);
 
   test.each([
     ['v1.36.7@sha256:1', 'v1.36.8@sha256:1', 'kube-apiserver, kube-controller-manager and kube-scheduler'],
@@ -317,7 +319,10 @@ describe('a pinned image', () => {
       balancerImages: new Map([['kube-vip', [`ghcr.io/kube-vip/kube-vip:${tag}@sha256:1`]]]),
     });
     const node = { node: 'cp1', now: withKubeVip('v1.2.4'), wanted: withKubeVip('v1.3.3'), etcdData: [] };
-    const rejections = versions({ ...change('v1.36.8', 'v1.36.8'), controlPlane: [{ ...node, isRollback: false }] });
+    const rejections = editedTagsOfPods({
+      ...change('v1.36.8', 'v1.36.8'),
+      controlPlane: [{ ...node, isRollback: false }],
+    });
     expect(rejections).toMatchObject([{ what: expect.stringContaining('the tag of kube-vip names another version') }]);
   });
 

@@ -14,8 +14,7 @@ import { loadChecked } from '../../../src/operation/load-cluster.ts';
 import { generationsText } from '../../../src/pki/records/generation.ts';
 import { openPkiStore } from '../../../src/pki/store.ts';
 import { clusterObjects } from '../../../src/render/cluster/cluster-objects.ts';
-import { rejectionsOf } from '../../../src/rollout/changes/cluster-rules.ts';
-import { networkRejections } from '../../../src/rollout/changes/network-objects.ts';
+import { rejectionsOf } from '../../../src/rollout/changes/evidence.ts';
 import { BootstrapError } from '../../../src/util/errors.ts';
 import { below, type Json, textAt } from '../../../src/util/json.ts';
 import { compareKubeletConfig, previewMachineChanges } from '../../../src/workflows/apply/needs-apply.ts';
@@ -26,10 +25,11 @@ import { warnOfBooting, warnOfCopying } from '../../../src/workflows/delivery/wa
 import { rejectHarmfulSettings } from '../../../src/workflows/nodes/replacement/settings.ts';
 import { decodeSettings, encodeSettings } from '../../../src/workflows/user-data/first-settings.ts';
 import { compareWithApi, compareWithFirst } from '../../../src/workflows/user-data/running-cluster.ts';
-import { apiOf, changeBetween } from '../../rollout/changes/change.ts';
+import { apiOf, changeBetween, networkRejections } from '../../rollout/changes/change.ts';
 import { bootstrap, emptyDir } from '../../support/cli.ts';
 import { changed } from '../../support/field-changes.ts';
 import { DANGERS, SITES } from '../../support/field-samples.ts';
+import { repository } from '../../support/repository.ts';
 import { freePorts } from '../../world/ports.ts';
 import { reportsIn } from './copies.ts';
 
@@ -42,7 +42,13 @@ const pinnedAt = (version: string) => ({
   kubernetesVersion: version,
   images: { 'kube-apiserver': `registry.k8s.io/kube-apiserver:${version}@sha256:${'7'.repeat(64)}` },
 });
+const dnsPinnedAt = (imageTag: string) => ({
+  ...BASE,
+  dns: { imageTag },
+  images: { coredns: `registry.k8s.io/coredns/coredns:${imageTag}@sha256:${'7'.repeat(64)}` },
+});
 const SPECS = {
+  pinnedDns: dnsPinnedAt('v1.12.1'),
   ...SITES,
   one: BASE,
   pinned: pinnedAt('v1.34.3'),
@@ -52,7 +58,7 @@ const SPECS = {
   encrypted: { ...BASE, encryption: { provider: 'secretbox' } },
 };
 
-const ALL = ['apply', 'render', 'user-data', 'plan', 'replacement', 'recipe'] as const;
+const ALL = ['apply', 'render', 'user-data', 'plan', 'replacement', 'recipe', 'review'] as const;
 type Path = (typeof ALL)[number];
 const except = (...paths: readonly Path[]) => ALL.filter((path) => !paths.includes(path));
 /** `apply` makes the change. A replacement keeps the members that etcd lists. */
@@ -82,6 +88,8 @@ const ROWS: readonly Row[] = [
   ),
   ['one', 'spec.kubernetesVersion', 'v1.36.2', ALL],
   ['one', 'spec.kubernetesVersion', 'v1.35.10', ['user-data', 'replacement']],
+  // only `apply` installs workloads. Its check needs an API: test/integration/edited-tags.test.ts
+  ['pinnedDns', 'spec', dnsPinnedAt('v1.12.4'), ['review'], 'spec.images'],
   ['pinned', 'spec', pinnedAt('v1.34.10'), ALL, 'spec.images'],
   ['single', 'spec.networking.podSubnet', '10.245.0.0/16', ALL],
   ['issuer', 'spec.networking.dnsDomain', 'other.local', ALL],
@@ -94,7 +102,7 @@ const ROWS: readonly Row[] = [
   ['plain', 'spec.nodes[2].name', 'cp9', except('replacement'), 'spec.nodes[].name'],
   ['one', 'spec.nodes', [1, 2, 3].map(node), NEEDS_ETCD],
   // only the API shows the recipe that the members still exist
-  ['plain', 'spec.nodes', [node(1)], ['render', 'user-data', 'plan']],
+  ['plain', 'spec.nodes', [node(1)], ['render', 'user-data', 'plan', 'review']],
   ['plain', 'spec.nodes[2].addresses', ['10.0.0.19'], NEEDS_ETCD, 'spec.nodes[].addresses'],
   ['one', 'spec.etcd.local.extraArgs.quota-backend-bytes', 1_000_000_000, NEEDS_ETCD],
   ['one', 'spec.leastPrivilege', true, NEEDS_MACHINE],
@@ -225,6 +233,19 @@ const PATHS: Readonly<Record<Path, (before: State, after: State) => Promise<unkn
       chosen,
       reports: reportsIn(lines.join('\n')),
     });
+  },
+  async review(before, after) {
+    const filesOf = ({ space }: State) =>
+      Object.fromEntries(
+        ['cluster.yaml', 'moved.toml'].map((name) => [name, readFileSync(join(space.dir, name), 'utf8')]),
+      );
+    const { write, plan } = repository(filesOf(before));
+    write(filesOf(after));
+
+    const { status, stdout, stderr } = plan('-o', 'json');
+    expect([0, 2, 76], stderr).toContain(status);
+    const { error, needsApply = [], warnings = [] } = JSON.parse(stdout);
+    return error?.rejections ?? [...needsApply, ...warnings.filter((text: string) => text.includes('apply rejects'))];
   },
 };
 

@@ -1,5 +1,6 @@
 import { expect, test } from 'vitest';
-import { findCapacityChange, mayStopPods } from '../../../src/workflows/recovery/check-cluster-file.ts';
+import { mayStopPods } from '../../../src/changes/kubelet.ts';
+import { findCapacityChange } from '../../../src/workflows/recovery/check-cluster-file.ts';
 import { planKubeletChange } from '../../support/kubelet-changes.ts';
 
 const reserves = (memory: string) => ({ systemReserved: { memory } });

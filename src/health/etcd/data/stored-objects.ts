@@ -16,9 +16,18 @@ interface Kind {
   readonly path: (namespace: string, name: string) => string;
   /** Left out if only its existence matters. */
   readonly decode?: (object: Buffer) => JsonMap;
+  /** Its existence also matters if it is encrypted. */
+  readonly countsUnread?: true;
 }
 
 const textOf = (message: Buffer, ...path: readonly number[]): string => String(valuesAt(message, ...path)[0] ?? '');
+
+/** @param template the number of that field in the workload's `spec` (k8s.io/api, apps/v1/generated.proto) */
+const imagesOf = (template: number) => (object: Buffer) => {
+  const containersAt = (field: number) =>
+    valuesAt(object, 2, template, 2, field).map((each) => ({ name: textOf(each, 1), image: textOf(each, 2) }));
+  return { spec: { template: { spec: { initContainers: containersAt(20), containers: containersAt(2) } } } };
+};
 
 /**
  * The numbers are paths of protobuf fields: 1 is `metadata`, and 2 is `spec` or a ConfigMap's `data`.
@@ -48,7 +57,8 @@ const KINDS: readonly Kind[] = [
     path: (_, name) => PATHS.nodes.named(name),
     decode: (object) => ({ spec: { podCIDRs: valuesAt(object, 2, 7).map(String), providerID: textOf(object, 2, 3) } }),
   },
-  { key: /\/daemonsets\/([^/]+)\/([^/]+)$/, path: PATHS.daemonSets.named },
+  { key: /\/daemonsets\/([^/]+)\/([^/]+)$/, path: PATHS.daemonSets.named, decode: imagesOf(2), countsUnread: true },
+  { key: /\/deployments\/(kube-system)\/([^/]+)$/, path: PATHS.deployments.named, decode: imagesOf(3) },
   { key: /\/pods\/(kube-system)\/((?:haproxy|keepalived)-[^/]+)$/, path: PATHS.pods.named },
 ];
 
@@ -59,7 +69,8 @@ export function readStoredObject(key: string, value: Buffer): StoredObject | und
 
   const [, namespace = '', name = ''] = kind.key.exec(key) ?? [];
   const fields = kind.decode ? readValue(value, kind.decode) : {};
-  return fields && { path: kind.path(namespace, name), data: { metadata: { name }, ...fields } };
+  if (!fields && !kind.countsUnread) return undefined;
+  return { path: kind.path(namespace, name), data: { metadata: { name }, ...fields } };
 }
 
 /** Objects are stored as JSON, or as protobuf: a 4-byte prefix, then a runtime.Unknown whose field 2 is the object. */

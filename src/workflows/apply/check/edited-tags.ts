@@ -1,21 +1,43 @@
-import { editedTags } from '../../../changes/pins.ts';
+import type { ImageChange } from '../../../changes/pins.ts';
+import { RuleError, summarizeRejections, whatWithCode } from '../../../changes/reject-changes.ts';
+import { findRejections } from '../../../changes/rules.ts';
 import { imagesIn } from '../../../kubernetes/api/manifest.ts';
-import { objectName, objectPath } from '../../../render/cluster/object.ts';
+import { type ClusterObject, objectName, objectPath } from '../../../render/cluster/object.ts';
 import { mapConcurrent } from '../../../util/concurrency.ts';
-import { BootstrapError, unlessRejected } from '../../../util/errors.ts';
+import { unlessRejected } from '../../../util/errors.ts';
+import type { Json } from '../../../util/json.ts';
 import { defineApiTask } from '../task.ts';
 
-/** Compares the pinned images of kube-proxy, CoreDNS and our other workloads with those that run. */
-export const rejectEditedTags = defineApiTask(async ({ api, loaded, read, signal }) => {
-  if (!api || !loaded.cluster.images.size) return undefined;
+/**
+ * Pairs the images of kube-proxy, CoreDNS and our other workloads with those that run.
+ * @param read returns the current object at a path of the API
+ */
+export function readWorkloads(
+  objects: readonly ClusterObject[],
+  read: (path: ReturnType<typeof objectPath>) => Promise<Json | undefined>,
+): Promise<readonly ImageChange[]> {
+  const workloads = objects.filter(({ data }) => imagesIn(data).length);
+  return mapConcurrent(workloads, async (object) => {
+    const current = await read(objectPath(object)).catch(unlessRejected);
+    return { name: objectName(object), before: imagesIn(current), after: imagesIn(object.data) };
+  });
+}
 
-  const workloads = read.desiredObjects()?.objects.filter(({ data }) => imagesIn(data).length) ?? [];
-  const images = await mapConcurrent(workloads, async (object) => {
-    const live = await api.get(objectPath(object), { signal }).catch(unlessRejected);
-    return { name: objectName(object), before: imagesIn(live), after: imagesIn(object.data) };
+const checkTags = (isTooLate: boolean) =>
+  defineApiTask(async ({ api, loaded, read, signal, warn }) => {
+    if (!api || !loaded.cluster.images.size) return undefined;
+
+    const workloads = await readWorkloads(read.desiredObjects()?.objects ?? [], (path) => api.get(path, { signal }));
+    const rejections = await findRejections('apply', { workloads });
+    const [first] = rejections;
+    if (first && !isTooLate)
+      throw new RuleError(rejections, 'refused', `${first.field}: ${whatWithCode(first)}`, { hint: first.way ?? '' });
+
+    for (const text of summarizeRejections(rejections)) warn(text);
+    return undefined;
   });
 
-  const [rejection] = editedTags(images);
-  if (rejection) throw new BootstrapError('refused', `${rejection.field}: ${rejection.what}`, { hint: rejection.way });
-  return undefined;
-});
+export const rejectEditedTags = checkTags(false);
+
+/** For a recovery that has changed the data, and could not read the workloads before. */
+export const warnOfEditedTags = checkTags(true);

@@ -1,9 +1,10 @@
 import { rejectAll } from '../../../changes/reject-changes.ts';
+import { findRejections } from '../../../changes/rules.ts';
 import { ignoreProbeError } from '../../../clients/probe-error.ts';
 import {
-  balancerRejections,
-  networkRejections,
   podRangeWarnings,
+  readBalancers,
+  readNetwork,
   serviceRangeWarnings,
 } from '../../../rollout/changes/network-objects.ts';
 import { defineApiTask } from '../task.ts';
@@ -13,12 +14,12 @@ export const rejectChangedNetworks = defineApiTask(async (input) => {
   if (!input.api) return undefined;
 
   const { networking, loadBalancer } = input.loaded.cluster;
-  const rejections = [...(await networkRejections(input.api, networking))];
+  const network = await readNetwork(input.api, networking);
   // a run that uses only the API cannot install HAProxy, so every node must have it already
   const lacksBalancers = input.access === 'api' && loadBalancer.type === 'local';
-  if (lacksBalancers) rejections.push(...(await balancerRejections(input.api, [])));
+  const balancers = lacksBalancers ? await readBalancers(input.api, []) : undefined;
 
-  rejectAll(rejections);
+  rejectAll(await findRejections('apply', { network, balancers }));
   return undefined;
 });
 

@@ -1,3 +1,5 @@
+import { whatWithCode } from '../../../changes/reject-changes.ts';
+import { findRejections } from '../../../changes/rules.ts';
 import { type ApiClient, listPodsOn } from '../../../clients/api-client.ts';
 import { kubeletSetupIn } from '../../../health/pods/desired.ts';
 import { readNode } from '../../../health/state/node-objects.ts';
@@ -19,7 +21,6 @@ import {
 } from '../../../kubernetes/kubelet/admission.ts';
 import {
   findShortages,
-  listCrossedThresholds,
   listFittingPods,
   type Resource,
   type Shortage,
@@ -104,8 +105,8 @@ async function readEvictions(api: ApiClient, update: NodeToUpdate, signal: Abort
   const { node, running } = update;
   const path = `${PATHS.nodes.named(node.name.toLowerCase())}/proxy/stats/summary`;
   const answer = await api.request('GET', path, { signal }).catch(unlessRejected);
-  const signals = listCrossedThresholds(answer?.body, asSettings(running), asSettings(kubeletSetupIn(node.fileSet)));
-  return signals.map((each) => `${node.name}: ${each} is already below its new threshold, so pods would be evicted`);
+  const disks = [{ node: node.name, now: running, wanted: kubeletSetupIn(node.fileSet), disks: answer?.body }];
+  return (await findRejections('apply', { disks })).map(whatWithCode);
 }
 
 function formatAmount(resource: Resource, thousandths: number): string {

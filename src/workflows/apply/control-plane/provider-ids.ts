@@ -1,5 +1,5 @@
-import { changedProviderId } from '../../../changes/node.ts';
 import { rejectAll } from '../../../changes/reject-changes.ts';
+import { findRejections } from '../../../changes/rules.ts';
 import { isSuccess } from '../../../clients/api-client.ts';
 import { patchObject, rejection, retryFor } from '../../../clients/api-retry.ts';
 import { listNodes } from '../../../health/state/node-objects.ts';
@@ -41,7 +41,7 @@ export const updateProviderIds: Task = async (input) => {
   });
 
   const running = registered.filter(({ isNewMachine }) => !isNewMachine);
-  rejectAll(running.flatMap(({ name, current, wanted }) => changedProviderId(name, current, wanted)));
+  rejectAll(await findRejections('apply', { providerIds: running }));
 
   const withoutAnyId = running
     .filter(({ wanted, current, awaitsCloud }) => !wanted && !current && !awaitsCloud)

@@ -1,3 +1,6 @@
+import { registeredSources } from '../../../changes/firewalls.ts';
+import { RuleError, whatWithCode } from '../../../changes/reject-changes.ts';
+import { findRejections } from '../../../changes/rules.ts';
 import type { ApiClient } from '../../../clients/api-client.ts';
 import { ignoreProbeError } from '../../../clients/probe-error.ts';
 import type { ManagedNode } from '../../../health/connect/managed-node.ts';
@@ -5,11 +8,10 @@ import { listNodes } from '../../../health/state/node-objects.ts';
 import type { FirewallReport } from '../../../machines/firewall-sources.ts';
 import { anyApi } from '../../../operation/connections.ts';
 import { SOURCES_FIELD } from '../../../render/machine/firewall.ts';
-import { firewallRejections, registeredSources } from '../../../rollout/changes/firewalls.ts';
+import { observeFirewalls } from '../../../rollout/changes/firewalls.ts';
 import { type FirewallChanges, firewallChanges, isChange, type SourceRule } from '../../../rollout/firewall-changes.ts';
 import { describeChange, type FirewallStep, updateFirewall } from '../../../rollout/update-firewall.ts';
 import { MACHINES_AT_ONCE, mapConcurrent } from '../../../util/concurrency.ts';
-import { BootstrapError } from '../../../util/errors.ts';
 import { count, listed, textsByName } from '../../../util/text.ts';
 import type { TaskInput } from '../input.ts';
 import type { PlannedTask, Task } from '../task.ts';
@@ -52,12 +54,13 @@ export const rejectBlockedNodes: Task = async (input) => {
     firewalls.filter(({ isManaged, opening }) => isManaged || isChange(opening)).map(({ machine }) => machine.name),
   );
 
-  const found = api && firewallRejections(api, input.loaded.cluster, { updated, closes });
+  const observed = api && observeFirewalls(api, input.loaded.cluster, { updated, closes });
+  const found = observed?.then((each) => findRejections('apply', { firewalls: each }));
   // an API that fails must not prevent its repair
   const rejections = (await found?.catch(ignoreProbeError)) ?? [];
   // not `refused`, after which `nodes add` would keep the address in the cluster file
   if (rejections.length)
-    throw new BootstrapError('cluster-file', `${SOURCES_FIELD}: ${rejections.map(({ what }) => what).join('\n  ')}`, {
+    throw new RuleError(rejections, 'cluster-file', `${SOURCES_FIELD}: ${rejections.map(whatWithCode).join('\n  ')}`, {
       hint: [...new Set(rejections.map(({ way }) => way))].join('\n  '),
     });
 

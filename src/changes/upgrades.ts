@@ -1,0 +1,44 @@
+import { listed } from '../util/text.ts';
+import type { AskingRule, LiveChange, ProcessChange, Rejection, Rule } from './rejection.ts';
+import { minorSteps } from './releases.ts';
+import { targetMinor } from './versions.ts';
+
+/** An alarm means that etcd rejects writes or has found corrupt data. It must be resolved before an upgrade. */
+export const noEtcdAlarms: Rule<LiveChange> = (change) => {
+  if (targetMinor(change) === undefined && !minorSteps(change, 'etcd').length) return [];
+
+  return change.etcd.members
+    .filter((member) => member.alarms.length)
+    .map(({ name, alarms: raised }) => ({
+      field: 'spec.kubernetesVersion',
+      what: `the etcd member ${name} has raised the alarm ${listed(raised)}`,
+      way: '`bootstrap status` shows how to resolve it; then run this command again',
+    }));
+};
+
+/** Stored objects that the next minor version cannot read. */
+export const readableObjects: AskingRule<LiveChange> = async (change) => {
+  const nextMinor = targetMinor(change);
+  if (nextMinor === undefined) return [];
+
+  const stored = await change.listUnreadable(nextMinor);
+  return stored.map((resource) => ({
+    field: 'spec.kubernetesVersion',
+    what: `the cluster contains ${resource}, which 1.${nextMinor} cannot read`,
+    way: `first \`kubectl delete ${resource} --all --all-namespaces\``,
+  }));
+};
+
+const VERSION_FIELDS = [
+  ['kube-apiserver', 'spec.kubernetesVersion'],
+  ['etcd', 'spec.etcd.local.imageTag'],
+] as const;
+
+/** Rejects new minor upgrades, because their checks need the API. An upgrade that has begun can continue. */
+export const newUpgrades = (change: ProcessChange): readonly Rejection[] =>
+  VERSION_FIELDS.flatMap(([component, field]) => {
+    const steps = minorSteps(change, component).length;
+    const what = `${component} would get another minor version during the move`;
+    const way = 'keep the previous version until `bootstrap recover` has finished';
+    return steps && steps === change.controlPlane.length ? [{ field, what, way }] : [];
+  });

@@ -1,0 +1,17 @@
+import { readFileSync, writeFileSync } from 'node:fs';
+import { expect, test } from 'vitest';
+import { RULES } from '../../../src/changes/rules.ts';
+
+const PAGE = new URL('../../../docs/reference/rules.md', import.meta.url);
+const HEAD = '| Code | What it prevents | Ways that it blocks |\n|---|---|---|\n';
+
+test('the table of change rules is current; `UPDATE_GOLDEN=1 npm run vitest -- rules-page` regenerates it', () => {
+  const rows = Object.entries(RULES).map(
+    ([code, { prevents, blocks }]) => `| \`${code}\` | ${prevents} | ${blocks.join(', ')} |\n`,
+  );
+  const [before = '', rest = ''] = readFileSync(PAGE, 'utf8').split(HEAD);
+  const page = before + HEAD + rows.join('') + rest.replace(/^(?:\|.*\n)*/, '');
+
+  if (process.env['UPDATE_GOLDEN']) writeFileSync(PAGE, page);
+  expect(readFileSync(PAGE, 'utf8')).toBe(page);
+});
