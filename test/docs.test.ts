@@ -86,7 +86,7 @@ describe('commands', () => {
     [/change-nodes|nodes\/(?:change|replacement|replace-pool|pool\/)/, ['nodes replace']],
     [/reset\.ts/, ['reset']],
     [/check-snapshot/, ['etcd restore']],
-    [/recover\.ts|check-cluster-file|backup\/directory|stored-directory/, ['recover']],
+    [/recover\.ts|check-cluster-file|changes\/kubelet|backup\/directory|stored-directory/, ['recover']],
     [/rotation\/(?:prepare|restarts-ahead|bypasses)/, ['certs rotate-ca']],
     [/rotation\/(?:findings|manual)|certs\/(?:rotate|next-phase)/, ROTATIONS],
     // the second one names `bootstrap apply` before its options

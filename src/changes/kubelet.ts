@@ -33,7 +33,7 @@ const SAMPLE_NODES = [
  * Whether new kubelet settings leave less for pods, or place them differently.
  * @param flagDiff the changed lines of the kubelet's drop-in
  */
-export function mayStopPods(now: JsonMap, desired: JsonMap | undefined, flagDiff: string): boolean {
+function mayStopPods(now: JsonMap, desired: JsonMap | undefined, flagDiff: string): boolean {
   const settings = (config: JsonMap | undefined, sign: '-' | '+') => ({
     config,
     flag: (name: string) => new RegExp(`^[${sign}].*--${name}=([^\\s"]+)`, 'm').exec(flagDiff)?.[1],

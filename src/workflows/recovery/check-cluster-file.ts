@@ -113,7 +113,7 @@ async function findHarmfulChanges(change: ClusterChange, { isMove, objects }: Re
 }
 
 /** Compares the pinned images with those of the workloads in the data that will be restored, or in the API. */
-async function findEditedTags(
+export async function findEditedTags(
   { loaded: { cluster, context }, rendered }: ConnectedCluster,
   change: ClusterChange,
   { objects }: Recovery,

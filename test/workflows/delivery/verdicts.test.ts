@@ -35,6 +35,8 @@ type Code = keyof typeof RULES;
 /** The new values of the cluster file, by their paths. */
 type Edit = Readonly<Record<string, Json>>;
 
+const NEW_NODES = [8, 9].map((i) => ({ name: `cp${i}`, addresses: [`10.0.0.1${i}`] }));
+
 /** Changes, each with a rule that it must meet, if any. */
 const CHANGES: readonly (readonly [Edit, Code?])[] = [
   [{ 'spec.kubelet.config.maxPods': 200 }],
@@ -46,7 +48,7 @@ const CHANGES: readonly (readonly [Edit, Code?])[] = [
   [{ 'spec.kubernetesVersion': 'v1.36.2' }, 'version-skew'],
   [{ 'spec.kubernetesVersion': 'v1.35.10' }, 'upgrade-by-new-machines'],
   [{ 'spec.controlPlaneEndpoint': 'other.example.com:6443' }, 'moved-endpoint'],
-  [{ 'spec.nodes.append': { name: 'cp8', addresses: ['10.0.0.18'] } }, 'new-etcd-member'],
+  [{ 'spec.profiles': ['ha'], 'spec.nodes.append': NEW_NODES }, 'new-etcd-member'],
   [{ 'spec.etcd.local.extraArgs.quota-backend-bytes': 1_000_000_000 }, 'lower-etcd-quota'],
   [{ 'spec.kubelet.config.podLogsDir': '/data/logs' }, 'kubelet-state'],
   [{ 'spec.nodes[0].providerID': 'lab://two' }, 'provider-id'],
@@ -88,7 +90,7 @@ function applyEdit(dir: string, edit: Edit): void {
   const document = parseDocument(readFileSync(file, 'utf8'));
   for (const [path, value] of Object.entries(edit)) {
     const keys = parsePath(path);
-    if (keys.at(-1) === 'append') document.addIn(keys.slice(0, -1), value);
+    if (keys.at(-1) === 'append') for (const item of [value].flat()) document.addIn(keys.slice(0, -1), item);
     else if (value === null) document.deleteIn(keys);
     else document.setIn(keys, value);
   }

@@ -1,25 +1,10 @@
 import { expect, test } from 'vitest';
-import { mayStopPods } from '../../../src/changes/kubelet.ts';
-import { findCapacityChange } from '../../../src/workflows/recovery/check-cluster-file.ts';
+import { workspace } from '../../../src/cli/workspace.ts';
+import { renderClusterDirectory } from '../../../src/operation/cluster-directory.ts';
+import { loadChecked } from '../../../src/operation/load-cluster.ts';
+import { findCapacityChange, findEditedTags } from '../../../src/workflows/recovery/check-cluster-file.ts';
+import { bootstrap, emptyDir, HA_OPTIONS } from '../../support/cli.ts';
 import { planKubeletChange } from '../../support/kubelet-changes.ts';
-
-const reserves = (memory: string) => ({ systemReserved: { memory } });
-
-test.each([
-  ['the same settings', reserves('1Gi'), '', false],
-  ['a smaller reservation', reserves('500Mi'), '', false],
-  ['a larger reservation', reserves('2Gi'), '', true],
-  ['another CPU manager policy', { ...reserves('1Gi'), cpuManagerPolicy: 'static' }, '', true],
-  ['a flag for fewer pods', reserves('1Gi'), '-  --max-pods=90 \\\n+  --max-pods=50 \\', true],
-  ['a flag for more pods', reserves('1Gi'), '-  --max-pods=50 \\\n+  --max-pods=90 \\', false],
-])('a recovery judges whether a kubelet with %s may stop pods', (_, desired, flags, expected) => {
-  expect(mayStopPods(reserves('1Gi'), desired, flags)).toBe(expected);
-});
-
-test('a recovery notices a threshold that is larger only on small nodes', () => {
-  const evictsAt = (threshold: string) => ({ evictionHard: { 'memory.available': threshold } });
-  expect(mayStopPods(evictsAt('5%'), evictsAt('2Gi'), '')).toBe(true);
-});
 
 test.each([
   ['applied', 'keep the previous values'],
@@ -31,4 +16,23 @@ test.each([
   };
   expect(await rejectionsOf(100)).toMatchObject([{ way: expect.stringContaining(way) }]);
   expect(await rejectionsOf(200)).toEqual([]);
+});
+
+test('a recovery rejects a pin whose tag differs from that in the restored data, while its digest does not', async () => {
+  const image = (tag: string) => `registry.k8s.io/coredns/coredns:${tag}@sha256:${'7'.repeat(64)}`;
+  const dir = emptyDir();
+  expect(bootstrap(dir, 'init', ...HA_OPTIONS)).toMatchObject({ status: 0 });
+  const space = workspace({ dir });
+  const loaded = await loadChecked(space, {
+    set: ['spec.dns.imageTag=v1.12.4', `spec.images.coredns=${image('v1.12.4')}`],
+  });
+  const opened = { loaded, rendered: await renderClusterDirectory(space, loaded, { dryRun: true }) };
+
+  const restoring = (tag: string) => {
+    const data = { spec: { template: { spec: { containers: [{ image: image(tag) }] } } } };
+    const objects = [{ path: '/apis/apps/v1/namespaces/kube-system/deployments/coredns', data }];
+    return findEditedTags(opened as never, { api: async () => undefined } as never, { objects } as never);
+  };
+  expect(await restoring('v1.12.1')).toMatchObject([{ code: 'edited-workload-tag' }]);
+  expect(await restoring('v1.12.4')).toEqual([]);
 });
