@@ -179,7 +179,7 @@ export const RULES = {
     processes: editedTagsOfPods,
   },
   'edited-workload-tag': {
-    prevents: 'Such a pin of CoreDNS, kube-proxy or another built-in workload',
+    prevents: 'A pin of a workload, such as CoreDNS, with the tag of another version, but the same digest',
     blocks: ['apply'],
     workloads: editedTags,
   },
@@ -273,7 +273,7 @@ export const RULES = {
     replacement: conflictingEncryption,
   },
   'own-encryption-keys': {
-    prevents: 'The same with your own EncryptionConfiguration',
+    prevents: 'A custom EncryptionConfiguration that cannot read the stored data',
     blocks: ALL,
     keys: ownKeys,
   },
