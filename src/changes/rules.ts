@@ -84,7 +84,7 @@ import {
 export type Way = 'apply' | 'copy' | 'user-data';
 
 /** What a command can know about a change. It supplies the kinds that it has, and each rule uses those that it understands. */
-export interface Evidence {
+interface Evidence {
   /** How the processes of the control plane change. */
   readonly processes: ProcessChange;
   /** The same, with their encryption keys. */

@@ -247,7 +247,6 @@ const inDrawnSituations = (index: number, check: (situation: Situation) => Promi
   fc.assert(fc.asyncProperty(situations, check), {
     seed: SEED * 1000 + index,
     numRuns: RUNS,
-    unbiased: true,
     endOnFailure: true,
   });
 
