@@ -52,8 +52,9 @@ export function unusedExceptions({ exceptions }: Accepting, diagnostics: readonl
       return warningAt(at, `has no effect: no rule with the code ${quote(code)} has exceptions`, hint);
     }
 
-    const { decidedBy }: SettingRule = SETTING_RULES[code as UnsafeCode];
-    const isUnused = decidedBy === undefined && !needed.some((each) => isSame(each, exception));
+    const { blocks, onlyForNewCluster }: SettingRule = SETTING_RULES[code as UnsafeCode];
+    // the other rules need the options of `user-data`, or the keys
+    const isUnused = blocks.includes('apply') && !onlyForNewCluster && !needed.some((each) => isSame(each, exception));
     return isUnused
       ? warningAt(at, 'matches no finding on the nodes of the cluster file', 'remove it, unless a pool needs it')
       : [];

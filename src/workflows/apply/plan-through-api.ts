@@ -27,6 +27,7 @@ import { planNode } from '../../rollout/plan/make-plan.ts';
 import type { FileChange, NodePlan, Plan } from '../../rollout/plan/types.ts';
 import { unlessRejected } from '../../util/errors.ts';
 import { listed } from '../../util/text.ts';
+import { explainRejection, findNewProtections } from './check/new-protections.ts';
 import { listUpgradeNotes } from './check/upgrade-notes.ts';
 import { describeNodeRemovals, listRemovedNodes } from './finish/removed-nodes.ts';
 import {
@@ -62,7 +63,8 @@ async function compareCluster({ signal, warn }: Run, input: ApiPlanRequest, cont
   const plans = nodesSeen
     .filter(({ wanted }) => chosen.has(wanted.node))
     .map((seen) => planNodeFromApi({ ...seen, files: seen.files.map(withSecrets(seen.wanted.node)) }, reissued));
-  const emulationEnd = outdated ? undefined : await rejectHarmfulChanges(nodesSeen, chosen, context);
+  const explain = (error: unknown) => explainRejection(error, () => findNewProtections(api, cluster), warn);
+  const emulationEnd = outdated ? undefined : await rejectHarmfulChanges(nodesSeen, chosen, context).catch(explain);
   const ofMachines = await previewMachineChanges(nodesSeen, chosen, context.view);
   if (!outdated) rejectAll(ofMachines.rejected);
 

@@ -2,7 +2,7 @@ import { describeNewProtections } from '../../changes/new-protections.ts';
 import { reasonsText } from '../../changes/pools.ts';
 import { describeUndecided, summarizeRejections } from '../../changes/reject-changes.ts';
 import type { Rejection } from '../../changes/rejection.ts';
-import { evidenceOfFiles, previewRejections } from '../../changes/rules.ts';
+import { evidenceOfFiles, evidenceOfRendered, previewRejections } from '../../changes/rules.ts';
 import { isAccepted } from '../../changes/unsafe-settings.ts';
 import { findUpgradeSpan } from '../../changes/upgrade-notes.ts';
 import { type EmulationEnd, findEmulationEnd } from '../../changes/versions.ts';
@@ -110,9 +110,12 @@ export async function compareClusters(input: ComparisonInput): Promise<Compariso
   // rules
   const changing = new Set(plans.filter(nodeChanges).map(({ node }) => node));
   const settings = compareSettings(pairs, changing, { ...clusters, pki: pki.after });
-  const previous = (name: string) => rendered.find((each) => each.name === name)?.before;
-  const evidence = { ...evidenceOfFiles(settings), objects: { previous, networking: clusters.head.networking } };
-  const { rejected, undecided, needsApply } = await previewRejections(evidence);
+  const end = findEmulationEnd(asProcessChange(settings));
+  const evidence = { ...evidenceOfFiles(settings), ...evidenceOfRendered(rendered, clusters.head.networking) };
+  const { rejected, undecided, needsApply } = await previewRejections({
+    ...evidence,
+    upgrade: { cluster: clusters.head, end },
+  });
   // a rotation changes the encryption in phases, which are applied before their result is committed
   const isRotated = stores.after.read(JOURNAL) || stores.changed.some((path) => path.startsWith('encryption/'));
   const doubtful = rejected.filter(({ field }) => isRotated && field === 'spec.encryption');
@@ -121,7 +124,6 @@ export async function compareClusters(input: ComparisonInput): Promise<Compariso
   // like `apply`, which plans the two kinds of nodes separately
   const withDrains = (group: readonly NodePlan[]) =>
     withDrainsForMovedPods(group.map((plan) => ({ plan }))).map(({ plan }) => plan);
-  const end = findEmulationEnd(asProcessChange(settings));
   // manifests show only the minor version that they emulate
   const emulationEnd = end && { ...end, from: (!end.untried.length && clusters.base.upgradedFrom?.text) || end.from };
   const span = findUpgradeSpan(settings.nodes, emulationEnd?.from);
@@ -181,20 +183,13 @@ export async function compareClusters(input: ComparisonInput): Promise<Compariso
     removed,
     packages,
     reissued: pki.reissued.filter(({ node }) => node === undefined || chosen.has(node)),
-    rejected: [...rejected.filter((each) => !doubtful.includes(each)), ...untriedFinish(clusters.head, emulationEnd)],
+    rejected: rejected.filter((each) => !doubtful.includes(each)),
     emulationEnd,
     unchecked,
   };
 }
 
 const isSameContent = (one: Buffer | undefined, other: Buffer | undefined) => one && other?.equals(one);
-
-/** `apply` finishes an upgrade only after all control-plane nodes have run the new version. */
-function untriedFinish({ version, isUpgradeFinished }: Cluster, end: EmulationEnd | undefined): readonly Rejection[] {
-  if (!isUpgradeFinished || !end?.untried.length) return [];
-  const what = `the upgrade would be finished before ${version.text} has run on ${listed(end.untried)}`;
-  return [{ field: 'spec.upgrade', what, way: 'set spec.upgrade.finished in a later commit' }];
-}
 
 /** @throws BootstrapError if a template of API objects has an error */
 function checkedObjects(loaded: ReviewedCluster, pki: Pki): ReadonlyMap<string, string> {

@@ -1,7 +1,9 @@
+import { whatWithCode } from '../../../changes/reject-changes.ts';
+import { findRejections } from '../../../changes/rules.ts';
 import { type ApiClient, listPodsOn } from '../../../clients/api-client.ts';
 import { kubeletSetupIn } from '../../../health/pods/desired.ts';
 import { readNode } from '../../../health/state/node-objects.ts';
-import { fullName, nameOf, readManifest } from '../../../kubernetes/api/manifest.ts';
+import { nameOf, readManifest } from '../../../kubernetes/api/manifest.ts';
 import {
   controllerOf,
   isFinished,
@@ -11,19 +13,8 @@ import {
   PATHS,
   type Pod,
 } from '../../../kubernetes/api/objects.ts';
-import {
-  hasStricterTopology,
-  listForbiddenSysctls,
-  listRemovedSysctls,
-  TOPOLOGY_HARM,
-} from '../../../kubernetes/kubelet/admission.ts';
-import {
-  findShortages,
-  listCrossedThresholds,
-  listFittingPods,
-  type Resource,
-  type Shortage,
-} from '../../../kubernetes/kubelet/allocatable.ts';
+import { hasStricterTopology, listRemovedSysctls, TOPOLOGY_HARM } from '../../../kubernetes/kubelet/admission.ts';
+import { listFittingPods } from '../../../kubernetes/kubelet/allocatable.ts';
 import { asSettings } from '../../../kubernetes/kubelet/pod-state.ts';
 import { KUBELET_DROP_IN } from '../../../render/layout.ts';
 import { nameOnNode, podNameOf } from '../../../render/static-pods/static-pod.ts';
@@ -86,15 +77,11 @@ async function readLosses(
     .map(({ content }): Pod => readManifest(content) ?? {});
 
   const wanted = kubeletSetupIn(fileSet);
-  const shortages = findShortages(nodeObject, asSettings(wanted), staying, added);
-  const forbidden = staying.flatMap((pod) => {
-    const sysctls = pod.status?.phase === 'Running' ? listForbiddenSysctls(pod, running, wanted) : [];
-    return sysctls.length
-      ? [`${name}: ${fullName(pod)} sets ${listed(sysctls)}, which would no longer be allowed`]
-      : [];
-  });
+  const podsOnNode = { node: name, nodeObject, now: running, wanted, staying, added };
+  const found = await findRejections('apply', { podsOnNode });
+  const rowsOf = (code: string) => found.filter((each) => each.code === code).map(whatWithCode);
   const evictions = await readEvictions(api, update, signal);
-  return { shortages: shortages.map((each) => describeShortage(name, each)), forbidden, evictions };
+  return { shortages: rowsOf('pod-capacity'), forbidden: rowsOf('pod-sysctls'), evictions };
 }
 
 /** The new eviction thresholds that the node is already beyond. None if its kubelet does not respond. */
@@ -104,19 +91,8 @@ async function readEvictions(api: ApiClient, update: NodeToUpdate, signal: Abort
   const { node, running } = update;
   const path = `${PATHS.nodes.named(node.name.toLowerCase())}/proxy/stats/summary`;
   const answer = await api.request('GET', path, { signal }).catch(unlessRejected);
-  const signals = listCrossedThresholds(answer?.body, asSettings(running), asSettings(kubeletSetupIn(node.fileSet)));
-  return signals.map((each) => `${node.name}: ${each} is already below its new threshold, so pods would be evicted`);
-}
-
-function formatAmount(resource: Resource, thousandths: number): string {
-  if (resource === 'cpu') return `${thousandths}m`;
-  const amount = thousandths / 1000;
-  return resource === 'pods' ? String(amount) : `${Math.round(amount / 2 ** 20)}Mi`;
-}
-
-function describeShortage(node: string, { resource, allocatable, requested, pods }: Shortage): string {
-  const amounts = `${formatAmount(resource, requested)} requested, ${formatAmount(resource, allocatable)} allocatable`;
-  return `${node}: ${listed(pods.map(fullName), 10)} would no longer fit (${resource}: ${amounts})`;
+  const disks = [{ node: node.name, now: running, wanted: kubeletSetupIn(node.fileSet), disks: answer?.body }];
+  return (await findRejections('apply', { disks })).map(whatWithCode);
 }
 
 const losesSysctls = ({ node, running, plan }: NodeToUpdate): boolean =>
