@@ -1,5 +1,5 @@
 # The lowest layer of each cluster file with `apiVersion: bootstrap/v1beta1`, whatever its profiles are. A file with
-# bootstrap/v1beta1 does not get it. Other profiles and the cluster file override these settings.
+# bootstrap/v1alpha1 does not get it. Other profiles and the cluster file override these settings.
 # Each comment shows the line that turns a protection off. docs/guides/protections.md explains them.
 apiVersion: bootstrap/v1beta1
 kind: Profile
