@@ -32,7 +32,7 @@ export function expiryLines({ dir }: Workspace, cluster: Cluster, flags = ''): r
   const ofWorkers = firstEnd(cluster.workers.map(({ name }) => `nodes/${name}/kubelet-server`));
   return [
     '',
-    `The control-plane nodes extend their certificates until a CA expires, on ${date}.`,
+    `Control-plane nodes extend their certificates until a CA expires, on ${date}.`,
     ...(ofWorkers ? [`The serving certificates of workers expire on ${ofWorkers}: ${renew}.`] : []),
   ];
 }

@@ -26,7 +26,7 @@ export function settingsToReview(result: InitResult, { columns }: TextOptions): 
   if (cluster.controlPlaneNodes.length && !allNodes(cluster).some(({ taints }) => isSchedulable(taints)))
     notes.push('For your applications, add workers, or set `taints: []` for these nodes.');
   notes.push(...balancerNote(result));
-  return notes.length ? ['', ...notes.flatMap((note) => wrap(note, columns))] : [];
+  return notes.flatMap((note) => wrap(note, columns));
 }
 
 /** What protects a new cluster, however its file was made. */
@@ -45,7 +45,7 @@ export function protectionsNote(
     enforced.length > 0 && `enforces ${listed(enforced)}`,
   ].filter((each) => each !== false);
   if (!isFirstRun || !effects.length) return [];
-  return ['', ...wrap(`The cluster ${listed(effects)}.`, columns)];
+  return wrap(`The cluster ${listed(effects)}.`, columns);
 }
 
 /** Reminds the user to provide a load balancer: an endpoint IP address is easily mistaken for a virtual one that the nodes hold. */

@@ -105,8 +105,14 @@ function initText(result: InitResult, io: TextOptions): readonly string[] {
 
   const lines = [`${whatWasDone(result)} in ${io.color.bold(where)} (${summary})`];
   if (io.quiet) return lines;
-  lines.push('', fileTable(result), ...protectionsNote(result, io), ...settingsToReview(result, io));
-  if (!dryRun) lines.push(...expiryLines(space, loaded.cluster, io.clusterFlags), '', 'Next', ...nextSteps(result, io));
+  // one paragraph, so that the output fits a screen of 24 lines
+  const notes = [
+    ...protectionsNote(result, io),
+    ...(dryRun ? [] : expiryLines(space, loaded.cluster, io.clusterFlags).filter(Boolean)),
+    ...settingsToReview(result, io),
+  ];
+  lines.push('', fileTable(result), ...(notes.length ? ['', ...notes] : []));
+  if (!dryRun) lines.push('', 'Next', ...nextSteps(result, io));
   return lines;
 }
 
