@@ -4,6 +4,7 @@ import { join } from 'node:path';
 import { describe, expect, test } from 'vitest';
 import { bootstrapHere } from '../support/cli.ts';
 import { editedCluster, offline } from '../support/edited-cluster.ts';
+import { exceptionsIn } from '../support/exceptions.ts';
 import { needTool } from '../support/tools.ts';
 
 const dropIn = (name: string, content: string) => ({
@@ -62,14 +63,14 @@ describe('a setting that cannot work', () => {
     ['etcd gets no quorum', allowedNames('etcd-peer')],
     ['keeps kube-apiserver on', pinned('v1.36.5')],
   ])('is rejected in a new cluster, and as an edit: %s', async (message, spec) => {
-    const { dir, run, edit } = editedCluster(spec);
+    const { run, edit } = editedCluster(spec);
     expect(await run(65, 'init')).toContain(message);
     edit({});
     await run(0, 'init');
     edit(spec);
     expect(await run(65, 'render')).toContain(message);
-    // a renewal does not make it an old setting
-    await bootstrapHere(dir, 'certs', 'renew');
+    // it does not block a renewal, and the renewal does not accept it
+    await run(0, 'certs renew');
     expect(await run(65, 'user-data')).toContain(message);
   });
 
@@ -122,38 +123,34 @@ describe('a setting that cannot work', () => {
     expect(await editedCluster(spec).run(0, 'init')).not.toContain('error');
   });
 
-  test('is rejected as an edit, but stays allowed in a cluster of an earlier release that has it', async () => {
-    const { run, edit, read, write } = editedCluster();
+  test('is rejected until the cluster file accepts it, which accepts no other setting', async () => {
+    const { run, edit } = editedCluster();
     await run(0, 'init');
     edit(SKIPPED);
-    await run(65, 'render');
+    const exceptions = exceptionsIn(await run(65, 'render'));
+    expect(await run(0, 'certs renew')).toContain('the kubelet skips');
 
-    write('nodes/.rendered.json', read('nodes/.rendered.json').replace('wrong-settings:', 'open:'));
+    edit({ ...SKIPPED, exceptions });
     for (const command of ['render', 'render', 'certs renew', 'user-data'])
-      expect(await run(0, command)).toContain('the kubelet skips');
-    edit({ ...SKIPPED, ...pinned('v1.36.5') });
+      expect(await run(0, command)).not.toContain('the kubelet skips');
+    edit({ ...SKIPPED, ...pinned('v1.36.5'), exceptions });
     expect(await run(65, 'render')).toContain('keeps kube-apiserver on');
   });
 
-  /** Makes `nodes/` look like that of an earlier release, which has accepted these settings. */
-  async function runningWith(spec: object) {
-    const cluster = editedCluster();
-    await cluster.run(0, 'init');
-    cluster.edit(spec);
-    cluster.write('nodes/.rendered.json', cluster.read('nodes/.rendered.json').replace('wrong-settings:', 'open:'));
-    await cluster.run(0, 'render');
-    return cluster;
-  }
-
-  test('does not prevent a replacement at another address, or a newer pinned image', async () => {
+  test('with an exception does not prevent a replacement at another address, or a newer pinned image', async () => {
     const worker = (address: string) => ({
       nodes: [1, 2, 3]
         .map((i) => ({ name: `cp${i}`, addresses: [`192.0.2.1${i}`] }))
         .concat({ name: 'w1', role: 'worker', addresses: [address] } as never),
     });
-    const { run, edit } = await runningWith({ ...worker('10.100.0.21'), ...pinned('v1.36.4') });
-    edit({ ...worker('10.100.0.22'), ...pinned('v1.36.5') });
-    expect(await run(0, 'user-data --node w1')).toContain('is in the service subnet');
+    const spec = { ...worker('10.100.0.21'), ...pinned('v1.36.4') };
+    const { run, edit } = editedCluster(spec);
+    const exceptions = exceptionsIn(await run(65, 'init'));
+    edit({ ...spec, exceptions });
+    await run(0, 'init');
+
+    edit({ ...worker('10.100.0.22'), ...pinned('v1.36.5'), exceptions });
+    await run(0, 'user-data --node w1');
   });
 
   test.each([
@@ -165,18 +162,26 @@ describe('a setting that cannot work', () => {
     expect(await run(0, 'init')).not.toMatch(/older release|cluster's version/);
   });
 
-  test('of a pool does not prevent its user-data', async () => {
-    const { dir } = await runningWith({ ...offline(), nodeGroups: { pool: SKIPPED } });
-    const { stderr } = await bootstrapHere(dir, 'user-data', '--workers', 'pool', '--dry-run');
-    expect(stderr).not.toContain('has 1 error');
+  test('of a pool prevents its user-data until the cluster file accepts it', async () => {
+    const spec = { ...offline(), nodeGroups: { pool: SKIPPED } };
+    const { dir, run, edit } = editedCluster(spec);
+    await run(0, 'init');
+    const command = 'user-data --workers pool --dry-run';
+    const rejection = await run(65, command);
+    expect(rejection).toContain('the kubelet skips');
+
+    edit({ ...spec, exceptions: exceptionsIn(rejection) });
+    const { stderr } = await bootstrapHere(dir, ...command.split(' '));
+    expect(stderr).not.toMatch(/has 1 error|the kubelet skips/);
   });
 
-  test('causes only a warning in a checkout without nodes/', async () => {
+  test('is also rejected in a checkout without nodes/, where it does not block a renewal', async () => {
     const { dir, run, edit } = editedCluster();
     await run(0, 'init');
     rmSync(join(dir, 'nodes'), { recursive: true });
     edit(SKIPPED);
-    expect(await run(0, 'render')).toContain('the kubelet skips');
+    expect(await run(65, 'render')).toContain('the kubelet skips');
+    expect(await run(0, 'certs renew')).toContain('the kubelet skips');
   });
 });
 
@@ -206,9 +211,9 @@ describe('user-data', () => {
     ['firewalld would block', {}, '', 'packages: [firewalld]\nruncmd: [systemctl enable --now firewalld]'],
     ['lacks scripts_per_boot', {}, '', 'cloud_final_modules: [scripts_user]'],
   ])(
-    'is rejected for a new cluster, but can replace the machines of an existing one: %s',
+    'is rejected for a new and an existing cluster, until the cluster file accepts it: %s',
     async (message, spec, options, own) => {
-      const { dir, run, write } = editedCluster(spec);
+      const { dir, run, edit, write } = editedCluster(spec);
       write('own.yaml', `#cloud-config\n${own}\n`);
       const command = `user-data --node cp1 ${options || `--merge ${join(dir, 'own.yaml')}`}`;
       await run(0, 'init');
@@ -216,7 +221,11 @@ describe('user-data', () => {
       expect(existsSync(join(dir, 'user-data'))).toBe(false);
 
       await run(0, 'user-data --node cp1');
-      expect(await run(0, command)).toContain(message);
+      const rejection = await run(65, command);
+      expect(rejection).toContain(message);
+
+      edit({ ...spec, exceptions: exceptionsIn(rejection) });
+      expect(await run(0, command)).not.toContain(message);
     },
   );
 

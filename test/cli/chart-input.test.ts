@@ -10,7 +10,7 @@ import { chartArchive, notesDefinition } from '../support/charts.ts';
 import { bootstrap, bootstrapProcess, clusterDir } from '../support/cli.ts';
 import { LOGIN, makeRegistryCertificates, registryCommand } from '../support/registry.ts';
 import { running } from '../support/running.ts';
-import { file } from '../support/spec.ts';
+import { newFile } from '../support/spec.ts';
 import { needTool } from '../support/tools.ts';
 import { freePorts } from '../world/ports.ts';
 import { eventually } from '../world/world.ts';
@@ -19,7 +19,7 @@ const NODES = 'nodes: [{name: cp1, addresses: [10.0.0.11]}]';
 const entry = (more = '', name = 'app') => `{name: ${name}, namespace: a, chart: ${name}.tgz, version: 1.0.0, ${more}}`;
 
 function directory(spec: string, files: Readonly<Record<string, string | Buffer>>): string {
-  const dir = clusterDir(file(spec.includes('nodes:') ? spec : `${NODES}\n${spec}`));
+  const dir = clusterDir(newFile(spec.includes('nodes:') ? spec : `${NODES}\n${spec}`));
   for (const [name, content] of Object.entries(files)) {
     mkdirSync(dirname(join(dir, name)), { recursive: true });
     writeFileSync(join(dir, name), content);

@@ -6,7 +6,7 @@ import { newIdentity } from '../../src/pki/age/age.ts';
 import { deployment } from '../support/charts.ts';
 import { BOOTSTRAP, bootstrap, emptyDir } from '../support/cli.ts';
 import { EXAMPLES } from '../support/examples.ts';
-import { file } from '../support/spec.ts';
+import { newFile } from '../support/spec.ts';
 
 // @module-tag slow: 5 s
 
@@ -16,7 +16,7 @@ const SECRET =
 
 function directory(spec: string, files: Readonly<Record<string, string>> = {}, nodes = NODES): string {
   const dir = join(emptyDir(), 'prod');
-  for (const [name, text] of Object.entries({ 'cluster.yaml': file(`${nodes}\n${spec}`), ...files })) {
+  for (const [name, text] of Object.entries({ 'cluster.yaml': newFile(`${nodes}\n${spec}`), ...files })) {
     mkdirSync(dirname(join(dir, name)), { recursive: true });
     writeFileSync(join(dir, name), text);
   }

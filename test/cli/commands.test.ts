@@ -4,20 +4,20 @@ import { join } from 'node:path';
 import { describe, expect, test } from 'vitest';
 import { UNSTATED_VERSION } from '../../src/kubernetes/versions/version.ts';
 import { BOOTSTRAP, bootstrap, bootstrapProcess, clusterDir, emptyDir, HA_OPTIONS } from '../support/cli.ts';
-import { file, THREE } from '../support/spec.ts';
+import { newFile, THREE } from '../support/spec.ts';
 import { needTool, type Tool } from '../support/tools.ts';
 
 // @module-tag slow: 10 s
 
 describe('config', () => {
   test('validate accepts a valid file, and lists all errors of an invalid one', () => {
-    const good = bootstrap(clusterDir(file(`profiles: [ha]\n${THREE}`)), 'config', 'validate');
+    const good = bootstrap(clusterDir(newFile(`profiles: [ha]\n${THREE}`)), 'config', 'validate');
     expect([good.status, good.stdout, good.stderr]).toEqual([
       0,
       `cluster.yaml is valid: 3 nodes, Kubernetes ${UNSTATED_VERSION}, ha\n`,
       '',
     ]);
-    const dir = clusterDir(file(`${THREE}\nimageRepositry: x\napiServer: {extraArgs: {secure-port: banana}}`));
+    const dir = clusterDir(newFile(`${THREE}\nimageRepositry: x\napiServer: {extraArgs: {secure-port: banana}}`));
     const bad = bootstrap(dir, 'config', 'validate');
     expect(bad.status).toBe(65);
     expect(bad.stderr).toContain(
@@ -35,7 +35,7 @@ describe('config', () => {
   });
 
   test('only validate lists the settings that cannot be checked without a running cluster', () => {
-    const text = file(
+    const text = newFile(
       `${THREE}\napiServer: {extraArgs: {oidc-issuer-url: "https://idp.example.com", oidc-client-id: kubernetes}}`,
     );
     const dir = clusterDir(text);
@@ -59,7 +59,7 @@ describe('config', () => {
   ])(
     'validate rejects a setting that works only on an existing node, but init and render accept it: %s',
     (settings) => {
-      const dir = clusterDir(file(`${THREE}\n${settings}`));
+      const dir = clusterDir(newFile(`${THREE}\n${settings}`));
       expect(bootstrap(dir, 'config', 'validate').status).toBe(65);
       expect(bootstrap(dir, 'init').stderr).toContain('warning: ');
       expect(bootstrap(dir, 'render').status).toBe(0);
@@ -67,7 +67,7 @@ describe('config', () => {
   );
 
   test('show prints an equivalent cluster file', () => {
-    const dir = clusterDir(file(`profiles: [ha, small]\n${THREE}`));
+    const dir = clusterDir(newFile(`profiles: [ha, small]\n${THREE}`));
     const shown = bootstrap(dir, 'config', 'show');
     expect(shown.status).toBe(0);
     const again = clusterDir(shown.stdout);
@@ -86,7 +86,7 @@ describe('config', () => {
 
 describe('profiles', () => {
   test('list shows the built-in profiles and the ones next to the cluster file, which take precedence', () => {
-    const dir = clusterDir(file(THREE));
+    const dir = clusterDir(newFile(THREE));
     mkdirSync(join(dir, 'profiles'));
     writeFileSync(
       join(dir, 'profiles/lab.yaml'),
@@ -135,7 +135,7 @@ describe('explain', () => {
   const spec = `profiles: [ha, small]\n${THREE}\napiServer:\n  extraArgs:\n    audit-log-maxage: 30`;
 
   test('shows value, file and line of a field, its profile, or its default', () => {
-    const dir = clusterDir(file(spec));
+    const dir = clusterDir(newFile(spec));
     const own = bootstrap(dir, 'explain', 'spec.apiServer.extraArgs.audit-log-maxage').stdout;
     expect(own).toMatch(/30/);
     expect(own).toContain('cluster.yaml:12:25');
@@ -146,7 +146,7 @@ describe('explain', () => {
   });
 
   test('explains the effect of changing a field on a running cluster', () => {
-    const dir = clusterDir(file(spec));
+    const dir = clusterDir(newFile(spec));
     const said = (field: string) =>
       bootstrap(dir, 'explain', field).stdout.split('If you change it on a running cluster:\n')[1];
     expect(said('spec.scheduler.extraArgs')).toBe('    kube-scheduler restarts, one node at a time\n');
@@ -166,7 +166,7 @@ describe('explain', () => {
   });
 
   test('shows the value of a rendered flag, and the template, line or profile that sets it', () => {
-    const dir = clusterDir(file(spec));
+    const dir = clusterDir(newFile(spec));
     const flag = bootstrap(dir, 'explain', 'cp1', 'kube-apiserver', '--etcd-servers');
     expect(flag.status).toBe(0);
     expect(flag.stdout).toMatch(/https:\/\/127\.0\.0\.1:2379[\s\S]*kube-apiserver\.yaml\.hbs:\d+/);
@@ -189,13 +189,13 @@ describe('explain', () => {
   ])('accepts its options in any position: %s', (words) => {
     const parent = emptyDir();
     mkdirSync(join(parent, 'c'));
-    writeFileSync(join(parent, 'c/cluster.yaml'), file(spec));
+    writeFileSync(join(parent, 'c/cluster.yaml'), newFile(spec));
     const ran = bootstrap(parent, 'explain', ...words.split(' '));
     expect([ran.status, ran.stderr]).toEqual([0, '']);
   });
 
   test('an unknown field, node, component or flag is an error with a suggestion', () => {
-    const dir = clusterDir(file(spec));
+    const dir = clusterDir(newFile(spec));
     for (const [args, hint] of [
       [['spec.networking.serviceSubnets'], 'serviceSubnet'],
       [['cp7', 'etcd', '--name'], 'cp'],
@@ -264,7 +264,7 @@ describe('the command line', () => {
     const dir = emptyDir();
     const shown = bootstrap(dir, 'version');
     expect([shown.status, shown.stderr]).toEqual([0, '']);
-    expect(shown.stdout).toMatch(/^Kubernetes .*1\.36.*\nCluster file .*bootstrap\/v1alpha1$/m);
+    expect(shown.stdout).toMatch(/^Kubernetes .*1\.36.*\nCluster file .*bootstrap\/v1beta1, bootstrap\/v1alpha1$/m);
     const { version, kubernetes, changedBy } = JSON.parse(bootstrap(dir, 'version', '-o', 'json').stdout);
     expect([kubernetes.includes('1.36'), changedBy]).toEqual([true, null]);
     writeFileSync(join(dir, '.bootstrap-version'), `${version}\n`);
@@ -290,7 +290,7 @@ describe('the command line', () => {
   });
 
   test('global options are accepted in any position', () => {
-    const dir = clusterDir(file(THREE));
+    const dir = clusterDir(newFile(THREE));
     for (const args of [
       ['-q', 'config', 'validate'],
       ['config', '-v', 'validate'],
@@ -317,7 +317,7 @@ describe('the command line', () => {
     const missing = bootstrap(emptyDir(), 'render', '-o', 'json');
     expect(missing.status).toBe(64);
     expect(JSON.parse(missing.stdout).error).toMatchObject({ code: 'usage', hint: expect.stringContaining('init') });
-    const wrong = bootstrap(clusterDir(file(`${THREE}\nimageRepositry: x`)), 'config', 'show', '--output=json');
+    const wrong = bootstrap(clusterDir(newFile(`${THREE}\nimageRepositry: x`)), 'config', 'show', '--output=json');
     expect(JSON.parse(wrong.stdout).error).toMatchObject({
       code: 'cluster-file',
       faults: [{ path: 'spec.imageRepositry', file: 'cluster.yaml' }],

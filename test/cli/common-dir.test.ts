@@ -2,7 +2,7 @@ import { chownSync, cpSync, mkdirSync, readFileSync, renameSync, rmSync, symlink
 import { dirname, join } from 'node:path';
 import { beforeEach, describe, expect, test } from 'vitest';
 import { bootstrap, emptyDir } from '../support/cli.ts';
-import { file, THREE } from '../support/spec.ts';
+import { newFile, THREE } from '../support/spec.ts';
 
 // @module-tag slow: 5 s
 
@@ -15,7 +15,7 @@ describe('common/ next to the cluster directories', () => {
     mkdirSync(dirname(join(clusters, path)), { recursive: true });
     writeFileSync(join(clusters, path), text);
   };
-  const profile = (spec: string) => file(spec).replace('kind: Cluster', 'kind: Profile');
+  const profile = (spec: string) => newFile(spec).replace('kind: Cluster', 'kind: Profile');
   /** stderr of a command that fails with 65. */
   const invalid = () => {
     const { status, stdout, stderr } = bootstrap(clusters, 'render', '--dry-run', '--dir', 'eu');
@@ -24,7 +24,7 @@ describe('common/ next to the cluster directories', () => {
   };
   beforeEach(() => {
     clusters = emptyDir();
-    write('eu/cluster.yaml', file(THREE));
+    write('eu/cluster.yaml', newFile(THREE));
     expect(bootstrap(clusters, 'init', '--dir', 'eu').status).toBe(0);
     write('common/files/motd', 'Hello\n');
   });
@@ -33,7 +33,7 @@ describe('common/ next to the cluster directories', () => {
     write('common/profiles/house.yaml', profile(`scheduler: {extraArgs: {v: 4}}\n${SOURCE}`));
     const builtin = readFileSync(new URL(`../../${SCHEDULER}`, import.meta.url), 'utf8');
     write(`common/${SCHEDULER}`, builtin.replace(/^( *)labels:/m, '$&\n$1  from: common'));
-    write('eu/cluster.yaml', file(`${THREE}\nprofiles: [house]`));
+    write('eu/cluster.yaml', newFile(`${THREE}\nprofiles: [house]`));
     cpSync(join(clusters, 'eu'), join(clusters, 'us'), { recursive: true });
     // takes precedence over the common one, which it extends
     write(
@@ -60,10 +60,10 @@ describe('common/ next to the cluster directories', () => {
     for (const path of ['../us/pki/ca.key', '../common/hush', '../common/files/../hush', '../common/files/link']) {
       rmSync(join(clusters, 'common/files/link'), { force: true });
       symlinkSync(join(clusters, 'us/pki/ca.key'), join(clusters, 'common/files/link'));
-      write('eu/cluster.yaml', file(`${THREE}\nfiles: [{path: /etc/motd, source: ${path}}]`));
+      write('eu/cluster.yaml', newFile(`${THREE}\nfiles: [{path: /etc/motd, source: ${path}}]`));
       expect(invalid(), path).toContain(`"${path}" is outside of the cluster directory`);
     }
-    write('eu/cluster.yaml', file(`${THREE}\n${SOURCE}`));
+    write('eu/cluster.yaml', newFile(`${THREE}\n${SOURCE}`));
     for (const [path, target] of [
       ['common/files', '../hush/files'],
       ['common', 'hush'],
@@ -77,7 +77,7 @@ describe('common/ next to the cluster directories', () => {
   });
 
   test.runIf(process.geteuid?.() === 0)('is ignored if it belongs to another user', () => {
-    write('eu/cluster.yaml', file(`${THREE}\n${SOURCE}`));
+    write('eu/cluster.yaml', newFile(`${THREE}\n${SOURCE}`));
     expect(bootstrap(clusters, 'render', '--dir', 'eu').status).toBe(0);
     chownSync(join(clusters, 'common'), 65534, 65534);
     expect(invalid()).toContain('is outside of the cluster directory');

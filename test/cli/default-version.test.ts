@@ -28,11 +28,16 @@ test('a new cluster gets Kubernetes 1.37, from options and from a kubeadm config
   expect(await minorAfter(withKubeadmFile(), 'init', '--from-kubeadm', 'kubeadm.yaml')).toBe('1.37');
 });
 
-test('a cluster file without a version keeps 1.36, also if `init` runs again', async () => {
+test('a cluster file of v1alpha1 without a version keeps 1.36, also if `init` runs again', async () => {
   const dir = emptyDir();
   await minorAfter(dir, 'init', ...HA_OPTIONS, '--kubernetes-version', '1.36');
   const file = join(dir, 'cluster.yaml');
-  writeFileSync(file, readFileSync(file, 'utf8').replace(/ *kubernetesVersion: .*\n/, ''));
+  writeFileSync(
+    file,
+    readFileSync(file, 'utf8')
+      .replace(/ *kubernetesVersion: .*\n/, '')
+      .replace('bootstrap/v1beta1', 'bootstrap/v1alpha1'),
+  );
 
   expect(await minorAfter(dir, 'render')).toBe('1.36');
   expect(await minorAfter(dir, 'init', ...HA_OPTIONS)).toBe('1.36');

@@ -3,14 +3,14 @@ import { join } from 'node:path';
 import { beforeEach, describe, expect, test } from 'vitest';
 import { newIdentity } from '../../src/pki/age/age.ts';
 import { bootstrap, bootstrapWith, emptyDir, filesOf } from '../support/cli.ts';
-import { file, THREE } from '../support/spec.ts';
+import { newFile, THREE } from '../support/spec.ts';
 
 // @module-tag slow: 10 s
 
 describe('--dir with several clusters', () => {
   let repository = '';
   const write = (name: string, spec: string) =>
-    writeFileSync(join(repository, 'clusters', name, 'cluster.yaml'), file(spec));
+    writeFileSync(join(repository, 'clusters', name, 'cluster.yaml'), newFile(spec));
   beforeEach(() => {
     repository = emptyDir();
     for (const name of ['common', 'eu', '.hidden']) mkdirSync(join(repository, 'clusters', name), { recursive: true });

@@ -3,11 +3,11 @@ import { cpSync, existsSync, readFileSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { describe, expect, test } from 'vitest';
 import { bootstrap, clusterDir, emptyDir, filesOf, snapshot } from '../support/cli.ts';
-import { file, THREE } from '../support/spec.ts';
+import { newFile, THREE } from '../support/spec.ts';
 
 // @module-tag slow: 10 s
 
-const moved = (host: string) => file(THREE.replace(/(controlPlaneEndpoint: )\S+/, `$1${host}`));
+const moved = (host: string) => newFile(THREE.replace(/(controlPlaneEndpoint: )\S+/, `$1${host}`));
 
 function initialised(isApplied = true): string {
   const dir = clusterDir(moved('api.old.example.com'));

@@ -2,11 +2,11 @@ import { writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { expect, test } from 'vitest';
 import { bootstrap, bootstrapWith, emptyDir } from '../support/cli.ts';
-import { file } from '../support/spec.ts';
+import { newFile } from '../support/spec.ts';
 import { programs } from '../support/transport-fixtures.ts';
 
 const SPEC = (password: string) =>
-  file(`nodes: [{name: cp1, addresses: [192.0.2.1], transport: ssh}]
+  newFile(`nodes: [{name: cp1, addresses: [192.0.2.1], transport: ssh}]
 apiServer:
   extraEnvs:
     - {name: PROXY_PASSWORD, value: ${password}}

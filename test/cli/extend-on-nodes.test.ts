@@ -131,7 +131,7 @@ describe('spec.pki.extendOnNodes', { timeout: 180_000 }, () => {
     const newCa = `etcd=${join(other.dir, 'pki/etcd/ca.crt')}`;
     expect(run(64, 'certs', 'rotate-ca', 'etcd', '--new-ca', newCa, '--next-phase', '--yes')).toContain(reason);
 
-    set({ pki: {} });
+    set({ pki: { extendOnNodes: false } });
     run(0, 'certs', 'export', 'etcd', '--out', out, '--remove-key', '--yes');
     set(ON);
     expect(run(1, 'render')).toContain(reason);

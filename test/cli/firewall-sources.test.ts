@@ -30,7 +30,10 @@ test.each(['runcmd: [ufw enable]', 'packages: [firewalld]'])(
     expect([status, existsSync(join(dir, 'user-data'))]).toEqual([65, false]);
 
     const [, list = ''] = /such as (\[.*?\])/.exec(stderr) ?? [];
-    writeFileSync(join(dir, 'cluster.yaml'), read('cluster.yaml').replace(': interface', `: ${list}`));
+    writeFileSync(
+      join(dir, 'cluster.yaml'),
+      read('cluster.yaml').replace('  networking:\n', `$&    firewallSources: ${list}\n`),
+    );
     expect(await merging(own)).toMatchObject({ status: 0, stderr: expect.not.stringContaining('all sources') });
     expect(read('user-data/cp1.mime')).toMatch(/from[ =]10\.0\.0\.0\/24/);
   },

@@ -27,9 +27,11 @@ test('`help --all` lists every command and subcommand, and the global options', 
   expect(terms).toEqual(expect.arrayContaining([...names, '-V', '--timings']));
 });
 
-test('`init --help` begins with --profile, and names every built-in profile', () => {
+test('`init --help` begins with --profile, and names every built-in profile that users select', () => {
   const [, first = ''] = printed('init', '--help').split(/^ {2}(?=-)/m);
-  const profiles = readdirSync(join(ROOT, 'profiles')).map((file) => file.replace('.yaml', ''));
+  const profiles = readdirSync(join(ROOT, 'profiles'))
+    .map((file) => file.replace('.yaml', ''))
+    .filter((name) => name !== 'protections');
   expect(first.match(/[\w-]+/g)).toEqual(expect.arrayContaining(['--profile', ...profiles]));
 });
 

@@ -3,7 +3,7 @@ import { join } from 'node:path';
 import { expect, test } from 'vitest';
 import { VERSIONS } from '../../src/kubernetes/versions/default-versions.ts';
 import { bootstrap, emptyDir, HA_OPTIONS } from '../support/cli.ts';
-import { file } from '../support/spec.ts';
+import { newFile } from '../support/spec.ts';
 
 const DIGEST = `sha256:${'7'.repeat(64)}`;
 const NODE = 'nodes: [{name: cp1, addresses: [192.0.2.1]}]';
@@ -12,7 +12,7 @@ const API_SERVER = `registry.k8s.io/kube-apiserver:v1.35.2@${DIGEST}`;
 function clusterWith(spec: string) {
   const dir = emptyDir();
   const read = (path = 'cluster.yaml') => readFileSync(join(dir, path), 'utf8');
-  const write = (text: string) => writeFileSync(join(dir, 'cluster.yaml'), file(`${NODE}\n${text}`));
+  const write = (text: string) => writeFileSync(join(dir, 'cluster.yaml'), newFile(`${NODE}\n${text}`));
   const run = (...args: readonly string[]) => bootstrap(dir, ...args);
   const list = () => {
     const { status, stdout, stderr } = run('images', 'list');

@@ -16,7 +16,7 @@ import {
   startBootstrap,
 } from '../support/cli.ts';
 import { withKillAfter } from '../support/injected-fault.ts';
-import { file, THREE } from '../support/spec.ts';
+import { newFile, THREE } from '../support/spec.ts';
 
 // @module-tag slow: 50 s
 
@@ -203,7 +203,7 @@ describe('init', () => {
   });
 
   test('rejects options that contradict the existing cluster file', () => {
-    const dir = clusterDir(file(THREE));
+    const dir = clusterDir(newFile(THREE));
     const ran = bootstrap(dir, 'init', '--node', 'cp1=10.0.0.99');
     expect(ran.status).toBe(64);
     expect(ran.stderr).toContain('cluster.yaml already exists');
@@ -316,7 +316,7 @@ describe('init', () => {
   });
 
   test('writes nothing if the cluster file has an error, even in a single flag', () => {
-    const dir = clusterDir(file(`${THREE}\napiServer: {extraArgs: {audit-log-max-age: 30}}`));
+    const dir = clusterDir(newFile(`${THREE}\napiServer: {extraArgs: {audit-log-max-age: 30}}`));
     const ran = bootstrap(dir, 'init');
     expect(ran.status).toBe(65);
     expect(ran.stderr).toMatch(

@@ -2,9 +2,9 @@ import { mkdirSync, readFileSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { describe, expect, test } from 'vitest';
 import { bootstrap, emptyDir } from '../support/cli.ts';
-import { file } from '../support/spec.ts';
+import { newFile } from '../support/spec.ts';
 
-const CLUSTER = file('kubernetesVersion: v1.36.2\nnodes:\n  - name: cp1\n    addresses: [10.0.0.1]');
+const CLUSTER = newFile('kubernetesVersion: v1.36.2\nnodes:\n  - name: cp1\n    addresses: [10.0.0.1]');
 
 /** Runs `config validate` in a directory with these files. */
 function validate(files: Readonly<Record<string, string | Buffer>>) {

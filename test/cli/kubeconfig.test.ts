@@ -5,12 +5,12 @@ import { basename, join } from 'node:path';
 import { expect, test } from 'vitest';
 import { parse } from 'yaml';
 import { bootstrap, clusterDir, emptyDir, snapshot } from '../support/cli.ts';
-import { file } from '../support/spec.ts';
+import { unprotectedFile } from '../support/spec.ts';
 
 // @module-tag slow: 5 s
 
 function cluster(more = ''): string {
-  const dir = clusterDir(file(`nodes: [{name: cp1, addresses: [10.0.0.11]}]${more}`));
+  const dir = clusterDir(unprotectedFile(`nodes: [{name: cp1, addresses: [10.0.0.11]}]${more}`));
   expect(bootstrap(dir, 'init').status).toBe(0);
   return dir;
 }
@@ -60,7 +60,7 @@ test('no read-only kubeconfig is created if etcd would give its certificate full
     ['', '`bootstrap certs rotate-ca etcd --apply` to create a separate CA for etcd'],
     [external, 'spec.etcd.external.caFile'],
   ]) {
-    const dir = clusterDir(file(`nodes: [{name: cp1, addresses: [10.0.0.11]}]\n${spec}`));
+    const dir = clusterDir(unprotectedFile(`nodes: [{name: cp1, addresses: [10.0.0.11]}]\n${spec}`));
     const init = bootstrap(dir, 'init', '--pki', own);
     expect(init.status, init.stderr).toBe(0);
     const ran = bootstrap(dir, 'kubeconfig', 'ann', '--out', 'ann.conf');

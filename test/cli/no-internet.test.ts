@@ -4,7 +4,7 @@ import { join } from 'node:path';
 import { expect, test } from 'vitest';
 import { HELP } from '../../src/generated/help.ts';
 import { BOOTSTRAP, emptyDir } from '../support/cli.ts';
-import { file } from '../support/spec.ts';
+import { newFile } from '../support/spec.ts';
 import { leftOut, needTool } from '../support/tools.ts';
 
 // @module-tag slow: 15 s
@@ -74,7 +74,7 @@ test.skipIf(!canDisconnect())('local commands work without any network', () => {
   writeFileSync(join(dir, 'pod.yaml'), POD);
   writeFileSync(
     join(dir, 'cluster.yaml'),
-    file('nodes: [{name: cp1, addresses: [10.0.0.11]}]\ncontrolPlaneEndpoint: api.example.com'),
+    newFile('nodes: [{name: cp1, addresses: [10.0.0.11]}]\ncontrolPlaneEndpoint: api.example.com'),
   );
   const failed = LOCAL.flatMap((line) => {
     const args = ['-rn', process.execPath, BOOTSTRAP, ...line.split(' ')];

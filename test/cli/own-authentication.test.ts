@@ -3,7 +3,7 @@ import { dirname, join } from 'node:path';
 import { expect, test } from 'vitest';
 import { parse } from 'yaml';
 import { bootstrap, emptyDir } from '../support/cli.ts';
-import { file } from '../support/spec.ts';
+import { newFile } from '../support/spec.ts';
 
 const CONFIGURATION = `apiVersion: apiserver.config.k8s.io/v1
 kind: AuthenticationConfiguration
@@ -25,7 +25,7 @@ test.each([
   const dir = emptyDir();
   mkdirSync(dirname(join(dir, source)), { recursive: true });
   writeFileSync(join(dir, source), CONFIGURATION);
-  writeFileSync(join(dir, 'cluster.yaml'), file(`nodes: [{name: cp1, addresses: [192.0.2.11]}]\n${spec}`));
+  writeFileSync(join(dir, 'cluster.yaml'), newFile(`nodes: [{name: cp1, addresses: [192.0.2.11]}]\n${spec}`));
   const created = bootstrap(dir, 'init');
   expect(created.status, created.stderr).toBe(0);
   expect(created.stderr).not.toContain('apiVersion');

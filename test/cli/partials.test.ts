@@ -2,7 +2,7 @@ import { mkdirSync, readFileSync, symlinkSync, writeFileSync } from 'node:fs';
 import { dirname, join } from 'node:path';
 import { beforeEach, expect, test } from 'vitest';
 import { bootstrap, emptyDir } from '../support/cli.ts';
-import { file } from '../support/spec.ts';
+import { newFile } from '../support/spec.ts';
 
 const SCHEDULER = 'manifests/kube-scheduler.yaml.hbs';
 
@@ -18,10 +18,10 @@ function write(path: string, text: string): void {
 beforeEach(() => {
   dir = join(emptyDir(), 'eu');
   const spec = 'values: {owner: Platform Team}\nfiles: [{path: /etc/motd, source: files/motd.hbs}]';
-  write('profiles/team.yaml', file(spec).replace('kind: Cluster', 'kind: Profile'));
+  write('profiles/team.yaml', newFile(spec).replace('kind: Cluster', 'kind: Profile'));
   write('profiles/team/templates/files/motd.hbs', '{{> owner}}\n');
   write('profiles/team/templates/partials/owner.hbs', 'Managed by {{text values.owner}}\n');
-  write('cluster.yaml', file('profiles: [team]\nnodes: [{name: cp1, addresses: [192.0.2.11]}]'));
+  write('cluster.yaml', newFile('profiles: [team]\nnodes: [{name: cp1, addresses: [192.0.2.11]}]'));
 });
 
 test('the partials of a profile work in files and manifests, and the cluster can replace them', () => {
@@ -71,7 +71,7 @@ test.each([
   (template, result) => {
     write(
       'cluster.yaml',
-      file('profiles: [team]\nnodes: [{name: cp1, addresses: [192.0.2.11]}]\nvalues: {two: [1, 2]}'),
+      newFile('profiles: [team]\nnodes: [{name: cp1, addresses: [192.0.2.11]}]\nvalues: {two: [1, 2]}'),
     );
     write('profiles/team/templates/files/motd.hbs', template);
     write('profiles/team/templates/partials/owner.hbs', 'a');

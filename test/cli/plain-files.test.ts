@@ -7,7 +7,7 @@ import { specOf } from '../support/render-fixtures.ts';
 
 /** A cluster directory whose profile `team` has these settings. */
 function withProfile(spec: object, files: Readonly<Record<string, string>> = {}): string {
-  const apiVersion = 'bootstrap/v1alpha1';
+  const apiVersion = 'bootstrap/v1beta1';
   const dir = clusterDir(JSON.stringify({ apiVersion, kind: 'Cluster', spec: specOf(1, { profiles: ['team'] }) }));
   put(join(dir, 'profiles/team.yaml'), JSON.stringify({ apiVersion, kind: 'Profile', spec }));
   for (const [name, text] of Object.entries(files)) put(join(dir, name), text);

@@ -9,7 +9,7 @@ import { load, loadChecked } from '../../src/operation/load-cluster.ts';
 import { checkGroupTemplates, groupEntry } from '../../src/publish/user-data/worker-group.ts';
 import { bootstrapHere, emptyDir } from '../support/cli.ts';
 import { writeRecipes } from '../support/recipes.ts';
-import { file } from '../support/spec.ts';
+import { newFile } from '../support/spec.ts';
 
 // @module-tag slow: 10 s
 
@@ -31,9 +31,9 @@ function write(path: string, text: string): void {
 }
 
 const writeProfile = (spec: string) =>
-  write('profiles/team.yaml', file(spec).replace('kind: Cluster', 'kind: Profile'));
+  write('profiles/team.yaml', newFile(spec).replace('kind: Cluster', 'kind: Profile'));
 const writeCluster = (spec: string, nodes = CP1) =>
-  write('cluster.yaml', file(`profiles: [team]\nnodes: [${nodes}]\n${spec}`));
+  write('cluster.yaml', newFile(`profiles: [team]\nnodes: [${nodes}]\n${spec}`));
 const worker = (i: number, more = '') => `{name: w${i}, role: worker, addresses: [192.0.2.2${i}], ${more}}`;
 
 beforeEach(() => {
@@ -54,7 +54,7 @@ test('the recipes work together with a patch of the cluster, also from common/',
   const patches = 'patches: {append: [{target: etcd, patch: {metadata: {labels: {site: eu}}}}]}';
   write(
     'cluster.yaml',
-    file(
+    newFile(
       `profiles: [${profiles}]\nnodes: [${nodes}]\nkubernetesVersion: v1.35.1\nimageRepository: example.com/k8s\n${patches}`,
     ),
   );
@@ -171,7 +171,7 @@ describe('a source that ends in .hbs', () => {
       (await run('templates', 'show', 'kubelet/20-bootstrap.conf')).stdout,
     );
     writeProfile(`nodes: [${CP1}]\nnodeGroups: {pool: {files: [{path: /a, source: a.hbs}]}}`);
-    write('cluster.yaml', file(`profiles: [team]\nnodes: {append: [${worker(1)}]}`));
+    write('cluster.yaml', newFile(`profiles: [team]\nnodes: {append: [${worker(1)}]}`));
     const space = workspace({ dir });
     const { cluster, context } = await loadChecked(space, { set: [groupEntry(load(space, {}).cluster, 'pool')] });
     expect(cluster.workers.map(({ name }) => name)).toEqual(['w1', 'pool']);
@@ -250,7 +250,7 @@ describe('a list', () => {
     expect(await run('render', '--set', 'spec.extraImages.append[0]=b:1')).toMatchObject({ status: 64 });
     const sets = ['.append[0]=x', '={append: [b]}', '.append=[c]', '[0]=a'].map((set) => `spec.extraImages${set}`);
     expect(() => withSets(read('cluster.yaml'), sets)).toThrow('is already a list');
-    const text = withImages({ shown: '', text: withSets(file('profiles: [team]'), sets) }, ['of-profile'], ['d']);
+    const text = withImages({ shown: '', text: withSets(newFile('profiles: [team]'), sets) }, ['of-profile'], ['d']);
     expect(parse(text).spec.extraImages).toEqual({ append: [...'abcd'] });
   });
 

@@ -99,7 +99,9 @@ test('a renewal or a rotation does not bring a protection back, but the next ren
   expect(has()).toEqual([true, true]);
 });
 
-test('a cluster from a kubeadm configuration keeps what it ran with', async () => {
+test('an existing cluster from a kubeadm configuration keeps what it ran with', async () => {
+  const existing = editedCluster();
+  await existing.run(0, 'init');
   const { dir, run, read, write } = editedCluster();
   rmSync(join(dir, 'cluster.yaml'));
   write(
@@ -114,7 +116,10 @@ kind: KubeletConfiguration
 evictionHard: {memory.available: 500Mi}
 `,
   );
-  await run(0, `init --from-kubeadm ${join(dir, 'kubeadm.yaml')} --node cp1=192.0.2.11`);
+  await run(
+    0,
+    `init --from-kubeadm ${join(dir, 'kubeadm.yaml')} --node cp1=192.0.2.11 --pki ${join(existing.dir, 'pki')}`,
+  );
   for (const command of ['config validate', 'render']) {
     await run(0, command);
     expect(read(API_SERVER)).toContain('--enable-admission-plugins=AlwaysPullImages\n');

@@ -5,7 +5,7 @@ import { join } from 'node:path';
 import { describe, expect, test, vi } from 'vitest';
 import { newIdentity } from '../../src/pki/age/age.ts';
 import { BOOTSTRAP, bootstrap, emptyDir } from '../support/cli.ts';
-import { file } from '../support/spec.ts';
+import { newFile } from '../support/spec.ts';
 
 // @module-tag slow: 5 s
 
@@ -20,7 +20,7 @@ const DROP_IN = 'etc/systemd/system/containerd.service.d/zz-bootstrap.conf';
 function makeCluster() {
   const dir = emptyDir();
   const write = (name: string, text: string) => writeFileSync(join(dir, name), text);
-  const setSpec = (spec: string, nodes = NODES) => write('cluster.yaml', file(`${nodes}\n${spec}`));
+  const setSpec = (spec: string, nodes = NODES) => write('cluster.yaml', newFile(`${nodes}\n${spec}`));
   setSpec('');
   expect(bootstrap(dir, 'init').status).toBe(0);
   write('ca.crt', readFileSync(join(dir, 'pki/ca.crt'), 'utf8'));

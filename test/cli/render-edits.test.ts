@@ -3,7 +3,7 @@ import { dirname, join } from 'node:path';
 import * as fc from 'fast-check';
 import { expect, test } from 'vitest';
 import { bootstrap, emptyDir, filesOf } from '../support/cli.ts';
-import { file } from '../support/spec.ts';
+import { unprotectedFile } from '../support/spec.ts';
 
 // @module-tag slow: 55 s
 
@@ -33,7 +33,7 @@ const NODES = ['cp1', 'cp2', 'cp3', 'w1'];
 function writeInput(dir: string, choices: Choices): void {
   const value = (place: Place) => VALUES[place][choices[place] ?? 0];
   const files = {
-    'cluster.yaml': file(`profiles: [team]
+    'cluster.yaml': unprotectedFile(`profiles: [team]
 controlPlaneEndpoint: api.example.com
 pki: {serviceAccountAlgorithm: ECDSA-P256}
 ssh: {user: ${value('sshUser')}}

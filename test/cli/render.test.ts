@@ -4,12 +4,12 @@ import { chmodSync, existsSync, mkdirSync, readFileSync, rmSync, writeFileSync }
 import { join } from 'node:path';
 import { describe, expect, test } from 'vitest';
 import { bootstrap, clusterDir, emptyDir, filesOf, HA_OPTIONS, snapshot } from '../support/cli.ts';
-import { file, THREE } from '../support/spec.ts';
+import { THREE, unprotectedFile } from '../support/spec.ts';
 
 // @module-tag slow: 5 s
 
 function initialised(spec = THREE): string {
-  const dir = clusterDir(file(spec));
+  const dir = clusterDir(unprotectedFile(spec));
   const ran = bootstrap(dir, 'init');
   expect([ran.status, ran.stderr]).toEqual([0, '']);
   return dir;
@@ -28,7 +28,7 @@ describe('render', () => {
   test('renews only certificates that no longer match, and shows the reason', () => {
     const dir = initialised();
     const before = snapshot(join(dir, 'pki'));
-    writeFileSync(join(dir, 'cluster.yaml'), file(`${THREE}\napiServer: {certSANs: [api.example.org]}`));
+    writeFileSync(join(dir, 'cluster.yaml'), unprotectedFile(`${THREE}\napiServer: {certSANs: [api.example.org]}`));
     const ran = bootstrap(dir, 'render');
     expect(ran.status).toBe(0);
     for (const node of ['cp1', 'cp2', 'cp3'])
@@ -48,7 +48,7 @@ describe('render', () => {
     expect(bootstrap(dir, 'render', '--renew-before', '366d').status).toBe(64);
     writeFileSync(
       join(dir, 'cluster.yaml'),
-      file(`${THREE}
+      unprotectedFile(`${THREE}
 pki: {certValidity: 9000h}`),
     );
     expect(bootstrap(dir, 'render', '--renew-before', '8900h').stdout.match(/^renewed /gm)?.length).toBe(35);
@@ -95,7 +95,7 @@ pki: {certValidity: 9000h}`),
     const dir = initialised(
       `${THREE}\n  - {name: cp4, addresses: [10.0.0.14]}\n  - {name: cp5, addresses: [10.0.0.15]}\nfiles: [{path: /etc/motd, content: hello}]`,
     );
-    writeFileSync(join(dir, 'cluster.yaml'), file(THREE));
+    writeFileSync(join(dir, 'cluster.yaml'), unprotectedFile(THREE));
     const ran = bootstrap(dir, 'render');
     expect(ran.status).toBe(0);
     expect(ran.stderr).toContain('pki/nodes still contains keys of removed nodes: cp4');
@@ -148,7 +148,7 @@ pki: {certValidity: 9000h}`),
   });
 
   test('never overwrites unmanaged files', () => {
-    const dir = clusterDir(file(THREE));
+    const dir = clusterDir(unprotectedFile(THREE));
     writeFileSync(join(dir, 'admin.conf'), 'mine');
     mkdirSync(join(dir, 'nodes/cp1/etc/kubernetes/manifests'), { recursive: true });
     writeFileSync(join(dir, 'nodes/cp1/etc/kubernetes/manifests/etcd.yaml'), 'mine');

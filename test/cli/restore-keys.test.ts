@@ -2,7 +2,7 @@ import { cpSync, mkdirSync, readdirSync, readFileSync, rmSync, writeFileSync } f
 import { join } from 'node:path';
 import { expect, test } from 'vitest';
 import { bootstrapWith, clusterDir, emptyDir } from '../support/cli.ts';
-import { file } from '../support/spec.ts';
+import { unprotectedFile } from '../support/spec.ts';
 
 /** Every kind of certificate and key that a node can have. */
 const SPEC = `controlPlaneEndpoint: 192.0.2.100
@@ -16,7 +16,7 @@ staticPods:
 nodes: [{name: cp1, addresses: [192.0.2.1]}]`;
 
 test('the keys of a lost cluster directory are restored from the nodes, without the API', () => {
-  const dir = clusterDir(file(SPEC));
+  const dir = clusterDir(unprotectedFile(SPEC));
   const root = emptyDir();
   const run = (status: number, ...words: readonly string[]) => {
     const ran = bootstrapWith({ BOOTSTRAP_NODE_ROOT: root }, dir, ...words);
@@ -30,7 +30,7 @@ test('the keys of a lost cluster directory are restored from the nodes, without 
   };
   run(0, 'init');
   // the old endpoint stays in the certificates
-  writeFileSync(join(dir, 'cluster.yaml'), file(SPEC.replace('192.0.2.100', '192.0.2.101')));
+  writeFileSync(join(dir, 'cluster.yaml'), unprotectedFile(SPEC.replace('192.0.2.100', '192.0.2.101')));
   run(0, 'render');
   cpSync(join(dir, 'nodes/cp1'), root, { recursive: true });
   mkdirSync(join(root, 'var/lib/bootstrap'), { recursive: true });

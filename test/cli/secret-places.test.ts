@@ -9,7 +9,7 @@ import { newIdentity } from '../../src/pki/age/age.ts';
 import { clusterObjects } from '../../src/render/cluster/cluster-objects.ts';
 import { chartArchive } from '../support/charts.ts';
 import { bootstrapWith, emptyDir, filesOf } from '../support/cli.ts';
-import { clusterText, repository } from '../support/repository.ts';
+import { newClusterText, repository } from '../support/repository.ts';
 import { mergeSpecs, SECRET_PLACES } from '../support/secret-places.ts';
 
 // @module-tag slow: 30 s
@@ -51,7 +51,10 @@ const spellings = (secret: string) => [
 ];
 
 async function check(places: readonly string[], isEncrypted: boolean, [first, second]: readonly [string, string]) {
-  const { root, write, git, commit, clone } = repository({ 'cluster.yaml': clusterText(BASE), 'charts/app.tgz': '' });
+  const { root, write, git, commit, clone } = repository({
+    'cluster.yaml': newClusterText(BASE),
+    'charts/app.tgz': '',
+  });
   writeFileSync(join(root, 'charts/app.tgz'), ARCHIVE);
   const output: string[] = [];
   const run = (command: string, statuses = [0], dir = root) => {
@@ -66,7 +69,10 @@ async function check(places: readonly string[], isEncrypted: boolean, [first, se
   const place = (secret: string) => {
     const placed = places.map((name) => SECRET_PLACES[name]?.(secretOf(secret, name)) ?? {});
     const files = Object.assign({}, ...placed.map((each) => each.files));
-    write({ 'cluster.yaml': clusterText(placed.map(({ spec }) => spec).reduce(mergeSpecs, BASE) as object), ...files });
+    write({
+      'cluster.yaml': newClusterText(placed.map(({ spec }) => spec).reduce(mergeSpecs, BASE) as object),
+      ...files,
+    });
     for (const path of ['cluster.yaml', ...Object.keys(files)]) chmodSync(join(root, path), 0o600);
     return Object.keys(files).filter((path) => !path.startsWith('profiles/'));
   };
@@ -144,7 +150,7 @@ async function check(places: readonly string[], isEncrypted: boolean, [first, se
     run('pki decrypt');
   }
 
-  write({ 'cluster.yaml': clusterText(BASE) });
+  write({ 'cluster.yaml': newClusterText(BASE) });
   for (const command of ['render --dry-run', 'plan --base HEAD --verbose']) run(command, [0, 2]);
   expectNoLeaks(
     'printed',

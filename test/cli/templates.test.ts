@@ -3,7 +3,7 @@ import { dirname, join } from 'node:path';
 import { beforeEach, expect, test } from 'vitest';
 import { withOrigin } from '../../src/render/template/origin.ts';
 import { bootstrapHere, emptyDir } from '../support/cli.ts';
-import { file } from '../support/spec.ts';
+import { newFile } from '../support/spec.ts';
 
 const SCHEDULER = 'manifests/kube-scheduler.yaml.hbs';
 const BUILTIN = readFileSync(new URL(`../../templates/${SCHEDULER}`, import.meta.url), 'utf8');
@@ -21,19 +21,19 @@ function write(path: string, text: string): void {
 const labelled = (from: string) => BUILTIN.replace('  labels:\n', `$&    ${from}: {{yaml values.team}}\n`);
 
 function writeProfile(name: string, root = '.'): void {
-  write(`${root}/profiles/${name}.yaml`, file(`values: {team: ${name}}`).replace('kind: Cluster', 'kind: Profile'));
+  write(`${root}/profiles/${name}.yaml`, newFile(`values: {team: ${name}}`).replace('kind: Cluster', 'kind: Profile'));
   write(`${root}/profiles/${name}/templates/${SCHEDULER}`, labelled(name));
 }
 
 beforeEach(() => {
   dir = join(emptyDir(), 'eu');
-  write('cluster.yaml', file(NODES));
+  write('cluster.yaml', newFile(NODES));
 });
 
 test('the last profile provides a template, unless the cluster has its own', async () => {
   writeProfile('one', '../common');
   writeProfile('two');
-  write('cluster.yaml', file(`${NODES}\nprofiles: [two, one]\nvalues: {team: ours}`));
+  write('cluster.yaml', newFile(`${NODES}\nprofiles: [two, one]\nvalues: {team: ours}`));
   const manifest = () => readFileSync(join(dir, 'nodes/cp1/etc/kubernetes/manifests/kube-scheduler.yaml'), 'utf8');
   expect(await run('init')).toMatchObject({ status: 0 });
   expect(manifest()).toContain('one: ours');
@@ -66,7 +66,7 @@ test('`templates show` warns if a profile has an error, because its template is 
 });
 
 test('`render --dry-run` shows a changed API object until it is rendered', async () => {
-  write('cluster.yaml', file(NODES.replace(/]$/, ', {name: w1, role: worker, addresses: [192.0.2.21]}]')));
+  write('cluster.yaml', newFile(NODES.replace(/]$/, ', {name: w1, role: worker, addresses: [192.0.2.21]}]')));
   await run('init');
   const { stdout } = await run('templates', 'show', 'cluster/Corefile');
   write('templates/cluster/Corefile.hbs', stdout.replace('cache 30', 'cache 60'));
@@ -91,7 +91,7 @@ test('unused files get a warning, and `config validate` counts all nodes', async
   writeProfile('other', '../common');
   for (const path of [...unused, 'templates/.gitkeep', 'templates/README.md', 'templates/motd']) write(path, 'x');
   const nodes = NODES.replace('}]', '}, {name: w1, role: worker, addresses: [192.0.2.21]}]');
-  write('cluster.yaml', file(`${nodes}\nprofiles: [one]\nfiles: [{path: /etc/motd, source: templates/motd}]`));
+  write('cluster.yaml', newFile(`${nodes}\nprofiles: [one]\nfiles: [{path: /etc/motd, source: templates/motd}]`));
   const { stdout, stderr } = await run('config', 'validate');
   expect(stderr.match(/\S+(?= is not used)/g)?.sort()).toEqual(unused);
   expect(stdout).toContain('1 control-plane node, 1 worker');

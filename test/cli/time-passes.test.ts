@@ -4,11 +4,11 @@ import { afterEach, describe, expect, test, vi } from 'vitest';
 import { endOfLife } from '../../src/kubernetes/versions/end-of-life.ts';
 import { KNOWN_MINORS, newestVersion } from '../../src/kubernetes/versions/version.ts';
 import { bootstrap, bootstrapHere, clusterDir, snapshot } from '../support/cli.ts';
-import { file } from '../support/spec.ts';
+import { newFile } from '../support/spec.ts';
 
 const clusterOf = (version: string, more = '') =>
   clusterDir(
-    file(`profiles: [single]\nkubernetesVersion: ${version}\nnodes: [{name: cp1, addresses: [10.0.0.11]}]\n${more}`),
+    newFile(`profiles: [single]\nkubernetesVersion: ${version}\nnodes: [{name: cp1, addresses: [10.0.0.11]}]\n${more}`),
   );
 
 describe('upgrade --to', () => {

@@ -2,7 +2,8 @@ import { existsSync, rmSync } from 'node:fs';
 import { join } from 'node:path';
 import { describe, expect, test } from 'vitest';
 import { bootstrap, snapshot } from '../support/cli.ts';
-import { clusterText, repository, THREE_NODES } from '../support/repository.ts';
+import { exceptionsIn } from '../support/exceptions.ts';
+import { newClusterText, repository, THREE_NODES } from '../support/repository.ts';
 
 // @module-tag slow: 8 s
 
@@ -34,7 +35,7 @@ describe('`init` writes nothing for', () => {
       'is lost',
     ],
   ])('%s', ([, spec, advice]) => {
-    const { root } = repository({ 'cluster.yaml': clusterText(spec) });
+    const { root } = repository({ 'cluster.yaml': newClusterText(spec) });
     expect(said(root, 65, 'init')).toContain(advice);
     expect(existsSync(join(root, 'pki'))).toBe(false);
   });
@@ -46,7 +47,7 @@ test('a log of etcd on its own volume, and a single member that starts a new clu
     nodes: THREE_NODES.slice(0, 1),
     ...etcd({ 'wal-dir': '/wal', 'force-new-cluster': true }, { extraVolumes }),
   };
-  said(repository({ 'cluster.yaml': clusterText(spec) }).root, 0, 'init');
+  said(repository({ 'cluster.yaml': newClusterText(spec) }).root, 0, 'init');
 });
 
 describe('an audit policy that logs Secrets', () => {
@@ -55,25 +56,25 @@ describe('an audit policy that logs Secrets', () => {
   const LOGS = 'writes the content of Secrets';
   const policy = (...rules: readonly object[]) =>
     JSON.stringify({ apiVersion: 'audit.k8s.io/v1', kind: 'Policy', rules });
+  const SPEC = {
+    files: [{ path: `${DIR}/policy.yaml`, source: 'policy.yaml' }],
+    apiServer: {
+      extraArgs: { 'audit-policy-file': `${DIR}/policy.yaml`, 'audit-log-path': '-' },
+      extraVolumes: [{ name: 'audit', hostPath: DIR, mountPath: DIR, readOnly: true }],
+    },
+  };
   const files = (...rules: readonly object[]) => ({
-    'cluster.yaml': clusterText({
-      files: [{ path: `${DIR}/policy.yaml`, source: 'policy.yaml' }],
-      apiServer: {
-        extraArgs: { 'audit-policy-file': `${DIR}/policy.yaml`, 'audit-log-path': '-' },
-        extraVolumes: [{ name: 'audit', hostPath: DIR, mountPath: DIR, readOnly: true }],
-      },
-    }),
+    'cluster.yaml': newClusterText(SPEC),
     'policy.yaml': policy(...rules),
   });
 
-  function runningWith(...rules: readonly object[]) {
+  /** A cluster whose policy was edited. `accept` adds the exception that the error prints. */
+  function editedTo(...rules: readonly object[]) {
     const repo = repository(files({ level: 'Metadata' }));
     said(repo.root, 0, 'init');
     repo.commit({ 'policy.yaml': policy(...rules) });
-    // without nodes/, a command cannot tell that the policy is new
-    rmSync(join(repo.root, 'nodes'), { recursive: true });
-    expect(said(repo.root, 0, 'render')).toContain(LOGS);
-    return repo;
+    const exceptions = exceptionsIn(said(repo.root, 65, 'render'));
+    return { ...repo, accept: () => repo.commit({ 'cluster.yaml': newClusterText({ ...SPEC, exceptions }) }) };
   }
 
   test('is rejected for a new cluster, unless a rule names Secrets', () => {
@@ -82,29 +83,30 @@ describe('an audit policy that logs Secrets', () => {
     expect(said(repository(files(onPurpose)).root, 0, 'init')).toContain(LOGS);
   });
 
-  test('stays in a cluster that has it, also with other changes', () => {
-    const { root } = runningWith(ALL);
+  test('stays in a cluster whose file accepts it, also with other changes', () => {
+    const { root, accept } = editedTo(ALL);
+    accept();
     for (const command of ['certs renew', 'user-data', 'render --set spec.scheduler.extraArgs.v=3', 'config validate'])
-      expect(said(root, 0, command)).toContain(LOGS);
+      expect(said(root, 0, command)).not.toContain(LOGS);
   });
 
-  test('cannot be changed into another such policy, and a renewal does not install that', () => {
-    const { root, write } = runningWith(ALL);
+  test('is rejected as an edit, and a renewal does not install it', () => {
+    const { root } = editedTo(ALL);
     const installed = () => snapshot(root)[`nodes/cp1${DIR}/policy.yaml`];
     const before = installed();
-    write({ 'policy.yaml': policy({ level: 'Request' }) });
 
     said(root, 0, 'certs renew');
     for (const command of ['render', 'user-data', 'config validate']) expect(said(root, 65, command)).toContain(LOGS);
     expect(installed()).toBe(before);
   });
 
-  test('fails the review of a checkout without nodes/ only if it is new', () => {
-    const { root, write, plan } = runningWith(ALL);
+  test('fails the review of a checkout without nodes/ until the cluster file accepts it', () => {
+    const { root, accept, plan } = editedTo(ALL);
     rmSync(join(root, 'nodes'), { recursive: true });
+    const review = () => plan('--set', 'spec.scheduler.extraArgs.v=3');
 
-    expect(plan('--set', 'spec.scheduler.extraArgs.v=3').status).toBe(2);
-    write({ 'policy.yaml': policy({ level: 'Request' }) });
-    expect(plan()).toMatchObject({ status: 65, stderr: expect.stringContaining(LOGS) });
+    expect(review()).toMatchObject({ status: 65, stderr: expect.stringContaining(LOGS) });
+    accept();
+    expect(review().status).toBe(2);
   });
 });

@@ -5,7 +5,7 @@ import { hostname } from 'node:os';
 import { join } from 'node:path';
 import { expect, test } from 'vitest';
 import { BOOTSTRAP, bootstrap, bootstrapWith, emptyDir } from '../support/cli.ts';
-import { file, ON_LOOPBACK } from '../support/spec.ts';
+import { newFile, ON_LOOPBACK } from '../support/spec.ts';
 import { needTool } from '../support/tools.ts';
 
 const SCRIPT = '/usr/bin/script';
@@ -17,7 +17,7 @@ function cluster(): { readonly dir: string; readonly say: (spec: string) => void
   const say = (spec: string) => {
     writeFileSync(
       join(dir, 'cluster.yaml'),
-      file(`nodes: [{name: cp1, addresses: [192.0.2.1]}]\n${ON_LOOPBACK}\n${spec}`),
+      newFile(`nodes: [{name: cp1, addresses: [192.0.2.1]}]\n${ON_LOOPBACK}\n${spec}`),
     );
   };
   say('');

@@ -2,13 +2,13 @@ import { existsSync, mkdirSync, readdirSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { expect, test } from 'vitest';
 import { bootstrap, emptyDir } from '../support/cli.ts';
-import { file, THREE } from '../support/spec.ts';
+import { newFile, THREE } from '../support/spec.ts';
 
 function withClusters(...names: readonly string[]): string {
   const parent = emptyDir();
   for (const name of names) {
     mkdirSync(join(parent, name));
-    writeFileSync(join(parent, name, 'cluster.yaml'), file(THREE));
+    writeFileSync(join(parent, name, 'cluster.yaml'), newFile(THREE));
   }
   return parent;
 }

@@ -8,7 +8,7 @@ import { replay } from '../recorded/recorded.ts';
 import { makeAptBox, sha256Of } from '../support/apt-box.ts';
 import { BOOTSTRAP, bootstrap, clusterDir, emptyDir, HA_OPTIONS, WITHOUT_DEFAULTS } from '../support/cli.ts';
 import { companyPki } from '../support/company-ca.ts';
-import { file } from '../support/spec.ts';
+import { unprotectedFile } from '../support/spec.ts';
 import { needTool } from '../support/tools.ts';
 import { SCRIPTS, type ScratchBoot, scratchBoot } from '../support/user-data-machine.ts';
 
@@ -21,7 +21,7 @@ const SETTINGS = '/etc/bootstrap/settings';
 const FETCH = ['--secrets', 'fetch', '--url', 'https://127.0.0.1:1/'];
 
 function cluster(spec = ''): string {
-  const dir = clusterDir(file(`${SMALL}\n${spec}`));
+  const dir = clusterDir(unprotectedFile(`${SMALL}\n${spec}`));
   expect(bootstrap(dir, 'init').status).toBe(0);
   return dir;
 }
@@ -505,7 +505,7 @@ describe('the metadata service', () => {
     const dir = cluster();
     nodesOf(dir, '--node', 'cp1', '--provider', 'azure', '--out', 'azure');
     nodesOf(dir, '--node', 'cp1', '--provider', 'gcp', '--out', 'gcp');
-    writeFileSync(join(dir, 'cluster.yaml'), file(`${SMALL}\nnetworking: {blockMetadata: true}`));
+    writeFileSync(join(dir, 'cluster.yaml'), unprotectedFile(`${SMALL}\nnetworking: {blockMetadata: true}`));
     expect(bootstrap(dir, 'render').stderr.match(/\w+\/cp1\.yaml/g)).toEqual(['azure/cp1.yaml']);
   });
 });

@@ -4,7 +4,7 @@ import { gunzipSync } from 'node:zlib';
 import { describe, expect, test } from 'vitest';
 import { parse } from 'yaml';
 import { bootstrap, clusterDir, emptyDir, filesOf, inGit, type Ran, snapshot } from '../support/cli.ts';
-import { file, THREE } from '../support/spec.ts';
+import { THREE, unprotectedFile } from '../support/spec.ts';
 
 // @module-tag slow: 35 s
 
@@ -13,7 +13,7 @@ const ALL_ECDSA = 'pki: {serviceAccountAlgorithm: ECDSA-P256}';
 const ALL_RSA = 'pki: {algorithm: RSA-2048}';
 
 function cluster(...spec: readonly string[]): string {
-  const dir = clusterDir(file(spec.join('\n')));
+  const dir = clusterDir(unprotectedFile(spec.join('\n')));
   expect(bootstrap(dir, 'init')).toMatchObject({ status: 0 });
   return dir;
 }
@@ -180,7 +180,7 @@ test('with RSA keys, --set changes the names in certificates, but what needs a n
 
   const nodes = '[{name: cp1, addresses: [10.0.0.11]}, {name: w1, role: worker, addresses: [10.0.0.21]}]';
   expect(run(dir, ['--set', `spec.nodes=${nodes}`], 64).stderr).toContain('into the cluster file');
-  writeFileSync(join(dir, 'cluster.yaml'), file(`nodes: ${nodes}\n${ALL_RSA}`));
+  writeFileSync(join(dir, 'cluster.yaml'), unprotectedFile(`nodes: ${nodes}\n${ALL_RSA}`));
   run(dir, ['--set', 'spec.apiServer.extraArgs.v=4', '--node', 'w1', '--out', '-']);
   expect(run(dir, []).stdout).toContain('w1.yaml');
 });

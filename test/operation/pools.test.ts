@@ -31,7 +31,10 @@ const PKI = pkiWith('key');
 
 async function directoryOf(spec: object, files: Files = {}) {
   const dir = emptyDir();
-  const cluster = JSON.stringify(withoutProtections({ ...BASE, ...spec }));
+  const stated = { ...BASE, ...spec };
+  // only the old version may omit the Kubernetes version
+  const head = stated.kubernetesVersion ? {} : { apiVersion: 'bootstrap/v1alpha1' };
+  const cluster = JSON.stringify(withoutProtections(stated, head));
   for (const [name, text] of Object.entries({ ...files, 'cluster.yaml': cluster })) {
     mkdirSync(dirname(join(dir, name)), { recursive: true });
     writeFileSync(join(dir, name), text);

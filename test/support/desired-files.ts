@@ -9,7 +9,7 @@ import { withInstalledCertificates } from '../../src/operation/open-cluster.ts';
 import { readCertificate } from '../../src/pki/x509/certificate.ts';
 import { withNewerCertificates } from '../../src/workflows/desired/endpoints.ts';
 import { DAY } from './pki-tools.ts';
-import { file } from './spec.ts';
+import { unprotectedFile } from './spec.ts';
 
 const START = Date.parse('2030-01-01T12:00:00Z');
 export const API_SERVER = '/etc/kubernetes/pki/apiserver.crt';
@@ -20,7 +20,7 @@ export const onDay = (day: number) => vi.setSystemTime(START + day * DAY);
 export const dayOf = (files: Files, path = API_SERVER) =>
   Math.round((readCertificate(String(files.get(path))).notBefore - START) / DAY) || 0;
 export const specOf = (pki = '', more = '') =>
-  file(`nodes: [{name: cp1, addresses: [10.0.0.11]}]\npki: {algorithm: ECDSA-P256${pki}}\n${more}`);
+  unprotectedFile(`nodes: [{name: cp1, addresses: [10.0.0.11]}]\npki: {algorithm: ECDSA-P256${pki}}\n${more}`);
 export const renewalOf = (name: string, within?: number): RenderDirectoryOptions => ({
   renewBefore: 0,
   renewal: { paths: new Set([`nodes/cp1/${name}`]), named: false, within, keepKeys: false },

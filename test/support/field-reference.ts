@@ -50,12 +50,12 @@ export function fieldReference(): string {
     .map(([name, field]) => [name, rows(name, field, false, described)] as const);
   const tableOf = new Map(tables);
   const sections = Object.keys(SPEC).map((name) => section(`spec.${name}`, tableOf.get(name) ?? []));
-  return [HEAD, section('metadata', top), ...sections].join('\n');
+  return [HEAD, section('metadata', top, Object.keys(others)), ...sections].join('\n');
 }
 
-function section(path: string, table: readonly string[]): string {
+function section(path: string, table: readonly string[], roots = [path]): string {
   const changes = Object.entries(FIELD_CHANGES).filter(([field]) =>
-    `${field.replace('[]', '')}.`.startsWith(`${path}.`),
+    roots.some((root) => `${field.replace('[]', '')}.`.startsWith(`${root}.`)),
   );
 
   // fields with the same effect share an entry

@@ -355,6 +355,8 @@ export const ALONE: readonly string[] = [
   'spec.patches[].type',
   // affects the cluster directory, but no nodes: test/cli/pki/encryption.test.ts
   'spec.pki.encryption',
+  // test/cli/exceptions.test.ts
+  ...['code', 'setting'].map((name) => `spec.exceptions[].${name}`),
   'spec.upgrade.from',
   'spec.upgrade.since',
   'spec.upgrade.soak',

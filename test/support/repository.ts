@@ -2,6 +2,7 @@ import { execFileSync } from 'node:child_process';
 import { mkdirSync, realpathSync, writeFileSync } from 'node:fs';
 import { dirname, join } from 'node:path';
 import { bootstrap, emptyDir } from './cli.ts';
+import { withoutProtections } from './without-protections.ts';
 
 export const THREE_NODES = [1, 2, 3].map((i) => ({ name: `cp${i}`, addresses: [`10.0.0.1${i}`] }));
 
@@ -12,6 +13,16 @@ export const clusterText = (spec: object = {}): string =>
     nodes: THREE_NODES,
     ...spec,
   })}\n`;
+
+/** Like `clusterText`, but it can create a cluster. It has only the protections that this spec sets. */
+export function newClusterText(more: object = {}): string {
+  const { apiVersion, spec } = withoutProtections({
+    controlPlaneEndpoint: 'api.example.com',
+    nodes: THREE_NODES,
+    ...more,
+  });
+  return `apiVersion: ${apiVersion}\nkind: Cluster\nmetadata: {name: test}\nspec: ${JSON.stringify(spec)}\n`;
+}
 
 export const profileText = (spec: object, bases: readonly string[] = []): string =>
   `apiVersion: bootstrap/v1alpha1\nkind: Profile\nextends: ${JSON.stringify(bases)}\nspec: ${JSON.stringify(spec)}\n`;

@@ -4,7 +4,7 @@ import { load, loadChecked } from '../../src/operation/load-cluster.ts';
 import { groupEntry } from '../../src/publish/user-data/worker-group.ts';
 import { generateUserData } from '../../src/workflows/user-data/generate.ts';
 import { bootstrap, clusterDir } from '../support/cli.ts';
-import { file } from '../support/spec.ts';
+import { unprotectedFile } from '../support/spec.ts';
 
 test.each([
   ['http', true],
@@ -12,7 +12,7 @@ test.each([
 ])('user-data of a group warns of a token that exists nowhere else, for a pod via %s: %s', async (via, warns) => {
   const pod = '{apiVersion: v1, kind: Pod, metadata: {name: web}, spec: {containers: [{name: a, image: "a.io/a:1"}]}}';
   const dir = clusterDir(
-    file(`nodes: [{name: cp1, addresses: [10.0.0.11]}]
+    unprotectedFile(`nodes: [{name: cp1, addresses: [10.0.0.11]}]
 serve: {endpoint: "pods.example.com:8443"}
 staticPods: [{via: ${via}, manifest: ${pod}}]`),
   );

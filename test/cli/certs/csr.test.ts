@@ -5,7 +5,7 @@ import { describe, expect, test } from 'vitest';
 import { bootstrap, clusterDir, emptyDir, filesOf, type Ran, snapshot } from '../../support/cli.ts';
 import { AUTHORITIES, type AuthorityPath, authorityOf, makeAuthorities, put, sign } from '../../support/external-ca.ts';
 import { opensslVerify } from '../../support/pki-tools.ts';
-import { file, THREE } from '../../support/spec.ts';
+import { THREE, unprotectedFile } from '../../support/spec.ts';
 import { needTool } from '../../support/tools.ts';
 
 // @module-tag slow: 15 s
@@ -22,7 +22,7 @@ function run(dir: string, args: readonly string[], status = 0): Ran {
 
 /** A cluster directory with the certificates of CAs whose keys are in another one. */
 function external(spec = ONE): { readonly dir: string; readonly safe: string } {
-  const [dir, safe] = [clusterDir(file(spec)), emptyDir()];
+  const [dir, safe] = [clusterDir(unprotectedFile(spec)), emptyDir()];
   makeAuthorities(safe);
   for (const path of PATHS) put(join(dir, 'pki', `${path}.crt`), readFileSync(join(safe, `${path}.crt`), 'utf8'));
   return { dir, safe };
@@ -85,7 +85,7 @@ describe.runIf(needTool('openssl'))('external CAs', () => {
 
   test('can be imported by init --pki; signed certificates can be imported in several steps', () => {
     const { dir: source, safe } = external();
-    const dir = clusterDir(file(ONE));
+    const dir = clusterDir(unprotectedFile(ONE));
     expect(run(dir, ['init', '--pki', join(source, 'pki')], 1).stderr).toContain('bootstrap certs csr');
     run(dir, ['certs', 'csr']);
     signAll(dir, safe);

@@ -2,7 +2,7 @@ import { writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { expect, test } from 'vitest';
 import { bootstrap, clusterDir } from '../../support/cli.ts';
-import { file } from '../../support/spec.ts';
+import { unprotectedFile } from '../../support/spec.ts';
 
 const MOMENT = '2026-11-24T04:00:00.000Z';
 const DONE = { placed: MOMENT, proven: MOMENT };
@@ -16,7 +16,7 @@ const journal = (direction: string, ...phases: readonly string[]) => ({
 });
 
 test('every command can read a CA rotation of an earlier version in any phase, and continue or roll it back', () => {
-  const dir = clusterDir(file('nodes: [{name: cp1, addresses: [192.0.2.1]}]'));
+  const dir = clusterDir(unprotectedFile('nodes: [{name: cp1, addresses: [192.0.2.1]}]'));
   for (const words of [['init'], ['certs', 'rotate-ca', 'all']]) expect(bootstrap(dir, ...words).status).toBe(0);
   const ran = (...words: readonly string[]) => {
     const { status, stdout, stderr } = bootstrap(dir, ...words);

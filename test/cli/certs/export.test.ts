@@ -2,7 +2,7 @@ import { existsSync, readFileSync, statSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { describe, expect, test } from 'vitest';
 import { bootstrap, clusterDir, emptyDir, filesOf, inGit, type Ran, snapshot } from '../../support/cli.ts';
-import { file } from '../../support/spec.ts';
+import { unprotectedFile } from '../../support/spec.ts';
 
 function run(dir: string, args: readonly string[], status = 0): Ran {
   const ran = bootstrap(dir, 'certs', ...args);
@@ -12,7 +12,7 @@ function run(dir: string, args: readonly string[], status = 0): Ran {
 }
 
 function cluster(): string {
-  const dir = clusterDir(file('nodes: [{name: cp1, addresses: [10.0.0.11]}]'));
+  const dir = clusterDir(unprotectedFile('nodes: [{name: cp1, addresses: [10.0.0.11]}]'));
   expect(bootstrap(dir, 'init').status).toBe(0);
   return dir;
 }

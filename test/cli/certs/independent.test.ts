@@ -5,7 +5,7 @@ import { describe, expect, test } from 'vitest';
 import { workspace } from '../../../src/cli/workspace.ts';
 import { loadUnchecked } from '../../../src/operation/load-cluster.ts';
 import { bootstrap, bootstrapWith, emptyDir, snapshot } from '../../support/cli.ts';
-import { file } from '../../support/spec.ts';
+import { unprotectedFile } from '../../support/spec.ts';
 
 // @module-tag slow: 15 s
 
@@ -26,7 +26,7 @@ function cluster(spec = '') {
     mkdirSync(dirname(join(dir, path)), { recursive: true });
     writeFileSync(join(dir, path), text);
   };
-  const edit = (more: string) => write('cluster.yaml', file(`${BASE}\n${more}`));
+  const edit = (more: string) => write('cluster.yaml', unprotectedFile(`${BASE}\n${more}`));
   const read = (path: string) => readFileSync(join(dir, path), 'utf8');
   const run = (status: number, ...words: readonly string[]) => {
     const ran = bootstrap(dir, ...words);

@@ -2,7 +2,7 @@ import { cpSync, mkdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path';
 import { expect, test } from 'vitest';
 import { bootstrapWith, clusterDir, emptyDir } from '../../support/cli.ts';
-import { file, ON_LOOPBACK } from '../../support/spec.ts';
+import { ON_LOOPBACK, unprotectedFile } from '../../support/spec.ts';
 
 const MOMENT = '2026-12-01T00:00:00.000Z';
 
@@ -14,7 +14,9 @@ test.each([
 ])(
   'a rotation %s whose cluster directory is lost is rolled back from an older copy',
   (_, what, phase, lost, generations) => {
-    const dir = clusterDir(file(`nodes: [{name: cp1, addresses: [192.0.2.1]}]\ntransport: local\n${ON_LOOPBACK}`));
+    const dir = clusterDir(
+      unprotectedFile(`nodes: [{name: cp1, addresses: [192.0.2.1]}]\ntransport: local\n${ON_LOOPBACK}`),
+    );
     const [copy, root] = [emptyDir(), emptyDir()];
     const run = (where: string, status: number, ...words: readonly string[]) => {
       const ran = bootstrapWith({ BOOTSTRAP_NODE_ROOT: root }, where, ...words);

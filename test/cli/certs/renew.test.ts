@@ -11,13 +11,13 @@ import {
   snapshot,
   WITHOUT_DEFAULTS,
 } from '../../support/cli.ts';
-import { file } from '../../support/spec.ts';
+import { unprotectedFile } from '../../support/spec.ts';
 
 const ONE = 'nodes: [{name: cp1, addresses: [10.0.0.11]}]';
 
 /** A cluster of one control-plane node. */
 function single(spec = ''): string {
-  const dir = clusterDir(file(`${ONE}\n${spec}`));
+  const dir = clusterDir(unprotectedFile(`${ONE}\n${spec}`));
   succeeds(bootstrap(dir, 'init'));
   return dir;
 }
@@ -181,7 +181,7 @@ describe('certs renew', () => {
   });
 
   test('creates nothing without a PKI', () => {
-    const dir = clusterDir(file(ONE));
+    const dir = clusterDir(unprotectedFile(ONE));
     const ran = renew(dir);
     expect(ran.status).toBe(64);
     expect(ran.stderr).toContain('does not contain a PKI yet');

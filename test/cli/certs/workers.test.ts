@@ -28,6 +28,7 @@ ${more}`;
 
 function initialized(controlPlane: string, more = SERVE): string {
   const dir = clusterDir(file(controlPlane, more));
+  expect(bootstrap(dir, 'config', 'migrate').status).toBe(0);
   const { status, stderr } = bootstrap(dir, 'init', '--quiet');
   expect(status, stderr).toBe(0);
   return dir;

@@ -81,6 +81,7 @@ test.runIf(needTool('sshd'))(
     const dir = emptyDir();
     const file = join(dir, 'cluster.yaml');
     writeFileSync(file, FILE.replace('host: w1.example.com', 'host: 127.0.0.1, port: 1'));
+    expect((await bootstrapHere(dir, 'config', 'migrate')).status).toBe(0);
     expect((await bootstrapHere(dir, 'init')).status).toBe(0);
     const { status, stderr } = await bootstrapHere(dir, 'nodes', 'replace', 'w1', '--address', '10.0.0.31', '--yes');
     expect([status, stderr]).toEqual([69, expect.stringContaining('\n+      addresses: [10.0.0.31]\n')]);

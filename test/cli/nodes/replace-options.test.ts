@@ -33,6 +33,7 @@ const record = (dir: string) => {
 test('a replacement needs no provider ID, and its end does not outdate the user-data', async () => {
   const dir = emptyDir();
   writeFileSync(join(dir, 'cluster.yaml'), FILE.replace('name: cp1', "name: cp1, providerID: 'test://one'"));
+  await bootstrapHere(dir, 'config', 'migrate');
   await bootstrapHere(dir, 'init');
   const replace = async () => (await bootstrapHere(dir, 'nodes', 'replace', 'cp1', '--user-data', '--yes')).stderr;
   expect(await replace()).toContain('no quorum without cp1');

@@ -4,7 +4,7 @@ import { join } from 'node:path';
 import { describe, expect, test } from 'vitest';
 import { newIdentity } from '../../../src/pki/age/age.ts';
 import { BOOTSTRAP, bootstrapWith, emptyDir } from '../../support/cli.ts';
-import { file } from '../../support/spec.ts';
+import { unprotectedFile } from '../../support/spec.ts';
 import { needTool } from '../../support/tools.ts';
 
 // @module-tag slow: 30 s
@@ -45,7 +45,7 @@ function repository(setup = 'true') {
 
   sh('git init -q .. && git config user.name a && git config user.email a@example.com');
   sh(`${setup} && git add -A :/ && git commit -qm first --allow-empty`);
-  write('cluster.yaml', file(SPEC));
+  write('cluster.yaml', unprotectedFile(SPEC));
   return { dir, sh, write, run, staged, plainKeys };
 }
 
@@ -176,7 +176,7 @@ describe('a choice in .gitignore wins', () => {
     const repo = repository();
     withEarlierRules(repo);
     repo.sh(edit);
-    repo.write('cluster.yaml', file(WITH_WORKER));
+    repo.write('cluster.yaml', unprotectedFile(WITH_WORKER));
     repo.run('render');
     expect(repo.staged()).toContain('nodes/w1/var/lib/kubelet/config.yaml');
     expect(repo.plainKeys()).toBe('');

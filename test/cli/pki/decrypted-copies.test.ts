@@ -7,7 +7,7 @@ import { newIdentity } from '../../../src/pki/age/age.ts';
 import { diagnosticsOf } from '../../../src/util/errors.ts';
 import { chartArchive } from '../../support/charts.ts';
 import { bootstrapProcess, bootstrapWith, snapshot } from '../../support/cli.ts';
-import { clusterText, repository, THREE_NODES } from '../../support/repository.ts';
+import { newClusterText, repository, THREE_NODES } from '../../support/repository.ts';
 
 // @module-tag slow: 15 s
 
@@ -59,7 +59,7 @@ describe.for<[string, object]>([
 ])('a decrypted copy of %s', ([file, spec]) => {
   function decrypted() {
     const repo = repository({
-      'cluster.yaml': clusterText({ nodes: THREE_NODES.slice(0, 1), ...spec }),
+      'cluster.yaml': newClusterText({ nodes: THREE_NODES.slice(0, 1), ...spec }),
       'charts/app.tgz': '',
     });
     const { root } = repo;
@@ -163,7 +163,7 @@ describe.for<[string, object]>([
 });
 
 test('an edited addon is checked without an identity, unless the encrypted file has changed', () => {
-  const { root, write } = repository({ 'cluster.yaml': clusterText(), 'addons/a.yaml': text('first') });
+  const { root, write } = repository({ 'cluster.yaml': newClusterText(), 'addons/a.yaml': text('first') });
   execSync('git rm -q --cached addons/a.yaml', { cwd: root });
   for (const command of ['pki encrypt', 'pki encrypt addons/a.yaml', 'pki decrypt addons/a.yaml']) run(root, command);
   write({ 'addons/a.yaml': 'kind: [' });

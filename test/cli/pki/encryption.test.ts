@@ -18,7 +18,7 @@ import {
   snapshot,
 } from '../../support/cli.ts';
 import { secretsIn } from '../../support/secrets.ts';
-import { file } from '../../support/spec.ts';
+import { unprotectedFile } from '../../support/spec.ts';
 import { needTool } from '../../support/tools.ts';
 
 // @module-tag slow: 40 s
@@ -51,7 +51,7 @@ const bootstrapProcessWith = (identity: string, cwd: string, ...args: readonly s
 
 /** An encrypted directory with a cluster, made by Ann. */
 function encrypted(spec = ''): string {
-  const dir = clusterDir(file(`${ONE}\n${spec}`));
+  const dir = clusterDir(unprotectedFile(`${ONE}\n${spec}`));
   succeeds(bootstrapWith(as(ann), dir, 'pki', 'encrypt'));
   succeeds(bootstrapWith(as(ann), dir, 'init'));
   return dir;
@@ -124,7 +124,7 @@ describe('an encrypted cluster directory', () => {
         expect(ran.status).toBe(0);
         return readFileSync(log, 'utf8').match(/BEGIN (\w+ )*PRIVATE KEY|BEGIN AGE/g) ?? [];
       };
-      const [plain, encrypted] = [clusterDir(file(ONE)), clusterDir(file(ONE))];
+      const [plain, encrypted] = [clusterDir(unprotectedFile(ONE)), clusterDir(unprotectedFile(ONE))];
       succeeds(bootstrapWith(as(ann), encrypted, 'pki', 'encrypt'));
       expect(new Set(written(plain))).toEqual(new Set(['BEGIN EC PRIVATE KEY', 'BEGIN RSA PRIVATE KEY']));
       expect(new Set(written(encrypted))).toEqual(new Set(['BEGIN AGE']));
@@ -139,7 +139,7 @@ describe('an encrypted cluster directory', () => {
   });
 
   test('can be created from an existing one and decrypted again, with the same keys', () => {
-    const dir = clusterDir(file(ONE));
+    const dir = clusterDir(unprotectedFile(ONE));
     succeeds(bootstrapWith({}, dir, 'init'));
     const before = snapshot(dir);
     expect(succeeds(bootstrapWith(as(ann), dir, 'pki', 'encrypt')).stdout).toMatch(/^encrypted \d+ keys for\n {2}age1/);
@@ -150,7 +150,7 @@ describe('an encrypted cluster directory', () => {
   });
 
   test('hides its keys from git while it is decrypted, and an interrupted command can be resumed', () => {
-    const dir = clusterDir(file(ONE));
+    const dir = clusterDir(unprotectedFile(ONE));
     succeeds(bootstrapWith({}, dir, 'init'));
     const before = snapshot(dir);
     succeeds(bootstrapWith(as(ann), dir, 'pki', 'encrypt'));
@@ -168,7 +168,7 @@ describe('an encrypted cluster directory', () => {
 
   test('needs the cluster file to rewrite the copies of the keys', () => {
     const dir = emptyDir();
-    writeFileSync(join(dir, 'prod.yaml'), file(ONE));
+    writeFileSync(join(dir, 'prod.yaml'), unprotectedFile(ONE));
     succeeds(bootstrapWith({}, dir, 'init', '--file', 'prod.yaml'));
     const before = snapshot(dir);
     const { status, stderr } = bootstrapWith(as(ann), dir, 'pki', 'encrypt');
@@ -183,7 +183,7 @@ describe('an encrypted cluster directory', () => {
 
   test('can be added to git when no other file contains a key', async () => {
     const nodes = (...workers: readonly string[]) =>
-      file(
+      unprotectedFile(
         `nodes: [{name: cp1, addresses: [10.0.0.11]}, ${workers.map((name) => `{name: ${name}, role: worker, addresses: [10.0.0.2${name.slice(1)}]}`)}]`,
       );
     const dir = clusterDir(nodes('w1', 'w2'));
@@ -215,7 +215,7 @@ describe('an encrypted cluster directory', () => {
   });
 
   test('contains no unencrypted key, even if rendered files were changed or removed', () => {
-    const dir = clusterDir(file(ONE));
+    const dir = clusterDir(unprotectedFile(ONE));
     succeeds(bootstrapWith({}, dir, 'init'));
     const key = readFileSync(join(dir, 'pki/sa.key'), 'utf8');
     writeFileSync(join(dir, 'nodes/cp1/etc/kubernetes/pki/sa.key'), `${key}\n`);
@@ -297,7 +297,7 @@ describe('an encrypted cluster directory', () => {
   });
 
   test('rejects a list of recipients that was added to a directory with unencrypted keys', () => {
-    const dir = clusterDir(file(ONE));
+    const dir = clusterDir(unprotectedFile(ONE));
     succeeds(bootstrapWith({}, dir, 'init'));
     const list = join(dir, 'pki/recipients.txt');
     writeFileSync(list, `${eve.recipient}\n`);
@@ -353,7 +353,7 @@ describe('an encrypted cluster directory', () => {
   });
 
   test('encrypts and decrypts its etcd snapshots together with its keys', async () => {
-    const dir = clusterDir(file(ONE));
+    const dir = clusterDir(unprotectedFile(ONE));
     succeeds(bootstrapWith({}, dir, 'init'));
     const folder = join(dir, 'snapshots/automatic');
     mkdirSync(folder, { recursive: true });
@@ -383,7 +383,7 @@ describe('an encrypted cluster directory', () => {
     const dir = join(emptyDir(), 'my.agency');
     const folder = join(dir, 'snapshots');
     mkdirSync(folder, { recursive: true });
-    writeFileSync(join(dir, 'cluster.yaml'), file(ONE));
+    writeFileSync(join(dir, 'cluster.yaml'), unprotectedFile(ONE));
     succeeds(bootstrapWith({}, dir, 'init'));
     const whole = 'what etcd holds\n'.repeat(9000);
     const encrypted = await encryptedByOthers(whole, ann.recipient);
@@ -472,7 +472,7 @@ describe('an encrypted cluster directory', () => {
   });
 
   test('can be required by the cluster file, which then rejects unencrypted keys', () => {
-    const dir = clusterDir(file(`${ONE}\npki: {encryption: age}`));
+    const dir = clusterDir(unprotectedFile(`${ONE}\npki: {encryption: age}`));
     const { status, stderr } = bootstrapWith({}, dir, 'init');
     expect([status, stderr]).toEqual([76, expect.stringMatching(/pki is not encrypted\n {2}`bootstrap pki encrypt`/)]);
     expect(existsSync(join(dir, 'pki'))).toBe(false);
@@ -493,7 +493,7 @@ describe('an encrypted cluster directory', () => {
   });
 
   test.runIf(needTool('age'))('contains files that `age` can decrypt, and accepts identities of `age-keygen`', () => {
-    const dir = clusterDir(file(ONE));
+    const dir = clusterDir(unprotectedFile(ONE));
     const mine = join(dir, 'age.txt');
     spawnSync('age-keygen', ['-o', mine]);
     succeeds(bootstrapWith({ BOOTSTRAP_AGE_IDENTITY: mine }, dir, 'pki', 'encrypt'));

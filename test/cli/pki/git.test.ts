@@ -5,7 +5,7 @@ import { describe, expect, test } from 'vitest';
 import { newIdentity } from '../../../src/pki/age/age.ts';
 import { holdsKey } from '../../../src/util/secret.ts';
 import { bootstrapWith, emptyDir, filesOf, type Ran } from '../../support/cli.ts';
-import { file } from '../../support/spec.ts';
+import { unprotectedFile } from '../../support/spec.ts';
 
 // @module-tag slow: 20 s
 
@@ -49,7 +49,7 @@ function committed({ encrypted = true, rules = '' } = {}): string {
   git(repository, 'branch', 'empty');
 
   const dir = join(repository, 'prod [1]');
-  write(dir, 'cluster.yaml', file(SPEC));
+  write(dir, 'cluster.yaml', unprotectedFile(SPEC));
   if (encrypted) run(dir, 'pki encrypt');
   run(dir, 'init');
   if (rules) {
@@ -175,7 +175,11 @@ test('git stages a new node once the decrypted files are cleaned up', () => {
   run(dir, 'pki decrypt');
   git(dir, 'restore', '.');
   git(dir, 'clean', '-fdxq');
-  write(dir, 'cluster.yaml', file(SPEC.replace(']}]', ']}, {name: w1, role: worker, addresses: [10.0.0.21]}]')));
+  write(
+    dir,
+    'cluster.yaml',
+    unprotectedFile(SPEC.replace(']}]', ']}, {name: w1, role: worker, addresses: [10.0.0.21]}]')),
+  );
   run(dir, 'render');
   expect(stagedSecrets(dir)).toEqual([]);
   expect(git(dir, 'ls-files', 'nodes/w1')).toContain('kubelet.conf');
@@ -247,7 +251,7 @@ describe('user-data with encrypted keys', () => {
   test('is written to a named directory that git ignores, as `init` and errors suggest', () => {
     const dir = emptyDir();
     git(dir, 'init', '-q');
-    write(dir, 'c/cluster.yaml', file(`${SPEC}\npki: {encryption: age}`));
+    write(dir, 'c/cluster.yaml', unprotectedFile(`${SPEC}\npki: {encryption: age}`));
     run(dir, 'pki encrypt --dir c');
     run(dir, /bootstrap (user-data .*)/.exec(run(dir, 'init --dir c').stdout)?.[1] ?? '');
     expect(run(dir, 'user-data --dir c', 76).stderr).toMatch(/`--out c\/user-data`.*--out -/s);

@@ -3,13 +3,13 @@ import { join } from 'node:path';
 import { describe, expect, test } from 'vitest';
 import { openCluster } from '../../../src/cli/workspace.ts';
 import { bootstrap, clusterDir, inGit } from '../../support/cli.ts';
-import { clusterText, profileText, repository, THREE_NODES } from '../../support/repository.ts';
+import { newClusterText, profileText, repository, THREE_NODES } from '../../support/repository.ts';
 
 // @module-tag slow: 6 s
 
 const TOKENS = 'Hq4vXw82LmT7zKe5,ann,1\n';
 const ADDON = 'apiVersion: v1\nkind: Secret\nmetadata: {name: cloud, namespace: kube-system}\nstringData: {token: a}\n';
-const text = (spec: object = {}) => clusterText({ nodes: THREE_NODES.slice(0, 1), ...spec });
+const text = (spec: object = {}) => newClusterText({ nodes: THREE_NODES.slice(0, 1), ...spec });
 const tokens = (more = {}) => ({ files: [{ path: '/etc/tokens.csv', source: 'files/tokens.csv', ...more }] });
 
 function said(dir: string, ...args: readonly string[]) {

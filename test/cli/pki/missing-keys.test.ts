@@ -4,7 +4,7 @@ import { join } from 'node:path';
 import { describe, expect, test } from 'vitest';
 import { newIdentity } from '../../../src/pki/age/age.ts';
 import { bootstrapWith, snapshot } from '../../support/cli.ts';
-import { clusterText, repository, THREE_NODES } from '../../support/repository.ts';
+import { newClusterText, repository, THREE_NODES } from '../../support/repository.ts';
 
 // @module-tag slow: 8 s
 
@@ -19,7 +19,7 @@ function run(dir: string, command: string, status = 0) {
 }
 
 function committed(...commands: readonly string[]) {
-  const repo = repository({ 'cluster.yaml': clusterText({ nodes: THREE_NODES.slice(0, 1) }) });
+  const repo = repository({ 'cluster.yaml': newClusterText({ nodes: THREE_NODES.slice(0, 1) }) });
   for (const command of commands) run(repo.root, command);
   repo.commit();
   return repo;

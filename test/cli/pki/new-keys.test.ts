@@ -3,7 +3,7 @@ import { join } from 'node:path';
 import { expect, test } from 'vitest';
 import { newIdentity } from '../../../src/pki/age/age.ts';
 import { bootstrapWith, clusterDir } from '../../support/cli.ts';
-import { file } from '../../support/spec.ts';
+import { unprotectedFile } from '../../support/spec.ts';
 
 const env = { BOOTSTRAP_AGE_IDENTITY: (await newIdentity()).secret.reveal() };
 const ONE = 'nodes: [{name: cp1, addresses: [10.0.0.11]}]';
@@ -12,7 +12,7 @@ const KEPT = 'must not be lost';
 
 /** A directory whose cluster file was edited after `init`. Returns a function that runs a command there. */
 function edited(spec: string, { encrypted = true } = {}) {
-  const dir = clusterDir(file(ONE));
+  const dir = clusterDir(unprotectedFile(ONE));
   const run = (command: string) => {
     const ran = bootstrapWith(env, dir, ...command.split(' '));
     expect(ran.status, ran.stderr).toBe(0);
@@ -20,7 +20,7 @@ function edited(spec: string, { encrypted = true } = {}) {
   };
   if (encrypted) run('pki encrypt');
   expect(run('init -q').stderr).toBe('');
-  writeFileSync(join(dir, 'cluster.yaml'), file(spec));
+  writeFileSync(join(dir, 'cluster.yaml'), unprotectedFile(spec));
   return run;
 }
 

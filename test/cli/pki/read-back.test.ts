@@ -5,7 +5,7 @@ import { join } from 'node:path';
 import { expect, test } from 'vitest';
 import { newIdentity } from '../../../src/pki/age/age.ts';
 import { BOOTSTRAP, bootstrapWith, clusterDir, emptyDir } from '../../support/cli.ts';
-import { file } from '../../support/spec.ts';
+import { unprotectedFile } from '../../support/spec.ts';
 
 // @module-tag slow: 8 s
 
@@ -33,7 +33,7 @@ test.each([
   ['rekey', 'addons/secret.yaml.age'],
   ['decrypt', 'pki/ca.key'],
 ])('`pki %s` keeps the only copy if %s is not written correctly', (verb, target) => {
-  const dir = clusterDir(file('nodes: [{name: cp1, addresses: [10.0.0.11]}]'));
+  const dir = clusterDir(unprotectedFile('nodes: [{name: cp1, addresses: [10.0.0.11]}]'));
   for (const folder of ['snapshots', 'addons']) mkdirSync(join(dir, folder));
   writeFileSync(join(dir, 'snapshots/one.db'), randomBytes(100_000));
   writeFileSync(join(dir, 'addons/secret.yaml'), '{apiVersion: v1, kind: Namespace, metadata: {name: a}}');

@@ -4,7 +4,7 @@ import { join } from 'node:path';
 import { describe, expect, test } from 'vitest';
 import { newIdentity } from '../../../src/pki/age/age.ts';
 import { bootstrap, bootstrapWith, emptyDir, filesOf, snapshot } from '../../support/cli.ts';
-import { clusterText, profileText, repository, THREE_NODES } from '../../support/repository.ts';
+import { newClusterText, profileText, repository, THREE_NODES } from '../../support/repository.ts';
 
 // @module-tag slow: 20 s
 
@@ -28,7 +28,7 @@ function run(dir: string, command: string, status = 0, { secret } = ann) {
 
 /** A committed cluster with encrypted keys, and then these settings and files. */
 function cluster(spec: object, files: Record<string, string>) {
-  const text = (more: object) => clusterText({ nodes: NODES, nodeGroups: { pool: {} }, ...more });
+  const text = (more: object) => newClusterText({ nodes: NODES, nodeGroups: { pool: {} }, ...more });
   const repo = repository({ 'cluster.yaml': text({}) });
   run(repo.root, 'pki encrypt');
   run(repo.root, 'init');
@@ -221,7 +221,10 @@ describe('no key is written', () => {
     ['user-data --out boot', 'boot/cp1.yaml'],
     ['certs export etcd --out kept', 'kept/etcd/ca.key'],
   ])('by `%s` if git tracks the file, until the advice is followed', ([command = '', file = '']) => {
-    const { root, git, commit } = repository({ 'cluster.yaml': clusterText({ nodes: NODES.slice(0, 1) }), [file]: '' });
+    const { root, git, commit } = repository({
+      'cluster.yaml': newClusterText({ nodes: NODES.slice(0, 1) }),
+      [file]: '',
+    });
     run(root, 'init');
     rmSync(join(root, file));
     const [, advice = 'false'] = /`(git rm .*)`/.exec(run(root, command, 76)) ?? [];
@@ -243,7 +246,7 @@ describe('no key is written', () => {
     'by `%s` in a clone that lacks the filter for pki/',
     (command) => {
       const { root, git, commit } = repository({
-        'cluster.yaml': clusterText({ nodes: NODES.slice(0, 1) }),
+        'cluster.yaml': newClusterText({ nodes: NODES.slice(0, 1) }),
         '.gitattributes': 'pki/** filter=git-crypt\n',
       });
       git('config', 'filter.git-crypt.clean', 'base64');

@@ -82,6 +82,7 @@ test('a value of a group gets a warning if only the template of the cluster file
 
 test('init reports that a template gets the default name of the cluster', async () => {
   const { run } = withTemplate(SETTINGS);
+  await run('config', 'migrate');
   expect((await run('init', '--dry-run')).stderr).toMatch(/the default "kubernetes"; set metadata.name/);
   expect((await run('init', '--dry-run', '--set', 'metadata.name=eu')).stderr).not.toContain('metadata.name in');
 });
@@ -95,6 +96,7 @@ test('the example in an error of init works with a profile that extends `single`
 
 test('certificates are not renewed without the names from a broken template', async () => {
   const { run, write } = withTemplate(SETTINGS);
+  await run('config', 'migrate');
   expect((await run('init')).status).toBe(0);
   write(TEMPLATE, `${SETTINGS}{{#if}}`);
   expect((await run('certs', 'renew')).status).toBe(65);

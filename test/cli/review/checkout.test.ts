@@ -5,7 +5,7 @@ import * as fc from 'fast-check';
 import { describe, expect, test } from 'vitest';
 import { RECIPIENTS } from '../../../src/pki/store.ts';
 import { bootstrap, bootstrapHere, bootstrapWith, emptyDir } from '../../support/cli.ts';
-import { clusterText, profileText, repository } from '../../support/repository.ts';
+import { newClusterText, profileText, repository } from '../../support/repository.ts';
 import { needTool } from '../../support/tools.ts';
 
 // @module-tag slow: 25 s
@@ -25,7 +25,7 @@ function renderedRepository(more: Readonly<Record<string, string>> = {}) {
     { path: '/etc/plain', source: 'plain' },
   ];
   const repo = repository({
-    'cluster.yaml': clusterText({ profiles: ['./acme.yaml'], files }),
+    'cluster.yaml': newClusterText({ profiles: ['./acme.yaml'], files }),
     'acme.yaml': profileText(flag(2)),
     'templates/files/motd.hbs': 'Hello\n{{word nodeName}}\n',
     'addons/a.yaml': 'apiVersion: v1\nkind: Namespace\nmetadata: {name: a}\n',
@@ -81,7 +81,7 @@ test('render warns that a plain file would get the CRLF of this checkout', () =>
 });
 
 test('line ends and modes that the user has edited are changes', () => {
-  const spec = (mode: string) => clusterText({ files: [{ path: '/etc/plain', source: 'plain', mode }] });
+  const spec = (mode: string) => newClusterText({ files: [{ path: '/etc/plain', source: 'plain', mode }] });
   const repo = repository({ 'cluster.yaml': spec('0644'), plain: 'one\n' });
   expect(bootstrap(repo.root, 'init').status).toBe(0);
 
@@ -92,14 +92,14 @@ test('line ends and modes that the user has edited are changes', () => {
 });
 
 test('compares a cluster in a submodule with the commit that the current repository records', () => {
-  const clusters = repository({ 'eu/cluster.yaml': clusterText(flag(2)) });
+  const clusters = repository({ 'eu/cluster.yaml': newClusterText(flag(2)) });
   const repo = repository({});
   repo.git('submodule', 'add', '-q', clusters.root, 'clusters');
   repo.commit();
   expect(repo.plan('--dir', 'clusters/eu').status).toBe(0);
 
   repo.git('-C', 'clusters', 'tag', 'only-here');
-  clusters.commit({ 'eu/cluster.yaml': clusterText(flag(4)) });
+  clusters.commit({ 'eu/cluster.yaml': newClusterText(flag(4)) });
   repo.git('-C', 'clusters', 'pull', '-q');
   for (const dir of ['clusters/eu', 'clusters/*']) expect(repo.plan('--dir', dir).stdout).toContain('--v: 2 → 4');
   expect(bootstrap(repo.root, 'plan', '--base', 'only-here', '--dir', 'clusters/eu').stdout).toContain('--v: 2 → 4');
@@ -112,7 +112,7 @@ test.each([
   ['the cluster file', 'cluster.yaml', 2, /is 40 MiB in HEAD, larger than 32 MiB/],
 ])('%s that is too large in the revision is not read', (_, path, status, message) => {
   const files = {
-    'cluster.yaml': clusterText({ files: [{ path: '/etc/a', source: 'large' }] }),
+    'cluster.yaml': newClusterText({ files: [{ path: '/etc/a', source: 'large' }] }),
     large: 'a',
     [path]: '',
   };
@@ -120,7 +120,11 @@ test.each([
   truncateSync(join(repo.root, path), 40 << 20);
   repo.commit();
 
-  repo.write({ ...files, large: 'a', 'cluster.yaml': clusterText({ files: [{ path: '/etc/a', source: 'large' }] }) });
+  repo.write({
+    ...files,
+    large: 'a',
+    'cluster.yaml': newClusterText({ files: [{ path: '/etc/a', source: 'large' }] }),
+  });
   expect(repo.plan()).toMatchObject({ status, stdout: expect.stringMatching(message) });
 });
 

@@ -6,7 +6,7 @@ import { workspace } from '../../../src/cli/workspace.ts';
 import { isBehind, readCheckout } from '../../../src/operation/checkout.ts';
 import { loadChecked } from '../../../src/operation/load-cluster.ts';
 import { bootstrap } from '../../support/cli.ts';
-import { clusterText, profileText, repository, THREE_NODES } from '../../support/repository.ts';
+import { newClusterText, profileText, repository, THREE_NODES } from '../../support/repository.ts';
 import { needTool } from '../../support/tools.ts';
 
 const configMap = (value: string) => {
@@ -16,8 +16,8 @@ const configMap = (value: string) => {
 
 test('a long review mentions a removed node before any diff', () => {
   const nodes = [...THREE_NODES, { name: 'w7', role: 'worker', addresses: ['10.0.0.21'] }];
-  const repo = repository({ 'cluster.yaml': clusterText({ nodes }), 'addons/a.yaml': configMap('old') });
-  repo.write({ 'cluster.yaml': clusterText(), 'addons/a.yaml': configMap('new') });
+  const repo = repository({ 'cluster.yaml': newClusterText({ nodes }), 'addons/a.yaml': configMap('old') });
+  repo.write({ 'cluster.yaml': newClusterText(), 'addons/a.yaml': configMap('new') });
   const { stdout } = repo.plan('--prune');
   expect(stdout.length).toBeGreaterThan(60_000);
   expect(stdout.slice(0, 2000)).toContain('w7');
@@ -26,8 +26,8 @@ test('a long review mentions a removed node before any diff', () => {
 const FENCED = 'ann\n```\n ~~~\nmore';
 
 test.each([
-  ['a user', { 'cluster.yaml': clusterText({ access: { admins: { users: [FENCED] } } }) }],
-  ['a value', { 'cluster.yaml': clusterText({ values: { [FENCED]: 1 } }) }],
+  ['a user', { 'cluster.yaml': newClusterText({ access: { admins: { users: [FENCED] } } }) }],
+  ['a value', { 'cluster.yaml': newClusterText({ values: { [FENCED]: 1 } }) }],
   [
     'an object',
     {
@@ -39,7 +39,7 @@ test.each([
     },
   ],
 ])('a line break in the name of %s cannot end the code block of a review', (_, files) => {
-  const repo = repository({ 'cluster.yaml': clusterText() });
+  const repo = repository({ 'cluster.yaml': newClusterText() });
   repo.write(files);
   const { stdout, stderr } = repo.plan();
   expect(stdout + stderr).toContain('ann');
@@ -49,19 +49,19 @@ test.each([
 test('a template keeps such a line when it is shown', () => {
   const text = '```\n~~~~\n';
   const files = [{ path: '/etc/motd', source: 'motd.hbs' }];
-  const { root } = repository({ 'cluster.yaml': clusterText({ files }), 'templates/motd.hbs': text });
+  const { root } = repository({ 'cluster.yaml': newClusterText({ files }), 'templates/motd.hbs': text });
   expect(bootstrap(root, 'templates', 'show', 'motd').stdout).toContain(text);
 });
 
 test('a review names `apply` as the command that judges new directories of containerd', () => {
-  const repo = repository({ 'cluster.yaml': clusterText(), 'moved.toml': 'root = "/data/containerd"\n' });
-  repo.write({ 'cluster.yaml': clusterText({ containerd: { config: 'moved.toml' } }) });
+  const repo = repository({ 'cluster.yaml': newClusterText(), 'moved.toml': 'root = "/data/containerd"\n' });
+  repo.write({ 'cluster.yaml': newClusterText({ containerd: { config: 'moved.toml' } }) });
   expect(repo.plan().stdout.replace(/\s+/g, ' ')).toContain('or runs no container, apply rejects spec.containerd');
 });
 
 test('a review names `apply` as the command that judges a new provider ID', () => {
   const withId = (providerID: string) =>
-    clusterText({ nodes: THREE_NODES.with(0, { ...THREE_NODES[0], providerID } as never) });
+    newClusterText({ nodes: THREE_NODES.with(0, { ...THREE_NODES[0], providerID } as never) });
   const repo = repository({ 'cluster.yaml': withId('lab://one') });
   repo.write({ 'cluster.yaml': withId('lab://two') });
   expect(repo.plan().stdout.replace(/\s+/g, ' ')).toContain(
@@ -70,15 +70,15 @@ test('a review names `apply` as the command that judges a new provider ID', () =
 });
 
 test('nodes that only get a new file do not get their first revision', () => {
-  const repo = repository({ 'cluster.yaml': clusterText() });
-  repo.write({ 'cluster.yaml': clusterText({ files: [{ path: '/etc/motd', content: 'hello' }] }) });
+  const repo = repository({ 'cluster.yaml': newClusterText() });
+  repo.write({ 'cluster.yaml': newClusterText({ files: [{ path: '/etc/motd', content: 'hello' }] }) });
   const { stdout } = repo.plan();
   expect(stdout).toContain('/etc/motd');
   expect(stdout).not.toContain('first revision');
 });
 
 test.skipIf(!needTool('git-crypt'))('an unlocked clone with git-crypt has no changes', () => {
-  const repo = repository({ 'cluster.yaml': clusterText() });
+  const repo = repository({ 'cluster.yaml': newClusterText() });
   execFileSync('git-crypt', ['init'], { cwd: repo.root, stdio: 'ignore' });
   repo.write({ '.gitattributes': 'pki/** filter=git-crypt diff=git-crypt\n' });
   expect(bootstrap(repo.root, 'init')).toMatchObject({ status: 0 });
@@ -102,7 +102,7 @@ test.each([['moves a submodule', ''], ...Object.entries(DELETED)])(
       'acme/templates/motd.hbs': 'acme\n',
     });
     const repo = repository({
-      'prod/cluster.yaml': clusterText({
+      'prod/cluster.yaml': newClusterText({
         profiles: ['ha', 'small', '../shared/acme.yaml'],
         files: [{ path: '/etc/motd', source: 'motd.hbs' }],
       }),

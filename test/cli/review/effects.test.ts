@@ -3,7 +3,7 @@ import { join } from 'node:path';
 import { describe, expect, test } from 'vitest';
 import { parse } from 'yaml';
 import { bootstrap, type Ran } from '../../support/cli.ts';
-import { clusterText, profileText, repository, THREE_NODES } from '../../support/repository.ts';
+import { newClusterText, profileText, repository, THREE_NODES } from '../../support/repository.ts';
 
 // @module-tag slow: 15 s
 const WORKER = { name: 'w1', role: 'worker', addresses: ['10.0.0.21'] };
@@ -27,7 +27,7 @@ describe('the commits of an upgrade in a profile', () => {
   /** The last settings are in the working tree. */
   function history(...specs: readonly object[]) {
     const repo = repository({});
-    const cluster = clusterText({ profiles: ['./acme.yaml'], packages: {}, nodes: [...THREE_NODES, WORKER] });
+    const cluster = newClusterText({ profiles: ['./acme.yaml'], packages: {}, nodes: [...THREE_NODES, WORKER] });
     for (const spec of specs) {
       repo.commit();
       repo.write({ 'cluster.yaml': cluster, 'acme.yaml': profileText(spec) });
@@ -98,15 +98,15 @@ describe('the row of a cluster begins with its most dangerous effect', () => {
     ],
   ])('%s', (_, edit, beginning) => {
     const nodes = [...THREE_NODES, WORKER];
-    const repo = repository({ 'clusters/a/cluster.yaml': clusterText({ nodes }) });
-    repo.write({ 'clusters/a/cluster.yaml': clusterText({ nodes, ...edit }) });
+    const repo = repository({ 'clusters/a/cluster.yaml': newClusterText({ nodes }) });
+    repo.write({ 'clusters/a/cluster.yaml': newClusterText({ nodes, ...edit }) });
     expect(flat(repo.plan('--dir', 'clusters/*'))).toContain(`RESULT clusters/a ${beginning}`);
   });
 });
 
 describe('several clusters', () => {
   const site = (name: string, net: number, endpoint = `${name}.example.com`) => ({
-    [`clusters/${name}/cluster.yaml`]: clusterText({
+    [`clusters/${name}/cluster.yaml`]: newClusterText({
       profiles: ['../../acme.yaml'],
       controlPlaneEndpoint: endpoint,
       nodes: [1, 2, 3].map((i) => ({ name: `${name}${i}`, addresses: [`10.${net}.0.${i}`] })),
@@ -141,7 +141,7 @@ describe('prerequisites', () => {
     JSON.parse(ran.stdout).prerequisites.map(({ command }: { command: string }) => command);
 
   function withKeys() {
-    const repo = repository({ 'eu/cluster.yaml': clusterText() });
+    const repo = repository({ 'eu/cluster.yaml': newClusterText() });
     expect(bootstrap(repo.root, 'init', '--dir', 'eu').status).toBe(0);
     repo.git('add', '--force', 'eu/pki');
     repo.commit();
@@ -157,7 +157,7 @@ describe('prerequisites', () => {
     ],
   ])('%s: `render` is named until it has run', (_, edit) => {
     const repo = withKeys();
-    repo.write({ 'eu/cluster.yaml': clusterText(edit) });
+    repo.write({ 'eu/cluster.yaml': newClusterText(edit) });
     expect(repo.commands()).toEqual(['bootstrap render --dir eu']);
     const ran = repo.plan('--dir', 'eu');
     expect([ran.status, flat(ran)]).toEqual([2, expect.stringContaining('must run `bootstrap render --dir eu`')]);
@@ -189,7 +189,7 @@ describe('prerequisites', () => {
     ['required encryption needs encrypted keys', { pki: { encryption: 'age' } }, ['bootstrap pki encrypt --dir eu']],
   ])('%s', (_, edit, commands) => {
     const repo = withKeys();
-    repo.write({ 'eu/cluster.yaml': clusterText(edit) });
+    repo.write({ 'eu/cluster.yaml': newClusterText(edit) });
     expect(repo.commands()).toEqual(commands);
   });
 
@@ -200,15 +200,15 @@ describe('prerequisites', () => {
     repo.commit();
     expect(repo.commands()).toEqual([]);
 
-    repo.write({ 'eu/cluster.yaml': clusterText({ apiServer: { certSANs: ['a.example.com'] } }) });
+    repo.write({ 'eu/cluster.yaml': newClusterText({ apiServer: { certSANs: ['a.example.com'] } }) });
     expect(repo.commands()).toEqual(['bootstrap certs csr --dir eu']);
   });
 
   test('a new cluster needs its keys, and a new worker does if git has none', () => {
-    const repo = repository({ 'eu/cluster.yaml': clusterText() });
+    const repo = repository({ 'eu/cluster.yaml': newClusterText() });
     repo.write({
-      'eu/cluster.yaml': clusterText({ nodes: [...THREE_NODES, WORKER] }),
-      'us/cluster.yaml': clusterText({ pki: { encryption: 'age' } }),
+      'eu/cluster.yaml': newClusterText({ nodes: [...THREE_NODES, WORKER] }),
+      'us/cluster.yaml': newClusterText({ pki: { encryption: 'age' } }),
     });
     expect(['eu', 'us'].map((dir) => commandsOf(repo.plan('--dir', dir, '-o', 'json')))).toEqual([
       ['bootstrap render --dir eu'],

@@ -3,13 +3,17 @@ import { join } from 'node:path';
 import { describe, expect, test } from 'vitest';
 import { newIdentity } from '../../../src/pki/age/age.ts';
 import { bootstrap, bootstrapProcess, bootstrapWith, filesOf, snapshot } from '../../support/cli.ts';
-import { clusterText, repository } from '../../support/repository.ts';
+import { newClusterText, repository } from '../../support/repository.ts';
 
 const SPEC = { encryption: { provider: 'secretbox' } };
-const EDIT = clusterText({ ...SPEC, scheduler: { extraArgs: { v: 4 } }, apiServer: { certSANs: ['a.example.com'] } });
+const EDIT = newClusterText({
+  ...SPEC,
+  scheduler: { extraArgs: { v: 4 } },
+  apiServer: { certSANs: ['a.example.com'] },
+});
 
 function initialized() {
-  const repo = repository({ 'cluster.yaml': clusterText(SPEC) });
+  const repo = repository({ 'cluster.yaml': newClusterText(SPEC) });
   expect(bootstrap(repo.root, 'init').status).toBe(0);
   return { ...repo, withKeys: (...args: readonly string[]) => bootstrap(repo.root, ...args) };
 }
@@ -87,7 +91,7 @@ describe('a clone without keys', () => {
       'secrets/ssh_config': '',
       'secrets/values.yaml': 'a: b',
     };
-    const repo = repository({ 'cluster.yaml': clusterText(spec), '.gitignore': 'secrets/\n', ...secrets });
+    const repo = repository({ 'cluster.yaml': newClusterText(spec), '.gitignore': 'secrets/\n', ...secrets });
     const clone = repo.clone();
 
     for (const dir of [repo.root, clone]) {
@@ -143,8 +147,8 @@ test('no review shows a secret of either side', () => {
       },
     ],
   });
-  const repo = repository({ 'cluster.yaml': clusterText(spec('hunter1', true)) });
-  repo.write({ 'cluster.yaml': clusterText(spec('hunter2', false)) });
+  const repo = repository({ 'cluster.yaml': newClusterText(spec('hunter1', true)) });
+  repo.write({ 'cluster.yaml': newClusterText(spec('hunter2', false)) });
 
   for (const option of ['--verbose', '--output=json']) {
     const { status, stdout, stderr } = repo.plan(option);
@@ -157,7 +161,7 @@ test('no review shows a secret of either side', () => {
 test('a secret file in git restarts nothing, unless it changes', () => {
   const key = (text: string) => `-----BEGIN PRIVATE KEY-----\n${text}\n-----END PRIVATE KEY-----\n`;
   const repo = repository({
-    'cluster.yaml': clusterText({ files: [{ path: '/etc/a.key', source: 'a' }] }),
+    'cluster.yaml': newClusterText({ files: [{ path: '/etc/a.key', source: 'a' }] }),
     a: key('one'),
   });
   expect(repo.plan('--set', 'spec.ssh.user=ann')).toMatchObject({ status: 0, stderr: '' });

@@ -227,7 +227,6 @@ const CASES: readonly (readonly [valid: Flags, invalid: Flags, message: string])
     { 'kubelet-preferred-address-types': 'internalip' },
     '"internalip" is not a type of address',
   ],
-  [{ 'allow-privileged': 'true' }, { 'allow-privileged': 'false' }, 'most network plugins are rejected'],
 ];
 
 /** The same for rules of all Kubernetes components. */

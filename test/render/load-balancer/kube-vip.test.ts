@@ -1,7 +1,6 @@
 import { execFileSync } from 'node:child_process';
 import { expect, test } from 'vitest';
 import { parse } from 'yaml';
-import { inspectCluster } from '../../../src/config/load.ts';
 import { clusterObjects } from '../../../src/render/cluster/cluster-objects.ts';
 import {
   clusterOf,
@@ -12,6 +11,7 @@ import {
   specOf,
   textOf,
 } from '../../support/render-fixtures.ts';
+import { clusterFaults } from '../../support/spec.ts';
 import { withoutProtections } from '../../support/without-protections.ts';
 
 const held = (more: object = {}) =>
@@ -124,12 +124,7 @@ test('a BGP peer of the wrong address family is an error, or a warning if anothe
     const bgp = { as: 65000, peers: routers.map((address) => ({ address, as: 65001 })) };
     const spec = held({ loadBalancer: { type: 'kube-vip', bgp } });
     const text = JSON.stringify(withoutProtections(spec));
-    return inspectCluster({
-      file: '/nowhere/cluster.yaml',
-      shown: 'cluster.yaml',
-      profileFolders: [],
-      text,
-    }).diagnostics.map(({ severity, at }) => `${severity} ${at?.path}`);
+    return clusterFaults(text).map(({ severity, at }) => `${severity} ${at?.path}`);
   };
   expect(diagnostics('10.0.0.1')).toEqual([]);
   expect(diagnostics('fd00::1')).toEqual(['error spec.loadBalancer.bgp.peers[0].address']);

@@ -13,7 +13,7 @@ import type { TaskInput } from '../../../src/workflows/apply/input.ts';
 import { publishTrustedCasAndKeys } from '../../../src/workflows/apply/objects/api-objects.ts';
 import { addClusterReaders } from '../../../src/workflows/apply/readers.ts';
 import { bootstrapHere, clusterDir } from '../../support/cli.ts';
-import { file, THREE } from '../../support/spec.ts';
+import { THREE, unprotectedFile } from '../../support/spec.ts';
 
 const { signal } = new AbortController();
 
@@ -50,7 +50,7 @@ async function requestsCheck(existing: readonly string[]): Promise<boolean> {
     const isThere = method !== 'GET' || existing.includes(path);
     return { status: isThere ? 200 : 404, text: '', body: isThere ? {} : { kind: 'Status', reason: 'NotFound' } };
   };
-  const dir = clusterDir(file(THREE));
+  const dir = clusterDir(unprotectedFile(THREE));
   await bootstrapHere(dir, 'init');
   const input = {
     ...(await renderInMemory(await openCluster({ dir }, 'keep'))),
