@@ -1,6 +1,7 @@
 import { existsSync, readdirSync, readFileSync, statSync } from 'node:fs';
 import { join } from 'node:path';
 import { withCertificates } from '../../changes/renewal.ts';
+import { judgeSettings } from '../../changes/unsafe-settings.ts';
 import { allNodes, type Cluster } from '../../config/cluster.ts';
 import { makeNodeFiles, type NodeFiles } from '../../node-files/node-files.ts';
 import { hasUserSecrets, isOmitted } from '../../node-files/secret-files.ts';
@@ -88,7 +89,7 @@ export async function renderFiles(
       ...certificates.warnings,
       ...expiring.map(({ warning }) => warning),
       ...warnOfExpiredExternalCas(cluster, now),
-      ...warnings,
+      ...judgeSettings(cluster, warnings, 'warning'),
       ...warnAboutLeftoverKeys(space, former),
       ...warnAboutMountedCertificates(directory, certificates.pki, nodesPlan),
     ],
