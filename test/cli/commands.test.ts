@@ -222,9 +222,9 @@ describe('the output of render', () => {
       .replace(/ *- name: cp[23]\n.*\n/g, '')
       .replace('[ha]', '[single]');
     writeFileSync(path, text);
-    expect(bootstrap(dir, 'render', '--dry-run').stdout).toMatch(/^ {2}- nodes\/cp3: 51 files to remove$/m);
+    expect(bootstrap(dir, 'render', '--dry-run').stdout).toMatch(/^ {2}- nodes\/cp3: 52 files to remove$/m);
     const { stdout } = bootstrap(dir, 'render');
-    expect(stdout).toMatch(/^ {2}- nodes\/cp3: 51 files removed$/m);
+    expect(stdout).toMatch(/^ {2}- nodes\/cp3: 52 files removed$/m);
     expect(stdout).not.toContain('nodes/cp3/');
   });
 });

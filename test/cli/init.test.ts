@@ -62,12 +62,13 @@ const NODE_FILES = [
   'etc/kubernetes/scheduler.conf',
   'etc/systemd/system/kubelet.service.d/20-bootstrap.conf',
   'var/lib/kubelet/config.yaml',
-  // for the lines that `init` writes
+  // for the protections
   'etc/kubernetes/extend-certificates.sh',
   'etc/kubernetes/pki/encryption/config.yaml',
   'etc/kubernetes/pki/encryption/providers',
   'etc/kubernetes/pki/etcd/ca.key',
   'etc/kubernetes/pki/front-proxy-ca.key',
+  'etc/kubernetes/policy/pod-security.yaml',
   'etc/systemd/system/bootstrap-backup.service',
   'etc/systemd/system/bootstrap-backup.timer',
   'etc/systemd/system/bootstrap-extend.service',
@@ -273,7 +274,7 @@ describe('init', () => {
     const ran = bootstrap(dir, 'init', '-q', ...HA_OPTIONS);
     expect(ran.stdout).toMatch(/^Created the files of a control plane .*\n$/);
     expect(bootstrap(dir, 'render', '-q', '--set', 'spec.apiServer.extraArgs.v=4').stdout).toBe(
-      '3 files changed, 150 unchanged\n',
+      '3 files changed, 153 unchanged\n',
     );
   });
 
