@@ -2,7 +2,7 @@ import { chownSync, cpSync, mkdirSync, readFileSync, renameSync, rmSync, symlink
 import { dirname, join } from 'node:path';
 import { beforeEach, describe, expect, test } from 'vitest';
 import { bootstrap, emptyDir } from '../support/cli.ts';
-import { newFile, THREE } from '../support/spec.ts';
+import { file, newFile, THREE } from '../support/spec.ts';
 
 // @module-tag slow: 5 s
 
@@ -15,7 +15,7 @@ describe('common/ next to the cluster directories', () => {
     mkdirSync(dirname(join(clusters, path)), { recursive: true });
     writeFileSync(join(clusters, path), text);
   };
-  const profile = (spec: string) => newFile(spec).replace('kind: Cluster', 'kind: Profile');
+  const profile = (spec: string) => file(spec).replace('kind: Cluster', 'kind: Profile');
   /** stderr of a command that fails with 65. */
   const invalid = () => {
     const { status, stdout, stderr } = bootstrap(clusters, 'render', '--dry-run', '--dir', 'eu');

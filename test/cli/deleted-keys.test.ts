@@ -217,7 +217,7 @@ describe('a lost key for Secrets', () => {
 
   test('keeps its last copy in nodes/, even if the cluster file no longer asks for it', async () => {
     const dir = copyWithout(await newCluster(false), ['pki/encryption', '.bootstrap-unapplied']);
-    editSpec(dir, { encryption: undefined });
+    editSpec(dir, { encryption: null });
     run(dir, 'render', 76);
   });
 

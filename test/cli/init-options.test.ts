@@ -209,10 +209,7 @@ describe.runIf(needTool('script'))('the prompts of init', () => {
       kubernetesVersion: 'v1.34.3',
       controlPlaneEndpoint: '10.0.0.10',
       loadBalancer: { type: 'kube-vip' },
-      networking: { plugin: 'flannel', networkPolicy: true, blockMetadata: true, firewallSources: 'interface' },
-      encryption: { provider: 'secretbox' },
-      pki: { extendOnNodes: true },
-      etcd: { backup: { schedule: '*-*-* 00/12:00' } },
+      networking: { plugin: 'flannel' },
       packages: {
         ...PACKAGES,
         containerd: {

@@ -2,7 +2,7 @@ import { mkdirSync, readFileSync, symlinkSync, writeFileSync } from 'node:fs';
 import { dirname, join } from 'node:path';
 import { beforeEach, expect, test } from 'vitest';
 import { bootstrap, emptyDir } from '../support/cli.ts';
-import { newFile } from '../support/spec.ts';
+import { file, newFile } from '../support/spec.ts';
 
 const SCHEDULER = 'manifests/kube-scheduler.yaml.hbs';
 
@@ -18,7 +18,7 @@ function write(path: string, text: string): void {
 beforeEach(() => {
   dir = join(emptyDir(), 'eu');
   const spec = 'values: {owner: Platform Team}\nfiles: [{path: /etc/motd, source: files/motd.hbs}]';
-  write('profiles/team.yaml', newFile(spec).replace('kind: Cluster', 'kind: Profile'));
+  write('profiles/team.yaml', file(spec).replace('kind: Cluster', 'kind: Profile'));
   write('profiles/team/templates/files/motd.hbs', '{{> owner}}\n');
   write('profiles/team/templates/partials/owner.hbs', 'Managed by {{text values.owner}}\n');
   write('cluster.yaml', newFile('profiles: [team]\nnodes: [{name: cp1, addresses: [192.0.2.11]}]'));

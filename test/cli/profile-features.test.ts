@@ -9,7 +9,7 @@ import { load, loadChecked } from '../../src/operation/load-cluster.ts';
 import { checkGroupTemplates, groupEntry } from '../../src/publish/user-data/worker-group.ts';
 import { bootstrapHere, emptyDir } from '../support/cli.ts';
 import { writeRecipes } from '../support/recipes.ts';
-import { newFile } from '../support/spec.ts';
+import { file, newFile } from '../support/spec.ts';
 
 // @module-tag slow: 10 s
 
@@ -31,7 +31,7 @@ function write(path: string, text: string): void {
 }
 
 const writeProfile = (spec: string) =>
-  write('profiles/team.yaml', newFile(spec).replace('kind: Cluster', 'kind: Profile'));
+  write('profiles/team.yaml', file(spec).replace('kind: Cluster', 'kind: Profile'));
 const writeCluster = (spec: string, nodes = CP1) =>
   write('cluster.yaml', newFile(`profiles: [team]\nnodes: [${nodes}]\n${spec}`));
 const worker = (i: number, more = '') => `{name: w${i}, role: worker, addresses: [192.0.2.2${i}], ${more}}`;

@@ -3,7 +3,7 @@ import { dirname, join } from 'node:path';
 import { beforeEach, expect, test } from 'vitest';
 import { withOrigin } from '../../src/render/template/origin.ts';
 import { bootstrapHere, emptyDir } from '../support/cli.ts';
-import { newFile } from '../support/spec.ts';
+import { file, newFile } from '../support/spec.ts';
 
 const SCHEDULER = 'manifests/kube-scheduler.yaml.hbs';
 const BUILTIN = readFileSync(new URL(`../../templates/${SCHEDULER}`, import.meta.url), 'utf8');
@@ -21,7 +21,7 @@ function write(path: string, text: string): void {
 const labelled = (from: string) => BUILTIN.replace('  labels:\n', `$&    ${from}: {{yaml values.team}}\n`);
 
 function writeProfile(name: string, root = '.'): void {
-  write(`${root}/profiles/${name}.yaml`, newFile(`values: {team: ${name}}`).replace('kind: Cluster', 'kind: Profile'));
+  write(`${root}/profiles/${name}.yaml`, file(`values: {team: ${name}}`).replace('kind: Cluster', 'kind: Profile'));
   write(`${root}/profiles/${name}/templates/${SCHEDULER}`, labelled(name));
 }
 

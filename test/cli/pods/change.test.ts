@@ -15,7 +15,7 @@ import { join } from 'node:path';
 import { describe, expect, test } from 'vitest';
 import { parse } from 'yaml';
 import { BOOTSTRAP, bootstrap, emptyDir, filesOf, type Ran, snapshot } from '../../support/cli.ts';
-import { newFile } from '../../support/spec.ts';
+import { file } from '../../support/spec.ts';
 
 // @module-tag slow: 15 s
 
@@ -34,7 +34,7 @@ function site(spec = NODES): { readonly dir: string; readonly manifest: (name: s
   const base = emptyDir();
   const dir = join(base, 'cluster');
   mkdirSync(dir);
-  writeFileSync(join(dir, 'cluster.yaml'), newFile(spec));
+  writeFileSync(join(dir, 'cluster.yaml'), file(spec));
   return {
     dir,
     manifest: (name, text) => {
@@ -313,7 +313,7 @@ describe('pods remove', () => {
         'static-pods/default_web.yaml is kept, though nothing refers to it any more\n' +
         'next: bootstrap apply --node cp2\n',
     );
-    expect(clusterFile(dir)).toBe(newFile(NODES));
+    expect(clusterFile(dir)).toBe(file(NODES));
   });
 
   test('rejects the removal of a pod that shares its file with other pods, and shows a solution', () => {
@@ -324,7 +324,7 @@ describe('pods remove', () => {
         '  `bootstrap pods remove static-pods/default_a.yaml` removes all of them; to remove only this one, delete it from static-pods/default_a.yaml and run `bootstrap apply`\n',
     );
     run(dir, only('remove', 'static-pods/default_a.yaml'));
-    expect(clusterFile(dir)).toBe(newFile(NODES));
+    expect(clusterFile(dir)).toBe(file(NODES));
   });
 
   test('removes pods that are defined in the cluster file itself from all entries with that name', () => {

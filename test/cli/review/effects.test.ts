@@ -3,7 +3,7 @@ import { join } from 'node:path';
 import { describe, expect, test } from 'vitest';
 import { parse } from 'yaml';
 import { bootstrap, type Ran } from '../../support/cli.ts';
-import { newClusterText, profileText, repository, THREE_NODES } from '../../support/repository.ts';
+import { clusterText, newClusterText, profileText, repository, THREE_NODES } from '../../support/repository.ts';
 
 // @module-tag slow: 15 s
 const WORKER = { name: 'w1', role: 'worker', addresses: ['10.0.0.21'] };
@@ -27,7 +27,7 @@ describe('the commits of an upgrade in a profile', () => {
   /** The last settings are in the working tree. */
   function history(...specs: readonly object[]) {
     const repo = repository({});
-    const cluster = newClusterText({ profiles: ['./acme.yaml'], packages: {}, nodes: [...THREE_NODES, WORKER] });
+    const cluster = clusterText({ profiles: ['./acme.yaml'], packages: {}, nodes: [...THREE_NODES, WORKER] });
     for (const spec of specs) {
       repo.commit();
       repo.write({ 'cluster.yaml': cluster, 'acme.yaml': profileText(spec) });
