@@ -3,7 +3,7 @@ import { join } from 'node:path';
 import { expect, test } from 'vitest';
 import { minorFacts } from '../../src/kubernetes/versions/facts.ts';
 import { bootstrap, bootstrapWith, emptyDir } from '../support/cli.ts';
-import { newFile } from '../support/spec.ts';
+import { unprotectedFile } from '../support/spec.ts';
 
 const POD = `apiVersion: v1
 kind: Pod
@@ -28,7 +28,7 @@ function makeCluster(): string {
   const nodes = 'nodes: [{name: cp1, addresses: [192.0.2.1]}]\nnetworking: {plugin: flannel}';
   writeFileSync(
     join(dir, 'cluster.yaml'),
-    newFile(`${nodes}\nstaticPods: [{source: web.yaml}]\nkubernetesVersion: v1.36.2`),
+    unprotectedFile(`${nodes}\nstaticPods: [{source: web.yaml}]\nkubernetesVersion: v1.36.2`),
   );
   return dir;
 }
