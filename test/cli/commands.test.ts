@@ -99,6 +99,7 @@ describe('profiles', () => {
       'ha-external-etcd',
       'hardened',
       'lab',
+      'protections',
       'rhel',
       'single',
       'small',
