@@ -20,7 +20,12 @@ import {
   requestsIn,
   resolveProfiles,
 } from './merge/profiles.ts';
-import { findAddedProtections, withAppendedResources, withProtections } from './merge/protections.ts';
+import {
+  findAddedProtections,
+  withAppendedResources,
+  withProtections,
+  withUniqueResources,
+} from './merge/protections.ts';
 import { applySet, parsePath } from './merge/set-option.ts';
 import type { ProfileFolder, ProfileRequest, ProfileSearch } from './profiles/find.ts';
 import { withValueDefaults } from './profiles/values-schema.ts';
@@ -217,7 +222,8 @@ export function profilesOf(document: Tree, search: ProfileSearch, fill: FillProf
 /** The `spec` of a cluster file with its profiles and the defaults. */
 export function effectiveSpec(document: Tree, profiles: FilledProfiles, search: ProfileSearch): MapTree {
   const protections = apiVersionOf(document) === API_VERSION ? readProtections(search).spec : undefined;
-  return withDefaults(mergedSpec(profiles, document, protections));
+  const spec = withDefaults(mergedSpec(profiles, document, protections));
+  return protections ? withUniqueResources(spec) : spec;
 }
 
 const asOldVersion = (document: Tree): Tree =>

@@ -75,6 +75,16 @@ export function withAppendedResources(layer: Tree): Tree {
   return list?.kind === 'list' && !list.form ? setAt(layer, RESOURCES, { ...list, form: 'append' }) : layer;
 }
 
+/** A layer may repeat a resource that it adds to, as the output of `config show` does. */
+export function withUniqueResources(spec: MapTree): MapTree {
+  const list = at(spec, RESOURCES);
+  if (list?.kind !== 'list') return spec;
+
+  const names = list.items.map((item) => asText(item));
+  const items = list.items.filter((_, i) => names.indexOf(names[i]) === i);
+  return setAt(spec, RESOURCES, { ...list, items }) as MapTree;
+}
+
 /**
  * Adds the protections that no layer has set or turned off.
  * @param spec the merged layers
