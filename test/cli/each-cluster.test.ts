@@ -75,7 +75,7 @@ describe('--dir with several clusters', () => {
     const ran = bootstrap(repository, 'audit', '--dir', 'clusters/*', '-o', 'json', '--skip', '1.1.12');
     expect(ran.status).toBe(65);
     expect(ran.stderr).toMatch(
-      /^clusters\/us\n {2}clusters\/us\/cluster\.yaml:7:.*"10\.0\.0\.999" is not an IP address\n/,
+      /^clusters\/us\n {2}clusters\/us\/cluster\.yaml:8:.*"10\.0\.0\.999" is not an IP address\n/,
     );
     const { clusters } = JSON.parse(ran.stdout);
     expect(clusters).toMatchObject([
