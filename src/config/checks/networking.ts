@@ -12,7 +12,7 @@ import {
 import { type Diagnostic, errorAt, warningAt } from '../../util/errors.ts';
 import { listed } from '../../util/text.ts';
 import { asUnsafe } from '../../util/unsafe-setting.ts';
-import { isPoolPlaceholder } from '../cluster.ts';
+import { controlPlaneTrees, isPoolPlaceholder, isWorker } from '../cluster.ts';
 import { asBoolean, asList, asStrings, asText, at, entriesOf, type MapTree, type Tree } from '../tree.ts';
 
 /** Service and pod networks: large enough, apart from each other and the nodes, with matching IP families. */
@@ -150,12 +150,20 @@ function* checkNetworkPolicy(spec: MapTree, pods: readonly Cidr[]): Generator<Di
     return;
   }
 
+  const familiesOf = (node: Tree) =>
+    asStrings(at(node, ['addresses']))
+      .filter(isAddress)
+      .map(familyOf);
+  const [clusterFamily] = controlPlaneTrees(spec).flatMap(familiesOf);
+
   // kube-router needs a node address in each IP family of the pods (NewKRNode in its pkg/utils/node.go)
   for (const node of asList(at(spec, ['nodes']))) {
     const list = at(node, ['addresses']);
-    const families = asStrings(list).filter(isAddress).map(familyOf);
+    const families = familiesOf(node);
     const missing = pods.find(({ family }) => !families.includes(family));
     if (!list || !families.length || !missing) continue;
+    // `checkNodes` reports this, and turning the policies off would not help
+    if (!isWorker(node) && families[0] !== clusterFamily) continue;
 
     const message = `has no IPv${missing.family} address, which spec.networking.networkPolicy needs for the pods in ${missing.text}`;
     yield errorAt(list, message, `add the node's IPv${missing.family} address, or set that field to false`);
