@@ -16,7 +16,7 @@ import {
   startBootstrap,
 } from '../support/cli.ts';
 import { withKillAfter } from '../support/injected-fault.ts';
-import { file, THREE } from '../support/spec.ts';
+import { newFile, THREE } from '../support/spec.ts';
 
 // @module-tag slow: 50 s
 
@@ -62,12 +62,13 @@ const NODE_FILES = [
   'etc/kubernetes/scheduler.conf',
   'etc/systemd/system/kubelet.service.d/20-bootstrap.conf',
   'var/lib/kubelet/config.yaml',
-  // for the lines that `init` writes
+  // for the protections
   'etc/kubernetes/extend-certificates.sh',
   'etc/kubernetes/pki/encryption/config.yaml',
   'etc/kubernetes/pki/encryption/providers',
   'etc/kubernetes/pki/etcd/ca.key',
   'etc/kubernetes/pki/front-proxy-ca.key',
+  'etc/kubernetes/policy/pod-security.yaml',
   'etc/systemd/system/bootstrap-backup.service',
   'etc/systemd/system/bootstrap-backup.timer',
   'etc/systemd/system/bootstrap-extend.service',
@@ -203,7 +204,7 @@ describe('init', () => {
   });
 
   test('rejects options that contradict the existing cluster file', () => {
-    const dir = clusterDir(file(THREE));
+    const dir = clusterDir(newFile(THREE));
     const ran = bootstrap(dir, 'init', '--node', 'cp1=10.0.0.99');
     expect(ran.status).toBe(64);
     expect(ran.stderr).toContain('cluster.yaml already exists');
@@ -273,7 +274,7 @@ describe('init', () => {
     const ran = bootstrap(dir, 'init', '-q', ...HA_OPTIONS);
     expect(ran.stdout).toMatch(/^Created the files of a control plane .*\n$/);
     expect(bootstrap(dir, 'render', '-q', '--set', 'spec.apiServer.extraArgs.v=4').stdout).toBe(
-      '3 files changed, 150 unchanged\n',
+      '3 files changed, 153 unchanged\n',
     );
   });
 
@@ -316,7 +317,7 @@ describe('init', () => {
   });
 
   test('writes nothing if the cluster file has an error, even in a single flag', () => {
-    const dir = clusterDir(file(`${THREE}\napiServer: {extraArgs: {audit-log-max-age: 30}}`));
+    const dir = clusterDir(newFile(`${THREE}\napiServer: {extraArgs: {audit-log-max-age: 30}}`));
     const ran = bootstrap(dir, 'init');
     expect(ran.status).toBe(65);
     expect(ran.stderr).toMatch(

@@ -2,7 +2,7 @@ import { mkdirSync, readFileSync, symlinkSync, writeFileSync } from 'node:fs';
 import { dirname, join } from 'node:path';
 import { beforeEach, expect, test } from 'vitest';
 import { bootstrap, emptyDir } from '../support/cli.ts';
-import { file } from '../support/spec.ts';
+import { file, newFile } from '../support/spec.ts';
 
 const SCHEDULER = 'manifests/kube-scheduler.yaml.hbs';
 
@@ -21,7 +21,7 @@ beforeEach(() => {
   write('profiles/team.yaml', file(spec).replace('kind: Cluster', 'kind: Profile'));
   write('profiles/team/templates/files/motd.hbs', '{{> owner}}\n');
   write('profiles/team/templates/partials/owner.hbs', 'Managed by {{text values.owner}}\n');
-  write('cluster.yaml', file('profiles: [team]\nnodes: [{name: cp1, addresses: [192.0.2.11]}]'));
+  write('cluster.yaml', newFile('profiles: [team]\nnodes: [{name: cp1, addresses: [192.0.2.11]}]'));
 });
 
 test('the partials of a profile work in files and manifests, and the cluster can replace them', () => {
@@ -71,7 +71,7 @@ test.each([
   (template, result) => {
     write(
       'cluster.yaml',
-      file('profiles: [team]\nnodes: [{name: cp1, addresses: [192.0.2.11]}]\nvalues: {two: [1, 2]}'),
+      newFile('profiles: [team]\nnodes: [{name: cp1, addresses: [192.0.2.11]}]\nvalues: {two: [1, 2]}'),
     );
     write('profiles/team/templates/files/motd.hbs', template);
     write('profiles/team/templates/partials/owner.hbs', 'a');
