@@ -18,10 +18,13 @@ import { eventually, startWorld } from './world/world.ts';
 
 // @module-tag slow: 825 s
 
+/** Earlier releases read only this version. */
+const fileOf = (spec: object) => ({ apiVersion: 'bootstrap/v1alpha1', kind: 'Cluster', spec });
+
 /** Starts machines, and creates the cluster directory with the earlier version. */
 async function started(nodes: number) {
   const earlier = buildCommit(COMMIT);
-  const world = await startWorld({ nodes });
+  const world = await startWorld({ nodes, fileOf });
   const attempt = (program: string, ...args: readonly string[]) =>
     program === BOOTSTRAP
       ? bootstrap(world.dir, ...args)
@@ -237,7 +240,7 @@ const hasCharts =
 
 /** An API server for one `describe` block, on which the earlier version has installed a chart. */
 function withChart() {
-  const api = realApi();
+  const api = realApi({ fileOf });
   const { dir, setSpec, chart, get } = api;
   const start = (...more: string[]) =>
     spawn(process.execPath, [buildCommit(COMMIT), 'apply', '--objects', '--yes', ...more], {

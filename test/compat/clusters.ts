@@ -8,6 +8,7 @@ export interface Cluster {
   readonly since?: string;
   readonly spec: {
     readonly nodes: readonly { name: string; addresses: readonly string[] }[];
+    readonly nodeGroups?: object;
   };
   readonly files?: Readonly<Record<string, string>>;
   readonly charts?: Readonly<Record<string, string>>;
@@ -19,7 +20,7 @@ export const CLUSTERS: Readonly<Record<string, Cluster>> = parse(
   { merge: true },
 );
 
-/** Writes the cluster file, and the files next to it. */
+/** Writes the cluster file with four comments, and the files next to it. */
 export async function writeCluster(dir: string, { spec, files = {}, charts = {} }: Cluster): Promise<void> {
   const write = (path: string, content: string | Buffer) => {
     mkdirSync(dirname(join(dir, path)), { recursive: true });
@@ -27,7 +28,10 @@ export async function writeCluster(dir: string, { spec, files = {}, charts = {} 
   };
   const head = { apiVersion: 'bootstrap/v1alpha1', kind: 'Cluster', metadata: { name: 'prod' } };
   const text = JSON.stringify({ ...head, spec: { kubernetesVersion: 'v1.36.2', ...spec } }, null, 2);
-  write('cluster.yaml', text.replaceAll(/"plain (\w+)"/g, '$1'));
+  const commented = text
+    .replace(/"apiVersion": .*/, '$& # after the version')
+    .replace(/^ {4}"nodes": /m, '    # above the nodes\n$&');
+  write('cluster.yaml', `# first line\n${commented.replaceAll(/"plain (\w+)"/g, '$1')}\n# last line\n`);
   for (const [path, content] of Object.entries(files)) write(path, content);
   for (const [name, version] of Object.entries(charts))
     write(`${name}-${version}.tgz`, await chartArchive(name, version, {}));

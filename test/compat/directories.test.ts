@@ -30,6 +30,22 @@ function directory(env: NodeJS.ProcessEnv) {
 
 const modeOf = (dir: string, path: string) => statSync(join(dir, 'nodes', path)).mode & 0o777;
 
+const token = (path: string) => ({ path, content: 'token = Hq4vXw82LmT7zKe5' });
+
+/** The earlier version has rendered files in which it finds no secrets. */
+function withSecretsInFiles() {
+  const { dir, earlier, current } = directory({});
+  const file = parse(readFileSync(join(dir, 'cluster.yaml'), 'utf8'));
+  file.spec.files = [token('/etc/agent.conf')];
+  file.spec.kubelet = { extraArgs: { 'manifest-url-header': 'X-Auth:Hq4vXw82LmT7zKe5' } };
+  file.spec.nodeGroups = { pool: { files: [token('/etc/pool.conf')] } };
+  writeFileSync(join(dir, 'cluster.yaml'), JSON.stringify(file));
+  earlier('render');
+  const modes = () => ['cp1/etc/agent.conf', `cp1${KUBELET_DROP_IN}`].map((path) => modeOf(dir, path));
+  expect(modes()).toEqual([0o644, 0o644]);
+  return { dir, current, file, modes };
+}
+
 describe(`the files of commit ${COMMIT}`, { timeout: 900_000 }, () => {
   test.runIf(contains('cb1ff91'))('open with their keys after `pki encrypt`', async () => {
     const { dir, earlier, current } = directory({ BOOTSTRAP_AGE_IDENTITY: await generateIdentity() });
@@ -42,16 +58,7 @@ describe(`the files of commit ${COMMIT}`, { timeout: 900_000 }, () => {
   });
 
   test.runIf(contains('96309297'))('keep their modes, although this version finds secrets in them', () => {
-    const { dir, earlier, current } = directory({});
-    const token = (path: string) => ({ path, content: 'token = Hq4vXw82LmT7zKe5' });
-    const file = parse(readFileSync(join(dir, 'cluster.yaml'), 'utf8'));
-    file.spec.files = [token('/etc/agent.conf')];
-    file.spec.kubelet = { extraArgs: { 'manifest-url-header': 'X-Auth:Hq4vXw82LmT7zKe5' } };
-    file.spec.nodeGroups = { pool: { files: [token('/etc/pool.conf')] } };
-    writeFileSync(join(dir, 'cluster.yaml'), JSON.stringify(file));
-    earlier('render');
-    const modes = () => ['cp1/etc/agent.conf', `cp1${KUBELET_DROP_IN}`].map((path) => modeOf(dir, path));
-    expect(modes()).toEqual([0o644, 0o644]);
+    const { dir, current, file, modes } = withSecretsInFiles();
 
     current('render');
     file.spec.files.push(token('/etc/new.conf'));
@@ -60,6 +67,32 @@ describe(`the files of commit ${COMMIT}`, { timeout: 900_000 }, () => {
     current('render');
     expect([...modes(), modeOf(dir, 'w1/etc/pool.conf')]).toEqual([0o644, 0o644, 0o644]);
     expect(modeOf(dir, 'cp1/etc/new.conf')).toBe(0o600);
+  });
+
+  test.runIf(contains('96309297'))('keep these modes if `config migrate` is the first command of this version', () => {
+    const { dir, current, modes } = withSecretsInFiles();
+
+    current('config', 'migrate');
+    current('render');
+    expect(modes()).toEqual([0o644, 0o644]);
+
+    const file = parse(readFileSync(join(dir, 'cluster.yaml'), 'utf8'));
+    file.spec.nodes.push({ name: 'w1', role: 'worker', group: 'pool', addresses: ['10.0.0.21'] });
+    writeFileSync(join(dir, 'cluster.yaml'), JSON.stringify(file));
+    current('render');
+    expect([...modes(), modeOf(dir, 'w1/etc/pool.conf')]).toEqual([0o644, 0o644, 0o644]);
+  });
+
+  test('are unchanged after `config migrate` of the cluster file that `init` has written', () => {
+    const { dir, current } = directory({});
+    const comments = () => readFileSync(join(dir, 'cluster.yaml'), 'utf8').match(/# .*/g);
+    const rendered = () => ['cp1', 'cp2', 'cp3'].map((node) => snapshot(join(dir, 'nodes', node)));
+    current('render');
+    const before = { comments: comments(), rendered: rendered() };
+
+    expect(current('config', 'migrate')).toContain('now has bootstrap/v1beta1');
+    current('render');
+    expect({ comments: comments(), rendered: rendered() }).toEqual(before);
   });
 
   test.runIf(needTool('unshare'))('keep the new CA of a rotation that was only prepared', () => {

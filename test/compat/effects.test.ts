@@ -1,4 +1,4 @@
-// @module-tag slow: 100 s
+// @module-tag slow: 160 s
 
 import { execFile, execFileSync } from 'node:child_process';
 import { mkdtempSync, rmSync } from 'node:fs';
@@ -18,18 +18,28 @@ import type { Observed } from './observe.ts';
 
 const READABLE = Object.entries(CLUSTERS).flatMap(([name, { since }]) => (!since || contains(since) ? name : []));
 
-interface Comparison extends Pick<Observed, 'replaced'> {
+interface Comparison extends Pick<Observed, 'replaced' | 'migration'> {
   readonly differences: readonly string[];
 }
 
 /** Runs both programs in a network namespace, in which the addresses of the cluster file are those of the recording API server. */
-async function compare(cluster: string, earlier: string, later: string): Promise<Comparison> {
+async function compare(cluster: string, earlier: string, later: string, ...options: string[]): Promise<Comparison> {
   const dir = mkdtempSync(join(tmpdir(), 'bootstrap-compat-'));
-  const observe = [process.execPath, '--import', 'tsx', 'test/compat/observe.ts', cluster, dir, earlier, later];
+  const observe = [
+    process.execPath,
+    '--import',
+    'tsx',
+    'test/compat/observe.ts',
+    cluster,
+    dir,
+    earlier,
+    later,
+    ...options,
+  ];
   try {
     const { stdout } = await promisify(execFile)('unshare', ['-rn', ...observe], { cwd: ROOT, maxBuffer: 2 ** 26 });
-    const { before, after, replaced }: Observed = JSON.parse(stdout);
-    return { replaced, differences: differencesOf(before, after).map((difference) => `${cluster}: ${difference}`) };
+    const { before, after, ...rest }: Observed = JSON.parse(stdout);
+    return { ...rest, differences: differencesOf(before, after).map((difference) => `${cluster}: ${difference}`) };
   } finally {
     rmSync(dir, { recursive: true, force: true });
   }
@@ -41,7 +51,7 @@ const hasHelm = needTool('helm');
 describe.runIf(hasTools)(`the clusters of commit ${COMMIT}`, { timeout: 900_000 }, () => {
   const found = new Map<string, Promise<Comparison>>();
   const comparisonOf = (cluster: string) => {
-    const comparison = found.get(cluster) ?? compare(cluster, buildCommit(COMMIT), BOOTSTRAP);
+    const comparison = found.get(cluster) ?? compare(cluster, buildCommit(COMMIT), BOOTSTRAP, '--migrate');
     found.set(cluster, comparison);
     return comparison;
   };
@@ -53,6 +63,18 @@ describe.runIf(hasTools)(`the clusters of commit ${COMMIT}`, { timeout: 900_000 
     async (cluster, { expect, skip }) => {
       skip(!canRun(cluster), 'needs Helm');
       expect((await comparisonOf(cluster)).replaced).toEqual([]);
+    },
+  );
+
+  test.concurrent.for(READABLE)(
+    'keep their bytes, modes and comments in `config migrate`: %s',
+    async (cluster, { expect, skip }) => {
+      skip(!canRun(cluster), 'needs Helm');
+      const { before = '', after = '', differences } = (await comparisonOf(cluster)).migration ?? {};
+      expect(after).toContain('bootstrap/v1beta1');
+      expect(differences).toEqual([]);
+      expect(before.match(/# .*/g)).toHaveLength(4);
+      expect(after.match(/# .*/g)).toEqual(before.match(/# .*/g));
     },
   );
 

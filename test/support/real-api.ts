@@ -25,13 +25,15 @@ interface ApiOptions {
   readonly flags?: object;
   /** Runs the real scheduler and these controllers instead of their stand-in. */
   readonly controllers?: readonly string[];
+  /** Turns a spec into the cluster file, except for `init`. Default: `withoutProtections`. */
+  readonly fileOf?: (spec: object) => object;
 }
 
 /**
  * The real etcd and kube-apiserver on loopback, with a cluster directory for `apply --objects`. No pod runs: a stand-in for the controllers
  * and the kubelet only writes the status of workloads and Jobs.
  */
-export function realApi({ spec = () => ({}), flags = {}, controllers }: ApiOptions = {}) {
+export function realApi({ spec = () => ({}), flags = {}, controllers, fileOf = withoutProtections }: ApiOptions = {}) {
   const dir = mkdtempSync(join(tmpdir(), 'bootstrap-api-'));
   const program = reusedProcess(dir);
   const servers: ChildProcess[] = [];
@@ -42,8 +44,9 @@ export function realApi({ spec = () => ({}), flags = {}, controllers }: ApiOptio
     mkdirSync(dirname(join(dir, name)), { recursive: true });
     writeFileSync(join(dir, name), content);
   };
-  const setSpec = (spec: object) =>
-    write('cluster.yaml', JSON.stringify(withoutProtections({ ...base, ...spec }), null, 1));
+  const writeSpec = (spec: object, toFile: typeof fileOf) =>
+    write('cluster.yaml', JSON.stringify(toFile({ ...base, ...spec }), null, 1));
+  const setSpec = (spec: object) => writeSpec(spec, fileOf);
   // biome-ignore lint/suspicious/noExplicitAny: any object of the API
   const get = async (path: string): Promise<any> => {
     const { status, body } = await api.request(path, { timeoutMs: 30_000 });
@@ -67,7 +70,7 @@ export function realApi({ spec = () => ({}), flags = {}, controllers }: ApiOptio
       nodes: [{ name: 'cp1', addresses: ['192.0.2.11'], taints: [], ssh: { host: '127.0.0.1', port: 1 } }],
       apiServer: { bindPort: port, extraArgs: { 'bind-address': '127.0.0.1' } },
     };
-    setSpec(spec({ write }));
+    writeSpec(spec({ write }), withoutProtections);
     expect(bootstrap(dir, 'init')).toMatchObject({ status: 0 });
     const start = (program: string, flags: Readonly<Record<string, unknown>>) =>
       servers.unshift(

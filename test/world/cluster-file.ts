@@ -57,6 +57,7 @@ const sshOf = ({ host, port, user, identityFile, configFile }: FileNode['sshd'])
  * that listens or is accessed by other nodes has its own port on 127.0.0.1.
  * @param version the Kubernetes version
  * @param spec merged into the spec; `nodes` is a map by name, with null to remove a node
+ * @param fileOf turns the complete spec into the document
  */
 export function clusterFile(
   all: readonly FileNode[],
@@ -64,6 +65,7 @@ export function clusterFile(
   spec: JsonMap,
   version = 'v1.36.2',
   hosts: readonly FileHost[] = [],
+  fileOf: (spec: object) => object = withoutProtections,
 ): string {
   const { nodes: perNode = {}, ...rest } = spec;
   const nodes = all.filter(({ name }) => !isMap(perNode) || perNode[name] !== null);
@@ -104,9 +106,7 @@ export function clusterFile(
       isMap(perNode) ? (perNode[name] ?? {}) : {},
     ),
   );
-  return stringify(
-    withoutProtections({ ...(laidOver(standard, rest) as JsonMap), nodes: [...entries, ...hosts.map(hostEntry)] }),
-  );
+  return stringify(fileOf({ ...(laidOver(standard, rest) as JsonMap), nodes: [...entries, ...hosts.map(hostEntry)] }));
 }
 
 /** Merges maps; null is kept, because it has a meaning in a cluster file. */

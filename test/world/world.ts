@@ -30,6 +30,8 @@ export interface WorldOptions {
   readonly backOffMs?: number;
   /** Kubernetes version, also of the kubelets. Default: v1.36.2. */
   readonly version?: string;
+  /** Turns a spec into the cluster file. Default: `withoutProtections`. */
+  readonly fileOf?: (spec: object) => object;
   /** Called with the function that stops the world. Default: it stops after the current test; a world for several tests needs this. */
   readonly whenOver?: (stop: () => Promise<void>) => void;
 }
@@ -97,6 +99,7 @@ export async function startWorld({
   backOffMs = 500,
   version = 'v1.36.2',
   whenOver = onTestFinished,
+  fileOf,
 }: WorldOptions): Promise<World> {
   const base = mkdtempSync(join(tmpdir(), 'bootstrap-world-'));
   const dir = join(base, 'cluster');
@@ -179,7 +182,7 @@ export async function startWorld({
         ports: known(portsOf, name),
         sshd: { ...known(nodes, name).sshd, configFile: sshConfigIn(dir, known(nodes, name).sshd) },
       }));
-      writeFileSync(path, clusterFile(entries, endpointPort, spec, version, hosts));
+      writeFileSync(path, clusterFile(entries, endpointPort, spec, version, hosts, fileOf));
       return path;
     },
     async host(name) {
