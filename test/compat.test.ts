@@ -6,7 +6,7 @@ import { setTimeout as delay } from 'node:timers/promises';
 import { beforeAll, describe, expect, test } from 'vitest';
 import { COMMIT } from './compat/earlier.ts';
 import { hasBucketTools, loseSite, sharedBucket } from './support/bucket.ts';
-import { buildCommit } from './support/build-commit.ts';
+import { buildCommit, oldClusterFile } from './support/build-commit.ts';
 import { claim, deployment, documents, hookJob, notesDefinition } from './support/charts.ts';
 import { BOOTSTRAP, bootstrap } from './support/cli.ts';
 import { hasChartTools, realApi } from './support/real-api.ts';
@@ -18,13 +18,10 @@ import { eventually, startWorld } from './world/world.ts';
 
 // @module-tag slow: 825 s
 
-/** Earlier releases read only this version. */
-const fileOf = (spec: object) => ({ apiVersion: 'bootstrap/v1alpha1', kind: 'Cluster', spec });
-
 /** Starts machines, and creates the cluster directory with the earlier version. */
 async function started(nodes: number) {
   const earlier = buildCommit(COMMIT);
-  const world = await startWorld({ nodes, fileOf });
+  const world = await startWorld({ nodes, fileOf: oldClusterFile });
   const attempt = (program: string, ...args: readonly string[]) =>
     program === BOOTSTRAP
       ? bootstrap(world.dir, ...args)
@@ -240,7 +237,7 @@ const hasCharts =
 
 /** An API server for one `describe` block, on which the earlier version has installed a chart. */
 function withChart() {
-  const api = realApi({ fileOf });
+  const api = realApi({ fileOf: oldClusterFile });
   const { dir, setSpec, chart, get } = api;
   const start = (...more: string[]) =>
     spawn(process.execPath, [buildCommit(COMMIT), 'apply', '--objects', '--yes', ...more], {

@@ -4,6 +4,8 @@ import { dirname, join } from 'node:path';
 import { fileURLToPath } from 'node:url';
 import { isHere } from '../support/tools.ts';
 import { startWorld } from '../world/world.ts';
+import { parse, stringify } from 'yaml';
+import { withoutProtections } from '../support/without-protections.ts';
 import { cpuBench } from './cpu.ts';
 import { fleetBench } from './fleet.ts';
 import { kubeadmScript } from './kubeadm.ts';
@@ -62,7 +64,9 @@ function initSubject(name: string, nodes: number, algorithm: string): Subject {
   const prepare = () => {
     rmSync(cwd, { recursive: true, force: true });
     mkdirSync(cwd, { recursive: true });
-    writeFileSync(join(cwd, 'cluster.yaml'), clusterFile(nodes, algorithm));
+    // like the cluster of earlier measurements
+    const { spec } = parse(clusterFile(nodes, algorithm));
+    writeFileSync(join(cwd, 'cluster.yaml'), stringify(withoutProtections(spec)));
   };
   return { name, command: [node, bootstrap, '--quiet', 'init'], cwd, prepare };
 }

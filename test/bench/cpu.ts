@@ -1,4 +1,4 @@
-import { buildCommit } from '../support/build-commit.ts';
+import { buildCommit, oldClusterFile } from '../support/build-commit.ts';
 import { startWorld } from '../world/world.ts';
 import { cpuMs, median, runOnce, type Subject } from './measure.ts';
 
@@ -32,6 +32,7 @@ export async function cpuBench(
   console.log('\nCPU time for three control-plane nodes (user and system, with child processes; medians of pairs)');
   const renders = [buildCommit(RENDER.commit), bootstrap].map((program, i) => {
     const dir = prepareDirectory(`cpu-${i}`);
+    if (program === bootstrap) runOnce(subject(program, dir, 'config', 'migrate'));
     runOnce(subject(program, dir, 'init'));
     return subject(program, dir, 'render');
   });
@@ -39,7 +40,7 @@ export async function cpuBench(
   printPairs('render', rendered, RENDER);
 
   const programs = [buildCommit(CONNECTED.commit), bootstrap];
-  const world = await startWorld({ nodes: 3, whenOver: () => undefined });
+  const world = await startWorld({ nodes: 3, fileOf: oldClusterFile, whenOver: () => undefined });
   try {
     runOnce(subject(programs[0] ?? '', world.dir, 'init'));
     const measured = Array.from({ length: rounds }, () => programs.map((program) => measureOn(world.dir, program)));

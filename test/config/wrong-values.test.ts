@@ -46,6 +46,8 @@ const SPECS: readonly JsonMap[] = [
     upgrade: { from: 'v1.35.3', since: '2026-01-01T00:00:00Z', finished: 'v1.35.3', soak: '1h' },
     cloudProvider: 'external',
     leastPrivilege: true,
+    podSecurity: 'baseline',
+    exceptions: [{ code: 'read-only-usr', setting: 'kube-controller-manager' }],
     monitoring: { serviceAccounts: ['monitoring/prometheus'] },
     networking: { plugin: 'flannel', networkPolicy: true, vxlanPort: 8473 },
     nodes: [{ ...CP1, providerID: 'hcloud://1', values: { a: 2 } }],

@@ -100,7 +100,7 @@ esac`,
     const created = run(0, `echo 'workers = ["w1"]' >w.auto.tfvars\n${init}\nterraform init\nterraform apply`);
     expect(created.done).toEqual(['create cp1', 'objects', 'token', 'create w1']);
 
-    const policy = `sed -i '/networkPolicy: true/d' cluster/cluster.yaml`;
+    const policy = `sed -i 's/plugin: flannel.*/&\\n    networkPolicy: false/' cluster/cluster.yaml`;
     expect(run(0, `${policy}\nterraform apply`).done).toEqual(['objects']);
     expect(run(0, `rm ${home}/token\n./replace-worker.sh w1`).done.sort()).toEqual(['create w1', 'delete w1', 'token']);
     expect(run(1, './replace-worker.sh cp1').output).toContain('cp1 is not a worker');

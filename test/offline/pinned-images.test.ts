@@ -1,7 +1,7 @@
 import { describe, expect, test } from 'vitest';
 import { parse } from 'yaml';
 import { newestPatch } from '../../src/kubernetes/versions/version.ts';
-import { file } from '../support/spec.ts';
+import { unprotectedFile } from '../support/spec.ts';
 import { canHaveNetwork, startNetwork } from './company-network.ts';
 
 // @module-tag slow: 60 s
@@ -10,7 +10,7 @@ import { canHaveNetwork, startNetwork } from './company-network.ts';
 async function withPinnedCluster() {
   const network = await startNetwork();
   const { must, bootstrap } = network;
-  network.write('cluster/cluster.yaml', file('nodes: [{name: cp1, addresses: [10.0.0.11]}] # the only one'));
+  network.write('cluster/cluster.yaml', unprotectedFile('nodes: [{name: cp1, addresses: [10.0.0.11]}] # the only one'));
   must(bootstrap('init'));
   const list = (...args: readonly string[]) =>
     must(bootstrap('images', 'list', ...args))

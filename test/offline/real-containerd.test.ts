@@ -3,7 +3,7 @@ import { recordsIn } from '../../src/machines/node-script.ts';
 import { pullProblem, runtimeFindings } from '../../src/rollout/runtime.ts';
 import { NODE_SCRIPT } from '../support/node-box.ts';
 import { LOGIN } from '../support/registry.ts';
-import { file } from '../support/spec.ts';
+import { unprotectedFile } from '../support/spec.ts';
 import { needTool } from '../support/tools.ts';
 import { canHaveNetwork, startNetwork } from './company-network.ts';
 
@@ -19,7 +19,7 @@ spec: {containers: ${JSON.stringify(images.map((image, i) => ({ name: `app-${i}`
 async function withCluster(spec: string) {
   const network = await startNetwork();
   const setSpec = (text: string) =>
-    network.write('cluster/cluster.yaml', file(`nodes: [{name: cp1, addresses: [10.0.0.11]}]\n${text}`));
+    network.write('cluster/cluster.yaml', unprotectedFile(`nodes: [{name: cp1, addresses: [10.0.0.11]}]\n${text}`));
   setSpec(spec);
   network.must(network.bootstrap('init'));
   const images = network.must(network.bootstrap('images', 'list')).stdout.trim().split('\n');

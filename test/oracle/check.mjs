@@ -374,6 +374,8 @@ const PAST_KUBELET = /validate CRI v1 runtime API|failed to get rootfs info|star
 function prepare() {
   for (const path of [root, cluster]) mkdirSync(path, { recursive: true });
   writeFileSync(join(cluster, 'cluster.yaml'), clusterFile({ component: 'kubelet' }, version));
+  // the cases have the old version, which cannot create a cluster
+  bootstrap('config', 'migrate');
   const done = bootstrap('init');
   if (done.status !== 0) throw new Error(`bootstrap init: ${done.stderr}`);
   sh('mount', '-t', 'tmpfs', 'none', root);

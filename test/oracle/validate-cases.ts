@@ -46,11 +46,14 @@ export async function errorsOf(test: Case, version: string) {
     return [];
   } catch (error) {
     if (!(error instanceof BootstrapError)) throw error;
-    const errors = error.diagnostics.filter(({ severity }) => severity === 'error').map(({ message }) => message);
-    // the program starts, but a new cluster must not lose its audit log, or lack the controllers of workloads
-    return errors.length
-      ? errors.filter((text) => !/is lost when its container|workloads get no pods/.test(text))
-      : [error.message];
+    const errors = error.diagnostics.filter(({ severity }) => severity === 'error');
+    if (!errors.length) return [error.message];
+
+    // the program starts, but a cluster must not lose its audit log, or lack the controllers of workloads or an authorizer
+    return errors
+      .filter(({ unsafe }) => unsafe?.code !== 'node-authorizer' && unsafe?.code !== 'rbac-authorizer')
+      .map(({ message }) => message)
+      .filter((text) => !/is lost when its container|workloads get no pods/.test(text));
   } finally {
     rmSync(dir, { recursive: true, force: true });
   }

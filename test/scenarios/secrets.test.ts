@@ -78,6 +78,7 @@ const BEFORE_APPLY = [
   ...[
     'config show',
     'config validate',
+    'config migrate --dry-run',
     'explain spec',
     'explain spec.values',
     'explain spec.values.dsn',

@@ -28,3 +28,6 @@ export function buildCommit(commit: string): string {
   }
   return program;
 }
+
+/** A cluster file in the only version that releases up to 0.9.0 read. */
+export const oldClusterFile = (spec: object) => ({ apiVersion: 'bootstrap/v1alpha1', kind: 'Cluster', spec });

@@ -118,13 +118,13 @@ function writeSettings(world: World, { controlPlane = ['cp1'], file = {}, profil
   const absent = world.names.filter((name) => !controlPlane.includes(name));
   const path = world.clusterFile({ nodes: Object.fromEntries(absent.map((name) => [name, null])) });
   const { spec, ...head } = parse(readFileSync(path, 'utf8'));
-  const { kubernetesVersion, controlPlaneEndpoint, apiServer, nodes, ...own } = spec;
+  const { profiles: _, nodes, etcd: { backup, ...etcd }, ...shared } = spec;
   const listed: JsonMap[] = nodes.filter(({ name }: JsonMap) => name !== 'w2' || file['w2'] || profile['w2']);
 
   // the cluster file would override the profile, so the settings that edits change start in the profile
   const documents: Record<'file' | 'profile', Json> = {
-    file: { ...head, spec: { ...own, profiles: ['./team.yaml'], nodes: listed } },
-    profile: { ...head, kind: 'Profile', spec: { kubernetesVersion, controlPlaneEndpoint, apiServer } },
+    file: { ...head, spec: { etcd, profiles: ['./team.yaml'], nodes: listed } },
+    profile: { ...head, kind: 'Profile', spec: { ...shared, etcd: { backup } } },
   };
   for (const [place, edit] of [['profile', profile] as const, ['file', file] as const])
     for (const [field, value] of Object.entries(edit).filter(([field]) => field !== 'w2')) {

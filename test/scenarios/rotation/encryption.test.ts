@@ -298,7 +298,7 @@ describe.runIf(HAS_TOOLS)('restored objects that are encrypted with an old key',
 
   test('are counted if the cluster file no longer lists them', () => {
     const world = shared();
-    world.clusterFile({ encryption: { provider: 'secretbox', resources: ['configmaps'] } });
+    world.clusterFile({ encryption: { provider: 'secretbox', resources: { replace: ['configmaps'] } } });
     expect(run(world.dir, ['encryption', 'status'], { status: 2 }).stdout).toMatch(
       /secrets +3 +secretbox, key \w+ +does not match the cluster file/,
     );

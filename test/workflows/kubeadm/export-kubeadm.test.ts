@@ -5,12 +5,12 @@ import { renderClusterDirectory } from '../../../src/operation/cluster-directory
 import { objectsOf } from '../../../src/workflows/desired/objects.ts';
 import { kubeadmConfigMaps, kubeadmFiles, lostWithKubeadm } from '../../../src/workflows/kubeadm/export-kubeadm.ts';
 import { bootstrapHere, clusterDir } from '../../support/cli.ts';
-import { file, THREE } from '../../support/spec.ts';
+import { THREE, unprotectedFile } from '../../support/spec.ts';
 
 // @module-tag slow: 5 s
 
 const open = async (spec: string) => {
-  const dir = clusterDir(file(spec));
+  const dir = clusterDir(unprotectedFile(spec));
   await bootstrapHere(dir, 'init');
   const opened = await openCluster({ dir });
   const rendered = await renderClusterDirectory(opened.space, opened.loaded, { dryRun: true });

@@ -1,0 +1,53 @@
+import { existsSync } from 'node:fs';
+import { join } from 'node:path';
+import { describe, expect, test } from 'vitest';
+import { HAS_TOOLS, TIMEOUT_MS } from '../../support/rollout-faults.ts';
+import { marks, run, sharedWorld } from '../../world/commands.ts';
+import { damage, mark, marksOn, takeScheduledSnapshot } from '../../world/damage.ts';
+
+// @module-tag slow: 45 s
+
+const SPEC = { controllerManager: { extraArgs: { controllers: '*,-replicaset-controller' } }, etcd: { backup: {} } };
+const EXCEPTION = { code: 'workload-controllers', setting: 'kube-controller-manager --controllers' };
+
+describe.runIf(HAS_TOOLS)('a running cluster with a finding that has no exception', { timeout: TIMEOUT_MS }, () => {
+  const given = sharedWorld(1);
+  const bootstrap = (status: number, ...args: readonly string[]) => run(given().dir, args, { status });
+
+  test('is rejected by `apply`, although its node already has the setting', () => {
+    given().clusterFile({ ...SPEC, exceptions: [EXCEPTION] });
+    bootstrap(0, 'apply', '--yes');
+    const before = marks(given(), 'cp1');
+
+    given().clusterFile(SPEC);
+    expect(bootstrap(65, 'apply', '--yes').stderr).toContain(EXCEPTION.code);
+    expect(marks(given(), 'cp1')).toEqual(before);
+  });
+
+  test('has a status', () => {
+    expect(bootstrap(0, 'status').stdout).toContain('No problems found');
+  });
+
+  test('gets a snapshot', () => {
+    bootstrap(0, 'etcd', 'snapshot', '--out', 'one.db');
+    expect(existsSync(join(given().dir, 'one.db'))).toBe(true);
+  });
+
+  test('is renewed, with a warning', () => {
+    const served = () => given().node('cp1').read('/etc/kubernetes/pki/apiserver.crt');
+    const before = served();
+    expect(bootstrap(0, 'certs', 'renew', '--apply', '--yes').stderr).toMatch(/^warning: .*replicaset/m);
+    expect(served()).not.toBe(before);
+  });
+
+  test('is recovered, and `apply` still rejects it afterwards', async () => {
+    const node = given().node('cp1');
+    await mark(given(), 'a');
+    takeScheduledSnapshot(node);
+    await damage([node]);
+
+    bootstrap(0, 'recover', '--yes');
+    expect(await marksOn(given())).toEqual(['a']);
+    bootstrap(65, 'apply', '--yes');
+  });
+});
