@@ -26,3 +26,7 @@
     - '*: api/daemonsets/kube-flannel/* *.image: "*/flannel:v0.28.10" → "*/flannel:v0.29.0"'
     - '*: api/daemonsets/kube-flannel/* *.image: "*/flannel-cni-plugin:v1.9.1-flannel3" → "*/flannel-cni-plugin:v1.10.0-flannel1"'
     - '*: api/daemonsets/kube-system/* *.image: "*/kube-rbac-proxy:v0.22.1" → "*/kube-rbac-proxy:v0.23.0"'
+
+- changelog: If you create clusters from a written file
+  differences:
+    - "manual: docs/examples/clusters/*: exit status 65: * apiVersion: bootstrap/v1alpha1 cannot create a cluster, **"

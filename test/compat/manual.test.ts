@@ -69,8 +69,17 @@ function exampleRepository() {
   const clusters = files.filter((path) => path.endsWith('/cluster.yaml')).map(dirname);
   expect(clusters.length).toBeGreaterThan(2);
   return clusters.flatMap((cluster) => {
-    const { status, stderr } = bootstrap(dir, 'init', '--dir', cluster, '--trust-cluster-file');
-    return status === 0 ? [] : `${cluster}: exit status ${status}: ${stderr}`;
+    const init = (label: string) => {
+      const { status, stderr } = bootstrap(dir, 'init', '--dir', cluster, '--trust-cluster-file');
+      return status === 0 ? [] : [`${label}: exit status ${status}: ${stderr.trim().replaceAll('\n', ' ')}`];
+    };
+    const problems = init(cluster);
+    if (!problems.length) return [];
+
+    // the step of the CHANGELOG must be enough
+    const path = `${cluster}/cluster.yaml`;
+    writeFileSync(join(dir, path), readEarlier(path).replace('bootstrap/v1alpha1', 'bootstrap/v1beta1'));
+    return [...problems, ...init(`${cluster} with bootstrap/v1beta1`)];
   });
 }
 

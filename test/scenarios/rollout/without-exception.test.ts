@@ -24,8 +24,8 @@ describe.runIf(HAS_TOOLS)('a running cluster with a finding that has no exceptio
     expect(marks(given(), 'cp1')).toEqual(before);
   });
 
-  test('has a status', () => {
-    expect(bootstrap(0, 'status').stdout).toContain('No problems found');
+  test('has a status, whose only problem is the effect of that setting', () => {
+    expect(bootstrap(2, 'status').stdout).toMatch(/^1 problem\n.*--controllers disables the\s+replicaset controller/m);
   });
 
   test('gets a snapshot', () => {
