@@ -44,8 +44,10 @@ function findUnhealthyComponents(
     return machines.some(({ name }) => name === node);
   };
 
-  return problems.filter(({ node, component, code, severity, cause }) => {
+  return problems.filter(({ node, component, code, severity, cause, causedBy }) => {
     if (!isChosen(node)) return false;
+    // a setting causes this, so waiting cannot help, and it must not fail a recovery or replacement
+    if ((causedBy?.cause ?? cause) === 'work-disabled') return false;
     if (severity === 'error') return code === 'work' || cause === 'unreachable' || component !== undefined;
     if (cause !== 'starting') return false;
 
