@@ -118,7 +118,12 @@ function writeSettings(world: World, { controlPlane = ['cp1'], file = {}, profil
   const absent = world.names.filter((name) => !controlPlane.includes(name));
   const path = world.clusterFile({ nodes: Object.fromEntries(absent.map((name) => [name, null])) });
   const { spec, ...head } = parse(readFileSync(path, 'utf8'));
-  const { profiles: _, nodes, etcd: { backup, ...etcd }, ...shared } = spec;
+  const {
+    profiles: _,
+    nodes,
+    etcd: { backup, ...etcd },
+    ...shared
+  } = spec;
   const listed: JsonMap[] = nodes.filter(({ name }: JsonMap) => name !== 'w2' || file['w2'] || profile['w2']);
 
   // the cluster file would override the profile, so the settings that edits change start in the profile
