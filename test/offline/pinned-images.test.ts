@@ -110,7 +110,7 @@ describe.runIf(canHaveNetwork())('pins with real programs', { timeout: 600_000 }
 
     network.write(
       'cluster/cluster.yaml',
-      file('nodes: [{name: cp1, addresses: [10.0.0.11]}]\nkubernetesVersion: v1.33.4'),
+      unprotectedFile('nodes: [{name: cp1, addresses: [10.0.0.11]}]\nkubernetesVersion: v1.33.4'),
     );
     must(bootstrap('images', 'pin', '--to', 'v1.35.2'));
 
