@@ -6,7 +6,7 @@ import { setTimeout as delay } from 'node:timers/promises';
 import { beforeAll, describe, expect, test } from 'vitest';
 import { COMMIT } from './compat/earlier.ts';
 import { hasBucketTools, loseSite, sharedBucket } from './support/bucket.ts';
-import { buildCommit } from './support/build-commit.ts';
+import { buildCommit, oldClusterFile } from './support/build-commit.ts';
 import { claim, deployment, documents, hookJob, notesDefinition } from './support/charts.ts';
 import { BOOTSTRAP, bootstrap } from './support/cli.ts';
 import { hasChartTools, realApi } from './support/real-api.ts';
@@ -21,7 +21,7 @@ import { eventually, startWorld } from './world/world.ts';
 /** Starts machines, and creates the cluster directory with the earlier version. */
 async function started(nodes: number) {
   const earlier = buildCommit(COMMIT);
-  const world = await startWorld({ nodes });
+  const world = await startWorld({ nodes, fileOf: oldClusterFile });
   const attempt = (program: string, ...args: readonly string[]) =>
     program === BOOTSTRAP
       ? bootstrap(world.dir, ...args)
@@ -237,7 +237,7 @@ const hasCharts =
 
 /** An API server for one `describe` block, on which the earlier version has installed a chart. */
 function withChart() {
-  const api = realApi();
+  const api = realApi({ fileOf: oldClusterFile });
   const { dir, setSpec, chart, get } = api;
   const start = (...more: string[]) =>
     spawn(process.execPath, [buildCommit(COMMIT), 'apply', '--objects', '--yes', ...more], {
