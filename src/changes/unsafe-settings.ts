@@ -35,6 +35,10 @@ export function judgeSettings(
   });
 }
 
+/** For a command that had to continue past `judgeSettings`, and now rejects its warnings. */
+export const asErrors = (findings: readonly Diagnostic[]): readonly Diagnostic[] =>
+  findings.map((finding) => ({ ...finding, severity: 'error' }));
+
 /** The entries for `spec.exceptions` that accept these findings. */
 export function exceptionsFor(diagnostics: readonly Diagnostic[]): readonly UnsafeSetting[] {
   const all = diagnostics.flatMap(({ unsafe }) => unsafe ?? []);

@@ -2,7 +2,23 @@ import { existsSync } from 'node:fs';
 import { join } from 'node:path';
 import { REPLACEMENT } from '../pki/records/replacement.ts';
 import { JOURNAL } from '../pki/rotation/journal.ts';
+import { recordedInput } from '../publish/directory.ts';
+import { loadUnchecked, type Workspace } from './load-cluster.ts';
+import { rejectOutsidePaths } from './own-files.ts';
 
-/** Whether a rotation or the replacement of a machine has begun. The commands that are its steps must not wait for an exception. */
-export const hasOpenWork = (dir: string): boolean =>
+/** Whether a rotation or the replacement of a machine has begun. */
+export const hasOpenWork = ({ dir }: Workspace): boolean =>
   [JOURNAL, REPLACEMENT].some((name) => existsSync(join(dir, 'pki', name)));
+
+/** Whether the input with this digest was edited since `nodes/` was rendered. */
+export function inputState(space: Workspace, input: string): 'unchanged' | 'edited' | 'unknown' {
+  const root = join(space.dir, 'nodes');
+  rejectOutsidePaths(space, root);
+  const recorded = recordedInput(root);
+  if (recorded === undefined) return 'unknown';
+  return recorded === input ? 'unchanged' : 'edited';
+}
+
+/** Whether a command is a step of that work, and must not wait for an exception. An edit is no such step. */
+export const continuesOpenWork = async (space: Workspace): Promise<boolean> =>
+  hasOpenWork(space) && inputState(space, (await loadUnchecked(space, {})).input) !== 'edited';

@@ -2,7 +2,7 @@ import { join } from 'node:path';
 import { exceptionsFor } from '../changes/unsafe-settings.ts';
 import { API_VERSION } from '../config/api-version.ts';
 import type { Cluster } from '../config/cluster.ts';
-import { type ClusterFileText, type Edit, withEdits, withEntry } from '../config/edit/edit-lists.ts';
+import { appendingTo, type ClusterFileText, type Edit, withEdits } from '../config/edit/edit-lists.ts';
 import { withListForms } from '../config/merge/layers.ts';
 import { findAddedProtections } from '../config/merge/protections.ts';
 import { readYaml } from '../config/read/read-yaml.ts';
@@ -20,6 +20,8 @@ interface Migration {
   readonly text: string;
   /** The fields that it now states, so that the protections and the Kubernetes version do not change. */
   readonly stated: readonly Edit[];
+  /** Those of them that a profile sets, whose later edits the cluster now ignores. */
+  readonly overridden: readonly { readonly field: string; readonly profile: string }[];
   readonly exceptions: readonly UnsafeSetting[];
   /** The findings that the exceptions accept. */
   readonly accepted: readonly Diagnostic[];
@@ -47,10 +49,19 @@ export async function migrateText(space: Workspace, file: ClusterFileText, old: 
     ({ unsafe }) => unsafe,
   );
   const exceptions = exceptionsFor(accepted);
-  const byHand = `write ${[head, ...stated].map(describeEdit).join(', ')} in an editor`;
-  const text = exceptions.reduce(
-    (current, entry) => withEntry('exceptions', { ...file, text: current }, entry),
-    withEdits(file, [head, ...stated], byHand),
+  const edits = [
+    head,
+    ...stated,
+    ...appendingTo(
+      'exceptions',
+      file,
+      exceptions.map((each) => ({ ...each })),
+    ),
+  ];
+  const text = withEdits(
+    file,
+    edits,
+    `simplify that part and run the command again, or write ${edits.map(describeEdit).join(', ')}`,
   );
 
   const [left] = changedBy(text);
@@ -58,7 +69,11 @@ export async function migrateText(space: Workspace, file: ClusterFileText, old: 
     throw new BootstrapError('cluster-file', `${file.shown} cannot be migrated automatically`, {
       hint: `write ${describeEdit([['spec', ...left.path], left.keep])} where that field is set, and run the command again`,
     });
-  return { text, stated, exceptions, accepted };
+  const overridden = stated.flatMap(([path]) => {
+    const origin = at(spec, path.slice(1))?.origin;
+    return origin?.kind === 'profile' ? { field: path.reduce(childPath, ''), profile: origin.profile } : [];
+  });
+  return { text, stated, overridden, exceptions, accepted };
 }
 
 export const describeEdit = ([path, value = null]: Edit): string =>

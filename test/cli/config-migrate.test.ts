@@ -93,6 +93,15 @@ test.each(Object.entries(FILES))('`config migrate` keeps the meaning and the com
   expect(JSON.parse(dryRun)).toMatchObject({ files: [], objects: [] });
 });
 
+test('it warns of the lines that override a profile', () => {
+  const { root } = repository({ 'cluster.yaml': FILES['the same lists in a profile'], 'profiles/team.yaml': TEAM });
+  const { stderr } = bootstrap(root, 'config', 'migrate');
+  expect(stderr.match(/\S+(?= in the cluster file now overrides profile "team")/g)).toEqual([
+    'spec.encryption.resources',
+    'spec.controllerManager.extraArgs.controllers',
+  ]);
+});
+
 test('it writes the exceptions that a pool needs', () => {
   const group = {
     kubelet: { extraArgs: { 'config-dir': '/etc/kubelet.d' } },
@@ -115,11 +124,11 @@ test('it changes nothing but the cluster file in a clone without keys', () => {
 });
 
 test('a file that cannot be edited safely is kept, and the error lists the lines', () => {
-  const text = `${HEAD}  values: {net: &net {plugin: flannel}}\n  networking: *net\n${NODE}`;
+  const text = `${HEAD}  values: {net: &net {plugin: flannel}}\n  networking: *net\n  apiServer: {extraArgs: {authorization-mode: RBAC}}\n${NODE}`;
   const dir = clusterDir(text);
   const { status, stderr } = bootstrap(dir, 'config', 'migrate');
   expect([status, textIn(dir)]).toEqual([65, text]);
-  expect(stderr.replaceAll(/\s+/g, ' ')).toContain('spec.networking.networkPolicy: false');
+  expect(stderr.replaceAll(/\s+/g, ' ')).toMatch(/:5:3: spec.networking: .*networkPolicy: false.*node-authorizer/);
 });
 
 test('a review of only the new apiVersion names each protection, and `config migrate`', () => {

@@ -2,7 +2,7 @@ import { cpSync, mkdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path';
 import { describe, expect, test } from 'vitest';
 import { parse } from 'yaml';
-import { bootstrap, emptyDir, HA_OPTIONS } from '../support/cli.ts';
+import { bootstrap, emptyDir, filesOf, HA_OPTIONS } from '../support/cli.ts';
 import { repository } from '../support/repository.ts';
 
 const NO_CONTROLLERS = { controllerManager: { extraArgs: { controllers: '-ttl' } } };
@@ -67,6 +67,15 @@ test('an exception accepts one finding, also after the nodes are reordered', () 
   expect(advisedIn(run('config', 'validate').output)).toEqual([{ ...exceptions[0], setting: 'w2' }]);
 });
 
+test('the exception for a flag accepts no other value', () => {
+  const { run, edit } = cluster();
+  const withControllers = (controllers: string) => ({ controllerManager: { extraArgs: { controllers } } });
+  edit(withControllers('*,-daemonset'));
+  const exceptions = advisedIn(run('config', 'validate').output);
+  edit({ ...withControllers('*,-daemonset,-deployment'), exceptions });
+  expect(run('config', 'validate').status).toBe(65);
+});
+
 test('`config validate` reports exceptions without effect, and a profile cannot have any', () => {
   const { dir, run, edit } = cluster();
   const exceptions = ['backup-schedule', 'backup-schedul', 'encryption', 'read-only-usr'].map((code) => ({
@@ -110,8 +119,10 @@ test('a review rejects a finding that its base has too, and shows a new exceptio
 });
 
 test('user-data that cannot work is rejected also after a review of it, until it has an exception', () => {
-  const { run, edit } = cluster('--endpoint', '10.0.0.10', '--load-balancer', 'kube-vip');
+  const { run, edit } = cluster('--endpoint', '10.0.0.10', '--load-balancer', 'kube-vip', '--worker', 'w1=10.0.0.21');
   run('user-data', '--readable', '--out', 'review');
+  // the finding does not concern the machine of a worker
+  expect(run('user-data', '--provider', 'hetzner', '--node', 'w1').status).toBe(0);
   const rejected = run('user-data', '--provider', 'hetzner');
   expect(rejected.status).toBe(65);
 
@@ -120,19 +131,40 @@ test('user-data that cannot work is rejected also after a review of it, until it
 });
 
 describe('a finding without an exception', () => {
-  /** As after an update of `bootstrap`, or a `git pull` without the generated files. */
+  /** As after an update of `bootstrap`: nodes/ was rendered from the same cluster file. */
   function running() {
     // a rotation queries the API, which must be on loopback
     const onLoopback = 'spec.apiServer={bindPort: 1, extraArgs: {bind-address: 127.0.0.1}}';
-    const accepted = cluster('--endpoint', 'localhost:1', '--set', onLoopback);
-    accepted.edit({
-      ...NO_CONTROLLERS,
-      exceptions: [{ code: 'workload-controllers', setting: 'kube-controller-manager --controllers' }],
-    });
-    expect(accepted.run('user-data').status).toBe(0);
-    accepted.edit(NO_CONTROLLERS);
-    return accepted;
+    const existing = cluster('--endpoint', 'localhost:1', '--set', onLoopback);
+    expect(existing.run('user-data').status).toBe(0);
+    existing.edit(NO_CONTROLLERS);
+    rmSync(join(existing.dir, 'nodes'), { recursive: true });
+    expect(existing.run('certs', 'renew').status).toBe(0);
+    return existing;
   }
+
+  test('does not block a renewal that is due, nor a complete copy of its files', () => {
+    const { dir, run, edit } = cluster('--set', 'spec.pki.certValidity=2h');
+    edit({ ...NO_CONTROLLERS, pki: {} });
+    rmSync(join(dir, 'nodes'), { recursive: true });
+    expect(run('render', '--renew-before', '1d', '--publish').status).toBe(0);
+    expect(run('render').status).toBe(65);
+
+    const filesIn = (root: string) => filesOf(join(root, 'cp1'));
+    const [complete, out] = [filesIn(join(dir, 'nodes')), join(emptyDir(), 'out')];
+    expect(run('render', '--out', out).status).toBe(0);
+    expect(filesIn(out)).toEqual(complete);
+
+    rmSync(join(dir, 'nodes'), { recursive: true });
+    expect(run('render', '--out', join(emptyDir(), 'out')).status).toBe(65);
+  });
+
+  test('is rejected as an edit during a rotation', () => {
+    const { run, edit } = running();
+    expect(run('certs', 'rotate-ca', 'front-proxy', '--next-phase', '--yes').status).toBe(0);
+    edit({ controllerManager: { extraArgs: { controllers: 'ttl' } } });
+    expect([run('render').status, run('user-data').status]).toEqual([65, 65]);
+  });
 
   test('does not block a renewal', () => {
     const { dir, run } = running();

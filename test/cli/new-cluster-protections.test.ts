@@ -225,6 +225,11 @@ describe('PodSecurity', () => {
     expect(onNode(dir, 'kubernetes/policy/pod-security.yaml')).toBe('');
   });
 
+  test('is not silently kept on by `hardened`', () => {
+    const dir = clusterDir(fileWith('profiles: [hardened]\npodSecurity: privileged'));
+    expect(bootstrap(dir, 'config', 'validate').stderr).toMatch(/spec.podSecurity: has no effect.*hardened/s);
+  });
+
   test('changes no API server for new nodes', () => {
     const dir = emptyDir();
     run(dir, 'init', ...HA_OPTIONS);

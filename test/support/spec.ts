@@ -67,7 +67,7 @@ export function unprotectedFile(spec: string): string {
   const blocks = Object.entries(off).map(([key, fields]) =>
     [`${key}:`, ...Object.entries(fields).map(([field, value]) => `  ${field}: ${value}`)].join('\n'),
   );
-  const text = newFile(withLines(spec, ['podSecurity: privileged', 'encryption: null', ...blocks]));
+  const text = newFile(withLines(spec, ['podSecurity: null', 'encryption: null', ...blocks]));
   const stated = parse(text).spec;
   const edits = Object.entries(off).flatMap(([key, fields]) =>
     Object.entries(fields)

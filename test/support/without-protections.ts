@@ -13,7 +13,7 @@ export function withoutProtections(given: object, head: object = {}) {
     ...head,
     spec: {
       kubernetesVersion: UNSTATED_VERSION,
-      podSecurity: 'privileged',
+      podSecurity: null,
       encryption: null,
       ...spec,
       etcd: etcd.backup ? { ...etcd, backup: { schedule: 'daily', ...(etcd.backup as object) } } : etcd,

@@ -1,13 +1,13 @@
 import { API_VERSION } from '../../config/api-version.ts';
 import { unifiedDiff } from '../../config/edit/unified-diff.ts';
 import { childPath } from '../../config/tree.ts';
-import { placedMessage } from '../../util/errors.ts';
+import { placedMessage, warning } from '../../util/errors.ts';
 import { migrateClusterFile } from '../../workflows/migrate.ts';
 import type { GlobalOptions } from '../command-parts.ts';
 import type { MIGRATE_OPTIONS } from '../definitions/look-up.ts';
 import { processIo } from '../io.ts';
 import type { Parsed } from '../option-table.ts';
-import { paintedDiff } from '../output/format.ts';
+import { paintedDiff, reportDiagnostics } from '../output/format.ts';
 import { withLock, workspace } from '../workspace.ts';
 
 /** `config migrate`: rewrites the cluster file in the current version. No node changes. */
@@ -18,7 +18,13 @@ export async function migrate(options: GlobalOptions & Parsed<typeof MIGRATE_OPT
   const { current, migration, write } = await migrateClusterFile(space);
   if (migration && !dryRun) await withLock(space.dir, 'bootstrap config migrate', io, write);
 
-  const { text = current.text, stated = [], exceptions = [], accepted = [] } = migration ?? {};
+  const { text = current.text, stated = [], overridden = [], exceptions = [], accepted = [] } = migration ?? {};
+  const hint = 'to follow that profile again, move the new line there';
+  const warnings = overridden.map(({ field, profile }) =>
+    warning(`${field} in the cluster file now overrides profile "${profile}"`, hint),
+  );
+  reportDiagnostics(warnings, io);
+
   const data = {
     apiVersion: API_VERSION,
     changed: migration !== undefined,

@@ -4,7 +4,7 @@ import { readBytes } from '../../config/read/read-file.ts';
 import { mayHaveMachines } from '../../operation/directory/endpoints.ts';
 import { load } from '../../operation/load-cluster.ts';
 import { chosenNodes } from '../../operation/nodes.ts';
-import { hasOpenWork } from '../../operation/open-work.ts';
+import { continuesOpenWork } from '../../operation/open-work.ts';
 import { USER_DATA } from '../../operation/own-files.ts';
 import { type Own, readOwn, readOwnBytes } from '../../publish/user-data/merge.ts';
 import type { UserDataSettings } from '../../publish/user-data/user-data.ts';
@@ -41,15 +41,13 @@ export async function userData(given: UserDataOptions): Promise<number> {
 
   const selected = given.workers === undefined ? given : withGroup(given, given.workers);
   const onlyWorkers = selected.node?.length ? selected.node : undefined;
-  // this command also extends the token of a pool, which must not expire
-  const allowsMissingPins = given.workers !== undefined;
-  const options = {
-    ...selected,
-    onlyWorkers,
-    allowsMissingPins,
-    allowsUnsafeSettings: hasOpenWork(workspace(given).dir),
-  };
-  const opened = await openCluster(options);
+  const isPool = given.workers !== undefined;
+  // `nodes replace --group` sets this variable for its program
+  const replacesWorker = isPool && process.env['BOOTSTRAP_GROUP'] === given.workers;
+  const allowsUnsafeSettings = replacesWorker || (await continuesOpenWork(workspace(given)));
+  const options = { ...selected, onlyWorkers, allowsMissingPins: isPool, allowsUnsafeSettings };
+  // this command also extends the token of a pool, which must not expire. So pins and exceptions are checked after that
+  const opened = await openCluster({ ...options, allowsUnsafeSettings: allowsUnsafeSettings || isPool });
   const { io } = opened;
 
   const request = requestOf(options, settings, opened);

@@ -1,5 +1,5 @@
 import type { SeenApi } from '../../health/connect/find-api.ts';
-import { hasOpenWork } from '../../operation/open-work.ts';
+import { continuesOpenWork } from '../../operation/open-work.ts';
 import { notRegistered } from '../../rollout/objects/mark-nodes.ts';
 import { objectData, poolsData } from '../../rollout/plan/plan-data.ts';
 import { BootstrapError, EXIT_STATUS } from '../../util/errors.ts';
@@ -23,7 +23,7 @@ export async function objectsAlone(options: ApplyOptions, tasks: PhaseListBuilde
   const { dryRun = false, yes } = options;
   // a dry run does not wait for the API, unless --timeout is set
   const seconds = dryRun && options.timeout === undefined ? 0 : bootSeconds(options);
-  const allowsUnsafeSettings = hasOpenWork(workspace(options).dir);
+  const allowsUnsafeSettings = await continuesOpenWork(workspace(options));
   const { io, space, loaded, cluster } = await openCluster({ ...options, allowsUnsafeSettings });
 
   const showApiWait = waitingLine(io);

@@ -14,7 +14,7 @@ export function* checkSchedule(spec: MapTree): Generator<Diagnostic> {
 
   const message = `systemd rejects this schedule, so no snapshot is taken: ${problem}`;
   const hint = 'correct it; `systemd-analyze calendar` shows when a schedule runs';
-  yield asUnsafe('backup-schedule', 'spec.etcd.backup.schedule', warningAt(tree, message, hint));
+  yield asUnsafe('backup-schedule', words.join(' '), warningAt(tree, message, hint));
 }
 
 function problemsIn(word: string, isFirst: boolean): readonly string[] {

@@ -48,6 +48,7 @@ export function* checkSettings(spec: MapTree): Generator<Diagnostic> {
   yield* checkServe(spec);
   yield* checkPackages(spec);
   yield* checkEncryption(spec);
+  yield* checkPodSecurity(spec);
   yield* checkProxy(spec);
   yield* checkAccess(spec);
 }
@@ -288,6 +289,17 @@ function* checkEncryption(spec: MapTree): Generator<Diagnostic> {
       'remove spec.encryption from the cluster file and its profiles: migrating from your own encryption configuration is not supported yet';
     if (userConfig) yield errorAt(userConfig, 'conflicts with spec.encryption, which generates this file', hint);
   }
+}
+
+function* checkPodSecurity(spec: MapTree): Generator<Diagnostic> {
+  const level = at(spec, ['podSecurity']);
+  const file = at(spec, ['apiServer', 'extraArgs', 'admission-control-config-file']);
+  if (!level || !file || !asText(file)) return;
+  yield warningAt(
+    level,
+    `has no effect: the admission configuration at ${describeOrigin(file.origin)} decides`,
+    'remove it',
+  );
 }
 
 function* checkValidity(spec: MapTree): Generator<Diagnostic> {

@@ -11,7 +11,7 @@ import {
 } from 'yaml';
 import { joinReference } from '../../kubernetes/values/image-references.ts';
 import { BootstrapError, describeOrigin, errorAt, type Origin } from '../../util/errors.ts';
-import { below, isList, isMap, type Json, type JsonMap, listAt, withEntries } from '../../util/json.ts';
+import { below, isList, isMap, type Json, type JsonMap, listAt, sameJson, withEntries } from '../../util/json.ts';
 import type { Cluster } from '../cluster.ts';
 import type { ImagePins } from '../sections/images.ts';
 import { at, itemsOf, LIST_FORMS, type Segment, type Tree } from '../tree.ts';
@@ -24,7 +24,6 @@ export interface ClusterFileText {
 
 /** Lists of the spec that `bootstrap` commands can edit. */
 interface Lists {
-  readonly exceptions: { readonly code: string; readonly setting: string };
   readonly staticPods: {
     readonly source: string;
     readonly name?: string;
@@ -65,7 +64,7 @@ export function withEntry<L extends List>(list: L, file: ClusterFileText, entry:
   const added = { ...entry } as JsonMap;
   const path = pathOfList(list, file);
   const index = listAt(dataOf(file.text), ...path).length;
-  const byHand = `add \`- {${fieldsOf(added, '').join(', ')}}\` to spec.${list} in an editor`;
+  const byHand = `add \`- {${fieldsOf(added, '').join(', ')}}\` to spec.${list} in an editor, then run \`bootstrap apply\``;
   return edited(file, [[[...path, index], added]], byHand);
 }
 
@@ -197,6 +196,13 @@ export function withSpec(file: ClusterFileText, { upgrade = {}, registryMirrors 
 export const withEdits = (file: ClusterFileText, edits: readonly Edit[], byHand?: string): string =>
   edited(file, edits, byHand, (text, edit) => withReplaceForm(text, edit) ?? withValue(text, edit));
 
+/** The edits that add these entries to a list of the spec. */
+export function appendingTo(list: string, file: ClusterFileText, entries: readonly JsonMap[]): readonly Edit[] {
+  const path = pathOfList(list, file);
+  const { length } = listAt(dataOf(file.text), ...path);
+  return entries.map((entry, i) => [[...path, length + i], entry]);
+}
+
 /** Puts `replace:` before a list that has these items, so that their comments are kept. Undefined for any other edit. */
 function withReplaceForm(text: string, [path, value]: Edit): string | undefined {
   const list = collectionAt(text, path);
@@ -261,7 +267,7 @@ function notInFileError(list: List | 'images', origin: Origin, clusterFile: stri
 function edited(
   { shown, text }: ClusterFileText,
   edits: readonly Edit[],
-  byHand = 'change it in an editor',
+  byHand = 'change it in an editor, then run `bootstrap apply`',
   write = withValue,
 ): string {
   const addedLineBreak = text.endsWith('\n') ? '' : lineBreakOf(text);
@@ -272,14 +278,16 @@ function edited(
   // compared as JSON, which omits undefined fields
   if (isDeepStrictEqual(dataOf(result), JSON.parse(JSON.stringify(intended ?? null)))) return result;
 
-  const [lastPath] = edits.at(-1) ?? [];
-  const field = String(lastPath?.[1]);
+  const isLost = ([path]: Edit) =>
+    !sameJson(below(dataOf(result), ...path.slice(0, 2)), below(intended, ...path.slice(0, 2)));
+  const [failedPath] = edits.find(isLost) ?? edits.at(-1) ?? [];
+  const field = String(failedPath?.[1] ?? '');
   const key = collectionAt(text, ['spec'])?.items.find((item) => item.key === field);
   const place = { file: shown, line: text.slice(0, key?.start).split('\n').length, column: (key?.column ?? 0) + 1 };
   const why = 'it uses aliases, or comments within brackets, which bootstrap cannot edit safely';
   throw new BootstrapError('cluster-file', `${shown} cannot be edited automatically here`, {
     diagnostics: [errorAt({ path: `spec.${field}`, origin: { kind: 'file', place } }, why)],
-    hint: `${byHand}, then run \`bootstrap apply\``,
+    hint: byHand,
   });
 }
 

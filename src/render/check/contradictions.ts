@@ -139,7 +139,11 @@ function* checkPodRanges(cluster: Cluster, managerFlags: readonly FlagUse[], kub
   const allocates = lastFlag(managerFlags, 'allocate-node-cidrs');
   if (allocates?.at && parseGoBool(allocates.value ?? '') === false) {
     const problem = `--${allocates.name}: flannel does not start on a Node without a pod range; remove the flag, or change spec.networking.plugin`;
-    yield asUnsafe('pod-ranges', 'kube-controller-manager --allocate-node-cidrs', warningFrom(allocates.at, problem));
+    yield asUnsafe(
+      'pod-ranges',
+      'kube-controller-manager --allocate-node-cidrs=false',
+      warningFrom(allocates.at, problem),
+    );
     return;
   }
 

@@ -46,14 +46,17 @@ interface DropIn {
   readonly config: JsonMap;
 }
 
-const withField = ({ path, ...finding }: FieldDiagnostic): Diagnostic => ({
-  ...finding,
-  message: `${path.reduce<string>(childPath, '')}: ${finding.message}`,
-});
-
 /** Applies the rules for `spec.kubelet.config` to the merged configuration. Each finding is reported at the file that has added it. */
 function checkMerged(input: NodeInput, kubelet: DraftKubelet, known: KnownFiles, dropIns: readonly DropIn[]) {
   if (!dropIns.length) return [];
+
+  const fields = new Map<string, string>();
+  const withField = ({ path, ...finding }: FieldDiagnostic): Diagnostic => {
+    const field = path.reduce<string>(childPath, '');
+    const message = `${field}: ${finding.message}`;
+    fields.set(message, field);
+    return { ...finding, message };
+  };
   const findingsOf = (config: JsonMap) => findKubeletProblems(input, { ...kubelet, config }, known, withField);
 
   let merged = kubelet.config;
@@ -69,6 +72,7 @@ function checkMerged(input: NodeInput, kubelet: DraftKubelet, known: KnownFiles,
     const file = addedBy.get(message);
     if (!file) return [];
     const finding = warningAt(file.at, `${file.path}: ${message}`, hint);
-    return severity === 'error' ? asUnsafe('kubelet-drop-in', file.path, finding) : finding;
+    const setting = `${file.path}: ${fields.get(message) ?? ''}`;
+    return severity === 'error' ? asUnsafe('kubelet-drop-in', setting, finding) : finding;
   });
 }

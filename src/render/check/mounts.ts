@@ -183,7 +183,7 @@ function notMounted(input: NodeInput, { component }: DraftPod, use: FlagUse, pat
     if (use.name === 'data-dir') return errorAt(at, message, 'set spec.etcd.local.dataDir instead of --data-dir');
     if (holds === 'database') return errorAt(at, message, hint);
     const problem = warningAt(at, message, hint);
-    return holds ? asUnsafe('lost-writes', `${component} --${use.name}`, problem) : problem;
+    return holds ? asUnsafe('lost-writes', `${component} --${use.name}=${use.value}`, problem) : problem;
   }
 
   const needsFile = access === 'read' && is !== 'directory' && !separateDirectoryHint(use, directory);

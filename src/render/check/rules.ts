@@ -163,7 +163,7 @@ function checkProcess(
 
   return found.map(({ flag, field, file = '', inFile = [], unsafeCode, ...rest }) => {
     const use = lastFlag(flags, flag);
-    const finding = unsafeCode ? asUnsafe(unsafeCode, `${component} --${flag}`, rest) : rest;
+    const finding = unsafeCode ? asUnsafe(unsafeCode, `${component} --${flag}=${use?.value ?? ''}`, rest) : rest;
     if (process.component === 'kubelet' && field) {
       const ofField = { ...finding, path: field };
       return place ? place(ofField) : placedAtField(input, process, ofField);

@@ -85,7 +85,9 @@ export function fillTemplate(template: Fillable, view: object, scope: Scope | Ea
     // the warnings are collected after `insertValues`, because quoting adds some
     const warnings = [...state.warnings.values()].map(([argument, problem, isWrong]) => {
       const warning = warningAt(placeOf(argument), `${subjectOf(argument)} ${problem}`);
-      return isWrong ? asUnsafe('template-result', basename(fileOf(argument.source)), warning) : warning;
+      return isWrong
+        ? asUnsafe('template-result', `${basename(fileOf(argument.source))}: ${argument.of ?? 'text'}`, warning)
+        : warning;
     });
     return { file, text: quoted, lines, files, warnings };
   } catch (error) {

@@ -9,7 +9,7 @@ import {
   type UncheckedCluster,
   type Workspace,
 } from '../../operation/load-cluster.ts';
-import { hasOpenWork } from '../../operation/open-work.ts';
+import { inputState } from '../../operation/open-work.ts';
 import { type ListedCertificate, listPki } from '../../pki/list.ts';
 import { missingLogins } from '../../pki/secrets/logins.ts';
 import { openPkiStore } from '../../pki/store.ts';
@@ -45,8 +45,12 @@ export async function loadForCertificates(space: Workspace, options: ClusterOpti
   const { cluster, input, addons, charts, renderCharts, prunes } = unchecked;
   const store = openPkiStore(space.dir);
   const hasCaKey = store.read('ca.key') !== undefined;
-  const severity = options.allowsUnsafeSettings || hasOpenWork(space.dir) ? 'warning' : 'error';
-  const judge = (diagnostics: readonly Diagnostic[]) => judgeSettings(cluster, diagnostics, severity);
+  // a renewal renders the settings of a running cluster again, but no edit that needs an exception
+  const isKept = () => options.allowsUnsafeSettings || inputState(space, input) !== 'edited';
+  const judge = (diagnostics: readonly Diagnostic[]) =>
+    diagnostics.some(({ unsafe }) => unsafe)
+      ? judgeSettings(cluster, diagnostics, isKept() ? 'warning' : 'error')
+      : diagnostics;
   const check = (context: RenderContext) => judge(checkCluster(cluster, context, hasCaKey));
   const found = uniqueDiagnostics([
     ...judge(unchecked.diagnostics),

@@ -1,11 +1,10 @@
-import { join } from 'node:path';
+import { asErrors } from '../../changes/unsafe-settings.ts';
 import { clusterFileError } from '../../config/load.ts';
 import { inventoryOf } from '../../operation/directory/certificates.ts';
 import type { Workspace } from '../../operation/load-cluster.ts';
-import { rejectOutsidePaths } from '../../operation/own-files.ts';
+import { hasOpenWork, inputState } from '../../operation/open-work.ts';
 import { listPki } from '../../pki/list.ts';
 import { openPkiStore } from '../../pki/store.ts';
-import { recordedInput } from '../../publish/directory.ts';
 import type { BootstrapError } from '../../util/errors.ts';
 import type { CertifiableCluster } from '../certs/load.ts';
 
@@ -21,7 +20,7 @@ export function rejectionOfEdit(
 ): BootstrapError | undefined {
   if (!loaded.errors.length) return undefined;
 
-  const state = inputState(space, loaded);
+  const state = inputState(space, loaded.input);
   if (state === 'unchanged') return undefined;
   // If it is unknown whether the input was edited, the command fails only for this cluster's own errors, and not if a renewal is due:
   // a pipeline must be able to commit renewed certificates, also those of its other clusters.
@@ -29,23 +28,22 @@ export function rejectionOfEdit(
   return clusterFileError(space.show(space.clusterFile), loaded.errors);
 }
 
-/** A setting that needs an exception fails `render` with and without `nodes/`, unless a renewal is due. */
+/**
+ * A setting that needs an exception fails `render` with and without `nodes/`, unless the command is a step of a renewal, a rotation or a
+ * replacement. `rejectionOfEdit` rejects an edit in any case.
+ */
 export function rejectionOfSettings(
   space: Workspace,
-  options: RenewalTime,
+  options: RenewalTime & { readonly out?: string | undefined },
   loaded: CertifiableCluster,
 ): BootstrapError | undefined {
-  if (!loaded.errors.some(({ unsafe }) => unsafe) || isRenewalDue(space, loaded, options)) return undefined;
-  return clusterFileError(space.show(space.clusterFile), loaded.errors);
-}
+  const findings = loaded.warnings.filter(({ unsafe }) => unsafe);
+  if (!findings.length || hasOpenWork(space) || isRenewalDue(space, loaded, options)) return undefined;
+  // with encrypted keys, only --out provides the files of an earlier renewal
+  if (options.out !== undefined && inputState(space, loaded.input) !== 'unknown') return undefined;
 
-/** Whether the input was edited since `nodes/` was rendered. */
-function inputState(space: Workspace, { input }: CertifiableCluster): 'unchanged' | 'edited' | 'unknown' {
-  const root = join(space.dir, 'nodes');
-  rejectOutsidePaths(space, root);
-  const recorded = recordedInput(root);
-  if (recorded === undefined) return 'unknown';
-  return recorded === input ? 'unchanged' : 'edited';
+  const others = loaded.errors.filter(({ unsafe }) => !unsafe);
+  return clusterFileError(space.show(space.clusterFile), [...others, ...asErrors(findings)]);
 }
 
 interface RenewalTime {

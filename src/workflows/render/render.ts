@@ -62,8 +62,9 @@ export async function renderDirectory(
   await access.decryptKeys(loaded.cluster);
   if (request.publish && loaded.context.onlyCertificates) throw cannotPublish();
   const nodes = chosenNodes(loaded.cluster, request.node);
-  const ofSettings = out === undefined ? rejectionOfSettings(space, request, loaded) : undefined;
-  const rejection = ofSettings ?? rejectionOfEdit(space, request, loaded);
+  const ofSettings = rejectionOfSettings(space, request, loaded);
+  if (ofSettings) throw ofSettings;
+  const rejection = rejectionOfEdit(space, request, loaded);
   // with encrypted keys, only --out provides the files of an earlier renewal
   if (rejection && out === undefined && !isRenewalDue(space, loaded, request)) throw rejection;
 

@@ -22,7 +22,7 @@ import { limitToApi } from './pool-version.ts';
 import { needsSaving, renderForUserData, type UserDataRendering } from './render.ts';
 import type { UserDataRequest } from './request.ts';
 import { type Review, reviewOf } from './review.ts';
-import { userDataWarnings } from './warnings.ts';
+import { rejectFindings, userDataWarnings } from './warnings.ts';
 import { type Written, writeUserData } from './write-files.ts';
 
 export interface UserDataResult {
@@ -92,7 +92,10 @@ export async function generateUserData(
   hooks.onRendered({ ...rendering, needsApply });
   if (hasMachines && restrictsListedWorkers(loaded.cluster, request)) await hooks.checkFirewalls(desired);
 
-  const { token, isDue = false, oldestApi } = group === undefined ? NO_GROUP : await hooks.openGroup(group, desired);
+  // the token of a pool is extended first, if the API responds
+  const openGroup = (name: string) =>
+    hooks.openGroup(name, desired).finally(() => rejectFindings(loaded.warnings, request));
+  const { token, isDue = false, oldestApi } = group === undefined ? NO_GROUP : await openGroup(group);
   const { source, warnings: ofVersion } = await limitToApi(desired, request.clusterOptions, oldestApi);
   if (group !== undefined) rejectUnpinnedWorkers(source.loaded.cluster, loaded.cluster);
   const made = await documentsOf(source, request, token);

@@ -37,7 +37,12 @@ export async function limitToApi(
 
   const set = [...(options.set ?? []), `spec.kubernetesVersion=${version}`, 'spec.upgrade=null'];
   // the control plane's images of that patch release may have no pins, and workers do not run them
-  const limited = await loadChecked(space, { ...options, set, allowsMissingPins: true }).catch((error: unknown) => {
+  const limited = await loadChecked(space, {
+    ...options,
+    set,
+    allowsMissingPins: true,
+    allowsUnsafeSettings: true,
+  }).catch((error: unknown) => {
     throw error instanceof BootstrapError ? reject('the cluster file is not valid for that version', error) : error;
   });
 

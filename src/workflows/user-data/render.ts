@@ -10,7 +10,7 @@ import { rejectCopy } from '../../operation/directory/copied.ts';
 import { isMarkedUnapplied, markApplied, overriddenEndpoints } from '../../operation/directory/endpoints.ts';
 import { readInstalled } from '../../operation/directory/installed-settings.ts';
 import { type CheckedCluster, loadChecked } from '../../operation/load-cluster.ts';
-import { hasOpenWork } from '../../operation/open-work.ts';
+import { inputState } from '../../operation/open-work.ts';
 import { lifeState } from '../../pki/checks/life.ts';
 import { pkiInventory } from '../../pki/inventory.ts';
 import { isIrreplaceable } from '../../pki/irreplaceable.ts';
@@ -127,10 +127,11 @@ export async function previewOverridden(directory: ClusterDirectory): Promise<Re
 
 /** Undefined if the cluster file is not valid without `--set` and `--profile`. */
 async function loadWithoutOverrides({ space, loaded }: ClusterDirectory): Promise<CheckedCluster | undefined> {
-  return loadChecked(space, {
-    onlyWorkers: loaded.context.onlyWorkers,
-    allowsUnsafeSettings: hasOpenWork(space.dir),
-  }).catch(unlessRejected);
+  const options = { onlyWorkers: loaded.context.onlyWorkers, allowsUnsafeSettings: true };
+  const plain = await loadChecked(space, options).catch(unlessRejected);
+  // its files may be saved with renewed certificates, but not with an edit that needs an exception
+  const isRejected = plain?.warnings.some(({ unsafe }) => unsafe) && inputState(space, plain.input) === 'edited';
+  return isRejected ? undefined : plain;
 }
 
 /** Renders without saving. Certificates that only the overrides need are the same in each run, so the user-data does not change. */

@@ -1,6 +1,6 @@
 import { join } from 'node:path';
 import { readerOf, readSettings } from '../../changes/settings.ts';
-import { judgeSettings } from '../../changes/unsafe-settings.ts';
+import { asErrors, judgeSettings } from '../../changes/unsafe-settings.ts';
 import { allNodes, type Cluster, type ClusterNode } from '../../config/cluster.ts';
 import { mayKubeletSetLabel } from '../../kubernetes/kubelet/node-labels.ts';
 import { formatHostPort } from '../../kubernetes/values/addresses.ts';
@@ -23,7 +23,7 @@ import { findHiddenName, SNI_ADVICE, SNI_FLAG } from '../../render/check/sni.ts'
 import { serverIn } from '../../render/credentials/kubeconfig.ts';
 import { argValue } from '../../render/manifests/flag-use.ts';
 import { advertiseAddress, apiPlace, hasApi } from '../../render/view/common.ts';
-import { BootstrapError, type Diagnostic, warning } from '../../util/errors.ts';
+import { BootstrapError, type Diagnostic, uniqueDiagnostics, warning } from '../../util/errors.ts';
 import { asUnsafe } from '../../util/unsafe-setting.ts';
 import type { UserDataRequest } from './request.ts';
 
@@ -44,10 +44,11 @@ export function userDataWarnings(
   const { loaded, rendered } = source;
   const { cluster } = loaded;
   const { settings, group } = request;
-  const warnings = [
+  const ofControlPlane = [
     ...unsupportedSettings(cluster, settings.format, settings.provider),
     ...untrustedCertificates(source),
   ];
+  const warnings = [...ofControlPlane];
 
   if (group) warnings.push(...checkGroupTemplates(cluster, loaded.context, group), ...unsetLabels(cluster, group));
   else warnings.push(...warnIfUnpublished(source, request.nodes));
@@ -59,10 +60,19 @@ export function userDataWarnings(
   const images = PROVIDERS[settings.provider].unfitImages;
   if (images && images.distribution === settings.distribution) warnings.push(warning(images.problem, images.fix));
 
-  const judged = judgeSettings(cluster, warnings, request.clusterOptions.allowsUnsafeSettings ? 'warning' : 'error');
-  const diagnostics = judged.filter(({ severity, unsafe }) => unsafe && severity === 'error');
-  if (!diagnostics.length) return [...loaded.warnings, ...rendered.warnings, ...judged];
-  throw new BootstrapError('cluster-file', 'machines with this user-data would not work', { diagnostics });
+  // the findings about the control plane's machines do not concern a worker
+  const hasControlPlane = nodes.some(({ role }) => role === 'control-plane');
+  const relevant = warnings.filter((each) => hasControlPlane || !each.unsafe || !ofControlPlane.includes(each));
+  const judged = [...loaded.warnings, ...rendered.warnings, ...judgeSettings(cluster, relevant, 'warning')];
+  rejectFindings(judged, request);
+  return judged;
+}
+
+/** @throws BootstrapError `cluster-file` for the warnings that need an exception, unless this run is a step of a rotation or replacement */
+export function rejectFindings(warnings: readonly Diagnostic[], { clusterOptions }: UserDataRequest): void {
+  const diagnostics = asErrors(uniqueDiagnostics(warnings.filter(({ unsafe }) => unsafe)));
+  if (diagnostics.length && !clusterOptions.allowsUnsafeSettings)
+    throw new BootstrapError('cluster-file', 'machines with this user-data would not work', { diagnostics });
 }
 
 /** `apply` rejects these too; see `servedCertificate`. */

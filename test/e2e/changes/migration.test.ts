@@ -17,7 +17,7 @@ describe(`a cluster of release ${LAST_RELEASE} with a setting that is now reject
     const earlier = earlierRelease(LAST_RELEASE);
     await newHosts();
     // so that this version has no other change pending
-    edit({ ...NO_SHUTDOWN_DELAY, 'spec.etcd.local.imageTag': '3.6.16-0', 'spec.dns.imageTag': 'v1.14.6' });
+    edit({ ...NO_SHUTDOWN_DELAY, 'spec.etcd.local.imageTag': '3.6.16-0' });
     await initAgainWith(earlier);
     // without nodes/, that release has accepted it
     edit({ 'spec.controllerManager.extraArgs.controllers': '*,-job' });
@@ -39,13 +39,29 @@ describe(`a cluster of release ${LAST_RELEASE} with a setting that is now reject
     expect(await served()).not.toBe(before);
     must(await bootstrap('certs', 'rotate-ca', 'front-proxy', '--apply', '--yes', '--settle', '2s'));
     must(await bootstrap('nodes', 'replace', 'cp3', '--yes'));
+
+    // a replacement is no way around the rules for an edit
+    const replaced = await bootstrap(
+      'nodes',
+      'replace',
+      'cp3',
+      '--yes',
+      '--set',
+      'spec.apiServer.extraArgs.authorization-mode=RBAC',
+    );
+    expect([replaced.status, outputOf(replaced)]).toEqual([65, expect.stringContaining('node-authorizer')]);
   });
 
   test('has a plan that names each protection, if only the version is changed', async () => {
     const text = readFileSync(FILE, 'utf8');
     edit({
       apiVersion: 'bootstrap/v1beta1',
-      'spec.exceptions': [{ code: 'workload-controllers', setting: 'kube-controller-manager --controllers' }],
+      'spec.exceptions': [
+        {
+          code: 'workload-controllers',
+          setting: 'kube-controller-manager --controllers=*,-job,bootstrapsigner,tokencleaner',
+        },
+      ],
     });
     const plans = [await bootstrap('plan'), await bootstrap('plan', '--kubeconfig', 'admin.conf')];
     edit({ 'spec.encryption': null });

@@ -8,7 +8,10 @@ import { damage, mark, marksOn, takeScheduledSnapshot } from '../../world/damage
 // @module-tag slow: 45 s
 
 const SPEC = { controllerManager: { extraArgs: { controllers: '*,-replicaset-controller' } }, etcd: { backup: {} } };
-const EXCEPTION = { code: 'workload-controllers', setting: 'kube-controller-manager --controllers' };
+const EXCEPTION = {
+  code: 'workload-controllers',
+  setting: 'kube-controller-manager --controllers=*,-replicaset-controller,bootstrapsigner,tokencleaner',
+};
 
 describe.runIf(HAS_TOOLS)('a running cluster with a finding that has no exception', { timeout: TIMEOUT_MS }, () => {
   const given = sharedWorld(1);
@@ -38,6 +41,10 @@ describe.runIf(HAS_TOOLS)('a running cluster with a finding that has no exceptio
     const before = served();
     expect(bootstrap(0, 'certs', 'renew', '--apply', '--yes').stderr).toMatch(/^warning: .*replicaset/m);
     expect(served()).not.toBe(before);
+  });
+
+  test('gets its node set up again', () => {
+    expect(bootstrap(0, 'nodes', 'replace', 'cp1', '--yes').stderr).toMatch(/^warning: .*replicaset/m);
   });
 
   test('is recovered, and `apply` still rejects it afterwards', async () => {

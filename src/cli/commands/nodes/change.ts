@@ -3,6 +3,7 @@ import type { DamagedMembers } from '../../../health/etcd/data/damage.ts';
 import type { ClusterDirectory } from '../../../operation/cluster-directory.ts';
 import { nodeNamed } from '../../../operation/nodes.ts';
 import type { Run } from '../../../operation/run.ts';
+import type { Plan } from '../../../rollout/plan/types.ts';
 import { BootstrapError, type Diagnostic, EXIT_STATUS, replaceHint } from '../../../util/errors.ts';
 import { count, listed } from '../../../util/text.ts';
 import { editTasks, replaceTask } from '../../../workflows/apply/edit-tasks.ts';
@@ -12,6 +13,7 @@ import { requireHealthyClusterAtEnd } from '../../../workflows/apply/verify/resu
 import { applyChange, type Change, type ChangeInput, checkChange } from '../../../workflows/change-cluster-file.ts';
 import { nodeFaults, readNodes } from '../../../workflows/init/new-node.ts';
 import { addNodes, removeNodes, replaceNode, restOfRemoval } from '../../../workflows/nodes/change-nodes.ts';
+import { rejectInstalledFindings } from '../../../workflows/nodes/replacement/findings.ts';
 import { reset, resetTarget } from '../../../workflows/nodes/reset.ts';
 import { discardDamaged } from '../../../workflows/recovery/rebuild-members.ts';
 import type { OptionsOf } from '../../command-parts.ts';
@@ -143,7 +145,8 @@ async function replaceOverSsh(
 
   const status = await changeFile(options, 'nodes replace', decide, async (run, request, change) => {
     const kept = await discardDamagedData(run, request, change.isEdit);
-    const applied = await apply(run, { ...request, tasks: requireHealthyClusterAtEnd(request.tasks) }, change);
+    const check = (plan: Plan) => rejectInstalledFindings(request, plan, name);
+    const applied = await apply(run, { ...request, tasks: requireHealthyClusterAtEnd(request.tasks), check }, change);
     return kept?.size ? { ...applied, kept } : applied;
   });
   if (status !== 0) return status;

@@ -104,7 +104,8 @@ export async function staticPodFindingsThroughApi(
 }
 
 function mirrorTrouble(pod: Pod | undefined): string | undefined {
-  if (!pod) return 'has no mirror pod: it does not run, or the API server rejects that pod';
+  if (!pod)
+    return 'has no mirror pod: it does not run, or the API server rejects that pod, as PodSecurity does outside of kube-system';
 
   const mirror = mirrorPodOf(pod);
   // with a volume that cannot be mounted, or an init container that fails, a pod is starting forever
