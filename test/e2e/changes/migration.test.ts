@@ -4,7 +4,7 @@ import { beforeAll, describe, expect, test } from 'vitest';
 import { LAST_RELEASE } from '../../compat/known-differences.ts';
 import { bootstrap, earlierRelease } from '../support/bootstrap.ts';
 import { servedCertificate } from '../support/certificates.ts';
-import { edit, initAgainWith, must, NO_SHUTDOWN_DELAY, newHosts, waitUntilHealthy } from '../support/cluster.ts';
+import { edit, initAgainWith, must, NAMES, NO_SHUTDOWN_DELAY, newHosts, waitUntilHealthy } from '../support/cluster.ts';
 import { CLUSTER } from '../support/places.ts';
 import { restarted, runningInstances } from '../support/processes.ts';
 
@@ -19,8 +19,8 @@ describe(`a cluster of release ${LAST_RELEASE} with a setting that is now reject
     // so that this version has no other change pending
     edit({ ...NO_SHUTDOWN_DELAY, 'spec.etcd.local.imageTag': '3.6.16-0' });
     await initAgainWith(earlier);
-    // without nodes/, that release has accepted it
-    edit({ 'spec.controllerManager.extraArgs.controllers': '*,-job' });
+    // the default subnet contains the addresses of the hosts. Without nodes/, that release has accepted it
+    edit({ 'spec.networking.serviceSubnet': undefined, 'spec.controllerManager.extraArgs.controllers': '*,-ttl' });
     rmSync(join(CLUSTER, 'nodes'), { recursive: true });
     must(await earlier('apply', '--yes'));
     await waitUntilHealthy(earlier);
@@ -68,7 +68,10 @@ describe(`a cluster of release ${LAST_RELEASE} with a setting that is now reject
     plans.push(await bootstrap('plan'));
     writeFileSync(FILE, text);
 
-    expect(plans.map(({ status }) => status)).toEqual([76, 76, 2]);
+    expect(
+      plans.map(({ status }) => status),
+      plans.map(outputOf).join('\n'),
+    ).toEqual([76, 76, 2]);
     for (const plan of plans)
       expect(outputOf(plan)).toMatch(
         /spec\.podSecurity.*spec\.etcd\.backup.*extendOnNodes.*controllers.*config migrate/,
