@@ -1,4 +1,5 @@
 import { dirname } from 'node:path';
+import { once } from '../util/cache.ts';
 import { BootstrapError, type Diagnostic, errorAt, type Origin, uniqueDiagnostics } from '../util/errors.ts';
 import { noteSecrets } from '../util/known-secrets.ts';
 import { count, listed } from '../util/text.ts';
@@ -176,12 +177,17 @@ export function inspectCluster(options: LoadOptions): InspectedCluster {
   if (profileProblems.length || filled.hasFailed || isWronglyFilled) omitted.push('spec.profiles');
 
   const hasValidNode = asList(at(validSpec, ['nodes'])).length > 0;
+  const apiVersion = apiVersionOf(document);
   const head = {
-    apiVersion: apiVersionOf(document),
+    apiVersion,
     apiVersionAt: locate(document, ['apiVersion']),
     metadata: withName(at(document, ['metadata'])),
     layers: profiles,
-    addedProtections: () => findAddedProtections(withDefaults(mergedSpec(filled, asOldVersion(document))), spec),
+    addedProtections: once(() =>
+      apiVersion === API_VERSION
+        ? findAddedProtections(withDefaults(mergedSpec(filled, asOldVersion(document))), spec)
+        : [],
+    ),
   };
   const cluster = hasValidNode ? buildCluster(head, validSpec, contents, dirname(options.file)) : undefined;
   return {

@@ -29,6 +29,8 @@ export type RecordAnnotation =
   | 'reverted'
   /** With the name of a DaemonSet or Deployment: its `UnfinishedRollout`. */
   | `rollout-${string}`
+  /** `profile` once the cluster has a protection that its file does not state. */
+  | 'protections'
   /** `pending` until pods can use a new cluster. */
   | 'pod-network'
   /** `pending` until the nodes enforce NetworkPolicies. */

@@ -87,8 +87,14 @@ export async function readGenerationRecords(nodes: readonly { readonly agent: No
 }
 
 /** The record for the API, for commands without access to the nodes. */
-export function generationsObject({ generations }: DirectoryTrust): ClusterObject {
-  const { apiVersion, kind, ...metadata } = CONFIG_MAP;
+export function generationsObject(
+  { generations }: DirectoryTrust,
+  cluster: Pick<Cluster, 'addedProtections'>,
+): ClusterObject {
+  const { apiVersion, kind, ...names } = CONFIG_MAP;
+  // written together with the object, so that no new cluster is ever without it
+  const annotations = { 'bootstrap/protections': 'profile' };
+  const metadata = cluster.addedProtections().length ? { ...names, annotations } : names;
   return {
     ...CONFIG_MAP,
     data: { apiVersion, kind, metadata, data: { [KEYS.generations]: generationsText(generations) } },

@@ -11,5 +11,7 @@ export function objectsOf(
 ): ClusterObjects {
   const desired = clusterObjects(cluster, identities, context);
   // a copy of the directory for read-only access may lack `pki/generations`
-  return trust.generations.length ? { ...desired, objects: [...desired.objects, generationsObject(trust)] } : desired;
+  return trust.generations.length
+    ? { ...desired, objects: [...desired.objects, generationsObject(trust, cluster)] }
+    : desired;
 }

@@ -143,7 +143,7 @@ export async function compareClusters(input: ComparisonInput): Promise<Compariso
     ],
     needsApply: summarizeRejections(needsApply),
     warnings: [
-      ...describeNewProtections(clusters.base.apiVersion, clusters.head),
+      ...(clusters.base.apiVersion === clusters.head.apiVersion ? [] : describeNewProtections(clusters.head)),
       ...describeUndecided([
         ...doubtful.map((each) => ({ ...each, unless: 'a rotation has made this change' })),
         ...undecided,

@@ -171,6 +171,8 @@ describe('a cluster from a written file', { timeout: 30 * 60_000 }, () => {
     );
     must(await bootstrap('init'));
     must(await bootstrap('apply', '--yes'));
+    for (const options of [[], ['--kubeconfig', 'admin.conf']])
+      expect(JSON.stringify(must(await bootstrap('plan', ...options)))).not.toContain('apiVersion');
 
     await expectSecretsEncrypted();
     await expectPolicyBlocks();
@@ -222,14 +224,14 @@ describe('a cluster from a written file', { timeout: 30 * 60_000 }, () => {
     const { nodeName: _, ...staticSpec } = THIEF;
     for (const namespace of ['kube-system', 'default']) {
       write(`${namespace}.json`, pod(`in-${namespace}`, namespace, staticSpec));
-      const added = must(await bootstrap('pods', 'add', `${namespace}.json`, '--node', 'cp2', '--yes'));
-      figure(SCENARIO, `pods add in ${namespace}`, `${Math.round(added.seconds)} s\n${added.stderr}${added.stdout}`);
+      must(await bootstrap('pods', 'add', `${namespace}.json`, '--node', 'cp2', '--yes'));
       expect(await inHost('cp2', `crictl pods --name in-${namespace} --state ready --quiet`)).not.toBe('');
     }
     await kubectl('get', 'pod/in-kube-system-cp2', '-n', 'kube-system');
-    figure(SCENARIO, 'pods list', (await bootstrap('pods', 'list')).stdout);
-    figure(SCENARIO, 'status', (await bootstrap('status')).stdout);
-    figure(SCENARIO, 'status by API', (await bootstrap('status', '--kubeconfig', 'admin.conf')).stdout);
+    must(await bootstrap('status'));
+    expect((await bootstrap('status', '--kubeconfig', 'admin.conf')).stdout).toMatch(
+      /in-default: has no mirror.*PodSecurity/s,
+    );
     edit({ 'spec.kubelet.config.maxPods': 100 });
     must(await bootstrap('apply', '--yes'));
     must(await bootstrap('pods', 'remove', 'in-default', '--yes'));

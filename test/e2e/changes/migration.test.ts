@@ -56,12 +56,7 @@ describe(`a cluster of release ${LAST_RELEASE} with a setting that is now reject
     const text = readFileSync(FILE, 'utf8');
     edit({
       apiVersion: 'bootstrap/v1beta1',
-      'spec.exceptions': [
-        {
-          code: 'workload-controllers',
-          setting: 'kube-controller-manager --controllers=*,-job,bootstrapsigner,tokencleaner',
-        },
-      ],
+      'spec.exceptions': NAMES.map((setting) => ({ code: 'node-in-service-subnet', setting })),
     });
     const plans = [await bootstrap('plan'), await bootstrap('plan', '--kubeconfig', 'admin.conf')];
     edit({ 'spec.encryption': null });

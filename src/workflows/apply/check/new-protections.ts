@@ -1,20 +1,16 @@
 import { describeNewProtections } from '../../../changes/new-protections.ts';
 import type { ApiClient } from '../../../clients/api-client.ts';
-import { API_VERSION, apiVersionOf } from '../../../config/api-version.ts';
 import type { Cluster } from '../../../config/cluster.ts';
-import { readYaml } from '../../../config/read/read-yaml.ts';
+import { annotationIn, CONFIG_MAP_PATH } from '../../../health/state/bootstrap-config-map.ts';
 import { BootstrapError, unlessRejected } from '../../../util/errors.ts';
-import { CLUSTER_FILE } from '../../backup/directory-files.ts';
-import { readStoredFiles } from '../finish/stored-directory.ts';
 import { defineApiTask } from '../task.ts';
 
-/** Compares the version of the cluster file with the one that the last `apply` has stored in the API. */
+/** The protections that the cluster gets from the built-in profile for the first time. */
 export async function findNewProtections(api: Pick<ApiClient, 'get'>, cluster: Cluster): Promise<readonly string[]> {
-  if (cluster.apiVersion !== API_VERSION) return [];
+  if (!cluster.addedProtections().length) return [];
 
-  const text = (await readStoredFiles(api).catch(unlessRejected))?.get(CLUSTER_FILE)?.toString();
-  const [stored] = text === undefined ? [] : readYaml({ file: CLUSTER_FILE, text }).documents;
-  return stored ? describeNewProtections(apiVersionOf(stored), cluster) : [];
+  const record = await api.get(CONFIG_MAP_PATH).catch(unlessRejected);
+  return record && !annotationIn(record, 'protections') ? describeNewProtections(cluster) : [];
 }
 
 /** A rejected plan shows no warnings, although the new version may be the cause. Prints them, and throws the error again. */
@@ -29,9 +25,7 @@ export async function explainRejection(
   throw error;
 }
 
-export const warnOfNewProtections = defineApiTask(async (input) => {
-  // a read-only user cannot read Secrets
-  const api = input.access === 'read-only' && input.isReader ? undefined : input.api;
-  const warnings = api ? await findNewProtections(api, input.loaded.cluster) : [];
+export const warnOfNewProtections = defineApiTask(async ({ api, loaded }) => {
+  const warnings = api ? await findNewProtections(api, loaded.cluster) : [];
   return warnings.length ? { warnings } : undefined;
 });

@@ -45,13 +45,6 @@ export const storeDirectoryInSecret: Task = ({ space, loaded: { cluster }, conne
   return { when: alwaysRun, run };
 };
 
-/** The files that the last `apply` has stored, by their paths in the cluster directory. */
-export async function readStoredFiles(api: Pick<ApiClient, 'get'>): Promise<ReadonlyMap<string, Buffer>> {
-  const stored = (await api.get(SECRET_PATH))?.data?.[SECRET_DATA_KEY];
-  if (!stored) return new Map();
-  return unpackFiles(gunzipSync(Buffer.from(stored, 'base64'), { maxOutputLength: MAX_UNPACKED_BYTES }));
-}
-
 /**
  * Restores the files that the cluster file uses, but keeps existing ones.
  * @returns `text`: the cluster file, which is not written yet; undefined if the API does not have it. `written`: the restored paths
@@ -61,7 +54,12 @@ export async function restoreFilesFromSecret(
   { dir, show }: Pick<Workspace, 'dir' | 'show'>,
   { dryRun }: { dryRun: boolean },
 ): Promise<{ readonly text: string | undefined; readonly written: readonly string[] }> {
-  const files = await readStoredFiles(api);
+  const stored = (await api.get(SECRET_PATH))?.data?.[SECRET_DATA_KEY] ?? '';
+  if (!stored) return { text: undefined, written: [] };
+
+  const archive = gunzipSync(Buffer.from(stored, 'base64'), { maxOutputLength: MAX_UNPACKED_BYTES });
+  const files = await unpackFiles(archive);
+
   const written: string[] = [];
   for (const [name, content] of files) {
     const path = join(dir, name);

@@ -113,7 +113,7 @@ export const publishTrustedCasAndKeys: Task = async (input) => {
   const objects = input.read.desiredObjects()?.objects.filter(isClusterInfo);
   if (!objects) return undefined;
 
-  const desired = { objects: [...objects, generationsObject(input.rendered.trust)], nodes: [] };
+  const desired = { objects: [...objects, generationsObject(input.rendered.trust, input.loaded.cluster)], nodes: [] };
   const diff = input.api && (await diffObjects(input.api, desired));
   return planObjects(input, desired, diff?.changes);
 };

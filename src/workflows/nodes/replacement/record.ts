@@ -49,7 +49,7 @@ export async function recordReplacement(
   const { trust } = await renderClusterDirectory(space, loaded, {});
   await applyObjects(
     api,
-    { objects: [generationsObject(trust)], nodes: [] },
+    { objects: [generationsObject(trust, loaded.cluster)], nodes: [] },
     { signal, retry: retryFor(scaled(60), signal) },
   );
 }
