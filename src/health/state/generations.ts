@@ -1,4 +1,5 @@
 import { type ApiClient, bodyOf, isSuccess } from '../../clients/api-client.ts';
+import type { Cluster } from '../../config/cluster.ts';
 import type { ConfigMap } from '../../kubernetes/api/objects.ts';
 import type { NodeAgent } from '../../machines/agent.ts';
 import { REVISIONS } from '../../machines/revisions.ts';

@@ -143,7 +143,7 @@ export async function compareClusters(input: ComparisonInput): Promise<Compariso
     ],
     needsApply: summarizeRejections(needsApply),
     warnings: [
-      ...(clusters.base.apiVersion === clusters.head.apiVersion ? [] : describeNewProtections(clusters.head)),
+      ...warnOfNewVersion(clusters.base, clusters.head),
       ...describeUndecided([
         ...doubtful.map((each) => ({ ...each, unless: 'a rotation has made this change' })),
         ...undecided,
@@ -188,6 +188,9 @@ export async function compareClusters(input: ComparisonInput): Promise<Compariso
     unchecked,
   };
 }
+
+const warnOfNewVersion = (base: Cluster, head: Cluster) =>
+  base.apiVersion === head.apiVersion ? [] : describeNewProtections(head);
 
 const isSameContent = (one: Buffer | undefined, other: Buffer | undefined) => one && other?.equals(one);
 

@@ -31,7 +31,7 @@ describe(`a cluster of release ${LAST_RELEASE} with a setting that is now reject
     expect(rejected.status).toBe(65);
     expect(outputOf(rejected)).toContain('config migrate');
 
-    must(await bootstrap('status'));
+    await waitUntilHealthy();
     must(await bootstrap('etcd', 'snapshot'));
     const served = async () => (await servedCertificate('cp1', 6443)).fingerprint256;
     const before = await served();
