@@ -325,9 +325,9 @@ describe("the README's cluster from user-data for AWS, without sshd,", { timeout
     await rig('kill', 'cp3');
     await rig('start', 'cp3');
     await inHost('cp3', 'systemctl stop ssh.socket 2>/dev/null; systemctl stop ssh');
-    await until(
-      'cp3 runs again',
-      async () => (await etcdMembers()).healthy === 3 && (await inHost('cp3', 'pgrep -x kube-scheduler')),
+    // the nodes may still lack etcdctl's certificate, but an API server is only ready with its etcd member
+    await until('cp3 runs again', () =>
+      inHost('cp3', 'curl -fsk https://127.0.0.1:6443/readyz && pgrep -x kube-scheduler'),
     );
     edit({ 'spec.scheduler.extraArgs.v': 3 });
     const manifests = () => onAll('cat /etc/kubernetes/manifests/* | cksum; systemctl show -p MainPID kubelet');
