@@ -57,7 +57,10 @@ test('no read-only kubeconfig is created if etcd would give its certificate full
     cpSync(join(source, 'pki', basename(path)), join(own, path));
   const external = `etcd: {external: {endpoints: ['https://10.0.0.9:2379'], caFile: /etc/kubernetes/pki/ca.crt}}`;
   for (const [spec, remedy] of [
-    ['exceptions: [{code: shared-etcd-ca, setting: pki/etcd/ca.crt}]', '`bootstrap certs rotate-ca etcd --apply` to create a separate CA for etcd'],
+    [
+      'exceptions: [{code: shared-etcd-ca, setting: pki/etcd/ca.crt}]',
+      '`bootstrap certs rotate-ca etcd --apply` to create a separate CA for etcd',
+    ],
     [external, 'spec.etcd.external.caFile'],
   ]) {
     const dir = clusterDir(unprotectedFile(`nodes: [{name: cp1, addresses: [10.0.0.11]}]\n${spec}`));

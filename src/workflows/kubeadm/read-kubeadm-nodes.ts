@@ -14,6 +14,7 @@ import { AUTHORITY_PATHS } from '../../pki/inventory.ts';
 import { GENERATIONS, type Generation, generationsText } from '../../pki/records/generation.ts';
 import { IDENTITY, keyNameOf, readProviders } from '../../pki/secrets/encryption.ts';
 import type { PkiFile } from '../../pki/store.ts';
+import { POD_SECURITY, policyPath } from '../../render/api-server/policies.ts';
 import { draftCluster, manifestPath, type NodeDraft } from '../../render/draft-node.ts';
 import { ENCRYPTION_PROVIDERS, PKI, POD_COMPONENTS } from '../../render/layout.ts';
 import { BootstrapError, type Located } from '../../util/errors.ts';
@@ -28,7 +29,6 @@ import {
   splitImage,
 } from './differences.ts';
 import { kubeletDifferences, readKubelet } from './read-kubelet.ts';
-import { POD_SECURITY, policyPath } from '../../render/api-server/policies.ts';
 
 interface NodeFound extends Differences {
   readonly files: ReadonlyMap<string, string>;
