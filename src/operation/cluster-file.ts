@@ -1,8 +1,9 @@
 import { chownSync, existsSync, readFileSync, realpathSync, statSync } from 'node:fs';
-import { dirname } from 'node:path';
+import { dirname, join } from 'node:path';
 import type { ClusterFileText } from '../config/edit/edit-lists.ts';
 import { readTextFile } from '../config/read/read-file.ts';
-import { type AtomicFile, makeDirectory, writeFilesAtomic } from '../util/atomic-file.ts';
+import { editorSchemaText, SCHEMA_FILE, SCHEMA_LINE } from '../config/schema/editor-schema.ts';
+import { type AtomicFile, makeDirectory, writeFileAtomic, writeFilesAtomic } from '../util/atomic-file.ts';
 import { BootstrapError } from '../util/errors.ts';
 import { type Workspace, withHint } from './load-cluster.ts';
 
@@ -58,4 +59,10 @@ function concurrentChangeError(what: string): BootstrapError {
   return new BootstrapError('locked', `${what} was changed by another process in the meantime; nothing was written`, {
     hint: 'run the command again',
   });
+}
+
+/** Writes the schema for editors, if this text of the cluster file names it. */
+export async function writeEditorSchema({ clusterFile }: Workspace, text: string): Promise<void> {
+  if (text.includes(SCHEMA_LINE))
+    await writeFileAtomic(join(dirname(clusterFile), SCHEMA_FILE), `${editorSchemaText()}\n`, 0o644);
 }

@@ -7,7 +7,7 @@ import { withListForms } from '../config/merge/layers.ts';
 import { findAddedProtections } from '../config/merge/protections.ts';
 import { readYaml } from '../config/read/read-yaml.ts';
 import { at, childPath, entriesOf } from '../config/tree.ts';
-import { asRead, type CurrentFile, readCurrent, writeCurrent } from '../operation/cluster-file.ts';
+import { asRead, type CurrentFile, readCurrent, writeCurrent, writeEditorSchema } from '../operation/cluster-file.ts';
 import { type CheckedCluster, loadChecked, uncheckedSpec, type Workspace } from '../operation/load-cluster.ts';
 import { replaceRecordedInput } from '../publish/directory.ts';
 import { groupEntry } from '../publish/user-data/worker-group.ts';
@@ -49,20 +49,10 @@ export async function migrateText(space: Workspace, file: ClusterFileText, old: 
     ({ unsafe }) => unsafe,
   );
   const exceptions = exceptionsFor(accepted);
-  const edits = [
-    head,
-    ...stated,
-    ...appendingTo(
-      'exceptions',
-      file,
-      exceptions.map((each) => ({ ...each })),
-    ),
-  ];
-  const text = withEdits(
-    file,
-    edits,
-    `simplify that part and run the command again, or write ${edits.map(describeEdit).join(', ')}`,
-  );
+  const entries = exceptions.map((each) => ({ ...each }));
+  const edits = [head, ...stated, ...appendingTo('exceptions', file, entries)];
+  const byHand = `simplify that part and run the command again, or write ${edits.map(describeEdit).join(', ')}`;
+  const text = withEdits(file, edits, byHand);
 
   const [left] = changedBy(text);
   if (left)
@@ -112,6 +102,7 @@ export async function migrateClusterFile(space: Workspace): Promise<PreparedMigr
     await writeCurrent(space, current, migration.text, []);
     // otherwise this would count as an edit, after which files with secrets get another mode
     await replaceRecordedInput(join(space.dir, 'nodes'), old.input, migrated.input);
+    await writeEditorSchema(space, migration.text);
   };
   return { current, migration, write };
 }

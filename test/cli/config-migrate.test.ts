@@ -112,6 +112,13 @@ test('it writes the exceptions that a pool needs', () => {
   expect(exceptions).toEqual([{ code: 'kubelet-drop-in', setting: '/etc/kubelet.d/a.conf' }]);
 });
 
+test("it updates the editor's schema, which would reject the new version", () => {
+  const dir = clusterDir(`# yaml-language-server: $schema=cluster.schema.json\n${HEAD}${NODE}`);
+  writeFileSync(join(dir, 'cluster.schema.json'), '{}');
+  run(dir, 'config', 'migrate');
+  expect(readFileSync(join(dir, 'cluster.schema.json'), 'utf8')).toContain('bootstrap/v1beta1');
+});
+
 test('it changes nothing but the cluster file in a clone without keys', () => {
   const dir = clusterDir(HEAD + NODE);
   run(dir, 'config', 'migrate');

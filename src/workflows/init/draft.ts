@@ -1,12 +1,12 @@
 import { existsSync } from 'node:fs';
-import { dirname, join } from 'node:path';
+import { dirname } from 'node:path';
 import type { PlacedValue } from '../../config/from-kubeadm/documents.ts';
 import type { NotCarried } from '../../config/from-kubeadm/sort-fields.ts';
 import { atSource, clusterFileError } from '../../config/load.ts';
 import { parsePath } from '../../config/merge/set-option.ts';
 import { readYaml } from '../../config/read/read-yaml.ts';
-import { editorSchemaText, SCHEMA_FILE, SCHEMA_LINE } from '../../config/schema/editor-schema.ts';
 import { itemsOf, locate, type Tree } from '../../config/tree.ts';
+import { writeEditorSchema } from '../../operation/cluster-file.ts';
 import { writeGitignore } from '../../operation/gitignore.ts';
 import { type CheckedCluster, type ClusterOptions, loadChecked, type Workspace } from '../../operation/load-cluster.ts';
 import type { PkiSource } from '../../pki/import.ts';
@@ -132,7 +132,8 @@ function pathsByPlace(tree: Tree): readonly (readonly [place: string, path: stri
 }
 
 /** Writes a generated cluster file, the schema for editors and `.gitignore`. An existing cluster file belongs to the user. */
-export async function saveDraft({ dir, clusterFile }: Workspace, { file }: Draft): Promise<void> {
+export async function saveDraft(space: Workspace, { file }: Draft): Promise<void> {
+  const { dir, clusterFile } = space;
   if (file.kind === 'generated') {
     if (existsSync(clusterFile))
       throw new BootstrapError('locked', `${clusterFile} was created by another process`, { hint: 'run it again' });
@@ -140,7 +141,6 @@ export async function saveDraft({ dir, clusterFile }: Workspace, { file }: Draft
     await writeFileAtomic(clusterFile, file.text, 0o644);
   }
 
-  if (file.text.includes(SCHEMA_LINE))
-    await writeFileAtomic(join(dirname(clusterFile), SCHEMA_FILE), `${editorSchemaText()}\n`, 0o644);
+  await writeEditorSchema(space, file.text);
   await writeGitignore(dir);
 }
