@@ -173,7 +173,9 @@ async function install(site: Row[0]): Promise<State> {
   const dir = mkdtempSync(join(root, site));
   writeFileSync(join(dir, 'cluster.yaml'), JSON.stringify(documentOf(site)));
   writeFileSync(join(dir, 'moved.toml'), 'root = "/data/containerd"\n');
-  expect(bootstrap(dir, 'init')).toMatchObject({ status: 0 });
+  for (const args of [['config', 'migrate'], ['init']]) expect(bootstrap(dir, ...args)).toMatchObject({ status: 0 });
+  // the rows replace whole blocks, which must not turn a protection on
+  writeFileSync(join(dir, 'cluster.yaml'), JSON.stringify(documentOf(site)));
   const state = await render(dir);
   installed.set(site, state);
   return state;
