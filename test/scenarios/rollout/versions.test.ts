@@ -35,7 +35,7 @@ describe.runIf(needTool('etcd') && needTool('sshd') && needTool('openssl'))(
     test('skips no minor version, up or down', () => {
       expect(refused('plan', ...set('v1.34.10', '3.6.8-0'))).toContain('would be downgraded from 1.36.2 to 1.34.10');
       expect(refused('apply', '--yes', ...set('v1.37.4'))).toContain(
-        `all members must run 3.6.11 or newer before the first one runs 3.7 first run this command with \`--set spec.etcd.local.imageTag=${ETCD_36}\``,
+        `all members must run 3.6.11 or newer before the first one runs 3.7 [version-skew] first run this command with \`--set spec.etcd.local.imageTag=${ETCD_36}\``,
       );
     });
 
