@@ -26,6 +26,7 @@ const LOCAL = [
   'templates list',
   'templates show manifests/etcd.yaml.hbs',
   'config validate',
+  'config migrate',
   'config show',
   'config schema',
   'explain spec.imageRepository',
