@@ -100,7 +100,7 @@ function hooksOf(
     },
     async compare(source, hasWarnings) {
       const checksWarnings = workers !== undefined && hasWarnings;
-      if (!first && workers === undefined && mayHaveMachines(source.space)) io.note(UNDECIDED);
+      if (!first && workers === undefined && mayHaveMachines(source.space)) io.note(wrap(UNDECIDED, io).join('\n'));
       if (!first && !checksWarnings) return false;
 
       const { findSplitsInApi, rejectSplit } = await import('../../workflows/user-data/running-cluster.ts');
