@@ -80,7 +80,7 @@ export function blockedPool(given: PoolFirewalls): readonly Rejection[] {
   ];
 }
 
-/** The firewalls of pools that would block this pool. That is no reason to reject it, because only new user-data can change them. */
+/** The firewalls of pools that would block this pool. The pool is not rejected, because only new user-data can change them. */
 export function blockedByPools(given: PoolFirewalls): readonly Rejection[] {
   const firewalls = given.firewalls.filter(({ node }) => poolOf(node));
   return blockedBy(given.cluster, firewalls, `the pool ${given.pool.name}`, networksOf(given));

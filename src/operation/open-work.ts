@@ -19,6 +19,6 @@ export function inputState(space: Workspace, input: string): 'unchanged' | 'edit
   return recorded === input ? 'unchanged' : 'edited';
 }
 
-/** Whether a command is a step of that work, and must not wait for an exception. An edit is no such step. */
+/** Whether a command continues that work with an unedited cluster file, and so needs no exception. */
 export const continuesOpenWork = async (space: Workspace): Promise<boolean> =>
   hasOpenWork(space) && inputState(space, (await loadUnchecked(space, {})).input) !== 'edited';

@@ -40,7 +40,7 @@ describe(`a cluster of release ${LAST_RELEASE} with a setting that is now reject
     must(await bootstrap('certs', 'rotate-ca', 'front-proxy', '--apply', '--yes', '--settle', '2s'));
     must(await bootstrap('nodes', 'replace', 'cp3', '--yes'));
 
-    // a replacement is no way around the rules for an edit
+    // the rules still apply to an edit that comes with a replacement
     const replaced = await bootstrap(
       'nodes',
       'replace',
