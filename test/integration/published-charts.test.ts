@@ -3,8 +3,10 @@ import { createHash } from 'node:crypto';
 import { readFileSync, rmSync } from 'node:fs';
 import { basename, join } from 'node:path';
 import { describe, expect, test } from 'vitest';
+import { textAt } from '../../src/util/json.ts';
 import { EXAMPLES } from '../support/examples.ts';
 import { realApi } from '../support/real-api.ts';
+import { withoutProtections } from '../support/without-protections.ts';
 
 /**
  * Runs only with CHARTS, a directory with the archives of docs/guides/common-addons.md, cilium-1.19.4.tgz, traefik-39.0.9.tgz,
@@ -13,7 +15,23 @@ import { realApi } from '../support/real-api.ts';
 const published = (name: string) => join(process.env['CHARTS'] ?? '', name);
 
 describe('published charts with the real API server and Helm', { timeout: 300_000 }, () => {
-  const { dir, write, setSpec, get, send, run, apply, plan, history } = realApi();
+  const { dir, write, setSpec, get, send, run, apply, plan, history } = realApi({
+    spec: () => ({ podSecurity: 'baseline' }),
+    fileOf: (spec) => withoutProtections({ podSecurity: 'baseline', ...spec }),
+    flags: { 'admission-control-config-file': 'nodes/cp1/etc/kubernetes/policy/pod-security.yaml' },
+  });
+  /** For each workload in a namespace, the response of the API server to one of its pods. */
+  const admissionsIn = async (namespace: string) => {
+    await send('POST', `/api/v1/namespaces/${namespace}/serviceaccounts`, { metadata: { name: 'default' } });
+    const responses: string[] = [];
+    for (const kind of ['deployments', 'daemonsets', 'statefulsets'])
+      for (const { metadata, spec } of (await get(`/apis/apps/v1/namespaces/${namespace}/${kind}`)).items) {
+        const pod = { metadata: { ...spec.template.metadata, name: metadata.name }, spec: spec.template.spec };
+        const { status, body } = await send('POST', `/api/v1/namespaces/${namespace}/pods?dryRun=All`, pod);
+        responses.push(status === 201 ? 'admitted' : textAt(body, 'message'));
+      }
+    return responses;
+  };
   /** Stores an archive as a download does. */
   const store = ({ chart = 'oci://quay.io/cilium/charts/cilium', repository = '', version = '' }) => {
     const name = `${basename(chart)}-${version}.tgz`;
@@ -71,7 +89,7 @@ describe('published charts with the real API server and Helm', { timeout: 300_00
   });
 
   test.each([...EXAMPLES])(
-    'the example "%s" is installed, and then has no changes',
+    'the example "%s" is installed, has pods that PodSecurity admits, and then has no changes',
     async (heading, { spec, files }) => {
       rmSync(join(dir, 'addons'), { recursive: true, force: true });
       for (const [path, text] of files) write(path, text);
@@ -80,10 +98,19 @@ describe('published charts with the real API server and Helm', { timeout: 300_00
       if (heading === 'A Gateway') write('addons/00-gateway-api.yaml', readFileSync(published('gateway-api.yaml')));
       for (const chart of spec.charts ?? [spec.networking.cilium]) store(chart);
       setSpec(spec);
-      expect(await apply(0, '--timeout=60s')).toMatch(/Helm release \S+ (?:created|changed)/);
+      const text = await apply(0, '--timeout=60s');
+      expect(text).toMatch(/Helm release \S+ (?:created|changed)/);
+      expect(text).not.toContain('PodSecurity');
+      expect(new Set(await admissionsIn(spec.charts?.[0].namespace ?? 'kube-system'))).toEqual(new Set(['admitted']));
       expect(await plan(0)).toContain('nothing to do');
     },
   );
+
+  test("PodSecurity rejects MetalLB's speaker without the label of the example", async () => {
+    const metadata = { labels: { 'pod-security.kubernetes.io/enforce': null } };
+    await send('PATCH', '/api/v1/namespaces/metallb-system', { metadata });
+    await expect.poll(() => admissionsIn('metallb-system')).toContainEqual(expect.stringContaining('PodSecurity'));
+  });
 });
 
 describe('Cilium, Traefik and kube-prometheus-stack with ServiceMonitors', { timeout: 600_000 }, () => {

@@ -1,3 +1,4 @@
+import { isOfPki } from '../../changes/renewal.ts';
 import { allNodes, type ClusterNode } from '../../config/cluster.ts';
 import type { Connections } from '../../operation/connections.ts';
 import {
@@ -9,6 +10,7 @@ import {
   withChange,
 } from '../../operation/open-cluster.ts';
 import { nodeChanges, plansInFileOrder } from '../../rollout/plan/has-changes.ts';
+import type { NodePlan } from '../../rollout/plan/types.ts';
 import { BootstrapError } from '../../util/errors.ts';
 import { updateControlPlane, updateControlPlaneFiles } from '../apply/control-plane/update.ts';
 import { deleteRevisionsWithOldKeys } from '../apply/finish/old-revisions.ts';
@@ -109,19 +111,24 @@ async function planPhase(context: RotationContext, nodes: readonly ClusterNode[]
   return planTasks(run, { ...desired, space, loaded, chosen, generations }, tasks);
 }
 
+/** Whether the phases of a rotation would install or disturb a part of this plan. */
+const concernsRotation = ({ changes, unfinished }: NodePlan): boolean =>
+  unfinished !== undefined || changes.some(({ path, kind }) => kind !== 'remove' && isOfPki(path));
+
 /**
  * A rotation may only start in a healthy cluster without other pending changes. Then any later problem is caused by the rotation,
- * and its phases change nothing else.
+ * and its phases change nothing else. While a missing exception prevents `apply`, changes that no phase installs may stay pending.
  * @throws BootstrapError `refused` with the reasons
  */
 export async function rejectIfUnhealthy(context: RotationContext): Promise<void> {
-  const { cluster } = context.run.loaded;
+  const { cluster, warnings } = context.run.loaded;
+  const canApply = !warnings.some(({ unsafe }) => unsafe);
   // a journal without a digest of the settings is from an earlier version. The nodes still have the files that it rendered, so other
   // differences are ignored
   const onlyFiles = !hasSettingsDigest(context.journal);
   const { plan, input, blockers } = await planPhase(context, allNodes(cluster), onlyFiles);
-  const changingPlans = onlyFiles ? [] : plansInFileOrder(plan).filter(nodeChanges);
-  const changing = changingPlans.map(({ node }) => node);
+  const changingPlans = onlyFiles ? [] : plansInFileOrder(plan).filter(canApply ? nodeChanges : concernsRotation);
+  const changing = [...new Set([...changingPlans.map(({ node }) => node), ...plan.members.map(({ name }) => name)])];
 
   const controlPlaneNames = cluster.controlPlaneNodes.map(({ name }) => name);
   const { readyApis, etcd } = input.controlPlane?.survey.situation ?? {};
@@ -136,8 +143,11 @@ export async function rejectIfUnhealthy(context: RotationContext): Promise<void>
   problems.push(...blockers);
   if (!problems.length) return;
 
+  const applyFirst = canApply
+    ? 'run `bootstrap apply` first'
+    : 'undo your edit of the cluster file, or install the changed certificates with `bootstrap certs renew --apply`';
   throw new BootstrapError('refused', ['a rotation can only start in a healthy cluster:', ...problems].join('\n  '), {
-    hint: changing.length ? 'run `bootstrap apply` first' : '`bootstrap status` shows more',
+    hint: changing.length ? applyFirst : '`bootstrap status` shows more',
   });
 }
 

@@ -16,8 +16,7 @@ describe(`a cluster of release ${LAST_RELEASE} with a setting that is now reject
   beforeAll(async () => {
     const earlier = earlierRelease(LAST_RELEASE);
     await newHosts();
-    // so that this version has no other change pending
-    edit({ ...NO_SHUTDOWN_DELAY, 'spec.etcd.local.imageTag': '3.6.16-0' });
+    edit(NO_SHUTDOWN_DELAY);
     await initAgainWith(earlier);
     // the default subnet contains the addresses of the hosts. Without nodes/, that release has accepted it
     edit({ 'spec.networking.serviceSubnet': undefined, 'spec.controllerManager.extraArgs.controllers': '*,-ttl' });
@@ -38,6 +37,9 @@ describe(`a cluster of release ${LAST_RELEASE} with a setting that is now reject
     must(await bootstrap('certs', 'renew', '--apply', '--yes'));
     expect(await served()).not.toBe(before);
     must(await bootstrap('certs', 'rotate-ca', 'front-proxy', '--apply', '--yes', '--settle', '2s'));
+
+    // the newer etcd of this release was pending until here. The migration is tested without it
+    edit({ 'spec.etcd.local.imageTag': '3.6.16-0' });
     must(await bootstrap('nodes', 'replace', 'cp3', '--yes'));
 
     // the rules still apply to an edit that comes with a replacement

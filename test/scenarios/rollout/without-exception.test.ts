@@ -5,7 +5,7 @@ import { HAS_TOOLS, TIMEOUT_MS } from '../../support/rollout-faults.ts';
 import { marks, run, sharedWorld } from '../../world/commands.ts';
 import { damage, mark, marksOn, takeScheduledSnapshot } from '../../world/damage.ts';
 
-// @module-tag slow: 45 s
+// @module-tag slow: 75 s
 
 const SPEC = { controllerManager: { extraArgs: { controllers: '*,-replicaset-controller' } }, etcd: { backup: {} } };
 const EXCEPTION = {
@@ -41,6 +41,24 @@ describe.runIf(HAS_TOOLS)('a running cluster with a finding that has no exceptio
     const before = served();
     expect(bootstrap(0, 'certs', 'renew', '--apply', '--yes').stderr).toMatch(/^warning: .*replicaset/m);
     expect(served()).not.toBe(before);
+  });
+
+  test('gets a new CA while a change is pending, unless that change concerns a certificate', () => {
+    const read = (path: string) => given().node('cp1').read(`/etc/kubernetes/${path}`);
+    const rotate = ['certs', 'rotate-ca', 'front-proxy', '--apply', '--yes', '--settle', '1s'];
+    const before = read('pki/front-proxy-ca-bundle.crt');
+
+    given().clusterFile({ ...SPEC, apiServer: { certSANs: ['pending.example'] } });
+    expect(bootstrap(76, ...rotate).stderr).toContain('cp1: differs from the cluster file');
+    expect(read('pki/front-proxy-ca-bundle.crt')).toBe(before);
+
+    // like a default that a new release has changed
+    given().clusterFile({ ...SPEC, apiServer: { extraArgs: { v: '5' } } });
+    bootstrap(0, 'certs', 'renew', '--apply', '--yes');
+    bootstrap(0, ...rotate);
+    expect(read('pki/front-proxy-ca-bundle.crt')).not.toContain(before);
+    expect(read('manifests/kube-apiserver.yaml')).not.toContain('--v=5');
+    given().clusterFile(SPEC);
   });
 
   test('gets its node set up again', () => {
