@@ -27,7 +27,7 @@ export interface Bucket {
  * @throws BootstrapError, like all functions here
  */
 export async function listObjects(bucket: Bucket, prefix: string) {
-  const objects: { readonly key: string; readonly bytes: number }[] = [];
+  const objects: { readonly key: string; readonly bytes: number; readonly modified: number }[] = [];
   let continuationToken = '';
   do {
     const pageParameter = continuationToken ? `&continuation-token=${encodeURIComponent(continuationToken)}` : '';
@@ -36,7 +36,11 @@ export async function listObjects(bucket: Bucket, prefix: string) {
       throw new BootstrapError('failed', `${bucket.url} does not respond like an S3 bucket`);
 
     for (const entry of xml.split('<Contents>').slice(1))
-      objects.push({ key: field(entry, 'Key'), bytes: Number(field(entry, 'Size')) });
+      objects.push({
+        key: field(entry, 'Key'),
+        bytes: Number(field(entry, 'Size')),
+        modified: Date.parse(field(entry, 'LastModified')),
+      });
     continuationToken = field(xml, 'NextContinuationToken');
   } while (continuationToken);
   return objects;
@@ -55,6 +59,20 @@ export const deleteS3Object = (bucket: Bucket, key: string): Promise<boolean> =>
     return response.headers['x-amz-delete-marker'] === 'true';
   });
 
+/** A URL with which any client can download the object at `address`, for `seconds` after `now`. */
+export function signUrl(bucket: Bucket, address: string, now: Date, seconds: number): string {
+  const { origin, host, pathname } = new URL(address);
+  const query = `X-Amz-Expires=${seconds}&X-Amz-Date=${now.toISOString().replace(/[:-]|\.\d+/g, '')}`;
+  const request = { service: 's3', region: bucket.region, host, path: `${pathname}?${query}`, signQuery: true };
+  return origin + aws4.sign(request, credentialsOf(bucket)).path;
+}
+
+const credentialsOf = ({ accessKeyId, secretAccessKey, sessionToken }: Bucket) => ({
+  accessKeyId,
+  secretAccessKey: secretAccessKey.reveal(),
+  ...(sessionToken && { sessionToken }),
+});
+
 /** Timeout in seconds without any data. */
 const IDLE_SECONDS = 30;
 
@@ -65,13 +83,13 @@ async function send<T>(
   read: (response: IncomingMessage) => Promise<T>,
   body?: Buffer,
 ) {
-  const { region, ca, accessKeyId, secretAccessKey, sessionToken, signal } = bucket;
+  const { region, ca, signal } = bucket;
   const url = new URL(`${bucket.url}/${path}`);
   // buckets with Object Lock require the MD5
   const content = body && { body, headers: { 'Content-MD5': createHash('md5').update(body).digest('base64') } };
   const { headers } = aws4.sign(
     { service: 's3', region, method, host: url.host, path: url.pathname + url.search, ...content },
-    { accessKeyId, secretAccessKey: secretAccessKey.reveal(), ...(sessionToken && { sessionToken }) },
+    credentialsOf(bucket),
   );
 
   const exchange = async () => {
@@ -90,8 +108,7 @@ async function send<T>(
   return logAction(`${method} ${url.href}`, exchange, () => 'done').catch((cause: unknown) => {
     signal.throwIfAborted();
     if (cause instanceof BootstrapError) throw cause;
-    const hint =
-      'check the endpoint. Its CA is in spec.etcd.backup.s3.caFile, or without a cluster file in AWS_CA_BUNDLE';
+    const hint = 'check the endpoint. Its CA is in the field s3.caFile, or without a cluster file in AWS_CA_BUNDLE';
     throw new BootstrapError('unreachable', `${bucket.url}: ${errorText(cause)}`, { cause, hint });
   });
 }

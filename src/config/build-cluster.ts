@@ -42,6 +42,7 @@ import { hostCACertDirs } from './sections/ca-directories.ts';
 import { buildCharts } from './sections/charts.ts';
 import { buildImagePins } from './sections/images.ts';
 import { buildRegistries } from './sections/registries.ts';
+import { buildUserData, type UploadBucket } from './sections/user-data.ts';
 import {
   asBoolean,
   asList,
@@ -90,6 +91,8 @@ export interface SpecContents {
   /** The CA files and the user's settings for containerd, by their names in the cluster file. */
   readonly cas: ReadonlyMap<string, string>;
   readonly containerdConfigs: ReadonlyMap<string, string>;
+  /** The files of `userData.merge` by their names; undefined for one that was not decrypted. */
+  readonly merged: ReadonlyMap<string, Buffer | undefined>;
   /** Absolute path of the offline bundle. */
   readonly bundle: string | undefined;
 }
@@ -171,6 +174,7 @@ export function buildCluster(
     registries: buildRegistries(spec, contents.cas),
     httpProxy: at(spec, ['httpProxy']) && { url: text('httpProxy', 'url'), noProxy: noProxy(spec, endpoint, nodes) },
     packages: buildPackages(at(spec, ['packages']), contents.packages, version),
+    userData: buildUserData(spec, contents.merged, buildBucket(at(spec, ['userData', 's3']), name, contents.cas)),
     checksKubelets: [common, ...nodes].every(({ kubelet }) => kubelet.serverCertificates),
     common,
     dns: asChecked<DnsSettings>(at(spec, ['dns'])),
@@ -237,12 +241,16 @@ function buildEtcd(etcd: Tree | undefined, clusterName: string, { cas }: SpecCon
   const backup = at(etcd, ['backup']);
   if (!backup) return { kind: 'local', backup: undefined };
 
-  const s3 = buildS3(backup, clusterName, cas);
+  const bucket = buildBucket(at(backup, ['s3']), clusterName, cas);
+  const s3 = bucket && { ...bucket, recipients: asStrings(at(backup, ['recipients'])) };
   return { kind: 'local', backup: { command: [], ...asChecked<Omit<EtcdBackup, 'command'>>(backup), s3 } };
 }
 
-function buildS3(backup: Tree, clusterName: string, cas: SpecContents['cas']): S3Settings | undefined {
-  const bucket = at(backup, ['s3']);
+function buildBucket(
+  bucket: Tree | undefined,
+  clusterName: string,
+  cas: SpecContents['cas'],
+): UploadBucket | undefined {
   if (!bucket) return undefined;
 
   return {
@@ -250,7 +258,6 @@ function buildS3(backup: Tree, clusterName: string, cas: SpecContents['cas']): S
     ...asChecked<Pick<S3Settings, 'endpoint' | 'bucket'>>(bucket),
     prefix: asText(at(bucket, ['prefix']))?.replace(/^\/|\/$/g, '') ?? clusterName,
     ca: cas.get(asText(at(bucket, ['caFile'])) ?? ''),
-    recipients: asStrings(at(backup, ['recipients'])),
   };
 }
 

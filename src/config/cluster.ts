@@ -11,6 +11,7 @@ import type { Access } from './sections/access.ts';
 import type { Chart } from './sections/charts.ts';
 import type { ImagePins } from './sections/images.ts';
 import type { Registries } from './sections/registries.ts';
+import type { ClusterUserData } from './sections/user-data.ts';
 import type { ScalarTree } from './tree.ts';
 import { asList, asText, at, type MapTree, type Segment, type Tree } from './tree.ts';
 
@@ -94,6 +95,7 @@ export interface Cluster {
   readonly etcd: ClusterEtcd;
   /** How the API server encrypts stored resources; empty if it does not. Two entries exist only during a key rotation. */
   readonly encryption: readonly EncryptionSettings[];
+  readonly userData: ClusterUserData;
   /** How kubelet and containerd are installed; undefined if bootstrap does not install them. */
   readonly packages: PackageSettings | undefined;
   readonly access: Access;

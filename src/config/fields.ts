@@ -69,6 +69,11 @@ const NEW_MACHINES = {
   restarts: [],
   note: 'the setting affects only new machines, when bootstrap first installs the kubelet or containerd. For existing machines, `bootstrap preflight` prints the commands that you must run',
 } as const;
+const NEW_USER_DATA = {
+  restarts: [],
+  note: 'the setting affects only machines that boot from user-data that you generate afterwards',
+  certificates: 'none',
+} as const;
 const AT_REGISTRATION = {
   restarts: ['kubelet'],
   note: 'the new value applies only to nodes that register after the change. For existing nodes, use `spec.nodes[].labels` and `spec.nodes[].taints`',
@@ -130,6 +135,7 @@ export const FIELDS = {
     note: 'bootstrap copies missing images from the bundle to the nodes',
     certificates: 'none',
   },
+  'spec.userData': NEW_USER_DATA,
   'spec.packages': {
     restarts: ['kubelet'],
     only: 'if the kubelet version changes',

@@ -54,6 +54,7 @@ import { findPoolBypasses } from './pools.ts';
 import { fillProfile } from './profile-template.ts';
 import { renderCharts } from './render-charts.ts';
 import { checkEncryptedSources, decryptSources, undecidedCopies } from './secret-sources.ts';
+import { checkStatedUserData } from './stated-user-data.ts';
 import {
   checkSourceFiles,
   misnamedFiles,
@@ -164,6 +165,7 @@ export async function loadChecked(
     ...asWarnings(broken.flatMap((part) => part.diagnostics)),
     ...diagnostics,
     ...checkCluster(loaded.cluster, loaded.context),
+    ...(purpose === 'validate' ? await checkStatedUserData(loaded.cluster) : []),
   ];
   const allowsUnsafe = context.keepsSettings || context.keepsPods || options.allowsUnsafeSettings;
   const judge = (each: readonly Diagnostic[]) =>

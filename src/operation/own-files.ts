@@ -47,10 +47,10 @@ export function filesIn(space: Workspace, folder: string, pattern: RegExp) {
 
 /** Fields whose contents belong to other programs, and are not searched for paths. */
 const FOREIGN_FIELDS = ['values', 'manifest', 'patch', 'extraArgs', 'labels', 'taints'];
-const PATH_FIELDS = ['source', 'configFile', 'key', 'caFile', 'config', 'chart', 'valuesFiles'];
+const PATH_FIELDS = ['source', 'configFile', 'key', 'caFile', 'config', 'chart', 'valuesFiles', 'merge'];
 
 /** These name a file that may exist with the extension `.age` instead. */
-export const ENCRYPTABLE_FIELDS: readonly string[] = ['source', 'config', 'valuesFiles'];
+export const ENCRYPTABLE_FIELDS: readonly string[] = ['source', 'config', 'valuesFiles', 'merge'];
 
 /** The fields that can be paths, with their values. */
 export function* referencesIn(tree: Tree, key = ''): Generator<readonly [key: string, text: string]> {

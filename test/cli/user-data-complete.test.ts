@@ -380,7 +380,7 @@ describe('user-data for AWS', () => {
     const dir = emptyDir();
     bootstrap(dir, 'init', ...HA_OPTIONS, '--install-packages');
     expect(machineFor(dir).read('/etc/bootstrap/install.sh')).toContain('firewall-cmd');
-    expect(upkeepOf(dir, '--require', 'packages,backup')).toEqual(['api', 'api', 'api']);
+    expect(upkeepOf(dir)).toEqual(['api', 'api', 'api']);
     writeFileSync(join(dir, 'own.sh'), `#!/bin/sh\n# ${filler(1000)}\n`);
     expect(warnings(dir, '--provider', 'hetzner', '--merge', 'own.sh')).toBe('');
 

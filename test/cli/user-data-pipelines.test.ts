@@ -96,7 +96,7 @@ describe('user-data in a pipeline', { timeout: 180_000 }, () => {
     const dir = cluster('--install-packages');
     const noise = createHash('shake256', { outputLength: 2000 }).digest('base64');
     writeFileSync(join(dir, 'own.sh'), `#!/bin/sh\n# ${noise}\n`);
-    const aws = '--provider aws --merge own.sh --node cp1 --out - -o json --require packages';
+    const aws = '--provider aws --merge own.sh --node cp1 --out - -o json';
     expect(run(dir, aws, 65)).toMatchObject({
       stdout: expect.not.stringContaining('base64'),
       stderr: expect.stringMatching(/\d+ more than the limit.*--merge own.sh --secrets fetch/s),
@@ -105,11 +105,10 @@ describe('user-data in a pipeline', { timeout: 180_000 }, () => {
 
     // a command without that option would generate other settings
     expect(run(dir, `${aws} --set spec.kubelet.config.maxPods=50`, 65).stderr).toMatch(
-      /add `--secrets fetch.*to this command/s,
+      /give `\S*bootstrap\S* user-data` `--secrets fetch/,
     );
-    expect(run(dir, '--format ignition --require packages', 64).stderr).toContain('use --format cloud-config');
-    expect(run(dir, '--readable --provider aws', 64).stderr).toContain('remove --provider');
-    expect(run(dir, '--require kubelet', 64).stderr).toContain('packages');
+    expect(run(dir, '--format ignition', 64).stderr).toContain('use --format cloud-config');
+    expect(run(dir, '--readable --provider aws', 64).stderr).toContain('add --out review');
   });
 
   test('names the files that are left when a merged file changes their names', () => {

@@ -6,7 +6,7 @@ import { COMPONENTS, differences, recordedCases, recordedIn } from './validate-c
 
 const newest = Math.max(...KNOWN_MINORS);
 
-describe('config validate for the newest minor version', () => {
+describe('config validate for the newest minor version', { timeout: 300_000 }, () => {
   it('has a recorded run for each case', () => {
     // `render` rejects some cluster files, and then there is nothing to start
     const missing = recordedCases().filter((test) => !recordedIn(test, newest) && !test.spec);

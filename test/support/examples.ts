@@ -53,6 +53,7 @@ const REFERENCED: Files = {
   'charts/argocd.yaml': '{}',
   'company.crt': rootCertificates[0] ?? '',
   'kms-plugin.yaml': pod('kms-plugin'),
+  'login.yaml': '#cloud-config\nssh_authorized_keys: []\n',
   'nvidia.toml': '',
   ssh_config: '',
   'static-web.yaml': pod('static-web'),

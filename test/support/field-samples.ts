@@ -364,6 +364,13 @@ export const ALONE: readonly string[] = [
   // test/integration/charts.test.ts
   ...['name', 'namespace', ...CHART_FIELDS].map((name) => `spec.charts[].${name}`),
   ...CHART_FIELDS.map((name) => `spec.networking.cilium.${name}`),
+  // test/cli/user-data-settings.test.ts and test/integration/user-data-bucket.test.ts
+  ...['provider', 'format', 'distribution', 'merge', 'secrets'].flatMap((name) => [
+    `spec.userData.${name}`,
+    `spec.nodeGroups.NAME.userData.${name}`,
+  ]),
+  'spec.userData.url',
+  ...['endpoint', 'region', 'bucket', 'prefix', 'caFile'].map((name) => `spec.userData.s3.${name}`),
   // test/integration/bucket.test.ts
   ...['endpoint', 'region', 'bucket', 'prefix', 'caFile'].map((name) => `spec.etcd.backup.s3.${name}`),
   'spec.etcd.backup.recipients',

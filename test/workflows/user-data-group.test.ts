@@ -24,6 +24,7 @@ staticPods: [{via: ${via}, manifest: ${pod}}]`),
     { space, loaded },
     {
       ...{ nodes: new Set(['pool']), group: 'pool', hasOverrides: true },
+      ...{ dropped: [], replacesWorkers: false, isReadOnly: false },
       ...{ output: 'stdout', isData: false, folder: dir, isNamed: false, clusterOptions: {}, dryRun: false },
       settings: {
         isGroup: true,

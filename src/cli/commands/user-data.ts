@@ -15,6 +15,7 @@ import { shellQuoted } from '../../util/posix-quote.ts';
 import { decodeSettings, type FirstSettings } from '../../workflows/user-data/first-settings.ts';
 import { generateUserData, type UserDataHooks, type UserDataResult } from '../../workflows/user-data/generate.ts';
 import { checkRequest, type UserDataRequest } from '../../workflows/user-data/request.ts';
+import { rejectOptions, requireCloudConfig, userDataSettings } from '../../workflows/user-data/settings.ts';
 import { TO_STDOUT } from '../../workflows/user-data/write-files.ts';
 import type { OptionsOf } from '../command-parts.ts';
 import type { USER_DATA_OPTIONS } from '../definitions/create.ts';
@@ -36,39 +37,52 @@ const UNDECIDED = 'no running cluster was compared: `bootstrap user-data --dry-r
 
 /** `user-data`: writes user-data for the first boot of each machine. */
 export async function userData(given: UserDataOptions): Promise<number> {
-  const settings = settingsOf(given, given.merge?.map(readOwnFile) ?? []);
+  if (given.ttl !== undefined && given.workers === undefined)
+    rejectOptions('--ttl only works with --workers', 'remove it');
+  const own = given.merge?.map(readOwnFile);
   const first = await readCompared(given);
 
   const selected = given.workers === undefined ? given : withGroup(given, given.workers);
   const onlyWorkers = selected.node?.length ? selected.node : undefined;
   const isPool = given.workers !== undefined;
-  // `nodes replace --group` sets this variable for its program
-  const replacesWorker = isPool && process.env['BOOTSTRAP_GROUP'] === given.workers;
-  const allowsUnsafeSettings = replacesWorker || (await continuesOpenWork(workspace(given)));
+  const allowsUnsafeSettings = replacesWorkers(given) || (await continuesOpenWork(workspace(given)));
   const options = { ...selected, onlyWorkers, allowsMissingPins: isPool, allowsUnsafeSettings };
   // this command also extends the token of a pool, which must not expire. So pins and exceptions are checked after that
   const opened = await openCluster({ ...options, allowsUnsafeSettings: allowsUnsafeSettings || isPool });
   const { io } = opened;
 
-  const request = requestOf(options, settings, opened);
+  const request = requestOf(options, own, opened);
   await checkRequest(opened, request);
 
   const generate = () => generateUserData(opened, request, hooksOf(options, first, io));
-  const onlyReads = request.dryRun || (request.output === 'stdout' && !isWritable(opened.space.dir));
+  const onlyReads = request.dryRun || request.isReadOnly;
   const result = await (onlyReads ? generate() : withLockInTurn(opened, COMMAND, generate));
   print(result, request, opened);
   return 0;
 }
 
+/** `nodes replace --group` sets this variable for its program. */
+const replacesWorkers = ({ workers }: UserDataOptions): boolean =>
+  workers !== undefined && process.env['BOOTSTRAP_GROUP'] === workers;
+
 function requestOf(
   options: UserDataOptions,
-  settings: UserDataSettings,
+  own: readonly Own[] | undefined,
   { cluster, space, io }: OpenedCluster,
 ): UserDataRequest {
   const { node, workers, out, iso, set, profile, dryRun = false } = options;
   const hasOverrides = Boolean(set?.length || profile?.length);
+  const nodes = chosenNodes(cluster, node);
+  // the value of --set can be a secret
+  const command = hasOverrides ? undefined : commandOf(options);
+  const settings = { ...userDataSettings(cluster, nodes, options, own), command };
+  if (iso) checkIso(options, settings);
+
   const common = {
-    nodes: chosenNodes(cluster, node),
+    nodes,
+    dropped: options.dropMerged ?? [],
+    replacesWorkers: replacesWorkers(options),
+    isReadOnly: out === TO_STDOUT && !isWritable(space.dir),
     group: workers,
     hasOverrides,
     clusterOptions: options,
@@ -157,13 +171,13 @@ function withGroup(options: UserDataOptions, group: string): UserDataOptions {
 /** @throws BootstrapError `usage` unless the file of `--compare` has the result of an earlier dry run */
 async function readCompared({ compare: file, dryRun }: UserDataOptions): Promise<FirstSettings | undefined> {
   if (file === undefined) return undefined;
-  if (!dryRun) reject('--compare only works with --dry-run', 'add --dry-run');
+  if (!dryRun) rejectOptions('--compare only works with --dry-run', 'add --dry-run');
 
   const limit = 16 * MAX_INPUT_BYTES;
   const bytes = file === '-' ? await readStdin(limit) : readBytes(resolve(file), file, limit);
   const first = decodeSettings(textAt(parseJson(bytes.toString()), 'settings'));
   if (first) return first;
-  reject(
+  rejectOptions(
     `--compare ${file}: has no valid \`settings\``,
     'give it the result of `bootstrap user-data --dry-run -o json` from the time when the machines were created',
   );
@@ -179,35 +193,6 @@ function readOwnFile(file: string): Own {
   }
 }
 
-/** @throws BootstrapError `usage` if options cannot be used together */
-function settingsOf(options: UserDataOptions, own: readonly Own[]): UserDataSettings {
-  const { format, provider, compress, secrets, url, workers } = options;
-  const layout = (['readable', 'packed'] as const).find((name) => options[name]);
-
-  checkUrl(options);
-  if (own.length) requireCloudConfig('--merge', options);
-  if (layout) requireCloudConfig(`--${layout}`, options);
-  if (format === 'tar' && provider !== 'none')
-    reject(`--provider ${provider} cannot be used with --format tar`, 'remove one of them');
-  if (options.iso) checkIso(options);
-  checkWorkers(options);
-
-  return {
-    isGroup: workers !== undefined,
-    allowsMetadata: options.allowMetadata,
-    format,
-    provider,
-    compress,
-    secrets: secrets === 'fetch' ? { kind: 'fetch', url: url ?? '' } : { kind: secrets },
-    own,
-    layout,
-    distribution: options.distribution,
-    expectsPackages: options.require?.includes('packages') ?? false,
-    // the value of --set can be a secret
-    command: options.set?.length || options.profile?.length ? undefined : commandOf(options),
-  };
-}
-
 /** The command with the options that a run with `--secrets fetch` keeps. Messages add those that select the cluster. */
 function commandOf({
   provider,
@@ -218,49 +203,18 @@ function commandOf({
   out,
   allowMetadata,
 }: UserDataOptions): string {
-  const words = ['--provider', provider];
-  if (format !== 'cloud-config') words.push('--format', format);
+  const words = provider ? ['--provider', provider] : [];
+  if (format) words.push('--format', format);
   if (distribution) words.push('--distribution', distribution);
   if (out) words.push('--out', out);
   if (allowMetadata) words.push('--allow-metadata');
   words.push(...node.flatMap((name) => ['--node', name]), ...merge.flatMap((file) => ['--merge', file]));
-  return `${COMMAND} ${words.map(shellQuoted).join(' ')}`;
+  return [COMMAND, ...words.map(shellQuoted)].join(' ');
 }
 
-function checkUrl({ secrets, url }: UserDataOptions): void {
-  if (secrets === 'fetch' && url === undefined)
-    reject(
-      '--secrets fetch needs --url',
-      'add --url https://…/, the address to which you will upload the encrypted files',
-    );
-  if (secrets !== 'fetch' && url !== undefined)
-    reject(`--url cannot be used with --secrets ${secrets}`, 'add --secrets fetch, or remove --url');
-}
-
-function checkIso(options: UserDataOptions): void {
-  if (options.provider !== 'nocloud') reject('--iso only works with --provider nocloud', 'add --provider nocloud');
-  if (options.out === '-') reject('--out - cannot be used with --iso', 'remove one of them');
-  requireCloudConfig('--iso', options);
-}
-
-function checkWorkers({ workers, ttl, secrets, provider }: UserDataOptions): void {
-  if (ttl !== undefined && workers === undefined) reject('--ttl only works with --workers', 'remove it');
-  if (workers === undefined) return;
-
-  if (secrets !== 'inline')
-    reject(
-      `--workers cannot be used with --secrets ${secrets}`,
-      'remove --secrets: all machines need the same token and files, and no `apply` follows',
-    );
-  if (provider === 'nocloud')
-    reject('--provider nocloud needs a file for each machine', 'use --provider none, and your own meta-data');
-}
-
-function requireCloudConfig(option: string, { format }: UserDataOptions): void {
-  if (format !== 'cloud-config')
-    reject(`${option} only works with --format cloud-config, not ${format}`, 'remove one of them');
-}
-
-function reject(message: string, hint: string): never {
-  throw new BootstrapError('usage', message, { hint });
+function checkIso({ out }: UserDataOptions, settings: UserDataSettings): void {
+  if (settings.provider !== 'nocloud')
+    rejectOptions('--iso only works with --provider nocloud', 'add --provider nocloud');
+  if (out === '-') rejectOptions('--out - cannot be used with --iso', 'remove one of them');
+  requireCloudConfig('--iso', settings);
 }

@@ -112,7 +112,14 @@ export const USER_DATA_OPTIONS = {
     conflicts: ['node', 'iso'],
   },
   '--ttl <time>': 'with --workers: lifetime of the bootstrap token; 0 = never expires (default: at least 7d)',
-  '--merge <file>': { text: 'your own cloud-config or script, added for every machine (repeatable)', list: collect },
+  '--merge <file>': {
+    text: 'your own cloud-config or script, added for every machine, instead of spec.userData.merge (repeatable)',
+    list: collect,
+  },
+  '--drop-merged <file>': {
+    text: 'accept that this file of earlier user-data is no longer merged (repeatable)',
+    list: collect,
+  },
   '--out <dir>':
     'directory for the files; - for stdout, in base64 with -o json (default: user-data in the cluster directory)',
   '--dry-run': 'write no file, and neither create nor extend a token',
@@ -121,14 +128,16 @@ export const USER_DATA_OPTIONS = {
     conflicts: ['workers'],
   },
   ...inGroup('Format and size:', {
-    '--format <format>': { text: 'format of the user-data', choices: USER_DATA_FORMATS, default: 'cloud-config' },
+    '--format <format>': {
+      text: 'format of the user-data; default: spec.userData.format, or cloud-config',
+      choices: USER_DATA_FORMATS,
+    },
     '--provider <name>': {
-      text: 'cloud provider; sets size limits and file formats',
+      text: 'cloud provider; sets size limits and file formats; default: spec.userData.provider, or none',
       choices: Object.keys(PROVIDERS) as readonly ProviderName[],
-      default: 'none',
     },
     '--readable': {
-      text: 'files and scripts as text that you can review (default if that fits the named provider)',
+      text: 'the same files and scripts as text that you can review; needs --out if that is too large for the provider',
       conflicts: ['packed'],
     },
     '--packed': 'compressed files and minified scripts, even if the readable form fits',
@@ -136,19 +145,13 @@ export const USER_DATA_OPTIONS = {
       text: 'of the machines, or the one it derives from; saves the space of the other package manager',
       choices: Object.keys(PACKAGE_MANAGERS) as readonly Distribution[],
     },
-    '--require <name>': {
-      text: 'not needed: user-data has every feature, or the command fails',
-      choices: ['metadata', 'containerd', 'packages', 'learner-check', 'backup', 'custom-images', 'etcd-check'],
-      list: collectList,
-    },
     '--compress <how>': { text: 'compression; auto: if the provider supports it', choices: COMPRESS, default: 'auto' },
     '--iso': 'with --provider nocloud: also create an ISO image with the label cidata',
   }),
   ...inGroup('Secrets:', {
     '--secrets <how>': {
-      text: 'inline: in the user-data; none: installed later by `apply`; fetch: downloaded by the machine, encrypted',
+      text: 'inline: in the user-data; none: installed later by `apply`; fetch: downloaded by the machine, encrypted; default: as in spec.userData, or inline',
       choices: ['inline', 'none', 'fetch'],
-      default: 'inline',
     },
     '--url <address>': 'URL for --secrets fetch; a final / gets the file name; {node} and {file} are replaced',
     '--allow-metadata': 'let pods connect to the metadata service, which returns the keys or the token of their node',
@@ -161,7 +164,7 @@ export function userDataCommand(root: CliCommand): void {
     .alias('cloud-init')
     .runs(async () => (await import('../commands/user-data.ts')).userData)
     .examples(
-      'bootstrap user-data --readable',
+      'bootstrap user-data --readable --out review',
       'bootstrap user-data --provider aws',
       'bootstrap user-data --format ignition --node cp1 --out - > cp1.ign',
       'bootstrap user-data --workers pool1',

@@ -1,5 +1,5 @@
 import { KEPT_ON_THE_MACHINE, PROVIDERS } from '../../publish/user-data/providers.ts';
-import type { UserData, UserDataSettings } from '../../publish/user-data/user-data.ts';
+import { bucketOf, type UserData, type UserDataSettings } from '../../publish/user-data/user-data.ts';
 import type { CreatedToken } from '../../rollout/token.ts';
 import { describeDiagnostic } from '../../util/errors.ts';
 import { shellQuoted } from '../../util/posix-quote.ts';
@@ -23,7 +23,7 @@ export function userDataText(written: readonly Written[], settings: UserDataSett
 
 /** The result for `-o json`, without URLs. It contains the user-data, and so keys, only with `--out -`. */
 export function userDataData(
-  { written, contents: { token }, renewed, undelivered, warnings, needsApply, review }: UserDataResult,
+  { written, contents: { token }, renewed, undelivered, warnings, needsApply, review, uploaded }: UserDataResult,
   { format, provider, secrets }: UserDataSettings,
 ): Data {
   const { limit } = PROVIDERS[provider];
@@ -31,38 +31,50 @@ export function userDataData(
     format,
     provider,
     secrets: secrets.kind,
+    ...(secrets.kind === 'fetch' &&
+      secrets.bucket && { bucket: secrets.bucket.bucket, urlsExpire: uploaded?.expires.toISOString() }),
     ...(token && { token: { id: token.id, expires: token.expires, isNew: token.isNew } }),
     renewed,
     undelivered: undeliveredData(undelivered),
     warnings: [...warnings, ...needsApply].map(describeDiagnostic),
     ...rejectionsData(needsApply.map(({ rejection }) => rejection)),
     ...review,
-    nodes: written.map(({ made: { node, document, upload, layout, upkeep }, file, metaData, iso, ...files }) => ({
-      node,
-      file,
-      metaData,
-      iso,
-      form: document.form,
-      bytes: document.counted,
-      limit,
-      layout: format === 'cloud-config' ? layout : undefined,
-      leftOut: [],
-      upkeep,
-      upload: upload && { file: files.upload, sha256: upload.sealed.sha256 },
-      ...(file === TO_STDOUT && { base64: document.content.toString('base64') }),
-    })),
+    nodes: written.map(
+      ({ made: { node, document, upload, layout, upkeep, isOnlyForReading }, file, metaData, iso, ...files }) => ({
+        node,
+        file,
+        metaData,
+        iso,
+        form: document.form,
+        bytes: document.counted,
+        limit,
+        layout: format === 'cloud-config' ? layout : undefined,
+        onlyForReading: isOnlyForReading,
+        leftOut: [],
+        upkeep,
+        upload: upload && { file: files.upload, sha256: upload.sealed.sha256 },
+        ...(file === TO_STDOUT && { base64: document.content.toString('base64') }),
+      }),
+    ),
   };
 }
 
 export const NEEDS_RUN =
-  'do not start a machine with this user-data: only a run without --dry-run saves the keys and records, or provides the token';
+  'do not start a machine with this user-data: only a run without --dry-run saves the keys and records, provides the token, or uploads the files';
 
 export const newTokenText = ({ id }: CreatedToken, group: string): string =>
   `Created a new token for ${group} (ID ${id}). Machines cannot join with earlier user-data of this group: update your launch template.`;
 
 /** The warning about keys, and the next steps. With `--verbose`, also what the machines do. */
 export function adviceText(result: UserDataResult, settings: UserDataSettings, io: TextOptions): readonly string[] {
-  const paragraphs = [...aboutSecrets(result.contents, settings, io), ...aboutImages(settings)];
+  if (result.made.some(({ isOnlyForReading }) => isOnlyForReading)) return wrap(ONLY_FOR_READING, io.columns, '', 2);
+
+  const paragraphs = [
+    ...aboutSecrets(result.contents, settings, io),
+    ...aboutUploads(result),
+    ...aboutRoom(result, settings),
+    ...aboutImages(settings),
+  ];
   if (io.verbose) paragraphs.push(...aboutContents(result.made, settings));
   const lines = paragraphs.flatMap((text) => wrap(text, io.columns, '', 2));
   if (result.written.every(({ file, upload }) => file === TO_STDOUT && !upload)) return lines;
@@ -74,6 +86,29 @@ export function adviceText(result: UserDataResult, settings: UserDataSettings, i
     if (command) lines.push(`    ${command}`);
   }
   return lines;
+}
+
+const ONLY_FOR_READING =
+  'This text shows what the machines install, including their private keys. It is only for reading: start the machines with the output of a run without --readable.';
+
+function* aboutUploads({ uploaded }: UserDataResult): Generator<string> {
+  if (!uploaded) return;
+  const earlier = uploaded.mayExpireEarlier ? ', or earlier with the session of your access key' : '';
+  const time = uploaded.expires.toISOString().replace(/\.\d+/, '');
+  yield `The encrypted files are uploaded. Their URLs expire at ${time}${earlier}: start the machines before that, or run this command again.`;
+}
+
+/** What the second set of CAs adds to the user-data of a control-plane node, compressed. */
+const ROTATION_BYTES = 600;
+
+function* aboutRoom(
+  { made, contents }: UserDataResult,
+  { provider, distribution }: UserDataSettings,
+): Generator<string> {
+  const { limit = 0 } = PROVIDERS[provider];
+  const isTight = made.some(({ isSmallest, document }) => isSmallest && document.counted + ROTATION_BYTES > limit);
+  if (!contents.controlPlane || !isTight) return;
+  yield `During a rotation of the CAs, it would not fit. To create a machine then, set spec.userData.s3${distribution ? '' : ' or distribution'}.`;
 }
 
 function* aboutSecrets(contents: Contents, settings: UserDataSettings, io: TextOptions): Generator<string> {
@@ -91,7 +126,8 @@ function* aboutSecrets(contents: Contents, settings: UserDataSettings, io: TextO
   } else if (secrets.kind === 'inline' && contents.secrets) {
     yield aboutInlineKeys(contents, settings, io).join(' ');
   } else if (contents.secrets) {
-    yield 'Anyone who can read the user-data can download and decrypt the private keys, until you delete the uploads.';
+    const deleter = bucketOf(settings) ? '`bootstrap apply --objects` deletes' : 'you delete';
+    yield `Anyone who can read the user-data can download and decrypt the private keys, until ${deleter} the uploads.`;
   }
 }
 
@@ -126,13 +162,14 @@ function* aboutContents(made: readonly UserData[], { format, layout }: UserDataS
   if (made.some(({ blocksMetadata }) => blocksMetadata))
     yield 'The machines use iptables to block pods without hostNetwork from the metadata service. If such pods need it, use --allow-metadata.';
   if (format !== 'cloud-config' || layout || made.every((each) => each.layout === 'readable')) return;
-  yield 'The files are packed. To review them, use `--readable --out review` without --provider.';
+  yield 'The files are packed. To review them, add `--readable --out review`.';
 }
 
 type Step = readonly [text: string, command?: string];
 
-function* nextSteps({ written, contents }: UserDataResult, settings: UserDataSettings, flags: string): Generator<Step> {
-  for (const { made, upload } of written) {
+function* nextSteps(result: UserDataResult, settings: UserDataSettings, flags: string): Generator<Step> {
+  const { written, uploaded } = result;
+  for (const { made, upload } of uploaded ? [] : written) {
     if (!made.upload) continue;
     const { origin, pathname } = new URL(made.upload.url);
     yield [`upload ${upload} to ${origin}${pathname}`];
@@ -140,17 +177,25 @@ function* nextSteps({ written, contents }: UserDataResult, settings: UserDataSet
   const [first] = written;
   if (first && first.file !== TO_STDOUT) yield handOver(first, settings);
 
+  yield stepAfterBoot(result, settings, flags);
+  if (settings.secrets.kind === 'fetch' && !uploaded) yield ['delete the uploaded files'];
+}
+
+function stepAfterBoot(
+  { written, contents, uploaded }: UserDataResult,
+  settings: UserDataSettings,
+  flags: string,
+): Step {
   const when = 'when all machines are running';
-  if (settings.secrets.kind === 'none') yield [`${when}, install the secrets:`, `bootstrap apply${flags}`];
-  else if (contents.replacement)
-    yield ['wait for the new machine, and finish the replacement:', `bootstrap apply --objects${flags}`];
-  else if (written.some(({ made }) => made.upkeep === 'api'))
-    yield [`${when}, install their timers and the API objects:`, `bootstrap apply --objects${flags}`];
-  else if (contents.controlPlane)
-    yield [`${when}, create RBAC objects, CoreDNS and kube-proxy:`, `bootstrap apply --objects${flags}`];
-  else
-    yield [`${when}, check that they have joined:`, contents.token ? 'kubectl get nodes' : `bootstrap status${flags}`];
-  if (settings.secrets.kind === 'fetch') yield ['delete the uploaded files'];
+  if (settings.secrets.kind === 'none') return [`${when}, install the secrets:`, `bootstrap apply${flags}`];
+  if (contents.replacement)
+    return ['wait for the new machine, and finish the replacement:', `bootstrap apply --objects${flags}`];
+  if (written.some(({ made }) => made.upkeep === 'api'))
+    return [`${when}, install their timers and the API objects:`, `bootstrap apply --objects${flags}`];
+  if (contents.controlPlane)
+    return [`${when}, create RBAC objects, CoreDNS and kube-proxy:`, `bootstrap apply --objects${flags}`];
+  if (uploaded) return [`${when}, delete their uploads:`, `bootstrap apply --objects${flags}`];
+  return [`${when}, check that they have joined:`, contents.token ? 'kubectl get nodes' : `bootstrap status${flags}`];
 }
 
 /** The step that passes the user-data to a machine. A tar file is unpacked on the machine instead of being given to the provider. */

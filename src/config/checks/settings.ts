@@ -14,6 +14,7 @@ import { didYouMean } from '../../util/text.ts';
 import { DAY_MS, HOUR_MS } from '../../util/time-units.ts';
 import { controlPlaneTrees, isWorker } from '../cluster.ts';
 import { checkAccess } from '../sections/access.ts';
+import { checkUserData } from '../sections/user-data.ts';
 import {
   asBoolean,
   asList,
@@ -51,6 +52,7 @@ export function* checkSettings(spec: MapTree): Generator<Diagnostic> {
   yield* checkPodSecurity(spec);
   yield* checkProxy(spec);
   yield* checkAccess(spec);
+  yield* checkUserData(spec);
 }
 
 /**

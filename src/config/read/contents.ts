@@ -7,6 +7,7 @@ import { controlPlaneTrees, type Patch, type PatchTarget, type StaticPodSource }
 import { groupOf } from '../merge/node-groups.ts';
 import { secrecyOf } from '../secrecy/secrecy.ts';
 import { readCaFile, readContainerdConfig } from '../sections/registries.ts';
+import { mergeFields } from '../sections/user-data.ts';
 import { asBoolean, asList, asStrings, asText, at, entriesOf, type Tree, toJson } from '../tree.ts';
 import { TRUST_HINT } from './allowed-paths.ts';
 import { checkNumbers, withFileModes } from './numbers.ts';
@@ -49,7 +50,9 @@ export function readContents(
   const cas = readNamed(caFileFields(spec), (field) => readCaFile(readPlain(field, reading).text, field), reading);
   const containerdConfigs = readNamed(containerdConfigFields(spec), (field) => readContainerd(field, reading), reading);
 
-  const ofUser = { patches, staticPods, ...markSecretContents(spec, { files, sources: reading.sources }) };
+  const merged = readMergedFiles(spec, reading);
+
+  const ofUser = { merged, patches, staticPods, ...markSecretContents(spec, { files, sources: reading.sources }) };
   return { ...ofUser, diagnostics, sshConfigs, packages, cas, containerdConfigs, bundle };
 }
 
@@ -157,6 +160,15 @@ function readContainerd(field: Tree, reading: Reading): string {
   return encrypted?.state === 'locked' ? LOCKED_SETTINGS : readContainerdConfig(text, field);
 }
 
+function readMergedFiles(spec: Tree, reading: Reading): SpecContents['merged'] {
+  const read = (field: Tree) => {
+    // they are never templates
+    const { content, encrypted } = readFileSource(field, '.hbs', reading);
+    return [asText(field) ?? '', encrypted?.state === 'locked' ? undefined : content] as const;
+  };
+  return new Map(mergeFields(spec).flatMap((field) => readOrReport(field, reading, () => read(field))));
+}
+
 function readSshConfigs(spec: Tree, reading: Reading): SpecContents['sshConfigs'] {
   if (reading.trusted) return new Map();
 
@@ -227,6 +239,7 @@ function caFileFields(spec: Tree): readonly Tree[] {
   const servers = [
     ...entriesOf(at(spec, ['registries'])).map(([, entry]) => entry),
     at(spec, ['etcd', 'backup', 's3']),
+    at(spec, ['userData', 's3']),
     ...asList(at(spec, ['access', 'oidc'])),
   ];
   return servers.flatMap((entry) => at(entry, ['caFile']) ?? []);

@@ -60,10 +60,16 @@ export function firstBootFiles(
   if (payload.text) common.push(text('text', payload.text.toString()));
   if (secrets.kind !== 'fetch')
     return [...common, { path: `${FIRST_BOOT_DIR}/payload`, content: payload.content, mode: 0o600, isText: false }];
+
+  let curlConfig = `url = "${secrets.url.replace(/["\\]/g, '\\$&')}"\n`;
+  if (secrets.ca) {
+    common.push(text('fetch-ca.crt', secrets.ca));
+    curlConfig += `cacert = "${FIRST_BOOT_DIR}/fetch-ca.crt"\n`;
+  }
   return [
     ...common,
     text('fetch.sh', scripts.fetch),
-    text('fetch', `url = "${secrets.url.replace(/["\\]/g, '\\$&')}"\n`),
+    text('fetch', curlConfig),
     text('key', `${secrets.sealed.key.reveal()}\n`),
   ];
 }

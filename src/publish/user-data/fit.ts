@@ -1,10 +1,10 @@
 import type { Cluster } from '../../config/cluster.ts';
 import { BootstrapError } from '../../util/errors.ts';
-import { fits } from './encode.ts';
 import { isTextFile } from './payload.ts';
 import { PROVIDERS } from './providers.ts';
 import type { Layout } from './scripts.ts';
 import {
+  bucketOf,
   buildUserData,
   checkSettings,
   type RenderedNode,
@@ -14,30 +14,71 @@ import {
   upkeepChoices,
 } from './user-data.ts';
 
+/** User-data exceeds the provider's limit. The size depends on the content of the cluster file, so this is an error in it. */
+export class TooLarge extends BootstrapError {
+  /** The smallest form of the user-data of all nodes. */
+  readonly smallest: readonly UserData[];
+
+  constructor(message: string, hint: string, smallest: readonly UserData[]) {
+    super('cluster-file', message, { hint });
+    this.smallest = smallest;
+  }
+}
+
 /**
  * Generates user-data within the provider's limit. All nodes get the same layout.
- * @throws BootstrapError if a node exceeds the limit, with the most effective solution, or if the user's own part
- *   conflicts with it
+ * @throws TooLarge if a node exceeds the limit, with the most effective solution; BootstrapError if the user's own part conflicts with it
  */
 export async function userDataOf(input: UserDataInput, nodes: readonly RenderedNode[]): Promise<readonly UserData[]> {
   const { layout, format, provider } = input.settings;
   for (const node of nodes) checkSettings(input, node);
+  if (layout === 'readable') return readableForms(input, nodes);
 
-  const prefersPacked = format !== 'cloud-config' || (layout ? layout === 'packed' : provider === 'none');
+  const prefersPacked = format !== 'cloud-config' || layout === 'packed' || provider === 'none';
   const readable: UserData[] = [];
   for (const node of prefersPacked ? [] : nodes) {
-    const made = await smallEnough(input, node, 'readable');
+    const made = await withFittingUpkeep(input, node, 'readable');
     readable.push(made);
-    if (!isWithinLimit(input, made) || !(layout || (await isLikePacked(input, node, made)))) break;
+    if (!isWithinLimit(input, made) || !(await isLikePacked(input, node, made))) break;
     if (readable.length === nodes.length) return readable;
   }
+  return packedForms(input, nodes);
+}
 
-  const packed = await Promise.all(nodes.map((node) => smallEnough(input, node, 'packed')));
-  const oversized = packed.find((each) => !isWithinLimit(input, each));
-  if (oversized) throw await tooLarge(input, nodes, oversized);
-  const unreadable = readable.at(-1);
-  if (layout && unreadable) throw tooLargeToRead(unreadable, input.settings);
+/** The error of `userDataOf` if these nodes cannot fit. */
+export async function findOversized(
+  input: UserDataInput,
+  nodes: readonly RenderedNode[],
+): Promise<TooLarge | undefined> {
+  const packed = await Promise.all(nodes.map((node) => smallEnough(input, node)));
+  return packed.every((each) => isWithinLimit(input, each)) ? undefined : tooLarge(input, nodes, packed);
+}
+
+async function packedForms(input: UserDataInput, nodes: readonly RenderedNode[]): Promise<readonly UserData[]> {
+  const packed = await Promise.all(nodes.map((node) => smallEnough(input, node)));
+  if (!packed.every((each) => isWithinLimit(input, each))) throw await tooLarge(input, nodes, packed);
   return packed;
+}
+
+/** Text that installs the same files as the packed form. If the provider would not take it, it is `isOnlyForReading`. */
+async function readableForms(input: UserDataInput, nodes: readonly RenderedNode[]): Promise<readonly UserData[]> {
+  const { settings } = input;
+  const { provider } = settings;
+  const packed = PROVIDERS[provider].limit === undefined ? [] : await packedForms(input, nodes);
+  const build = (changed: Partial<UserDataSettings>) =>
+    Promise.all(
+      nodes.map((node, i) => {
+        const { upkeep = upkeepChoices(input, node)[0], isSmallest = false } = packed[i] ?? {};
+        return buildUserData({ ...input, isSmallest, settings: { ...settings, ...changed } }, node, upkeep, 'readable');
+      }),
+    );
+
+  const hasBucket = bucketOf(settings) !== undefined;
+  const usable = hasBucket ? undefined : await build({});
+  if (usable?.every((each) => isWithinLimit(input, each))) return usable;
+
+  const texts = await build({ compress: 'none', ...(hasBucket && { secrets: { kind: 'inline' } }) });
+  return texts.map((each) => ({ ...each, isOnlyForReading: true }));
 }
 
 /** Another encoding would change the name of the file, which the user's scripts rely on. */
@@ -45,24 +86,30 @@ async function isLikePacked(input: UserDataInput, node: RenderedNode, { document
   const isAlwaysCompressed = PROVIDERS[input.settings.provider].auto === 'smaller';
   if (isAlwaysCompressed && upkeep === upkeepChoices(input, node)[0]) return true;
 
-  const packed = await smallEnough(input, node, 'packed');
+  const packed = await smallEnough(input, node);
   return document.form === packed.document.form && upkeep === packed.upkeep;
 }
 
-const isWithinLimit = ({ settings }: UserDataInput, { document }: UserData): boolean =>
-  fits(document, PROVIDERS[settings.provider]);
+/** Renewed certificates and another address change the compressed size by less than this. */
+const SPARE_BYTES = 64;
 
-/** The first form that fits, or else the smallest. */
-async function smallEnough(input: UserDataInput, node: RenderedNode, layout: Layout): Promise<UserData> {
-  const usual = await withFittingUpkeep(input, node, layout);
-  if (layout === 'readable' || isWithinLimit(input, usual)) return usual;
+function limitOf({ settings, isFuture }: UserDataInput): number {
+  return (PROVIDERS[settings.provider].limit ?? Number.POSITIVE_INFINITY) - (isFuture ? SPARE_BYTES : 0);
+}
+
+const isWithinLimit = (input: UserDataInput, { document }: UserData): boolean => document.counted <= limitOf(input);
+
+/** The first packed form that fits, or else the smallest. */
+async function smallEnough(input: UserDataInput, node: RenderedNode): Promise<UserData> {
+  const usual = await withFittingUpkeep(input, node, 'packed');
+  if (isWithinLimit(input, usual)) return usual;
 
   // only as a last resort, because user-data that fits must keep its bytes: Terraform would show a change
-  const smallest = await buildUserData({ ...input, isSmallest: true }, node, usual.upkeep, layout);
+  const smallest = await buildUserData({ ...input, isSmallest: true }, node, usual.upkeep, 'packed');
   if (!canHavePlainText(input.settings, node)) return smallest;
 
   // larger if the provider takes no compressed user-data
-  const other = await buildUserData({ ...input, isSmallest: true, hasPlainText: true }, node, usual.upkeep, layout);
+  const other = await buildUserData({ ...input, isSmallest: true, hasPlainText: true }, node, usual.upkeep, 'packed');
   return other.document.counted < smallest.document.counted ? other : smallest;
 }
 
@@ -78,44 +125,44 @@ async function withFittingUpkeep(input: UserDataInput, node: RenderedNode, layou
   return second.document.counted < first.document.counted ? second : first;
 }
 
-function tooLargeToRead({ node, document }: UserData, { provider }: UserDataSettings): BootstrapError {
-  const { title, limit } = PROVIDERS[provider];
-  return new BootstrapError(
-    'usage',
-    `--readable: ${node} needs ${document.counted} bytes, but the limit of ${title} is ${limit}`,
-    {
-      hint: 'remove --readable; to review the files, remove --provider instead, and add --out review',
-    },
-  );
-}
-
-/** The size depends on the content of the cluster file, so this is an error in it. */
-async function tooLarge(input: UserDataInput, nodes: readonly RenderedNode[], oversized: UserData) {
-  const { cluster, settings } = input;
-  const { counted } = oversized.document;
+async function tooLarge(input: UserDataInput, nodes: readonly RenderedNode[], packed: readonly UserData[]) {
+  const { settings } = input;
+  const oversized = packed.find((each) => !isWithinLimit(input, each));
+  const counted = oversized?.document.counted ?? 0;
   const { title, limit = 0, limitNote, counts } = PROVIDERS[settings.provider];
   const size = `${counted} bytes of user-data${counts === 'base64' ? ' in base64' : ''}`;
   const maximum = limitNote ? `${limit} (${limitNote})` : limit;
-  const message = `${oversized.node}: ${size}, ${counted - limit} more than the limit of ${title}: ${maximum}`;
-
-  const options = `--secrets fetch --url ${EXAMPLE_URL}`;
-  const advice = settings.command ? `run\n  \`${settings.command} ${options}\`` : `add \`${options}\` to this command`;
-  const hint = (await fitsWithFetch(input, nodes))
-    ? `it fits if the machines download their files, encrypted, from a web server or a bucket. With its address as the URL, ${advice}`
-    : `most effective: ${waysToFit(cluster, settings).slice(0, 2).join(', or ')}`;
-  return new BootstrapError('cluster-file', message, { hint });
+  const excess = counted > limit ? `${counted - limit} more than` : `less than ${SPARE_BYTES} below`;
+  const message = `${oversized?.node}: ${size}, ${excess} the limit of ${title}: ${maximum}`;
+  return new TooLarge(message, await adviceToFit(input, nodes), packed);
 }
 
 const EXAMPLE_URL = 'https://files.example.com/';
 
-async function fitsWithFetch(input: UserDataInput, nodes: readonly RenderedNode[]): Promise<boolean> {
-  const { secrets, isGroup, format } = input.settings;
-  if (secrets.kind === 'fetch' || isGroup || format === 'tar') return false;
+async function adviceToFit(input: UserDataInput, nodes: readonly RenderedNode[]): Promise<string> {
+  const { cluster, settings } = input;
+  const { secrets, isGroup, format, distribution, command } = settings;
+  const fitsWith = async (changed: Partial<UserDataSettings>) => {
+    const other = { ...input, settings: { ...settings, ...changed } };
+    const made = await Promise.all(nodes.map((node) => smallEnough(other, node)));
+    return made.every((each) => isWithinLimit(input, each));
+  };
+
+  const ways: string[] = [];
+  if (!distribution && cluster.packages && (await fitsWith({ distribution: 'debian' })))
+    ways.push('it fits with `distribution: debian` or `ubuntu` in spec.userData, or as --distribution');
 
   // with room for a signature
-  const settings = { ...input.settings, secrets: { kind: 'fetch', url: EXAMPLE_URL + 'a/'.repeat(50) } } as const;
-  const made = await Promise.all(nodes.map((node) => smallEnough({ ...input, settings }, node, 'packed')));
-  return made.every((each) => isWithinLimit(input, each));
+  const fetch = { secrets: { kind: 'fetch', url: EXAMPLE_URL + 'a/'.repeat(50) } } as const;
+  if (secrets.kind !== 'fetch' && !isGroup && format !== 'tar' && (await fitsWith(fetch))) {
+    const options = `--secrets fetch --url ${EXAMPLE_URL}`;
+    const manual = command ? `run\n  \`${command} ${options}\`` : `give \`bootstrap user-data\` \`${options}\``;
+    const fits = ways.length ? 'It also fits' : 'it fits';
+    ways.push(
+      `${fits} if the machines download their files, encrypted: set spec.userData.s3 to a bucket. To upload them to a web server yourself, with its address as the URL, ${manual}`,
+    );
+  }
+  return ways.length ? ways.join('. ') : `most effective: ${waysToFit(cluster, settings).slice(0, 2).join(', or ')}`;
 }
 
 /** The most effective ones come first. */

@@ -24,6 +24,8 @@ import { readLikePyYaml } from './pyyaml.ts';
 
 /** A file of the user that becomes a part of the user-data, unchanged. */
 export interface Own {
+  /** Its name in messages. */
+  readonly file: string;
   readonly type: string;
   readonly content: string;
   readonly warnings: readonly Diagnostic[];
@@ -96,9 +98,15 @@ export function readOwn(file: string, content: Buffer): Own {
   if (type === 'text/cloud-config') {
     const config = readCloudConfig(file, text);
     const warnings = [...cloudConfigWarnings(config), ...checkKubeletVariables(file, text, config)];
-    return { type, content: text, warnings, lines: cloudConfigLines(config), config };
+    return { file, type, content: text, warnings, lines: cloudConfigLines(config), config };
   }
-  return { type, content: text, warnings: partWarnings(file, type, text), lines: scriptLines(text, placesIn(file)) };
+  return {
+    file,
+    type,
+    content: text,
+    warnings: partWarnings(file, type, text),
+    lines: scriptLines(text, placesIn(file)),
+  };
 }
 
 const placesIn =

@@ -12,26 +12,35 @@ import type { UserDataSettings } from './user-data.ts';
 const usesAwsController = ({ hasCloudProvider }: Cluster, { provider }: UserDataSettings): boolean =>
   hasCloudProvider && provider === 'aws';
 
-/** Whether the machines read their provider ID from cloud-init at the first boot (templates/user-data/install.sh). */
-export const findsProviderId = (cluster: Cluster, settings: UserDataSettings): boolean =>
-  usesAwsController(cluster, settings) && settings.isGroup === true && settings.format === 'cloud-config';
+/** A name with an instance ID counts as one of an earlier machine: AWS assigns the ID only when it gets the user-data. */
+function isFoundByController({ name, hostname, providerID, addresses }: ClusterNode): boolean {
+  const address = /^ip-([\d-]+)\..+\.internal$/.exec(hostname ?? name)?.[1]?.replaceAll('-', '.');
+  return Boolean(providerID) || (address !== undefined && addresses.includes(address));
+}
+
+/**
+ * Whether the machine reads its provider ID from cloud-init at the first boot (templates/user-data/install.sh).
+ * @param node undefined if the address of the machine is not known yet
+ */
+export function findsProviderId(cluster: Cluster, settings: UserDataSettings, node?: ClusterNode): boolean {
+  const needsId = !node || !isFoundByController(node);
+  return usesAwsController(cluster, settings) && settings.format === 'cloud-config' && needsId;
+}
 
 /** The line of a drop-in of the kubelet that sets `PROVIDER_ID`. */
 export const PROVIDER_ID_LINE = 'EnvironmentFile=-/var/lib/kubelet/provider-id.env';
 
-/** Makes the kubelet of a pool use `PROVIDER_ID`, unless the user has set the flag. Rendering would escape the variable. */
+/** Makes the kubelet use `PROVIDER_ID`, unless the user has set the flag. Rendering would escape the variable. */
 export function withProviderIdVariable({ node, directories, files }: NodeFiles): NodeFiles {
   const changed = files.map((file) => {
     if (file.path !== KUBELET_DROP_IN || file.content.includes('--provider-id')) return file;
     const text = file.content
       .toString()
-      .replace('--bootstrap-kubeconfig=', (flag) => `--provider-id=\${PROVIDER_ID} ${flag}`);
+      .replace(/--(?:bootstrap-)?kubeconfig=/, (flag) => `--provider-id=\${PROVIDER_ID} ${flag}`);
     return { ...file, content: Buffer.from(text) };
   });
   return makeNodeFiles(node, directories, changed);
 }
-
-const EC2_NAME = /^i-[0-9a-f]+(?:\.|$)|^ip-[\d-]+\..+\.internal$/;
 
 /** Warns about the nodes that the cloud controller of AWS would not find. */
 export function providerIdWarnings(
@@ -39,9 +48,9 @@ export function providerIdWarnings(
   settings: UserDataSettings,
   nodes: readonly ClusterNode[],
 ): readonly Diagnostic[] {
-  if (!usesAwsController(cluster, settings) || findsProviderId(cluster, settings)) return [];
+  if (!usesAwsController(cluster, settings) || settings.format === 'cloud-config') return [];
 
-  const unknown = nodes.filter(({ name, hostname, providerID }) => !providerID && !EC2_NAME.test(hostname ?? name));
+  const unknown = nodes.filter((node) => !isFoundByController(node));
   if (!unknown.length) return [];
 
   const names = listed(unknown.map(({ name }) => name));

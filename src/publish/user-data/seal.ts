@@ -46,6 +46,9 @@ export function sealedName(node: string, sealed: SealedPayload): string {
   return `${node}-${sealed.sha256.slice(0, 16)}.bundle`;
 }
 
+/** The reverse of `sealedName`; undefined for any other name. */
+export const nodeOfSealed = (name: string): string | undefined => /^([^/]+)-[0-9a-f]{16}\.bundle$/.exec(name)?.[1];
+
 const NODE = '{node}';
 const FILE = '{file}';
 
@@ -132,7 +135,7 @@ export type Secrets =
   /** Later, from `apply`. The kubelet does not start before that. */
   | { readonly kind: 'none' }
   /** The machine downloads all files encrypted. Its user-data contains the URL, the hash and the key. */
-  | { readonly kind: 'fetch'; readonly url: string; readonly sealed: SealedPayload };
+  | { readonly kind: 'fetch'; readonly url: string; readonly ca?: string | undefined; readonly sealed: SealedPayload };
 
 /** An encrypted file that can be stored anywhere. */
 export interface SealedPayload {

@@ -1,4 +1,5 @@
 import type { Cluster, ClusterNode } from '../../config/cluster.ts';
+import type { UploadBucket } from '../../config/sections/user-data.ts';
 import { type NodeFiles, nodeFilesDigest } from '../../node-files/node-files.ts';
 import { CHECKSUMS_FILE, openOfflineBundle } from '../../offline/bundle.ts';
 import { NODE_LEAVES } from '../../pki/pki.ts';
@@ -35,13 +36,25 @@ import {
 } from './seal.ts';
 import { awaitingUpkeep, isForBucket, withoutEtcdClient, withoutUpkeep } from './upkeep.ts';
 
+interface Download {
+  readonly kind: 'fetch';
+  /** See `urlFor`. */
+  readonly url: string;
+  /** Set if `bootstrap` uploads the files, and not the user. */
+  readonly bucket?: UploadBucket;
+  /** Adds the permission to download from the bucket. */
+  readonly sign?: (url: string) => string;
+}
+
+export const bucketOf = ({ secrets }: UserDataSettings): UploadBucket | undefined =>
+  secrets.kind === 'fetch' ? secrets.bucket : undefined;
+
 export interface UserDataSettings {
   readonly format: Format;
   readonly provider: ProviderName;
   readonly compress: Compress;
-  /** `url`: see `urlFor`. */
-  readonly secrets: { readonly kind: 'inline' | 'none' } | { readonly kind: 'fetch'; readonly url: string };
-  /** The files of `--merge`, which are added to the user-data of all machines, in this order. */
+  readonly secrets: { readonly kind: 'inline' | 'none' } | Download;
+  /** The merged files, which are added to the user-data of all machines, in this order. */
   readonly own: readonly Own[];
   /** The same user-data is used for any number of machines, which keep their own host names. */
   readonly isGroup?: boolean;
@@ -51,8 +64,6 @@ export interface UserDataSettings {
   readonly generations?: readonly Generation[];
   /** Default: readable if that fits a named provider. */
   readonly layout?: Layout | undefined;
-  /** `--require packages`. */
-  readonly expectsPackages?: boolean;
   /** The command with the user's options, except for those about secrets. */
   readonly command?: string | undefined;
   /** The Linux distribution of the machines. Default: any. */
@@ -72,6 +83,10 @@ export interface UserData {
   readonly packages: 'repositories' | 'files' | undefined;
   readonly blocksMetadata: boolean;
   readonly layout: Layout;
+  /** See {@link UserDataInput}. */
+  readonly isSmallest: boolean;
+  /** It shows what the provider's user-data installs, but the provider would not accept it, or it has keys that are otherwise uploaded. */
+  readonly isOnlyForReading?: true;
 }
 
 /** How the machine gets its timers (upkeep.ts): in its user-data, from `apply --objects`, or from `apply` with its secrets. */
@@ -86,6 +101,8 @@ export interface UserDataInput {
   readonly isSmallest?: boolean;
   /** Another one, for a packed cloud-config that contains its payload: see `packPayloadWithPlainText`. */
   readonly hasPlainText?: boolean;
+  /** Only measures the user-data of later machines, which may have other addresses and certificates. */
+  readonly isFuture?: boolean;
 }
 
 export interface RenderedNode {
@@ -149,10 +166,9 @@ export async function buildUserData(
   const { cluster, settings, isSmallest = false, hasPlainText = false } = input;
   const { format, distribution, generations = [] } = settings;
 
-  const included = filesFor(upkeep, input, node, fileSet);
-  const has = (wanted: string) => included.files.some(({ path }) => path === wanted);
-  const hasProviderId = findsProviderId(cluster, settings);
-  const installed = hasProviderId ? withProviderIdVariable(included) : included;
+  const hasProviderId = findsProviderId(cluster, settings, knownNode(input, node));
+  const installed = filesFor(upkeep, input, node, hasProviderId ? withProviderIdVariable(fileSet) : fileSet);
+  const has = (wanted: string) => installed.files.some(({ path }) => path === wanted);
   const expires = settings.secrets.kind === 'none' ? undefined : firstExpiry(fileSet);
   const withoutAdditions = { ...machineOf(cluster, node, installed, settings.isGroup), expires };
   const ownLines = settings.own.flatMap(({ lines }) => lines);
@@ -198,8 +214,13 @@ export async function buildUserData(
     packages: packages && ('installer.sh' in packages.files ? 'files' : 'repositories'),
     blocksMetadata: additional.blocked.length > 0,
     layout,
+    isSmallest,
   };
 }
+
+/** Undefined if the machine's address and name are not those of the node. */
+const knownNode = ({ settings, isFuture }: UserDataInput, node: ClusterNode) =>
+  settings.isGroup || isFuture ? undefined : node;
 
 function firstExpiry({ files }: NodeFiles): number | undefined {
   const paths = NODE_LEAVES.map(certificatePath);
@@ -293,5 +314,6 @@ function secretsOf(
   const sealed = sealPayload(payload);
   const name = sealedName(node, sealed);
   const url = urlFor(secrets.url, node, name);
-  return { secrets: { kind: 'fetch', url, sealed }, upload: { name, url, sealed } };
+  const download = { kind: 'fetch', url: secrets.sign?.(url) ?? url, ca: secrets.bucket?.ca, sealed } as const;
+  return { secrets: download, upload: { name, url, sealed } };
 }

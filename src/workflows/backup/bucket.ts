@@ -4,6 +4,7 @@ import { type Bucket, BucketDenied, deleteS3Object, listObjects, readS3Object } 
 import { bucketUrl, type S3Settings, s3Of } from '../../config/cluster.ts';
 import { readTextFile } from '../../config/read/read-file.ts';
 import { FORMATS } from '../../config/schema/formats.ts';
+import type { UploadBucket } from '../../config/sections/user-data.ts';
 import { type ClusterDirectory, type RenderedCluster, renderInMemory } from '../../operation/cluster-directory.ts';
 import { withCluster } from '../../operation/open-cluster.ts';
 import type { Run } from '../../operation/run.ts';
@@ -108,9 +109,9 @@ export function nodesBucket(s3: S3Settings, login: SecretText | undefined, signa
  * The AWS_* variables override the login of the nodes, which usually may only upload. For the region, the endpoint and the CA,
  * the cluster file takes precedence.
  */
-function bucketFor(
+export function bucketFor(
   name: string,
-  s3: S3Settings | undefined,
+  s3: UploadBucket | undefined,
   nodeLogin: SecretText | undefined,
   signal: AbortSignal,
   variables = process.env,

@@ -51,6 +51,7 @@ import {
 } from './objects.ts';
 import type { OutdatedPool } from './pools.ts';
 import { compareSettings } from './settings.ts';
+import { userDataPart } from './user-data.ts';
 
 export interface ComparisonInput {
   readonly space: Workspace;
@@ -158,6 +159,7 @@ export async function compareClusters(input: ComparisonInput): Promise<Compariso
       ...poolsPart(base.pools),
       ...(packages.length ? [describePackages(packages, () => '')] : packageSettingsPart(clusters.base, clusters.head)),
       ...firewallPart(clusters.base, clusters.head),
+      ...userDataPart(space, clusters.base, clusters.head, files),
       ...exceptionsPart(clusters.base, clusters.head),
       ...rotationPart(stores),
       ...recipientsPart(stores),

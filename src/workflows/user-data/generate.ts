@@ -1,27 +1,26 @@
-import { poolLabels } from '../../changes/pools.ts';
 import { RuleError } from '../../changes/reject-changes.ts';
 import { allNodes, type Cluster } from '../../config/cluster.ts';
 import type { NodeFile } from '../../node-files/node-files.ts';
 import type { ClusterDirectory, RenderedCluster, RenderedDirectory } from '../../operation/cluster-directory.ts';
 import { mayHaveMachines } from '../../operation/directory/endpoints.ts';
-import { desiredPools } from '../../operation/pools.ts';
-import { userDataOf } from '../../publish/user-data/fit.ts';
 import { findRestrictedFirewall, missingSources } from '../../publish/user-data/merge-firewall.ts';
-import { readInstallScripts } from '../../publish/user-data/scripts.ts';
-import type { RenderedNode, UserData } from '../../publish/user-data/user-data.ts';
-import { secretPaths, withLabels, withToken } from '../../publish/user-data/worker-group.ts';
+import { bucketOf, type UserData } from '../../publish/user-data/user-data.ts';
+import { secretPaths } from '../../publish/user-data/worker-group.ts';
 import { PKI } from '../../render/layout.ts';
 import { missingPins, workerImages } from '../../render/own-images.ts';
 import { podUrl } from '../../render/view/kubelet.ts';
 import type { CreatedToken } from '../../rollout/token.ts';
 import { BootstrapError, type Diagnostic, warning } from '../../util/errors.ts';
+import { documentsOf } from './documents.ts';
 import { olderFiles, replacedFiles } from './earlier-files.ts';
+import { findForgottenMerges, recordMerges } from './earlier-merges.ts';
 import type { GroupAccess } from './open-group.ts';
 import { warnOfPoolOverrides } from './pool-overrides.ts';
 import { limitToApi } from './pool-version.ts';
 import { needsSaving, renderForUserData, type UserDataRendering } from './render.ts';
 import type { UserDataRequest } from './request.ts';
 import { type Review, reviewOf } from './review.ts';
+import { prepareUploads, type UploadExpiry } from './uploads.ts';
 import { rejectFindings, userDataWarnings } from './warnings.ts';
 import { type Written, writeUserData } from './write-files.ts';
 
@@ -34,6 +33,8 @@ export interface UserDataResult {
   readonly renewed: readonly string[];
   readonly undelivered: RenderedDirectory['undelivered'];
   readonly needsApply: UserDataRendering['needsApply'];
+  /** Set if the files of the machines were uploaded to a bucket. */
+  readonly uploaded: UploadExpiry | undefined;
   /** Only for a dry run. */
   readonly review: Review | undefined;
 }
@@ -98,14 +99,19 @@ export async function generateUserData(
   const { token, isDue = false, oldestApi } = group === undefined ? NO_GROUP : await openGroup(group);
   const { source, warnings: ofVersion } = await limitToApi(desired, request.clusterOptions, oldestApi);
   if (group !== undefined) rejectUnpinnedWorkers(source.loaded.cluster, loaded.cluster);
-  const made = await documentsOf(source, request, token);
+  const forgotten = checkEarlierMerges(source, request);
+  const { settings, upload } = await prepareUploads(source, request);
+  const { made, warnings: ofSize } = await documentsOf(source, { ...request, settings }, { token, hasMachines });
 
-  const warnings = userDataWarnings(source, request, made);
+  const warnings = [...userDataWarnings(source, request, made), ...forgotten, ...ofSize];
+  const uploaded = await upload?.(made);
   if (!dryRun) rendered.markApplied?.();
+  await recordMerges(space, request);
   const replaced = replacedFiles(space, request, made);
   const written = await writeUserData(source, request, made);
   // with --set, the keys were created by another rendering than that of the user-data
   const newKeys = (saved?.newKeys ?? []).filter((each) => !rendered.warnings.includes(each));
+  const needsRun = isDue || bucketOf(settings) !== undefined || needsSaving(source, rendering);
   return {
     made,
     written,
@@ -113,7 +119,8 @@ export async function generateUserData(
     renewed: (saved?.pki ?? []).filter(({ kind }) => kind !== 'created').map(({ path }) => path),
     undelivered: rendered.undelivered,
     needsApply,
-    review: dryRun ? reviewOf(source, isDue || needsSaving(source, rendering), group !== undefined) : undefined,
+    uploaded,
+    review: dryRun ? reviewOf(source, needsRun, group !== undefined) : undefined,
     warnings: [
       ...warnings,
       ...(request.output === 'stdout' ? [] : olderFiles(made, request.folder, space)),
@@ -135,6 +142,15 @@ function rejectUnpinnedWorkers(cluster: Cluster, desired: Cluster): void {
   const diagnostics = missingPins(cluster, { images: workerImages(cluster), command: `bootstrap images pin${set}` });
   if (diagnostics.length)
     throw new BootstrapError('cluster-file', 'the workers would run an image without its pin', { diagnostics });
+}
+
+/** @throws BootstrapError `refused` if a replacement would lack a file of the machine that it replaces */
+function checkEarlierMerges({ space, rendered }: RenderedCluster, request: UserDataRequest): readonly Diagnostic[] {
+  const replaced = rendered.identities.replacement?.node ?? '';
+  const nodes = request.nodes.has(replaced) ? new Set([replaced]) : request.replacesWorkers ? request.nodes : undefined;
+  const [first] = nodes ? findForgottenMerges(space, { ...request, nodes }) : [];
+  if (first) throw new BootstrapError('refused', first.message, { hint: first.hint ?? '' });
+  return findForgottenMerges(space, request);
 }
 
 function rejectSecondEtcd(needsApply: UserDataRendering['needsApply']): void {
@@ -166,34 +182,6 @@ function unsavedToken({ loaded: { cluster } }: RenderedCluster, group: string | 
 
   const message = `the machines of ${group} do not get the static pods with via: http, because their token is not saved in pki/`;
   return [warning(message, 'use via: file for these pods, or --node for each worker')];
-}
-
-async function documentsOf(
-  { space, loaded, rendered }: RenderedCluster,
-  request: UserDataRequest,
-  token: CreatedToken | undefined,
-): Promise<readonly UserData[]> {
-  const { cluster, context } = loaded;
-  const scripts = readInstallScripts(space.packageDir);
-  const settings = { ...request.settings, generations: rendered.trust.generations };
-  const input = { cluster, settings, scripts };
-
-  const all = allNodes(cluster).flatMap((node) => {
-    const fileSet = rendered.fileSets.find((each) => each.node === node.name);
-    return fileSet ? { node, fileSet } : [];
-  });
-  const isChosen = ({ node }: RenderedNode) => request.nodes.has(node.name);
-  const controlPlane = all.filter(({ node }) => node.role === 'control-plane');
-
-  const made = [...(await userDataOf(input, controlPlane.filter(isChosen)))];
-  for (const { node, fileSet } of all.filter(isChosen)) {
-    if (node.role === 'control-plane') continue;
-    const pool = token && (await desiredPools({ space, loaded }, rendered.identities, [node.name])).get(node.name);
-    const labelled = pool ? withLabels(fileSet, poolLabels(pool), context) : fileSet;
-    const worker = { node, fileSet: token ? withToken(labelled, token.token) : fileSet };
-    made.push(...(await userDataOf(input, [worker])));
-  }
-  return made;
 }
 
 function contentsOf(

@@ -2,8 +2,10 @@ import { existsSync, readdirSync, readFileSync } from 'node:fs';
 import { join, relative, resolve } from 'node:path';
 import { desiredMembers } from '../../changes/desired-members.ts';
 import { poolLabels } from '../../changes/pools.ts';
-import { allNodes } from '../../config/cluster.ts';
+import { allNodes, type Cluster, type ClusterNode } from '../../config/cluster.ts';
 import { readBytes } from '../../config/read/read-file.ts';
+import type { StatedUserData } from '../../config/sections/user-data.ts';
+import { at } from '../../config/tree.ts';
 import { nodeFilesDigest } from '../../node-files/node-files.ts';
 import { CHECKSUMS_FILE, openOfflineBundle } from '../../offline/bundle.ts';
 import { type RenderedCluster, renderClusterDirectory } from '../../operation/cluster-directory.ts';
@@ -166,6 +168,7 @@ function sourceDigest(
     parts.push('blockMetadata');
   // the rules for the ufw of a merged file depend on it
   if (cluster.networking.firewallSources) parts.push(cluster.networking.firewallSources);
+  parts.push(...statedUserData(cluster, node));
   const { bundle } = cluster;
   if (bundle?.url && existsSync(bundle.file))
     parts.push(bundle.url, sha256(openOfflineBundle(bundle.file).read(CHECKSUMS_FILE)));
@@ -174,6 +177,12 @@ function sourceDigest(
     parts.push(installed, cluster.version.text);
   }
   return sha256(JSON.stringify(parts));
+}
+
+/** Empty if the cluster file has no settings for the node's user-data. */
+function statedUserData({ spec, userData }: Cluster, { group = '' }: ClusterNode): readonly StatedUserData[] {
+  const stated = userData.groups.get(group) ?? (at(spec, ['userData']) && userData.common);
+  return stated ? [stated] : [];
 }
 
 /** Undefined if the cluster has errors, or if `options` throws a BootstrapError. */

@@ -19,6 +19,12 @@ export interface UserDataRequest {
   /** Nothing is written, and no token is created or extended. */
   readonly dryRun: boolean;
   readonly settings: UserDataSettings;
+  /** Files of earlier user-data that the user no longer wants to merge. */
+  readonly dropped: readonly string[];
+  /** The user-data of the pool is for machines that `nodes replace --group` is waiting for. */
+  readonly replacesWorkers: boolean;
+  /** The cluster directory cannot be written, so nothing is recorded in it. */
+  readonly isReadOnly: boolean;
   /** `iso`: files, and a NoCloud image of them. `stdout`: the caller prints the document. */
   readonly output: 'files' | 'iso' | 'stdout';
   /** The result is printed as JSON or YAML, which can contain several documents. */

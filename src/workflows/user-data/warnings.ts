@@ -27,11 +27,6 @@ import { BootstrapError, type Diagnostic, uniqueDiagnostics, warning } from '../
 import { asUnsafe } from '../../util/unsafe-setting.ts';
 import type { UserDataRequest } from './request.ts';
 
-const NO_PACKAGES = warning(
-  '--require packages: the cluster file has no spec.packages',
-  'add it; otherwise the image must have containerd and the kubelet',
-);
-
 /**
  * All warnings of a run, including those about the cluster file.
  * @throws BootstrapError if the machines cannot work, and the cluster file has no exception for that
@@ -55,7 +50,6 @@ export function userDataWarnings(
   if (request.hasOverrides && !group) warnings.push(...otherEndpoint(source));
   const nodes = allNodes(cluster).filter(({ name }) => request.nodes.has(name));
   warnings.push(...bootWarnings(cluster, nodes, request, made), ...providerIdWarnings(cluster, settings, nodes));
-  if (settings.expectsPackages && !cluster.packages && !cluster.bundle) warnings.push(NO_PACKAGES);
 
   const images = PROVIDERS[settings.provider].unfitImages;
   if (images && images.distribution === settings.distribution) warnings.push(warning(images.problem, images.fix));

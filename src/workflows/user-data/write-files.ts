@@ -34,7 +34,8 @@ export async function writeUserData(
   const { settings, output, folder } = request;
   if (request.dryRun) return planFiles(source, request, all).written;
   if (source.rendered.markApplied) await recordInstalled(source.space);
-  if (output === 'stdout' && !all.some(({ upload }) => upload)) return all.map((made) => ({ made, file: TO_STDOUT }));
+  if (output === 'stdout' && !all.some((made) => uploadOf(made, request)))
+    return all.map((made) => ({ made, file: TO_STDOUT }));
 
   if (storesDecryptedKeys(source.space, request) && !hasFiles(folder)) await prepareKeyDirectory(source.space, folder);
   const isNew = !existsSync(folder);
@@ -57,6 +58,10 @@ export async function writeUserData(
   await recordUserData(source, nodesByPath(written), settings);
   return written;
 }
+
+/** The file that the user must upload. */
+const uploadOf = ({ upload }: UserData, { settings: { secrets } }: UserDataRequest) =>
+  secrets.kind === 'fetch' && !secrets.bucket ? upload : undefined;
 
 /** The files to write, and their paths for the user. */
 function planFiles({ space, loaded }: RenderedCluster, request: UserDataRequest, all: readonly UserData[]) {
@@ -85,7 +90,8 @@ function planFiles({ space, loaded }: RenderedCluster, request: UserDataRequest,
   const written = all.map((made): Written => {
     const paths = addDocument(made);
     const iso = output === 'iso' ? space.show(join(folder, `${made.node}.iso`)) : undefined;
-    const upload = made.upload && add(made.upload.name, made.upload.sealed.content);
+    const manual = uploadOf(made, request);
+    const upload = manual && add(manual.name, manual.sealed.content);
     return { made, file: paths.file, metaData: paths.metaData, iso, upload };
   });
   return { files, written };

@@ -1,4 +1,4 @@
-import { readFileSync, statSync } from 'node:fs';
+import { readdirSync, readFileSync, statSync } from 'node:fs';
 import { join } from 'node:path';
 import { gunzipSync } from 'node:zlib';
 import { describe, expect, onTestFinished, test } from 'vitest';
@@ -6,13 +6,17 @@ import { environmentFilesOf, kubeletFlagsOf, unitCommand } from '../../../src/ku
 import { readOwn } from '../../../src/publish/user-data/merge.ts';
 import { providerIdWarnings } from '../../../src/publish/user-data/provider-id.ts';
 import type { UserDataSettings } from '../../../src/publish/user-data/user-data.ts';
+import { bootstrap, clusterDir } from '../../support/cli.ts';
 import { clusterOf } from '../../support/render-fixtures.ts';
+import { newClusterText } from '../../support/repository.ts';
 import { canBoot, cloudMachine } from './cloud-machine.ts';
 import { PLAIN, poolUserData } from './pool.ts';
 
+const DROP_INS = '/etc/systemd/system/kubelet.service.d';
 const SINGLE = { nodes: [{ name: 'cp1', addresses: ['10.0.0.11'] }] };
 const EXTERNAL = { ...SINGLE, cloudProvider: 'external' };
 const AWS = { provider: 'aws', compress: 'gzip' } as const;
+const IGNITION = { ...AWS, format: 'ignition' } as const;
 
 describe.runIf(canBoot())('with the real cloud-init', { tags: ['slow'], timeout: 120_000 }, () => {
   function boot(userData: Buffer, instance = 'i-0abc') {
@@ -26,15 +30,27 @@ describe.runIf(canBoot())('with the real cloud-init', { tags: ['slow'], timeout:
     return { dir: machine.dir, output, has: machine.has };
   }
 
-  test.each(['readable', 'packed'] as const)('a %s pool on AWS registers its provider ID', async (layout) => {
-    const { dir } = boot(await poolUserData(EXTERNAL, { ...AWS, layout }));
+  function providerIdIn(dir: string) {
     const read = (path: string) => readFileSync(join(dir, path), 'utf8');
-    const dropIns = ['20-bootstrap', '30-user-data'].map(
-      (name) => `/etc/systemd/system/kubelet.service.d/${name}.conf`,
-    );
+    const dropIns = readdirSync(join(dir, DROP_INS)).map((name) => `${DROP_INS}/${name}`);
     const files = new Map(dropIns.map((path) => [path, read(path)]));
     for (const path of environmentFilesOf(files)) files.set(path, read(path));
-    expect(kubeletFlagsOf(unitCommand(files))?.get('provider-id')).toEqual(['aws:///us-east-1a/i-0abc']);
+    return kubeletFlagsOf(unitCommand(files))?.get('provider-id');
+  }
+
+  test.each(['readable', 'packed'] as const)('a %s pool on AWS registers its provider ID', async (layout) => {
+    const { dir } = boot(await poolUserData(EXTERNAL, { ...AWS, layout }));
+    expect(providerIdIn(dir)).toEqual(['aws:///us-east-1a/i-0abc']);
+  });
+
+  test('a node that is named after its earlier address registers its provider ID', () => {
+    const nodes = [{ name: 'ip-10-0-0-11.ec2.internal', addresses: ['10.0.0.77'] }];
+    const dir = clusterDir(
+      newClusterText({ ...EXTERNAL, nodes, pki: { extendOnNodes: true }, userData: { provider: 'aws' } }),
+    );
+    expect([bootstrap(dir, 'init').status, bootstrap(dir, 'user-data').status]).toEqual([0, 0]);
+    const booted = boot(readFileSync(join(dir, 'user-data/ip-10-0-0-11.ec2.internal.yaml.gz')));
+    expect(providerIdIn(booted.dir)).toEqual(['aws:///us-east-1a/i-0abc']);
   });
 
   test('a machine outside of EC2 gets no wrong provider ID', async () => {
@@ -67,13 +83,15 @@ test('other user-data has neither a provider ID nor a DHCP fallback', async () =
 });
 
 test.each<[object, Partial<UserDataSettings>, number]>([
-  [{ name: 'cp1' }, AWS, 1],
-  [{ name: 'ip-10-0-0-11' }, AWS, 1],
+  [{ name: 'cp1' }, AWS, 0],
+  [{ name: 'cp1' }, IGNITION, 1],
+  [{ name: 'ip-10-0-0-11' }, IGNITION, 1],
+  [{ name: 'ip-10-0-0-12.ec2.internal' }, IGNITION, 1],
   [{ name: 'pool' }, { ...AWS, isGroup: true, format: 'ignition' }, 1],
   [{ name: 'pool' }, { ...AWS, isGroup: true }, 0],
-  [{ name: 'ip-10-0-0-11.eu-west-1.compute.internal' }, AWS, 0],
-  [{ name: 'ip-10-0-0-11.ec2.internal' }, AWS, 0],
-  [{ name: 'cp1', providerID: 'aws:///eu-west-1a/i-0abc' }, AWS, 0],
+  [{ name: 'ip-10-0-0-11.eu-west-1.compute.internal' }, IGNITION, 0],
+  [{ name: 'ip-10-0-0-11.ec2.internal' }, IGNITION, 0],
+  [{ name: 'cp1', providerID: 'aws:///eu-west-1a/i-0abc' }, IGNITION, 0],
   [{ name: 'cp1' }, { provider: 'hetzner' }, 0],
 ])('the node %j with %j causes %i warnings about the cloud controller of AWS', (node, settings, count) => {
   const cluster = clusterOf({ ...EXTERNAL, nodes: [{ addresses: ['10.0.0.11'], ...node }] });

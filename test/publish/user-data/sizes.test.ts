@@ -90,9 +90,9 @@ describe('user-data that is too large', () => {
   });
 
   test('gets the advice to download its files only if that fits, and no advice that is already followed', async () => {
-    expect((await refused('rsa', { compress: 'none' })).hint).toContain('add `--secrets fetch --url');
+    expect((await refused('rsa', { compress: 'none' })).hint).toMatch(/spec.userData.s3.*`--secrets fetch --url/);
     const script = `#!/bin/sh\n# ${randomBytes(14_500).toString('base64')}\n`;
-    const own = { kind: 'part', type: 'text/x-shellscript', content: script, warnings: [], lines: [] } as const;
+    const own = { file: 'own.sh', type: 'text/x-shellscript', content: script, warnings: [], lines: [] } as const;
     expect((await refused('ecdsa', { own: [own] })).hint).toBe(
       'most effective: a smaller --merge, or a provider with a higher limit',
     );

@@ -1,4 +1,5 @@
 import { execFileSync } from 'node:child_process';
+import { randomBytes } from 'node:crypto';
 import { cpSync, existsSync, mkdirSync, mkdtempSync, readdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { describe, expect, test } from 'vitest';
@@ -92,6 +93,10 @@ describe.runIf(needTool('etcd') && needTool('sshd') && needTool('openssl') && ne
       expect(said(`${replace} --yes --set spec.etcd.local.extraArgs.quota-backend-bytes=4096`, 76)).toContain(
         'would accept no writes',
       );
+      writeFileSync(join(given().dir, 'large.sh'), `#!/bin/sh\n# ${randomBytes(6000).toString('base64')}\n`);
+      expect(
+        said(`${replace} --yes --set spec.userData.provider=aws --set spec.userData.merge=[large.sh]`, 65),
+      ).toMatch(/nothing was changed: cp2: .* more than the limit of AWS.*spec.userData.s3/);
       const folder = join(given().dir, 'snapshots/automatic');
       writeFileSync(folder, '');
       expect(said(`${replace} --yes`, 76)).toContain('snapshots/automatic');

@@ -132,10 +132,16 @@ data "external" "guard" {
         Undo the edit, or make the change as described above. If the API is down and the cluster already has this change, or if no machine exists yet, add `-replace terraform_data.first_settings`.${local.token_warning}
       END
     }
+
+    precondition {
+      condition     = !local.has_bucket
+      error_message = "With spec.userData.s3, each run would upload keys and give other user-data. Add --url to control_plane_options, and upload the files yourself.${local.token_warning}"
+    }
   }
 }
 
 locals {
+  has_bucket = contains(nonsensitive(keys(local.review)), "bucket")
   needs_run = nonsensitive(local.review.needsRun)
   # you upload these files between the plan and the apply
   has_uploads = nonsensitive(local.review.secrets) == "fetch"
@@ -143,7 +149,7 @@ locals {
 
 # Saves new certificates before a machine gets them. timestamp() postpones this until the apply
 data "external" "control_plane_run" {
-  program = local.has_keys && local.is_safe && (local.needs_run || local.has_uploads) ? local.control_plane_command : local.nothing
+  program = local.has_keys && local.is_safe && !local.has_bucket && (local.needs_run || local.has_uploads) ? local.control_plane_command : local.nothing
   query   = { time = local.needs_run && !local.has_uploads ? timestamp() : "" }
 }
 

@@ -1,4 +1,5 @@
 import type { Cluster } from '../../../config/cluster.ts';
+import { at } from '../../../config/tree.ts';
 import { quorumOf } from '../../../health/etcd/quorum.ts';
 import { load } from '../../../operation/load-cluster.ts';
 import { machineDataLines } from '../../../operation/machine-losses.ts';
@@ -70,7 +71,7 @@ export async function replaceWithUserData(
     needsMachine: needsMachine(plan),
     ...(plan.data.volumes.length && { volumes: plan.data.volumes }),
   };
-  const lines = isPending ? await describe(plan) : nextLines(plan, io);
+  const lines = isPending ? await describe(plan) : nextLines(plan, cluster, io);
   io.result(data, () => lines);
   return isPending ? EXIT_STATUS.difference : 0;
 }
@@ -82,7 +83,7 @@ function needsMachine({ step }: ReplacementPlan): boolean {
 
 function planLines(
   { step, drains, observed, data }: PlanWithChange,
-  { loadBalancer }: Cluster,
+  { loadBalancer, spec }: Cluster,
   io: TextOptions,
 ): readonly string[] {
   const { node, peerUrls } = observed.own;
@@ -98,7 +99,7 @@ function planLines(
   const notes = [`Until the new machine has joined, etcd has ${voters} voting members, and needs ${quorumOf(voters)}.`];
   if (step.kind === 'remove' && !step.member.healthy)
     notes.push('If the old machine may still run pods, turn it off first: they are started on other nodes.');
-  if (step.kind === 'remove' && step.member.healthy)
+  if (step.kind === 'remove' && step.member.healthy && !at(spec, ['userData']))
     notes.push(
       `Continue only if you have tried \`bootstrap user-data --node ${node}\` with your usual options, and read its warnings.`,
     );
@@ -116,7 +117,7 @@ function planLines(
   ];
 }
 
-function nextLines(plan: ReplacementPlan, io: TextOptions): readonly string[] {
+function nextLines(plan: ReplacementPlan, { spec }: Cluster, io: TextOptions): readonly string[] {
   const { node } = plan.observed.own;
   if (!needsMachine(plan))
     return wrap(
@@ -125,7 +126,7 @@ function nextLines(plan: ReplacementPlan, io: TextOptions): readonly string[] {
     );
 
   const steps = [
-    `\`bootstrap user-data --node ${node}\`, with your usual options; do not use earlier user-data`,
+    `\`bootstrap user-data --node ${node}\`${at(spec, ['userData']) ? '' : ', with your usual options'}; do not use earlier user-data`,
     'delete the old machine, and create the new one from this user-data, with an empty etcd disk',
     '`bootstrap apply --objects` waits for the machine, and finishes the replacement',
   ];

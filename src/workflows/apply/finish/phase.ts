@@ -22,6 +22,8 @@ import { resetRestoredNetwork } from './restored-network.ts';
 import { removeRetiredCas } from './retired-cas.ts';
 import { storeDirectoryInSecret } from './stored-directory.ts';
 import { sendUpkeep } from './upkeep.ts';
+import { deleteUsedUploads } from './uploads.ts';
+
 /** Everything that needs the new revisions on all nodes. */
 export const FINISH_PHASE = definePhase('finish', [
   testNetworkPodsOnWorkers,
@@ -37,6 +39,7 @@ export const FINISH_PHASE = definePhase('finish', [
   finishReplacement,
   finishReplacementOverSsh,
   forgetFinishedReplacement,
+  deleteUsedUploads,
   sendUpkeep,
   deleteRevisionsWithOldKeys,
   publishStaticPods,

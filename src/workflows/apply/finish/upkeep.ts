@@ -1,5 +1,5 @@
 import { type ApiClient, isSuccess } from '../../../clients/api-client.ts';
-import { patchObject, pendingIfSilent, rejection, retryFor } from '../../../clients/api-retry.ts';
+import { patchObject, pendingIfSilent, rejection, retryFor, retryingApi } from '../../../clients/api-retry.ts';
 import { ignoreProbeError } from '../../../clients/probe-error.ts';
 import { s3Of } from '../../../config/cluster.ts';
 import { lacksUpkeep, listNodes, readNode } from '../../../health/state/node-objects.ts';
@@ -69,7 +69,9 @@ export const sendUpkeep = defineApiTask(async (input) => {
 async function sendFiles(context: ApiTaskContext, input: ApiTaskInput, direct: ApiClient): Promise<void> {
   const { space, loaded, rendered, signal } = input;
   const { cluster } = loaded;
-  const objects = await Promise.all(cluster.controlPlaneNodes.map(({ name }) => readNode(direct, name, { signal })));
+  // a load balancer may already lead to the API server of a node that has only just registered
+  const reading = retryingApi(direct, retryFor(scaled(60), signal));
+  const objects = await Promise.all(cluster.controlPlaneNodes.map(({ name }) => readNode(reading, name, { signal })));
   const waiting = waitingAmong(input, objects);
   if (!waiting.length) return;
 

@@ -33,6 +33,7 @@ import {
 } from './plan.ts';
 import { recordReplacement } from './record.ts';
 import { rejectHarmfulSettings } from './settings.ts';
+import { checkNewUserData } from './user-data.ts';
 
 export interface PrepareRequest {
   readonly space: Workspace;
@@ -123,6 +124,7 @@ async function planAndPrepare(
   const ofEtcd = await run.step('checking etcd', () => planReplacement(run, access));
   const plan = { ...ofEtcd, change, data: await readOldData(api, directory, ofEtcd, signal) };
   await rejectHarmfulSettings(access, directory, plan.observed);
+  if (changesMembers(plan)) await checkNewUserData(run, directory, plan);
   checkWorkerBalancers(run, plan, request.force);
   rejectLosses(space, machineLosses(plan.data, request.force));
   if (plan.drains && !request.force) await rejectLossesOn(api, [node], signal);

@@ -1,0 +1,34 @@
+import { allNodes, type Cluster } from '../config/cluster.ts';
+import { at } from '../config/tree.ts';
+import { BootstrapError, type Diagnostic, errorAt } from '../util/errors.ts';
+
+/** The errors that `user-data` would find in the merged files and the URL of the cluster file. */
+export async function checkStatedUserData(cluster: Cluster): Promise<readonly Diagnostic[]> {
+  const { common, groups } = cluster.userData;
+  const merged = new Map(
+    [common, ...groups.values()].flatMap(({ merge }) => merge.map((file) => [file.name, file.content])),
+  );
+  if (!merged.size && common.url === undefined) return [];
+
+  const [{ readOwn }, { checkUrl }] = await Promise.all([
+    import('../publish/user-data/merge.ts'),
+    import('../publish/user-data/seal.ts'),
+  ]);
+  const problemsOf = (check: () => unknown): readonly Diagnostic[] => {
+    try {
+      check();
+      return [];
+    } catch (error) {
+      if (!(error instanceof BootstrapError)) throw error;
+      const place = at(cluster.spec, ['userData']) ?? cluster.spec;
+      return error.diagnostics.length ? error.diagnostics : [errorAt(place, error.message, error.hint)];
+    }
+  };
+
+  const { url } = common;
+  const names = allNodes(cluster).map(({ name }) => name);
+  return [
+    ...[...merged].flatMap(([name, content]) => problemsOf(() => content && readOwn(name, content))),
+    ...problemsOf(() => url && checkUrl(url, names)),
+  ];
+}

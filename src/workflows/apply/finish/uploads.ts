@@ -1,0 +1,55 @@
+import { retryFor, retryingApi } from '../../../clients/api-retry.ts';
+import { BucketDenied } from '../../../clients/s3-client.ts';
+import { allNodes } from '../../../config/cluster.ts';
+import { listNodes } from '../../../health/state/node-objects.ts';
+import { nameOf } from '../../../kubernetes/api/manifest.ts';
+import { readReplacement } from '../../../pki/records/replacement.ts';
+import { openPlainStore } from '../../../pki/store.ts';
+import { errorText } from '../../../util/errors.ts';
+import { scaled } from '../../../util/timeouts.ts';
+import { openUploads, URL_LIFETIME_MS, uploadPrefix } from '../../uploads.ts';
+import type { ApiTaskContext } from '../context.ts';
+import { alwaysRun, defineApiTask } from '../task.ts';
+
+/** Deletes the uploads of `user-data` whose machines have joined, or whose URLs have expired. Their keys are in the user-data. */
+export const deleteUsedUploads = defineApiTask((input) => {
+  const { api, space, loaded, rendered } = input;
+  const { s3 } = loaded.cluster.userData.common;
+  if (!s3 || !api) return undefined;
+
+  const isRecent = (time: number) => Date.now() - time < URL_LIFETIME_MS;
+  const deleteUploads = async ({ run, signal }: ApiTaskContext) => {
+    let mayHaveUploads = true;
+    try {
+      const nodes = await listNodes(retryingApi(api, retryFor(scaled(60), signal)));
+      const created = new Map(nodes.map((node) => [nameOf(node), Date.parse(node.metadata?.creationTimestamp ?? '')]));
+      const createdAt = (node: string) => created.get(node.toLowerCase()) ?? 0;
+      mayHaveUploads = allNodes(loaded.cluster).some(({ name }) => isRecent(createdAt(name)));
+
+      // the kubelet of the old machine can register the Node again
+      const replaced = readReplacement(openPlainStore(space.dir))?.node;
+      const uploads = openUploads(s3, rendered, signal);
+      for (const { node, key, modified } of await uploads.list()) {
+        const hasJoined = node !== replaced && createdAt(node) > modified;
+        if (!hasJoined && isRecent(modified)) continue;
+
+        mayHaveUploads = true;
+        if (await uploads.delete(key))
+          run.warn(
+            `the bucket keeps an old version of ${key}`,
+            'add a lifecycle rule that deletes noncurrent versions',
+          );
+        else run.note('its upload was deleted from the bucket', node);
+      }
+    } catch (error) {
+      signal.throwIfAborted();
+      // most later changes are made without an access key for this bucket
+      if (error instanceof BucketDenied && !mayHaveUploads) return;
+      run.warn(
+        `the uploads of user-data in s3://${s3.bucket}/${uploadPrefix(s3, rendered)} were not deleted: ${errorText(error)}`,
+        'set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY to a key that may list and delete them, and run `bootstrap apply --objects`',
+      );
+    }
+  };
+  return { when: alwaysRun, run: deleteUploads };
+});

@@ -1,0 +1,27 @@
+import type { RenderedCluster } from '../../../operation/cluster-directory.ts';
+import type { Run } from '../../../operation/run.ts';
+import { nothingChanged } from '../../../util/changed.ts';
+import { BootstrapError } from '../../../util/errors.ts';
+import { findForgottenMerges } from '../../user-data/earlier-merges.ts';
+import { findOversizedReplacement } from '../../user-data/room.ts';
+import { userDataSettings } from '../../user-data/settings.ts';
+import type { ReplacementPlan } from './plan.ts';
+
+/**
+ * The user-data of the new machine is generated after the old member is removed, when the cluster tolerates no failure.
+ * @throws BootstrapError `cluster-file` if it would be too large with the settings of the cluster file
+ */
+export async function checkNewUserData(run: Run, source: RenderedCluster, plan: ReplacementPlan): Promise<void> {
+  const { node } = plan.observed.own;
+  const nodes = new Set([node]);
+  const settings = userDataSettings(source.loaded.cluster, nodes);
+  run.onEvent({
+    kind: 'diagnostics',
+    diagnostics: findForgottenMerges(source.space, { nodes, settings, dropped: [] }),
+  });
+
+  const oversized = await findOversizedReplacement(source, [node], settings);
+  if (!oversized) return;
+  const message = `the new machine could not be created, so ${nothingChanged()}: ${oversized.message}`;
+  throw new BootstrapError(oversized.code, message, { hint: oversized.hint ?? '' });
+}
