@@ -23,39 +23,32 @@ async function deliver(nodes, dir) {
       // and decides which nodes are next: one control-plane node at a time, the leader last, and then the workers.
       const turn = await delivery.nextTurn();
       const updates = await Promise.allSettled(turn.map((update) => updateNode(delivery, update)));
-      for (const update of updates) {
-        if (update.status === 'rejected') throw update.reason;
-        const { node, summary } = update.value;
-        changes.set(summary, [...(changes.get(summary) ?? []), node]);
-      }
+      const failures = updates.flatMap((update) => (update.status === 'rejected' ? [update.reason.message] : []));
+      if (failures.length) throw new Error(failures.join('\n'));
+      for (const { node, summary } of turn) changes.set(summary, [...(changes.get(summary) ?? []), node]);
     }
   } finally {
     await delivery.finish();
-    if (changes.size) echo('\nSummary:');
-    for (const [summary, names] of changes) echo(`${names.join(', ')}: ${summary}`);
   }
+
+  if (changes.size) echo('\nSummary:');
+  for (const [summary, names] of changes) echo(`${names.join(', ')}: ${summary}`);
   echo(chalk.green(delivery.result()));
 }
 
-/** @type {(delivery: Delivery, update: Update) => Promise<Update>} */
+/** @type {(delivery: Delivery, update: Update) => Promise<void>} */
 async function updateNode({ on }, { node, files, summary }) {
   const began = Date.now();
   echo(`${chalk.bold(node)}: ${summary}`);
 
   const copies = files.map(({ path, content }) => `receive ${quoted(path)} '${content}'`);
   await on(node, 'stage', copies);
-  try {
-    // From here until the commit, the node rolls back automatically if this script is killed.
-    await on(node, 'activate');
-    await on(node, 'await_health');
-  } catch (error) {
-    await on(node, 'roll_back').catch(() => {});
-    throw error;
-  }
+  // If one of the next two steps fails, it rolls the node back. If this script is killed before the commit, the node's timer does.
+  await on(node, 'activate');
+  await on(node, 'await_health');
   await on(node, 'commit');
 
   echo(`${chalk.bold(node)}: done in ${Math.round((Date.now() - began) / 1000)} s`);
-  return { node, files, summary };
 }
 
 /** @type {(file: string) => Promise<void>} Takes the steps that `--next-phase -o json` has printed. */
@@ -80,10 +73,20 @@ async function followSteps(file) {
     }
 
     if (action === 'deliver') await deliver(targets, path.dirname(directory));
-    else if (nodes.length) for (const node of nodes) await runOn(via, node, commands.join(' &&\n'), text);
-    else for (const command of commands) await run(command);
+    else await runCommands(number, nodes, commands);
   }
   echo('The phase is delivered.');
+}
+
+/** @type {(number: number, nodes: string[], commands: string[]) => Promise<void>} Without nodes, they run on this machine. */
+async function runCommands(number, nodes, commands) {
+  /** @type {(what: string) => Error} */
+  const failure = (what) =>
+    new Error(`error: step ${number} has failed ${what}\n  correct the cause, then continue with --from ${number}`);
+
+  for (const node of nodes) if (!(await runOn(via, node, commands.join(' &&\n'))).ok) throw failure(`on ${node}`);
+  if (nodes.length) return;
+  for (const command of commands) if (!(await run(command)).ok) throw failure(`at \`${command}\``);
 }
 
 try {
@@ -91,6 +94,7 @@ try {
   if (!via.includes('{}') || !first || (mode !== 'files' && mode !== 'steps')) throw new Error(USAGE);
   await (mode === 'files' ? deliver([first, ...others], dir) : followSteps(first));
 } catch (error) {
-  console.error(chalk.red(error instanceof Error ? error.message : error));
+  const message = error instanceof Error ? error.message : error;
+  if (message) console.error(chalk.red(message));
   process.exitCode = 1;
 }

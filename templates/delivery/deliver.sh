@@ -19,12 +19,18 @@ names() { lines "$1" | cut -d ' ' -f 1; }
 # NODE STEP
 on() { { lines library && lines script "$1" && echo "{ $2; } </dev/null"; } | ssh "root@$1" sh -s; }
 
+# LINE…
+fail() { printf '%s\n' "$@" >&2 && exit 1; }
+
 update() {
   echo "$1: $(lines update "$1")"
-  lines file "$1" | rsync -L --chmod=go-rwx --files-from=- "$from/$1/" "root@$1:$(lines inbox "$1")/"
-  on "$1" stage
-  on "$1" 'activate && await_health || { roll_back; false; }'
-  on "$1" commit
+  lines file "$1" | rsync -L --chmod=go-rwx --files-from=- "$from/$1/" "root@$1:$(lines inbox "$1")/" ||
+    fail "error: rsync cannot copy the files to $1, so that node was not changed" '  correct the cause, and deliver again'
+  # a step that fails rolls the node back, and prints the error
+  output=$(on "$1" 'stage && activate && await_health && commit') && return
+  case $output in *'error: '*) fail "$output" ;; esac
+  fail "error: the update was interrupted, because the connection to $1 has failed" \
+    "  deliver again; otherwise $1 automatically rolls back a revision that is not confirmed"
 }
 
 finish() {

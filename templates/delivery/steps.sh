@@ -1,6 +1,7 @@
-# shellcheck shell=sh disable=SC2012,SC2015,SC3043
+# shellcheck shell=sh disable=SC2012,SC2015,SC2016,SC3043
 # What the delivery scripts run on a node. `bootstrap` puts node.sh before this file as $NODE_SCRIPT, and after it the variables of the
 # node and the steps that it has planned (src/workflows/delivery/scripts.ts). A script adds the name of one step.
+# A step shows its progress on standard error. If it fails, it prints the message for the user on standard output.
 umask 077
 BASE=${BOOTSTRAP_NODE_ROOT:-}
 RECORDS=$BASE/var/lib/bootstrap
@@ -37,8 +38,41 @@ report() {
   echo end
 }
 
+# COMMAND…: returns its error output as $Problem.
+capture() { { Problem=$("$@" 2>&1 >&3 3>&-); } 3>&1; }
+
+# COMMANDS ON_FAILURE: two functions.
+take_step() {
+  local status
+  capture "$1" >&2
+  status=$?
+  case $status in
+    0) [ -z "$Problem" ] || printf '%s\n' "$NODE: $Problem" >&2 ;;
+    # another process has the lock, or nothing was started
+    75 | 76) explain ;;
+    # a signal, such as that of a lost connection, says nothing about the revision
+    *) [ "$status" -gt 128 ] || "$2" ;;
+  esac
+  return "$status"
+}
+
+# Prints the message for a $Problem that needs no rollback.
+explain() {
+  printf 'error: %s: %s\n' "$NODE" "${Problem:-a command has failed without a message}"
+  advise 'correct the cause, and deliver again'
+}
+
+# HINT: the end of each message.
+advise() {
+  [ -z "$EARLIER" ] || printf '%s\n' "$EARLIER"
+  printf '  %s\n' "$1"
+}
+
+# PATH BASE64
+store_file() { mkdir -p -- "$INBOX/files${1%/*}" && printf '%s' "$2" | base64 -d >"$INBOX/files$1"; }
+
 # PATH BASE64: for scripts that copy no files themselves.
-receive() { mkdir -p -- "$INBOX/files${1%/*}" && printf '%s' "$2" | base64 -d >"$INBOX/files$1" || exit; }
+receive() { capture store_file "$@" || { explain; exit 1; }; }
 
 # INDEX DIGEST BY: turns the received files and the unchanged ones into a revision. The node verifies each of them.
 stage_revision() {
@@ -53,34 +87,59 @@ newest() { printf '%s\n' "$RECORDS"/revisions/[0-9]* | sed 's|.*/||' | sort -n |
 check_runtime() {
   local problems
   problems=$(node check-runtime "$1" | grep -E '^(runtime|pod)	|^login	.*rejected$|^failed	.*(failed to do request|dial tcp|x509: )') || return 0
-  printf '%s\n' "$problems" | tr '\t' ' ' | sed "s/^/$NODE: containerd: /" >&2
+  printf '%s\n' "$problems" | tr '\t' ' ' | sed 's/^/containerd: /' >&2
   return 1
 }
 
 # REVISION: commits it although it is not healthy.
 keep() { node activate "$TOKEN" "$1" --confirm=0 --kubelet=none >/dev/null && node commit "$TOKEN" "$1" unproven; }
 
-# REVISION CODE REASON [GUARD…]: rolls it back. Fails if that would lose data: the node then keeps it.
-revert() {
-  local revision result
-  revision=$1
-  shift
-  result=$(node revert "$TOKEN" "$@") || exit
-  case $result in rejection*) keep "$revision" || exit ;; *) return 0 ;; esac
-  return 1
-}
-
-# Follows a step that has not succeeded. A signal, such as that of a lost connection, says nothing about the revision.
-record_failure() {
-  local status=$?
-  [ "$status" -gt 128 ] || { mkdir -p -- "$INBOX" && : >"$INBOX/failed"; }
+# COMMAND…: a timeout is not a failure.
+may_time_out() {
+  local status
+  capture "$@"
+  status=$?
+  case $status in 0 | 124) return 0 ;; esac
+  printf '%s\n' "$Problem" >&2
   return "$status"
 }
 
-has_failed() {
-  [ ! -e "$INBOX/failed" ] || return 0
-  echo "$NODE: the update was interrupted. Deliver again; otherwise the node rolls back automatically" >&2
-  return 1
+# REVISION CODE REASON: rolls it back, and prints the output of that verb. If a rollback would lose data, the node keeps the revision.
+revert() {
+  local result
+  result=$(node revert "$TOKEN" "$2" "$3") || return
+  case $result in rejection*) keep "$1" || return ;; esac
+  printf '%s\n' "$result"
+}
+
+# REVISION: begins the message for its $Problem.
+blame() { printf 'error: revision %s does not work on %s: %s\n' "$1" "$NODE" "${Problem:-a command has failed without a message}"; }
+
+# REVISION PREVIOUS HINT AWAIT…: rolls it back because of $Problem, and prints the result. AWAIT waits until the node works as before.
+undo() {
+  local revision previous hint result
+  revision=$1 previous=$2 hint=$3
+  shift 3
+  echo "$NODE: rolling back revision $revision" >&2
+  result=$(revert "$revision" not-ready "$(printf '%s\n' "$Problem" | head -n 1)" 2>&1) || {
+    printf '%s\n' "$NODE could not be rolled back: $result"
+    advise 'correct the cause, and deliver again; otherwise the node tries the rollback again automatically'
+    return
+  }
+  if printf '%s\n' "$result" | sed -n "s/^rejection	/$NODE was not rolled back: /p" | grep .; then
+    advise 'keep that part of the change in cluster.yaml, correct the other settings, run `bootstrap render`, and deliver again'
+    return
+  fi
+
+  printf '%s\n' "$result" | sed -E -e '/^$/d' -e "s/^kept	.*(\.(crt|key|pub|conf)|\/endpoints\.json)$/$NODE keeps its renewed certificates/" \
+    -e "s/^kept	(.*)/$NODE keeps the new \1, because data may be encrypted with its keys: do not remove them/" | uniq
+  if capture "$@" >&2; then
+    echo "$NODE was rolled back to $previous, and is healthy"
+    advise "$hint"
+  else
+    printf '%s\n' "$NODE was rolled back to $previous, but is not healthy: $Problem"
+    advise "repair $NODE first: \`bootstrap status\` shows more"
+  fi
 }
 
 # GENERATIONS: from now on, older copies of the cluster directory are rejected. A worker may have missed the rollback of a rotation.
@@ -92,7 +151,6 @@ stage() { :; }
 activate() { :; }
 await_health() { :; }
 commit() { :; }
-roll_back() { :; }
 claim_generations() { :; }
 
 # The last step, also after a failure.

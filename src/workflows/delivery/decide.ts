@@ -86,7 +86,7 @@ export async function decide(run: Run, request: DeliveryRequest) {
       claim_generations: result && chosen.includes(fileSet.node) ? [command('claim', generationsIn(request))] : [],
       ...turn.find(({ node }) => node === fileSet.node)?.steps,
     };
-    return [fileSet.node, scriptOf(fileSet, report, progress, steps)];
+    return [fileSet.node, scriptOf(fileSet, report, progress, steps, before.updated)];
   });
 
   const withInbox = turn.map(({ node, summary, files = [] }) => ({
@@ -213,7 +213,7 @@ async function describeTurn(run: Run, request: DeliveryRequest, observed: Observ
     case 'keep':
     case 'roll-back': {
       const { kind, node, revision, checked } = turn;
-      const revert = `${command('revert', revision, 'not-desired', 'a different revision is desired')} || :`;
+      const revert = command('revert', revision, 'not-desired', 'a different revision is desired');
       const summary = `${kind === 'keep' ? 'keeps' : 'rolls back'} revision ${revision}, which was never confirmed`;
       const steps = {
         activate: [kind === 'keep' ? `keep ${revision}` : revert],
@@ -274,7 +274,7 @@ async function describeUpdate(request: DeliveryRequest, update: NodeUpdate, repo
   const stage = [
     ...(isWiped ? ['rm -f "$RECORDS/generations"'] : []),
     command('claim', generationsIn(request)),
-    ...others.map(({ path, content }) => command('receive', path, content.toString('base64'))),
+    ...others.map(({ path, content }) => command('store_file', path, content.toString('base64'))),
     ...(steps.stage ?? []),
   ];
   // if the transfer fails, the restart causes an election: slower, but safe

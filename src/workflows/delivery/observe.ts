@@ -5,12 +5,12 @@ import { ProbeError } from '../../clients/probe-error.ts';
 import type { ManagedNode } from '../../health/connect/managed-node.ts';
 import { etcdReport, type MemberReport, unreachableMember } from '../../health/etcd/etcd-report.ts';
 import { etcdView } from '../../health/etcd/quorum.ts';
-import { kubeletHealthPort, manifestsOf } from '../../health/pods/desired.ts';
+import { kubeletConfigIn, kubeletHealthPort, manifestsOf } from '../../health/pods/desired.ts';
 import { leasePath } from '../../health/state/node-objects.ts';
 import { formatHostPort } from '../../kubernetes/values/addresses.ts';
 import { type NodeFiles, nodeFilesDigest } from '../../node-files/node-files.ts';
 import { serverIn } from '../../render/credentials/kubeconfig.ts';
-import { COMPONENT_MANIFESTS, KUBELET_KUBECONFIG } from '../../render/layout.ts';
+import { COMPONENT_MANIFESTS, KUBELET_KUBECONFIG, PORTS } from '../../render/layout.ts';
 import {
   type Endpoint,
   etcdDataDir,
@@ -19,6 +19,7 @@ import {
   nodeEndpoints,
 } from '../../render/manifests/process.ts';
 import { type ClusterView, clusterView } from '../../rollout/control-plane/observer.ts';
+import { below, textAt } from '../../util/json.ts';
 import type { NodeReport } from './reports.ts';
 
 /** Lets the planning of `apply` observe nodes through their reports. */
@@ -83,6 +84,16 @@ export function apiUrl(fileSet: NodeFiles, path: string, installed?: NodeReport)
 
 export const leaseUrl = (fileSet: NodeFiles, installed?: NodeReport) =>
   apiUrl(fileSet, leasePath(fileSet.node), installed);
+
+/** Where the kubelet lists its pods; undefined on a node without an API server, which has no certificate for that. */
+export function kubeletPodsUrl(fileSet: NodeFiles): string | undefined {
+  if (!nodeEndpoints(manifestsOf(fileSet)).apiServer) return undefined;
+
+  const config = kubeletConfigIn(fileSet);
+  const bound = textAt(config, 'address');
+  const address = ['', '0.0.0.0', '::'].includes(bound) ? '127.0.0.1' : bound;
+  return `${urlOf({ address, port: Number(below(config, 'port') ?? PORTS.kubelet) })}/pods`;
+}
 
 export const installedManifests = ({ contents }: NodeReport) => fileTexts(COMPONENT_MANIFESTS, contents);
 

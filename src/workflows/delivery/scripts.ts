@@ -26,6 +26,7 @@ import { readAsset } from '../../util/assets.ts';
 import { textAt } from '../../util/json.ts';
 import { thisUser } from '../../util/lock.ts';
 import { posixQuoted } from '../../util/posix-quote.ts';
+import { listed } from '../../util/text.ts';
 import { FACTOR_VARIABLE, timeoutFactor } from '../../util/timeouts.ts';
 import {
   apiUrl,
@@ -33,6 +34,7 @@ import {
   hasPassed,
   healthProbes,
   installedManifests,
+  kubeletPodsUrl,
   leaseUrl,
   type Probe,
   reportProbes,
@@ -41,7 +43,7 @@ import type { NodeReport, Progress } from './reports.ts';
 
 /** Writes what `bootstrap` has decided as shell code for templates/delivery/steps.sh. */
 
-/** The commands of each step. A step ends at the first one that fails. */
+/** The commands of each step. A step ends at the first one that fails. `roll_back` follows a failure of `activate` or `await_health`. */
 export type Steps = Partial<
   Record<
     'lock' | 'stage' | 'activate' | 'await_health' | 'commit' | 'roll_back' | 'claim_generations',
@@ -54,8 +56,6 @@ export const command = (...words: readonly (string | number)[]): string => words
 /** Runs a verb of node.sh that needs the lock. */
 export const verb = (name: string, ...args: readonly (string | number)[]) =>
   `node ${name} "$TOKEN" ${command(...args)}`;
-
-const say = (text: string) => `${command('echo', text)} >&2`;
 
 /** One line without special characters, which any tool can pass on. */
 const packed = (lines: readonly string[]): string =>
@@ -71,7 +71,14 @@ export const library = (packageDir: string): string =>
 /** Seconds before the next report, while a node waits for the rest of the cluster. */
 const PAUSE_SECONDS = 2;
 
-export function scriptOf(fileSet: NodeFiles, report: NodeReport | undefined, progress: Progress, steps: Steps): string {
+/** @param earlier the nodes that were updated in earlier turns */
+export function scriptOf(
+  fileSet: NodeFiles,
+  report: NodeReport | undefined,
+  progress: Progress,
+  steps: Steps,
+  earlier: readonly string[],
+): string {
   const paths = fileSet.files.map(({ path }) => path);
   const compared = new Set([
     ...comparedPaths(readerOf(fileSet)),
@@ -85,6 +92,7 @@ export function scriptOf(fileSet: NodeFiles, report: NodeReport | undefined, pro
     TOKEN: progress.token,
     PROGRESS: JSON.stringify(progress),
     PAUSE: progress.waitingSince ? PAUSE_SECONDS : 0,
+    EARLIER: earlier.length ? `the delivery has stopped; the new files stay on ${listed(earlier, 7)}` : '',
     DATA_DIR: etcdDataDirIn(fileSet),
     PATHS: paths.map((path) => `${path}\n`).join(''),
     COMPARED: [...compared].join('\n'),
@@ -94,11 +102,18 @@ export function scriptOf(fileSet: NodeFiles, report: NodeReport | undefined, pro
   const functions = Object.entries(steps).filter(([, commands]) => commands.length);
   return packed([
     ...Object.entries(variables).map(([name, value]) => `${name}=${command(value)}`),
-    ...functions.map(([name, commands]) => {
-      const body = commands.map((each) => `{ ${each}; }`).join(' &&\n');
-      return `${name}() {\n${body}${name === 'activate' || name === 'await_health' ? ' || record_failure' : ''}\n}`;
-    }),
+    ...functions.map(([name, commands]) => defineStep(name, commands, 'roll_back' in steps)),
   ]);
+}
+
+function defineStep(name: string, commands: readonly string[], canRollBack: boolean): string {
+  const body = commands.map((each) => `{ ${each}; }`).join(' &&\n');
+  if (['lock', 'roll_back', 'claim_generations'].includes(name)) return `${name}() {\n${body}\n}`;
+
+  // only `await-health` prints progress; the output of the other verbs is for programs
+  const redirection = name === 'await_health' ? '' : ' >/dev/null';
+  const onFailure = canRollBack && (name === 'activate' || name === 'await_health') ? 'roll_back' : 'explain';
+  return `${name}_commands() {\n${body}\n}${redirection}\n${name}() { take_step ${name}_commands ${onFailure}; }`;
 }
 
 export const probeWords = ({ client, url, body = '' }: Probe): string => `${client} ${url} ${body}`.trimEnd();
@@ -144,7 +159,7 @@ export async function updateSteps(packageDir: string, update: Update): Promise<S
     return verb('await-health', node.nodeName, Math.ceil(seconds), stableSeconds, ...checks);
   };
   // the old kubelet may be the reason why the new pods are not ready in time
-  const podsFirst = later ? [`${awaitHealth(update.readySeconds / 2, false)} || [ $? = 124 ]`, activate({})] : [];
+  const podsFirst = later ? [`may_time_out ${awaitHealth(update.readySeconds / 2, false)}`, activate({})] : [];
 
   return {
     stage: hasActivationStarted(plan) ? [] : [command('stage_revision', index, node.digest, thisUser())],
@@ -159,13 +174,18 @@ export const awaitRollback = (nodeName: string, probes: readonly Probe[]): strin
   verb('await-health', nodeName, ROLLBACK_TIMEOUT_SECONDS, 0, ...probes.map(responseCheck));
 
 function rollBackSteps(update: Update, revision: string): readonly string[] {
-  const { name, nodeName } = update.node;
+  const { node, plan } = update;
+  const hint = plan.recorded
+    ? `its settings have not changed: \`bootstrap status\` shows what is wrong with ${node.name}`
+    : 'correct cluster.yaml, run `bootstrap render`, and deliver again';
+  const blame = `blame ${revision}`;
   const [blocker] = update.confirmSeconds ? (update.rollBackRisks ?? []) : ['it has no working revision to return to'];
-  if (blocker) return [say(`${name} was not rolled back, because ${blocker}`)];
+  if (blocker)
+    return [blame, command('echo', `${node.name} was not rolled back, because ${blocker}`), command('advise', hint)];
 
-  const isHealthy = awaitRollback(nodeName, passedBefore(update, installedManifests(update.report)));
-  const rolledBack = `${isHealthy} && ${say(`${name} was rolled back. Correct the change, run \`bootstrap render\`, and deliver again`)}`;
-  return ['has_failed', `if revert ${revision} not-ready 'it did not become healthy'; then ${rolledBack}; fi`];
+  const previous = plan.currentRevision ? `revision ${plan.currentRevision}` : 'its previous files';
+  const isHealthy = awaitRollback(node.nodeName, passedBefore(update, installedManifests(update.report)));
+  return [blame, `undo ${revision} ${command(previous, hint)} ${isHealthy}`];
 }
 
 const passedBefore = ({ node, report }: Update, manifests?: ReturnType<typeof installedManifests>) =>
@@ -192,6 +212,8 @@ function healthChecks(update: Update, withKubelet: boolean) {
   const runsAsBefore = (pod: string) =>
     plan.pods.some((each) => each.pod === pod && each.kind === 'restart') && !listReplacedPods(plan).includes(pod);
 
+  // before the RBAC bindings exist, a kubelet denies the request, and caches that denial (see `mirrorPods`)
+  const kubeletPods = update.hasBefore ? kubeletPodsUrl(fileSet) : undefined;
   const ofPods = started.flatMap(({ component, name: fullName, digest = '-' }) => {
     const { namespace, name } = parsePodName(fullName);
     // the mirror pods of these two kinds can show that they are ready a minute late
@@ -200,7 +222,8 @@ function healthChecks(update: Update, withKubelet: boolean) {
     if (!isChecked && !update.hasBefore) return [];
     const state = isChecked ? 'started' : namespace === 'kube-system' ? 'ready' : 'optional';
     const url = apiUrl(fileSet, PATHS.pods.named(namespace, name));
-    const mirror = hasApi && url ? [`${component} mirror ${url} ${digest} ${state}`] : [];
+    const fallback = isChecked && digest !== '-' && kubeletPods ? ` ${kubeletPods}` : '';
+    const mirror = hasApi && url ? [`${component} mirror ${url} ${digest} ${state}${fallback}`] : [];
     return component === 'kube-vip' ? [...mirror, 'kube-vip process kube-vip'] : mirror;
   });
 

@@ -16,22 +16,39 @@ do_requests() {
   wait
 }
 
-# etcd|kubelet|none URL [BODY]: prints the response and, in the last line, its status. The first argument selects the client certificate.
+# etcd|kubelet|apiserver|none URL [BODY]: prints the response and, in the last line, its status; or why there is none, with curl's exit
+# status. The first argument selects the client certificate.
 # The server is not verified: nothing secret is sent, and its certificate may have expired, or be of the next CA.
 send_request() {
-  local pair
+  local pair status
   case $1 in
     etcd) pair=$ROOT/etc/kubernetes/pki/apiserver-etcd-client ;;
     kubelet) pair=$ROOT/etc/kubernetes/pki/kubelet/client ;;
+    apiserver) pair=$ROOT/etc/kubernetes/pki/apiserver-kubelet-client ;;
     *) pair= ;;
   esac
   [ -f "$pair.crt" ] || pair=
-  curl -q -gksS --noproxy '*' --max-time "$((5 * ${BOOTSTRAP_TIMEOUT_FACTOR:-1}))" ${pair:+--cert "$pair.crt" --key "$pair.key"} \
+  try curl -q -gksS --noproxy '*' --max-time "$((5 * ${BOOTSTRAP_TIMEOUT_FACTOR:-1}))" ${pair:+--cert "$pair.crt" --key "$pair.key"} \
     ${3:+--data "$3"} -w "$NL%{http_code}" --url "$2"
+  status=$?
+  case $status:$Said in
+    0:*) printf '%s' "$Said" ;;
+    6:*) echo 'the name of the server cannot be resolved' ;;
+    7:*) echo 'no connection is possible' ;;
+    28:*) echo 'no response in time' ;;
+    58:*) echo "the client certificate $(shown "$pair").crt cannot be used" ;;
+    *alert*certificate* | *alert*'unknown ca'*) echo 'the client certificate was rejected' ;;
+    35:*) echo 'the TLS handshake has failed' ;;
+    16:* | 18:* | 5[256]:* | 92:*) echo 'the connection was closed' ;;
+    127:*) echo 'curl is not installed' ;;
+    *) echo "the request has failed (exit status $status of curl)" ;;
+  esac
+  return "$status"
 }
 
 # TOKEN NODE SECONDS STABLE_SECONDS CHECK…: waits until all checks have passed for STABLE_SECONDS, and renews the lock meanwhile. Exits
 # with 124 after SECONDS, and with 1 if a pod keeps crashing. A CHECK is `COMPONENT NAME ARGUMENT…`, which runs check_NAME.
+# Prints what it waits for on standard output.
 do_await_health() {
   local token node deadline stable began since next_report logs baseline
   [ $# -ge 4 ] && is_number "$3" && is_number "$4" || usage
@@ -44,28 +61,40 @@ do_await_health() {
     if [ -z "$Component" ]; then
       since=${since:-$Uptime}
       [ $((Uptime - since)) -lt "$stable" ] || return 0
+      sleep 0.5
     else
       since=
-      [ "$Uptime" -lt "$next_report" ] || { next_report=$((Uptime + 15)) && say "$node: waiting for $Component: $Problem"; }
-      [ "$Uptime" -lt "$deadline" ] || give_up "$node" "$Component" "$Problem" 124
+      [ "$Uptime" -lt "$next_report" ] || { next_report=$((Uptime + 15)) && printf '%s\n' "$node: waiting for $Component: $Problem"; }
+      [ "$Uptime" -lt "$deadline" ] || give_up "$node" "$Component" "$Problem (waited $((Uptime - began)) s)" 124
       count_restarts "$node" "$Component"
       [ "$Logs" = "$logs" ] || logs=$Logs baseline=$Attempt
-      [ "$Attempt" -lt $((baseline + 2)) ] || give_up "$node" "$Component" 'crashes' 1
+      [ "$Attempt" -lt $((baseline + 2)) ] || give_up "$node" "$Component" "crashes ($Attempt restarts)" 1
+      repeat_check "$node" "$began" "$Check"
     fi
-    sleep 0.3
     renew "$token"
   done
 }
 
-# NODE SECONDS CHECK…: returns the $Component of the first check that fails, and its $Problem. SECONDS have passed since the first attempt.
+# NODE BEGAN CHECK: until it passes, for up to three seconds. Repeating all checks that often would delay the pods that are starting.
+repeat_check() {
+  local latest
+  latest=$((Uptime + 3))
+  while [ -n "$Component" ] && [ "$Uptime" -lt "$latest" ]; do
+    sleep 0.5
+    find_failed_check "$1" "$((Uptime - $2))" "$3"
+    now
+  done
+}
+
+# NODE SECONDS CHECK…: returns the first $Check that fails, its $Component and its $Problem. SECONDS have passed since the first attempt.
 find_failed_check() {
-  local node seconds check name
+  local node seconds name
   node=$1 seconds=$2
   shift 2
-  for check; do
+  for Check; do
     set -f
     # shellcheck disable=SC2086 # words
-    set -- $check
+    set -- $Check
     words
     Component=$1 name=$2
     shift 2
@@ -85,24 +114,62 @@ count_restarts() {
 
 # NODE COMPONENT PROBLEM STATUS: prints the end of the log now, because a rollback deletes it.
 give_up() {
-  say "$1: $2: $3"
-  (if [ "$2" = kubelet ]; then do_logs kubelet 5; else do_logs "$2-$1" 5 fatal; fi) | cut -c -300 | sed 's/^/  /' >&2
+  local messages
+  say "$2: $3"
+  if [ "$2" = kubelet ]; then
+    messages=$( (do_logs kubelet 5) | log_messages)
+  else
+    # etcd's entries of the level `info` would hide the cause, and our own requests make it log rejected connections
+    messages=$({
+      (do_logs "$2-$1" 0 fatal)
+      (do_logs "$2-$1" 100) | grep -avE '\{"level":"(debug|info)"|"rejected connection.*"EOF"' | tail -n 5
+    } | log_messages)
+  fi
+  [ -z "$messages" ] || say "last messages of $2:$NL$messages"
   exit "$4"
+}
+
+# Prints each message in the log lines on standard input once, without its time, source and other fields, like `parseLine`
+# (src/health/pods/problems.ts).
+log_messages() {
+  local text
+  text='"(([^"\\]|\\.)*)"'
+  sed -E -e 's/^[^ ]+ std(out|err) [FP] //' -e 's/^[IWEF][0-9]{4} [0-9:.]+ +[0-9]+ [^ ]+\] //' \
+    -e "s/^\\{.*\"msg\":$text.*\"(error|panic)\":$text.*/\\1: \\4/" -e "s/^\\{.*\"msg\":$text.*/\\1/" \
+    -e "s/^$text.* err=$text.*/\\1: \\3/" -e 's/\\"/"/g' -e '/^$/d' |
+    cut -c -300 | cat -n | sort -u -k 2 | sort -n | cut -f 2- | sed 's/^/  /'
 }
 
 # The checks get NODE and SECONDS before their own arguments, and return $Problem if they fail.
 
 # CLIENT URL [BODY]
 check_response() {
+  local failing message
   shift 2
-  try send_request "$@" && [ "${Said##*"$NL"}" = 200 ] && return
-  Problem=$(printf '%s\n' "$Said" | grep -m 1 -oE '^(curl: |\[-\]).*|"message": ?"[^"]*"') || Problem="status ${Said##*"$NL"}"
+  try send_request "$@" || {
+    case $1:$? in etcd:28) Problem="$Said; a member responds only if it has a quorum" ;; *) Problem=$Said ;; esac
+    return 1
+  }
+  [ "${Said##*"$NL"}" != 200 ] || return 0
+  failing=$(printf '%s\n' "$Said" | sed -n 's/^\[-\]\([^ ]*\).*/\1/p' | head -n 4 | paste -s -d , | sed 's/,/, /g')
+  message=$(printf '%s\n' "$Said" | sed -nE '/"message":/{s/.*"message": ?"(([^"\\]|\\.)*)".*/\1/;s/\\"/"/g;p;q}')
+  Problem=${failing:+not ready: $failing}
+  Problem=${Problem:-${message:-status ${Said##*"$NL"}}}
   return 1
 }
 
-# URL DIGEST started|ready|optional: the kubelet creates the mirror pod of a manifest when the previous pod has terminated. Admission may
-# reject an optional one.
+# URL DIGEST started|ready|optional [KUBELET_URL]. After an outage of its API server, the kubelet updates mirror pods up to a minute late
+# (src/health/pods/mirror-pod.ts), so its own list of pods counts too.
 check_mirror() {
+  has_mirror "$@" && return
+  [ $# = 6 ] || return 1
+  send_request apiserver "$6" | tr -d ' \n' | sed 's/{"metadata":{"name":/\n/g' | grep -F "\"${3##*/}\",\"namespace\"" | grep -F "$4" |
+    grep -q '"containerStatuses":.*"state":{"running"'
+}
+
+# Like check_mirror. The kubelet creates the mirror pod of a manifest when the previous pod has terminated. Admission may reject an
+# optional one.
+has_mirror() {
   local pod
   if ! check_response "$1" "$2" kubelet "$3"; then
     [ "$5" = optional ] && [ "$2" -ge 30 ] && case ${Said##*"$NL"} in 40[34]) return 0 ;; esac

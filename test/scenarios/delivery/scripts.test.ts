@@ -89,7 +89,7 @@ describe.runIf(HAS_TOOLS && needTool('rsync') && needTool('curl'))('the delivery
     [
       'its member cannot reach the others',
       `${ZX} --timeout 20s files`,
-      /etcd: .*was rolled back/s,
+      /^error: revision \d+ does not work on (cp\d): etcd: .*^\1 was rolled back to revision \d+, and is healthy\n {2}correct cluster.yaml/ms,
       {
         etcd: { local: { extraArgs: { 'peer-cert-allowed-hostname': 'nobody' } } },
       },
@@ -106,7 +106,10 @@ describe.runIf(HAS_TOOLS && needTool('rsync') && needTool('curl'))('the delivery
   ] as const)('roll back a node if %s', async ([, script, error, change]) => {
     const before = manifests();
     render(change as JsonMap);
-    expect((await deliver(1, `${script} ${ALL}`)).stderr).toMatch(error);
+    const { stderr } = await deliver(1, `${script} ${ALL}`);
+    expect(stderr).toMatch(error);
+    expect(stderr).toMatch(/and deliver again\n$/);
+    expect(stderr).not.toMatch(/curl|\{"|exit status/);
     expect(manifests()).toEqual(before);
     render(withFlag(9001));
     expect((await deliver(0)).stdout).toBe('Nothing to change.\n');
