@@ -214,16 +214,16 @@ function healthChecks(update: Update, withKubelet: boolean) {
 
   // before the RBAC bindings exist, a kubelet denies the request, and caches that denial (see `mirrorPods`)
   const kubeletPods = update.hasBefore ? kubeletPodsUrl(fileSet) : undefined;
+  const whenStarted = kubeletPods ? `started ${kubeletPods}` : 'started';
   const ofPods = started.flatMap(({ component, name: fullName, digest = '-' }) => {
     const { namespace, name } = parsePodName(fullName);
     // the mirror pods of these two kinds can show that they are ready a minute late
     const isChecked = COMPONENTS.includes(component) || component === 'kube-vip';
     // in a new cluster, other pods may wait for the pod network
     if (!isChecked && !update.hasBefore) return [];
-    const state = isChecked ? 'started' : namespace === 'kube-system' ? 'ready' : 'optional';
-    const url = apiUrl(fileSet, PATHS.pods.named(namespace, name));
-    const fallback = isChecked && digest !== '-' && kubeletPods ? ` ${kubeletPods}` : '';
-    const mirror = hasApi && url ? [`${component} mirror ${url} ${digest} ${state}${fallback}`] : [];
+    const url = hasApi && apiUrl(fileSet, PATHS.pods.named(namespace, name));
+    const state = namespace === 'kube-system' ? 'ready' : 'optional';
+    const mirror = url ? [`${component} mirror ${url} ${digest} ${isChecked ? whenStarted : state}`] : [];
     return component === 'kube-vip' ? [...mirror, 'kube-vip process kube-vip'] : mirror;
   });
 

@@ -162,7 +162,7 @@ check_response() {
 # (src/health/pods/mirror-pod.ts), so its own list of pods counts too.
 check_mirror() {
   has_mirror "$@" && return
-  [ $# = 6 ] || return 1
+  [ $# = 6 ] && [ "$4" != - ] || return 1
   send_request apiserver "$6" | tr -d ' \n' | sed 's/{"metadata":{"name":/\n/g' | grep -F "\"${3##*/}\",\"namespace\"" | grep -F "$4" |
     grep -q '"containerStatuses":.*"state":{"running"'
 }
