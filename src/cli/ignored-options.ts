@@ -84,7 +84,7 @@ export const IGNORED_OPTIONS: readonly Rule[] = [
   { commands: ROTATIONS, with: '--next-phase', ignored: ['--max-unavailable', ...NEW_MACHINES] },
   {
     commands: ROTATIONS,
-    without: ['--apply', '--next-phase', '--status'],
+    without: ['--apply', '--next-phase', '--status', '--dry-run'],
     ignored: [...PHASES, ...NODE_BY_NODE],
     instead: '$0 --apply',
   },

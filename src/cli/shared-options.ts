@@ -114,6 +114,22 @@ export const NEW_KEYS = {
   '--force': 'use the new keys even if they cannot be uploaded to the bucket for backups',
 } as const;
 
+/** Options of all rotations that change nothing. */
+export const ROTATION_PREVIEWS = {
+  '--status': 'show the progress, change nothing',
+  '--dry-run': {
+    text: 'show the next phase, and why each of its manifests changes; write nothing',
+    conflicts: ['status', 'fromNodes'],
+  },
+} as const;
+
+export const NEXT_PHASE = {
+  '--next-phase': {
+    text: 'without SSH: enter the next phase, write its files to nodes/, and print how to deliver them; --yes confirms that the previous phase was delivered',
+    conflicts: ['apply', 'status', 'fromNodes', 'gate'],
+  },
+} as const;
+
 /**
  * Options of commands that replace a CA or key in phases.
  * @param settle the default of --settle
@@ -121,7 +137,7 @@ export const NEW_KEYS = {
 export const rotationOptions = (settle: string) =>
   ({
     '--apply': 'carry out the rotation; without it, only creates the new keys and shows the steps',
-    '--status': 'show the progress, change nothing',
+    ...ROTATION_PREVIEWS,
     '--pause-before <phase>': 'stop before this phase: trust, issue (CAs), sign (key) or distrust',
     '--rollback': 'return to the old CA or key; possible until the phase "distrust" begins',
     '--settle <time>': `how long each phase waits for processes to read their new files (default: ${settle})`,

@@ -9,13 +9,15 @@ import type { LeafEntry, PkiInventory } from '../pki/inventory.ts';
 import { availablePki } from '../pki/list.ts';
 import type { Pki } from '../pki/pki.ts';
 import { readReplacement } from '../pki/records/replacement.ts';
+import { readJournal } from '../pki/rotation/overlay.ts';
 import { readBucketKeys } from '../pki/secrets/bucket-keys.ts';
-import { ensureEncryption } from '../pki/secrets/encryption.ts';
+import { ensureEncryption, previewEncryption } from '../pki/secrets/encryption.ts';
 import { AGE_SUFFIX, inMemory, openPlainStore, type PkiStore } from '../pki/store.ts';
 import { wasRendered } from '../publish/directory.ts';
 import { manifestPath } from '../render/draft-node.ts';
 import { INPUTS_DIGEST } from '../render/manifests/stamp.ts';
 import { renderCluster } from '../render/render.ts';
+import { unlessInvalid } from '../util/errors.ts';
 import { textAt } from '../util/json.ts';
 import type { CheckedCluster, Workspace } from './load-cluster.ts';
 import { rejectOutsidePaths } from './own-files.ts';
@@ -88,7 +90,10 @@ export async function placeholderPki(
   };
 
   const placeholders = inMemory({ ...store, read });
-  const encryption = await ensureEncryption(cluster.encryption, undefined, placeholders, () => NO_KEY);
+  const journal = unlessInvalid(() => readJournal(store));
+  const encryption = journal?.encryption
+    ? previewEncryption(journal, store)
+    : await ensureEncryption(cluster.encryption, undefined, placeholders, () => NO_KEY);
   return {
     ...availablePki(inventory, placeholders),
     encryption,

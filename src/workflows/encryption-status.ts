@@ -58,9 +58,21 @@ export async function storedIn(
 ): Promise<readonly ObjectsByProvider[]> {
   const etcd = await servingEtcd(nodeClients);
   const resourcesOnNodes = (await providersOn(controlPlane)).flatMap((each) => [...each.keys()]);
+  return storedInEtcd(etcd, cluster, lists, { also: resourcesOnNodes, signal });
+}
 
+/**
+ * Like {@link storedIn}, with the client of one member.
+ * @param also more resources to read
+ */
+export async function storedInEtcd(
+  etcd: HttpClient,
+  cluster: Cluster,
+  lists: ProviderLists,
+  { also = [], signal }: { readonly also?: readonly string[]; readonly signal: AbortSignal },
+): Promise<readonly ObjectsByProvider[]> {
   const found = [];
-  for (const resource of new Set(['secrets', ...lists.keys(), ...resourcesOnNodes])) {
+  for (const resource of new Set(['secrets', ...lists.keys(), ...also])) {
     const [writer = IDENTITY] = lists.get(resource) ?? [];
     for (const [provider, objects] of await storedWith(etcd, resource, rootOf(cluster), { seconds: 30, signal }))
       found.push({ resource, provider, objects, isPresent: isStoredBy(provider, writer) });

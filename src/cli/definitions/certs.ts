@@ -1,6 +1,6 @@
 import type { CliCommand } from '../command-parts.ts';
 import { collect, type OptionTable } from '../option-table.ts';
-import { NEW_KEYS, NODES, ROLLOUT, rotationOptions, THROUGH_API, YES } from '../shared-options.ts';
+import { NEW_KEYS, NEXT_PHASE, NODES, ROLLOUT, rotationOptions, THROUGH_API, YES } from '../shared-options.ts';
 
 export const CERTS_LIST_OPTIONS = {
   ...NODES,
@@ -32,11 +32,8 @@ export const CERTS_RENEW_OPTIONS = {
   ...ROLLOUT,
 } as const satisfies OptionTable;
 
-const NEXT_PHASE = {
-  '--next-phase': {
-    text: 'without SSH: enter the next phase, write its files to nodes/, and print how to deliver them; --yes confirms that the previous phase was delivered',
-    conflicts: ['apply', 'status', 'fromNodes', 'gate'],
-  },
+const WITHOUT_SSH = {
+  ...NEXT_PHASE,
   '--force': `with --apply: ${NEW_KEYS['--force']}; with --next-phase: continue even if the API no longer responds to this machine`,
   '--restart-workloads': 'restart pods that still use the old CA or key, like `kubectl rollout restart`',
 } as const satisfies OptionTable;
@@ -46,7 +43,7 @@ export const CERTS_ROTATE_CA_OPTIONS = {
   ...rotationOptions(
     '90s; 5s for etcd; 5m if API servers verify kubelet certificates (spec.kubelet.serverCertificates, Kubernetes 1.36 or later)',
   ),
-  ...NEXT_PHASE,
+  ...WITHOUT_SSH,
   '--from-nodes': 'restore a rotation in an older copy of the cluster directory, if the newest one is lost',
   '--new-ca <name=file>': {
     text: 'certificate of your own new CA, with or without its chain (repeatable)',
@@ -61,7 +58,7 @@ export const CERTS_ROTATE_CA_OPTIONS = {
 
 export const CERTS_ROTATE_SA_KEY_OPTIONS = {
   ...rotationOptions('0s'),
-  ...NEXT_PHASE,
+  ...WITHOUT_SSH,
   '--tokens-last <time>': { text: 'how long tokens of the old key must remain valid', default: '24h' },
 } as const satisfies OptionTable;
 

@@ -1,7 +1,7 @@
 import { Argument } from 'commander';
 import type { CliCommand } from '../command-parts.ts';
 import { collect, type OptionTable } from '../option-table.ts';
-import { CONTROL_PLANE_ROLLOUT, DIRECTORY, NEW_KEYS, NODES } from '../shared-options.ts';
+import { CONTROL_PLANE_ROLLOUT, DIRECTORY, NEW_KEYS, NEXT_PHASE, NODES, ROTATION_PREVIEWS } from '../shared-options.ts';
 
 export const RECIPIENT = {
   '--recipient <age1…>': { text: 'another age recipient that can decrypt the keys (repeatable)', list: collect },
@@ -27,6 +27,8 @@ export function auditCommand(root: CliCommand): void {
 
 const ENCRYPTION_ROTATE_OPTIONS = {
   '--apply': 'carry out the rotation; without it, only creates the new key and shows the steps',
+  ...NEXT_PHASE,
+  ...ROTATION_PREVIEWS,
   '--pause-before <phase>': 'stop before this phase: trust, encrypt or distrust',
   '--rollback': 'return to the previous encryption; possible until the old key is removed from the nodes',
   ...NEW_KEYS,
@@ -49,7 +51,11 @@ export function encryptionCommand(root: CliCommand): void {
       ENCRYPTION_ROTATE_OPTIONS,
     )
     .runs(async () => (await import('../commands/certs/rotate.ts')).rotateEncryption)
-    .examples('bootstrap encryption rotate --apply', 'bootstrap encryption rotate --rollback --apply');
+    .examples(
+      'bootstrap encryption rotate --apply',
+      'bootstrap encryption rotate --rollback --apply',
+      'bootstrap encryption rotate --next-phase',
+    );
 }
 
 /** `pki`: the keys in the cluster directory, encrypted or not. */

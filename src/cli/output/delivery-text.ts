@@ -1,17 +1,41 @@
+import { describeManifests } from '../../changes/manifest-reasons.ts';
 import { count, listed } from '../../util/text.ts';
 import type { DeliveryStep, PlannedStep } from '../../workflows/rotation/manual/steps.ts';
-import type { PhaseChanges } from '../../workflows/rotation/phase-changes.ts';
+import type { PhaseEffects } from '../../workflows/rotation/phase-changes.ts';
 import type { TextOptions } from '../io.ts';
 import { wrap } from './format.ts';
+import { manifestsData } from './render-text.ts';
 
-/** Which manifests a phase of a rotation changes, or why it changes none. */
-export function regeneratedText(changes: readonly PhaseChanges[], directory: string): string {
-  const files = changes.flatMap(({ changed }) => changed);
-  const pods = files.flatMap(({ effect }) => (effect.kind === 'manifest' ? effect.pod : []));
-  if (!pods.length)
-    return `Regenerated ${count(files.length, 'certificate file')} in ${directory}/. No manifest changes, because the components reload these files.`;
-  return `Regenerated certificate files and ${count(pods.length, 'manifest')} in ${directory}/: ${listed([...new Set(pods)], 8)}.`;
+/**
+ * Which manifests a phase of a rotation changes and why, or why it changes none.
+ * @param verb starts the first sentence
+ */
+export function regeneratedLines(
+  { files, manifests }: PhaseEffects,
+  { verb, directory }: { readonly verb: string; readonly directory: string },
+  io: TextOptions,
+): readonly string[] {
+  const others = count(files.length - manifests.length, 'file');
+  if (!manifests.length)
+    return wrap(
+      `${verb} ${others} in ${directory}/. No manifest changes, because the components reload these files.`,
+      io,
+    );
+
+  return [
+    ...wrap(
+      `${verb} ${count(manifests.length, 'manifest')} and ${others} with certificates or keys in ${directory}/:`,
+      io,
+    ),
+    ...describeManifests(manifests).flatMap((line) => wrap(line, io, '  ', 4)),
+  ];
 }
+
+/** The keys `files` and `manifests` of `-o json`. */
+export const effectsData = ({ files, manifests }: PhaseEffects) => ({
+  files: files.map(({ node, path }) => ({ node, path })),
+  manifests: manifestsData(manifests),
+});
 
 const numbered = (index: number): string => `${index + 1}. `.padStart(4);
 

@@ -1,5 +1,7 @@
+import { describeManifests, type ManifestChange } from '../../changes/manifest-reasons.ts';
 import { unifiedDiff } from '../../config/edit/unified-diff.ts';
 import type { RenderedCluster, RenderedDirectory } from '../../operation/cluster-directory.ts';
+import { explainRegenerated } from '../../operation/directory/regenerated.ts';
 import { PLACEHOLDER } from '../../operation/without-keys.ts';
 import { type CertificateFacts, factsIn } from '../../pki/x509/facts.ts';
 import type { DirectoryChange } from '../../publish/directory.ts';
@@ -17,6 +19,7 @@ export function renderedData(rendered: RenderedDirectory): JsonMap {
     imported,
     certificates: pki.map(({ kind, path, reasons }) => ({ kind, path, reasons })),
     files: nodes.changes.map(({ kind, path, edited }) => ({ kind, path: `nodes/${path}`, edited })),
+    manifests: manifestsData(explainRegenerated(rendered)),
     kubeconfigs,
     strays: nodes.strays.map((path) => `nodes/${path}`),
     unchanged: nodes.unchanged,
@@ -24,6 +27,10 @@ export function renderedData(rendered: RenderedDirectory): JsonMap {
     warnings: warnings.map(placedMessage),
   };
 }
+
+/** The key `manifests` of `-o json`. `pod`, `kind` and `why` are those of a plan. */
+export const manifestsData = (changes: readonly ManifestChange[]) =>
+  changes.map(({ node, path, pod, kind, why }) => ({ node, path, pod, kind, why }));
 
 const nodeOf = ({ path }: DirectoryChange): string => path.split('/')[0] ?? '';
 
@@ -56,6 +63,7 @@ function newOrRemovedNodeLines({ nodes, placed }: RenderedDirectory, dryRun: boo
 export function renderedLines(rendered: RenderedDirectory, { dryRun = false, groupsNodes = false }): readonly string[] {
   const lines = rendered.imported.map((path) => `${dryRun ? 'would import' : 'imported'} ${path}`);
   lines.push(...issuedLines(rendered, dryRun), ...changeLines(rendered, dryRun, groupsNodes));
+  lines.push(...describeManifests(explainRegenerated(rendered)));
   return [...lines, totalLine(rendered, dryRun)];
 }
 

@@ -70,7 +70,7 @@ export function rotationText(journal: Journal, { color, clusterFlags = '' }: Tex
 
   const command = `${commandOf(subjects)}${clusterFlags}`;
   if (!isRollback(journal)) lines.push(`Resume:     ${command} ${resumeOption(journal)}`);
-  if (isOnlyPrepared(journal) && !journal.encryption) lines.push(`No SSH:     ${command} --next-phase`);
+  if (isOnlyPrepared(journal)) lines.push(`No SSH:     ${command} --next-phase`);
   if (canRollBack(journal)) lines.push(`Roll back:  ${command} --rollback ${resumeOption(journal)}`);
   else lines.push('The rotation can no longer be rolled back.');
   return lines.join('\n');

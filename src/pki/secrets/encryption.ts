@@ -4,7 +4,7 @@ import { BootstrapError } from '../../util/errors.ts';
 import { SecretText } from '../../util/secret.ts';
 import { sha256 } from '../../util/sha256.ts';
 import { groupByKey, hasConflictMarkers } from '../../util/text.ts';
-import { currentRecord, isOnlyPrepared, isRollback, type Journal } from '../rotation/journal.ts';
+import { currentRecord, isOnlyPrepared, isRollback, type Journal, resumeOption } from '../rotation/journal.ts';
 import { readJournal } from '../rotation/overlay.ts';
 import { hasReached } from '../rotation/phases.ts';
 import { inMemory, type PkiFile, type PkiStore } from '../store.ts';
@@ -71,7 +71,7 @@ function checkRotatedKeys(store: PkiStore, journal: Journal, used: ReadonlySet<s
   const [old, fresh] = [from, to].map((each) => each && keyNameOf(each.provider));
   // until the phase `encrypt`, nothing is written with the new key
   const isUnused = !journal.records.some(({ phase }) => phase === 'encrypt');
-  const rollback = 'If it is lost, run `bootstrap encryption rotate --rollback --apply`';
+  const rollback = `If it is lost, run \`bootstrap encryption rotate --rollback ${resumeOption(journal)}\``;
 
   for (const name of [old, fresh]) {
     if (name === undefined || !used.has(name)) continue;
@@ -198,19 +198,32 @@ export async function ensureEncryption(
   const present = journal?.encryption
     ? writingsIn(journal)
     : [settings && (await writingOf(settings, store, randomBytes))];
+  if (journal?.encryption)
+    checkRotatedKeys(store, journal, keyNamesIn(providerLists(present, decryptOnlyEncryptions(store))));
+  return encryptionOf(present, store, (name) => readKey(store, name));
+}
+
+/** The encryption in the phase of a journal, with placeholders for the keys. Its files can be compared, but not installed. */
+export const previewEncryption = (journal: Journal, store: PkiStore): Encryption =>
+  encryptionOf(writingsIn(journal), store, () => new SecretText(Buffer.alloc(KEY_BYTES).toString('base64')));
+
+const keyNamesIn = (providers: ProviderLists): ReadonlySet<string> =>
+  new Set([...providers.values()].flat().flatMap((provider) => keyNameOf(provider) ?? []));
+
+function encryptionOf(
+  present: readonly (ResourceEncryption | undefined)[],
+  store: PkiStore,
+  keyOf: (name: string) => SecretText,
+): Encryption {
   const decryptOnly = decryptOnlyEncryptions(store);
   const providers = providerLists(present, decryptOnly);
-  const keyNames = new Set([...providers.values()].flat().flatMap((provider) => keyNameOf(provider) ?? []));
-
-  if (journal?.encryption) checkRotatedKeys(store, journal, keyNames);
-
   const retired = retiredIn(store);
   const unused = retired.filter(({ provider }) => !decryptOnly.some((each) => each.provider === provider));
 
   return {
     settings: [...present, ...decryptOnly].filter((writing) => !!writing).map(encryptionSettingsOf),
     providers,
-    keys: new Map([...keyNames].map((name) => [name, readKey(store, name)])),
+    keys: new Map([...keyNamesIn(providers)].map((name) => [name, keyOf(name)])),
     retired: new Set(unused.map(({ provider }) => provider)),
     resources: [...new Set([...providers.keys(), ...retired.flatMap(({ resources }) => resources)])],
   };

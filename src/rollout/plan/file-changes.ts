@@ -1,16 +1,13 @@
-import { reasonWithoutSecrets } from '../../config/edit/hide-secrets.ts';
 import { unifiedDiff } from '../../config/edit/unified-diff.ts';
 import { secrecyOf } from '../../config/secrecy/secrecy.ts';
 import { readManifest } from '../../kubernetes/api/manifest.ts';
-import { flagsIn, valuesByName, wordsOf } from '../../kubernetes/flags/command-line.ts';
 import type { FileFacts, PlanFacts } from '../../machines/node-facts.ts';
 import { type FileEffect, type NodeFile, type NodeFiles, stateOf } from '../../node-files/node-files.ts';
 import { effectWord, type IndexEntry } from '../../node-files/revision-index.ts';
 import { hasUnknownSecrets } from '../../node-files/secret-files.ts';
 import { factsIn } from '../../pki/x509/facts.ts';
-import { INPUTS_DIGEST, withoutDigests } from '../../render/manifests/stamp.ts';
+import { withoutDigests } from '../../render/manifests/stamp.ts';
 import { podOfFile } from '../../render/static-pods/static-pod.ts';
-import { below, isMap, type Json, type JsonMap, listAt, sameJson, textAt } from '../../util/json.ts';
 import { holdsKey } from '../../util/secret.ts';
 import { sha256 } from '../../util/sha256.ts';
 import { emitYaml } from '../../util/yaml-emit.ts';
@@ -194,68 +191,3 @@ const seenState = ({ sha256, mode, owner }: FileFacts): FileState => ({ sha256, 
 
 const sameState = (a: FileState, b: FileState): boolean =>
   a.sha256 === b.sha256 && a.mode === b.mode && a.owner === b.owner;
-
-/** Why the kubelet replaces a pod when its manifest changes; never empty. */
-export function manifestReasons(
-  pod: string,
-  before: JsonMap,
-  after: JsonMap,
-  changes: readonly FileChange[],
-): readonly string[] {
-  const inputs = (manifest: JsonMap) => below(manifest, 'metadata', 'annotations', INPUTS_DIGEST);
-  const reasons = fieldReasons(before, after).map(reasonWithoutSecrets);
-  if (!sameJson(inputs(before), inputs(after))) reasons.push(...inputReasons(pod, changes));
-  return reasons.length ? reasons : ['its manifest changes'];
-}
-
-/** Changed files that the pod reads only at startup. */
-function inputReasons(pod: string, changes: readonly FileChange[]): readonly string[] {
-  const files = changes.filter(
-    ({ effect, rewritten }) => rewritten && effect.kind === 'pods' && effect.pods.includes(pod),
-  );
-  // the files may already have been installed by an interrupted run, or the pod now reads different ones
-  if (!files.length) return ['it reads other files at startup'];
-  return files.map(({ path, kind }) => `${path} ${kind === 'create' ? 'is new' : 'changes'}`);
-}
-
-function fieldReasons(before: JsonMap, after: JsonMap): readonly string[] {
-  const namesContainers = [before, after].some((manifest) => listAt(manifest, 'spec', 'containers').length > 1);
-  const old = new Map(fieldsOf(before, namesContainers));
-  const now = new Map(fieldsOf(after, namesContainers));
-  const changed = [...new Set([...old.keys(), ...now.keys()])].filter(
-    (name) => !sameJson(old.get(name), now.get(name)),
-  );
-
-  // the values of environment variables may be passwords
-  const isVariable = (name: string) => /(^| )env /.test(name);
-  const isShown = (name: string) => !isVariable(name) && /(^| )(--.*|image)$/.test(name);
-  const shown = changed.filter(isShown).map((name) => {
-    const oldValue = old.get(name);
-    const newValue = now.get(name);
-    if (oldValue === undefined) return `${name}=${newValue} is new`;
-    if (newValue === undefined) return `${name}=${oldValue} is removed`;
-    return `${name}: ${oldValue || 'no value'} → ${newValue || 'no value'}`;
-  });
-
-  const others = changed.filter((name) => !isShown(name) && !isVariable(name));
-  return [
-    ...shown.sort(),
-    ...changed.filter(isVariable).map((name) => `${name} changes`),
-    ...(others.length ? [`its manifest changes (${others.sort().join(', ')})`] : []),
-  ];
-}
-
-/** The fields of a pod and its containers, with each flag and each environment variable. */
-function* fieldsOf(manifest: JsonMap, namesContainers: boolean): Generator<readonly [string, Json]> {
-  for (const container of listAt(manifest, 'spec', 'containers').filter(isMap)) {
-    const { command: _, args: __, env: ___, ...fields } = container;
-    const prefix = namesContainers ? `${textAt(container, 'name')}: ` : '';
-    for (const [flag, values] of valuesByName(flagsIn(wordsOf(container))))
-      yield [`${prefix}--${flag}`, values.join(', ')];
-    for (const variable of listAt(container, 'env')) yield [`${prefix}env ${textAt(variable, 'name')}`, variable];
-    for (const [name, value] of Object.entries(fields)) yield [`${prefix}${name}`, value];
-  }
-
-  const spec = below(manifest, 'spec');
-  for (const [name, value] of Object.entries(isMap(spec) ? spec : {})) if (name !== 'containers') yield [name, value];
-}

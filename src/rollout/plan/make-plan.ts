@@ -1,19 +1,19 @@
+import { type ChangedFile, explainManifest } from '../../changes/manifest-reasons.ts';
 import { driftOf, isRecorded, unmanagedManifests } from '../../health/checks/drift.ts';
 import { manifestsOf } from '../../health/pods/desired.ts';
 import { podNameIn } from '../../health/pods/manifest.ts';
-import { readManifest, sameManifest } from '../../kubernetes/api/manifest.ts';
+import { readManifest } from '../../kubernetes/api/manifest.ts';
 import { flagsIn, lastFlag } from '../../kubernetes/flags/command-line.ts';
 import { unitCommand } from '../../kubernetes/kubelet/kubelet-unit.ts';
 import type { KubeletAction } from '../../machines/agent.ts';
 import type { PlanFacts } from '../../machines/node-facts.ts';
 import { isTurnedOff } from '../../machines/node-facts.ts';
-import { type NodeFile, type NodeFiles, nodeFilesDigest, stateOf } from '../../node-files/node-files.ts';
-import { hasUnknownSecrets } from '../../node-files/secret-files.ts';
+import { type NodeFiles, nodeFilesDigest, stateOf } from '../../node-files/node-files.ts';
 import { KUBELET_CLIENT_CERTIFICATE, KUBELET_CONFIG, KUBELET_DROP_IN, MANIFESTS } from '../../render/layout.ts';
 import { fileTexts, shutdownDelay } from '../../render/manifests/process.ts';
 import { type JsonMap, sameJson, withEntries } from '../../util/json.ts';
 import { type Expired, isFromOtherCa } from './expired.ts';
-import { type FileChangesInput, fileChanges, leftovers, manifestReasons } from './file-changes.ts';
+import { type FileChangesInput, fileChanges, leftovers } from './file-changes.ts';
 import { modeOf } from './mode.ts';
 import { type NodeSituation, orderNodes, quorumAlong, type Situation } from './order.ts';
 import { observedDigest } from './plan-document.ts';
@@ -171,15 +171,21 @@ function podChanges(
   changes: readonly FileChange[],
 ): readonly PodChange[] {
   const wanted = new Map(fileSet.files.map((file) => [file.path, file]));
+  const rewritten = changes.flatMap(({ path, before, sensitive, rewritten }): readonly ChangedFile[] => {
+    const file = wanted.get(path);
+    if (!file || !rewritten) return [];
+    return [{ file, before: before ? (contents.get(path) ?? 'unread') : 'missing', isSecret: sensitive }];
+  });
+
   const found = changes.flatMap((change): readonly (PodChange & { readonly path: string })[] => {
     const { path, effect } = change;
     if (path === facts.shutOut?.path) return [{ path, pod: 'etcd', kind: 'restart', why: ['it gets its data'] }];
     if (effect.kind !== 'manifest' || !change.rewritten) return [];
 
-    const file = wanted.get(path);
+    const manifest = rewritten.find(({ file }) => file.path === path);
     const old = contents.get(path);
-    if (!file) return [{ path, pod: podIn(old) ?? effect.pod, kind: 'stop', why: ['its manifest is removed'] }];
-    const written = writtenPod(effect.pod, change, file, old, changes);
+    if (!manifest) return [{ path, pod: podIn(old) ?? effect.pod, kind: 'stop', why: ['its manifest is removed'] }];
+    const written = explainManifest(manifest, rewritten);
     return written ? [{ path, ...written }] : [];
   });
 
@@ -201,26 +207,6 @@ function podChanges(
   return all
     .map((change) => (isDelayed(change) ? { ...change, shutdownDelay: delay } : change))
     .sort((a, b) => (a.pod < b.pod ? -1 : 1));
-}
-
-function writtenPod(
-  pod: string,
-  change: FileChange,
-  file: NodeFile,
-  old: Buffer | undefined,
-  changes: readonly FileChange[],
-): PodChange | undefined {
-  if (!change.before) return { pod, kind: 'start', why: ['its manifest is new'] };
-  if (old && sameManifest(old, file.content)) return undefined;
-  // a secret manifest must not be shown by listing its flags
-  if (!old || change.sensitive || hasUnknownSecrets(old, file.secrets))
-    return { pod, kind: 'restart', why: ['its manifest changes'] };
-
-  const before = readManifest(old);
-  const after = readManifest(file.content);
-  // the kubelet terminates a pod whose manifest it cannot parse (measured)
-  if (!before) return { pod, kind: 'start', why: ['its manifest could not be read'] };
-  return { pod, kind: 'restart', why: after ? manifestReasons(pod, before, after, changes) : ['its manifest changes'] };
 }
 
 /** If a pod's manifest moves to another file, the pod is restarted. */

@@ -12,6 +12,7 @@ import { JOURNAL } from '../../pki/rotation/journal.ts';
 import { AGE_SUFFIX, type PkiStore, RECIPIENTS } from '../../pki/store.ts';
 import { apiPlace, hasApi } from '../../render/view/common.ts';
 import type { Entry, Revision } from './revision.ts';
+import { viewPhase, withSigners } from './rotation.ts';
 
 /** The public files of `pki/` in the revision and in the working tree. */
 export interface Stores {
@@ -105,12 +106,16 @@ export async function comparePki(base: Cluster, head: Cluster, stores: Stores) {
 
   const reissuedPaths = new Set(reissued.map(({ path }) => path));
   const newText = ({ path }: LeafEntry) => (reissuedPaths.has(`pki/${path}.crt`) ? `${PLACEHOLDER}, new` : PLACEHOLDER);
-  const before = await placeholderPki(base, inventories.before, stores.before, () => PLACEHOLDER);
-  const after = await placeholderPki(head, inventories.after, stores.after, newText);
+  const phases = { before: viewPhase(stores.before), after: viewPhase(stores.after) };
+  const ofBase = await placeholderPki(base, inventories.before, phases.before.store, () => PLACEHOLDER);
+  const ofHead = await placeholderPki(head, inventories.after, phases.after.store, newText);
+  const before = withSigners(ofBase, phases.before, phases.after);
+  const after = withSigners(ofHead, phases.after, phases.before);
   return {
     before: { ...before, ...(endpoints.before && { endpoints: endpoints.before }) },
     after: { ...after, ...(endpoints.after && { endpoints: endpoints.after }) },
     reissued,
+    phases,
   };
 }
 

@@ -50,6 +50,7 @@ import {
   type ReviewedObject,
 } from './objects.ts';
 import type { OutdatedPool } from './pools.ts';
+import { rotationPart } from './rotation.ts';
 import { compareSettings } from './settings.ts';
 
 export interface ComparisonInput {
@@ -159,7 +160,7 @@ export async function compareClusters(input: ComparisonInput): Promise<Compariso
       ...(packages.length ? [describePackages(packages, () => '')] : packageSettingsPart(clusters.base, clusters.head)),
       ...firewallPart(clusters.base, clusters.head),
       ...exceptionsPart(clusters.base, clusters.head),
-      ...rotationPart(stores),
+      ...rotationPart(stores.changed, pki.phases),
       ...recipientsPart(stores),
     ],
   };
@@ -259,12 +260,6 @@ function exceptionsPart(base: Cluster, head: Cluster): readonly PlanPart[] {
 
   const rows = added.map(({ code, setting }) => oneLine(`the rule ${code} no longer rejects ${setting}`, 200));
   return [{ label: 'accepts', rows, summary: [count(added.length, 'new exception')], data: { exceptions: added } }];
-}
-
-function rotationPart({ changed }: Stores): readonly PlanPart[] {
-  if (!changed.includes(JOURNAL)) return [];
-  const rows = ['a rotation is in another phase; only a plan with keys shows all of its restarts'];
-  return [{ label: 'rotation', rows, summary: ['a rotation continues'], restarts: ['unknown'], data: {} }];
 }
 
 /** Who can decrypt the keys. No node changes, but a new recipient gets full access to the cluster. */

@@ -32,7 +32,7 @@ import { knownCertificates, readJournal } from '../../pki/rotation/overlay.ts';
 import { commandOf, rotatedIn, type Subject, subjectsText } from '../../pki/rotation/phases.ts';
 import { finishRotation, prepareGiven, prepareNew, writeJournal } from '../../pki/rotation/prepare.ts';
 import { restoreJournal } from '../../pki/rotation/restore.ts';
-import { keyNameOf } from '../../pki/secrets/encryption.ts';
+import { keyFile, keyNameOf } from '../../pki/secrets/encryption.ts';
 import { isEncrypted } from '../../pki/store.ts';
 import { findIssuers } from '../../pki/trust/chain.ts';
 import { describeIntermediate } from '../../pki/trust/given-authority.ts';
@@ -42,12 +42,14 @@ import { rejectOutsideTokenKeys, rejectTrustBypasses } from './bypasses.ts';
 import type { RotationRun } from './context.ts';
 import { prepareEncryption } from './encryption.ts';
 import { hasDesiredEncryption } from './finished.ts';
+import { prepareFromRendered } from './manual/encryption.ts';
 import { settingsDigest } from './phase-files.ts';
 
 /**
  * Starts a rotation, or returns the current one. With `rollback`, checks that it can be reversed. Changes no machine.
  * @param listsFiles whether to report each created file
  * @param advises whether to warn that the new keys must be kept
+ * @param usesSsh whether the current encryption is read from the nodes, or from `nodes/`
  * @throws BootstrapError `refused` if another rotation is in progress, or a client would lose access
  */
 export async function beginRotation(
@@ -56,7 +58,8 @@ export async function beginRotation(
     rollback = false,
     listsFiles = true,
     advises = true,
-  }: Partial<Readonly<Record<'rollback' | 'listsFiles' | 'advises', boolean>>>,
+    usesSsh = true,
+  }: Partial<Readonly<Record<'rollback' | 'listsFiles' | 'advises' | 'usesSsh', boolean>>>,
 ): Promise<Journal> {
   const { store, loaded, settings } = run;
   const journal = readJournal(store);
@@ -71,7 +74,7 @@ export async function beginRotation(
   await rejectTrustBypasses(run);
   for (const given of settings.given) rejectSameTrust(given, store);
   const isResumed = journal !== undefined && !isOutdated(journal, loaded.cluster) && !isInUse(store, journal);
-  const begun = isResumed ? journal : await prepareJournal(run, listsFiles);
+  const begun = isResumed ? journal : await prepareJournal(run, listsFiles, usesSsh);
 
   // no node has the prepared CAs yet, so the user can still choose others
   const keys = { ...begun.keys };
@@ -153,9 +156,17 @@ export async function discardIfRejected<T>({ store }: RotationRun, work: () => P
     return await work();
   } catch (error) {
     const journal = readJournal(store);
-    if (journal && isOnlyPrepared(journal)) await finishRotation(store, journal, { keepsNewFiles: hadNewFiles });
+    if (journal && isOnlyPrepared(journal)) await discard(store, journal, hadNewFiles);
     throw error;
   }
+}
+
+async function discard(store: RotationRun['store'], { encryption, ...journal }: Journal, keepsNewFiles: boolean) {
+  // without `encryption`, the current key for Secrets stays the same
+  await finishRotation(store, journal, { keepsNewFiles });
+
+  const unusedKey = encryption?.to && keyNameOf(encryption.to.provider);
+  if (unusedKey) await store.remove([keyFile(unusedKey)]);
 }
 
 export function warnAboutNewAuthorities(
@@ -207,7 +218,7 @@ function rejectOtherRotation(journal: Journal | undefined, subjects: readonly Su
 }
 
 /** Generates the new keys and certificates, then the journal, which marks the rotation as in progress. */
-async function prepareJournal(run: RotationRun, listsFiles: boolean): Promise<Journal> {
+async function prepareJournal(run: RotationRun, listsFiles: boolean, usesSsh: boolean): Promise<Journal> {
   const { loaded, store, settings } = run;
   const inventory = pkiInventory(loaded.cluster);
   if (!store.read('ca.crt')) {
@@ -220,7 +231,8 @@ async function prepareJournal(run: RotationRun, listsFiles: boolean): Promise<Jo
 
   const { subjects, given, isKeyLost } = settings;
   const sources = { now: new Date(), randomBytes, generateKey: countedKeys(run.space) };
-  const encryption = subjects.includes('encryption') ? await prepareEncryption(run) : undefined;
+  const prepare = usesSsh ? prepareEncryption : prepareFromRendered;
+  const encryption = subjects.includes('encryption') ? await prepare(run) : undefined;
   const written = await prepareNew(subjects, inventory, store, sources, given, isKeyLost);
   if (listsFiles) noteCreated(run, written);
 

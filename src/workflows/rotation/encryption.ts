@@ -7,6 +7,7 @@ import { seenIn } from '../../clients/probe-error.ts';
 import type { EncryptionSettings } from '../../config/cluster.ts';
 import { fullName, nameOf } from '../../kubernetes/api/manifest.ts';
 import type { ApiObject } from '../../kubernetes/api/objects.ts';
+import type { NodeFiles } from '../../node-files/node-files.ts';
 import type { RenderedDirectory } from '../../operation/cluster-directory.ts';
 import { type Connections, readyApi, refreshAll } from '../../operation/connections.ts';
 import { beginJournal, enterPhase, type Journal, lastPlaced } from '../../pki/rotation/journal.ts';
@@ -36,13 +37,14 @@ import { count, listed } from '../../util/text.ts';
 import {
   encryptsItself,
   keepReading,
+  type ObjectsByProvider,
   providersOn,
   rejectUnread,
   storedIn,
   undecryptableWith,
 } from '../encryption-status.ts';
 import { withControlPlane } from './apply-phase.ts';
-import type { RotationContext, RotationRun } from './context.ts';
+import type { PhaseContext, RotationContext, RotationRun } from './context.ts';
 import { awaitPhaseChecks } from './wait.ts';
 
 /**
@@ -53,24 +55,30 @@ import { awaitPhaseChecks } from './wait.ts';
 export async function prepareEncryption(run: RotationRun): Promise<Journal['encryption']> {
   const { loaded, store } = run;
   const { cluster } = loaded;
-  const onRendered = (rendered: RenderedDirectory) => {
-    if (!encryptsItself(rendered)) return;
-    const message =
-      'spec.apiServer.extraArgs.encryption-provider-config: the API servers use your own EncryptionConfiguration, which cannot be rotated';
-    const hint = 'change its keys as described in the Kubernetes documentation';
-    throw new BootstrapError('refused', message, { hint });
-  };
-
   const rendering = { dryRun: true, withoutEncryptionKey: 'ask the nodes' } as const;
-  const from = await withControlPlane(run, { rendering, onRendered }, async ({ connections }) => {
-    const present = await readEncryption(run, connections);
-    await rejectUnknownResources(connections, cluster.encryption);
-    return present;
-  });
-  const oldKey = from && keyNameOf(from.provider);
-  // throws if the nodes use a key that pki/ has lost
-  if (oldKey !== undefined) readKey(store, oldKey);
+  const from = await withControlPlane(
+    run,
+    { rendering, onRendered: rejectOwnConfiguration },
+    async ({ connections }) => {
+      const present = await readEncryption(run, connections);
+      if (cluster.encryption.length) {
+        await refreshAll(connections);
+        await rejectUnknownResources(await readyApi(connections), cluster.encryption);
+      }
+      return present;
+    },
+  );
   return encryptionBetween(from, cluster.encryption, store);
+}
+
+/** @throws BootstrapError `refused` */
+export function rejectOwnConfiguration(rendered: RenderedDirectory): void {
+  if (!encryptsItself(rendered)) return;
+
+  const message =
+    'spec.apiServer.extraArgs.encryption-provider-config: the API servers use your own EncryptionConfiguration, which cannot be rotated';
+  const hint = 'change its keys as described in the Kubernetes documentation';
+  throw new BootstrapError('refused', message, { hint });
 }
 
 /** Like `prepareEncryption`, from a known current state. Generates the new key. */
@@ -79,6 +87,10 @@ export async function encryptionBetween(
   [settings]: readonly EncryptionSettings[],
   store: PkiStore,
 ): Promise<NonNullable<Journal['encryption']>> {
+  const oldKey = from && keyNameOf(from.provider);
+  // throws if the nodes use a key that pki/ has lost
+  if (oldKey !== undefined) readKey(store, oldKey);
+
   // data from a restored snapshot may still be encrypted with an old key
   if (!from && !settings && !decryptOnlyEncryptions(store).length)
     throw new BootstrapError('usage', 'nothing is encrypted, and the cluster file does not configure encryption', {
@@ -94,13 +106,11 @@ export async function encryptionBetween(
 }
 
 /** @throws BootstrapError `refused` if the API has no such resource: the name may be misspelled or lack its group */
-async function rejectUnknownResources(connections: Connections, wanted: readonly EncryptionSettings[]): Promise<void> {
-  const resources = wanted.flatMap((settings) => settings.resources);
-  if (!resources.length) return;
-
-  await refreshAll(connections);
-  const api = await readyApi(connections);
-  for (const resource of resources) {
+export async function rejectUnknownResources(
+  api: ApiClient,
+  wanted: readonly Pick<EncryptionSettings, 'resources'>[],
+): Promise<void> {
+  for (const resource of wanted.flatMap(({ resources }) => resources)) {
     if ((await collectionOf(api, resource)) !== undefined) continue;
     throw new BootstrapError('refused', `spec.encryption.resources: the API has no resource ${resource}`, {
       hint: '`kubectl api-resources` lists the names; add the API group, if there is one: ingresses.networking.k8s.io',
@@ -123,7 +133,7 @@ async function readEncryption(run: RotationRun, connections: Connections): Promi
 }
 
 /** The first provider of a list encrypts. Undefined if all resources are stored unencrypted. */
-function encryptionForWriting(lists: ProviderLists): ResourceEncryption | undefined {
+export function encryptionForWriting(lists: ProviderLists): ResourceEncryption | undefined {
   const writers = [...lists].map(([resource, [provider]]) => ({ resource, provider }));
   const encrypted = writers.filter(({ provider }) => provider !== IDENTITY);
   const [first] = encrypted;
@@ -198,11 +208,35 @@ export function findUnreadableData({ run, rendered, connections }: RotationConte
   );
 }
 
-/**
- * Waits until all kube-apiservers use the files of this phase.
- * @param plugin a KMS plugin whose current key they must use too
- */
-export async function awaitKeysLoaded(context: RotationContext, plugin?: string): Promise<void> {
+/** A phase with the means to check the API servers and the stored objects, over SSH or without it. */
+export interface KeyContext extends PhaseContext {
+  /** The desired files of each control-plane node. */
+  readonly fileSets: readonly NodeFiles[];
+  api(): Promise<ApiClient>;
+  /** The API server of exactly this node. */
+  apiOn(node: string): Promise<ApiClient | undefined>;
+  stored(lists: ProviderLists): Promise<readonly ObjectsByProvider[]>;
+}
+
+function overSsh(context: RotationContext): KeyContext {
+  const { run, connections } = context;
+  return {
+    ...context,
+    fileSets: connections.controlPlane.map(({ fileSet }) => fileSet),
+    api: () => readyApi(connections),
+    apiOn: async (node) => connections.nodeClients.get(node)?.api(),
+    stored: (lists) => storedIn(connections, run.loaded.cluster, lists, run.signal),
+  };
+}
+
+/** Waits until all kube-apiservers use the files of this phase. */
+export const awaitKeysLoaded = (context: RotationContext): Promise<void> => awaitKeys(overSsh(context));
+
+/** {@link rewriteAll} over SSH. */
+export const reencrypt = (context: RotationContext): Promise<void> => rewriteAll(overSsh(context));
+
+/** @param plugin a KMS plugin whose current key the kube-apiservers must use too */
+async function awaitKeys(context: KeyContext, plugin?: string): Promise<void> {
   const { run } = context;
   const checkKms = plugin === undefined ? undefined : trackKmsQueries(plugin);
   // kube-apiservers reload the file every minute, and the metrics of a large cluster are long
@@ -213,16 +247,16 @@ export async function awaitKeysLoaded(context: RotationContext, plugin?: string)
 }
 
 /** Rewrites all objects with the first provider, and verifies that none needs another one. */
-export async function reencrypt(context: RotationContext): Promise<void> {
+export async function rewriteAll(context: KeyContext): Promise<void> {
   const lists = providersOf(context.rendered);
   const [plugin] = [...lists.values()].flatMap(([writer = IDENTITY]) => pluginOf(writer) ?? []);
-  await awaitKeysLoaded(context, plugin);
+  await awaitKeys(context, plugin);
   for (const resource of lists.keys()) await rewriteObjects(context, resource);
   await verifyRewritten(context, lists);
 }
 
 /** Only safe after `reencrypt` has verified in the same run that no object needs the old keys. `markResumed` ensures that order. */
-export function retireOldKeys({ run, journal }: RotationContext): Promise<void> {
+export function retireOldKeys({ run, journal }: PhaseContext): Promise<void> {
   return retireOthers(run.store, journal);
 }
 
@@ -244,7 +278,7 @@ export async function encryptionMetrics(api: ApiClient, signal?: AbortSignal): P
 }
 
 /** Since 1.34, kube-apiserver reports the hash of its current file (apiserver, encryptionconfig/metrics). */
-const REPORTS_HASH_SINCE_MINOR = 34;
+export const REPORTS_HASH_SINCE_MINOR = 34;
 const LOADED_HASH = /^apiserver_encryption_config_controller_last_config_info\{[^}]*\bhash="sha256:([0-9a-f]+)"/m;
 /** Older versions only report when they last reloaded the file, successfully or not. */
 const RELOAD_TIMES =
@@ -268,13 +302,14 @@ function latestSample(metrics: string, samplePattern: RegExp, requiredLabel = ''
     .sort((a, b) => b.time - a.time)[0];
 }
 
-async function findPendingServers(context: RotationContext, checkKms: KmsCheck | undefined) {
-  const { connections, run, journal } = context;
+/** The kube-apiservers that do not use the EncryptionConfiguration of this phase, or cannot be checked. */
+export async function findPendingServers(context: KeyContext, checkKms?: KmsCheck): Promise<readonly Pending[]> {
+  const { fileSets, run, journal } = context;
   const reportsHash = run.loaded.cluster.version.minor >= REPORTS_HASH_SINCE_MINOR;
   const secondsLeft = Math.ceil((lastPlaced(journal) + run.settings.settleMs - Date.now()) / 1000);
 
-  const pending = connections.controlPlane.map(async ({ name, fileSet }): Promise<readonly Pending[]> => {
-    const file = fileSet.files.find(({ path }) => path === ENCRYPTION_CONFIG);
+  const pending = fileSets.map(async ({ node: name, files }): Promise<readonly Pending[]> => {
+    const file = files.find(({ path }) => path === ENCRYPTION_CONFIG);
     if (!file) return [];
     if (!reportsHash && secondsLeft > 0)
       return [`${name}: its API server reloads the file automatically; ${secondsLeft} s left`];
@@ -291,18 +326,18 @@ async function findPendingServers(context: RotationContext, checkKms: KmsCheck |
 
 /** Undefined if the API server of the node uses this EncryptionConfiguration, and the current key of its KMS plugin. */
 async function whyKeysNotLoaded(
-  { connections, run }: RotationContext,
+  { apiOn, run }: KeyContext,
   node: string,
   config: Buffer,
   checkKms: KmsCheck | undefined,
 ): Promise<string | undefined> {
-  const api = await connections.nodeClients.get(node)?.api();
+  const api = await apiOn(node);
   const metrics = api ? await encryptionMetrics(api, run.signal) : '';
   // `checkKms` is called even if the file is not loaded yet, because its later calls compare with the first sample
   const kmsProblem = checkKms?.(node, metrics);
 
   if (!usesConfig(metrics, run.loaded.cluster.version.minor, sha256(config)))
-    return 'its API server reloads the file every minute, and only if its KMS plugins are healthy';
+    return 'its API server does not use the keys of this phase; it reloads the file every minute, and only if its KMS plugins are healthy';
   if (kmsProblem !== undefined) return kmsProblem;
   if (api && checkKms && !(await usesReportedKmsKey(api, run.signal)))
     return 'its API server cannot encrypt with the current key of the KMS plugin yet';
@@ -347,9 +382,10 @@ export function trackKmsQueries(plugin: string): KmsCheck {
  * Sends an unchanged update for each object. The kube-apiserver rewrites it only if it is not encrypted by the first provider
  * (apiserver, storage/etcd3/store.go: GuaranteedUpdate, "stale"). So an interrupted run can simply be repeated.
  */
-async function rewriteObjects({ connections, run }: RotationContext, resource: string): Promise<void> {
+async function rewriteObjects(context: KeyContext, resource: string): Promise<void> {
+  const { run } = context;
   const { signal } = run;
-  const api = await readyApi(connections);
+  const api = await context.api();
   const collection = await collectionOf(api, resource);
   if (collection === undefined) {
     run.note(`${resource}: the API does not have this resource`);
@@ -391,12 +427,13 @@ async function rewriteObjects({ connections, run }: RotationContext, resource: s
 }
 
 /** @throws BootstrapError `failed` if something is not encrypted by the first provider */
-async function verifyRewritten({ connections, run }: RotationContext, lists: ProviderLists): Promise<void> {
+async function verifyRewritten(context: KeyContext, lists: ProviderLists): Promise<void> {
+  const { run } = context;
   const { cluster } = run.loaded;
   // an external etcd cannot be queried: rely on the successful updates
   if (cluster.etcd.kind === 'external') return;
 
-  const stored = await storedIn(connections, cluster, lists, run.signal);
+  const stored = await context.stored(lists);
   const others = stored
     .filter(({ isPresent }) => !isPresent)
     .map(({ objects, resource, provider }) => `${objects.length} ${resource} with ${provider}`);

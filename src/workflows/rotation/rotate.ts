@@ -1,3 +1,4 @@
+import { describeManifests } from '../../changes/manifest-reasons.ts';
 import { type RenderedDirectory, renderIfPossible } from '../../operation/cluster-directory.ts';
 import type { Run } from '../../operation/run.ts';
 import {
@@ -29,6 +30,7 @@ import { takeSnapshot } from '../backup/automatic-snapshot.ts';
 import { applyPhase, rejectOtherChanges, withControlPlane } from './apply-phase.ts';
 import { type RotationContext, type RotationRun, workersBehind, workersOf } from './context.ts';
 import { recordFinished } from './finished.ts';
+import { explainPhase } from './phase-changes.ts';
 import { rejectOtherPhase, settingsDigest } from './phase-files.ts';
 import { stepsOf } from './phases.ts';
 import { checkPodServer } from './pod-server.ts';
@@ -100,6 +102,7 @@ async function completePhase(context: RotationContext): Promise<Journal> {
 
   if (nextAction(journal) === 'place') {
     run.onEvent({ kind: 'phase', phase, text, isVerified: false });
+    for (const line of describeManifests(explainPhase(context).manifests)) run.note(line);
     await applyPhase(context, run.loaded.cluster.controlPlaneNodes);
     journal = await writeJournal(run.store, markTime(journal, 'placed', new Date()));
   } else {

@@ -170,10 +170,10 @@ describe('pods', () => {
     const other = first(await render(specOf(1), 'another generation'));
     const found = pods(planned(other, nodeWith(fileSet)));
     expect(found.find((line) => line.startsWith('kube-controller-manager'))).toMatch(
-      /restart: .*\/etc\/kubernetes\/pki\/sa\.key changes/,
+      /restart: .*\/etc\/kubernetes\/pki\/sa\.key has another private key/,
     );
     expect(found.find((line) => line.startsWith('kube-scheduler'))).toMatch(
-      /restart: \/etc\/kubernetes\/pki\/scheduler\/ca-bundle\.crt changes$/,
+      /restart: \/etc\/kubernetes\/pki\/scheduler\/ca-bundle\.crt .*, and kube-scheduler reads it only at startup$/,
     );
   });
 

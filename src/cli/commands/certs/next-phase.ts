@@ -16,12 +16,14 @@ import { BootstrapError } from '../../../util/errors.ts';
 import { warnAboutNewAuthorities } from '../../../workflows/rotation/begin.ts';
 import type { PhaseContext, RotationRun } from '../../../workflows/rotation/context.ts';
 import { recordFinished } from '../../../workflows/rotation/finished.ts';
+import { mustRewrite } from '../../../workflows/rotation/manual/encryption.ts';
 import { advanceOnePhase, recordPrinted, reverseOnePhase } from '../../../workflows/rotation/manual/next-phase.ts';
 import { listDeliverySteps } from '../../../workflows/rotation/manual/steps.ts';
 import { findRemovedKeys, type KeyCopies } from '../../../workflows/rotation/old-keys.ts';
-import { findPhaseChanges } from '../../../workflows/rotation/phase-changes.ts';
+import { explainPhase, findPhaseChanges } from '../../../workflows/rotation/phase-changes.ts';
+import type { PhasePreview } from '../../../workflows/rotation/preview.ts';
 import { type Io, pick } from '../../io.ts';
-import { detailedStepLines, regeneratedText, shortStepLines } from '../../output/delivery-text.ts';
+import { detailedStepLines, effectsData, regeneratedLines, shortStepLines } from '../../output/delivery-text.ts';
 import { wrap } from '../../output/format.ts';
 import {
   keyCopiesData,
@@ -86,7 +88,7 @@ export async function runNextPhase(
 export async function printFinished(journal: Journal, copies: KeyCopies, io: Io, unverified: readonly string[] = []) {
   const data = { ...outcomeData({ journal, pause: undefined }), ...keyCopiesData(copies), steps: [], unverified };
   await printCompletely(() =>
-    io.result(data, () => [...unverifiedLines(unverified, io), ...finishedLines(journal, copies)]),
+    io.result(data, () => [...unverifiedLines(unverified, io), ...finishedLines(journal, copies, io)]),
   );
   return 0;
 }
@@ -110,13 +112,16 @@ async function confirmDelivery(
     );
 
   io.err(unverifiedLines(unverified, io).join('\n'));
-  const deletion = nextPhase(journal) ? '' : ' The keys that are no longer trusted will be deleted.';
+  const deletion =
+    nextPhase(journal) || journal.encryption ? '' : ' The keys that are no longer trusted will be deleted.';
   await confirm(io, `Have you finished all steps of the phase "${phase}"?${deletion}`, { yes });
 }
 
 /** Mentions only the cluster directory: which keys the nodes trust depends on the user's delivery. */
-function finishedLines(journal: Journal, copies: KeyCopies): readonly string[] {
+function finishedLines(journal: Journal, copies: KeyCopies, io: Io): readonly string[] {
   const remaining = keyCopiesLines(journal, copies);
+  if (journal.encryption) return [outcomeText({ journal, pause: undefined }, io), ...remaining];
+
   const text = isRollback(journal)
     ? 'The rollback is finished. The new keys were deleted from pki/.'
     : 'The rotation is finished. The old keys were deleted from pki/.';
@@ -137,32 +142,69 @@ export async function showDelivery(run: RotationRun, journal: Journal, io: Io): 
 function describeDelivery(context: PhaseContext, io: Io, isDetailed: boolean) {
   const { journal } = context;
   const { space } = context.run;
-  const { phase } = currentRecord(journal);
   const changes = findPhaseChanges(context);
+  const effects = explainPhase(context);
   const yesOption = io.interactive && !io.isData ? '' : ' --yes';
   const steps = listDeliverySteps(context, changes, `${io.clusterFlags}${yesOption}`);
 
   const directory = space.show(join(space.dir, 'nodes'));
   const command = `${commandOf(journal.subjects)}${io.clusterFlags}`;
   const next = `${command}${isRollback(journal) ? ' --rollback' : ''} --next-phase`;
-  const phases = phasesOf(journal.subjects);
-  const progress = isRollback(journal) ? 'rollback' : `run ${phases.indexOf(phase)} of ${phases.length}`;
 
   const lines = [
-    ...wrap(`Phase "${phase}" (${progress}): ${currentPhaseText(journal)}.`, io),
-    ...wrap(regeneratedText(changes, directory), io),
+    ...wrap(phaseTitle(journal), io),
+    ...regeneratedLines(effects, { verb: 'Regenerated', directory }, io),
     '',
     'Next, deliver them (docs/guides/deliver-files.md); stop if a step fails:',
     ...(isDetailed ? detailedStepLines(steps, io) : shortStepLines(steps, io)),
   ];
-  if (!nextPhase(journal)) lines.push('The next run deletes the keys that are no longer trusted.');
+  lines.push(...wrap(announceNextRun(journal), io).filter(Boolean));
   if (!isDetailed) lines.push(`Details:    ${command} --status`);
   lines.push(`Continue:   ${next}${io.interactive ? '' : ' --yes'}`);
   if (isDetailed && canRollBack(journal) && !isRollback(journal))
     lines.push(`Roll back:  ${command} --rollback --next-phase`);
 
   const stepData = steps.map((step) => pick(step, 'action', 'text', 'nodes', 'targets', 'commands'));
-  return { lines, data: { ...rotationData(journal), directory, steps: stepData, next } };
+  return { lines, data: { ...rotationData(journal), directory, ...effectsData(effects), steps: stepData, next } };
+}
+
+function phaseTitle(journal: Journal): string {
+  const { phase } = currentRecord(journal);
+  const phases = phasesOf(journal.subjects);
+  const progress = isRollback(journal) ? 'rollback' : `run ${phases.indexOf(phase)} of ${phases.length}`;
+  return `Phase "${phase}" (${progress}): ${currentPhaseText(journal)}.`;
+}
+
+/** '' if the next run only enters a phase. */
+function announceNextRun(journal: Journal): string {
+  if (journal.encryption)
+    return mustRewrite(journal) ? 'The next run rewrites all encrypted objects through the API.' : '';
+  return nextPhase(journal) ? '' : 'The next run deletes the keys that are no longer trusted.';
+}
+
+/** `--dry-run`. */
+export function showPreview({ space }: RotationRun, preview: PhasePreview, io: Io): number {
+  const { action, journal, hasTrialKeys } = preview;
+  const directory = space.show(join(space.dir, 'nodes'));
+  const { phase } = currentRecord(journal);
+
+  const lines: string[] = [];
+  if (action === 'end') lines.push(`The next run ends the ${isRollback(journal) ? 'rollback' : 'rotation'}.`);
+  else if (action === 'pause') lines.push(`The next run stays in the phase "${phase}", because of --pause-before.`);
+  else
+    lines.push(
+      ...wrap(phaseTitle(journal), io),
+      ...regeneratedLines(preview, { verb: 'Would regenerate', directory }, io),
+    );
+
+  if (action === 'repeat') lines.push('This phase has begun already, and the next run resumes it.');
+  if (hasTrialKeys) lines.push('The real run generates other keys, with other fingerprints.');
+  lines.push('Dry run: nothing was written, and the cluster was not checked.');
+
+  const { subjects, direction } = journal;
+  const data = { outcome: 'dry-run', preview: { action, subjects, direction, phase }, ...effectsData(preview) };
+  io.result(data, () => lines);
+  return 0;
 }
 
 const unverifiedLines = (unverified: readonly string[], io: Io): readonly string[] =>

@@ -24,6 +24,7 @@ import type { RotationRun, RotationSettings } from '../../../workflows/rotation/
 import { forgetFinished, isSameRequest, readFinished } from '../../../workflows/rotation/finished.ts';
 import { forgetPrinted } from '../../../workflows/rotation/manual/next-phase.ts';
 import { findRemovedKeys } from '../../../workflows/rotation/old-keys.ts';
+import { previewNextPhase } from '../../../workflows/rotation/preview.ts';
 import { decideOnRestarts } from '../../../workflows/rotation/restarts-ahead.ts';
 import { type Outcome, rollBackRotation, rotate } from '../../../workflows/rotation/rotate.ts';
 import { announceStaticPods } from '../../../workflows/rotation/static-pods.ts';
@@ -48,7 +49,7 @@ import { withRun } from '../../run.ts';
 import { unlock } from '../../unlock.ts';
 import { withRenderedFiles, workspace } from '../../workspace.ts';
 import { newCaFiles, readNewCaOptions } from './new-ca.ts';
-import { printFinished, runNextPhase, showDelivery } from './next-phase.ts';
+import { printFinished, runNextPhase, showDelivery, showPreview } from './next-phase.ts';
 
 export function rotateCa(options: RotationOptions, which?: string): Promise<number> {
   return runRotation(options, (cluster, journal) => {
@@ -100,6 +101,14 @@ async function runRotation(options: RotationOptions, chooseSubjects: SubjectChoo
     return withRun(io, { command: commandOf(statusJournal.subjects) }, (run) =>
       showDelivery(rotationOf(run, statusJournal.subjects), statusJournal, io),
     );
+
+  if (options.dryRun) {
+    const subjects = chooseSubjects(loaded.cluster, readJournal(store));
+    return withRun(io, { command: commandOf(subjects) }, async (run) => {
+      const rotation = rotationOf(run, subjects);
+      return showPreview(rotation, await previewNextPhase(rotation, options.rollback === true), io);
+    });
+  }
 
   if (!options.nextPhase) await awaitNewMachines({ io, cluster: loaded.cluster }, options);
   if (options.fromNodes) {
@@ -165,7 +174,12 @@ async function beginOrResume(rotation: RotationRun, options: RotationOptions, io
   // the first step of a delivery gives the same advice
   const showsSteps = options.nextPhase && !options.quiet && !io.isData && options.pauseBefore !== 'trust';
   const begin = () =>
-    beginRotation(rotation, { rollback: options.rollback === true, listsFiles, advises: !showsSteps });
+    beginRotation(rotation, {
+      rollback: options.rollback === true,
+      listsFiles,
+      advises: !showsSteps,
+      usesSsh: !options.nextPhase,
+    });
   if (options.nextPhase)
     return discardIfRejected(rotation, async () => runNextPhase(rotation, await begin(), io, options));
 

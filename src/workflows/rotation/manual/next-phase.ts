@@ -20,6 +20,7 @@ import { readJournal, withRotation } from '../../../pki/rotation/overlay.ts';
 import { commandOf, hasReached } from '../../../pki/rotation/phases.ts';
 import { writeJournal } from '../../../pki/rotation/prepare.ts';
 import type { PkiStore } from '../../../pki/store.ts';
+import { manifestPath } from '../../../render/draft-node.ts';
 import { missingPins } from '../../../render/own-images.ts';
 import { BootstrapError } from '../../../util/errors.ts';
 import { pendingText } from '../../../util/failed-check.ts';
@@ -42,6 +43,7 @@ import {
   readApiCertificates,
   rejectUnknownApi,
 } from './check-servers.ts';
+import { checkKeys, mustRewrite, needsEvidence, rejectSilentVersion, rewriteAndRetire } from './encryption.ts';
 import type { Evidence } from './evidence.ts';
 
 /** The result of one run without SSH. After printing it, the caller records a delivery, or finishes the rotation. */
@@ -64,6 +66,9 @@ type Confirm = (journal: Journal, unverified: readonly string[]) => Promise<void
  *   lose access
  */
 export async function advanceOnePhase(run: RotationRun, from: Journal, confirm: Confirm): Promise<ManualOutcome> {
+  const checksKeys = from.encryption && (!isRollback(from) || needsEvidence(from));
+  if (checksKeys) rejectSilentVersion(run.loaded.cluster);
+
   const { printed, proven } = currentRecord(from);
   const isComplete = proven !== undefined && !workersBehind(run.loaded.cluster, from).length;
   const next = nextPhase(from);
@@ -86,13 +91,24 @@ export async function advanceOnePhase(run: RotationRun, from: Journal, confirm: 
   if (why !== undefined) return { kind: 'paused', journal: await writeJournal(run.store, journal), unverified, why };
   if (!next) return { kind: 'finished', journal: await writeJournal(run.store, journal), unverified };
 
+  if (mustRewrite(journal)) await rewriteObjects({ ...context, journal });
+
   const settings = settingsDigest(run.loaded.cluster, journal.subjects);
   const entered = await writeJournal(run.store, enterPhase({ ...journal, settings }, next, new Date()));
   return renderPhase(run, entered, unverified);
 }
 
+/** It follows the confirmation, so that no prompt delays the next phase after this check. */
+async function rewriteObjects(context: PhaseContext): Promise<void> {
+  const { run, rendered } = context;
+  const problems = await withOptionalApi(run, { ...run, rendered }, async (api) =>
+    typeof api === 'string' ? [api] : rewriteAndRetire({ ...context, api }),
+  );
+  if (problems.length) throw notDelivered(context, problems);
+}
+
 /** Whether `--pause-before` prevents the next step. */
-function isPauseRequested({ settings: { pauseBefore } }: RotationRun, journal: Journal): boolean {
+export function isPauseRequested({ settings: { pauseBefore } }: RotationRun, journal: Journal): boolean {
   if (pauseBefore === undefined || isRollback(journal)) return false;
 
   const next = nextPhase(journal);
@@ -142,9 +158,16 @@ export async function forgetPrinted(store: PkiStore): Promise<void> {
 }
 
 /** The delivery of the phase would also make other changes. */
-function rejectOutdatedFiles({ run, rendered: { nodes } }: PhaseContext): void {
-  if (!nodes.changes.length) return;
-  const message = `nodes/ is not up to date, and a rotation does not deliver other changes: ${listed(nodes.changes.map(({ path }) => path))}`;
+function rejectOutdatedFiles({ run, journal, rendered: { nodes } }: PhaseContext): void {
+  // `render` may have written the edit of spec.encryption that this rotation is about to make
+  const isOfKeys = (path: string) => path.includes('/encryption/');
+  const hasRenderedEdit =
+    journal.encryption && isOnlyPrepared(journal) && nodes.changes.some(({ path }) => isOfKeys(path));
+  const isOfEdit = (path: string) => isOfKeys(path) || path.endsWith(manifestPath('kube-apiserver'));
+  const paths = nodes.changes.map(({ path }) => path).filter((path) => !hasRenderedEdit || !isOfEdit(path));
+  if (!paths.length) return;
+
+  const message = `nodes/ is not up to date, and a rotation does not deliver other changes: ${listed(paths)}`;
   const pin = missingPins(run.loaded.cluster).length ? '`bootstrap images pin` and ' : '';
   throw new BootstrapError('refused', message, {
     hint: `run ${pin}\`bootstrap render\`, deliver the files that the nodes lack, and run the same command again`,
@@ -166,6 +189,10 @@ async function checkDelivery(context: PhaseContext) {
   rejectUnknownApi(run, context.journal, served);
   checkApiCertificates(context, served, evidence);
   if (!served.length) {
+    if (needsEvidence(context.journal))
+      throw new BootstrapError('refused', 'no API server responds, so it is unknown which keys the API servers use', {
+        hint: 'run this command on a machine that can connect to the API. No option skips this check, because a mistake makes Secrets unreadable',
+      });
     if (context.journal.hasSeenApi && !run.settings.force)
       throw new BootstrapError('refused', 'no API server responds, although one did earlier in this rotation', {
         hint: 'wait until the cluster is healthy again. If it is, and only this machine cannot connect to it, add --force',
@@ -203,6 +230,12 @@ async function recordSeen({ run, journal }: PhaseContext): Promise<Journal> {
 
 async function checkCluster(opened: DirectContext, evidence: Evidence): Promise<Journal> {
   await checkThroughApi(opened, evidence);
+  if (opened.journal.encryption) {
+    evidence.problems.push(...(await checkKeys(opened)));
+    if (evidence.problems.length) throw notDelivered(opened, evidence.problems);
+    return markDelivered(opened, undefined);
+  }
+
   await checkTrustedCas(opened, evidence);
   await checkServedPods(opened, evidence);
   if (evidence.problems.length) throw notDelivered(opened, evidence.problems);
@@ -252,6 +285,10 @@ function markDelivered({ run, journal }: PhaseContext, podsUpdated: Date | undef
 
 /** The parts of a delivery that cannot be checked without SSH. */
 function listInvisible({ run, journal }: PhaseContext): readonly string[] {
+  if (journal.encryption) {
+    const isStorageHidden = mustRewrite(journal) && run.loaded.cluster.etcd.kind === 'external';
+    return isStorageHidden ? ['the values in the external etcd; only the API confirms each rewrite'] : [];
+  }
   if (journal.subjects.includes('service-account'))
     return ['the files on the nodes, and tokens outside of the cluster'];
   if (isOnlyPrepared(journal)) return ['the files on the nodes'];
