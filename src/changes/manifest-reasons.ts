@@ -71,6 +71,9 @@ export function explainManifest(manifest: ChangedFile, changed: readonly Changed
   return why.length ? { pod, kind: 'restart', why } : unexplained;
 }
 
+/** The reason if the digest of a pod's files has changed, but no changed file is known. */
+export const OTHER_INPUTS = 'it reads other files at startup';
+
 /** Changed files that the pod reads only at startup. */
 function inputReasons(pod: string, changed: readonly ChangedFile[]): readonly string[] {
   const inputs = changed.filter(({ file: { effect } }) => effect.kind === 'pods' && effect.pods.includes(pod));
@@ -86,7 +89,7 @@ function inputReasons(pod: string, changed: readonly ChangedFile[]): readonly st
   if (!certain.length && causes.length > 1)
     return [`one of ${listed([...paths], paths.size)} changes, and ${pod} reads them only at startup`];
   // the files may already have been installed by an interrupted run, or the pod now reads different ones
-  if (!causes.length) return ['it reads other files at startup'];
+  if (!causes.length) return [OTHER_INPUTS];
 
   const pathsByChange = groupByKey(causes.map((each) => [describeChange(each), each.file.path]));
   return [...pathsByChange].map(([change, [path, ...others]]) =>

@@ -21,6 +21,8 @@ export const hasChartTools = (): boolean => needTool('etcd') && needTool('kube-a
 interface ApiOptions {
   /** The settings of the first rendering. */
   readonly spec?: (directory: { write(name: string, content: string | Buffer): void }) => object;
+  /** Runs before the servers start. */
+  readonly afterInit?: () => void;
   /** More flags of kube-apiserver. */
   readonly flags?: object;
   /** Runs the real scheduler and these controllers instead of their stand-in. */
@@ -33,7 +35,13 @@ interface ApiOptions {
  * The real etcd and kube-apiserver on loopback, with a cluster directory for `apply --objects`. No pod runs: a stand-in for the controllers
  * and the kubelet only writes the status of workloads and Jobs.
  */
-export function realApi({ spec = () => ({}), flags = {}, controllers, fileOf = withoutProtections }: ApiOptions = {}) {
+export function realApi({
+  spec = () => ({}),
+  flags = {},
+  afterInit,
+  controllers,
+  fileOf = withoutProtections,
+}: ApiOptions = {}) {
   const dir = mkdtempSync(join(tmpdir(), 'bootstrap-api-'));
   const program = reusedProcess(dir);
   const servers: ChildProcess[] = [];
@@ -72,6 +80,7 @@ export function realApi({ spec = () => ({}), flags = {}, controllers, fileOf = w
     };
     writeSpec(spec({ write }), withoutProtections);
     expect(bootstrap(dir, 'init')).toMatchObject({ status: 0 });
+    afterInit?.();
     const start = (program: string, flags: Readonly<Record<string, unknown>>) =>
       servers.unshift(
         spawn(

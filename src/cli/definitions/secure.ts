@@ -31,6 +31,8 @@ const ENCRYPTION_ROTATE_OPTIONS = {
   ...ROTATION_PREVIEWS,
   '--pause-before <phase>': 'stop before this phase: trust, encrypt or distrust',
   '--rollback': 'return to the previous encryption; possible until the old key is removed from the nodes',
+  '--settle <time>':
+    'how long a phase waits for API servers to reload their keys, if it cannot check that yet (default: 75s)',
   ...NEW_KEYS,
   ...CONTROL_PLANE_ROLLOUT,
 } as const satisfies OptionTable;

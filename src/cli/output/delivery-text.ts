@@ -1,7 +1,7 @@
 import { describeManifests } from '../../changes/manifest-reasons.ts';
+import type { PhaseEffects } from '../../operation/phase-changes.ts';
 import { count, listed } from '../../util/text.ts';
 import type { DeliveryStep, PlannedStep } from '../../workflows/rotation/manual/steps.ts';
-import type { PhaseEffects } from '../../workflows/rotation/phase-changes.ts';
 import type { TextOptions } from '../io.ts';
 import { wrap } from './format.ts';
 import { manifestsData } from './render-text.ts';

@@ -1,5 +1,6 @@
 import { existsSync } from 'node:fs';
 import { join } from 'node:path';
+import { type ManifestChange, OTHER_INPUTS } from '../../changes/manifest-reasons.ts';
 import { describeUndecided, rejectAll, summarizeRejections } from '../../changes/reject-changes.ts';
 import type { ProcessChange } from '../../changes/rejection.ts';
 import { findRejections } from '../../changes/rules.ts';
@@ -15,13 +16,19 @@ import { inventoryOf } from '../../operation/directory/certificates.ts';
 import { removedNodeNames } from '../../operation/directory/files.ts';
 import { NO_MACHINE_DATA, readMachineData } from '../../operation/machine-losses.ts';
 import { observePoolsAsReader } from '../../operation/observe-pools.ts';
+import { explainPhase } from '../../operation/phase-changes.ts';
 import { type ReaderContext, type ReaderInput, withReader } from '../../operation/reader.ts';
 import type { Run } from '../../operation/run.ts';
+import { confinedStore } from '../../operation/without-keys.ts';
 import { listPki } from '../../pki/list.ts';
+import { currentRecord } from '../../pki/rotation/journal.ts';
+import { readJournal } from '../../pki/rotation/overlay.ts';
+import { withoutKeys } from '../../pki/store.ts';
 import { recordedSecrets } from '../../publish/directory.ts';
 import { keepingFirstFlags } from '../../render/etcd/initial-cluster.ts';
 import { etcdDataDir } from '../../render/manifests/process.ts';
 import { INPUTS_DIGEST } from '../../render/manifests/stamp.ts';
+import { renderCluster } from '../../render/render.ts';
 import { factsOfFiles } from '../../rollout/plan/file-changes.ts';
 import { planNode } from '../../rollout/plan/make-plan.ts';
 import type { FileChange, NodePlan, Plan } from '../../rollout/plan/types.ts';
@@ -60,9 +67,11 @@ async function compareCluster({ signal, warn }: Run, input: ApiPlanRequest, cont
   const nodesSeen = fileSets.map((fileSet) => buildNodeApiView(fileSet, context));
   const secretsOf = recordedSecrets(join(space.dir, 'nodes'));
   const withSecrets = (node: string) => (file: NodeFile) => ({ ...file, secrets: secretsOf(node + file.path) });
+  const ofPhase = explainRotation(input, context);
   const plans = nodesSeen
     .filter(({ wanted }) => chosen.has(wanted.node))
-    .map((seen) => planNodeFromApi({ ...seen, files: seen.files.map(withSecrets(seen.wanted.node)) }, reissued));
+    .map((seen) => planNodeFromApi({ ...seen, files: seen.files.map(withSecrets(seen.wanted.node)) }, reissued))
+    .map((plan) => withPhaseReasons(plan, ofPhase));
   const explain = (error: unknown) => explainRejection(error, () => findNewProtections(api, cluster), warn);
   const emulationEnd = outdated ? undefined : await rejectHarmfulChanges(nodesSeen, chosen, context).catch(explain);
   const ofMachines = await previewMachineChanges(nodesSeen, chosen, context.view);
@@ -111,6 +120,25 @@ async function compareCluster({ signal, warn }: Run, input: ApiPlanRequest, cont
     parts: removed.length ? [...plan.parts, describeNodeRemovals(removed, data ?? NO_MACHINE_DATA)] : plan.parts,
     unchecked,
   };
+}
+
+/** The API shows no files, and `nodes/` already has those of the current phase. So only the journal shows what that phase changes. */
+function explainRotation({ space, loaded }: ReaderInput, { identities }: ReaderContext): readonly ManifestChange[] {
+  const store = withoutKeys(confinedStore(space));
+  const journal = readJournal(store);
+  if (!journal || journal.encryption || currentRecord(journal).proven) return [];
+
+  const { fileSets } = renderCluster(loaded.cluster, identities, loaded.context);
+  return explainPhase({ run: { loaded, store }, journal, rendered: { identities, fileSets } }).manifests;
+}
+
+function withPhaseReasons(plan: NodePlan, ofPhase: readonly ManifestChange[]): NodePlan {
+  const pods = plan.pods.map((change) => {
+    const reasons = ofPhase.find(({ node, pod }) => node === plan.node && pod === change.pod)?.why;
+    const why = change.why.flatMap((reason) => (reason === OTHER_INPUTS && reasons) || reason);
+    return { ...change, why: [...new Set(why)] };
+  });
+  return { ...plan, pods };
 }
 
 /** The parts of a cluster that the API does not show. */

@@ -85,7 +85,10 @@ function possibleTokenSigners({ store, signers }: PhaseView): readonly string[] 
  * The rotation that the working tree starts, continues or ends.
  * @param changed the files in `pki/` that differ
  */
-export function rotationPart(changed: readonly string[], { before, after }: Readonly<Record<'before' | 'after', PhaseView>>): readonly PlanPart[] {
+export function rotationPart(
+  changed: readonly string[],
+  { before, after }: Readonly<Record<'before' | 'after', PhaseView>>,
+): readonly PlanPart[] {
   if (!changed.includes(JOURNAL)) return [];
   if (before.isUnknown || after.isUnknown) {
     const rows = ['its files in pki/ are incomplete or damaged; only a plan with keys shows its restarts'];

@@ -1,4 +1,5 @@
 import { renderClusterDirectory } from '../../operation/cluster-directory.ts';
+import { explainNextPhase, explainPhase, type PhaseEffects } from '../../operation/phase-changes.ts';
 import {
   beginRollback,
   currentRecord,
@@ -13,7 +14,6 @@ import { inMemory, type PkiFile, type PkiStore } from '../../pki/store.ts';
 import { beginRotation } from './begin.ts';
 import type { RotationRun } from './context.ts';
 import { isPauseRequested } from './manual/next-phase.ts';
-import { explainNextPhase, explainPhase, type PhaseEffects } from './phase-changes.ts';
 
 /** What the next run of a rotation does, if the checks of the cluster pass. */
 export interface PhasePreview extends PhaseEffects {

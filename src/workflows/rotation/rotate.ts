@@ -1,5 +1,6 @@
 import { describeManifests } from '../../changes/manifest-reasons.ts';
 import { type RenderedDirectory, renderIfPossible } from '../../operation/cluster-directory.ts';
+import { explainPhase } from '../../operation/phase-changes.ts';
 import type { Run } from '../../operation/run.ts';
 import {
   beginRollback,
@@ -30,7 +31,6 @@ import { takeSnapshot } from '../backup/automatic-snapshot.ts';
 import { applyPhase, rejectOtherChanges, withControlPlane } from './apply-phase.ts';
 import { type RotationContext, type RotationRun, workersBehind, workersOf } from './context.ts';
 import { recordFinished } from './finished.ts';
-import { explainPhase } from './phase-changes.ts';
 import { rejectOtherPhase, settingsDigest } from './phase-files.ts';
 import { stepsOf } from './phases.ts';
 import { checkPodServer } from './pod-server.ts';

@@ -6,6 +6,7 @@ import { factsRequest, type ManagedNode } from '../../health/connect/managed-nod
 import { fullName, imagesIn, readManifest } from '../../kubernetes/api/manifest.ts';
 import { isServing, type List, PATHS, type Pod } from '../../kubernetes/api/objects.ts';
 import { renderIfPossible } from '../../operation/cluster-directory.ts';
+import { findPhaseChanges, findRotationChanges } from '../../operation/phase-changes.ts';
 import { currentRecord, isOnlyPrepared, type Journal, nextPhase } from '../../pki/rotation/journal.ts';
 import {
   findMountingPods,
@@ -25,7 +26,6 @@ import {
   workersBehind,
 } from './context.ts';
 import { type RotationDiagnostic, reportFindings } from './findings.ts';
-import { findPhaseChanges, findRotationChanges } from './phase-changes.ts';
 import { restartOnNode } from './restart-on-node.ts';
 import { awaitPhaseChecks } from './wait.ts';
 

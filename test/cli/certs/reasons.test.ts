@@ -62,21 +62,24 @@ async function committedCluster(spec: object = {}) {
   function finish(...command: readonly string[]) {
     expect(json(...command, '--dry-run').preview.action).toBe('end');
     json(...command, ...NEXT);
-    expect(repo.plan().stdout).toMatch(/no node changes.* ends/s);
+    expect(repo.plan().stdout).toMatch(/no\s+node\s+changes.*\sends/s);
   }
   return { ...cluster, advance, finish };
 }
 
-test.for(['v1.33.5', 'v1.36.2'])('all commands name the manifests of each phase of the CAs, with %s', async (version) => {
-  const { advance, finish } = await committedCluster({ kubernetesVersion: version });
-  const command = ['certs', 'rotate-ca', 'all'];
-  expect(advance(...command)[0]).toMatch(
-    /^cp1 etcd restart: \S+\/etcd\/ca-bundle.crt gains "etcd-ca" [\w:]{11}…, and etcd reads it only at startup$/,
-  );
-  advance(...command);
-  expect(advance(...command)[0]).toContain('loses "etcd-ca"');
-  finish(...command);
-});
+test.for(['v1.33.5', 'v1.36.2'])(
+  'all commands name the manifests of each phase of the CAs, with %s',
+  async (version) => {
+    const { advance, finish } = await committedCluster({ kubernetesVersion: version });
+    const command = ['certs', 'rotate-ca', 'all'];
+    expect(advance(...command)[0]).toMatch(
+      /^cp1 etcd restart: \S+\/etcd\/ca-bundle.crt gains "etcd-ca" [\w:]{11}…, and etcd reads it only at startup$/,
+    );
+    advance(...command);
+    expect(advance(...command)[0]).toContain('loses "etcd-ca"');
+    finish(...command);
+  },
+);
 
 test('all commands name the manifests of each phase of a rollback', async () => {
   const { advance, finish } = await committedCluster();

@@ -114,7 +114,9 @@ describe.runIf(hasTools)('the key for Secrets, without SSH,', { timeout: 600_000
     expect(read(world, 'nodes/cp1/etc/kubernetes/pki/encryption/providers')).toContain(old);
     expect((await next(world)).rotation.phase).toBe('encrypt');
 
-    await world.api().request(SECRETS, { method: 'POST', body: { apiVersion: 'v1', kind: 'Secret', metadata: { name: 'new' } } });
+    await world
+      .api()
+      .request(SECRETS, { method: 'POST', body: { apiVersion: 'v1', kind: 'Secret', metadata: { name: 'new' } } });
     const [fresh] = providersOn(world, 'cp1') ?? [];
     expect(storedWith(world)).toContain(fresh);
 

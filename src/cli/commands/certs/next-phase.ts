@@ -1,6 +1,7 @@
 import { join } from 'node:path';
 import { renderIfPossible } from '../../../operation/cluster-directory.ts';
 import type { ClusterOptions } from '../../../operation/load-cluster.ts';
+import { explainPhase, findPhaseChanges } from '../../../operation/phase-changes.ts';
 import {
   canRollBack,
   currentPhaseText,
@@ -20,7 +21,6 @@ import { mustRewrite } from '../../../workflows/rotation/manual/encryption.ts';
 import { advanceOnePhase, recordPrinted, reverseOnePhase } from '../../../workflows/rotation/manual/next-phase.ts';
 import { listDeliverySteps } from '../../../workflows/rotation/manual/steps.ts';
 import { findRemovedKeys, type KeyCopies } from '../../../workflows/rotation/old-keys.ts';
-import { explainPhase, findPhaseChanges } from '../../../workflows/rotation/phase-changes.ts';
 import type { PhasePreview } from '../../../workflows/rotation/preview.ts';
 import { type Io, pick } from '../../io.ts';
 import { detailedStepLines, effectsData, regeneratedLines, shortStepLines } from '../../output/delivery-text.ts';

@@ -1,9 +1,9 @@
-import { type ChangedFile, explainManifests, type ManifestChange } from '../../changes/manifest-reasons.ts';
-import { fileAt } from '../../changes/renewal.ts';
-import type { NodeFile, NodeFiles } from '../../node-files/node-files.ts';
-import { pkiInventory } from '../../pki/inventory.ts';
-import { availablePki } from '../../pki/list.ts';
-import type { KeyPair, Pki } from '../../pki/pki.ts';
+import { type ChangedFile, explainManifests, type ManifestChange } from '../changes/manifest-reasons.ts';
+import { fileAt } from '../changes/renewal.ts';
+import type { NodeFile, NodeFiles } from '../node-files/node-files.ts';
+import { pkiInventory } from '../pki/inventory.ts';
+import { availablePki } from '../pki/list.ts';
+import type { KeyPair, Pki } from '../pki/pki.ts';
 import {
   changesSigner,
   currentRecord,
@@ -12,14 +12,23 @@ import {
   type Journal,
   previousPhase,
   removesTrust,
-} from '../../pki/rotation/journal.ts';
-import { withRotation } from '../../pki/rotation/overlay.ts';
-import { previewEncryption } from '../../pki/secrets/encryption.ts';
-import { inMemory } from '../../pki/store.ts';
-import { renderCluster } from '../../render/render.ts';
-import { unlessInvalid } from '../../util/errors.ts';
-import { type Pem, SecretPem } from '../../util/secret.ts';
-import type { PhaseContext } from './context.ts';
+} from '../pki/rotation/journal.ts';
+import { withRotation } from '../pki/rotation/overlay.ts';
+import { previewEncryption } from '../pki/secrets/encryption.ts';
+import { inMemory, type PkiStore } from '../pki/store.ts';
+import { renderCluster } from '../render/render.ts';
+import { unlessInvalid } from '../util/errors.ts';
+import { type Pem, SecretPem } from '../util/secret.ts';
+import type { RenderedDirectory } from './cluster-directory.ts';
+import type { CheckedCluster } from './load-cluster.ts';
+
+/** The current phase of a rotation. */
+interface PhaseContext {
+  /** `store` is `pki/` without the overlay of the rotation. */
+  readonly run: { readonly loaded: CheckedCluster; readonly store: PkiStore };
+  readonly journal: Journal;
+  readonly rendered: Pick<RenderedDirectory, 'identities' | 'fileSets'>;
+}
 
 /** How the current phase changes the files of a node. */
 export interface PhaseChanges {
@@ -136,8 +145,7 @@ function identitiesIn(context: PhaseContext, other: Journal, hasOtherSigner: boo
 
   const ofOther = readPhase(context, other);
   if (journal.subjects.includes('service-account')) {
-    const { key, publicKeys } = ofOther.serviceAccount;
-    const differing = hasOtherSigner ? { key } : { publicKeys };
+    const differing = hasOtherSigner ? { key: REPLACED.key } : { publicKeys: ofOther.serviceAccount.publicKeys };
     return { ...identities, serviceAccount: { ...identities.serviceAccount, ...differing } };
   }
 
