@@ -1,5 +1,9 @@
 import { type ChangedFile, explainManifests, type ManifestChange } from '../../changes/manifest-reasons.ts';
+import { readManifest } from '../../kubernetes/api/manifest.ts';
 import type { NodeFiles } from '../../node-files/node-files.ts';
+import type { DirectoryChange } from '../../publish/directory.ts';
+import { MANIFEST_DIGEST } from '../../render/manifests/stamp.ts';
+import { textAt } from '../../util/json.ts';
 import type { RenderedDirectory } from '../cluster-directory.ts';
 
 /** The reasons for the manifests that a rendering changes in `nodes/`. The manifests of a new node need none. */
@@ -10,13 +14,9 @@ export function explainRegenerated({ fileSets, placed, nodes }: RenderedDirector
   const changedIn = ({ node, files }: NodeFiles) =>
     files.flatMap((file): readonly ChangedFile[] => {
       const change = changes.get(node + file.path);
-      if (change?.after) {
-        const before = change.before ?? change.recorded ?? 'missing';
-        // a recorded text has digests instead of the secrets, so the secret flags would seem to change
-        const isSecret = change.sensitive || change.recorded !== undefined;
-        // a renewal writes only a part of the rendered changes
-        return [{ file: { ...file, content: change.after }, before, isSecret }];
-      }
+      // a renewal writes only a part of the rendered changes
+      if (change?.after)
+        return [{ file: { ...file, content: change.after }, before: previousOf(change), isSecret: change.sensitive }];
 
       const certificate = node + file.path.replace(/\.key$/, '.crt');
       const isCompared = placedPaths.has(node + file.path) || placedPaths.has(certificate);
@@ -28,4 +28,13 @@ export function explainRegenerated({ fileSets, placed, nodes }: RenderedDirector
     const isNew = changed.length === fileSet.files.length && changed.every(({ before }) => typeof before === 'string');
     return isNew ? [] : explainManifests(fileSet.node, changed);
   });
+}
+
+function previousOf({ before, after, recorded }: DirectoryChange): ChangedFile['before'] {
+  if (before || !recorded) return before ?? 'missing';
+
+  // a clone has only a text without the secrets, so only the digest of a manifest shows a change
+  const digestIn = (content: Buffer | undefined) =>
+    textAt(readManifest(content ?? ''), 'metadata', 'annotations', MANIFEST_DIGEST);
+  return digestIn(recorded) === digestIn(after) ? 'unknown' : 'unread';
 }

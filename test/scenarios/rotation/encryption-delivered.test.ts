@@ -2,6 +2,16 @@ import { spawnSync } from 'node:child_process';
 import { readFileSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { describe, expect, test } from 'vitest';
+import { workspace } from '../../../src/cli/workspace.ts';
+import { renderInMemory } from '../../../src/operation/cluster-directory.ts';
+import { loadChecked } from '../../../src/operation/load-cluster.ts';
+import { withOptionalApi } from '../../../src/operation/open-cluster.ts';
+import { startRun } from '../../../src/operation/run.ts';
+import { beginJournal } from '../../../src/pki/rotation/journal.ts';
+import { retiredIn } from '../../../src/pki/secrets/encryption.ts';
+import { openPlainStore } from '../../../src/pki/store.ts';
+import type { DirectContext } from '../../../src/workflows/rotation/context.ts';
+import { checkKeys, rewriteAndRetire } from '../../../src/workflows/rotation/manual/encryption.ts';
 import { HAS_TOOLS } from '../../support/rollout-faults.ts';
 import { now } from '../../support/rotation.ts';
 import { running } from '../../support/running.ts';
@@ -9,9 +19,9 @@ import { needTool } from '../../support/tools.ts';
 import { run, sharedWorld } from '../../world/commands.ts';
 import { RSYNC, runScript, ZX } from '../../world/delivery.ts';
 import { textAt } from '../../world/json.ts';
-import { eventually, type World } from '../../world/world.ts';
+import { eventually, startWorld, type World } from '../../world/world.ts';
 
-// @module-tag slow: 200 s
+// @module-tag slow: 330 s
 const NEXT = ['encryption', 'rotate', '--next-phase', '--yes', '--force', '--settle', '0s'];
 const SECRETS = '/api/v1/namespaces/default/secrets';
 
@@ -134,3 +144,53 @@ describe.runIf(hasTools)('the key for Secrets, without SSH,', { timeout: 600_000
     run(world.dir, ['plan'], { status: 0 });
   });
 });
+
+test.runIf(HAS_TOOLS)(
+  'port-forwards replace direct connections, and no key is retired without them',
+  { timeout: 300_000 },
+  async () => {
+    const world = await startWorld({ nodes: 1 });
+    world.clusterFile({ encryption: { provider: 'secretbox' } });
+    run(world.dir, ['init', '--apply', '--yes'], { status: 0 });
+
+    const options = { dir: world.dir, trustClusterFile: true };
+    const space = workspace(options);
+    const opened = await renderInMemory({ space, loaded: await loadChecked(space, options, undefined, 'keep') });
+    const { loaded, rendered } = opened;
+    const started = startRun('test', { signal: new AbortController().signal, onEvent() {} });
+    const store = openPlainStore(world.dir);
+
+    // no server listens at this address
+    const extraArgs = [{ name: 'bind-address', values: ['127.0.0.2'] }];
+    const controlPlaneNodes = loaded.cluster.controlPlaneNodes.map((node) => ({
+      ...node,
+      apiServer: { ...node.apiServer, extraArgs },
+    }));
+    const settings = { settleMs: 0, times: { readySeconds: 30 } };
+    const rotation = {
+      ...started,
+      space,
+      store,
+      settings,
+      loaded: { ...loaded, cluster: { ...loaded.cluster, controlPlaneNodes } },
+    };
+    const journal = beginJournal(['encryption'], new Date(), {
+      from: { provider: 'secretbox:old', resources: ['secrets'] },
+    });
+
+    await withOptionalApi(started, opened, async (api) => {
+      const context = { run: rotation, journal, rendered, api } as unknown as DirectContext;
+      expect(await checkKeys(context)).toEqual([]);
+
+      const withoutEtcd = { ...rendered, identities: { ...rendered.identities, nodes: new Map() } };
+      await expect(rewriteAndRetire({ ...context, rendered: withoutEtcd })).rejects.toThrow('the old key stays');
+      expect(retiredIn(store)).toEqual([]);
+
+      const withoutNodes = { ...rendered, fileSets: [] };
+      expect(await rewriteAndRetire({ ...context, rendered: withoutNodes })).toEqual([
+        'cp1: runs an API server, but is not a control-plane node of the cluster file',
+      ]);
+      expect(retiredIn(store)).toEqual([]);
+    });
+  },
+);
