@@ -65,7 +65,8 @@ function listChanges(clone: string, line: string): readonly string[] {
   const readAll = () =>
     paths.map((path) => join(clone, 'demo', path)).map((path) => existsSync(path) && readFileSync(path, 'hex'));
   const before = readAll();
-  expectOneScreen(runOffline(clone, line));
+  // the reasons for the manifests of a rotation come on top
+  expectOneScreen(runOffline(clone, line).replace(/^ {2}\S+ restarts: .*\n(?: {4}.*\n)*/gm, ''));
   const after = readAll();
   return paths.filter((_, i) => after[i] !== before[i]);
 }

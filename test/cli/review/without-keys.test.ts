@@ -115,7 +115,8 @@ describe('a clone without keys', () => {
 
 test('`render --dry-run` shows a change once for equal nodes, without digests', () => {
   const { stdout } = bootstrap(initialized().root, 'render', '--dry-run', '--set', 'spec.scheduler.extraArgs.v=4');
-  expect(stdout.match(/--v=4/g)).toHaveLength(1);
+  expect(stdout.match(/- --v=4/g)).toHaveLength(1);
+  expect(stdout.match(/^kube-scheduler restarts: --v=4 is new$/gm)).toHaveLength(1);
   expect(stdout).toMatch(/\(the same change on cp2, cp3\).*kube-scheduler.yaml, also on cp2, cp3\n/s);
   expect(stdout).not.toContain('digest');
 });

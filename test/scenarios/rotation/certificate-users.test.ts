@@ -92,7 +92,9 @@ test('each run fits on a screen, with its manifests and one list of steps for al
     const { stdout, stderr } = bootstrap(dir, ...NEXT.with(2, 'all'));
     // the warning is about the loopback address of this test
     expect(stderr.replace(/.*bind-address.*\n/g, '')).toBe('');
-    expect(stdout.split('\n').length).toBeLessThan(32);
+    // the reasons for the manifests come on top, once for all nodes
+    expect(stdout.match(/etcd restarts/g)?.length ?? 0).toBeLessThan(2);
+    expect(stdout.replace(/^ {2}\S+ restarts: .*\n(?: {4}.*\n)*/gm, '').split('\n').length).toBeLessThan(24);
     expect(stdout).toContain(summary);
     expect(stdout).toContain('Run a delivery script for cp1, cp2, cp3, cp4 and cp5');
   }
