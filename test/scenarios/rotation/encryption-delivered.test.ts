@@ -155,7 +155,7 @@ test.runIf(HAS_TOOLS)(
 
     const options = { dir: world.dir, trustClusterFile: true };
     const space = workspace(options);
-    const opened = await renderInMemory({ space, loaded: await loadChecked(space, options, undefined, 'keep') });
+    const opened = await renderInMemory({ space, loaded: await loadChecked(space, {}, undefined, 'keep') });
     const { loaded, rendered } = opened;
     const started = startRun('test', { signal: new AbortController().signal, onEvent() {} });
     const store = openPlainStore(world.dir);
