@@ -1,4 +1,6 @@
+import { describeManifests } from '../../changes/manifest-reasons.ts';
 import { type RenderedDirectory, renderIfPossible } from '../../operation/cluster-directory.ts';
+import { explainPhase } from '../../operation/phase-changes.ts';
 import type { Run } from '../../operation/run.ts';
 import {
   beginRollback,
@@ -100,6 +102,7 @@ async function completePhase(context: RotationContext): Promise<Journal> {
 
   if (nextAction(journal) === 'place') {
     run.onEvent({ kind: 'phase', phase, text, isVerified: false });
+    for (const line of describeManifests(explainPhase(context).manifests)) run.note(line);
     await applyPhase(context, run.loaded.cluster.controlPlaneNodes);
     journal = await writeJournal(run.store, markTime(journal, 'placed', new Date()));
   } else {
