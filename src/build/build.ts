@@ -3,6 +3,7 @@ import { basename, join, relative } from 'node:path';
 import { fileURLToPath } from 'node:url';
 import { type BuildOptions, build, type Metafile, type Plugin } from 'esbuild';
 import { writeCodeCache } from './code-cache.ts';
+import { writeLibrary } from './library.ts';
 import { writeLicences } from './licences.ts';
 
 /**
@@ -35,8 +36,9 @@ const SEPARATE_MODULES: Readonly<Record<string, { readonly imported: RegExp; rea
 /** Exports of a separate module in addition to those that `export *` provides. */
 const MORE_EXPORTS: Readonly<Record<string, string>> = {
   handlebars: "export { default } from 'handlebars';",
-  // code-cache.ts calls it
-  main: "export { startProgram } from './src/util/run-program.ts';",
+  // code-cache.ts calls the first, and library.ts the second. With `require`, commands do not load the library's modules
+  main: `export { startProgram } from './src/util/run-program.ts';
+    export const library = () => require('./src/library/library.ts');`,
 };
 
 const redirectToSeparateModules: Plugin = {
@@ -140,5 +142,6 @@ for (const [name, { source }] of Object.entries(SEPARATE_MODULES)) {
 }
 
 writeLicences(root, outdir, metafiles);
+await writeLibrary(root, outdir);
 await writeCodeCache(outdir);
 await chmod(join(outdir, 'bootstrap.cjs'), 0o755);

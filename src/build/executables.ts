@@ -4,6 +4,7 @@ import { existsSync, mkdirSync, readdirSync, readFileSync, writeFileSync } from 
 import { join, relative } from 'node:path';
 import { build } from 'esbuild';
 import { options } from './build.ts';
+import { LIBRARY_FILES } from './library.ts';
 import { signProgram, withoutSignature } from './mach-o.ts';
 
 /** Platform → the npm package with its Node.js, and the package's checksum. Each is the newest release on npm. */
@@ -85,7 +86,8 @@ function packageFiles(root: string): readonly string[] {
       .filter((entry) => entry.isFile() && !/\.cache$|^bootstrap\.cjs$/.test(entry.name))
       .map((entry) => relative(root, join(entry.parentPath, entry.name))),
   );
-  return ['package.json', ...files.sort()];
+  const ofLibrary = Object.values(LIBRARY_FILES).map((name) => join('dist', name));
+  return ['package.json', ...files.filter((file) => !ofLibrary.includes(file)).sort()];
 }
 
 /**

@@ -4,12 +4,13 @@ import { fileURLToPath } from 'node:url';
 import { Ajv2020 } from 'ajv/dist/2020.js';
 import standaloneCode from 'ajv/dist/standalone/index.js';
 import { build } from 'esbuild';
+import { compile } from 'json-schema-to-typescript';
 import { writeHistories } from './histories.ts';
 import { compileTemplates } from './templates.ts';
 
 /**
  * Generates `src/generated`: standalone validators, precompiled templates, and the joined data of all Kubernetes versions, so that
- * commands do not need to do this at run time.
+ * commands do not need to do this at run time. Also the type of the cluster file, for the library.
  */
 
 const root = fileURLToPath(new URL('../..', import.meta.url));
@@ -53,6 +54,17 @@ await writeValidators('validate-cluster.ts', [cluster], {
 await writeValidators('validate-plan.ts', [await readJson('src/rollout/plan/plan.schema.json')], {
   validatePlan: 'plan',
 });
+
+await writeFile(
+  join(out, 'cluster-file.ts'),
+  await compile(cluster, 'ClusterFile', {
+    bannerComment: '// Generated from cluster.schema.json.',
+    // plain arrays instead of tuples, so that the result of `map` can be assigned
+    ignoreMinAndMaxItems: true,
+    readonly: true,
+    undefinedOptionalProperties: true,
+  }),
+);
 
 await compileTemplates(root, out);
 await writeHistories(root, out);

@@ -1,10 +1,10 @@
 import { allNodes, type Cluster, type ClusterNode } from '../config/cluster.ts';
 import { chosenNodes } from '../operation/nodes.ts';
 import type { Run } from '../operation/run.ts';
+import { parseTime } from '../operation/time-option.ts';
 import { BootstrapError } from '../util/errors.ts';
 import type { NodeOptions } from './command-parts.ts';
 import type { Parsed } from './option-table.ts';
-import { parseTime } from './output/format.ts';
 import { withRun } from './run.ts';
 import type { NEW_MACHINES } from './shared-options.ts';
 import type { OpenedCluster } from './workspace.ts';

@@ -3,7 +3,7 @@ import { join } from 'node:path';
 import type { Workspace } from '../operation/load-cluster.ts';
 import { readReplaced, undeliveredByNode } from '../pki/records/undelivered.ts';
 import { openPlainStore } from '../pki/store.ts';
-import { listed } from '../util/text.ts';
+import { describeOutdatedUserData } from '../workflows/user-data/outdated-warning.ts';
 import type { CommonOptions } from './command-parts.ts';
 import { processIo } from './io.ts';
 import { reportRenewal, warnOfUndelivered } from './output/undelivered-text.ts';
@@ -43,13 +43,8 @@ export function watchNodes(command: string, options: WatchOptions) {
     },
 
     async warnOfOutdatedUserData(): Promise<void> {
-      // return before the import, which most clusters do not need
-      if (!spaceToCheck || !existsSync(join(spaceToCheck.dir, 'user-data'))) return;
-
-      const { findOutdatedUserData } = await import('../workflows/user-data/outdated.ts');
-      const files = (await findOutdatedUserData(spaceToCheck, options, [...changedPaths])).map(spaceToCheck.show);
-      if (files.length)
-        processIo(options).warn(`user-data is now outdated: ${listed(files, 8)}; regenerate or delete it`);
+      const text = spaceToCheck && (await describeOutdatedUserData(spaceToCheck, options, [...changedPaths]));
+      if (text) processIo(options).warn(text);
     },
 
     async noteOverrides(): Promise<void> {

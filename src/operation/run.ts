@@ -1,8 +1,15 @@
+import { setMaxListeners } from 'node:events';
+import { join } from 'node:path';
 import type { ApplyEvent } from '../rollout/events.ts';
 import type { WorkerContext } from '../rollout/workers/roll-out.ts';
+import { writeFileAtomic } from '../util/atomic-file.ts';
 import { BootstrapError, type Diagnostic, errorText } from '../util/errors.ts';
-import { thisUser } from '../util/lock.ts';
+import { acquireLock, thisUser } from '../util/lock.ts';
 import { log, recordSpan } from '../util/log.ts';
+import { checkTimeoutFactor } from '../util/timeouts.ts';
+import type { Workspace } from './load-cluster.ts';
+import { VERSION_FILE } from './own-files.ts';
+import { packageVersion } from './workspace.ts';
 
 /** Progress events of a workflow. `src/cli` prints them. */
 type RunEvent =
@@ -83,4 +90,34 @@ export function startRun(command: string, { signal, onEvent }: Pick<Run, 'signal
       }
     },
   };
+}
+
+export interface RunOptions {
+  /** Shown to others while it holds the locks, such as `bootstrap apply`. */
+  readonly command: string;
+  /** The cluster directory to lock, if the command changes it or the machines. */
+  readonly locked?: Pick<Workspace, 'dir'> | undefined;
+  /** The message at the first signal. */
+  readonly saying?: string | undefined;
+}
+
+/** Runs a workflow that uses the network, with the lock of the directory if it changes something. */
+export async function runWorkflow<T>(
+  { command, locked }: RunOptions,
+  control: Pick<Run, 'signal' | 'onEvent'>,
+  work: (run: Run, followsKilledRun: boolean) => Promise<T>,
+): Promise<T> {
+  checkTimeoutFactor();
+  // 0 removes the limit, because every pending request to a node adds a listener
+  setMaxListeners(0, control.signal);
+
+  const lock = locked && acquireLock(locked.dir, command, new Date());
+  try {
+    const result = await work(startRun(command, control), lock?.wasAbandoned === true);
+    // records which version has changed the cluster. Only `bootstrap version` reads it, so a failure is ignored
+    if (locked) await writeFileAtomic(join(locked.dir, VERSION_FILE), `${packageVersion()}\n`, 0o644).catch(() => {});
+    return result;
+  } finally {
+    lock?.release();
+  }
 }

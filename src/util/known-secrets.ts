@@ -1,3 +1,4 @@
+import type { Diagnostic } from './errors.ts';
 import { type SecretScope, SecretSearch } from './secret-search.ts';
 
 /**
@@ -58,3 +59,12 @@ export const hasFilterFailed = (): boolean => hasFailed;
 /** How often a text has one of the secret values. A text with fewer than it was rendered with has earlier ones, which are unknown. */
 export const countSecrets = (text: Buffer | string): number =>
   known.values.size ? searchFor('values').count(text.toString(), 'asValues') : 0;
+
+/** Messages quote values, so even a secret that is an ordinary word is recognized there. */
+export function withoutSecrets(diagnostic: Diagnostic): Diagnostic {
+  const message = diagnostic.message.replace(/"[^"]*"/g, (quoted) => hideSecrets(quoted, 'asValues'));
+  const origin = diagnostic.at?.origin;
+  if (origin?.kind !== 'option') return { ...diagnostic, message };
+  const at = { path: diagnostic.at?.path ?? '', origin: { ...origin, text: hideSecrets(origin.text, 'asValues') } };
+  return { ...diagnostic, message, at };
+}

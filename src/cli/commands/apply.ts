@@ -1,4 +1,5 @@
 import { NO_SCHEDULABLE_NODE } from '../../kubernetes/api/schedulable.ts';
+import { rolloutTimes } from '../../operation/rollout-times.ts';
 import { planChanges, plansInFileOrder } from '../../rollout/plan/has-changes.ts';
 import { readPlanDocument } from '../../rollout/plan/plan-document.ts';
 import type { Plan } from '../../rollout/plan/types.ts';
@@ -14,7 +15,6 @@ import { noteRendered } from '../output/render-text.ts';
 import { adviseKubelets } from '../rollout/advise-kubelets.ts';
 import { objectsAlone } from '../rollout/apply-objects.ts';
 import { type ApplyOptions, exitStatusWithSkipped, rolloutRequest, withRollout } from '../rollout/rollout-request.ts';
-import { rolloutTimes } from '../rollout/rollout-times.ts';
 import { keyProgress, type OpenedCluster, openCluster } from '../workspace.ts';
 import { plan, planOpened, readPlanFile, tasksFor } from './plan.ts';
 

@@ -5,13 +5,13 @@ import { editorSchemaText } from '../../config/schema/editor-schema.ts';
 import { withHiddenSecrets } from '../../config/secrets.ts';
 import { toJson } from '../../config/tree.ts';
 import { load, loadChecked, withAddonWarnings } from '../../operation/load-cluster.ts';
+import { givenIdentity } from '../../operation/unlock.ts';
 import { notChecked } from '../../render/render.ts';
 import { BootstrapError, describeDiagnostic, EXIT_STATUS } from '../../util/errors.ts';
 import { count } from '../../util/text.ts';
 import type { CommonOptions } from '../command-parts.ts';
 import { processIo } from '../io.ts';
 import { diagnosticData, machinesIn, placeData, reportDiagnostics } from '../output/format.ts';
-import { givenIdentity } from '../unlock.ts';
 import { workspace } from '../workspace.ts';
 
 /** `config validate`: finds all errors that can be found without keys or nodes. */

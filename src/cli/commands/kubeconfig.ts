@@ -7,6 +7,7 @@ import { CLIENT_SECRET_HINT } from '../../config/sections/access.ts';
 import { readManifest } from '../../kubernetes/api/manifest.ts';
 import { type RenderedCluster, type RenderedDirectory, renderInMemory } from '../../operation/cluster-directory.ts';
 import { prepareSecretFiles } from '../../operation/gitignore.ts';
+import { parseTime } from '../../operation/time-option.ts';
 import { day } from '../../pki/checks/life.ts';
 import type { Authority } from '../../pki/pki.ts';
 import { issueUserCertificate, READERS, readerUser } from '../../pki/reader.ts';
@@ -22,7 +23,7 @@ import { DAY_MS, HOUR_MS } from '../../util/time-units.ts';
 import type { OptionsOf } from '../command-parts.ts';
 import type { KUBECONFIG_OPTIONS } from '../definitions/secure.ts';
 import type { Io } from '../io.ts';
-import { parseTime, reportDiagnostics } from '../output/format.ts';
+import { reportDiagnostics } from '../output/format.ts';
 import { openCluster } from '../workspace.ts';
 
 type KubeconfigOptions = OptionsOf<typeof KUBECONFIG_OPTIONS>;

@@ -9,6 +9,7 @@ import { BootstrapError, type Diagnostic, EXIT_STATUS, warning } from '../../uti
 import { convertFileError } from '../../util/file-error.ts';
 import { workTreeRoot } from '../../util/git.ts';
 import { removeRunDirsNow, terminateProgramsNow } from '../../util/run-program.ts';
+import { shownPath } from '../../util/shown-path.ts';
 import { compareTexts, count, groupByKey, listed } from '../../util/text.ts';
 import type { Review } from '../../workflows/review/review.ts';
 import { type Entry, openRevision, type Revision } from '../../workflows/review/revision.ts';
@@ -18,7 +19,7 @@ import type { PLAN_OPTIONS } from '../definitions/change.ts';
 import { clusterTable, expandPattern, nameMatcher, warnOfSkippedClusters, worstStatus } from '../each-cluster.ts';
 import { type Io, onSignal, processIo } from '../io.ts';
 import type { Parsed } from '../option-table.ts';
-import { errorData, reportDiagnostics, reportError, shownPath, withoutFences, wrap } from '../output/format.ts';
+import { errorData, reportDiagnostics, reportError, withoutFences, wrap } from '../output/format.ts';
 import { hasChanges, reviewData, reviewSections, reviewSummary } from '../output/review-text.ts';
 import { workspace } from '../workspace.ts';
 

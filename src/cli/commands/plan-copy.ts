@@ -1,5 +1,7 @@
 import { join, resolve } from 'node:path';
 import type { Workspace } from '../../operation/load-cluster.ts';
+import { rolloutTimes } from '../../operation/rollout-times.ts';
+import { parseTime } from '../../operation/time-option.ts';
 import { isEncrypted } from '../../pki/store.ts';
 import { BootstrapError } from '../../util/errors.ts';
 import { scaled } from '../../util/timeouts.ts';
@@ -9,8 +11,6 @@ import { type DeliverySource, isComplete, sourceInMemory, sourceOnDisk } from '.
 import type { OptionsOf } from '../command-parts.ts';
 import type { PLAN_OPTIONS } from '../definitions/change.ts';
 import { processIo, readStdin } from '../io.ts';
-import { parseTime } from '../output/format.ts';
-import { rolloutTimes } from '../rollout/rollout-times.ts';
 import { withRun } from '../run.ts';
 import { printCompletely } from '../streams.ts';
 import { unlock } from '../unlock.ts';

@@ -1,6 +1,8 @@
 import { join, resolve } from 'node:path';
+import { directoryAccess } from '../../operation/caller.ts';
 import { mayHaveMachines } from '../../operation/directory/endpoints.ts';
 import { describePodChanges, type ServePlan, servedData, serveFolder } from '../../operation/served-pods.ts';
+import { parseTime } from '../../operation/time-option.ts';
 import { wasRendered } from '../../publish/directory.ts';
 import { BootstrapError } from '../../util/errors.ts';
 import { shellQuoted } from '../../util/posix-quote.ts';
@@ -9,11 +11,11 @@ import { type Rendered, renderDirectory, renderForReview } from '../../workflows
 import type { OptionsOf } from '../command-parts.ts';
 import type { RENDER_OPTIONS } from '../definitions/change.ts';
 import { type Data, type Io, processIo } from '../io.ts';
-import { parseTime, rejectionsData, reportDiagnostics } from '../output/format.ts';
+import { rejectionsData, reportDiagnostics } from '../output/format.ts';
 import { deliverySteps, noteRendered, renderedData, renderedDiff, renderedLines } from '../output/render-text.ts';
 import { printCompletely } from '../streams.ts';
 import { hasNoKeys } from '../unlock.ts';
-import { directoryAccess, keyProgress, openForRenewal, workspace } from '../workspace.ts';
+import { callerOf, keyProgress, openForRenewal, workspace } from '../workspace.ts';
 
 /** `render`: reads the options, runs the workflow, and prints its result. */
 export async function render(options: OptionsOf<typeof RENDER_OPTIONS>): Promise<number> {
@@ -24,7 +26,7 @@ export async function render(options: OptionsOf<typeof RENDER_OPTIONS>): Promise
   const { dryRun = false } = options;
   const renewBefore = options.renewBefore === undefined ? undefined : parseTime('--renew-before', options.renewBefore);
 
-  const access = directoryAccess(io, space, 'bootstrap render', options);
+  const access = directoryAccess(callerOf(io), space, 'bootstrap render', options);
   const out = options.out === undefined ? undefined : resolve(options.out);
   const request = { ...options, out, dryRun, renewBefore, onKey: keyProgress(io) };
   const isKeyless = dryRun && hasNoKeys(io, space);

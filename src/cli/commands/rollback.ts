@@ -1,3 +1,4 @@
+import { rolloutTimes } from '../../operation/rollout-times.ts';
 import { planChanges } from '../../rollout/plan/has-changes.ts';
 import { planData } from '../../rollout/plan/plan-data.ts';
 import { BootstrapError, EXIT_STATUS } from '../../util/errors.ts';
@@ -9,7 +10,6 @@ import { appliedData } from '../output/apply-text.ts';
 import { reportDiagnostics } from '../output/format.ts';
 import { planText } from '../output/plan-text.ts';
 import { exitStatusWithSkipped, rolloutRequest, warnAboutSkipped, withRollout } from '../rollout/rollout-request.ts';
-import { rolloutTimes } from '../rollout/rollout-times.ts';
 import { openCluster } from '../workspace.ts';
 
 /** `rollback`: returns nodes to a revision stored on them, with the same health checks as `apply`. */

@@ -8,6 +8,7 @@ import { mayHaveMachines } from '../../operation/directory/endpoints.ts';
 import { loadChecked } from '../../operation/load-cluster.ts';
 import { selectNodes } from '../../operation/nodes.ts';
 import type { OpenRequest } from '../../operation/open-cluster.ts';
+import { givenIdentity } from '../../operation/unlock.ts';
 import { EXIT_STATUS } from '../../util/errors.ts';
 import { observeCluster, observeThroughApi } from '../../workflows/status/observe-cluster.ts';
 import type { OptionsOf } from '../command-parts.ts';
@@ -17,7 +18,7 @@ import { reportDiagnostics } from '../output/format.ts';
 import { metricsText } from '../output/status-metrics.ts';
 import { isUnknown, statusText } from '../output/status-text.ts';
 import { withRun } from '../run.ts';
-import { givenIdentity, unlock } from '../unlock.ts';
+import { unlock } from '../unlock.ts';
 import { openCluster } from '../workspace.ts';
 
 /** `status`: shows the state of the nodes and their problems. Returns 2 if there are any. */

@@ -5,6 +5,7 @@ import { statusOf } from '../../health/checks/status/status-of.ts';
 import { renderInMemory } from '../../operation/cluster-directory.ts';
 import { ignoreSecretFiles } from '../../operation/gitignore.ts';
 import { selectNodes } from '../../operation/nodes.ts';
+import { packageVersion } from '../../operation/workspace.ts';
 import { writeFileAtomic } from '../../util/atomic-file.ts';
 import { BootstrapError, describeDiagnostic, diagnosticsOf } from '../../util/errors.ts';
 import { packFiles } from '../../util/tar.ts';
@@ -26,7 +27,7 @@ import type { OptionsOf } from '../command-parts.ts';
 import type { SUPPORT_OPTIONS } from '../definitions/operate.ts';
 import { processIo } from '../io.ts';
 import { withRun } from '../run.ts';
-import { openCluster, packageVersion, workspace } from '../workspace.ts';
+import { openCluster, workspace } from '../workspace.ts';
 import { statusData } from './status.ts';
 
 /** `support`: writes an archive for a bug report. Whatever cannot be read is replaced by its error. */

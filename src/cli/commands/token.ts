@@ -1,6 +1,7 @@
 import { randomBytes } from 'node:crypto';
 import type { ApiClient } from '../../clients/api-client.ts';
 import { beginApiChange, type ConnectedCluster, withApi } from '../../operation/open-cluster.ts';
+import { parseTime } from '../../operation/time-option.ts';
 import { CLUSTER_INFO_PATH } from '../../render/check/cluster-rules.ts';
 import { hidesClusterInfo } from '../../render/check/rules.ts';
 import { authorityOf } from '../../render/credentials/kubeconfig.ts';
@@ -9,7 +10,7 @@ import { caHashes, createToken, deleteToken, joinCommand, listTokens, workerGrou
 import type { CommonOptions, OptionsOf } from '../command-parts.ts';
 import type { TOKEN_CREATE_OPTIONS } from '../definitions/nodes.ts';
 import type { Io } from '../io.ts';
-import { parseTime, table } from '../output/format.ts';
+import { table } from '../output/format.ts';
 import { withRun } from '../run.ts';
 import { requireCompleteOutput } from '../streams.ts';
 import { openCluster } from '../workspace.ts';

@@ -5,10 +5,10 @@ import valid from 'semver/functions/valid.js';
 import { API_VERSION, OLD_API_VERSION } from '../../config/api-version.ts';
 import { DEFAULT_VERSION, KNOWN_MINORS } from '../../kubernetes/versions/version.ts';
 import { VERSION_FILE } from '../../operation/own-files.ts';
+import { packageVersion } from '../../operation/workspace.ts';
 import type { CommonOptions } from '../command-parts.ts';
 import { processIo } from '../io.ts';
 import { list } from '../output/format.ts';
-import { packageVersion } from '../workspace.ts';
 
 /** Versions of kubeadm's configuration that `init --from-kubeadm` reads. */
 const KUBEADM_API_VERSIONS = ['v1beta2', 'v1beta3', 'v1beta4'];

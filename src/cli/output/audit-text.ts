@@ -1,11 +1,11 @@
 import { CIS_BENCHMARK, CIS_CHECKS } from '../../kubernetes/cis-checks.ts';
 import type { Workspace } from '../../operation/load-cluster.ts';
+import { packageVersion } from '../../operation/workspace.ts';
 import type { Verdict } from '../../render/check/audit.ts';
 import type { Located } from '../../util/errors.ts';
 import { count, listed } from '../../util/text.ts';
 import type { AuditResult } from '../../workflows/audit.ts';
 import type { TextOptions } from '../io.ts';
-import { packageVersion } from '../workspace.ts';
 import { wrap } from './format.ts';
 
 /** A finding with the setting that causes it, and how to fix it. */

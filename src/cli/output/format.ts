@@ -1,7 +1,5 @@
-import { isAbsolute, relative, resolve } from 'node:path';
 import type { RuleError } from '../../changes/reject-changes.ts';
 import type { Rejection } from '../../changes/rejection.ts';
-import { parseDuration } from '../../kubernetes/values/duration.ts';
 import { nothingChanged } from '../../util/changed.ts';
 import {
   BootstrapError,
@@ -12,12 +10,9 @@ import {
   uniqueDiagnostics,
 } from '../../util/errors.ts';
 import type { Json } from '../../util/json.ts';
-import { hideSecrets } from '../../util/known-secrets.ts';
-import { shellQuoted } from '../../util/posix-quote.ts';
+import { withoutSecrets } from '../../util/known-secrets.ts';
 import { capitalized, count } from '../../util/text.ts';
-import { DAY_MS } from '../../util/time-units.ts';
 import { withSlowHint } from '../../util/timeouts.ts';
-import type { CommonOptions } from '../command-parts.ts';
 import type { Io, TextOptions } from '../io.ts';
 import { isNews } from './repeats.ts';
 
@@ -125,38 +120,6 @@ export function advisedAs(text: string, program: string): string {
   );
 }
 
-/** A path for messages: relative to the current directory if that is short. */
-export function shownPath(path: string): string {
-  const short = relative(process.cwd(), path) || '.';
-  const levelsUp = short.split('/').filter((part) => part === '..').length;
-  return isAbsolute(short) || levelsUp > 2 ? path : short;
-}
-
-/** The options that select the cluster of a command line, for commands in messages: ` --dir prod`, or nothing. */
-export function clusterFlagsOf({
-  dir = '.',
-  file,
-  profile = [],
-}: Pick<CommonOptions, 'dir' | 'file' | 'profile'>): string {
-  const flag = (name: string, path: string, usual: string) =>
-    path === usual ? '' : ` ${name} ${shellQuoted(shownPath(path))}`;
-  const ownFile = resolve(dir, 'cluster.yaml');
-  const profiles = profile.length ? ` --profile ${shellQuoted(profile.join())}` : '';
-  return flag('--dir', resolve(dir), process.cwd()) + flag('--file', resolve(file ?? ownFile), ownFile) + profiles;
-}
-
-/**
- * Parses a time option: `10m`, `720h` or `30d`.
- * @returns milliseconds.
- * @throws BootstrapError `usage`
- */
-export function parseTime(option: string, text: string): number {
-  const days = /^(\d{1,5})d$/.exec(text)?.[1];
-  const ms = days === undefined ? parseDuration(text) : Number(days) * DAY_MS;
-  if (ms !== undefined && ms >= 0) return ms;
-  throw new BootstrapError('usage', `${option} ${text}: not a time such as 10m, 720h or 30d`);
-}
-
 /** A command in backticks counts as one word, so that it can be copied. */
 const WORDS = /(?:`[^`]*`|[^ `]|`)+/g;
 
@@ -242,15 +205,6 @@ export function paintedDiff(lines: readonly string[], color: TextOptions['color'
     if (line.startsWith('-')) return color.red(line);
     return line.startsWith('@@') ? color.cyan(line) : line;
   });
-}
-
-/** Messages quote values, so even a secret that is an ordinary word is recognized there. */
-function withoutSecrets(diagnostic: Diagnostic): Diagnostic {
-  const message = diagnostic.message.replace(/"[^"]*"/g, (quoted) => hideSecrets(quoted, 'asValues'));
-  const origin = diagnostic.at?.origin;
-  if (origin?.kind !== 'option') return { ...diagnostic, message };
-  const at = { path: diagnostic.at?.path ?? '', origin: { ...origin, text: hideSecrets(origin.text, 'asValues') } };
-  return { ...diagnostic, message, at };
 }
 
 export function reportDiagnostics(diagnostics: readonly Diagnostic[], io: Io): void {

@@ -1,7 +1,6 @@
-import { day, leftInWords } from '../../pki/checks/life.ts';
-import { UNDELIVERED, type Undelivered } from '../../pki/records/undelivered.ts';
-import { listed } from '../../util/text.ts';
+import type { Undelivered } from '../../pki/records/undelivered.ts';
 import { DAY_MS } from '../../util/time-units.ts';
+import { describeUrgent, HOW_TO_DELIVER, isUrgent, undeliveredText } from '../../workflows/certs/undelivered.ts';
 import type { Io } from '../io.ts';
 
 export const undeliveredData = (undelivered: readonly Undelivered[]) =>
@@ -12,27 +11,10 @@ export const undeliveredData = (undelivered: readonly Undelivered[]) =>
     certificates,
   }));
 
-export const isUrgent = ({ state }: Undelivered): boolean => state !== 'ok';
-
-/** When the installed certificates of these nodes expire. */
-function undeliveredText(undelivered: readonly Undelivered[]): string {
-  const nodes = listed(
-    undelivered.map(({ node }) => node),
-    5,
-  );
-  const first = Math.min(...undelivered.map(({ notAfter }) => notAfter));
-  return `renewed certificates have not been seen on ${nodes}: the installed ones expire on ${day(first)} (${leftInWords(first, Date.now())})`;
-}
-
-const HOW_TO_DELIVER = [
-  'over SSH, run `bootstrap certs renew --apply`. Without SSH, see docs/guides/certs.md#renew-without-ssh',
-  `the scripts in nodes/.delivery record their delivery, and \`bootstrap certs check --live\` confirms any other; without access to the nodes, delete pki/${UNDELIVERED}`,
-];
-
 /** Warns if installed certificates expire soon, also with --quiet. */
 export function warnOfUndelivered(io: Io, undelivered: readonly Undelivered[]): void {
-  const urgent = undelivered.filter(isUrgent);
-  if (urgent.length) io.warn([undeliveredText(urgent), ...HOW_TO_DELIVER].join('\n  '));
+  const text = describeUrgent(undelivered);
+  if (text) io.warn(text);
 }
 
 /** Like {@link warnOfUndelivered}, but also reports certificates that have time left. */

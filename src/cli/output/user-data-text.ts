@@ -1,6 +1,5 @@
 import { KEPT_ON_THE_MACHINE, PROVIDERS } from '../../publish/user-data/providers.ts';
 import { bucketOf, type UserData, type UserDataSettings } from '../../publish/user-data/user-data.ts';
-import type { CreatedToken } from '../../rollout/token.ts';
 import { describeDiagnostic } from '../../util/errors.ts';
 import { shellQuoted } from '../../util/posix-quote.ts';
 import { listed } from '../../util/text.ts';
@@ -61,9 +60,6 @@ export function userDataData(
 
 export const NEEDS_RUN =
   'do not start a machine with this user-data: only a run without --dry-run saves the keys and records, provides the token, or uploads the files';
-
-export const newTokenText = ({ id }: CreatedToken, group: string): string =>
-  `Created a new token for ${group} (ID ${id}). Machines cannot join with earlier user-data of this group: update your launch template.`;
 
 /** The warning about keys, and the next steps. With `--verbose`, also what the machines do. */
 export function adviceText(result: UserDataResult, settings: UserDataSettings, io: TextOptions): readonly string[] {

@@ -1,5 +1,6 @@
 import type { SeenApi } from '../../health/connect/find-api.ts';
 import { continuesOpenWork } from '../../operation/open-work.ts';
+import { bootSeconds } from '../../operation/rollout-times.ts';
 import { notRegistered } from '../../rollout/objects/mark-nodes.ts';
 import { objectData, poolsData } from '../../rollout/plan/plan-data.ts';
 import { BootstrapError, EXIT_STATUS } from '../../util/errors.ts';
@@ -15,7 +16,6 @@ import { warnOfUndelivered } from '../output/undelivered-text.ts';
 import { withRun } from '../run.ts';
 import { openCluster, workspace } from '../workspace.ts';
 import { type ApplyOptions, confirm, rejectIfCannotAsk } from './rollout-request.ts';
-import { bootSeconds } from './rollout-times.ts';
 
 /** `apply --objects`: connects only to the API, not to machines. */
 export async function objectsAlone(options: ApplyOptions, tasks: PhaseListBuilder, planFile?: string): Promise<number> {

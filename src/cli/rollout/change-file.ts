@@ -1,6 +1,7 @@
 import { unifiedDiff } from '../../config/edit/unified-diff.ts';
 import type { Workspace } from '../../operation/load-cluster.ts';
 import { nodeOptions } from '../../operation/nodes.ts';
+import { rolloutTimes } from '../../operation/rollout-times.ts';
 import { listsNodes } from '../../render/context.ts';
 import {
   applyChange,
@@ -20,7 +21,6 @@ import type { FILE_CHANGE } from '../shared-options.ts';
 import { unlock } from '../unlock.ts';
 import { type OpenedCluster, withLock, workspace } from '../workspace.ts';
 import { type ApplyOptions, rejectIfCannotAsk } from './rollout-request.ts';
-import { rolloutTimes } from './rollout-times.ts';
 
 /** Options of commands that change the cluster file and then apply it. */
 export type ChangeOptions = ApplyOptions & Parsed<typeof FILE_CHANGE>;

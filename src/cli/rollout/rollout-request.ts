@@ -2,6 +2,7 @@ import { hostname } from 'node:os';
 import { allNodes, type Cluster } from '../../config/cluster.ts';
 import type { Workspace } from '../../operation/load-cluster.ts';
 import { type NodeSelection, selectNodes } from '../../operation/nodes.ts';
+import { rolloutTimes } from '../../operation/rollout-times.ts';
 import type { Run } from '../../operation/run.ts';
 import type { Renewal } from '../../pki/checks/assess.ts';
 import { BootstrapError, EXIT_STATUS, errorTextOn, isTimeout } from '../../util/errors.ts';
@@ -17,7 +18,6 @@ import { isNews } from '../output/repeats.ts';
 import { withRun } from '../run.ts';
 import type { DRY_RUN, NODES, ROLLOUT } from '../shared-options.ts';
 import type { OpenedCluster } from '../workspace.ts';
-import { rolloutTimes } from './rollout-times.ts';
 
 /**
  * The request for a workflow that changes machines: nodes, timeouts, and functions that show the plan and ask the user.

@@ -19,6 +19,8 @@ const opened = new Map<string, SecretText>();
 /** The cached text of an age file; undefined if it has not been opened yet. */
 export const openedText = (encrypted: string): string | undefined => opened.get(encrypted)?.reveal();
 
+export const forgetOpenedTexts = (): void => opened.clear();
+
 /** Loads the library on first use: this takes about 40 ms, and most directories are not encrypted. */
 const loadAge = () => import('./age-library.ts');
 

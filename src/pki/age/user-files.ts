@@ -20,6 +20,8 @@ const opened = new Map<string, Buffer>();
 /** Undefined if the file was not decrypted. */
 export const openedUserFile = (path: string): Buffer | undefined => opened.get(path);
 
+export const forgetUserFiles = (): void => opened.clear();
+
 /** The absolute paths of the encrypted addon files of a cluster directory. */
 export function encryptedAddonFiles(dir: string): readonly string[] {
   return ADDON_FOLDERS.map((name) => join(dir, name))

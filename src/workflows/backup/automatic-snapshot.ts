@@ -4,6 +4,7 @@ import { etcdRead } from '../../clients/etcd-client.ts';
 import { clientOf } from '../../operation/connections.ts';
 import { rejectLosses } from '../../operation/losses.ts';
 import type { Run } from '../../operation/run.ts';
+import { AUTOMATIC, FOLDER } from '../../operation/snapshot-files.ts';
 import { AUTOMATIC_SNAPSHOTS } from '../../render/layout.ts';
 import { etcdClientURL } from '../../render/view/common.ts';
 import { removeFiles } from '../../util/atomic-file.ts';
@@ -23,7 +24,6 @@ import {
   takenAt,
   timeInName,
 } from './snapshot.ts';
-import { AUTOMATIC, FOLDER } from './snapshot-files.ts';
 
 export const KEPT_SNAPSHOTS = 5;
 

@@ -8,6 +8,7 @@ import type { UploadBucket } from '../../config/sections/user-data.ts';
 import { type ClusterDirectory, type RenderedCluster, renderInMemory } from '../../operation/cluster-directory.ts';
 import { withCluster } from '../../operation/open-cluster.ts';
 import type { Run } from '../../operation/run.ts';
+import { SNAPSHOT_FOLDERS } from '../../operation/snapshot-files.ts';
 import { streamFileAtomic } from '../../util/atomic-file.ts';
 import { mapConcurrent } from '../../util/concurrency.ts';
 import { BootstrapError } from '../../util/errors.ts';
@@ -24,7 +25,6 @@ import {
   originIn,
 } from './instances.ts';
 import { makeFolderOf, takenAt } from './snapshot.ts';
-import { SNAPSHOT_FOLDERS } from './snapshot-files.ts';
 
 export const isS3Url = (text = ''): boolean => text.startsWith('s3://');
 

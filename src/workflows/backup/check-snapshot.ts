@@ -5,6 +5,7 @@ import type { DirectoryTrust } from '../../health/state/generations.ts';
 import type { SnapshotFile } from '../../machines/agent.ts';
 import type { RenderedCluster } from '../../operation/cluster-directory.ts';
 import type { Run } from '../../operation/run.ts';
+import { snapshotsIn } from '../../operation/snapshot-files.ts';
 import { type IdentitySource, readDecrypted, type Take } from '../../pki/age/stream.ts';
 import {
   compareGenerations,
@@ -19,7 +20,6 @@ import { nothingChanged } from '../../util/changed.ts';
 import { BootstrapError, systemErrorReason } from '../../util/errors.ts';
 import { unreadable } from '../encryption-status.ts';
 import { originOf, readNote, type SnapshotNote } from './snapshot.ts';
-import { snapshotsIn } from './snapshot-files.ts';
 
 /** A snapshot that is damaged or belongs to another cluster. Callers may fall back to an older one. */
 export class UnusableSnapshot extends BootstrapError {

@@ -4,13 +4,13 @@ import { join } from 'node:path';
 import { PIECE_SECONDS } from '../../health/etcd/data/members.ts';
 import { ignoreWholeFolder } from '../../operation/gitignore.ts';
 import type { Workspace } from '../../operation/load-cluster.ts';
+import { SNAPSHOT_FOLDERS, snapshotsIn } from '../../operation/snapshot-files.ts';
 import { encrypting, isAgeFile, readDecrypted, type Take } from '../../pki/age/stream.ts';
 import { AGE_SUFFIX } from '../../pki/store.ts';
 import { notWrittenCorrectly, removeFiles, removeStaleTemps, streamFileAtomic } from '../../util/atomic-file.ts';
 import { BootstrapError, type Diagnostic, errorAt } from '../../util/errors.ts';
 import { convertFileError } from '../../util/file-error.ts';
 import { bytesInWords } from '../../util/text.ts';
-import { SNAPSHOT_FOLDERS, snapshotsIn } from './snapshot-files.ts';
 
 /** The result of encrypting or decrypting the snapshots in a cluster directory. */
 export interface ConvertedSnapshots {

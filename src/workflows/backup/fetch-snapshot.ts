@@ -8,12 +8,12 @@ import { refreshAll } from '../../operation/connections.ts';
 import { nodeNamed } from '../../operation/nodes.ts';
 import { type ConnectedCluster, withCluster } from '../../operation/open-cluster.ts';
 import type { Run } from '../../operation/run.ts';
+import { SNAPSHOT_FOLDERS } from '../../operation/snapshot-files.ts';
 import { removeFiles } from '../../util/atomic-file.ts';
 import { BootstrapError } from '../../util/errors.ts';
 import { clusterIdOf, downloadSnapshot, isS3Url } from './bucket.ts';
 import { instanceOn, originText } from './instances.ts';
 import { snapshotEnding, timeInName, writeSnapshot } from './snapshot.ts';
-import { SNAPSHOT_FOLDERS } from './snapshot-files.ts';
 
 /** Splits `NODE:/PATH`; undefined for a file or a URL. */
 export function parseNodePath(source: string): { readonly node: string; readonly path: string } | undefined {

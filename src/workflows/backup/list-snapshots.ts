@@ -5,12 +5,12 @@ import type { Connections } from '../../operation/connections.ts';
 import { mayHaveMachines } from '../../operation/directory/endpoints.ts';
 import { withCluster } from '../../operation/open-cluster.ts';
 import type { Run } from '../../operation/run.ts';
+import { snapshotsIn } from '../../operation/snapshot-files.ts';
 import { AUTOMATIC_SNAPSHOTS } from '../../render/layout.ts';
 import { BootstrapError, unlessRejected } from '../../util/errors.ts';
 import { clusterIdOf, listBackups } from './bucket.ts';
 import { type Instance, originIn } from './instances.ts';
 import { originOf, readNote, takenAt } from './snapshot.ts';
-import { snapshotsIn } from './snapshot-files.ts';
 
 type Reading = Pick<Run, 'signal' | 'step'>;
 

@@ -15,6 +15,7 @@ import { type Connections, clientOf, refreshAll } from '../../operation/connecti
 import { ignoreWholeFolder, prepareSecretFiles } from '../../operation/gitignore.ts';
 import type { ConnectedCluster } from '../../operation/open-cluster.ts';
 import type { Run } from '../../operation/run.ts';
+import { ENDING, FOLDER } from '../../operation/snapshot-files.ts';
 import { encrypting, readDecrypted, type Take } from '../../pki/age/stream.ts';
 import { tokenKeysIn } from '../../pki/records/generation.ts';
 import { AGE_SUFFIX, isEncrypted, readRecipients } from '../../pki/store.ts';
@@ -23,7 +24,6 @@ import { makeDirectory, streamFileAtomic, writeFileAtomic } from '../../util/ato
 import { BootstrapError, errorTextOn } from '../../util/errors.ts';
 import { bytesInWords, isoSeconds } from '../../util/text.ts';
 import { type BackupOrigin, type Instance, instanceOn, originIn } from './instances.ts';
-import { ENDING, FOLDER } from './snapshot-files.ts';
 
 /** The JSON metadata next to a snapshot: its cluster, and what is needed to restore it. */
 export interface SnapshotNote {

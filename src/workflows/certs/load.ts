@@ -10,6 +10,8 @@ import {
   type Workspace,
 } from '../../operation/load-cluster.ts';
 import { inputState } from '../../operation/open-work.ts';
+import { type KeyReader, unlockFor } from '../../operation/unlock.ts';
+import { withRenderedFiles } from '../../operation/workspace.ts';
 import { type ListedCertificate, listPki } from '../../pki/list.ts';
 import { missingLogins } from '../../pki/secrets/logins.ts';
 import { openPkiStore } from '../../pki/store.ts';
@@ -165,3 +167,13 @@ function affectsCertificates(space: Workspace, { cluster, diagnostics, omitted }
 }
 
 const isMismatchedLeaf = ({ kind, problems }: ListedCertificate): boolean => kind === 'leaf' && problems.length > 0;
+
+/**
+ * Loads a cluster and decrypts its keys, to renew certificates: errors that do not affect certificates are warnings.
+ * @throws BootstrapError with errors in the identities of the nodes, or if encrypted keys cannot be decrypted
+ */
+export async function loadForRenewal(caller: KeyReader, space: Workspace, options: ClusterOptions) {
+  const found = withRenderedFiles(space, forRenewal(await loadForCertificates(space, options)));
+  await unlockFor(caller, space, found.cluster);
+  return { ...found, context: { ...found.context, isRenewal: true } };
+}

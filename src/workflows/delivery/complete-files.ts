@@ -20,7 +20,7 @@ import { BootstrapError } from '../../util/errors.ts';
 import { listed } from '../../util/text.ts';
 
 /** The files of `nodes/`, with the secret ones that it lacks if the keys are encrypted. */
-function completeFileSets({ space, loaded, rendered }: RenderedCluster): readonly NodeFiles[] {
+export function completeFileSets({ space, loaded, rendered }: RenderedCluster): readonly NodeFiles[] {
   if (!loaded.context.onlyCertificates) return rendered.fileSets;
 
   // the cluster file has errors, so only certificates and keys are taken from it

@@ -11,6 +11,7 @@ import { type Draft, loadDraft } from './draft.ts';
 import { assumedVersionNotes, earlierVersion } from './earlier-version.ts';
 import { draftFromFile, hasClusterFile, keepExistingFile } from './from-file.ts';
 import { draftFromKubeadm } from './from-kubeadm.ts';
+import { draftFromObject } from './from-object.ts';
 import { draftFromOptions } from './from-options.ts';
 import type { ClusterSource } from './source.ts';
 
@@ -41,7 +42,8 @@ export async function loadClusterFile(space: Workspace, request: FileRequest): P
   const isGenerated = draft.file.kind === 'generated';
   const isRunning = draft.origin.kind !== 'created' || (mayBeRunning && (isGenerated || pkiDir !== undefined));
   const found = { draft, loaded: await loadDraft(space, draft, isRunning) };
-  if (!isGenerated) return found;
+  // an object is the user's own file, which is written unchanged
+  if (!isGenerated || source.kind === 'object') return found;
   if (!isRunning) return hasExternalCa(keys) ? withoutExtension(space, found) : found;
 
   const notes = [...draft.notes, ...assumedVersionNotes(earlier, found.loaded.cluster.version.text)];
@@ -61,6 +63,8 @@ async function draftClusterFile(
       return draftFromOptions(space, source.description, runningVersion);
     case 'file':
       return draftFromFile(space, source.description);
+    case 'object':
+      return draftFromObject(space, source.text);
     case 'kubeadm':
       return draftFromKubeadm(space, source, runningVersion);
     case 'running cluster':
@@ -70,7 +74,8 @@ async function draftClusterFile(
 
 /** A second run of a conversion keeps the file of the first one. */
 function unlessWritten(space: Workspace, source: ClusterSource, draft: Draft, keys: string): Draft | Promise<Draft> {
-  if (source.kind === 'options' || source.kind === 'file' || !hasClusterFile(space)) return draft;
+  const isConversion = source.kind === 'kubeadm' || source.kind === 'running cluster';
+  if (!isConversion || !hasClusterFile(space)) return draft;
   return keepExistingFile(space, draft, source, otherTexts(space, source, draft, keys));
 }
 

@@ -3,7 +3,7 @@ import type { Run } from '../../operation/run.ts';
 import type { NewNode } from './new-node.ts';
 
 /** Where `init` gets the cluster file from. */
-export type ClusterSource = FromOptions | FromFile | FromKubeadm | FromRunningCluster;
+export type ClusterSource = FromOptions | FromFile | FromObject | FromKubeadm | FromRunningCluster;
 
 /** A new cluster. */
 interface FromOptions {
@@ -15,6 +15,14 @@ interface FromOptions {
 interface FromFile {
   readonly kind: 'file';
   readonly description: ClusterDescription;
+}
+
+/** The library has the content of the cluster file. If the file exists, it must have the same. */
+interface FromObject {
+  readonly kind: 'object';
+  readonly description: ClusterDescription;
+  /** The result of `clusterFileText` in from-object.ts. */
+  readonly text: string;
 }
 
 export interface FromKubeadm {

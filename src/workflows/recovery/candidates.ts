@@ -7,6 +7,7 @@ import { lastRevision } from '../../health/etcd/data/contents.ts';
 import { databaseOf, readMember } from '../../health/etcd/data/members.ts';
 import type { ConnectedCluster } from '../../operation/open-cluster.ts';
 import type { Run } from '../../operation/run.ts';
+import { snapshotsIn } from '../../operation/snapshot-files.ts';
 import { DamagedAgeFile, isAgeFile, readDecrypted } from '../../pki/age/stream.ts';
 import { pause } from '../../util/concurrency.ts';
 import { BootstrapError, unlessRejected } from '../../util/errors.ts';
@@ -17,7 +18,6 @@ import { parseNodePath } from '../backup/fetch-snapshot.ts';
 import type { Instance } from '../backup/instances.ts';
 import { type ListedSnapshot, listOwnSnapshots } from '../backup/list-snapshots.ts';
 import { originOf, readNote } from '../backup/snapshot.ts';
-import { snapshotsIn } from '../backup/snapshot-files.ts';
 import { type Candidate, clustersOf, newestFirst } from './choose-data.ts';
 
 export type ReadCandidate = Candidate<ReadData>;

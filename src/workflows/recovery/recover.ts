@@ -7,6 +7,7 @@ import { recordMove } from '../../operation/directory/copied.ts';
 import type { Workspace } from '../../operation/load-cluster.ts';
 import { type ConnectedCluster, withChange, withCluster } from '../../operation/open-cluster.ts';
 import type { Run } from '../../operation/run.ts';
+import { snapshotsIn } from '../../operation/snapshot-files.ts';
 import { GENERATIONS, generationsText } from '../../pki/records/generation.ts';
 import { openPkiStore } from '../../pki/store.ts';
 import { withoutGates } from '../../rollout/disrupt-node.ts';
@@ -24,7 +25,6 @@ import { isS3Url, listBackups, noSnapshotAt, snapshotsAt } from '../backup/bucke
 import { type CheckedSnapshot, readSnapshotFile } from '../backup/check-snapshot.ts';
 import { choiceLines, type Instance, instanceIn } from '../backup/instances.ts';
 import { readNote, takenAt } from '../backup/snapshot.ts';
-import { snapshotsIn } from '../backup/snapshot-files.ts';
 import { recordsOn } from '../backup/upload-directory.ts';
 import { resolveEndpoints } from '../desired/endpoints.ts';
 import { providersOn, unreadable } from '../encryption-status.ts';

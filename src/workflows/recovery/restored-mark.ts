@@ -1,9 +1,9 @@
 import { readFileSync, statSync } from 'node:fs';
 import { join } from 'node:path';
 import type { Workspace } from '../../operation/load-cluster.ts';
+import { SNAPSHOT_FOLDERS } from '../../operation/snapshot-files.ts';
 import { removeFiles, writeFileAtomic } from '../../util/atomic-file.ts';
 import { makeFolderOf } from '../backup/snapshot.ts';
-import { SNAPSHOT_FOLDERS } from '../backup/snapshot-files.ts';
 
 /**
  * This file exists between the restore and the end of `recover --from`, so that the same command resumes after an interruption instead

@@ -4,6 +4,7 @@ import type { RenderedCluster } from '../../operation/cluster-directory.ts';
 import { rejectLosses } from '../../operation/losses.ts';
 import type { ConnectedCluster } from '../../operation/open-cluster.ts';
 import type { Run } from '../../operation/run.ts';
+import { snapshotsIn } from '../../operation/snapshot-files.ts';
 import { nothingChanged } from '../../util/changed.ts';
 import { BootstrapError, replaceHint } from '../../util/errors.ts';
 import { shellQuoted } from '../../util/posix-quote.ts';
@@ -13,7 +14,6 @@ import { type CheckedSnapshot, checkSnapshot, noteOf } from '../backup/check-sna
 import { fetchSnapshot } from '../backup/fetch-snapshot.ts';
 import { choiceLines, type Instance } from '../backup/instances.ts';
 import { originOf } from '../backup/snapshot.ts';
-import { snapshotsIn } from '../backup/snapshot-files.ts';
 import { NOT_READ, type ReadCandidate, withSnapshots } from './candidates.ts';
 import { type Candidate, type Choice, chooseData, isDenied, membersNewerThan, newestFirst } from './choose-data.ts';
 import { findLostNodes, intactIn } from './lost-nodes.ts';

@@ -5,7 +5,7 @@ import {
   ensureCertificates,
   planCertificates,
 } from '../../operation/directory/certificates.ts';
-import { withCopyCheck } from '../../operation/directory/copied.ts';
+import { recordInstalled, withCopyCheck } from '../../operation/directory/copied.ts';
 import { renderFiles } from '../../operation/directory/files.ts';
 import { checkKeyDirectory } from '../../operation/key-directory.ts';
 import type { ClusterOptions, Workspace } from '../../operation/load-cluster.ts';
@@ -27,6 +27,8 @@ interface RenderRequest extends ClusterOptions, Pick<CertificateOptions, 'renewB
   readonly publish?: boolean | undefined;
   /** The absolute path for a complete copy of `nodes/`. */
   readonly out?: string | undefined;
+  /** The caller passes the complete files on, as `out` does. */
+  readonly returnsFiles?: boolean;
   readonly dryRun: boolean;
 }
 
@@ -81,6 +83,7 @@ export async function renderDirectory(
     const result = { space, loaded, rendered };
     if (out !== undefined) await writeCompleteFiles(result, out);
     if (rejection) return { ...result, kind: 'only renewed', rejection };
+    if (request.returnsFiles) await recordInstalled(space);
     const published = request.publish ? planServeFolder(result, nodes) : undefined;
     if (!dryRun) {
       await published?.publish(nodes);

@@ -27,9 +27,10 @@ import { EXTENSION_TIMER } from '../../../render/layout.ts';
 import { BootstrapError, EXIT_STATUS } from '../../../util/errors.ts';
 import { count, groupByKey, listed } from '../../../util/text.ts';
 import { isDelivered, recordDelivery } from '../../../workflows/certs/confirm-delivery.ts';
+import { isUrgent } from '../../../workflows/certs/undelivered.ts';
 import type { Data, Io } from '../../io.ts';
 import { wrap } from '../../output/format.ts';
-import { isUrgent, reportRenewal, undeliveredData } from '../../output/undelivered-text.ts';
+import { reportRenewal, undeliveredData } from '../../output/undelivered-text.ts';
 import { factsData, nodeData } from './list.ts';
 import {
   collectOverview,

@@ -13,12 +13,12 @@ import { makeDirectory, writeFilesAtomic } from '../../../util/atomic-file.ts';
 import { BootstrapError } from '../../../util/errors.ts';
 import { shellQuoted } from '../../../util/posix-quote.ts';
 import { count } from '../../../util/text.ts';
+import { chosenLeaves, expiresWithin } from '../../../workflows/certs/select.ts';
 import type { OptionsOf } from '../../command-parts.ts';
 import type { CERTS_CSR_OPTIONS } from '../../definitions/certs.ts';
 import type { Data, TextOptions } from '../../io.ts';
 import { list, reportDiagnostics, wrap } from '../../output/format.ts';
 import { keyProgress, openForRenewal, withLock } from '../../workspace.ts';
-import { chosenLeaves, expiresWithin } from './overview.ts';
 
 export type CsrOptions = OptionsOf<typeof CERTS_CSR_OPTIONS>;
 

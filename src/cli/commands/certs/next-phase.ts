@@ -1,27 +1,25 @@
 import { join } from 'node:path';
 import { renderIfPossible } from '../../../operation/cluster-directory.ts';
-import type { ClusterOptions } from '../../../operation/load-cluster.ts';
+import type { Workspace } from '../../../operation/load-cluster.ts';
 import { explainPhase, findPhaseChanges } from '../../../operation/phase-changes.ts';
 import {
   canRollBack,
   currentPhaseText,
   currentRecord,
-  isOnlyPrepared,
   isRollback,
   type Journal,
   nextPhase,
 } from '../../../pki/rotation/journal.ts';
 import { commandOf, phasesOf } from '../../../pki/rotation/phases.ts';
-import { finishRotation } from '../../../pki/rotation/prepare.ts';
 import { BootstrapError } from '../../../util/errors.ts';
-import { warnAboutNewAuthorities } from '../../../workflows/rotation/begin.ts';
 import type { PhaseContext, RotationRun } from '../../../workflows/rotation/context.ts';
-import { recordFinished } from '../../../workflows/rotation/finished.ts';
+import { runOnePhase } from '../../../workflows/rotation/manual/command.ts';
 import { mustRewrite } from '../../../workflows/rotation/manual/encryption.ts';
-import { advanceOnePhase, recordPrinted, reverseOnePhase } from '../../../workflows/rotation/manual/next-phase.ts';
 import { listDeliverySteps } from '../../../workflows/rotation/manual/steps.ts';
-import { findRemovedKeys, type KeyCopies } from '../../../workflows/rotation/old-keys.ts';
+import type { KeyCopies } from '../../../workflows/rotation/old-keys.ts';
 import type { PhasePreview } from '../../../workflows/rotation/preview.ts';
+import type { Outcome } from '../../../workflows/rotation/rotate.ts';
+import type { RotationChoices } from '../../../workflows/rotation/settings.ts';
 import { type Io, pick } from '../../io.ts';
 import { detailedStepLines, effectsData, regeneratedLines, shortStepLines } from '../../output/delivery-text.ts';
 import { wrap } from '../../output/format.ts';
@@ -36,46 +34,38 @@ import {
 import { confirm } from '../../rollout/rollout-request.ts';
 import { printCompletely } from '../../streams.ts';
 
-type NextPhaseOptions = ClusterOptions & Partial<Readonly<Record<'yes' | 'rollback', boolean | undefined>>>;
+type NextPhaseOptions = RotationChoices & { readonly yes?: boolean | undefined };
 
 /** `--next-phase`: one phase of a rotation, for users who deliver `nodes/` themselves. */
-export async function runNextPhase(
-  run: RotationRun,
-  from: Journal,
-  io: Io,
-  options: NextPhaseOptions,
-): Promise<number> {
-  const { yes, rollback } = options;
-  // ask now: the new CAs cannot be changed after the phase `trust` has begun
-  if (isOnlyPrepared(from) && !rollback && warnAboutNewAuthorities(run, from).length)
-    await confirm(io, 'Continue despite these warnings?', { yes });
+export function runNextPhase(run: RotationRun, io: Io, options: NextPhaseOptions): Promise<number> {
+  const { yes } = options;
+  // the first step of a delivery gives the same advice
+  const showsSteps = !io.quiet && !io.isData && options.pauseBefore !== 'trust';
 
-  const beginsRollback = rollback && !isRollback(from);
-  const outcome = beginsRollback
-    ? await reverseOnePhase(run, from)
-    : await advanceOnePhase(run, from, (journal, unverified) => confirmDelivery(journal, unverified, io, yes));
-  const { journal, unverified } = outcome;
+  return runOnePhase(run, options, {
+    listsFiles: io.verbose,
+    advises: !showsSteps,
+    confirmWarnings: () => confirm(io, 'Continue despite these warnings?', { yes }),
+    confirmDelivery: (journal, unverified) => confirmDelivery(journal, unverified, io, yes),
+    onAlreadyFinished: io.err,
+    deliver: (context, unverified) => printDelivery(context, io, unverified),
+    paused: (journal, pause, unverified) => printPause({ journal, pause }, io, unverified),
+    finished: (journal, copies, unverified) => printFinished(journal, copies, io, unverified),
+  });
+}
 
-  if (outcome.kind === 'deliver') {
-    const delivery = describeDelivery(outcome, io, io.verbose);
-    await printCompletely(() =>
-      io.result({ outcome: 'deliver', ...delivery.data, unverified }, () => [
-        ...unverifiedLines(unverified, io),
-        ...delivery.lines,
-      ]),
-    );
-    if (run.signal.aborted) throw new BootstrapError('failed', 'interrupted');
-    await recordPrinted(outcome);
-    return 0;
-  }
+async function printDelivery(context: PhaseContext, io: Io, unverified: readonly string[]) {
+  const delivery = describeDelivery(context, io, io.verbose);
+  await printCompletely(() =>
+    io.result({ outcome: 'deliver', ...delivery.data, unverified }, () => [
+      ...unverifiedLines(unverified, io),
+      ...delivery.lines,
+    ]),
+  );
+  return 0;
+}
 
-  if (outcome.kind === 'finished') {
-    const copies = await findRemovedKeys(run, journal, options);
-    await finishRotation(run.store, journal, { report: () => recordFinished(run.store, journal) });
-    return printFinished(journal, copies, io, unverified);
-  }
-
-  const result = { journal, pause: outcome.why };
+async function printPause(result: Outcome, io: Io, unverified: readonly string[]) {
   await printCompletely(() =>
     io.result({ ...outcomeData(result), steps: [], unverified }, () => [
       ...unverifiedLines(unverified, io),
@@ -85,7 +75,7 @@ export async function runNextPhase(
   return 0;
 }
 
-export async function printFinished(journal: Journal, copies: KeyCopies, io: Io, unverified: readonly string[] = []) {
+async function printFinished(journal: Journal, copies: KeyCopies, io: Io, unverified: readonly string[]) {
   const data = { ...outcomeData({ journal, pause: undefined }), ...keyCopiesData(copies), steps: [], unverified };
   await printCompletely(() =>
     io.result(data, () => [...unverifiedLines(unverified, io), ...finishedLines(journal, copies, io)]),
@@ -183,7 +173,7 @@ function announceNextRun(journal: Journal): string {
 }
 
 /** `--dry-run`. */
-export function showPreview({ space }: RotationRun, preview: PhasePreview, io: Io): number {
+export function showPreview(space: Workspace, preview: PhasePreview, io: Io): number {
   const { action, journal, hasTrialKeys } = preview;
   const directory = space.show(join(space.dir, 'nodes'));
   const { phase } = currentRecord(journal);

@@ -10,8 +10,10 @@ import { inventoryOf } from '../../../operation/directory/certificates.ts';
 import { missingPkiHint } from '../../../operation/directory/guard-pki.ts';
 import type { Workspace } from '../../../operation/load-cluster.ts';
 import { chosenNodes } from '../../../operation/nodes.ts';
+import { parseTime } from '../../../operation/time-option.ts';
+import { needsKeys } from '../../../operation/unlock.ts';
 import { day, renewalWindow } from '../../../pki/checks/life.ts';
-import { type LeafEntry, leafName, leafNode, type PkiInventory, selectLeaves } from '../../../pki/inventory.ts';
+import { type LeafEntry, leafName, leafNode } from '../../../pki/inventory.ts';
 import { availablePki, type ListedCertificate, type ListedPki, listPki } from '../../../pki/list.ts';
 import { openPkiStore, openPlainStore, readStored, withoutKeys } from '../../../pki/store.ts';
 import { warnAboutIssuers } from '../../../pki/trust/issuer-limits.ts';
@@ -27,9 +29,9 @@ import { loadForCertificates } from '../../../workflows/certs/load.ts';
 import type { OptionsOf } from '../../command-parts.ts';
 import type { CERTS_CHECK_OPTIONS, CERTS_LIST_OPTIONS } from '../../definitions/certs.ts';
 import { type Io, processIo } from '../../io.ts';
-import { parseTime, reportDiagnostics, wrap } from '../../output/format.ts';
+import { reportDiagnostics, wrap } from '../../output/format.ts';
 import { withRun } from '../../run.ts';
-import { needsKeys, unlock } from '../../unlock.ts';
+import { unlock } from '../../unlock.ts';
 import { workspace } from '../../workspace.ts';
 
 export type OverviewOptions = OptionsOf<typeof CERTS_LIST_OPTIONS> & OptionsOf<typeof CERTS_CHECK_OPTIONS>;
@@ -160,37 +162,11 @@ function withStaleCopyProblem(
   return { ...row, problems: [...row.problems, `${what}: run ${fix}`] };
 }
 
-/**
- * The certificates selected by names and `--node`.
- * @throws BootstrapError `usage` if a name is unknown
- */
-export function chosenLeaves(
-  cluster: Cluster,
-  inventory: PkiInventory,
-  names: readonly string[],
-  nodes?: readonly string[],
-) {
-  return selectLeaves(inventory, names, nodes?.length ? chosenNodes(cluster, nodes) : undefined);
-}
-
 /** Milliseconds as the value of an option: `30d`, `8h`. */
 function timeOption(ms: number): string {
   if (ms % DAY_MS === 0) return `${ms / DAY_MS}d`;
   if (ms % HOUR_MS === 0) return `${ms / HOUR_MS}h`;
   return `${Math.ceil(ms / MINUTE_MS)}m`;
-}
-
-/**
- * `--expires-within` in milliseconds.
- * @throws BootstrapError `usage` if new certificates would expire within it too
- */
-export function expiresWithin(text: string | undefined, { certValidity }: Pick<PkiInventory, 'certValidity'>) {
-  if (text === undefined) return undefined;
-  const within = parseTime('--expires-within', text);
-  if (within < certValidity) return within;
-  throw new BootstrapError('usage', `--expires-within ${text}: must be shorter than the validity of new certificates`, {
-    hint: `otherwise every run would renew all of them; spec.pki.certValidity is ${certValidity / HOUR_MS}h`,
-  });
 }
 
 /** Certificates by node, with nodes that have the same ones in one line: `cp1, cp2: apiserver, etcd/server`. */

@@ -1,18 +1,19 @@
-import { restartsBy } from '../../../health/certificates/uses.ts';
-import type { RenderedCluster, RenderedDirectory } from '../../../operation/cluster-directory.ts';
-import { renderClusterDirectory } from '../../../operation/cluster-directory.ts';
-import { inventoryOf } from '../../../operation/directory/certificates.ts';
-import { renewServedCertificate } from '../../../operation/served-pods.ts';
-import type { Renewal } from '../../../pki/checks/assess.ts';
+import type { RenderedDirectory } from '../../../operation/cluster-directory.ts';
+import { rolloutTimes } from '../../../operation/rollout-times.ts';
 import { day, days } from '../../../pki/checks/life.ts';
-import type { PkiChange } from '../../../pki/ensure.ts';
-import { type LeafEntry, leafName, leafNode, type PkiInventory } from '../../../pki/inventory.ts';
-import type { Pki } from '../../../pki/pki.ts';
-import { readCertificate } from '../../../pki/x509/certificate.ts';
+import type { LeafEntry } from '../../../pki/inventory.ts';
 import { BootstrapError, EXIT_STATUS, errorTextOn, isTimeout, placedMessage } from '../../../util/errors.ts';
 import { count, groupByKey, listed } from '../../../util/text.ts';
-import { ONLY_CHOSEN, renewOnNodes } from '../../../workflows/certs/renew.ts';
-import { warnOfCopying, warnOfKubeletRestarts } from '../../../workflows/delivery/warnings.ts';
+import { renewOnNodes } from '../../../workflows/certs/renew.ts';
+import {
+  expiryOf,
+  listRenewed,
+  type RenewalResult,
+  renewalResult,
+  renewInDirectory,
+  restartsOf,
+} from '../../../workflows/certs/renew-in-directory.ts';
+import { type RenewalSelection, selectRenewal } from '../../../workflows/certs/select.ts';
 import type { OptionsOf } from '../../command-parts.ts';
 import type { CERTS_RENEW_OPTIONS } from '../../definitions/certs.ts';
 import type { Data, Io, TextOptions } from '../../io.ts';
@@ -22,9 +23,8 @@ import { reportDiagnostics, reportError, wrap } from '../../output/format.ts';
 import { deliverySteps, renderedLines } from '../../output/render-text.ts';
 import { undeliveredData } from '../../output/undelivered-text.ts';
 import { exitStatusWithSkipped, rolloutRequest, withRollout } from '../../rollout/rollout-request.ts';
-import { rolloutTimes } from '../../rollout/rollout-times.ts';
-import { keyProgress, openForRenewal, withLock } from '../../workspace.ts';
-import { certificates, chosenLeaves, daySpan, expiresWithin, leafLines } from './overview.ts';
+import { callerOf, keyProgress, type OpenedCluster, openForRenewal } from '../../workspace.ts';
+import { certificates, daySpan, leafLines } from './overview.ts';
 
 export type RenewOptions = OptionsOf<typeof CERTS_RENEW_OPTIONS>;
 
@@ -33,67 +33,35 @@ export async function certsRenew(options: RenewOptions, ...given: readonly strin
   // reject invalid options before reading any files
   rolloutTimes(options);
   checkSshOptions(options, !options.apply && 'need --apply');
-  const names = given.includes('all') ? [] : given;
 
   const opened = await openForRenewal(options);
-  const { space, cluster } = opened;
-  const inventory = inventoryOf(space, cluster);
-  const renewal: Renewal = {
-    paths: new Set(chosenLeaves(cluster, inventory, names, options.node).map(({ path }) => path)),
-    named: names.length > 0,
-    within: expiresWithin(options.expiresWithin, inventory),
-    keepKeys: options.keepKeys === true,
-  };
-
-  const selection = { opened, inventory, renewal };
+  const selection = selectRenewal(opened, given, options);
   const { apply = false, dryRun = false } = options;
-  return apply && !dryRun ? renewAndInstall(selection, options) : renewInDirectory(selection, dryRun);
+  return apply && !dryRun ? renewAndInstall(opened, selection, options) : renewAndPrint(opened.io, selection, dryRun);
 }
 
-/** A cluster, and which of its certificates to renew. */
-interface Selection {
-  readonly opened: Awaited<ReturnType<typeof openForRenewal>>;
-  readonly inventory: PkiInventory;
-  readonly renewal: Renewal;
-}
-
-async function renewInDirectory(selection: Selection, dryRun: boolean): Promise<number> {
-  const { opened, renewal } = selection;
-  const { io, space, loaded } = opened;
-
-  const renew = async () => {
-    const rendered = await renderClusterDirectory(space, loaded, {
-      ...ONLY_CHOSEN,
-      renewal,
-      onKey: keyProgress(io),
-      dryRun,
-    });
-    // a renewal also renders pending edits of the cluster file, which may be unsafe to copy to the nodes without `apply`
-    const source = { ...opened, rendered };
-    const copyingWarnings = [...(await warnOfCopying(source)), ...warnOfKubeletRestarts(source)];
-    const served = dryRun ? undefined : await renewServedCertificate(source);
-    return { renewed: rendered, needsApply: copyingWarnings, served };
-  };
-  const {
-    renewed,
-    needsApply: copyingWarnings,
-    served,
-  } = await (dryRun ? renew() : withLock(space.dir, 'bootstrap certs renew', io, renew));
+async function renewAndPrint(io: Io, selection: RenewalSelection, dryRun: boolean): Promise<number> {
+  const request = { dryRun, onKey: keyProgress(io) };
+  const { result, needsApply, served } = await renewInDirectory(callerOf(io), selection, request);
+  const { loaded, rendered } = result;
 
   io.progress('');
-  reportDiagnostics([...loaded.warnings, ...renewed.warnings], io);
-  reportDiagnostics([...copyingWarnings, ...(served?.warnings ?? [])], io);
+  reportDiagnostics([...loaded.warnings, ...rendered.warnings], io);
+  reportDiagnostics([...needsApply, ...(served?.warnings ?? [])], io);
   if (served?.isRenewed) io.note('serve/ has the new server certificate; update any copies of this folder');
 
-  const result = renewalResult(selection, renewed, dryRun);
-  io.result({ ...renewedData(result), undelivered: undeliveredData(renewed.undelivered) }, () =>
+  io.result({ ...renewedData(result), undelivered: undeliveredData(rendered.undelivered) }, () =>
     renewedText(result, io),
   );
   return 0;
 }
 
-async function renewAndInstall(selection: Selection, options: RenewOptions): Promise<number> {
-  const { opened, renewal } = selection;
+async function renewAndInstall(
+  opened: OpenedCluster,
+  selection: RenewalSelection,
+  options: RenewOptions,
+): Promise<number> {
+  const { renewal } = selection;
   const { io, space, loaded } = opened;
   const resultOf = (rendered: RenderedDirectory) => renewalResult(selection, rendered, false);
 
@@ -143,34 +111,6 @@ function reportFailedWorkers(io: Io, failed: ReadonlyMap<string, BootstrapError>
   const hint = 'once this is fixed, run the same command again';
   reportError(new BootstrapError(code, message, { hint, timedOut: [...failed.values()].some(isTimeout) }), io);
   return EXIT_STATUS[code];
-}
-
-interface RenewalResult extends RenderedCluster {
-  readonly renewal: Renewal;
-  readonly dryRun: boolean;
-  /** All certificates of the cluster, except for the CAs. */
-  readonly leaves: readonly LeafEntry[];
-  /** The certificates that were renewed because the user selected them. */
-  readonly renewed: readonly { readonly change: PkiChange; readonly entry: LeafEntry }[];
-  /** All other changes in `pki/`. */
-  readonly others: readonly PkiChange[];
-}
-
-function renewalResult(
-  { opened, inventory, renewal }: Selection,
-  rendered: RenderedDirectory,
-  dryRun: boolean,
-): RenewalResult {
-  const { space, loaded } = opened;
-  const { leaves } = inventory;
-
-  const byPath = new Map(leaves.map((entry) => [`pki/${entry.path}.crt`, entry]));
-  const renewed = rendered.pki.flatMap((change) => {
-    const entry = change.kind === 'renewed' ? byPath.get(change.path) : undefined;
-    return entry ? [{ change, entry }] : [];
-  });
-  const others = rendered.pki.filter((change) => !renewed.some((each) => each.change === change));
-  return { space, loaded, rendered, renewal, dryRun, leaves, renewed, others };
 }
 
 /** @param isApplied the files are installed next, so the text does not describe that */
@@ -243,23 +183,10 @@ function externalLines({ rendered, leaves }: RenewalResult, io: TextOptions) {
   return [...wrap(`${what}; \`bootstrap certs csr\` writes signing requests:`, io), ...leafLines(entries, io.columns)];
 }
 
-/** When a certificate expires, in milliseconds since 1970. */
-function expiryOf({ admin, superAdmin, nodes, serve }: Pki, { use }: LeafEntry): number {
-  const ofNode = use.kind === 'node' ? nodes.get(use.node)?.get(use.leaf) : undefined;
-  const pair = { admin, 'super-admin': superAdmin, serve: serve?.pair, node: ofNode }[use.kind];
-  return pair ? readCertificate(pair.certificate).notAfter : Number.NaN;
-}
-
-function renewedData({ rendered, renewed, others }: RenewalResult): { readonly [key: string]: Data } {
+function renewedData(result: RenewalResult): { readonly [key: string]: Data } {
+  const { rendered, others } = result;
   return {
-    renewed: renewed.map(({ change, entry }) => ({
-      name: leafName(entry),
-      node: leafNode(entry),
-      path: change.path,
-      key: change.keptKey ? 'kept' : 'new',
-      notAfter: new Date(expiryOf(rendered.identities, entry)).toISOString(),
-      reasons: change.reasons,
-    })),
+    renewed: listRenewed(result),
     alsoIssued: others.map(({ kind, path, reasons }) => ({ kind, path, reasons })),
     elsewhere: rendered.elsewhere,
     files: rendered.nodes.changes.map(({ kind, path }) => ({ kind, path: `nodes/${path}` })),
@@ -267,16 +194,6 @@ function renewedData({ rendered, renewed, others }: RenewalResult): { readonly [
     restarts: Object.fromEntries(restartsOf(rendered)),
     warnings: rendered.warnings.map(placedMessage),
   };
-}
-
-/** What restarts on each node when the files that were changed in this run are installed, by node name. */
-function restartsOf({ fileSets, nodes }: RenderedDirectory): ReadonlyMap<string, readonly string[]> {
-  const changed = new Set(nodes.changes.map(({ path }) => path));
-  const found = fileSets.map(({ node, files }) => {
-    const restarts = files.filter(({ path }) => changed.has(node + path)).flatMap(restartsBy);
-    return [node, [...new Set(restarts)].sort()] as const;
-  });
-  return new Map(found.filter(([, restarts]) => restarts.length));
 }
 
 /** `restarts kube-scheduler on cp1, cp2, one control-plane node at a time`. */

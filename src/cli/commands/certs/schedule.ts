@@ -4,6 +4,7 @@ import { userInfo } from 'node:os';
 import { join, resolve } from 'node:path';
 import { isProfilePath } from '../../../config/profiles/find.ts';
 import { load, type Workspace } from '../../../operation/load-cluster.ts';
+import { givenIdentity } from '../../../operation/unlock.ts';
 import { unlockKeys } from '../../../pki/age/keys.ts';
 import { renewalWindow } from '../../../pki/checks/life.ts';
 import { isEncrypted } from '../../../pki/store.ts';
@@ -11,15 +12,14 @@ import { systemdWord } from '../../../render/machine/systemd-word.ts';
 import { BootstrapError } from '../../../util/errors.ts';
 import { posixQuoted } from '../../../util/posix-quote.ts';
 import { DAY_MS, HOUR_MS, MINUTE_MS } from '../../../util/time-units.ts';
+import { expiresWithin as parseExpiresWithin } from '../../../workflows/certs/select.ts';
 import type { OptionsOf } from '../../command-parts.ts';
 import type { CERTS_SCHEDULE_OPTIONS } from '../../definitions/certs.ts';
 import { ownProgram } from '../../entry/started-as.ts';
 import { type Io, processIo } from '../../io.ts';
 import { wrap } from '../../output/format.ts';
-import { givenIdentity } from '../../unlock.ts';
 import { workspace } from '../../workspace.ts';
 import { unitWord } from '../serve/unit.ts';
-import { expiresWithin as parseExpiresWithin } from './overview.ts';
 
 export type CertsScheduleOptions = OptionsOf<typeof CERTS_SCHEDULE_OPTIONS>;
 

@@ -1,4 +1,5 @@
 import { s3Of } from '../../../config/cluster.ts';
+import { parseTime } from '../../../operation/time-option.ts';
 import { BUCKET_LOGIN, isBucketLogin } from '../../../pki/secrets/bucket-keys.ts';
 import { BootstrapError, EXIT_STATUS } from '../../../util/errors.ts';
 import { bytesInWords, count } from '../../../util/text.ts';
@@ -7,7 +8,7 @@ import { listSnapshots } from '../../../workflows/backup/list-snapshots.ts';
 import type { CommonOptions, OptionsOf } from '../../command-parts.ts';
 import type { ETCD_LOGIN_OPTIONS, ETCD_PRUNE_OPTIONS } from '../../definitions/etcd.ts';
 import { storeLogin } from '../../login.ts';
-import { parseTime, table } from '../../output/format.ts';
+import { table } from '../../output/format.ts';
 import { confirm, consentFor } from '../../rollout/rollout-request.ts';
 import { withRun } from '../../run.ts';
 import { openCluster } from '../../workspace.ts';

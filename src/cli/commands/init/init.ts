@@ -1,7 +1,10 @@
 import { homedir } from 'node:os';
 import { join, resolve } from 'node:path';
 import type { NotCarried } from '../../../config/from-kubeadm/sort-fields.ts';
+import { directoryAccess } from '../../../operation/caller.ts';
 import type { Workspace } from '../../../operation/load-cluster.ts';
+import { rolloutTimes } from '../../../operation/rollout-times.ts';
+import { parseTime } from '../../../operation/time-option.ts';
 import { BootstrapError } from '../../../util/errors.ts';
 import { hasClusterFile } from '../../../workflows/init/from-file.ts';
 import { errorsInDescription } from '../../../workflows/init/from-options.ts';
@@ -14,10 +17,9 @@ import type { INIT_OPTIONS } from '../../definitions/create.ts';
 import type { Io } from '../../io.ts';
 import { processIo } from '../../io.ts';
 import { checkSshOptions } from '../../new-machines.ts';
-import { parseTime, reportDiagnostics } from '../../output/format.ts';
-import { rolloutTimes } from '../../rollout/rollout-times.ts';
+import { reportDiagnostics } from '../../output/format.ts';
 import { withRun } from '../../run.ts';
-import { directoryAccess, keyProgress, workspace } from '../../workspace.ts';
+import { callerOf, keyProgress, workspace } from '../../workspace.ts';
 import { describeCluster, readOptions, sshKeyProblems } from './describe.ts';
 import { reportBeforeApply, reportInit } from './report.ts';
 
@@ -39,7 +41,7 @@ export async function init(given: InitOptions): Promise<number> {
   const options = await readOptions(given);
   const source = await chooseSource(space, options, io);
 
-  const access = directoryAccess(io, space, 'bootstrap init', given);
+  const access = directoryAccess(callerOf(io), space, 'bootstrap init', given);
   const result = await initCluster(space, { source, pkiDir, dryRun, renewBefore, onKey: keyProgress(io) }, access);
 
   io.progress('');

@@ -1,12 +1,13 @@
 import { reasonsText } from '../../../changes/pools.ts';
 import { reasonsOf, type UnlistedNode } from '../../../health/checks/status/pools.ts';
+import { givenIdentity } from '../../../operation/unlock.ts';
 import { EXIT_STATUS } from '../../../util/errors.ts';
 import { type ListedNode, listNodes, listNodesThroughApi } from '../../../workflows/nodes/list-nodes.ts';
 import type { ReaderOptions } from '../../command-parts.ts';
 import { table } from '../../output/format.ts';
 import { poolLines } from '../../output/pool-text.ts';
 import { withRun } from '../../run.ts';
-import { givenIdentity, unlock } from '../../unlock.ts';
+import { unlock } from '../../unlock.ts';
 import { openCluster } from '../../workspace.ts';
 
 /** `nodes list`: compares the nodes in the cluster file, the API and etcd. */

@@ -2,6 +2,8 @@ import { replaceCommand } from '../../../changes/pools.ts';
 import { allNodes, type Cluster } from '../../../config/cluster.ts';
 import { chosenNodes, nodeNamed } from '../../../operation/nodes.ts';
 import { withApi } from '../../../operation/open-cluster.ts';
+import { maxUnavailable } from '../../../operation/rollout-times.ts';
+import { parseTime } from '../../../operation/time-option.ts';
 import { BootstrapError, EXIT_STATUS, unlessRejected } from '../../../util/errors.ts';
 import { inOrderOf } from '../../../util/order.ts';
 import { listed } from '../../../util/text.ts';
@@ -21,9 +23,8 @@ import type {
   NODES_UPDATE_OPTIONS,
 } from '../../definitions/nodes.ts';
 import { awaitNewMachines, withControlPlane } from '../../new-machines.ts';
-import { parseTime, table } from '../../output/format.ts';
+import { table } from '../../output/format.ts';
 import { confirm, consentFor, rejectIfCannotAsk, withRollout } from '../../rollout/rollout-request.ts';
-import { maxUnavailable } from '../../rollout/rollout-times.ts';
 import { withRun } from '../../run.ts';
 import { type OpenedCluster, openCluster } from '../../workspace.ts';
 

@@ -7,6 +7,7 @@ import { findKeyCopies } from '../../../operation/key-copies.ts';
 import { loadChecked, type Workspace } from '../../../operation/load-cluster.ts';
 import { USER_DATA } from '../../../operation/own-files.ts';
 import { keepEncryptedKeysInGit, rejectTrackedSecrets, watchEncryptedKeys } from '../../../operation/tracked-keys.ts';
+import { hideIdentity } from '../../../operation/unlock.ts';
 import { identitySource } from '../../../pki/age/identities.ts';
 import { KEPT_RECIPIENTS } from '../../../pki/age/kept-recipients.ts';
 import { decryptKeys, type EncryptedKeys, encryptKeys, openCopies, rekeyKeys } from '../../../pki/age/keys.ts';
@@ -24,7 +25,7 @@ import type { CommonOptions, OptionsOf } from '../../command-parts.ts';
 import type { RECIPIENT } from '../../definitions/secure.ts';
 import { type Io, processIo } from '../../io.ts';
 import { reportDiagnostics, wrap } from '../../output/format.ts';
-import { hideIdentity, unlocking } from '../../unlock.ts';
+import { unlocking } from '../../unlock.ts';
 import { withLock, workspace } from '../../workspace.ts';
 import { decryptFiles, encryptedUserFiles, encryptFiles } from './user-files.ts';
 

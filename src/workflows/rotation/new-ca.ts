@@ -1,13 +1,13 @@
 import { readFileSync } from 'node:fs';
-import type { Cluster } from '../../../config/cluster.ts';
-import { decodeText } from '../../../config/read/read-file.ts';
-import { pkiInventory } from '../../../pki/inventory.ts';
-import { type NamedText, readNewAuthority } from '../../../pki/rotation/new-authority.ts';
-import type { Subject } from '../../../pki/rotation/phases.ts';
-import type { GivenAuthority } from '../../../pki/trust/given-authority.ts';
-import { BootstrapError, systemErrorReason } from '../../../util/errors.ts';
+import type { Cluster } from '../../config/cluster.ts';
+import { decodeText } from '../../config/read/read-file.ts';
+import { pkiInventory } from '../../pki/inventory.ts';
+import { type NamedText, readNewAuthority } from '../../pki/rotation/new-authority.ts';
+import type { Subject } from '../../pki/rotation/phases.ts';
+import type { GivenAuthority } from '../../pki/trust/given-authority.ts';
+import { BootstrapError, systemErrorReason } from '../../util/errors.ts';
 
-type NewCaOptions = Partial<Readonly<Record<'newCa' | 'newCaKey', readonly string[] | undefined>>>;
+export type NewCaOptions = Partial<Readonly<Record<'newCa' | 'newCaKey', readonly string[] | undefined>>>;
 
 /**
  * The CAs of `--new-ca` and `--new-ca-key`.

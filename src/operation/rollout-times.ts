@@ -1,10 +1,13 @@
 import { existsSync } from 'node:fs';
-import type { RolloutTimes } from '../../operation/run.ts';
-import type { MaxUnavailable } from '../../rollout/workers/plan.ts';
-import { BootstrapError } from '../../util/errors.ts';
-import { scaled } from '../../util/timeouts.ts';
-import { parseTime } from '../output/format.ts';
-import type { RolloutOptions } from './rollout-request.ts';
+import type { MaxUnavailable } from '../rollout/workers/plan.ts';
+import { BootstrapError } from '../util/errors.ts';
+import { scaled } from '../util/timeouts.ts';
+import type { RolloutTimes } from './run.ts';
+import { parseTime } from './time-option.ts';
+
+export type TimeOptions = Partial<
+  Readonly<Record<'timeout' | 'confirmTimeout' | 'gate' | 'maxUnavailable', string | undefined>>
+>;
 
 /** Seconds to read the logs of a failing container and roll back, before the node rolls back automatically. */
 const MARGIN_SECONDS = 60;
@@ -13,7 +16,7 @@ const MARGIN_SECONDS = 60;
 const BOOT_SECONDS = 15 * 60;
 
 /** @throws BootstrapError `usage` if a time is invalid, or the node would roll back before bootstrap can confirm */
-export function rolloutTimes(options: RolloutOptions): RolloutTimes {
+export function rolloutTimes(options: TimeOptions): RolloutTimes {
   const { timeout = `${scaled(5)}m`, confirmTimeout = `${scaled(10)}m` } = options;
   if (options.gate?.includes('/') && !existsSync(options.gate))
     throw new BootstrapError('usage', `--gate ${options.gate}: file not found`);
@@ -53,6 +56,6 @@ export function maxUnavailable(text: string | undefined): MaxUnavailable | undef
  * Seconds for control-plane nodes that start together, or from user-data.
  * @throws BootstrapError `usage`
  */
-export function bootSeconds({ timeout }: Pick<RolloutOptions, 'timeout'>): number {
+export function bootSeconds({ timeout }: Pick<TimeOptions, 'timeout'>): number {
   return timeout === undefined ? scaled(BOOT_SECONDS) : Math.ceil(parseTime('--timeout', timeout) / 1000);
 }

@@ -1,6 +1,6 @@
 import { existsSync, readdirSync } from 'node:fs';
 import { join } from 'node:path';
-import { isAgeFile } from '../../pki/age/stream.ts';
+import { isAgeFile } from '../pki/age/stream.ts';
 
 /** Relative to the cluster directory. */
 export const FOLDER = 'snapshots';

@@ -1,0 +1,33 @@
+import { readFile, writeFile } from 'node:fs/promises';
+import { join } from 'node:path';
+
+/** The files in `dist/` that only the library needs. Its code is in `main.cjs`, which it shares with the commands. */
+export const LIBRARY_FILES = { entry: 'library.js', types: 'library.d.ts', clusterFile: 'cluster-file.d.ts' } as const;
+
+/** Writes the entry of the library, an ES module with the names that src/library/api.ts declares, and its types. */
+export async function writeLibrary(root: string, outdir: string): Promise<void> {
+  const api = await readFile(join(root, 'src/library/api.ts'), 'utf8');
+  const functions = [...api.matchAll(/^export declare function (\w+)/gm)].map(([, name]) => name);
+
+  const entry = `import { createRequire } from 'node:module';
+
+const library = createRequire(import.meta.url)('./main.cjs').library();
+
+// For an uncaught error, Node.js prints the source line of its first stack frame. In main.cjs, that would be minified code.
+const withOwnStack = (run) => async (...args) => {
+  try {
+    return await run(...args);
+  } catch (error) {
+    Error.captureStackTrace(error);
+    throw error;
+  }
+};
+
+export const { BootstrapError } = library;
+${functions.map((name) => `export const ${name} = withOwnStack(library.${name});\n`).join('')}`;
+
+  const types = api.replace('../generated/cluster-file.ts', './cluster-file.js').replace(/^\/\/ .*\n\n/m, '');
+  await writeFile(join(outdir, LIBRARY_FILES.entry), entry);
+  await writeFile(join(outdir, LIBRARY_FILES.types), types);
+  await writeFile(join(outdir, LIBRARY_FILES.clusterFile), await readFile(join(root, 'src/generated/cluster-file.ts')));
+}

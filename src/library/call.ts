@@ -1,0 +1,120 @@
+import type { Caller } from '../operation/caller.ts';
+import type { Workspace } from '../operation/load-cluster.ts';
+import { type Run, runWorkflow } from '../operation/run.ts';
+import { forgetUnlocked, givenIdentity } from '../operation/unlock.ts';
+import { openWorkspace, type WorkspaceOptions } from '../operation/workspace.ts';
+import type { IdentityCache } from '../pki/age/identities.ts';
+import { readReplaced, undeliveredByNode } from '../pki/records/undelivered.ts';
+import { openPlainStore } from '../pki/store.ts';
+import { forgetChanges } from '../util/changed.ts';
+import {
+  BootstrapError,
+  type Diagnostic,
+  errorText,
+  placedMessage,
+  uniqueDiagnostics,
+  warning,
+} from '../util/errors.ts';
+import { convertFileError } from '../util/file-error.ts';
+import { forgetSecrets, hideSecrets, withoutSecrets } from '../util/known-secrets.ts';
+import { describeUrgent } from '../workflows/certs/undelivered.ts';
+import { describeOutdatedUserData } from '../workflows/user-data/outdated-warning.ts';
+import type { WithWarnings } from './api.ts';
+
+/** Secrets and decrypted files are known to the whole process, so calls run one at a time, as separate commands would. */
+let lastCall: Promise<unknown> = Promise.resolve();
+
+type Work<T> = (caller: Caller, space: Workspace) => Promise<T>;
+
+/**
+ * Runs one function of the library, and adds its warnings to the result.
+ * @throws BootstrapError only, and without secrets
+ */
+export function call<T extends object>(options: WorkspaceOptions, work: Work<T>): Promise<T & WithWarnings> {
+  const result = lastCall.then(() => callAlone(options, work));
+  // it must not keep the result, which can contain keys
+  lastCall = Promise.allSettled([result]).then(() => {});
+  return result;
+}
+
+async function callAlone<T extends object>(options: WorkspaceOptions, work: Work<T>): Promise<T & WithWarnings> {
+  const warnings: Diagnostic[] = [];
+  const caller = silentCaller(warnings);
+  let changed: readonly string[] | undefined;
+  const onNodesWritten = (_: Workspace, paths: readonly string[]) => {
+    changed = [...(changed ?? []), ...paths];
+  };
+
+  try {
+    const space = openWorkspace(caller, { ...options, onNodesWritten });
+    const result = await work(caller, space);
+    if (changed) caller.report(await warnAfterRendering(space, changed));
+    return { ...result, warnings: publicDiagnostics(warnings) };
+  } catch (error) {
+    throw publicError(convertFileError(error), warnings);
+  } finally {
+    forgetChanges();
+    forgetSecrets();
+    forgetUnlocked();
+  }
+}
+
+/** It never prompts, and collects what a command would print as warnings. */
+function silentCaller(warnings: Diagnostic[]): Caller {
+  const cache: IdentityCache = new Map();
+  const onEvent: Run['onEvent'] = (event) => {
+    if (event.kind === 'warning') warnings.push(warning(event.text, event.hint));
+    if (event.kind === 'diagnostics') warnings.push(...event.diagnostics);
+  };
+
+  return {
+    canPrompt: () => false,
+    unlocking: ({ show }) => ({ show, cache, identity: givenIdentity(), askPassphrase }),
+    report: (diagnostics) => void warnings.push(...diagnostics),
+    holding: (lock, _, work) => work().finally(() => lock.release()),
+    withRun: (options, work) => runWorkflow(options, { signal: new AbortController().signal, onEvent }, work),
+  };
+}
+
+async function askPassphrase(file: string): Promise<never> {
+  throw new BootstrapError('usage', `${file} needs a passphrase, and the library does not prompt`, {
+    hint: 'set BOOTSTRAP_AGE_IDENTITY to an identity without one: `age -d pki/identity.age` prints it',
+  });
+}
+
+async function warnAfterRendering(space: Workspace, changed: readonly string[]): Promise<readonly Diagnostic[]> {
+  const undelivered = describeUrgent(undeliveredByNode(readReplaced(openPlainStore(space.dir)), new Date()));
+  const outdated = await describeOutdatedUserData(space, {}, changed);
+  return [undelivered, outdated].flatMap((text) => (text ? warning(text) : []));
+}
+
+/** Hides the secret values in the texts of a result, as `-o json` does. Not for results that deliver secrets. */
+export const withHiddenSecrets = <T>(data: T): T =>
+  JSON.parse(JSON.stringify(data), (_, value) => (typeof value === 'string' ? hideSecrets(value) : value));
+
+function publicDiagnostics(diagnostics: readonly Diagnostic[]): readonly Diagnostic[] {
+  return uniqueDiagnostics(diagnostics).map((each) => ({
+    severity: each.severity,
+    message: hideSecrets(placedMessage(withoutSecrets(each))),
+    ...(each.hint && { hint: hideSecrets(each.hint) }),
+  }));
+}
+
+/** The cause is left out, because it can quote secrets. The warnings are kept: some explain the error, or are not repeated. */
+function publicError(error: unknown, warnings: readonly Diagnostic[]): BootstrapError {
+  if (!(error instanceof BootstrapError)) {
+    const stack = error instanceof Error ? (error.stack ?? '') : '';
+    return new BootstrapError('internal', hideSecrets(errorText(error)), {
+      hint: `this is a bug in bootstrap; please report it with this stack trace: ${hideSecrets(stack)}`,
+    });
+  }
+
+  const { code, text, node, hint, timedOut } = error;
+  const diagnostics = publicDiagnostics([...error.diagnostics, ...warnings]);
+  return new BootstrapError(code, hideSecrets(text), {
+    node,
+    timedOut,
+    diagnostics,
+    ...(hint && { hint: hideSecrets(hint) }),
+  });
+}

@@ -1,0 +1,124 @@
+import { resolve } from 'node:path';
+import { directoryAccess } from '../operation/caller.ts';
+import type { Workspace } from '../operation/load-cluster.ts';
+import { bucketOf } from '../publish/user-data/user-data.ts';
+import { BootstrapError, warning } from '../util/errors.ts';
+import { forRenewal, loadForCertificates, loadForRenewal } from '../workflows/certs/load.ts';
+import { listRenewed, renewInDirectory, restartsOf } from '../workflows/certs/renew-in-directory.ts';
+import { selectRenewal } from '../workflows/certs/select.ts';
+import { completeFileSets } from '../workflows/delivery/complete-files.ts';
+import { clusterFileText } from '../workflows/init/from-object.ts';
+import { initCluster } from '../workflows/init/init.ts';
+import { renderDirectory } from '../workflows/render/render.ts';
+import { makeUserData, newTokenText } from '../workflows/user-data/command.ts';
+import { TO_STDOUT } from '../workflows/user-data/write-files.ts';
+import type * as Api from './api.ts';
+import { call } from './call.ts';
+import { CREATE, checkOptions, checkValue, LOAD, locationOf, RENEW, USER_DATA } from './options.ts';
+
+/** The entry of the library. api.ts declares and describes its functions. */
+
+export { enterNextPhase } from './rotation.ts';
+export { BootstrapError };
+
+export const createCluster: typeof Api.createCluster = async (dir, file, given = {}) => {
+  checkValue('the directory', dir, 'text');
+  const options = checkOptions(given, CREATE);
+  const source = { kind: 'object', description: {}, text: clusterFileText(file) } as const;
+
+  return call({ ...options, dir: resolve(dir) }, async (caller, space) => {
+    const access = directoryAccess(caller, space, 'bootstrap init', {});
+    const { loaded, rendered } = await initCluster(space, { source, pkiDir: undefined, dryRun: false }, access);
+    caller.report([...loaded.warnings, ...rendered.warnings]);
+    return handleOf(space, options);
+  });
+};
+
+export const loadCluster: typeof Api.loadCluster = async (dir, given = {}) => {
+  checkValue('the directory', dir, 'text');
+  const options = checkOptions(given, LOAD);
+
+  return call({ ...options, dir: resolve(dir), file: options.file && resolve(options.file) }, async (caller, space) => {
+    caller.report(forRenewal(await loadForCertificates(space, {})).warnings);
+    return handleOf(space, options);
+  });
+};
+
+const handleOf = ({ dir, clusterFile }: Workspace, { trustClusterFile }: Api.CreateOptions) => ({
+  dir,
+  file: clusterFile,
+  trustClusterFile,
+});
+
+/** A copy: a small Buffer shares its memory with other Buffers, which can contain keys. */
+const bytesOf = (content: Buffer): Uint8Array => new Uint8Array(content);
+
+export const renderNodeFiles: typeof Api.renderNodeFiles = async (cluster) =>
+  call(locationOf(cluster), async (caller, space) => {
+    const access = directoryAccess(caller, space, 'bootstrap render', {});
+    const result = await renderDirectory(space, { dryRun: false, returnsFiles: true }, access);
+    if (result.kind === 'only renewed') throw result.rejection;
+    caller.report([...result.warnings, ...result.needsApply]);
+
+    const nodes = completeFileSets(result).map(({ node, directories, files }) => ({
+      node,
+      directories: directories.map(({ path, mode, owner }) => ({ path, mode, owner })),
+      files: files.map(({ path, content, mode, owner, sensitive }) => ({
+        path,
+        content: bytesOf(content),
+        mode,
+        owner,
+        sensitive,
+      })),
+    }));
+    return { nodes };
+  });
+
+export const generateUserData: typeof Api.generateUserData = async (cluster, given = {}) => {
+  const options = { ...checkOptions(given, USER_DATA), out: TO_STDOUT, isData: true };
+  if (options.workers !== undefined && options.node)
+    throw new BootstrapError('usage', 'workers cannot be used with node');
+
+  return call(locationOf(cluster), async (caller, space) => {
+    const { request, result } = await makeUserData(caller, space, options, {
+      onKey: () => {},
+      onNotCompared: () => {},
+      onRendered: ({ saved, needsApply }) => caller.report([...(saved?.newKeys ?? []), ...needsApply]),
+      onNewToken: (token, group) => caller.report([warning(newTokenText(token, group))]),
+    });
+    caller.report(result.warnings);
+
+    const isUploaded = bucketOf(request.settings) !== undefined;
+    const nodes = result.made.map(({ node, document, upload }) => ({
+      node,
+      content: bytesOf(document.content),
+      form: document.form,
+      upload: upload && !isUploaded ? { url: upload.url, content: bytesOf(upload.sealed.content) } : undefined,
+    }));
+    const { token } = result.contents;
+    return {
+      nodes,
+      token: token && { id: token.id, expires: token.expires, isNew: token.isNew },
+      urlsExpire: result.uploaded?.expires.toISOString(),
+      needsRun: result.review?.needsRun ?? false,
+    };
+  });
+};
+
+export const renewCertificates: typeof Api.renewCertificates = async (cluster, given = {}) => {
+  const { names = [], dryRun = false, ...options } = checkOptions(given, RENEW);
+
+  return call(locationOf(cluster), async (caller, space) => {
+    const loaded = await loadForRenewal(caller, space, {});
+    const selection = selectRenewal({ space, loaded }, names, options);
+    const { result, needsApply, served } = await renewInDirectory(caller, selection, { dryRun });
+    const { rendered } = result;
+    caller.report([...loaded.warnings, ...rendered.warnings, ...needsApply, ...(served?.warnings ?? [])]);
+
+    return {
+      renewed: listRenewed(result),
+      elsewhere: rendered.elsewhere,
+      restarts: Object.fromEntries(restartsOf(rendered)),
+    };
+  });
+};

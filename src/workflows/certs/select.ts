@@ -1,0 +1,67 @@
+import type { Cluster } from '../../config/cluster.ts';
+import type { ClusterDirectory } from '../../operation/cluster-directory.ts';
+import { inventoryOf } from '../../operation/directory/certificates.ts';
+import { chosenNodes } from '../../operation/nodes.ts';
+import { parseTime } from '../../operation/time-option.ts';
+import type { Renewal } from '../../pki/checks/assess.ts';
+import { type PkiInventory, selectLeaves } from '../../pki/inventory.ts';
+import { BootstrapError } from '../../util/errors.ts';
+import { HOUR_MS } from '../../util/time-units.ts';
+
+/** A cluster, and which of its certificates to renew. */
+export interface RenewalSelection extends ClusterDirectory {
+  readonly inventory: PkiInventory;
+  readonly renewal: Renewal;
+}
+
+interface SelectionOptions {
+  readonly node?: readonly string[] | undefined;
+  readonly expiresWithin?: string | undefined;
+  readonly keepKeys?: boolean | undefined;
+}
+
+/**
+ * @param given names of certificates; none, or `all`, selects all
+ * @throws BootstrapError `usage`
+ */
+export function selectRenewal(
+  { space, loaded }: ClusterDirectory,
+  given: readonly string[],
+  options: SelectionOptions,
+): RenewalSelection {
+  const names = given.includes('all') ? [] : given;
+  const inventory = inventoryOf(space, loaded.cluster);
+  const renewal: Renewal = {
+    paths: new Set(chosenLeaves(loaded.cluster, inventory, names, options.node).map(({ path }) => path)),
+    named: names.length > 0,
+    within: expiresWithin(options.expiresWithin, inventory),
+    keepKeys: options.keepKeys === true,
+  };
+  return { space, loaded, inventory, renewal };
+}
+
+/**
+ * The certificates selected by names and `--node`.
+ * @throws BootstrapError `usage` if a name is unknown
+ */
+export function chosenLeaves(
+  cluster: Cluster,
+  inventory: PkiInventory,
+  names: readonly string[],
+  nodes?: readonly string[],
+) {
+  return selectLeaves(inventory, names, nodes?.length ? chosenNodes(cluster, nodes) : undefined);
+}
+
+/**
+ * `--expires-within` in milliseconds.
+ * @throws BootstrapError `usage` if new certificates would expire within it too
+ */
+export function expiresWithin(text: string | undefined, { certValidity }: Pick<PkiInventory, 'certValidity'>) {
+  if (text === undefined) return undefined;
+  const within = parseTime('--expires-within', text);
+  if (within < certValidity) return within;
+  throw new BootstrapError('usage', `--expires-within ${text}: must be shorter than the validity of new certificates`, {
+    hint: `otherwise every run would renew all of them; spec.pki.certValidity is ${certValidity / HOUR_MS}h`,
+  });
+}

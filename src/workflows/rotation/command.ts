@@ -1,0 +1,107 @@
+import type { Caller } from '../../operation/caller.ts';
+import { ignoreImportedKeys } from '../../operation/gitignore.ts';
+import { type CheckedCluster, loadChecked, type Workspace } from '../../operation/load-cluster.ts';
+import type { Run } from '../../operation/run.ts';
+import { unlockFor } from '../../operation/unlock.ts';
+import { withRenderedFiles } from '../../operation/workspace.ts';
+import type { Journal } from '../../pki/rotation/journal.ts';
+import { rebuildJournal } from '../../pki/rotation/lost-journal.ts';
+import { readJournal } from '../../pki/rotation/overlay.ts';
+import { commandOf, type Subject } from '../../pki/rotation/phases.ts';
+import { loadForCertificates } from '../certs/load.ts';
+import { rejectionOfEdit } from '../render/edited-input.ts';
+import { repairJournal } from './begin.ts';
+import type { RotationRun } from './context.ts';
+import { forgetFinished, isSameRequest, readFinished } from './finished.ts';
+import { forgetPrinted } from './manual/next-phase.ts';
+import { newCaFiles } from './new-ca.ts';
+import { type PhasePreview, previewNextPhase } from './preview.ts';
+import { type RotationChoices, rotationSettings, type SubjectChooser } from './settings.ts';
+
+/** The steps that all commands for rotations share, with and without SSH. */
+
+interface RotationRequest extends Pick<RotationRun, 'space' | 'loaded' | 'store' | 'show'> {
+  readonly options: RotationChoices;
+  readonly chooseSubjects: SubjectChooser;
+  /** The message at the first signal, for this command. */
+  readonly saying?: (command: string) => string;
+}
+
+/**
+ * Loads the cluster, and decrypts its keys.
+ * @throws BootstrapError `cluster-file` if a new phase would deliver an edit with errors
+ */
+export async function loadForRotation(
+  caller: Caller,
+  space: Workspace,
+  options: RotationChoices,
+): Promise<CheckedCluster> {
+  const loaded = withRenderedFiles(space, await loadChecked(space, options, undefined, 'keep'));
+  await unlockFor(caller, space, loaded.cluster);
+
+  if (options.nextPhase && !options.rollback) {
+    const rejection = rejectionOfEdit(
+      space,
+      {},
+      await loadForCertificates(space, { ...options, allowsUnsafeSettings: true }),
+    );
+    if (rejection) throw rejection;
+  }
+  return loaded;
+}
+
+/** @throws BootstrapError `usage` for invalid options */
+export function rotationOf(run: Run, request: RotationRequest, subjects: readonly Subject[]): RotationRun {
+  const { space, loaded, store, show, options } = request;
+  return { ...run, space, loaded, store, show, settings: rotationSettings(loaded.cluster, subjects, options) };
+}
+
+/** `--dry-run`, which takes no lock. */
+export function previewRotation(caller: Caller, request: RotationRequest): Promise<PhasePreview> {
+  const subjects = request.chooseSubjects(request.loaded.cluster, readJournal(request.store));
+  return caller.withRun({ command: commandOf(subjects) }, (run) =>
+    previewNextPhase(rotationOf(run, request, subjects), request.options.rollback === true),
+  );
+}
+
+/** Runs `work` with the lock of the cluster directory. */
+export async function withRotation<T>(
+  caller: Caller,
+  request: RotationRequest,
+  work: (rotation: RotationRun) => Promise<T>,
+): Promise<T> {
+  const { space, store, options, chooseSubjects } = request;
+  const { cluster } = request.loaded;
+  // a function, because the journal must be read again under the lock
+  const subjectsOf = () =>
+    chooseSubjects(cluster, rebuildJournal(store, cluster) ?? readJournal(store) ?? readFinished(store));
+
+  const command = commandOf(subjectsOf());
+  const saying = request.saying?.(command);
+  const result = await caller.withRun({ command, locked: space, saying }, async (run, followsKilledRun) => {
+    if (followsKilledRun && options.nextPhase && !options.rollback) await forgetPrinted(store);
+    return work(rotationOf(run, request, subjectsOf()));
+  });
+  // last, even after the release of the lock
+  await forgetFinished(store);
+  return result;
+}
+
+export const ALREADY_FINISHED =
+  'An interrupted run had already finished this rotation. The same command would now start a new one.';
+
+/** The requested rotation, if an interrupted run has finished it already. Removes what that run has left. */
+export async function takeEarlierEnd(rotation: RotationRun, options: RotationChoices): Promise<Journal | undefined> {
+  const finished = options.apply || options.nextPhase ? readFinished(rotation.store) : undefined;
+  if (!finished || !isSameRequest(rotation, finished, options.rollback === true)) return undefined;
+
+  await rotation.store.removeTree('rotation');
+  return finished;
+}
+
+/** Call it before `beginRotation`. It also keeps the keys of `--new-ca-key` out of git. */
+export async function repairDirectory(rotation: RotationRun, options: RotationChoices): Promise<void> {
+  await forgetFinished(rotation.store);
+  await ignoreImportedKeys(rotation.space.dir, newCaFiles(options));
+  await repairJournal(rotation, options.rollback);
+}
