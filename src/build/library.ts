@@ -24,6 +24,9 @@ const withOwnStack = (run) => async (...args) => {
 };
 
 export const { BootstrapError } = library;
+// the build has shortened it
+Object.defineProperty(BootstrapError, 'name', { value: 'BootstrapError' });
+
 ${functions.map((name) => `export const ${name} = withOwnStack(library.${name});\n`).join('')}`;
 
   const types = api.replace('../generated/cluster-file.ts', './cluster-file.js').replace(/^\/\/ .*\n\n/m, '');

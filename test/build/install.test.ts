@@ -7,7 +7,7 @@ import { emptyDir, HA_OPTIONS } from '../support/cli.ts';
 import { firstSourceLine, withFault } from '../support/injected-fault.ts';
 import { read } from '../support/manual.ts';
 
-// @module-tag slow: 90 s
+// @module-tag slow: 150 s
 
 const ROOT = fileURLToPath(new URL('../..', import.meta.url));
 
@@ -32,12 +32,23 @@ function expectWorking(folder: string): void {
   expect(firstSourceLine(stderr)).toContain('createHash');
 }
 
+function pack(): string {
+  const folder = emptyDir();
+  execFileSync('npm', ['pack', '--ignore-scripts', '--pack-destination', folder], { cwd: ROOT, stdio: 'pipe' });
+  const [archive = ''] = readdirSync(folder);
+  return join(folder, archive);
+}
+
+function gitUrl(): string {
+  // without the history, which npm would copy twice
+  const clone = emptyDir();
+  execFileSync('git', ['clone', '--quiet', '--bare', '--depth=1', `file://${ROOT}`, clone], { stdio: 'pipe' });
+  return `git+file://${clone}`;
+}
+
 describe('npm install --global', { timeout: 900_000 }, () => {
   test('works with the npm package', () => {
-    const folder = emptyDir();
-    execFileSync('npm', ['pack', '--ignore-scripts', '--pack-destination', folder], { cwd: ROOT, stdio: 'pipe' });
-    const [archive = ''] = readdirSync(folder);
-    install(join(folder, archive));
+    install(pack());
   });
 
   test('works as in the README, also after the clone has moved', () => {
@@ -53,9 +64,64 @@ describe('npm install --global', { timeout: 900_000 }, () => {
   });
 
   test('works with a git URL, for the last commit', () => {
-    // without the history, which npm would copy twice
-    const clone = emptyDir();
-    execFileSync('git', ['clone', '--quiet', '--bare', '--depth=1', `file://${ROOT}`, clone], { stdio: 'pipe' });
-    install(`git+file://${clone}`);
+    install(gitUrl());
   });
+});
+
+const CONSUMER = `import { BootstrapError, type ClusterFile, createCluster, generateUserData, renderNodeFiles } from 'bootstrap-kubernetes';
+
+const nodes = [{ name: 'cp1', addresses: ['192.0.2.11'] }];
+const file: ClusterFile = { apiVersion: 'bootstrap/v1beta1', kind: 'Cluster', spec: { kubernetesVersion: 'v1.37.4', nodes } };
+const cluster = await createCluster('demo', file);
+
+// @ts-expect-error: the field does not exist
+const wrong: ClusterFile = { ...file, spec: { nodes, schedular: {} } };
+const code = await createCluster('wrong', wrong).catch((error: unknown) => error instanceof BootstrapError && error.code);
+
+const [rendered] = (await renderNodeFiles(cluster)).nodes;
+const [userData] = (await generateUserData(cluster, { provider: 'aws' })).nodes;
+const files = rendered?.files.map(({ path, content }) => ['cp1' + path, content.toBase64()]);
+console.log(JSON.stringify({ code, files, userData: userData?.content.toBase64() }));
+`;
+
+/** Without the types of Node.js, and with a check of the library's declarations. */
+const STRICT = {
+  strict: true,
+  exactOptionalPropertyTypes: true,
+  skipLibCheck: false,
+  types: [],
+  module: 'NodeNext',
+  target: 'ESNext',
+};
+
+/** Installs a package in a new TypeScript project, and compares the results of its library with those of its command. */
+function expectWorkingLibrary(source: string): void {
+  const cwd = emptyDir();
+  const run = (program: string, ...args: readonly string[]) => {
+    const { status, stdout, stderr } = spawnSync(program, args, { cwd, encoding: 'utf8' });
+    expect(status, stdout + stderr).toBe(0);
+    return stdout;
+  };
+  writeFileSync(join(cwd, 'package.json'), JSON.stringify({ type: 'module' }));
+  writeFileSync(join(cwd, 'tsconfig.json'), JSON.stringify({ compilerOptions: STRICT }));
+  writeFileSync(join(cwd, 'main.ts'), CONSUMER);
+  run('npm', 'install', '--no-audit', '--no-fund', source);
+
+  run(join(ROOT, 'node_modules/.bin/tsc'));
+  const { code, files, userData } = JSON.parse(run(process.execPath, 'main.js'));
+  expect(code).toBe('cluster-file');
+
+  const command = (...args: readonly string[]) =>
+    JSON.parse(run(join(cwd, 'node_modules/.bin/bootstrap'), ...args, '--dir', 'demo', '--out', '-'));
+  expect(files).toEqual(Object.entries(command('render').files).filter(([path]) => path.startsWith('cp1/')));
+  expect(userData).toBe(command('user-data', '--provider', 'aws', '-o', 'json').nodes[0].base64);
+
+  for (const path of ['package.json', 'dist/bootstrap.cjs', 'docs/guides/library.md'])
+    run(process.execPath, '--print', `require.resolve('bootstrap-kubernetes/${path}')`);
+}
+
+describe('the library in a strict TypeScript project', { timeout: 900_000 }, () => {
+  test('works with the npm package', () => expectWorkingLibrary(pack()));
+
+  test('works with a git URL, for the last commit', () => expectWorkingLibrary(gitUrl()));
 });

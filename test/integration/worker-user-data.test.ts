@@ -1,10 +1,12 @@
 // @module-tag slow: 28 s
-import { spawnSync } from 'node:child_process';
+import { execFile, spawnSync } from 'node:child_process';
 import { existsSync, readFileSync } from 'node:fs';
 import { join } from 'node:path';
+import { promisify } from 'node:util';
 import { describe, expect, test } from 'vitest';
 import { parse } from 'yaml';
 import { BOOTSTRAP, snapshot } from '../support/cli.ts';
+import { projectWith } from '../support/library.ts';
 import { realApi } from '../support/real-api.ts';
 import { needTool } from '../support/tools.ts';
 
@@ -15,6 +17,20 @@ describe.runIf(needTool('etcd') && needTool('kube-apiserver'))('`user-data --wor
   test('reports only the token if there is no other secret', async () => {
     await api.apply();
     expect(await generate()).not.toContain('other secrets');
+  });
+
+  test('gives the same bytes as the library, whose script then exits', async () => {
+    const project = projectWith(`import { generateUserData, loadCluster } from 'bootstrap-kubernetes';
+      const { nodes, token } = await generateUserData(await loadCluster(process.argv[2]), { workers: 'pool' });
+      console.log(JSON.stringify({ base64: nodes[0].content.toBase64(), token }));`);
+    const { stdout } = await promisify(execFile)(process.execPath, ['script.mjs', api.dir], {
+      cwd: project,
+      timeout: 30_000,
+    });
+
+    const { base64, token } = JSON.parse(stdout);
+    expect(token).toEqual({ id: expect.any(String), expires: expect.any(String), isNew: false });
+    expect(await api.run(0, 'user-data', '--workers', 'pool', '--out', '-', '-o', 'json')).toContain(base64);
   });
 
   test('extends the token although a pin is missing', async () => {

@@ -5,6 +5,7 @@ import type { LeafEntry } from '../../../pki/inventory.ts';
 import { BootstrapError, EXIT_STATUS, errorTextOn, isTimeout, placedMessage } from '../../../util/errors.ts';
 import { count, groupByKey, listed } from '../../../util/text.ts';
 import { renewOnNodes } from '../../../workflows/certs/renew.ts';
+import { type RenewalSelection, selectRenewal } from '../../../workflows/certs/select.ts';
 import {
   expiryOf,
   listRenewed,
@@ -12,8 +13,7 @@ import {
   renewalResult,
   renewInDirectory,
   restartsOf,
-} from '../../../workflows/certs/renew-in-directory.ts';
-import { type RenewalSelection, selectRenewal } from '../../../workflows/certs/select.ts';
+} from '../../../workflows/render/renew.ts';
 import type { OptionsOf } from '../../command-parts.ts';
 import type { CERTS_RENEW_OPTIONS } from '../../definitions/certs.ts';
 import type { Data, Io, TextOptions } from '../../io.ts';

@@ -8,9 +8,9 @@ import type { PkiChange } from '../../pki/ensure.ts';
 import { type LeafEntry, leafName, leafNode } from '../../pki/inventory.ts';
 import type { Pki } from '../../pki/pki.ts';
 import { readCertificate } from '../../pki/x509/certificate.ts';
+import { ONLY_CHOSEN } from '../certs/renew.ts';
+import type { RenewalSelection } from '../certs/select.ts';
 import { warnOfCopying, warnOfKubeletRestarts } from '../delivery/warnings.ts';
-import { ONLY_CHOSEN } from './renew.ts';
-import type { RenewalSelection } from './select.ts';
 
 /**
  * `certs renew` without `--apply`: renews certificates, and renders all files that contain them.
