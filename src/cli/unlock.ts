@@ -7,7 +7,6 @@ import {
   unlockAddonsFor,
   unlockCopiesFor,
   unlockFor,
-  userIdentitiesFor,
 } from '../operation/unlock.ts';
 import type { IdentityCache } from '../pki/age/identities.ts';
 import type { EncryptionOptions } from '../pki/age/keys.ts';
@@ -31,8 +30,6 @@ export const unlockAddons = (io: Io, space: Space) => unlockAddonsFor(keyReaderO
 
 export const unlockCopies = (io: Io, space: Space, paths: readonly string[]) =>
   unlockCopiesFor(keyReaderOf(io), space, paths);
-
-export const userIdentities = (io: Io, space: Space) => userIdentitiesFor(keyReaderOf(io), space);
 
 export const hasNoKeys = (io: Io, space: Pick<Workspace, 'dir'>) => hasNoKeysFor(keyReaderOf(io), space);
 
