@@ -55,16 +55,16 @@ await writeValidators('validate-plan.ts', [await readJson('src/rollout/plan/plan
   validatePlan: 'plan',
 });
 
-await writeFile(
-  join(out, 'cluster-file.ts'),
-  await compile(cluster, 'ClusterFile', {
-    bannerComment: '// Generated from cluster.schema.json.',
-    // plain arrays instead of tuples, so that the result of `map` can be assigned
-    ignoreMinAndMaxItems: true,
-    readonly: true,
-    undefinedOptionalProperties: true,
-  }),
-);
+const types = await compile(cluster, 'ClusterFile', {
+  bannerComment: '// Generated from cluster.schema.json.',
+  // plain arrays instead of tuples, so that the result of `map` can be assigned
+  ignoreMinAndMaxItems: true,
+  readonly: true,
+  strictIndexSignatures: true,
+  undefinedOptionalProperties: true,
+});
+// `null` removes the value of a profile. The schema lacks it, because such keys are removed before the validation
+await writeFile(join(out, 'cluster-file.ts'), types.replaceAll('| undefined', '| null | undefined'));
 
 await compileTemplates(root, out);
 await writeHistories(root, out);

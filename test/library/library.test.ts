@@ -67,6 +67,11 @@ test('createCluster keeps the order of flags and the type of values, and never r
   expect(snapshot(join(cluster.dir, 'pki'))).toEqual(keys);
 });
 
+test('null turns a protection off', async () => {
+  const cluster = await createCluster(emptyDir(), fileWith({ encryption: null }));
+  expect(await textOf(cluster, 'kube-apiserver.yaml')).not.toContain('--encryption-provider-config');
+});
+
 test('an invalid cluster file is rejected with its fields, and nothing is written', async () => {
   const dir = emptyDir();
   // @ts-expect-error: the field does not exist
