@@ -42,7 +42,7 @@ import { hostCACertDirs } from './sections/ca-directories.ts';
 import { buildCharts } from './sections/charts.ts';
 import { buildImagePins } from './sections/images.ts';
 import { buildRegistries } from './sections/registries.ts';
-import { buildUserData, type UploadBucket } from './sections/user-data.ts';
+import { buildUserData, type MergedFile, type UploadBucket } from './sections/user-data.ts';
 import {
   asBoolean,
   asList,
@@ -91,8 +91,8 @@ export interface SpecContents {
   /** The CA files and the user's settings for containerd, by their names in the cluster file. */
   readonly cas: ReadonlyMap<string, string>;
   readonly containerdConfigs: ReadonlyMap<string, string>;
-  /** The files of `userData.merge` by their names; undefined for one that was not decrypted. */
-  readonly merged: ReadonlyMap<string, Buffer | undefined>;
+  /** The files of all `userData.merge` lists. */
+  readonly merged: readonly MergedFile[];
   /** Absolute path of the offline bundle. */
   readonly bundle: string | undefined;
 }

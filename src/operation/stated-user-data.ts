@@ -5,9 +5,7 @@ import { BootstrapError, type Diagnostic, errorAt } from '../util/errors.ts';
 /** The errors that `user-data` would find in the merged files and the URL of the cluster file. */
 export async function checkStatedUserData(cluster: Cluster): Promise<readonly Diagnostic[]> {
   const { common, groups } = cluster.userData;
-  const merged = new Map(
-    [common, ...groups.values()].flatMap(({ merge }) => merge.map((file) => [file.name, file.content])),
-  );
+  const merged = new Map([common, ...groups.values()].flatMap(({ merge }) => merge.map((file) => [file.name, file])));
   if (!merged.size && common.url === undefined) return [];
 
   const [{ readOwn }, { checkUrl }] = await Promise.all([
@@ -28,7 +26,9 @@ export async function checkStatedUserData(cluster: Cluster): Promise<readonly Di
   const { url } = common;
   const names = allNodes(cluster).map(({ name }) => name);
   return [
-    ...[...merged].flatMap(([name, content]) => problemsOf(() => content && readOwn(name, content))),
+    ...[...merged.values()].flatMap(({ name, content, errors }) =>
+      content ? problemsOf(() => readOwn(name, content)) : errors,
+    ),
     ...problemsOf(() => url && checkUrl(url, names)),
   ];
 }

@@ -187,6 +187,14 @@ describe('a finding without an exception', () => {
     expect(run('config', 'validate').status).toBe(65);
   });
 
+  test('does not block a rotation while nodes/ is outdated', () => {
+    const { dir, run } = running();
+    rmSync(join(dir, 'nodes/cp1/etc/kubernetes/manifests/etcd.yaml'));
+    const rotate = () => run('certs', 'rotate-ca', 'front-proxy', '--next-phase', '--yes');
+    const [, advice = ''] = /not up to date.*run `bootstrap (.*?)`/.exec(rotate().output) ?? [];
+    expect([run(...advice.split(' ')).status, rotate().status]).toEqual([0, 0]);
+  });
+
   test('does not block the replacement of a machine', () => {
     const { dir, run } = running();
     expect(run('nodes', 'replace', 'cp2', '--address', '10.0.0.22', '--no-apply').status).toBe(0);

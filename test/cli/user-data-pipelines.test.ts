@@ -105,7 +105,7 @@ describe('user-data in a pipeline', { timeout: 180_000 }, () => {
 
     // a command without that option would generate other settings
     expect(run(dir, `${aws} --set spec.kubelet.config.maxPods=50`, 65).stderr).toMatch(
-      /give `\S*bootstrap\S* user-data` `--secrets fetch/,
+      /spec.userData.url to its address$/m,
     );
     expect(run(dir, '--format ignition', 64).stderr).toContain('use --format cloud-config');
     expect(run(dir, '--readable --provider aws', 64).stderr).toContain('add --out review');

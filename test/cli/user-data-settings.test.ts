@@ -95,6 +95,13 @@ describe('spec.userData', () => {
     }
   });
 
+  test('with a missing merged file stops only the commands that need it', () => {
+    const { dir, run } = cluster({ userData: { merge: ['login.yaml'] } });
+    rmSync(join(dir, 'login.yaml'));
+    expect(run(65, 'user-data').stderr).toMatch(/spec.userData.merge\[0\].*login.yaml/);
+    run(0, 'certs rotate-ca etcd');
+  });
+
   test('is shown by a review, like an edit of a merged file', () => {
     const stated = (provider: string) => newClusterText({ userData: { provider, merge: ['login.yaml'] } });
     const { write, plan } = repository({ 'cluster.yaml': stated('aws'), 'login.yaml': LOGIN });
@@ -112,6 +119,8 @@ describe('spec.userData', () => {
 test('a replacement fails without a merged file of its earlier user-data, until that is kept or dropped', () => {
   const { dir, run, setSpec, beginReplacement } = cluster({});
   run(0, 'user-data --merge login.yaml');
+  writeFileSync(join(dir, 'try.sh'), '#!/bin/sh\n');
+  run(0, 'user-data --node cp2 --readable --out review --merge try.sh');
   rmSync(join(dir, 'user-data'), { recursive: true });
   expect(run(0, 'user-data --node cp2 --out review').stderr).toMatch(/warning: cp2: .* has merged login.yaml/);
 
@@ -156,13 +165,12 @@ test.for(['aws', 'hetzner'])(
 describe('the size of user-data', { timeout: 300_000 }, () => {
   const script = (bytes: number) => `#!/bin/sh\n# ${noise(bytes)}\n`;
 
-  test('stops a new cluster whose replacement would not fit, also after a review, but only warns later', () => {
+  test('stops a new cluster whose replacement would not fit, but only warns later', () => {
     const { dir, run } = cluster({ packages: {} }, { 'own.sh': script(2000) });
     const aws = 'user-data --node cp1 --provider aws --merge own.sh';
     const excess = Number(/(\d+) more than/.exec(run(65, aws).stderr)?.[1]);
     // leaves too little room for a replacement
     writeFileSync(join(dir, 'own.sh'), script(Math.round(2000 - (excess + 90) / 1.03)));
-    run(0, 'user-data --node cp1 --readable --out review');
 
     expect(run(65, aws).stderr).toMatch(/that of a replacement machine would not.*distribution: debian.*userData.s3/);
     expect(existsSync(join(dir, 'user-data/cp1.mime.gz'))).toBe(false);
@@ -219,6 +227,6 @@ describe('the size of user-data', { timeout: 300_000 }, () => {
     expect(run(65, 'user-data --node cp1 --merge own.sh').stderr).toContain('more than the limit');
     const { warnings, nodes } = generate('--node cp1 --merge own.sh --dry-run --out -');
     expect(warnings).toContainEqual(expect.stringContaining('no control-plane machine'));
-    expect(nodes[0].bytes).toBeGreaterThan(16_384);
+    expect(nodes[0].tooLarge).toBe(true);
   });
 });

@@ -78,8 +78,7 @@ describe.runIf(hasBucketTools() && hasChartTools())('user-data with a bucket', {
     await plan(0);
     expect(uploaded()).toEqual(['cp1', 'w1', 'w2']);
 
-    // the Node cp1 is older than its upload
-    await apply();
+    expect(await apply()).toMatch(/warning: s3:\S+ is kept: the Node cp1 was not created after this upload/);
     expect(uploaded()).toEqual(['cp1', 'w2']);
 
     await register('w2');

@@ -51,7 +51,7 @@ function encryptionText(journal: Journal): string {
     ? `All objects of ${inEffect.resources.join(', ')} are stored with ${inEffect.provider}.`
     : 'Nothing is encrypted any longer.';
   if (isRollback(journal))
-    return `The rotation was rolled back. ${how}\nRestore the previous spec.encryption in the cluster file, too.`;
+    return `The rotation was rolled back. ${how}\nIf you have changed spec.encryption in the cluster file, restore it too.`;
   return how;
 }
 

@@ -50,6 +50,7 @@ export function userDataData(
         limit,
         layout: format === 'cloud-config' ? layout : undefined,
         onlyForReading: isOnlyForReading,
+        tooLarge: document.counted > (limit ?? Number.POSITIVE_INFINITY) || undefined,
         leftOut: [],
         upkeep,
         upload: upload && { file: files.upload, sha256: upload.sealed.sha256 },

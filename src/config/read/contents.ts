@@ -161,12 +161,15 @@ function readContainerd(field: Tree, reading: Reading): string {
 }
 
 function readMergedFiles(spec: Tree, reading: Reading): SpecContents['merged'] {
-  const read = (field: Tree) => {
+  return mergeFields(spec).map((field) => {
+    const errors: Diagnostic[] = [];
     // they are never templates
-    const { content, encrypted } = readFileSource(field, '.hbs', reading);
-    return [asText(field) ?? '', encrypted?.state === 'locked' ? undefined : content] as const;
-  };
-  return new Map(mergeFields(spec).flatMap((field) => readOrReport(field, reading, () => read(field))));
+    const [file] = readOrReport(field, { ...reading, diagnostics: errors }, () =>
+      readFileSource(field, '.hbs', reading),
+    );
+    const content = file?.encrypted?.state === 'locked' ? undefined : file?.content;
+    return { name: asText(field) ?? '', content, errors };
+  });
 }
 
 function readSshConfigs(spec: Tree, reading: Reading): SpecContents['sshConfigs'] {

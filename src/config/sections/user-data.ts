@@ -7,8 +7,10 @@ import { asList, asText, at, entriesOf, type MapTree, mergeTrees, type Tree } fr
 export interface MergedFile {
   /** As in the cluster file. */
   readonly name: string;
-  /** Undefined if it is encrypted, and was not decrypted. */
+  /** Undefined if it cannot be read, or is encrypted and was not decrypted. */
   readonly content: Buffer | undefined;
+  /** Why it cannot be read. Only the commands that need the file report them. */
+  readonly errors: readonly Diagnostic[];
 }
 
 export type UploadBucket = Omit<S3Settings, 'recipients'>;
@@ -41,10 +43,9 @@ export function mergeFields(spec: Tree): readonly Tree[] {
   return owners.flatMap((owner) => asList(at(owner, ['userData', 'merge'])));
 }
 
-/** @param contents of the merged files, by their names */
 export function buildUserData(
   spec: Tree,
-  contents: ReadonlyMap<string, Buffer | undefined>,
+  merged: readonly MergedFile[],
   s3: UploadBucket | undefined,
 ): ClusterUserData {
   const build = (tree: Tree | undefined): StatedUserData => {
@@ -54,7 +55,7 @@ export function buildUserData(
       provider: text('provider'),
       format: text('format'),
       distribution: text('distribution'),
-      merge: names.map((name) => ({ name, content: contents.get(name) })),
+      merge: names.flatMap((name) => merged.find((file) => file.name === name) ?? []),
       secrets: text('secrets'),
       url: text('url'),
       s3,

@@ -155,11 +155,10 @@ async function adviceToFit(input: UserDataInput, nodes: readonly RenderedNode[])
   // with room for a signature
   const fetch = { secrets: { kind: 'fetch', url: EXAMPLE_URL + 'a/'.repeat(50) } } as const;
   if (secrets.kind !== 'fetch' && !isGroup && format !== 'tar' && (await fitsWith(fetch))) {
-    const options = `--secrets fetch --url ${EXAMPLE_URL}`;
-    const manual = command ? `run\n  \`${command} ${options}\`` : `give \`bootstrap user-data\` \`${options}\``;
+    const once = command ? `, or run\n  \`${command} --secrets fetch --url ${EXAMPLE_URL}\`` : '';
     const fits = ways.length ? 'It also fits' : 'it fits';
     ways.push(
-      `${fits} if the machines download their files, encrypted: set spec.userData.s3 to a bucket. To upload them to a web server yourself, with its address as the URL, ${manual}`,
+      `${fits} if the machines download their files, encrypted: set spec.userData.s3 to a bucket. To upload them to a web server yourself, set spec.userData.url to its address${once}`,
     );
   }
   return ways.length ? ways.join('. ') : `most effective: ${waysToFit(cluster, settings).slice(0, 2).join(', or ')}`;

@@ -12,6 +12,10 @@ import type { UserDataSettings } from './user-data.ts';
 const usesAwsController = ({ hasCloudProvider }: Cluster, { provider }: UserDataSettings): boolean =>
   hasCloudProvider && provider === 'aws';
 
+/** Without secrets, the kubelet first starts with the files of `apply`, which do not use the ID. */
+const canReadId = ({ format, secrets }: UserDataSettings): boolean =>
+  format === 'cloud-config' && secrets.kind !== 'none';
+
 /** A name with an instance ID counts as one of an earlier machine: AWS assigns the ID only when it gets the user-data. */
 function isFoundByController({ name, hostname, providerID, addresses }: ClusterNode): boolean {
   const address = /^ip-([\d-]+)\..+\.internal$/.exec(hostname ?? name)?.[1]?.replaceAll('-', '.');
@@ -24,7 +28,7 @@ function isFoundByController({ name, hostname, providerID, addresses }: ClusterN
  */
 export function findsProviderId(cluster: Cluster, settings: UserDataSettings, node?: ClusterNode): boolean {
   const needsId = !node || !isFoundByController(node);
-  return usesAwsController(cluster, settings) && settings.format === 'cloud-config' && needsId;
+  return usesAwsController(cluster, settings) && canReadId(settings) && needsId;
 }
 
 /** The line of a drop-in of the kubelet that sets `PROVIDER_ID`. */
@@ -48,7 +52,7 @@ export function providerIdWarnings(
   settings: UserDataSettings,
   nodes: readonly ClusterNode[],
 ): readonly Diagnostic[] {
-  if (!usesAwsController(cluster, settings) || settings.format === 'cloud-config') return [];
+  if (!usesAwsController(cluster, settings) || canReadId(settings)) return [];
 
   const unknown = nodes.filter((node) => !isFoundByController(node));
   if (!unknown.length) return [];

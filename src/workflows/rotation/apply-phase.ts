@@ -9,6 +9,7 @@ import {
   type OpenRequest,
   withChange,
 } from '../../operation/open-cluster.ts';
+import type { Journal } from '../../pki/rotation/journal.ts';
 import { nodeChanges, plansInFileOrder } from '../../rollout/plan/has-changes.ts';
 import type { NodePlan } from '../../rollout/plan/types.ts';
 import { BootstrapError } from '../../util/errors.ts';
@@ -111,9 +112,13 @@ async function planPhase(context: RotationContext, nodes: readonly ClusterNode[]
   return planTasks(run, { ...desired, space, loaded, chosen, generations }, tasks);
 }
 
-/** Whether the phases of a rotation would install or disturb a part of this plan. */
-const concernsRotation = ({ changes, unfinished }: NodePlan): boolean =>
-  unfinished !== undefined || changes.some(({ path, kind }) => kind !== 'remove' && isOfPki(path));
+/** Whether the phases of a rotation would install, need or disturb a part of this plan. */
+function concernsRotation({ encryption }: Journal, { changes, unfinished }: NodePlan): boolean {
+  // a new static pod may be the KMS plugin
+  const addsPod = changes.some(({ kind, effect }) => kind === 'create' && effect.kind === 'manifest');
+  if (unfinished !== undefined || (encryption && addsPod)) return true;
+  return changes.some(({ path, kind }) => kind !== 'remove' && isOfPki(path));
+}
 
 /**
  * A rotation may only start in a healthy cluster without other pending changes. Then any later problem is caused by the rotation,
@@ -127,7 +132,9 @@ export async function rejectIfUnhealthy(context: RotationContext): Promise<void>
   // differences are ignored
   const onlyFiles = !hasSettingsDigest(context.journal);
   const { plan, input, blockers } = await planPhase(context, allNodes(cluster), onlyFiles);
-  const changingPlans = onlyFiles ? [] : plansInFileOrder(plan).filter(canApply ? nodeChanges : concernsRotation);
+  const changingPlans = onlyFiles
+    ? []
+    : plansInFileOrder(plan).filter((each) => (canApply ? nodeChanges(each) : concernsRotation(context.journal, each)));
   const changing = [...new Set([...changingPlans.map(({ node }) => node), ...plan.members.map(({ name }) => name)])];
 
   const controlPlaneNames = cluster.controlPlaneNodes.map(({ name }) => name);
@@ -145,7 +152,7 @@ export async function rejectIfUnhealthy(context: RotationContext): Promise<void>
 
   const applyFirst = canApply
     ? 'run `bootstrap apply` first'
-    : 'undo your edit of the cluster file, or install the changed certificates with `bootstrap certs renew --apply`';
+    : 'undo your edit of the cluster file, or apply it with the missing exception. `bootstrap certs renew --apply` installs changed certificates';
   throw new BootstrapError('refused', ['a rotation can only start in a healthy cluster:', ...problems].join('\n  '), {
     hint: changing.length ? applyFirst : '`bootstrap status` shows more',
   });

@@ -11,7 +11,6 @@ import { bucketOf, type RenderedNode, type UserData, type UserDataInput } from '
 import { withLabels, withToken } from '../../publish/user-data/worker-group.ts';
 import type { CreatedToken } from '../../rollout/token.ts';
 import { BootstrapError, type Diagnostic, warning } from '../../util/errors.ts';
-import { readSources } from './outdated.ts';
 import type { UserDataRequest } from './request.ts';
 import { findOversizedReplacement } from './room.ts';
 
@@ -92,14 +91,8 @@ async function ofControlPlane(
   if (!oversized) return { made, warnings: [] };
 
   const message = `the user-data fits, but that of a replacement machine would not: ${oversized.message}`;
-  if (hasMachines && !hadOnlyReviews(space.dir)) return { made, warnings: [warning(message, oversized.hint)] };
+  if (hasMachines) return { made, warnings: [warning(message, oversized.hint)] };
   throw new BootstrapError(oversized.code, message, { hint: oversized.hint ?? '' });
-}
-
-/** Whether the directory has user-data, but none for a provider. */
-function hadOnlyReviews(dir: string): boolean {
-  const sources = [...readSources(dir).values()];
-  return sources.length > 0 && sources.every(({ provider }) => provider === 'none');
 }
 
 /** The default folder has the files with which machines are started. */

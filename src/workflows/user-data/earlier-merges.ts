@@ -32,7 +32,8 @@ export function findForgottenMerges({ dir }: Workspace, run: Run): readonly Diag
 }
 
 export async function recordMerges({ dir }: Workspace, run: UserDataRequest): Promise<void> {
-  if (run.dryRun || run.isReadOnly) return;
+  const isReview = run.settings.layout === 'readable' && run.isNamed;
+  if (run.dryRun || run.isReadOnly || isReview) return;
 
   const store = openPlainStore(dir);
   const recorded = new Map(readMergedFiles(store));

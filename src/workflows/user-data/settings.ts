@@ -47,7 +47,8 @@ export function userDataSettings(
   };
 
   const { format, provider, layout, isGroup } = settings;
-  if (settings.own.length) requireCloudConfig(own ? '--merge' : 'spec.userData.merge', settings);
+  if (own?.length) requireCloudConfig('--merge', settings);
+  if (settings.own.length) requireCloudConfig('spec.userData.merge', settings, "add --set 'spec.userData.merge=[]'");
   if (layout) requireCloudConfig(`--${layout}`, settings);
   if (format === 'tar' && provider !== 'none')
     rejectOptions(
@@ -59,9 +60,10 @@ export function userDataSettings(
   return settings;
 }
 
-/** @throws BootstrapError if the file is invalid, or was not decrypted */
-export function readMerged({ name, content }: MergedFile): Own {
+/** @throws BootstrapError if the file is missing, is invalid, or was not decrypted */
+function readMerged({ name, content, errors }: MergedFile): Own {
   if (content) return readOwn(name, content);
+  if (errors.length) throw new BootstrapError('cluster-file', `${name} cannot be merged`, { diagnostics: errors });
   throw new BootstrapError('refused', `${name} is encrypted, and user-data needs its content`, {
     hint: 'set BOOTSTRAP_AGE_IDENTITY to an identity that decrypts it',
   });
@@ -110,9 +112,8 @@ function secretsOf(choices: UserDataChoices, stated: StatedUserData): UserDataSe
   return { kind, url: url ?? '' };
 }
 
-export function requireCloudConfig(option: string, { format }: UserDataSettings): void {
-  if (format !== 'cloud-config')
-    rejectOptions(`${option} only works with --format cloud-config, not ${format}`, 'remove one of them');
+export function requireCloudConfig(option: string, { format }: UserDataSettings, hint = 'remove one of them'): void {
+  if (format !== 'cloud-config') rejectOptions(`${option} only works with --format cloud-config, not ${format}`, hint);
 }
 
 export function rejectOptions(message: string, hint: string): never {

@@ -1,4 +1,4 @@
-import { cpSync, readFileSync, writeFileSync } from 'node:fs';
+import { cpSync, mkdirSync, readFileSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { expect, onTestFinished, test, vi } from 'vitest';
 import type { ManifestChange } from '../../../src/changes/manifest-reasons.ts';
@@ -141,4 +141,24 @@ test('a rejected start keeps the key for Secrets, and leaves no new one', async 
     stderr: expect.stringContaining('do not report which keys'),
   });
   expect(snapshot(join(dir, 'pki'))).toEqual(before);
+});
+
+test.for([
+  ['replaced the key', SECRETBOX, 'nodes/ is older than pki/'],
+  ['turned encryption on', {}, 'No option skips this check'],
+] as const)('outdated nodes/ start no rotation after a colleague has %s', async ([, before, message]) => {
+  const { dir, run, read } = await offlineCluster(before);
+  run(0, 'init');
+  const keys = join(dir, 'pki/encryption');
+  mkdirSync(keys, { recursive: true });
+  // what the finished rotation has committed
+  const old = 'encryption' in before ? `secretbox:${read('pki/encryption/current').trim()}` : 'identity';
+  writeFileSync(join(keys, 'retired'), `${old} secrets\n`);
+  writeFileSync(join(keys, 'newer.key'), `${Buffer.alloc(32, 1).toString('base64')}\n`, { mode: 0o600 });
+  writeFileSync(join(keys, 'current'), 'newer\n');
+  edit(dir, SECRETBOX);
+
+  const committed = snapshot(keys);
+  expect(run(76, 'encryption', 'rotate', ...NEXT)).toContain(message);
+  expect(snapshot(keys)).toEqual(committed);
 });

@@ -85,6 +85,7 @@ test('other user-data has neither a provider ID nor a DHCP fallback', async () =
 test.each<[object, Partial<UserDataSettings>, number]>([
   [{ name: 'cp1' }, AWS, 0],
   [{ name: 'cp1' }, IGNITION, 1],
+  [{ name: 'cp1' }, { ...AWS, secrets: { kind: 'none' } }, 1],
   [{ name: 'ip-10-0-0-11' }, IGNITION, 1],
   [{ name: 'ip-10-0-0-12.ec2.internal' }, IGNITION, 1],
   [{ name: 'pool' }, { ...AWS, isGroup: true, format: 'ignition' }, 1],

@@ -90,7 +90,7 @@ describe('user-data that is too large', () => {
   });
 
   test('gets the advice to download its files only if that fits, and no advice that is already followed', async () => {
-    expect((await refused('rsa', { compress: 'none' })).hint).toMatch(/spec.userData.s3.*`--secrets fetch --url/);
+    expect((await refused('rsa', { compress: 'none' })).hint).toMatch(/spec.userData.s3.*spec.userData.url/);
     const script = `#!/bin/sh\n# ${randomBytes(14_500).toString('base64')}\n`;
     const own = { file: 'own.sh', type: 'text/x-shellscript', content: script, warnings: [], lines: [] } as const;
     expect((await refused('ecdsa', { own: [own] })).hint).toBe(

@@ -97,6 +97,8 @@ describe.runIf(needTool('etcd') && needTool('sshd') && needTool('openssl') && ne
       expect(
         said(`${replace} --yes --set spec.userData.provider=aws --set spec.userData.merge=[large.sh]`, 65),
       ).toMatch(/nothing was changed: cp2: .* more than the limit of AWS.*spec.userData.s3/);
+      const bucket = '--set spec.userData.s3.endpoint=https://127.0.0.1:1 --set spec.userData.s3.bucket=shop';
+      expect(said(`${replace} --yes ${bucket}`, 64)).toContain('AWS_ACCESS_KEY_ID');
       const folder = join(given().dir, 'snapshots/automatic');
       writeFileSync(folder, '');
       expect(said(`${replace} --yes`, 76)).toContain('snapshots/automatic');

@@ -61,6 +61,16 @@ describe.runIf(HAS_TOOLS)('a running cluster with a finding that has no exceptio
     given().clusterFile(SPEC);
   });
 
+  test('keeps its key for Secrets while a new static pod is pending, which may be the KMS plugin', () => {
+    const containers = [{ name: 'main', image: 'nginx:1.29' }];
+    const manifest = { apiVersion: 'v1', kind: 'Pod', metadata: { name: 'plugin' }, spec: { containers } };
+    given().clusterFile({ ...SPEC, encryption: { provider: 'secretbox' }, staticPods: [{ manifest }] });
+    const rotate = ['encryption', 'rotate', '--apply', '--yes'];
+    expect(bootstrap(76, ...rotate).stderr).toContain('cp1: differs from the cluster file');
+    bootstrap(0, ...rotate, '--rollback');
+    given().clusterFile(SPEC);
+  });
+
   test('gets its node set up again', () => {
     expect(bootstrap(0, 'nodes', 'replace', 'cp1', '--yes').stderr).toMatch(/^warning: .*replicaset/m);
   });

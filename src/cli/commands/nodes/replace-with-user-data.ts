@@ -1,5 +1,4 @@
 import type { Cluster } from '../../../config/cluster.ts';
-import { at } from '../../../config/tree.ts';
 import { quorumOf } from '../../../health/etcd/quorum.ts';
 import { load } from '../../../operation/load-cluster.ts';
 import { machineDataLines } from '../../../operation/machine-losses.ts';
@@ -83,7 +82,7 @@ function needsMachine({ step }: ReplacementPlan): boolean {
 
 function planLines(
   { step, drains, observed, data }: PlanWithChange,
-  { loadBalancer, spec }: Cluster,
+  { loadBalancer, userData }: Cluster,
   io: TextOptions,
 ): readonly string[] {
   const { node, peerUrls } = observed.own;
@@ -99,7 +98,7 @@ function planLines(
   const notes = [`Until the new machine has joined, etcd has ${voters} voting members, and needs ${quorumOf(voters)}.`];
   if (step.kind === 'remove' && !step.member.healthy)
     notes.push('If the old machine may still run pods, turn it off first: they are started on other nodes.');
-  if (step.kind === 'remove' && step.member.healthy && !at(spec, ['userData']))
+  if (step.kind === 'remove' && step.member.healthy && !userData.common.provider)
     notes.push(
       `Continue only if you have tried \`bootstrap user-data --node ${node}\` with your usual options, and read its warnings.`,
     );
@@ -117,7 +116,7 @@ function planLines(
   ];
 }
 
-function nextLines(plan: ReplacementPlan, { spec }: Cluster, io: TextOptions): readonly string[] {
+function nextLines(plan: ReplacementPlan, { userData }: Cluster, io: TextOptions): readonly string[] {
   const { node } = plan.observed.own;
   if (!needsMachine(plan))
     return wrap(
@@ -126,7 +125,7 @@ function nextLines(plan: ReplacementPlan, { spec }: Cluster, io: TextOptions): r
     );
 
   const steps = [
-    `\`bootstrap user-data --node ${node}\`${at(spec, ['userData']) ? '' : ', with your usual options'}; do not use earlier user-data`,
+    `\`bootstrap user-data --node ${node}\`${userData.common.provider ? '' : ', with your usual options'}; do not use earlier user-data`,
     'delete the old machine, and create the new one from this user-data, with an empty etcd disk',
     '`bootstrap apply --objects` waits for the machine, and finishes the replacement',
   ];

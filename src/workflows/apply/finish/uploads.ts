@@ -31,7 +31,14 @@ export const deleteUsedUploads = defineApiTask((input) => {
       const uploads = openUploads(s3, rendered, signal);
       for (const { node, key, modified } of await uploads.list()) {
         const hasJoined = node !== replaced && createdAt(node) > modified;
-        if (!hasJoined && isRecent(modified)) continue;
+        if (!hasJoined && isRecent(modified)) {
+          const expiry = new Date(modified + URL_LIFETIME_MS).toISOString().replace(/\.\d+/, '');
+          run.warn(
+            `s3://${s3.bucket}/${key} is kept: the Node ${node} was not created after this upload`,
+            `its URL works until ${expiry}, after which this command deletes it. If no machine needs it, delete it yourself`,
+          );
+          continue;
+        }
 
         mayHaveUploads = true;
         if (await uploads.delete(key))

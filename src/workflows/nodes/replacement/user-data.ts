@@ -1,7 +1,9 @@
 import type { RenderedCluster } from '../../../operation/cluster-directory.ts';
 import type { Run } from '../../../operation/run.ts';
+import { bucketOf } from '../../../publish/user-data/user-data.ts';
 import { nothingChanged } from '../../../util/changed.ts';
 import { BootstrapError } from '../../../util/errors.ts';
+import { openUploads } from '../../uploads.ts';
 import { findForgottenMerges } from '../../user-data/earlier-merges.ts';
 import { findOversizedReplacement } from '../../user-data/room.ts';
 import { userDataSettings } from '../../user-data/settings.ts';
@@ -9,7 +11,7 @@ import type { ReplacementPlan } from './plan.ts';
 
 /**
  * The user-data of the new machine is generated after the old member is removed, when the cluster tolerates no failure.
- * @throws BootstrapError `cluster-file` if it would be too large with the settings of the cluster file
+ * @throws BootstrapError `cluster-file` if it would be too large with the settings of the cluster file; others if their bucket cannot be used
  */
 export async function checkNewUserData(run: Run, source: RenderedCluster, plan: ReplacementPlan): Promise<void> {
   const { node } = plan.observed.own;
@@ -19,6 +21,10 @@ export async function checkNewUserData(run: Run, source: RenderedCluster, plan: 
     kind: 'diagnostics',
     diagnostics: findForgottenMerges(source.space, { nodes, settings, dropped: [] }),
   });
+
+  const bucket = bucketOf(settings);
+  // only tests the access key
+  if (bucket) await openUploads(bucket, source.rendered, run.signal).list();
 
   const oversized = await findOversizedReplacement(source, [node], settings);
   if (!oversized) return;

@@ -10,7 +10,8 @@ import { renderClusterDirectory } from '../../../operation/cluster-directory.ts'
 import { readInstalled } from '../../../operation/directory/installed-settings.ts';
 import { isOnlyPrepared, isRollback, type Journal, nextPhase, removesTrust } from '../../../pki/rotation/journal.ts';
 import { renderedProviders } from '../../../pki/rotation/phase-state.ts';
-import type { ProviderLists } from '../../../pki/secrets/encryption.ts';
+import { CURRENT, IDENTITY, keyNameOf, type ProviderLists, retiredIn } from '../../../pki/secrets/encryption.ts';
+import type { PkiStore } from '../../../pki/store.ts';
 import { wasRendered } from '../../../publish/directory.ts';
 import { nameOnNode } from '../../../render/static-pods/static-pod.ts';
 import { BootstrapError } from '../../../util/errors.ts';
@@ -45,7 +46,25 @@ export async function prepareFromRendered({ space, loaded, store }: RotationRun)
   // this record exists if `render` has written an edit that the nodes cannot get without a rotation
   const installed = [...(readInstalled(space)?.nodes.values() ?? [])].find(({ processes }) => processes.size);
   const lists = installed?.encryption ?? renderedProviders(store) ?? new Map();
-  return encryptionBetween(encryptionForWriting(lists), loaded.cluster.encryption, store);
+  const from = encryptionForWriting(lists);
+  if (retiredIn(store).some(({ provider }) => provider !== IDENTITY && provider === from?.provider))
+    throw new BootstrapError(
+      'refused',
+      'nodes/ is older than pki/: it has a key that an earlier rotation has replaced',
+      {
+        hint: 'run `bootstrap render`, and then this command',
+      },
+    );
+  return encryptionBetween(from, loaded.cluster.encryption, store);
+}
+
+/** Whether the rotation would leave out the current key of `pki/`. It is unused if `render` has created it, but not if `nodes/` was outdated. */
+export function omitsCurrentKey(store: PkiStore, journal: Journal): boolean {
+  const current = store.read(CURRENT)?.text.trim();
+  if (!journal.encryption || !isOnlyPrepared(journal) || current === undefined) return false;
+
+  const known = [journal.encryption.from, journal.encryption.to, ...retiredIn(store)];
+  return !known.some((each) => each && keyNameOf(each.provider) === current);
 }
 
 /** @throws BootstrapError `refused` if the API servers cannot show which keys they have */

@@ -43,7 +43,14 @@ import {
   readApiCertificates,
   rejectUnknownApi,
 } from './check-servers.ts';
-import { checkKeys, mustRewrite, needsEvidence, rejectSilentVersion, rewriteAndRetire } from './encryption.ts';
+import {
+  checkKeys,
+  mustRewrite,
+  needsEvidence,
+  omitsCurrentKey,
+  rejectSilentVersion,
+  rewriteAndRetire,
+} from './encryption.ts';
 import type { Evidence } from './evidence.ts';
 
 /** The result of one run without SSH. After printing it, the caller records a delivery, or finishes the rotation. */
@@ -169,8 +176,10 @@ function rejectOutdatedFiles({ run, journal, rendered: { nodes } }: PhaseContext
 
   const message = `nodes/ is not up to date, and a rotation does not deliver other changes: ${listed(paths)}`;
   const pin = missingPins(run.loaded.cluster).length ? '`bootstrap images pin` and ' : '';
+  // a missing exception stops `render`, but never a renewal, which renders the same files
+  const render = run.loaded.warnings.some(({ unsafe }) => unsafe) ? 'certs renew' : 'render';
   throw new BootstrapError('refused', message, {
-    hint: `run ${pin}\`bootstrap render\`, deliver the files that the nodes lack, and run the same command again`,
+    hint: `run ${pin}\`bootstrap ${render}\`, deliver the files that the nodes lack, and run the same command again`,
   });
 }
 
@@ -189,7 +198,7 @@ async function checkDelivery(context: PhaseContext) {
   rejectUnknownApi(run, context.journal, served);
   checkApiCertificates(context, served, evidence);
   if (!served.length) {
-    if (needsEvidence(context.journal))
+    if (needsEvidence(context.journal) || omitsCurrentKey(run.store, context.journal))
       throw new BootstrapError('refused', 'no API server responds, so it is unknown which keys the API servers use', {
         hint: 'run this command on a machine that can connect to the API. No option skips this check, because a mistake makes Secrets unreadable',
       });
