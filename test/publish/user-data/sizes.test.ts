@@ -73,7 +73,7 @@ describe('user-data that is too large', () => {
       /^cp1: (\d+) bytes of user-data, (\d+) more than the limit of AWS EC2: 16384$/.exec(message) ?? [];
     expect(code).toBe('cluster-file');
     expect(Number(bytes) - 16_384).toBe(Number(over));
-    expect(hint).toContain('`--secrets fetch --url https://files.example.com/`');
+    expect(hint).toContain('spec.userData.url');
   });
 
   test('reports if the limit applies to base64, and what else it includes', async () => {
