@@ -73,7 +73,7 @@ describe('user-data that is too large', () => {
       /^cp1: (\d+) bytes of user-data, (\d+) more than the limit of AWS EC2: 16384$/.exec(message) ?? [];
     expect(code).toBe('cluster-file');
     expect(Number(bytes) - 16_384).toBe(Number(over));
-    expect(hint).toContain('`--secrets fetch --url https://files.example.com/`');
+    expect(hint).toContain('spec.userData.url');
   });
 
   test('reports if the limit applies to base64, and what else it includes', async () => {
@@ -90,7 +90,7 @@ describe('user-data that is too large', () => {
   });
 
   test('gets the advice to download its files only if that fits, and no advice that is already followed', async () => {
-    expect((await refused('rsa', { compress: 'none' })).hint).toMatch(/spec.userData.s3.*`--secrets fetch --url/);
+    expect((await refused('rsa', { compress: 'none' })).hint).toMatch(/spec.userData.s3.*spec.userData.url/);
     const script = `#!/bin/sh\n# ${randomBytes(14_500).toString('base64')}\n`;
     const own = { file: 'own.sh', type: 'text/x-shellscript', content: script, warnings: [], lines: [] } as const;
     expect((await refused('ecdsa', { own: [own] })).hint).toBe(
