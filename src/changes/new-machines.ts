@@ -80,7 +80,8 @@ export function conflictingEncryption({ isRecorded, resources }: Replacement): r
   );
   if (!isRecorded) conflicts.unshift('the keys or the encrypted resources differ from those that were last applied');
 
-  const way = 'restore the encryption settings that the other nodes run with. Only `bootstrap encryption rotate` changes them';
+  const way =
+    'restore the encryption settings that the other nodes run with. Only `bootstrap encryption rotate` changes them';
   return conflicts.map((what) => ({ field: 'spec.encryption', what, way }));
 }
 

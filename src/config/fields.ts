@@ -522,7 +522,7 @@ export const FIELDS = {
       instead: [
         'change `spec.encryption` in the cluster file, but do not run `bootstrap apply`',
         'if you change `encryption.kms.endpoint`, also change `encryption.kms.name`',
-        'run `bootstrap encryption rotate --apply`, which applies the change in phases and rewrites the stored resources. Without SSH, use `--next-phase`',
+        'run `bootstrap encryption rotate --apply`, which applies the change in phases and rewrites the stored resources. Without SSH, run `bootstrap encryption rotate --next-phase`',
       ],
     },
     certificates: 'keys',

@@ -126,9 +126,13 @@ test.for([false, true])('a first key for Secrets only decrypts at first; rendere
   if (isRendered) run(0, 'render');
 
   const preview = json('encryption', 'rotate', '--dry-run');
-  const { manifests } = json('encryption', 'rotate', ...NEXT);
-  expect(reasonsIn(manifests)).toEqual([expect.stringMatching(/kube-apiserver restart: .*provider-config=\S+ is new/)]);
-  expect(preview.manifests).toEqual(manifests);
+  expect(reasonsIn(preview.manifests)).toEqual([
+    expect.stringMatching(/kube-apiserver restart: .*provider-config=\S+ is new/),
+  ]);
+  // only the API shows that no server uses the key that `render` has created
+  if (isRendered) return void expect(run(76, 'encryption', 'rotate', ...NEXT)).toContain('no API server responds');
+
+  expect(json('encryption', 'rotate', ...NEXT).manifests).toEqual(preview.manifests);
   expect(read('nodes/cp1/etc/kubernetes/pki/encryption/providers')).toMatch(/^secrets identity secretbox:\w+\n$/);
 });
 
