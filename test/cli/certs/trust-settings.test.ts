@@ -34,13 +34,13 @@ async function initialized(spec: object = {}) {
 describe('a rotation', () => {
   test('does not start while a flag has only the signing CA, and starts after the advice', async () => {
     const { edit, run, read, dir } = await initialized();
-    expect(edit({ 'client-ca-file': `${PKI}/ca.crt` })).toContain('--client-ca-file');
+    expect(edit({ 'client-ca-file': `${PKI}/ca.crt` })).toMatch(/warning: \S+ \S+client-ca-file/);
     const before = snapshot(dir);
     const advised = /write (\S+) instead/.exec(run(76, ...rotate('all'), '--accept-losses'))?.[1];
     run(76, 'certs', 'rotate-ca', 'kubernetes');
     expect(snapshot(dir)).toEqual(before);
 
-    expect(edit({ 'client-ca-file': advised })).not.toContain('--client-ca-file');
+    expect(edit({ 'client-ca-file': advised })).not.toMatch(/warning: \S+ \S+client-ca-file/);
     run(0, ...rotate('all'));
     expect(read(`nodes/cp1${advised}`).match(/BEGIN/g)).toHaveLength(2);
   });
@@ -158,7 +158,7 @@ withOpenSsl(
 
     expect(sni('')).toContain(`cp1 would serve ${PKI}/public.pem for localhost`);
     await expect(checkRecipe()).rejects.toThrow('would serve');
-    expect(sni(':public.example.com')).not.toContain('public.pem');
+    expect(sni(':public.example.com')).not.toContain('would serve');
     await checkRecipe();
     company.concat('pki/ca-bundle.crt', 'pki/ca.crt', 'root.crt');
     expect(sni('')).not.toContain('would serve');

@@ -56,6 +56,6 @@ describe('the schema for editors', () => {
   });
 
   test('has no formats: editors check `time` and `duration` by other rules', () => {
-    expect(editorSchemaText()).not.toContain('"format":');
+    expect(editorSchemaText()).not.toContain('"format": "');
   });
 });

@@ -68,6 +68,7 @@ const UNSEEN: Readonly<Record<string, readonly Field[]>> = {
   'a change does not affect nodes that are running or registered': [
     'spec.pki.encryption',
     'spec.cloudProvider',
+    'spec.userData',
     'spec.networking.blockMetadata',
     'spec.packages.permissiveSelinux',
     'spec.kubelet.extraArgs.node-labels',

@@ -22,6 +22,10 @@ vi.mock(import('../../../src/operation/cluster-directory.ts'), () => ({
   renderClusterDirectory: async () => ({ fileSets: [], warnings: [], identities: { nodes: new Map() } }) as never,
   renderIfPossible: async () => ({}) as never,
 }));
+vi.mock(import('../../../src/operation/phase-changes.ts'), async (original) => ({
+  ...(await original()),
+  explainPhase: () => ({ manifests: [] }) as never,
+}));
 vi.mock(import('../../../src/workflows/rotation/phase-files.ts'), () => ({
   settingsDigest: () => '',
   hasSettingsDigest: () => false,
