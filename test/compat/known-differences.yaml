@@ -30,3 +30,7 @@
 - changelog: If you create clusters from a written file
   differences:
     - "manual: docs/examples/clusters/*: exit status 65: * apiVersion: bootstrap/v1alpha1 cannot create a cluster, **"
+
+- changelog: Remove `--require` from your `user-data` commands
+  differences:
+    - "manual: docs/reference/cli.md** --require**"

@@ -48,6 +48,7 @@ const VALUES: Readonly<Record<string, Edit | string | number | boolean | readonl
   'spec.upgrade': { 'spec.upgrade.from': 'v1.33.4' },
   'spec.bundle': { 'spec.bundle.file': 'missing.tar' },
   'spec.packages': kubeletPackage(VERSION),
+  'spec.userData': { 'spec.userData.distribution': 'debian' },
   'spec.packages.openFirewalld': true,
   'spec.packages.permissiveSelinux': true,
   'spec.controlPlaneEndpoint': '127.0.0.1:ENDPOINT_PORT',
