@@ -5,7 +5,7 @@ import { expect, test } from 'vitest';
 import { bootstrap, emptyDir, filesOf } from '../support/cli.ts';
 import { unprotectedFile } from '../support/spec.ts';
 
-// @module-tag slow: 55 s
+// @module-tag slow: 85 s
 
 /** For each place in the input: two valid values, then an invalid one. */
 const VALUES = {

@@ -12,7 +12,7 @@ import { bootstrapWith, emptyDir, filesOf } from '../support/cli.ts';
 import { newClusterText, repository } from '../support/repository.ts';
 import { mergeSpecs, SECRET_PLACES } from '../support/secret-places.ts';
 
-// @module-tag slow: 30 s
+// @module-tag slow: 160 s
 
 const env = { BOOTSTRAP_AGE_IDENTITY: (await newIdentity()).secret.reveal() };
 const ARCHIVE = await chartArchive('app', '1.0.0', {});

@@ -6,7 +6,7 @@ import { emptyDir } from '../support/cli.ts';
 import { poolWorld } from '../support/pool-world.ts';
 import { needTool } from '../support/tools.ts';
 
-// @module-tag slow: 35 s
+// @module-tag slow: 110 s
 
 const NEWER = /pool1 has newer settings than this checkout/;
 

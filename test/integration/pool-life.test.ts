@@ -9,7 +9,7 @@ import { seededRandom } from '../support/random.ts';
 import { needTool } from '../support/tools.ts';
 import { seedsIn } from '../world/faults/sequence.ts';
 
-// @module-tag slow: 55 s
+// @module-tag slow: 240 s
 
 /** `POOL_SEEDS=1-100`, or `4,7`. In release 0.7.0, these three lose a volume, strand pods, and leave a machine without its Node. */
 const SEEDS = seedsIn(process.env['POOL_SEEDS'] ?? '5,11,12');

@@ -8,7 +8,7 @@ import { poolWorld } from '../support/pool-world.ts';
 import { needTool } from '../support/tools.ts';
 import { eventually } from '../world/world.ts';
 
-// @module-tag slow: 55 s
+// @module-tag slow: 280 s
 
 const LEASES = '/apis/coordination.k8s.io/v1/namespaces/kube-node-lease/leases';
 const TOKENS = '/api/v1/namespaces/kube-system/secrets?fieldSelector=type%3Dbootstrap.kubernetes.io/token';

@@ -2,7 +2,7 @@ import { describe, expect, test } from 'vitest';
 import { COLLECTIONS, poolWorld } from '../support/pool-world.ts';
 import { needTool } from '../support/tools.ts';
 
-// @module-tag slow: 55 s
+// @module-tag slow: 280 s
 
 const ROLE = { 'node-role.kubernetes.io/worker': '' };
 

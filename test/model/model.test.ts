@@ -5,7 +5,7 @@ import { seedsIn } from '../world/faults/sequence.ts';
 import { play, shorten } from './play.ts';
 import { type Sequence, sequenceOf, withGitCrypt } from './sequence.ts';
 
-// @module-tag slow: 55 s
+// @module-tag slow: 490 s
 /** On commit 5d319f60, the first four fail in different ways, and on c1bb7c5c the last two. The others have found later faults. */
 const SEEDS = seedsIn(process.env['MODEL_SEEDS'] || '3,10,20,53,128,151,430,4,5,8');
 

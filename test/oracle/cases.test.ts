@@ -2,7 +2,7 @@ import { describe, expect, it } from 'vitest';
 import { KNOWN_MINORS } from '../../src/kubernetes/versions/version.ts';
 import { COMPONENTS, differences, recordedCases, recordedIn } from './validate-cases.ts';
 
-// @module-tag slow: 40 s
+// @module-tag slow: 85 s
 
 const newest = Math.max(...KNOWN_MINORS);
 

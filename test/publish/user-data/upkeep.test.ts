@@ -22,7 +22,7 @@ import {
   scratchBoot,
 } from '../../support/user-data-machine.ts';
 
-// @module-tag slow: 40 s
+// @module-tag slow: 115 s
 
 const FEATURES = { pki: { extendOnNodes: true }, encryption: { provider: 'secretbox' }, etcd: { backup: {} } };
 const NODES = [1, 2, 3].map((i) => ({ name: `cp${i}`, addresses: [`10.0.0.1${i}`] }));

@@ -1,4 +1,4 @@
-// @module-tag slow: 55 s
+// @module-tag slow: 90 s
 import { writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { describe, expect, test } from 'vitest';

@@ -9,7 +9,7 @@ import { parsed, run, sharedWorld, TIMEOUT_MS } from '../../world/commands.ts';
 const OLD = 'v1.36.2';
 const NEW = 'v1.37.4';
 
-// @module-tag slow: 40 s
+// @module-tag slow: 90 s
 describe.runIf(needTool('etcd') && needTool('sshd') && needTool('openssl'))(
   'an upgrade that a profile starts, with `apply --frozen`',
   { timeout: TIMEOUT_MS },

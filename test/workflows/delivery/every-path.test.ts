@@ -33,7 +33,7 @@ import { repository } from '../../support/repository.ts';
 import { freePorts } from '../../world/ports.ts';
 import { reportsIn } from './copies.ts';
 
-// @module-tag slow: 30 s
+// @module-tag slow: 120 s
 const node = (i: number) => ({ name: `cp${i}`, addresses: [`10.0.0.1${i}`] });
 const BASE = { kubernetesVersion: 'v1.34.3', controlPlaneEndpoint: 'api.example.com:6443', nodes: [node(1)] };
 /** The digest stays the same in each version. */

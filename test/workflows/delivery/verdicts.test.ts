@@ -25,7 +25,7 @@ import { repository } from '../../support/repository.ts';
 import { freePorts } from '../../world/ports.ts';
 import { reportsIn } from './copies.ts';
 
-// @module-tag slow: 30 s
+// @module-tag slow: 115 s
 
 /** To search further: `VERDICT_SEED=2 VERDICT_RUNS=10 npm run vitest -- verdicts`. The runs are for each edit. */
 const SEED = Number(process.env['VERDICT_SEED'] ?? 1);

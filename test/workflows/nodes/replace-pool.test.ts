@@ -1,4 +1,4 @@
-// @module-tag slow: 45 s
+// @module-tag slow: 165 s
 import { beforeEach, describe, expect, test } from 'vitest';
 import { workspace } from '../../../src/cli/workspace.ts';
 import { renderInMemory } from '../../../src/operation/cluster-directory.ts';
