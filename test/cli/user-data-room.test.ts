@@ -63,6 +63,8 @@ describe("the user-data of the README's cluster for AWS", { timeout: 120_000 }, 
 
   test('installs kernel modules with dnf unless the distribution has none', () => {
     const dir = readmeCluster(SHORT_NAMES);
+    // only a cluster's first user-data must leave room for a replacement
+    documents(dir, '--node', 'cp1');
     const hasDnf = (distribution: string) => {
       writeFileSync(join(dir, 'own.sh'), `#!/bin/sh\n# ${noise(500)}\n`);
       const [document = ''] = documents(dir, '--node', 'cp1', '--merge', 'own.sh', '--distribution', distribution);
