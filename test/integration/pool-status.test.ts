@@ -19,7 +19,8 @@ describe.runIf(needTool('etcd') && needTool('kube-apiserver'))('pools in a real 
       },
     },
   });
-  const api = realApi({ spec: () => settings(50) });
+  // no Node has such an address, so the API server connects to no kubelet outside of loopback
+  const api = realApi({ spec: () => settings(50), flags: { 'kubelet-preferred-address-types': 'ExternalDNS' } });
 
   /** The labels with which a kubelet would register. */
   async function labelsInUserData(...options: readonly string[]) {
