@@ -30,7 +30,7 @@ describe(`a cluster of release ${LAST_RELEASE} with a setting that is now reject
     expect(rejected.status).toBe(65);
     expect(outputOf(rejected)).toContain('config migrate');
 
-    await waitUntilHealthy();
+    expect(outputOf(await bootstrap('status'))).toMatch(/3 of 3 members healthy.*has changes that are not applied/);
     must(await bootstrap('etcd', 'snapshot'));
     const served = async () => (await servedCertificate('cp1', 6443)).fingerprint256;
     const before = await served();

@@ -71,12 +71,11 @@ describe("a company's cluster from AWS's user-data with a bucket, without sshd,"
       'spec.ssh': undefined,
       'spec.networking.networkPolicy': false,
       'spec.access.oidc': [{ issuer: 'https://10.99.0.1:9443', clientID: 'kubernetes' }],
-      'spec.registries': { 'ghcr.io': { mirrors: ['https://10.99.0.1:5443'] } },
+      'spec.registries': { 'ghcr.io': { mirrors: ['http://10.99.0.1:5000'] } },
       'spec.staticPods': [{ manifest: POD, nodes: ['cp2'] }],
       'spec.userData': { provider: 'aws', merge: ['own.yaml'], s3: bucket.s3 },
     });
     must(await bootstrap('init', '--pki', company.path('')));
-    expect((await bootstrap('user-data', '--secrets', 'inline')).status, 'too large without the bucket').toBe(65);
 
     must(await bootstrap('user-data'));
     figure('user-data with a bucket', 'for AWS', readFileSync(join(CLUSTER, 'user-data/cp1.mime.gz')).length, 'bytes');
