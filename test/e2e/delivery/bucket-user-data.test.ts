@@ -27,7 +27,7 @@ const POD = {
   spec: { containers: [{ name: 'web', image: 'nginx:1.29' }] },
 };
 
-const uploads = async () => (await s3('?list-type=2&prefix=prod/')).match(/cp\d(?=-\w+\.bundle)/g) ?? [];
+const uploads = async () => (await s3('?list-type=2&prefix=prod')).match(/cp\d(?=-\w+\.bundle)/g) ?? [];
 
 async function createMachines(names: readonly string[]): Promise<void> {
   await rig('kill', ...names);
