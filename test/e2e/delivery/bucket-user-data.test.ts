@@ -18,7 +18,6 @@ import { FOLLOW, onAll, PHASE } from '../support/zx-script.ts';
 
 const OWN = `#cloud-config
 write_files: [{path: /etc/motd, content: merged}]
-runcmd: [systemctl mask --now ssh.socket ssh.service]
 `;
 const POD = {
   apiVersion: 'v1',
@@ -34,6 +33,8 @@ async function createMachines(names: readonly string[]): Promise<void> {
   await rig('fresh', ...names);
   for (const name of names) await rig('seed', name, join(CLUSTER, `user-data/${name}.mime.gz`));
   await rig('start', ...names);
+  // the rig waits for sshd when it starts a host
+  for (const name of names) await inHost(name, 'systemctl stop ssh.socket 2>/dev/null; systemctl stop ssh');
   must(await bootstrap('apply', '--objects', '--yes', '--timeout', '8m'));
   await allReady();
 }
