@@ -103,6 +103,9 @@ describe("a company's cluster from AWS's user-data with a bucket, without sshd,"
     const keyOfSecret = async () =>
       /k8s:enc:\w+:v1:([^:]+):/.exec(await storedInEtcd('/registry/secrets/default/db'))?.[1];
     const old = await keyOfSecret();
+    // nodes/ still has the flags with which the replacement has joined
+    expect((await bootstrap('encryption', 'rotate', '--next-phase')).stderr).toMatch(/run `.* render`/);
+    must(await bootstrap('render'));
     await rotate('encryption', 'rotate');
 
     expect([undefined, old]).not.toContain(await keyOfSecret());
