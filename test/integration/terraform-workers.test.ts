@@ -82,6 +82,22 @@ describe.runIf(hasTools)('the workers of the Terraform example', { timeout: 10 *
     expect(joined).toEqual({ output: expect.stringContaining('has joined as'), done: [] });
   });
 
+  test('are replaced during a rotation, although the user-data of the control plane is too large then', () => {
+    const run = example('workers = ["w1"]\ncontrol_plane_options = ["--provider=aws", "--merge=own.sh"]');
+    run(0, "echo '#!/bin/sh' >own.sh; terraform apply");
+    // instead of a cluster that is just below the limit
+    const grow = 'echo "# $(head -c 3000 /dev/urandom | base64 -w0)" >>own.sh';
+    expect(run(1, `${grow}; terraform plan`).output).toContain('more than the limit');
+
+    const rotate = 'bootstrap certs rotate-ca all --dir cluster --next-phase --yes >/dev/null';
+    const { output, done } = run(0, `${rotate}; terraform apply -replace 'module.worker["w1"].terraform_data.machine'`);
+    expect(done.filter((line) => line !== 'objects')).toEqual(['delete w1', 'create w1']);
+    expect(output).toContain('no control-plane machine can be created');
+
+    const bucket = '--set=spec.userData.s3={endpoint: \\"https://127.0.0.1:1\\", bucket: shop}';
+    expect(run(1, `terraform plan -var 'control_plane_options=["${bucket}"]'`).output).toContain('Add --url');
+  });
+
   test('get their serving certificates after they have joined', () => {
     const run = example('workers = ["w1"]', 'single --profile hardened');
     const absent = run(1, 'JOIN_SECONDS=0 terraform apply');
