@@ -87,6 +87,16 @@ describe("a company's cluster from AWS's user-data with a bucket, without sshd,"
     await kubectl('create', 'secret', 'generic', 'db', '--from-literal=password=first');
   });
 
+  // before the replacement, because of the bug of etcd 3.6 in docs/guides/nodes.md
+  test('rotates all CAs', async () => {
+    const old = await keepCredentials('bucket');
+    await rotate('certs', 'rotate-ca', 'all', '--settle', '15s');
+
+    for (const node of NAMES) expect(await apiServerStatus(node, old)).toBe('401');
+    await kubectl('wait', 'nodes', '--all', '--for=condition=Ready');
+    expect(await kubectl('get', 'secret', 'db', '-o', 'jsonpath={.data.password}')).toBe(btoa('first'));
+  });
+
   test("gets a replacement with no option but the node's name", async () => {
     must(await bootstrap('nodes', 'replace', 'cp2', '--user-data', '--yes'));
     must(await bootstrap('user-data', '--node', 'cp2'));
@@ -110,15 +120,6 @@ describe("a company's cluster from AWS's user-data with a bucket, without sshd,"
 
     expect([undefined, old]).not.toContain(await keyOfSecret());
     expect((await onAll('cat /etc/kubernetes/pki/encryption/config.yaml')).join()).not.toContain(old);
-    expect(await kubectl('get', 'secret', 'db', '-o', 'jsonpath={.data.password}')).toBe(btoa('first'));
-  });
-
-  test('rotates all CAs', async () => {
-    const old = await keepCredentials('bucket');
-    await rotate('certs', 'rotate-ca', 'all', '--settle', '15s');
-
-    for (const node of NAMES) expect(await apiServerStatus(node, old)).toBe('401');
-    await kubectl('wait', 'nodes', '--all', '--for=condition=Ready');
     expect(await kubectl('get', 'secret', 'db', '-o', 'jsonpath={.data.password}')).toBe(btoa('first'));
     expect(await uploads()).toEqual([]);
   });
