@@ -52,6 +52,8 @@ describe('the zx script, without sshd,', { timeout: 40 * 60_000 }, () => {
 
   test(`takes over the nodes of the script of ${LAST_RELEASE} without a restart`, async () => {
     await newHosts();
+    // the default of that release, so that no image changes
+    edit({ 'spec.etcd.local.imageTag': '3.6.16-0' });
     await initAgainWith(earlier);
     succeeds(await script(`${withEarlier}; ${zx()} files ${ALL} && bootstrap apply --objects --yes`));
     await until('all processes run', async () => (await onAll('pgrep -x kube-scheduler')) && true);
@@ -176,6 +178,8 @@ printf '%s\\n' "$input" | ${RIG_SCRIPTS}/rig exec "$@"`;
 
   test(`finishes a phase that the script of ${LAST_RELEASE} has left half way`, async () => {
     await newHosts();
+    // the default of that release, so that no image changes
+    edit({ 'spec.etcd.local.imageTag': '3.6.16-0' });
     await initAgainWith(earlier);
     succeeds(await script(`${withEarlier}; ${zx()} files ${ALL} && bootstrap apply --objects --yes`));
     const { steps, ...phase } = JSON.parse(await nextPhase(earlier));
