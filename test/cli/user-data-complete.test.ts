@@ -386,7 +386,7 @@ describe('user-data for AWS', () => {
 
     const initialCluster = [1, 2, 3].map((i) => `cp${i}=https://10.0.0.1${i}:2380`);
     writeFileSync(join(dir, 'pki/replacement.json'), JSON.stringify({ node: 'cp2', oldMemberId: '', initialCluster }));
-    expect(upkeepOf(dir, '--node', 'cp2')).toEqual(['api']);
+    expect(upkeepOf(dir, '--node', 'cp2', '--drop-merged', 'own.sh')).toEqual(['api']);
   });
 
   test('has about the same size with all keys', () => {
