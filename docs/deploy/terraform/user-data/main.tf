@@ -142,7 +142,7 @@ data "external" "guard" {
 
 locals {
   has_bucket = contains(nonsensitive(keys(local.review)), "bucket")
-  needs_run = nonsensitive(local.review.needsRun)
+  needs_run  = nonsensitive(local.review.needsRun)
   # you upload these files between the plan and the apply
   has_uploads = nonsensitive(local.review.secrets) == "fetch"
 }
