@@ -126,6 +126,7 @@ const OTHERS = [
   ...[
     'images collect',
     'images mirror',
+    'images pin',
     'images login',
     'bundle create',
     'token delete',
