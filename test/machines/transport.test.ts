@@ -192,7 +192,10 @@ ${readFileSync(sshd.configFile, 'utf8')}`;
     const transport = transportTo(await sshdFor());
     await ran(transport, ['true']);
     const script = 'trap "echo terminated" TERM; sleep 4711.1 & wait';
-    expect((await ran(transport, ['sh', '-c', script], { seconds: 1 })).slice(0, 2)).toEqual([124, 'terminated\n']);
+    const [status, stdout] = await ran(transport, ['sh', '-c', script], { seconds: 1 });
+    expect(status).toBe(124);
+    // `timeout` signals the command and then its process group, so the trap can run twice
+    expect(stdout).toMatch(/^(terminated\n){1,2}$/);
     expect(processesWith('sleep 4711.1')).toEqual([]);
   });
 
