@@ -66,7 +66,7 @@ test('generating files loads no code for running clusters', () => {
     'src/cli/commands/init/init.ts',
     'src/cli/commands/render.ts',
     'src/cli/commands/user-data.ts',
-    'src/workflows/user-data/outdated.ts',
+    'src/output/user-data/workflow/outdated.ts',
   ];
   // for each module, the imports that lead to it; the loop also visits those that it adds
   const chains = new Map(entries.map((file) => [file, file]));
@@ -75,11 +75,11 @@ test('generating files loads no code for running clusters', () => {
     for (const path of staticImportsOf(file)) if (!chains.has(path)) chains.set(path, `${chain} → ${path}`);
   }
 
-  expect([...chains.keys()]).toContain('src/changes/without-apply.ts');
+  expect([...chains.keys()]).toContain('src/rules/without-apply.ts');
   expect([...chains].filter(([file]) => isForRunningClusters(file)).map(([, chain]) => chain)).toEqual([]);
 });
 
-test('the rules in src/changes import nothing from the code for running clusters, not even types', () => {
+test('the rules in src/rules import nothing from the code for running clusters, not even types', () => {
   const imports = between.filter(({ file }) => folderOf(file) === 'changes');
   expect(imports).not.toEqual([]);
   expect(imports.filter(({ path }) => isForRunningClusters(path))).toEqual([]);
@@ -180,7 +180,7 @@ test('only node-objects.ts reads Nodes and Leases, except for locks and for chan
       'src/health/etcd/data/stored-objects.ts',
       'src/health/state/node-objects.ts',
       // the lock
-      'src/operation/object-lock.ts',
+      'src/session/object-lock.ts',
       // changes, their dry runs and watches
       'src/health/checks/api-checks.ts',
       'src/rollout/drain.ts',
@@ -193,7 +193,7 @@ test('only node-objects.ts reads Nodes and Leases, except for locks and for chan
       'src/workflows/smoke-test/update-records.ts',
       // the size of a page, and the test of a reader's credentials
       'src/clients/api-client.ts',
-      'src/operation/reader.ts',
+      'src/session/reader.ts',
     ].sort(),
   );
 });

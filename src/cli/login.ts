@@ -1,7 +1,7 @@
 import { textOf } from '../config/read/read-file.ts';
-import { readCurrent } from '../operation/cluster-file.ts';
-import { rejectSecondPki } from '../operation/directory/guard-pki.ts';
-import { protectKeysFromCheckouts, warningsAboutGit, writeGitignore } from '../operation/gitignore.ts';
+import { readCurrent } from '../directory/cluster-file.ts';
+import { protectKeysFromCheckouts, warningsAboutGit, writeGitignore } from '../directory/git/gitignore.ts';
+import { rejectSecondPki } from '../directory/keys/guard-pki.ts';
 import { AGE_SUFFIX, isEncrypted, openPlainStore } from '../pki/store.ts';
 import { BootstrapError } from '../util/errors.ts';
 import { SecretText } from '../util/secret.ts';
@@ -10,7 +10,7 @@ import type { CommonOptions } from './command-parts.ts';
 import { type Io, processIo, readStdin } from './io.ts';
 import { reportDiagnostics } from './output/format.ts';
 import { promptSecret, unlock } from './unlock.ts';
-import { withLock, workspace } from './workspace.ts';
+import { withLock, workspaceFor } from './workspace.ts';
 
 interface Login {
   /** Relative to `pki/`. */
@@ -28,7 +28,7 @@ interface Login {
  */
 export async function storeLogin(options: CommonOptions, command: string, login: Login, next: string): Promise<number> {
   const io = processIo(options);
-  const space = workspace(options);
+  const space = workspaceFor(options);
   const { file: path, name, user, secret: secretLabel, isValid = () => true } = login;
   // throws if the cluster file cannot be read
   readCurrent(space);

@@ -1,7 +1,7 @@
 import { allNodes, type Cluster, type ClusterNode } from '../config/cluster.ts';
-import { chosenNodes } from '../operation/nodes.ts';
-import type { Run } from '../operation/run.ts';
-import { parseTime } from '../operation/time-option.ts';
+import { chosenNodes } from '../directory/select-nodes.ts';
+import type { Run } from '../session/run.ts';
+import { parseTime } from '../session/time-option.ts';
 import { BootstrapError } from '../util/errors.ts';
 import type { NodeOptions } from './command-parts.ts';
 import type { Parsed } from './option-table.ts';

@@ -1,4 +1,4 @@
-import { type Run, type RunOptions, runWorkflow } from '../operation/run.ts';
+import { type Run, type RunOptions, runWorkflow } from '../session/run.ts';
 import { BootstrapError } from '../util/errors.ts';
 import { type Io, onSignal } from './io.ts';
 import { Interrupted } from './output/format.ts';

@@ -1,5 +1,4 @@
 import type { Cluster } from '../config/cluster.ts';
-import type { Workspace } from '../operation/load-cluster.ts';
 import {
   givenIdentity,
   hasNoKeysFor,
@@ -7,7 +6,8 @@ import {
   unlockAddonsFor,
   unlockCopiesFor,
   unlockFor,
-} from '../operation/unlock.ts';
+} from '../directory/keys/unlock.ts';
+import type { Workspace } from '../directory/workspace.ts';
 import type { IdentityCache } from '../pki/age/identities.ts';
 import type { EncryptionOptions } from '../pki/age/keys.ts';
 import { BootstrapError } from '../util/errors.ts';

@@ -1,9 +1,9 @@
 import { existsSync } from 'node:fs';
 import { join } from 'node:path';
-import type { Workspace } from '../operation/load-cluster.ts';
+import type { Workspace } from '../directory/workspace.ts';
+import { describeOutdatedUserData } from '../output/user-data/workflow/outdated-warning.ts';
 import { readReplaced, undeliveredByNode } from '../pki/records/undelivered.ts';
 import { openPlainStore } from '../pki/store.ts';
-import { describeOutdatedUserData } from '../workflows/user-data/outdated-warning.ts';
 import type { CommonOptions } from './command-parts.ts';
 import { processIo } from './io.ts';
 import { reportRenewal, warnOfUndelivered } from './output/undelivered-text.ts';
@@ -56,7 +56,7 @@ export function watchNodes(command: string, options: WatchOptions) {
       if (options.set) io.note(`note: --set applies to this run only; to keep its settings, add them to ${file}`);
       if (!options.profile) return;
 
-      const { unsavedProfiles } = await import('../operation/unsaved-profiles.ts');
+      const { unsavedProfiles } = await import('../directory/load/unsaved-profiles.ts');
       const line = unsavedProfiles(renderedSpace, options.profile)?.join(', ');
       if (line)
         io.note(`note: --profile applies to this run only; to keep it, add \`profiles: [${line}]\` to spec in ${file}`);

@@ -1,9 +1,10 @@
 import type { Cluster } from '../config/cluster.ts';
-import { type Caller, withLockFor } from '../operation/caller.ts';
-import type { ClusterDirectory } from '../operation/cluster-directory.ts';
-import { type ClusterOptions, loadChecked, type Workspace } from '../operation/load-cluster.ts';
-import { needsKeys } from '../operation/unlock.ts';
-import { openWorkspace, type WorkspaceOptions } from '../operation/workspace.ts';
+import type { ClusterDirectory } from '../directory/cluster-directory.ts';
+import { needsKeys } from '../directory/keys/unlock.ts';
+import { loadChecked } from '../directory/load/check-cluster.ts';
+import type { ClusterOptions } from '../directory/load/load-cluster.ts';
+import { openWorkspace, type Workspace, type WorkspaceOptions } from '../directory/workspace.ts';
+import { type Caller, withLockFor } from '../session/caller.ts';
 import { loadForRenewal } from '../workflows/certs/load.ts';
 import type { CommonOptions, ReaderOptions } from './command-parts.ts';
 import { type Io, onSignal, processIo } from './io.ts';
@@ -11,7 +12,7 @@ import { withRun } from './run.ts';
 import { keyReaderOf, unlock } from './unlock.ts';
 
 /** @throws BootstrapError `usage` if `--dir` is not a directory, or a profile does not exist */
-export function workspace(options: WorkspaceOptions): Workspace {
+export function workspaceFor(options: WorkspaceOptions): Workspace {
   // no option affects the prompt for a passphrase
   return openWorkspace(keyReaderOf(processIo({})), options);
 }
@@ -31,7 +32,7 @@ export async function openCluster(
   use: 'install' | 'keep' | 'keep-pods' = 'install',
 ): Promise<OpenedCluster> {
   const io = processIo(options);
-  const space = workspace(options);
+  const space = workspaceFor(options);
   const loaded = await loadChecked(space, options, undefined, use);
   if (needsKeys(space, options.kubeconfig)) await unlock(io, space, loaded.cluster);
   return { io, space, loaded, cluster: loaded.cluster };
@@ -43,7 +44,7 @@ export async function openCluster(
  */
 export async function openForRenewal(options: CommonOptions) {
   const io = processIo(options);
-  const space = workspace(options);
+  const space = workspaceFor(options);
   const loaded = await loadForRenewal(callerOf(io), space, options);
   return { io, space, loaded, cluster: loaded.cluster };
 }

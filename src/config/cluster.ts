@@ -547,7 +547,7 @@ export function controlPlaneTrees(spec: Tree): readonly Tree[] {
   return asList(at(spec, ['nodes'])).filter((node) => !isWorker(node));
 }
 
-/** The worker that stands for a pool has an address for documentation (src/publish/user-data/worker-group.ts). */
+/** The worker that stands for a pool has an address for documentation (src/output/user-data/worker-group.ts). */
 export const isPoolPlaceholder = ({
   role,
   addresses,

@@ -1,11 +1,12 @@
-import type { Caller } from '../operation/caller.ts';
-import type { Workspace } from '../operation/load-cluster.ts';
-import { type Run, runWorkflow } from '../operation/run.ts';
-import { forgetUnlocked, givenIdentity } from '../operation/unlock.ts';
-import { openWorkspace, type WorkspaceOptions } from '../operation/workspace.ts';
+import { forgetUnlocked, givenIdentity } from '../directory/keys/unlock.ts';
+import type { Workspace } from '../directory/workspace.ts';
+import { openWorkspace, type WorkspaceOptions } from '../directory/workspace.ts';
+import { describeOutdatedUserData } from '../output/user-data/workflow/outdated-warning.ts';
 import type { IdentityCache } from '../pki/age/identities.ts';
 import { readReplaced, undeliveredByNode } from '../pki/records/undelivered.ts';
 import { openPlainStore } from '../pki/store.ts';
+import type { Caller } from '../session/caller.ts';
+import { type Run, runWorkflow } from '../session/run.ts';
 import { forgetChanges } from '../util/changed.ts';
 import {
   BootstrapError,
@@ -18,7 +19,6 @@ import {
 import { convertFileError } from '../util/file-error.ts';
 import { forgetSecrets, hideSecrets, withoutSecrets } from '../util/known-secrets.ts';
 import { describeUrgent } from '../workflows/certs/undelivered.ts';
-import { describeOutdatedUserData } from '../workflows/user-data/outdated-warning.ts';
 import type { WithWarnings } from './api.ts';
 
 /** Secrets and decrypted files are known to the whole process, so calls run one at a time, as separate commands would. */

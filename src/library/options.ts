@@ -1,5 +1,5 @@
-import { COMPRESS, USER_DATA_FORMATS } from '../publish/user-data/encode.ts';
-import { PACKAGE_MANAGERS, PROVIDERS } from '../publish/user-data/providers.ts';
+import { COMPRESS, USER_DATA_FORMATS } from '../output/user-data/formats/encode.ts';
+import { PACKAGE_MANAGERS, PROVIDERS } from '../output/user-data/providers.ts';
 import { BootstrapError } from '../util/errors.ts';
 import { didYouMean } from '../util/text.ts';
 import type * as Api from './api.ts';

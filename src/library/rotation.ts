@@ -1,8 +1,8 @@
-import type { Caller } from '../operation/caller.ts';
-import { explainPhase, findPhaseChanges } from '../operation/phase-changes.ts';
+import { explainPhase, findPhaseChanges } from '../directory/phase-changes.ts';
 import { currentRecord, type Journal } from '../pki/rotation/journal.ts';
 import { commandOf } from '../pki/rotation/phases.ts';
 import { openPlainStore } from '../pki/store.ts';
+import type { Caller } from '../session/caller.ts';
 import { BootstrapError, warning } from '../util/errors.ts';
 import { clusterFlagsOf } from '../util/shown-path.ts';
 import { loadForRotation, previewRotation, withRotation } from '../workflows/rotation/command.ts';

@@ -57,7 +57,7 @@ export const AUTHENTICATION_AT_START = `${KUBERNETES}/policy/authentication-at-s
 export const BUCKET_DIR = '/etc/kubernetes/backup';
 export const BUCKET_LOGIN_FILE = `${BUCKET_DIR}/login`;
 
-/** The label of a Node from user-data that still lacks its timers (src/publish/user-data/upkeep.ts). */
+/** The label of a Node from user-data that still lacks its timers (src/output/user-data/upkeep.ts). */
 export const UPKEEP_LABEL = 'bootstrap/upkeep';
 
 /** Revisions, locks and the state of unfinished changes, managed by node.sh. */

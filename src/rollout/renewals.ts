@@ -1,11 +1,11 @@
 import { isDeepStrictEqual } from 'node:util';
-import { isOfPki, withoutDigests } from '../changes/renewal.ts';
 import { readManifest } from '../kubernetes/api/manifest.ts';
 import type { RollbackGuards } from '../machines/rollback-guards.ts';
 import { type NodeFile, type NodeFiles, stateOf } from '../node-files/node-files.ts';
 import { type CertificateFacts, factsIn } from '../pki/x509/facts.ts';
 import { ENDPOINTS_FILE, KUBELET_KUBECONFIG } from '../render/layout.ts';
 import { ADMIN_KUBECONFIG } from '../render/node-files.ts';
+import { isOfPki, withoutDigests } from '../rules/renewal.ts';
 import type { FileChange } from './plan/types.ts';
 import { isRenewal } from './renewed-files.ts';
 import { isTrust } from './rotated-files.ts';

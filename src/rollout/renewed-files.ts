@@ -1,13 +1,13 @@
 import { isDeepStrictEqual } from 'node:util';
-import { otherNode } from '../changes/node.ts';
-import { fileAt, isOfPki, withCertificates } from '../changes/renewal.ts';
-import { RUNNING_PATHS, runningWith } from '../changes/running.ts';
 import { ETCD_MANIFEST, factsRequest, type ManagedNode } from '../health/connect/managed-node.ts';
 import type { NodeFacts } from '../machines/node-facts.ts';
 import { revisionFiles } from '../machines/revisions.ts';
 import { makeNodeFiles, type NodeFile, type NodeFiles, stateOf } from '../node-files/node-files.ts';
 import { keepingFirstFlags } from '../render/etcd/initial-cluster.ts';
 import { KUBELET_KUBECONFIG } from '../render/layout.ts';
+import { otherNode } from '../rules/node.ts';
+import { fileAt, isOfPki, withCertificates } from '../rules/renewal.ts';
+import { RUNNING_PATHS, runningWith } from '../rules/running.ts';
 import { BootstrapError } from '../util/errors.ts';
 import { sha256 } from '../util/sha256.ts';
 import { unconfirmedIn } from './plan/has-changes.ts';

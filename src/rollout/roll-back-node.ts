@@ -1,5 +1,5 @@
-import { isOfPki } from '../changes/renewal.ts';
 import { isReady } from '../kubernetes/api/objects.ts';
+import { isOfPki } from '../rules/renewal.ts';
 import { BootstrapError, errorTextOn, unlessRejected } from '../util/errors.ts';
 import { type Pending, pendingLine, pendingText } from '../util/failed-check.ts';
 import { scaled } from '../util/timeouts.ts';

@@ -1,4 +1,3 @@
-import { asDesired, fileAt, isOfPki, withCertificates } from '../changes/renewal.ts';
 import { ETCD_MANIFEST } from '../health/connect/managed-node.ts';
 import { containerOf, readManifest } from '../kubernetes/api/manifest.ts';
 import { makeNodeFiles, type NodeFile, type NodeFiles, stateOf } from '../node-files/node-files.ts';
@@ -11,6 +10,7 @@ import { ENCRYPTION_CONFIG, ENCRYPTION_PROVIDERS, PKI, type PodComponent } from 
 import { changeContainer } from '../render/manifests/overlay.ts';
 import { restampPod } from '../render/manifests/stamp.ts';
 import { isWithin } from '../render/view/common.ts';
+import { asDesired, fileAt, isOfPki, withCertificates } from '../rules/renewal.ts';
 import { below, isMap, type Json, type JsonMap, listAt, sameJson, textAt, withEntries } from '../util/json.ts';
 import { emitYaml } from '../util/yaml-emit.ts';
 import { hasSameFiles } from './renewed-files.ts';

@@ -1,5 +1,4 @@
 import { posix } from 'node:path';
-import { RUNNING_PATHS, type Running, runningBy } from '../changes/running.ts';
 import { findUntrustedOnNode, hasOldMember } from '../health/certificates/held.ts';
 import { ETCD_MANIFEST, type ManagedNode } from '../health/connect/managed-node.ts';
 import { isEtcdStuck, readContainers } from '../health/pods/containers.ts';
@@ -14,8 +13,9 @@ import { revisionFiles } from '../machines/revisions.ts';
 import type { ClusterTrust } from '../pki/trust/retired.ts';
 import { COMPONENT_MANIFESTS, KUBELET_UNIT } from '../render/layout.ts';
 import { fileTexts } from '../render/manifests/process.ts';
-import { loadOwnKeys } from './changes/cluster-change.ts';
+import { RUNNING_PATHS, type Running, runningBy } from '../rules/running.ts';
 import type { ClusterView, Observer } from './control-plane/observer.ts';
+import { loadOwnKeys } from './evidence/cluster-change.ts';
 import { type Expired, expiredOn, NONE_EXPIRED } from './plan/expired.ts';
 import { stateFilesOf, withStaleState } from './plan/kubelet-state.ts';
 import { pathsToRead, planNode } from './plan/make-plan.ts';

@@ -1,6 +1,6 @@
 import type { Diagnostic } from './errors.ts';
 
-/** The rules about settings with which the programs start, but the cluster cannot work. `src/changes/setting-rules.ts` describes each one. */
+/** The rules about settings with which the programs start, but the cluster cannot work. `src/rules/setting-rules.ts` describes each one. */
 export type UnsafeCode =
   | 'workload-controllers'
   | 'privileged-pods'

@@ -1,3 +1,9 @@
+import type { RenderedDirectory } from '../directory/cluster-directory.ts';
+import { renderClusterDirectory } from '../directory/cluster-directory.ts';
+import { confinedStore, placeholderPki } from '../directory/keys/without-keys.ts';
+import type { CheckedCluster } from '../directory/load/load-cluster.ts';
+import type { NodeSelection } from '../directory/select-nodes.ts';
+import { inventoryOf } from '../directory/write/certificates.ts';
 import { unenforcedPolicies } from '../health/checks/network/policies.ts';
 import type { ManagedNode } from '../health/connect/managed-node.ts';
 import { readNodeState } from '../health/state/node-state.ts';
@@ -5,16 +11,6 @@ import { readManifest } from '../kubernetes/api/manifest.ts';
 import type { ConfigMap } from '../kubernetes/api/objects.ts';
 import { CIS_CHECKS } from '../kubernetes/cis-checks.ts';
 import { makeNodeFiles, type NodeFile, type NodeFiles } from '../node-files/node-files.ts';
-import type { RenderedDirectory } from '../operation/cluster-directory.ts';
-import { renderClusterDirectory } from '../operation/cluster-directory.ts';
-import { anyApi, type Connections } from '../operation/connections.ts';
-import { inventoryOf } from '../operation/directory/certificates.ts';
-import type { CheckedCluster } from '../operation/load-cluster.ts';
-import type { NodeSelection } from '../operation/nodes.ts';
-import type { OpenRequest } from '../operation/open-cluster.ts';
-import { withCluster } from '../operation/open-cluster.ts';
-import type { Run } from '../operation/run.ts';
-import { confinedStore, placeholderPki } from '../operation/without-keys.ts';
 import { ADMIN } from '../pki/inventory.ts';
 import { inMemory, openPkiStore } from '../pki/store.ts';
 import { issueTemporary } from '../pki/x509/temporary.ts';
@@ -24,6 +20,10 @@ import { type ClusterObject, objectPath } from '../render/cluster/object.ts';
 import { withNames } from '../render/etcd/etcd-user.ts';
 import { renderCluster } from '../render/render.ts';
 import { hasApi } from '../render/view/common.ts';
+import { anyApi, type Connections } from '../session/connections.ts';
+import type { OpenRequest } from '../session/open-cluster.ts';
+import { withCluster } from '../session/open-cluster.ts';
+import type { Run } from '../session/run.ts';
 import { sha256 } from '../util/sha256.ts';
 
 /** The result of a check, and the nodes that it applies to. */

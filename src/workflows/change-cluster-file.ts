@@ -3,19 +3,14 @@ import { dirname, join, resolve } from 'node:path';
 import type { Cluster } from '../config/cluster.ts';
 import type { GivenSources } from '../config/read/sources.ts';
 import { asList, asText, at } from '../config/tree.ts';
-import { renderClusterDirectory } from '../operation/cluster-directory.ts';
-import { asRead, type CurrentFile, readCurrent, writeCurrent } from '../operation/cluster-file.ts';
-import {
-  type CheckedCluster,
-  type ClusterOptions,
-  load,
-  loadChecked,
-  loadUnchecked,
-  type Workspace,
-} from '../operation/load-cluster.ts';
-import { LossError } from '../operation/losses.ts';
-import { chosenNodes } from '../operation/nodes.ts';
-import type { Run } from '../operation/run.ts';
+import { renderClusterDirectory } from '../directory/cluster-directory.ts';
+import { asRead, type CurrentFile, readCurrent, writeCurrent } from '../directory/cluster-file.ts';
+import { loadChecked } from '../directory/load/check-cluster.ts';
+import { type CheckedCluster, type ClusterOptions, load, loadUnchecked } from '../directory/load/load-cluster.ts';
+import { LossError } from '../directory/losses.ts';
+import { chosenNodes } from '../directory/select-nodes.ts';
+import type { Workspace } from '../directory/workspace.ts';
+import type { Run } from '../session/run.ts';
 import { type AtomicFile, removeFiles } from '../util/atomic-file.ts';
 import { BootstrapError, type Diagnostic, errorText, warningAt } from '../util/errors.ts';
 import type { Json } from '../util/json.ts';

@@ -1,14 +1,11 @@
-import { ownEncryption } from '../changes/etcd.ts';
-import { runningWith } from '../changes/running.ts';
 import type { HttpClient } from '../clients/https-client.ts';
 import type { Cluster } from '../config/cluster.ts';
 import { FORMATS } from '../config/schema/formats.ts';
+import type { RenderedDirectory } from '../directory/cluster-directory.ts';
 import type { ManagedNode } from '../health/connect/managed-node.ts';
 import { contentsOf } from '../health/etcd/data/contents.ts';
 import { isStoredBy, snapshotWrittenWith, storedWith } from '../health/etcd/stored-encryption.ts';
 import type { SnapshotFile } from '../machines/agent.ts';
-import type { RenderedDirectory } from '../operation/cluster-directory.ts';
-import type { Connections } from '../operation/connections.ts';
 import {
   IDENTITY,
   type Provider,
@@ -21,7 +18,10 @@ import {
 import type { PkiStore } from '../pki/store.ts';
 import { ENCRYPTION_PROVIDERS } from '../render/layout.ts';
 import { argValue } from '../render/manifests/flag-use.ts';
-import type { ClusterChange } from '../rollout/changes/cluster-change.ts';
+import type { ClusterChange } from '../rollout/evidence/cluster-change.ts';
+import { ownEncryption } from '../rules/etcd.ts';
+import { runningWith } from '../rules/running.ts';
+import type { Connections } from '../session/connections.ts';
 import { BootstrapError, unlessRejected } from '../util/errors.ts';
 
 /** The objects of a resource that etcd stores with one provider. */

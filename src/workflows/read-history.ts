@@ -1,12 +1,12 @@
 import { factsRequest, readReachable } from '../health/connect/managed-node.ts';
 import { firstAnswer } from '../health/connect/node-client.ts';
 import { CONFIG_MAP_PATH } from '../health/state/bootstrap-config-map.ts';
-import { apisOf, refreshAll, rejectUnreachable } from '../operation/connections.ts';
-import type { HistoryEntry } from '../operation/history.ts';
-import { historyIn } from '../operation/history.ts';
-import { type OpenRequest, withCluster } from '../operation/open-cluster.ts';
-import { type ReaderInput, withReader } from '../operation/reader.ts';
-import type { Run } from '../operation/run.ts';
+import { apisOf, refreshAll, rejectUnreachable } from '../session/connections.ts';
+import type { HistoryEntry } from '../session/history.ts';
+import { historyIn } from '../session/history.ts';
+import { type OpenRequest, withCluster } from '../session/open-cluster.ts';
+import { type ReaderInput, withReader } from '../session/reader.ts';
+import type { Run } from '../session/run.ts';
 import { groupByKey } from '../util/text.ts';
 
 /** A revision on a node. */

@@ -4,7 +4,7 @@ import { existsSync, mkdirSync, mkdtempSync, readFileSync, rmSync, writeFileSync
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { fileURLToPath } from 'node:url';
-import { listFile, publishServed } from '../../src/publish/serve/published.ts';
+import { listFile, publishServed } from '../../src/output/serve/published.ts';
 import { loopbackPair, podsPath, tokenOf, wantedFor } from '../support/serve-fixtures.ts';
 
 /**

@@ -1,5 +1,5 @@
-import type { Format } from '../../src/publish/user-data/encode.ts';
-import { PROVIDERS, type ProviderName } from '../../src/publish/user-data/providers.ts';
+import type { Format } from '../../src/output/user-data/formats/encode.ts';
+import { PROVIDERS, type ProviderName } from '../../src/output/user-data/providers.ts';
 import { BootstrapError } from '../../src/util/errors.ts';
 import { clusterOf, file } from '../support/spec.ts';
 import { realBundles, userDataFor } from '../support/user-data-machine.ts';

@@ -1,9 +1,9 @@
 import { expect, test } from 'vitest';
 import { historyText } from '../../src/cli/commands/history.ts';
 import type { ApiClient } from '../../src/clients/api-client.ts';
-import { withConnections } from '../../src/operation/connections.ts';
-import { historyIn, recordInHistory } from '../../src/operation/history.ts';
-import { startRun } from '../../src/operation/run.ts';
+import { withConnections } from '../../src/session/connections.ts';
+import { historyIn, recordInHistory } from '../../src/session/history.ts';
+import { startRun } from '../../src/session/run.ts';
 import { withRevisions } from '../../src/workflows/read-history.ts';
 import { emptyDir } from '../support/cli.ts';
 

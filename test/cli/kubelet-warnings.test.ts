@@ -1,13 +1,13 @@
 import { readFileSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { expect, test, vi } from 'vitest';
-import { workspace } from '../../src/cli/workspace.ts';
+import { workspaceFor } from '../../src/cli/workspace.ts';
+import { sourceOnDisk } from '../../src/output/script/workflow/source.ts';
 import { KUBELET_CONFIG } from '../../src/render/layout.ts';
-import { sourceOnDisk } from '../../src/workflows/delivery/source.ts';
+import { reportsIn } from '../output/script/copies.ts';
 import { bootstrap, emptyDir } from '../support/cli.ts';
 import { checkCopy } from '../support/delivery.ts';
 import { withoutProtections } from '../support/without-protections.ts';
-import { reportsIn } from '../workflows/delivery/copies.ts';
 
 test('render and the recipes warn of more reserved CPUs and fewer sysctls, but do not demand `apply`', async () => {
   const dir = emptyDir();
@@ -30,7 +30,7 @@ test('render and the recipes warn of more reserved CPUs and fewer sysctls, but d
   expect([status, JSON.parse(stdout).needsApply]).toEqual([0, []]);
 
   const warn = vi.fn();
-  const space = workspace({ dir });
+  const space = workspaceFor({ dir });
   const reports = reportsIn(`file ${installed} ${KUBELET_CONFIG}\npod 0\nend w1 0`);
   await checkCopy({ warn } as never, { space, source: sourceOnDisk(space), kubeconfig: '', chosen: ['w1'], reports });
   expect(warn.mock.calls.join()).toMatch(/reserved CPUs.*allowedUnsafeSysctls/);

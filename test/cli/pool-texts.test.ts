@@ -1,6 +1,5 @@
 import { createColors } from 'picocolors';
 import { describe, expect, test } from 'vitest';
-import { type DesiredPool, poolLabels } from '../../src/changes/pools.ts';
 import { statusData } from '../../src/cli/commands/status.ts';
 import { planText } from '../../src/cli/output/plan-text.ts';
 import { statusText } from '../../src/cli/output/status-text.ts';
@@ -9,6 +8,7 @@ import { statusOf } from '../../src/health/checks/status/status-of.ts';
 import type { Node } from '../../src/kubernetes/api/objects.ts';
 import { planChanges } from '../../src/rollout/plan/has-changes.ts';
 import { emptyPlan } from '../../src/rollout/plan/make-plan.ts';
+import { type DesiredPool, poolLabels } from '../../src/rules/pools.ts';
 import { NOW, wellCluster } from '../support/status-fixtures.ts';
 
 const IO = { columns: 400, color: createColors(false) };

@@ -2,11 +2,12 @@ import { existsSync, mkdirSync, readFileSync, writeFileSync } from 'node:fs';
 import { dirname, join } from 'node:path';
 import { beforeEach, describe, expect, test } from 'vitest';
 import { parse } from 'yaml';
-import { workspace } from '../../src/cli/workspace.ts';
+import { workspaceFor } from '../../src/cli/workspace.ts';
 import { withImages } from '../../src/config/edit/edit-lists.ts';
 import { withSets } from '../../src/config/merge/set-option.ts';
-import { load, loadChecked } from '../../src/operation/load-cluster.ts';
-import { checkGroupTemplates, groupEntry } from '../../src/publish/user-data/worker-group.ts';
+import { loadChecked } from '../../src/directory/load/check-cluster.ts';
+import { load } from '../../src/directory/load/load-cluster.ts';
+import { checkGroupTemplates, groupEntry } from '../../src/output/user-data/worker-group.ts';
 import { bootstrapHere, emptyDir } from '../support/cli.ts';
 import { writeRecipes } from '../support/recipes.ts';
 import { file, newFile } from '../support/spec.ts';
@@ -172,7 +173,7 @@ describe('a source that ends in .hbs', () => {
     );
     writeProfile(`nodes: [${CP1}]\nnodeGroups: {pool: {files: [{path: /a, source: a.hbs}]}}`);
     write('cluster.yaml', newFile(`profiles: [team]\nnodes: {append: [${worker(1)}]}`));
-    const space = workspace({ dir });
+    const space = workspaceFor({ dir });
     const { cluster, context } = await loadChecked(space, { set: [groupEntry(load(space, {}).cluster, 'pool')] });
     expect(cluster.workers.map(({ name }) => name)).toEqual(['w1', 'pool']);
     expect(checkGroupTemplates(cluster, context, 'pool')).toMatchObject([

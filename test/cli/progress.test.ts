@@ -1,7 +1,7 @@
 import { expect, onTestFinished, test, vi } from 'vitest';
 import { processIo } from '../../src/cli/io.ts';
 import { withRun } from '../../src/cli/run.ts';
-import type { Run } from '../../src/operation/run.ts';
+import type { Run } from '../../src/session/run.ts';
 import { warning } from '../../src/util/errors.ts';
 
 /** The lines that a workflow prints without a terminal. */

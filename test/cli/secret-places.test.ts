@@ -4,7 +4,7 @@ import { gunzipSync } from 'node:zlib';
 import * as fc from 'fast-check';
 import { expect, test } from 'vitest';
 import { openCluster } from '../../src/cli/workspace.ts';
-import { renderInMemory } from '../../src/operation/cluster-directory.ts';
+import { renderInMemory } from '../../src/directory/cluster-directory.ts';
 import { newIdentity } from '../../src/pki/age/age.ts';
 import { clusterObjects } from '../../src/render/cluster/cluster-objects.ts';
 import { chartArchive } from '../support/charts.ts';

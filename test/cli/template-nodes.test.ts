@@ -1,9 +1,10 @@
 import { mkdirSync, readFileSync, writeFileSync } from 'node:fs';
 import { dirname, join } from 'node:path';
 import { beforeEach, expect, test } from 'vitest';
-import { workspace } from '../../src/cli/workspace.ts';
-import { type ClusterOptions, load, loadChecked } from '../../src/operation/load-cluster.ts';
-import { groupEntry } from '../../src/publish/user-data/worker-group.ts';
+import { workspaceFor } from '../../src/cli/workspace.ts';
+import { loadChecked } from '../../src/directory/load/check-cluster.ts';
+import { type ClusterOptions, load } from '../../src/directory/load/load-cluster.ts';
+import { groupEntry } from '../../src/output/user-data/worker-group.ts';
 import { renderCluster } from '../../src/render/render.ts';
 import { bootstrap, emptyDir } from '../support/cli.ts';
 import { nodeWith, planned } from '../support/plan-fixtures.ts';
@@ -37,7 +38,7 @@ function writeCluster(nodes: readonly string[], path = '/etc/dns/hosts', more = 
 }
 
 async function render(options: ClusterOptions = {}) {
-  const { cluster, context, warnings } = await loadChecked(workspace({ dir }), options);
+  const { cluster, context, warnings } = await loadChecked(workspaceFor({ dir }), options);
   const { fileSets } = renderCluster(cluster, fakePki(cluster), context);
   const filesOf = (node: string) => fileSets.find((each) => each.node === node) ?? expect.unreachable(node);
   const textOf = (node: string, end: string) =>
@@ -111,7 +112,7 @@ test('the example of the manual works for IPv6, where a plain address before a p
 test('the list has no placeholder of a pool, and does not depend on the nodes that are rendered', async () => {
   writeCluster([W1, CP1, W2]);
   const expected = '192.0.2.11 cp1\n192.0.2.21 w1\n192.0.2.22 w2\n';
-  const set = [groupEntry(load(workspace({ dir }), {}).cluster, 'pool')];
+  const set = [groupEntry(load(workspaceFor({ dir }), {}).cluster, 'pool')];
   expect((await render({ onlyWorkers: ['w1'] })).textOf('w1', 'hosts')).toBe(expected);
   expect((await render({ onlyWorkers: ['pool'], set })).textOf('pool', 'hosts')).toBe(expected);
   expect((await render({ set: [`spec.nodes=[${CP1}, ${W1}, ${W2}]`] })).textOf('w1', 'hosts')).toBe(expected);

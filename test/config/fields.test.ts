@@ -1,7 +1,8 @@
 import { writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { expect, test } from 'vitest';
-import { FIELD_CHANGES, type FieldChange } from '../../src/config/fields.ts';
+import { FIELD_CHANGES } from '../../src/config/field-changes.ts';
+import type { FieldChange } from '../../src/config/fields.ts';
 import { fieldReference } from '../support/field-reference.ts';
 import { ROOT, read } from '../support/manual.ts';
 

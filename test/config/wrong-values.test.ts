@@ -2,11 +2,11 @@ import { writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import * as fc from 'fast-check';
 import { expect, test } from 'vitest';
-import { workspace } from '../../src/cli/workspace.ts';
-import { fieldOf } from '../../src/config/fields.ts';
+import { workspaceFor } from '../../src/cli/workspace.ts';
+import { fieldOf } from '../../src/config/field-changes.ts';
 import { CLUSTER_SCHEMA, resolveReference, type SchemaNode, schemaAt } from '../../src/config/schema/schema.ts';
 import type { Segment } from '../../src/config/tree.ts';
-import { loadChecked } from '../../src/operation/load-cluster.ts';
+import { loadChecked } from '../../src/directory/load/check-cluster.ts';
 import { renderCluster } from '../../src/render/render.ts';
 import { BootstrapError } from '../../src/util/errors.ts';
 import { below, isList, isMap, type Json, type JsonMap, mapOf } from '../../src/util/json.ts';
@@ -195,7 +195,7 @@ function withValue(value: Json | undefined, [step, ...rest]: Path, given: Json |
 function newValidator(): (document: Json | undefined) => Promise<string> {
   const dir = emptyDir();
   for (const [name, text] of Object.entries(BESIDE)) writeFileSync(join(dir, name), text);
-  const space = workspace({ dir });
+  const space = workspaceFor({ dir });
 
   return async (document) => {
     try {

@@ -1,12 +1,12 @@
 import { readFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { describe, expect, test } from 'vitest';
-import { findRejections } from '../../src/changes/rules.ts';
 import { readContents } from '../../src/health/etcd/data/contents.ts';
 import { apiOfStored, type StoredObject } from '../../src/health/etcd/data/stored-objects.ts';
 import { imagesIn } from '../../src/kubernetes/api/manifest.ts';
-import { readBalancers } from '../../src/rollout/changes/network-objects.ts';
-import { networkRejections } from '../rollout/changes/change.ts';
+import { readBalancers } from '../../src/rollout/evidence/network-objects.ts';
+import { findRejections } from '../../src/rules/rules.ts';
+import { networkRejections } from '../rules/change.ts';
 import { realApi } from '../support/real-api.ts';
 import { clusterOf, specOf } from '../support/render-fixtures.ts';
 import { needTool } from '../support/tools.ts';

@@ -1,8 +1,8 @@
 import { join } from 'node:path';
 import { describe, expect, test } from 'vitest';
 import { openApi } from '../../src/clients/api-client.ts';
+import { readKubeconfig } from '../../src/directory/kubeconfig.ts';
 import { readEvidence } from '../../src/health/checks/upgrade-evidence.ts';
-import { readKubeconfig } from '../../src/operation/kubeconfig.ts';
 import { realApi } from '../support/real-api.ts';
 import { needTool } from '../support/tools.ts';
 

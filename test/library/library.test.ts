@@ -4,9 +4,9 @@ import { generateX25519Identity, identityToRecipient } from 'age-encryption';
 import { afterEach, expect, expectTypeOf, test, vi } from 'vitest';
 import type * as Api from '../../src/library/api.ts';
 import * as library from '../../src/library/library.ts';
+import type { UserDataChoices } from '../../src/output/user-data/workflow/settings.ts';
 import type { ErrorCode } from '../../src/util/errors.ts';
 import { acquireLock } from '../../src/util/lock.ts';
-import type { UserDataChoices } from '../../src/workflows/user-data/settings.ts';
 import { bootstrap, bootstrapWith, emptyDir, snapshot } from '../support/cli.ts';
 import { read } from '../support/manual.ts';
 

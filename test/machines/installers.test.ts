@@ -3,12 +3,12 @@ import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { afterAll, beforeAll, describe, expect, onTestFinished, test } from 'vitest';
 import { parse } from 'yaml';
-import { workspace } from '../../src/cli/workspace.ts';
+import { workspaceFor } from '../../src/cli/workspace.ts';
 import type { Cluster } from '../../src/config/cluster.ts';
+import { load } from '../../src/directory/load/load-cluster.ts';
 import { openPackages } from '../../src/machines/packages.ts';
 import type { Transport } from '../../src/machines/transport.ts';
-import { load } from '../../src/operation/load-cluster.ts';
-import { buildUserData } from '../../src/publish/user-data/user-data.ts';
+import { buildUserData } from '../../src/output/user-data/user-data.ts';
 import { clusterDir } from '../support/cli.ts';
 import { file } from '../support/spec.ts';
 import { PACKAGE, realBundles, SCRIPTS, SINGLE } from '../support/user-data-machine.ts';
@@ -189,7 +189,7 @@ for (const manager of ['apt', 'dnf'] as const) {
         const machine = await startMachine(repositories);
         onTestFinished(machine.stop);
         machine.sh(`${STOCK[manager]}\n${row[manager]}`);
-        const { cluster } = load(workspace({ dir }), {});
+        const { cluster } = load(workspaceFor({ dir }), {});
         // the cluster file accepts no download of a key over HTTP
         await install(machine, {
           ...cluster,

@@ -3,7 +3,7 @@ import { dirname, join } from 'node:path';
 import { describe, expect, test } from 'vitest';
 import { ROOT_CHECK } from '../../src/machines/run-on-node.ts';
 import { shellCommand } from '../../src/machines/shell.ts';
-import { RETRY } from '../../src/publish/user-data/cloud-config.ts';
+import { RETRY } from '../../src/output/user-data/formats/cloud-config.ts';
 import { below, ROOT, read } from '../support/manual.ts';
 import { render, specOf } from '../support/render-fixtures.ts';
 import { needTool } from '../support/tools.ts';

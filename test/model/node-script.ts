@@ -1,8 +1,8 @@
-import { readSettings } from '../../src/changes/settings.ts';
 import { recordsIn } from '../../src/machines/node-script.ts';
 import { makeNodeFiles } from '../../src/node-files/node-files.ts';
 import { readIndex } from '../../src/node-files/revision-index.ts';
 import { certificatesIn } from '../../src/pki/x509/certificate.ts';
+import { readSettings } from '../../src/rules/settings.ts';
 import type { NodeReport } from '../support/delivery.ts';
 import { factsOf, installRevision, type Machine, STATE } from './machines.ts';
 

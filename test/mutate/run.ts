@@ -16,7 +16,7 @@ const DECISIONS: Readonly<Record<string, string>> = {
     'test/health/etcd/etcd-view.test.ts test/health/etcd/probe-quorum.test.ts test/health/etcd/works-as.test.ts',
   'src/health/readiness/kubelet.ts': 'test/health/readiness/verdicts.test.ts',
   'src/health/readiness/node.ts': 'test/health/readiness/verdicts.test.ts',
-  'src/operation/object-lock.ts': 'test/operation/object-lock.test.ts',
+  'src/session/object-lock.ts': 'test/session/object-lock.test.ts',
   'src/rollout/addons/release-state.ts': 'test/rollout/addons/release-state.test.ts',
   'src/rollout/control-plane/gates.ts': 'test/rollout/control-plane/gates.test.ts',
   'src/rollout/control-plane/members.ts': 'test/rollout/control-plane/members.test.ts',

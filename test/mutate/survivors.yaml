@@ -75,7 +75,7 @@ src/rollout/plan/mode.ts:
 src/rollout/addons/release-state.ts:
   a release without a record counts as ready, which is checked first:
     - "facts.record?.fallback => facts.record.fallback"
-src/operation/object-lock.ts:
+src/session/object-lock.ts:
   it only renews a Lease that was just renewed:
     - "!wasRenewedRecently(state) => true"
   it moves a timeout by a millisecond:

@@ -1,9 +1,9 @@
 import { mkdirSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { dirname, join } from 'node:path';
-import { workspace } from '../../src/cli/workspace.ts';
+import { workspaceFor } from '../../src/cli/workspace.ts';
+import { loadChecked } from '../../src/directory/load/check-cluster.ts';
 import { newestVersion } from '../../src/kubernetes/versions/version.ts';
-import { loadChecked } from '../../src/operation/load-cluster.ts';
 import { BootstrapError } from '../../src/util/errors.ts';
 import { type Case, clusterFile } from './cluster-file.mjs';
 
@@ -42,7 +42,7 @@ export async function errorsOf(test: Case, version: string) {
       writeFileSync(join(dir, 'case', name), typeof content === 'string' ? content : JSON.stringify(content));
     }
     writeFileSync(join(dir, 'cluster.yaml'), clusterFile(test, version));
-    await loadChecked(workspace({ dir }), {}, undefined, 'validate');
+    await loadChecked(workspaceFor({ dir }), {}, undefined, 'validate');
     return [];
   } catch (error) {
     if (!(error instanceof BootstrapError)) throw error;

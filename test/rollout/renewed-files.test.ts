@@ -1,8 +1,8 @@
 import { expect, onTestFinished, test } from 'vitest';
-import { withCertificates } from '../../src/changes/renewal.ts';
 import type { ManagedNode } from '../../src/health/connect/managed-node.ts';
 import type { NodeFile, NodeFiles } from '../../src/node-files/node-files.ts';
 import { hasSameFiles, renewedFiles } from '../../src/rollout/renewed-files.ts';
+import { withCertificates } from '../../src/rules/renewal.ts';
 import {
   apply,
   type makeBox as Box,

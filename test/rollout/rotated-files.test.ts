@@ -1,10 +1,10 @@
 import { describe, expect, test } from 'vitest';
-import { isOfPki } from '../../src/changes/renewal.ts';
 import type { NodeFiles } from '../../src/node-files/node-files.ts';
 import type { Pki } from '../../src/pki/pki.ts';
 import { renderCluster } from '../../src/render/render.ts';
 import { hasSameFiles } from '../../src/rollout/renewed-files.ts';
 import { differingTrust, rotatedFiles } from '../../src/rollout/rotated-files.ts';
+import { isOfPki } from '../../src/rules/renewal.ts';
 import { clusterOf, contextFor, fakePki, specOf } from '../support/render-fixtures.ts';
 
 const manifest = (pod: string) => `/etc/kubernetes/manifests/${pod}.yaml`;

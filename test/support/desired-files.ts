@@ -1,12 +1,12 @@
 import { vi } from 'vitest';
-import { workspace } from '../../src/cli/workspace.ts';
+import { workspaceFor } from '../../src/cli/workspace.ts';
+import { type RenderDirectoryOptions, renderClusterDirectory } from '../../src/directory/cluster-directory.ts';
+import { loadChecked } from '../../src/directory/load/check-cluster.ts';
 import type { ManagedNode } from '../../src/health/connect/managed-node.ts';
-import { type RenderDirectoryOptions, renderClusterDirectory } from '../../src/operation/cluster-directory.ts';
-import type { Connections } from '../../src/operation/connections.ts';
-import { loadChecked } from '../../src/operation/load-cluster.ts';
-import { readInstalledCertificates } from '../../src/operation/newer-certificates.ts';
-import { withInstalledCertificates } from '../../src/operation/open-cluster.ts';
 import { readCertificate } from '../../src/pki/x509/certificate.ts';
+import type { Connections } from '../../src/session/connections.ts';
+import { readInstalledCertificates } from '../../src/session/newer-certificates.ts';
+import { withInstalledCertificates } from '../../src/session/open-cluster.ts';
 import { withNewerCertificates } from '../../src/workflows/desired/endpoints.ts';
 import { DAY } from './pki-tools.ts';
 import { unprotectedFile } from './spec.ts';
@@ -33,7 +33,7 @@ export async function desired(
   rendering: RenderDirectoryOptions = {},
   more = {},
 ) {
-  const space = workspace({ dir });
+  const space = workspaceFor({ dir });
   const loaded = await loadChecked(space, {});
   const renderWith = (known: RenderDirectoryOptions) =>
     renderClusterDirectory(space, loaded, { ...rendering, ...known });

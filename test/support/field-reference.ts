@@ -1,5 +1,6 @@
 import { stringify } from 'yaml';
-import { FIELD_CHANGES, type FieldChange } from '../../src/config/fields.ts';
+import { FIELD_CHANGES } from '../../src/config/field-changes.ts';
+import type { FieldChange } from '../../src/config/fields.ts';
 import { withDefaults } from '../../src/config/merge/defaults.ts';
 import { CLUSTER_SCHEMA, definition, resolveReference, type SchemaNode } from '../../src/config/schema/schema.ts';
 import { at, fromJson, type MapTree, toJson } from '../../src/config/tree.ts';

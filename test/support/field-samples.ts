@@ -1,5 +1,6 @@
 import schema from '../../src/config/cluster.schema.json' with { type: 'json' };
-import { FIELD_ENTRIES, type RejectedField } from '../../src/config/fields.ts';
+import type { RejectedField } from '../../src/config/field-changes.ts';
+import { FIELD_ENTRIES } from '../../src/config/fields.ts';
 import type { Json } from '../../src/util/json.ts';
 
 export type Block = Readonly<Record<string, Json>>;

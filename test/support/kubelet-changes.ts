@@ -1,5 +1,5 @@
-import { runningBy } from '../../src/changes/running.ts';
 import { KUBELET_CONFIG } from '../../src/render/layout.ts';
+import { runningBy } from '../../src/rules/running.ts';
 import { edited, nodeWith, planned } from './plan-fixtures.ts';
 import { render, specOf, textOf } from './render-fixtures.ts';
 

@@ -1,9 +1,9 @@
 import { randomBytes } from 'node:crypto';
+import type { WantedServed } from '../../src/output/serve/published.ts';
 import type { KeyPair } from '../../src/pki/pki.ts';
 import { readCertificate } from '../../src/pki/x509/certificate.ts';
 import { privateKey } from '../../src/pki/x509/keys.ts';
 import { issueAuthority, issueLeaf } from '../../src/pki/x509/x509.ts';
-import type { WantedServed } from '../../src/publish/serve/published.ts';
 import { SecretText } from '../../src/util/secret.ts';
 import { generateKey } from './keys.ts';
 

@@ -1,9 +1,9 @@
 import { expect, test } from 'vitest';
-import { RejectedChange } from '../../src/changes/reject-changes.ts';
 import { declined } from '../../src/cli/output/format.ts';
 import { scriptError } from '../../src/machines/node-script.ts';
-import { recordInHistory } from '../../src/operation/history.ts';
 import { withoutGates } from '../../src/rollout/disrupt-node.ts';
+import { RejectedChange } from '../../src/rules/reject-changes.ts';
+import { recordInHistory } from '../../src/session/history.ts';
 import { nothingChanged } from '../../src/util/changed.ts';
 import { emptyDir } from '../support/cli.ts';
 import { below, read } from '../support/manual.ts';

@@ -1,8 +1,9 @@
 import { expect, test } from 'vitest';
-import { workspace } from '../../src/cli/workspace.ts';
-import { load, loadChecked } from '../../src/operation/load-cluster.ts';
-import { groupEntry } from '../../src/publish/user-data/worker-group.ts';
-import { generateUserData } from '../../src/workflows/user-data/generate.ts';
+import { workspaceFor } from '../../src/cli/workspace.ts';
+import { loadChecked } from '../../src/directory/load/check-cluster.ts';
+import { load } from '../../src/directory/load/load-cluster.ts';
+import { groupEntry } from '../../src/output/user-data/worker-group.ts';
+import { generateUserData } from '../../src/output/user-data/workflow/generate.ts';
 import { bootstrap, clusterDir } from '../support/cli.ts';
 import { unprotectedFile } from '../support/spec.ts';
 
@@ -17,7 +18,7 @@ serve: {endpoint: "pods.example.com:8443"}
 staticPods: [{via: ${via}, manifest: ${pod}}]`),
   );
   expect(bootstrap(dir, 'init').status).toBe(0);
-  const space = workspace({ dir });
+  const space = workspaceFor({ dir });
   const loaded = await loadChecked(space, { set: [groupEntry(load(space, {}).cluster, 'pool')] });
 
   const { warnings } = await generateUserData(

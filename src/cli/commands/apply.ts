@@ -1,8 +1,8 @@
 import { NO_SCHEDULABLE_NODE } from '../../kubernetes/api/schedulable.ts';
-import { rolloutTimes } from '../../operation/rollout-times.ts';
 import { planChanges, plansInFileOrder } from '../../rollout/plan/has-changes.ts';
 import { readPlanDocument } from '../../rollout/plan/plan-document.ts';
 import type { Plan } from '../../rollout/plan/types.ts';
+import { rolloutTimes } from '../../session/rollout-times.ts';
 import { BootstrapError } from '../../util/errors.ts';
 import { type ApplyClusterRequest, applyCluster } from '../../workflows/apply/apply.ts';
 import { addRolledBackChangeCheck } from '../../workflows/apply/check/rolled-back.ts';

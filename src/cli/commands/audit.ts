@@ -1,9 +1,9 @@
 import { dirname } from 'node:path/posix';
+import type { RenderedDirectory } from '../../directory/cluster-directory.ts';
+import { loadForReview, warnOfUnavailable } from '../../directory/load/for-review.ts';
+import { chosenNodes, nodeNamed } from '../../directory/select-nodes.ts';
 import { CIS_BENCHMARK, CIS_CHECKS } from '../../kubernetes/cis-checks.ts';
 import type { Component } from '../../kubernetes/component.ts';
-import type { RenderedDirectory } from '../../operation/cluster-directory.ts';
-import { loadForReview, warnOfUnavailable } from '../../operation/load-for-review.ts';
-import { chosenNodes, nodeNamed } from '../../operation/nodes.ts';
 import { openPlainStore } from '../../pki/store.ts';
 import { warnAboutOtherTrust } from '../../pki/trust/other-trust.ts';
 import { remedyFor } from '../../render/check/audit.ts';
@@ -19,7 +19,7 @@ import { type AuditLine, auditText, junitText, sarifText } from '../output/audit
 import { placeData, reportDiagnostics } from '../output/format.ts';
 import { withRun } from '../run.ts';
 import { hasNoKeys } from '../unlock.ts';
-import { type OpenedCluster, openCluster, workspace } from '../workspace.ts';
+import { type OpenedCluster, openCluster, workspaceFor } from '../workspace.ts';
 import { whyFlag, words } from './explain.ts';
 
 type AuditOptions = OptionsOf<typeof AUDIT_OPTIONS>;
@@ -55,7 +55,7 @@ export async function audit(options: AuditOptions): Promise<number> {
 /** Undefined if the user can read the keys. */
 async function openWithoutKeys(options: AuditOptions): Promise<OpenedCluster | undefined> {
   const io = processIo(options);
-  const space = workspace(options);
+  const space = workspaceFor(options);
   if (!hasNoKeys(io, space)) return undefined;
 
   const loaded = await loadForReview(space, options, 'keep');

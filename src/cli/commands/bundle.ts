@@ -1,5 +1,5 @@
 import { statSync } from 'node:fs';
-import { loadChecked } from '../../operation/load-cluster.ts';
+import { loadChecked } from '../../directory/load/check-cluster.ts';
 import { missingPins } from '../../render/own-images.ts';
 import { BootstrapError } from '../../util/errors.ts';
 import { bytesInWords, count } from '../../util/text.ts';
@@ -10,14 +10,14 @@ import { processIo } from '../io.ts';
 import { reportDiagnostics } from '../output/format.ts';
 import { withRun } from '../run.ts';
 import { unlockAddons } from '../unlock.ts';
-import { workspace } from '../workspace.ts';
+import { workspaceFor } from '../workspace.ts';
 
 type BundleOptions = OptionsOf<typeof BUNDLE_CREATE_OPTIONS>;
 
 /** `bundle create`: writes all images and packages that the cluster needs to one file. */
 export async function create(options: BundleOptions, out = ''): Promise<number> {
   const io = processIo(options);
-  const space = workspace(options);
+  const space = workspaceFor(options);
   const loaded = await loadChecked(space, options, undefined, 'keep');
   const diagnostics = missingPins(loaded.cluster);
   if (diagnostics.length)

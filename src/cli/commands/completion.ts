@@ -4,7 +4,7 @@ import { TEMPLATE_NAMES } from '../../render/template/template.ts';
 import { type CommonOptions, pathOf } from '../command-parts.ts';
 import { processIo } from '../io.ts';
 import { program } from '../program.ts';
-import { workspace } from '../workspace.ts';
+import { workspaceFor } from '../workspace.ts';
 
 /** The scripts get the words from `bootstrap __complete`. If it prints none, the shell suggests files. */
 const SCRIPTS: Readonly<Record<string, string>> = {
@@ -78,4 +78,4 @@ function namesFor(command: Command): readonly string[] {
   return [];
 }
 
-const profiles = () => profileNames(workspace({}).profileFolders);
+const profiles = () => profileNames(workspaceFor({}).profileFolders);

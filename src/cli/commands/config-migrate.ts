@@ -8,13 +8,13 @@ import type { MIGRATE_OPTIONS } from '../definitions/look-up.ts';
 import { processIo } from '../io.ts';
 import type { Parsed } from '../option-table.ts';
 import { paintedDiff, reportDiagnostics } from '../output/format.ts';
-import { withLock, workspace } from '../workspace.ts';
+import { withLock, workspaceFor } from '../workspace.ts';
 
 /** `config migrate`: rewrites the cluster file in the current version. No node changes. */
 export async function migrate(options: GlobalOptions & Parsed<typeof MIGRATE_OPTIONS>): Promise<number> {
   const { dryRun = false } = options;
   const io = processIo(options);
-  const space = workspace(options);
+  const space = workspaceFor(options);
   const { current, migration, write } = await migrateClusterFile(space);
   if (migration && !dryRun) await withLock(space.dir, 'bootstrap config migrate', io, write);
 

@@ -4,21 +4,22 @@ import { withProtectionsOff } from '../../config/merge/protections.ts';
 import { editorSchemaText } from '../../config/schema/editor-schema.ts';
 import { withHiddenSecrets } from '../../config/secrets.ts';
 import { toJson } from '../../config/tree.ts';
-import { load, loadChecked, withAddonWarnings } from '../../operation/load-cluster.ts';
-import { givenIdentity } from '../../operation/unlock.ts';
+import { givenIdentity } from '../../directory/keys/unlock.ts';
+import { loadChecked, withAddonWarnings } from '../../directory/load/check-cluster.ts';
+import { load } from '../../directory/load/load-cluster.ts';
 import { notChecked } from '../../render/render.ts';
 import { BootstrapError, describeDiagnostic, EXIT_STATUS } from '../../util/errors.ts';
 import { count } from '../../util/text.ts';
 import type { CommonOptions } from '../command-parts.ts';
 import { processIo } from '../io.ts';
 import { diagnosticData, machinesIn, placeData, reportDiagnostics } from '../output/format.ts';
-import { workspace } from '../workspace.ts';
+import { workspaceFor } from '../workspace.ts';
 
 /** `config validate`: finds all errors that can be found without keys or nodes. */
 export async function validate(options: CommonOptions): Promise<number> {
   const io = processIo(options);
   // it never prompts for a passphrase
-  const space = { ...workspace(options), decryptsSources: () => givenIdentity() !== undefined };
+  const space = { ...workspaceFor(options), decryptsSources: () => givenIdentity() !== undefined };
   const found = await loadChecked(space, options, undefined, 'validate')
     .then(withAddonWarnings)
     .catch((error: unknown) => {
@@ -56,7 +57,7 @@ function describe({ controlPlaneNodes: nodes, workers, version, profiles }: Clus
 /** `config show`: prints the cluster merged with profiles, options and defaults, as a cluster file. */
 export function showConfig(options: CommonOptions): number {
   const io = processIo({ ...options, output: options.output === 'json' ? 'json' : 'yaml' });
-  const { cluster, warnings } = load(workspace(options), options);
+  const { cluster, warnings } = load(workspaceFor(options), options);
   reportDiagnostics(warnings, io);
 
   const spec = withCompleteLists(withHiddenSecrets(withProtectionsOff(cluster), cluster));

@@ -2,10 +2,11 @@ import { existsSync } from 'node:fs';
 import type { Cluster } from '../../config/cluster.ts';
 import { CLUSTER_SCHEMA, resolveReference, type SchemaNode } from '../../config/schema/schema.ts';
 import { childPath, entriesOf, type Tree } from '../../config/tree.ts';
+import { type ClusterOptions, load } from '../../directory/load/load-cluster.ts';
+import type { Workspace } from '../../directory/workspace.ts';
 import { loadCatalogue } from '../../kubernetes/catalogue.ts';
 import { COMPONENTS } from '../../kubernetes/component.ts';
 import { DEFAULT_VERSION, parseVersion } from '../../kubernetes/versions/version.ts';
-import { type ClusterOptions, load, type Workspace } from '../../operation/load-cluster.ts';
 import { BLOCK_OF } from '../../render/layout.ts';
 
 export type Match = { readonly path: string; readonly set: boolean };

@@ -1,6 +1,7 @@
 import { allNodes, type Cluster } from '../../config/cluster.ts';
 import { reasonWithoutSecrets } from '../../config/edit/hide-secrets.ts';
-import { changeClass, type FieldChange, fieldChange, insteadLines } from '../../config/fields.ts';
+import { changeClass, fieldChange, insteadLines } from '../../config/field-changes.ts';
+import type { FieldChange } from '../../config/fields.ts';
 import { isTemplateValue, withCompleteLists } from '../../config/merge/layers.ts';
 import { parsePath } from '../../config/merge/set-option.ts';
 import { declarationIn, declarationOf, keywordOf } from '../../config/profiles/values-schema.ts';
@@ -8,10 +9,12 @@ import { CLUSTER_SCHEMA, type SchemaNode, schemaAt } from '../../config/schema/s
 import { isHidden } from '../../config/secrecy/secrecy.ts';
 import { withHiddenSecrets } from '../../config/secrets.ts';
 import { asText, at, itemsOf, type Segment, type Tree, toJson } from '../../config/tree.ts';
+import { load } from '../../directory/load/load-cluster.ts';
+import { prepareRendering } from '../../directory/load/templates.ts';
+import { usersOfValue } from '../../directory/load/value-users.ts';
+import { nodeNamed } from '../../directory/select-nodes.ts';
+import type { Workspace } from '../../directory/workspace.ts';
 import { COMPONENTS } from '../../kubernetes/component.ts';
-import { load, prepareRendering, type Workspace } from '../../operation/load-cluster.ts';
-import { nodeNamed } from '../../operation/nodes.ts';
-import { usersOfValue } from '../../operation/value-users.ts';
 import { openPkiStore } from '../../pki/store.ts';
 import {
   explainFlag,
@@ -28,7 +31,7 @@ import { didYouMean } from '../../util/text.ts';
 import type { CommonOptions } from '../command-parts.ts';
 import { processIo } from '../io.ts';
 import { wrap } from '../output/format.ts';
-import { workspace } from '../workspace.ts';
+import { workspaceFor } from '../workspace.ts';
 import { search } from './explain-search.ts';
 
 interface Explanation {
@@ -38,7 +41,7 @@ interface Explanation {
 
 /** `explain spec.…` for a field, `explain WORD` to search, `explain NODE COMPONENT --FLAG` for a rendered flag. */
 export async function explain(options: CommonOptions, ...args: readonly string[]): Promise<number> {
-  const space = workspace(options);
+  const space = workspaceFor(options);
   const [first = ''] = args;
   const { data, lines } =
     args.length === 1 ? await explainOne(space, options, first) : await explainRendered(space, options, args);

@@ -1,4 +1,4 @@
-import type { HistoryEntry } from '../../operation/history.ts';
+import type { HistoryEntry } from '../../session/history.ts';
 import { count, listed } from '../../util/text.ts';
 import { readHistory, readHistoryThroughApi } from '../../workflows/read-history.ts';
 import type { ReaderOptions } from '../command-parts.ts';

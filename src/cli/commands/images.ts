@@ -2,15 +2,15 @@ import { existsSync } from 'node:fs';
 import { withImages, withPins, withSpec } from '../../config/edit/edit-lists.ts';
 import { FORMATS } from '../../config/schema/formats.ts';
 import { unconfirmedImages } from '../../config/sections/registries.ts';
+import { allAddons } from '../../directory/load/addons.ts';
+import { loadChecked } from '../../directory/load/check-cluster.ts';
 import { fullImageName, imagesIn } from '../../kubernetes/api/manifest.ts';
 import { PATHS } from '../../kubernetes/api/objects.ts';
 import { isImageReference } from '../../kubernetes/values/image-references.ts';
 import { openOfflineBundle } from '../../offline/bundle.ts';
-import { allAddons } from '../../operation/load-addons.ts';
-import { loadChecked } from '../../operation/load-cluster.ts';
-import { withApi } from '../../operation/open-cluster.ts';
 import { loginFile } from '../../pki/secrets/logins.ts';
 import { usedImages } from '../../render/images.ts';
+import { withApi } from '../../session/open-cluster.ts';
 import { BootstrapError } from '../../util/errors.ts';
 import type { Json } from '../../util/json.ts';
 import { count, groupByKey, listed } from '../../util/text.ts';
@@ -31,7 +31,7 @@ import { reportDiagnostics } from '../output/format.ts';
 import { changeFile } from '../rollout/change-file.ts';
 import { withRun } from '../run.ts';
 import { unlockAddons } from '../unlock.ts';
-import { openCluster, workspace } from '../workspace.ts';
+import { openCluster, workspaceFor } from '../workspace.ts';
 
 /** These commands must work before `images pin` has added a missing pin. */
 const ONLY_EDITS = { apply: false, allowsMissingPins: true } as const;
@@ -39,7 +39,7 @@ const ONLY_EDITS = { apply: false, allowsMissingPins: true } as const;
 /** `images list`: prints one image per line, for scripts that copy them. */
 export async function listImages(options: CommonOptions): Promise<number> {
   const io = processIo(options);
-  const space = workspace(options);
+  const space = workspaceFor(options);
   const loaded = await loadChecked(space, options, undefined, 'keep');
   const { cluster, context, warnings } = loaded;
   await unlockAddons(io, space);

@@ -1,10 +1,10 @@
 import { existsSync } from 'node:fs';
 import { basename, dirname, join, resolve } from 'node:path';
-import { rejectAll } from '../../changes/reject-changes.ts';
 import { allNodes } from '../../config/cluster.ts';
 import { realPath } from '../../config/read/allowed-paths.ts';
 import { canonicalHost, formatHostPort } from '../../kubernetes/values/addresses.ts';
 import { apiPlace, hasApi } from '../../render/view/common.ts';
+import { rejectAll } from '../../rules/reject-changes.ts';
 import { BootstrapError, type Diagnostic, EXIT_STATUS, warning } from '../../util/errors.ts';
 import { convertFileError } from '../../util/file-error.ts';
 import { workTreeRoot } from '../../util/git.ts';
@@ -21,7 +21,7 @@ import { type Io, onSignal, processIo } from '../io.ts';
 import type { Parsed } from '../option-table.ts';
 import { errorData, reportDiagnostics, reportError, withoutFences, wrap } from '../output/format.ts';
 import { hasChanges, reviewData, reviewSections, reviewSummary } from '../output/review-text.ts';
-import { workspace } from '../workspace.ts';
+import { workspaceFor } from '../workspace.ts';
 
 type BaseOptions = CommonOptions & Partial<Pick<Parsed<typeof PLAN_OPTIONS>, 'node' | 'prune' | 'bundle'>>;
 
@@ -169,10 +169,10 @@ async function reviewDirectory(revisionOf: RevisionOf, options: BaseOptions) {
   const file =
     options.file === undefined ? undefined : join(realPath(resolve(dirname(options.file))), basename(options.file));
   const revision = await revisionOf(dir);
-  const space = workspace({ ...options, dir, file });
+  const space = workspaceFor({ ...options, dir, file });
 
   const openWorkspace = (paths: { dir: string; file: string }) =>
-    workspace({ ...paths, trustClusterFile: space.trusted });
+    workspaceFor({ ...paths, trustClusterFile: space.trusted });
   return { revision, review: await reviewWithoutSecrets(revision, space, { ...options, openWorkspace }) };
 }
 

@@ -2,8 +2,8 @@ import { existsSync, readFileSync } from 'node:fs';
 import { resolve } from 'node:path';
 import { allNodes, type Cluster } from '../../config/cluster.ts';
 import { decodeText } from '../../config/read/read-file.ts';
-import type { RenderedDirectory } from '../../operation/cluster-directory.ts';
-import { chosenNodes, selectNodes } from '../../operation/nodes.ts';
+import type { RenderedDirectory } from '../../directory/cluster-directory.ts';
+import { chosenNodes, selectNodes } from '../../directory/select-nodes.ts';
 import { planChanges } from '../../rollout/plan/has-changes.ts';
 import { planData } from '../../rollout/plan/plan-data.ts';
 import { planDocument } from '../../rollout/plan/plan-document.ts';
@@ -27,7 +27,7 @@ import { planText } from '../output/plan-text.ts';
 import { type ApplyOptions, exitStatusWithSkipped } from '../rollout/rollout-request.ts';
 import { withRun } from '../run.ts';
 import { type OpenedCluster, openCluster } from '../workspace.ts';
-import { planCopy } from './plan-copy.ts';
+import { planCopy } from './script.ts';
 
 type PlanOptions = ApplyOptions & Pick<PlanClusterRequest, 'kept'> & Parsed<typeof PLAN_OPTIONS>;
 

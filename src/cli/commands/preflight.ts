@@ -1,5 +1,5 @@
+import { chosenNodes } from '../../directory/select-nodes.ts';
 import { mergeFindings, type PreflightProblem } from '../../health/preflight/checks.ts';
-import { chosenNodes } from '../../operation/nodes.ts';
 import { EXIT_STATUS } from '../../util/errors.ts';
 import { count } from '../../util/text.ts';
 import { preflight as checkMachines } from '../../workflows/preflight.ts';

@@ -2,7 +2,7 @@ import { readProfile, resolveProfiles } from '../../config/merge/profiles.ts';
 import { findProfile, profileNames } from '../../config/profiles/find.ts';
 import { type DeclaredValue, listValues } from '../../config/profiles/list-values.ts';
 import { toJson } from '../../config/tree.ts';
-import { checkProfileNames, type Workspace } from '../../operation/load-cluster.ts';
+import { checkProfileNames, type Workspace } from '../../directory/workspace.ts';
 import { asWarnings } from '../../render/context.ts';
 import { BootstrapError, errorAt } from '../../util/errors.ts';
 import type { Json } from '../../util/json.ts';
@@ -10,12 +10,12 @@ import { oneLine } from '../../util/text.ts';
 import type { CommonOptions } from '../command-parts.ts';
 import { processIo } from '../io.ts';
 import { diagnosticData, reportDiagnostics, table } from '../output/format.ts';
-import { workspace } from '../workspace.ts';
+import { workspaceFor } from '../workspace.ts';
 
 /** `profiles list`: lists name, description and file. A profile with errors does not hide the others. */
 export function listProfiles(options: CommonOptions): number {
   const io = processIo(options);
-  const space = workspace(options);
+  const space = workspaceFor(options);
   const listed = profileNames(space.profileFolders).map((name) => describeProfile(name, space));
   const data = listed.map(({ diagnostics, ...profile }) => ({
     ...profile,
@@ -44,7 +44,7 @@ function describeProfile(name: string, space: Workspace) {
 
 /** `profiles show NAME`: prints the file and its values, or their data. */
 export function showProfile(options: CommonOptions, name = ''): number {
-  const space = workspace(options);
+  const space = workspaceFor(options);
   checkProfileNames([name], space);
   const profile = readProfile(findProfile({ name }, space), space);
   const io = processIo(options);

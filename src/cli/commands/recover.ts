@@ -1,9 +1,9 @@
 import { existsSync } from 'node:fs';
+import { renderInMemory } from '../../directory/cluster-directory.ts';
+import type { Workspace } from '../../directory/workspace.ts';
 import { type Move, moveText } from '../../health/etcd/data/addresses.ts';
 import { type DamagedMembers, damageText } from '../../health/etcd/data/damage.ts';
-import { renderInMemory } from '../../operation/cluster-directory.ts';
-import type { Workspace } from '../../operation/load-cluster.ts';
-import type { Run } from '../../operation/run.ts';
+import type { Run } from '../../session/run.ts';
 import { makeDirectory } from '../../util/atomic-file.ts';
 import { markChanged } from '../../util/changed.ts';
 import { BootstrapError } from '../../util/errors.ts';
@@ -22,7 +22,7 @@ import { type Io, processIo } from '../io.ts';
 import { awaitNewMachines, checkSshOptions } from '../new-machines.ts';
 import { confirm, consentFor } from '../rollout/rollout-request.ts';
 import { withRun } from '../run.ts';
-import { openCluster, withLock, workspace } from '../workspace.ts';
+import { openCluster, withLock, workspaceFor } from '../workspace.ts';
 import { applyOpened } from './apply.ts';
 import { restoreSummary } from './etcd/restore.ts';
 
@@ -34,7 +34,7 @@ const COMMAND = 'bootstrap recover';
 export async function recover(options: RecoverOptions): Promise<number> {
   const { from, address = [] } = options;
   const io = processIo(options);
-  const space = workspace(options);
+  const space = workspaceFor(options);
   checkSshOptions(options);
   if (options.dryRun) return verifyBackup(io, space, options);
 
@@ -97,7 +97,7 @@ async function verifyBackup(io: Io, space: Workspace, options: RecoverOptions): 
   // `opener` opens the copy of the cluster directory that is downloaded with a backup
   const optionsFor = (dir: string) => ({ ...options, dir, file: undefined });
   const opener = {
-    workspace: (dir: string) => workspace({ ...optionsFor(dir), profile: [] }),
+    workspace: (dir: string) => workspaceFor({ ...optionsFor(dir), profile: [] }),
     cluster: (dir: string) => openCluster(optionsFor(dir), 'keep-pods'),
   };
   const opened = isS3Url(from) && !existsSync(space.clusterFile) ? undefined : await openCluster(options, 'keep');

@@ -1,12 +1,12 @@
 import { join, resolve } from 'node:path';
-import { directoryAccess } from '../../operation/caller.ts';
-import { mayHaveMachines } from '../../operation/directory/endpoints.ts';
-import { describePodChanges, type ServePlan, servedData, serveFolder } from '../../operation/served-pods.ts';
-import { parseTime } from '../../operation/time-option.ts';
-import { wasRendered } from '../../publish/directory.ts';
+import { mayHaveMachines } from '../../directory/records/endpoints.ts';
+import { describePodChanges, type ServePlan, servedData, serveFolder } from '../../directory/write/served-pods.ts';
+import { wasRendered } from '../../output/files/nodes-directory.ts';
+import { directoryAccess } from '../../session/caller.ts';
+import { parseTime } from '../../session/time-option.ts';
 import { BootstrapError } from '../../util/errors.ts';
 import { shellQuoted } from '../../util/posix-quote.ts';
-import { readCompleteFiles } from '../../workflows/delivery/complete-files.ts';
+import { readCompleteFiles } from '../../workflows/render/complete-files.ts';
 import { type Rendered, renderDirectory, renderForReview } from '../../workflows/render/render.ts';
 import type { OptionsOf } from '../command-parts.ts';
 import type { RENDER_OPTIONS } from '../definitions/change.ts';
@@ -15,14 +15,14 @@ import { rejectionsData, reportDiagnostics } from '../output/format.ts';
 import { deliverySteps, noteRendered, renderedData, renderedDiff, renderedLines } from '../output/render-text.ts';
 import { printCompletely } from '../streams.ts';
 import { hasNoKeys } from '../unlock.ts';
-import { callerOf, keyProgress, openForRenewal, workspace } from '../workspace.ts';
+import { callerOf, keyProgress, openForRenewal, workspaceFor } from '../workspace.ts';
 
 /** `render`: reads the options, runs the workflow, and prints its result. */
 export async function render(options: OptionsOf<typeof RENDER_OPTIONS>): Promise<number> {
   if (options.out === '-') return printFiles(options);
 
   const io = processIo(options);
-  const space = workspace(options);
+  const space = workspaceFor(options);
   const { dryRun = false } = options;
   const renewBefore = options.renewBefore === undefined ? undefined : parseTime('--renew-before', options.renewBefore);
 

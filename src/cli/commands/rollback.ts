@@ -1,6 +1,6 @@
-import { rolloutTimes } from '../../operation/rollout-times.ts';
 import { planChanges } from '../../rollout/plan/has-changes.ts';
 import { planData } from '../../rollout/plan/plan-data.ts';
+import { rolloutTimes } from '../../session/rollout-times.ts';
 import { BootstrapError, EXIT_STATUS } from '../../util/errors.ts';
 import { type RollbackRequest, rollback as rollbackNodes } from '../../workflows/rollback/rollback.ts';
 import type { OptionsOf } from '../command-parts.ts';

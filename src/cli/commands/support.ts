@@ -1,11 +1,11 @@
 import { existsSync } from 'node:fs';
 import { resolve } from 'node:path';
 import { gzipSync } from 'node:zlib';
+import { renderInMemory } from '../../directory/cluster-directory.ts';
+import { ignoreSecretFiles } from '../../directory/git/gitignore.ts';
+import { selectNodes } from '../../directory/select-nodes.ts';
+import { packageVersion } from '../../directory/workspace.ts';
 import { statusOf } from '../../health/checks/status/status-of.ts';
-import { renderInMemory } from '../../operation/cluster-directory.ts';
-import { ignoreSecretFiles } from '../../operation/gitignore.ts';
-import { selectNodes } from '../../operation/nodes.ts';
-import { packageVersion } from '../../operation/workspace.ts';
 import { writeFileAtomic } from '../../util/atomic-file.ts';
 import { BootstrapError, describeDiagnostic, diagnosticsOf } from '../../util/errors.ts';
 import { packFiles } from '../../util/tar.ts';
@@ -27,13 +27,13 @@ import type { OptionsOf } from '../command-parts.ts';
 import type { SUPPORT_OPTIONS } from '../definitions/operate.ts';
 import { processIo } from '../io.ts';
 import { withRun } from '../run.ts';
-import { openCluster, workspace } from '../workspace.ts';
+import { openCluster, workspaceFor } from '../workspace.ts';
 import { statusData } from './status.ts';
 
 /** `support`: writes an archive for a bug report. Whatever cannot be read is replaced by its error. */
 export async function support(options: OptionsOf<typeof SUPPORT_OPTIONS>): Promise<number> {
   const io = processIo(options);
-  const space = workspace(options);
+  const space = workspaceFor(options);
   const name = `support-${timeInName(Date.now())}`;
   const file = resolve(options.out ?? `${name}.tar.gz`);
   if (existsSync(file))

@@ -1,8 +1,9 @@
 import { existsSync, statSync } from 'node:fs';
 import { join } from 'node:path';
 import { resolveProfiles } from '../../config/merge/profiles.ts';
-import { loadUnchecked, type UncheckedCluster, type Workspace } from '../../operation/load-cluster.ts';
-import { templateFiles, templateFolders } from '../../operation/template-files.ts';
+import { loadUnchecked, type UncheckedCluster } from '../../directory/load/load-cluster.ts';
+import { templateFiles, templateFolders } from '../../directory/load/template-files.ts';
+import type { Workspace } from '../../directory/workspace.ts';
 import { asWarnings } from '../../render/context.ts';
 import { builtinTemplates } from '../../render/template/builtin.ts';
 import { fillAll } from '../../render/template/check.ts';
@@ -15,12 +16,12 @@ import { didYouMean } from '../../util/text.ts';
 import type { CommonOptions } from '../command-parts.ts';
 import { processIo } from '../io.ts';
 import { reportDiagnostics, table } from '../output/format.ts';
-import { workspace } from '../workspace.ts';
+import { workspaceFor } from '../workspace.ts';
 
 /** `templates list`: lists each template with the file that takes precedence. */
 export async function listTemplates(options: CommonOptions): Promise<number> {
   const io = processIo(options);
-  const { all, versionsOf, diagnostics } = await findTemplates(workspace(options), options);
+  const { all, versionsOf, diagnostics } = await findTemplates(workspaceFor(options), options);
   reportDiagnostics(asWarnings(diagnostics), io);
 
   const data = all.map((name) => {
@@ -40,7 +41,7 @@ export async function listTemplates(options: CommonOptions): Promise<number> {
 /** `templates show NAME`: prints the template. On a terminal, it also lists the variables that the template can use. */
 export async function showTemplate(options: CommonOptions, given = ''): Promise<number> {
   const io = processIo(options);
-  const { all, versionsOf, loaded, diagnostics } = await findTemplates(workspace(options), options);
+  const { all, versionsOf, loaded, diagnostics } = await findTemplates(workspaceFor(options), options);
   const name = templateNamed(given, all);
 
   // warn about broken profiles, because the user may expect the template from one of them

@@ -1,12 +1,12 @@
 import { randomBytes } from 'node:crypto';
 import type { ApiClient } from '../../clients/api-client.ts';
-import { beginApiChange, type ConnectedCluster, withApi } from '../../operation/open-cluster.ts';
-import { parseTime } from '../../operation/time-option.ts';
 import { CLUSTER_INFO_PATH } from '../../render/check/cluster-rules.ts';
 import { hidesClusterInfo } from '../../render/check/rules.ts';
 import { authorityOf } from '../../render/credentials/kubeconfig.ts';
 import { draftCluster } from '../../render/draft-node.ts';
 import { caHashes, createToken, deleteToken, joinCommand, listTokens, workerGroupOf } from '../../rollout/token.ts';
+import { beginApiChange, type ConnectedCluster, withApi } from '../../session/open-cluster.ts';
+import { parseTime } from '../../session/time-option.ts';
 import type { CommonOptions, OptionsOf } from '../command-parts.ts';
 import type { TOKEN_CREATE_OPTIONS } from '../definitions/nodes.ts';
 import type { Io } from '../io.ts';

@@ -1,7 +1,8 @@
 import type { Cluster } from '../../config/cluster.ts';
+import { loadChecked } from '../../directory/load/check-cluster.ts';
+import type { Workspace } from '../../directory/workspace.ts';
 import { endOfLife, endOfLifeNote } from '../../kubernetes/versions/end-of-life.ts';
 import { isNewerThanKnown } from '../../kubernetes/versions/version.ts';
-import { loadChecked, type Workspace } from '../../operation/load-cluster.ts';
 import { BootstrapError, describeDiagnostic, EXIT_STATUS } from '../../util/errors.ts';
 import { addRolledBackChangeCheck } from '../../workflows/apply/check/rolled-back.ts';
 import { APPLY } from '../../workflows/apply/phases.ts';
@@ -35,7 +36,7 @@ import { table } from '../output/format.ts';
 import { adviseKubelets } from '../rollout/advise-kubelets.ts';
 import { changeFile } from '../rollout/change-file.ts';
 import { withRun } from '../run.ts';
-import { type OpenedCluster, openCluster, workspace } from '../workspace.ts';
+import { type OpenedCluster, openCluster, workspaceFor } from '../workspace.ts';
 
 type UpgradeOptions = OptionsOf<typeof UPGRADE_OPTIONS>;
 
@@ -104,7 +105,7 @@ async function withUpgradeNotes(
 
 async function finish(options: UpgradeOptions): Promise<number> {
   const { apply: willApply = true, dryRun } = options;
-  const { cluster } = await loadChecked(workspace(options), options);
+  const { cluster } = await loadChecked(workspaceFor(options), options);
   noteEndOfLife(processIo(options), cluster.version.text);
 
   const decide = willApply ? await chooseEdit(cluster, options, FINISH, finishUpgrade) : finishAtNextApply;
@@ -117,7 +118,7 @@ async function finish(options: UpgradeOptions): Promise<number> {
 
 async function undo(given: UpgradeOptions): Promise<number> {
   const options = { ...given, allowsMissingPins: true };
-  const { cluster } = await loadChecked(workspace(options), options);
+  const { cluster } = await loadChecked(workspaceFor(options), options);
   noteEndOfLife(processIo(options), (cluster.upgradedFrom ?? cluster.version).text);
 
   const decide = options.apply === false ? undoAtNextApply : await chooseEdit(cluster, options, UNDO, undoUpgrade);

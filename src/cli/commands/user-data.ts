@@ -1,11 +1,11 @@
 import { resolve } from 'node:path';
 import { readBytes } from '../../config/read/read-file.ts';
+import { makeUserData, newTokenText, type UserDataProgress } from '../../output/user-data/workflow/command.ts';
+import { decodeSettings, type FirstSettings } from '../../output/user-data/workflow/first-settings.ts';
+import type { UserDataResult } from '../../output/user-data/workflow/generate.ts';
+import type { UserDataRequest } from '../../output/user-data/workflow/request.ts';
+import { rejectOptions } from '../../output/user-data/workflow/settings.ts';
 import { parseJson, textAt } from '../../util/json.ts';
-import { makeUserData, newTokenText, type UserDataProgress } from '../../workflows/user-data/command.ts';
-import { decodeSettings, type FirstSettings } from '../../workflows/user-data/first-settings.ts';
-import type { UserDataResult } from '../../workflows/user-data/generate.ts';
-import type { UserDataRequest } from '../../workflows/user-data/request.ts';
-import { rejectOptions } from '../../workflows/user-data/settings.ts';
 import type { OptionsOf } from '../command-parts.ts';
 import type { USER_DATA_OPTIONS } from '../definitions/create.ts';
 import { type Io, MAX_INPUT_BYTES, processIo, readStdin } from '../io.ts';
@@ -14,7 +14,7 @@ import { noteRendered } from '../output/render-text.ts';
 import { reportRenewal, warnOfUndelivered } from '../output/undelivered-text.ts';
 import { adviceText, NEEDS_RUN, userDataData, userDataText } from '../output/user-data-text.ts';
 import { requireCompleteOutput } from '../streams.ts';
-import { callerOf, keyProgress, workspace } from '../workspace.ts';
+import { callerOf, keyProgress, workspaceFor } from '../workspace.ts';
 
 type UserDataOptions = OptionsOf<typeof USER_DATA_OPTIONS>;
 
@@ -25,7 +25,7 @@ const UNDECIDED = 'no running cluster was compared: `bootstrap user-data --dry-r
 export async function userData(given: UserDataOptions): Promise<number> {
   const first = await readCompared(given);
   const io = processIo(given);
-  const space = workspace(given);
+  const space = workspaceFor(given);
 
   const options = { ...given, first, isData: io.isData };
   const { result, request } = await makeUserData(callerOf(io), space, options, progressOf(given, io));

@@ -1,10 +1,5 @@
-import { COMPRESS, USER_DATA_FORMATS } from '../../publish/user-data/encode.ts';
-import {
-  type Distribution,
-  PACKAGE_MANAGERS,
-  PROVIDERS,
-  type ProviderName,
-} from '../../publish/user-data/providers.ts';
+import { COMPRESS, USER_DATA_FORMATS } from '../../output/user-data/formats/encode.ts';
+import { type Distribution, PACKAGE_MANAGERS, PROVIDERS, type ProviderName } from '../../output/user-data/providers.ts';
 import type { CliCommand } from '../command-parts.ts';
 import { collect, collectList, inGroup, type OptionTable } from '../option-table.ts';
 import { APPLYING, BUNDLE, NEW_MACHINES, NODES, nodeOption, RENEW, YES } from '../shared-options.ts';

@@ -1,6 +1,6 @@
+import type { Workspace } from '../../directory/workspace.ts';
+import { packageVersion } from '../../directory/workspace.ts';
 import { CIS_BENCHMARK, CIS_CHECKS } from '../../kubernetes/cis-checks.ts';
-import type { Workspace } from '../../operation/load-cluster.ts';
-import { packageVersion } from '../../operation/workspace.ts';
 import type { Verdict } from '../../render/check/audit.ts';
 import type { Located } from '../../util/errors.ts';
 import { count, listed } from '../../util/text.ts';

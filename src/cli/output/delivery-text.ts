@@ -1,5 +1,5 @@
-import { describeManifests } from '../../changes/manifest-reasons.ts';
-import type { PhaseEffects } from '../../operation/phase-changes.ts';
+import type { PhaseEffects } from '../../directory/phase-changes.ts';
+import { describeManifests } from '../../rules/manifest-reasons.ts';
 import { count, listed } from '../../util/text.ts';
 import type { DeliveryStep, PlannedStep } from '../../workflows/rotation/manual/steps.ts';
 import type { TextOptions } from '../io.ts';

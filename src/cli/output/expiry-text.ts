@@ -1,5 +1,5 @@
 import type { Cluster } from '../../config/cluster.ts';
-import type { Workspace } from '../../operation/load-cluster.ts';
+import type { Workspace } from '../../directory/workspace.ts';
 import { day } from '../../pki/checks/life.ts';
 import { pkiInventory } from '../../pki/inventory.ts';
 import { openPlainStore } from '../../pki/store.ts';

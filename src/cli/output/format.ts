@@ -1,5 +1,5 @@
-import type { RuleError } from '../../changes/reject-changes.ts';
-import type { Rejection } from '../../changes/rejection.ts';
+import type { RuleError } from '../../rules/reject-changes.ts';
+import type { Rejection } from '../../rules/rejection.ts';
 import { nothingChanged } from '../../util/changed.ts';
 import {
   BootstrapError,

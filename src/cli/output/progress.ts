@@ -1,4 +1,4 @@
-import type { Run } from '../../operation/run.ts';
+import type { Run } from '../../session/run.ts';
 import { log } from '../../util/log.ts';
 import { count, secondsText } from '../../util/text.ts';
 import { atMostEvery, type Io } from '../io.ts';

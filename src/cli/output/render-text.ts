@@ -1,11 +1,11 @@
-import { describeManifests, type ManifestChange } from '../../changes/manifest-reasons.ts';
 import { unifiedDiff } from '../../config/edit/unified-diff.ts';
-import type { RenderedCluster, RenderedDirectory } from '../../operation/cluster-directory.ts';
-import { explainRegenerated } from '../../operation/directory/regenerated.ts';
-import { PLACEHOLDER } from '../../operation/without-keys.ts';
+import type { RenderedCluster, RenderedDirectory } from '../../directory/cluster-directory.ts';
+import { PLACEHOLDER } from '../../directory/keys/without-keys.ts';
+import { explainRegenerated } from '../../directory/write/regenerated.ts';
+import type { DirectoryChange } from '../../output/files/nodes-directory.ts';
 import { type CertificateFacts, factsIn } from '../../pki/x509/facts.ts';
-import type { DirectoryChange } from '../../publish/directory.ts';
 import { withoutDigests } from '../../render/manifests/stamp.ts';
+import { describeManifests, type ManifestChange } from '../../rules/manifest-reasons.ts';
 import { placedMessage } from '../../util/errors.ts';
 import type { JsonMap } from '../../util/json.ts';
 import { count, groupByKey, isoTime } from '../../util/text.ts';

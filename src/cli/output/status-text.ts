@@ -1,10 +1,10 @@
-import { isWorkerNode } from '../../changes/pools.ts';
 import { skewInWords } from '../../health/checks/status/clocks.ts';
 import { otherNodesText, poolText } from '../../health/checks/status/pools.ts';
 import type { CertificateStatus, EtcdStatus, NodeStatus, Status } from '../../health/checks/status/status.ts';
 import type { NodeComponent } from '../../health/state/node-state.ts';
 import { NO_SCHEDULABLE_NODE } from '../../kubernetes/api/schedulable.ts';
 import { subjectsText } from '../../pki/rotation/phases.ts';
+import { isWorkerNode } from '../../rules/pools.ts';
 import { bytesInWords, count, groupByKey, listed, oneLine, timeInWords } from '../../util/text.ts';
 import type { TextOptions } from '../io.ts';
 import { endpointLines } from './endpoint-text.ts';

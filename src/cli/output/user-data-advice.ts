@@ -1,5 +1,5 @@
 import { join, resolve } from 'node:path';
-import { USER_DATA } from '../../operation/own-files.ts';
+import { USER_DATA } from '../../directory/own-files.ts';
 import { isEncrypted } from '../../pki/store.ts';
 import { shellQuoted } from '../../util/posix-quote.ts';
 import { shownPath } from '../../util/shown-path.ts';

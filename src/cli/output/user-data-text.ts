@@ -1,10 +1,10 @@
-import { KEPT_ON_THE_MACHINE, PROVIDERS } from '../../publish/user-data/providers.ts';
-import { bucketOf, type UserData, type UserDataSettings } from '../../publish/user-data/user-data.ts';
+import { KEPT_ON_THE_MACHINE, PROVIDERS } from '../../output/user-data/providers.ts';
+import { bucketOf, type UserData, type UserDataSettings } from '../../output/user-data/user-data.ts';
+import type { Contents, UserDataResult } from '../../output/user-data/workflow/generate.ts';
+import { TO_STDOUT, type Written } from '../../output/user-data/workflow/write-files.ts';
 import { describeDiagnostic } from '../../util/errors.ts';
 import { shellQuoted } from '../../util/posix-quote.ts';
 import { listed } from '../../util/text.ts';
-import type { Contents, UserDataResult } from '../../workflows/user-data/generate.ts';
-import { TO_STDOUT, type Written } from '../../workflows/user-data/write-files.ts';
 import type { Data, TextOptions } from '../io.ts';
 import { rejectionsData, table, wrap } from './format.ts';
 import { undeliveredData } from './undelivered-text.ts';

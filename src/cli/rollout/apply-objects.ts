@@ -1,8 +1,8 @@
+import { continuesOpenWork } from '../../directory/records/open-work.ts';
 import type { SeenApi } from '../../health/connect/find-api.ts';
-import { continuesOpenWork } from '../../operation/open-work.ts';
-import { bootSeconds } from '../../operation/rollout-times.ts';
 import { notRegistered } from '../../rollout/objects/mark-nodes.ts';
 import { objectData, poolsData } from '../../rollout/plan/plan-data.ts';
+import { bootSeconds } from '../../session/rollout-times.ts';
 import { BootstrapError, EXIT_STATUS } from '../../util/errors.ts';
 import type { JsonMap } from '../../util/json.ts';
 import { count, secondsText, textsByName } from '../../util/text.ts';
@@ -14,7 +14,7 @@ import { leftBehindLines, outdatedPoolsText } from '../output/pool-text.ts';
 import { waitingLine } from '../output/progress.ts';
 import { warnOfUndelivered } from '../output/undelivered-text.ts';
 import { withRun } from '../run.ts';
-import { openCluster, workspace } from '../workspace.ts';
+import { openCluster, workspaceFor } from '../workspace.ts';
 import { type ApplyOptions, confirm, rejectIfCannotAsk } from './rollout-request.ts';
 
 /** `apply --objects`: connects only to the API, not to machines. */
@@ -23,7 +23,7 @@ export async function objectsAlone(options: ApplyOptions, tasks: PhaseListBuilde
   const { dryRun = false, yes } = options;
   // a dry run does not wait for the API, unless --timeout is set
   const seconds = dryRun && options.timeout === undefined ? 0 : bootSeconds(options);
-  const allowsUnsafeSettings = await continuesOpenWork(workspace(options));
+  const allowsUnsafeSettings = await continuesOpenWork(workspaceFor(options));
   const { io, space, loaded, cluster } = await openCluster({ ...options, allowsUnsafeSettings });
 
   const showApiWait = waitingLine(io);

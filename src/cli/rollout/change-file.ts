@@ -1,8 +1,8 @@
 import { unifiedDiff } from '../../config/edit/unified-diff.ts';
-import type { Workspace } from '../../operation/load-cluster.ts';
-import { nodeOptions } from '../../operation/nodes.ts';
-import { rolloutTimes } from '../../operation/rollout-times.ts';
+import { nodeOptions } from '../../directory/select-nodes.ts';
+import type { Workspace } from '../../directory/workspace.ts';
 import { listsNodes } from '../../render/context.ts';
+import { rolloutTimes } from '../../session/rollout-times.ts';
 import {
   applyChange,
   type Change,
@@ -19,7 +19,7 @@ import type { Parsed } from '../option-table.ts';
 import { paintedDiff, reportDiagnostics } from '../output/format.ts';
 import type { FILE_CHANGE } from '../shared-options.ts';
 import { unlock } from '../unlock.ts';
-import { type OpenedCluster, withLock, workspace } from '../workspace.ts';
+import { type OpenedCluster, withLock, workspaceFor } from '../workspace.ts';
 import { type ApplyOptions, rejectIfCannotAsk } from './rollout-request.ts';
 
 /** Options of commands that change the cluster file and then apply it. */
@@ -44,7 +44,7 @@ export async function changeFile(
   checkSshOptions(options, !willApply && 'cannot be used with --no-apply');
   if (willApply && !dryRun) rejectIfCannotAsk(io, { yes: options.yes });
 
-  const space = workspace(options);
+  const space = workspaceFor(options);
   const checked = await checkChange(space, options, decide);
   if (willApply) await unlock(io, space, checked.loaded.cluster);
 

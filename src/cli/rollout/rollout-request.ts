@@ -1,10 +1,10 @@
 import { hostname } from 'node:os';
 import { allNodes, type Cluster } from '../../config/cluster.ts';
-import type { Workspace } from '../../operation/load-cluster.ts';
-import { type NodeSelection, selectNodes } from '../../operation/nodes.ts';
-import { rolloutTimes } from '../../operation/rollout-times.ts';
-import type { Run } from '../../operation/run.ts';
+import { type NodeSelection, selectNodes } from '../../directory/select-nodes.ts';
+import type { Workspace } from '../../directory/workspace.ts';
 import type { Renewal } from '../../pki/checks/assess.ts';
+import { rolloutTimes } from '../../session/rollout-times.ts';
+import type { Run } from '../../session/run.ts';
 import { BootstrapError, EXIT_STATUS, errorTextOn, isTimeout } from '../../util/errors.ts';
 import type { ApplyRequest } from '../../workflows/apply/run-tasks.ts';
 import type { PhaseListBuilder } from '../../workflows/apply/task.ts';

@@ -1,4 +1,4 @@
-import { replaceCommand } from '../../changes/pools.ts';
+import { replaceCommand } from '../../rules/pools.ts';
 import { listed, timeInWords } from '../../util/text.ts';
 import { cause, type Part, type ProblemPlace, readLog, rollbackOr } from './cause.ts';
 

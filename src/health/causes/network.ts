@@ -1,4 +1,4 @@
-import { replaceAdvice } from '../../changes/pools.ts';
+import { replaceAdvice } from '../../rules/pools.ts';
 import { listed } from '../../util/text.ts';
 import { cause, type Part, type ProblemPlace, readLog } from './cause.ts';
 

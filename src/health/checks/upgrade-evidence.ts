@@ -1,8 +1,8 @@
-import type { Evidence, EvidenceKind } from '../../changes/upgrade-notes.ts';
 import type { ReadingApi } from '../../clients/api-client.ts';
 import { ignoreProbeError } from '../../clients/probe-error.ts';
 import { nameOf } from '../../kubernetes/api/manifest.ts';
 import { namespaceOf, PATHS, type Pod } from '../../kubernetes/api/objects.ts';
+import type { Evidence, EvidenceKind } from '../../rules/upgrade-notes.ts';
 import { below, type Json, listAt, textAt } from '../../util/json.ts';
 import { listNodes } from '../state/node-objects.ts';
 

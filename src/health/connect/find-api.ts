@@ -1,4 +1,3 @@
-import { isFor, namesOf } from '../../changes/reachable.ts';
 import { type ApiClient, type ApiOptions, openApi } from '../../clients/api-client.ts';
 import type { RetryOptions } from '../../clients/api-retry.ts';
 import { servedLeaf } from '../../clients/https-client.ts';
@@ -6,6 +5,7 @@ import type { Cluster } from '../../config/cluster.ts';
 import { formatHostPort, type HostPort } from '../../kubernetes/values/addresses.ts';
 import type { AuthorityName, KeyPair, Pki } from '../../pki/pki.ts';
 import { advertiseAddress, apiPlace, bindAddress, securePort } from '../../render/view/common.ts';
+import { isFor, namesOf } from '../../rules/reachable.ts';
 import { BootstrapError } from '../../util/errors.ts';
 import { secondsText } from '../../util/text.ts';
 import { type Health, notOk, readyz } from '../components/component-health.ts';

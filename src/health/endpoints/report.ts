@@ -1,4 +1,3 @@
-import { isFor, namesOf, type Reachable } from '../../changes/reachable.ts';
 import { CUT_OFF } from '../../clients/kubelet-client.ts';
 import { formatHostPort, type HostPort, parseEndpoint } from '../../kubernetes/values/addresses.ts';
 import {
@@ -9,6 +8,7 @@ import {
   withFormer,
   withoutFormer,
 } from '../../pki/records/endpoints.ts';
+import { isFor, namesOf, type Reachable } from '../../rules/reachable.ts';
 import { BootstrapError } from '../../util/errors.ts';
 import type { Json } from '../../util/json.ts';
 import { ENDPOINT_ANNOTATION, KUBE_PROXY, type ObservedClients, type ObservedWorker } from './clients.ts';

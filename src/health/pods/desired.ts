@@ -1,4 +1,3 @@
-import { flagsInDropIn } from '../../changes/running.ts';
 import { readManifest } from '../../kubernetes/api/manifest.ts';
 import { asSettings, type KubeletSetup } from '../../kubernetes/kubelet/pod-state.ts';
 import { type HostPort, isLoopback } from '../../kubernetes/values/addresses.ts';
@@ -6,6 +5,7 @@ import type { NodeFiles } from '../../node-files/node-files.ts';
 import { KUBELET_CONFIG, KUBELET_DROP_IN, PORTS } from '../../render/layout.ts';
 import type { ManifestText } from '../../render/manifests/process.ts';
 import { nameOnNode } from '../../render/static-pods/static-pod.ts';
+import { flagsInDropIn } from '../../rules/running.ts';
 import { below, type JsonMap, textAt } from '../../util/json.ts';
 import { type ManifestPod, manifestPod } from './manifest.ts';
 

@@ -1,9 +1,9 @@
-import { API_SERVER, behaviourOf, releaseIn, releaseText } from '../../changes/releases.ts';
-import { runningBy, runningWith } from '../../changes/running.ts';
 import { newestVersion, releaseOf } from '../../kubernetes/versions/version.ts';
 import { REVISIONS } from '../../machines/revisions.ts';
 import type { NodeFiles } from '../../node-files/node-files.ts';
 import { MANIFESTS } from '../../render/layout.ts';
+import { API_SERVER, behaviourOf, releaseIn, releaseText } from '../../rules/releases.ts';
+import { runningBy, runningWith } from '../../rules/running.ts';
 import { factsRequest, type ManagedNode, readReachable } from '../connect/managed-node.ts';
 import type { NodeState } from './node-state.ts';
 

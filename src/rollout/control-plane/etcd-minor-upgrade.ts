@@ -1,7 +1,7 @@
-import { mayStart } from '../../changes/etcd.ts';
-import { releaseIn } from '../../changes/releases.ts';
-import type { Running } from '../../changes/running.ts';
 import { minorsBetween, type Release, releaseOf } from '../../kubernetes/versions/version.ts';
+import { mayStart } from '../../rules/etcd.ts';
+import { releaseIn } from '../../rules/releases.ts';
+import type { Running } from '../../rules/running.ts';
 import type { PlannedNode, Survey } from '../survey.ts';
 import type { ClusterView } from './observer.ts';
 import { readRollbackTarget } from './rollback-guards.ts';

@@ -1,10 +1,10 @@
-import { type DesiredMember, desiredMembers, peerUrlsOf } from '../../changes/desired-members.ts';
-import type { Running } from '../../changes/running.ts';
 import { ETCD_MANIFEST, type ManagedNode } from '../../health/connect/managed-node.ts';
 import { type EtcdMemberView, quorumOf } from '../../health/etcd/quorum.ts';
 import type { NodeFacts } from '../../machines/node-facts.ts';
 import { nodeFilesDigest } from '../../node-files/node-files.ts';
 import { joining, keepingFirstFlags } from '../../render/etcd/initial-cluster.ts';
+import { type DesiredMember, desiredMembers, peerUrlsOf } from '../../rules/desired-members.ts';
+import type { Running } from '../../rules/running.ts';
 import { BootstrapError } from '../../util/errors.ts';
 import { listed } from '../../util/text.ts';
 import type { MemberChange } from '../plan/types.ts';

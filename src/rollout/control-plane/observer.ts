@@ -1,4 +1,3 @@
-import type { EtcdState } from '../../changes/rejection.ts';
 import { moveLeader } from '../../clients/etcd-client.ts';
 import type { HttpClient } from '../../clients/https-client.ts';
 import type { ManagedNode } from '../../health/connect/managed-node.ts';
@@ -14,6 +13,7 @@ import { podStartErrors } from '../../health/pods/problems.ts';
 import type { ClusterState } from '../../health/state/cluster-state.ts';
 import { runtimeOf } from '../../health/state/node-state.ts';
 import type { ManifestText } from '../../render/manifests/process.ts';
+import type { EtcdState } from '../../rules/rejection.ts';
 import { listed } from '../../util/text.ts';
 import type { Watch } from '../../util/wait.ts';
 import type { StepContext, StepExpectations } from '../step.ts';

@@ -1,6 +1,6 @@
-import type { DesiredMember } from '../../changes/desired-members.ts';
 import { type EtcdMemberView, type EtcdView, quorumOf, reasonsNotToAdd } from '../../health/etcd/quorum.ts';
 import type { Replacement } from '../../pki/records/replacement.ts';
+import type { DesiredMember } from '../../rules/desired-members.ts';
 import { isAt, isOf } from './members.ts';
 
 /** What the decisions about replacing a machine without SSH are based on. */

@@ -1,15 +1,15 @@
-import { runningWith } from '../../changes/running.ts';
 import { disarmWhere } from '../../clients/etcd-client.ts';
 import { ETCD_MANIFEST, type ManagedNode } from '../../health/connect/managed-node.ts';
 import { NO_SPACE } from '../../health/etcd/quorum.ts';
 import { manifestsOf } from '../../health/pods/desired.ts';
 import type { Permit } from '../../machines/permit.ts';
 import type { ManifestText } from '../../render/manifests/process.ts';
+import { runningWith } from '../../rules/running.ts';
 import { BootstrapError } from '../../util/errors.ts';
 import { checkResult, retryable, waitFor } from '../../util/wait.ts';
-import { relievesAlarm } from '../changes/quota.ts';
 import { disruptNode, only, withoutGates } from '../disrupt-node.ts';
 import { commitStep, keepStep, rollBackUnwanted } from '../end-transaction.ts';
+import { relievesAlarm } from '../evidence/quota.ts';
 import { changesBesidesRenewal, expiredOn } from '../plan/expired.ts';
 import { nodeChanges, unconfirmedIn } from '../plan/has-changes.ts';
 import { modeOf } from '../plan/mode.ts';

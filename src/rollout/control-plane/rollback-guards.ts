@@ -1,7 +1,7 @@
-import { type Running, runningWith } from '../../changes/running.ts';
 import type { RollbackGuards } from '../../machines/rollback-guards.ts';
-import { type ClusterChange, loadOwnKeys } from '../changes/cluster-change.ts';
-import { judgeRollback } from '../changes/rollback.ts';
+import { type Running, runningWith } from '../../rules/running.ts';
+import { type ClusterChange, loadOwnKeys } from '../evidence/cluster-change.ts';
+import { judgeRollback } from '../evidence/rollback.ts';
 import { hasActivationStarted } from '../step.ts';
 import { currentRevisionFiles, type PlannedNode } from '../survey.ts';
 

@@ -1,4 +1,3 @@
-import { type ChangedFile, explainManifest } from '../../changes/manifest-reasons.ts';
 import { driftOf, isRecorded, unmanagedManifests } from '../../health/checks/drift.ts';
 import { manifestsOf } from '../../health/pods/desired.ts';
 import { podNameIn } from '../../health/pods/manifest.ts';
@@ -11,6 +10,7 @@ import { isTurnedOff } from '../../machines/node-facts.ts';
 import { type NodeFiles, nodeFilesDigest, stateOf } from '../../node-files/node-files.ts';
 import { KUBELET_CLIENT_CERTIFICATE, KUBELET_CONFIG, KUBELET_DROP_IN, MANIFESTS } from '../../render/layout.ts';
 import { fileTexts, shutdownDelay } from '../../render/manifests/process.ts';
+import { type ChangedFile, explainManifest } from '../../rules/manifest-reasons.ts';
 import { type JsonMap, sameJson, withEntries } from '../../util/json.ts';
 import { type Expired, isFromOtherCa } from './expired.ts';
 import { type FileChangesInput, fileChanges, leftovers } from './file-changes.ts';

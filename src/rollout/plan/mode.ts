@@ -1,6 +1,6 @@
 import { quorumOf } from '../../health/etcd/quorum.ts';
 import { hasRestored } from '../../machines/node-facts.ts';
-import { BY as BY_USER_DATA } from '../../publish/user-data/seal.ts';
+import { BY as BY_USER_DATA } from '../../output/user-data/seal.ts';
 import { BootstrapError } from '../../util/errors.ts';
 import { slowHint } from '../../util/timeouts.ts';
 import { changesBesidesRenewal, renewCertificatesFirst, stillExpired } from './expired.ts';

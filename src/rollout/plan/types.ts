@@ -1,4 +1,3 @@
-import type { EmulationEnd } from '../../changes/versions.ts';
 import type { Problem } from '../../health/causes/diagnose.ts';
 import type { Drift } from '../../health/checks/drift.ts';
 import type { PoolStatus } from '../../health/checks/status/pools.ts';
@@ -8,6 +7,7 @@ import type { KubeletAction } from '../../machines/agent.ts';
 import type { FileFacts } from '../../machines/node-facts.ts';
 import type { FileEffect } from '../../node-files/node-files.ts';
 import type { CertificateFacts } from '../../pki/x509/facts.ts';
+import type { EmulationEnd } from '../../rules/versions.ts';
 import type { Json } from '../../util/json.ts';
 import type { Expired } from './expired.ts';
 

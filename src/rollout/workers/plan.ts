@@ -1,8 +1,8 @@
-import { otherNode, otherRuntime } from '../../changes/node.ts';
-import { type Running, runningWith } from '../../changes/running.ts';
 import { ETCD_MANIFEST, readReachable, type WorkerNode } from '../../health/connect/managed-node.ts';
 import type { ClusterState } from '../../health/state/cluster-state.ts';
 import { KUBELET_CONFIG, KUBELET_KUBECONFIG } from '../../render/layout.ts';
+import { otherNode, otherRuntime } from '../../rules/node.ts';
+import { type Running, runningWith } from '../../rules/running.ts';
 import { BootstrapError } from '../../util/errors.ts';
 import { sameJson } from '../../util/json.ts';
 import { nodeChanges } from '../plan/has-changes.ts';

@@ -1,24 +1,20 @@
-import type { ClusterState } from '../../health/state/cluster-state.ts';
 import {
   type RenderDirectoryOptions,
   type RenderedDirectory,
   renderClusterDirectory,
-} from '../../operation/cluster-directory.ts';
-import { newClusterState } from '../../operation/connections.ts';
-import type { CheckedCluster, Workspace } from '../../operation/load-cluster.ts';
-import { howToSave, lossLines } from '../../operation/losses.ts';
-import type { NodeSelection } from '../../operation/nodes.ts';
-import type { ConnectedCluster } from '../../operation/open-cluster.ts';
-import {
-  compareWithRecords,
-  withChange,
-  withCluster,
-  withInstalledCertificates,
-} from '../../operation/open-cluster.ts';
-import type { Run } from '../../operation/run.ts';
+} from '../../directory/cluster-directory.ts';
+import type { CheckedCluster } from '../../directory/load/load-cluster.ts';
+import { howToSave, lossLines } from '../../directory/losses.ts';
+import type { NodeSelection } from '../../directory/select-nodes.ts';
+import type { Workspace } from '../../directory/workspace.ts';
+import type { ClusterState } from '../../health/state/cluster-state.ts';
 import { planChanges } from '../../rollout/plan/has-changes.ts';
 import { changesSincePlan, type PlanDocument, repairsNoLongerDue } from '../../rollout/plan/plan-document.ts';
 import type { Plan } from '../../rollout/plan/types.ts';
+import { newClusterState } from '../../session/connections.ts';
+import type { ConnectedCluster } from '../../session/open-cluster.ts';
+import { compareWithRecords, withChange, withCluster, withInstalledCertificates } from '../../session/open-cluster.ts';
+import type { Run } from '../../session/run.ts';
 import { BootstrapError, errorTextOn } from '../../util/errors.ts';
 import { count } from '../../util/text.ts';
 import { withSlowHint } from '../../util/timeouts.ts';

@@ -1,8 +1,8 @@
 import type { Problem } from '../../health/causes/diagnose.ts';
-import type { RolloutTimes, Run } from '../../operation/run.ts';
 import type { ApplyContext } from '../../rollout/control-plane/observer.ts';
 import type { ApplyObjectsOptions } from '../../rollout/objects/apply-objects.ts';
 import type { Plan } from '../../rollout/plan/types.ts';
+import type { RolloutTimes, Run } from '../../session/run.ts';
 import type { DesiredState } from '../desired/endpoints.ts';
 import type { MissingServingCertificates } from '../desired/kubelet-certificates.ts';
 import type { ChangeProgress } from './change.ts';

@@ -1,8 +1,8 @@
-import { fileAt, isOfPki } from '../../changes/renewal.ts';
 import type { NodeFiles } from '../../node-files/node-files.ts';
 import { EXTENSION_TIMER } from '../../render/layout.ts';
 import { allPlans } from '../../rollout/plan/has-changes.ts';
 import type { Plan } from '../../rollout/plan/types.ts';
+import { fileAt, isOfPki } from '../../rules/renewal.ts';
 import type { DesiredState } from '../desired/endpoints.ts';
 
 /**

@@ -1,17 +1,17 @@
-import type { Rejection } from '../../changes/rejection.ts';
-import { findRejections, previewRejections } from '../../changes/rules.ts';
-import { readerOf, readSettings } from '../../changes/settings.ts';
-import { findUpgradeSpan } from '../../changes/upgrade-notes.ts';
+import type { CheckedCluster } from '../../directory/load/load-cluster.ts';
 import type { ApiView } from '../../health/state/through-api.ts';
 import { readManifest } from '../../kubernetes/api/manifest.ts';
 import { nodeNameOf, PATHS } from '../../kubernetes/api/objects.ts';
 import { describeRestartRisks } from '../../kubernetes/kubelet/restart-risks.ts';
 import type { NodeFile, NodeFiles } from '../../node-files/node-files.ts';
-import type { CheckedCluster } from '../../operation/load-cluster.ts';
-import type { ReaderContext } from '../../operation/reader.ts';
 import { clusterObjects } from '../../render/cluster/cluster-objects.ts';
 import { objectName } from '../../render/cluster/object.ts';
 import type { Plan } from '../../rollout/plan/types.ts';
+import type { Rejection } from '../../rules/rejection.ts';
+import { findRejections, previewRejections } from '../../rules/rules.ts';
+import { readerOf, readSettings } from '../../rules/settings.ts';
+import { findUpgradeSpan } from '../../rules/upgrade-notes.ts';
+import type { ReaderContext } from '../../session/reader.ts';
 import { type Json, textAt } from '../../util/json.ts';
 
 interface NodeInApi {

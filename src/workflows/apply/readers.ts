@@ -1,8 +1,8 @@
 import type { ApiClient } from '../../clients/api-client.ts';
 import type { Problem } from '../../health/causes/diagnose.ts';
 import { annotationIn, CONFIG_MAP_PATH, type RecordAnnotation } from '../../health/state/bootstrap-config-map.ts';
-import { anyApi } from '../../operation/connections.ts';
 import type { ClusterObjects } from '../../render/cluster/object.ts';
+import { anyApi } from '../../session/connections.ts';
 import { once } from '../../util/cache.ts';
 import { unlessRejected } from '../../util/errors.ts';
 import { compareAddons } from './finish/addons.ts';

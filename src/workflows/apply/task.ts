@@ -1,7 +1,7 @@
 import type { Cluster } from '../../config/cluster.ts';
+import type { Loss } from '../../directory/losses.ts';
 import type { Problem } from '../../health/causes/diagnose.ts';
 import type { PoolStatus } from '../../health/checks/status/pools.ts';
-import type { Loss } from '../../operation/losses.ts';
 import type { ObjectChange, Plan, PlanPart } from '../../rollout/plan/types.ts';
 import type { ApiTaskContext, TaskContext } from './context.ts';
 import type { ApiTaskInput, NodePlanningInput, NodePlans, TaskInput } from './input.ts';

@@ -1,12 +1,12 @@
 import { existsSync, readdirSync } from 'node:fs';
 import { dirname, join } from 'node:path';
 import { etcdRead } from '../../clients/etcd-client.ts';
-import { clientOf } from '../../operation/connections.ts';
-import { rejectLosses } from '../../operation/losses.ts';
-import type { Run } from '../../operation/run.ts';
-import { AUTOMATIC, FOLDER } from '../../operation/snapshot-files.ts';
+import { rejectLosses } from '../../directory/losses.ts';
+import { AUTOMATIC, FOLDER } from '../../directory/snapshot-files.ts';
 import { AUTOMATIC_SNAPSHOTS } from '../../render/layout.ts';
 import { etcdClientURL } from '../../render/view/common.ts';
+import { clientOf } from '../../session/connections.ts';
+import type { Run } from '../../session/run.ts';
 import { removeFiles } from '../../util/atomic-file.ts';
 import { BootstrapError } from '../../util/errors.ts';
 import { withSlowHint } from '../../util/timeouts.ts';

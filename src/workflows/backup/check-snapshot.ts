@@ -1,11 +1,10 @@
 import { createHash } from 'node:crypto';
+import type { RenderedCluster } from '../../directory/cluster-directory.ts';
+import { snapshotsIn } from '../../directory/snapshot-files.ts';
 import { DamagedDatabase } from '../../health/etcd/data/bbolt.ts';
 import { contentsOf, readContents, type SnapshotContents } from '../../health/etcd/data/contents.ts';
 import type { DirectoryTrust } from '../../health/state/generations.ts';
 import type { SnapshotFile } from '../../machines/agent.ts';
-import type { RenderedCluster } from '../../operation/cluster-directory.ts';
-import type { Run } from '../../operation/run.ts';
-import { snapshotsIn } from '../../operation/snapshot-files.ts';
 import { type IdentitySource, readDecrypted, type Take } from '../../pki/age/stream.ts';
 import {
   compareGenerations,
@@ -16,6 +15,7 @@ import {
 } from '../../pki/records/generation.ts';
 import { type ResourceEncryption, readAlso } from '../../pki/secrets/encryption.ts';
 import { inMemory, openPkiStore } from '../../pki/store.ts';
+import type { Run } from '../../session/run.ts';
 import { nothingChanged } from '../../util/changed.ts';
 import { BootstrapError, systemErrorReason } from '../../util/errors.ts';
 import { unreadable } from '../encryption-status.ts';

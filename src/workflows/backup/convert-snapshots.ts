@@ -1,10 +1,10 @@
 import { createHash } from 'node:crypto';
 import { existsSync } from 'node:fs';
 import { join } from 'node:path';
+import { ignoreWholeFolder } from '../../directory/git/gitignore.ts';
+import { SNAPSHOT_FOLDERS, snapshotsIn } from '../../directory/snapshot-files.ts';
+import type { Workspace } from '../../directory/workspace.ts';
 import { PIECE_SECONDS } from '../../health/etcd/data/members.ts';
-import { ignoreWholeFolder } from '../../operation/gitignore.ts';
-import type { Workspace } from '../../operation/load-cluster.ts';
-import { SNAPSHOT_FOLDERS, snapshotsIn } from '../../operation/snapshot-files.ts';
 import { encrypting, isAgeFile, readDecrypted, type Take } from '../../pki/age/stream.ts';
 import { AGE_SUFFIX } from '../../pki/store.ts';
 import { notWrittenCorrectly, removeFiles, removeStaleTemps, streamFileAtomic } from '../../util/atomic-file.ts';

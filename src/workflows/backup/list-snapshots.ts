@@ -1,12 +1,12 @@
 import { statSync } from 'node:fs';
+import type { ClusterDirectory, RenderedCluster } from '../../directory/cluster-directory.ts';
+import { mayHaveMachines } from '../../directory/records/endpoints.ts';
+import { snapshotsIn } from '../../directory/snapshot-files.ts';
 import type { ManagedNode } from '../../health/connect/managed-node.ts';
-import type { ClusterDirectory, RenderedCluster } from '../../operation/cluster-directory.ts';
-import type { Connections } from '../../operation/connections.ts';
-import { mayHaveMachines } from '../../operation/directory/endpoints.ts';
-import { withCluster } from '../../operation/open-cluster.ts';
-import type { Run } from '../../operation/run.ts';
-import { snapshotsIn } from '../../operation/snapshot-files.ts';
 import { AUTOMATIC_SNAPSHOTS } from '../../render/layout.ts';
+import type { Connections } from '../../session/connections.ts';
+import { withCluster } from '../../session/open-cluster.ts';
+import type { Run } from '../../session/run.ts';
 import { BootstrapError, unlessRejected } from '../../util/errors.ts';
 import { clusterIdOf, listBackups } from './bucket.ts';
 import { type Instance, originIn } from './instances.ts';

@@ -7,8 +7,8 @@ import { pathBelow } from '../../config/read/allowed-paths.ts';
 import { textOf } from '../../config/read/read-file.ts';
 import { readYaml } from '../../config/read/read-yaml.ts';
 import { at } from '../../config/tree.ts';
-import type { Workspace } from '../../operation/load-cluster.ts';
-import { mayRead, templateFiles, templateFolders } from '../../operation/template-files.ts';
+import { mayRead, templateFiles, templateFolders } from '../../directory/load/template-files.ts';
+import type { Workspace } from '../../directory/workspace.ts';
 import { unlessInvalid } from '../../util/errors.ts';
 
 /** A copy of the cluster directory contains the profiles that are loaded by path, so that a recovery needs no git repository. */

@@ -1,8 +1,8 @@
 import { join } from 'node:path';
-import { type ClusterDirectory, type RenderedCluster, renderInMemory } from '../../operation/cluster-directory.ts';
-import { rejectLocked } from '../../operation/load-addons.ts';
-import type { Workspace } from '../../operation/load-cluster.ts';
-import type { Run } from '../../operation/run.ts';
+import { type ClusterDirectory, type RenderedCluster, renderInMemory } from '../../directory/cluster-directory.ts';
+import { rejectLocked } from '../../directory/load/addons.ts';
+import type { Workspace } from '../../directory/workspace.ts';
+import type { Run } from '../../session/run.ts';
 import { makeDirectory } from '../../util/atomic-file.ts';
 import { BootstrapError } from '../../util/errors.ts';
 import { makeRunDir, removeRunDir } from '../../util/run-program.ts';
@@ -69,7 +69,7 @@ async function proveSnapshotWithDirectory(
 ): Promise<ProvenBackup> {
   const copy = directoryFor(listing, snapshot);
   await makeDirectory(dir, 0o700);
-  const missing = await downloadDirectory(run, open.workspace(dir), listing, copy);
+  const missing = await downloadDirectory(run, open.workspaceFor(dir), listing, copy);
   run.note(`checking ${snapshot.url} with ${copy.url}`);
   if (missing) throw incompleteError(copy.url, missing);
 

@@ -1,17 +1,15 @@
-import { judgeSettings } from '../../changes/unsafe-settings.ts';
-import { effectOnCertificates } from '../../config/fields.ts';
+import { effectOnCertificates } from '../../config/field-changes.ts';
 import { clusterFileError } from '../../config/load.ts';
-import { inventoryOf } from '../../operation/directory/certificates.ts';
+import { type KeyReader, unlockFor } from '../../directory/keys/unlock.ts';
 import {
   type CheckedCluster,
   type ClusterOptions,
   loadUnchecked,
   type UncheckedCluster,
-  type Workspace,
-} from '../../operation/load-cluster.ts';
-import { inputState } from '../../operation/open-work.ts';
-import { type KeyReader, unlockFor } from '../../operation/unlock.ts';
-import { withRenderedFiles } from '../../operation/workspace.ts';
+} from '../../directory/load/load-cluster.ts';
+import { inputState } from '../../directory/records/open-work.ts';
+import { type Workspace, withRenderedFiles } from '../../directory/workspace.ts';
+import { inventoryOf } from '../../directory/write/certificates.ts';
 import { type ListedCertificate, listPki } from '../../pki/list.ts';
 import { missingLogins } from '../../pki/secrets/logins.ts';
 import { openPkiStore } from '../../pki/store.ts';
@@ -21,6 +19,7 @@ import { checkCluster } from '../../render/render.ts';
 import { builtinTemplates } from '../../render/template/builtin.ts';
 import { checkUserTemplates } from '../../render/template/check.ts';
 import type { Template } from '../../render/template/template.ts';
+import { judgeSettings } from '../../rules/unsafe-settings.ts';
 import { type Diagnostic, describeDiagnostic, diagnosticsOf, uniqueDiagnostics, warningAt } from '../../util/errors.ts';
 
 /**

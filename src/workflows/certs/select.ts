@@ -1,10 +1,10 @@
 import type { Cluster } from '../../config/cluster.ts';
-import type { ClusterDirectory } from '../../operation/cluster-directory.ts';
-import { inventoryOf } from '../../operation/directory/certificates.ts';
-import { chosenNodes } from '../../operation/nodes.ts';
-import { parseTime } from '../../operation/time-option.ts';
+import type { ClusterDirectory } from '../../directory/cluster-directory.ts';
+import { chosenNodes } from '../../directory/select-nodes.ts';
+import { inventoryOf } from '../../directory/write/certificates.ts';
 import type { Renewal } from '../../pki/checks/assess.ts';
 import { type PkiInventory, selectLeaves } from '../../pki/inventory.ts';
+import { parseTime } from '../../session/time-option.ts';
 import { BootstrapError } from '../../util/errors.ts';
 import { HOUR_MS } from '../../util/time-units.ts';
 

@@ -1,9 +1,8 @@
 import { isDeepStrictEqual } from 'node:util';
-import { isFor, type Reachable } from '../../changes/reachable.ts';
-import { runningWith } from '../../changes/running.ts';
 import type { ApiClient } from '../../clients/api-client.ts';
 import { ignoreProbeError } from '../../clients/probe-error.ts';
 import type { Cluster } from '../../config/cluster.ts';
+import type { RenderedDirectory } from '../../directory/cluster-directory.ts';
 import { findApiClients, type ObservedClients } from '../../health/endpoints/clients.ts';
 import {
   dropEndpoint,
@@ -15,17 +14,18 @@ import {
 } from '../../health/endpoints/report.ts';
 import type { ClusterState } from '../../health/state/cluster-state.ts';
 import type { HostPort } from '../../kubernetes/values/addresses.ts';
-import type { RenderedDirectory } from '../../operation/cluster-directory.ts';
-import { type Connections, newClusterState, withDesiredFiles } from '../../operation/connections.ts';
-import type { ConnectedCluster } from '../../operation/open-cluster.ts';
-import { newerCertificates } from '../../operation/read-managed-nodes.ts';
-import type { Run } from '../../operation/run.ts';
 import type { Endpoints } from '../../pki/records/endpoints.ts';
 import { openPkiStore } from '../../pki/store.ts';
 import { serverIn } from '../../render/credentials/kubeconfig.ts';
 import { ADMIN_KUBECONFIG } from '../../render/node-files.ts';
 import { apiPlace } from '../../render/view/common.ts';
-import { runningOn } from '../../rollout/changes/cluster-change.ts';
+import { runningOn } from '../../rollout/evidence/cluster-change.ts';
+import { isFor, type Reachable } from '../../rules/reachable.ts';
+import { runningWith } from '../../rules/running.ts';
+import { type Connections, newClusterState, withDesiredFiles } from '../../session/connections.ts';
+import type { ConnectedCluster } from '../../session/open-cluster.ts';
+import { newerCertificates } from '../../session/read-managed-nodes.ts';
+import type { Run } from '../../session/run.ts';
 import { BootstrapError } from '../../util/errors.ts';
 import { valueIfKnown } from '../../util/fact.ts';
 import type { MissingServingCertificates } from './kubelet-certificates.ts';

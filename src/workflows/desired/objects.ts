@@ -1,6 +1,6 @@
+import type { RenderedDirectory } from '../../directory/cluster-directory.ts';
+import type { CheckedCluster } from '../../directory/load/load-cluster.ts';
 import { generationsObject } from '../../health/state/generations.ts';
-import type { RenderedDirectory } from '../../operation/cluster-directory.ts';
-import type { CheckedCluster } from '../../operation/load-cluster.ts';
 import { clusterObjects } from '../../render/cluster/cluster-objects.ts';
 import type { ClusterObjects } from '../../render/cluster/object.ts';
 

@@ -9,11 +9,11 @@ import {
 } from '../../health/etcd/quorum.ts';
 import { withNodeLocks } from '../../machines/node-locks.ts';
 import type { Permit } from '../../machines/permit.ts';
-import { clientOf } from '../../operation/connections.ts';
-import type { Run } from '../../operation/run.ts';
 import { GATE_SECONDS, quorumChecks, unsafe, waitAtGate } from '../../rollout/control-plane/gates.ts';
 import type { ApplyContext } from '../../rollout/control-plane/observer.ts';
 import { type Action, disruptNode, NotReady } from '../../rollout/disrupt-node.ts';
+import { clientOf } from '../../session/connections.ts';
+import type { Run } from '../../session/run.ts';
 import { BootstrapError } from '../../util/errors.ts';
 import { anyTimedOut, prefixed } from '../../util/failed-check.ts';
 import { bytesInWords } from '../../util/text.ts';

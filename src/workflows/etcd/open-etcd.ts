@@ -1,17 +1,17 @@
 import type { HttpClient } from '../../clients/https-client.ts';
+import type { ClusterDirectory } from '../../directory/cluster-directory.ts';
 import { etcdReports, type MemberReport } from '../../health/etcd/etcd-report.ts';
 import { withEtcdThroughApi } from '../../health/etcd/etcd-through-api.ts';
 import { type EtcdView, etcdView } from '../../health/etcd/quorum.ts';
-import type { ClusterDirectory } from '../../operation/cluster-directory.ts';
-import { clientOf, refreshAll } from '../../operation/connections.ts';
+import { clientOf, refreshAll } from '../../session/connections.ts';
 import {
   type ConnectedCluster,
   NO_LOCKS,
   type OpenRequest,
   withChange,
   withCluster,
-} from '../../operation/open-cluster.ts';
-import type { Run } from '../../operation/run.ts';
+} from '../../session/open-cluster.ts';
+import type { Run } from '../../session/run.ts';
 import { BootstrapError } from '../../util/errors.ts';
 import { noMember } from '../backup/snapshot.ts';
 

@@ -2,7 +2,7 @@ import { existsSync, readdirSync } from 'node:fs';
 import { dirname, join } from 'node:path';
 import { readManifest } from '../../kubernetes/api/manifest.ts';
 import { releaseOfImage, UNSTATED_VERSION } from '../../kubernetes/versions/version.ts';
-import { renderedFile } from '../../publish/directory.ts';
+import { renderedFile } from '../../output/files/nodes-directory.ts';
 import { manifestPath } from '../../render/draft-node.ts';
 import { textAt } from '../../util/json.ts';
 

@@ -8,7 +8,7 @@ import { profilesForFile } from '../../config/profiles/find.ts';
 import { readTextFile } from '../../config/read/read-file.ts';
 import { readYaml } from '../../config/read/read-yaml.ts';
 import { asList, asStrings, asText, at, type Tree, toJson } from '../../config/tree.ts';
-import type { Workspace } from '../../operation/load-cluster.ts';
+import type { Workspace } from '../../directory/workspace.ts';
 import { BootstrapError } from '../../util/errors.ts';
 import { sameJson } from '../../util/json.ts';
 import { listed } from '../../util/text.ts';

@@ -4,7 +4,7 @@ import type { KubeadmOptions } from '../../config/from-kubeadm/documents.ts';
 import type { NotCarried } from '../../config/from-kubeadm/sort-fields.ts';
 import { profilesForFile } from '../../config/profiles/find.ts';
 import { readTextFile } from '../../config/read/read-file.ts';
-import type { Workspace } from '../../operation/load-cluster.ts';
+import type { Workspace } from '../../directory/workspace.ts';
 import { BootstrapError, describeOrigin } from '../../util/errors.ts';
 import type { Draft, GeneratedFile } from './draft.ts';
 import { type Setting, setsOf, settingsOf, withDiagnosticsAsWritten } from './settings.ts';

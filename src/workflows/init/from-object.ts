@@ -3,7 +3,7 @@ import { checkNewClusterFile } from '../../config/read/read-file.ts';
 import { readYaml } from '../../config/read/read-yaml.ts';
 import { FILE_HEAD } from '../../config/schema/editor-schema.ts';
 import { toJson } from '../../config/tree.ts';
-import type { Workspace } from '../../operation/load-cluster.ts';
+import type { Workspace } from '../../directory/workspace.ts';
 import { BootstrapError, errorText, type Origin } from '../../util/errors.ts';
 import { isMap, type Json, sameJson } from '../../util/json.ts';
 import type { Draft } from './draft.ts';

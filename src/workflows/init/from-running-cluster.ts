@@ -1,7 +1,7 @@
 import { applySet, withSets } from '../../config/merge/set-option.ts';
 import { readYaml } from '../../config/read/read-yaml.ts';
-import type { Workspace } from '../../operation/load-cluster.ts';
-import type { Run } from '../../operation/run.ts';
+import type { Workspace } from '../../directory/workspace.ts';
+import type { Run } from '../../session/run.ts';
 import { BootstrapError, describeOrigin } from '../../util/errors.ts';
 import { readKubeadmCluster, readManagedCluster } from '../kubeadm/read-kubeadm-cluster.ts';
 import type { Draft, GeneratedFile } from './draft.ts';

@@ -5,7 +5,8 @@ import { profilesForFile } from '../../config/profiles/find.ts';
 import { variablesIn } from '../../config/profiles/uses.ts';
 import { FORMATS } from '../../config/schema/formats.ts';
 import { asText, at, child, fromJson, type Tree } from '../../config/tree.ts';
-import { specOfProfiles, type Workspace } from '../../operation/load-cluster.ts';
+import { specOfProfiles } from '../../directory/load/load-cluster.ts';
+import type { Workspace } from '../../directory/workspace.ts';
 import type { ClusterDescription } from './source.ts';
 
 /** What a new cluster file inherits. If `init` repeated it, the cluster would ignore later edits of the profiles. */

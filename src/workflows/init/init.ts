@@ -1,18 +1,14 @@
 import { existsSync } from 'node:fs';
 import { resolve } from 'node:path';
-import type { DirectoryAccess, RenderedCluster } from '../../operation/cluster-directory.ts';
-import {
-  type CertificateOptions,
-  ensureCertificates,
-  planCertificates,
-} from '../../operation/directory/certificates.ts';
-import { withCopyCheck } from '../../operation/directory/copied.ts';
-import { recordUnapplied } from '../../operation/directory/endpoints.ts';
-import { renderFiles } from '../../operation/directory/files.ts';
-import { rejectSecondPki } from '../../operation/directory/guard-pki.ts';
-import { rejectUnsafeNewCluster } from '../../operation/directory/new-cluster.ts';
-import { ignoreImportedKeys } from '../../operation/gitignore.ts';
-import type { Workspace } from '../../operation/load-cluster.ts';
+import type { DirectoryAccess, RenderedCluster } from '../../directory/cluster-directory.ts';
+import { ignoreImportedKeys } from '../../directory/git/gitignore.ts';
+import { rejectSecondPki } from '../../directory/keys/guard-pki.ts';
+import { withCopyCheck } from '../../directory/records/copied.ts';
+import { recordUnapplied } from '../../directory/records/endpoints.ts';
+import type { Workspace } from '../../directory/workspace.ts';
+import { type CertificateOptions, ensureCertificates, planCertificates } from '../../directory/write/certificates.ts';
+import { renderFiles } from '../../directory/write/files.ts';
+import { rejectUnsafeNewCluster } from '../../directory/write/new-cluster.ts';
 import { pkiDirectory } from '../../pki/import.ts';
 import { AUTHORITY_PATHS } from '../../pki/inventory.ts';
 import type { AuthorityName } from '../../pki/pki.ts';

@@ -3,7 +3,7 @@ import { dirname, resolve } from 'node:path';
 import { stringify } from 'yaml';
 import { CONTROL_PLANE_TAINT } from '../../config/merge/defaults.ts';
 import { pathBelow } from '../../config/read/allowed-paths.ts';
-import type { Workspace } from '../../operation/load-cluster.ts';
+import type { Workspace } from '../../directory/workspace.ts';
 import { BootstrapError, type Diagnostic } from '../../util/errors.ts';
 import type { Json } from '../../util/json.ts';
 import { emitYaml } from '../../util/yaml-emit.ts';

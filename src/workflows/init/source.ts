@@ -1,5 +1,5 @@
 import type { LoadBalancerSettings } from '../../config/cluster.ts';
-import type { Run } from '../../operation/run.ts';
+import type { Run } from '../../session/run.ts';
 import type { NewNode } from './new-node.ts';
 
 /** Where `init` gets the cluster file from. */

@@ -7,6 +7,9 @@ import { convertKubeadm, type KubeadmInput } from '../../config/from-kubeadm/con
 import type { KubeadmOptions } from '../../config/from-kubeadm/documents.ts';
 import { clusterFileError } from '../../config/load.ts';
 import { readTextFile } from '../../config/read/read-file.ts';
+import { readKubeconfig, unusedProxy } from '../../directory/kubeconfig.ts';
+import { loadUnchecked } from '../../directory/load/load-cluster.ts';
+import type { Workspace } from '../../directory/workspace.ts';
 import { readApiRecord } from '../../health/state/generations.ts';
 import { listNodes } from '../../health/state/node-objects.ts';
 import { nameOf, parseManifest } from '../../kubernetes/api/manifest.ts';
@@ -14,12 +17,10 @@ import { type Node, nodeAddresses, nodeNameOf, PATHS, type Pod } from '../../kub
 import { TEMPORARY_TAINT } from '../../kubernetes/api/schedulable.ts';
 import { familyOf, isAddress, parseEndpoint } from '../../kubernetes/values/addresses.ts';
 import { openAgent } from '../../machines/open-agent.ts';
-import { withTransports } from '../../operation/connections.ts';
-import { readKubeconfig, unusedProxy } from '../../operation/kubeconfig.ts';
-import { loadUnchecked, type Workspace } from '../../operation/load-cluster.ts';
-import { readPkiOnNodes } from '../../operation/read-managed-nodes.ts';
-import type { Run } from '../../operation/run.ts';
 import { CONTROL_PLANE_LABEL } from '../../render/cluster/object.ts';
+import { withTransports } from '../../session/connections.ts';
+import { readPkiOnNodes } from '../../session/read-managed-nodes.ts';
+import type { Run } from '../../session/run.ts';
 import { removeFiles } from '../../util/atomic-file.ts';
 import { BootstrapError } from '../../util/errors.ts';
 import { type Json, sameJson } from '../../util/json.ts';

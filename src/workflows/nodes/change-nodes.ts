@@ -1,7 +1,7 @@
 import { allNodes, type ClusterNode } from '../../config/cluster.ts';
 import { itemsInFile, type NewEntry, withEntry, withFields, withoutEntry } from '../../config/edit/edit-lists.ts';
 import { asText, at } from '../../config/tree.ts';
-import { nodeNamed } from '../../operation/nodes.ts';
+import { nodeNamed } from '../../directory/select-nodes.ts';
 import { BootstrapError } from '../../util/errors.ts';
 import { shellQuoted } from '../../util/posix-quote.ts';
 import type { Change, ChangeInput } from '../change-cluster-file.ts';

@@ -5,11 +5,11 @@ import { listNodes as listNodeObjects } from '../../health/state/node-objects.ts
 import { nameOf } from '../../kubernetes/api/manifest.ts';
 import type { Node } from '../../kubernetes/api/objects.ts';
 import { isReady, nodeAddresses } from '../../kubernetes/api/objects.ts';
-import { readyApi, refreshAll } from '../../operation/connections.ts';
-import { observePools, observePoolsAsReader } from '../../operation/observe-pools.ts';
-import { type ConnectedCluster, type OpenRequest, withCluster } from '../../operation/open-cluster.ts';
-import { type ReaderInput, withReader } from '../../operation/reader.ts';
-import type { Run } from '../../operation/run.ts';
+import { readyApi, refreshAll } from '../../session/connections.ts';
+import { observePools, observePoolsAsReader } from '../../session/observe-pools.ts';
+import { type ConnectedCluster, type OpenRequest, withCluster } from '../../session/open-cluster.ts';
+import { type ReaderInput, withReader } from '../../session/reader.ts';
+import type { Run } from '../../session/run.ts';
 import { BootstrapError, errorText } from '../../util/errors.ts';
 
 /** A node according to the cluster file, the API and etcd. */

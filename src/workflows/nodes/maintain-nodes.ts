@@ -1,12 +1,16 @@
-import { poolOf } from '../../changes/pools.ts';
 import type { ApiClient } from '../../clients/api-client.ts';
 import { ignoreProbeError } from '../../clients/probe-error.ts';
 import { allNodes, type Cluster } from '../../config/cluster.ts';
+import type { ClusterDirectory } from '../../directory/cluster-directory.ts';
 import { listNodes } from '../../health/state/node-objects.ts';
 import { nameOf } from '../../kubernetes/api/manifest.ts';
-import type { ClusterDirectory } from '../../operation/cluster-directory.ts';
-import { anyApi, type Connections, readyApi, refreshAll } from '../../operation/connections.ts';
-import type { ObjectLock } from '../../operation/object-lock.ts';
+import { GATE_SECONDS } from '../../rollout/control-plane/gates.ts';
+import type { ApplyContext } from '../../rollout/control-plane/observer.ts';
+import { type DisruptiveStep, disruptNode, only } from '../../rollout/disrupt-node.ts';
+import { drainNode, rejectLossesOn, rejectUnknownNode, uncordonNode } from '../../rollout/drain.ts';
+import { poolOf } from '../../rules/pools.ts';
+import { anyApi, type Connections, readyApi, refreshAll } from '../../session/connections.ts';
+import type { ObjectLock } from '../../session/object-lock.ts';
 import {
   beginApiChange,
   type ConnectedCluster,
@@ -14,12 +18,8 @@ import {
   type RecordChange,
   withApi,
   withChange,
-} from '../../operation/open-cluster.ts';
-import type { Run } from '../../operation/run.ts';
-import { GATE_SECONDS } from '../../rollout/control-plane/gates.ts';
-import type { ApplyContext } from '../../rollout/control-plane/observer.ts';
-import { type DisruptiveStep, disruptNode, only } from '../../rollout/disrupt-node.ts';
-import { drainNode, rejectLossesOn, rejectUnknownNode, uncordonNode } from '../../rollout/drain.ts';
+} from '../../session/open-cluster.ts';
+import type { Run } from '../../session/run.ts';
 import type { ClusterUnderTest } from '../smoke-test/smoke-test.ts';
 
 export interface MaintenanceRequest extends ClusterDirectory {

@@ -1,5 +1,11 @@
 import { allNodes, type Cluster, type ClusterNode } from '../../config/cluster.ts';
 import { withEntry } from '../../config/edit/edit-lists.ts';
+import type { ClusterDirectory } from '../../directory/cluster-directory.ts';
+import { asRead, readCurrent } from '../../directory/cluster-file.ts';
+import { loadChecked } from '../../directory/load/check-cluster.ts';
+import type { ClusterOptions } from '../../directory/load/load-cluster.ts';
+import { nodeNamed } from '../../directory/select-nodes.ts';
+import type { Workspace } from '../../directory/workspace.ts';
 import { ETCD_MANIFEST, type ManagedNode } from '../../health/connect/managed-node.ts';
 import { desiredPods, manifestsOf } from '../../health/pods/desired.ts';
 import { hasRunningContainer, instancesOf } from '../../health/pods/verdict.ts';
@@ -10,19 +16,6 @@ import { nameOf } from '../../kubernetes/api/manifest.ts';
 import type { InstalledFiles, NodeAgent } from '../../machines/agent.ts';
 import { withNodeLocks } from '../../machines/node-locks.ts';
 import { foundFile, makeNodeFiles, manifestEffect } from '../../node-files/node-files.ts';
-import type { ClusterDirectory } from '../../operation/cluster-directory.ts';
-import { asRead, readCurrent } from '../../operation/cluster-file.ts';
-import { anyApi, type Connections, refreshAll } from '../../operation/connections.ts';
-import { type ClusterOptions, loadChecked, type Workspace } from '../../operation/load-cluster.ts';
-import { nodeNamed } from '../../operation/nodes.ts';
-import {
-  type ConnectedCluster,
-  compareWithNodeRecords,
-  NO_LOCKS,
-  type RecordChange,
-  withChange,
-} from '../../operation/open-cluster.ts';
-import type { Run } from '../../operation/run.ts';
 import { recordReset } from '../../pki/records/last-reset.ts';
 import { openPlainStore } from '../../pki/store.ts';
 import { MANIFESTS, POD_COMPONENTS } from '../../render/layout.ts';
@@ -30,6 +23,15 @@ import { shutdownDelay, shutdownDelayText } from '../../render/manifests/process
 import { podNameOf, podOfFile } from '../../render/static-pods/static-pod.ts';
 import type { ClusterView } from '../../rollout/control-plane/observer.ts';
 import { withoutGates } from '../../rollout/disrupt-node.ts';
+import { anyApi, type Connections, refreshAll } from '../../session/connections.ts';
+import {
+  type ConnectedCluster,
+  compareWithNodeRecords,
+  NO_LOCKS,
+  type RecordChange,
+  withChange,
+} from '../../session/open-cluster.ts';
+import type { Run } from '../../session/run.ts';
 import { nothingChanged } from '../../util/changed.ts';
 import { MACHINES_AT_ONCE, mapConcurrent } from '../../util/concurrency.ts';
 import { BootstrapError } from '../../util/errors.ts';

@@ -1,12 +1,14 @@
 import type { Cluster } from '../../config/cluster.ts';
 import type { ImagePins } from '../../config/sections/images.ts';
+import { allAddons } from '../../directory/load/addons.ts';
+import { loadChecked } from '../../directory/load/check-cluster.ts';
+import type { CheckedCluster, ClusterOptions } from '../../directory/load/load-cluster.ts';
+import type { Workspace } from '../../directory/workspace.ts';
 import { fullImageName, registryOf } from '../../kubernetes/api/manifest.ts';
 import { joinReference, splitReference } from '../../kubernetes/values/image-references.ts';
-import { allAddons } from '../../operation/load-addons.ts';
-import { type CheckedCluster, type ClusterOptions, loadChecked, type Workspace } from '../../operation/load-cluster.ts';
-import type { Run } from '../../operation/run.ts';
 import { usedImages } from '../../render/images.ts';
 import { ownImages } from '../../render/own-images.ts';
+import type { Run } from '../../session/run.ts';
 import { mapConcurrent } from '../../util/concurrency.ts';
 import { BootstrapError } from '../../util/errors.ts';
 import { skopeoCopy } from './skopeo.ts';

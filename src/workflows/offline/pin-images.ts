@@ -1,11 +1,11 @@
 import type { Cluster } from '../../config/cluster.ts';
 import type { ImagePins, OwnImageName } from '../../config/sections/images.ts';
+import type { CheckedCluster } from '../../directory/load/load-cluster.ts';
 import { fullImageName } from '../../kubernetes/api/manifest.ts';
 import { type ImageParts, joinReference } from '../../kubernetes/values/image-references.ts';
-import type { CheckedCluster } from '../../operation/load-cluster.ts';
-import type { Run } from '../../operation/run.ts';
 import { usedImages } from '../../render/images.ts';
 import { etcdutlImage, type OwnImage, ownImages, pinOf, uniqueImages } from '../../render/own-images.ts';
+import type { Run } from '../../session/run.ts';
 import { mapConcurrent } from '../../util/concurrency.ts';
 import { BootstrapError } from '../../util/errors.ts';
 import { listed } from '../../util/text.ts';

@@ -1,4 +1,4 @@
-import type { Run } from '../../operation/run.ts';
+import type { Run } from '../../session/run.ts';
 import { BootstrapError } from '../../util/errors.ts';
 import { PROGRAM_STATUS, runProgram } from '../../util/run-program.ts';
 import { sha256 } from '../../util/sha256.ts';

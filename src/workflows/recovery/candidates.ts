@@ -1,14 +1,14 @@
 import { open } from 'node:fs/promises';
 import { basename, resolve } from 'node:path';
 import { BucketDenied } from '../../clients/s3-client.ts';
+import { snapshotsIn } from '../../directory/snapshot-files.ts';
 import type { ManagedNode } from '../../health/connect/managed-node.ts';
 import { type ReadData, readDataOf, withHashes } from '../../health/etcd/data/compare.ts';
 import { lastRevision } from '../../health/etcd/data/contents.ts';
 import { databaseOf, readMember } from '../../health/etcd/data/members.ts';
-import type { ConnectedCluster } from '../../operation/open-cluster.ts';
-import type { Run } from '../../operation/run.ts';
-import { snapshotsIn } from '../../operation/snapshot-files.ts';
 import { DamagedAgeFile, isAgeFile, readDecrypted } from '../../pki/age/stream.ts';
+import type { ConnectedCluster } from '../../session/open-cluster.ts';
+import type { Run } from '../../session/run.ts';
 import { pause } from '../../util/concurrency.ts';
 import { BootstrapError, unlessRejected } from '../../util/errors.ts';
 import { listed, oneLine } from '../../util/text.ts';

@@ -1,4 +1,3 @@
-import { runningWith } from '../../changes/running.ts';
 import { endpointStatus, openEtcd } from '../../clients/etcd-client.ts';
 import { addressesOf } from '../../health/checks/status/flannel.ts';
 import { readyz } from '../../health/components/component-health.ts';
@@ -9,12 +8,13 @@ import { desiredMember, type Move, moveText } from '../../health/etcd/data/addre
 import { questionsFor } from '../../health/preflight/probes.ts';
 import { formatHostPort, type HostPort, parseEtcdUrl, sameAddress } from '../../kubernetes/values/addresses.ts';
 import type { Reach } from '../../machines/transport.ts';
-import { type Connections, refreshAll } from '../../operation/connections.ts';
-import type { ConnectedCluster } from '../../operation/open-cluster.ts';
 import { etcdSetting } from '../../render/manifests/process.ts';
 import { securePort } from '../../render/view/common.ts';
-import { lacksQuorumAfter, surveyMove } from '../../rollout/changes/addresses.ts';
+import { lacksQuorumAfter, surveyMove } from '../../rollout/evidence/addresses.ts';
 import { survey } from '../../rollout/survey.ts';
+import { runningWith } from '../../rules/running.ts';
+import { type Connections, refreshAll } from '../../session/connections.ts';
+import type { ConnectedCluster } from '../../session/open-cluster.ts';
 import { nothingChanged } from '../../util/changed.ts';
 import { BootstrapError } from '../../util/errors.ts';
 import { listed } from '../../util/text.ts';

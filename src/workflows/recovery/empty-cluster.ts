@@ -1,6 +1,6 @@
-import type { Run } from '../../operation/run.ts';
 import { type ResourceEncryption, readAlso } from '../../pki/secrets/encryption.ts';
 import { openPkiStore } from '../../pki/store.ts';
+import type { Run } from '../../session/run.ts';
 import { type ApplyClusterRequest, applyCluster } from '../apply/apply.ts';
 import { checkForEarlierCluster } from '../apply/check/earlier-cluster.ts';
 import { preflightTask, runPreflightChecks } from '../apply/check/preflight.ts';

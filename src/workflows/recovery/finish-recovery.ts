@@ -1,4 +1,4 @@
-import type { Run } from '../../operation/run.ts';
+import type { Run } from '../../session/run.ts';
 import { markChanged } from '../../util/changed.ts';
 import { BootstrapError, replaceHint } from '../../util/errors.ts';
 import { type ApplyClusterRequest, applyCluster } from '../apply/apply.ts';

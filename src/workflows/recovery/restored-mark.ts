@@ -1,7 +1,7 @@
 import { readFileSync, statSync } from 'node:fs';
 import { join } from 'node:path';
-import type { Workspace } from '../../operation/load-cluster.ts';
-import { SNAPSHOT_FOLDERS } from '../../operation/snapshot-files.ts';
+import { SNAPSHOT_FOLDERS } from '../../directory/snapshot-files.ts';
+import type { Workspace } from '../../directory/workspace.ts';
 import { removeFiles, writeFileAtomic } from '../../util/atomic-file.ts';
 import { makeFolderOf } from '../backup/snapshot.ts';
 

@@ -1,9 +1,9 @@
-import type { Rejection } from '../../changes/rejection.ts';
 import { ETCD_MANIFEST } from '../../health/connect/managed-node.ts';
 import { keepingFirstFlags } from '../../render/etcd/initial-cluster.ts';
 import { hasSameSettings } from '../../rollout/renewals.ts';
 import { userPaths } from '../../rollout/renewed-files.ts';
 import { currentRevisionFiles, type PlannedNode } from '../../rollout/survey.ts';
+import type { Rejection } from '../../rules/rejection.ts';
 import { MACHINES_AT_ONCE, mapConcurrent } from '../../util/concurrency.ts';
 import { describeRollbackOfSameChange, ROLLED_BACK_HINT, rejectRolledBackChange } from '../apply/check/rolled-back.ts';
 import type { NodeToUpdate } from '../apply/input.ts';

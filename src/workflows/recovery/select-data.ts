@@ -1,10 +1,10 @@
 import { resolve } from 'node:path';
+import type { RenderedCluster } from '../../directory/cluster-directory.ts';
+import { rejectLosses } from '../../directory/losses.ts';
+import { snapshotsIn } from '../../directory/snapshot-files.ts';
 import { isIntact, readDataOf, withHashes } from '../../health/etcd/data/compare.ts';
-import type { RenderedCluster } from '../../operation/cluster-directory.ts';
-import { rejectLosses } from '../../operation/losses.ts';
-import type { ConnectedCluster } from '../../operation/open-cluster.ts';
-import type { Run } from '../../operation/run.ts';
-import { snapshotsIn } from '../../operation/snapshot-files.ts';
+import type { ConnectedCluster } from '../../session/open-cluster.ts';
+import type { Run } from '../../session/run.ts';
 import { nothingChanged } from '../../util/changed.ts';
 import { BootstrapError, replaceHint } from '../../util/errors.ts';
 import { shellQuoted } from '../../util/posix-quote.ts';

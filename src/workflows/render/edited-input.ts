@@ -1,10 +1,10 @@
-import { asErrors } from '../../changes/unsafe-settings.ts';
 import { clusterFileError } from '../../config/load.ts';
-import { inventoryOf } from '../../operation/directory/certificates.ts';
-import type { Workspace } from '../../operation/load-cluster.ts';
-import { hasOpenWork, inputState } from '../../operation/open-work.ts';
+import { hasOpenWork, inputState } from '../../directory/records/open-work.ts';
+import type { Workspace } from '../../directory/workspace.ts';
+import { inventoryOf } from '../../directory/write/certificates.ts';
 import { listPki } from '../../pki/list.ts';
 import { openPkiStore } from '../../pki/store.ts';
+import { asErrors } from '../../rules/unsafe-settings.ts';
 import type { BootstrapError } from '../../util/errors.ts';
 import type { CertifiableCluster } from '../certs/load.ts';
 

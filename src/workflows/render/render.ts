@@ -1,21 +1,18 @@
-import { storeCharts } from '../../operation/chart-archives.ts';
-import type { DirectoryAccess, RenderedCluster } from '../../operation/cluster-directory.ts';
-import {
-  type CertificateOptions,
-  ensureCertificates,
-  planCertificates,
-} from '../../operation/directory/certificates.ts';
-import { recordInstalled, withCopyCheck } from '../../operation/directory/copied.ts';
-import { renderFiles } from '../../operation/directory/files.ts';
-import { checkKeyDirectory } from '../../operation/key-directory.ts';
-import type { ClusterOptions, Workspace } from '../../operation/load-cluster.ts';
-import { loadForReview } from '../../operation/load-for-review.ts';
-import { chosenNodes } from '../../operation/nodes.ts';
-import { planServeFolder, type ServePlan, warnIfUnpublished } from '../../operation/served-pods.ts';
+import type { DirectoryAccess, RenderedCluster } from '../../directory/cluster-directory.ts';
+import { type RuleWarning, warnOfCopying, warnOfKubeletRestarts } from '../../directory/delivery-warnings.ts';
+import { checkKeyDirectory } from '../../directory/keys/key-directory.ts';
+import { storeCharts } from '../../directory/load/chart-archives.ts';
+import { loadForReview } from '../../directory/load/for-review.ts';
+import type { ClusterOptions } from '../../directory/load/load-cluster.ts';
+import { recordInstalled, withCopyCheck } from '../../directory/records/copied.ts';
+import { chosenNodes } from '../../directory/select-nodes.ts';
+import type { Workspace } from '../../directory/workspace.ts';
+import { type CertificateOptions, ensureCertificates, planCertificates } from '../../directory/write/certificates.ts';
+import { renderFiles } from '../../directory/write/files.ts';
+import { planServeFolder, type ServePlan, warnIfUnpublished } from '../../directory/write/served-pods.ts';
 import { BootstrapError, type Diagnostic, warning } from '../../util/errors.ts';
 import { forRenewal, loadForCertificates } from '../certs/load.ts';
-import { writeCompleteFiles } from '../delivery/complete-files.ts';
-import { type RuleWarning, warnOfCopying, warnOfKubeletRestarts } from '../delivery/warnings.ts';
+import { writeCompleteFiles } from './complete-files.ts';
 import { isRenewalDue, rejectionOfEdit, rejectionOfSettings } from './edited-input.ts';
 import { warnOfConvertedFiles } from './line-ends.ts';
 import { previewWithoutKeys } from './without-keys.ts';

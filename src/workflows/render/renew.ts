@@ -1,16 +1,16 @@
+import type { RenderedCluster, RenderedDirectory } from '../../directory/cluster-directory.ts';
+import { type RenderDirectoryOptions, renderClusterDirectory } from '../../directory/cluster-directory.ts';
+import { warnOfCopying, warnOfKubeletRestarts } from '../../directory/delivery-warnings.ts';
+import { renewServedCertificate } from '../../directory/write/served-pods.ts';
 import { restartsBy } from '../../health/certificates/uses.ts';
-import { type Caller, withLockFor } from '../../operation/caller.ts';
-import type { RenderedCluster, RenderedDirectory } from '../../operation/cluster-directory.ts';
-import { type RenderDirectoryOptions, renderClusterDirectory } from '../../operation/cluster-directory.ts';
-import { renewServedCertificate } from '../../operation/served-pods.ts';
 import type { Renewal } from '../../pki/checks/assess.ts';
 import type { PkiChange } from '../../pki/ensure.ts';
 import { type LeafEntry, leafName, leafNode } from '../../pki/inventory.ts';
 import type { Pki } from '../../pki/pki.ts';
 import { readCertificate } from '../../pki/x509/certificate.ts';
+import { type Caller, withLockFor } from '../../session/caller.ts';
 import { ONLY_CHOSEN } from '../certs/renew.ts';
 import type { RenewalSelection } from '../certs/select.ts';
-import { warnOfCopying, warnOfKubeletRestarts } from '../delivery/warnings.ts';
 
 /**
  * `certs renew` without `--apply`: renews certificates, and renders all files that contain them.

@@ -1,18 +1,23 @@
 import { join } from 'node:path';
+import type { RenderedCluster, RenderedDirectory } from '../../directory/cluster-directory.ts';
+import { confinedStore, PLACEHOLDER, placeholderPki, renderWithoutKeys } from '../../directory/keys/without-keys.ts';
+import { type ReviewedCluster, warnOfUnavailable } from '../../directory/load/for-review.ts';
+import { rejectOutsidePaths } from '../../directory/own-files.ts';
+import { knownEndpoints } from '../../directory/records/endpoints.ts';
+import { objectChanges, objectTexts } from '../../directory/records/rendered-objects.ts';
+import type { Workspace } from '../../directory/workspace.ts';
 import type { NodeFiles } from '../../node-files/node-files.ts';
 import { isOmitted } from '../../node-files/secret-files.ts';
-import type { RenderedCluster, RenderedDirectory } from '../../operation/cluster-directory.ts';
-import { knownEndpoints } from '../../operation/directory/endpoints.ts';
-import type { Workspace } from '../../operation/load-cluster.ts';
-import { type ReviewedCluster, warnOfUnavailable } from '../../operation/load-for-review.ts';
-import { rejectOutsidePaths } from '../../operation/own-files.ts';
-import { objectChanges, objectTexts } from '../../operation/rendered-objects.ts';
-import { confinedStore, PLACEHOLDER, placeholderPki, renderWithoutKeys } from '../../operation/without-keys.ts';
+import {
+  type DirectoryPlan,
+  planDirectory,
+  readerOfRendered,
+  recordedObjects,
+} from '../../output/files/nodes-directory.ts';
 import type { PkiChange } from '../../pki/ensure.ts';
 import { type PkiInventory, pkiInventory } from '../../pki/inventory.ts';
 import { listPki } from '../../pki/list.ts';
 import { openPkiStore, type PkiStore, withoutKeys } from '../../pki/store.ts';
-import { type DirectoryPlan, planDirectory, readerOfRendered, recordedObjects } from '../../publish/directory.ts';
 
 interface PreviewRequest {
   readonly nodes: ReadonlySet<string>;

@@ -6,8 +6,8 @@ import { statedSensitive } from '../../config/read/secret-contents.ts';
 import type { GivenSources } from '../../config/read/sources.ts';
 import { isSecret, secrecyOf } from '../../config/secrecy/secrecy.ts';
 import { at, type Tree } from '../../config/tree.ts';
-import type { Workspace } from '../../operation/load-cluster.ts';
-import { referencesIn } from '../../operation/own-files.ts';
+import { referencesIn } from '../../directory/own-files.ts';
+import type { Workspace } from '../../directory/workspace.ts';
 import { sha256 } from '../../util/sha256.ts';
 import { type BaseFiles, isBelow } from './base-files.ts';
 

@@ -1,6 +1,6 @@
 import { dirname, relative } from 'node:path';
 import type { Cluster } from '../../config/cluster.ts';
-import type { ClusterDirectory } from '../../operation/cluster-directory.ts';
+import type { ClusterDirectory } from '../../directory/cluster-directory.ts';
 import { BootstrapError } from '../../util/errors.ts';
 import { readingGit, workTreeRoot } from '../../util/git.ts';
 import { runProgram } from '../../util/run-program.ts';

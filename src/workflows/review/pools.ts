@@ -1,8 +1,8 @@
-import { OUTDATED_REASONS, type OutdatedReason } from '../../changes/pools.ts';
 import type { Cluster } from '../../config/cluster.ts';
 import { asText, at } from '../../config/tree.ts';
-import type { ClusterDirectory } from '../../operation/cluster-directory.ts';
-import { desiredPools, type PoolPki, unlistedGroups } from '../../operation/pools.ts';
+import type { ClusterDirectory } from '../../directory/cluster-directory.ts';
+import { desiredPools, type PoolPki, unlistedGroups } from '../../directory/pools.ts';
+import { OUTDATED_REASONS, type OutdatedReason } from '../../rules/pools.ts';
 import { type Pem, SecretPem, SecretText } from '../../util/secret.ts';
 
 export interface OutdatedPool {

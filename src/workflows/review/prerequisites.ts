@@ -1,13 +1,13 @@
 import { basename } from 'node:path';
 import { type Cluster, s3Of } from '../../config/cluster.ts';
 import { asText } from '../../config/tree.ts';
-import { needsDownload } from '../../operation/chart-archives.ts';
-import { mustBeKept, rosterOf } from '../../operation/directory/certificates.ts';
-import { whyTakenForCopy } from '../../operation/directory/copied.ts';
-import { isCloneWithoutPki } from '../../operation/gitignore.ts';
-import type { Workspace } from '../../operation/load-cluster.ts';
-import { isFilterOutput, type ReviewedCluster } from '../../operation/load-for-review.ts';
-import { placeholderPki } from '../../operation/without-keys.ts';
+import { isCloneWithoutPki } from '../../directory/git/gitignore.ts';
+import { placeholderPki } from '../../directory/keys/without-keys.ts';
+import { needsDownload } from '../../directory/load/chart-archives.ts';
+import { isFilterOutput, type ReviewedCluster } from '../../directory/load/for-review.ts';
+import { whyTakenForCopy } from '../../directory/records/copied.ts';
+import type { Workspace } from '../../directory/workspace.ts';
+import { mustBeKept, rosterOf } from '../../directory/write/certificates.ts';
 import { leafMismatches, preventsRendering } from '../../pki/checks/assess.ts';
 import {
   AUTHORITY_PATHS,

@@ -1,5 +1,5 @@
 import { dirname, join, relative, sep } from 'node:path';
-import { MAX_FILE_BYTES } from '../../operation/load-for-review.ts';
+import { MAX_FILE_BYTES } from '../../directory/load/for-review.ts';
 import { BootstrapError } from '../../util/errors.ts';
 import { readingGit, workTreeRoot } from '../../util/git.ts';
 import { shellQuoted } from '../../util/posix-quote.ts';

@@ -1,7 +1,7 @@
 import { isSecretValue } from '../../config/profiles/secret-values.ts';
 import { MIN_COPY_LENGTH, mapScalars } from '../../config/secrets.ts';
 import type { ScalarTree } from '../../config/tree.ts';
-import type { ValuesEditor } from '../../operation/edit-values.ts';
+import type { ValuesEditor } from '../../directory/load/edit-values.ts';
 import { HIDDEN, HIDDEN_OTHER } from '../../util/known-secrets.ts';
 
 type Side = 'base' | 'head';

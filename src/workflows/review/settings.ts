@@ -1,7 +1,7 @@
-import { readerOf, readSettings } from '../../changes/settings.ts';
-import type { FileComparison } from '../../changes/without-apply.ts';
 import type { Cluster } from '../../config/cluster.ts';
 import type { Pki } from '../../pki/pki.ts';
+import { readerOf, readSettings } from '../../rules/settings.ts';
+import type { FileComparison } from '../../rules/without-apply.ts';
 import type { NodePair } from './nodes.ts';
 
 /**

@@ -1,7 +1,7 @@
 import { dirname, resolve } from 'node:path';
 import type { Cluster } from '../../config/cluster.ts';
 import type { StatedUserData } from '../../config/sections/user-data.ts';
-import type { Workspace } from '../../operation/load-cluster.ts';
+import type { Workspace } from '../../directory/workspace.ts';
 import type { PlanPart } from '../../rollout/plan/types.ts';
 import { oneLine } from '../../util/text.ts';
 import type { BaseFiles } from './base-files.ts';

@@ -1,5 +1,5 @@
-import type { ValuesEditor } from '../../operation/edit-values.ts';
-import type { Workspace } from '../../operation/load-cluster.ts';
+import type { ValuesEditor } from '../../directory/load/edit-values.ts';
+import type { Workspace } from '../../directory/workspace.ts';
 import type { FileChange, NodePlan } from '../../rollout/plan/types.ts';
 import { BootstrapError } from '../../util/errors.ts';
 import { type Review, type ReviewRequest, reviewCluster } from './review.ts';

@@ -1,6 +1,6 @@
 import { existsSync, mkdirSync, readFileSync } from 'node:fs';
 import { dirname, join } from 'node:path';
-import type { Workspace } from '../../operation/load-cluster.ts';
+import type { Workspace } from '../../directory/workspace.ts';
 import { removeFiles, writeFileAtomic } from '../../util/atomic-file.ts';
 import { below, isMap, parseJson } from '../../util/json.ts';
 import type { RollbackTarget } from '../apply/rollback/earlier-revisions.ts';

@@ -1,6 +1,9 @@
-import { isOfPki } from '../../changes/renewal.ts';
 import { allNodes, type ClusterNode } from '../../config/cluster.ts';
-import type { Connections } from '../../operation/connections.ts';
+import type { Journal } from '../../pki/rotation/journal.ts';
+import { nodeChanges, plansInFileOrder } from '../../rollout/plan/has-changes.ts';
+import type { NodePlan } from '../../rollout/plan/types.ts';
+import { isOfPki } from '../../rules/renewal.ts';
+import type { Connections } from '../../session/connections.ts';
 import {
   beginChange,
   type ConnectedCluster,
@@ -8,10 +11,7 @@ import {
   NO_LOCKS,
   type OpenRequest,
   withChange,
-} from '../../operation/open-cluster.ts';
-import type { Journal } from '../../pki/rotation/journal.ts';
-import { nodeChanges, plansInFileOrder } from '../../rollout/plan/has-changes.ts';
-import type { NodePlan } from '../../rollout/plan/types.ts';
+} from '../../session/open-cluster.ts';
 import { BootstrapError } from '../../util/errors.ts';
 import { updateControlPlane, updateControlPlaneFiles } from '../apply/control-plane/update.ts';
 import { deleteRevisionsWithOldKeys } from '../apply/finish/old-revisions.ts';

@@ -1,4 +1,4 @@
-import { findPoolBypasses } from '../../operation/pools.ts';
+import { findPoolBypasses } from '../../directory/pools.ts';
 import { AUTHORITY_PATHS } from '../../pki/inventory.ts';
 import { commandOf, subjectsText } from '../../pki/rotation/phases.ts';
 import { CHAIN, findIssuers } from '../../pki/trust/chain.ts';

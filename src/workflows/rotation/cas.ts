@@ -1,7 +1,6 @@
 import type { ApiClient } from '../../clients/api-client.ts';
 import { allNodes, type Cluster } from '../../config/cluster.ts';
 import { parseDuration } from '../../kubernetes/values/duration.ts';
-import { readyApi } from '../../operation/connections.ts';
 import type { AuthorityName } from '../../pki/pki.ts';
 import { inspectFiles, keepsKey } from '../../pki/rotation/files.ts';
 import {
@@ -28,6 +27,7 @@ import {
   waitForAuthentication,
   waitForRootCas,
 } from '../../rollout/objects/wait-for-trust.ts';
+import { readyApi } from '../../session/connections.ts';
 import { checkResult, type WaitOptions, waitFor } from '../../util/wait.ts';
 import { findMissingServingCertificates } from '../desired/kubelet-certificates.ts';
 import {

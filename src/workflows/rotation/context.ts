@@ -1,8 +1,6 @@
 import type { ApiClient } from '../../clients/api-client.ts';
 import type { Cluster } from '../../config/cluster.ts';
-import type { RenderedDirectory } from '../../operation/cluster-directory.ts';
-import { type Connections, readyApi } from '../../operation/connections.ts';
-import type { RolloutTimes, Run } from '../../operation/run.ts';
+import type { RenderedDirectory } from '../../directory/cluster-directory.ts';
 import type { AuthorityName } from '../../pki/pki.ts';
 import { inspectFiles } from '../../pki/rotation/files.ts';
 import { currentRecord, isOnlyPrepared, type Journal, type Side, sidesOf } from '../../pki/rotation/journal.ts';
@@ -10,6 +8,8 @@ import type { Phase, Subject } from '../../pki/rotation/phases.ts';
 import type { PkiStore } from '../../pki/store.ts';
 import type { GivenAuthority } from '../../pki/trust/given-authority.ts';
 import type { CaPair } from '../../pki/trust/trust-bundles.ts';
+import { type Connections, readyApi } from '../../session/connections.ts';
+import type { RolloutTimes, Run } from '../../session/run.ts';
 import type { Pem } from '../../util/secret.ts';
 import type { ApplyRequest } from '../apply/run-tasks.ts';
 

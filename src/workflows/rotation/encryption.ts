@@ -5,11 +5,10 @@ import { type ApiClient, bodyOf, isSuccess, reasonOf } from '../../clients/api-c
 import { poll, requestWithRetry, retryFor } from '../../clients/api-retry.ts';
 import { seenIn } from '../../clients/probe-error.ts';
 import type { EncryptionSettings } from '../../config/cluster.ts';
+import type { RenderedDirectory } from '../../directory/cluster-directory.ts';
 import { fullName, nameOf } from '../../kubernetes/api/manifest.ts';
 import type { ApiObject } from '../../kubernetes/api/objects.ts';
 import type { NodeFiles } from '../../node-files/node-files.ts';
-import type { RenderedDirectory } from '../../operation/cluster-directory.ts';
-import { type Connections, readyApi, refreshAll } from '../../operation/connections.ts';
 import { beginJournal, enterPhase, type Journal, lastPlaced } from '../../pki/rotation/journal.ts';
 import {
   decryptOnlyEncryptions,
@@ -29,6 +28,7 @@ import {
 import type { PkiStore } from '../../pki/store.ts';
 import { ENCRYPTION_CONFIG, ENCRYPTION_PROVIDERS } from '../../render/layout.ts';
 import { collectionOf } from '../../rollout/objects/discovery.ts';
+import { type Connections, readyApi, refreshAll } from '../../session/connections.ts';
 import { mapConcurrent } from '../../util/concurrency.ts';
 import { BootstrapError, isTimeout } from '../../util/errors.ts';
 import type { Pending } from '../../util/failed-check.ts';

@@ -1,15 +1,15 @@
 import { readdirSync, readFileSync, statSync } from 'node:fs';
 import { join } from 'node:path';
-import type { ClusterDirectory } from '../../operation/cluster-directory.ts';
-import { listRenderedCopies } from '../../operation/key-copies.ts';
-import type { ClusterOptions } from '../../operation/load-cluster.ts';
+import type { ClusterDirectory } from '../../directory/cluster-directory.ts';
+import { listRenderedCopies } from '../../directory/keys/key-copies.ts';
+import type { ClusterOptions } from '../../directory/load/load-cluster.ts';
+import { findOutdatedUserData, readSources } from '../../output/user-data/workflow/outdated.ts';
 import { inspectFiles, keepsKey, type RotationFiles } from '../../pki/rotation/files.ts';
 import { isRollback, type Journal, NEW, sidesOf } from '../../pki/rotation/journal.ts';
 import { fingerprintsIn, PKI_ON_NODES } from '../../pki/rotation/key-file.ts';
 import { rotatedIn } from '../../pki/rotation/phases.ts';
 import { AGE_SUFFIX } from '../../pki/store.ts';
 import { runProgram } from '../../util/run-program.ts';
-import { findOutdatedUserData, readSources } from '../user-data/outdated.ts';
 import type { RotationRun } from './context.ts';
 
 /** Where the private keys that a rotation has removed still are. Copies on other machines cannot be found. */

@@ -1,9 +1,9 @@
 import type { ManagedNode } from '../../health/connect/managed-node.ts';
 import { nameOf } from '../../kubernetes/api/manifest.ts';
-import { readyApi } from '../../operation/connections.ts';
 import { currentRecord, type Journal, markTime } from '../../pki/rotation/journal.ts';
 import { writeJournal } from '../../pki/rotation/prepare.ts';
 import type { CaPair } from '../../pki/trust/trust-bundles.ts';
+import { readyApi } from '../../session/connections.ts';
 import { MACHINES_AT_ONCE, mapConcurrent } from '../../util/concurrency.ts';
 import { unlessRejected } from '../../util/errors.ts';
 import { listed } from '../../util/text.ts';

@@ -1,14 +1,13 @@
-import { type DesiredPool, type OutdatedReason, poolOf, replaceAdvice, workerState } from '../../changes/pools.ts';
 import type { ApiClient } from '../../clients/api-client.ts';
 import { retryFor } from '../../clients/api-retry.ts';
 import { type Cluster, nodeNames } from '../../config/cluster.ts';
+import type { RenderedCluster } from '../../directory/cluster-directory.ts';
+import { desiredPools, unlistedGroups } from '../../directory/pools.ts';
 import { annotateRecord, annotationIn, CONFIG_MAP_PATH } from '../../health/state/bootstrap-config-map.ts';
 import { isUpToDate, readApiRecord } from '../../health/state/generations.ts';
 import { nameOf } from '../../kubernetes/api/manifest.ts';
 import { type Node, uidOf } from '../../kubernetes/api/objects.ts';
-import type { RenderedCluster } from '../../operation/cluster-directory.ts';
-import { desiredPools, unlistedGroups } from '../../operation/pools.ts';
-import type { Run } from '../../operation/run.ts';
+import { readSources } from '../../output/user-data/workflow/outdated.ts';
 import {
   changesSigner,
   currentRecord,
@@ -21,10 +20,11 @@ import {
 import { readJournal } from '../../pki/rotation/overlay.ts';
 import { commandOf } from '../../pki/rotation/phases.ts';
 import { openPlainStore } from '../../pki/store.ts';
+import { type DesiredPool, type OutdatedReason, poolOf, replaceAdvice, workerState } from '../../rules/pools.ts';
+import type { Run } from '../../session/run.ts';
 import { BootstrapError, unlessRejected } from '../../util/errors.ts';
 import { listAt, parseJson, textAt } from '../../util/json.ts';
 import { count, groupByKey, listed } from '../../util/text.ts';
-import { readSources } from '../user-data/outdated.ts';
 import { apiOf, type ContextWithApi, type PhaseContext } from './context.ts';
 import { listNodesForRotation, type RotationDiagnostic, sortFindings } from './findings.ts';
 import { nodeObject } from './survey.ts';

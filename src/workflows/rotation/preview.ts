@@ -1,5 +1,5 @@
-import { renderClusterDirectory } from '../../operation/cluster-directory.ts';
-import { explainNextPhase, explainPhase, type PhaseEffects } from '../../operation/phase-changes.ts';
+import { renderClusterDirectory } from '../../directory/cluster-directory.ts';
+import { explainNextPhase, explainPhase, type PhaseEffects } from '../../directory/phase-changes.ts';
 import {
   beginRollback,
   currentRecord,

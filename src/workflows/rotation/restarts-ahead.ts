@@ -1,11 +1,11 @@
-import { replaceCommand } from '../../changes/pools.ts';
 import { ignoreProbeError } from '../../clients/probe-error.ts';
 import { allNodes } from '../../config/cluster.ts';
 import { fullName, nameOf } from '../../kubernetes/api/manifest.ts';
 import { controllerOf } from '../../kubernetes/api/objects.ts';
-import { anyApi, refreshAll } from '../../operation/connections.ts';
 import { isOnlyPrepared, isRollback, type Journal } from '../../pki/rotation/journal.ts';
 import { workloadLabel } from '../../rollout/objects/restart-workloads.ts';
+import { replaceCommand } from '../../rules/pools.ts';
+import { anyApi, refreshAll } from '../../session/connections.ts';
 import { nothingChanged } from '../../util/changed.ts';
 import { BootstrapError } from '../../util/errors.ts';
 import { listed } from '../../util/text.ts';

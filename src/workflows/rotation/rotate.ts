@@ -1,7 +1,5 @@
-import { describeManifests } from '../../changes/manifest-reasons.ts';
-import { type RenderedDirectory, renderIfPossible } from '../../operation/cluster-directory.ts';
-import { explainPhase } from '../../operation/phase-changes.ts';
-import type { Run } from '../../operation/run.ts';
+import { type RenderedDirectory, renderIfPossible } from '../../directory/cluster-directory.ts';
+import { explainPhase } from '../../directory/phase-changes.ts';
 import {
   beginRollback,
   currentPhaseText,
@@ -18,6 +16,8 @@ import {
 } from '../../pki/rotation/journal.ts';
 import { finishRotation, writeJournal } from '../../pki/rotation/prepare.ts';
 import { rollBackEncryption, takeUp } from '../../pki/secrets/encryption.ts';
+import { describeManifests } from '../../rules/manifest-reasons.ts';
+import type { Run } from '../../session/run.ts';
 import {
   BootstrapError,
   describeDiagnostic,

@@ -1,11 +1,11 @@
 import type { Cluster } from '../../config/cluster.ts';
+import type { ClusterOptions } from '../../directory/load/load-cluster.ts';
 import { reloadSeconds } from '../../kubernetes/flags/file-flags.ts';
 import { minorFacts } from '../../kubernetes/versions/facts.ts';
-import type { ClusterOptions } from '../../operation/load-cluster.ts';
-import { rolloutTimes, type TimeOptions } from '../../operation/rollout-times.ts';
-import { parseTime } from '../../operation/time-option.ts';
 import type { Journal } from '../../pki/rotation/journal.ts';
 import { CAS, kindOf, type Phase, phasesOf, type Subject } from '../../pki/rotation/phases.ts';
+import { rolloutTimes, type TimeOptions } from '../../session/rollout-times.ts';
+import { parseTime } from '../../session/time-option.ts';
 import { BootstrapError } from '../../util/errors.ts';
 import { didYouMean } from '../../util/text.ts';
 import type { RotationSettings } from './context.ts';

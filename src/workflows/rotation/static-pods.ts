@@ -1,12 +1,11 @@
-import { fileAt } from '../../changes/renewal.ts';
 import { poll } from '../../clients/api-retry.ts';
 import { ignoreProbeError } from '../../clients/probe-error.ts';
 import { allNodes } from '../../config/cluster.ts';
+import { renderIfPossible } from '../../directory/cluster-directory.ts';
+import { findPhaseChanges, findRotationChanges } from '../../directory/phase-changes.ts';
 import { factsRequest, type ManagedNode } from '../../health/connect/managed-node.ts';
 import { fullName, imagesIn, readManifest } from '../../kubernetes/api/manifest.ts';
 import { isServing, type List, PATHS, type Pod } from '../../kubernetes/api/objects.ts';
-import { renderIfPossible } from '../../operation/cluster-directory.ts';
-import { findPhaseChanges, findRotationChanges } from '../../operation/phase-changes.ts';
 import { currentRecord, isOnlyPrepared, type Journal, nextPhase } from '../../pki/rotation/journal.ts';
 import {
   findMountingPods,
@@ -15,6 +14,7 @@ import {
   runtimeNameOf,
 } from '../../render/static-pods/mounting-pods.ts';
 import { findStartProblem } from '../../rollout/runtime.ts';
+import { fileAt } from '../../rules/renewal.ts';
 import { mapConcurrent } from '../../util/concurrency.ts';
 import {
   apiOf,

@@ -1,4 +1,4 @@
-import type { Run } from '../../operation/run.ts';
+import type { Run } from '../../session/run.ts';
 import { oneLine } from '../../util/text.ts';
 import { scaled } from '../../util/timeouts.ts';
 import { checkResult, waitFor } from '../../util/wait.ts';

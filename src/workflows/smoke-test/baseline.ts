@@ -8,8 +8,8 @@ import {
   type TestRecord,
   writeTestRecord,
 } from '../../health/checks/smoke-test-record.ts';
-import { readyApi } from '../../operation/connections.ts';
-import type { Run } from '../../operation/run.ts';
+import { readyApi } from '../../session/connections.ts';
+import type { Run } from '../../session/run.ts';
 import { BootstrapError, errorText, unlessRejected } from '../../util/errors.ts';
 import { scaled } from '../../util/timeouts.ts';
 import {

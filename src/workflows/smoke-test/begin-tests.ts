@@ -1,6 +1,6 @@
 import type { RecordedFailure, TestRecord } from '../../health/checks/smoke-test-record.ts';
 import type { StopKind } from '../../health/pods/stopped.ts';
-import type { Run } from '../../operation/run.ts';
+import type { Run } from '../../session/run.ts';
 import { BootstrapError, errorText } from '../../util/errors.ts';
 import { describeChecks, type Failures } from './await-verdict.ts';
 import { type BaselineRequest, endTestSession, measureBaseline } from './baseline.ts';

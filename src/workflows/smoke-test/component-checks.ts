@@ -2,7 +2,7 @@ import { diagnose, type Problem, withSubject } from '../../health/causes/diagnos
 import { checkClusterWork, checkKubeletWork, checkStandbys } from '../../health/checks/work/work.ts';
 import type { StopKind } from '../../health/pods/stopped.ts';
 import type { ClusterState } from '../../health/state/cluster-state.ts';
-import { newClusterState, readyApi } from '../../operation/connections.ts';
+import { newClusterState, readyApi } from '../../session/connections.ts';
 import { mapConcurrent } from '../../util/concurrency.ts';
 import { unlessRejected } from '../../util/errors.ts';
 import { toFact, valueIfKnown } from '../../util/fact.ts';

@@ -1,6 +1,6 @@
 import type { NodeBaseline, TestRecord } from '../../health/checks/smoke-test-record.ts';
 import type { ManagedNode } from '../../health/connect/managed-node.ts';
-import type { Run } from '../../operation/run.ts';
+import type { Run } from '../../session/run.ts';
 import type { VerdictOptions } from './await-verdict.ts';
 import type { PodsBeforeRestart } from './running-pods.ts';
 import type { ClusterUnderTest } from './smoke-test.ts';

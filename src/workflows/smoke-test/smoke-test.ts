@@ -4,7 +4,7 @@ import { firstAnswer } from '../../health/connect/node-client.ts';
 import { probeEndpoint } from '../../health/endpoints/reach.ts';
 import type { ClusterState } from '../../health/state/cluster-state.ts';
 import { formatHostPort } from '../../kubernetes/values/addresses.ts';
-import { type Connections, newClusterState, readyApi } from '../../operation/connections.ts';
+import { type Connections, newClusterState, readyApi } from '../../session/connections.ts';
 import { MACHINES_AT_ONCE, mapConcurrent } from '../../util/concurrency.ts';
 import { BootstrapError, errorTextOn, unlessRejected } from '../../util/errors.ts';
 import { requireFact } from '../../util/fact.ts';

@@ -1,7 +1,7 @@
 import { join } from 'node:path';
 import { type EntryFields, withFields, withoutEntry } from '../../config/edit/edit-lists.ts';
-import type { Workspace } from '../../operation/load-cluster.ts';
-import { nodeOptions } from '../../operation/nodes.ts';
+import { nodeOptions } from '../../directory/select-nodes.ts';
+import type { Workspace } from '../../directory/workspace.ts';
 import { parsePodName } from '../../render/static-pods/static-pod.ts';
 import { shellQuoted } from '../../util/posix-quote.ts';
 import type { Change, ChangeInput } from '../change-cluster-file.ts';

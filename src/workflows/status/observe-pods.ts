@@ -1,4 +1,6 @@
 import type { ApiClient } from '../../clients/api-client.ts';
+import type { RenderedCluster } from '../../directory/cluster-directory.ts';
+import { desiredStaticPods, readPublished } from '../../directory/static-pods.ts';
 import type { Finding } from '../../health/causes/table.ts';
 import {
   rejectedMirrorFinding,
@@ -7,9 +9,7 @@ import {
 } from '../../health/checks/status/static-pods.ts';
 import { observePods } from '../../health/pods/observe.ts';
 import { isReached, type NodeState } from '../../health/state/node-state.ts';
-import type { RenderedCluster } from '../../operation/cluster-directory.ts';
-import type { Connections } from '../../operation/connections.ts';
-import { desiredStaticPods, readPublished } from '../../operation/static-pods.ts';
+import type { Connections } from '../../session/connections.ts';
 
 /**
  * Checks the user's static pods, and why mirror pods of the control plane are missing. The health checks of a change leave both out.

@@ -1,4 +1,3 @@
-import { poolOf, replacementTaint } from '../../changes/pools.ts';
 import type { ReadingApi } from '../../clients/api-client.ts';
 import { type Finding, finding } from '../../health/causes/table.ts';
 import { findSharedNodes } from '../../health/checks/status/shared-nodes.ts';
@@ -7,8 +6,9 @@ import { describeUntestedUpdate, hasUpdateRecord } from '../../health/checks/unt
 import { RECORD_PREFIX, readPoolRecord } from '../../health/state/pool-record.ts';
 import { nameOf } from '../../kubernetes/api/manifest.ts';
 import { type Node, PATHS } from '../../kubernetes/api/objects.ts';
-import { isLockHeld, POOLS } from '../../operation/object-lock.ts';
 import { type ListedToken, poolsWithValidToken } from '../../rollout/token.ts';
+import { poolOf, replacementTaint } from '../../rules/pools.ts';
+import { isLockHeld, POOLS } from '../../session/object-lock.ts';
 import { mapConcurrent } from '../../util/concurrency.ts';
 import { unlessRejected } from '../../util/errors.ts';
 import { oneLine } from '../../util/text.ts';

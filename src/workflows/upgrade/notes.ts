@@ -1,7 +1,7 @@
+import type { ClusterDirectory } from '../../directory/cluster-directory.ts';
+import { confinedStore, placeholderPki } from '../../directory/keys/without-keys.ts';
+import { inventoryOf } from '../../directory/write/certificates.ts';
 import { releaseOf } from '../../kubernetes/versions/version.ts';
-import type { ClusterDirectory } from '../../operation/cluster-directory.ts';
-import { inventoryOf } from '../../operation/directory/certificates.ts';
-import { confinedStore, placeholderPki } from '../../operation/without-keys.ts';
 import { renderCluster } from '../../render/render.ts';
 import { listUpgradeNotes } from '../apply/check/upgrade-notes.ts';
 

@@ -1,5 +1,7 @@
 import type { Cluster } from '../../config/cluster.ts';
-import { type CheckedCluster, type ClusterOptions, loadChecked, type Workspace } from '../../operation/load-cluster.ts';
+import { loadChecked } from '../../directory/load/check-cluster.ts';
+import type { CheckedCluster, ClusterOptions } from '../../directory/load/load-cluster.ts';
+import type { Workspace } from '../../directory/workspace.ts';
 import { missingPins } from '../../render/own-images.ts';
 import { nothingChanged } from '../../util/changed.ts';
 import { BootstrapError, uniqueDiagnostics } from '../../util/errors.ts';

@@ -1,13 +1,13 @@
 import type { ApiClient } from '../../clients/api-client.ts';
 import { retryFor } from '../../clients/api-retry.ts';
-import type { ClusterDirectory, RenderedCluster } from '../../operation/cluster-directory.ts';
-import { readyApi } from '../../operation/connections.ts';
-import type { Run } from '../../operation/run.ts';
+import type { ClusterDirectory, RenderedCluster } from '../../directory/cluster-directory.ts';
 import { objectName } from '../../render/cluster/object.ts';
 import { etcdClientURL } from '../../render/view/common.ts';
 import { upgradeRelease } from '../../rollout/addons/compare-release.ts';
 import { diffObject } from '../../rollout/objects/diff-objects.ts';
 import { listableResources, openDiscovery, resolveObject } from '../../rollout/objects/discovery.ts';
+import { readyApi } from '../../session/connections.ts';
+import type { Run } from '../../session/run.ts';
 import { mapConcurrent } from '../../util/concurrency.ts';
 import { BootstrapError, errorText, isTimeout } from '../../util/errors.ts';
 import { below, textAt } from '../../util/json.ts';

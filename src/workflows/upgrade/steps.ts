@@ -1,6 +1,6 @@
 import type { Cluster } from '../../config/cluster.ts';
+import type { Workspace } from '../../directory/workspace.ts';
 import { releaseOf } from '../../kubernetes/versions/version.ts';
-import type { Workspace } from '../../operation/load-cluster.ts';
 import type { Renewal } from '../../pki/checks/assess.ts';
 import { EXIT_STATUS } from '../../util/errors.ts';
 import { addRolledBackChangeCheck } from '../apply/check/rolled-back.ts';

@@ -2,8 +2,8 @@ import { mkdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { dirname, join } from 'node:path';
 import { generateIdentity, identityToRecipient } from 'age-encryption';
 import { describe, expect, test } from 'vitest';
-import { workspace } from '../../../src/cli/workspace.ts';
-import { loadUnchecked } from '../../../src/operation/load-cluster.ts';
+import { workspaceFor } from '../../../src/cli/workspace.ts';
+import { loadUnchecked } from '../../../src/directory/load/load-cluster.ts';
 import { bootstrap, bootstrapWith, emptyDir, snapshot } from '../../support/cli.ts';
 import { unprotectedFile } from '../../support/spec.ts';
 
@@ -73,7 +73,7 @@ describe('problems that do not affect certificates', () => {
     const earlier = read(SCHEDULER).replace('burst=77', 'burst=many').replace('periodSeconds: 2', 'periodSeconds: 9');
     write(SCHEDULER, earlier);
     edit(BAD_FLAG);
-    const { input } = await loadUnchecked(workspace({ dir }), {});
+    const { input } = await loadUnchecked(workspaceFor({ dir }), {});
     write(INDEX, JSON.stringify({ ...JSON.parse(read(INDEX)), 'input:': input }));
     expect(run(0, 'certs', 'check')).toMatch(/^warning: .*kube-api-burst/);
     expect(run(0, 'render')).toContain('only certificates and keys are updated');
@@ -125,7 +125,7 @@ describe('render', () => {
     const accepted = `${BAD_FLAG}\nkubelet: {config: {maxPods: 60}}`;
     edit(accepted);
     write(SCHEDULER, read(SCHEDULER).replace('burst=77', 'burst=many'));
-    const { input } = await loadUnchecked(workspace({ dir }), {});
+    const { input } = await loadUnchecked(workspaceFor({ dir }), {});
     write(INDEX, JSON.stringify({ ...JSON.parse(read(INDEX)), 'input:': input }));
     expect(run(0, 'render')).toContain('kube-api-burst');
     for (const edited of [

@@ -1,8 +1,8 @@
 import { cpSync, mkdirSync, readFileSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { expect, onTestFinished, test, vi } from 'vitest';
-import type { ManifestChange } from '../../../src/changes/manifest-reasons.ts';
 import { newIdentity } from '../../../src/pki/age/age.ts';
+import type { ManifestChange } from '../../../src/rules/manifest-reasons.ts';
 import { bootstrap, emptyDir, snapshot } from '../../support/cli.ts';
 import { offlineCluster } from '../../support/offline-cluster.ts';
 import { repository } from '../../support/repository.ts';

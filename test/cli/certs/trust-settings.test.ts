@@ -2,14 +2,14 @@ import { execSync } from 'node:child_process';
 import { existsSync, mkdirSync, readFileSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { describe, expect, test } from 'vitest';
-import { workspace } from '../../../src/cli/workspace.ts';
-import { sourceOnDisk } from '../../../src/workflows/delivery/source.ts';
+import { workspaceFor } from '../../../src/cli/workspace.ts';
+import { sourceOnDisk } from '../../../src/output/script/workflow/source.ts';
+import { reportsIn } from '../../output/script/copies.ts';
 import { emptyDir, filesOf, snapshot } from '../../support/cli.ts';
 import { companyPki } from '../../support/company-ca.ts';
 import { checkCopy } from '../../support/delivery.ts';
 import { offlineCluster } from '../../support/offline-cluster.ts';
 import { needTool } from '../../support/tools.ts';
-import { reportsIn } from '../../workflows/delivery/copies.ts';
 
 const PKI = '/etc/kubernetes/pki';
 const withOpenSsl = test.runIf(needTool('openssl'));
@@ -144,7 +144,7 @@ withOpenSsl(
   async () => {
     const { edit, company, dir, read } = await initialized();
     const installed = filesOf(join(dir, 'nodes/cp1')).map((path) => `file ${btoa(read(`nodes/cp1/${path}`))} /${path}`);
-    const space = workspace({ dir });
+    const space = workspaceFor({ dir });
     const checkRecipe = () =>
       checkCopy({ warn() {}, note() {} } as never, {
         ...{ space, source: sourceOnDisk(space), kubeconfig: join(dir, 'super-admin.conf'), chosen: ['cp1'] },

@@ -1,10 +1,10 @@
 import { readFileSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { expect, test } from 'vitest';
-import { workspace } from '../../../src/cli/workspace.ts';
-import { renderInMemory } from '../../../src/operation/cluster-directory.ts';
-import { loadChecked } from '../../../src/operation/load-cluster.ts';
-import { planServeFolder } from '../../../src/operation/served-pods.ts';
+import { workspaceFor } from '../../../src/cli/workspace.ts';
+import { renderInMemory } from '../../../src/directory/cluster-directory.ts';
+import { loadChecked } from '../../../src/directory/load/check-cluster.ts';
+import { planServeFolder } from '../../../src/directory/write/served-pods.ts';
 import { type ChangeInput, checkChange } from '../../../src/workflows/change-cluster-file.ts';
 import { moveNodes } from '../../../src/workflows/nodes/change-nodes.ts';
 import { bootstrapHere, emptyDir } from '../../support/cli.ts';
@@ -51,7 +51,7 @@ test('an invalid pod is not published, blocks no renewal, and can be stopped or 
   expect(await run('certs renew')).toContain('node_exporter');
 
   // as `recover` loads and publishes it
-  const space = workspace({ dir });
+  const space = workspaceFor({ dir });
   const loaded = await loadChecked(space, {}, undefined, 'keep-pods');
   const plan = planServeFolder(await renderInMemory({ space, loaded }), new Set(['cp1']));
   await plan.publish(new Set(['cp1']));
@@ -75,7 +75,7 @@ test('a pod with only init containers blocks neither its removal nor a recovery 
 
   // as `recover --address` edits the file
   const move = (input: ChangeInput) => moveNodes(input, ['cp1=192.0.2.12']);
-  const moved = await checkChange(workspace({ dir }), { keepsPods: true }, move);
+  const moved = await checkChange(workspaceFor({ dir }), { keepsPods: true }, move);
   expect(moved.text).toContain('192.0.2.12');
   await run('pods remove a --no-apply');
 });

@@ -1,7 +1,7 @@
 import { mkdirSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { expect, test } from 'vitest';
-import { readPublished } from '../../../src/operation/static-pods.ts';
+import { readPublished } from '../../../src/directory/static-pods.ts';
 import { emptyDir } from '../../support/cli.ts';
 
 const SHA = '0'.repeat(64);

@@ -1,8 +1,8 @@
 import { mkdirSync, renameSync, rmSync, symlinkSync } from 'node:fs';
 import { dirname, join } from 'node:path';
 import { describe, expect, test } from 'vitest';
-import { workspace } from '../../../src/cli/workspace.ts';
-import { loadChecked } from '../../../src/operation/load-cluster.ts';
+import { workspaceFor } from '../../../src/cli/workspace.ts';
+import { loadChecked } from '../../../src/directory/load/check-cluster.ts';
 import { bootstrapHere } from '../../support/cli.ts';
 import { ACME, CLUSTER, clusterWith, profile, repository, SHARED } from '../../support/shared-profiles.ts';
 
@@ -116,7 +116,7 @@ describe('a cluster file from a pull request reads and quotes no other file', ()
 
 test('an edit of any file of a profile makes the rendered files outdated', async () => {
   const { root, write } = repository({ ...SHARED, [CLUSTER]: clusterWith(ACME) });
-  const digest = async () => (await loadChecked(workspace({ dir: join(root, dirname(CLUSTER)) }), {})).input;
+  const digest = async () => (await loadChecked(workspaceFor({ dir: join(root, dirname(CLUSTER)) }), {})).input;
 
   const digests = [await digest()];
   for (const [path, text] of Object.entries({ ...SHARED, 'shared/acme/cluster.yaml.hbs': 'spec: {}' })) {

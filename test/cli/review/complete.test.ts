@@ -2,9 +2,9 @@ import { execFileSync } from 'node:child_process';
 import { rmSync } from 'node:fs';
 import { join } from 'node:path';
 import { expect, test } from 'vitest';
-import { workspace } from '../../../src/cli/workspace.ts';
-import { isBehind, readCheckout } from '../../../src/operation/checkout.ts';
-import { loadChecked } from '../../../src/operation/load-cluster.ts';
+import { workspaceFor } from '../../../src/cli/workspace.ts';
+import { isBehind, readCheckout } from '../../../src/directory/git/checkout.ts';
+import { loadChecked } from '../../../src/directory/load/check-cluster.ts';
 import { bootstrap } from '../../support/cli.ts';
 import { newClusterText, profileText, repository, THREE_NODES } from '../../support/repository.ts';
 import { needTool } from '../../support/tools.ts';
@@ -123,7 +123,7 @@ test.each([['moves a submodule', ''], ...Object.entries(DELETED)])(
     repo.commit();
 
     const open = async (root: string) => {
-      const space = workspace({ dir: join(root, 'prod') });
+      const space = workspaceFor({ dir: join(root, 'prod') });
       return { space, loaded: await loadChecked(space, {}) };
     };
     const [older, newer] = [await open(old), await open(repo.root)];

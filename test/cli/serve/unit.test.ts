@@ -2,7 +2,7 @@ import { spawnSync } from 'node:child_process';
 import { realpathSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { describe, expect, test } from 'vitest';
-import { publishServed } from '../../../src/publish/serve/published.ts';
+import { publishServed } from '../../../src/output/serve/published.ts';
 import { bootstrap, emptyDir } from '../../support/cli.ts';
 import { loopbackPair, wantedFor } from '../../support/serve-fixtures.ts';
 import { needTool } from '../../support/tools.ts';

@@ -2,12 +2,12 @@ import { existsSync, mkdirSync, readFileSync, rmSync, writeFileSync } from 'node
 import { join } from 'node:path';
 import { expect, onTestFinished, test } from 'vitest';
 import { parse } from 'yaml';
-import { workspace } from '../../../src/cli/workspace.ts';
-import { renderInMemory } from '../../../src/operation/cluster-directory.ts';
-import { loadChecked } from '../../../src/operation/load-cluster.ts';
-import { renewServedCertificate } from '../../../src/operation/served-pods.ts';
-import { ask } from '../../publish/serve/crowd.ts';
-import { startServing } from '../../publish/serve/serving.ts';
+import { workspaceFor } from '../../../src/cli/workspace.ts';
+import { renderInMemory } from '../../../src/directory/cluster-directory.ts';
+import { loadChecked } from '../../../src/directory/load/check-cluster.ts';
+import { renewServedCertificate } from '../../../src/directory/write/served-pods.ts';
+import { ask } from '../../output/serve/crowd.ts';
+import { startServing } from '../../output/serve/serving.ts';
 import { bootstrapHere, emptyDir, snapshot } from '../../support/cli.ts';
 
 // @module-tag slow: 5 s
@@ -108,7 +108,7 @@ test('`render --publish` changes no pods in a dry run, or if a manifest is inval
 });
 
 async function renewIn(dir: string, ...set: string[]) {
-  const space = workspace({ dir });
+  const space = workspaceFor({ dir });
   return renewServedCertificate(await renderInMemory({ space, loaded: await loadChecked(space, { set }) }));
 }
 

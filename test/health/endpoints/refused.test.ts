@@ -1,7 +1,7 @@
 import { describe, expect, test } from 'vitest';
-import { endpoints } from '../../../src/changes/network.ts';
-import type { Running } from '../../../src/changes/running.ts';
 import { type Endpoints, movedTo, withoutFormer } from '../../../src/pki/records/endpoints.ts';
+import { endpoints } from '../../../src/rules/network.ts';
+import type { Running } from '../../../src/rules/running.ts';
 
 const at = (host: string) => ({ host, port: 6443 });
 const DAY = new Date('2026-12-14T08:00:00Z');

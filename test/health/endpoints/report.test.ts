@@ -1,5 +1,4 @@
 import { describe, expect, test } from 'vitest';
-import { isFor, namesOf, type Reachable } from '../../../src/changes/reachable.ts';
 import type { ObservedClients, ObservedWorker } from '../../../src/health/endpoints/clients.ts';
 import { hasClientsToMove } from '../../../src/health/endpoints/reach.ts';
 import {
@@ -9,6 +8,7 @@ import {
   endpointsFound,
 } from '../../../src/health/endpoints/report.ts';
 import { type Endpoints, keptEndpoints, movedTo } from '../../../src/pki/records/endpoints.ts';
+import { isFor, namesOf, type Reachable } from '../../../src/rules/reachable.ts';
 import { failureOf } from '../../support/failure-of.ts';
 
 const at = (host: string, port = 6443) => ({ host, port });

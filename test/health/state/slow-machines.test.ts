@@ -11,7 +11,7 @@ import { unreachableNode } from '../../../src/health/state/node-state.ts';
 import { scriptCommand, scriptError } from '../../../src/machines/node-script.ts';
 import { openTransport } from '../../../src/machines/open-transport.ts';
 import type { Transport } from '../../../src/machines/transport.ts';
-import { rejectUnreachable } from '../../../src/operation/connections.ts';
+import { rejectUnreachable } from '../../../src/session/connections.ts';
 import { BootstrapError, errorTextOn, replaceHint } from '../../../src/util/errors.ts';
 import { checkTimeoutFactor, withSlowHint } from '../../../src/util/timeouts.ts';
 import { clusterOf, specOf } from '../../support/render-fixtures.ts';

@@ -1,7 +1,7 @@
 import { renameSync, rmSync } from 'node:fs';
 import { gzipSync } from 'node:zlib';
 import { expect, onTestFinished, test } from 'vitest';
-import type { UserDataSettings } from '../../../src/publish/user-data/user-data.ts';
+import type { UserDataSettings } from '../../../src/output/user-data/user-data.ts';
 import { type Box, makeBox, tree } from '../../support/node-box.ts';
 import {
   bootFiles,

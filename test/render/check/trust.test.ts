@@ -1,5 +1,5 @@
 import { describe, expect, test } from 'vitest';
-import { withToken } from '../../../src/publish/user-data/worker-group.ts';
+import { withToken } from '../../../src/output/user-data/worker-group.ts';
 import { hidesClusterInfo } from '../../../src/render/check/rules.ts';
 import { draftCluster } from '../../../src/render/draft-node.ts';
 import { notChecked } from '../../../src/render/render.ts';

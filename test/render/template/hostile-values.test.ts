@@ -6,7 +6,7 @@ import { parse as parseToml } from 'smol-toml';
 import { describe, expect, test } from 'vitest';
 import { parse as parseYaml } from 'yaml';
 import { flowValue } from '../../../src/util/yaml-emit.ts';
-import { readWithPyYaml } from '../../publish/user-data/python.ts';
+import { readWithPyYaml } from '../../output/user-data/python.ts';
 import { emptyDir } from '../../support/cli.ts';
 import { needTool, withSbin } from '../../support/tools.ts';
 import { orError, templateFor } from './fill.ts';

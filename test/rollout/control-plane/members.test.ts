@@ -1,7 +1,5 @@
 import * as fc from 'fast-check';
 import { describe, expect, test } from 'vitest';
-import { desiredMembers } from '../../../src/changes/desired-members.ts';
-import { runningWith } from '../../../src/changes/running.ts';
 import type { ManagedNode } from '../../../src/health/connect/managed-node.ts';
 import type { EtcdMemberView } from '../../../src/health/etcd/quorum.ts';
 import { makeNodeFiles, type NodeFile } from '../../../src/node-files/node-files.ts';
@@ -14,6 +12,8 @@ import {
   withFirstFlags,
 } from '../../../src/rollout/control-plane/members.ts';
 import type { Survey } from '../../../src/rollout/survey.ts';
+import { desiredMembers } from '../../../src/rules/desired-members.ts';
+import { runningWith } from '../../../src/rules/running.ts';
 import { BootstrapError } from '../../../src/util/errors.ts';
 import { UNTOLD } from '../../support/member-fixtures.ts';
 

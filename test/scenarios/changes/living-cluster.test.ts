@@ -3,7 +3,7 @@ import { readFileSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { beforeAll, describe, expect, test } from 'vitest';
 import { parse, stringify } from 'yaml';
-import { changeClass, fieldChange } from '../../../src/config/fields.ts';
+import { changeClass, fieldChange } from '../../../src/config/field-changes.ts';
 import { parsePath } from '../../../src/config/merge/set-option.ts';
 import { changed } from '../../support/field-changes.ts';
 import { SAMPLES } from '../../support/field-samples.ts';

@@ -1,5 +1,6 @@
 import { createHash } from 'node:crypto';
-import { FIELD_CHANGES, FIELD_ENTRIES } from '../../../src/config/fields.ts';
+import { FIELD_CHANGES } from '../../../src/config/field-changes.ts';
+import { FIELD_ENTRIES } from '../../../src/config/fields.ts';
 import type { Json } from '../../world/json.ts';
 
 /** Values by path. `cp1.…` and `w1.…` are fields of these nodes, and `w2` is the whole entry of a worker. */

@@ -2,14 +2,14 @@ import { spawnSync } from 'node:child_process';
 import { readFileSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { describe, expect, test } from 'vitest';
-import { workspace } from '../../../src/cli/workspace.ts';
-import { renderInMemory } from '../../../src/operation/cluster-directory.ts';
-import { loadChecked } from '../../../src/operation/load-cluster.ts';
-import { withOptionalApi } from '../../../src/operation/open-cluster.ts';
-import { startRun } from '../../../src/operation/run.ts';
+import { workspaceFor } from '../../../src/cli/workspace.ts';
+import { renderInMemory } from '../../../src/directory/cluster-directory.ts';
+import { loadChecked } from '../../../src/directory/load/check-cluster.ts';
 import { beginJournal } from '../../../src/pki/rotation/journal.ts';
 import { retiredIn } from '../../../src/pki/secrets/encryption.ts';
 import { openPlainStore } from '../../../src/pki/store.ts';
+import { withOptionalApi } from '../../../src/session/open-cluster.ts';
+import { startRun } from '../../../src/session/run.ts';
 import type { DirectContext } from '../../../src/workflows/rotation/context.ts';
 import { checkKeys, rewriteAndRetire } from '../../../src/workflows/rotation/manual/encryption.ts';
 import { HAS_TOOLS } from '../../support/rollout-faults.ts';
@@ -154,7 +154,7 @@ test.runIf(HAS_TOOLS)(
     run(world.dir, ['init', '--apply', '--yes'], { status: 0 });
 
     const options = { dir: world.dir, trustClusterFile: true };
-    const space = workspace(options);
+    const space = workspaceFor(options);
     const opened = await renderInMemory({ space, loaded: await loadChecked(space, {}, undefined, 'keep') });
     const { loaded, rendered } = opened;
     const started = startRun('test', { signal: new AbortController().signal, onEvent() {} });

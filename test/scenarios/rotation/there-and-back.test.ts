@@ -4,7 +4,7 @@ import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { afterAll, describe, expect, onTestFinished, test } from 'vitest';
 import { parse } from 'yaml';
-import { startServing } from '../../publish/serve/serving.ts';
+import { startServing } from '../../output/serve/serving.ts';
 import { emptyDir } from '../../support/cli.ts';
 import { apply, done, HAS_TOOLS } from '../../support/rollout-faults.ts';
 import { filesWith, now, rotate } from '../../support/rotation.ts';

@@ -1,11 +1,11 @@
 import { expect, test } from 'vitest';
 import { openCluster } from '../../../src/cli/workspace.ts';
 import type { ApiClient } from '../../../src/clients/api-client.ts';
+import { renderInMemory } from '../../../src/directory/cluster-directory.ts';
 import type { NodeClient } from '../../../src/health/connect/node-client.ts';
 import { CONFIG_MAP_PATH } from '../../../src/health/state/bootstrap-config-map.ts';
-import { renderInMemory } from '../../../src/operation/cluster-directory.ts';
-import { type Connections, readyApi } from '../../../src/operation/connections.ts';
-import { startRun } from '../../../src/operation/run.ts';
+import { type Connections, readyApi } from '../../../src/session/connections.ts';
+import { startRun } from '../../../src/session/run.ts';
 import { type JsonMap, textAt } from '../../../src/util/json.ts';
 import { createChangeProgress } from '../../../src/workflows/apply/change.ts';
 import type { TaskContext } from '../../../src/workflows/apply/context.ts';

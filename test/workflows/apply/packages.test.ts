@@ -1,8 +1,8 @@
 import { expect, test } from 'vitest';
 import type { ApiClient } from '../../../src/clients/api-client.ts';
 import type { Cluster } from '../../../src/config/cluster.ts';
-import type { Connections } from '../../../src/operation/connections.ts';
-import type { Run } from '../../../src/operation/run.ts';
+import type { Connections } from '../../../src/session/connections.ts';
+import type { Run } from '../../../src/session/run.ts';
 import { createChangeProgress } from '../../../src/workflows/apply/change.ts';
 import type { TaskContext } from '../../../src/workflows/apply/context.ts';
 import type { TaskInput } from '../../../src/workflows/apply/input.ts';

@@ -1,7 +1,7 @@
 import { setImmediate } from 'node:timers/promises';
 import { expect, test } from 'vitest';
-import { rejectUnreachable } from '../../../src/operation/connections.ts';
 import { emptyPlan } from '../../../src/rollout/plan/make-plan.ts';
+import { rejectUnreachable } from '../../../src/session/connections.ts';
 import { BootstrapError } from '../../../src/util/errors.ts';
 import { planTasks } from '../../../src/workflows/apply/plan.ts';
 import { definePhase } from '../../../src/workflows/apply/task.ts';

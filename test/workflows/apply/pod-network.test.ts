@@ -1,7 +1,7 @@
 import { expect, onTestFinished, test, vi } from 'vitest';
 import * as findings from '../../../src/health/checks/network/findings.ts';
 import * as configMap from '../../../src/health/state/bootstrap-config-map.ts';
-import * as connecting from '../../../src/operation/connections.ts';
+import * as connecting from '../../../src/session/connections.ts';
 import { awaitClusterReadyForPods } from '../../../src/workflows/apply/verify/pod-network.ts';
 
 const waiting = (reason: string) => ({ name: 'coredns', restartCount: 0, state: { waiting: { reason } } });

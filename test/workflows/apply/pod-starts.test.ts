@@ -1,8 +1,8 @@
 import { expect, test } from 'vitest';
-import { runningBy } from '../../../src/changes/running.ts';
 import { recordsIn } from '../../../src/machines/node-script.ts';
 import { runtimeWords } from '../../../src/machines/runtime-pods.ts';
 import { needsCredentials } from '../../../src/rollout/runtime.ts';
+import { runningBy } from '../../../src/rules/running.ts';
 import { checkPodStartsForRotation, checkThatPodsCanStart } from '../../../src/workflows/apply/prepare/pod-starts.ts';
 import { nodeWith, planned } from '../../support/plan-fixtures.ts';
 import { render, specOf } from '../../support/render-fixtures.ts';

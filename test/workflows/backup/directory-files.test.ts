@@ -1,8 +1,9 @@
 import { mkdirSync, symlinkSync, writeFileSync } from 'node:fs';
 import { dirname, join } from 'node:path';
 import { expect, test } from 'vitest';
-import { workspace } from '../../../src/cli/workspace.ts';
-import { load, loadChecked } from '../../../src/operation/load-cluster.ts';
+import { workspaceFor } from '../../../src/cli/workspace.ts';
+import { loadChecked } from '../../../src/directory/load/check-cluster.ts';
+import { load } from '../../../src/directory/load/load-cluster.ts';
 import { backupFiles } from '../../../src/workflows/backup/directory-files.ts';
 import { emptyDir } from '../../support/cli.ts';
 import { ACME, CLUSTER, clusterWith, repository, SHARED } from '../../support/shared-profiles.ts';
@@ -24,7 +25,7 @@ test('a backup has the templates of profiles, except those of a hidden profile',
     mkdirSync(dirname(join(root, path)), { recursive: true });
     writeFileSync(join(root, path), text);
   }
-  const space = workspace({ dir: join(root, 'eu') });
+  const space = workspaceFor({ dir: join(root, 'eu') });
   const paths = backupFiles(space, load(space, {}).cluster, 1 << 20).files.map(({ path }) => path);
   expect(paths.filter((path) => path.endsWith('.hbs'))).toEqual([`profiles/shared/${TEMPLATE}`]);
 });
@@ -32,7 +33,7 @@ test('a backup has the templates of profiles, except those of a hidden profile',
 test('a backup with profiles by path works without their repository', async () => {
   const { root } = repository({ ...SHARED, 'shared/acme/notes': 'hush', [CLUSTER]: clusterWith(ACME) });
   symlinkSync('../notes', join(root, 'shared/acme/templates/link'));
-  const space = workspace({ dir: join(root, dirname(CLUSTER)) });
+  const space = workspaceFor({ dir: join(root, dirname(CLUSTER)) });
   const { files, missing } = backupFiles(space, load(space, {}).cluster, 1 << 20);
   expect(missing).toEqual([]);
   expect(files.map(({ content }) => content).join()).not.toContain('hush');
@@ -42,7 +43,7 @@ test('a backup with profiles by path works without their repository', async () =
     mkdirSync(dirname(join(copy, path)), { recursive: true });
     writeFileSync(join(copy, path), content);
   }
-  const { cluster, warnings } = await loadChecked(workspace({ dir: copy }), {});
+  const { cluster, warnings } = await loadChecked(workspaceFor({ dir: copy }), {});
   expect(warnings).toEqual([]);
   expect(cluster.version.text).toBe('v1.35.3');
   expect(cluster.controlPlaneNodes[0]?.files.map(({ content }) => String(content))).toEqual(['eu\n', 'Acme\n']);

@@ -1,7 +1,7 @@
 import { expect, test } from 'vitest';
 import { parse } from 'yaml';
 import { openCluster } from '../../../src/cli/workspace.ts';
-import { renderClusterDirectory } from '../../../src/operation/cluster-directory.ts';
+import { renderClusterDirectory } from '../../../src/directory/cluster-directory.ts';
 import { objectsOf } from '../../../src/workflows/desired/objects.ts';
 import { kubeadmConfigMaps, kubeadmFiles, lostWithKubeadm } from '../../../src/workflows/kubeadm/export-kubeadm.ts';
 import { bootstrapHere, clusterDir } from '../../support/cli.ts';

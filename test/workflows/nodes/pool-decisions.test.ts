@@ -1,7 +1,7 @@
 import { describe, expect, test } from 'vitest';
-import type { DesiredPool } from '../../../src/changes/pools.ts';
 import type { Cluster } from '../../../src/config/cluster.ts';
 import { EMPTY_RECORD, type PoolRecord, type Removal } from '../../../src/health/state/pool-record.ts';
+import type { DesiredPool } from '../../../src/rules/pools.ts';
 import { findArrivals, nextBatch, type PlanInput, planPool } from '../../../src/workflows/nodes/pool/decide.ts';
 import { workersOf as classify, type Worker } from '../../../src/workflows/nodes/pool/workers.ts';
 

@@ -1,6 +1,6 @@
 import { describe, expect, test } from 'vitest';
 import { isShared } from '../../../src/health/checks/status/shared-nodes.ts';
-import { dataDirectoriesOf } from '../../../src/operation/machine-losses.ts';
+import { dataDirectoriesOf } from '../../../src/session/machine-losses.ts';
 import { sha256 } from '../../../src/util/sha256.ts';
 import { expectedPods, judgeOwner, mergeWork, type OwnerState } from '../../../src/workflows/nodes/pool/work.ts';
 

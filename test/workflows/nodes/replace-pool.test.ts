@@ -1,14 +1,14 @@
 // @module-tag slow: 165 s
 import { beforeEach, describe, expect, test } from 'vitest';
-import { workspace } from '../../../src/cli/workspace.ts';
-import { renderInMemory } from '../../../src/operation/cluster-directory.ts';
-import { loadChecked } from '../../../src/operation/load-cluster.ts';
-import { withDirectApiChange } from '../../../src/operation/open-cluster.ts';
-import { startRun } from '../../../src/operation/run.ts';
+import { workspaceFor } from '../../../src/cli/workspace.ts';
+import { renderInMemory } from '../../../src/directory/cluster-directory.ts';
+import { loadChecked } from '../../../src/directory/load/check-cluster.ts';
 import { enterPhase, type Journal, markTime } from '../../../src/pki/rotation/journal.ts';
 import { readJournal } from '../../../src/pki/rotation/overlay.ts';
 import { writeJournal } from '../../../src/pki/rotation/prepare.ts';
 import { openPlainStore } from '../../../src/pki/store.ts';
+import { withDirectApiChange } from '../../../src/session/open-cluster.ts';
+import { startRun } from '../../../src/session/run.ts';
 import type { DirectContext } from '../../../src/workflows/rotation/context.ts';
 import { adviseOnPools } from '../../../src/workflows/rotation/pools.ts';
 import { kubeletFinding } from '../../../src/workflows/rotation/survey.ts';
@@ -279,7 +279,7 @@ describe.runIf(needTool('etcd') && needTool('kube-apiserver'))('`nodes replace -
     const clientCas = async () => (await api.get(AUTHENTICATION)).data['client-ca-file'].match(/BEGIN/g).length;
     await expect.poll(clientCas, { timeout: 120_000 }).toBe(2);
 
-    const space = workspace({ dir: api.dir });
+    const space = workspaceFor({ dir: api.dir });
     const source = await renderInMemory({ space, loaded: await loadChecked(space, {}) });
     const run = startRun('test', { signal: new AbortController().signal, onEvent: () => {} });
     const findings = await withDirectApiChange(run, source, (client) => {

@@ -1,8 +1,8 @@
 import { setTimeout as delay } from 'node:timers/promises';
 import { expect, test } from 'vitest';
-import { compareWithStored } from '../../../src/changes/new-machines.ts';
 import { type ApiClient, buildApi } from '../../../src/clients/api-client.ts';
 import type { Cluster } from '../../../src/config/cluster.ts';
+import { compareWithStored } from '../../../src/rules/new-machines.ts';
 import { withNewConnections } from '../../../src/workflows/apply/control-plane/observe-replacement.ts';
 import { withoutApiOf } from '../../../src/workflows/nodes/replacement/endpoint.ts';
 import { rejectUnconfirmed } from '../../../src/workflows/nodes/replacement/plan.ts';

@@ -1,7 +1,7 @@
 import { expect, test } from 'vitest';
-import { desiredMembers } from '../../../src/changes/desired-members.ts';
 import { readManifest } from '../../../src/kubernetes/api/manifest.ts';
 import type { Pod } from '../../../src/kubernetes/api/objects.ts';
+import { desiredMembers } from '../../../src/rules/desired-members.ts';
 import { checkWorkerBalancers } from '../../../src/workflows/nodes/replacement/balancers.ts';
 import { member } from '../../support/member-fixtures.ts';
 import { fileOf, type Output, render } from '../../support/render-fixtures.ts';

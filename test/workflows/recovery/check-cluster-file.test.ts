@@ -1,7 +1,7 @@
 import { expect, test } from 'vitest';
-import { workspace } from '../../../src/cli/workspace.ts';
-import { renderClusterDirectory } from '../../../src/operation/cluster-directory.ts';
-import { loadChecked } from '../../../src/operation/load-cluster.ts';
+import { workspaceFor } from '../../../src/cli/workspace.ts';
+import { renderClusterDirectory } from '../../../src/directory/cluster-directory.ts';
+import { loadChecked } from '../../../src/directory/load/check-cluster.ts';
 import { findCapacityChange, findEditedTags } from '../../../src/workflows/recovery/check-cluster-file.ts';
 import { bootstrap, emptyDir, HA_OPTIONS } from '../../support/cli.ts';
 import { planKubeletChange } from '../../support/kubelet-changes.ts';
@@ -22,7 +22,7 @@ test('a recovery rejects a pin whose tag differs from that in the restored data,
   const image = (tag: string) => `registry.k8s.io/coredns/coredns:${tag}@sha256:${'7'.repeat(64)}`;
   const dir = emptyDir();
   expect(bootstrap(dir, 'init', ...HA_OPTIONS)).toMatchObject({ status: 0 });
-  const space = workspace({ dir });
+  const space = workspaceFor({ dir });
   const loaded = await loadChecked(space, {
     set: ['spec.dns.imageTag=v1.12.4', `spec.images.coredns=${image('v1.12.4')}`],
   });

@@ -1,5 +1,5 @@
 import { expect, test } from 'vitest';
-import type { Run } from '../../../src/operation/run.ts';
+import type { Run } from '../../../src/session/run.ts';
 import type { ApplyClusterRequest } from '../../../src/workflows/apply/apply.ts';
 import { rejectBlockedPlan } from '../../../src/workflows/apply/blockers.ts';
 import { APPLY } from '../../../src/workflows/apply/phases.ts';

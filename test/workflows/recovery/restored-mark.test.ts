@@ -2,7 +2,7 @@ import { mkdtempSync, rmSync, utimesSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { expect, onTestFinished, test } from 'vitest';
-import type { Workspace } from '../../../src/operation/load-cluster.ts';
+import type { Workspace } from '../../../src/directory/workspace.ts';
 import { isMarkedRestored, markRestored } from '../../../src/workflows/recovery/restored-mark.ts';
 
 test('`recover --from` resumes only for the same snapshot, in the cluster that it has restored, within a day', async () => {

@@ -1,5 +1,5 @@
 import { expect, test } from 'vitest';
-import type { Run } from '../../../src/operation/run.ts';
+import type { Run } from '../../../src/session/run.ts';
 import { warnOfBucket } from '../../../src/workflows/recovery/select-data.ts';
 
 type Candidate = Parameters<typeof warnOfBucket>[1];

@@ -1,8 +1,8 @@
 import { expect, onTestFinished, test } from 'vitest';
-import { publishServed } from '../../../src/publish/serve/published.ts';
+import { publishServed } from '../../../src/output/serve/published.ts';
 import { type Pem, SecretText } from '../../../src/util/secret.ts';
 import { pollAsKubelet } from '../../../src/workflows/rotation/pod-server.ts';
-import { startServing } from '../../publish/serve/serving.ts';
+import { startServing } from '../../output/serve/serving.ts';
 import { emptyDir } from '../../support/cli.ts';
 import { loopbackPair, tokenOf, wantedFor } from '../../support/serve-fixtures.ts';
 

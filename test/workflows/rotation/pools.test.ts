@@ -1,5 +1,5 @@
 import { expect, test } from 'vitest';
-import { type DesiredPool, poolLabels } from '../../../src/changes/pools.ts';
+import { type DesiredPool, poolLabels } from '../../../src/rules/pools.ts';
 import { mergePoolFindings } from '../../../src/workflows/rotation/pools.ts';
 import { kubeletFinding } from '../../../src/workflows/rotation/survey.ts';
 

@@ -1,10 +1,10 @@
 import { existsSync, readFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { afterAll, beforeEach, describe, expect, test, vi } from 'vitest';
-import { startRun } from '../../../src/operation/run.ts';
 import { beginJournal, type Journal } from '../../../src/pki/rotation/journal.ts';
 import type { Subject } from '../../../src/pki/rotation/phases.ts';
 import { openPlainStore } from '../../../src/pki/store.ts';
+import { startRun } from '../../../src/session/run.ts';
 import { BootstrapError } from '../../../src/util/errors.ts';
 import type { RotationRun } from '../../../src/workflows/rotation/context.ts';
 import { rollBackRotation, rotate } from '../../../src/workflows/rotation/rotate.ts';
@@ -18,11 +18,11 @@ const seen = vi.hoisted(() => {
 });
 afterAll(() => void vi.resetModules());
 
-vi.mock(import('../../../src/operation/cluster-directory.ts'), () => ({
+vi.mock(import('../../../src/directory/cluster-directory.ts'), () => ({
   renderClusterDirectory: async () => ({ fileSets: [], warnings: [], identities: { nodes: new Map() } }) as never,
   renderIfPossible: async () => ({}) as never,
 }));
-vi.mock(import('../../../src/operation/phase-changes.ts'), async (original) => ({
+vi.mock(import('../../../src/directory/phase-changes.ts'), async (original) => ({
   ...(await original()),
   explainPhase: () => ({ manifests: [] }) as never,
 }));
@@ -37,7 +37,7 @@ vi.mock(import('../../../src/health/state/generations.ts'), async (original) => 
   readGenerationRecords: async () => ({ records: new Map() }) as never,
   findOutdatedDirectory: () => undefined,
 }));
-vi.mock(import('../../../src/operation/connections.ts'), () => ({
+vi.mock(import('../../../src/session/connections.ts'), () => ({
   apisOf: () => [],
   refreshAll: async () => {},
   withConnections: async (_run, { machines = new Set() }, work) => {

@@ -1,19 +1,19 @@
 import { readFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { expect, test } from 'vitest';
-import { workspace } from '../../../src/cli/workspace.ts';
+import { workspaceFor } from '../../../src/cli/workspace.ts';
+import { renderClusterDirectory } from '../../../src/directory/cluster-directory.ts';
+import { loadChecked } from '../../../src/directory/load/check-cluster.ts';
 import { AUTHENTICATION_PATH } from '../../../src/health/certificates/held.ts';
-import { renderClusterDirectory } from '../../../src/operation/cluster-directory.ts';
-import { loadChecked } from '../../../src/operation/load-cluster.ts';
 import { readJournal } from '../../../src/pki/rotation/overlay.ts';
 import { openPlainStore } from '../../../src/pki/store.ts';
 import { waitForAuthentication, waitForRootCas } from '../../../src/rollout/objects/wait-for-trust.ts';
 import type { Pem } from '../../../src/util/secret.ts';
 import { unpublishOldCas, waitForPodCas } from '../../../src/workflows/rotation/cas.ts';
 import type { PhaseContext } from '../../../src/workflows/rotation/context.ts';
+import { copies } from '../../output/script/copies.ts';
 import { listsServer, object } from '../../support/api-lists.ts';
 import { objectsServer } from '../../support/objects-server.ts';
-import { copies } from '../delivery/copies.ts';
 import { madeAuthority } from './authorities.ts';
 
 const [old, fresh, proxy] = await Promise.all([madeAuthority(), madeAuthority(), madeAuthority('front-proxy')]);
@@ -83,7 +83,7 @@ async function inDistrust(spec: object = {}) {
   const before = readFileSync(join(ann, 'pki/ca.crt'), 'utf8');
   for (let i = 0; i < 3; i++) await run(ann, 'certs rotate-ca kubernetes --next-phase --yes --accept-losses');
 
-  const space = workspace({ dir: ann });
+  const space = workspaceFor({ dir: ann });
   const loaded = await loadChecked(space, {});
   const store = openPlainStore(ann);
   const rendered = await renderClusterDirectory(space, loaded, { dryRun: true });

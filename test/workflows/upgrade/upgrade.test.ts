@@ -2,7 +2,7 @@ import { mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { expect, onTestFinished, test } from 'vitest';
-import { workspace } from '../../../src/cli/workspace.ts';
+import { workspaceFor } from '../../../src/cli/workspace.ts';
 import type { Cluster } from '../../../src/config/cluster.ts';
 import { withSpec } from '../../../src/config/edit/edit-lists.ts';
 import { newestVersion, parseVersion } from '../../../src/kubernetes/versions/version.ts';
@@ -70,7 +70,7 @@ spec:
   apiServer: {extraArgs: {runtime-config: scheduling.k8s.io/v1alpha1=true}}
 `;
   writeFileSync(file, text);
-  const to = (version: string) => checkChange(workspace({ dir }), {}, (input) => upgradeTo(input, version, true));
+  const to = (version: string) => checkChange(workspaceFor({ dir }), {}, (input) => upgradeTo(input, version, true));
   expect((await to('v1.35.10')).isEdit).toBe(true);
   await expect(to('v1.36.2')).rejects.toMatchObject({
     diagnostics: [

@@ -1,11 +1,11 @@
 import { relative } from 'node:path';
 import { allNodes } from '../../../config/cluster.ts';
+import { poolWorkers } from '../../../directory/pools.ts';
+import { chosenNodes } from '../../../directory/select-nodes.ts';
 import { diagnose } from '../../../health/causes/diagnose.ts';
 import type { CertificateRow } from '../../../health/certificates/inventory.ts';
 import type { LiveView } from '../../../health/certificates/live.ts';
 import { removedInApiFindings } from '../../../health/checks/status/certificates.ts';
-import { chosenNodes } from '../../../operation/nodes.ts';
-import { poolWorkers } from '../../../operation/pools.ts';
 import { findKeyFaults } from '../../../pki/checks/keys.ts';
 import {
   day,

@@ -1,8 +1,8 @@
 import { dirname, join, resolve } from 'node:path';
-import { countedKeys, inventoryOf } from '../../../operation/directory/certificates.ts';
-import { guardPki, hasKeysElsewhere } from '../../../operation/directory/guard-pki.ts';
-import { rejectUnsafeNewCluster } from '../../../operation/directory/new-cluster.ts';
-import type { Workspace } from '../../../operation/load-cluster.ts';
+import { guardPki, hasKeysElsewhere } from '../../../directory/keys/guard-pki.ts';
+import type { Workspace } from '../../../directory/workspace.ts';
+import { countedKeys, inventoryOf } from '../../../directory/write/certificates.ts';
+import { rejectUnsafeNewCluster } from '../../../directory/write/new-cluster.ts';
 import { daysLeft } from '../../../pki/checks/life.ts';
 import { type LeafRequest, makeRequests, type Requests } from '../../../pki/external/requests.ts';
 import { leafName, leafNode, type PkiInventory } from '../../../pki/inventory.ts';

@@ -1,9 +1,9 @@
 import { join, resolve } from 'node:path';
-import { renderClusterDirectory } from '../../../operation/cluster-directory.ts';
-import { inventoryOf } from '../../../operation/directory/certificates.ts';
-import { guardPki } from '../../../operation/directory/guard-pki.ts';
-import { prepareSecretFiles } from '../../../operation/gitignore.ts';
-import type { Workspace } from '../../../operation/load-cluster.ts';
+import { renderClusterDirectory } from '../../../directory/cluster-directory.ts';
+import { prepareSecretFiles } from '../../../directory/git/gitignore.ts';
+import { guardPki } from '../../../directory/keys/guard-pki.ts';
+import type { Workspace } from '../../../directory/workspace.ts';
+import { inventoryOf } from '../../../directory/write/certificates.ts';
 import { type ExportedAuthority, exportAuthorities, renderedKeys } from '../../../pki/external/export.ts';
 import type { PkiInventory } from '../../../pki/inventory.ts';
 import { checkExternalCa } from '../../../pki/inventory.ts';

@@ -1,8 +1,8 @@
 import { existsSync, readdirSync, statSync } from 'node:fs';
 import { basename, join, relative, resolve } from 'node:path';
-import { inventoryOf } from '../../../operation/directory/certificates.ts';
-import { trackRenewals } from '../../../operation/directory/renewals.ts';
-import { ignoreImportedKeys } from '../../../operation/gitignore.ts';
+import { ignoreImportedKeys } from '../../../directory/git/gitignore.ts';
+import { inventoryOf } from '../../../directory/write/certificates.ts';
+import { trackRenewals } from '../../../directory/write/renewals.ts';
 import { day } from '../../../pki/checks/life.ts';
 import { type Accepted, acceptGiven, type GivenFile, takeIn } from '../../../pki/external/accept.ts';
 import { stillMissing } from '../../../pki/external/requests.ts';

@@ -1,7 +1,7 @@
 import { join } from 'node:path';
-import { renderIfPossible } from '../../../operation/cluster-directory.ts';
-import type { Workspace } from '../../../operation/load-cluster.ts';
-import { explainPhase, findPhaseChanges } from '../../../operation/phase-changes.ts';
+import { renderIfPossible } from '../../../directory/cluster-directory.ts';
+import { explainPhase, findPhaseChanges } from '../../../directory/phase-changes.ts';
+import type { Workspace } from '../../../directory/workspace.ts';
 import {
   canRollBack,
   currentPhaseText,

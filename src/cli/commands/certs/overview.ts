@@ -1,17 +1,17 @@
 import { join } from 'node:path';
 import { allNodes, type Cluster } from '../../../config/cluster.ts';
+import { missingPkiHint } from '../../../directory/keys/guard-pki.ts';
+import { needsKeys } from '../../../directory/keys/unlock.ts';
+import { chosenNodes } from '../../../directory/select-nodes.ts';
+import type { Workspace } from '../../../directory/workspace.ts';
+import { inventoryOf } from '../../../directory/write/certificates.ts';
 import {
   type CertificateInventory,
   certificateInventory,
   externalEtcdRows,
 } from '../../../health/certificates/inventory.ts';
 import { type LiveView, liveView } from '../../../health/certificates/live.ts';
-import { inventoryOf } from '../../../operation/directory/certificates.ts';
-import { missingPkiHint } from '../../../operation/directory/guard-pki.ts';
-import type { Workspace } from '../../../operation/load-cluster.ts';
-import { chosenNodes } from '../../../operation/nodes.ts';
-import { parseTime } from '../../../operation/time-option.ts';
-import { needsKeys } from '../../../operation/unlock.ts';
+import { CERTIFICATE } from '../../../output/serve/published.ts';
 import { day, renewalWindow } from '../../../pki/checks/life.ts';
 import { type LeafEntry, leafName, leafNode } from '../../../pki/inventory.ts';
 import { availablePki, type ListedCertificate, type ListedPki, listPki } from '../../../pki/list.ts';
@@ -20,8 +20,8 @@ import { warnAboutIssuers } from '../../../pki/trust/issuer-limits.ts';
 import { warnAboutOtherTrust } from '../../../pki/trust/other-trust.ts';
 import { readClusterTrust } from '../../../pki/trust/retired.ts';
 import { factsIn } from '../../../pki/x509/facts.ts';
-import { CERTIFICATE } from '../../../publish/serve/published.ts';
 import { warnOfExpiredExternalCas } from '../../../render/credentials/expiring.ts';
+import { parseTime } from '../../../session/time-option.ts';
 import { BootstrapError } from '../../../util/errors.ts';
 import { count, groupByKey, textsByName } from '../../../util/text.ts';
 import { DAY_MS, HOUR_MS, MINUTE_MS } from '../../../util/time-units.ts';
@@ -32,7 +32,7 @@ import { type Io, processIo } from '../../io.ts';
 import { reportDiagnostics, wrap } from '../../output/format.ts';
 import { withRun } from '../../run.ts';
 import { unlock } from '../../unlock.ts';
-import { workspace } from '../../workspace.ts';
+import { workspaceFor } from '../../workspace.ts';
 
 export type OverviewOptions = OptionsOf<typeof CERTS_LIST_OPTIONS> & OptionsOf<typeof CERTS_CHECK_OPTIONS>;
 
@@ -58,7 +58,7 @@ export async function collectOverview(
   const io = processIo(options);
   const { kubeconfig, expiresWithin } = options;
   const within = expiresWithin === undefined ? undefined : parseTime('--expires-within', expiresWithin);
-  const space = workspace(options);
+  const space = workspaceFor(options);
   const loaded = await loadForCertificates(space, options);
   reportDiagnostics(loaded.tolerated, io);
 

@@ -1,7 +1,7 @@
-import type { RenderedDirectory } from '../../../operation/cluster-directory.ts';
-import { rolloutTimes } from '../../../operation/rollout-times.ts';
+import type { RenderedDirectory } from '../../../directory/cluster-directory.ts';
 import { day, days } from '../../../pki/checks/life.ts';
 import type { LeafEntry } from '../../../pki/inventory.ts';
+import { rolloutTimes } from '../../../session/rollout-times.ts';
 import { BootstrapError, EXIT_STATUS, errorTextOn, isTimeout, placedMessage } from '../../../util/errors.ts';
 import { count, groupByKey, listed } from '../../../util/text.ts';
 import { renewOnNodes } from '../../../workflows/certs/renew.ts';

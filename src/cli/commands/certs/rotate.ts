@@ -42,7 +42,7 @@ import {
 } from '../../output/rotation-text.ts';
 import { askYesOrNo, confirm, consentFor, rejectWithoutTerminal } from '../../rollout/rollout-request.ts';
 import { withRun } from '../../run.ts';
-import { callerOf, workspace } from '../../workspace.ts';
+import { callerOf, workspaceFor } from '../../workspace.ts';
 import { runNextPhase, showDelivery, showPreview } from './next-phase.ts';
 
 export function rotateCa(options: RotationOptions, which?: string): Promise<number> {
@@ -60,7 +60,7 @@ export function rotateEncryption(options: RotationOptions): Promise<number> {
 /** Shows, begins, resumes or rolls back a rotation, depending on the options. */
 async function runRotation(options: RotationOptions, chooseSubjects: SubjectChooser): Promise<number> {
   const io = processIo(options);
-  const space = workspace(options);
+  const space = workspaceFor(options);
   const store = openPlainStore(space.dir);
 
   if (options.status) rejectLostJournal(store, undefined);

@@ -3,8 +3,9 @@ import { existsSync, statSync } from 'node:fs';
 import { userInfo } from 'node:os';
 import { join, resolve } from 'node:path';
 import { isProfilePath } from '../../../config/profiles/find.ts';
-import { load, type Workspace } from '../../../operation/load-cluster.ts';
-import { givenIdentity } from '../../../operation/unlock.ts';
+import { givenIdentity } from '../../../directory/keys/unlock.ts';
+import { load } from '../../../directory/load/load-cluster.ts';
+import type { Workspace } from '../../../directory/workspace.ts';
 import { unlockKeys } from '../../../pki/age/keys.ts';
 import { renewalWindow } from '../../../pki/checks/life.ts';
 import { isEncrypted } from '../../../pki/store.ts';
@@ -18,7 +19,7 @@ import type { CERTS_SCHEDULE_OPTIONS } from '../../definitions/certs.ts';
 import { ownProgram } from '../../entry/started-as.ts';
 import { type Io, processIo } from '../../io.ts';
 import { wrap } from '../../output/format.ts';
-import { workspace } from '../../workspace.ts';
+import { workspaceFor } from '../../workspace.ts';
 import { unitWord } from '../serve/unit.ts';
 
 export type CertsScheduleOptions = OptionsOf<typeof CERTS_SCHEDULE_OPTIONS>;
@@ -45,7 +46,7 @@ export async function certsSchedule(options: CertsScheduleOptions): Promise<numb
   const { cron = false, onCalendar, prometheus } = options;
   checkOptions(options);
 
-  const space = workspace(options);
+  const space = workspaceFor(options);
   const { cluster } = load(space, options);
   const certValidity = cluster.pki.certValidityHours * HOUR_MS;
   const { expiresWithin = durationOption(renewalWindow(certValidity)) } = options;

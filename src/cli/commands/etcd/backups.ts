@@ -1,6 +1,6 @@
 import { s3Of } from '../../../config/cluster.ts';
-import { parseTime } from '../../../operation/time-option.ts';
 import { BUCKET_LOGIN, isBucketLogin } from '../../../pki/secrets/bucket-keys.ts';
+import { parseTime } from '../../../session/time-option.ts';
 import { BootstrapError, EXIT_STATUS } from '../../../util/errors.ts';
 import { bytesInWords, count } from '../../../util/text.ts';
 import { type Backup, pruneBackups } from '../../../workflows/backup/bucket.ts';

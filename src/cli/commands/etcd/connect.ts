@@ -1,4 +1,4 @@
-import type { Run } from '../../../operation/run.ts';
+import type { Run } from '../../../session/run.ts';
 import { type EtcdUse, type OpenedEtcd, withEtcd } from '../../../workflows/etcd/open-etcd.ts';
 import type { CommonOptions } from '../../command-parts.ts';
 import { awaitNewMachines, type SshOptions } from '../../new-machines.ts';

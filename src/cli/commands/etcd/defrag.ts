@@ -1,4 +1,4 @@
-import { chosenNodes } from '../../../operation/nodes.ts';
+import { chosenNodes } from '../../../directory/select-nodes.ts';
 import { bytesInWords } from '../../../util/text.ts';
 import { defragmentMembers } from '../../../workflows/etcd/defragment.ts';
 import type { NodeOptions, OptionsOf } from '../../command-parts.ts';

@@ -5,7 +5,7 @@ import { noteFile, saveSnapshot, snapshotFile, snapshotText } from '../../../wor
 import type { OptionsOf } from '../../command-parts.ts';
 import type { ETCD_SNAPSHOT_OPTIONS } from '../../definitions/etcd.ts';
 import { processIo } from '../../io.ts';
-import { workspace } from '../../workspace.ts';
+import { workspaceFor } from '../../workspace.ts';
 import { onEtcd } from './connect.ts';
 
 /** `etcd snapshot`: saves a snapshot to a file, or with `--out -` to stdout. */
@@ -13,7 +13,7 @@ export async function etcdSnapshot(options: OptionsOf<typeof ETCD_SNAPSHOT_OPTIO
   const { out } = options;
   const isPiped = out === '-';
   const io = processIo(options);
-  const { dir, show } = workspace(options);
+  const { dir, show } = workspaceFor(options);
   if (isPiped && (process.stdout.isTTY || io.isData)) {
     const why = io.isData ? 'stdout is already used for the snapshot' : 'stdout is a terminal';
     throw new BootstrapError('usage', `--out -: ${why}`, { hint: 'use a file, or a pipe: `… --out - | restic …`' });

@@ -1,10 +1,10 @@
 import { homedir } from 'node:os';
 import { join, resolve } from 'node:path';
 import type { NotCarried } from '../../../config/from-kubeadm/sort-fields.ts';
-import { directoryAccess } from '../../../operation/caller.ts';
-import type { Workspace } from '../../../operation/load-cluster.ts';
-import { rolloutTimes } from '../../../operation/rollout-times.ts';
-import { parseTime } from '../../../operation/time-option.ts';
+import type { Workspace } from '../../../directory/workspace.ts';
+import { directoryAccess } from '../../../session/caller.ts';
+import { rolloutTimes } from '../../../session/rollout-times.ts';
+import { parseTime } from '../../../session/time-option.ts';
 import { BootstrapError } from '../../../util/errors.ts';
 import { hasClusterFile } from '../../../workflows/init/from-file.ts';
 import { errorsInDescription } from '../../../workflows/init/from-options.ts';
@@ -19,7 +19,7 @@ import { processIo } from '../../io.ts';
 import { checkSshOptions } from '../../new-machines.ts';
 import { reportDiagnostics } from '../../output/format.ts';
 import { withRun } from '../../run.ts';
-import { callerOf, keyProgress, workspace } from '../../workspace.ts';
+import { callerOf, keyProgress, workspaceFor } from '../../workspace.ts';
 import { describeCluster, readOptions, sshKeyProblems } from './describe.ts';
 import { reportBeforeApply, reportInit } from './report.ts';
 
@@ -34,7 +34,7 @@ export type InitOptions = OptionsOf<typeof INIT_OPTIONS> & {
 export async function init(given: InitOptions): Promise<number> {
   // the profiles are written to the cluster file, so suggested commands do not need them
   const io = processIo({ ...given, profile: [] });
-  const space = workspace(given);
+  const space = workspaceFor(given);
   const { dryRun = false, pki: pkiDir } = given;
   const renewBefore = given.renewBefore === undefined ? undefined : parseTime('--renew-before', given.renewBefore);
   checkApplyOptions(given);

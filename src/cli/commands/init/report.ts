@@ -1,9 +1,9 @@
 import { basename, dirname } from 'node:path';
 import type { Cluster } from '../../../config/cluster.ts';
 import type { NotCarried } from '../../../config/from-kubeadm/sort-fields.ts';
+import type { RenderedDirectory } from '../../../directory/cluster-directory.ts';
 import { cidrsIn } from '../../../kubernetes/values/addresses.ts';
 import { endOfLifeNote } from '../../../kubernetes/versions/end-of-life.ts';
-import type { RenderedDirectory } from '../../../operation/cluster-directory.ts';
 import { type Diagnostic, warning } from '../../../util/errors.ts';
 import { count } from '../../../util/text.ts';
 import { atTheirSource } from '../../../workflows/init/draft.ts';

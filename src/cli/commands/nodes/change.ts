@@ -1,10 +1,10 @@
 import { allNodes, type ClusterNode } from '../../../config/cluster.ts';
+import type { ClusterDirectory } from '../../../directory/cluster-directory.ts';
+import { nodeNamed } from '../../../directory/select-nodes.ts';
 import type { DamagedMembers } from '../../../health/etcd/data/damage.ts';
-import type { ClusterDirectory } from '../../../operation/cluster-directory.ts';
-import { nodeNamed } from '../../../operation/nodes.ts';
-import { rolloutTimes } from '../../../operation/rollout-times.ts';
-import type { Run } from '../../../operation/run.ts';
 import type { Plan } from '../../../rollout/plan/types.ts';
+import { rolloutTimes } from '../../../session/rollout-times.ts';
+import type { Run } from '../../../session/run.ts';
 import { BootstrapError, type Diagnostic, EXIT_STATUS, replaceHint } from '../../../util/errors.ts';
 import { count, listed } from '../../../util/text.ts';
 import { editTasks, replaceTask } from '../../../workflows/apply/edit-tasks.ts';

@@ -1,6 +1,6 @@
-import { reasonsText } from '../../../changes/pools.ts';
+import { givenIdentity } from '../../../directory/keys/unlock.ts';
 import { reasonsOf, type UnlistedNode } from '../../../health/checks/status/pools.ts';
-import { givenIdentity } from '../../../operation/unlock.ts';
+import { reasonsText } from '../../../rules/pools.ts';
 import { EXIT_STATUS } from '../../../util/errors.ts';
 import { type ListedNode, listNodes, listNodesThroughApi } from '../../../workflows/nodes/list-nodes.ts';
 import type { ReaderOptions } from '../../command-parts.ts';

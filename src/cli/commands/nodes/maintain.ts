@@ -1,9 +1,9 @@
-import { replaceCommand } from '../../../changes/pools.ts';
 import { allNodes, type Cluster } from '../../../config/cluster.ts';
-import { chosenNodes, nodeNamed } from '../../../operation/nodes.ts';
-import { withApi } from '../../../operation/open-cluster.ts';
-import { maxUnavailable } from '../../../operation/rollout-times.ts';
-import { parseTime } from '../../../operation/time-option.ts';
+import { chosenNodes, nodeNamed } from '../../../directory/select-nodes.ts';
+import { replaceCommand } from '../../../rules/pools.ts';
+import { withApi } from '../../../session/open-cluster.ts';
+import { maxUnavailable } from '../../../session/rollout-times.ts';
+import { parseTime } from '../../../session/time-option.ts';
 import { BootstrapError, EXIT_STATUS, unlessRejected } from '../../../util/errors.ts';
 import { inOrderOf } from '../../../util/order.ts';
 import { listed } from '../../../util/text.ts';

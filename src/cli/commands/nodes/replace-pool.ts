@@ -1,9 +1,9 @@
-import { reasonsText } from '../../../changes/pools.ts';
 import { isDnsLabel } from '../../../kubernetes/values/names.ts';
-import { machineDataLines } from '../../../operation/machine-losses.ts';
-import { checkoutText, versionText } from '../../../operation/pool-history.ts';
-import { maxUnavailable } from '../../../operation/rollout-times.ts';
-import { parseTime } from '../../../operation/time-option.ts';
+import { reasonsText } from '../../../rules/pools.ts';
+import { machineDataLines } from '../../../session/machine-losses.ts';
+import { checkoutText, versionText } from '../../../session/pool-history.ts';
+import { maxUnavailable } from '../../../session/rollout-times.ts';
+import { parseTime } from '../../../session/time-option.ts';
 import { BootstrapError, EXIT_STATUS } from '../../../util/errors.ts';
 import { count, listed, oneLine } from '../../../util/text.ts';
 import { scaled } from '../../../util/timeouts.ts';

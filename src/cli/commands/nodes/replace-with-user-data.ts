@@ -1,10 +1,10 @@
 import type { Cluster } from '../../../config/cluster.ts';
+import { load } from '../../../directory/load/load-cluster.ts';
 import { quorumOf } from '../../../health/etcd/quorum.ts';
-import { load } from '../../../operation/load-cluster.ts';
-import { machineDataLines } from '../../../operation/machine-losses.ts';
-import { rolloutTimes } from '../../../operation/rollout-times.ts';
 import { readReplacement } from '../../../pki/records/replacement.ts';
 import { openPlainStore } from '../../../pki/store.ts';
+import { machineDataLines } from '../../../session/machine-losses.ts';
+import { rolloutTimes } from '../../../session/rollout-times.ts';
 import { EXIT_STATUS } from '../../../util/errors.ts';
 import { type Change, type ChangeInput, checkChange } from '../../../workflows/change-cluster-file.ts';
 import {
@@ -19,7 +19,7 @@ import { type ChangeOptions, changedLines } from '../../rollout/change-file.ts';
 import { confirm, rejectIfCannotAsk } from '../../rollout/rollout-request.ts';
 import { withRun } from '../../run.ts';
 import { unlock } from '../../unlock.ts';
-import { workspace } from '../../workspace.ts';
+import { workspaceFor } from '../../workspace.ts';
 
 /** `nodes replace NAME --user-data`: prepares the cluster for a new machine that the user creates. */
 export async function replaceWithUserData(
@@ -32,7 +32,7 @@ export async function replaceWithUserData(
   const times = rolloutTimes(options);
   if (!dryRun) rejectIfCannotAsk(io, { yes });
 
-  const space = workspace(options);
+  const space = workspaceFor(options);
   // pki/ records a replacement that an earlier run has begun; the workflow then chooses between the new and the resumed change
   const isRecorded = readReplacement(openPlainStore(space.dir))?.node === node;
   const firstChange = await checkChange(space, options, (input) => decide(input, false));

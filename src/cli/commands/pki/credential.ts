@@ -5,7 +5,7 @@ import { processIo } from '../../io.ts';
 import type { Parsed } from '../../option-table.ts';
 import type { DIRECTORY } from '../../shared-options.ts';
 import { unlockCopies } from '../../unlock.ts';
-import { workspace } from '../../workspace.ts';
+import { workspaceFor } from '../../workspace.ts';
 
 /** `pki credential`: prints a certificate and its key for kubectl. admin.conf names this command as its credential plugin. */
 export async function credential(options: Parsed<typeof DIRECTORY>, identity = ''): Promise<number> {
@@ -16,7 +16,7 @@ export async function credential(options: Parsed<typeof DIRECTORY>, identity = '
   }
 
   const io = processIo(options);
-  const space = workspace(options);
+  const space = workspaceFor(options);
   // decrypt only this key, because kubectl runs this command every time
   await unlockCopies(io, space, [join(space.dir, 'pki', `${identity}.key${AGE_SUFFIX}`)]);
 

@@ -1,21 +1,26 @@
 import { existsSync, readdirSync } from 'node:fs';
 import { dirname, join } from 'node:path';
-import { renderClusterDirectory } from '../../../operation/cluster-directory.ts';
-import { rejectSecondPki } from '../../../operation/directory/guard-pki.ts';
-import { ignoreSecretFiles, protectKeysFromCheckouts, writeGitignore } from '../../../operation/gitignore.ts';
-import { findKeyCopies } from '../../../operation/key-copies.ts';
-import { loadChecked, type Workspace } from '../../../operation/load-cluster.ts';
-import { USER_DATA } from '../../../operation/own-files.ts';
-import { keepEncryptedKeysInGit, rejectTrackedSecrets, watchEncryptedKeys } from '../../../operation/tracked-keys.ts';
-import { hideIdentity } from '../../../operation/unlock.ts';
+import { renderClusterDirectory } from '../../../directory/cluster-directory.ts';
+import { ignoreSecretFiles, protectKeysFromCheckouts, writeGitignore } from '../../../directory/git/gitignore.ts';
+import {
+  keepEncryptedKeysInGit,
+  rejectTrackedSecrets,
+  watchEncryptedKeys,
+} from '../../../directory/git/tracked-keys.ts';
+import { rejectSecondPki } from '../../../directory/keys/guard-pki.ts';
+import { findKeyCopies } from '../../../directory/keys/key-copies.ts';
+import { hideIdentity } from '../../../directory/keys/unlock.ts';
+import { loadChecked } from '../../../directory/load/check-cluster.ts';
+import { USER_DATA } from '../../../directory/own-files.ts';
+import type { Workspace } from '../../../directory/workspace.ts';
+import { wasRendered } from '../../../output/files/nodes-directory.ts';
+import { convertServedFiles, encryptedServedFiles } from '../../../output/serve/published.ts';
 import { identitySource } from '../../../pki/age/identities.ts';
 import { KEPT_RECIPIENTS } from '../../../pki/age/kept-recipients.ts';
 import { decryptKeys, type EncryptedKeys, encryptKeys, openCopies, rekeyKeys } from '../../../pki/age/keys.ts';
 import { recipientCommand } from '../../../pki/age/recipients.ts';
 import { openUserFiles, rekeyUserFiles } from '../../../pki/age/user-files.ts';
 import { isEncrypted, RECIPIENTS, readRecipients } from '../../../pki/store.ts';
-import { wasRendered } from '../../../publish/directory.ts';
-import { convertServedFiles, encryptedServedFiles } from '../../../publish/serve/published.ts';
 import { BootstrapError, errorAt, warningAt } from '../../../util/errors.ts';
 import { lastVersions } from '../../../util/git.ts';
 import { shellQuoted } from '../../../util/posix-quote.ts';
@@ -26,7 +31,7 @@ import type { RECIPIENT } from '../../definitions/secure.ts';
 import { type Io, processIo } from '../../io.ts';
 import { reportDiagnostics, wrap } from '../../output/format.ts';
 import { unlocking } from '../../unlock.ts';
-import { withLock, workspace } from '../../workspace.ts';
+import { withLock, workspaceFor } from '../../workspace.ts';
 import { decryptFiles, encryptedUserFiles, encryptFiles } from './user-files.ts';
 
 type EncryptOptions = OptionsOf<typeof RECIPIENT>;
@@ -176,7 +181,7 @@ function rejectWrongDirectory({ dir, clusterFile, show }: Workspace): void {
 /** The common start of `pki encrypt`, `rekey` and `decrypt`. Errors in the cluster file are reported before any key is changed. */
 async function prepareKeyChange(options: EncryptOptions) {
   const io = processIo(options);
-  const space = workspace(options);
+  const space = workspaceFor(options);
   rejectWrongDirectory(space);
   const hasFile = existsSync(space.clusterFile);
   const loaded = hasFile ? await loadChecked(space, options, undefined, 'keep-pods') : undefined;

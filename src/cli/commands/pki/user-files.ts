@@ -4,12 +4,13 @@ import type { Cluster } from '../../../config/cluster.ts';
 import { pathBelow, realPath } from '../../../config/read/allowed-paths.ts';
 import { copyError, howToChoose, recordOfCopy, stateOfCopy } from '../../../config/read/decrypted-copy.ts';
 import { readBytes, textOf } from '../../../config/read/read-file.ts';
-import { excludeTemporaryCopies } from '../../../operation/git-exclude.ts';
-import { ignoreSecretFiles, prepareSecretFiles } from '../../../operation/gitignore.ts';
-import { inputPaths } from '../../../operation/input-digest.ts';
-import { loadUnchecked, type Workspace } from '../../../operation/load-cluster.ts';
-import { filesIn } from '../../../operation/own-files.ts';
-import { encryptedSources } from '../../../operation/secret-sources.ts';
+import { excludeTemporaryCopies } from '../../../directory/git/exclude.ts';
+import { ignoreSecretFiles, prepareSecretFiles } from '../../../directory/git/gitignore.ts';
+import { inputPaths } from '../../../directory/load/input-digest.ts';
+import { loadUnchecked } from '../../../directory/load/load-cluster.ts';
+import { encryptedSources } from '../../../directory/load/secret-sources.ts';
+import { filesIn } from '../../../directory/own-files.ts';
+import type { Workspace } from '../../../directory/workspace.ts';
 import {
   ADDON_FOLDERS,
   encryptedAddonFiles,
@@ -27,7 +28,7 @@ import type { CommonOptions, OptionsOf } from '../../command-parts.ts';
 import type { RECIPIENT } from '../../definitions/secure.ts';
 import { processIo } from '../../io.ts';
 import { unlock } from '../../unlock.ts';
-import { withLock, workspace } from '../../workspace.ts';
+import { withLock, workspaceFor } from '../../workspace.ts';
 
 /** `pki encrypt FILE…`: replaces files of the user by files that are encrypted like the keys. */
 export async function encryptFiles(options: OptionsOf<typeof RECIPIENT>, names: readonly string[]): Promise<number> {
@@ -127,7 +128,7 @@ export function encryptedUserFiles(space: Workspace, cluster: Cluster | undefine
 /** @returns absolute paths without `.age` */
 async function unlockAndResolve(options: CommonOptions, names: readonly string[]) {
   const io = processIo(options);
-  const space = workspace(options);
+  const space = workspaceFor(options);
   const paths = names.map((name) => resolve(name.replace(/\.age$/, '')));
   const others = paths.filter((path) => !isAddon(space, path));
   const loaded = others.length && existsSync(space.clusterFile) ? await loadUnchecked(space, options) : undefined;

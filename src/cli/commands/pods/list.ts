@@ -1,10 +1,10 @@
 import { withHiddenSecrets } from '../../../config/secrets.ts';
 import { fromJson, toJson } from '../../../config/tree.ts';
+import { renderInMemory } from '../../../directory/cluster-directory.ts';
+import { chosenNodes } from '../../../directory/select-nodes.ts';
 import { digestIn } from '../../../health/pods/manifest.ts';
 import { comparePods, type PodComparison, type PodProblem, type PodRow } from '../../../health/pods/state.ts';
 import { isReached } from '../../../health/state/node-state.ts';
-import { renderInMemory } from '../../../operation/cluster-directory.ts';
-import { chosenNodes } from '../../../operation/nodes.ts';
 import { parsePodName } from '../../../render/static-pods/static-pod.ts';
 import { describeOrigin, EXIT_STATUS } from '../../../util/errors.ts';
 import { HIDDEN } from '../../../util/known-secrets.ts';

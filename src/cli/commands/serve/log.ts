@@ -1,7 +1,7 @@
 import { write } from 'node:fs';
 import { setTimeout as later } from 'node:timers/promises';
 import { promisify } from 'node:util';
-import type { Served } from '../../../publish/serve/server.ts';
+import type { Served } from '../../../output/serve/server.ts';
 import { pause } from '../../../util/concurrency.ts';
 import { systemErrorCode, systemErrorReason } from '../../../util/errors.ts';
 

@@ -1,4 +1,3 @@
-import { poolOf } from '../../../changes/pools.ts';
 import { listPodsOn, messageOf } from '../../../clients/api-client.ts';
 import { failureIn } from '../../../clients/probe-error.ts';
 import { allNodes, type Cluster } from '../../../config/cluster.ts';
@@ -7,6 +6,7 @@ import { nameOf } from '../../../kubernetes/api/manifest.ts';
 import type { Node } from '../../../kubernetes/api/objects.ts';
 import { isReady, isServing, namespaceOf, nodeAddresses, PATHS } from '../../../kubernetes/api/objects.ts';
 import { type Cidr, cidrsIn, contains, isAddress, networkOf } from '../../../kubernetes/values/addresses.ts';
+import { poolOf } from '../../../rules/pools.ts';
 import { oneLine } from '../../../util/text.ts';
 import type { NetworkInput, NodeNetwork } from './probe.ts';
 import { podTraffic } from './traffic.ts';

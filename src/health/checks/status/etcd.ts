@@ -1,5 +1,5 @@
-import { DEFAULT_QUOTA } from '../../../changes/etcd.ts';
 import { argValue } from '../../../render/manifests/flag-use.ts';
+import { DEFAULT_QUOTA } from '../../../rules/etcd.ts';
 import { oneLine } from '../../../util/text.ts';
 import { type Finding, finding } from '../../causes/table.ts';
 import { type EtcdMemberView, etcdView, quorumOf } from '../../etcd/quorum.ts';

@@ -1,3 +1,6 @@
+import { nameOf } from '../../../kubernetes/api/manifest.ts';
+import { conditionOf, isReady, type Node } from '../../../kubernetes/api/objects.ts';
+import { releaseOf } from '../../../kubernetes/versions/version.ts';
 import {
   comparesVersion,
   type DesiredPool,
@@ -10,10 +13,7 @@ import {
   replaceCommand,
   type WorkerState,
   workerState,
-} from '../../../changes/pools.ts';
-import { nameOf } from '../../../kubernetes/api/manifest.ts';
-import { conditionOf, isReady, type Node } from '../../../kubernetes/api/objects.ts';
-import { releaseOf } from '../../../kubernetes/versions/version.ts';
+} from '../../../rules/pools.ts';
 import { compareTexts, count, groupByKey, listed, oneLine } from '../../../util/text.ts';
 import { type Finding, finding } from '../../causes/table.ts';
 import { withoutPodNetwork } from '../network/probe.ts';

@@ -268,7 +268,7 @@ function revisionStatus({ contact, contents }: NodeState, fileSet: NodeFiles | u
   const isWanted = fileSet && (revision?.digest === nodeFilesDigest(fileSet) || isRecorded(fileSet, contact.facts));
   return {
     current,
-    // revisions from Ignition or a tar file have no time, so that equal input gives equal bytes (src/publish/user-data/payload.ts)
+    // revisions from Ignition or a tar file have no time, so that equal input gives equal bytes (src/output/user-data/formats/payload.ts)
     at: revision && revision.at !== '-' ? oneLine(revision.at, 40) : undefined,
     by: revision && oneLine(revision.by, 80),
     wanted: current === undefined ? undefined : isWanted,

@@ -1,8 +1,8 @@
 import { existsSync } from 'node:fs';
 import { join } from 'node:path';
 import { s3Of } from '../../../config/cluster.ts';
-import { type Loss, rejectLosses } from '../../../operation/losses.ts';
-import { VERSION_FILE } from '../../../operation/own-files.ts';
+import { type Loss, rejectLosses } from '../../../directory/losses.ts';
+import { VERSION_FILE } from '../../../directory/own-files.ts';
 import { readLastReset } from '../../../pki/records/last-reset.ts';
 import { openPlainStore } from '../../../pki/store.ts';
 import { unlessRejected } from '../../../util/errors.ts';

@@ -1,8 +1,8 @@
-import type { ImageChange } from '../../../changes/pins.ts';
-import { RuleError, summarizeRejections, whatWithCode } from '../../../changes/reject-changes.ts';
-import { findRejections } from '../../../changes/rules.ts';
 import { imagesIn } from '../../../kubernetes/api/manifest.ts';
 import { type ClusterObject, objectName, objectPath } from '../../../render/cluster/object.ts';
+import type { ImageChange } from '../../../rules/pins.ts';
+import { RuleError, summarizeRejections, whatWithCode } from '../../../rules/reject-changes.ts';
+import { findRejections } from '../../../rules/rules.ts';
 import { mapConcurrent } from '../../../util/concurrency.ts';
 import { unlessRejected } from '../../../util/errors.ts';
 import type { Json } from '../../../util/json.ts';

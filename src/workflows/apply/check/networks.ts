@@ -1,12 +1,12 @@
-import { rejectAll } from '../../../changes/reject-changes.ts';
-import { findRejections } from '../../../changes/rules.ts';
 import { ignoreProbeError } from '../../../clients/probe-error.ts';
 import {
   podRangeWarnings,
   readBalancers,
   readNetwork,
   serviceRangeWarnings,
-} from '../../../rollout/changes/network-objects.ts';
+} from '../../../rollout/evidence/network-objects.ts';
+import { rejectAll } from '../../../rules/reject-changes.ts';
+import { findRejections } from '../../../rules/rules.ts';
 import { defineApiTask } from '../task.ts';
 
 /** Rejects changes of the cluster's networks. With SSH, the plan of the control-plane nodes does that, also without an API. */

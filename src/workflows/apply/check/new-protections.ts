@@ -1,7 +1,7 @@
-import { describeNewProtections } from '../../../changes/new-protections.ts';
 import type { ApiClient } from '../../../clients/api-client.ts';
 import type { Cluster } from '../../../config/cluster.ts';
 import { annotationIn, CONFIG_MAP_PATH } from '../../../health/state/bootstrap-config-map.ts';
+import { describeNewProtections } from '../../../rules/new-protections.ts';
 import { BootstrapError, unlessRejected } from '../../../util/errors.ts';
 import { defineApiTask } from '../task.ts';
 

@@ -2,7 +2,7 @@ import type { ManagedNode } from '../../../health/connect/managed-node.ts';
 import { findNode } from '../../../health/state/node-objects.ts';
 import { hasStoppedReporting } from '../../../health/state/through-api.ts';
 import { type Node, nodeAddresses } from '../../../kubernetes/api/objects.ts';
-import { machineDataLines, machineLosses, readMachineData } from '../../../operation/machine-losses.ts';
+import { machineDataLines, machineLosses, readMachineData } from '../../../session/machine-losses.ts';
 import { mapConcurrent } from '../../../util/concurrency.ts';
 import type { Task } from '../task.ts';
 

@@ -1,5 +1,3 @@
-import { whatWithCode } from '../../../changes/reject-changes.ts';
-import { findRejections } from '../../../changes/rules.ts';
 import { type ApiClient, listPodsOn } from '../../../clients/api-client.ts';
 import { kubeletSetupIn } from '../../../health/pods/desired.ts';
 import { readNode } from '../../../health/state/node-objects.ts';
@@ -19,6 +17,8 @@ import { asSettings } from '../../../kubernetes/kubelet/pod-state.ts';
 import { KUBELET_DROP_IN } from '../../../render/layout.ts';
 import { nameOnNode, podNameOf } from '../../../render/static-pods/static-pod.ts';
 import { startingPods } from '../../../rollout/plan/has-changes.ts';
+import { whatWithCode } from '../../../rules/reject-changes.ts';
+import { findRejections } from '../../../rules/rules.ts';
 import { nothingChanged } from '../../../util/changed.ts';
 import { mapConcurrent } from '../../../util/concurrency.ts';
 import { BootstrapError, unlessRejected } from '../../../util/errors.ts';

@@ -1,8 +1,8 @@
+import { planServeFolder } from '../../../directory/write/served-pods.ts';
 import { OWN_PODS } from '../../../health/causes/cause.ts';
 import { judgeByApi } from '../../../health/pods/dry-run.ts';
 import { podNameIn } from '../../../health/pods/manifest.ts';
 import { readManifest } from '../../../kubernetes/api/manifest.ts';
-import { planServeFolder } from '../../../operation/served-pods.ts';
 import { startingPods } from '../../../rollout/plan/has-changes.ts';
 import { nothingChanged } from '../../../util/changed.ts';
 import { BootstrapError } from '../../../util/errors.ts';

@@ -1,6 +1,6 @@
 import { ignoreProbeError } from '../../../clients/probe-error.ts';
 import { listNodes } from '../../../health/state/node-objects.ts';
-import { observePools } from '../../../operation/observe-pools.ts';
+import { observePools } from '../../../session/observe-pools.ts';
 import { defineApiTask } from '../task.ts';
 
 /** `apply` never changes the workers of pools, so it reports those that it leaves outdated. */

@@ -1,9 +1,9 @@
-import { rejectAll } from '../../../changes/reject-changes.ts';
-import type { Rejection } from '../../../changes/rejection.ts';
-import { findRejections } from '../../../changes/rules.ts';
 import type { ManagedNode } from '../../../health/connect/managed-node.ts';
 import { hasRunningContainer } from '../../../health/pods/verdict.ts';
 import { restartsRuntime } from '../../../rollout/plan/has-changes.ts';
+import { rejectAll } from '../../../rules/reject-changes.ts';
+import type { Rejection } from '../../../rules/rejection.ts';
+import { findRejections } from '../../../rules/rules.ts';
 import { mapConcurrent } from '../../../util/concurrency.ts';
 import type { Task } from '../task.ts';
 

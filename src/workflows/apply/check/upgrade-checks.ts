@@ -1,8 +1,8 @@
-import { findUpgradeSpan } from '../../../changes/upgrade-notes.ts';
 import type { Cluster, ClusterNode } from '../../../config/cluster.ts';
 import type { ManagedNode } from '../../../health/connect/managed-node.ts';
 import { findingLines, upgradeProblems } from '../../../health/preflight/checks.ts';
 import { inspectAll } from '../../../health/preflight/run.ts';
+import { findUpgradeSpan } from '../../../rules/upgrade-notes.ts';
 import { once } from '../../../util/cache.ts';
 import { mapConcurrent } from '../../../util/concurrency.ts';
 import { rejectBlockedPlan } from '../blockers.ts';

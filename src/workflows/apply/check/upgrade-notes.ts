@@ -1,10 +1,10 @@
-import { runningWith } from '../../../changes/running.ts';
-import { describeNotes, type NodeSetup, selectNotes, type UpgradeSpan } from '../../../changes/upgrade-notes.ts';
 import type { Cluster, ClusterNode } from '../../../config/cluster.ts';
+import { poolWorkers } from '../../../directory/pools.ts';
+import type { Workspace } from '../../../directory/workspace.ts';
 import { readEvidence } from '../../../health/checks/upgrade-evidence.ts';
 import type { NodeFiles } from '../../../node-files/node-files.ts';
-import type { Workspace } from '../../../operation/load-cluster.ts';
-import { poolWorkers } from '../../../operation/pools.ts';
+import { runningWith } from '../../../rules/running.ts';
+import { describeNotes, type NodeSetup, selectNotes, type UpgradeSpan } from '../../../rules/upgrade-notes.ts';
 import { isMap } from '../../../util/json.ts';
 
 interface UpgradedCluster {

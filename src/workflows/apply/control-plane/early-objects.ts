@@ -1,5 +1,5 @@
 import { CLUSTER_INFO_PATH } from '../../../health/certificates/held.ts';
-import { readyApi } from '../../../operation/connections.ts';
+import { readyApi } from '../../../session/connections.ts';
 import { errorText } from '../../../util/errors.ts';
 import { log } from '../../../util/log.ts';
 import { checkResult, waitFor } from '../../../util/wait.ts';

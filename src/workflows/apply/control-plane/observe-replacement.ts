@@ -1,4 +1,3 @@
-import { desiredMembers } from '../../../changes/desired-members.ts';
 import { type ApiAnswer, type ApiClient, buildApi, messageOf } from '../../../clients/api-client.ts';
 import { requestWithRetry, retryFor } from '../../../clients/api-retry.ts';
 import { connectedPeers } from '../../../clients/etcd-client.ts';
@@ -15,6 +14,7 @@ import { type ApiView, hasReadyApiServer, lookThroughApi, nodeThroughApi } from 
 import type { NodeFiles } from '../../../node-files/node-files.ts';
 import type { PkiStore } from '../../../pki/store.ts';
 import type { ReplacementFacts } from '../../../rollout/control-plane/replacement.ts';
+import { desiredMembers } from '../../../rules/desired-members.ts';
 import { scaled } from '../../../util/timeouts.ts';
 
 /** A cluster in which the machine of `node` is replaced. */

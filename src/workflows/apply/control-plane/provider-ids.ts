@@ -1,14 +1,14 @@
-import { rejectAll } from '../../../changes/reject-changes.ts';
-import { findRejections } from '../../../changes/rules.ts';
 import { isSuccess } from '../../../clients/api-client.ts';
 import { patchObject, rejection, retryFor } from '../../../clients/api-retry.ts';
 import { listNodes } from '../../../health/state/node-objects.ts';
 import { nameOf } from '../../../kubernetes/api/manifest.ts';
 import { PATHS } from '../../../kubernetes/api/objects.ts';
 import { UNINITIALIZED } from '../../../kubernetes/api/schedulable.ts';
-import { readyApi } from '../../../operation/connections.ts';
 import { removeNodeObject } from '../../../rollout/drain.ts';
 import { changeOf, deletionOf } from '../../../rollout/objects/diff-objects.ts';
+import { rejectAll } from '../../../rules/reject-changes.ts';
+import { findRejections } from '../../../rules/rules.ts';
+import { readyApi } from '../../../session/connections.ts';
 import { listed } from '../../../util/text.ts';
 import { scaled } from '../../../util/timeouts.ts';
 import type { Task } from '../task.ts';

@@ -1,6 +1,6 @@
 import { retryFor } from '../../../clients/api-retry.ts';
+import { rejectLocked } from '../../../directory/load/addons.ts';
 import { CILIUM } from '../../../health/checks/network/pods.ts';
-import { rejectLocked } from '../../../operation/load-addons.ts';
 import { addonWarnings, isDefinition } from '../../../render/cluster/addons.ts';
 import type { OwnAddons } from '../../../render/cluster/charts.ts';
 import { policiesWithoutEffect } from '../../../render/cluster/network-addons.ts';

@@ -1,8 +1,6 @@
 import type { ApiClient } from '../../../clients/api-client.ts';
 import { type Cluster, nodeNames } from '../../../config/cluster.ts';
 import { nameOf } from '../../../kubernetes/api/manifest.ts';
-import { anyApi } from '../../../operation/connections.ts';
-import type { Run } from '../../../operation/run.ts';
 import { pkiInventory } from '../../../pki/inventory.ts';
 import type { Pki } from '../../../pki/pki.ts';
 import {
@@ -13,6 +11,8 @@ import {
 } from '../../../rollout/objects/kubelet-requests.ts';
 import { planChanges } from '../../../rollout/plan/has-changes.ts';
 import type { ObjectChange } from '../../../rollout/plan/types.ts';
+import { anyApi } from '../../../session/connections.ts';
+import type { Run } from '../../../session/run.ts';
 import { inOrderOf } from '../../../util/order.ts';
 import { scaled } from '../../../util/timeouts.ts';
 import { type CheckResult, checkResult, waitFor } from '../../../util/wait.ts';

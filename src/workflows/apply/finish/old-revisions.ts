@@ -1,9 +1,9 @@
-import { fileAt } from '../../../changes/renewal.ts';
 import type { ManagedNode } from '../../../health/connect/managed-node.ts';
 import { revisionsWithExtension, revisionsWithRemovedTrust } from '../../../health/state/generations.ts';
 import { withNodeLocks } from '../../../machines/node-locks.ts';
 import { EXTENSION_TIMER } from '../../../render/layout.ts';
 import { runOrSkip, type SkipNode } from '../../../rollout/take-steps.ts';
+import { fileAt } from '../../../rules/renewal.ts';
 import { MACHINES_AT_ONCE, mapConcurrent } from '../../../util/concurrency.ts';
 import { count, groupByKey } from '../../../util/text.ts';
 import type { TaskInput } from '../input.ts';

@@ -1,5 +1,5 @@
 import { existsSync } from 'node:fs';
-import { describePodChanges, planServeFolder, servedData, serveFolder } from '../../../operation/served-pods.ts';
+import { describePodChanges, planServeFolder, servedData, serveFolder } from '../../../directory/write/served-pods.ts';
 import { BootstrapError } from '../../../util/errors.ts';
 import { count, textsByName } from '../../../util/text.ts';
 import type { TaskInput } from '../input.ts';

@@ -1,5 +1,6 @@
 import type { ApiClient } from '../../../clients/api-client.ts';
 import { allNodes, type ClusterNode } from '../../../config/cluster.ts';
+import { type Loss, rejectUnplannedLosses } from '../../../directory/losses.ts';
 import { ETCD_MANIFEST } from '../../../health/connect/managed-node.ts';
 import type { EtcdMemberView } from '../../../health/etcd/quorum.ts';
 import { listNodes, readNode } from '../../../health/state/node-objects.ts';
@@ -8,20 +9,19 @@ import { type Node, nodeAddresses } from '../../../kubernetes/api/objects.ts';
 import type { NodeAgent } from '../../../machines/agent.ts';
 import { withNodeLocks } from '../../../machines/node-locks.ts';
 import type { Permit } from '../../../machines/permit.ts';
-import { readyApi } from '../../../operation/connections.ts';
-import { type Loss, rejectUnplannedLosses } from '../../../operation/losses.ts';
+import { etcdSetting, processOf } from '../../../render/manifests/process.ts';
+import { removeEtcdMember } from '../../../rollout/control-plane/change-members.ts';
+import { disruptNode, only } from '../../../rollout/disrupt-node.ts';
+import { drainNode, removeNodeObject } from '../../../rollout/drain.ts';
+import type { PlanPart } from '../../../rollout/plan/types.ts';
+import { readyApi } from '../../../session/connections.ts';
 import {
   type MachineData,
   machineDataLines,
   machineLosses,
   NO_MACHINE_DATA,
   readMachineData,
-} from '../../../operation/machine-losses.ts';
-import { etcdSetting, processOf } from '../../../render/manifests/process.ts';
-import { removeEtcdMember } from '../../../rollout/control-plane/change-members.ts';
-import { disruptNode, only } from '../../../rollout/disrupt-node.ts';
-import { drainNode, removeNodeObject } from '../../../rollout/drain.ts';
-import type { PlanPart } from '../../../rollout/plan/types.ts';
+} from '../../../session/machine-losses.ts';
 import { mapConcurrent } from '../../../util/concurrency.ts';
 import type { TaskContext } from '../context.ts';
 import type { TaskInput } from '../input.ts';

@@ -1,4 +1,3 @@
-import { behaviourOf } from '../../../changes/releases.ts';
 import type { ApiClient } from '../../../clients/api-client.ts';
 import type { ManagedNode } from '../../../health/connect/managed-node.ts';
 import { readKubeletLease } from '../../../health/readiness/heartbeat.ts';
@@ -6,8 +5,6 @@ import { nodeNameOf, PATHS } from '../../../kubernetes/api/objects.ts';
 import { releaseOf } from '../../../kubernetes/versions/version.ts';
 import { withNodeLocks } from '../../../machines/node-locks.ts';
 import type { Permit } from '../../../machines/permit.ts';
-import { type Connections, readyApi } from '../../../operation/connections.ts';
-import type { Run } from '../../../operation/run.ts';
 import { COMPONENT_MANIFESTS } from '../../../render/layout.ts';
 import { processOf } from '../../../render/manifests/process.ts';
 import { controlPlaneChecks } from '../../../rollout/control-plane/steps.ts';
@@ -18,6 +15,9 @@ import { buildTestAction, MIN_READY_MS, type NodeChecks, type NodeTests } from '
 import { takeSteps } from '../../../rollout/take-steps.ts';
 import { createWorkerChecks } from '../../../rollout/workers/check-pods.ts';
 import { atOnce } from '../../../rollout/workers/plan.ts';
+import { behaviourOf } from '../../../rules/releases.ts';
+import { type Connections, readyApi } from '../../../session/connections.ts';
+import type { Run } from '../../../session/run.ts';
 import { BootstrapError, errorTextOn } from '../../../util/errors.ts';
 import { anyTimedOut, pendingLine } from '../../../util/failed-check.ts';
 import { jsonText } from '../../../util/json.ts';

@@ -23,7 +23,7 @@ import type { ApiTaskInput } from '../input.ts';
 import { openApiWithObjectLock } from '../objects/api-objects.ts';
 import { alwaysRun, defineApiTask } from '../task.ts';
 
-/** Completes control-plane nodes whose user-data had no room for their timers (src/publish/user-data/upkeep.ts). */
+/** Completes control-plane nodes whose user-data had no room for their timers (src/output/user-data/upkeep.ts). */
 
 /** What a node reports, in base64, if it cannot install the files. */
 const ERROR = 'bootstrap/upkeep-error';
@@ -85,7 +85,7 @@ async function sendFiles(context: ApiTaskContext, input: ApiTaskInput, direct: A
     return;
   }
 
-  const { upkeepAnnotations } = await import('../../../publish/user-data/upkeep-script.ts');
+  const { upkeepAnnotations } = await import('../../../output/user-data/upkeep-script.ts');
   const { fileSets } = renderCluster(cluster, rendered.identities, loaded.context);
   const uploads = await prepareUploads(context.run, input, instance);
   const common = { BY: thisUser(), GENERATIONS: generationsText(rendered.trust.generations) };

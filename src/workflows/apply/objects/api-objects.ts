@@ -5,10 +5,6 @@ import { CLUSTER_INFO } from '../../../health/endpoints/clients.ts';
 import { CONFIG_MAP_PATH } from '../../../health/state/bootstrap-config-map.ts';
 import { generationsObject } from '../../../health/state/generations.ts';
 import { isTurnedOff } from '../../../machines/node-facts.ts';
-import { readyApi } from '../../../operation/connections.ts';
-import { type LockedApi, lockedApi } from '../../../operation/object-lock.ts';
-import { rejectIfApiIsNewer } from '../../../operation/open-cluster.ts';
-import type { Run } from '../../../operation/run.ts';
 import { type ClusterObject, type ClusterObjects, isCoreDns, objectPath } from '../../../render/cluster/object.ts';
 import {
   type ApplyObjectsOptions,
@@ -20,6 +16,10 @@ import { diffObjects } from '../../../rollout/objects/diff-objects.ts';
 import { notRegistered } from '../../../rollout/objects/mark-nodes.ts';
 import { nodeChanges } from '../../../rollout/plan/has-changes.ts';
 import type { ObjectChange, Plan } from '../../../rollout/plan/types.ts';
+import { readyApi } from '../../../session/connections.ts';
+import { type LockedApi, lockedApi } from '../../../session/object-lock.ts';
+import { rejectIfApiIsNewer } from '../../../session/open-cluster.ts';
+import type { Run } from '../../../session/run.ts';
 import { scaled } from '../../../util/timeouts.ts';
 import { objectsOf } from '../../desired/objects.ts';
 import { pauseUntestedDaemonSet } from '../change.ts';

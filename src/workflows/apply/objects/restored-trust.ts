@@ -2,8 +2,6 @@ import { CLUSTER_INFO_PATH, findUntrustedOnNode } from '../../../health/certific
 import { ownWorkloads } from '../../../health/checks/network/pods.ts';
 import type { Workload } from '../../../health/pods/workload-rollout.ts';
 import { decodeBase64 } from '../../../kubernetes/api/objects.ts';
-import { readyApi } from '../../../operation/connections.ts';
-import type { Run } from '../../../operation/run.ts';
 import { openPlainStore } from '../../../pki/store.ts';
 import { serverTrustOf } from '../../../pki/trust/chain.ts';
 import { isRemoved, readClusterTrust } from '../../../pki/trust/retired.ts';
@@ -13,6 +11,8 @@ import { API_SERVER_CERTIFICATE } from '../../../render/layout.ts';
 import { withoutGates } from '../../../rollout/disrupt-node.ts';
 import { restartWorkloads } from '../../../rollout/objects/restart-workloads.ts';
 import { waitForRootCas } from '../../../rollout/objects/wait-for-trust.ts';
+import { readyApi } from '../../../session/connections.ts';
+import type { Run } from '../../../session/run.ts';
 import { scaled } from '../../../util/timeouts.ts';
 import type { TaskContext } from '../context.ts';
 import { RESETTING, resetNetwork } from '../finish/restored-network.ts';

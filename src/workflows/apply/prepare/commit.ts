@@ -1,7 +1,7 @@
 import type { ObjectApi } from '../../../clients/api-retry.ts';
 import { ignoreProbeError } from '../../../clients/probe-error.ts';
 import { annotateRecord, recordAnnotation } from '../../../health/state/bootstrap-config-map.ts';
-import { anyApi } from '../../../operation/connections.ts';
+import { anyApi } from '../../../session/connections.ts';
 import { BootstrapError } from '../../../util/errors.ts';
 import { runProgram } from '../../../util/run-program.ts';
 import { isoSeconds } from '../../../util/text.ts';

@@ -6,12 +6,12 @@ import {
 } from '../../../kubernetes/versions/containerd-releases.ts';
 import { VERSIONS } from '../../../kubernetes/versions/default-versions.ts';
 import { withNodeLocks } from '../../../machines/node-locks.ts';
-import { readyApi } from '../../../operation/connections.ts';
-import type { Run } from '../../../operation/run.ts';
 import { prepareArguments, rejectsSwap } from '../../../render/machine/machine-options.ts';
 import { withoutGates } from '../../../rollout/disrupt-node.ts';
 import { drainBlockers } from '../../../rollout/drain.ts';
 import type { PlanPart } from '../../../rollout/plan/types.ts';
+import { readyApi } from '../../../session/connections.ts';
+import type { Run } from '../../../session/run.ts';
 import { mapConcurrent } from '../../../util/concurrency.ts';
 import { BootstrapError } from '../../../util/errors.ts';
 import { bytesInWords, count, groupByKey, listed, textsByName } from '../../../util/text.ts';

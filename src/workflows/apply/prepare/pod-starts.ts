@@ -1,5 +1,3 @@
-import { otherRuntime } from '../../../changes/node.ts';
-import { runningWith } from '../../../changes/running.ts';
 import { failingComponents } from '../../../health/components/failing-processes.ts';
 import type { ManagedNode } from '../../../health/connect/managed-node.ts';
 import { runtimeOf } from '../../../health/state/node-state.ts';
@@ -10,6 +8,8 @@ import { restartsRuntime } from '../../../rollout/plan/has-changes.ts';
 import { listReplacedPods, mayCure, onlyRenews } from '../../../rollout/plan/pod-restarts.ts';
 import type { NodePlan } from '../../../rollout/plan/types.ts';
 import { findStartProblem } from '../../../rollout/runtime.ts';
+import { otherRuntime } from '../../../rules/node.ts';
+import { runningWith } from '../../../rules/running.ts';
 import { nothingChanged } from '../../../util/changed.ts';
 import { MACHINES_AT_ONCE, mapConcurrent } from '../../../util/concurrency.ts';
 import { BootstrapError, unlessRejected } from '../../../util/errors.ts';

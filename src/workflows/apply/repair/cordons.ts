@@ -1,9 +1,9 @@
 import type { ApiClient } from '../../../clients/api-client.ts';
 import { CONFIG_MAP_PATH } from '../../../health/state/bootstrap-config-map.ts';
 import { type ApiEvent, PATHS } from '../../../kubernetes/api/objects.ts';
-import { anyApi, readyApi } from '../../../operation/connections.ts';
-import { type HistoryEntry, historyIn } from '../../../operation/history.ts';
 import { cordonNode } from '../../../rollout/drain.ts';
+import { anyApi, readyApi } from '../../../session/connections.ts';
+import { type HistoryEntry, historyIn } from '../../../session/history.ts';
 import { pause } from '../../../util/concurrency.ts';
 import { unlessRejected } from '../../../util/errors.ts';
 import type { TaskContext } from '../context.ts';

@@ -2,7 +2,7 @@ import { type Problem, withSubject } from '../../../health/causes/diagnose.ts';
 import type { CauseName } from '../../../health/causes/table.ts';
 import { statusOf } from '../../../health/checks/status/status-of.ts';
 import { type NodeState, runtimeOf } from '../../../health/state/node-state.ts';
-import { newClusterState } from '../../../operation/connections.ts';
+import { newClusterState } from '../../../session/connections.ts';
 import { MACHINES_AT_ONCE, mapConcurrent } from '../../../util/concurrency.ts';
 import { BootstrapError } from '../../../util/errors.ts';
 import { valueIfKnown } from '../../../util/fact.ts';

@@ -1,5 +1,4 @@
-import { findKeyFile, findKeyFileToKeep } from '../../../changes/own-keys.ts';
-import { runningWith } from '../../../changes/running.ts';
+import type { RenderedDirectory } from '../../../directory/cluster-directory.ts';
 import { factsRequest, type ManagedNode } from '../../../health/connect/managed-node.ts';
 import {
   type DirectoryTrust,
@@ -12,13 +11,14 @@ import type { NodeFacts } from '../../../machines/node-facts.ts';
 import { newestRevision } from '../../../machines/node-facts.ts';
 import { revisionFiles } from '../../../machines/revisions.ts';
 import type { NodeFile } from '../../../node-files/node-files.ts';
-import type { RenderedDirectory } from '../../../operation/cluster-directory.ts';
 import { storedUnencrypted } from '../../../pki/secrets/encryption.ts';
-import { loadOwnKeys } from '../../../rollout/changes/cluster-change.ts';
 import type { RolloutRequest } from '../../../rollout/control-plane/plan.ts';
+import { loadOwnKeys } from '../../../rollout/evidence/cluster-change.ts';
 import { findRenewedPaths, isOnlyRenewal } from '../../../rollout/renewals.ts';
 import { planNodeChanges, type SurveyedNode, surveyNode } from '../../../rollout/survey.ts';
 import type { SkipNode } from '../../../rollout/take-steps.ts';
+import { findKeyFile, findKeyFileToKeep } from '../../../rules/own-keys.ts';
+import { runningWith } from '../../../rules/running.ts';
 import { BootstrapError } from '../../../util/errors.ts';
 import { listed } from '../../../util/text.ts';
 import { rejectMovedContainerdDirs } from '../check/runtime-places.ts';

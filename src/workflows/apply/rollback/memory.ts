@@ -1,10 +1,10 @@
-import { isOfPki, withoutDigests } from '../../../changes/renewal.ts';
 import { allNodes } from '../../../config/cluster.ts';
 import { annotateRecord, type RecordAnnotation, recordAnnotation } from '../../../health/state/bootstrap-config-map.ts';
 import { readManifest } from '../../../kubernetes/api/manifest.ts';
 import type { NodeFile } from '../../../node-files/node-files.ts';
-import { readyApi } from '../../../operation/connections.ts';
 import { workloads } from '../../../render/cluster/cluster-objects.ts';
+import { isOfPki, withoutDigests } from '../../../rules/renewal.ts';
+import { readyApi } from '../../../session/connections.ts';
 import { MACHINES_AT_ONCE, mapConcurrent } from '../../../util/concurrency.ts';
 import { unlessRejected } from '../../../util/errors.ts';
 import { type Json, jsonText, parseJson, textAt } from '../../../util/json.ts';

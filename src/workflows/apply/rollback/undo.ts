@@ -1,7 +1,7 @@
-import { RejectedChange } from '../../../changes/reject-changes.ts';
 import { factsRequest, readReachable } from '../../../health/connect/managed-node.ts';
 import { findRenewedPaths, isOnlyRenewal } from '../../../rollout/renewals.ts';
 import { describeKeptFiles } from '../../../rollout/roll-back-node.ts';
+import { RejectedChange } from '../../../rules/reject-changes.ts';
 import { mapConcurrent } from '../../../util/concurrency.ts';
 import { BootstrapError, errorText } from '../../../util/errors.ts';
 import { inOrderOf } from '../../../util/order.ts';

@@ -1,8 +1,8 @@
-import { runningWith } from '../../../changes/running.ts';
 import { type Problem, withSubject } from '../../../health/causes/diagnose.ts';
-import { refreshAll } from '../../../operation/connections.ts';
-import { relievesAlarm } from '../../../rollout/changes/quota.ts';
+import { relievesAlarm } from '../../../rollout/evidence/quota.ts';
 import { planChanges } from '../../../rollout/plan/has-changes.ts';
+import { runningWith } from '../../../rules/running.ts';
+import { refreshAll } from '../../../session/connections.ts';
 import { BootstrapError } from '../../../util/errors.ts';
 import type { TaskContext } from '../context.ts';
 import { editTasks, replaceTask } from '../edit-tasks.ts';

@@ -1,4 +1,3 @@
-import { isOfPki } from '../../../changes/renewal.ts';
 import { OWN_PODS } from '../../../health/causes/cause.ts';
 import { hasClientsToMove } from '../../../health/endpoints/reach.ts';
 import { kubeletConfigIn } from '../../../health/pods/desired.ts';
@@ -10,6 +9,7 @@ import { objectName } from '../../../render/cluster/object.ts';
 import { KUBELET_CONFIG, KUBELET_DROP_IN, POD_COMPONENTS } from '../../../render/layout.ts';
 import { processChanges } from '../../../rollout/plan/has-changes.ts';
 import type { Plan } from '../../../rollout/plan/types.ts';
+import { isOfPki } from '../../../rules/renewal.ts';
 import { below, isMap, jsonText, sameJson, textAt } from '../../../util/json.ts';
 import { sha256 } from '../../../util/sha256.ts';
 import type { NodeChange } from '../../smoke-test/session.ts';

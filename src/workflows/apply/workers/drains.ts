@@ -1,7 +1,7 @@
-import { type Connections, readyApi } from '../../../operation/connections.ts';
-import type { Run } from '../../../operation/run.ts';
 import { drainBlockers, drainNode, uncordonNode } from '../../../rollout/drain.ts';
 import type { NodeDrainer } from '../../../rollout/step.ts';
+import { type Connections, readyApi } from '../../../session/connections.ts';
+import type { Run } from '../../../session/run.ts';
 import { mapConcurrent } from '../../../util/concurrency.ts';
 import { BootstrapError, errorText } from '../../../util/errors.ts';
 import type { TaskInput } from '../input.ts';

@@ -1,11 +1,11 @@
-import type { DesiredPool } from '../../../changes/pools.ts';
 import type { ReadingApi } from '../../../clients/api-client.ts';
 import { retryFor, retryingApi } from '../../../clients/api-retry.ts';
+import type { RenderedCluster } from '../../../directory/cluster-directory.ts';
 import { listNodes } from '../../../health/state/node-objects.ts';
 import type { PoolRecord } from '../../../health/state/pool-record.ts';
-import type { RenderedCluster } from '../../../operation/cluster-directory.ts';
-import type { LockedApi } from '../../../operation/object-lock.ts';
-import type { Run } from '../../../operation/run.ts';
+import type { DesiredPool } from '../../../rules/pools.ts';
+import type { LockedApi } from '../../../session/object-lock.ts';
+import type { Run } from '../../../session/run.ts';
 import { scaled } from '../../../util/timeouts.ts';
 import type { ReplacementProgram } from './program.ts';
 import { type Worker, workersOf } from './workers.ts';

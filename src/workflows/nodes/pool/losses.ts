@@ -1,9 +1,9 @@
+import { rejectLosses, rejectUnplannedLosses } from '../../../directory/losses.ts';
 import { fullName } from '../../../kubernetes/api/manifest.ts';
 import { selectsNode } from '../../../kubernetes/api/node-selector.ts';
 import { isServing } from '../../../kubernetes/api/objects.ts';
-import { rejectLosses, rejectUnplannedLosses } from '../../../operation/losses.ts';
-import { type MachineData, machineLosses, readMachineData } from '../../../operation/machine-losses.ts';
 import { evictablePods } from '../../../rollout/drain.ts';
+import { type MachineData, machineLosses, readMachineData } from '../../../session/machine-losses.ts';
 import { BootstrapError } from '../../../util/errors.ts';
 import { listed } from '../../../util/text.ts';
 import { lostLabelAdvice } from './await-work.ts';

@@ -1,11 +1,15 @@
-import { poolLabels, replacementTaint } from '../../../changes/pools.ts';
+import { type ClusterDirectory, renderInMemory } from '../../../directory/cluster-directory.ts';
+import { type Checkout, readCheckout } from '../../../directory/git/checkout.ts';
+import { LossError } from '../../../directory/losses.ts';
+import { desiredPools } from '../../../directory/pools.ts';
 import { EMPTY_RECORD, readPoolRecord, writePoolRecord } from '../../../health/state/pool-record.ts';
-import { type Checkout, readCheckout } from '../../../operation/checkout.ts';
-import { type ClusterDirectory, renderInMemory } from '../../../operation/cluster-directory.ts';
-import { LossError } from '../../../operation/losses.ts';
-import { type MachineData, machineLosses } from '../../../operation/machine-losses.ts';
-import { lockedApi, POOLS, withObjectLock } from '../../../operation/object-lock.ts';
-import { type RecordChange, withDirectApiChange } from '../../../operation/open-cluster.ts';
+import { GATE_SECONDS } from '../../../rollout/control-plane/gates.ts';
+import { setTaint, uncordonNode } from '../../../rollout/drain.ts';
+import { atOnce, type MaxUnavailable } from '../../../rollout/workers/plan.ts';
+import { poolLabels, replacementTaint } from '../../../rules/pools.ts';
+import { type MachineData, machineLosses } from '../../../session/machine-losses.ts';
+import { lockedApi, POOLS, withObjectLock } from '../../../session/object-lock.ts';
+import { type RecordChange, withDirectApiChange } from '../../../session/open-cluster.ts';
 import {
   findNewerVersion,
   newerPoolTexts,
@@ -13,12 +17,8 @@ import {
   readPoolHistory,
   recordPoolVersion,
   versionOf,
-} from '../../../operation/pool-history.ts';
-import { desiredPools } from '../../../operation/pools.ts';
-import type { Run } from '../../../operation/run.ts';
-import { GATE_SECONDS } from '../../../rollout/control-plane/gates.ts';
-import { setTaint, uncordonNode } from '../../../rollout/drain.ts';
-import { atOnce, type MaxUnavailable } from '../../../rollout/workers/plan.ts';
+} from '../../../session/pool-history.ts';
+import type { Run } from '../../../session/run.ts';
 import { mapConcurrent } from '../../../util/concurrency.ts';
 import { BootstrapError, errorText, unlessRejected } from '../../../util/errors.ts';
 import { isMap, parseJson } from '../../../util/json.ts';

@@ -1,3 +1,8 @@
+import { type Cluster, nodeNames } from '../../../config/cluster.ts';
+import type { Machine } from '../../../health/state/pool-record.ts';
+import { nameOf } from '../../../kubernetes/api/manifest.ts';
+import { isReady, type Node, nodeAddresses, uidOf } from '../../../kubernetes/api/objects.ts';
+import { releaseOf } from '../../../kubernetes/versions/version.ts';
 import {
   comparesVersion,
   type DesiredPool,
@@ -9,12 +14,7 @@ import {
   reasonsText,
   replacementTaint,
   workerState,
-} from '../../../changes/pools.ts';
-import { type Cluster, nodeNames } from '../../../config/cluster.ts';
-import type { Machine } from '../../../health/state/pool-record.ts';
-import { nameOf } from '../../../kubernetes/api/manifest.ts';
-import { isReady, type Node, nodeAddresses, uidOf } from '../../../kubernetes/api/objects.ts';
-import { releaseOf } from '../../../kubernetes/versions/version.ts';
+} from '../../../rules/pools.ts';
 
 /** A Node, as the replacement of one pool sees it. */
 export interface Worker extends Machine {

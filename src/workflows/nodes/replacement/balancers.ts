@@ -1,12 +1,12 @@
 import { type ApiView, hasStoppedReporting } from '../../../health/state/through-api.ts';
 import { readManifest } from '../../../kubernetes/api/manifest.ts';
 import type { NodeFiles } from '../../../node-files/node-files.ts';
-import type { Run } from '../../../operation/run.ts';
 import { manifestPath } from '../../../render/draft-node.ts';
 import { INPUTS_DIGEST } from '../../../render/manifests/stamp.ts';
 import { nameOnNode } from '../../../render/static-pods/static-pod.ts';
 import { isAt } from '../../../rollout/control-plane/members.ts';
 import type { PreparationStep } from '../../../rollout/control-plane/replacement.ts';
+import type { Run } from '../../../session/run.ts';
 import { BootstrapError } from '../../../util/errors.ts';
 import { type Json, textAt } from '../../../util/json.ts';
 import { listed } from '../../../util/text.ts';

@@ -1,7 +1,7 @@
-import { asErrors } from '../../../changes/unsafe-settings.ts';
 import { clusterFileError } from '../../../config/load.ts';
-import type { ClusterDirectory } from '../../../operation/cluster-directory.ts';
+import type { ClusterDirectory } from '../../../directory/cluster-directory.ts';
 import type { Plan } from '../../../rollout/plan/types.ts';
+import { asErrors } from '../../../rules/unsafe-settings.ts';
 
 /**
  * A replacement needs no exceptions, but it also installs the pending edits on the other nodes.

@@ -1,10 +1,10 @@
 import { deleteObject, pendingIfSilent, retryFor } from '../../../clients/api-retry.ts';
 import { addLearner, moveLeader, removeMember } from '../../../clients/etcd-client.ts';
 import { nodeNameOf, PATHS } from '../../../kubernetes/api/objects.ts';
-import type { Run } from '../../../operation/run.ts';
 import { GATE_SECONDS } from '../../../rollout/control-plane/gates.ts';
 import { nextPreparationStep } from '../../../rollout/control-plane/replacement.ts';
 import { removeNodeObject } from '../../../rollout/drain.ts';
+import type { Run } from '../../../session/run.ts';
 import { BootstrapError } from '../../../util/errors.ts';
 import { anyTimedOut, type Pending, pendingLine } from '../../../util/failed-check.ts';
 import { checkResult, waitFor } from '../../../util/wait.ts';

@@ -1,8 +1,8 @@
 import { hasStoppedReporting } from '../../../health/state/through-api.ts';
-import type { MachineData } from '../../../operation/machine-losses.ts';
-import type { LockedApi } from '../../../operation/object-lock.ts';
-import type { Run } from '../../../operation/run.ts';
 import { type Blocked, nextPreparationStep, type PreparationStep } from '../../../rollout/control-plane/replacement.ts';
+import type { MachineData } from '../../../session/machine-losses.ts';
+import type { LockedApi } from '../../../session/object-lock.ts';
+import type { Run } from '../../../session/run.ts';
 import { BootstrapError } from '../../../util/errors.ts';
 import { scaled } from '../../../util/timeouts.ts';
 import { checkResult, waitFor } from '../../../util/wait.ts';

@@ -1,12 +1,12 @@
 import { isDeepStrictEqual } from 'node:util';
 import { retryFor } from '../../../clients/api-retry.ts';
+import { type RenderedCluster, renderClusterDirectory } from '../../../directory/cluster-directory.ts';
+import { rosterOf } from '../../../directory/write/certificates.ts';
 import { generationsObject } from '../../../health/state/generations.ts';
-import { type RenderedCluster, renderClusterDirectory } from '../../../operation/cluster-directory.ts';
-import { rosterOf } from '../../../operation/directory/certificates.ts';
-import type { Run } from '../../../operation/run.ts';
 import { addGeneration } from '../../../pki/records/generation.ts';
 import { REPLACEMENT, REPLACEMENT_OF, type Replacement, writeReplacement } from '../../../pki/records/replacement.ts';
 import { applyObjects } from '../../../rollout/objects/apply-objects.ts';
+import type { Run } from '../../../session/run.ts';
 import { thisUser } from '../../../util/lock.ts';
 import { scaled } from '../../../util/timeouts.ts';
 import type { LockedAccess, PlanWithChange } from './plan.ts';

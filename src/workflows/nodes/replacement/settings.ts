@@ -1,16 +1,16 @@
-import type { Replacement } from '../../../changes/new-machines.ts';
-import { providersIn } from '../../../changes/own-keys.ts';
-import { rejectAll } from '../../../changes/reject-changes.ts';
-import { findRejections } from '../../../changes/rules.ts';
-import { runningWith } from '../../../changes/running.ts';
+import type { RenderedCluster } from '../../../directory/cluster-directory.ts';
+import { rosterOf } from '../../../directory/write/certificates.ts';
 import { storedWith } from '../../../health/etcd/stored-encryption.ts';
 import { readApiRecord } from '../../../health/state/generations.ts';
-import type { RenderedCluster } from '../../../operation/cluster-directory.ts';
-import { rosterOf } from '../../../operation/directory/certificates.ts';
 import { endsWithState } from '../../../pki/records/generation.ts';
 import { readJournal } from '../../../pki/rotation/overlay.ts';
-import { observeFirewalls } from '../../../rollout/changes/firewalls.ts';
-import { readNetwork } from '../../../rollout/changes/network-objects.ts';
+import { observeFirewalls } from '../../../rollout/evidence/firewalls.ts';
+import { readNetwork } from '../../../rollout/evidence/network-objects.ts';
+import type { Replacement } from '../../../rules/new-machines.ts';
+import { providersIn } from '../../../rules/own-keys.ts';
+import { rejectAll } from '../../../rules/reject-changes.ts';
+import { findRejections } from '../../../rules/rules.ts';
+import { runningWith } from '../../../rules/running.ts';
 import {
   type ObservedReplacement,
   otherVoter,

@@ -1,12 +1,12 @@
-import type { RenderedCluster } from '../../../operation/cluster-directory.ts';
-import type { Run } from '../../../operation/run.ts';
-import { bucketOf } from '../../../publish/user-data/user-data.ts';
+import type { RenderedCluster } from '../../../directory/cluster-directory.ts';
+import { openUploads } from '../../../output/user-data/bucket.ts';
+import { bucketOf } from '../../../output/user-data/user-data.ts';
+import { findForgottenMerges } from '../../../output/user-data/workflow/earlier-merges.ts';
+import { findOversizedReplacement } from '../../../output/user-data/workflow/room.ts';
+import { userDataSettings } from '../../../output/user-data/workflow/settings.ts';
+import type { Run } from '../../../session/run.ts';
 import { nothingChanged } from '../../../util/changed.ts';
 import { BootstrapError } from '../../../util/errors.ts';
-import { openUploads } from '../../uploads.ts';
-import { findForgottenMerges } from '../../user-data/earlier-merges.ts';
-import { findOversizedReplacement } from '../../user-data/room.ts';
-import { userDataSettings } from '../../user-data/settings.ts';
 import type { ReplacementPlan } from './plan.ts';
 
 /**

@@ -1,7 +1,6 @@
-import { renderClusterDirectory, renderIfPossible } from '../../../operation/cluster-directory.ts';
-import { inventoryOf } from '../../../operation/directory/certificates.ts';
-import { withOptionalApi } from '../../../operation/open-cluster.ts';
-import { renewServedCertificate } from '../../../operation/served-pods.ts';
+import { renderClusterDirectory, renderIfPossible } from '../../../directory/cluster-directory.ts';
+import { inventoryOf } from '../../../directory/write/certificates.ts';
+import { renewServedCertificate } from '../../../directory/write/served-pods.ts';
 import { stillMissing } from '../../../pki/external/requests.ts';
 import {
   changesSigner,
@@ -22,6 +21,7 @@ import { writeJournal } from '../../../pki/rotation/prepare.ts';
 import type { PkiStore } from '../../../pki/store.ts';
 import { manifestPath } from '../../../render/draft-node.ts';
 import { missingPins } from '../../../render/own-images.ts';
+import { withOptionalApi } from '../../../session/open-cluster.ts';
 import { BootstrapError } from '../../../util/errors.ts';
 import { pendingText } from '../../../util/failed-check.ts';
 import { count, listed } from '../../../util/text.ts';

@@ -1,14 +1,14 @@
 import { join } from 'node:path';
-import { replaceAdvice } from '../../../changes/pools.ts';
 import { s3Of } from '../../../config/cluster.ts';
+import type { PhaseChanges } from '../../../directory/phase-changes.ts';
 import { AUTHENTICATION } from '../../../health/certificates/held.ts';
-import type { PhaseChanges } from '../../../operation/phase-changes.ts';
+import { DELIVERY } from '../../../output/files/nodes-directory.ts';
 import { changesSigner, currentRecord, isRollback, removesTrust } from '../../../pki/rotation/journal.ts';
 import { isEncrypted } from '../../../pki/store.ts';
-import { DELIVERY } from '../../../publish/directory.ts';
 import { clusterObjects } from '../../../render/cluster/cluster-objects.ts';
 import { isCoreDns } from '../../../render/cluster/object.ts';
 import { type MountingPod, restartCommandOf, runtimeNameOf } from '../../../render/static-pods/mounting-pods.ts';
+import { replaceAdvice } from '../../../rules/pools.ts';
 import { readAsset } from '../../../util/assets.ts';
 import { shellQuoted } from '../../../util/posix-quote.ts';
 import { groupByKey, isoSeconds, listed } from '../../../util/text.ts';

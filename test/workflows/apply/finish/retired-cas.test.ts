@@ -12,10 +12,10 @@ import { unreachableNode } from '../../../../src/health/state/node-state.ts';
 import { openPlainStore } from '../../../../src/pki/store.ts';
 import { readClusterTrust } from '../../../../src/pki/trust/retired.ts';
 import { removeRetiredFromApi } from '../../../../src/workflows/apply/finish/retired-cas.ts';
+import { copies } from '../../../output/script/copies.ts';
 import { filesOf } from '../../../support/cli.ts';
 import { objectsServer } from '../../../support/objects-server.ts';
 import { clusterOf } from '../../../support/render-fixtures.ts';
-import { copies } from '../../delivery/copies.ts';
 import { madeAuthority } from '../../rotation/authorities.ts';
 
 const FIELD = 'requestheader-client-ca-file';

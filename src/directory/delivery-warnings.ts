@@ -1,0 +1,71 @@
+import { describeRestartRisks } from '../kubernetes/kubelet/restart-risks.ts';
+import { KUBELET_CONFIG, KUBELET_DROP_IN } from '../render/layout.ts';
+import { summarizeByKind } from '../rules/reject-changes.ts';
+import type { Rejection } from '../rules/rejection.ts';
+import { type Diagnostic, warning } from '../util/errors.ts';
+import type { RenderedCluster } from './cluster-directory.ts';
+import {
+  changedNodes,
+  compareSettings,
+  findBlockers,
+  type InstalledSettings,
+  installedFile,
+  previousSettings,
+  readInstalled,
+} from './records/installed-settings.ts';
+
+/** A warning of a change that a rule rejects if the cluster is running. */
+export type RuleWarning = Diagnostic & { readonly rejection: Rejection };
+
+/** Warns of changes since the last rendering that copying `nodes/` cannot make on a running cluster. */
+export async function warnOfCopying(source: RenderedCluster): Promise<readonly RuleWarning[]> {
+  if (!hasChanges(source)) return [];
+
+  const previous = previousSettings(source);
+  const changed = changedNodes(source);
+  const ofAll = compareSettings(previous, source);
+  const comparison = { ...ofAll, nodes: ofAll.nodes.map((each) => ({ ...each, isChosen: changed.has(each.node) })) };
+
+  const found = await findBlockers('copy', source, comparison, previous.objects);
+  return asWarnings('copying files', found);
+}
+
+/**
+ * Like {@link warnOfCopying}, for machines that boot with new user-data. Nothing checks user-data later, so every run warns.
+ * @param before the result of `readInstalled` before the rendering, which deletes that file if the change was undone
+ */
+export async function warnOfBooting(
+  source: RenderedCluster,
+  before?: InstalledSettings,
+): Promise<readonly RuleWarning[]> {
+  const { space } = source;
+  const kept = readInstalled(space);
+  if (!kept && !before && !hasChanges(source)) return [];
+
+  const installed = kept ?? before ?? previousSettings(source);
+  const found = await findBlockers('user-data', source, compareSettings(installed, source), installed.objects);
+  const hint =
+    kept && `if the cluster does not exist yet, or already has this change, delete ${space.show(installedFile(space))}`;
+  return asWarnings('user-data', found, hint);
+}
+
+/** Warns of kubelet settings since the last rendering that can be copied, but that harm some nodes. */
+export function warnOfKubeletRestarts(source: RenderedCluster): readonly Diagnostic[] {
+  const changesKubelet = source.rendered.nodes.changes.some(
+    ({ path, before }) => before && (path.endsWith(KUBELET_CONFIG) || path.endsWith(KUBELET_DROP_IN)),
+  );
+  if (!changesKubelet) return [];
+
+  const changed = changedNodes(source);
+  const { nodes } = compareSettings(previousSettings(source), source);
+  return describeRestartRisks(nodes.filter(({ node }) => changed.has(node))).map((text) => warning(text));
+}
+
+const hasChanges = ({ loaded, rendered }: RenderedCluster): boolean =>
+  !loaded.context.onlyCertificates && (rendered.nodes.changes.length > 0 || Boolean(rendered.objects?.length));
+
+const asWarnings = (means: string, found: readonly Rejection[], hint?: string): readonly RuleWarning[] =>
+  summarizeByKind(found).map(({ rejection, text }) => ({
+    ...warning(`if the cluster is running, ${means} cannot change ${text}`, hint),
+    rejection,
+  }));

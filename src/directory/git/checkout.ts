@@ -1,0 +1,92 @@
+import { existsSync, statSync } from 'node:fs';
+import { dirname, join, relative } from 'node:path';
+import { git, workTreeRoot } from '../../util/git.ts';
+import { sha256 } from '../../util/sha256.ts';
+import type { ClusterDirectory } from '../cluster-directory.ts';
+import { inputPaths, optionalInputPaths } from '../load/input-digest.ts';
+
+/** Which version of the user's files a command has run with. A type, so that it can be stored as JSON. */
+export type Checkout = {
+  /** Seconds since 1970: the time of the commit, or of the last edit if the files are not committed. */
+  readonly time: number;
+  /** The last commit that has changed these files; undefined without git. */
+  readonly commit?: string;
+  readonly isModified: boolean;
+  /** These two identify the commit after a rebase or a squash: its author date, and a digest of the user's files in it. */
+  readonly authored?: number;
+  readonly files?: string;
+};
+
+/** The submodule that has this file, but not the cluster directory. Commits only record its version. */
+function submoduleOf(path: string, clusterDir: string): string | undefined {
+  const parent = dirname(path);
+  if (!relative(parent, clusterDir).startsWith('..')) return undefined;
+  return submoduleOf(parent, clusterDir) ?? (existsSync(join(parent, '.git')) ? parent : undefined);
+}
+
+/** Queries git about the cluster file, its profiles and templates, and the files that they refer to. */
+function gitOn({ space, loaded }: ClusterDirectory) {
+  const paths = inputPaths(space, loaded.cluster);
+  const ask = async (...words: readonly string[]) => (await git(space.dir, words))?.toString().trim();
+  // a deleted profile, template or addon is a change too
+  const root = workTreeRoot(space.dir) ?? space.dir;
+  const optional = [join(space.dir, 'addons'), ...optionalInputPaths(space, loaded.cluster)].filter(
+    (path) => !relative(root, path).startsWith('..'),
+  );
+  const inRepository = [...paths, ...optional].map((path) => relative(space.dir, submoduleOf(path, space.dir) ?? path));
+  const askAboutFiles = (...words: readonly string[]) => ask(...words, '--', ...inRepository);
+  const filesIn = async (commit: string) =>
+    sha256((await askAboutFiles('ls-tree', '-r', commit)) ?? commit).slice(0, 10);
+  return { paths, ask, askAboutFiles, filesIn };
+}
+
+const LOG = ['log', '--no-show-signature', '--format=%H %ct %at'];
+
+function parseCommit(line: string) {
+  const [commit = '', time, authored] = line.split(' ');
+  return { commit, time: Number(time), authored: Number(authored) };
+}
+
+export async function readCheckout(directory: ClusterDirectory): Promise<Checkout> {
+  const { paths, askAboutFiles, filesIn } = gitOn(directory);
+  const edited = Math.floor(Math.max(...paths.map((path) => statSync(path).mtimeMs)) / 1000);
+  const line = await askAboutFiles(...LOG, '-1');
+  if (!line) return { time: edited, isModified: true };
+
+  const head = parseCommit(line);
+  const isModified = (await askAboutFiles('--no-optional-locks', 'status', '--porcelain')) !== '';
+  const time = isModified ? Math.max(edited, head.time) : head.time;
+  return { ...head, time, isModified, files: await filesIn(head.commit) };
+}
+
+/** The most commits that are compared with a missing one. */
+const MAX_CANDIDATES = 50;
+
+/**
+ * Whether the history of this checkout contains the commit of another one, or what a rebase or a squash has made of it.
+ * @returns undefined if git cannot tell, as in a shallow clone
+ */
+export async function containsCommit(directory: ClusterDirectory, other: Checkout): Promise<boolean | undefined> {
+  const { ask, askAboutFiles, filesIn } = gitOn(directory);
+  if (other.commit === undefined || !/^[0-9a-f]{40,64}$/.test(other.commit)) return undefined;
+  if ((await ask('merge-base', '--is-ancestor', other.commit, 'HEAD')) !== undefined) return true;
+
+  const log = await askAboutFiles(...LOG, `-${MAX_CANDIDATES}`);
+  const commits = (log ?? '').split('\n').filter(Boolean).map(parseCommit);
+  // an even earlier commit with the same files would hide that the other one has reverted a change
+  const lastBefore = commits.find(({ time }) => time < (other.authored ?? 0));
+  for (const each of commits) {
+    if (each.authored === other.authored && each.time > other.time) return true;
+    if ((await filesIn(each.commit)) === other.files) return true;
+    if (each === lastBefore) break;
+  }
+  return (await ask('rev-parse', '--is-shallow-repository')) === 'false' && log ? false : undefined;
+}
+
+/** Whether this checkout lacks the edits that another one had. If git cannot tell, the times decide. */
+export async function isBehind(directory: ClusterDirectory, other: Checkout): Promise<boolean> {
+  const contains = await containsCommit(directory, other);
+  if (contains === false) return true;
+  if (contains && !other.isModified) return false;
+  return (await readCheckout(directory)).time < other.time;
+}

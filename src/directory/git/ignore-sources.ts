@@ -1,0 +1,185 @@
+import { existsSync, readFileSync } from 'node:fs';
+import { basename, dirname, join } from 'node:path';
+import type { Cluster } from '../../config/cluster.ts';
+import { commonDir, pathBelow } from '../../config/read/allowed-paths.ts';
+import { readBytes } from '../../config/read/read-file.ts';
+import { isSecret } from '../../config/secrecy/secrecy.ts';
+import { AGE_SUFFIX, isEncrypted } from '../../pki/store.ts';
+import { MAX_ADDON_BYTES } from '../../render/cluster/addons.ts';
+import { type Diagnostic, unlessInvalid, warning } from '../../util/errors.ts';
+import { git, workTreeOf } from '../../util/git.ts';
+import { type GitState, gitStates } from '../../util/git-secrets.ts';
+import { shellQuoted } from '../../util/posix-quote.ts';
+import { ADDON_NAME, secretsInAddon, valuesPaths } from '../load/addons.ts';
+import { addonHomes, noteIgnoredAddons } from '../load/missing-addons.ts';
+import { filesIn } from '../own-files.ts';
+import type { Workspace } from '../workspace.ts';
+import { isExcluded, patternFor } from './exclude.ts';
+import { ignoreSecretFiles, stopIgnoring } from './gitignore.ts';
+
+/** Keeps the user's secret files out of git: sources, addons and the values of charts. */
+
+interface OwnFile extends GitState {
+  readonly kind: 'source' | 'values' | 'addon';
+  readonly isSecret: boolean;
+}
+
+/** Makes git ignore those that are not encrypted, unless it tracks them or the user has chosen to commit them. */
+export async function ignorePlainSources(space: Workspace, cluster: Cluster): Promise<readonly Diagnostic[]> {
+  const { dir } = space;
+  const files = await listOwnFiles(space, cluster);
+
+  const statedPublic = cluster.sources.filter(({ isStatedPublic }) => isStatedPublic).map(({ path }) => path);
+  const isWanted = ({ path, choice, isSecret }: OwnFile) =>
+    choice === 'filter' || (!isSecret && statedPublic.includes(path));
+  const wanted = files.filter((each) => each.isIgnored && isWanted(each));
+  for (const [home, paths] of byHome(dir, wanted)) await stopIgnoring(home, paths);
+
+  const staged = files.filter(
+    ({ isSecret, choice, isIgnored, isTracked }) => isSecret && !choice && !isIgnored && !isTracked,
+  );
+  for (const [home, paths] of byHome(dir, staged)) await ignoreSecretFiles(home, ...paths);
+
+  const untracked = files.filter(({ isTracked, choice }) => !isTracked && choice !== 'exception');
+  const listed = untracked.filter(({ path }) => hasOwnRule(dir, path));
+  const addons = byHome(
+    dir,
+    listed.filter(({ kind }) => kind === 'addon'),
+  );
+  for (const home of addonHomes(dir)) await noteIgnoredAddons(home, addons.get(home) ?? []);
+
+  // with encrypted keys, the directory is meant to be complete in git
+  const hasRecipients = isEncrypted(join(dir, 'pki'));
+  const isExposed = ({ kind, isSecret, isTracked, choice }: OwnFile) =>
+    isSecret && !choice && !(kind === 'addon' && isTracked);
+  const reported = files.filter((each) => staged.includes(each) || (hasRecipients && isExposed(each)));
+  // only the user knows that a file has lost its secret: it may be one that was decrypted
+  const tree = listed.length ? await workTreeOf(dir) : undefined;
+  const wasSecret = ({ path, isSecret }: OwnFile) => !isSecret && tree !== undefined && isExcluded(tree, path);
+  const needless = listed.filter((each) => each.choice === 'filter' || wasSecret(each));
+  return [...reported.map((each) => notEncrypted(space, each)), ...needless.map((each) => stillIgnored(space, each))];
+}
+
+/** The files that are not encrypted. */
+async function listOwnFiles(space: Workspace, cluster: Cluster): Promise<readonly OwnFile[]> {
+  const { dir, clusterFile } = space;
+  // the cluster file and the profiles are the whole truth, even if a node gets a copy of one
+  const settings = [clusterFile, ...cluster.layers.map(({ path }) => path)];
+  const sources = cluster.sources.filter(({ state, path }) => state === 'plain' && !settings.includes(path));
+  const values = valuesPaths(space, cluster).filter(isPlain);
+  const addons = addonHomes(dir).flatMap((home) =>
+    filesIn({ ...space, dir: home }, 'addons', ADDON_NAME)
+      .map(({ path }) => path)
+      .filter(isPlain),
+  );
+
+  const states = await statesOf(dir, [...new Set([...sources.map(({ path }) => path), ...values, ...addons])]);
+  const newSecrets = await addonsWithNewSecrets(
+    dir,
+    states.filter(({ path, isTracked }) => addons.includes(path) && !isTracked),
+  );
+  return states.map((state): OwnFile => {
+    const { path } = state;
+    const isSecretSource = sources.some((each) => each.path === path && each.isSecret);
+    if (addons.includes(path))
+      return { ...state, kind: 'addon', isSecret: isSecretSource || newSecrets.includes(path) };
+    if (!values.includes(path)) return { ...state, kind: 'source', isSecret: isSecretSource };
+
+    const hasSecret = isSecret({ kind: 'file', path, content: readIfValid(path) ?? '', isForApi: true });
+    return { ...state, kind: 'values', isSecret: isSecretSource || hasSecret };
+  });
+}
+
+function stillIgnored({ show }: Workspace, { path }: OwnFile): Diagnostic {
+  const hint = `if it has no secret, run \`git add --force ${shellQuoted(show(path))}\`; otherwise encrypt it`;
+  return warning(`git still ignores ${show(path)}, so clones lack it`, hint);
+}
+
+function notEncrypted({ dir, show }: Workspace, { path, isTracked, kind }: OwnFile): Diagnostic {
+  const isValuesFile = kind === 'values';
+  const isCommonAddon = pathBelow(join(dirname(dir), 'common/addons'), path) !== undefined;
+  const folder = isValuesFile ? 'charts' : 'addons';
+  const mustMove = isValuesFile ? pathBelow(join(dir, folder), path) === undefined : isCommonAddon;
+  const file = mustMove ? join(dir, folder, basename(path)) : path;
+
+  const steps = [`\`bootstrap pki encrypt ${shellQuoted(show(file))}\``];
+  if (!isEncrypted(join(dir, 'pki'))) steps.unshift('`bootstrap pki encrypt`');
+  const move = mustMove ? `move it to ${show(file)}${isValuesFile ? ', correct valuesFiles,' : ''} and ` : '';
+  const effect = isTracked ? 'git has it in plain text' : 'git ignores it, so clones lack it';
+  return warning(
+    `${show(path)} is secret and not encrypted: ${effect}`,
+    `to commit it safely, ${move}run ${steps.join(' and ')}`,
+  );
+}
+
+/** False for a decrypted copy, which git already ignores. */
+const isPlain = (path: string): boolean => existsSync(path) && !existsSync(path + AGE_SUFFIX);
+
+/** Loading the file reports its problems. */
+const readIfValid = (path: string) => unlessInvalid(() => readBytes(path, path, MAX_ADDON_BYTES));
+
+/**
+ * A file with a Secret of the last commit must stay in git: after a rename, a pipeline would otherwise prune them. Other objects with
+ * secrets keep it there only if none of them is new.
+ */
+async function addonsWithNewSecrets(dir: string, untracked: readonly GitState[]): Promise<readonly string[]> {
+  const files = untracked
+    .map(({ path }) => ({ path, secrets: secretsInAddon(readIfValid(path)) }))
+    .filter(({ secrets }) => secrets.length);
+  if (!files.length) return [];
+
+  const committed = new Set((await Promise.all(addonHomes(dir).map(committedSecrets))).flat());
+  const isRenamed = (secrets: readonly string[]) =>
+    secrets.some((name) => name.startsWith('Secret ') && committed.has(name)) ||
+    secrets.every((name) => committed.has(name));
+  return files.filter(({ secrets }) => !isRenamed(secrets)).map(({ path }) => path);
+}
+
+async function committedSecrets(dir: string): Promise<readonly string[]> {
+  const listing = String((await git(dir, ['ls-tree', '-rz', '--name-only', 'HEAD', '--', 'addons'])) ?? '');
+  const names = listing.split('\0').filter((name) => ADDON_NAME.test(name));
+  const contents = await Promise.all(names.map((name) => git(dir, ['show', `HEAD:./${name}`])));
+  return contents.flatMap(secretsInAddon);
+}
+
+/** The directory whose .gitignore gets the rule, so that clones have it too. */
+function homeOf(dir: string, path: string): string {
+  const common = commonDir(dir);
+  return common !== undefined && pathBelow(common, path) !== undefined ? common : dir;
+}
+
+const byHome = (dir: string, files: readonly GitState[]) =>
+  Map.groupBy(
+    files.map(({ path }) => path),
+    (path) => homeOf(dir, path),
+  );
+
+/** Whether .gitignore has the rule that we write for this one file. */
+function hasOwnRule(dir: string, path: string): boolean {
+  const home = homeOf(dir, path);
+  return rulesIn(home).includes(patternFor(pathBelow(home, path) ?? ''));
+}
+
+function rulesIn(home: string): readonly string[] {
+  const path = join(home, '.gitignore');
+  return existsSync(path) ? readFileSync(path, 'utf8').split(/\r?\n/) : [];
+}
+
+/** Outside of a repository, .gitignore decides, because `git init` may follow. */
+async function statesOf(dir: string, paths: readonly string[]): Promise<readonly GitState[]> {
+  const inGit = new Map((await gitStates(paths)).map((state) => [state.path, state]));
+  return paths.flatMap((path) => {
+    const home = homeOf(dir, path);
+    const name = pathBelow(home, path);
+    if (inGit.has(path) || name === undefined) return inGit.get(path) ?? [];
+
+    const rules = rulesIn(home);
+    const isException = [`!${patternFor(name)}`, `!${name}`].some((line) => rules.includes(line));
+    return {
+      path,
+      isTracked: false,
+      isIgnored: rules.includes(patternFor(name)),
+      choice: isException ? 'exception' : undefined,
+    };
+  });
+}

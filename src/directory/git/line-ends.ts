@@ -1,0 +1,25 @@
+import { dirname, join, relative } from 'node:path';
+import { readingGit, workTreeRoot } from '../../util/git.ts';
+import { runProgram } from '../../util/run-program.ts';
+import { groupByKey } from '../../util/text.ts';
+
+/** Those of these absolute paths that have LF in the index, and whose CRLF git would convert back when it adds them. */
+export async function convertedAmong(paths: readonly string[]): Promise<ReadonlySet<string>> {
+  const converted = new Set<string>();
+  for (const [root, files] of groupByKey(paths.map((path) => [workTreeRoot(dirname(path)), path]))) {
+    if (root === undefined) continue;
+
+    const ask = async (...words: readonly string[]) =>
+      String((await runProgram([...readingGit(root), ...words])).stdout);
+    const isAutomatic = /^(?:true|input)/.test(await ask('config', '--type=bool-or-str', 'core.autocrlf'));
+    const names = files.map((file) => relative(root, file));
+    const listing = await ask('--literal-pathspecs', 'ls-files', '--eol', '-z', '--', ...names);
+
+    // each entry is `i/lf w/crlf attr/text eol=crlf<TAB>PATH`
+    for (const entry of listing.split('\0')) {
+      const [, attributes, name] = /^i\/(?:lf|none) +w\/\S* +attr\/([^\t]*?) *\t(.*)$/s.exec(entry) ?? [];
+      if (name && (attributes ? attributes !== '-text' : isAutomatic)) converted.add(join(root, name));
+    }
+  }
+  return converted;
+}

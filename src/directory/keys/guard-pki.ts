@@ -1,0 +1,138 @@
+import { existsSync } from 'node:fs';
+import { dirname, join } from 'node:path';
+import { wasRendered } from '../../output/files/nodes-directory.ts';
+import type { PkiSource } from '../../pki/import.ts';
+import type { PkiInventory } from '../../pki/inventory.ts';
+import { findMissingFiles, type MissingFile } from '../../pki/irreplaceable.ts';
+import { GENERATIONS } from '../../pki/records/generation.ts';
+import { NEW } from '../../pki/rotation/journal.ts';
+import { rejectLostJournal } from '../../pki/rotation/lost-journal.ts';
+import { openPlainStore, type PkiStore } from '../../pki/store.ts';
+import { installsSettings } from '../../render/context.ts';
+import { BootstrapError } from '../../util/errors.ts';
+import { shellQuoted } from '../../util/posix-quote.ts';
+import { listed } from '../../util/text.ts';
+import type { ClusterDirectory } from '../cluster-directory.ts';
+import { isCloneWithoutPki } from '../git/gitignore.ts';
+import { LossError } from '../losses.ts';
+import { VERSION_FILE } from '../own-files.ts';
+import { mayHaveMachines } from '../records/endpoints.ts';
+import type { Workspace } from '../workspace.ts';
+
+/** What a command may do about absent keys. */
+export interface KeyOptions {
+  /** Allow the creation of CAs: only `init` starts a cluster. */
+  readonly founding?: boolean;
+  /** Import the CAs and the service-account key from here first. */
+  readonly importFrom?: PkiSource | undefined;
+  /** The user has asked to remove the keys of CAs. */
+  readonly removesKeys?: boolean;
+  /**
+   * If the key for Secrets is missing: the user has asked to `replace` it; the command can `ignore` it, because it neither saves nor
+   * installs files; or it will `ask the nodes` whether they have one. Default: stop.
+   */
+  readonly withoutEncryptionKey?: 'replace' | 'ignore' | 'ask the nodes' | undefined;
+}
+
+/** The keys that have disappeared since the last run, and without which this one continues. */
+export interface AbsentKeys {
+  readonly ofCas: readonly MissingFile[];
+  /** The user has made these CAs external. Otherwise the keys are still expected back. */
+  readonly areExternal: boolean;
+  /** A temporary key stands for the one for Secrets. */
+  readonly hasPlaceholder: boolean;
+}
+
+/**
+ * Stops a command before it replaces a missing key, or overwrites the last copies of that key.
+ * @param store without the overlay of a rotation, and with the files of an import
+ * @throws BootstrapError `refused`, or `usage` if there is no PKI yet and this command does not create one
+ */
+export function guardPki(
+  { space, loaded }: ClusterDirectory,
+  inventory: PkiInventory,
+  store: PkiStore,
+  options: KeyOptions,
+): AbsentKeys {
+  const { cluster, context } = loaded;
+  const { founding, importFrom, withoutEncryptionKey } = options;
+  // `init` can restore a directory from nodes that are in a rotation; it then has their generations, but no journal
+  const isRestored = founding && !existsSync(store.shown(NEW));
+  if (!isRestored) rejectLostJournal(openPlainStore(space.dir), cluster);
+
+  const root = join(space.dir, 'nodes');
+  const nodes = wasRendered(root) ? root : undefined;
+  const missing = findMissingFiles({ store, cluster, inventory, nodes, show: space.show });
+
+  const areExternal = Boolean(importFrom || options.removesKeys || space.acceptsLosses);
+  // a renewal or a recovery must not wait for the key of another CA, unless the nodes get that key
+  const skipsCaKeys = areExternal || (!installsSettings(context) && !cluster.pki.extendOnNodes);
+  const isSkipped = ({ alternative, isUncertain }: MissingFile) => {
+    if (alternative === 'external CA') return skipsCaKeys;
+    if (alternative !== 'new key') return false;
+    // a cluster that has never booted can do without encryption
+    const isUnneeded = !cluster.encryption.length && !mayHaveMachines(space);
+    if (isUnneeded || withoutEncryptionKey === 'replace' || withoutEncryptionKey === 'ignore') return true;
+    return isUncertain && (withoutEncryptionKey === 'ask the nodes' || importFrom?.leaves !== undefined);
+  };
+  rejectMissingFiles(missing.filter((file) => !isSkipped(file)));
+
+  const isStored = (path: string) => ['key', 'crt'].some((extension) => store.read(`${path}.${extension}`));
+  const isComplete = isStored('sa') && inventory.authorities.every(({ path }) => isStored(path));
+  if (!founding && !isComplete && nodes === undefined && !store.read(GENERATIONS)) {
+    const hint = missingPkiHint(space);
+    throw new BootstrapError('usage', `${space.show(join(space.dir, 'pki'))} does not contain a PKI yet`, { hint });
+  }
+
+  // an import reports the keys that it lacks
+  const ofCas = importFrom ? [] : missing.filter(({ alternative }) => alternative === 'external CA');
+  const hasPlaceholder = withoutEncryptionKey === 'ignore' && missing.some(({ subject }) => subject === 'encryption');
+  return { ofCas, areExternal, hasPlaceholder };
+}
+
+function rejectMissingFiles(missing: readonly MissingFile[]): void {
+  if (!missing.length) return;
+
+  const lines = [...Map.groupBy(missing, ({ evidence }) => evidence)].map(([evidence, files]) => {
+    const names = files.map(({ file }) => file);
+    return `${listed(names, 7)} ${names.length > 1 ? 'are' : 'is'} missing, but ${evidence}`;
+  });
+  // the advice for a whole CA covers all of pki/
+  const first = missing.filter(({ file }) => file.endsWith('.crt'));
+  const advised = first.length ? first : missing;
+  const advice = new Set([...advised.map(({ restore }) => restore), ...advised.map(({ otherwise }) => otherwise)]);
+  throw new BootstrapError('refused', lines.join('\n  '), { hint: [...advice].join('\n  ') });
+}
+
+const GET_PKI =
+  'copy pki/ from the directory that created it, or from a backup: git ignores pki/ until its keys are encrypted';
+
+/** What to do about an empty `pki/`. In a clone, `init` would create a second cluster. */
+export const missingPkiHint = (space: Workspace): string =>
+  otherPkiHint(space) ??
+  `if the cluster already exists, ${GET_PKI}.\n  Only for a new cluster: \`bootstrap init\` creates new CAs, and \`bootstrap init --pki DIR\` imports yours`;
+
+/** Whether this cluster has keys, but in another copy of its directory. */
+export const hasKeysElsewhere = (dir: string): boolean =>
+  isCloneWithoutPki(dir) || (existsSync(join(dir, VERSION_FILE)) && !existsSync(join(dir, 'pki/ca.crt')));
+
+/**
+ * Call this before a command starts a new `pki/`.
+ * @throws LossError if this is a clone that lacks the keys of its cluster
+ */
+export function rejectSecondPki(space: Workspace): void {
+  if (space.acceptsLosses || !hasKeysElsewhere(space.dir)) return;
+
+  const [pki, version] = ['pki', VERSION_FILE].map((name) => shellQuoted(space.show(join(space.dir, name))));
+  const what = `${pki} lacks the keys that were generated for this cluster: its machines and clients would not trust new ones`;
+  const save = otherPkiHint(space) ?? `${GET_PKI}. \`bootstrap init --from-cluster\` restores it from the nodes`;
+  throw new LossError([{ what, save }], `to start a new cluster here: \`mkdir -p ${pki} && rm -f ${version}\``);
+}
+
+/** A hint if the keys are next to the cluster file. */
+function otherPkiHint({ dir, clusterFile, show }: Workspace): string | undefined {
+  const other = dirname(clusterFile);
+  return other !== dir && existsSync(join(other, 'pki/ca.crt'))
+    ? `--file selects only the cluster file; to use the keys next to it, add --dir ${shellQuoted(show(other))}`
+    : undefined;
+}

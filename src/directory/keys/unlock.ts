@@ -1,0 +1,126 @@
+import { existsSync, readFileSync, statSync } from 'node:fs';
+import { join, resolve } from 'node:path';
+import type { Cluster } from '../../config/cluster.ts';
+import { encryptedServedFiles } from '../../output/serve/published.ts';
+import { forgetOpenedTexts } from '../../pki/age/age.ts';
+import type { Unlocking } from '../../pki/age/identities.ts';
+import { identitySource } from '../../pki/age/identities.ts';
+import { openCopies, unlockKeys } from '../../pki/age/keys.ts';
+import type { IdentitySource } from '../../pki/age/stream.ts';
+import { encryptedAddonFiles, forgetUserFiles, openUserFiles } from '../../pki/age/user-files.ts';
+import { rejectUndecryptable } from '../../pki/rotation/faults.ts';
+import { readJournal } from '../../pki/rotation/overlay.ts';
+import { isEncrypted, openPlainStore } from '../../pki/store.ts';
+import type { Diagnostic } from '../../util/errors.ts';
+import { BootstrapError, unlessRejected, warningAt } from '../../util/errors.ts';
+import { holdsKey } from '../../util/secret.ts';
+import { ignoreSecretFiles, protectKeysFromCheckouts } from '../git/gitignore.ts';
+import { watchEncryptedKeys } from '../git/tracked-keys.ts';
+import { usesStoredKey } from '../kubeconfig.ts';
+import { plainSnapshots } from '../snapshot-files.ts';
+import type { Workspace } from '../workspace.ts';
+import { lacksKeys } from './without-keys.ts';
+
+/** What decrypting needs from the command line or the library: prompts and warnings. */
+export interface KeyReader {
+  canPrompt(): boolean;
+  unlocking(space: Pick<Workspace, 'show'>): Unlocking;
+  report(diagnostics: readonly Diagnostic[]): void;
+}
+
+/**
+ * Decrypts the keys of a cluster if they are encrypted.
+ * @throws BootstrapError if they cannot be decrypted, or must be encrypted but are not
+ */
+export async function unlockFor(
+  caller: KeyReader,
+  space: Pick<Workspace, 'dir' | 'show'>,
+  cluster?: Cluster,
+): Promise<void> {
+  const root = join(space.dir, 'pki');
+  if (cluster?.pki.mustBeEncrypted && !isEncrypted(root)) {
+    throw new BootstrapError('refused', `spec.pki.encryption is age, and ${space.show(root)} is not encrypted`, {
+      hint: '`bootstrap pki encrypt` encrypts all current and future keys',
+    });
+  }
+
+  await unlockKeys(root, caller.unlocking(space)).catch(async (error: unknown) => {
+    // the cause may be unencrypted keys that git has left next to the encrypted ones; a failure must not hide the error
+    await protectKeysFromCheckouts(space.dir, true).catch(() => {});
+    // a rotation knows better what to do about one of its keys
+    const store = openPlainStore(space.dir);
+    const journal = readJournal(store);
+    if (journal) rejectUndecryptable(store, journal);
+    throw error;
+  });
+  await unlockAddonsFor(caller, space);
+  if (!isEncrypted(root)) return;
+  await watchEncryptedKeys(space.dir);
+  // `apply` replaces a file that cannot be decrypted
+  await unlockCopiesFor(caller, space, encryptedServedFiles(join(space.dir, 'serve'))).catch(unlessRejected);
+  await hideIdentity(space);
+  await warnOfPlainSnapshots(caller, space);
+}
+
+/** Whether the user has no keys of this cluster, or no way to decrypt them. */
+export const hasNoKeysFor = (caller: KeyReader, space: Pick<Workspace, 'dir'>): boolean =>
+  lacksKeys(space, { hasIdentity: givenIdentity() !== undefined, canPrompt: caller.canPrompt });
+
+/** Whether a command needs the keys with this `--kubeconfig`. */
+export const needsKeys = ({ show }: Pick<Workspace, 'show'>, kubeconfig: string | undefined): boolean =>
+  kubeconfig === undefined || usesStoredKey(kubeconfig, show(kubeconfig));
+
+/** Decrypts the encrypted addons and values files. If one cannot be decrypted, only commands that need it fail. */
+export async function unlockAddonsFor(caller: KeyReader, space: Pick<Workspace, 'dir' | 'show'>): Promise<void> {
+  await openUserFiles(encryptedAddonFiles(space.dir), userIdentitiesFor(caller, space));
+}
+
+/** Keeps the age identity out of git if it is in the cluster directory. */
+export async function hideIdentity({ dir }: Pick<Workspace, 'dir'>): Promise<void> {
+  const file = resolve(givenIdentity() ?? '');
+  // read only a regular file: the identity may be a pipe, which can be read only once
+  if (existsSync(file) && statSync(file).isFile() && holdsKey(readFileSync(file, 'latin1')))
+    // a failure is harmless: it happens in a read-only directory, where nothing can be committed either
+    await ignoreSecretFiles(dir, file).catch(() => {});
+}
+
+/** An age identity, or the path of its file. */
+export const givenIdentity = () => process.env['BOOTSTRAP_AGE_IDENTITY'] || undefined;
+
+/** Directories whose unencrypted snapshots were already reported: a command may call `unlockFor` more than once. */
+const warned = new Set<string>();
+
+/** Forgets what was decrypted, so that the next call of the library needs an identity again, and gets the same warnings. */
+export function forgetUnlocked(): void {
+  warned.clear();
+  forgetOpenedTexts();
+  forgetUserFiles();
+}
+
+/** Warns about unencrypted etcd snapshots, because they contain all Secrets of the cluster. */
+async function warnOfPlainSnapshots(caller: KeyReader, { dir, show }: Pick<Workspace, 'dir' | 'show'>): Promise<void> {
+  const [first, ...more] = plainSnapshots(dir);
+  if (first === undefined || warned.has(dir)) return;
+  warned.add(dir);
+
+  const what = more.length ? `${show(first)} and ${more.length} more are` : `${show(first)} is`;
+  const message = `${what} not encrypted, although the keys are`;
+  caller.report([warningAt(undefined, message, '`bootstrap pki encrypt` encrypts snapshots too')]);
+}
+
+/**
+ * Decrypts encrypted keys elsewhere, such as copies of `certs export`.
+ * @param paths files, or directories with such files
+ */
+export function unlockCopiesFor(
+  caller: KeyReader,
+  space: Pick<Workspace, 'dir' | 'show'>,
+  paths: readonly string[],
+): Promise<void> {
+  return openCopies(join(space.dir, 'pki'), paths, caller.unlocking(space));
+}
+
+/** The user's identities for this cluster directory. They are read only when a file needs them. */
+export function userIdentitiesFor(caller: KeyReader, space: Pick<Workspace, 'dir' | 'show'>): IdentitySource {
+  return identitySource(join(space.dir, 'pki'), caller.unlocking(space));
+}

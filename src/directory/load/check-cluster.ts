@@ -1,0 +1,98 @@
+import { clusterFileError } from '../../config/load.ts';
+import { checkStatedUserData } from '../../output/user-data/check-settings.ts';
+import { addonWarnings } from '../../render/cluster/addons.ts';
+import { lockedFiles } from '../../render/cluster/charts.ts';
+import { missingProxy, policiesWithoutEffect } from '../../render/cluster/network-addons.ts';
+import { asWarnings } from '../../render/context.ts';
+import { checkCluster } from '../../render/render.ts';
+import { checkUserTemplates } from '../../render/template/check.ts';
+import { judgeSettings, unusedExceptions } from '../../rules/unsafe-settings.ts';
+import { BootstrapError, type Diagnostic, uniqueDiagnostics, warningAt } from '../../util/errors.ts';
+import type { Workspace } from '../workspace.ts';
+import { checkArchives } from './chart-archives.ts';
+import { type CheckedCluster, type ClusterOptions, loadUnchecked, type NewClusterFile } from './load-cluster.ts';
+import { type BrokenPart, rejectBroken } from './templates.ts';
+
+/**
+ * Loads the cluster and also runs the checks that need rendering: flags, patches, files, ports.
+ * @param purpose with `validate`, files that the cluster file does not install count as missing. With `keep`, the command installs no
+ * settings, so errors in them are only warnings. With `keep-pods`, that applies only to invalid static pods of the user, and to
+ * settings that need an exception.
+ * @throws BootstrapError with all errors from loading and from these checks
+ */
+export async function loadChecked(
+  space: Workspace,
+  options: ClusterOptions,
+  newFile?: NewClusterFile,
+  purpose: 'validate' | 'install' | 'keep' | 'keep-pods' = 'install',
+): Promise<CheckedCluster> {
+  const {
+    diagnostics,
+    broken,
+    omitted: _,
+    hasInvalidValues,
+    ...unchecked
+  } = await loadUnchecked(space, options, newFile);
+  // an error in the cluster file can be the reason why a template is unknown or lacks a value
+  const errors = diagnostics.filter(({ severity }) => severity === 'error');
+  // a recovery or a backup can do with the encrypted file, which is what the team has
+  const isTolerated = ({ kind, changesFiles }: BrokenPart) =>
+    kind === 'copy' ? purpose === 'keep' || purpose === 'keep-pods' : purpose === 'keep' && !changesFiles;
+  const fatal = broken.filter((part) => !isTolerated(part));
+  // the templates would report the same values again
+  if (hasInvalidValues) throw clusterFileError(space.show(space.clusterFile), diagnostics);
+  rejectBroken(fatal, errors);
+
+  const context = { ...unchecked.context, keepsSettings: purpose === 'keep', keepsPods: purpose === 'keep-pods' };
+  const loaded = { ...unchecked, context };
+  const found = [
+    ...asWarnings(broken.flatMap((part) => part.diagnostics)),
+    ...diagnostics,
+    ...checkCluster(loaded.cluster, loaded.context),
+    ...(purpose === 'validate' ? await checkStatedUserData(loaded.cluster) : []),
+  ];
+  const allowsUnsafe = context.keepsSettings || context.keepsPods || options.allowsUnsafeSettings;
+  const judge = (each: readonly Diagnostic[]) =>
+    judgeSettings(loaded.cluster, each, allowsUnsafe ? 'warning' : 'error');
+  const all = uniqueDiagnostics(
+    judge(found).map((diagnostic) =>
+      purpose === 'validate' && diagnostic.dependsOnNode ? { ...diagnostic, severity: 'error' } : diagnostic,
+    ),
+  );
+  if (all.some((diagnostic) => diagnostic.severity === 'error')) {
+    // a warning about a template can be the cause, such as one of joined lines
+    const causes = [...context.templates.values()].flatMap((template) => template.lastResult()?.warnings ?? []);
+    throw clusterFileError(space.show(space.clusterFile), [...causes, ...all]);
+  }
+
+  const ofTemplates = checkUserTemplates(loaded.cluster, loaded.context);
+  const templateDiagnostics = judge(ofTemplates);
+  // other commands only warn here, and fail later if they need the API objects of these templates
+  const isFatal = ({ severity, unsafe }: Diagnostic) => severity === 'error' && (purpose === 'validate' || unsafe);
+  if (templateDiagnostics.some(isFatal))
+    throw clusterFileError(space.show(space.clusterFile), [...all, ...templateDiagnostics]);
+
+  const unused = purpose === 'validate' ? unusedExceptions(loaded.cluster, [...found, ...ofTemplates]) : [];
+  return { ...loaded, warnings: [...all, ...asWarnings(templateDiagnostics), ...unused] };
+}
+
+/**
+ * Also reads `addons/` and `charts/`, for commands that do not apply them.
+ * @throws BootstrapError `cluster-file` with their errors
+ */
+export async function withAddonWarnings(loaded: CheckedCluster): Promise<CheckedCluster> {
+  const ofCharts = await checkArchives(loaded.charts(), loaded.cluster);
+  if (ofCharts.some(({ severity }) => severity === 'error'))
+    throw new BootstrapError('cluster-file', 'a chart cannot be installed', { diagnostics: ofCharts });
+
+  const locked = lockedFiles(loaded).map((file) => warningAt(undefined, `${file} is encrypted, and was not checked`));
+  const files = loaded.addons() ?? [];
+  const ofValues = loaded.charts().flatMap(({ warnings }) => warnings);
+  const objects = files.flatMap((file) => file.objects);
+  const network = [...missingProxy(loaded.cluster, files), ...policiesWithoutEffect(loaded.cluster, objects)];
+
+  return {
+    ...loaded,
+    warnings: [...loaded.warnings, ...addonWarnings(files), ...ofValues, ...locked, ...network, ...ofCharts],
+  };
+}

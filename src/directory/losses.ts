@@ -1,0 +1,43 @@
+import { nothingChanged } from '../util/changed.ts';
+import { BootstrapError } from '../util/errors.ts';
+import type { Workspace } from './workspace.ts';
+
+/** Data that a command would destroy, strand or put at risk, and that has no other copy. */
+export interface Loss {
+  /** Names the data. */
+  readonly what: string;
+  /** How to keep it. */
+  readonly save: string;
+}
+
+export const lossLines = (losses: readonly Loss[]): readonly string[] => losses.map(({ what }) => what);
+
+export const howToSave = (losses: readonly Loss[]): readonly string[] => [...new Set(losses.map(({ save }) => save))];
+
+/** The one rejection that only `--accept-losses` overrides. */
+export class LossError extends BootstrapError {
+  constructor(losses: readonly Loss[], otherwise = '--accept-losses continues anyway') {
+    const message = [
+      `${nothingChanged()}, because this would destroy data or risk its only copy:`,
+      ...lossLines(losses),
+    ];
+    super('refused', message.join('\n  '), { hint: [...howToSave(losses), otherwise].join('\n  ') });
+  }
+}
+
+/**
+ * Every command calls this before its first change, with everything that it would lose.
+ * @throws LossError unless there is nothing, or the user has accepted losses
+ */
+export function rejectLosses({ acceptsLosses }: Pick<Workspace, 'acceptsLosses'>, losses: readonly Loss[]): void {
+  if (losses.length && !acceptsLosses) throw new LossError(losses);
+}
+
+/**
+ * The check just before the step, because a prompt can wait for hours. The user has accepted only what the plan has named.
+ * @throws LossError
+ */
+export function rejectUnplannedLosses(planned: readonly Loss[], current: readonly Loss[]): void {
+  const added = current.filter(({ what }) => !lossLines(planned).includes(what));
+  if (added.length) throw new LossError(added, 'this was not in the plan: the same command shows a new one');
+}

@@ -1,0 +1,25 @@
+import { existsSync } from 'node:fs';
+import { join } from 'node:path';
+import { recordedInput } from '../../output/files/nodes-directory.ts';
+import { REPLACEMENT } from '../../pki/records/replacement.ts';
+import { JOURNAL } from '../../pki/rotation/journal.ts';
+import { loadUnchecked } from '../load/load-cluster.ts';
+import { rejectOutsidePaths } from '../own-files.ts';
+import type { Workspace } from '../workspace.ts';
+
+/** Whether a rotation or the replacement of a machine has begun. */
+export const hasOpenWork = ({ dir }: Workspace): boolean =>
+  [JOURNAL, REPLACEMENT].some((name) => existsSync(join(dir, 'pki', name)));
+
+/** Whether the input with this digest was edited since `nodes/` was rendered. */
+export function inputState(space: Workspace, input: string): 'unchanged' | 'edited' | 'unknown' {
+  const root = join(space.dir, 'nodes');
+  rejectOutsidePaths(space, root);
+  const recorded = recordedInput(root);
+  if (recorded === undefined) return 'unknown';
+  return recorded === input ? 'unchanged' : 'edited';
+}
+
+/** Whether a command continues that work with an unedited cluster file, and so needs no exception. */
+export const continuesOpenWork = async (space: Workspace): Promise<boolean> =>
+  hasOpenWork(space) && inputState(space, (await loadUnchecked(space, {})).input) !== 'edited';

@@ -1,0 +1,108 @@
+import { allNodes } from '../../config/cluster.ts';
+import { lifeState } from '../../pki/checks/life.ts';
+import {
+  type ReplacedCertificate,
+  readReplaced,
+  undeliveredByNode,
+  writeReplaced,
+} from '../../pki/records/undelivered.ts';
+import { JOURNAL } from '../../pki/rotation/journal.ts';
+import type { PkiFile, PkiStore } from '../../pki/store.ts';
+import { type Certificate, certificatesIn } from '../../pki/x509/certificate.ts';
+import { draftCluster, selfRotatingKubelets } from '../../render/draft-node.ts';
+import { DAY_MS } from '../../util/time-units.ts';
+import type { CheckedCluster } from '../load/load-cluster.ts';
+
+interface TrackingOptions {
+  readonly now: Date;
+  readonly dryRun?: boolean | undefined;
+  /** The user has asked for a renewal. */
+  readonly isRequested: boolean;
+  /** No files have left the cluster directory yet. */
+  readonly isNew?: boolean;
+}
+
+/** A certificate of a node that is about to be overwritten. */
+interface Overwritten extends Pick<ReplacedCertificate, 'node' | 'name'> {
+  readonly before: Certificate;
+  readonly after: Certificate;
+}
+
+/** The OID of authorityKeyIdentifier in DER. */
+const AUTHORITY_KEY = '551d23';
+
+/**
+ * Records the expiry dates of the certificates that nodes still use. After a renewal, `pki/` alone would show only the new dates.
+ * @returns `store`, which records each node certificate before overwriting it, and `undelivered`, which lists the nodes that may still
+ * use an overwritten certificate
+ */
+export function trackRenewals(store: PkiStore, loaded: CheckedCluster, options: TrackingOptions) {
+  const { now, dryRun } = options;
+  const nodes = new Set(allNodes(loaded.cluster).map(({ name }) => name));
+  const replaced = new Map(
+    readReplaced(store)
+      .filter(({ node }) => nodes.has(node))
+      .map((each) => [keyOf(each), each]),
+  );
+
+  const record = (overwritten: Overwritten) => {
+    const { node, name, before } = overwritten;
+    const key = keyOf(overwritten);
+    // a CA rotation is in progress. It verifies the delivery of its certificates itself, so they need no record
+    if (hasNewIssuer(overwritten) && store.read(JOURNAL)) {
+      // the record of an extendable certificate means that its node lacks the timer, which no rotation delivers
+      if (!before.isExtendable) replaced.delete(key);
+      return;
+    }
+
+    // after two renewals without a delivery, the node still has the oldest certificate
+    if (replaced.has(key) || !isRenewal(overwritten, options)) return;
+    if (name === 'kubelet' && renewsItself(node, loaded, store)) return;
+
+    replaced.set(key, { node, name, notBefore: before.notBefore, notAfter: before.notAfter });
+  };
+
+  const write = async (files: readonly PkiFile[]) => {
+    for (const overwritten of files.flatMap((file) => overwrittenBy(file, store) ?? [])) record(overwritten);
+    if (!dryRun) await writeReplaced(store, [...replaced.values()]);
+    await store.write(files);
+  };
+
+  return { store: { ...store, write }, undelivered: () => undeliveredByNode([...replaced.values()], now) };
+}
+
+const keyOf = ({ node, name }: Pick<ReplacedCertificate, 'node' | 'name'>): string => `${node}/${name}`;
+
+function overwrittenBy({ path, content }: PkiFile, store: PkiStore): Overwritten | undefined {
+  const [, node, name] = /^nodes\/([^/]+)\/(.+)\.crt$/.exec(path) ?? [];
+  if (!node || !name || typeof content !== 'string') return undefined;
+  const stored = store.read(path);
+  if (!stored) return undefined;
+
+  const [before] = certificatesIn(stored.text);
+  const [after] = certificatesIn(content);
+  if (!before || !after) return undefined;
+  return { node, name, before, after };
+}
+
+const issuerKeyOf = ({ extensions }: Certificate) => extensions.get(AUTHORITY_KEY)?.toString('hex');
+
+const hasNewIssuer = ({ before, after }: Overwritten): boolean => issuerKeyOf(before) !== issuerKeyOf(after);
+
+/** False for a reissue that hardly changes the expiry date, for example with another name on the certificate's first day. */
+function isRenewal({ before, after }: Overwritten, { now, isRequested, isNew }: TrackingOptions): boolean {
+  // the node does not depend on the delivery
+  if (before.isExtendable) return false;
+  // until the delivery, the node lacks the timer too
+  if (isRequested || (after.isExtendable && !isNew)) return true;
+
+  const wasDue = lifeState(before, now.getTime()) !== 'ok';
+  const isExtended = after.notAfter - before.notAfter > DAY_MS;
+  return wasDue || isExtended;
+}
+
+/** Whether the node's kubelet renews its own certificate. It then needs the one from `pki/` only for its first login. */
+function renewsItself(node: string, { cluster, context }: CheckedCluster, store: PkiStore): boolean {
+  const hasCaKey = store.read('ca.key') !== undefined;
+  return selfRotatingKubelets(draftCluster(cluster, context, hasCaKey)).has(node);
+}

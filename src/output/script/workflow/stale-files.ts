@@ -1,0 +1,91 @@
+import { join } from 'node:path';
+import { isDeepStrictEqual } from 'node:util';
+import type { Workspace } from '../../../directory/workspace.ts';
+import { AUTHORITY_PATHS } from '../../../pki/inventory.ts';
+import { NODE_LEAVES } from '../../../pki/pki.ts';
+import { GENERATIONS } from '../../../pki/records/generation.ts';
+import { openPkiStore, type PkiStore } from '../../../pki/store.ts';
+import { trustedIn } from '../../../pki/trust/retired.ts';
+import { type Certificate, certificatesIn } from '../../../pki/x509/certificate.ts';
+import { pemBlocks, unlessDamaged } from '../../../pki/x509/pem-blocks.ts';
+import { certificatePath } from '../../../render/credentials/pki-files.ts';
+import { PKI } from '../../../render/layout.ts';
+import { ADMIN_KUBECONFIG } from '../../../render/node-files.ts';
+import { isOfPki } from '../../../rules/renewal.ts';
+import { nothingChanged } from '../../../util/changed.ts';
+import { BootstrapError } from '../../../util/errors.ts';
+import { listed } from '../../../util/text.ts';
+import { DELIVERY, digestOfRendered } from '../../files/nodes-directory.ts';
+import { COPY_OF, generationsIn } from '../files.ts';
+import { type DeliverySource, readFileSet } from './source.ts';
+
+/**
+ * Rejects files that were not rendered from the present `pki/`: it was pulled or restored afterwards, a command was killed, or a file was
+ * lost or damaged. Also rejects an outdated directory of `render --out`.
+ * @throws BootstrapError `refused`
+ */
+export function rejectStaleFiles(space: Workspace, source: DeliverySource, nodes: readonly string[]): void {
+  const store = openPkiStore(space.dir);
+  const hint = `run \`${source.renderCommand}\`, and repeat the delivery`;
+  if (isOutdatedCopy(space, source)) {
+    const message = `nodes/ has changed since ${source.shown} was written, so ${nothingChanged()}`;
+    throw new BootstrapError('refused', message, { hint });
+  }
+
+  const stale = nodes.flatMap((node) => {
+    const { files } = readFileSet(source, node);
+    return files.filter(({ path }) => !isCurrent(source, store, node, path)).map(({ path }) => node + path);
+  });
+  // the generations also cover the keys that encrypt Secrets
+  const isOfOtherKeys = store.read(GENERATIONS) && generationsIn(space) !== String(source.read(DELIVERY, GENERATIONS));
+  if (isOfOtherKeys && !stale.length) stale.push(`${DELIVERY}/${GENERATIONS}`);
+  if (!stale.length) return;
+
+  const message = `${source.shown} does not match pki/, so ${nothingChanged()}: ${listed(stale, 3)}`;
+  throw new BootstrapError('refused', message, { hint });
+}
+
+function isOutdatedCopy({ dir }: Workspace, source: DeliverySource): boolean {
+  const copied = source.read(DELIVERY, COPY_OF);
+  const current = copied && digestOfRendered(join(dir, 'nodes'));
+  return current !== undefined && current !== String(copied);
+}
+
+function isCurrent(source: DeliverySource, store: PkiStore, node: string, path: string): boolean {
+  const content = source.read(node, path);
+  // the user may have edited other files
+  if (!content || !isOfPki(path)) return content !== undefined;
+  if (!source.isAsRendered(node, path)) return false;
+
+  // keys and the copies for components were rendered together with these files
+  const tokenKey = [`${PKI}/sa.pub`, `${PKI}/sa.key`].includes(path) && store.read(path.slice(PKI.length + 1));
+  if (tokenKey) return isDeepStrictEqual(blocksIn(content), blocksIn(tokenKey.text));
+
+  // pki/ lacks the user's own files, such as those for an external etcd. A job may also get only nodes/
+  const stored = storedCertificates(store, node, path);
+  return !stored.length || isDeepStrictEqual(fingerprints(renderedCertificates(path, content)), fingerprints(stored));
+}
+
+const blocksIn = (text: Buffer | string = '') =>
+  unlessDamaged(() => new Set(pemBlocks(String(text)).map(({ pem }) => pem)));
+
+const fingerprints = (all: readonly Certificate[]) => new Set(all.map(({ fingerprint }) => fingerprint));
+
+/** The certificates in a file of a node; for admin.conf, that of its user. */
+export function renderedCertificates(path: string, content: Buffer | undefined): readonly Certificate[] {
+  if (path !== ADMIN_KUBECONFIG) return certificatesIn(String(content ?? ''));
+  const [, data = ''] = /client-certificate-data: "?([\w+/=]+)/.exec(String(content)) ?? [];
+  return certificatesIn(Buffer.from(data, 'base64').toString());
+}
+
+/** The certificates in `pki/` that belong into this file of a node; empty for other files. */
+function storedCertificates(store: PkiStore, node: string, path: string): readonly Certificate[] {
+  const firstIn = (file: string) => certificatesIn(store.read(file)?.text ?? '').slice(0, 1);
+  for (const authority of Object.values(AUTHORITY_PATHS)) {
+    if (path === `${PKI}/${authority}.crt`) return firstIn(`${authority}.crt`);
+    if (path === `${PKI}/${authority}-bundle.crt`) return trustedIn(store, authority);
+  }
+
+  const leaf = NODE_LEAVES.find((each) => certificatePath(each) === path);
+  return leaf ? firstIn(`nodes/${node}/${leaf}.crt`) : [];
+}

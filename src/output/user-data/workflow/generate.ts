@@ -1,0 +1,215 @@
+import { allNodes, type Cluster } from '../../../config/cluster.ts';
+import type { ClusterDirectory, RenderedCluster, RenderedDirectory } from '../../../directory/cluster-directory.ts';
+import { mayHaveMachines } from '../../../directory/records/endpoints.ts';
+import type { NodeFile } from '../../../node-files/node-files.ts';
+import { PKI } from '../../../render/layout.ts';
+import { missingPins, workerImages } from '../../../render/own-images.ts';
+import { podUrl } from '../../../render/view/kubelet.ts';
+import type { CreatedToken } from '../../../rollout/token.ts';
+import { RuleError } from '../../../rules/reject-changes.ts';
+import { BootstrapError, type Diagnostic, warning } from '../../../util/errors.ts';
+import { findRestrictedFirewall, missingSources } from '../merge/firewall.ts';
+import { bucketOf, type UserData } from '../user-data.ts';
+import { secretPaths } from '../worker-group.ts';
+import { documentsOf } from './documents.ts';
+import { olderFiles, replacedFiles } from './earlier-files.ts';
+import { findForgottenMerges, recordMerges } from './earlier-merges.ts';
+import type { GroupAccess } from './open-group.ts';
+import { warnOfPoolOverrides } from './pool-overrides.ts';
+import { limitToApi } from './pool-version.ts';
+import { needsSaving, renderForUserData, type UserDataRendering } from './render.ts';
+import type { UserDataRequest } from './request.ts';
+import { type Review, reviewOf } from './review.ts';
+import { prepareUploads, type UploadExpiry } from './uploads.ts';
+import { rejectFindings, userDataWarnings } from './warnings.ts';
+import { type Written, writeUserData } from './write-files.ts';
+
+export interface UserDataResult {
+  readonly made: readonly UserData[];
+  readonly written: readonly Written[];
+  readonly contents: Contents;
+  readonly warnings: readonly Diagnostic[];
+  /** The certificates in `pki/` that this run has replaced. */
+  readonly renewed: readonly string[];
+  readonly undelivered: RenderedDirectory['undelivered'];
+  readonly needsApply: UserDataRendering['needsApply'];
+  /** Set if the files of the machines were uploaded to a bucket. */
+  readonly uploaded: UploadExpiry | undefined;
+  /** Only for a dry run. */
+  readonly review: Review | undefined;
+}
+
+/** What the generated user-data contains, and so reveals to anyone who can read it. */
+export interface Contents {
+  /** User-data of at least one control-plane node. */
+  readonly controlPlane: boolean;
+  /** User-data of the node that is being replaced. */
+  readonly replacement: boolean;
+  readonly secrets: boolean;
+  /** The most valuable of them, as text. */
+  readonly keys: readonly string[];
+  /** The bootstrap token with which any number of workers can join. */
+  readonly token: CreatedToken | undefined;
+  /** The files with secrets that these workers get in addition to the token. */
+  readonly sharedSecrets: readonly string[];
+}
+
+/** The steps that print, or that connect to the cluster. */
+export interface UserDataHooks {
+  onKey(generated: number): void;
+  onRendered(rendering: UserDataRendering): void;
+  /**
+   * Compares with the running cluster, for `--compare`, or to check the warnings of a run that connects anyway.
+   * @returns true if the API shows that new machines would fit in
+   * @throws to reject the rendered files
+   */
+  compare(cluster: RenderedCluster, hasWarnings: boolean): Promise<boolean>;
+  /** Calls `rejectBlockedWorkers` in running-cluster.ts. */
+  checkFirewalls(cluster: RenderedCluster): Promise<void>;
+  /** Calls `openGroup` in open-group.ts. */
+  openGroup(group: string, cluster: RenderedCluster): Promise<GroupAccess>;
+}
+
+/**
+ * Renders the files like `apply`, and writes user-data for the first boot of each machine. Except in a dry run, the caller locks the
+ * directory.
+ * @throws BootstrapError if a document is too large for the provider, or cannot be written
+ */
+export async function generateUserData(
+  { space, loaded }: ClusterDirectory,
+  request: UserDataRequest,
+  hooks: UserDataHooks,
+): Promise<UserDataResult> {
+  const { nodes, group, dryRun } = request;
+  rejectMissingSources(loaded.cluster, request);
+  const hasMachines = mayHaveMachines(space);
+  const rendering = await renderForUserData({ space, loaded }, request, hooks.onKey);
+  const { rendered, saved } = rendering;
+  const desired = { space, loaded, rendered };
+  // a pipeline or another copy of the directory may have applied the change
+  const needsApply = (await hooks.compare(desired, rendering.needsApply.length > 0)) ? [] : rendering.needsApply;
+  const bootsControlPlane = !dryRun && loaded.cluster.controlPlaneNodes.some(({ name }) => nodes.has(name));
+  if (bootsControlPlane && mayHaveMachines(space)) rejectSecondEtcd(needsApply);
+  hooks.onRendered({ ...rendering, needsApply });
+  if (hasMachines && restrictsListedWorkers(loaded.cluster, request)) await hooks.checkFirewalls(desired);
+
+  // the token of a pool is extended first, if the API responds
+  const openGroup = (name: string) =>
+    hooks.openGroup(name, desired).finally(() => rejectFindings(loaded.warnings, request));
+  const { token, isDue = false, oldestApi } = group === undefined ? NO_GROUP : await openGroup(group);
+  const { source, warnings: ofVersion } = await limitToApi(desired, request.clusterOptions, oldestApi);
+  if (group !== undefined) rejectUnpinnedWorkers(source.loaded.cluster, loaded.cluster);
+  const forgotten = checkEarlierMerges(source, request);
+  const { settings, upload } = await prepareUploads(source, request);
+  const { made, warnings: ofSize } = await documentsOf(source, { ...request, settings }, { token, hasMachines });
+
+  const warnings = [...userDataWarnings(source, request, made), ...forgotten, ...ofSize];
+  const uploaded = await upload?.(made);
+  if (!dryRun) rendered.markApplied?.();
+  await recordMerges(space, request);
+  const replaced = replacedFiles(space, request, made);
+  const written = await writeUserData(source, request, made);
+  // with --set, the keys were created by another rendering than that of the user-data
+  const newKeys = (saved?.newKeys ?? []).filter((each) => !rendered.warnings.includes(each));
+  const needsRun = isDue || bucketOf(settings) !== undefined || needsSaving(source, rendering);
+  return {
+    made,
+    written,
+    contents: contentsOf(source, nodes, token, made),
+    renewed: (saved?.pki ?? []).filter(({ kind }) => kind !== 'created').map(({ path }) => path),
+    undelivered: rendered.undelivered,
+    needsApply,
+    uploaded,
+    review: dryRun ? reviewOf(source, needsRun, group !== undefined) : undefined,
+    warnings: [
+      ...warnings,
+      ...(request.output === 'stdout' ? [] : olderFiles(made, request.folder, space)),
+      ...ofVersion,
+      ...newKeys,
+      ...unsavedToken(source, group),
+      ...(await warnOfPoolOverrides(desired, group)),
+      ...replaced,
+    ],
+  };
+}
+
+/**
+ * This check comes after the token of the pool is extended, which a missing pin must not prevent.
+ * @param cluster in the version that the workers get
+ */
+function rejectUnpinnedWorkers(cluster: Cluster, desired: Cluster): void {
+  const set = cluster === desired ? '' : ` --set spec.kubernetesVersion=${cluster.version.text}`;
+  const diagnostics = missingPins(cluster, { images: workerImages(cluster), command: `bootstrap images pin${set}` });
+  if (diagnostics.length)
+    throw new BootstrapError('cluster-file', 'the workers would run an image without its pin', { diagnostics });
+}
+
+/** @throws BootstrapError `refused` if a replacement would lack a file of the machine that it replaces */
+function checkEarlierMerges({ space, rendered }: RenderedCluster, request: UserDataRequest): readonly Diagnostic[] {
+  const replaced = rendered.identities.replacement?.node ?? '';
+  const nodes = request.nodes.has(replaced) ? new Set([replaced]) : request.replacesWorkers ? request.nodes : undefined;
+  const [first] = nodes ? findForgottenMerges(space, { ...request, nodes }) : [];
+  if (first) throw new BootstrapError('refused', first.message, { hint: first.hint ?? '' });
+  return findForgottenMerges(space, request);
+}
+
+function rejectSecondEtcd(needsApply: UserDataRendering['needsApply']): void {
+  const found = needsApply.find(({ rejection }) => rejection.code === 'new-etcd-member');
+  if (found) throw new RuleError([found.rejection], 'refused', found.message, found.hint ? { hint: found.hint } : {});
+}
+
+const mergedLines = ({ settings }: UserDataRequest) => settings.own.flatMap(({ lines }) => lines);
+
+function rejectMissingSources(cluster: Cluster, request: UserDataRequest): void {
+  const nodes = allNodes(cluster).filter(({ name }) => request.nodes.has(name));
+  const diagnostics = missingSources(cluster, nodes, mergedLines(request));
+  if (diagnostics.length)
+    throw new BootstrapError('cluster-file', 'the firewall needs the networks of the cluster', { diagnostics });
+}
+
+/** Whether a merged file sets up a firewall on workers of the cluster file. Then the running nodes probably have one too. */
+function restrictsListedWorkers(cluster: Cluster, request: UserDataRequest): boolean {
+  const workers = cluster.workers.filter(({ name }) => request.nodes.has(name) && name !== request.group);
+  return workers.length > 0 && findRestrictedFirewall(cluster, workers, mergedLines(request)) !== undefined;
+}
+
+const NO_GROUP: Partial<GroupAccess> = {};
+
+/** A group is rendered only in memory, so `bootstrap serve` never learns its token. */
+function unsavedToken({ loaded: { cluster } }: RenderedCluster, group: string | undefined): readonly Diagnostic[] {
+  const node = cluster.workers.find(({ name }) => name === group);
+  if (!node || !podUrl(cluster, node)) return [];
+
+  const message = `the machines of ${group} do not get the static pods with via: http, because their token is not saved in pki/`;
+  return [warning(message, 'use via: file for these pods, or --node for each worker')];
+}
+
+function contentsOf(
+  { loaded, rendered }: RenderedCluster,
+  nodes: ReadonlySet<string>,
+  token: CreatedToken | undefined,
+  made: readonly UserData[],
+): Contents {
+  const files = rendered.fileSets.filter(({ node }) => nodes.has(node)).flatMap((fileSet) => fileSet.files);
+  return {
+    controlPlane: loaded.cluster.controlPlaneNodes.some(({ name }) => nodes.has(name)),
+    replacement: nodes.has(rendered.identities.replacement?.node ?? ''),
+    secrets: files.some(({ sensitive }) => sensitive),
+    keys: describeKeys(files, made),
+    token,
+    sharedSecrets: token ? secretPaths(files) : [],
+  };
+}
+
+function describeKeys(files: readonly NodeFile[], made: readonly UserData[]): readonly string[] {
+  const has = (prefix: string) => files.some(({ path, sensitive }) => sensitive && path.startsWith(prefix));
+  const hasAllCas = has(`${PKI}/front-proxy-ca.key`) && made.some(({ upkeep }) => upkeep === 'included');
+
+  const keys: string[] = [];
+  if (has(`${PKI}/ca.key`)) keys.push(hasAllCas ? 'the keys of all CAs' : 'the key of the cluster CA');
+  if (has(`${PKI}/sa.key`)) keys.push('the service-account key');
+  if (has(`${PKI}/encryption/`)) keys.push('the key for Secrets');
+  if (!keys.length && has(`${PKI}/kubelet/`)) keys.push("the kubelet's key");
+  if (has('/etc/containerd/')) keys.push('registry logins');
+  return keys;
+}

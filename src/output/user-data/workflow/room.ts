@@ -1,0 +1,38 @@
+import type { RenderedCluster } from '../../../directory/cluster-directory.ts';
+import { joining } from '../../../render/etcd/initial-cluster.ts';
+import { desiredMembers } from '../../../rules/desired-members.ts';
+import { findOversized, type TooLarge } from '../fit.ts';
+import { PROVIDERS } from '../providers.ts';
+import { readInstallScripts } from '../scripts.ts';
+import type { UserDataSettings } from '../user-data.ts';
+
+/**
+ * Checks the size of the user-data with which new machines would replace these control-plane nodes.
+ * @param isFuture whether the replacement is still to be planned, and may have another address and renewed certificates
+ * @returns the error of the first one that is too large
+ */
+export async function findOversizedReplacement(
+  { space, loaded: { cluster }, rendered }: RenderedCluster,
+  names: readonly string[],
+  settings: UserDataSettings,
+  isFuture = false,
+): Promise<TooLarge | undefined> {
+  if (PROVIDERS[settings.provider].limit === undefined) return undefined;
+
+  const nodes = cluster.controlPlaneNodes.flatMap((node) => {
+    const fileSet = rendered.fileSets.find((each) => each.node === node.name);
+    if (!fileSet) return [];
+    return { node, fileSet, entries: desiredMembers({ name: node.name, fileSet }).flatMap(({ entries }) => entries) };
+  });
+
+  const replacements = nodes
+    .filter(({ node }) => names.includes(node.name))
+    .map((own) => {
+      // in the order of `recordReplacement`
+      const members = [...nodes.filter((each) => each !== own), own].flatMap(({ entries }) => entries);
+      return { node: own.node, fileSet: joining(own.fileSet, members) };
+    });
+  const scripts = readInstallScripts(space.packageDir);
+  const input = { cluster, scripts, isFuture, settings: { ...settings, generations: rendered.trust.generations } };
+  return findOversized(input, replacements);
+}

@@ -1,0 +1,160 @@
+import type { ApiClient } from '../../../clients/api-client.ts';
+import { ignoreProbeError } from '../../../clients/probe-error.ts';
+import type { RenderedCluster } from '../../../directory/cluster-directory.ts';
+import { compareSettings, findBlockers } from '../../../directory/records/installed-settings.ts';
+import { rosterOf } from '../../../directory/write/certificates.ts';
+import { CLUSTER_INFO_PATH } from '../../../health/certificates/held.ts';
+import {
+  findOutdatedDirectory,
+  type GenerationRecord,
+  outdatedDirectoryHint,
+  outdatedDirectoryLines,
+  readApiRecord,
+  recordInFiles,
+} from '../../../health/state/generations.ts';
+import { type ApiView, lookThroughApi } from '../../../health/state/through-api.ts';
+import { formatHostPort } from '../../../kubernetes/values/addresses.ts';
+import { endsWithState, rosterEntry } from '../../../pki/records/generation.ts';
+import { readJournal } from '../../../pki/rotation/overlay.ts';
+import { openPkiStore } from '../../../pki/store.ts';
+import { serverIn } from '../../../render/credentials/kubeconfig.ts';
+import { PORTS } from '../../../render/layout.ts';
+import { hasApi, loopback } from '../../../render/view/common.ts';
+import { observeFirewalls } from '../../../rollout/evidence/firewalls.ts';
+import { readNetwork } from '../../../rollout/evidence/network-objects.ts';
+import { rejectAll } from '../../../rules/reject-changes.ts';
+import type { Rejection } from '../../../rules/rejection.ts';
+import { evidenceOfFiles, findRejections } from '../../../rules/rules.ts';
+import { readerOf, readSettings } from '../../../rules/settings.ts';
+import { asProcessChange } from '../../../rules/without-apply.ts';
+import { tryDirectApi } from '../../../session/api-fallback.ts';
+import type { Run } from '../../../session/run.ts';
+import { BootstrapError } from '../../../util/errors.ts';
+import { etcdNodesIn } from '../../../workflows/apply/needs-apply.ts';
+import { buildNodeApiView } from '../../../workflows/apply/plan-through-api.ts';
+import { endpointOf, type FirstSettings } from './first-settings.ts';
+
+/**
+ * Rejects changes with which new machines would split or skew a running cluster. Its API takes precedence over the first settings,
+ * because the cluster may have been changed over SSH since.
+ * @returns whether the API was compared
+ * @throws BootstrapError `refused`
+ */
+export async function rejectSplit(run: Run, source: RenderedCluster, first: FirstSettings): Promise<boolean> {
+  const ofApi = await findSplitsInApi(run, source);
+  rejectAll(ofApi ?? (await compareWithFirst(source, first)));
+  return ofApi !== undefined;
+}
+
+/** Undefined if the API does not respond, or does not show its control plane. */
+export function findSplitsInApi(run: Run, source: RenderedCluster): Promise<readonly Rejection[] | undefined> {
+  return askApi(run, source, async (api) =>
+    compareWithApi(source, api, await lookThroughApi(api, { signal: run.signal })),
+  );
+}
+
+/**
+ * Rejects new nodes that the firewalls of the running cluster would block, if its API responds.
+ * @throws BootstrapError `refused`
+ */
+export async function rejectBlockedWorkers(run: Run, source: RenderedCluster): Promise<void> {
+  const judge = async (api: ApiClient) =>
+    findRejections('user-data', { firewalls: await observeFirewalls(api, source.loaded.cluster) });
+  rejectAll((await askApi(run, source, judge)) ?? []);
+}
+
+async function askApi<T>(
+  run: Run,
+  { loaded, rendered }: RenderedCluster,
+  ask: (api: ApiClient) => Promise<T>,
+): Promise<T | undefined> {
+  const { signal } = run;
+  if (!hasApi(loaded.cluster)) return undefined;
+
+  const api = await run.step('looking for an API', () => tryDirectApi(loaded.cluster, rendered.identities, signal));
+  if (api instanceof BootstrapError) return undefined;
+  return ask(api)
+    .catch(ignoreProbeError)
+    .finally(() => api.close());
+}
+
+/** Undefined if the API does not show its control plane, as just after the first boot. */
+export async function compareWithApi(
+  source: RenderedCluster,
+  api: ApiClient,
+  view: ApiView,
+): Promise<readonly Rejection[] | undefined> {
+  const { loaded, rendered } = source;
+  const record = await readApiRecord(api);
+  const outdated = findOutdatedDirectory(rendered.trust, [record]);
+  if (outdated)
+    return [{ field: 'pki/', what: outdatedDirectoryLines(outdated).join('; '), way: outdatedDirectoryHint(outdated) }];
+
+  const published = serverIn((await api.get(CLUSTER_INFO_PATH))?.data?.['kubeconfig'] ?? '');
+  const hasApiServers = [...view.pods.keys()].some((name) => name.startsWith('kube-apiserver-'));
+  if (!hasApiServers || !published) return undefined;
+
+  const nodes = rendered.fileSets.map((fileSet) => {
+    const { wanted, files } = buildNodeApiView(fileSet, { view, rendered: () => undefined, isRendered: () => false });
+    const now = readSettings(readerOf({ files }));
+    return { node: fileSet.node, now, wanted: readSettings(readerOf(wanted)), isChosen: true };
+  });
+  const comparison = { nodes, members: etcdNodesIn(view), isInstalled: true };
+  const change = asProcessChange(comparison);
+
+  // cluster-info has the endpoint for clients, which machines with their own load balancer do not use
+  const [node] = loaded.cluster.controlPlaneNodes;
+  const isLocal = node && nodes.some(({ now }) => now.hasOwnBalancer);
+  const installed = isLocal ? { host: loopback(node), port: PORTS.ownBalancer } : published;
+  const newMachines = {
+    ...comparison,
+    endpoint: endpointChange(source, formatHostPort(installed)),
+    isRecorded: isEncryptionRecorded(source, record, [...change.running.keys()]),
+  };
+  return findRejections('user-data', {
+    ...evidenceOfFiles(comparison),
+    newMachines,
+    network: await readNetwork(api, loaded.cluster.networking),
+    firewalls: await observeFirewalls(api, loaded.cluster),
+  });
+}
+
+/**
+ * The API does not show the encryption keys, but it records a digest of them and of the control-plane nodes.
+ * @param running the control-plane nodes that exist
+ */
+function isEncryptionRecorded(
+  { space, loaded: { cluster }, rendered }: RenderedCluster,
+  { generations }: GenerationRecord,
+  running: readonly string[],
+): boolean {
+  // the files of each phase of a rotation work with those of the previous phase
+  if (!cluster.encryption.length || !generations.length || readJournal(openPkiStore(space.dir))) return true;
+
+  const isRecorded = (roster: readonly string[]) =>
+    endsWithState(generations, new Set([...rendered.trust.trust, ...roster]));
+  return isRecorded(rosterOf(cluster)) || isRecorded(running.map(rosterEntry));
+}
+
+export async function compareWithFirst(source: RenderedCluster, first: FirstSettings): Promise<readonly Rejection[]> {
+  const comparison = compareSettings(first, source, source.rendered.fileSets);
+  const newMachines = { ...comparison, endpoint: endpointChange(source, first.endpoint) };
+  return [
+    ...otherAuthorities(source, first),
+    ...(await findBlockers('user-data', source, comparison, first.objects)),
+    ...(await findRejections('user-data', { newMachines })),
+  ];
+}
+
+function otherAuthorities({ rendered }: RenderedCluster, { nodes }: FirstSettings): readonly Rejection[] {
+  const records = [...nodes].map(([node, { contents }]) => recordInFiles(node, contents));
+  if (findOutdatedDirectory(rendered.trust, records)?.kind !== 'unrelated') return [];
+
+  const what = 'it has other CAs or keys than the running machines, so new machines would not join them';
+  const way =
+    'restore pki/ from git or a backup. With SSH, `bootstrap init --from-cluster` restores it in an empty directory';
+  return [{ field: 'pki/', what, way }];
+}
+
+const endpointChange = (source: RenderedCluster, installed: string) =>
+  hasApi(source.loaded.cluster) ? { installed, desired: endpointOf(source) } : undefined;

@@ -1,0 +1,48 @@
+import { unreadableObjects } from '../../health/checks/upgrade-findings.ts';
+import { listNodes } from '../../health/state/node-objects.ts';
+import { apiAddress, type NetworkObjects, readSubnets } from '../../rules/network.ts';
+import { isTaken, type LiveChange } from '../../rules/rejection.ts';
+import { findRejections, type GivenEvidence, type RuleRejection } from '../../rules/rules.ts';
+import { unlessRejected } from '../../util/errors.ts';
+import type { ClusterChange } from './cluster-change.ts';
+import { type ObjectReader, readBalancers, readNetwork } from './network-objects.ts';
+
+/** Gives the rules what `apply` observes of the control plane, etcd and the API. Rollbacks pass the same rules. */
+export async function rejectionsOf(change: ClusterChange): Promise<readonly RuleRejection[]> {
+  const live: LiveChange = {
+    ...change,
+    appliesObjects: change.networking !== undefined,
+    async listNodes() {
+      const listing = change.api().then((api) => api && listNodes(api));
+      return (await listing.catch(unlessRejected)) ?? [];
+    },
+    async listUnreadable(minor) {
+      const api = await change.api();
+      return api ? unreadableObjects(api, minor) : [];
+    },
+  };
+  const ofObjects = await evidenceOfObjects(change, change.networking && (await change.api()));
+  return findRejections('apply', { processes: change, keys: change, live, ...ofObjects });
+}
+
+/** @param api undefined if it is down */
+export async function evidenceOfObjects(change: ClusterChange, api: ObjectReader | undefined): Promise<GivenEvidence> {
+  const { networking, controlPlane, served } = change;
+  if (!networking) return {};
+  if (!api) return { network: networkInFlags(change, networking) };
+
+  const getsBalancers = controlPlane.some(({ wanted, isRollback }) => wanted.hasOwnBalancer && !isRollback);
+  const [network, balancers] = await Promise.all([
+    readNetwork(api, networking),
+    getsBalancers ? readBalancers(api, served) : undefined,
+  ]);
+  const isDomainTaken = isTaken(change, ({ kubelet }) => kubelet?.['clusterDomain'] === networking.dnsDomain);
+  return { network: isDomainTaken ? { ...network, dnsDomain: undefined } : network, balancers };
+}
+
+/** A cluster that is down starts with its old addresses. */
+function networkInFlags({ running }: ClusterChange, desired: NetworkObjects['desired']): NetworkObjects {
+  const addresses = [...running.values()].map((each) => apiAddress(readSubnets(each).serviceSubnets));
+  if (addresses.includes(apiAddress(desired.serviceSubnets))) return { desired };
+  return { desired, serviceAddress: addresses.find(Boolean) };
+}
