@@ -28,27 +28,27 @@ interface Login {
  */
 export async function storeLogin(options: CommonOptions, command: string, login: Login, next: string): Promise<number> {
   const io = processIo(options);
-  const space = workspaceFor(options);
+  const workspace = workspaceFor(options);
   const { file: path, name, user, secret: secretLabel, isValid = () => true } = login;
   // throws if the cluster file cannot be read
-  readCurrent(space);
-  rejectSecondPki(space);
-  await unlock(io, space);
+  readCurrent(workspace);
+  rejectSecondPki(workspace);
+  await unlock(io, workspace);
 
   const password = await readSecret(login, io);
   if (!password.trim()) throw new BootstrapError('usage', `the ${secretLabel} is empty`);
   if (!isValid(`${user}:${password}`))
     throw new BootstrapError('usage', `the ${secretLabel} or its ID contains a space, a quote or a backslash`);
 
-  const store = openPlainStore(space.dir);
-  await withLock(space.dir, `bootstrap ${command}`, io, async () => {
-    await writeGitignore(space.dir);
+  const store = openPlainStore(workspace.dir);
+  await withLock(workspace.dir, `bootstrap ${command}`, io, async () => {
+    await writeGitignore(workspace.dir);
     await store.write([{ path, content: new SecretText(`${user}:${password}\n`) }]);
-    const inGit = await protectKeysFromCheckouts(space.dir, isEncrypted(store.directory));
-    reportDiagnostics(await warningsAboutGit(space, inGit), io);
+    const inGit = await protectKeysFromCheckouts(workspace.dir, isEncrypted(store.directory));
+    reportDiagnostics(await warningsAboutGit(workspace, inGit), io);
   });
 
-  const file = space.show(store.shown(path)) + (isEncrypted(store.directory) ? AGE_SUFFIX : '');
+  const file = workspace.show(store.shown(path)) + (isEncrypted(store.directory) ? AGE_SUFFIX : '');
   io.result({ ...(name && { name }), file }, () => `wrote ${file}\nnext: ${next}, then bootstrap apply`);
   return 0;
 }

@@ -39,7 +39,7 @@ export async function main(typed: readonly string[], keyPool?: KeyPool): Promise
     const root = program((exitStatus) => {
       status = exitStatus;
     }, argv[0]);
-    // the pool travels as an option, because commands pass their options on to `workspace`, which needs it
+    // the pool travels as an option, because commands pass their options on to `workspaceFor`, which needs it
     if (keyPool) root.setOptionValue('keyPool', keyPool);
     await root.parseAsync(argv, { from: 'user' });
   } catch (error) {

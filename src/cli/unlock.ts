@@ -20,18 +20,18 @@ type Space = Pick<Workspace, 'dir' | 'show'>;
 /** Decrypts with prompts on this terminal. */
 export const keyReaderOf = (io: Io): KeyReader => ({
   canPrompt: () => io.interactive,
-  unlocking: (space) => unlocking(io, space),
+  unlocking: (workspace) => unlocking(io, workspace),
   report: (diagnostics) => reportDiagnostics(diagnostics, io),
 });
 
-export const unlock = (io: Io, space: Space, cluster?: Cluster) => unlockFor(keyReaderOf(io), space, cluster);
+export const unlock = (io: Io, workspace: Space, cluster?: Cluster) => unlockFor(keyReaderOf(io), workspace, cluster);
 
-export const unlockAddons = (io: Io, space: Space) => unlockAddonsFor(keyReaderOf(io), space);
+export const unlockAddons = (io: Io, workspace: Space) => unlockAddonsFor(keyReaderOf(io), workspace);
 
-export const unlockCopies = (io: Io, space: Space, paths: readonly string[]) =>
-  unlockCopiesFor(keyReaderOf(io), space, paths);
+export const unlockCopies = (io: Io, workspace: Space, paths: readonly string[]) =>
+  unlockCopiesFor(keyReaderOf(io), workspace, paths);
 
-export const hasNoKeys = (io: Io, space: Pick<Workspace, 'dir'>) => hasNoKeysFor(keyReaderOf(io), space);
+export const hasNoKeys = (io: Io, workspace: Pick<Workspace, 'dir'>) => hasNoKeysFor(keyReaderOf(io), workspace);
 
 /** One for the process, because a command may open its cluster directory several times. */
 const identityCache: IdentityCache = new Map();

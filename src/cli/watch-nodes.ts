@@ -24,10 +24,10 @@ export function watchNodes(command: string, options: WatchOptions) {
   const hadClusterFile = existsSync(options.file ?? join(options.dir ?? '.', 'cluster.yaml'));
 
   return {
-    onNodesWritten(space: Workspace, paths: readonly string[]): void {
-      renderedSpace = space;
+    onNodesWritten(workspace: Workspace, paths: readonly string[]): void {
+      renderedSpace = workspace;
       // without changes, only `render` checks the user-data: other commands run from timers, which must then stay silent
-      if (paths.length || command === 'render') spaceToCheck = space;
+      if (paths.length || command === 'render') spaceToCheck = workspace;
       for (const path of paths) changedPaths.add(path);
     },
 

@@ -32,10 +32,10 @@ export async function openCluster(
   use: 'install' | 'keep' | 'keep-pods' = 'install',
 ): Promise<OpenedCluster> {
   const io = processIo(options);
-  const space = workspaceFor(options);
-  const loaded = await loadChecked(space, options, undefined, use);
-  if (needsKeys(space, options.kubeconfig)) await unlock(io, space, loaded.cluster);
-  return { io, space, loaded, cluster: loaded.cluster };
+  const workspace = workspaceFor(options);
+  const config = await loadChecked(workspace, options, undefined, use);
+  if (needsKeys(workspace, options.kubeconfig)) await unlock(io, workspace, config.cluster);
+  return { io, workspace, config, cluster: config.cluster };
 }
 
 /**
@@ -44,9 +44,9 @@ export async function openCluster(
  */
 export async function openForRenewal(options: CommonOptions) {
   const io = processIo(options);
-  const space = workspaceFor(options);
-  const loaded = await loadForRenewal(callerOf(io), space, options);
-  return { io, space, loaded, cluster: loaded.cluster };
+  const workspace = workspaceFor(options);
+  const config = await loadForRenewal(callerOf(io), workspace, options);
+  return { io, workspace, config, cluster: config.cluster };
 }
 
 /**

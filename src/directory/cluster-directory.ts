@@ -45,8 +45,8 @@ export interface RenderedDirectory extends Certificates {
 
 /** A cluster directory with its checked cluster file. */
 export interface ClusterDirectory {
-  readonly space: Workspace;
-  readonly loaded: CheckedCluster;
+  readonly workspace: Workspace;
+  readonly config: CheckedCluster;
 }
 
 export interface RenderedCluster extends ClusterDirectory {
@@ -63,12 +63,15 @@ export interface DirectoryAccess {
 
 /** Renders without writing anything, for work that needs keys or files but no connection. */
 export async function renderInMemory<T extends ClusterDirectory>(directory: T): Promise<T & RenderedCluster> {
-  return { ...directory, rendered: await renderClusterDirectory(directory.space, directory.loaded, { dryRun: true }) };
+  return {
+    ...directory,
+    rendered: await renderClusterDirectory(directory.workspace, directory.config, { dryRun: true }),
+  };
 }
 
 /** Undefined if the directory cannot be rendered: it may be waiting for the certificates of an external CA. */
-export const renderIfPossible = ({ space, loaded }: ClusterDirectory, options: RenderDirectoryOptions) =>
-  renderClusterDirectory(space, loaded, options).catch(unlessRejected);
+export const renderIfPossible = ({ workspace, config }: ClusterDirectory, options: RenderDirectoryOptions) =>
+  renderClusterDirectory(workspace, config, options).catch(unlessRejected);
 
 /**
  * Generates certificates, the files in `nodes/` and the kubeconfigs of the cluster directory, in this order. The caller must hold the
@@ -76,11 +79,11 @@ export const renderIfPossible = ({ space, loaded }: ClusterDirectory, options: R
  * @throws BootstrapError with all errors in the cluster, or if a file cannot be read or written
  */
 export async function renderClusterDirectory(
-  space: Workspace,
-  loaded: CheckedCluster,
+  workspace: Workspace,
+  config: CheckedCluster,
   options: RenderDirectoryOptions,
 ): Promise<RenderedDirectory> {
-  const directory = { space, loaded };
+  const directory = { workspace, config };
   const plan = await planCertificates(directory, options);
   const issue = () => ensureCertificates(directory, plan);
   const certificates = await withCopyCheck(directory, options.dryRun, issue, options.hasOverrides);

@@ -17,11 +17,11 @@ export interface CurrentFile extends ClusterFileText {
 export const asRead = (text: string): string => text.replace(/^\ufeff/, '').replace(/\r\n/g, '\n');
 
 /** @throws BootstrapError like every command that reads the cluster file */
-export function readCurrent(space: Workspace): CurrentFile {
-  const { clusterFile } = space;
-  const shown = space.show(clusterFile);
+export function readCurrent(workspace: Workspace): CurrentFile {
+  const { clusterFile } = workspace;
+  const shown = workspace.show(clusterFile);
   // reports the same errors as every command that reads the file
-  const text = withHint(space, () => readTextFile(clusterFile, shown));
+  const text = withHint(workspace, () => readTextFile(clusterFile, shown));
   const bytes = readFileSync(clusterFile);
   const asWritten = bytes.toString('utf8');
   // keep a byte-order mark and CRLF; a file in another encoding is saved as UTF-8

@@ -38,14 +38,15 @@ export async function warnOfBooting(
   source: RenderedCluster,
   before?: InstalledSettings,
 ): Promise<readonly RuleWarning[]> {
-  const { space } = source;
-  const kept = readInstalled(space);
+  const { workspace } = source;
+  const kept = readInstalled(workspace);
   if (!kept && !before && !hasChanges(source)) return [];
 
   const installed = kept ?? before ?? previousSettings(source);
   const found = await findBlockers('user-data', source, compareSettings(installed, source), installed.objects);
   const hint =
-    kept && `if the cluster does not exist yet, or already has this change, delete ${space.show(installedFile(space))}`;
+    kept &&
+    `if the cluster does not exist yet, or already has this change, delete ${workspace.show(installedFile(workspace))}`;
   return asWarnings('user-data', found, hint);
 }
 
@@ -61,8 +62,8 @@ export function warnOfKubeletRestarts(source: RenderedCluster): readonly Diagnos
   return describeRestartRisks(nodes.filter(({ node }) => changed.has(node))).map((text) => warning(text));
 }
 
-const hasChanges = ({ loaded, rendered }: RenderedCluster): boolean =>
-  !loaded.context.onlyCertificates && (rendered.nodes.changes.length > 0 || Boolean(rendered.objects?.length));
+const hasChanges = ({ config, rendered }: RenderedCluster): boolean =>
+  !config.context.onlyCertificates && (rendered.nodes.changes.length > 0 || Boolean(rendered.objects?.length));
 
 const asWarnings = (means: string, found: readonly Rejection[], hint?: string): readonly RuleWarning[] =>
   summarizeByKind(found).map(({ rejection, text }) => ({

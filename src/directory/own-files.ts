@@ -30,19 +30,19 @@ export function rejectOutsidePaths(
  * The files in a folder of the cluster directory, sorted by name.
  * @returns `file`: the path for messages
  */
-export function filesIn(space: Workspace, folder: string, pattern: RegExp) {
-  const root = join(space.dir, folder);
+export function filesIn(workspace: Workspace, folder: string, pattern: RegExp) {
+  const root = join(workspace.dir, folder);
   let names: readonly string[];
   try {
     names = existsSync(root) ? readdirSync(root, { recursive: true, encoding: 'utf8' }) : [];
   } catch (error) {
-    throw fileError(space.show(root), 'read', error);
+    throw fileError(workspace.show(root), 'read', error);
   }
 
   return names
     .filter((name) => pattern.test(name))
     .sort()
-    .map((name) => ({ name, path: join(root, name), file: space.show(join(root, name)) }));
+    .map((name) => ({ name, path: join(root, name), file: workspace.show(join(root, name)) }));
 }
 
 /** Fields whose contents belong to other programs, and are not searched for paths. */

@@ -25,7 +25,7 @@ import type { CheckedCluster } from './load/load-cluster.ts';
 /** The current phase of a rotation. */
 interface PhaseContext {
   /** `store` is `pki/` without the overlay of the rotation. */
-  readonly run: { readonly loaded: CheckedCluster; readonly store: PkiStore };
+  readonly run: { readonly config: CheckedCluster; readonly store: PkiStore };
   readonly journal: Journal;
   readonly rendered: Pick<RenderedDirectory, 'identities' | 'fileSets'>;
 }
@@ -84,8 +84,8 @@ function explainStep(before: readonly NodeFiles[], after: readonly NodeFiles[]):
   };
 }
 
-const renderWith = ({ run: { loaded } }: PhaseContext, identities: Pki): readonly NodeFiles[] =>
-  renderCluster(loaded.cluster, identities, loaded.context).fileSets;
+const renderWith = ({ run: { config } }: PhaseContext, identities: Pki): readonly NodeFiles[] =>
+  renderCluster(config.cluster, identities, config.context).fileSets;
 
 /** The files that any phase of a rotation of CAs or the service-account key changes. */
 export function findRotationChanges(context: PhaseContext): readonly PhaseChanges[] {
@@ -128,7 +128,7 @@ const previousJournal = (journal: Journal): Journal =>
 /** The CAs and the service account keys in the phase of another journal. */
 function readPhase(context: PhaseContext, other: Journal): Pki {
   const { run } = context;
-  const inventory = pkiInventory(run.loaded.cluster);
+  const inventory = pkiInventory(run.config.cluster);
   const store = inMemory(run.store, new Map([[JOURNAL, { path: JOURNAL, content: JSON.stringify(other) }]]));
   // the last phase works without the certificate or public key that it removes
   return unlessInvalid(() => availablePki(inventory, withRotation(store))) ?? withPlaceholders(context);
@@ -163,7 +163,7 @@ function identitiesIn(context: PhaseContext, other: Journal, hasOtherSigner: boo
 
 function replaceLeaves({ run, journal, rendered: { identities } }: PhaseContext): Pki['nodes'] {
   const nodes = new Map([...identities.nodes].map(([name, pairs]) => [name, new Map(pairs)]));
-  for (const { use, authority } of pkiInventory(run.loaded.cluster).leaves)
+  for (const { use, authority } of pkiInventory(run.config.cluster).leaves)
     if (use.kind === 'node' && journal.subjects.includes(authority)) nodes.get(use.node)?.set(use.leaf, REPLACED);
   return nodes;
 }

@@ -43,7 +43,7 @@ export const LOOKS_SECRET =
   /passw|secret|token|credential|authorization|\bauth\b|(?:api|access|private).?key|:\/\/[^\s/@]+@/i;
 
 interface PoolInput {
-  readonly space: Workspace;
+  readonly workspace: Workspace;
   readonly cluster: Cluster;
   readonly context: RenderContext;
   /** Stands for all workers of the pool. Its templates are filled. */
@@ -202,11 +202,12 @@ function setByUser(input: PoolInput, map: Tree | undefined, ignored: readonly st
 }
 
 /** The name of the built-in profile that a value comes from. */
-function builtinSource({ space, cluster }: PoolInput, { origin }: Pick<Tree, 'origin'>): string | undefined {
+function builtinSource({ workspace, cluster }: PoolInput, { origin }: Pick<Tree, 'origin'>): string | undefined {
   if (origin.kind !== 'profile') return undefined;
 
   // a profile of the user can extend the built-in one of the same name
   const named = cluster.layers.filter(({ name }) => name === origin.profile);
-  const isBuiltin = named.length > 0 && named.every(({ folder }) => folder.path === join(space.packageDir, 'profiles'));
+  const isBuiltin =
+    named.length > 0 && named.every(({ folder }) => folder.path === join(workspace.packageDir, 'profiles'));
   return isBuiltin ? origin.profile : undefined;
 }

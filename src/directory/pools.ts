@@ -37,12 +37,12 @@ export async function desiredPools(
   pki: PoolPki,
   names: Iterable<string>,
 ): Promise<ReadonlyMap<string, DesiredPool>> {
-  const { space, loaded } = directory;
+  const { workspace, config } = directory;
   const pools = new Map<string, DesiredPool>();
   const unique = [...new Set(names)];
-  if (!unique.length || !loaded.cluster.controlPlaneNodes.length) return pools;
+  if (!unique.length || !config.cluster.controlPlaneNodes.length) return pools;
 
-  const { version, upgradedFrom, spec, packages } = loaded.cluster;
+  const { version, upgradedFrom, spec, packages } = config.cluster;
   const common = { version: (upgradedFrom ?? version).text, ...authorityDigests(pki) };
   const aboutVersion = {
     hasDefaultVersion: at(spec, ['kubernetesVersion'])?.origin.kind === 'default',
@@ -50,12 +50,12 @@ export async function desiredPools(
     installsKubelet: packages !== undefined,
   };
 
-  const { workers, sourceTemplates } = placeholders(space, loaded.cluster, unique);
-  const partials = sourceTemplates.length ? findPartials(space, loaded.cluster.layers) : undefined;
+  const { workers, sourceTemplates } = placeholders(workspace, config.cluster, unique);
+  const partials = sourceTemplates.length ? findPartials(workspace, config.cluster.layers) : undefined;
   for (const unfilled of workers) {
     const { name } = unfilled;
-    const { cluster, node, error } = await withWorker({ ...loaded.cluster, sourceTemplates }, unfilled, partials);
-    const settings = poolSettings({ space, cluster, context: loaded.context, node });
+    const { cluster, node, error } = await withWorker({ ...config.cluster, sourceTemplates }, unfilled, partials);
+    const settings = poolSettings({ workspace, cluster, context: config.context, node });
 
     const secrets: unknown[] = [];
     const publicDigest = (data: object) => digest(canonical(data, secrets) ?? '');
@@ -66,7 +66,7 @@ export async function desiredPools(
       endpoint: publicDigest(settings.endpoint),
       secrets: secretsDigest(cluster, pki, secrets),
     };
-    pools.set(name, { name, values, ...aboutVersion, blocker: blockerOf(loaded.cluster, name, error) });
+    pools.set(name, { name, values, ...aboutVersion, blocker: blockerOf(config.cluster, name, error) });
   }
   return pools;
 }
@@ -78,24 +78,24 @@ export function unlistedGroups(cluster: Cluster): readonly string[] {
 }
 
 /** A worker for each of the {@link unlistedGroups} that has its own files or kubelet settings. No rendered file shows these. */
-export async function poolWorkers(space: Workspace, cluster: Cluster): Promise<readonly ClusterNode[]> {
+export async function poolWorkers(workspace: Workspace, cluster: Cluster): Promise<readonly ClusterNode[]> {
   const hasSettings = (name: string) => ['kubelet', 'files'].some((key) => at(cluster.spec, ['nodeGroups', name, key]));
   const names = unlistedGroups(cluster).filter(hasSettings);
   if (!names.length || !cluster.controlPlaneNodes.length) return [];
 
-  const { workers, sourceTemplates } = placeholders(space, cluster, names);
-  const partials = sourceTemplates.length ? findPartials(space, cluster.layers) : undefined;
+  const { workers, sourceTemplates } = placeholders(workspace, cluster, names);
+  const partials = sourceTemplates.length ? findPartials(workspace, cluster.layers) : undefined;
   const filled = await Promise.all(workers.map((each) => withWorker({ ...cluster, sourceTemplates }, each, partials)));
   return filled.map(({ node }) => node);
 }
 
 /** The settings of the {@link poolWorkers} that a rotation would not update. */
 export async function findPoolBypasses(
-  space: Workspace,
+  workspace: Workspace,
   { cluster, context }: Pick<CheckedCluster, 'cluster' | 'context'>,
 ): Promise<readonly TrustBypass[]> {
   const joins = { name: 'bootstrap-kubeconfig', values: [BOOTSTRAP_KUBECONFIG], at: cluster.spec };
-  return (await poolWorkers(space, cluster)).flatMap((worker) => {
+  return (await poolWorkers(workspace, cluster)).flatMap((worker) => {
     // as in `groupEntry`
     const kubelet = { ...worker.kubelet, serverCertificates: false, extraArgs: [...worker.kubelet.extraArgs, joins] };
     return draftNode({ ...context, cluster, node: { ...worker, kubelet } }, true).bypasses;
@@ -103,17 +103,17 @@ export async function findPoolBypasses(
 }
 
 /** A worker for each pool, built from the settings that are already merged. A pool without a group has the settings of an empty one. */
-function placeholders(space: Workspace, cluster: Cluster, names: readonly string[]) {
+function placeholders(workspace: Workspace, cluster: Cluster, names: readonly string[]) {
   const entries = names.map((name) => ({ name, group: name, role: 'worker', addresses: ['192.0.2.1'] }));
   const nodes = fromJson(entries, 'spec.nodes', cluster.spec.origin);
   // files without `nodes` go to the control-plane nodes, but to all nodes if there are none
   const controlPlane = fromJson({ name: '-', addresses: ['192.0.2.2'] }, 'spec.nodes', cluster.spec.origin);
   const spec = withGroups(setAt(cluster.spec, ['nodes'], setAt(nodes, [names.length], controlPlane)) as MapTree);
 
-  const base = dirname(space.clusterFile);
-  const finder = templateFinder(space, cluster.layers);
+  const base = dirname(workspace.clusterFile);
+  const finder = templateFinder(workspace, cluster.layers);
   const given = manifestsOf(cluster, base);
-  const contents = readContents(spec, { base, dir: space.dir, trusted: space.trusted, finder, given });
+  const contents = readContents(spec, { base, dir: workspace.dir, trusted: workspace.trusted, finder, given });
   return buildCluster(cluster, spec, contents, base);
 }
 

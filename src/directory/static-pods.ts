@@ -9,9 +9,9 @@ import { isMap, type Json, listAt } from '../util/json.ts';
 import type { RenderedCluster } from './cluster-directory.ts';
 
 /** The user's pods on all nodes, and all manifests that each node should have. */
-export function desiredStaticPods({ loaded, rendered }: Pick<RenderedCluster, 'loaded' | 'rendered'>): DesiredPods {
+export function desiredStaticPods({ config, rendered }: Pick<RenderedCluster, 'config' | 'rendered'>): DesiredPods {
   return {
-    declared: declaredPods(loaded.cluster, rendered.fileSets, rendered.served),
+    declared: declaredPods(config.cluster, rendered.fileSets, rendered.served),
     manifests: new Map(rendered.fileSets.map((fileSet) => [fileSet.node, podsByPath(fileSet)])),
   };
 }

@@ -70,7 +70,7 @@ export function openWorkspace(
     { path: builtin, shown: existsSync(join(root, 'profiles')) ? builtin : 'profiles' },
   ];
 
-  const space = {
+  const workspace = {
     dir: root,
     clusterFile,
     show: shownPath,
@@ -85,14 +85,14 @@ export function openWorkspace(
     keyPool,
     onNodesWritten,
   };
-  checkProfileNames(profile, space);
-  return space;
+  checkProfileNames(profile, workspace);
+  return workspace;
 }
 
 /** For renewals and rotations, which bring no protection back; see `getsProtection`. */
-export const withRenderedFiles = <T extends CheckedCluster>({ dir }: Workspace, loaded: T): T => ({
-  ...loaded,
-  context: { ...loaded.context, readRendered: readerOfRendered(join(dir, 'nodes')) },
+export const withRenderedFiles = <T extends CheckedCluster>({ dir }: Workspace, config: T): T => ({
+  ...config,
+  context: { ...config.context, readRendered: readerOfRendered(join(dir, 'nodes')) },
 });
 
 /** Whether the path exists and is not a directory. If it cannot be checked, reading or writing it will fail later. */
@@ -113,10 +113,10 @@ export function packageVersion(): string {
  * Checks the profiles from the command line.
  * @throws BootstrapError `usage` if one does not exist, or must not be read
  */
-export function checkProfileNames(names: readonly string[], space: Workspace): void {
+export function checkProfileNames(names: readonly string[], workspace: Workspace): void {
   for (const name of names) {
     try {
-      findProfile({ name }, space);
+      findProfile({ name }, workspace);
     } catch (error) {
       const [problem] = error instanceof BootstrapError ? error.diagnostics : [];
       // a link out of profiles/ is an error of the cluster directory, which loading reports
@@ -151,5 +151,5 @@ export interface Workspace {
   readonly valuesEditor?: ValuesEditor | undefined;
   readonly keyPool?: KeyPool | undefined;
   /** Called whenever `nodes/` was written, with the paths there that have changed. */
-  readonly onNodesWritten?: ((space: Workspace, changed: readonly string[]) => void) | undefined;
+  readonly onNodesWritten?: ((workspace: Workspace, changed: readonly string[]) => void) | undefined;
 }

@@ -24,7 +24,7 @@ import type { WithWarnings } from './api.ts';
 /** Secrets and decrypted files are known to the whole process, so calls run one at a time, as separate commands would. */
 let lastCall: Promise<unknown> = Promise.resolve();
 
-type Work<T> = (caller: Caller, space: Workspace) => Promise<T>;
+type Work<T> = (caller: Caller, workspace: Workspace) => Promise<T>;
 
 /**
  * Runs one function of the library, and adds its warnings to the result.
@@ -46,9 +46,9 @@ async function callAlone<T extends object>(options: WorkspaceOptions, work: Work
   };
 
   try {
-    const space = openWorkspace(caller, { ...options, onNodesWritten });
-    const result = await work(caller, space);
-    if (changed) caller.report(await warnAfterRendering(space, changed));
+    const workspace = openWorkspace(caller, { ...options, onNodesWritten });
+    const result = await work(caller, workspace);
+    if (changed) caller.report(await warnAfterRendering(workspace, changed));
     return { ...result, warnings: publicDiagnostics(warnings) };
   } catch (error) {
     throw publicError(convertFileError(error), warnings);
@@ -82,9 +82,9 @@ async function askPassphrase(file: string): Promise<never> {
   });
 }
 
-async function warnAfterRendering(space: Workspace, changed: readonly string[]): Promise<readonly Diagnostic[]> {
-  const undelivered = describeUrgent(undeliveredByNode(readReplaced(openPlainStore(space.dir)), new Date()));
-  const outdated = await describeOutdatedUserData(space, {}, changed);
+async function warnAfterRendering(workspace: Workspace, changed: readonly string[]): Promise<readonly Diagnostic[]> {
+  const undelivered = describeUrgent(undeliveredByNode(readReplaced(openPlainStore(workspace.dir)), new Date()));
+  const outdated = await describeOutdatedUserData(workspace, {}, changed);
   return [undelivered, outdated].flatMap((text) => (text ? warning(text) : []));
 }
 

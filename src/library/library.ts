@@ -26,11 +26,11 @@ export const createCluster: typeof Api.createCluster = async (dir, file, given =
   const options = checkOptions(given, CREATE);
   const source = { kind: 'object', description: {}, text: clusterFileText(file) } as const;
 
-  return call({ ...options, dir: resolve(dir) }, async (caller, space) => {
-    const access = directoryAccess(caller, space, 'bootstrap init', {});
-    const { loaded, rendered } = await initCluster(space, { source, pkiDir: undefined, dryRun: false }, access);
-    caller.report([...loaded.warnings, ...rendered.warnings]);
-    return handleOf(space, options);
+  return call({ ...options, dir: resolve(dir) }, async (caller, workspace) => {
+    const access = directoryAccess(caller, workspace, 'bootstrap init', {});
+    const { config, rendered } = await initCluster(workspace, { source, pkiDir: undefined, dryRun: false }, access);
+    caller.report([...config.warnings, ...rendered.warnings]);
+    return handleOf(workspace, options);
   });
 };
 
@@ -38,10 +38,13 @@ export const loadCluster: typeof Api.loadCluster = async (dir, given = {}) => {
   checkValue('the directory', dir, 'text');
   const options = checkOptions(given, LOAD);
 
-  return call({ ...options, dir: resolve(dir), file: options.file && resolve(options.file) }, async (caller, space) => {
-    caller.report(forRenewal(await loadForCertificates(space, {})).warnings);
-    return handleOf(space, options);
-  });
+  return call(
+    { ...options, dir: resolve(dir), file: options.file && resolve(options.file) },
+    async (caller, workspace) => {
+      caller.report(forRenewal(await loadForCertificates(workspace, {})).warnings);
+      return handleOf(workspace, options);
+    },
+  );
 };
 
 const handleOf = ({ dir, clusterFile }: Workspace, { trustClusterFile }: Api.CreateOptions) => ({
@@ -54,9 +57,9 @@ const handleOf = ({ dir, clusterFile }: Workspace, { trustClusterFile }: Api.Cre
 const bytesOf = (content: Buffer): Uint8Array => new Uint8Array(content);
 
 export const renderNodeFiles: typeof Api.renderNodeFiles = async (cluster) =>
-  call(locationOf(cluster), async (caller, space) => {
-    const access = directoryAccess(caller, space, 'bootstrap render', {});
-    const result = await renderDirectory(space, { dryRun: false, returnsFiles: true }, access);
+  call(locationOf(cluster), async (caller, workspace) => {
+    const access = directoryAccess(caller, workspace, 'bootstrap render', {});
+    const result = await renderDirectory(workspace, { dryRun: false, returnsFiles: true }, access);
     if (result.kind === 'only renewed') throw result.rejection;
     caller.report([...result.warnings, ...result.needsApply]);
 
@@ -79,8 +82,8 @@ export const generateUserData: typeof Api.generateUserData = async (cluster, giv
   if (options.workers !== undefined && options.node)
     throw new BootstrapError('usage', 'workers cannot be used with node');
 
-  return call(locationOf(cluster), async (caller, space) => {
-    const { request, result } = await makeUserData(caller, space, options, {
+  return call(locationOf(cluster), async (caller, workspace) => {
+    const { request, result } = await makeUserData(caller, workspace, options, {
       onKey: () => {},
       onNotCompared: () => {},
       onRendered: ({ saved, needsApply }) => caller.report([...(saved?.newKeys ?? []), ...needsApply]),
@@ -108,12 +111,12 @@ export const generateUserData: typeof Api.generateUserData = async (cluster, giv
 export const renewCertificates: typeof Api.renewCertificates = async (cluster, given = {}) => {
   const { names = [], dryRun = false, ...options } = checkOptions(given, RENEW);
 
-  return call(locationOf(cluster), async (caller, space) => {
-    const loaded = await loadForRenewal(caller, space, {});
-    const selection = selectRenewal({ space, loaded }, names, options);
+  return call(locationOf(cluster), async (caller, workspace) => {
+    const config = await loadForRenewal(caller, workspace, {});
+    const selection = selectRenewal({ workspace, config }, names, options);
     const { result, needsApply, served } = await renewInDirectory(caller, selection, { dryRun });
     const { rendered } = result;
-    caller.report([...loaded.warnings, ...rendered.warnings, ...needsApply, ...(served?.warnings ?? [])]);
+    caller.report([...config.warnings, ...rendered.warnings, ...needsApply, ...(served?.warnings ?? [])]);
 
     return {
       renewed: listRenewed(result),

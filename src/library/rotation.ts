@@ -20,9 +20,16 @@ export const enterNextPhase: typeof Api.enterNextPhase = async (cluster, subject
   const options = { ...checkOptions(given, PHASE), nextPhase: true };
   const chooseSubjects = chooserOf(subject);
 
-  return call({ ...location, acceptLosses: options.acceptLosses }, async (caller, space): Promise<Outcome> => {
-    const loaded = await loadForRotation(caller, space, options);
-    const request = { space, loaded, store: openPlainStore(space.dir), show: () => {}, options, chooseSubjects };
+  return call({ ...location, acceptLosses: options.acceptLosses }, async (caller, workspace): Promise<Outcome> => {
+    const config = await loadForRotation(caller, workspace, options);
+    const request = {
+      workspace,
+      config,
+      store: openPlainStore(workspace.dir),
+      show: () => {},
+      options,
+      chooseSubjects,
+    };
     if (options.dryRun) {
       const { action, journal, files, manifests } = await previewRotation(caller, request);
       return withHiddenSecrets({ outcome: 'dry-run', ...stateOf(journal, []), action, files, manifests });

@@ -26,15 +26,15 @@ export async function withLockFor<T>(caller: Caller, dir: string, command: strin
  */
 export function directoryAccess(
   caller: Caller,
-  space: Workspace,
+  workspace: Workspace,
   command: string,
   { dryRun, pki }: { readonly dryRun?: boolean | undefined; readonly pki?: string | undefined },
 ): DirectoryAccess {
   return {
     async decryptKeys(cluster) {
-      await unlockFor(caller, space, cluster);
-      if (pki !== undefined) await unlockCopiesFor(caller, space, [pki]);
+      await unlockFor(caller, workspace, cluster);
+      if (pki !== undefined) await unlockCopiesFor(caller, workspace, [pki]);
     },
-    withLock: (work) => (dryRun ? work() : withLockFor(caller, space.dir, command, work)),
+    withLock: (work) => (dryRun ? work() : withLockFor(caller, workspace.dir, command, work)),
   };
 }

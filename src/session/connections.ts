@@ -66,7 +66,7 @@ export interface Connections {
 export type FailureReport = (error: unknown) => Promise<void>;
 
 export interface ConnectionsInput {
-  readonly space: Workspace;
+  readonly workspace: Workspace;
   readonly cluster: Cluster;
   /** The desired files, and the certificates that bootstrap authenticates with. */
   readonly rendered: Pick<RenderedDirectory, 'fileSets' | 'identities'>;
@@ -166,9 +166,9 @@ function openNode(
   node: ClusterNode,
   fileSet: NodeFiles,
   transport: Transport,
-  { space, cluster, signal }: ConnectionsInput & Pick<Run, 'signal'>,
+  { workspace, cluster, signal }: ConnectionsInput & Pick<Run, 'signal'>,
 ) {
-  const scriptOptions = { packageDir: space.packageDir, signal };
+  const scriptOptions = { packageDir: workspace.packageDir, signal };
   const optionsWithProxy = { ...scriptOptions, preamble: proxyExport(cluster) };
   const ofFirewall = firewallQuestions(cluster, node);
 

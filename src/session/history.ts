@@ -46,7 +46,7 @@ export interface HistoryEntry extends Changes {
 const MAX_ENTRIES = 50;
 
 export interface RecordOptions {
-  readonly space: Pick<Workspace, 'dir'>;
+  readonly workspace: Pick<Workspace, 'dir'>;
   /** Clients of the API; the first one that works is used. */
   readonly apis: readonly Pick<NodeClient, 'api'>[];
   /** Instead of the command line, if its arguments contain a secret. */
@@ -64,7 +64,7 @@ export interface RecordOptions {
  * is carried out anyway: then only the revisions of the nodes show it.
  */
 export async function recordInHistory<T>(
-  { space, apis, command = loggedCommand(), changes = () => ({}), onFailure, lacksQuorum }: RecordOptions,
+  { workspace, apis, command = loggedCommand(), changes = () => ({}), onFailure, lacksQuorum }: RecordOptions,
   work: () => Promise<T>,
 ): Promise<T> {
   const save = async (entry: HistoryEntry) => {
@@ -79,7 +79,7 @@ export async function recordInHistory<T>(
     begun: new Date().toISOString(),
     by: thisUser(),
     command,
-    ...(await commitIn(space)),
+    ...(await commitIn(workspace)),
   };
 
   const recordEnd = (error?: unknown) => {

@@ -29,7 +29,7 @@ export async function keepNewerCertificates(
   installed: InstalledCertificates,
   request: KeepRequest,
 ): Promise<ConnectedCluster> {
-  const { space, loaded, connections } = opened;
+  const { workspace, config, connections } = opened;
   const { rendering = { dryRun: true }, chosen } = request;
   const issued = new Set<string>();
 
@@ -44,12 +44,12 @@ export async function keepNewerCertificates(
     if (!leaves.length && !authorities.length) return first;
 
     const renewed = leaves.filter(({ isExtended }) => !isExtended);
-    warnOnce(run, space, renewed, authorities);
+    warnOnce(run, workspace, renewed, authorities);
     const toIssue = leaves.filter(({ node, pair, canBeIssued }) => !pair && canBeIssued && (chosen?.has(node) ?? true));
     const rendered = toIssue.length ? await reissue(first, toIssue, known) : first;
 
     const identities = withKept(rendered.identities, leaves, authorities);
-    const { fileSets } = renderCluster(loaded.cluster, identities, loaded.context);
+    const { fileSets } = renderCluster(config.cluster, identities, config.context);
     return { ...rendered, identities, fileSets };
   };
 
@@ -86,12 +86,12 @@ const warned = new WeakSet<Workspace>();
 
 function warnOnce(
   { warn }: Pick<Run, 'warn'>,
-  space: Workspace,
+  workspace: Workspace,
   leaves: readonly NewerLeaf[],
   authorities: readonly NewerAuthority[],
 ): void {
-  if (warned.has(space)) return;
-  warned.add(space);
+  if (warned.has(workspace)) return;
+  warned.add(workspace);
 
   if (leaves.some(({ lastsLonger, pair }) => lastsLonger && pair))
     warn(

@@ -5,11 +5,16 @@ import type { Run } from './run.ts';
 /** Adds these workers to the connections of a command, and disconnects from them at the end. Unreachable ones are left out. */
 export function withMoreWorkers<T>(
   run: Run,
-  { space, loaded, rendered, connections }: Pick<ConnectedCluster, 'space' | 'loaded' | 'rendered' | 'connections'>,
+  {
+    workspace,
+    config,
+    rendered,
+    connections,
+  }: Pick<ConnectedCluster, 'workspace' | 'config' | 'rendered' | 'connections'>,
   machines: ReadonlySet<string>,
   work: (connections: Connections) => Promise<T>,
 ): Promise<T> {
-  return withConnections(run, { space, cluster: loaded.cluster, rendered, machines }, ({ workers }) =>
+  return withConnections(run, { workspace, cluster: config.cluster, rendered, machines }, ({ workers }) =>
     work({ ...connections, workers: [...connections.workers, ...workers] }),
   );
 }

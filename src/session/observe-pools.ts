@@ -42,9 +42,9 @@ export async function observePools(
   return { ...judged, pools: judged.pools.map((pool) => ({ ...pool, newer: newer.get(pool.name) })) };
 }
 
-function unlistedIn({ loaded }: ClusterDirectory, nodes: readonly Node[]): readonly Node[] {
+function unlistedIn({ config }: ClusterDirectory, nodes: readonly Node[]): readonly Node[] {
   // the names of Node objects are in lower case
-  const names = new Set(nodeNames(loaded.cluster).map((name) => name.toLowerCase()));
+  const names = new Set(nodeNames(config.cluster).map((name) => name.toLowerCase()));
   return nodes.filter((node) => !names.has(nameOf(node)));
 }
 

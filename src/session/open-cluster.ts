@@ -102,7 +102,7 @@ export interface ConnectedCluster extends RenderedCluster {
   readonly renderWith: (known: RenderDirectoryOptions) => Promise<RenderedDirectory>;
 }
 
-export interface StoredCertificates extends Pick<ConnectionsInput, 'space' | 'cluster'> {
+export interface StoredCertificates extends Pick<ConnectionsInput, 'workspace' | 'cluster'> {
   readonly context: RenderContext;
   /** May be incomplete. */
   readonly identities: Pki;
@@ -136,10 +136,10 @@ export async function withCluster<T>(
   request: OpenRequest,
   work: (opened: ConnectedCluster) => Promise<T>,
 ): Promise<T> {
-  const { space, loaded, rendering = { dryRun: true }, removed = [] } = request;
-  const { cluster } = loaded;
+  const { workspace, config, rendering = { dryRun: true }, removed = [] } = request;
+  const { cluster } = config;
   const renderWith = (known: RenderDirectoryOptions) =>
-    renderClusterDirectory(space, loaded, { ...rendering, ...known });
+    renderClusterDirectory(workspace, config, { ...rendering, ...known });
   const rendered = request.rendered ?? (await run.step('rendering the cluster directory', () => renderWith({})));
   request.onRendered?.(rendered);
 
@@ -156,7 +156,7 @@ export async function withCluster<T>(
     const kept = open ? withModes(rendered) : rendered;
     const connections = open ? withDesiredFiles(connected, kept.fileSets) : connected;
     const renderAgain = (known: RenderDirectoryOptions) => renderWith(known).then(withModes);
-    return work({ space, loaded, cluster, rendered: kept, connections, renderWith: renderAgain });
+    return work({ workspace, config, cluster, rendered: kept, connections, renderWith: renderAgain });
   };
   return withConnections(run, input, (connections) =>
     request.fallsBackToApi ? withApiFallback(run, input, connections, workWith) : workWith(connections),
@@ -237,9 +237,9 @@ export async function withDirectApiChange<T>(
   request: DirectApiRequest,
   work: (api: ApiClient, record: RecordChange, objectLock: ObjectLock) => Promise<T>,
 ): Promise<T> {
-  const { loaded, rendered, seconds = 0, waitingForApi = () => {} } = request;
+  const { config, rendered, seconds = 0, waitingForApi = () => {} } = request;
   const api = await run.step('looking for an API', () =>
-    findApi(loaded.cluster, rendered.identities, retryFor(seconds, run.signal), waitingForApi),
+    findApi(config.cluster, rendered.identities, retryFor(seconds, run.signal), waitingForApi),
   );
 
   try {
@@ -259,8 +259,8 @@ export async function withOptionalApi<T>(
   request: RenderedCluster,
   work: (api: ApiClient | string) => Promise<T>,
 ): Promise<T> {
-  const { loaded, rendered } = request;
-  const api = await tryDirectApi(loaded.cluster, rendered.identities, run.signal);
+  const { config, rendered } = request;
+  const api = await tryDirectApi(config.cluster, rendered.identities, run.signal);
   if (api instanceof BootstrapError) return work(api.message);
 
   try {
@@ -274,7 +274,7 @@ export async function withOptionalApi<T>(
 /** Like `withChange`, for a cluster that is already connected. */
 export function beginChange<T>(
   run: Run,
-  { space, rendered, connections }: Pick<ConnectedCluster, 'space' | 'rendered' | 'connections'>,
+  { workspace, rendered, connections }: Pick<ConnectedCluster, 'workspace' | 'rendered' | 'connections'>,
   { locks = ({ controlPlane }) => controlPlane, ignored, tolerates }: Guards,
   work: (change: OpenedChange) => Promise<T>,
 ): Promise<T> {
@@ -283,13 +283,13 @@ export function beginChange<T>(
     const { outdated } = generations;
     if (outdated && !tolerates?.(outdated)) rejectOutdatedDirectory(outdated);
     // without SSH, the API has the only record, so it must be read
-    if (connections.directApi) await beginApiChange(connections.directApi, { space, rendered });
+    if (connections.directApi) await beginApiChange(connections.directApi, { workspace, rendered });
 
     const apis = apisOf(connections);
     const record: RecordChange = async (change, details) => {
       rendered.markApplied?.();
-      if (rendered.markApplied) await recordInstalled(space);
-      return recordInHistory({ space, apis, ...details }, change);
+      if (rendered.markApplied) await recordInstalled(workspace);
+      return recordInHistory({ workspace, apis, ...details }, change);
     };
     return withObjectLock(run, apis, (objectLock) => work({ generations, record, objectLock }));
   });
@@ -350,8 +350,8 @@ export async function compareWithNodeRecords(
  */
 export async function beginApiChange(
   api: ApiClient,
-  { space, rendered }: Pick<RenderedCluster, 'space' | 'rendered'>,
+  { workspace, rendered }: Pick<RenderedCluster, 'workspace' | 'rendered'>,
 ): Promise<RecordChange> {
   rejectOutdatedDirectory(findOutdatedDirectory(rendered.trust, [await readApiRecord(api)]));
-  return (change, details) => recordInHistory({ space, apis: [{ api: async () => api }], ...details }, change);
+  return (change, details) => recordInHistory({ workspace, apis: [{ api: async () => api }], ...details }, change);
 }

@@ -74,8 +74,8 @@ export interface ReaderContext {
 }
 
 export interface ReaderInput {
-  readonly space: Workspace;
-  readonly loaded: CheckedCluster;
+  readonly workspace: Workspace;
+  readonly config: CheckedCluster;
   /** Path of the file. */
   readonly kubeconfig: string;
   /** Decrypts the keys for `queryEtcd`. */
@@ -89,13 +89,13 @@ export interface ReaderInput {
  */
 export async function withReader<T>(
   run: Run,
-  { space, loaded, kubeconfig, unlockKeys }: ReaderInput,
+  { workspace, config, kubeconfig, unlockKeys }: ReaderInput,
   work: (context: ReaderContext) => Promise<T>,
 ): Promise<T> {
-  const storeWithKeys = confinedStore(space, openPkiStore(space.dir));
+  const storeWithKeys = confinedStore(workspace, openPkiStore(workspace.dir));
   const { read } = storeWithKeys;
 
-  const shown = space.show(kubeconfig);
+  const shown = workspace.show(kubeconfig);
   const { server, ...access } = readKubeconfig(kubeconfig, shown, NEW_KUBECONFIG_HINT, (path) => read(path)?.text);
   const proxy = unusedProxy(access.reach.host);
   if (proxy) run.warn(proxy);
@@ -127,21 +127,25 @@ export async function withReader<T>(
         : undefined;
       if (mismatch?.kind === 'unrelated') throw unrelated(mismatch, shown);
       const view = await lookThroughApi(api, { signal: run.signal });
-      if (!directoryTrust.generations.length) rejectOtherMachines(loaded.cluster, view, shown);
+      if (!directoryTrust.generations.length) rejectOtherMachines(config.cluster, view, shown);
       return { view, trust: directoryTrust, outdated: mismatch };
     });
 
-    const identities = withAuthority(availablePki(inventoryOf(space, loaded.cluster), store), access.ca as Pem, view);
+    const identities = withAuthority(
+      availablePki(inventoryOf(workspace, config.cluster), store),
+      access.ca as Pem,
+      view,
+    );
     const rendered: RenderedFile = (node, path) => {
-      const file = join(space.dir, 'nodes', node, path);
-      rejectOutsidePaths(space, file);
+      const file = join(workspace.dir, 'nodes', node, path);
+      rejectOutsidePaths(workspace, file);
       return existsSync(file) ? readFileSync(file) : undefined;
     };
-    const wanted = renderForReader(loaded, identities, view, rendered);
+    const wanted = renderForReader(config, identities, view, rendered);
 
     const loadKeys = async () => {
       await unlockKeys?.();
-      return availablePki(inventoryOf(space, loaded.cluster), storeWithKeys);
+      return availablePki(inventoryOf(workspace, config.cluster), storeWithKeys);
     };
     const queryEtcd = async () => {
       // do not even try: the audit log would record a denied request
@@ -150,12 +154,12 @@ export async function withReader<T>(
     };
 
     const readPoolPki: ReaderContext['readPoolPki'] = async ({ withSecrets }) => {
-      const stored = availablePki(inventoryOf(space, loaded.cluster), store);
+      const stored = availablePki(inventoryOf(workspace, config.cluster), store);
       // a kubeconfig keeps the CAs of the day when it was created
       if (!stored.authorities.get('kubernetes')?.certificate) return withPublishedCa(stored, api, view);
       if (!withSecrets || isReader) return stored;
 
-      const logins = () => readLogins(loaded.cluster.registries, { ...storeWithKeys, read });
+      const logins = () => readLogins(config.cluster.registries, { ...storeWithKeys, read });
       const withKeys = loadKeys().then((pki) => ({ ...pki, logins: logins() }));
       return (await withKeys.catch(unlessRejected)) ?? stored;
     };
@@ -173,7 +177,7 @@ export async function withReader<T>(
       outdated,
       identities,
       rendered,
-      isRendered: (node) => existsSync(join(space.dir, 'nodes', node)),
+      isRendered: (node) => existsSync(join(workspace.dir, 'nodes', node)),
       ...wanted,
     });
   } finally {
@@ -309,9 +313,9 @@ async function withPublishedCa(pki: Pki, api: ReadingApi, view: ApiView): Promis
 }
 
 /** Without a rendered manifest, this assumes that the running pod is up to date, and reports that this was not checked. */
-function renderForReader(loaded: CheckedCluster, identities: Pki, { pods }: ApiView, rendered: RenderedFile) {
+function renderForReader(config: CheckedCluster, identities: Pki, { pods }: ApiView, rendered: RenderedFile) {
   const unseen = new Set<string>();
-  const { fileSets } = renderWithoutKeys(loaded, identities, rendered, (node, pod) => {
+  const { fileSets } = renderWithoutKeys(config, identities, rendered, (node, pod) => {
     const runningDigest = inputsDigestOf(pods.get(nameOnNode(pod, node)));
     if (runningDigest) unseen.add(pod);
     return runningDigest;

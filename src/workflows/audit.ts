@@ -45,22 +45,22 @@ interface CheckInput {
 
 /** Runs every check on the rendered files, in the order of the benchmark. */
 export async function auditRendered({
-  space,
-  loaded,
+  workspace,
+  config,
   chosen,
   onRendered,
 }: AuditInput): Promise<readonly AuditResult[]> {
   // a missing CA is generated in memory
-  const rendered = await renderClusterDirectory(space, loaded, { dryRun: true, founding: true });
+  const rendered = await renderClusterDirectory(workspace, config, { dryRun: true, founding: true });
   onRendered?.(rendered);
-  return auditFiles(loaded, rendered, chosen);
+  return auditFiles(config, rendered, chosen);
 }
 
 /** Like {@link auditRendered}, for users without keys. No check depends on the content of a key. */
-export async function auditWithoutKeys({ space, loaded, chosen }: AuditInput): Promise<readonly AuditResult[]> {
-  const { cluster, context } = loaded;
-  const inventory = inventoryOf(space, cluster);
-  const store = inMemory(confinedStore(space, openPkiStore(space.dir)));
+export async function auditWithoutKeys({ workspace, config, chosen }: AuditInput): Promise<readonly AuditResult[]> {
+  const { cluster, context } = config;
+  const inventory = inventoryOf(workspace, cluster);
+  const store = inMemory(confinedStore(workspace, openPkiStore(workspace.dir)));
 
   // a check compares the CAs; without their certificates, it assumes separate ones, as `init` creates them
   for (const { path } of inventory.authorities.filter((each) => !store.read(`${each.path}.crt`))) {
@@ -69,18 +69,18 @@ export async function auditWithoutKeys({ space, loaded, chosen }: AuditInput): P
   }
 
   const identities = await placeholderPki(cluster, inventory, store);
-  return auditFiles(loaded, { identities, ...renderCluster(cluster, identities, context) }, chosen);
+  return auditFiles(config, { identities, ...renderCluster(cluster, identities, context) }, chosen);
 }
 
 type RenderedFiles = Pick<RenderedDirectory, 'fileSets' | 'identities'>;
 
 function auditFiles(
-  loaded: CheckedCluster,
+  config: CheckedCluster,
   rendered: RenderedFiles,
   chosen: ReadonlySet<string>,
 ): readonly AuditResult[] {
   const fileSets = rendered.fileSets.filter(({ node }) => chosen.has(node)).map(withNames);
-  const wanted = { fileSets, proxy: configIn(proxyObject(loaded, rendered)?.data) };
+  const wanted = { fileSets, proxy: configIn(proxyObject(config, rendered)?.data) };
   // no node is read, so the desired files also stand for the current ones
   return findingsOf(wanted, wanted);
 }
@@ -90,17 +90,17 @@ function auditFiles(
  * @throws BootstrapError `unreachable` with these nodes
  */
 export function auditNodes(run: Run, { chosen, ...request }: AuditInput): Promise<readonly AuditResult[]> {
-  return withCluster(run, { ...request, needed: chosen, machines: chosen }, ({ loaded, rendered, connections }) =>
+  return withCluster(run, { ...request, needed: chosen, machines: chosen }, ({ config, rendered, connections }) =>
     run.step('reading the nodes', async () => {
       const nodes = [...connections.controlPlane, ...connections.workers];
-      const object = proxyObject(loaded, rendered);
+      const object = proxyObject(config, rendered);
       const [proxy, ...fileSets] = await Promise.all([
         object && liveProxy(connections, object),
         ...nodes.map(readNodeFiles),
       ]);
 
-      const api = hasApi(loaded.cluster) ? await anyApi(connections) : undefined;
-      const policies = api ? await unenforcedPolicies(api, loaded.cluster, run.signal) : [];
+      const api = hasApi(config.cluster) ? await anyApi(connections) : undefined;
+      const policies = api ? await unenforcedPolicies(api, config.cluster, run.signal) : [];
       for (const { message, hint } of policies) run.warn(message, hint);
 
       const wanted = { fileSets: nodes.map(({ fileSet }) => withNames(fileSet)), proxy: configIn(object?.data) };

@@ -22,7 +22,7 @@ export const COPIES = 'static-pods';
 
 /** The input for deciding on a change of the cluster file. */
 export interface ChangeInput {
-  readonly space: Workspace;
+  readonly workspace: Workspace;
   readonly cluster: Cluster;
   readonly current: CurrentFile;
 }
@@ -56,7 +56,7 @@ export interface Change {
 export interface CheckedChange extends Change {
   readonly current: CurrentFile;
   /** The cluster after the change. */
-  readonly loaded: CheckedCluster;
+  readonly config: CheckedCluster;
   readonly options: ClusterOptions;
   readonly isEdit: boolean;
   /**
@@ -84,27 +84,27 @@ const purposeOf = ({ keepsPods }: CheckOptions) => (keepsPods ? 'keep-pods' : 'i
  * @throws BootstrapError with the errors in the cluster file before or after the change
  */
 export async function checkChange(
-  space: Workspace,
+  workspace: Workspace,
   options: CheckOptions,
   decide: (input: ChangeInput) => Change | Promise<Change>,
 ): Promise<CheckedChange> {
-  const current = readCurrent(space);
-  const { cluster, errors } = await loadBeforeChange(space, options, current);
+  const current = readCurrent(workspace);
+  const { cluster, errors } = await loadBeforeChange(workspace, options, current);
   // throws if --node names an unknown node
   chosenNodes(cluster, options.node);
 
-  const change = await decide({ space, cluster, current });
+  const change = await decide({ workspace, cluster, current });
   const { text, files = [], sources, explained } = change;
   const isEdit = text !== current.text;
   const write = async () => {
-    if (isEdit) await writeCurrent(space, current, text, files);
+    if (isEdit) await writeCurrent(workspace, current, text, files);
   };
 
   try {
     const purpose = options.removesPod && options.apply === false ? 'keep' : purposeOf(options);
-    const loaded = await loadChecked(space, options, { text: asRead(text), sources }, purpose);
-    const warnings = [...loaded.warnings, ...newOverrides(cluster, loaded.cluster)];
-    return { ...change, current, loaded: { ...loaded, warnings }, options, isEdit, write };
+    const config = await loadChecked(workspace, options, { text: asRead(text), sources }, purpose);
+    const warnings = [...config.warnings, ...newOverrides(cluster, config.cluster)];
+    return { ...change, current, config: { ...config, warnings }, options, isEdit, write };
   } catch (error) {
     if (!(error instanceof BootstrapError)) throw error;
     throw explained ? explained(error) : atCurrentLines(error, errors);
@@ -123,17 +123,17 @@ function newOverrides(before: Cluster, after: Cluster): readonly Diagnostic[] {
 }
 
 /** @throws BootstrapError if the file has errors that the change cannot resolve */
-async function loadBeforeChange(space: Workspace, options: CheckOptions, current: CurrentFile) {
+async function loadBeforeChange(workspace: Workspace, options: CheckOptions, current: CurrentFile) {
   const file = { text: asRead(current.text) };
   try {
-    const { cluster } = await loadChecked(space, options, file, options.removesPod ? 'keep' : purposeOf(options));
+    const { cluster } = await loadChecked(workspace, options, file, options.removesPod ? 'keep' : purposeOf(options));
     return { cluster, errors: [] };
   } catch (error) {
     if (!options.mayResolve || !(error instanceof BootstrapError) || error.code !== 'cluster-file') throw error;
     const errors = error.diagnostics.filter(({ severity }) => severity === 'error');
     if (!errors.every(options.mayResolve)) throw error;
 
-    const { cluster, omitted } = await loadUnchecked(space, options, file);
+    const { cluster, omitted } = await loadUnchecked(workspace, options, file);
     // without its invalid entries, the cluster no longer matches the text that is edited
     if (omitted.length) throw error;
     return { cluster, errors };
@@ -169,7 +169,7 @@ export async function applyChange(run: Run, request: ApplyClusterRequest, change
 
   try {
     const applied = await applyCluster(run, { ...request, onConfirmed, check });
-    if (!applied.unreached.size) await removeCopies(run, request.space, change);
+    if (!applied.unreached.size) await removeCopies(run, request.workspace, change);
     return applied;
   } catch (error) {
     if (!isWritten && isKeptDespite(error, change)) await onConfirmed();
@@ -178,7 +178,7 @@ export async function applyChange(run: Run, request: ApplyClusterRequest, change
       throw error;
     }
 
-    if (change.isEdit) await renderAgain(request.space, change);
+    if (change.isEdit) await renderAgain(request.workspace, change);
     throw error instanceof BootstrapError ? withNoApplyHint(error, change) : error;
   }
 }
@@ -196,17 +196,17 @@ function resumeText({ current, next = 'bootstrap apply', undo }: CheckedChange):
 }
 
 /** The cluster file already contains another minor version, which must be applied separately. */
-function pendingMinorError({ current, loaded }: CheckedChange): BootstrapError {
-  const message = `${current.shown} has another minor version, ${loaded.cluster.version.text}, which the nodes do not run yet`;
+function pendingMinorError({ current, config }: CheckedChange): BootstrapError {
+  const message = `${current.shown} has another minor version, ${config.cluster.version.text}, which the nodes do not run yet`;
   const hint = 'run `bootstrap apply` first, which keeps a downgrade possible; then run this command again';
   return new BootstrapError('refused', message, { hint });
 }
 
 /** Renders the current cluster file again, because the plan has rendered the changed one. */
-async function renderAgain(space: Workspace, { options }: CheckedChange): Promise<void> {
-  if (!existsSync(join(space.dir, 'nodes'))) return;
+async function renderAgain(workspace: Workspace, { options }: CheckedChange): Promise<void> {
+  if (!existsSync(join(workspace.dir, 'nodes'))) return;
   try {
-    await renderClusterDirectory(space, await loadChecked(space, options), {});
+    await renderClusterDirectory(workspace, await loadChecked(workspace, options), {});
   } catch {
     // the error that stopped `apply` also prevents this: the next render fixes it
   }
@@ -223,19 +223,19 @@ function withNoApplyHint(error: BootstrapError, { isEdit, current }: CheckedChan
 }
 
 /** Deletes copies of manifests that the cluster file no longer refers to. Leftovers are harmless, so an error is only a warning. */
-async function removeCopies(run: Run, space: Workspace, { copies, options }: CheckedChange): Promise<void> {
+async function removeCopies(run: Run, workspace: Workspace, { copies, options }: CheckedChange): Promise<void> {
   if (!copies) return;
   try {
-    const { spec } = load(space, options).cluster;
+    const { spec } = load(workspace, options).cluster;
     const sources = ['staticPods', 'files', 'patches']
       .flatMap((key) => asList(at(spec, [key])))
       .flatMap((entry) => asText(at(entry, ['source'])) ?? [])
-      .map((source) => resolve(dirname(space.clusterFile), source));
+      .map((source) => resolve(dirname(workspace.clusterFile), source));
     const unused = copies.paths.filter((path) => !sources.includes(path) && existsSync(path));
 
     await removeFiles(unused);
-    for (const path of unused) run.note(`removed ${space.show(path)}`);
-    const folder = join(space.dir, COPIES);
+    for (const path of unused) run.note(`removed ${workspace.show(path)}`);
+    const folder = join(workspace.dir, COPIES);
     if (unused.length && !readdirSync(folder).length) rmdirSync(folder);
   } catch (error) {
     run.warn(`${copies.leftBehind}: ${errorText(error)}`);

@@ -34,7 +34,11 @@ interface Migration {
  * @param old the cluster of this text, loaded with its findings as warnings
  * @throws BootstrapError `cluster-file` if the text cannot be edited safely
  */
-export async function migrateText(space: Workspace, file: ClusterFileText, old: CheckedCluster): Promise<Migration> {
+export async function migrateText(
+  workspace: Workspace,
+  file: ClusterFileText,
+  old: CheckedCluster,
+): Promise<Migration> {
   const { spec, version } = old.cluster;
   const hasVersion = at(spec, ['kubernetesVersion'])?.origin.kind !== 'default';
   const head: Edit = [['apiVersion'], API_VERSION];
@@ -42,12 +46,12 @@ export async function migrateText(space: Workspace, file: ClusterFileText, old: 
 
   const changedBy = (text: string) => {
     const [document] = readYaml({ file: file.shown, text: asRead(text) }).documents;
-    return document ? findAddedProtections(spec, uncheckedSpec(space, withListForms(document))) : [];
+    return document ? findAddedProtections(spec, uncheckedSpec(workspace, withListForms(document))) : [];
   };
   const ofProtections = changedBy(withEdits(file, [head])).map(({ path, keep }): Edit => [['spec', ...path], keep]);
   const stated = [...ofVersion, ...ofProtections];
 
-  const accepted = [...old.warnings, ...(await findingsOfPools(space, file, old.cluster))].filter(
+  const accepted = [...old.warnings, ...(await findingsOfPools(workspace, file, old.cluster))].filter(
     ({ unsafe }) => unsafe,
   );
   const exceptions = exceptionsFor(accepted);
@@ -72,11 +76,16 @@ export const describeEdit = ([path, value = null]: Edit): string =>
   `${path.reduce(childPath, '')}: ${flowValue(value)}`;
 
 /** Only `user-data --workers` renders the settings of a pool. */
-async function findingsOfPools(space: Workspace, { text }: ClusterFileText, cluster: Cluster) {
+async function findingsOfPools(workspace: Workspace, { text }: ClusterFileText, cluster: Cluster) {
   const findings: Diagnostic[] = [];
   for (const [group] of entriesOf(at(cluster.spec, ['nodeGroups']))) {
     const load = async () =>
-      loadChecked(space, { set: [groupEntry(cluster, group)], onlyWorkers: [group] }, { text: asRead(text) }, 'keep');
+      loadChecked(
+        workspace,
+        { set: [groupEntry(cluster, group)], onlyWorkers: [group] },
+        { text: asRead(text) },
+        'keep',
+      );
     // not every group can be a pool
     findings.push(...((await load().catch(unlessRejected))?.warnings ?? []));
   }
@@ -92,19 +101,19 @@ interface PreparedMigration {
 }
 
 /** `config migrate`. It needs neither keys nor nodes. */
-export async function migrateClusterFile(space: Workspace): Promise<PreparedMigration> {
-  const current = readCurrent(space);
-  const load = (text: string) => loadChecked(space, {}, { text: asRead(text) }, 'keep');
+export async function migrateClusterFile(workspace: Workspace): Promise<PreparedMigration> {
+  const current = readCurrent(workspace);
+  const load = (text: string) => loadChecked(workspace, {}, { text: asRead(text) }, 'keep');
   const old = await load(current.text);
   if (old.cluster.apiVersion === API_VERSION) return { current, migration: undefined, write: async () => {} };
 
-  const migration = await migrateText(space, current, old);
+  const migration = await migrateText(workspace, current, old);
   const migrated = await load(migration.text);
   const write = async () => {
-    await writeCurrent(space, current, migration.text, []);
+    await writeCurrent(workspace, current, migration.text, []);
     // otherwise this would count as an edit, after which files with secrets get another mode
-    await replaceRecordedInput(join(space.dir, 'nodes'), old.input, migrated.input);
-    await writeEditorSchema(space, migration.text);
+    await replaceRecordedInput(join(workspace.dir, 'nodes'), old.input, migrated.input);
+    await writeEditorSchema(workspace, migration.text);
   };
   return { current, migration, write };
 }

@@ -29,8 +29,8 @@ import { MACHINES_AT_ONCE, mapConcurrent } from '../util/concurrency.ts';
 import { BootstrapError, errorTextOn } from '../util/errors.ts';
 
 export interface PreflightRequest {
-  readonly space: Workspace;
-  readonly loaded: CheckedCluster;
+  readonly workspace: Workspace;
+  readonly config: CheckedCluster;
   readonly chosen: ReadonlySet<string>;
   /**
    * Asks the user before problems are fixed; undefined to fix nothing.
@@ -44,9 +44,9 @@ export interface PreflightRequest {
  * @returns the remaining problems
  */
 export function preflight(run: Run, request: PreflightRequest): Promise<readonly PreflightProblem[]> {
-  const { space, loaded, chosen, confirm } = request;
-  const { packageDir } = space;
-  const { cluster, context } = loaded;
+  const { workspace, config, chosen, confirm } = request;
+  const { packageDir } = workspace;
+  const { cluster, context } = config;
   const { signal } = run;
 
   return withTransports(run, { cluster, machines: chosen, needed: chosen }, async (transports) => {
@@ -66,7 +66,7 @@ export function preflight(run: Run, request: PreflightRequest): Promise<readonly
     type Machine = (typeof machines)[number];
 
     const bundle = cluster.bundle && openOfflineBundle(cluster.bundle.file);
-    const images = imagesByNode(usedImages(cluster, context, await addonsOnNodes(loaded)), bundle);
+    const images = imagesByNode(usedImages(cluster, context, await addonsOnNodes(config)), bundle);
 
     const checkImages = async ({ node, agent }: Machine) => {
       const needed = new Set([...images(node.name), ...(pauseOn.get(node.name) ?? [])]);
@@ -129,17 +129,17 @@ function pauseOfRuntime({ bundle, packages }: Cluster, { lines }: MachineReport)
 /** Asks the user, and runs `fix` with the usual locks and history. Machines that already run pods are fixed one at a time. */
 async function fixAsChange(
   run: Run,
-  { space, loaded, confirm }: PreflightRequest,
+  { workspace, config, confirm }: PreflightRequest,
   fixable: readonly PreflightProblem[],
   fix: (node: string, permit: Permit) => Promise<unknown>,
 ): Promise<unknown> {
-  const { cluster } = loaded;
+  const { cluster } = config;
   const namesToFix = new Set(fixable.map(({ node }) => node));
   const fixWithoutGates = (names: Iterable<string>) =>
     Promise.all([...names].map((name) => fix(name, withoutGates('new'))));
 
   // rendering is impossible until an external CA has signed the certificates; the machines are then fixed as new ones
-  const rendered = await renderIfPossible({ space, loaded }, { dryRun: true });
+  const rendered = await renderIfPossible({ workspace, config }, { dryRun: true });
   if (!rendered) return confirm?.(fixable).then(() => run.step('fixing problems', () => fixWithoutGates(namesToFix)));
 
   const controlPlaneNames = cluster.controlPlaneNodes.map(({ name }) => name);
@@ -148,7 +148,7 @@ async function fixAsChange(
   const machines = new Set([...controlPlaneNames, ...namesToFix]);
   return withChange(
     run,
-    { space, loaded, needed: namesToFix, machines, locks },
+    { workspace, config, needed: namesToFix, machines, locks },
     async ({ connections }, { record }) => {
       await confirm?.(fixable);
       await refreshAll(connections);

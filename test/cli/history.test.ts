@@ -18,7 +18,7 @@ function site(data: Record<string, string> = {}) {
     return { status: 200, body: { data: { ...data } }, text: '' };
   };
   const api = { request } as unknown as ApiClient;
-  return { data, at: { space: { dir: emptyDir() }, apis: [{ api: async () => api }] } };
+  return { data, at: { workspace: { dir: emptyDir() }, apis: [{ api: async () => api }] } };
 }
 
 test('a change is in the history while it runs, and then with its result', async () => {
@@ -40,7 +40,7 @@ test('a change is listed as failed if its command fails afterwards', async () =>
   const input = {
     cluster: { controlPlaneNodes: [], workers: [], etcd: {} },
     rendered: {},
-    space: {},
+    workspace: {},
     needed: new Set(),
   };
   const run = startRun('bootstrap apply', { signal: new AbortController().signal, onEvent: () => {} });

@@ -30,8 +30,14 @@ test('render and the recipes warn of more reserved CPUs and fewer sysctls, but d
   expect([status, JSON.parse(stdout).needsApply]).toEqual([0, []]);
 
   const warn = vi.fn();
-  const space = workspaceFor({ dir });
+  const workspace = workspaceFor({ dir });
   const reports = reportsIn(`file ${installed} ${KUBELET_CONFIG}\npod 0\nend w1 0`);
-  await checkCopy({ warn } as never, { space, source: sourceOnDisk(space), kubeconfig: '', chosen: ['w1'], reports });
+  await checkCopy({ warn } as never, {
+    workspace,
+    source: sourceOnDisk(workspace),
+    kubeconfig: '',
+    chosen: ['w1'],
+    reports,
+  });
   expect(warn.mock.calls.join()).toMatch(/reserved CPUs.*allowedUnsafeSysctls/);
 });

@@ -173,8 +173,10 @@ describe('a source that ends in .hbs', () => {
     );
     writeProfile(`nodes: [${CP1}]\nnodeGroups: {pool: {files: [{path: /a, source: a.hbs}]}}`);
     write('cluster.yaml', newFile(`profiles: [team]\nnodes: {append: [${worker(1)}]}`));
-    const space = workspaceFor({ dir });
-    const { cluster, context } = await loadChecked(space, { set: [groupEntry(load(space, {}).cluster, 'pool')] });
+    const workspace = workspaceFor({ dir });
+    const { cluster, context } = await loadChecked(workspace, {
+      set: [groupEntry(load(workspace, {}).cluster, 'pool')],
+    });
     expect(cluster.workers.map(({ name }) => name)).toEqual(['w1', 'pool']);
     expect(checkGroupTemplates(cluster, context, 'pool')).toMatchObject([
       { message: 'nodeAddress is "192.0.2.1" on all machines of the group' },

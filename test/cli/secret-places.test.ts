@@ -166,8 +166,8 @@ async function check(places: readonly string[], isEncrypted: boolean, [first, se
 async function apiObjects(dir: string) {
   Object.assign(process.env, env);
   try {
-    const { loaded, rendered } = await renderInMemory(await openCluster({ dir, quiet: true }));
-    const { objects, nodes } = clusterObjects(loaded.cluster, rendered.identities, loaded.context);
+    const { config, rendered } = await renderInMemory(await openCluster({ dir, quiet: true }));
+    const { objects, nodes } = clusterObjects(config.cluster, rendered.identities, config.context);
     return [
       ...objects.filter(({ kind }) => kind !== 'Secret').map(({ name, data }) => [name, JSON.stringify(data)] as const),
       ['Nodes', JSON.stringify(nodes)] as const,

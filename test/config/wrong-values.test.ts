@@ -195,11 +195,11 @@ function withValue(value: Json | undefined, [step, ...rest]: Path, given: Json |
 function newValidator(): (document: Json | undefined) => Promise<string> {
   const dir = emptyDir();
   for (const [name, text] of Object.entries(BESIDE)) writeFileSync(join(dir, name), text);
-  const space = workspaceFor({ dir });
+  const workspace = workspaceFor({ dir });
 
   return async (document) => {
     try {
-      const { cluster, context } = await loadChecked(space, {}, { text: JSON.stringify(document) });
+      const { cluster, context } = await loadChecked(workspace, {}, { text: JSON.stringify(document) });
       renderCluster(cluster, fakePki(cluster), context);
       return 'valid';
     } catch (error) {

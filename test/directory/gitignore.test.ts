@@ -26,8 +26,8 @@ test.each([
   ],
 ])('commands warn that %s', async (message, files) => {
   const { root: dir } = repository(files);
-  const space = { dir, show: (path: string) => relative(dir, path) };
-  const warnings = await warningsAboutGit(space, await protectKeysFromCheckouts(dir, true));
+  const workspace = { dir, show: (path: string) => relative(dir, path) };
+  const warnings = await warningsAboutGit(workspace, await protectKeysFromCheckouts(dir, true));
   expect(warnings).toMatchObject([{ message: expect.stringContaining(message) }]);
 });
 

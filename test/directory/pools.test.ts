@@ -39,8 +39,8 @@ async function directoryOf(spec: object, files: Files = {}) {
     mkdirSync(dirname(join(dir, name)), { recursive: true });
     writeFileSync(join(dir, name), text);
   }
-  const space = workspaceFor({ dir });
-  return { space, loaded: await loadChecked(space, {}) };
+  const workspace = workspaceFor({ dir });
+  return { workspace, config: await loadChecked(workspace, {}) };
 }
 
 type Directory = Awaited<ReturnType<typeof directoryOf>>;
@@ -148,15 +148,15 @@ describe('templates', () => {
 
   test("outdate workers if the user's copy changes, but not if a release changes the built-in one", async () => {
     const directory = await directoryOf({});
-    const { space, loaded } = directory;
+    const { workspace, config } = directory;
     const name = 'templates/kubelet/config.yaml.hbs';
-    const copy = (more: string) => directoryOf({}, { [name]: `${readAsset(join(space.packageDir, name))}${more}` });
+    const copy = (more: string) => directoryOf({}, { [name]: `${readAsset(join(workspace.packageDir, name))}${more}` });
     expect(await reasonsFor(await workerOf(await copy('')), await copy('maxPods: 9\n'))).toEqual(['kubelet']);
 
     const templates = new Map(
-      [...loaded.context.templates].map(([key, each]) => [key, { ...each, digest: 'new', fill: () => '# new' }]),
+      [...config.context.templates].map(([key, each]) => [key, { ...each, digest: 'new', fill: () => '# new' }]),
     );
-    const released = { space, loaded: { ...loaded, context: { ...loaded.context, templates } } };
+    const released = { workspace, config: { ...config, context: { ...config.context, templates } } };
     expect(await reasonsFor(await workerOf(directory), released)).toEqual([]);
   });
 });
@@ -234,7 +234,7 @@ test('each phase of a CA rotation outdates the workers of the phase before', asy
   const directory = await directoryOf({});
   const newCa = async () => {
     const created = await directoryOf({});
-    expect(bootstrap(created.space.dir, 'init').status).toBe(0);
+    expect(bootstrap(created.workspace.dir, 'init').status).toBe(0);
     return (await renderInMemory(created)).rendered.identities.authorities.get('kubernetes');
   };
   const [old, fresh] = [await newCa(), await newCa()] as [Authority, Authority];

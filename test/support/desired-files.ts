@@ -33,21 +33,21 @@ export async function desired(
   rendering: RenderDirectoryOptions = {},
   more = {},
 ) {
-  const space = workspaceFor({ dir });
-  const loaded = await loadChecked(space, {});
+  const workspace = workspaceFor({ dir });
+  const config = await loadChecked(workspace, {});
   const renderWith = (known: RenderDirectoryOptions) =>
-    renderClusterDirectory(space, loaded, { ...rendering, ...known });
+    renderClusterDirectory(workspace, config, { ...rendering, ...known });
   const rendered = await renderWith({});
 
   const read = vi.fn(async (paths: readonly string[]) => new Map([...onNode].filter(([path]) => paths.includes(path))));
   const node = { name: 'cp1', agent: { node: 'cp1', read }, fileSet: rendered.fileSets[0] } as unknown as ManagedNode;
   const connections = { controlPlane: [node], workers: [] } as unknown as Connections;
-  const opened = { space, loaded, cluster: loaded.cluster, rendered, connections, renderWith };
+  const opened = { workspace, config, cluster: config.cluster, rendered, connections, renderWith };
 
   const warnings: string[] = [];
   const warn = (text: string, hint = '') => void warnings.push(`${text}\n${hint}`);
   const installed = await readInstalledCertificates([node], rendered.identities);
-  const request = { space, loaded, rendering, ...more };
+  const request = { workspace, config, rendering, ...more };
   const compared = await withInstalledCertificates({ warn }, opened, { installed } as never, request as never);
   const kept = 'frozen' in more ? await withNewerCertificates(compared) : compared;
   const files: Files = new Map(kept.connections.controlPlane[0]?.fileSet.files.map((it) => [it.path, it.content]));

@@ -16,7 +16,7 @@ const messages = () => [
 ];
 
 test.each<[string, () => unknown]>([
-  ['a recorded change', () => recordInHistory({ space: { dir: emptyDir() }, apis: [] }, async () => {})],
+  ['a recorded change', () => recordInHistory({ workspace: { dir: emptyDir() }, apis: [] }, async () => {})],
   ['a disruption', () => withoutGates('restore').use({})],
 ])('errors do not claim that nothing was changed after %s', async (_, change) => {
   expect(messages()).toEqual([

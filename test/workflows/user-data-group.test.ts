@@ -18,11 +18,11 @@ serve: {endpoint: "pods.example.com:8443"}
 staticPods: [{via: ${via}, manifest: ${pod}}]`),
   );
   expect(bootstrap(dir, 'init').status).toBe(0);
-  const space = workspaceFor({ dir });
-  const loaded = await loadChecked(space, { set: [groupEntry(load(space, {}).cluster, 'pool')] });
+  const workspace = workspaceFor({ dir });
+  const config = await loadChecked(workspace, { set: [groupEntry(load(workspace, {}).cluster, 'pool')] });
 
   const { warnings } = await generateUserData(
-    { space, loaded },
+    { workspace, config },
     {
       ...{ nodes: new Set(['pool']), group: 'pool', hasOverrides: true },
       ...{ dropped: [], replacesWorkers: false, isReadOnly: false },

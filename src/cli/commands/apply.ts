@@ -61,11 +61,11 @@ async function applySavedPlan(opened: OpenedCluster, options: ApplyOptions, file
   const nodeNames = options.node ?? saved.plan.nodes.map((each) => each.node);
   // prune only the objects that the saved plan deletes
   const deleted = saved.plan.objects?.filter(({ kind }) => kind === 'delete').map(({ object }) => object);
-  const loaded = { ...opened.loaded, prunes: (object: string) => deleted?.includes(object) === true };
+  const config = { ...opened.config, prunes: (object: string) => deleted?.includes(object) === true };
 
-  if (options.dryRun) return planOpened({ ...opened, loaded }, { ...options, node: nodeNames, kept: saved });
+  if (options.dryRun) return planOpened({ ...opened, config }, { ...options, node: nodeNames, kept: saved });
   // passing a reviewed plan is the confirmation
-  return applyOpened({ ...opened, loaded }, { ...options, node: nodeNames, yes: true }, (run, request) =>
+  return applyOpened({ ...opened, config }, { ...options, node: nodeNames, yes: true }, (run, request) =>
     applyCluster(run, { ...request, kept: saved }),
   );
 }
@@ -79,7 +79,7 @@ export async function applyOpened(
   options: ApplyOptions,
   workflow: typeof applyCluster,
 ): Promise<number> {
-  const { io, loaded } = opened;
+  const { io, config } = opened;
   const { frozen, dropEndpoint, force, retry, renewal } = options;
   const warnings = new Set<string>();
   // pools are replaced once, after the last step
@@ -98,7 +98,7 @@ export async function applyOpened(
     onKey: keyProgress(io),
     showRendered: (rendered) => {
       io.progress('');
-      reportDiagnostics([...loaded.warnings, ...rendered.warnings], io);
+      reportDiagnostics([...config.warnings, ...rendered.warnings], io);
       for (const { message } of rendered.warnings) warnings.add(message);
       if (!frozen) noteRendered(io, rendered);
     },

@@ -28,12 +28,12 @@ type AuditOptions = OptionsOf<typeof AUDIT_OPTIONS>;
 export async function audit(options: AuditOptions): Promise<number> {
   const keyless = options.live ? undefined : await openWithoutKeys(options);
   const opened = keyless ?? (await openCluster(options, 'keep'));
-  const { io, space, loaded, cluster } = opened;
+  const { io, workspace, config, cluster } = opened;
   const chosen = chosenNodes(cluster, options.node);
   const skipped = new Set(options.skip?.map(knownCheck));
 
-  const onRendered = ({ warnings }: RenderedDirectory) => reportDiagnostics([...loaded.warnings, ...warnings], io);
-  const request = { space, loaded, chosen, onRendered };
+  const onRendered = ({ warnings }: RenderedDirectory) => reportDiagnostics([...config.warnings, ...warnings], io);
+  const request = { workspace, config, chosen, onRendered };
   const auditFiles = keyless ? auditWithoutKeys : auditRendered;
   const all = await (options.live
     ? withRun(io, { command: 'bootstrap audit' }, (run) => auditNodes(run, request))
@@ -41,12 +41,12 @@ export async function audit(options: AuditOptions): Promise<number> {
   const findings = all.filter(({ check }) => !skipped.has(check.id));
 
   io.progress('');
-  reportDiagnostics(warnAboutOtherTrust(openPlainStore(space.dir)), io);
+  reportDiagnostics(warnAboutOtherTrust(openPlainStore(workspace.dir)), io);
 
   const lines = findings.flatMap((finding) => linesOf(opened, finding));
   io.result({ benchmark: CIS_BENCHMARK, checks: lines.map(lineData) }, () => {
     if (options.output === 'junit') return junitText(lines);
-    if (options.output === 'sarif') return sarifText(lines, space);
+    if (options.output === 'sarif') return sarifText(lines, workspace);
     return auditText(lines, chosen.size, cluster.profiles, io);
   });
   return findings.some(({ verdict }) => verdict === 'fail') ? EXIT_STATUS.difference : 0;
@@ -55,12 +55,12 @@ export async function audit(options: AuditOptions): Promise<number> {
 /** Undefined if the user can read the keys. */
 async function openWithoutKeys(options: AuditOptions): Promise<OpenedCluster | undefined> {
   const io = processIo(options);
-  const space = workspaceFor(options);
-  if (!hasNoKeys(io, space)) return undefined;
+  const workspace = workspaceFor(options);
+  if (!hasNoKeys(io, workspace)) return undefined;
 
-  const loaded = await loadForReview(space, options, 'keep');
-  reportDiagnostics([...loaded.warnings, ...warnOfUnavailable(space, loaded)], io);
-  return { io, space, loaded, cluster: loaded.cluster };
+  const config = await loadForReview(workspace, options, 'keep');
+  reportDiagnostics([...config.warnings, ...warnOfUnavailable(workspace, config)], io);
+  return { io, workspace, config, cluster: config.cluster };
 }
 
 /** @throws BootstrapError `usage` if the check does not exist */
@@ -99,11 +99,11 @@ function linesOf(opened: OpenedCluster, finding: AuditResult): readonly AuditLin
 }
 
 /** The flag that a check depends on, as the cluster file sets it for this node. */
-function flagOf({ cluster, loaded }: OpenedCluster, { check: { on, flag }, verdict }: AuditResult, node: string) {
+function flagOf({ cluster, config }: OpenedCluster, { check: { on, flag }, verdict }: AuditResult, node: string) {
   // a check can require several flags, separated by commas; the first one is explained
   const name = flag?.split(',')[0];
   if (name === undefined || on === 'kube-proxy' || verdict === 'none') return undefined;
-  return explainFlag(cluster, nodeNamed(cluster, node), on as Component, name, loaded.context);
+  return explainFlag(cluster, nodeNamed(cluster, node), on as Component, name, config.context);
 }
 
 /** The setting that determines this flag; empty if there is none. */

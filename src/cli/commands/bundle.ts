@@ -17,17 +17,17 @@ type BundleOptions = OptionsOf<typeof BUNDLE_CREATE_OPTIONS>;
 /** `bundle create`: writes all images and packages that the cluster needs to one file. */
 export async function create(options: BundleOptions, out = ''): Promise<number> {
   const io = processIo(options);
-  const space = workspaceFor(options);
-  const loaded = await loadChecked(space, options, undefined, 'keep');
-  const diagnostics = missingPins(loaded.cluster);
+  const workspace = workspaceFor(options);
+  const config = await loadChecked(workspace, options, undefined, 'keep');
+  const diagnostics = missingPins(config.cluster);
   if (diagnostics.length)
     throw new BootstrapError('cluster-file', 'the bundle would lack pinned images', { diagnostics });
-  reportDiagnostics(loaded.warnings, io);
-  await unlockAddons(io, space);
+  reportDiagnostics(config.warnings, io);
+  await unlockAddons(io, workspace);
 
   const { arch: architectures = ['amd64'], distribution: distributions = [] } = options;
   const images = await withRun(io, { command: 'bootstrap bundle create' }, (run) =>
-    createBundle(run, { space, loaded, out, architectures, distributions }),
+    createBundle(run, { workspace, config, out, architectures, distributions }),
   );
 
   const { size } = statSync(out);

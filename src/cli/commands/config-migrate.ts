@@ -14,9 +14,9 @@ import { withLock, workspaceFor } from '../workspace.ts';
 export async function migrate(options: GlobalOptions & Parsed<typeof MIGRATE_OPTIONS>): Promise<number> {
   const { dryRun = false } = options;
   const io = processIo(options);
-  const space = workspaceFor(options);
-  const { current, migration, write } = await migrateClusterFile(space);
-  if (migration && !dryRun) await withLock(space.dir, 'bootstrap config migrate', io, write);
+  const workspace = workspaceFor(options);
+  const { current, migration, write } = await migrateClusterFile(workspace);
+  if (migration && !dryRun) await withLock(workspace.dir, 'bootstrap config migrate', io, write);
 
   const { text = current.text, stated = [], overridden = [], exceptions = [], accepted = [] } = migration ?? {};
   const hint = 'to follow that profile again, move the new line there';

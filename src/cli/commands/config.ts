@@ -19,8 +19,8 @@ import { workspaceFor } from '../workspace.ts';
 export async function validate(options: CommonOptions): Promise<number> {
   const io = processIo(options);
   // it never prompts for a passphrase
-  const space = { ...workspaceFor(options), decryptsSources: () => givenIdentity() !== undefined };
-  const found = await loadChecked(space, options, undefined, 'validate')
+  const workspace = { ...workspaceFor(options), decryptsSources: () => givenIdentity() !== undefined };
+  const found = await loadChecked(workspace, options, undefined, 'validate')
     .then(withAddonWarnings)
     .catch((error: unknown) => {
       // with `-o json`, the errors in the file are the result
@@ -43,7 +43,7 @@ export async function validate(options: CommonOptions): Promise<number> {
     faults: found.warnings.map(diagnosticData),
     notChecked: unchecked.map(({ message, at }) => ({ message, ...(at && placeData(at)) })),
   };
-  io.result(data, () => `${space.show(space.clusterFile)} is valid: ${describe(found.cluster)}`);
+  io.result(data, () => `${workspace.show(workspace.clusterFile)} is valid: ${describe(found.cluster)}`);
   return 0;
 }
 

@@ -12,9 +12,9 @@ import { BLOCK_OF } from '../../render/layout.ts';
 export type Match = { readonly path: string; readonly set: boolean };
 
 /** The fields, values and flags whose names contain a word, then the fields whose descriptions do. Works without a cluster file. */
-export async function search(space: Workspace, options: ClusterOptions, given: string): Promise<readonly Match[]> {
+export async function search(workspace: Workspace, options: ClusterOptions, given: string): Promise<readonly Match[]> {
   const word = given.toLowerCase().replace(/^-+/, '');
-  const cluster = existsSync(space.clusterFile) ? load(space, options).cluster : undefined;
+  const cluster = existsSync(workspace.clusterFile) ? load(workspace, options).cluster : undefined;
   const set = new Set(cluster ? pathsIn(cluster.spec) : []);
   const fields = fieldsOf(CLUSTER_SCHEMA as SchemaNode, '');
 

@@ -41,10 +41,10 @@ interface Explanation {
 
 /** `explain spec.…` for a field, `explain WORD` to search, `explain NODE COMPONENT --FLAG` for a rendered flag. */
 export async function explain(options: CommonOptions, ...args: readonly string[]): Promise<number> {
-  const space = workspaceFor(options);
+  const workspace = workspaceFor(options);
   const [first = ''] = args;
   const { data, lines } =
-    args.length === 1 ? await explainOne(space, options, first) : await explainRendered(space, options, args);
+    args.length === 1 ? await explainOne(workspace, options, first) : await explainRendered(workspace, options, args);
   processIo(options).result(data, () => lines);
   return 0;
 }
@@ -70,32 +70,32 @@ const shown = (value: Json): string => (typeof value === 'string' ? value : JSON
 
 const schemaOf = (path: readonly Segment[]) => schemaAt(CLUSTER_SCHEMA as SchemaNode, path);
 
-async function explainOne(space: Workspace, options: CommonOptions, text: string): Promise<Explanation> {
+async function explainOne(workspace: Workspace, options: CommonOptions, text: string): Promise<Explanation> {
   const isWord = /^[\w-]{2,}$/.test(text) && !schemaOf([text]);
-  const matches = isWord ? await search(space, options, text) : [];
+  const matches = isWord ? await search(workspace, options, text) : [];
   const [first] = matches;
-  if (!first) return explainField(space, options, text);
+  if (!first) return explainField(workspace, options, text);
 
   const lines = matches.map(({ path, set }) => (set ? `${path}  (set)` : path));
   processIo(options).note(`to see one of them, run \`bootstrap explain ${shellQuoted(first.path)}\``);
   return { data: { search: text, matches }, lines };
 }
 
-async function explainField(space: Workspace, options: CommonOptions, path: string): Promise<Explanation> {
+async function explainField(workspace: Workspace, options: CommonOptions, path: string): Promise<Explanation> {
   const segments = parsePath(path);
   checkKnown(segments, path);
-  const { cluster } = load(space, options);
+  const { cluster } = load(workspace, options);
   const [top, ...specPath] = segments;
   if (top !== 'spec')
     throw new BootstrapError('usage', `${path}: only fields below "spec" can be explained`, {
       hint: 'for example spec.networking.serviceSubnet',
     });
 
-  const { data, lines } = await explainValue(space, cluster, path, specPath);
+  const { data, lines } = await explainValue(workspace, cluster, path, specPath);
   const change = fieldChange(segments)?.change;
   if (!change) return { data, lines };
 
-  const ofValue = isTemplateValue(path) ? explainUsers(space, cluster, specPath) : undefined;
+  const ofValue = isTemplateValue(path) ? explainUsers(workspace, cluster, specPath) : undefined;
   const { columns } = processIo(options);
   const sentences = (ofValue?.effects ?? changeSentences(change)).flatMap((text) => {
     // `changeSentences` indents the steps of an alternative
@@ -110,9 +110,9 @@ async function explainField(space: Workspace, options: CommonOptions, path: stri
 }
 
 /** The effect of changing a value depends on the templates that use it. */
-function explainUsers(space: Workspace, cluster: Cluster, specPath: readonly Segment[]) {
+function explainUsers(workspace: Workspace, cluster: Cluster, specPath: readonly Segment[]) {
   const name = specPath.slice(specPath.indexOf('values')).join('.');
-  const { lines, fields } = usersOfValue(space, cluster, name);
+  const { lines, fields } = usersOfValue(workspace, cluster, name);
 
   const effects = fields.flatMap((field) => {
     const change = fieldChange(parsePath(field))?.change;
@@ -139,7 +139,7 @@ function descriptionOf({ layers }: Cluster, specPath: readonly Segment[]): strin
   return declarations.map((each) => asText(keywordOf(each, 'description'))).findLast(Boolean) ?? '';
 }
 
-async function explainValue(space: Workspace, cluster: Cluster, path: string, specPath: readonly Segment[]) {
+async function explainValue(workspace: Workspace, cluster: Cluster, path: string, specPath: readonly Segment[]) {
   const tree = at(withCompleteLists(withHiddenSecrets(cluster.spec, cluster)), specPath);
   const description = descriptionOf(cluster, specPath);
   const descriptionLines = description ? [`  ${description}`] : [];
@@ -147,7 +147,7 @@ async function explainValue(space: Workspace, cluster: Cluster, path: string, sp
   if (!tree) {
     const isKubeletField = specPath[0] === 'kubelet' && specPath[1] === 'config' && specPath.length > 2;
     const unsetText = isKubeletField
-      ? await kubeletDefault(space, cluster, path, specPath.slice(2))
+      ? await kubeletDefault(workspace, cluster, path, specPath.slice(2))
       : 'is not set, and has no default';
     return { data: { path, set: false, description }, lines: [`${path} ${unsetText}`, ...descriptionLines] };
   }
@@ -166,8 +166,8 @@ async function explainValue(space: Workspace, cluster: Cluster, path: string, sp
 }
 
 /** The value of a KubeletConfiguration field that the cluster file does not set. */
-async function kubeletDefault(space: Workspace, unfilled: Cluster, path: string, field: readonly Segment[]) {
-  const { cluster, context } = await prepareRendering(space, unfilled);
+async function kubeletDefault(workspace: Workspace, unfilled: Cluster, path: string, field: readonly Segment[]) {
+  const { cluster, context } = await prepareRendering(workspace, unfilled);
   const [node] = allNodes(cluster);
   if (!node) return 'is not set';
 
@@ -197,9 +197,9 @@ function checkKnown(segments: readonly Segment[], path: string): void {
   }
 }
 
-async function explainRendered(space: Workspace, options: CommonOptions, what: readonly string[]) {
+async function explainRendered(workspace: Workspace, options: CommonOptions, what: readonly string[]) {
   const [nodeName = '', componentName = '', flagText] = what;
-  const { cluster, context } = await prepareRendering(space, load(space, options).cluster);
+  const { cluster, context } = await prepareRendering(workspace, load(workspace, options).cluster);
   const node = nodeNamed(cluster, nodeName);
 
   const component = COMPONENTS.find((each) => each === componentName);
@@ -221,7 +221,7 @@ async function explainRendered(space: Workspace, options: CommonOptions, what: r
 
   // The flags of the controller-manager depend on whether it gets the cluster CA key. Only an external CA lacks the key:
   // a CA that does not exist yet will be created with one.
-  const store = openPkiStore(space.dir);
+  const store = openPkiStore(workspace.dir);
   const hasCaKey = store.read('ca.crt') === undefined || store.read('ca.key') !== undefined;
   const flag = flagText.replace(/^--?/, '').replace(/=.*$/, '');
   const found = explainFlag(cluster, node, component, flag, context, hasCaKey);

@@ -8,8 +8,8 @@ import { keyProgress, openCluster } from '../workspace.ts';
 /** `export kubeadm`: prepares a cluster for kubeadm. */
 export async function exportKubeadm(options: RolloutOptions): Promise<number> {
   const opened = await openCluster(options);
-  const { io, loaded, cluster } = opened;
-  reportDiagnostics(loaded.warnings, io);
+  const { io, config, cluster } = opened;
+  reportDiagnostics(config.warnings, io);
 
   const lost = lostWithKubeadm(cluster);
   io.note(['kubeadm does not manage:', ...lost.flatMap((text) => wrap(text, io.columns, '  '))].join('\n'));

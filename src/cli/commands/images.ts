@@ -39,14 +39,14 @@ const ONLY_EDITS = { apply: false, allowsMissingPins: true } as const;
 /** `images list`: prints one image per line, for scripts that copy them. */
 export async function listImages(options: CommonOptions): Promise<number> {
   const io = processIo(options);
-  const space = workspaceFor(options);
-  const loaded = await loadChecked(space, options, undefined, 'keep');
-  const { cluster, context, warnings } = loaded;
-  await unlockAddons(io, space);
+  const workspace = workspaceFor(options);
+  const config = await loadChecked(workspace, options, undefined, 'keep');
+  const { cluster, context, warnings } = config;
+  await unlockAddons(io, workspace);
   reportDiagnostics(warnings, io);
 
   const usesByImage = groupByKey(
-    usedImages(cluster, context, await allAddons(loaded)).map((each) => [each.image, each]),
+    usedImages(cluster, context, await allAddons(config)).map((each) => [each.image, each]),
   );
   const images = [...usesByImage.keys()].sort();
   const bundle = cluster.bundle && existsSync(cluster.bundle.file) ? openOfflineBundle(cluster.bundle.file) : undefined;
@@ -74,13 +74,13 @@ export async function listImages(options: CommonOptions): Promise<number> {
 /** `images collect`: adds the images of a running cluster that `images list` lacks to `spec.extraImages`. */
 export async function collectImages(options: OptionsOf<typeof IMAGES_COLLECT_OPTIONS>): Promise<number> {
   const opened = await openCluster(options, 'keep');
-  const { io, loaded, cluster } = opened;
+  const { io, config, cluster } = opened;
   const pods = await withRun(io, { command: 'bootstrap images collect' }, (run) =>
     withApi(run, opened, (api) => api.list(PATHS.pods.all, { signal: run.signal })),
   );
 
   const known = new Set(
-    usedImages(cluster, loaded.context, await allAddons(loaded)).map(({ image }) => fullImageName(image)),
+    usedImages(cluster, config.context, await allAddons(config)).map(({ image }) => fullImageName(image)),
   );
   // skip static pods: their images come from the cluster file, which may already name a newer version
   const nonStatic = pods.filter(({ metadata }) => !metadata?.annotations?.['kubernetes.io/config.mirror']);
@@ -99,9 +99,9 @@ export async function collectImages(options: OptionsOf<typeof IMAGES_COLLECT_OPT
 /** `images mirror`: copies the images to a registry, then sets `spec.imageRepository` in the cluster file. */
 export function mirrorImages(options: OptionsOf<typeof IMAGES_MIRROR_OPTIONS>, registry = ''): Promise<number> {
   const io = processIo(options);
-  return changeFile({ ...options, ...ONLY_EDITS }, 'images mirror', async ({ current, space, cluster }) => {
-    await unlockAddons(io, space);
-    const { copies: planned, registryMirrors, kept, pins } = await planMirror(space, options, cluster, registry);
+  return changeFile({ ...options, ...ONLY_EDITS }, 'images mirror', async ({ current, workspace, cluster }) => {
+    await unlockAddons(io, workspace);
+    const { copies: planned, registryMirrors, kept, pins } = await planMirror(workspace, options, cluster, registry);
     const command = 'bootstrap images mirror';
     const copies = options.dryRun ? planned : await withRun(io, { command }, (run) => copyImages(run, planned));
 
@@ -126,14 +126,14 @@ export function mirrorImages(options: OptionsOf<typeof IMAGES_MIRROR_OPTIONS>, r
 /** `images pin`: writes the digests of our images to `spec.images`. */
 export function pin(options: OptionsOf<typeof IMAGES_PIN_OPTIONS>): Promise<number> {
   const io = processIo(options);
-  return changeFile({ ...options, ...ONLY_EDITS }, 'images pin', async ({ current, space, cluster }) => {
+  return changeFile({ ...options, ...ONLY_EDITS }, 'images pin', async ({ current, workspace, cluster }) => {
     const { version, upgradedFrom } = cluster;
     const way = options.to === undefined ? [] : wayTo(cluster, options.to);
     // `upgrade --undo` and `upgrade --finish` need images too
     const ofOpenUpgrade = upgradedFrom ? [upgradedFrom.text, version.text] : [];
     const versions = [
-      await loadChecked(space, options, undefined, 'keep'),
-      ...(await loadVersions(space, options, [...ofOpenUpgrade, ...way])),
+      await loadChecked(workspace, options, undefined, 'keep'),
+      ...(await loadVersions(workspace, options, [...ofOpenUpgrade, ...way])),
     ];
 
     const request = { cluster, versions, update: options.update === true };

@@ -37,20 +37,20 @@ export async function kubeconfig(options: KubeconfigOptions, name?: string): Pro
   checkOptions(options, name);
 
   const opened = await renderInMemory(await openCluster(options, 'keep'));
-  const { io, space, loaded, rendered } = opened;
-  reportDiagnostics([...loaded.warnings, ...rendered.warnings], io);
+  const { io, workspace, config, rendered } = opened;
+  reportDiagnostics([...config.warnings, ...rendered.warnings], io);
 
   const { text, data, what, advice } =
     name === undefined ? forOidcLogin(opened) : await forPerson(opened, name, options);
   if (merge) {
     const file = join(homedir(), '.kube', 'config');
-    if (!oidc) await prepareSecretFiles(space.dir, [file]);
+    if (!oidc) await prepareSecretFiles(workspace.dir, [file]);
     const { context, next } = await mergeIntoDefault(file, text, io);
     io.result({ file, context, ...data }, () => `${file}: ${what}\nnext: ${next}`);
   } else if (out !== undefined) {
     rejectForeignFile(out, text);
     // an OIDC kubeconfig contains no secret
-    if (!oidc) await prepareSecretFiles(space.dir, [resolve(out)]);
+    if (!oidc) await prepareSecretFiles(workspace.dir, [resolve(out)]);
     await writeFileAtomic(resolve(out), text, oidc ? 0o644 : 0o600);
     io.result({ file: out, ...data }, () => `${out}: ${what}`);
   } else {
@@ -91,7 +91,7 @@ async function mergeIntoDefault(file: string, text: string, io: Io) {
 
 const GOOGLE = 'https://accounts.google.com';
 
-function forOidcLogin({ loaded: { cluster }, rendered }: RenderedCluster) {
+function forOidcLogin({ config: { cluster }, rendered }: RenderedCluster) {
   const logins = oidcLogins(cluster, rendered.fileSets);
   const issuers = logins.map(({ url }) => url);
   if (!issuers.length)
@@ -106,11 +106,11 @@ function forOidcLogin({ loaded: { cluster }, rendered }: RenderedCluster) {
 }
 
 async function forPerson(
-  { loaded, rendered }: RenderedCluster,
+  { config, rendered }: RenderedCluster,
   name: string,
   { admin, validityPeriod }: KubeconfigOptions,
 ) {
-  const { cluster, context } = loaded;
+  const { cluster, context } = config;
   const role = admin ? 'admin' : 'reader';
   const longest = cluster.pki.certValidityHours * HOUR_MS;
   const validity =

@@ -169,11 +169,11 @@ async function reviewDirectory(revisionOf: RevisionOf, options: BaseOptions) {
   const file =
     options.file === undefined ? undefined : join(realPath(resolve(dirname(options.file))), basename(options.file));
   const revision = await revisionOf(dir);
-  const space = workspaceFor({ ...options, dir, file });
+  const workspace = workspaceFor({ ...options, dir, file });
 
   const openWorkspace = (paths: { dir: string; file: string }) =>
-    workspaceFor({ ...paths, trustClusterFile: space.trusted });
-  return { revision, review: await reviewWithoutSecrets(revision, space, { ...options, openWorkspace }) };
+    workspaceFor({ ...paths, trustClusterFile: workspace.trusted });
+  return { revision, review: await reviewWithoutSecrets(revision, workspace, { ...options, openWorkspace }) };
 }
 
 /** Ends the git processes afterwards, and removes the copy of the revision if the user interrupts. */

@@ -43,21 +43,25 @@ export async function plan({ kubeconfig, ...options }: PlanOptions): Promise<num
 }
 
 async function planWithKubeconfig(kubeconfig: string, options: PlanOptions): Promise<number> {
-  const { io, space, loaded, cluster } = await openCluster({ ...options, kubeconfig });
-  reportDiagnostics(loaded.warnings, io);
+  const { io, workspace, config, cluster } = await openCluster({ ...options, kubeconfig });
+  reportDiagnostics(config.warnings, io);
   const chosen = chosenNodes(cluster, options.node);
   const found = await withRun(io, { command: 'bootstrap plan' }, (run) =>
-    planThroughApi(run, { space, loaded, chosen, kubeconfig }),
+    planThroughApi(run, { workspace, config, chosen, kubeconfig }),
   );
 
-  showPlan(found, [], { io, space });
+  showPlan(found, [], { io, workspace });
   for (const text of found.needsApply ?? []) io.warn(`copying files cannot change ${text}`);
   // a CI job must not stay green if some nodes could not be checked
   return planChanges(found) || found.outdated ? EXIT_STATUS.difference : 0;
 }
 
-function showPlan(found: Plan, unreached: readonly string[], { io, space }: Pick<OpenedCluster, 'io' | 'space'>): void {
-  io.result({ ...planData(found), unreached }, () => planText(found, io, space.show(space.clusterFile)));
+function showPlan(
+  found: Plan,
+  unreached: readonly string[],
+  { io, workspace }: Pick<OpenedCluster, 'io' | 'workspace'>,
+): void {
+  io.result({ ...planData(found), unreached }, () => planText(found, io, workspace.show(workspace.clusterFile)));
 }
 
 /** The tasks that `apply` runs with these options, unless the caller has passed its own. */
@@ -68,11 +72,11 @@ const WITHOUT_MACHINES = 'Without machines, `bootstrap render --dry-run` shows t
 
 /** `plan` for a loaded cluster. */
 export async function planOpened(opened: OpenedCluster, options: PlanOptions, workflow = planCluster): Promise<number> {
-  const { io, space, loaded, cluster } = opened;
+  const { io, workspace, config, cluster } = opened;
   const { out, frozen } = options;
 
   const showRendered = ({ warnings, pki }: RenderedDirectory) => {
-    reportDiagnostics([...loaded.warnings, ...warnings], io);
+    reportDiagnostics([...config.warnings, ...warnings], io);
     if (!pki.length || frozen) return;
     const what = `${count(pki.length, 'certificate or key', 'certificates or keys')} must be issued first`;
     const hint = 'run `bootstrap render`, then plan again';
@@ -81,7 +85,7 @@ export async function planOpened(opened: OpenedCluster, options: PlanOptions, wo
   };
 
   const settings = { ...options, tasks: tasksFor(options) };
-  const request = { ...settings, space, loaded, ...selectNodes(cluster, options.node), showRendered };
+  const request = { ...settings, workspace, config, ...selectNodes(cluster, options.node), showRendered };
   const found = await withRun(io, { command: 'bootstrap plan' }, (run) => workflow(run, request)).catch(
     (error: unknown) => {
       if (error instanceof BootstrapError && error.code === 'unreachable') io.note(WITHOUT_MACHINES);
@@ -91,7 +95,7 @@ export async function planOpened(opened: OpenedCluster, options: PlanOptions, wo
 
   if (out !== undefined) {
     if (!found.isComplete) throw cannotSaveError();
-    const clusterDigest = computePlanDigest(loaded, found.input.rendered.fileSets);
+    const clusterDigest = computePlanDigest(config, found.input.rendered.fileSets);
     const origin = { clusterDigest, at: new Date().toISOString(), by: thisUser() };
     await writeFileAtomic(resolve(out), planDocument(found.plan, origin), 0o600);
     io.note(`saved to ${out}; \`bootstrap apply ${out}\` applies exactly this plan, or fails if anything has changed`);

@@ -16,19 +16,19 @@ import { openCluster } from '../workspace.ts';
 export async function preflight(options: OptionsOf<typeof PREFLIGHT_OPTIONS>): Promise<number> {
   checkSshOptions(options);
   const opened = await openCluster(options);
-  const { io, space, loaded, cluster } = opened;
+  const { io, workspace, config, cluster } = opened;
 
   const chosen = chosenNodes(cluster, options.node);
-  const consent = consentFor(space, cluster, chosen, options.yes);
+  const consent = consentFor(workspace, cluster, chosen, options.yes);
   if (options.fix) rejectIfCannotAsk(io, consent);
-  reportDiagnostics(loaded.warnings, io);
+  reportDiagnostics(config.warnings, io);
   await awaitNewMachines(opened, options);
 
   const confirmFixes = async (fixable: readonly PreflightProblem[]) => {
     io.note(findingLines(fixable, io).join('\n'));
     await confirm(io, 'Fix these problems?', consent);
   };
-  const request = { space, loaded, chosen, confirm: options.fix ? confirmFixes : undefined };
+  const request = { workspace, config, chosen, confirm: options.fix ? confirmFixes : undefined };
   const found = await withRun(io, { command: 'bootstrap preflight' }, (run) => checkMachines(run, request));
 
   io.progress('');

@@ -15,8 +15,8 @@ import { workspaceFor } from '../workspace.ts';
 /** `profiles list`: lists name, description and file. A profile with errors does not hide the others. */
 export function listProfiles(options: CommonOptions): number {
   const io = processIo(options);
-  const space = workspaceFor(options);
-  const listed = profileNames(space.profileFolders).map((name) => describeProfile(name, space));
+  const workspace = workspaceFor(options);
+  const listed = profileNames(workspace.profileFolders).map((name) => describeProfile(name, workspace));
   const data = listed.map(({ diagnostics, ...profile }) => ({
     ...profile,
     ...(diagnostics.length > 0 && { faults: diagnostics.map(diagnosticData) }),
@@ -31,9 +31,9 @@ export function listProfiles(options: CommonOptions): number {
   return 0;
 }
 
-function describeProfile(name: string, space: Workspace) {
+function describeProfile(name: string, workspace: Workspace) {
   try {
-    const { description, file } = readProfile(findProfile({ name }, space), space);
+    const { description, file } = readProfile(findProfile({ name }, workspace), workspace);
     return { name, description, file, diagnostics: [] };
   } catch (error) {
     if (!(error instanceof BootstrapError)) throw error;
@@ -44,12 +44,12 @@ function describeProfile(name: string, space: Workspace) {
 
 /** `profiles show NAME`: prints the file and its values, or their data. */
 export function showProfile(options: CommonOptions, name = ''): number {
-  const space = workspaceFor(options);
-  checkProfileNames([name], space);
-  const profile = readProfile(findProfile({ name }, space), space);
+  const workspace = workspaceFor(options);
+  checkProfileNames([name], workspace);
+  const profile = readProfile(findProfile({ name }, workspace), workspace);
   const io = processIo(options);
 
-  const { profiles, diagnostics } = resolveProfiles([{ name }], space);
+  const { profiles, diagnostics } = resolveProfiles([{ name }], workspace);
   reportDiagnostics(asWarnings(diagnostics), io);
   const chain = diagnostics.length ? [profile] : profiles;
   const values = listValues(chain);

@@ -34,18 +34,18 @@ const COMMAND = 'bootstrap recover';
 export async function recover(options: RecoverOptions): Promise<number> {
   const { from, address = [] } = options;
   const io = processIo(options);
-  const space = workspaceFor(options);
+  const workspace = workspaceFor(options);
   checkSshOptions(options);
-  if (options.dryRun) return verifyBackup(io, space, options);
+  if (options.dryRun) return verifyBackup(io, workspace, options);
 
   // the cluster directory is lost too: restore it from the bucket first
-  if (from !== undefined && isS3Url(from) && !existsSync(space.clusterFile)) {
-    await makeDirectory(space.dir, 0o755);
-    await withRun(io, { command: COMMAND, locked: space }, (run) => restoreDirectory(run, space, from));
+  if (from !== undefined && isS3Url(from) && !existsSync(workspace.clusterFile)) {
+    await makeDirectory(workspace.dir, 0o755);
+    await withRun(io, { command: COMMAND, locked: workspace }, (run) => restoreDirectory(run, workspace, from));
   }
   if (address.length) {
-    const change = await checkChange(space, { ...options, keepsPods: true }, (input) => moveNodes(input, address));
-    await withLock(space.dir, COMMAND, io, change.write);
+    const change = await checkChange(workspace, { ...options, keepsPods: true }, (input) => moveNodes(input, address));
+    await withLock(workspace.dir, COMMAND, io, change.write);
     if (change.isEdit) markChanged();
     io.note(`${change.current.shown}: ${change.said}`);
   }
@@ -55,7 +55,7 @@ export async function recover(options: RecoverOptions): Promise<number> {
 
   const { cluster } = opened;
   const nodes = cluster.controlPlaneNodes.map(({ name }) => name);
-  const consent = consentFor(space, cluster, new Set(nodes), options.yes);
+  const consent = consentFor(workspace, cluster, new Set(nodes), options.yes);
   const ask = async (text: string) => {
     io.note(text);
     await confirm(io, 'Continue?', consent);
@@ -77,17 +77,17 @@ export async function recover(options: RecoverOptions): Promise<number> {
   );
 }
 
-async function restoreDirectory(run: Run, space: Workspace, url: string): Promise<void> {
+async function restoreDirectory(run: Run, workspace: Workspace, url: string): Promise<void> {
   const listing = await listBackups(run, undefined, url);
   const copy = directoryFor(listing, snapshotAt(listing));
-  const missing = await downloadDirectory(run, space, listing, copy);
+  const missing = await downloadDirectory(run, workspace, listing, copy);
   run.note(`restored the cluster directory from ${copy.url}`);
   if (missing)
     run.warn(`it lacks ${missing}`, 'if the recovery fails, restore these files, then run the same command again');
 }
 
 /** `--dry-run`: checks a backup without any machine. */
-async function verifyBackup(io: Io, space: Workspace, options: RecoverOptions): Promise<number> {
+async function verifyBackup(io: Io, workspace: Workspace, options: RecoverOptions): Promise<number> {
   const { from } = options;
   if (from === undefined)
     throw new BootstrapError('usage', '--dry-run checks a backup, and needs --from', {
@@ -100,11 +100,11 @@ async function verifyBackup(io: Io, space: Workspace, options: RecoverOptions): 
     workspace: (dir: string) => workspaceFor({ ...optionsFor(dir), profile: [] }),
     cluster: (dir: string) => openCluster(optionsFor(dir), 'keep-pods'),
   };
-  const opened = isS3Url(from) && !existsSync(space.clusterFile) ? undefined : await openCluster(options, 'keep');
+  const opened = isS3Url(from) && !existsSync(workspace.clusterFile) ? undefined : await openCluster(options, 'keep');
   const backups = await withRun(io, { command: COMMAND }, async (run): Promise<readonly ProvenBackup[]> => {
     if (!opened || isS3Url(from)) return proveBucket(run, opened, from, opener);
     const rendered = await renderInMemory(opened);
-    const shown = space.show(space.dir) || '.';
+    const shown = workspace.show(workspace.dir) || '.';
     rejectIncomplete(rendered, 'the cluster directory');
     return [proofOf(rendered, await fetchChecked(run, rendered, from), from, shown)];
   });

@@ -22,15 +22,15 @@ export async function render(options: OptionsOf<typeof RENDER_OPTIONS>): Promise
   if (options.out === '-') return printFiles(options);
 
   const io = processIo(options);
-  const space = workspaceFor(options);
+  const workspace = workspaceFor(options);
   const { dryRun = false } = options;
   const renewBefore = options.renewBefore === undefined ? undefined : parseTime('--renew-before', options.renewBefore);
 
-  const access = directoryAccess(callerOf(io), space, 'bootstrap render', options);
+  const access = directoryAccess(callerOf(io), workspace, 'bootstrap render', options);
   const out = options.out === undefined ? undefined : resolve(options.out);
   const request = { ...options, out, dryRun, renewBefore, onKey: keyProgress(io) };
-  const isKeyless = dryRun && hasNoKeys(io, space);
-  const result = await (isKeyless ? renderForReview(space, request) : renderDirectory(space, request, access));
+  const isKeyless = dryRun && hasNoKeys(io, workspace);
+  const result = await (isKeyless ? renderForReview(workspace, request) : renderDirectory(workspace, request, access));
 
   io.progress('');
   const { rendered } = result;
@@ -41,10 +41,10 @@ export async function render(options: OptionsOf<typeof RENDER_OPTIONS>): Promise
   }
   reportDiagnostics([...result.warnings, ...result.needsApply], io);
   if (isKeyless) io.note(noteWithoutKeys(result));
-  if (mayHaveMachines(space)) io.note(UNDECIDED);
+  if (mayHaveMachines(workspace)) io.note(UNDECIDED);
   if (dryRun && !rendered.objects && rendered.nodes.unchanged)
     io.note(`API objects were not compared; \`bootstrap plan${io.clusterFlags}\` shows their changes`);
-  const copy = out && space.show(out);
+  const copy = out && workspace.show(out);
   const text = io.isData ? [] : await renderText(result, { dryRun, copy }, io);
   io.result(renderData(result, copy), () => text);
   return 0;
@@ -53,9 +53,9 @@ export async function render(options: OptionsOf<typeof RENDER_OPTIONS>): Promise
 /** `nodes/` may be missing, or already have an edit that no node has. */
 const UNDECIDED = 'the nodes were not compared: `bootstrap apply` or the delivery script decides on changes';
 
-function noteWithoutKeys({ space }: Rendered): string {
+function noteWithoutKeys({ workspace }: Rendered): string {
   const text = 'no keys can be read here, so secret files are left out';
-  if (wasRendered(join(space.dir, 'nodes'))) return text;
+  if (wasRendered(join(workspace.dir, 'nodes'))) return text;
   return `${text}. Without nodes/, all files are new; \`bootstrap plan --base HEAD\` shows the effect of an edit`;
 }
 
@@ -94,9 +94,9 @@ async function renderText(
   { dryRun, copy }: { readonly dryRun: boolean; readonly copy: string | undefined },
   io: Io,
 ): Promise<readonly string[]> {
-  const { space, rendered, published } = result;
+  const { workspace, rendered, published } = result;
   const files = renderedLines(rendered, { dryRun, groupsNodes: dryRun });
-  const pods = published ? describePublished(space.show(serveFolder({ space })), published, { dryRun }) : [];
+  const pods = published ? describePublished(workspace.show(serveFolder({ workspace })), published, { dryRun }) : [];
   if (io.quiet) return [...files.slice(-1), ...pods.slice(0, 1)];
 
   const lines = [...files, ...pods];

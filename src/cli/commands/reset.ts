@@ -24,24 +24,24 @@ export async function reset(given: ResetOptions): Promise<number> {
 
   // a cluster with errors in its settings can be removed too
   const opened = await openCluster(options, isAll ? 'keep' : 'install');
-  const { io, space, loaded, cluster } = opened;
+  const { io, workspace, config, cluster } = opened;
   const targets = isAll
     ? allNodes(cluster)
-    : await Promise.all(selected.map((name) => resetTarget(space, options, cluster, { name, address })));
+    : await Promise.all(selected.map((name) => resetTarget(workspace, options, cluster, { name, address })));
   const names = targets.map(({ name }) => name);
 
   if (isAll && !dryRun) rejectWrongName(io, cluster.name, options);
   // The targets may no longer be in the cluster file, so they are passed as the workers of a modified cluster.
   // --all needs no further yes, because the user confirms it with the name of the cluster.
-  const consent = consentFor(space, { ...cluster, workers: targets }, new Set(names), isAll || options.yes);
+  const consent = consentFor(workspace, { ...cluster, workers: targets }, new Set(names), isAll || options.yes);
   if (!dryRun) rejectIfCannotAsk(io, consent);
   await awaitNewMachines({ io, cluster: { ...cluster, controlPlaneNodes: [], workers: targets } }, options, []);
 
-  const runOptions = { command: 'bootstrap reset', locked: dryRun ? undefined : space };
+  const runOptions = { command: 'bootstrap reset', locked: dryRun ? undefined : workspace };
   const result = await withRun(io, runOptions, (begun) =>
     resetNodes(begun, {
-      space,
-      loaded,
+      workspace,
+      config,
       targets,
       isAll,
       force,
@@ -87,7 +87,7 @@ function printResult(
   });
 }
 
-function noteWhatRemains({ found }: ResetResult, isAll: boolean, { io, space, cluster }: OpenedCluster): void {
+function noteWhatRemains({ found }: ResetResult, isAll: boolean, { io, workspace, cluster }: OpenedCluster): void {
   const stillInFile = allNodes(cluster).filter(({ name }) => found.has(name));
   if (isAll) {
     if (stillInFile.length) io.note(wrap(NOTE_AFTER_FULL_RESET, io).join('\n'));
@@ -95,7 +95,9 @@ function noteWhatRemains({ found }: ResetResult, isAll: boolean, { io, space, cl
   }
 
   for (const { name } of stillInFile)
-    io.note(`${name} is still in ${space.show(space.clusterFile)}: \`bootstrap apply\` would make it a node again`);
+    io.note(
+      `${name} is still in ${workspace.show(workspace.clusterFile)}: \`bootstrap apply\` would make it a node again`,
+    );
 }
 
 const NOTE_AFTER_FULL_RESET =

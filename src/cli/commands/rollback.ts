@@ -18,8 +18,8 @@ export async function rollback(options: OptionsOf<typeof ROLLBACK_OPTIONS>): Pro
   rolloutTimes(options);
   const to = revisionNumber(options.to);
   const opened = await openCluster(options, 'keep');
-  const { io, space, loaded, cluster } = opened;
-  reportDiagnostics(loaded.warnings, io);
+  const { io, workspace, config, cluster } = opened;
+  reportDiagnostics(config.warnings, io);
   await awaitNewMachines(opened, options);
 
   const { dryRun = false } = options;
@@ -52,7 +52,7 @@ export async function rollback(options: OptionsOf<typeof ROLLBACK_OPTIONS>): Pro
 
   if (revisions.size)
     io.note(
-      `${space.show(space.clusterFile)} is unchanged: \`bootstrap plan\` shows the differences between it and the ${machines}`,
+      `${workspace.show(workspace.clusterFile)} is unchanged: \`bootstrap plan\` shows the differences between it and the ${machines}`,
     );
   return exitStatusWithSkipped(io, unreached, 0);
 }

@@ -29,11 +29,11 @@ export async function planCopy(options: CopyOptions): Promise<number> {
     });
 
   const io = processIo(options);
-  const space = workspaceFor(options);
+  const workspace = workspaceFor(options);
   const input = String(await readStdin(MAX_REPORT_BYTES));
-  await unlock(io, space);
+  await unlock(io, workspace);
 
-  const request = { space, source: await openSource(space, options), kubeconfig, chosen, input, timesFor };
+  const request = { workspace, source: await openSource(workspace, options), kubeconfig, chosen, input, timesFor };
   const decision = await withRun(io, { command: 'bootstrap plan' }, (run) => decide(run, request));
   await printCompletely(() => io.document(Buffer.from(`${io.isData ? asJson(decision) : asLines(decision)}\n`)));
   return 0;
@@ -68,9 +68,9 @@ const asLines = ({ library, scripts, turn, asked, result }: Decision): string =>
     `done ${result}`,
   ].join('\n');
 
-async function openSource(space: Workspace, options: CopyOptions): Promise<DeliverySource> {
-  const root = options.from === undefined ? join(space.dir, 'nodes') : resolve(options.from);
-  if (isComplete(root) || !isEncrypted(join(space.dir, 'pki'))) return sourceOnDisk(space, root);
+async function openSource(workspace: Workspace, options: CopyOptions): Promise<DeliverySource> {
+  const root = options.from === undefined ? join(workspace.dir, 'nodes') : resolve(options.from);
+  if (isComplete(root) || !isEncrypted(join(workspace.dir, 'pki'))) return sourceOnDisk(workspace, root);
 
   return sourceInMemory(await readCompleteFiles(await openForRenewal(options)));
 }

@@ -23,28 +23,28 @@ import { openCluster } from '../workspace.ts';
 
 /** `status`: shows the state of the nodes and their problems. Returns 2 if there are any. */
 export async function status(options: OptionsOf<typeof STATUS_OPTIONS>): Promise<number> {
-  const { io, space, loaded, cluster } = await openCluster(options, 'keep');
+  const { io, workspace, config, cluster } = await openCluster(options, 'keep');
   const { chosen, machines } = selectNodes(cluster, options.node);
   const { kubeconfig } = options;
   const onRendered = ({ warnings }: Pick<RenderedDirectory, 'warnings'>) =>
-    reportDiagnostics([...loaded.warnings, ...warnings], io);
+    reportDiagnostics([...config.warnings, ...warnings], io);
   // with a kubeconfig, the workflow does not call `onRendered`, so the warnings of the cluster file are reported here
   if (kubeconfig !== undefined) onRendered({ warnings: [] });
 
   // with a kubeconfig, the keys are optional, and not worth a prompt
-  const unlockKeys = givenIdentity() ? () => unlock(io, space) : undefined;
+  const unlockKeys = givenIdentity() ? () => unlock(io, workspace) : undefined;
   const observed = await withRun(io, { command: 'bootstrap status' }, async (run) => {
-    const observe = (request: Pick<OpenRequest, 'loaded' | 'onRendered'>) =>
+    const observe = (request: Pick<OpenRequest, 'config' | 'onRendered'>) =>
       kubeconfig === undefined
-        ? observeCluster(run, { ...request, space, chosen, machines })
-        : observeThroughApi(run, { loaded: request.loaded, space, chosen, kubeconfig, unlockKeys });
-    const first = await observe({ loaded, onRendered });
+        ? observeCluster(run, { ...request, workspace, chosen, machines })
+        : observeThroughApi(run, { config: request.config, workspace, chosen, kubeconfig, unlockKeys });
+    const first = await observe({ config, onRendered });
     if (!first.upgradedFrom || cluster.upgradedFrom || cluster.isUpgradeFinished) return first;
 
     // `apply` would keep the emulation, so the nodes are compared with those files
     const set = [...(options.set ?? []), `spec.upgrade.from=${first.upgradedFrom}`];
-    const emulating = await loadChecked(space, { ...options, set }, undefined, 'keep').catch(() => undefined);
-    return emulating ? observe({ loaded: emulating }) : first;
+    const emulating = await loadChecked(workspace, { ...options, set }, undefined, 'keep').catch(() => undefined);
+    return emulating ? observe({ config: emulating }) : first;
   });
 
   io.progress('');
@@ -53,7 +53,7 @@ export async function status(options: OptionsOf<typeof STATUS_OPTIONS>): Promise
   io.result(statusData(found), () =>
     options.output === 'prometheus' ? metricsText(found, now) : statusText(found, io),
   );
-  if (isUnknown(found) && !mayHaveMachines(space))
+  if (isUnknown(found) && !mayHaveMachines(workspace))
     io.note('Nothing was applied from this directory yet. `bootstrap apply` installs the cluster over SSH.');
   return found.problems.length ? EXIT_STATUS.difference : 0;
 }

@@ -33,19 +33,19 @@ import { statusData } from './status.ts';
 /** `support`: writes an archive for a bug report. Whatever cannot be read is replaced by its error. */
 export async function support(options: OptionsOf<typeof SUPPORT_OPTIONS>): Promise<number> {
   const io = processIo(options);
-  const space = workspaceFor(options);
+  const workspace = workspaceFor(options);
   const name = `support-${timeInName(Date.now())}`;
   const file = resolve(options.out ?? `${name}.tar.gz`);
   if (existsSync(file))
-    throw new BootstrapError('usage', `${space.show(file)} exists`, { hint: 'choose another file with --out' });
+    throw new BootstrapError('usage', `${workspace.show(file)} exists`, { hint: 'choose another file with --out' });
 
   const version = `bootstrap ${packageVersion()}, Node.js ${process.version}, ${process.platform} ${process.arch}`;
-  const files: SupportFile[] = [['version.txt', version], ...localLogs(space.dir)];
+  const files: SupportFile[] = [['version.txt', version], ...localLogs(workspace.dir)];
   const secrets: string[] = [];
   const opened = await openCluster(options, 'keep')
     .then(renderInMemory)
     .catch((error: unknown) => {
-      if (!(error instanceof BootstrapError) || !existsSync(space.clusterFile)) throw error;
+      if (!(error instanceof BootstrapError) || !existsSync(workspace.clusterFile)) throw error;
       files.push(['cluster.yaml.error', diagnosticsOf(error).map(describeDiagnostic).join('\n')]);
     });
 
@@ -77,13 +77,13 @@ export async function support(options: OptionsOf<typeof SUPPORT_OPTIONS>): Promi
     path: `${name}/${path}`,
     content: Buffer.from(`${redact(text).trimEnd()}\n`),
   }));
-  await ignoreSecretFiles(space.dir, file);
+  await ignoreSecretFiles(workspace.dir, file);
   await writeFileAtomic(file, gzipSync(await packFiles(entries)), 0o600);
 
   const paths = files.map(([path]) => path);
   const errors = paths.filter((path) => path.endsWith('.error'));
   for (const path of errors) io.warn(`not everything could be read: see ${path} in the archive`);
-  io.result({ file, files: paths, errors }, () => `${space.show(file)}: ${count(files.length, 'file')}`);
+  io.result({ file, files: paths, errors }, () => `${workspace.show(file)}: ${count(files.length, 'file')}`);
   io.note('Keys, tokens and passwords are hidden, but not names and addresses. Read it before you share it.');
   return 0;
 }

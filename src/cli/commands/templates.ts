@@ -41,7 +41,7 @@ export async function listTemplates(options: CommonOptions): Promise<number> {
 /** `templates show NAME`: prints the template. On a terminal, it also lists the variables that the template can use. */
 export async function showTemplate(options: CommonOptions, given = ''): Promise<number> {
   const io = processIo(options);
-  const { all, versionsOf, loaded, diagnostics } = await findTemplates(workspaceFor(options), options);
+  const { all, versionsOf, config, diagnostics } = await findTemplates(workspaceFor(options), options);
   const name = templateNamed(given, all);
 
   // warn about broken profiles, because the user may expect the template from one of them
@@ -56,9 +56,9 @@ export async function showTemplate(options: CommonOptions, given = ''): Promise<
   const viewNames: string[] = [];
   if (isBuiltin(name)) {
     viewNames.push(...parseTemplate(builtin.file, builtin.read(), templateKindOf(name)).names);
-    if (loaded) viewNames.push(...namesInView(name, loaded));
+    if (config) viewNames.push(...namesInView(name, config));
   }
-  const values = loaded ? valueNames(loaded.cluster) : [];
+  const values = config ? valueNames(config.cluster) : [];
   const names = [...new Set([...viewNames.sort(), ...sharedNamesOf(name), ...values])];
 
   const text = source === 'cluster' ? read() : withOrigin(source, read());
@@ -95,26 +95,26 @@ function templateNamed(given: string, all: readonly string[]): string {
 }
 
 /** Finds the built-in and custom templates. Also works without a cluster file, and with errors in settings or templates. */
-async function findTemplates(space: Workspace, options: CommonOptions) {
-  const hasFile = options.file !== undefined || existsSync(space.clusterFile);
-  const loaded = hasFile ? await loadUnchecked(space, options) : undefined;
+async function findTemplates(workspace: Workspace, options: CommonOptions) {
+  const hasFile = options.file !== undefined || existsSync(workspace.clusterFile);
+  const config = hasFile ? await loadUnchecked(workspace, options) : undefined;
   const chosen = (options.profile ?? []).map((name) => ({ name }));
-  const { profiles, diagnostics } = loaded
+  const { profiles, diagnostics } = config
     ? {
-        profiles: loaded.cluster.layers,
-        diagnostics: [...loaded.diagnostics, ...loaded.broken.flatMap((part) => part.diagnostics)],
+        profiles: config.cluster.layers,
+        diagnostics: [...config.diagnostics, ...config.broken.flatMap((part) => part.diagnostics)],
       }
-    : resolveProfiles(chosen, space);
+    : resolveProfiles(chosen, workspace);
 
-  const files = templateFolders(space, profiles).flatMap((folder) => templateFiles(space, folder));
+  const files = templateFolders(workspace, profiles).flatMap((folder) => templateFiles(workspace, folder));
   const hasContent = (path: string) => Boolean(statSync(path, { throwIfNoEntry: false })?.size);
   const added = files.filter(({ name, path }) => !isBuiltin(name) && hasContent(path));
   const all = [...new Set([...TEMPLATE_NAMES, ...added.map(({ name }) => name)])];
 
   /** The built-in template, and the files that replace it. The last of these takes precedence. */
   const versionsOf = (name: string) => {
-    const read = () => String(readAsset(join(space.packageDir, 'templates', `${name}.hbs`)));
+    const read = () => String(readAsset(join(workspace.packageDir, 'templates', `${name}.hbs`)));
     return { builtin: { source: 'built-in', file: '', read }, own: files.filter((file) => file.name === name) };
   };
-  return { all, versionsOf, loaded, diagnostics };
+  return { all, versionsOf, config, diagnostics };
 }

@@ -38,7 +38,7 @@ export function tokenCreate(options: TokenCreateOptions): Promise<number> {
       io.note(
         'note: use `bootstrap nodes add` for workers of this cluster: a worker that joins with a token gets no local load balancer, so Services do not work on it',
       );
-    if (draftCluster(cluster, opened.loaded.context, true).some(hidesClusterInfo))
+    if (draftCluster(cluster, opened.config.context, true).some(hidesClusterInfo))
       io.warn(
         `\`kubeadm join\` will fail, because kube-apiserver rejects anonymous requests for cluster-info. Add {path: ${CLUSTER_INFO_PATH}} to anonymous.conditions in your AuthenticationConfiguration, and run \`bootstrap apply\`. \`bootstrap nodes add\` and \`bootstrap user-data --workers\` need no anonymous access`,
       );

@@ -57,14 +57,14 @@ export async function upgrade(given: UpgradeOptions): Promise<number> {
 
 async function upgradeToVersion(to: string, options: UpgradeOptions): Promise<number> {
   const opened = await openCluster(options);
-  const { io, space, cluster } = opened;
+  const { io, workspace, cluster } = opened;
   const versions = planAndAnnounceVersions(io, cluster, to);
-  await rejectMissingPins(space, options, cluster, versions);
-  const renewal = renewalOfFirstStep(space, cluster, versions);
+  await rejectMissingPins(workspace, options, cluster, versions);
+  const renewal = renewalOfFirstStep(workspace, cluster, versions);
   if (versions.length > 1)
     io.note(`upgrading one minor version at a time: ${[cluster.version.text, ...versions].join(', ')}`);
 
-  const request = { space, cluster, way: versions, renewal, options };
+  const request = { workspace, cluster, way: versions, renewal, options };
   const takeStep = (step: UpgradeStep) =>
     changeFile(
       { ...options, renewal: step.renewal, tasks: step.tasks, isStep: !step.isLast },
@@ -150,14 +150,16 @@ function noteEndOfLife(io: Io, version: string): void {
 
 async function rehearse(options: UpgradeOptions): Promise<number> {
   if (options.to === undefined) throw new BootstrapError('usage', '--rehearse needs --to VERSION');
-  const { io, space, cluster } = await openCluster(options);
+  const { io, workspace, cluster } = await openCluster(options);
   const [to = '', nextVersion] = planAndAnnounceVersions(io, cluster, options.to);
-  await rejectMissingPins(space, options, cluster, [to]);
+  await rejectMissingPins(workspace, options, cluster, [to]);
 
   // `false`: the new version does not emulate the current one, as after `--finish`
-  const { loaded } = await checkChange(space, options, (input) => upgradeTo(input, to, false));
+  const { config } = await checkChange(workspace, options, (input) => upgradeTo(input, to, false));
   const { rehearseUpgrade } = await import('../../workflows/upgrade/rehearse.ts');
-  const found = await withRun(io, { command: 'bootstrap upgrade' }, (run) => rehearseUpgrade(run, { space, loaded }));
+  const found = await withRun(io, { command: 'bootstrap upgrade' }, (run) =>
+    rehearseUpgrade(run, { workspace, config }),
+  );
 
   const passed = found.checks.every(({ problems }) => !problems.length);
   const notShown = nextVersion ? [...found.notShown, `the steps after ${to}`] : found.notShown;
@@ -202,12 +204,12 @@ async function chooseEdit(
 }
 
 async function listVersions(options: UpgradeOptions): Promise<number> {
-  const { io, space, cluster } = await openCluster(options);
+  const { io, workspace, cluster } = await openCluster(options);
   const { version, upgradedFrom } = cluster;
   const { patch, nextMinor } = versionsAhead(cluster);
   const releases = [patch, nextMinor].filter((release) => release !== undefined);
   const ahead = await Promise.all(
-    releases.map(async (release) => ({ release, blockers: await blockersTo(space, options, release) })),
+    releases.map(async (release) => ({ release, blockers: await blockersTo(workspace, options, release) })),
   );
 
   const row = (action: string, flags: string) => [action, `bootstrap upgrade ${flags}${io.clusterFlags}`];
@@ -237,11 +239,11 @@ async function listVersions(options: UpgradeOptions): Promise<number> {
 }
 
 /** Settings in the cluster file that the version no longer supports. */
-async function blockersTo(space: Workspace, options: UpgradeOptions, release: string): Promise<readonly string[]> {
+async function blockersTo(workspace: Workspace, options: UpgradeOptions, release: string): Promise<readonly string[]> {
   try {
     const change = (input: ChangeInput) => upgradeTo(input, release, true);
-    const { loaded } = await checkChange(space, { ...options, allowsMissingPins: true }, change);
-    await rejectMissingPins(space, options, loaded.cluster, [release]);
+    const { config } = await checkChange(workspace, { ...options, allowsMissingPins: true }, change);
+    await rejectMissingPins(workspace, options, config.cluster, [release]);
     return [];
   } catch (error) {
     if (!(error instanceof BootstrapError)) throw error;

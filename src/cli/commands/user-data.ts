@@ -25,10 +25,10 @@ const UNDECIDED = 'no running cluster was compared: `bootstrap user-data --dry-r
 export async function userData(given: UserDataOptions): Promise<number> {
   const first = await readCompared(given);
   const io = processIo(given);
-  const space = workspaceFor(given);
+  const workspace = workspaceFor(given);
 
   const options = { ...given, first, isData: io.isData };
-  const { result, request } = await makeUserData(callerOf(io), space, options, progressOf(given, io));
+  const { result, request } = await makeUserData(callerOf(io), workspace, options, progressOf(given, io));
   print(result, request, io);
   return 0;
 }

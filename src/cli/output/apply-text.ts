@@ -25,11 +25,11 @@ export function appliedText(applied: ApplyResult, opened: OpenedCluster): string
 
 function changesText(applied: ApplyResult, opened: OpenedCluster): string {
   const { plan, revisions, objects, restored, repairs } = applied;
-  const { io, space, cluster } = opened;
+  const { io, workspace, cluster } = opened;
 
   const parts: string[] = [];
   if (revisions.size) parts.push(revisionsText([...revisions]));
-  if (restored) parts.push(`restored ${space.show(restored)}`);
+  if (restored) parts.push(`restored ${workspace.show(restored)}`);
   parts.push(...describeRepairResults(repairs), ...plan.parts.flatMap(({ done = [] }) => done));
   if (objects.length) parts.push(`${count(objects.length, 'API object')} applied`);
 
@@ -43,7 +43,7 @@ function changesText(applied: ApplyResult, opened: OpenedCluster): string {
   const headline = `The control plane of ${cluster.name} is running: ${done}`;
   return [
     headline,
-    ...expiryLines(space, cluster, io.clusterFlags),
+    ...expiryLines(workspace, cluster, io.clusterFlags),
     '',
     'Next',
     ...stepsForNewCluster(applied, opened),
@@ -52,7 +52,7 @@ function changesText(applied: ApplyResult, opened: OpenedCluster): string {
 
 function stepsForNewCluster(
   { lacksPodNetwork }: ApplyResult,
-  { io: { clusterFlags }, space, cluster }: OpenedCluster,
+  { io: { clusterFlags }, workspace, cluster }: OpenedCluster,
 ): readonly string[] {
   const steps: string[] = [];
   if (lacksPodNetwork)
@@ -61,7 +61,7 @@ function stepsForNewCluster(
       `    ${podNetworkHint(cluster.networking)}`,
     );
   steps.push(
-    `  List the nodes:    kubectl --kubeconfig ${shellQuoted(space.show(join(space.dir, 'admin.conf')))} get nodes`,
+    `  List the nodes:    kubectl --kubeconfig ${shellQuoted(workspace.show(join(workspace.dir, 'admin.conf')))} get nodes`,
     `  Check its health:  bootstrap status${clusterFlags}`,
     `  Add a worker:      bootstrap nodes add w1=ADDRESS --role worker${clusterFlags}`,
   );

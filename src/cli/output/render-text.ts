@@ -111,12 +111,12 @@ function totalLine({ nodes, kubeconfigs, objects = [] }: RenderedDirectory, dryR
 
 /** The next steps: commands that install the changed files and API objects in a running cluster. */
 export function deliverySteps(
-  { loaded, rendered }: RenderedCluster,
+  { config, rendered }: RenderedCluster,
   { clusterFlags = '' }: TextOptions,
 ): readonly string[] {
   const { nodes, objects } = rendered;
   // `onlyCertificates` means that the cluster file has errors, which `apply` would reject
-  const command = loaded.context.onlyCertificates ? 'certs renew --apply' : 'apply';
+  const command = config.context.onlyCertificates ? 'certs renew --apply' : 'apply';
   const lines = ['', 'Next, if the cluster is running', `  Over SSH: bootstrap ${command}${clusterFlags}`];
   if (nodes.changes.length) lines.push(...ownToolsStep(rendered));
   if (objects?.length) lines.push(`  API objects without SSH: bootstrap apply --objects${clusterFlags}`);

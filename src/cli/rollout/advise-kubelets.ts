@@ -5,12 +5,12 @@ import { withRun } from '../run.ts';
 import type { OpenedCluster } from '../workspace.ts';
 
 /** If spec.packages is not set, shows how to upgrade kubelets that are older than the control plane. */
-export async function adviseKubelets({ io, space, loaded, cluster }: OpenedCluster): Promise<void> {
+export async function adviseKubelets({ io, workspace, config, cluster }: OpenedCluster): Promise<void> {
   const { packages, upgradedFrom, version } = cluster;
   if (packages || upgradedFrom) return;
 
   const { nodes, silent } = await withRun(io, { command: 'bootstrap upgrade' }, (run) =>
-    listNodes(run, { space, loaded }),
+    listNodes(run, { workspace, config }),
   );
   if (silent !== undefined)
     io.warn(

@@ -24,21 +24,21 @@ export async function objectsAlone(options: ApplyOptions, tasks: PhaseListBuilde
   // a dry run does not wait for the API, unless --timeout is set
   const seconds = dryRun && options.timeout === undefined ? 0 : bootSeconds(options);
   const allowsUnsafeSettings = await continuesOpenWork(workspaceFor(options));
-  const { io, space, loaded, cluster } = await openCluster({ ...options, allowsUnsafeSettings });
+  const { io, workspace, config, cluster } = await openCluster({ ...options, allowsUnsafeSettings });
 
   const showApiWait = waitingLine(io);
   const showNodeWait = waitingLine(io);
-  const locked = dryRun || options.frozen ? undefined : space;
+  const locked = dryRun || options.frozen ? undefined : workspace;
   const { planned, ...applied } = await withRun(io, { command: 'bootstrap apply --objects', locked }, (run) =>
     applyOnlyObjects(run, {
-      space,
-      loaded,
+      workspace,
+      config,
       tasks,
       dryRun,
       gate: options.gate,
       seconds,
       showRendered: ({ pki, warnings, undelivered }) => {
-        reportDiagnostics([...loaded.warnings, ...warnings], io);
+        reportDiagnostics([...config.warnings, ...warnings], io);
         warnOfUndelivered(io, undelivered);
         if (!pki.length) return;
         const what = count(pki.length, 'certificate or key has', 'certificates or keys have');

@@ -44,24 +44,24 @@ export async function changeFile(
   checkSshOptions(options, !willApply && 'cannot be used with --no-apply');
   if (willApply && !dryRun) rejectIfCannotAsk(io, { yes: options.yes });
 
-  const space = workspaceFor(options);
-  const checked = await checkChange(space, options, decide);
-  if (willApply) await unlock(io, space, checked.loaded.cluster);
+  const workspace = workspaceFor(options);
+  const checked = await checkChange(workspace, options, decide);
+  if (willApply) await unlock(io, workspace, checked.config.cluster);
 
-  const { loaded, isEdit } = checked;
+  const { config, isEdit } = checked;
   const nodes = affectedNodes(checked);
   const summary = `${checked.current.shown}: ${checked.said}`;
   const data = { ...checked.data, changed: isEdit, applied: false };
-  const opened: OpenedCluster = { io, space, loaded, cluster: loaded.cluster };
-  await awaitNewMachines(opened, options, withControlPlane(loaded.cluster, nodes));
+  const opened: OpenedCluster = { io, workspace, config, cluster: config.cluster };
+  await awaitNewMachines(opened, options, withControlPlane(config.cluster, nodes));
 
   if (dryRun) {
-    const lines = [summary, ...(await changedLines(io, space, checked))].join('\n');
+    const lines = [summary, ...(await changedLines(io, workspace, checked))].join('\n');
     if (willApply) {
       io.note(lines);
       return planOpened(opened, { ...options, node: nodes });
     }
-    reportDiagnostics(loaded.warnings, io);
+    reportDiagnostics(config.warnings, io);
     io.result(data, () => lines);
     return 0;
   }
@@ -73,8 +73,8 @@ export async function changeFile(
   }
 
   // --no-apply
-  if (isEdit) await withLock(space.dir, `bootstrap ${name}`, io, checked.write);
-  reportDiagnostics(loaded.warnings, io);
+  if (isEdit) await withLock(workspace.dir, `bootstrap ${name}`, io, checked.write);
+  reportDiagnostics(config.warnings, io);
   io.result(data, () => {
     const lines = [summary];
     if (isEdit && checked.copies) lines.push(checked.copies.leftBehind);
@@ -85,9 +85,9 @@ export async function changeFile(
 }
 
 /** The nodes that get the change; empty = all. */
-function affectedNodes({ nodes = [], staysWanted, loaded }: CheckedChange): readonly string[] {
+function affectedNodes({ nodes = [], staysWanted, config }: CheckedChange): readonly string[] {
   // only changes of `spec.nodes` stay wanted
-  return staysWanted && listsNodes(loaded.context) ? [] : nodes;
+  return staysWanted && listsNodes(config.context) ? [] : nodes;
 }
 
 /** The change of the cluster file as a diff, and the files that are added. */

@@ -24,18 +24,18 @@ import type { OpenedCluster } from '../workspace.ts';
  * @throws BootstrapError `usage` if changing this machine needs confirmation and there is no terminal
  */
 export function rolloutRequest(
-  { io, space, loaded, cluster }: OpenedCluster,
+  { io, workspace, config, cluster }: OpenedCluster,
   options: RolloutOptions,
 ): ApplyRequest & NodeSelection {
   const selection = selectNodes(cluster, options.node);
   const consent = options.namesThisMachine
     ? { yes: options.yes }
-    : consentFor(space, cluster, selection.chosen, options.yes);
+    : consentFor(workspace, cluster, selection.chosen, options.yes);
   if (!options.dryRun) rejectWithoutTerminal(io, consent);
 
   return {
-    space,
-    loaded,
+    workspace,
+    config,
     ...selection,
     times: rolloutTimes(options),
     show: (plan, unreached) => {
@@ -52,13 +52,13 @@ export function rolloutRequest(
  * @param readOnly the workflow does not change the cluster directory, so it needs no lock there
  */
 export function withRollout<T>(
-  { io, space }: OpenedCluster,
+  { io, workspace }: OpenedCluster,
   command: string,
   readOnly: boolean,
   work: (run: Run) => Promise<T>,
 ): Promise<T> {
   const saying = 'stopping; press Ctrl-C again to exit immediately';
-  return withRun(io, { command, locked: readOnly ? undefined : space, saying }, work);
+  return withRun(io, { command, locked: readOnly ? undefined : workspace, saying }, work);
 }
 
 /** Options of commands that change running control-plane nodes. */

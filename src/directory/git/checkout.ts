@@ -25,15 +25,17 @@ function submoduleOf(path: string, clusterDir: string): string | undefined {
 }
 
 /** Queries git about the cluster file, its profiles and templates, and the files that they refer to. */
-function gitOn({ space, loaded }: ClusterDirectory) {
-  const paths = inputPaths(space, loaded.cluster);
-  const ask = async (...words: readonly string[]) => (await git(space.dir, words))?.toString().trim();
+function gitOn({ workspace, config }: ClusterDirectory) {
+  const paths = inputPaths(workspace, config.cluster);
+  const ask = async (...words: readonly string[]) => (await git(workspace.dir, words))?.toString().trim();
   // a deleted profile, template or addon is a change too
-  const root = workTreeRoot(space.dir) ?? space.dir;
-  const optional = [join(space.dir, 'addons'), ...optionalInputPaths(space, loaded.cluster)].filter(
+  const root = workTreeRoot(workspace.dir) ?? workspace.dir;
+  const optional = [join(workspace.dir, 'addons'), ...optionalInputPaths(workspace, config.cluster)].filter(
     (path) => !relative(root, path).startsWith('..'),
   );
-  const inRepository = [...paths, ...optional].map((path) => relative(space.dir, submoduleOf(path, space.dir) ?? path));
+  const inRepository = [...paths, ...optional].map((path) =>
+    relative(workspace.dir, submoduleOf(path, workspace.dir) ?? path),
+  );
   const askAboutFiles = (...words: readonly string[]) => ask(...words, '--', ...inRepository);
   const filesIn = async (commit: string) =>
     sha256((await askAboutFiles('ls-tree', '-r', commit)) ?? commit).slice(0, 10);

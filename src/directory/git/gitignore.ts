@@ -119,15 +119,16 @@ const DECRYPTED_IN_GIT = warning(
 
 /** @param protection the result of {@link protectKeysFromCheckouts} */
 export async function warningsAboutGit(
-  space: Pick<Workspace, 'dir' | 'show'>,
+  workspace: Pick<Workspace, 'dir' | 'show'>,
   protection: Protection | undefined,
 ): Promise<readonly Diagnostic[]> {
   if (!protection) return [];
-  const ignored = [...(await warnOfIgnoredKeys(space, protection)), ...warnOfMissingFilter(space, protection)];
-  if (protection.pki.commits === 'encrypted' && !isEncrypted(join(space.dir, 'pki'))) ignored.push(DECRYPTED_IN_GIT);
+  const ignored = [...(await warnOfIgnoredKeys(workspace, protection)), ...warnOfMissingFilter(workspace, protection)];
+  if (protection.pki.commits === 'encrypted' && !isEncrypted(join(workspace.dir, 'pki')))
+    ignored.push(DECRYPTED_IN_GIT);
   if (!protection.removedRules.length) return ignored;
 
-  const files = `${space.show(join(space.dir, '.gitignore'))} or .git/info/exclude`;
+  const files = `${workspace.show(join(workspace.dir, '.gitignore'))} or .git/info/exclude`;
   const message = `git can now stage keys, because you commit their folder: removed ${listed(protection.removedRules, 3)} from ${files}`;
   const hint =
     'without a filter such as git-crypt, git stores them in plain text. Check `git status` before you commit';

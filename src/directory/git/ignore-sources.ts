@@ -25,9 +25,9 @@ interface OwnFile extends GitState {
 }
 
 /** Makes git ignore those that are not encrypted, unless it tracks them or the user has chosen to commit them. */
-export async function ignorePlainSources(space: Workspace, cluster: Cluster): Promise<readonly Diagnostic[]> {
-  const { dir } = space;
-  const files = await listOwnFiles(space, cluster);
+export async function ignorePlainSources(workspace: Workspace, cluster: Cluster): Promise<readonly Diagnostic[]> {
+  const { dir } = workspace;
+  const files = await listOwnFiles(workspace, cluster);
 
   const statedPublic = cluster.sources.filter(({ isStatedPublic }) => isStatedPublic).map(({ path }) => path);
   const isWanted = ({ path, choice, isSecret }: OwnFile) =>
@@ -57,18 +57,21 @@ export async function ignorePlainSources(space: Workspace, cluster: Cluster): Pr
   const tree = listed.length ? await workTreeOf(dir) : undefined;
   const wasSecret = ({ path, isSecret }: OwnFile) => !isSecret && tree !== undefined && isExcluded(tree, path);
   const needless = listed.filter((each) => each.choice === 'filter' || wasSecret(each));
-  return [...reported.map((each) => notEncrypted(space, each)), ...needless.map((each) => stillIgnored(space, each))];
+  return [
+    ...reported.map((each) => notEncrypted(workspace, each)),
+    ...needless.map((each) => stillIgnored(workspace, each)),
+  ];
 }
 
 /** The files that are not encrypted. */
-async function listOwnFiles(space: Workspace, cluster: Cluster): Promise<readonly OwnFile[]> {
-  const { dir, clusterFile } = space;
+async function listOwnFiles(workspace: Workspace, cluster: Cluster): Promise<readonly OwnFile[]> {
+  const { dir, clusterFile } = workspace;
   // the cluster file and the profiles are the whole truth, even if a node gets a copy of one
   const settings = [clusterFile, ...cluster.layers.map(({ path }) => path)];
   const sources = cluster.sources.filter(({ state, path }) => state === 'plain' && !settings.includes(path));
-  const values = valuesPaths(space, cluster).filter(isPlain);
+  const values = valuesPaths(workspace, cluster).filter(isPlain);
   const addons = addonHomes(dir).flatMap((home) =>
-    filesIn({ ...space, dir: home }, 'addons', ADDON_NAME)
+    filesIn({ ...workspace, dir: home }, 'addons', ADDON_NAME)
       .map(({ path }) => path)
       .filter(isPlain),
   );

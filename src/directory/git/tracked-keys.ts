@@ -16,12 +16,12 @@ import { trackedError } from './gitignore.ts';
  * Call this when the keys are decrypted in memory.
  * @throws BootstrapError `refused` if git tracks files that would get an unencrypted secret
  */
-export async function rejectTrackedSecrets(space: Workspace, loaded: CheckedCluster | undefined): Promise<void> {
-  const { dir, show } = space;
+export async function rejectTrackedSecrets(workspace: Workspace, config: CheckedCluster | undefined): Promise<void> {
+  const { dir, show } = workspace;
   const tracked = await trackedFiles(dir);
   if (!tracked.length) return;
 
-  const rendered = loaded && (await renderIfPossible({ space, loaded }, { dryRun: true, renewBefore: 0 }));
+  const rendered = config && (await renderIfPossible({ workspace, config }, { dryRun: true, renewBefore: 0 }));
   const secrets = new Set([join(dir, 'admin.conf'), join(dir, 'super-admin.conf')]);
   for (const { node, files } of rendered?.fileSets ?? [])
     for (const { path } of files.filter(isOmitted)) secrets.add(join(dir, 'nodes', node, path));

@@ -49,29 +49,29 @@ export interface AbsentKeys {
  * @throws BootstrapError `refused`, or `usage` if there is no PKI yet and this command does not create one
  */
 export function guardPki(
-  { space, loaded }: ClusterDirectory,
+  { workspace, config }: ClusterDirectory,
   inventory: PkiInventory,
   store: PkiStore,
   options: KeyOptions,
 ): AbsentKeys {
-  const { cluster, context } = loaded;
+  const { cluster, context } = config;
   const { founding, importFrom, withoutEncryptionKey } = options;
   // `init` can restore a directory from nodes that are in a rotation; it then has their generations, but no journal
   const isRestored = founding && !existsSync(store.shown(NEW));
-  if (!isRestored) rejectLostJournal(openPlainStore(space.dir), cluster);
+  if (!isRestored) rejectLostJournal(openPlainStore(workspace.dir), cluster);
 
-  const root = join(space.dir, 'nodes');
+  const root = join(workspace.dir, 'nodes');
   const nodes = wasRendered(root) ? root : undefined;
-  const missing = findMissingFiles({ store, cluster, inventory, nodes, show: space.show });
+  const missing = findMissingFiles({ store, cluster, inventory, nodes, show: workspace.show });
 
-  const areExternal = Boolean(importFrom || options.removesKeys || space.acceptsLosses);
+  const areExternal = Boolean(importFrom || options.removesKeys || workspace.acceptsLosses);
   // a renewal or a recovery must not wait for the key of another CA, unless the nodes get that key
   const skipsCaKeys = areExternal || (!installsSettings(context) && !cluster.pki.extendOnNodes);
   const isSkipped = ({ alternative, isUncertain }: MissingFile) => {
     if (alternative === 'external CA') return skipsCaKeys;
     if (alternative !== 'new key') return false;
     // a cluster that has never booted can do without encryption
-    const isUnneeded = !cluster.encryption.length && !mayHaveMachines(space);
+    const isUnneeded = !cluster.encryption.length && !mayHaveMachines(workspace);
     if (isUnneeded || withoutEncryptionKey === 'replace' || withoutEncryptionKey === 'ignore') return true;
     return isUncertain && (withoutEncryptionKey === 'ask the nodes' || importFrom?.leaves !== undefined);
   };
@@ -80,8 +80,10 @@ export function guardPki(
   const isStored = (path: string) => ['key', 'crt'].some((extension) => store.read(`${path}.${extension}`));
   const isComplete = isStored('sa') && inventory.authorities.every(({ path }) => isStored(path));
   if (!founding && !isComplete && nodes === undefined && !store.read(GENERATIONS)) {
-    const hint = missingPkiHint(space);
-    throw new BootstrapError('usage', `${space.show(join(space.dir, 'pki'))} does not contain a PKI yet`, { hint });
+    const hint = missingPkiHint(workspace);
+    throw new BootstrapError('usage', `${workspace.show(join(workspace.dir, 'pki'))} does not contain a PKI yet`, {
+      hint,
+    });
   }
 
   // an import reports the keys that it lacks
@@ -108,8 +110,8 @@ const GET_PKI =
   'copy pki/ from the directory that created it, or from a backup: git ignores pki/ until its keys are encrypted';
 
 /** What to do about an empty `pki/`. In a clone, `init` would create a second cluster. */
-export const missingPkiHint = (space: Workspace): string =>
-  otherPkiHint(space) ??
+export const missingPkiHint = (workspace: Workspace): string =>
+  otherPkiHint(workspace) ??
   `if the cluster already exists, ${GET_PKI}.\n  Only for a new cluster: \`bootstrap init\` creates new CAs, and \`bootstrap init --pki DIR\` imports yours`;
 
 /** Whether this cluster has keys, but in another copy of its directory. */
@@ -120,12 +122,12 @@ export const hasKeysElsewhere = (dir: string): boolean =>
  * Call this before a command starts a new `pki/`.
  * @throws LossError if this is a clone that lacks the keys of its cluster
  */
-export function rejectSecondPki(space: Workspace): void {
-  if (space.acceptsLosses || !hasKeysElsewhere(space.dir)) return;
+export function rejectSecondPki(workspace: Workspace): void {
+  if (workspace.acceptsLosses || !hasKeysElsewhere(workspace.dir)) return;
 
-  const [pki, version] = ['pki', VERSION_FILE].map((name) => shellQuoted(space.show(join(space.dir, name))));
+  const [pki, version] = ['pki', VERSION_FILE].map((name) => shellQuoted(workspace.show(join(workspace.dir, name))));
   const what = `${pki} lacks the keys that were generated for this cluster: its machines and clients would not trust new ones`;
-  const save = otherPkiHint(space) ?? `${GET_PKI}. \`bootstrap init --from-cluster\` restores it from the nodes`;
+  const save = otherPkiHint(workspace) ?? `${GET_PKI}. \`bootstrap init --from-cluster\` restores it from the nodes`;
   throw new LossError([{ what, save }], `to start a new cluster here: \`mkdir -p ${pki} && rm -f ${version}\``);
 }
 

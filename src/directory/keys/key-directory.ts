@@ -20,8 +20,8 @@ const USE_ANOTHER = 'give --out a new directory that is only for these files';
  * @param folder an absolute path
  * @throws BootstrapError `refused` if git would then ignore files of the user; see also {@link checkKeyDirectory}
  */
-export async function prepareKeyDirectory(space: Space, folder: string): Promise<void> {
-  await checkKeyDirectory(space, folder);
+export async function prepareKeyDirectory(workspace: Space, folder: string): Promise<void> {
+  await checkKeyDirectory(workspace, folder);
   await makeDirectory(folder, 0o700);
 
   // `*` also matches the .gitignore itself, so no git command replaces it. Git does not follow links to one
@@ -31,7 +31,7 @@ export async function prepareKeyDirectory(space: Space, folder: string): Promise
   if (rules.split('\n').at(-1) === '*') return;
 
   if (hasFiles(folder) && !wasRendered(folder)) {
-    const message = `--out ${space.show(folder)}: git must ignore a directory with unencrypted keys, but this one contains other files`;
+    const message = `--out ${workspace.show(folder)}: git must ignore a directory with unencrypted keys, but this one contains other files`;
     throw new BootstrapError('refused', message, { hint: USE_ANOTHER });
   }
   await writeFileAtomic(path, rules ? `${rules}\n*\n` : '*\n', 0o644);
@@ -45,12 +45,12 @@ export const hasFiles = (folder: string): boolean =>
  * The checks of {@link prepareKeyDirectory}, for use before a command changes anything.
  * @throws BootstrapError `usage` if it is not a directory; `refused` if git tracks files in it, or must not ignore it
  */
-export async function checkKeyDirectory(space: Space, folder: string): Promise<void> {
-  const option = `--out ${space.show(folder)}`;
+export async function checkKeyDirectory(workspace: Space, folder: string): Promise<void> {
+  const option = `--out ${workspace.show(folder)}`;
   if (!canBeDirectory(folder))
     throw new BootstrapError('usage', `${option}: is not a directory`, { hint: USE_ANOTHER });
 
-  const use = otherUse(space, folder);
+  const use = otherUse(workspace, folder);
   if (use) {
     const message = `${option}: git must ignore a directory with unencrypted keys, but this one ${use}`;
     throw new BootstrapError('refused', message, { hint: USE_ANOTHER });
@@ -59,7 +59,7 @@ export async function checkKeyDirectory(space: Space, folder: string): Promise<v
   const tracked = await trackedFiles(folder);
   const [first] = tracked;
   if (first === undefined) return;
-  const message = `${option}: would get unencrypted keys, but git tracks ${count(tracked.length, 'file')} in it, such as ${space.show(first)}`;
+  const message = `${option}: would get unencrypted keys, but git tracks ${count(tracked.length, 'file')} in it, such as ${workspace.show(first)}`;
   throw new BootstrapError('refused', message, { hint: USE_ANOTHER });
 }
 

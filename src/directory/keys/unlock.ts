@@ -24,7 +24,7 @@ import { lacksKeys } from './without-keys.ts';
 /** What decrypting needs from the command line or the library: prompts and warnings. */
 export interface KeyReader {
   canPrompt(): boolean;
-  unlocking(space: Pick<Workspace, 'show'>): Unlocking;
+  unlocking(workspace: Pick<Workspace, 'show'>): Unlocking;
   report(diagnostics: readonly Diagnostic[]): void;
 }
 
@@ -34,45 +34,45 @@ export interface KeyReader {
  */
 export async function unlockFor(
   caller: KeyReader,
-  space: Pick<Workspace, 'dir' | 'show'>,
+  workspace: Pick<Workspace, 'dir' | 'show'>,
   cluster?: Cluster,
 ): Promise<void> {
-  const root = join(space.dir, 'pki');
+  const root = join(workspace.dir, 'pki');
   if (cluster?.pki.mustBeEncrypted && !isEncrypted(root)) {
-    throw new BootstrapError('refused', `spec.pki.encryption is age, and ${space.show(root)} is not encrypted`, {
+    throw new BootstrapError('refused', `spec.pki.encryption is age, and ${workspace.show(root)} is not encrypted`, {
       hint: '`bootstrap pki encrypt` encrypts all current and future keys',
     });
   }
 
-  await unlockKeys(root, caller.unlocking(space)).catch(async (error: unknown) => {
+  await unlockKeys(root, caller.unlocking(workspace)).catch(async (error: unknown) => {
     // the cause may be unencrypted keys that git has left next to the encrypted ones; a failure must not hide the error
-    await protectKeysFromCheckouts(space.dir, true).catch(() => {});
+    await protectKeysFromCheckouts(workspace.dir, true).catch(() => {});
     // a rotation knows better what to do about one of its keys
-    const store = openPlainStore(space.dir);
+    const store = openPlainStore(workspace.dir);
     const journal = readJournal(store);
     if (journal) rejectUndecryptable(store, journal);
     throw error;
   });
-  await unlockAddonsFor(caller, space);
+  await unlockAddonsFor(caller, workspace);
   if (!isEncrypted(root)) return;
-  await watchEncryptedKeys(space.dir);
+  await watchEncryptedKeys(workspace.dir);
   // `apply` replaces a file that cannot be decrypted
-  await unlockCopiesFor(caller, space, encryptedServedFiles(join(space.dir, 'serve'))).catch(unlessRejected);
-  await hideIdentity(space);
-  await warnOfPlainSnapshots(caller, space);
+  await unlockCopiesFor(caller, workspace, encryptedServedFiles(join(workspace.dir, 'serve'))).catch(unlessRejected);
+  await hideIdentity(workspace);
+  await warnOfPlainSnapshots(caller, workspace);
 }
 
 /** Whether the user has no keys of this cluster, or no way to decrypt them. */
-export const hasNoKeysFor = (caller: KeyReader, space: Pick<Workspace, 'dir'>): boolean =>
-  lacksKeys(space, { hasIdentity: givenIdentity() !== undefined, canPrompt: caller.canPrompt });
+export const hasNoKeysFor = (caller: KeyReader, workspace: Pick<Workspace, 'dir'>): boolean =>
+  lacksKeys(workspace, { hasIdentity: givenIdentity() !== undefined, canPrompt: caller.canPrompt });
 
 /** Whether a command needs the keys with this `--kubeconfig`. */
 export const needsKeys = ({ show }: Pick<Workspace, 'show'>, kubeconfig: string | undefined): boolean =>
   kubeconfig === undefined || usesStoredKey(kubeconfig, show(kubeconfig));
 
 /** Decrypts the encrypted addons and values files. If one cannot be decrypted, only commands that need it fail. */
-export async function unlockAddonsFor(caller: KeyReader, space: Pick<Workspace, 'dir' | 'show'>): Promise<void> {
-  await openUserFiles(encryptedAddonFiles(space.dir), userIdentitiesFor(caller, space));
+export async function unlockAddonsFor(caller: KeyReader, workspace: Pick<Workspace, 'dir' | 'show'>): Promise<void> {
+  await openUserFiles(encryptedAddonFiles(workspace.dir), userIdentitiesFor(caller, workspace));
 }
 
 /** Keeps the age identity out of git if it is in the cluster directory. */
@@ -114,13 +114,13 @@ async function warnOfPlainSnapshots(caller: KeyReader, { dir, show }: Pick<Works
  */
 export function unlockCopiesFor(
   caller: KeyReader,
-  space: Pick<Workspace, 'dir' | 'show'>,
+  workspace: Pick<Workspace, 'dir' | 'show'>,
   paths: readonly string[],
 ): Promise<void> {
-  return openCopies(join(space.dir, 'pki'), paths, caller.unlocking(space));
+  return openCopies(join(workspace.dir, 'pki'), paths, caller.unlocking(workspace));
 }
 
 /** The user's identities for this cluster directory. They are read only when a file needs them. */
-export function userIdentitiesFor(caller: KeyReader, space: Pick<Workspace, 'dir' | 'show'>): IdentitySource {
-  return identitySource(join(space.dir, 'pki'), caller.unlocking(space));
+export function userIdentitiesFor(caller: KeyReader, workspace: Pick<Workspace, 'dir' | 'show'>): IdentitySource {
+  return identitySource(join(workspace.dir, 'pki'), caller.unlocking(workspace));
 }

@@ -42,11 +42,11 @@ export function lacksKeys({ dir }: Pick<Workspace, 'dir'>, { hasIdentity, canPro
 }
 
 /** A store that follows no link out of an untrusted cluster directory. */
-export function confinedStore(space: Workspace, store = openPlainStore(space.dir)): PkiStore {
+export function confinedStore(workspace: Workspace, store = openPlainStore(workspace.dir)): PkiStore {
   return {
     ...store,
     read: (path) => {
-      rejectOutsidePaths(space, store.shown(path));
+      rejectOutsidePaths(workspace, store.shown(path));
       return store.read(path);
     },
   };

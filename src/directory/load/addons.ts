@@ -43,23 +43,27 @@ import type { CheckedCluster } from './load-cluster.ts';
  * @returns undefined if there is no file
  * @throws BootstrapError `cluster-file` with the errors in all files
  */
-export function loadAddons(space: Workspace, cluster: Cluster): readonly Addon[] | undefined {
+export function loadAddons(workspace: Workspace, cluster: Cluster): readonly Addon[] | undefined {
   const diagnostics: Diagnostic[] = [];
   const addons: Addon[] = [];
-  for (const [name, { path, file }] of listAddonFiles(space)) {
+  for (const [name, { path, file }] of listAddonFiles(workspace)) {
     try {
-      addons.push(readFile(space, name, path, file));
+      addons.push(readFile(workspace, name, path, file));
     } catch (error) {
       if (!(error instanceof BootstrapError)) throw error;
       diagnostics.push(...diagnosticsOf(error));
     }
   }
   if (diagnostics.length)
-    throw new BootstrapError('cluster-file', `${space.show(join(space.dir, 'addons'))}: some files cannot be applied`, {
-      diagnostics,
-    });
+    throw new BootstrapError(
+      'cluster-file',
+      `${workspace.show(join(workspace.dir, 'addons'))}: some files cannot be applied`,
+      {
+        diagnostics,
+      },
+    );
 
-  const conflicts = [...checkNetworkAddons(cluster, addons, loadCharts(space, cluster))];
+  const conflicts = [...checkNetworkAddons(cluster, addons, loadCharts(workspace, cluster))];
   if (conflicts.length)
     throw new BootstrapError('cluster-file', 'the pod network would not work', { diagnostics: conflicts });
 
@@ -68,16 +72,16 @@ export function loadAddons(space: Workspace, cluster: Cluster): readonly Addon[]
 }
 
 /** Sorted by name. A file of the cluster replaces one with the same name in `common/`. */
-export function listAddonFiles(space: Workspace) {
-  const common = commonDir(space.dir);
-  const dirs = common === undefined ? [space.dir] : [common, space.dir];
+export function listAddonFiles(workspace: Workspace) {
+  const common = commonDir(workspace.dir);
+  const dirs = common === undefined ? [workspace.dir] : [common, workspace.dir];
 
   const byName = new Map<string, ReturnType<typeof filesIn>[number]>();
   for (const dir of dirs) {
-    const files = filesIn({ ...space, dir }, 'addons', /\.(?:ya?ml|json)(?:\.age)?$/);
+    const files = filesIn({ ...workspace, dir }, 'addons', /\.(?:ya?ml|json)(?:\.age)?$/);
     // `x.yaml.age` sorts after its decrypted copy `x.yaml`, and so replaces it
     for (const file of files) {
-      rejectOutsidePaths({ ...space, dir }, file.path, 'cluster-file');
+      rejectOutsidePaths({ ...workspace, dir }, file.path, 'cluster-file');
       byName.set(file.name.replace(/\.age$/, ''), file);
     }
   }
@@ -104,13 +108,13 @@ function readEncrypted({ show }: Workspace, encrypted: string) {
   return { content, file: show(isCopy ? path : encrypted), warnings: copyWarnings(path, copy, show) };
 }
 
-function readFile(space: Workspace, name: string, path: string, file: string): Addon {
-  const { dir } = space;
+function readFile(workspace: Workspace, name: string, path: string, file: string): Addon {
+  const { dir } = workspace;
   if (path.endsWith(AGE_SUFFIX)) {
     const misplaced = `${file}: an encrypted file must be in addons/ of the cluster directory`;
     if (!path.startsWith(join(dir, 'addons'))) throw new BootstrapError('cluster-file', misplaced);
 
-    const { content, file: read, warnings } = readEncrypted(space, path);
+    const { content, file: read, warnings } = readEncrypted(workspace, path);
     if (!content) return { name, objects: [], warnings: [], locked: file };
     const addon = readAddon(name, read, content);
     return { ...addon, warnings: [...addon.warnings, ...warnings] };
@@ -147,23 +151,23 @@ export function secretsInAddon(content: Buffer | undefined): readonly string[] {
   }
 }
 
-const pathOfFile = (space: Workspace, name: Tree): string =>
-  referencedPath(name, { base: dirname(space.clusterFile), dir: space.dir, trusted: space.trusted });
+const pathOfFile = (workspace: Workspace, name: Tree): string =>
+  referencedPath(name, { base: dirname(workspace.clusterFile), dir: workspace.dir, trusted: workspace.trusted });
 
 /** The values files of all charts that may be read, without `.age`. */
-export function valuesPaths(space: Workspace, { charts }: Cluster): readonly string[] {
+export function valuesPaths(workspace: Workspace, { charts }: Cluster): readonly string[] {
   const names = charts.flatMap(({ valuesFiles }) => valuesFiles);
-  return names.flatMap((name) => unlessInvalid(() => pathOfFile(space, name).replace(/\.age$/, '')) ?? []);
+  return names.flatMap((name) => unlessInvalid(() => pathOfFile(workspace, name).replace(/\.age$/, '')) ?? []);
 }
 
 /**
  * Reads the values of all charts.
  * @throws BootstrapError `cluster-file` for the first file that cannot be used
  */
-export function loadCharts(space: Workspace, cluster: Cluster, isRetried = false): readonly LoadedChart[] {
-  const pathOf = (name: Tree) => pathOfFile(space, name);
+export function loadCharts(workspace: Workspace, cluster: Cluster, isRetried = false): readonly LoadedChart[] {
+  const pathOf = (name: Tree) => pathOfFile(workspace, name);
   return cluster.charts.map((chart) => {
-    const files = chart.valuesFiles.map((name) => readValuesFile(space, name));
+    const files = chart.valuesFiles.map((name) => readValuesFile(workspace, name));
     const valuesWith = (valuesFiles: readonly ValuesFile[]) => {
       const defaults = chart.isCilium ? ciliumValues(cluster) : {};
       const ofFiles = valuesFiles.map(({ values = {} }) => values);
@@ -172,7 +176,7 @@ export function loadCharts(space: Workspace, cluster: Cluster, isRetried = false
 
     const archive = isArchive(chart.chart)
       ? pathOf(at(chart.at, ['chart']) ?? chart.at)
-      : join(space.dir, 'charts', `${chartName(chart)}-${chart.version}.tgz`);
+      : join(workspace.dir, 'charts', `${chartName(chart)}-${chart.version}.tgz`);
 
     const archiveDigest = storedDigest(chart, archive);
     const digestOf = (values: JsonMap) =>
@@ -210,15 +214,15 @@ interface ValuesFile {
 }
 
 /** Like a source, it may be named with or without `.age`. */
-function readValuesFile(space: Workspace, place: Tree): ValuesFile {
+function readValuesFile(workspace: Workspace, place: Tree): ValuesFile {
   const name = asText(place) ?? '';
-  const named = pathOfFile(space, place);
+  const named = pathOfFile(workspace, place);
   const plain = named.replace(/\.age$/, '');
   const encrypted = plain + AGE_SUFFIX;
   const valuesIn = (content: Buffer | undefined) => content && readValues(name, content).reduce(mergeValues, {});
 
-  if (existsSync(encrypted) && pathBelow(join(space.dir, 'charts'), encrypted) !== undefined) {
-    const { content, warnings } = readEncrypted(space, encrypted);
+  if (existsSync(encrypted) && pathBelow(join(workspace.dir, 'charts'), encrypted) !== undefined) {
+    const { content, warnings } = readEncrypted(workspace, encrypted);
     return { name, encrypted, values: valuesIn(content), warnings };
   }
 
@@ -236,8 +240,8 @@ function textsIn(value: Json): readonly string[] {
 }
 
 /** @throws BootstrapError if an encrypted file was not decrypted */
-export function rejectLocked(loaded: OwnAddons): void {
-  const locked = lockedFiles(loaded);
+export function rejectLocked(config: OwnAddons): void {
+  const locked = lockedFiles(config);
   if (!locked.length) return;
   throw new BootstrapError('failed', `cannot decrypt ${listed(locked)}: not encrypted for your identity, or damaged`, {
     hint: 'set BOOTSTRAP_AGE_IDENTITY, or let another recipient add you with `bootstrap pki rekey --recipient`',
@@ -248,9 +252,9 @@ export function rejectLocked(loaded: OwnAddons): void {
  * The files and the rendered charts, for their images.
  * @throws BootstrapError if one cannot be read
  */
-export async function allAddons(loaded: OwnAddons) {
-  rejectLocked(loaded);
-  const charts = await loaded.renderCharts();
+export async function allAddons(config: OwnAddons) {
+  rejectLocked(config);
+  const charts = await config.renderCharts();
 
   for (const { failure, needsCluster } of charts) {
     if (!failure) continue;
@@ -261,7 +265,7 @@ export async function allAddons(loaded: OwnAddons) {
     throw new BootstrapError(failure.code, failure.message, { hint, cause: failure });
   }
 
-  return [...(loaded.addons() ?? []), ...charts];
+  return [...(config.addons() ?? []), ...charts];
 }
 
 /** The addons whose images are checked on the nodes. Charts are included only with an offline bundle; their plan reports their errors. */

@@ -21,7 +21,7 @@ import { type BrokenPart, rejectBroken } from './templates.ts';
  * @throws BootstrapError with all errors from loading and from these checks
  */
 export async function loadChecked(
-  space: Workspace,
+  workspace: Workspace,
   options: ClusterOptions,
   newFile?: NewClusterFile,
   purpose: 'validate' | 'install' | 'keep' | 'keep-pods' = 'install',
@@ -32,7 +32,7 @@ export async function loadChecked(
     omitted: _,
     hasInvalidValues,
     ...unchecked
-  } = await loadUnchecked(space, options, newFile);
+  } = await loadUnchecked(workspace, options, newFile);
   // an error in the cluster file can be the reason why a template is unknown or lacks a value
   const errors = diagnostics.filter(({ severity }) => severity === 'error');
   // a recovery or a backup can do with the encrypted file, which is what the team has
@@ -40,20 +40,20 @@ export async function loadChecked(
     kind === 'copy' ? purpose === 'keep' || purpose === 'keep-pods' : purpose === 'keep' && !changesFiles;
   const fatal = broken.filter((part) => !isTolerated(part));
   // the templates would report the same values again
-  if (hasInvalidValues) throw clusterFileError(space.show(space.clusterFile), diagnostics);
+  if (hasInvalidValues) throw clusterFileError(workspace.show(workspace.clusterFile), diagnostics);
   rejectBroken(fatal, errors);
 
   const context = { ...unchecked.context, keepsSettings: purpose === 'keep', keepsPods: purpose === 'keep-pods' };
-  const loaded = { ...unchecked, context };
+  const config = { ...unchecked, context };
   const found = [
     ...asWarnings(broken.flatMap((part) => part.diagnostics)),
     ...diagnostics,
-    ...checkCluster(loaded.cluster, loaded.context),
-    ...(purpose === 'validate' ? await checkStatedUserData(loaded.cluster) : []),
+    ...checkCluster(config.cluster, config.context),
+    ...(purpose === 'validate' ? await checkStatedUserData(config.cluster) : []),
   ];
   const allowsUnsafe = context.keepsSettings || context.keepsPods || options.allowsUnsafeSettings;
   const judge = (each: readonly Diagnostic[]) =>
-    judgeSettings(loaded.cluster, each, allowsUnsafe ? 'warning' : 'error');
+    judgeSettings(config.cluster, each, allowsUnsafe ? 'warning' : 'error');
   const all = uniqueDiagnostics(
     judge(found).map((diagnostic) =>
       purpose === 'validate' && diagnostic.dependsOnNode ? { ...diagnostic, severity: 'error' } : diagnostic,
@@ -62,37 +62,37 @@ export async function loadChecked(
   if (all.some((diagnostic) => diagnostic.severity === 'error')) {
     // a warning about a template can be the cause, such as one of joined lines
     const causes = [...context.templates.values()].flatMap((template) => template.lastResult()?.warnings ?? []);
-    throw clusterFileError(space.show(space.clusterFile), [...causes, ...all]);
+    throw clusterFileError(workspace.show(workspace.clusterFile), [...causes, ...all]);
   }
 
-  const ofTemplates = checkUserTemplates(loaded.cluster, loaded.context);
+  const ofTemplates = checkUserTemplates(config.cluster, config.context);
   const templateDiagnostics = judge(ofTemplates);
   // other commands only warn here, and fail later if they need the API objects of these templates
   const isFatal = ({ severity, unsafe }: Diagnostic) => severity === 'error' && (purpose === 'validate' || unsafe);
   if (templateDiagnostics.some(isFatal))
-    throw clusterFileError(space.show(space.clusterFile), [...all, ...templateDiagnostics]);
+    throw clusterFileError(workspace.show(workspace.clusterFile), [...all, ...templateDiagnostics]);
 
-  const unused = purpose === 'validate' ? unusedExceptions(loaded.cluster, [...found, ...ofTemplates]) : [];
-  return { ...loaded, warnings: [...all, ...asWarnings(templateDiagnostics), ...unused] };
+  const unused = purpose === 'validate' ? unusedExceptions(config.cluster, [...found, ...ofTemplates]) : [];
+  return { ...config, warnings: [...all, ...asWarnings(templateDiagnostics), ...unused] };
 }
 
 /**
  * Also reads `addons/` and `charts/`, for commands that do not apply them.
  * @throws BootstrapError `cluster-file` with their errors
  */
-export async function withAddonWarnings(loaded: CheckedCluster): Promise<CheckedCluster> {
-  const ofCharts = await checkArchives(loaded.charts(), loaded.cluster);
+export async function withAddonWarnings(config: CheckedCluster): Promise<CheckedCluster> {
+  const ofCharts = await checkArchives(config.charts(), config.cluster);
   if (ofCharts.some(({ severity }) => severity === 'error'))
     throw new BootstrapError('cluster-file', 'a chart cannot be installed', { diagnostics: ofCharts });
 
-  const locked = lockedFiles(loaded).map((file) => warningAt(undefined, `${file} is encrypted, and was not checked`));
-  const files = loaded.addons() ?? [];
-  const ofValues = loaded.charts().flatMap(({ warnings }) => warnings);
+  const locked = lockedFiles(config).map((file) => warningAt(undefined, `${file} is encrypted, and was not checked`));
+  const files = config.addons() ?? [];
+  const ofValues = config.charts().flatMap(({ warnings }) => warnings);
   const objects = files.flatMap((file) => file.objects);
-  const network = [...missingProxy(loaded.cluster, files), ...policiesWithoutEffect(loaded.cluster, objects)];
+  const network = [...missingProxy(config.cluster, files), ...policiesWithoutEffect(config.cluster, objects)];
 
   return {
-    ...loaded,
-    warnings: [...loaded.warnings, ...addonWarnings(files), ...ofValues, ...locked, ...network, ...ofCharts],
+    ...config,
+    warnings: [...config.warnings, ...addonWarnings(files), ...ofValues, ...locked, ...network, ...ofCharts],
   };
 }

@@ -23,44 +23,45 @@ export interface ReviewedCluster extends CheckedCluster {
  * @throws BootstrapError with all other errors
  */
 export async function loadForReview(
-  space: Workspace,
+  workspace: Workspace,
   options: ClusterOptions,
   purpose: 'install' | 'keep' = 'install',
 ): Promise<ReviewedCluster> {
   try {
-    return { ...(await loadChecked(space, options, undefined, purpose)), unavailable: [] };
+    return { ...(await loadChecked(workspace, options, undefined, purpose)), unavailable: [] };
   } catch (error) {
     if (!(error instanceof BootstrapError) || !error.diagnostics.some(fileNameAt)) throw error;
 
-    const unchecked = await loadUnchecked(space, options);
+    const unchecked = await loadUnchecked(workspace, options);
     const context = { ...unchecked.context, keepsSettings: purpose === 'keep' };
-    return checkAvailableParts(space, { ...unchecked, context });
+    return checkAvailableParts(workspace, { ...unchecked, context });
   }
 }
 
 /**
  * Checks a cluster, except for the entries whose files are unavailable.
- * @param space in the working tree, even if the cluster was loaded from a copy
+ * @param workspace in the working tree, even if the cluster was loaded from a copy
  * @throws BootstrapError `cluster-file`
  */
-export async function checkAvailableParts(space: Workspace, unchecked: UncheckedCluster): Promise<ReviewedCluster> {
-  const { diagnostics, broken, omitted: _, ...loaded } = unchecked;
-  const base = dirname(space.clusterFile);
+export async function checkAvailableParts(workspace: Workspace, unchecked: UncheckedCluster): Promise<ReviewedCluster> {
+  const { diagnostics, broken, omitted: _, ...config } = unchecked;
+  const base = dirname(workspace.clusterFile);
   const pathAt = (diagnostic: Diagnostic) => resolve(base, fileNameAt(diagnostic) ?? '');
   const named = diagnostics.filter((each) => each.severity === 'error' && fileNameAt(each)).map(pathAt);
-  const allowed = named.filter((path) => space.trusted || !whyNotRead(path, space.dir, base));
+  const allowed = named.filter((path) => workspace.trusted || !whyNotRead(path, workspace.dir, base));
   const unavailable = await unavailableAmong(allowed);
 
   const found = [
     ...diagnostics.filter((each) => !unavailable.includes(pathAt(each))),
     ...broken.filter(({ changesFiles }) => changesFiles).flatMap((part) => part.diagnostics),
-    ...checkCluster(loaded.cluster, loaded.context),
+    ...checkCluster(config.cluster, config.context),
   ];
   const all = uniqueDiagnostics(
-    judgeSettings(loaded.cluster, found, loaded.context.keepsSettings ? 'warning' : 'error'),
+    judgeSettings(config.cluster, found, config.context.keepsSettings ? 'warning' : 'error'),
   );
-  if (all.some(({ severity }) => severity === 'error')) throw clusterFileError(space.show(space.clusterFile), all);
-  return { ...loaded, warnings: all, unavailable };
+  if (all.some(({ severity }) => severity === 'error'))
+    throw clusterFileError(workspace.show(workspace.clusterFile), all);
+  return { ...config, warnings: all, unavailable };
 }
 
 export const warnOfUnavailable = ({ show }: Workspace, { unavailable }: ReviewedCluster): readonly Diagnostic[] =>

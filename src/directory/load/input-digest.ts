@@ -20,36 +20,36 @@ const NOT_HIDDEN = /(?:^|\/)[^./][^/]*$/;
  * A hash of everything that the user has written for `nodes/`: the cluster file, its overrides, profiles and templates, and the files
  * that they refer to. It depends neither on the version of bootstrap, nor on the place or the line ends of the checkout.
  */
-export function inputDigest(space: Workspace, document: Tree, cluster: Cluster): string {
+export function inputDigest(workspace: Workspace, document: Tree, cluster: Cluster): string {
   const hashOf = (path: string) => unlessInvalid(() => sha256(withLf(readBytes(path, path, MAX_BYTES))));
   const parts: unknown[] = [toJson(document), cluster.layers.map(({ name }) => name)];
-  const profiles = ownProfiles(space, cluster);
+  const profiles = ownProfiles(workspace, cluster);
   for (const { name, path } of profiles) parts.push(name, hashOf(path));
 
   // those of other profiles are listed with their folders
   for (const { schema, template } of profiles.filter(({ isByPath }) => isByPath))
     parts.push(schema?.text, template?.text);
 
-  for (const { name, path, isAllowed } of otherInputs(space, cluster))
+  for (const { name, path, isAllowed } of otherInputs(workspace, cluster))
     parts.push(name, isAllowed ? hashOf(path) : undefined);
   return sha256(JSON.stringify(parts));
 }
 
 /** The paths of the same files. */
-export function inputPaths(space: Workspace, cluster: Cluster): readonly string[] {
-  const others = [...otherInputs(space, cluster)].filter(({ isAllowed }) => isAllowed);
-  const paths = [...ownProfiles(space, cluster), ...others].map(({ path }) => path);
-  return [space.clusterFile, ...paths].filter((path) => existsSync(path));
+export function inputPaths(workspace: Workspace, cluster: Cluster): readonly string[] {
+  const others = [...otherInputs(workspace, cluster)].filter(({ isAllowed }) => isAllowed);
+  const paths = [...ownProfiles(workspace, cluster), ...others].map(({ path }) => path);
+  return [workspace.clusterFile, ...paths].filter((path) => existsSync(path));
 }
 
 /** Where a file of the user would replace a profile of this cluster, or add a template. These paths need not exist. */
-export function optionalInputPaths(space: Workspace, cluster: Cluster): readonly string[] {
+export function optionalInputPaths(workspace: Workspace, cluster: Cluster): readonly string[] {
   const named = cluster.layers.filter(({ isByPath }) => !isByPath);
   // the last folder has the built-in profiles
-  const profiles = space.profileFolders
+  const profiles = workspace.profileFolders
     .slice(0, -1)
     .flatMap(({ path }) => named.map(({ name }) => join(path, `${name}.yaml`)));
-  const templates = templateFolders(space, ownProfiles(space, cluster)).map(({ dir, path }) => join(dir, path));
+  const templates = templateFolders(workspace, ownProfiles(workspace, cluster)).map(({ dir, path }) => join(dir, path));
   return [...profiles, ...templates];
 }
 
@@ -57,20 +57,20 @@ const ownProfiles = ({ packageDir }: Workspace, { layers }: Cluster) =>
   layers.filter(({ folder }) => folder.path !== join(packageDir, 'profiles'));
 
 /** The user's templates, and the files that the settings refer to. */
-function* otherInputs(space: Workspace, cluster: Cluster) {
-  for (const folder of templateFolders(space, ownProfiles(space, cluster))) {
+function* otherInputs(workspace: Workspace, cluster: Cluster) {
+  for (const folder of templateFolders(workspace, ownProfiles(workspace, cluster))) {
     const { dir, path, source, isConfined } = folder;
     const listed = source === 'profile' && !isConfined ? dirname(path) : path;
-    const files = unlessInvalid(() => filesIn({ ...space, dir }, listed, NOT_HIDDEN)) ?? [];
-    for (const file of files) yield { ...file, isAllowed: mayRead(space, folder, file.path) };
+    const files = unlessInvalid(() => filesIn({ ...workspace, dir }, listed, NOT_HIDDEN)) ?? [];
+    for (const file of files) yield { ...file, isAllowed: mayRead(workspace, folder, file.path) };
   }
 
   // Helm charts and their values have no effect on nodes/
-  const base = dirname(space.clusterFile);
+  const base = dirname(workspace.clusterFile);
   for (const [field, name] of referencesIn(cluster.spec)) {
     if (field === 'chart' || field === 'valuesFiles') continue;
     const path = resolve(base, name);
-    const isAllowed = (file: string) => space.trusted || whyNotRead(file, space.dir, base) === undefined;
+    const isAllowed = (file: string) => workspace.trusted || whyNotRead(file, workspace.dir, base) === undefined;
     yield { name, path, isAllowed: isAllowed(path) };
     if (existsSync(path + AGE_SUFFIX)) yield { name, path: path + AGE_SUFFIX, isAllowed: isAllowed(path + AGE_SUFFIX) };
   }

@@ -11,7 +11,7 @@ import { renderCharts } from './render-charts.ts';
 
 /** Most commands need neither `addons/` nor charts, so they are read on first use. */
 export function lazyAddons(
-  space: Workspace,
+  workspace: Workspace,
   cluster: Cluster,
   options: ClusterOptions,
   missing: readonly BootstrapError[],
@@ -19,11 +19,11 @@ export function lazyAddons(
   let cache: { readonly found: readonly Addon[] | undefined } | undefined;
   const addons = () => {
     // encrypted files may have been decrypted in the meantime
-    if (!cache || cache.found?.some(({ locked }) => locked)) cache = { found: loadAddons(space, cluster) };
+    if (!cache || cache.found?.some(({ locked }) => locked)) cache = { found: loadAddons(workspace, cluster) };
     return cache.found;
   };
 
-  const charts = () => loadCharts(space, cluster, options.retry);
+  const charts = () => loadCharts(workspace, cluster, options.retry);
   const render = async (): Promise<readonly RenderedChart[]> => {
     if (!cluster.charts.length) return [];
     if (!(await hasHelm()))

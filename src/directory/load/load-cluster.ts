@@ -81,8 +81,8 @@ export interface UncheckedCluster
  * Loads the cluster of this workspace.
  * @throws BootstrapError with every error in the cluster file
  */
-export function load(space: Workspace, options: ClusterOptions, newFile?: NewClusterFile): LoadedCluster {
-  const { cluster, warnings } = withHint(space, () => loadCluster(loadOptions(space, options, newFile)));
+export function load(workspace: Workspace, options: ClusterOptions, newFile?: NewClusterFile): LoadedCluster {
+  const { cluster, warnings } = withHint(workspace, () => loadCluster(loadOptions(workspace, options, newFile)));
   return { cluster, warnings: judgeSettings(cluster, warnings, 'warning') };
 }
 
@@ -94,27 +94,27 @@ const MANY_NODES = 20;
  * @throws BootstrapError if it has no nodes
  */
 export async function loadUnchecked(
-  space: Workspace,
+  workspace: Workspace,
   options: ClusterOptions,
   newFile?: NewClusterFile,
 ): Promise<UncheckedCluster> {
-  const loadingOptions = loadOptions(space, options, newFile);
-  const inspect = () => withHint(space, () => inspectCluster(loadingOptions));
+  const loadingOptions = loadOptions(workspace, options, newFile);
+  const inspect = () => withHint(workspace, () => inspectCluster(loadingOptions));
   // only the loaded cluster shows which files must be decrypted
   const first = inspect();
-  const failures = await decryptSources(space, first.cluster);
+  const failures = await decryptSources(workspace, first.cluster);
   const inspected = failures ? inspect() : first;
   const { cluster: unfilled, document, omitted, templateNames, hasInvalidValues } = inspected;
   if (!unfilled) throw clusterFileError(loadingOptions.shown, inspected.diagnostics);
-  const diagnostics = [...inspected.diagnostics, ...checkEncryptedSources(space, unfilled, failures)];
+  const diagnostics = [...inspected.diagnostics, ...checkEncryptedSources(workspace, unfilled, failures)];
   renewLocksInThread(allNodes(unfilled).length > MANY_NODES);
 
   const { cluster, context, broken, warnings } = await loadRendering(
-    space,
-    withEditedValues(unfilled, space.valuesEditor),
+    workspace,
+    withEditedValues(unfilled, workspace.valuesEditor),
   );
 
-  for (const error of undecidedCopies(space, cluster))
+  for (const error of undecidedCopies(workspace, cluster))
     broken.push({ kind: 'copy', changesFiles: true, diagnostics: diagnosticsOf(error), error });
 
   let { packages } = cluster;
@@ -126,10 +126,10 @@ export async function loadUnchecked(
     broken.push({ kind: 'bundle', changesFiles: false, diagnostics: diagnosticsOf(error), error });
   }
 
-  const missing = await missingAddons(space);
-  const input = inputDigest(space, document, unfilled);
+  const missing = await missingAddons(workspace);
+  const input = inputDigest(workspace, document, unfilled);
   const isValid = !broken.length && ![...diagnostics, ...warnings].some(({ severity }) => severity === 'error');
-  const ofPools = isValid ? await findPoolBypasses(space, { cluster, context }) : [];
+  const ofPools = isValid ? await findPoolBypasses(workspace, { cluster, context }) : [];
 
   return {
     cluster: { ...cluster, packages },
@@ -138,12 +138,12 @@ export async function loadUnchecked(
       sourceNames: [...(context.sourceNames ?? []), ...templateNames],
       onlyWorkers: options.onlyWorkers,
       allowsMissingPins: options.allowsMissingPins,
-      openFiles: readOpenFiles(space.dir, cluster, input),
+      openFiles: readOpenFiles(workspace.dir, cluster, input),
     },
     diagnostics: [
-      ...warnAboutOtherSpelling(space),
-      ...unusedFiles(space, cluster, omitted),
-      ...misnamedFiles(space, cluster),
+      ...warnAboutOtherSpelling(workspace),
+      ...unusedFiles(workspace, cluster, omitted),
+      ...misnamedFiles(workspace, cluster),
       ...missing.map(({ message, hint }) => warning(message, hint)),
       ...(broken.length ? [] : overridesWithoutEffect(cluster, templateNames, context)),
       ...diagnostics,
@@ -154,7 +154,7 @@ export async function loadUnchecked(
     omitted,
     hasInvalidValues,
     broken,
-    ...lazyAddons(space, cluster, options, missing),
+    ...lazyAddons(workspace, cluster, options, missing),
   };
 }
 
@@ -166,8 +166,8 @@ function bundledPackages({ bundle }: Pick<Cluster, 'bundle'>): PackageSettings |
   return { kubelet: fromBundle('kubelet'), containerd: fromBundle('containerd'), ...defaults };
 }
 
-function loadOptions(space: Workspace, options: ClusterOptions, newFile?: NewClusterFile): LoadOptions {
-  const { dir, clusterFile, show, profileFolders, trusted } = space;
+function loadOptions(workspace: Workspace, options: ClusterOptions, newFile?: NewClusterFile): LoadOptions {
+  const { dir, clusterFile, show, profileFolders, trusted } = workspace;
   const sets = [...(options.set ?? [])];
   if (options.bundle !== undefined) sets.push(`spec.bundle.file=${JSON.stringify(resolve(options.bundle))}`);
 
@@ -176,8 +176,8 @@ function loadOptions(space: Workspace, options: ClusterOptions, newFile?: NewClu
     shown: show(clusterFile),
     profileFolders,
     show,
-    findTemplates: (profiles) => templateFinder(space, profiles),
-    fillProfile: fillerFor(space),
+    findTemplates: (profiles) => templateFinder(workspace, profiles),
+    fillProfile: fillerFor(workspace),
     dir,
     trusted,
     ...(newFile && { text: newFile.text }),
@@ -188,17 +188,17 @@ function loadOptions(space: Workspace, options: ClusterOptions, newFile?: NewClu
 }
 
 const fillerFor =
-  (space: Workspace): FillProfile =>
+  (workspace: Workspace): FillProfile =>
   (template, view) =>
-    fillProfile(space, template, view);
+    fillProfile(workspace, template, view);
 
 /** What the profiles of a cluster file set. Nothing is validated. */
-export const specOfProfiles = (space: Workspace, document: Tree): Tree | undefined =>
-  profilesOf(document, space, fillerFor(space)).specs.reduce<Tree | undefined>(mergeTrees, undefined);
+export const specOfProfiles = (workspace: Workspace, document: Tree): Tree | undefined =>
+  profilesOf(document, workspace, fillerFor(workspace)).specs.reduce<Tree | undefined>(mergeTrees, undefined);
 
 /** The `spec` of a cluster file with its profiles and the defaults. Nothing is validated. */
-export const uncheckedSpec = (space: Workspace, document: Tree): Tree =>
-  effectiveSpec(document, profilesOf(document, space, fillerFor(space)), space);
+export const uncheckedSpec = (workspace: Workspace, document: Tree): Tree =>
+  effectiveSpec(document, profilesOf(document, workspace, fillerFor(workspace)), workspace);
 
 /** Adds a hint to the error for a missing cluster file. */
 export function withHint<T>({ clusterFile, show }: Workspace, read: () => T): T {

@@ -5,10 +5,10 @@ import type { Workspace } from '../workspace.ts';
 import { templateFiles, templateFolders } from './template-files.ts';
 
 /** The partials in the template folders. Like other templates, a later one replaces an earlier one. None is read before it is used. */
-export function findPartials(space: Workspace, profiles: Cluster['layers']): Partials {
-  const files = templateFolders(space, profiles).flatMap((folder) => {
+export function findPartials(workspace: Workspace, profiles: Cluster['layers']): Partials {
+  const files = templateFolders(workspace, profiles).flatMap((folder) => {
     try {
-      return templateFiles(space, folder).filter(({ name }) => name.startsWith(PARTIALS));
+      return templateFiles(workspace, folder).filter(({ name }) => name.startsWith(PARTIALS));
     } catch (error) {
       // loading the templates of this folder reports it
       if (error instanceof BootstrapError) return [];

@@ -15,14 +15,14 @@ import { findPartials } from './partials.ts';
  * Fills `cluster.yaml.hbs` of a profile.
  * @throws BootstrapError with the errors in the template
  */
-export function fillProfile(space: Workspace, { file, text }: ProfileText, view: ProfileView): FilledProfile {
+export function fillProfile(workspace: Workspace, { file, text }: ProfileText, view: ProfileView): FilledProfile {
   const { name, profiles } = view;
-  const values = space.valuesEditor?.edit(view.values, schemasOf(profiles)) ?? view.values;
-  const compiled = compileTemplate(file, text, 'yaml', findPartials(space, profiles));
+  const values = workspace.valuesEditor?.edit(view.values, schemasOf(profiles)) ?? view.values;
+  const compiled = compileTemplate(file, text, 'yaml', findPartials(workspace, profiles));
   rejectLaterNames(compiled.names, compiled.sources);
 
   const spec = setAt(undefined, ['values'], values, 'spec') as MapTree;
-  const cluster = { name: asText(name) ?? '', spec, originalValues: space.valuesEditor?.originals };
+  const cluster = { name: asText(name) ?? '', spec, originalValues: workspace.valuesEditor?.originals };
   const template = { ...compiled, name: file, file, kind: 'yaml', builtin: false, isStrict: true } as const;
   const filled = fillTemplate(template, {}, { cluster });
 

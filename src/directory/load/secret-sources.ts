@@ -17,9 +17,9 @@ export const encryptedSources = ({ sources }: Cluster): readonly string[] => [
  * Decrypts them into memory, if the command may. The cluster must then be loaded again.
  * @returns why files cannot be decrypted, by their paths; undefined if nothing was tried
  */
-export async function decryptSources(space: Workspace, cluster: Cluster | undefined) {
+export async function decryptSources(workspace: Workspace, cluster: Cluster | undefined) {
   const paths = cluster ? encryptedSources(cluster) : [];
-  return paths.length && space.decryptsSources?.() ? openUserFiles(paths, space.ageIdentities) : undefined;
+  return paths.length && workspace.decryptsSources?.() ? openUserFiles(paths, workspace.ageIdentities) : undefined;
 }
 
 /** @param failures the result of {@link decryptSources} */

@@ -62,47 +62,51 @@ export function templateFolders({ dir }: Workspace, profiles: Cluster['layers'])
  * The templates in a folder.
  * @throws BootstrapError if it cannot or must not be read
  */
-export function templateFiles(space: Workspace, folder: TemplateFolder, pattern = /\.hbs$/): readonly TemplateFile[] {
+export function templateFiles(
+  workspace: Workspace,
+  folder: TemplateFolder,
+  pattern = /\.hbs$/,
+): readonly TemplateFile[] {
   const { dir, source, profile } = folder;
   const root = join(dir, folder.path);
   if (source === 'profile' && existsSync(root)) {
-    if (folder.isConfined) rejectForbidden(space, folder, root);
-    else rejectOutsidePaths({ ...space, dir }, root, 'cluster-file');
+    if (folder.isConfined) rejectForbidden(workspace, folder, root);
+    else rejectOutsidePaths({ ...workspace, dir }, root, 'cluster-file');
   }
 
-  return filesIn({ ...space, dir }, folder.path, pattern).map(({ name, path, file }) => ({
+  return filesIn({ ...workspace, dir }, folder.path, pattern).map(({ name, path, file }) => ({
     name: name.replace(/\.hbs$/, ''),
     file,
     path,
     source: profile === undefined ? source : `profile ${profile}`,
-    check: () => rejectForbidden(space, folder, path),
+    check: () => rejectForbidden(workspace, folder, path),
     read() {
-      rejectForbidden(space, folder, path);
+      rejectForbidden(workspace, folder, path);
       return readTextFile(path, file);
     },
   }));
 }
 
 /** Whether the cluster file may read this file of a template folder. */
-export const mayRead = (space: Workspace, folder: TemplateFolder, path: string): boolean =>
-  whyForbidden(space, folder, path) === undefined;
+export const mayRead = (workspace: Workspace, folder: TemplateFolder, path: string): boolean =>
+  whyForbidden(workspace, folder, path) === undefined;
 
 function whyForbidden({ trusted }: Workspace, folder: TemplateFolder, path: string): string | undefined {
   if (trusted) return undefined;
   return folder.isConfined ? whyNotInProfile(path, join(folder.dir, folder.path)) : whyNotRead(path, folder.dir);
 }
 
-function rejectForbidden(space: Workspace, folder: TemplateFolder, path: string): void {
-  const problem = whyForbidden(space, folder, path);
-  if (problem) throw new BootstrapError('cluster-file', `${space.show(path)} ${problem}`, { hint: TRUST_HINT });
+function rejectForbidden(workspace: Workspace, folder: TemplateFolder, path: string): void {
+  const problem = whyForbidden(workspace, folder, path);
+  if (problem) throw new BootstrapError('cluster-file', `${workspace.show(path)} ${problem}`, { hint: TRUST_HINT });
 }
 
 /** The template folder of the profile that has this field, or else of the cluster; for messages. */
-function folderFor(space: Workspace, profiles: Cluster['layers'], { origin }: Tree): string {
+function folderFor(workspace: Workspace, profiles: Cluster['layers'], { origin }: Tree): string {
   const owner = profiles.findLast(({ name }) => origin.kind === 'profile' && name === origin.profile);
   if (!owner) return 'templates/';
   return owner.isByPath
-    ? `${space.show(join(owner.folder.path, owner.name, 'templates'))}/`
+    ? `${workspace.show(join(owner.folder.path, owner.name, 'templates'))}/`
     : `profiles/${owner.name}/templates/`;
 }
 
@@ -110,11 +114,11 @@ function folderFor(space: Workspace, profiles: Cluster['layers'], { origin }: Tr
 const nameOfSource = (source: string): string => source.replace(/^(?:\.\/)?(?:templates\/)?|\.hbs$/g, '');
 
 /** Looks up sources in the template folders. A file with the path of the source takes precedence. */
-export function templateFinder(space: Workspace, profiles: Cluster['layers']): SourceFinder {
+export function templateFinder(workspace: Workspace, profiles: Cluster['layers']): SourceFinder {
   let files: readonly TemplateFile[] | undefined;
   const template: SourceFinder['template'] = (field, path) => {
     const source = asText(field) ?? '';
-    files ??= templateFolders(space, profiles).flatMap((folder) => templateFiles(space, folder));
+    files ??= templateFolders(workspace, profiles).flatMap((folder) => templateFiles(workspace, folder));
 
     const exists = existsSync(path);
     const found = files.findLast((each) => (exists ? each.path === path : each.name === nameOfSource(source)));
@@ -123,7 +127,7 @@ export function templateFinder(space: Workspace, profiles: Cluster['layers']): S
     if (exists) return undefined;
 
     const known = files.map(({ name }) => `${name}.hbs`);
-    const missing = `${folderFor(space, profiles, field)}${nameOfSource(source)}.hbs`;
+    const missing = `${folderFor(workspace, profiles, field)}${nameOfSource(source)}.hbs`;
     const place =
       field.origin.kind === 'profile' ? missing : `${missing} in the cluster directory, or below profiles/NAME/`;
     throw new BootstrapError('cluster-file', `template ${JSON.stringify(source)} does not exist`, {
@@ -133,32 +137,32 @@ export function templateFinder(space: Workspace, profiles: Cluster['layers']): S
 
   return {
     template,
-    plainFile: (field) => findPlainFile(space, profiles, field),
-    encryptedFile: (field) => findEncryptedFile(space, profiles, field),
-    decrypted: space.decryptsSources?.() ? openedUserFile : undefined,
+    plainFile: (field) => findPlainFile(workspace, profiles, field),
+    encryptedFile: (field) => findEncryptedFile(workspace, profiles, field),
+    decrypted: workspace.decryptsSources?.() ? openedUserFile : undefined,
   };
 }
 
-function findEncryptedFile(space: Workspace, profiles: Cluster['layers'], field: Tree): string | undefined {
+function findEncryptedFile(workspace: Workspace, profiles: Cluster['layers'], field: Tree): string | undefined {
   const name = (asText(field) ?? '').replace(/^(?:\.\/)?(?:templates\/)?|\.age$/g, '');
   const pathIn = ({ dir, path }: TemplateFolder) => join(dir, path, name);
-  const folder = templateFolders(space, profiles).findLast((each) =>
+  const folder = templateFolders(workspace, profiles).findLast((each) =>
     [pathIn(each), pathIn(each) + AGE_SUFFIX].some(existsSync),
   );
   if (!folder || !existsSync(pathIn(folder) + AGE_SUFFIX)) return undefined;
 
-  rejectForbidden(space, folder, pathIn(folder) + AGE_SUFFIX);
+  rejectForbidden(workspace, folder, pathIn(folder) + AGE_SUFFIX);
   return pathIn(folder) + AGE_SUFFIX;
 }
 
-function findPlainFile(space: Workspace, profiles: Cluster['layers'], field: Tree): string {
+function findPlainFile(workspace: Workspace, profiles: Cluster['layers'], field: Tree): string {
   const source = asText(field) ?? '';
   const pattern = source.endsWith('.hbs') ? /\.hbs$/ : /(?<!\.hbs)$/;
-  const files = templateFolders(space, profiles).flatMap((folder) => templateFiles(space, folder, pattern));
+  const files = templateFolders(workspace, profiles).flatMap((folder) => templateFiles(workspace, folder, pattern));
   const found = files.findLast(({ name }) => name === nameOfSource(source));
   if (!found) {
     throw new BootstrapError('cluster-file', `${source}: cannot be read: no such file or directory`, {
-      hint: `the path is relative to the cluster file, or to ${folderFor(space, profiles, field)}`,
+      hint: `the path is relative to the cluster file, or to ${folderFor(workspace, profiles, field)}`,
     });
   }
 
@@ -255,17 +259,19 @@ export function checkSourceFiles(
  * @param omitted the invalid parts of the cluster file
  */
 export function unusedFiles(
-  space: Workspace,
+  workspace: Workspace,
   { layers, spec, sources }: Cluster,
   omitted: readonly string[],
 ): readonly Diagnostic[] {
   if (omitted.includes('spec.profiles')) return [];
 
-  const referencedPaths = new Set([...referencesIn(spec)].map(([, path]) => resolve(dirname(space.clusterFile), path)));
+  const referencedPaths = new Set(
+    [...referencesIn(spec)].map(([, path]) => resolve(dirname(workspace.clusterFile), path)),
+  );
   // a plain source that is not next to the cluster file may be in any template folder
   for (const [, source] of referencesIn(spec)) {
-    if (source.endsWith('.hbs') || existsSync(resolve(dirname(space.clusterFile), source))) continue;
-    for (const { dir, path } of templateFolders(space, layers))
+    if (source.endsWith('.hbs') || existsSync(resolve(dirname(workspace.clusterFile), source))) continue;
+    for (const { dir, path } of templateFolders(workspace, layers))
       referencedPaths.add(join(dir, path, nameOfSource(source)));
   }
 
@@ -275,15 +281,15 @@ export function unusedFiles(
   const isOfProfileByPath = (path: string) =>
     byPath.some((layer) => pathBelow(layer.path, path) === '' || (layer.home && pathBelow(layer.home, path)));
 
-  const common = commonDir(space.dir);
-  const dirs = common === undefined ? [space.dir] : [common, space.dir];
+  const common = commonDir(workspace.dir);
+  const dirs = common === undefined ? [workspace.dir] : [common, workspace.dir];
   return dirs.flatMap((dir) => {
     const chosen = layers.filter(({ folder }) => folder.path === join(dir, 'profiles')).map(({ name }) => name);
     const paths = ['profiles', 'templates'].flatMap((folder) => filesBelow(dir, join(dir, folder)));
     return paths.flatMap((path) => {
       if (referencedPaths.has(path) || isOfProfileByPath(path)) return [];
-      const hint = whyUnused(dir, relative(dir, path).split(sep), chosen, dir === space.dir);
-      return hint ? [warningAt(undefined, `${space.show(path)} is not used`, hint)] : [];
+      const hint = whyUnused(dir, relative(dir, path).split(sep), chosen, dir === workspace.dir);
+      return hint ? [warningAt(undefined, `${workspace.show(path)} is not used`, hint)] : [];
     });
   });
 }

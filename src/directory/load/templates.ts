@@ -43,10 +43,10 @@ export function rejectBroken(broken: readonly BrokenPart[], others: readonly Dia
  * @throws BootstrapError with the errors in all templates
  */
 export async function prepareRendering(
-  space: Workspace,
+  workspace: Workspace,
   unfilled: Cluster,
 ): Promise<Pick<CheckedCluster, 'cluster' | 'context'>> {
-  const { cluster, context, broken } = await loadRendering(space, unfilled);
+  const { cluster, context, broken } = await loadRendering(workspace, unfilled);
   rejectBroken(broken);
   return { cluster, context };
 }
@@ -55,9 +55,9 @@ export async function prepareRendering(
  * Loads the flag catalogue of the cluster's minor version and all templates.
  * @param unfilled the cluster before the templates of its files, static pods and patches are filled in
  */
-export async function loadRendering(space: Workspace, unfilled: Cluster) {
-  const partials = findPartials(space, unfilled.layers);
-  const { templates, broken, warnings, hasIdleSources } = await loadTemplates(space, unfilled, partials);
+export async function loadRendering(workspace: Workspace, unfilled: Cluster) {
+  const partials = findPartials(workspace, unfilled.layers);
+  const { templates, broken, warnings, hasIdleSources } = await loadTemplates(workspace, unfilled, partials);
   const { cluster, names: sourceNames, diagnostics } = await fillSources(unfilled, partials);
   const errors = diagnostics.filter(({ severity }) => severity === 'error');
   if (errors.length) broken.push({ kind: 'template', changesFiles: true, diagnostics: errors, error: undefined });
@@ -67,7 +67,7 @@ export async function loadRendering(space: Workspace, unfilled: Cluster) {
     templates,
     sourceNames,
     hasIdleSources,
-    ...(cluster.pki.extendOnNodes && { extensionScript: readExtensionScript(space.packageDir) }),
+    ...(cluster.pki.extendOnNodes && { extensionScript: readExtensionScript(workspace.packageDir) }),
   };
   return {
     cluster,
@@ -78,14 +78,14 @@ export async function loadRendering(space: Workspace, unfilled: Cluster) {
 }
 
 /** The built-in templates, replaced by those of the user in the order of {@link templateFolders}. */
-async function loadTemplates(space: Workspace, cluster: Cluster, partials: Partials) {
+async function loadTemplates(workspace: Workspace, cluster: Cluster, partials: Partials) {
   let templates = builtinTemplates();
   const broken: BrokenPart[] = [];
   const sources: TemplateFile[] = [];
-  const isSource = sourceMatcher(space, cluster);
+  const isSource = sourceMatcher(workspace, cluster);
 
-  for (const folder of templateFolders(space, cluster.layers)) {
-    const kind = folder.dir === space.dir ? 'template' : 'common template';
+  for (const folder of templateFolders(workspace, cluster.layers)) {
+    const kind = folder.dir === workspace.dir ? 'template' : 'common template';
     const isCommon = folder.source === 'common';
     const markBroken = (error: unknown, changesFiles: boolean) =>
       broken.push({ kind, changesFiles, diagnostics: diagnosticsOf(error), error });
@@ -97,7 +97,7 @@ async function loadTemplates(space: Workspace, cluster: Cluster, partials: Parti
     };
 
     try {
-      for (const file of templateFiles(space, folder)) {
+      for (const file of templateFiles(workspace, folder)) {
         const isBuiltin = TEMPLATE_NAMES.some((each) => each === file.name);
         // templates of files, static pods and patches are only collected here: `fillSources` renders them
         if (!isBuiltin && (isSource(file) || /^(?:pods|files|patches)\//.test(file.name))) sources.push(file);
@@ -109,5 +109,5 @@ async function loadTemplates(space: Workspace, cluster: Cluster, partials: Parti
     }
   }
 
-  return { templates, broken, ...checkSourceFiles(space, sources, cluster, isSource) };
+  return { templates, broken, ...checkSourceFiles(workspace, sources, cluster, isSource) };
 }

@@ -5,9 +5,9 @@ import { asStrings, at } from '../../config/tree.ts';
 import type { Workspace } from '../workspace.ts';
 
 /** The profiles of `--profile` as the cluster file would list them; undefined if it already does. */
-export function unsavedProfiles(space: Workspace, given: readonly string[]): readonly string[] | undefined {
-  const file = space.show(space.clusterFile);
-  const [tree] = readYaml({ file, text: readTextFile(space.clusterFile, file) }).documents;
-  const profiles = profilesForFile(given, space);
+export function unsavedProfiles(workspace: Workspace, given: readonly string[]): readonly string[] | undefined {
+  const file = workspace.show(workspace.clusterFile);
+  const [tree] = readYaml({ file, text: readTextFile(workspace.clusterFile, file) }).documents;
+  const profiles = profilesForFile(given, workspace);
   return profiles.join() === asStrings(at(tree, ['spec', 'profiles'])).join() ? undefined : profiles;
 }

@@ -13,10 +13,10 @@ const contains = (outer: string, inner: string): boolean => `${inner}.`.startsWi
  * @param name such as `values.audit.level`
  * @returns `lines`: `FILE:LINE` in templates; `fields`: those that the templates of profiles set with it
  */
-export function usersOfValue(space: Workspace, cluster: Cluster, name: string) {
+export function usersOfValue(workspace: Workspace, cluster: Cluster, name: string) {
   const isUse = (variable: string) => contains(variable, name) || contains(name, variable);
 
-  const inFolders = templateFolders(space, cluster.layers).flatMap((folder) => templateFiles(space, folder));
+  const inFolders = templateFolders(workspace, cluster.layers).flatMap((folder) => templateFiles(workspace, folder));
   // a later template replaces an earlier one with the same name
   const effective = [...new Map(inFolders.map((file) => [file.name, file])).values()];
   const templates = [

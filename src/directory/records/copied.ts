@@ -33,10 +33,10 @@ export async function withCopyCheck(
   issue: () => Promise<Certificates>,
   ignoresEndpoint = false,
 ): Promise<Certificates> {
-  const { space, loaded } = directory;
-  if (!hasApi(loaded.cluster)) return issue();
+  const { workspace, config } = directory;
+  if (!hasApi(config.cluster)) return issue();
 
-  const store = openPlainStore(space.dir);
+  const store = openPlainStore(workspace.dir);
   const owner = rejectCopy(directory, ignoresEndpoint);
   // recorded first, because the new certificates replace the only evidence of the previous hosts
   const mustRecord = readOwner(store) !== undefined || owner.hosts.length > 0 || owner.sharedKeys.length > 0;
@@ -47,16 +47,16 @@ export async function withCopyCheck(
 
   if (!owner.sharedKeys.length) return certificates;
   // the message includes the advice, because `-o json` lists only the messages of warnings
-  const text = `${describeCopy(loaded.cluster, owner)}\n  ${howToSeparate(directory)}`;
+  const text = `${describeCopy(config.cluster, owner)}\n  ${howToSeparate(directory)}`;
   return { ...certificates, warnings: [...certificates.warnings, warning(text)] };
 }
 
 /** @throws BootstrapError `refused` if the command would install the settings of a copy */
 export function rejectCopy(directory: ClusterDirectory, ignoresEndpoint = false): Owner {
-  const { space, loaded } = directory;
-  const owner = ownerNow(space, loaded.cluster, ignoresEndpoint);
-  if (owner.sharedKeys.length && installsSettings(loaded.context))
-    throw new BootstrapError('refused', describeCopy(loaded.cluster, owner), { hint: howToSeparate(directory) });
+  const { workspace, config } = directory;
+  const owner = ownerNow(workspace, config.cluster, ignoresEndpoint);
+  if (owner.sharedKeys.length && installsSettings(config.context))
+    throw new BootstrapError('refused', describeCopy(config.cluster, owner), { hint: howToSeparate(directory) });
   return owner;
 }
 
@@ -70,21 +70,21 @@ export function whyTakenForCopy(dir: string, cluster: Cluster): string | undefin
  * Call this when the rendered files are installed or handed out: later edits are compared with them. The caller must hold the lock of
  * the directory.
  */
-export async function recordInstalled(space: Place): Promise<void> {
-  const store = openPlainStore(space.dir);
+export async function recordInstalled(workspace: Place): Promise<void> {
+  const store = openPlainStore(workspace.dir);
   const recorded = readOwner(store);
   // with the hosts, the record itself shows that files have left
-  const hosts = mayHaveMachines(space) ? [] : apiServerHosts(store);
+  const hosts = mayHaveMachines(workspace) ? [] : apiServerHosts(store);
   if (recorded?.sharedKeys.length || !(recorded?.hosts.length || hosts.length)) return;
 
-  const name = renderedName(space.dir) || (recorded?.name ?? '');
+  const name = renderedName(workspace.dir) || (recorded?.name ?? '');
   await writeOwner(store, { name, hosts, sharedKeys: [] });
 }
 
 /** Records that the cluster has moved to the hosts of its cluster file. The caller must hold the lock of the directory. */
-export async function recordMove({ space, loaded: { cluster } }: ClusterDirectory): Promise<void> {
-  const store = openPlainStore(space.dir);
-  const owner = ownerNow(space, cluster);
+export async function recordMove({ workspace, config: { cluster } }: ClusterDirectory): Promise<void> {
+  const store = openPlainStore(workspace.dir);
+  const owner = ownerNow(workspace, cluster);
   // a copy that already runs next to its original has not moved
   const hasMoved = owner.sharedKeys.length > 0 && owner.hosts.length > 0;
   if (hasMoved) await writeOwner(store, { name: cluster.name, hosts: hostsOf(cluster), sharedKeys: [] });
@@ -103,19 +103,19 @@ const hostsOf = (cluster: Cluster): readonly string[] => [...new Set([endpointOf
  * A cluster has a name, an endpoint and machines. If two of them differ from what was last installed or handed out, it is taken for
  * another cluster.
  */
-function ownerNow(space: Place, cluster: Cluster, ignoresEndpoint = false): Owner {
-  const store = openPlainStore(space.dir);
+function ownerNow(workspace: Place, cluster: Cluster, ignoresEndpoint = false): Owner {
+  const store = openPlainStore(workspace.dir);
   const same = { name: cluster.name, hosts: [], sharedKeys: [] };
   // only a directory that has had a control plane has this CA
   if (!hasApi(cluster) || !store.read(`${AUTHORITY_PATHS['front-proxy']}.crt`)) return same;
 
-  const recorded = readOwner(store) ?? { name: renderedName(space.dir), hosts: [], sharedKeys: [] };
+  const recorded = readOwner(store) ?? { name: renderedName(workspace.dir), hosts: [], sharedKeys: [] };
   const { name } = recorded;
   const isRenamed = name !== '' && name !== cluster.name;
   const hosts = installedHosts(store, recorded, isRenamed);
 
   // until files leave the directory, the user can correct its endpoint
-  const hasLeft = hosts.length > 0 && (recorded.hosts.length > 0 || name === '' || mayHaveMachines(space));
+  const hasLeft = hosts.length > 0 && (recorded.hosts.length > 0 || name === '' || mayHaveMachines(workspace));
   const hasNewEndpoint = hasLeft && !ignoresEndpoint && !hosts.includes(endpointOf(cluster));
   const hasNewMachines = !addressesOf(cluster).some((address) => hosts.includes(address));
   if ([isRenamed, hasNewEndpoint, hasNewMachines].filter(Boolean).length < 2) {
@@ -125,7 +125,7 @@ function ownerNow(space: Place, cluster: Cluster, ignoresEndpoint = false): Owne
 
   const keys = keysIn(store);
   const sharedKeys = recorded.sharedKeys.length ? recorded.sharedKeys.filter((key) => keys.includes(key)) : keys;
-  const isSeparate = !sharedKeys.length || isNameConfirmed(space, recorded, cluster);
+  const isSeparate = !sharedKeys.length || isNameConfirmed(workspace, recorded, cluster);
   return isSeparate ? { ...same, hosts: hostsOf(cluster) } : { name, hosts, sharedKeys };
 }
 
@@ -191,14 +191,14 @@ const describeCopy = ({ name }: Cluster, owner: Owner): string =>
     ? `${name} seems to be a copy of another cluster, ${owner.name}: with the same CAs and keys, each cluster trusts the other's admins`
     : `the keys of ${name} were used with another endpoint and other addresses: if another cluster has the same keys, each trusts the other's admins`;
 
-function howToSeparate({ space, loaded: { cluster } }: ClusterDirectory): string {
-  const show = (name: string) => shellQuoted(space.show(join(space.dir, name)));
-  const encrypt = isEncrypted(join(space.dir, 'pki')) ? '`bootstrap pki encrypt` and ' : '';
+function howToSeparate({ workspace, config: { cluster } }: ClusterDirectory): string {
+  const show = (name: string) => shellQuoted(workspace.show(join(workspace.dir, name)));
+  const encrypt = isEncrypted(join(workspace.dir, 'pki')) ? '`bootstrap pki encrypt` and ' : '';
   const identity = [cluster.name, ...hostsOf(cluster)].map(shellQuoted).join(' ');
   return [
     `if it is the same cluster, or no machine has booted, keep its keys: \`echo ${identity} >${show(`pki/${CLUSTER_NAME}`)}\``,
     'if its machines have new addresses, `bootstrap recover` moves etcd to them, and keeps the keys too',
-    `if ${cluster.name} is new, and the other cluster keeps its own directory, move the keys away: \`${moveKeysCommand(space.dir, show)}\`, then run ${encrypt}\`bootstrap init\``,
+    `if ${cluster.name} is new, and the other cluster keeps its own directory, move the keys away: \`${moveKeysCommand(workspace.dir, show)}\`, then run ${encrypt}\`bootstrap init\``,
     'if both already run: `bootstrap certs rotate-ca all --apply`, then `bootstrap certs rotate-sa-key --apply`',
   ].join('\n  ');
 }

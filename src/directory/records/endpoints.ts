@@ -107,8 +107,8 @@ function isServed({ host }: HostPort, { controlPlaneNodes: [node] }: Cluster, st
 export const isMarkedUnapplied = ({ dir }: Pick<Workspace, 'dir'>): boolean => existsSync(join(dir, UNAPPLIED));
 
 /** False if no files have left this directory since its cluster was initialized. */
-export const mayHaveMachines = (space: Pick<Workspace, 'dir'>): boolean =>
-  !isMarkedUnapplied(space) || existsSync(join(space.dir, 'pki', ENDPOINTS));
+export const mayHaveMachines = (workspace: Pick<Workspace, 'dir'>): boolean =>
+  !isMarkedUnapplied(workspace) || existsSync(join(workspace.dir, 'pki', ENDPOINTS));
 
 /** Clients may use the rendered endpoint from now on. */
 export const markApplied = ({ dir }: Workspace): void => rmSync(join(dir, UNAPPLIED), { force: true });

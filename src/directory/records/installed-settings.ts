@@ -34,10 +34,10 @@ export interface InstalledSettings {
 export const installedFile = ({ dir }: Pick<Workspace, 'dir'>): string => join(dir, 'nodes', INSTALLED);
 
 /** Call this when the control-plane nodes have got the rendered files. */
-export const forgetInstalled = (space: Workspace): void => rmSync(installedFile(space), { force: true });
+export const forgetInstalled = (workspace: Workspace): void => rmSync(installedFile(workspace), { force: true });
 
-export const readInstalled = (space: Workspace): InstalledSettings | undefined =>
-  parseSettings(parseJson(readStored(installedFile(space))?.text ?? ''));
+export const readInstalled = (workspace: Workspace): InstalledSettings | undefined =>
+  parseSettings(parseJson(readStored(installedFile(workspace))?.text ?? ''));
 
 /**
  * Keeps the settings in `nodes/` for as long as new machines could not replace them. Call this before `nodes/` is written.
@@ -47,23 +47,23 @@ export async function keepInstalled(
   source: RenderedCluster,
   objects: ReadonlyMap<string, string> | undefined,
 ): Promise<void> {
-  const { space, loaded, rendered } = source;
-  const root = join(space.dir, 'nodes');
+  const { workspace, config, rendered } = source;
+  const root = join(workspace.dir, 'nodes');
   const hasEvidence = wasRendered(root) || rendered.isNewGeneration;
-  if (loaded.context.onlyCertificates || !hasEvidence || !mayHaveMachines(space)) return;
+  if (config.context.onlyCertificates || !hasEvidence || !mayHaveMachines(workspace)) return;
 
-  const wasKept = existsSync(installedFile(space));
+  const wasKept = existsSync(installedFile(workspace));
   const changesObjects = () => objects !== undefined && objectChanges(recordedObjects(root), objects).length > 0;
   if (!wasKept && !rendered.nodes.changes.length && !changesObjects()) return;
 
-  const kept = readInstalled(space);
+  const kept = readInstalled(workspace);
   const installed = kept ?? previousSettings(source);
   const blockers = await findBlockers('user-data', source, compareSettings(installed, source), installed.objects);
-  if (!blockers.length) return forgetInstalled(space);
+  if (!blockers.length) return forgetInstalled(workspace);
   if (kept) return;
 
   await makeDirectory(root, 0o700);
-  await writeFileAtomic(installedFile(space), JSON.stringify(settingsData(installed, source)), 0o600);
+  await writeFileAtomic(installedFile(workspace), JSON.stringify(settingsData(installed, source)), 0o600);
 }
 
 const isControlPlane = (fileSet: NodeFiles): boolean => readerOf(fileSet)(manifestPath('kube-apiserver')) !== undefined;
@@ -74,8 +74,8 @@ export const changedNodes = ({ rendered }: RenderedCluster): ReadonlySet<string>
 
 /** What `nodes/` had before this run, for the control-plane nodes and the nodes that change. */
 export function previousSettings(source: RenderedCluster): InstalledSettings {
-  const { space, rendered } = source;
-  const root = join(space.dir, 'nodes');
+  const { workspace, rendered } = source;
+  const root = join(workspace.dir, 'nodes');
   const changes = new Map(rendered.nodes.changes.map((change) => [change.path, change]));
   const readRendered = readerOfRendered(root);
   const settingsOf = (node: string) =>
@@ -99,7 +99,7 @@ export function previousSettings(source: RenderedCluster): InstalledSettings {
  * For a checkout without `nodes/`: the nodes that had etcd before this run, according to `pki/`. Their settings are unknown, and are taken
  * to be the rendered ones.
  */
-function membersInPki({ space, rendered }: RenderedCluster): readonly (readonly [string, NodeSettings])[] {
+function membersInPki({ workspace, rendered }: RenderedCluster): readonly (readonly [string, NodeSettings])[] {
   const controlPlane = rendered.placed.filter(isControlPlane);
   const [first] = controlPlane;
   if (!rendered.isNewGeneration || !first) return [];
@@ -107,7 +107,7 @@ function membersInPki({ space, rendered }: RenderedCluster): readonly (readonly 
   const created = new Set(rendered.pki.filter(({ kind }) => kind === 'created').map(({ path }) => path));
   const wasMember = (node: string) => {
     const certificate = `pki/nodes/${node}/etcd/peer.crt`;
-    return existsSync(join(space.dir, certificate)) && !created.has(certificate);
+    return existsSync(join(workspace.dir, certificate)) && !created.has(certificate);
   };
   const kept = controlPlane.filter(({ node }) => wasMember(node));
 
@@ -131,11 +131,11 @@ function membersInPki({ space, rendered }: RenderedCluster): readonly (readonly 
 }
 
 /** The settings that machines get from these rendered files. */
-export function desiredSettings({ loaded, rendered }: RenderedCluster): InstalledSettings {
+export function desiredSettings({ config, rendered }: RenderedCluster): InstalledSettings {
   const controlPlane = rendered.fileSets.filter(isControlPlane);
   return {
     nodes: new Map(controlPlane.map((fileSet) => [fileSet.node, readSettings(readerOf(fileSet))])),
-    objects: objectTexts(loaded, rendered.identities) ?? new Map(),
+    objects: objectTexts(config, rendered.identities) ?? new Map(),
   };
 }
 
@@ -145,10 +145,10 @@ export function desiredSettings({ loaded, rendered }: RenderedCluster): Installe
  */
 export function compareSettings(
   installed: InstalledSettings,
-  { loaded, rendered }: RenderedCluster,
+  { config, rendered }: RenderedCluster,
   fileSets = rendered.placed,
 ): FileComparison {
-  const { cluster } = loaded;
+  const { cluster } = config;
   const renderedNames = new Set(fileSets.map(({ node }) => node));
   const currentNames = new Set(allNodes(cluster).map(({ name }) => name));
   // a worker that this run has not rendered still exists, but no longer as a control-plane node
@@ -189,19 +189,19 @@ function isSameMachine(one: NodeSettings, other: NodeSettings): boolean {
  */
 export function findBlockers(
   way: Exclude<Way, 'apply'>,
-  { loaded, rendered }: RenderedCluster,
+  { config, rendered }: RenderedCluster,
   comparison: FileComparison,
   objects: InstalledSettings['objects'],
 ): Promise<readonly Rejection[]> {
-  const desired = objects.size ? objectTexts(loaded, rendered.identities) : undefined;
+  const desired = objects.size ? objectTexts(config, rendered.identities) : undefined;
   const previous = (name: string) =>
     desired && desired.get(name) !== objects.get(name) ? objects.get(name) : undefined;
-  const network = networkInRendered(previous, loaded.cluster.networking);
+  const network = networkInRendered(previous, config.cluster.networking);
   return findRejections(way, { ...evidenceOfFiles(comparison), network });
 }
 
 /** The settings of the control plane as JSON. It may be committed, so it lacks all files with secrets. */
-export function settingsData({ nodes, objects }: InstalledSettings, { loaded, rendered }: RenderedCluster) {
+export function settingsData({ nodes, objects }: InstalledSettings, { config, rendered }: RenderedCluster) {
   const secret = new Set(
     rendered.fileSets.flatMap(({ files }) => files.flatMap((file) => (isOmitted(file) ? file.path : []))),
   );
@@ -209,7 +209,7 @@ export function settingsData({ nodes, objects }: InstalledSettings, { loaded, re
     const files = [...settings.contents].filter(([path]) => !secret.has(path) && path !== findKeyFile(settings));
     return {
       files: Object.fromEntries(
-        files.map(([path, content]) => [path, withSecretDigests(loaded.cluster, content.toString())]),
+        files.map(([path, content]) => [path, withSecretDigests(config.cluster, content.toString())]),
       ),
       ownKeys: [...(settings.ownKeys ?? [])],
     };

@@ -12,14 +12,14 @@ export const hasOpenWork = ({ dir }: Workspace): boolean =>
   [JOURNAL, REPLACEMENT].some((name) => existsSync(join(dir, 'pki', name)));
 
 /** Whether the input with this digest was edited since `nodes/` was rendered. */
-export function inputState(space: Workspace, input: string): 'unchanged' | 'edited' | 'unknown' {
-  const root = join(space.dir, 'nodes');
-  rejectOutsidePaths(space, root);
+export function inputState(workspace: Workspace, input: string): 'unchanged' | 'edited' | 'unknown' {
+  const root = join(workspace.dir, 'nodes');
+  rejectOutsidePaths(workspace, root);
   const recorded = recordedInput(root);
   if (recorded === undefined) return 'unknown';
   return recorded === input ? 'unchanged' : 'edited';
 }
 
 /** Whether a command continues that work with an unedited cluster file, and so needs no exception. */
-export const continuesOpenWork = async (space: Workspace): Promise<boolean> =>
-  hasOpenWork(space) && inputState(space, (await loadUnchecked(space, {})).input) !== 'edited';
+export const continuesOpenWork = async (workspace: Workspace): Promise<boolean> =>
+  hasOpenWork(workspace) && inputState(workspace, (await loadUnchecked(workspace, {})).input) !== 'edited';

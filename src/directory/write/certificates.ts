@@ -116,15 +116,15 @@ export interface Certificates {
  * @throws BootstrapError if the import would fail, or files are missing that must not be replaced
  */
 export async function planCertificates(
-  { space, loaded }: ClusterDirectory,
+  { workspace, config }: ClusterDirectory,
   options: CertificateOptions,
 ): Promise<CertificatePlan> {
-  const { cluster, context } = loaded;
+  const { cluster, context } = config;
   const { endpoints, importFrom, renewBefore = 0 } = options;
 
-  if (!context.onlyCertificates) rejectLockedSources(space, cluster);
-  const onDisk = openPkiStore(space.dir);
-  const known = endpoints ? { endpoints } : knownEndpoints(space, cluster, onDisk, new Date());
+  if (!context.onlyCertificates) rejectLockedSources(workspace, cluster);
+  const onDisk = openPkiStore(workspace.dir);
+  const known = endpoints ? { endpoints } : knownEndpoints(workspace, cluster, onDisk, new Date());
   const inventory = pkiInventory(narrowWorkers(cluster, context), known.endpoints);
   if (renewBefore >= inventory.certValidity) {
     const message = '--renew-before is not shorter than certificates are valid (spec.pki.certValidity)';
@@ -134,9 +134,9 @@ export async function planCertificates(
   // import into memory first, so that the guard sees pki/ as it will be after the import
   const imported = new Map<string, PkiFile>();
   if (importFrom) await importPki(importFrom, inventory, inMemory(onDisk, imported), { now: new Date() });
-  const trial = inMemory(openPlainStore(space.dir), imported);
-  const absentKeys = guardPki({ space, loaded }, inventory, trial, options);
-  rejectOutsidePaths(space, join(space.dir, 'nodes'));
+  const trial = inMemory(openPlainStore(workspace.dir), imported);
+  const absentKeys = guardPki({ workspace, config }, inventory, trial, options);
+  rejectOutsidePaths(workspace, join(workspace.dir, 'nodes'));
 
   const isNewCluster = hasApi(cluster) && !readJournal(onDisk) && !trial.read('sa.key');
   return { options, inventory, known, onDisk, absentKeys, isNewCluster, trial };
@@ -144,7 +144,7 @@ export async function planCertificates(
 
 /** Imports, issues and renews certificates and keys. Except in a dry run, the caller must hold the lock of the directory. */
 export async function ensureCertificates(
-  { space, loaded }: ClusterDirectory,
+  { workspace, config }: ClusterDirectory,
   plan: CertificatePlan,
 ): Promise<Certificates> {
   const { options, inventory, known, onDisk, isNewCluster } = plan;
@@ -159,27 +159,27 @@ export async function ensureCertificates(
 
   const inGit = options.dryRun
     ? undefined
-    : await protectKeysFromCheckouts(space.dir, isEncrypted(onDisk.directory), true);
+    : await protectKeysFromCheckouts(workspace.dir, isEncrypted(onDisk.directory), true);
   const imported = importFrom && (await importPki(importFrom, inventory, store, { now }));
   // record the endpoints first: a certificate that is issued without a previous endpoint could be copied to a node immediately
   await saveEndpoints(store, plan);
 
-  const generateKey = countedKeys(space, options.onKey);
+  const generateKey = countedKeys(workspace, options.onKey);
   const created = trackNewKeys(store, (path) => mustBeKept(onDisk, path));
-  const renewals = trackRenewals(created.store, loaded, {
+  const renewals = trackRenewals(created.store, config, {
     ...options,
     now,
     isRequested: Boolean(renewal || renewBefore),
-    isNew: !mayHaveMachines(space),
+    isNew: !mayHaveMachines(workspace),
   });
   const sources = { now, randomBytes, generateKey, reproducibleAt };
   // once a certificate exists, a missing key for Secrets counts as lost
   const beforeWriting = () =>
-    ensureEncryption(loaded.cluster.encryption, readJournal(onDisk), created.store, randomBytes);
+    ensureEncryption(config.cluster.encryption, readJournal(onDisk), created.store, randomBytes);
   const ensured = await ensurePki(inventory, renewals.store, { ...sources, renewBefore, renewal, beforeWriting });
-  const identities = await withOtherSecrets(ensured.pki, loaded, created.store, plan);
+  const identities = await withOtherSecrets(ensured.pki, config, created.store, plan);
 
-  const roster = rosterOf(loaded.cluster);
+  const roster = rosterOf(config.cluster);
   const {
     state,
     removedKeys,
@@ -192,19 +192,19 @@ export async function ensureCertificates(
     ? readGenerations(store.read(GENERATIONS)?.text ?? '')
     : await noteGeneration(store, state, change);
 
-  const newKeys = options.dryRun || isFirstInit ? [] : created.warnings(space);
+  const newKeys = options.dryRun || isFirstInit ? [] : created.warnings(workspace);
   const warnings = [...ensured.warnings, ...newKeys, ...ofMissingKeys];
-  warnings.push(...(await warningsAboutGit(space, inGit)));
+  warnings.push(...(await warningsAboutGit(workspace, inGit)));
   if (known.forgotten && ensured.changes.length) warnings.push(forgottenEndpoint(known.forgotten));
 
   return {
     identities,
-    trust: { generations, trust, known: knownCas(openPlainStore(space.dir)) },
+    trust: { generations, trust, known: knownCas(openPlainStore(workspace.dir)) },
     isNewGeneration,
     pki: ensured.changes,
     elsewhere: ensured.elsewhere,
     undelivered: renewals.undelivered(),
-    unsaved: pathsToKeep(onDisk, [...unsaved.values()]).map(space.show),
+    unsaved: pathsToKeep(onDisk, [...unsaved.values()]).map(workspace.show),
     imported: imported?.written ?? [],
     notes: imported?.notes ?? [],
     warnings,
@@ -305,5 +305,5 @@ function whatHasChanged(store: PkiStore, removedKeys: readonly string[]): string
 }
 
 /** All certificates and keys that `pki/` must contain, according to the cluster file and the recorded endpoints. */
-export const inventoryOf = (space: Pick<Workspace, 'dir'>, cluster: Cluster): PkiInventory =>
-  pkiInventory(cluster, knownEndpoints(space, cluster, openPkiStore(space.dir), new Date()).endpoints);
+export const inventoryOf = (workspace: Pick<Workspace, 'dir'>, cluster: Cluster): PkiInventory =>
+  pkiInventory(cluster, knownEndpoints(workspace, cluster, openPkiStore(workspace.dir), new Date()).endpoints);

@@ -58,22 +58,22 @@ export async function renderFiles(
   certificates: Certificates,
   options: FileOptions,
 ): Promise<RenderedDirectory> {
-  const { space, loaded } = directory;
-  const { cluster, context } = loaded;
+  const { workspace, config } = directory;
+  const { cluster, context } = config;
   const { identities, endpointMove } = certificates;
-  const root = join(space.dir, 'nodes');
+  const root = join(workspace.dir, 'nodes');
 
   const { fileSets, served, warnings } = renderCluster(cluster, identities, context);
   const { nodes: nodesPlan, placed, toWrite, isComplete } = planNodes(directory, fileSets, options.nodes);
   const kubeconfigs = changedKubeconfigs(directory, identities);
-  rejectForeignFiles(space, nodesPlan, kubeconfigs);
+  rejectForeignFiles(workspace, nodesPlan, kubeconfigs);
 
   const needsObjects = isComplete && (!options.dryRun || options.comparesObjects);
-  const objects = needsObjects ? objectTexts(loaded, identities) : undefined;
-  const former = removedNodeNames(space, cluster);
+  const objects = needsObjects ? objectTexts(config, identities) : undefined;
+  const former = removedNodeNames(workspace, cluster);
   const now = Date.now();
   const within = options.renewal?.within ?? options.renewBefore;
-  const store = openPlainStore(space.dir);
+  const store = openPlainStore(workspace.dir);
   const expiring = findExpiring({ cluster, authorities: identities.authorities, store, now, within });
   const rendered: RenderedDirectory = {
     ...certificates,
@@ -84,13 +84,13 @@ export async function renderFiles(
     former,
     expiring,
     objects: options.comparesObjects ? changedObjects(directory, objects) : undefined,
-    kubeconfigs: kubeconfigs.map(({ path }) => space.show(path)),
+    kubeconfigs: kubeconfigs.map(({ path }) => workspace.show(path)),
     warnings: [
       ...certificates.warnings,
       ...expiring.map(({ warning }) => warning),
       ...warnOfExpiredExternalCas(cluster, now),
       ...judgeSettings(cluster, warnings, 'warning'),
-      ...warnAboutLeftoverKeys(space, former),
+      ...warnAboutLeftoverKeys(workspace, former),
       ...warnAboutMountedCertificates(directory, certificates.pki, nodesPlan),
     ],
   };
@@ -99,33 +99,33 @@ export async function renderFiles(
   const secrets = nodesPlan.changes.filter(({ sensitive, after }) => sensitive && after);
   await rejectMissingFilter([...secrets.map(({ path }) => join(root, path)), ...kubeconfigs.map(({ path }) => path)]);
   const texts = await ignoreSecretSettings(directory, toWrite, nodesPlan);
-  const ofSources = await ignorePlainSources(space, cluster);
+  const ofSources = await ignorePlainSources(workspace, cluster);
 
-  removeStaleTemps(space.dir);
-  removeLeftoverCopies([...encryptedSources(cluster), ...encryptedAddonFiles(space.dir)]);
-  await keepInstalled({ space, loaded, rendered }, objects);
+  removeStaleTemps(workspace.dir);
+  removeLeftoverCopies([...encryptedSources(cluster), ...encryptedAddonFiles(workspace.dir)]);
+  await keepInstalled({ workspace, config, rendered }, objects);
   const changedPaths = nodesPlan.changes.map(({ path }) => path);
-  space.onNodesWritten?.(space, changedPaths);
+  workspace.onNodesWritten?.(workspace, changedPaths);
 
   // the input digest is recorded only if the input was checked and rendered completely
-  const input = objects && !context.keepsSettings ? loaded.input : undefined;
-  const open = isComplete ? openFilesToRecord(loaded, fileSets) : undefined;
+  const input = objects && !context.keepsSettings ? config.input : undefined;
+  const open = isComplete ? openFilesToRecord(config, fileSets) : undefined;
   if (!context.onlyCertificates || nodesPlan.changes.length || nodesPlan.restored.length)
     await writeDirectory(root, toWrite, nodesPlan, { objects, input, open, texts });
   const chosen = placed.filter(({ node }) => options.nodes?.has(node) ?? true);
   await writeDeliveryFiles(directory, chosen);
   await writeFilesAtomic(kubeconfigs, { durable: false });
 
-  if (endpointMove === 'new') await recordUnapplied(space, apiPlace(cluster));
-  if (endpointMove === 'back') markApplied(space);
+  if (endpointMove === 'new') await recordUnapplied(workspace, apiPlace(cluster));
+  if (endpointMove === 'back') markApplied(workspace);
 
   return {
     ...rendered,
     warnings: [...rendered.warnings, ...ofSources],
-    markApplied: () => markApplied(space),
+    markApplied: () => markApplied(workspace),
     markDelivered(names, toControlPlane) {
-      if (toControlPlane && !context.onlyCertificates) forgetInstalled(space);
-      return markDelivered(openPlainStore(space.dir), names);
+      if (toControlPlane && !context.onlyCertificates) forgetInstalled(workspace);
+      return markDelivered(openPlainStore(workspace.dir), names);
     },
   };
 }
@@ -135,12 +135,12 @@ export async function renderFiles(
  * @returns their texts without the secrets, with which clones compare
  */
 async function ignoreSecretSettings(
-  { space, loaded }: ClusterDirectory,
+  { workspace, config }: ClusterDirectory,
   fileSets: readonly NodeFiles[],
   { changes }: DirectoryPlan,
 ) {
-  const root = join(space.dir, 'nodes');
-  const secret = (isEncrypted(join(space.dir, 'pki')) ? fileSets : []).flatMap(({ node, files }) =>
+  const root = join(workspace.dir, 'nodes');
+  const secret = (isEncrypted(join(workspace.dir, 'pki')) ? fileSets : []).flatMap(({ node, files }) =>
     files.filter(hasUserSecrets).map(({ path, content }) => ({ name: node + path, content })),
   );
   const states = new Map(
@@ -151,15 +151,15 @@ async function ignoreSecretSettings(
   const written = new Set(changes.map(({ path }) => path));
   const leaving = secret.filter(({ name }) => written.has(name) || !states.get(join(root, name))?.isTracked);
   const texts = new Map(
-    leaving.map(({ name, content }) => [name, withSecretDigests(loaded.cluster, content.toString())]),
+    leaving.map(({ name, content }) => [name, withSecretDigests(config.cluster, content.toString())]),
   );
 
   // even if git ignores them now: `pki encrypt` is about to remove the rule for the whole folder
   const paths = leaving.map(({ name }) => join(root, name)).filter((path) => !states.get(path)?.choice);
   const tracked = paths.filter((path) => states.get(path)?.isTracked);
   if (tracked.length)
-    await git(space.dir, ['update-index', '--force-remove', '-z', '--stdin'], `${tracked.join('\0')}\0`);
-  if (paths.length) await prepareSecretFiles(space.dir, paths);
+    await git(workspace.dir, ['update-index', '--force-remove', '-z', '--stdin'], `${tracked.join('\0')}\0`);
+  if (paths.length) await prepareSecretFiles(workspace.dir, paths);
   return texts;
 }
 
@@ -168,19 +168,19 @@ async function ignoreSecretSettings(
  * @returns `isComplete`: all files of all nodes are written
  */
 function planNodes(
-  { space, loaded }: ClusterDirectory,
+  { workspace, config }: ClusterDirectory,
   fileSets: readonly NodeFiles[],
   chosen: ReadonlySet<string> = new Set(fileSets.map(({ node }) => node)),
 ) {
-  const { onlyWorkers, onlyCertificates } = loaded.context;
-  const root = join(space.dir, 'nodes');
-  const encrypted = isEncrypted(join(space.dir, 'pki'));
+  const { onlyWorkers, onlyCertificates } = config.context;
+  const root = join(workspace.dir, 'nodes');
+  const encrypted = isEncrypted(join(workspace.dir, 'pki'));
   const placed = encrypted ? fileSets.map(withoutSecrets) : fileSets;
 
   // the files of workers that were not rendered must not be taken for those of removed nodes
-  const skipped = loaded.cluster.workers.filter(({ name }) => onlyWorkers?.includes(name) === false);
+  const skipped = config.cluster.workers.filter(({ name }) => onlyWorkers?.includes(name) === false);
   const all = [...placed, ...skipped.map(({ name }) => makeNodeFiles(name, [], []))];
-  const ownFiles = recordedInput(root) === loaded.input ? [] : allNodes(loaded.cluster).flatMap(({ files }) => files);
+  const ownFiles = recordedInput(root) === config.input ? [] : allNodes(config.cluster).flatMap(({ files }) => files);
   const editableModes = new Set(ownFiles.map(({ path }) => path));
   const nodesPlan = planDirectory(root, all, chosen, encrypted ? secretPaths(fileSets) : undefined, editableModes);
 
@@ -221,18 +221,18 @@ const secretPaths = (fileSets: readonly NodeFiles[]): ReadonlySet<string> =>
 
 /** Undefined if this run or the last one has no API objects to compare. */
 function changedObjects(
-  { space, loaded }: ClusterDirectory,
+  { workspace, config }: ClusterDirectory,
   objects: ReadonlyMap<string, string> | undefined,
 ): readonly ObjectChange[] | undefined {
-  if (!hasApi(loaded.cluster)) return [];
-  const recorded = recordedObjects(join(space.dir, 'nodes'));
+  if (!hasApi(config.cluster)) return [];
+  const recorded = recordedObjects(join(workspace.dir, 'nodes'));
   return objects && recorded.size ? objectChanges(recorded, objects) : undefined;
 }
 
 /** `admin.conf` and `super-admin.conf`, if their content or mode differs on disk. */
-function changedKubeconfigs({ space: { dir }, loaded }: ClusterDirectory, identities: Pki): readonly AtomicFile[] {
+function changedKubeconfigs({ workspace: { dir }, config }: ClusterDirectory, identities: Pki): readonly AtomicFile[] {
   const encryptedDir = isEncrypted(join(dir, 'pki')) ? dir : undefined;
-  return clusterKubeconfigs(loaded.cluster, identities, loaded.context, encryptedDir)
+  return clusterKubeconfigs(config.cluster, identities, config.context, encryptedDir)
     .map(({ name, content }) => ({ path: join(dir, name), content, mode: 0o600 }))
     .filter(({ path, content, mode }) => {
       const stat = statSync(path, { throwIfNoEntry: false });
@@ -268,8 +268,8 @@ export function removedNodeNames({ dir }: Workspace, cluster: Cluster): Readonly
 }
 
 /** Keys of removed nodes are never deleted automatically, but the user is reminded of them. */
-function warnAboutLeftoverKeys(space: Workspace, former: ReadonlySet<string>): readonly Diagnostic[] {
+function warnAboutLeftoverKeys(workspace: Workspace, former: ReadonlySet<string>): readonly Diagnostic[] {
   if (!former.size) return [];
-  const message = `${space.show(join(space.dir, 'pki/nodes'))} still contains keys of removed nodes: ${listed([...former], 5)}`;
+  const message = `${workspace.show(join(workspace.dir, 'pki/nodes'))} still contains keys of removed nodes: ${listed([...former], 5)}`;
   return [warningAt(undefined, message, 'delete their directories once these machines are reset')];
 }

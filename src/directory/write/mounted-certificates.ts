@@ -13,14 +13,14 @@ import type { ClusterDirectory } from '../cluster-directory.ts';
 
 /** A warning for each static pod of the cluster file that mounts a replaced certificate. A renewal does not restart it. */
 export function warnAboutMountedCertificates(
-  { space, loaded: { cluster } }: ClusterDirectory,
+  { workspace, config: { cluster } }: ClusterDirectory,
   pki: readonly PkiChange[],
   { changes }: DirectoryPlan,
 ): readonly Diagnostic[] {
   const replacedInPki = new Set(pki.filter(({ kind }) => kind !== 'created').map(({ path }) => path));
   if (!replacedInPki.size) return [];
   // a rotation has its own steps for the certificates that it reissues
-  if (!pki.some(({ kind }) => kind === 'renewed') && readJournal(openPlainStore(space.dir))) return [];
+  if (!pki.some(({ kind }) => kind === 'renewed') && readJournal(openPlainStore(workspace.dir))) return [];
 
   const changedInNodes = changes.map(({ path }) => path);
   // with encrypted keys, nodes/ has no admin.conf

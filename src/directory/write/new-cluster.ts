@@ -14,8 +14,8 @@ import type { Workspace } from '../workspace.ts';
  * @param store with the CAs that are prepared or imported
  * @throws BootstrapError `cluster-file`
  */
-export function rejectUnsafeNewCluster(space: Workspace, cluster: Cluster, store: PkiStore): void {
-  const shown = space.show(space.clusterFile);
+export function rejectUnsafeNewCluster(workspace: Workspace, cluster: Cluster, store: PkiStore): void {
+  const shown = workspace.show(workspace.clusterFile);
   if (cluster.apiVersion !== API_VERSION) {
     const message = `${cluster.apiVersion} cannot create a cluster, because that would lack the default protections`;
     const hint = `change this line to \`apiVersion: ${API_VERSION}\``;

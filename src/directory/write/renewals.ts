@@ -36,9 +36,9 @@ const AUTHORITY_KEY = '551d23';
  * @returns `store`, which records each node certificate before overwriting it, and `undelivered`, which lists the nodes that may still
  * use an overwritten certificate
  */
-export function trackRenewals(store: PkiStore, loaded: CheckedCluster, options: TrackingOptions) {
+export function trackRenewals(store: PkiStore, config: CheckedCluster, options: TrackingOptions) {
   const { now, dryRun } = options;
-  const nodes = new Set(allNodes(loaded.cluster).map(({ name }) => name));
+  const nodes = new Set(allNodes(config.cluster).map(({ name }) => name));
   const replaced = new Map(
     readReplaced(store)
       .filter(({ node }) => nodes.has(node))
@@ -57,7 +57,7 @@ export function trackRenewals(store: PkiStore, loaded: CheckedCluster, options: 
 
     // after two renewals without a delivery, the node still has the oldest certificate
     if (replaced.has(key) || !isRenewal(overwritten, options)) return;
-    if (name === 'kubelet' && renewsItself(node, loaded, store)) return;
+    if (name === 'kubelet' && renewsItself(node, config, store)) return;
 
     replaced.set(key, { node, name, notBefore: before.notBefore, notAfter: before.notAfter });
   };

@@ -28,7 +28,7 @@ export interface ServePlan {
   readonly publish: (nodes: ReadonlySet<string>) => Promise<void>;
 }
 
-export const serveFolder = ({ space }: Pick<RenderedCluster, 'space'>): string => join(space.dir, 'serve');
+export const serveFolder = ({ workspace }: Pick<RenderedCluster, 'workspace'>): string => join(workspace.dir, 'serve');
 
 /** @param selected nodes whose pods may change. Those with an invalid pod keep their published list. */
 export function planServeFolder(directory: RenderedCluster, selected: ReadonlySet<string>): ServePlan {
@@ -73,7 +73,7 @@ const HOW_TO_PUBLISH = '`bootstrap apply` updates it; without SSH, run `bootstra
 /** For commands that render the files of nodes, but must not change what running kubelets load. */
 export function warnIfUnpublished(directory: RenderedCluster, chosen: ReadonlySet<string>): readonly Diagnostic[] {
   const { outdated } = planServeFolder(directory, chosen);
-  const shown = directory.space.show(serveFolder(directory));
+  const shown = directory.workspace.show(serveFolder(directory));
   return outdated.length ? [warning(`${shown}/ is not up to date: ${outdated.join(', ')}`, HOW_TO_PUBLISH)] : [];
 }
 
@@ -92,7 +92,9 @@ export async function renewServedCertificate(
 
   const keep = (reason: string) => ({
     isRenewed: false,
-    warnings: [warning(`${directory.space.show(root)}/ keeps its old certificate, because ${reason}`, HOW_TO_PUBLISH)],
+    warnings: [
+      warning(`${directory.workspace.show(root)}/ keeps its old certificate, because ${reason}`, HOW_TO_PUBLISH),
+    ],
   });
   if (index.endpoint !== wanted.endpoint) return keep('spec.serve.endpoint has changed');
 
@@ -124,12 +126,16 @@ function describeMove(from: string | undefined, to: string | undefined): readonl
   return [`spec.serve.endpoint changes from ${from} to ${to}, so all pods by URL restart. ${restart}`];
 }
 
-function wantedServed({ space, loaded, rendered: { served, identities } }: RenderedCluster): WantedServed | undefined {
-  const { name, serve } = loaded.cluster;
+function wantedServed({
+  workspace,
+  config,
+  rendered: { served, identities },
+}: RenderedCluster): WantedServed | undefined {
+  const { name, serve } = config.cluster;
   if (!serve || !identities.serve) return undefined;
 
   const { pair, tokens } = identities.serve;
   const endpoint = formatHostPort(serve.endpoint);
-  const recipients = readRecipients(join(space.dir, 'pki'));
+  const recipients = readRecipients(join(workspace.dir, 'pki'));
   return { cluster: name, endpoint, pollSeconds: serve.pollSeconds, served, tokens, tls: pair, recipients };
 }

@@ -25,21 +25,21 @@ type DeliveryTexts = Map<string, string>;
  * @param fileSets the file sets that were just written to `nodes/`
  */
 export async function writeDeliveryFiles(directory: ClusterDirectory, fileSets: readonly NodeFiles[]): Promise<void> {
-  const { space, loaded } = directory;
-  const root = join(space.dir, 'nodes');
+  const { workspace, config } = directory;
+  const root = join(workspace.dir, 'nodes');
   if (!existsSync(root)) return;
 
   // with encrypted keys, nodes/ contains no keys, and delivering only the certificates would break the nodes
-  if (isEncrypted(join(space.dir, 'pki'))) return writeDeliveryTexts(root, sharedTexts(space));
+  if (isEncrypted(join(workspace.dir, 'pki'))) return writeDeliveryTexts(root, sharedTexts(workspace));
 
   const texts = deliveryTexts(directory, fileSets);
   // a run that only renews certificates may lack files that nodes/ has. It adds no paths, so existing lists remain valid
-  if (loaded.context.onlyCertificates)
+  if (config.context.onlyCertificates)
     for (const fileSet of fileSets) {
       const name = `${fileSet.node}.json`;
       texts.set(name, String(renderedFile(root, DELIVERY, name) ?? listOf(withContentsIn(root, fileSet))));
     }
-  const others = allNodes(loaded.cluster).map(({ name }) => name);
+  const others = allNodes(config.cluster).map(({ name }) => name);
   await writeDeliveryTexts(root, texts, new Set(others));
 }
 
@@ -57,10 +57,10 @@ export async function writeDeliveryTexts(root: string, texts: DeliveryTexts, kep
 }
 
 /** The content of `.delivery/` for these complete file sets. */
-export function deliveryTexts({ space, loaded }: ClusterDirectory, fileSets: readonly NodeFiles[]): DeliveryTexts {
-  const texts = sharedTexts(space);
-  texts.set(CONTROL_PLANE_LIST, loaded.cluster.controlPlaneNodes.map(({ name }) => `${name}\n`).join(''));
-  texts.set(GENERATIONS, generationsIn(space));
+export function deliveryTexts({ workspace, config }: ClusterDirectory, fileSets: readonly NodeFiles[]): DeliveryTexts {
+  const texts = sharedTexts(workspace);
+  texts.set(CONTROL_PLANE_LIST, config.cluster.controlPlaneNodes.map(({ name }) => `${name}\n`).join(''));
+  texts.set(GENERATIONS, generationsIn(workspace));
   for (const fileSet of fileSets) texts.set(`${fileSet.node}.json`, listOf(fileSet));
   return texts;
 }

@@ -153,17 +153,17 @@ export async function planAddons(
 /** Like `planAddons` with read-only access: Helm does not run, and charts are compared by their digests. */
 export async function planAddonsAsReader(
   api: ReadingApi,
-  loaded: OwnAddons,
+  config: OwnAddons,
   builtin: readonly ClusterObject[],
   { warn, onHidden }: Pick<DesiredAddons, 'warn'> & { readonly onHidden: OnHidden },
 ): Promise<readonly ObjectChange[]> {
-  const locked = lockedFiles(loaded);
+  const locked = lockedFiles(config);
   for (const file of locked) onHidden(file);
 
   const inventory = await readAddonInventory(api);
-  const planning = { api, inventory, files: loaded.addons() ?? [], charts: [], prunes: loaded.prunes, warn, onHidden };
+  const planning = { api, inventory, files: config.addons() ?? [], charts: [], prunes: config.prunes, warn, onHidden };
   const fileChanges = await planFiles(planning);
-  const chartChanges = await mapConcurrent(loaded.charts(), async (chart) => {
+  const chartChanges = await mapConcurrent(config.charts(), async (chart) => {
     const record = inventory.records.get(releaseName(chart));
     const changes = planByDigest(chart, record);
     if (changes.length) return changes;
@@ -173,7 +173,7 @@ export async function planAddonsAsReader(
   });
 
   // the desired objects are only known if all files are readable, and all charts are unchanged and have recorded their CRDs
-  const hasOwners = loaded.charts().every((chart) => inventory.records.get(releaseName(chart))?.crds);
+  const hasOwners = config.charts().every((chart) => inventory.records.get(releaseName(chart))?.crds);
   const areDesiredObjectsKnown = !locked.length && !chartChanges.flat().length && hasOwners;
   const { deleted } = await planPruning(planning, builtin, areDesiredObjectsKnown ? fileChanges : undefined);
   return [...fileChanges, ...chartChanges.flat(), ...deleted];

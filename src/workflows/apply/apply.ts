@@ -49,7 +49,7 @@ export interface ApplyClusterRequest extends ApplyRequest, PlanClusterRequest {
 
 /** Applies the cluster file. The caller holds the lock of the cluster directory. */
 export async function applyCluster(run: Run, request: ApplyClusterRequest): Promise<ApplyResult> {
-  const { space, loaded, kept: savedPlan, frozen = false, onKey, renewal } = request;
+  const { workspace, config, kept: savedPlan, frozen = false, onKey, renewal } = request;
   const rendering = { onKey, renewal, dryRun: frozen };
 
   const onRendered = (rendered: RenderedDirectory) => {
@@ -60,16 +60,16 @@ export async function applyCluster(run: Run, request: ApplyClusterRequest): Prom
 
   const check: ApplyRequest['check'] = (plan, final) => {
     if (!savedPlan) return request.check?.(plan, final);
-    rejectOutdatedPlan(savedPlan, plan, computePlanDigest(loaded, final.fileSets));
+    rejectOutdatedPlan(savedPlan, plan, computePlanDigest(config, final.fileSets));
     for (const { node, cause } of repairsNoLongerDue(savedPlan.plan, plan))
       run.note(`the repair of \`${cause}\` is dropped: the problem is gone, or has changed`, node);
   };
 
-  if (savedPlan) await rejectUnplannedPkiChanges(space, loaded, rendering);
+  if (savedPlan) await rejectUnplannedPkiChanges(workspace, config, rendering);
   const opening = { ...request, rendering, onRendered, hasSavedPlan: savedPlan !== undefined };
   return withChange(run, opening, async (opened, change) => {
     const renderWith = async (extraOptions: RenderDirectoryOptions) => {
-      if (savedPlan) await rejectUnplannedPkiChanges(space, loaded, { ...rendering, ...extraOptions });
+      if (savedPlan) await rejectUnplannedPkiChanges(workspace, config, { ...rendering, ...extraOptions });
       return onRendered(await opened.renderWith(extraOptions));
     };
     const state = newClusterState(opened.connections);
@@ -103,7 +103,7 @@ export function planCluster(run: Run, request: PlanClusterRequest): Promise<Plan
     const tasks = outdated ? selectTasksForOutdatedDirectory(request.tasks(cluster)) : request.tasks(cluster);
     const planned = await planTasks(run, { ...request, ...desired, generations, state }, tasks);
     if (request.kept)
-      rejectOutdatedPlan(request.kept, planned.plan, computePlanDigest(opened.loaded, desired.rendered.fileSets));
+      rejectOutdatedPlan(request.kept, planned.plan, computePlanDigest(opened.config, desired.rendered.fileSets));
 
     warnOfPlan(run, planned, connections.unreachable);
     if (desired.unverified && !planChanges(planned.plan))
@@ -119,7 +119,7 @@ function warnOfPlan({ warn }: Run, planned: PlanWithTasks, unreachable: Readonly
     if (!planned.input.unreached.has(node)) warn(`${node}: ${errorTextOn(node, error)}`, withSlowHint(error.timedOut));
   }
   for (const blocker of planned.blockers) warn(blocker);
-  if (planned.losses.length && !planned.input.space.acceptsLosses) {
+  if (planned.losses.length && !planned.input.workspace.acceptsLosses) {
     const lines = ['this change needs --accept-losses:', ...lossLines(planned.losses)];
     warn(lines.join('\n  '), howToSave(planned.losses).join('\n  '));
   }
@@ -136,7 +136,7 @@ async function resolveDesiredState(
 ): Promise<DesiredState> {
   const known = frozen ? await withNewerCertificates(opened) : opened;
   const desired = await resolveEndpoints(run, { ...known, chosen, drop, state });
-  return withoutEarlyChecks(opened.loaded, desired, state);
+  return withoutEarlyChecks(opened.config, desired, state);
 }
 
 function rejectOutdatedPlan(
@@ -152,11 +152,11 @@ function rejectOutdatedPlan(
 
 /** Rejects a saved plan if applying it would issue certificates that the plan did not show. */
 async function rejectUnplannedPkiChanges(
-  space: Workspace,
-  loaded: CheckedCluster,
+  workspace: Workspace,
+  config: CheckedCluster,
   options: RenderDirectoryOptions,
 ): Promise<void> {
-  const { pki: pkiChanges } = await renderClusterDirectory(space, loaded, { ...options, dryRun: true });
+  const { pki: pkiChanges } = await renderClusterDirectory(workspace, config, { ...options, dryRun: true });
   const [first] = pkiChanges;
   if (!first) return;
 

@@ -18,8 +18,8 @@ import type { DesiredState } from '../desired/endpoints.ts';
 import type { ApiReaders, ClusterReaders } from './readers.ts';
 
 export interface PlanRequest {
-  readonly space: Workspace;
-  readonly loaded: CheckedCluster;
+  readonly workspace: Workspace;
+  readonly config: CheckedCluster;
   readonly chosen: ReadonlySet<string>;
   /**
    * Also evicts pods that lose data or have no controller, adds machines that fail the preflight checks, and upgrades with an
@@ -61,7 +61,7 @@ export type ApiTaskInput = ApiTaskInputWithoutReaders & { readonly read: ApiRead
 
 export type ApiTaskInputWithoutReaders = Pick<
   NodePlanningInput,
-  'space' | 'loaded' | 'chosen' | 'signal' | 'warn' | 'objectLock'
+  'workspace' | 'config' | 'chosen' | 'signal' | 'warn' | 'objectLock'
 > &
   Partial<Pick<NodePlans, 'controlPlane' | 'workers'>> & {
     readonly rendered: Pick<RenderedDirectory, 'identities' | 'trust'>;

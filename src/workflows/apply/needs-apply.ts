@@ -33,14 +33,14 @@ const KUBELET_CONFIG = 'ConfigMap kube-system/kubelet-config';
 
 /** Finds new kubelet settings that need a drain. It compares with the API, because `nodes/` may already have the new settings. */
 export async function compareKubeletConfig(
-  loaded: CheckedCluster,
+  config: CheckedCluster,
   { api, identities }: ReaderContext,
   { objects }: Plan,
 ): Promise<readonly Rejection[]> {
   if (!objects?.some(({ kind, object }) => kind === 'change' && object === KUBELET_CONFIG)) return [];
 
   const applied = await api.get(PATHS.configMaps.named('kube-system', 'kubelet-config'));
-  const desired = clusterObjects(loaded.cluster, identities, loaded.context).objects.find(
+  const desired = clusterObjects(config.cluster, identities, config.context).objects.find(
     (each) => objectName(each) === KUBELET_CONFIG,
   );
 

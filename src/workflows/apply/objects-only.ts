@@ -24,7 +24,7 @@ import { addApiReaders } from './readers.ts';
 import { type ApplyRequest, runChangeTasks, runPreparationTasks } from './run-tasks.ts';
 import type { PhaseListBuilder } from './task.ts';
 
-export interface ApplyObjectsRequest extends Pick<ApplyRequest, 'space' | 'loaded' | 'confirm'> {
+export interface ApplyObjectsRequest extends Pick<ApplyRequest, 'workspace' | 'config' | 'confirm'> {
   /** Only the tasks that need no connection to a machine are run. */
   readonly tasks: PhaseListBuilder;
   readonly dryRun: boolean;
@@ -53,11 +53,11 @@ export interface ObjectsPlan {
  * @returns also the created or changed objects, and control-plane nodes that did not register in time
  */
 export async function applyOnlyObjects(run: Run, request: ApplyObjectsRequest) {
-  const { space, loaded, dryRun, seconds } = request;
+  const { workspace, config, dryRun, seconds } = request;
   const { signal, warn } = run;
 
   // rendered only in memory, so that the cluster directory does not change: machines may have been started with its current files
-  const { rendered } = await run.step('rendering', () => renderInMemory({ space, loaded }));
+  const { rendered } = await run.step('rendering', () => renderInMemory({ workspace, config }));
   request.showRendered(rendered);
 
   const deadline = performance.now() + seconds * 1000;
@@ -65,8 +65,15 @@ export async function applyOnlyObjects(run: Run, request: ApplyObjectsRequest) {
     // during a replacement, a reused connection could keep leading to the API server of the old machine
     const api = rendered.identities.replacement ? withNewConnections(direct, signal) : direct;
     const registerRetry = retryFor(Math.max(0, (deadline - performance.now()) / 1000), signal);
-    const trust = await withoutUnsavedGeneration(api, space, rendered.trust);
-    const common = { space, loaded, rendered: { ...rendered, trust }, signal, warn, ...(!dryRun && { objectLock }) };
+    const trust = await withoutUnsavedGeneration(api, workspace, rendered.trust);
+    const common = {
+      workspace,
+      config,
+      rendered: { ...rendered, trust },
+      signal,
+      warn,
+      ...(!dryRun && { objectLock }),
+    };
     const input = addApiReaders({ ...common, access: 'api', api, chosen: new Set() });
 
     // plan
@@ -121,7 +128,7 @@ export async function applyOnlyObjects(run: Run, request: ApplyObjectsRequest) {
 /** Plans the tasks, and reports their warnings. */
 async function planAndReport(run: Run, request: ApplyObjectsRequest, input: ApiTaskInput) {
   const { plan, tasks } = await run.step('comparing the API objects', () =>
-    planApiTasks(input, buildApiOnlyPhases(request.tasks, request.loaded.cluster)),
+    planApiTasks(input, buildApiOnlyPhases(request.tasks, request.config.cluster)),
   );
   for (const warning of plan.warnings) run.warn(warning);
   for (const note of plan.notes ?? []) run.note(note);

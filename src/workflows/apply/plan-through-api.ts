@@ -58,14 +58,14 @@ export function planThroughApi(run: Run, input: ApiPlanRequest): Promise<Plan> {
 }
 
 async function compareCluster({ signal, warn }: Run, input: ApiPlanRequest, context: ReaderContext): Promise<Plan> {
-  const { space, loaded, chosen } = input;
-  const { cluster } = loaded;
+  const { workspace, config, chosen } = input;
+  const { cluster } = config;
   const { api, fileSets, outdated } = context;
 
   // the files of the nodes
   const reissued = findCertificateRenewals(input, context);
   const nodesSeen = fileSets.map((fileSet) => buildNodeApiView(fileSet, context));
-  const secretsOf = recordedSecrets(join(space.dir, 'nodes'));
+  const secretsOf = recordedSecrets(join(workspace.dir, 'nodes'));
   const withSecrets = (node: string) => (file: NodeFile) => ({ ...file, secrets: secretsOf(node + file.path) });
   const ofPhase = explainRotation(input, context);
   const plans = nodesSeen
@@ -78,8 +78,8 @@ async function compareCluster({ signal, warn }: Run, input: ApiPlanRequest, cont
   if (!outdated) rejectAll(ofMachines.rejected);
 
   // removed nodes. pki/nodes lists the previous ones, but a git checkout lacks it if the keys are not encrypted
-  const knowsFormer = existsSync(join(space.dir, 'pki/nodes'));
-  const former = knowsFormer ? removedNodeNames(space, cluster) : findRemovedControlPlaneNodes(cluster, context);
+  const knowsFormer = existsSync(join(workspace.dir, 'pki/nodes'));
+  const former = knowsFormer ? removedNodeNames(workspace, cluster) : findRemovedControlPlaneNodes(cluster, context);
   const removed = await listRemovedNodes(api, former);
   const data = context.isReader ? undefined : await readMachineData(api, removed, signal).catch(unlessRejected);
 
@@ -88,10 +88,10 @@ async function compareCluster({ signal, warn }: Run, input: ApiPlanRequest, cont
   const onHidden = (object: string) => void hidden.push(object);
   const access = { access: 'read-only', api, onHidden, isReader: context.isReader } as const;
   const tasks = outdated ? selectTasksForOutdatedDirectory(APPLY(cluster)) : buildApiOnlyPhases(APPLY, cluster);
-  const taskInput = addApiReaders({ space, loaded, chosen, signal, warn, rendered: context, ...access });
+  const taskInput = addApiReaders({ workspace, config, chosen, signal, warn, rendered: context, ...access });
   const { plan } = await planApiTasks(taskInput, tasks);
 
-  const applyOnly = [...ofMachines.needsApply, ...(await compareKubeletConfig(loaded, context, plan))];
+  const applyOnly = [...ofMachines.needsApply, ...(await compareKubeletConfig(config, context, plan))];
 
   const { pools, unchecked: ofPools } = await observePoolsAsReader(input, context);
   const unchecked = [...listUnchecked(cluster, context, { knowsFormer }), ...ofPools];
@@ -100,7 +100,7 @@ async function compareCluster({ signal, warn }: Run, input: ApiPlanRequest, cont
   if (hidden.length) unchecked.push(listed(hidden, 4));
 
   const upgrade = outdated ? undefined : findUpgradeIn(nodesSeen, chosen);
-  const upgradeNotes = await listUpgradeNotes(upgrade, { space, cluster, fileSets }, { api });
+  const upgradeNotes = await listUpgradeNotes(upgrade, { workspace, cluster, fileSets }, { api });
 
   const isControlPlaneNode = ({ node }: NodePlan) => cluster.controlPlaneNodes.some(({ name }) => name === node);
   return {
@@ -123,13 +123,13 @@ async function compareCluster({ signal, warn }: Run, input: ApiPlanRequest, cont
 }
 
 /** The API shows no files, and `nodes/` already has those of the current phase. So only the journal shows what that phase changes. */
-function explainRotation({ space, loaded }: ReaderInput, { identities }: ReaderContext): readonly ManifestChange[] {
-  const store = withoutKeys(confinedStore(space));
+function explainRotation({ workspace, config }: ReaderInput, { identities }: ReaderContext): readonly ManifestChange[] {
+  const store = withoutKeys(confinedStore(workspace));
   const journal = readJournal(store);
   if (!journal || journal.encryption || currentRecord(journal).proven) return [];
 
-  const { fileSets } = renderCluster(loaded.cluster, identities, loaded.context);
-  return explainPhase({ run: { loaded, store }, journal, rendered: { identities, fileSets } }).manifests;
+  const { fileSets } = renderCluster(config.cluster, identities, config.context);
+  return explainPhase({ run: { config, store }, journal, rendered: { identities, fileSets } }).manifests;
 }
 
 function withPhaseReasons(plan: NodePlan, ofPhase: readonly ManifestChange[]): NodePlan {
@@ -266,10 +266,10 @@ function inferCurrentFiles(
 
 /** Which certificates would be issued again because they expire soon or no longer match the cluster file. */
 function findCertificateRenewals(
-  { space, loaded: { cluster } }: ReaderInput,
+  { workspace, config: { cluster } }: ReaderInput,
   { store }: ReaderContext,
 ): CertificateRenewals {
-  const inventory = inventoryOf(space, cluster);
+  const inventory = inventoryOf(workspace, cluster);
   const now = new Date();
   const { certificates } = listPki(inventory, store, { now });
 

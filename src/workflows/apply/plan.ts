@@ -50,7 +50,7 @@ async function planPhases(planningInput: NodePlanningInput, phases: readonly Pha
   // the tasks that update nodes are planned first, because their plans are the input of all other tasks
   const { nodes: nodePlans, nodeTasks } = await planNodeUpdateTasks(planningInput, phases).catch((error: unknown) => {
     const find = () =>
-      firstAnswer(apisOf(planningInput.connections), (api) => findNewProtections(api, planningInput.loaded.cluster));
+      firstAnswer(apisOf(planningInput.connections), (api) => findNewProtections(api, planningInput.config.cluster));
     return explainRejection(error, find, planningInput.warn);
   });
   const input = buildTaskInput(planningInput, nodePlans);
@@ -103,8 +103,8 @@ async function planTasksInOrder<Context>(
   return all;
 }
 
-function combineNodePlans({ controlPlane, workers, loaded, connections, generations, endpoints }: TaskInput): Plan {
-  const plan = controlPlane?.plan ?? emptyPlan(loaded.cluster.name);
+function combineNodePlans({ controlPlane, workers, config, connections, generations, endpoints }: TaskInput): Plan {
+  const plan = controlPlane?.plan ?? emptyPlan(config.cluster.name);
   const expiredOnWorkers = expiredIn(workers.map(({ node, expired }) => ({ node: node.name, expired })));
   return {
     ...plan,
@@ -119,7 +119,7 @@ function combineNodePlans({ controlPlane, workers, loaded, connections, generati
 /** Like `planTasks`, for the tasks of a list that need only the API. */
 export async function planApiTasks(input: ApiTaskInput, phases: readonly Phase[]) {
   const tasks = await planTasksInOrder(phases, async (task) => (isApiTask(task) ? task(input) : undefined));
-  return { tasks, plan: addPlanEntries(emptyPlan(input.loaded.cluster.name), tasks) };
+  return { tasks, plan: addPlanEntries(emptyPlan(input.config.cluster.name), tasks) };
 }
 
 function addPlanEntries(plan: Plan, tasks: readonly PlanContribution[]): Plan {

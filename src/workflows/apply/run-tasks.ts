@@ -119,7 +119,7 @@ function createContext(
   opened: OpenedChange,
   { plan, input }: PlanWithTasks,
 ): TaskContext {
-  const { space, loaded, chosen, show, force, times } = request;
+  const { workspace, config, chosen, show, force, times } = request;
   const results: TaskResults = { revisions: new Map(), objects: [], approved: [] };
   const change = createChangeProgress();
 
@@ -132,7 +132,7 @@ function createContext(
     change,
     observer: input.connections.observer,
     readNode: async (node) => {
-      if (!loaded.cluster.controlPlaneNodes.length) return undefined;
+      if (!config.cluster.controlPlaneNodes.length) return undefined;
       return readyApi(input.connections, 0)
         .then((api) => readNode(api, node))
         .catch(unlessRejected);
@@ -150,7 +150,7 @@ function createContext(
       run.onEvent(event);
     },
     runMore: async (desired, phases, overrides) => {
-      const confirmed = { space, loaded, chosen, times, show, force, confirm: async () => {}, ...overrides };
+      const confirmed = { workspace, config, chosen, times, show, force, confirm: async () => {}, ...overrides };
       const { revisions } = await runTasks(run, confirmed, opened, desired, phases);
       for (const [node, revision] of revisions) results.revisions.set(node, revision);
     },
@@ -224,7 +224,7 @@ async function confirmPlan(request: ApplyRequest, planned: PlanWithTasks): Promi
 
   request.show(plan, input.unreached);
   // before the blockers, which do not keep an edit of the cluster file from being written
-  rejectLosses(request.space, planned.losses);
+  rejectLosses(request.workspace, planned.losses);
   rejectBlockedPlan(planned.tasks);
   await request.confirm();
 }

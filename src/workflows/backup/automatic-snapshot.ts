@@ -40,17 +40,17 @@ export const takeSnapshot = (run: Run, input: SnapshotInput | ApiSnapshotInput):
 
 /** Like `takeSnapshot`, for a directory that may be deleted after the run. It is used only if the user has created the folder. */
 export function takeSnapshotInPipeline(run: Run, input: SnapshotInput): Promise<void> {
-  const inDirectory = existsSync(join(input.space.dir, FOLDER)) ? [() => saveInDirectory(run, input)] : [];
+  const inDirectory = existsSync(join(input.workspace.dir, FOLDER)) ? [() => saveInDirectory(run, input)] : [];
   return takeFirstThatWorks(run, input, [...inDirectory, () => saveOnNode(run, input)]);
 }
 
 /** @param ways each returns where the snapshot is */
 async function takeFirstThatWorks(
   run: Run,
-  { space, loaded }: SnapshotInput | ApiSnapshotInput,
+  { workspace, config }: SnapshotInput | ApiSnapshotInput,
   ways: readonly (() => Promise<string>)[],
 ): Promise<void> {
-  if (loaded.cluster.etcd.kind === 'external') return run.note('etcd is external: no snapshot is taken');
+  if (config.cluster.etcd.kind === 'external') return run.note('etcd is external: no snapshot is taken');
 
   const errors: BootstrapError[] = [];
   for (const way of ways) {
@@ -66,7 +66,7 @@ async function takeFirstThatWorks(
     what: `no snapshot of the etcd data could be taken: ${message}`,
     save: withSlowHint(timedOut, hint ?? 'correct this, and run the same command again'),
   }));
-  rejectLosses(space, losses);
+  rejectLosses(workspace, losses);
   for (const { what } of losses) run.warn(what);
 }
 
@@ -80,7 +80,7 @@ async function saveInDirectory(run: Run, input: SnapshotInput | ApiSnapshotInput
   const others = all.filter((name) => join(folder, name) !== file);
   const old = others.toSorted((a, b) => takenAt(b).localeCompare(takenAt(a))).slice(KEPT_SNAPSHOTS - 1);
   await removeFiles(old.flatMap((name) => [join(folder, name), noteFile(join(folder, name))]));
-  return `${input.space.show(file)}, ${snapshotText(note)}`;
+  return `${input.workspace.show(file)}, ${snapshotText(note)}`;
 }
 
 /** If the best member has no room for it, the next one is tried. */

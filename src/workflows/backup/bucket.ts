@@ -76,7 +76,7 @@ export async function listBackups(
   url?: string,
 ) {
   const local = directory && (await renderInMemory(directory));
-  const s3 = local && s3Of(local.loaded.cluster);
+  const s3 = local && s3Of(local.config.cluster);
 
   const address = url ?? `s3://${s3?.bucket}/${s3?.prefix}`;
   const { name, prefix, file } = parseAddress(address);
@@ -212,8 +212,8 @@ export async function downloadSnapshot(run: Run, directory: ClusterDirectory, ur
   const snapshot = snapshotAt(listing, hasChoice ? await runningInstance(run, directory) : undefined);
   if (!snapshot) throw noSnapshotAt(url);
 
-  const file = await downloadTo(run, directory.space.dir, listing.bucket, snapshot);
-  run.note(`downloaded ${snapshot.url} to ${directory.space.show(file)}`);
+  const file = await downloadTo(run, directory.workspace.dir, listing.bucket, snapshot);
+  run.note(`downloaded ${snapshot.url} to ${directory.workspace.show(file)}`);
   return file;
 }
 

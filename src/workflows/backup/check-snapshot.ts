@@ -98,16 +98,16 @@ export interface CheckedSnapshot {
  * @throws BootstrapError with what is wrong
  */
 export function checkSnapshot(run: Run, own: RenderedCluster, file: string, shown: string): Promise<CheckedSnapshot> {
-  const { space, loaded, rendered } = own;
+  const { workspace, config, rendered } = own;
   return run.step('checking the snapshot', async () => {
-    const snapshot = await readSnapshotFile(file, shown, space.ageIdentities);
+    const snapshot = await readSnapshotFile(file, shown, workspace.ageIdentities);
     const contents = await objectsIn(snapshot, shown);
     const newer = rejectOtherSnapshot(own, file, snapshot.sha256, contents);
 
     const providersByResource = rendered.identities.encryption?.providers ?? new Map();
-    const unread = await unreadable(loaded.cluster, rendered, snapshot, [providersByResource]);
+    const unread = await unreadable(config.cluster, rendered, snapshot, [providersByResource]);
     // enables the old keys in an in-memory copy of `pki/`, only because that throws if one is missing
-    await readAlso(inMemory(openPkiStore(space.dir)), unread);
+    await readAlso(inMemory(openPkiStore(workspace.dir)), unread);
     return { file, snapshot, contents, unread, newer };
   });
 }
@@ -126,13 +126,13 @@ async function rejectIfEmpty(reading: Promise<SnapshotContents>, shown: string):
 
 /** Like `rejectOtherCluster`, for commands that accept no snapshot of an unknown cluster. */
 export function rejectOtherSnapshot(own: RenderedCluster, file: string, sha256: string, contents: SnapshotContents) {
-  const note = noteOf(own.space.dir, file, sha256);
+  const note = noteOf(own.workspace.dir, file, sha256);
   return rejectOtherCluster(own, contents, note, 'never', originOf(file, note)?.clusterId);
 }
 
 interface OwnCluster {
   readonly rendered: { readonly trust: DirectoryTrust };
-  readonly loaded: { readonly cluster: { readonly controlPlaneNodes: readonly { readonly name: string }[] } };
+  readonly config: { readonly cluster: { readonly controlPlaneNodes: readonly { readonly name: string }[] } };
 }
 
 /**
@@ -143,7 +143,7 @@ interface OwnCluster {
  * @throws BootstrapError `refused` if the snapshot belongs to another cluster, needs newer keys, or its cluster is unknown
  */
 export function rejectOtherCluster(
-  { rendered: { trust }, loaded }: OwnCluster,
+  { rendered: { trust }, config }: OwnCluster,
   { identity, values }: Pick<SnapshotContents, 'identity' | 'values'>,
   note: Pick<SnapshotNote, 'generation' | 'time'> | undefined,
   acceptsUnknown: boolean | 'never',
@@ -174,7 +174,7 @@ export function rejectOtherCluster(
   const nodesInSnapshot = [...values.keys()].flatMap(
     (key) => /\/pods\/kube-system\/kube-apiserver-(.+)$/.exec(key)?.[1] ?? [],
   );
-  const names = [...new Set([...loaded.cluster.controlPlaneNodes.map(({ name }) => name), ...nodesInSnapshot])];
+  const names = [...new Set([...config.cluster.controlPlaneNodes.map(({ name }) => name), ...nodesInSnapshot])];
   if (hasOnlyOtherNodes(inSnapshot, trust, names)) return inSnapshot;
 
   const message = 'the snapshot has newer CAs or keys than this cluster directory, which is out of date';

@@ -31,13 +31,13 @@ interface Entry {
 }
 
 /** The cluster file, then the files that it uses. Secrets of bootstrap and files outside of the directory are left out. */
-export function ownFiles(space: Workspace, cluster: Cluster, maxBytes: number): readonly TarFile[] {
+export function ownFiles(workspace: Workspace, cluster: Cluster, maxBytes: number): readonly TarFile[] {
   // a chart with a .sha256 file was downloaded, and can be downloaded again
-  const below = entriesBelow(space.dir, [...FOLDERS, 'charts']).filter(({ path }) => !existsSync(`${path}.sha256`));
-  const entries = [...below, ...namedEntries(space, cluster), ...profileEntries(space, cluster)].filter(
-    ({ name, path }) => isOwn(name) && isOwnIn(space.dir, path) && statSync(path).size < maxBytes,
+  const below = entriesBelow(workspace.dir, [...FOLDERS, 'charts']).filter(({ path }) => !existsSync(`${path}.sha256`));
+  const entries = [...below, ...namedEntries(workspace, cluster), ...profileEntries(workspace, cluster)].filter(
+    ({ name, path }) => isOwn(name) && isOwnIn(workspace.dir, path) && statSync(path).size < maxBytes,
   );
-  return readWithClusterFile(space, entries);
+  return readWithClusterFile(workspace, entries);
 }
 
 /**
@@ -45,8 +45,8 @@ export function ownFiles(space: Workspace, cluster: Cluster, maxBytes: number): 
  * stored as if they were in the cluster directory.
  * @returns `missing`: the files that a recovery would need, but that cannot be part of it
  */
-export function backupFiles(space: Workspace, cluster: Cluster, maxBytes: number) {
-  const { dir, trusted, show } = space;
+export function backupFiles(workspace: Workspace, cluster: Cluster, maxBytes: number) {
+  const { dir, trusted, show } = workspace;
   const common = commonDir(dir);
 
   // a symbolic link, for example from a pull request, must not add an arbitrary file of this machine to the backup
@@ -65,12 +65,12 @@ export function backupFiles(space: Workspace, cluster: Cluster, maxBytes: number
     return !isUsed && existsSync(join(dir, folder, `${profile}.yaml`));
   };
 
-  const ofProfiles = profileEntries(space, cluster);
+  const ofProfiles = profileEntries(workspace, cluster);
   const all = [
     ...(common ? entriesBelow(common, FOLDERS).filter((entry) => !isOfShadowedProfile(entry)) : []),
     // the record of undelivered certificates changes after the upload of a renewal, and a recovery installs all certificates
     ...entriesBelow(dir, [...FOLDERS, 'charts', 'pki']).filter(({ name }) => name !== join('pki', UNDELIVERED)),
-    ...namedEntries(space, cluster),
+    ...namedEntries(workspace, cluster),
     ...ofProfiles,
   ];
 
@@ -79,8 +79,8 @@ export function backupFiles(space: Workspace, cluster: Cluster, maxBytes: number
   const kept = new Set(all.filter((entry) => mayKeep(entry) && statSync(entry.path).size < maxBytes));
   const names = new Set([CLUSTER_FILE, ...[...kept].map(({ name }) => name)]);
   const missing = all.filter(({ name, isOptional }: NamedEntry) => !names.has(name) && !isOptional);
-  const files = readWithClusterFile(space, [...kept], (entry, content) =>
-    withPathsInCopy(space, cluster, entry, content),
+  const files = readWithClusterFile(workspace, [...kept], (entry, content) =>
+    withPathsInCopy(workspace, cluster, entry, content),
   );
   return { files, missing: [...new Set(missing.map(({ path }) => show(path)))] };
 }
@@ -104,8 +104,8 @@ function readWithClusterFile(
 
 const isFile = (path: string): boolean => existsSync(path) && statSync(path).isFile();
 
-const profileEntries = (space: Workspace, cluster: Cluster): readonly Entry[] =>
-  filesOfProfiles(space, cluster).filter(({ path }) => isFile(path) && !existsSync(`${path}.age`));
+const profileEntries = (workspace: Workspace, cluster: Cluster): readonly Entry[] =>
+  filesOfProfiles(workspace, cluster).filter(({ path }) => isFile(path) && !existsSync(`${path}.age`));
 
 /** The files in these folders, following symbolic links. A file next to its `.age` file is a decrypted copy, and is left out. */
 function entriesBelow(dir: string, folders: readonly string[], ancestors: readonly string[] = []): readonly Entry[] {

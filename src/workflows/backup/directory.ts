@@ -29,8 +29,8 @@ const MISSING = '.missing';
  * An encrypted copy of the cluster directory.
  * @returns also the files that it lacks, as text
  */
-export async function packDirectory(space: Workspace, cluster: Cluster, recipients: readonly string[]) {
-  const { files, missing: names } = backupFiles(space, cluster, MAX_BYTES);
+export async function packDirectory(workspace: Workspace, cluster: Cluster, recipients: readonly string[]) {
+  const { files, missing: names } = backupFiles(workspace, cluster, MAX_BYTES);
   const missing = names.join(', ');
   const tar = await packFiles(missing ? [...files, { path: MISSING, content: Buffer.from(missing) }] : files);
 

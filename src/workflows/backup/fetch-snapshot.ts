@@ -26,26 +26,30 @@ export function parseNodePath(source: string): { readonly node: string; readonly
  * @param source `s3://…`, `NODE:/PATH`, or a local file, which is not copied
  * @returns its path
  */
-export async function fetchSnapshot(run: Run, { space, loaded }: ClusterDirectory, source: string): Promise<string> {
-  if (isS3Url(source)) return downloadSnapshot(run, { space, loaded }, source);
+export async function fetchSnapshot(
+  run: Run,
+  { workspace, config }: ClusterDirectory,
+  source: string,
+): Promise<string> {
+  if (isS3Url(source)) return downloadSnapshot(run, { workspace, config }, source);
   const place = parseNodePath(source);
   if (!place) return resolve(source);
 
-  const machines = new Set([nodeNamed(loaded.cluster, place.node).name]);
-  const file = await withCluster(run, { space, loaded, machines, needed: machines }, async (opened) => {
+  const machines = new Set([nodeNamed(config.cluster, place.node).name]);
+  const file = await withCluster(run, { workspace, config, machines, needed: machines }, async (opened) => {
     const [holder] = opened.connections.controlPlane;
     if (!holder) throw new BootstrapError('usage', `${place.node} is not a control-plane node`);
     const copy = place.path.endsWith(DATABASE) ? copyDatabase : copySnapshot;
     return run.step(`copying it from ${place.node}`, () => copy(opened, holder, place.path));
   });
 
-  run.note(`copied ${source} to ${space.show(file)}`);
+  run.note(`copied ${source} to ${workspace.show(file)}`);
   return file;
 }
 
 const fileNamed = (dir: string, name: string): string => join(dir, SNAPSHOT_FOLDERS[0], name + snapshotEnding(dir));
 
-async function copySnapshot({ space: { dir } }: ConnectedCluster, { agent }: ManagedNode, path: string) {
+async function copySnapshot({ workspace: { dir } }: ConnectedCluster, { agent }: ManagedNode, path: string) {
   const file = fileNamed(dir, basename(path).replace(/\.db$/, ''));
   await writeSnapshot(dir, file, async (take) => {
     for await (const piece of agent.giveSnapshot(path)) await take(piece);
@@ -54,15 +58,15 @@ async function copySnapshot({ space: { dir } }: ConnectedCluster, { agent }: Man
 }
 
 /** Copies the database of a member as a snapshot, by appending its SHA-256 unless `readDatabase` already returns a snapshot. */
-async function copyDatabase({ space, rendered, connections }: ConnectedCluster, node: ManagedNode, path: string) {
+async function copyDatabase({ workspace, rendered, connections }: ConnectedCluster, node: ManagedNode, path: string) {
   const instance = (await instanceOn([node])) ?? '';
   const origin = originText({ clusterId: clusterIdOf(rendered), instance });
-  const file = fileNamed(space.dir, `${node.name}-database-${origin}-${timeInName(Date.now())}`);
+  const file = fileNamed(workspace.dir, `${node.name}-database-${origin}-${timeInName(Date.now())}`);
 
   await refreshAll(connections);
   try {
     await readDatabase(connections, node, path, (produce, isSnapshot) =>
-      writeSnapshot(space.dir, file, async (take) => {
+      writeSnapshot(workspace.dir, file, async (take) => {
         const hash = createHash('sha256');
         await produce(async (piece) => {
           await take(piece);

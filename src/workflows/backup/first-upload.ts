@@ -34,8 +34,8 @@ export async function instanceThroughApi(api: ObjectApi, isFirst: boolean): Prom
  * @returns what a node needs for its own uploads; undefined without a bucket
  */
 export async function prepareUploads(run: Run, source: BackupSource, instance: Instance) {
-  const { space, loaded, rendered } = source;
-  const { cluster } = loaded;
+  const { workspace, config, rendered } = source;
+  const { cluster } = config;
   const s3 = s3Of(cluster);
   const keys = rendered.identities.bucket;
   if (!s3) return undefined;
@@ -59,7 +59,7 @@ export async function prepareUploads(run: Run, source: BackupSource, instance: I
     settings['COPY_ERROR'] = errorText(error);
   }
 
-  const installer = () => Buffer.from(readScript(join(space.packageDir, 'templates/node/packages.sh')));
+  const installer = () => Buffer.from(readScript(join(workspace.packageDir, 'templates/node/packages.sh')));
   const programs = cluster.packages && !cluster.bundle ? [{ path: 'packages.sh', content: installer() }] : [];
   const mark = markObject(source);
   return (node: string): UpkeepExtras => {

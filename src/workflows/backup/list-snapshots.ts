@@ -26,7 +26,7 @@ export type ListedSnapshot = {
 
 /** The snapshots in the cluster directory, on the nodes and in the bucket, oldest first, and the places that could not be read. */
 export async function listSnapshots(run: Reading, own: ClusterDirectory, connected?: Connections) {
-  const { cluster } = own.loaded;
+  const { cluster } = own.config;
   const backup = cluster.etcd.kind === 'local' ? cluster.etcd.backup : undefined;
 
   const failures: BootstrapError[] = [];
@@ -49,7 +49,7 @@ export async function listSnapshots(run: Reading, own: ClusterDirectory, connect
     if (backup) return withCluster(run, own, ({ connections }) => listOnNodes(connections));
 
     // without scheduled snapshots, the list must also work for users without SSH
-    if (cluster.etcd.kind !== 'local' || !mayHaveMachines(own.space)) return [];
+    if (cluster.etcd.kind !== 'local' || !mayHaveMachines(own.workspace)) return [];
     const listing = withCluster(run, own, ({ connections }) => listOnNodes(connections));
     return (await listing.catch(unlessRejected)) ?? [];
   };
@@ -63,12 +63,12 @@ export async function listSnapshots(run: Reading, own: ClusterDirectory, connect
   return { snapshots, failures };
 }
 
-function listInDirectory({ space }: ClusterDirectory): readonly ListedSnapshot[] {
-  return snapshotsIn(space.dir).map((file) => {
+function listInDirectory({ workspace }: ClusterDirectory): readonly ListedSnapshot[] {
+  return snapshotsIn(workspace.dir).map((file) => {
     const note = readNote(file);
     const time = note?.time ?? takenAt(file);
     const instance = originOf(file, note)?.instance ?? '';
-    return { time, bytes: statSync(file).size, place: 'directory', source: space.show(file), instance };
+    return { time, bytes: statSync(file).size, place: 'directory', source: workspace.show(file), instance };
   });
 }
 

@@ -22,17 +22,17 @@ function nameInCopy({ dir }: Workspace, layers: readonly Layer[], layer: Layer):
 }
 
 /** The files of the profiles that are loaded by path, with their names in a copy of the cluster directory. */
-export function filesOfProfiles(space: Workspace, { layers }: Cluster) {
+export function filesOfProfiles(workspace: Workspace, { layers }: Cluster) {
   return layers
     .filter(({ isByPath }) => isByPath)
     .flatMap((layer) => {
-      const [folder] = templateFolders(space, [layer]).filter(({ isConfined }) => isConfined);
+      const [folder] = templateFolders(workspace, [layer]).filter(({ isConfined }) => isConfined);
       const templates = folder
-        ? templateFiles(space, folder, /./).filter(({ path }) => mayRead(space, folder, path))
+        ? templateFiles(workspace, folder, /./).filter(({ path }) => mayRead(workspace, folder, path))
         : [];
       const files = [layer, layer.schema ?? [], layer.template ?? [], templates].flat();
 
-      const place = dirname(nameInCopy(space, layers, layer));
+      const place = dirname(nameInCopy(workspace, layers, layer));
       return files.map(({ path }) => ({ name: join(place, relative(layer.folder.path, path)), path }));
     });
 }
@@ -42,12 +42,12 @@ export function filesOfProfiles(space: Workspace, { layers }: Cluster) {
  * @param file a file of the copy; only the cluster file and its profiles are changed
  */
 export function withPathsInCopy(
-  space: Workspace,
+  workspace: Workspace,
   { layers }: Cluster,
   file: { readonly name: string; readonly path: string },
   content: Buffer,
 ): Buffer {
-  const isClusterFile = file.path === space.clusterFile;
+  const isClusterFile = file.path === workspace.clusterFile;
   if (!isClusterFile && !layers.some(({ path }) => path === file.path)) return content;
 
   const text = textOf(content, file.name);
@@ -58,17 +58,21 @@ export function withPathsInCopy(
   // from the end, so that the other offsets stay valid
   for (const request of requestsIn(list, file.path).toReversed()) {
     const range = request.at?.kind === 'scalar' ? request.at.range : undefined;
-    const target = isProfilePath(request.name, space.profileFolders) && layerFor(space, layers, request);
+    const target = isProfilePath(request.name, workspace.profileFolders) && layerFor(workspace, layers, request);
     if (!range || !target) continue;
 
-    const path = pathFrom(join('/', dirname(file.name)), join('/', nameInCopy(space, layers, target)));
+    const path = pathFrom(join('/', dirname(file.name)), join('/', nameInCopy(workspace, layers, target)));
     if (path !== request.name) changed = changed.slice(0, range[0]) + JSON.stringify(path) + changed.slice(range[1]);
   }
   return changed === text ? content : Buffer.from(changed);
 }
 
 /** Undefined if `--profile` has replaced the list. */
-function layerFor(space: Workspace, layers: readonly Layer[], request: Profile['extends'][number]): Layer | undefined {
-  const found = unlessInvalid(() => findProfile(request, space));
+function layerFor(
+  workspace: Workspace,
+  layers: readonly Layer[],
+  request: Profile['extends'][number],
+): Layer | undefined {
+  const found = unlessInvalid(() => findProfile(request, workspace));
   return found && layers.find(({ path }) => path === found.path);
 }

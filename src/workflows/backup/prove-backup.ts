@@ -69,7 +69,7 @@ async function proveSnapshotWithDirectory(
 ): Promise<ProvenBackup> {
   const copy = directoryFor(listing, snapshot);
   await makeDirectory(dir, 0o700);
-  const missing = await downloadDirectory(run, open.workspaceFor(dir), listing, copy);
+  const missing = await downloadDirectory(run, open.workspace(dir), listing, copy);
   run.note(`checking ${snapshot.url} with ${copy.url}`);
   if (missing) throw incompleteError(copy.url, missing);
 
@@ -82,11 +82,11 @@ async function proveSnapshotWithDirectory(
 }
 
 /** @throws BootstrapError if the directory lacks keys, addons or values of charts */
-export function rejectIncomplete({ loaded, rendered }: RenderedCluster, shown: string): void {
+export function rejectIncomplete({ config, rendered }: RenderedCluster, shown: string): void {
   // `unsaved` lists the files that rendering would have to create or update
   if (rendered.unsaved.length)
     throw incompleteError(shown, `keys, or has other ones than it has recorded (${listed(rendered.unsaved, 5)})`);
-  rejectLocked(loaded);
+  rejectLocked(config);
 }
 
 const incompleteError = (shown: string, what: string) =>

@@ -73,9 +73,9 @@ interface SnapshotAccess {
 export const timeInName = (now: number): string => isoSeconds(now).replaceAll(':', '');
 
 /** `NAME-TIME.db` in the cluster directory, with the suffix `.age` if snapshots are encrypted there. */
-export function snapshotFile({ space, loaded: { cluster } }: ClusterDirectory, folder = FOLDER): string {
+export function snapshotFile({ workspace, config: { cluster } }: ClusterDirectory, folder = FOLDER): string {
   const name = `${cluster.name.replace(/[^\w.-]/g, '_')}-${timeInName(Date.now())}`;
-  return join(space.dir, folder, name + snapshotEnding(space.dir));
+  return join(workspace.dir, folder, name + snapshotEnding(workspace.dir));
 }
 
 export const snapshotEnding = (dir: string): string => (isEncrypted(join(dir, 'pki')) ? `.db${AGE_SUFFIX}` : '.db');
@@ -132,9 +132,9 @@ export async function saveSnapshot(
 }
 
 /** The members from which a snapshot can be read over SSH. */
-export async function reportsOverSsh({ loaded, connections }: SnapshotInput): Promise<readonly MemberReport[]> {
+export async function reportsOverSsh({ config, connections }: SnapshotInput): Promise<readonly MemberReport[]> {
   await refreshAll(connections);
-  const names = loaded.cluster.controlPlaneNodes.map(({ name }) => name);
+  const names = config.cluster.controlPlaneNodes.map(({ name }) => name);
   const reports = await etcdReports(names, connections.nodeClients, 'answers');
   return reports.filter(({ node }) => connections.nodeClients.has(node));
 }
@@ -177,8 +177,8 @@ async function downloadSnapshot(
   access: SnapshotAccess,
   file: string,
 ): Promise<SnapshotNote> {
-  const { loaded, rendered } = input;
-  const { cluster } = loaded;
+  const { config, rendered } = input;
+  const { cluster } = config;
 
   const source = sourceOf(await access.reports());
   if (!source.serves) run.warn('etcd has no quorum: the snapshot is from one member, and may lack the latest changes');
@@ -200,10 +200,10 @@ async function downloadSnapshot(
     };
     return readSnapshot(etcd, onPiece, { seconds: PIECE_SECONDS, signal });
   };
-  await writeSnapshot(input.space.dir, file, download);
+  await writeSnapshot(input.workspace.dir, file, download);
 
   const sha256 = hash.digest('hex');
-  const read = () => readDecrypted(file, input.space.ageIdentities);
+  const read = () => readDecrypted(file, input.workspace.ageIdentities);
   const verification = await access.verify(node, { read, size: bytes, sha256 });
 
   const { identities, trust } = rendered;

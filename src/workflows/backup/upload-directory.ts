@@ -49,7 +49,7 @@ export async function recordsOn(
   return new Map(found);
 }
 
-export interface BackupSource extends Pick<RenderedCluster, 'space' | 'loaded'> {
+export interface BackupSource extends Pick<RenderedCluster, 'workspace' | 'config'> {
   readonly rendered: Pick<RenderedCluster['rendered'], 'identities' | 'trust'>;
 }
 
@@ -60,18 +60,22 @@ export const testObject = (node: string) => ({
 });
 
 /** The object whose name depends only on the cluster directory and its last reset. */
-export function markObject({ space, rendered }: BackupSource) {
-  const lastReset = readLastReset(openPlainStore(space.dir))?.replaceAll(':', '');
+export function markObject({ workspace, rendered }: BackupSource) {
+  const lastReset = readLastReset(openPlainStore(workspace.dir))?.replaceAll(':', '');
   const name = ['test/cluster', clusterIdOf(rendered), lastReset].filter(Boolean).join('-');
   return { name, content: Buffer.from('A cluster keeps its backups here.\n') };
 }
 
 /** @returns `files`: each `path` is the suffix that is appended to `name` in the bucket. `copy`: what the nodes record */
-export async function copyDirectory({ space, loaded, rendered }: BackupSource, instance: Instance, time: number) {
-  const { archive, missing } = await packDirectory(space, loaded.cluster, rendered.identities.bucket?.recipients ?? []);
+export async function copyDirectory({ workspace, config, rendered }: BackupSource, instance: Instance, time: number) {
+  const { archive, missing } = await packDirectory(
+    workspace,
+    config.cluster,
+    rendered.identities.bucket?.recipients ?? [],
+  );
   const name = `directory-${originText({ clusterId: clusterIdOf(rendered), instance })}-${timeInName(time)}`;
 
-  const identity = join(space.dir, 'pki', OWN_IDENTITY);
+  const identity = join(workspace.dir, 'pki', OWN_IDENTITY);
   const files: TarFile[] = [];
   if (existsSync(identity)) files.push({ path: 'identity.age', content: readFileSync(identity) });
   files.push({ path: 'tar.gz.age', content: archive });
@@ -110,7 +114,7 @@ export async function uploadDirectory(
       : 'the nodes repeat it every five minutes, and upload no snapshots before it';
     run.warn([`the cluster directory was not uploaded: ${problem}`, ...unrecorded].join('\n  '), hint);
   }
-  warnOfIncompleteCopy(run, source.loaded.cluster, copy.missing);
+  warnOfIncompleteCopy(run, source.config.cluster, copy.missing);
 }
 
 /**

@@ -110,7 +110,7 @@ export function inspectThroughApi(
   trust: ClusterTrust,
 ): Promise<SeenOnNodes> {
   return withReader(run, input, async ({ api, isReader, place, view, fileSets }) => {
-    const controlPlane = input.loaded.cluster.controlPlaneNodes.map(({ name }) => name);
+    const controlPlane = input.config.cluster.controlPlaneNodes.map(({ name }) => name);
     const presented = await servedThroughApi(place, controlPlane, run.signal);
     const nodes = fileSets
       .filter(({ node }) => names.includes(node))
@@ -122,7 +122,7 @@ export function inspectThroughApi(
       }));
     const removedInApi = isReader
       ? []
-      : await findRemovedInApi(api, input.loaded.cluster, trust).catch(ignoreProbeError);
+      : await findRemovedInApi(api, input.config.cluster, trust).catch(ignoreProbeError);
     return { nodes, removedInApi, digests: new Map() };
   });
 }

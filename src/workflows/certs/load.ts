@@ -41,13 +41,13 @@ export interface CertifiableCluster extends CheckedCluster {
  * @throws BootstrapError `cluster-file` if errors affect the identities of the nodes, the keys, or the connections to
  *   the nodes
  */
-export async function loadForCertificates(space: Workspace, options: ClusterOptions): Promise<CertifiableCluster> {
-  const unchecked = await loadUnchecked(space, options);
+export async function loadForCertificates(workspace: Workspace, options: ClusterOptions): Promise<CertifiableCluster> {
+  const unchecked = await loadUnchecked(workspace, options);
   const { cluster, input, addons, charts, renderCharts, prunes } = unchecked;
-  const store = openPkiStore(space.dir);
+  const store = openPkiStore(workspace.dir);
   const hasCaKey = store.read('ca.key') !== undefined;
   // a renewal renders the settings of a running cluster again, but no edit that needs an exception
-  const isKept = () => options.allowsUnsafeSettings || inputState(space, input) !== 'edited';
+  const isKept = () => options.allowsUnsafeSettings || inputState(workspace, input) !== 'edited';
   const judge = (diagnostics: readonly Diagnostic[]) =>
     diagnostics.some(({ unsafe }) => unsafe)
       ? judgeSettings(cluster, diagnostics, isKept() ? 'warning' : 'error')
@@ -62,14 +62,16 @@ export async function loadForCertificates(space: Workspace, options: ClusterOpti
 
   // only errors in the cluster's own files can prevent a renewal, not those in the shared templates of `common/`
   const failing = foundErrors.length ? failingTemplates(unchecked.context, check) : new Map<Template, Diagnostic[]>();
-  const commonErrors = [...failing].filter(([{ file }]) => !isOwnTemplate(space, file)).flatMap(([, errors]) => errors);
+  const commonErrors = [...failing]
+    .filter(([{ file }]) => !isOwnTemplate(workspace, file))
+    .flatMap(([, errors]) => errors);
   const brokenTemplates = unchecked.broken.filter(({ kind }) => kind === 'template');
   const ownErrors = [
     ...foundErrors.filter((diagnostic) => !diagnostic.unsafe && !includes(commonErrors, diagnostic)),
     ...diagnosticsIn(brokenTemplates),
   ];
-  if (ownErrors.length && affectsCertificates(space, unchecked))
-    throw clusterFileError(space.show(space.clusterFile), uniqueDiagnostics([...found, ...ownErrors]));
+  if (ownErrors.length && affectsCertificates(workspace, unchecked))
+    throw clusterFileError(workspace.show(workspace.clusterFile), uniqueDiagnostics([...found, ...ownErrors]));
 
   // any remaining error limits rendering to certificates
   const brokenFiles = unchecked.broken.filter(({ changesFiles }) => changesFiles);
@@ -102,11 +104,11 @@ export async function loadForCertificates(space: Workspace, options: ClusterOpti
 }
 
 /** Adds warnings about `addons/`, and about the files that a renewal does not update. */
-export function forRenewal(loaded: CertifiableCluster): CertifiableCluster {
+export function forRenewal(config: CertifiableCluster): CertifiableCluster {
   const consequence = 'only certificates and keys are updated, because other files cannot be rendered';
   const hint = 'fix the errors that `bootstrap config validate` lists';
-  const skipped = loaded.context.onlyCertificates ? [warningAt(undefined, consequence, hint)] : [];
-  return { ...loaded, warnings: [...loaded.warnings, ...asWarnings(addonProblems(loaded)), ...skipped] };
+  const skipped = config.context.onlyCertificates ? [warningAt(undefined, consequence, hint)] : [];
+  return { ...config, warnings: [...config.warnings, ...asWarnings(addonProblems(config)), ...skipped] };
 }
 
 function addonProblems({ addons }: CheckedCluster): readonly Diagnostic[] {
@@ -124,8 +126,8 @@ const errorsIn = (diagnostics: readonly Diagnostic[]) => diagnostics.filter(({ s
 const includes = (diagnostics: readonly Diagnostic[], diagnostic: Diagnostic): boolean =>
   diagnostics.some((each) => describeDiagnostic(each) === describeDiagnostic(diagnostic));
 
-const isOwnTemplate = (space: Workspace, file: string): boolean =>
-  ['templates', 'profiles'].some((folder) => file.startsWith(`${space.show(`${space.dir}/${folder}`)}/`));
+const isOwnTemplate = (workspace: Workspace, file: string): boolean =>
+  ['templates', 'profiles'].some((folder) => file.startsWith(`${workspace.show(`${workspace.dir}/${folder}`)}/`));
 
 /** The user's templates that cause errors, with these errors. Each is checked alone, against the built-in ones. */
 function failingTemplates(context: RenderContext, check: (context: RenderContext) => readonly Diagnostic[]) {
@@ -149,19 +151,19 @@ function withoutTemplates(context: RenderContext, dropped: readonly Template[]):
 }
 
 /** Whether the errors in the cluster file could lead to wrong certificates, or there are no certificates yet. */
-function affectsCertificates(space: Workspace, { cluster, diagnostics, omitted }: UncheckedCluster): boolean {
+function affectsCertificates(workspace: Workspace, { cluster, diagnostics, omitted }: UncheckedCluster): boolean {
   const paths = errorsIn(diagnostics).map(({ at }) => at?.path ?? '');
   const isSetting = (path: string) => effectOnCertificates(path) === 'none';
   // `omitted` has the paths of invalid fields that were left out to load the cluster
   if (paths.some((path) => effectOnCertificates(path) === 'keys') || !omitted.every(isSetting)) return true;
 
-  const store = openPkiStore(space.dir);
+  const store = openPkiStore(workspace.dir);
   if (!store.read('ca.crt')) return true;
   if (!omitted.length && paths.every(isSetting)) return false;
 
   // if the existing certificates still match, the values with errors were not changed, or are not part of any
   // certificate
-  const { certificates } = listPki(inventoryOf(space, cluster), store, { now: new Date() });
+  const { certificates } = listPki(inventoryOf(workspace, cluster), store, { now: new Date() });
   return certificates.some(isMismatchedLeaf);
 }
 
@@ -171,8 +173,8 @@ const isMismatchedLeaf = ({ kind, problems }: ListedCertificate): boolean => kin
  * Loads a cluster and decrypts its keys, to renew certificates: errors that do not affect certificates are warnings.
  * @throws BootstrapError with errors in the identities of the nodes, or if encrypted keys cannot be decrypted
  */
-export async function loadForRenewal(caller: KeyReader, space: Workspace, options: ClusterOptions) {
-  const found = withRenderedFiles(space, forRenewal(await loadForCertificates(space, options)));
-  await unlockFor(caller, space, found.cluster);
+export async function loadForRenewal(caller: KeyReader, workspace: Workspace, options: ClusterOptions) {
+  const found = withRenderedFiles(workspace, forRenewal(await loadForCertificates(workspace, options)));
+  await unlockFor(caller, workspace, found.cluster);
   return { ...found, context: { ...found.context, isRenewal: true } };
 }

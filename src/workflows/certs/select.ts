@@ -25,19 +25,19 @@ interface SelectionOptions {
  * @throws BootstrapError `usage`
  */
 export function selectRenewal(
-  { space, loaded }: ClusterDirectory,
+  { workspace, config }: ClusterDirectory,
   given: readonly string[],
   options: SelectionOptions,
 ): RenewalSelection {
   const names = given.includes('all') ? [] : given;
-  const inventory = inventoryOf(space, loaded.cluster);
+  const inventory = inventoryOf(workspace, config.cluster);
   const renewal: Renewal = {
-    paths: new Set(chosenLeaves(loaded.cluster, inventory, names, options.node).map(({ path }) => path)),
+    paths: new Set(chosenLeaves(config.cluster, inventory, names, options.node).map(({ path }) => path)),
     named: names.length > 0,
     within: expiresWithin(options.expiresWithin, inventory),
     keepKeys: options.keepKeys === true,
   };
-  return { space, loaded, inventory, renewal };
+  return { workspace, config, inventory, renewal };
 }
 
 /**

@@ -53,9 +53,9 @@ const MAX_WORKERS_TO_CHECK = 50;
 
 /** For `--frozen`: takes certificates from the nodes if they are newer than those in the cluster directory. */
 export async function withNewerCertificates(opened: ConnectedCluster): Promise<ConnectedCluster> {
-  const { space, cluster, connections } = opened;
+  const { workspace, cluster, connections } = opened;
   const nodes = [...connections.controlPlane, ...connections.workers];
-  const certificates = await newerCertificates(cluster, nodes, openPkiStore(space.dir));
+  const certificates = await newerCertificates(cluster, nodes, openPkiStore(workspace.dir));
   if (!certificates.length) return opened;
 
   const renderWith: ConnectedCluster['renderWith'] = (known) => opened.renderWith({ certificates, ...known });

@@ -37,7 +37,7 @@ type Work<T> = (etcd: OpenedEtcd) => Promise<T>;
  * @throws BootstrapError with an external etcd
  */
 export function withEtcd<T>(run: Run, request: ClusterDirectory & EtcdUse, work: Work<T>): Promise<T> {
-  const { cluster } = request.loaded;
+  const { cluster } = request.config;
   if (cluster.etcd.kind === 'external' || !cluster.controlPlaneNodes.length)
     throw new BootstrapError('usage', 'no etcd runs on the nodes of this cluster', {
       hint: 'manage an external etcd with `etcdctl --endpoints=…`',

@@ -63,7 +63,7 @@ export function onOneNode<T>(
   name: string | undefined,
   work: (own: OneNode) => Promise<T>,
 ): Promise<T> {
-  const { cluster } = directory.loaded;
+  const { cluster } = directory.config;
   if (cluster.etcd.kind === 'external')
     throw new BootstrapError('usage', 'the etcd of this cluster is external, so its nodes cannot open snapshots');
   if (name !== undefined && nodeNamed(cluster, name).role !== 'control-plane')
@@ -105,7 +105,7 @@ export async function withOpenedSnapshot<T>(
     ...(access === 'all' && { organization: 'system:masters' }),
   });
   const { images, files } = await filesFor(own, credentials, access);
-  await run.step(`pulling images on ${name}`, () => ensureImages(run, own.loaded.cluster, node, images));
+  await run.step(`pulling images on ${name}`, () => ensureImages(run, own.config.cluster, node, images));
 
   const id = `open-${randomBytes(6).toString('hex')}`;
   const ended = new AbortController();
@@ -153,7 +153,7 @@ export async function withOpenedSnapshot<T>(
 }
 
 async function filesFor(
-  { space, loaded, rendered, node: { fileSet, name } }: OneNode,
+  { workspace, config, rendered, node: { fileSet, name } }: OneNode,
   { authority, server }: OpenedSnapshot['credentials'],
   access: 'read' | 'all',
 ) {
@@ -168,7 +168,7 @@ async function filesFor(
   const isReader = access === 'read';
   const needsReadableKeys = isReader && !encryptsItself(rendered);
   const encryption = needsReadableKeys
-    ? encryptionConfig(await readableEncryption(loaded.cluster.encryption, openPkiStore(space.dir)))
+    ? encryptionConfig(await readableEncryption(config.cluster.encryption, openPkiStore(workspace.dir)))
     : undefined;
 
   const everything = { apiGroup: '*', namespace: '*', resource: '*', nonResourcePath: '*' };

@@ -24,112 +24,117 @@ interface FileRequest {
 
 interface LoadedDraft {
   readonly draft: Draft;
-  readonly loaded: CheckedCluster;
+  readonly config: CheckedCluster;
 }
 
 /**
  * The cluster file of `init`, which is not written yet. A new cluster gets all protections; one that may already run stays as it is.
  * @throws BootstrapError with all errors in it
  */
-export async function loadClusterFile(space: Workspace, request: FileRequest): Promise<LoadedDraft> {
+export async function loadClusterFile(workspace: Workspace, request: FileRequest): Promise<LoadedDraft> {
   const { source, pkiDir } = request;
-  const keys = pkiDir === undefined ? resolve(space.dir, 'pki') : resolve(pkiDir);
-  const mayBeRunning = hasKeysOfCluster(keys) && (pkiDir !== undefined || mayHaveMachines(space));
+  const keys = pkiDir === undefined ? resolve(workspace.dir, 'pki') : resolve(pkiDir);
+  const mayBeRunning = hasKeysOfCluster(keys) && (pkiDir !== undefined || mayHaveMachines(workspace));
   const earlier = mayBeRunning && ['options', 'kubeadm'].includes(source.kind) ? earlierVersion(keys) : undefined;
 
-  const first = await draftClusterFile(space, request, earlier?.text);
-  const draft = await unlessWritten(space, source, first, keys);
+  const first = await draftClusterFile(workspace, request, earlier?.text);
+  const draft = await unlessWritten(workspace, source, first, keys);
 
   const isGenerated = draft.file.kind === 'generated';
   const isRunning = draft.origin.kind !== 'created' || (mayBeRunning && (isGenerated || pkiDir !== undefined));
-  const found = { draft, loaded: await loadDraft(space, draft, isRunning) };
+  const found = { draft, config: await loadDraft(workspace, draft, isRunning) };
   // an object is the user's own file, which is written unchanged
   if (!isGenerated || source.kind === 'object') return found;
-  if (!isRunning) return hasExternalCa(keys) ? withoutExtension(space, found) : found;
+  if (!isRunning) return hasExternalCa(keys) ? withoutExtension(workspace, found) : found;
 
-  const notes = [...draft.notes, ...assumedVersionNotes(earlier, found.loaded.cluster.version.text)];
+  const notes = [...draft.notes, ...assumedVersionNotes(earlier, found.config.cluster.version.text)];
   const noted = { ...found, draft: { ...draft, notes } };
   // the file that the API has stored belongs to the user, and is restored unchanged
   const isStored = source.kind === 'running cluster' && !draft.conversion;
-  return isStored ? noted : migrated(space, noted);
+  return isStored ? noted : migrated(workspace, noted);
 }
 
 async function draftClusterFile(
-  space: Workspace,
+  workspace: Workspace,
   { source, dryRun }: FileRequest,
   runningVersion: string | undefined,
 ): Promise<Draft> {
   switch (source.kind) {
     case 'options':
-      return draftFromOptions(space, source.description, runningVersion);
+      return draftFromOptions(workspace, source.description, runningVersion);
     case 'file':
-      return draftFromFile(space, source.description);
+      return draftFromFile(workspace, source.description);
     case 'object':
-      return draftFromObject(space, source.text);
+      return draftFromObject(workspace, source.text);
     case 'kubeadm':
-      return draftFromKubeadm(space, source, runningVersion);
+      return draftFromKubeadm(workspace, source, runningVersion);
     case 'running cluster':
-      return (await import('./from-running-cluster.ts')).draftFromRunningCluster(space, source, dryRun);
+      return (await import('./from-running-cluster.ts')).draftFromRunningCluster(workspace, source, dryRun);
   }
 }
 
 /** A second run of a conversion keeps the file of the first one. */
-function unlessWritten(space: Workspace, source: ClusterSource, draft: Draft, keys: string): Draft | Promise<Draft> {
+function unlessWritten(
+  workspace: Workspace,
+  source: ClusterSource,
+  draft: Draft,
+  keys: string,
+): Draft | Promise<Draft> {
   const isConversion = source.kind === 'kubeadm' || source.kind === 'running cluster';
-  if (!isConversion || !hasClusterFile(space)) return draft;
-  return keepExistingFile(space, draft, source, otherTexts(space, source, draft, keys));
+  if (!isConversion || !hasClusterFile(workspace)) return draft;
+  return keepExistingFile(workspace, draft, source, otherTexts(workspace, source, draft, keys));
 }
 
 /** What an earlier run of the same conversion may have written. */
 async function* otherTexts(
-  space: Workspace,
+  workspace: Workspace,
   source: ClusterSource,
   draft: Draft,
   keys: string,
 ): AsyncGenerator<string> {
   let ofRunning = draft;
   if (source.kind === 'kubeadm') {
-    const { text } = (await draftFromKubeadm(space, source)).file;
+    const { text } = (await draftFromKubeadm(workspace, source)).file;
     yield text;
     yield withEdits({ shown: '', text }, [NO_EXTENSION]);
-    ofRunning = await draftFromKubeadm(space, source, earlierVersion(keys).text);
+    ofRunning = await draftFromKubeadm(workspace, source, earlierVersion(keys).text);
     yield ofRunning.file.text;
   }
 
-  const loaded = await loadDraft(space, ofRunning, true);
-  yield (await migrated(space, { draft: ofRunning, loaded })).draft.file.text;
+  const config = await loadDraft(workspace, ofRunning, true);
+  yield (await migrated(workspace, { draft: ofRunning, config })).draft.file.text;
 }
 
 /** States what the cluster does not have, so that its file can have the new version. */
-async function migrated(space: Workspace, { draft, loaded }: LoadedDraft): Promise<LoadedDraft> {
-  if (loaded.cluster.apiVersion === API_VERSION) return { draft, loaded };
+async function migrated(workspace: Workspace, { draft, config }: LoadedDraft): Promise<LoadedDraft> {
+  if (config.cluster.apiVersion === API_VERSION) return { draft, config };
 
-  const shown = space.show(space.clusterFile);
-  const { text, stated, accepted } = await migrateText(space, { shown, text: draft.file.text }, loaded);
+  const shown = workspace.show(workspace.clusterFile);
+  const { text, stated, accepted } = await migrateText(workspace, { shown, text: draft.file.text }, config);
   const notes = [...draft.notes, ...accepted.map((each) => `accepted in spec.exceptions: ${placedMessage(each)}`)];
   if (stated.length)
     notes.push(
       `the cluster may already run, so ${shown} keeps protections off: ${stated.map(describeEdit).join(', ')}`,
     );
-  return withText(space, { ...draft, notes }, text);
+  return withText(workspace, { ...draft, notes }, text);
 }
 
 const NO_EXTENSION = [['spec', 'pki', 'extendOnNodes'], false] as const;
 
 /** The nodes cannot extend certificates without the keys of all CAs. */
-function withoutExtension(space: Workspace, { draft, loaded }: LoadedDraft): Promise<LoadedDraft> | LoadedDraft {
-  const isDefault = loaded.cluster.addedProtections().some(({ path }) => path.includes('extendOnNodes'));
-  if (!isDefault) return { draft, loaded };
+function withoutExtension(workspace: Workspace, { draft, config }: LoadedDraft): Promise<LoadedDraft> | LoadedDraft {
+  const isDefault = config.cluster.addedProtections().some(({ path }) => path.includes('extendOnNodes'));
+  if (!isDefault) return { draft, config };
   return withText(
-    space,
+    workspace,
     draft,
-    withEdits({ shown: space.show(space.clusterFile), text: draft.file.text }, [NO_EXTENSION]),
+    withEdits({ shown: workspace.show(workspace.clusterFile), text: draft.file.text }, [NO_EXTENSION]),
   );
 }
 
-async function withText(space: Workspace, given: Draft, text: string): Promise<LoadedDraft> {
+async function withText(workspace: Workspace, given: Draft, text: string): Promise<LoadedDraft> {
   const draft = { ...given, file: { ...given.file, text } };
-  return { draft, loaded: await loadDraft(space, draft, true) };
+  return { draft, config: await loadDraft(workspace, draft, true) };
 }
 
 /** CAs may be prepared for a new cluster, but a service-account key usually comes from an existing one. */

@@ -76,37 +76,45 @@ interface Conversion {
  * @param isRunning the file describes a cluster that already runs with these settings
  * @throws BootstrapError with all errors, at the places that the user wrote
  */
-export function loadDraft(space: Workspace, { file, settings }: Draft, isRunning: boolean): Promise<CheckedCluster> {
+export function loadDraft(
+  workspace: Workspace,
+  { file, settings }: Draft,
+  isRunning: boolean,
+): Promise<CheckedCluster> {
   const options = { allowsMissingPins: isRunning, allowsUnsafeSettings: isRunning };
   return withDiagnosticsAsWritten(settings, () => {
-    if (file.kind === 'generated') return loadGenerated(space, file, options);
-    return loadChecked(space, { ...file.overrides, ...options }, { text: file.text });
+    if (file.kind === 'generated') return loadGenerated(workspace, file, options);
+    return loadChecked(workspace, { ...file.overrides, ...options }, { text: file.text });
   });
 }
 
-async function loadGenerated(space: Workspace, file: GeneratedFile, options: ClusterOptions): Promise<CheckedCluster> {
+async function loadGenerated(
+  workspace: Workspace,
+  file: GeneratedFile,
+  options: ClusterOptions,
+): Promise<CheckedCluster> {
   let found: readonly Diagnostic[];
   try {
-    const loaded = await loadChecked(space, options, { text: file.text });
-    if (!file.sourceErrors.length) return loaded;
-    found = loaded.warnings;
+    const config = await loadChecked(workspace, options, { text: file.text });
+    if (!file.sourceErrors.length) return config;
+    found = config.warnings;
   } catch (error) {
     const isAboutFile = error instanceof BootstrapError && error.code === 'cluster-file';
     if (!isAboutFile || !error.diagnostics.length) throw error;
     found = error.diagnostics;
   }
 
-  const diagnostics = uniqueDiagnostics([...file.sourceErrors, ...atTheirSource(space, file, found)]);
+  const diagnostics = uniqueDiagnostics([...file.sourceErrors, ...atTheirSource(workspace, file, found)]);
   throw clusterFileError(file.sourceName, diagnostics);
 }
 
 /** Moves diagnostics from the generated file, which the user has not seen, to the options or files that it was generated from. */
 export function atTheirSource(
-  space: Workspace,
+  workspace: Workspace,
   file: GeneratedFile,
   found: readonly Diagnostic[],
 ): readonly Diagnostic[] {
-  const shown = space.show(space.clusterFile);
+  const shown = workspace.show(workspace.clusterFile);
   let paths: ReadonlyMap<string, string> | undefined;
 
   // a message about a template can mention where its value is set
@@ -134,8 +142,8 @@ function pathsByPlace(tree: Tree): readonly (readonly [place: string, path: stri
 }
 
 /** Writes a generated cluster file, the schema for editors and `.gitignore`. An existing cluster file belongs to the user. */
-export async function saveDraft(space: Workspace, { file }: Draft): Promise<void> {
-  const { dir, clusterFile } = space;
+export async function saveDraft(workspace: Workspace, { file }: Draft): Promise<void> {
+  const { dir, clusterFile } = workspace;
   if (file.kind === 'generated') {
     if (existsSync(clusterFile))
       throw new BootstrapError('locked', `${clusterFile} was created by another process`, { hint: 'run it again' });
@@ -143,6 +151,6 @@ export async function saveDraft(space: Workspace, { file }: Draft): Promise<void
     await writeFileAtomic(clusterFile, file.text, 0o644);
   }
 
-  await writeEditorSchema(space, file.text);
+  await writeEditorSchema(workspace, file.text);
   await writeGitignore(dir);
 }

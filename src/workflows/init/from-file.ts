@@ -29,8 +29,8 @@ export function hasClusterFile({ clusterFile, show }: Workspace): boolean {
  * Reads the existing cluster file.
  * @throws BootstrapError `usage` if the options describe a different cluster
  */
-export function draftFromFile(space: Workspace, description: ClusterDescription): Draft {
-  const { clusterFile, show } = space;
+export function draftFromFile(workspace: Workspace, description: ClusterDescription): Draft {
+  const { clusterFile, show } = workspace;
   const shown = show(clusterFile);
   const text = readTextFile(clusterFile, shown);
   const origin = { kind: 'created' } as const;
@@ -41,7 +41,7 @@ export function draftFromFile(space: Workspace, description: ClusterDescription)
   const difference = findDifference(tree, description);
   if (difference) throw conflict(shown, difference);
 
-  const settings = settingsOf(description, nodesOf(tree, description, shown), space);
+  const settings = settingsOf(description, nodesOf(tree, description, shown), workspace);
   const differing = differingSettings(tree, settings, description);
   // only settings from --nodes may differ, because inventories change, for example the public addresses of machines
   const conflicting = differing.find(({ source }) => !source.startsWith('--nodes '));
@@ -51,7 +51,7 @@ export function draftFromFile(space: Workspace, description: ClusterDescription)
   const unsaved = description.set?.find((each) => !sameJson(toJson(applySet(tree, each)), toJson(tree)));
   if (unsaved) throw conflict(shown, `--set ${unsaved.replace(/=(?![^[]*\]).*/s, '')} does not match it`);
   const profiles = asStrings(at(tree, ['spec', 'profiles']));
-  if (description.profile?.length && !sameJson([...profilesForFile(description.profile, space)], [...profiles]))
+  if (description.profile?.length && !sameJson([...profilesForFile(description.profile, workspace)], [...profiles]))
     throw conflict(
       shown,
       `--profile ${description.profile.join()} does not match its profiles (${profiles.join() || 'none'})`,
@@ -69,14 +69,14 @@ export function draftFromFile(space: Workspace, description: ClusterDescription)
  * @throws BootstrapError `usage` if it is none of them
  */
 export async function keepExistingFile(
-  space: Workspace,
+  workspace: Workspace,
   draft: Draft,
   source: FromKubeadm | FromRunningCluster,
   others: AsyncIterable<string>,
 ): Promise<Draft> {
   const { file, settings } = draft;
-  const shown = space.show(space.clusterFile);
-  const text = readTextFile(space.clusterFile, shown);
+  const shown = workspace.show(workspace.clusterFile);
+  const text = readTextFile(workspace.clusterFile, shown);
   if (file.kind === 'generated' && file.sourceErrors.length)
     throw clusterFileError(file.sourceName, diagnosticsAsWritten(file.sourceErrors, settings));
 

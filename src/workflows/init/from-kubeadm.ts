@@ -16,14 +16,18 @@ import type { ClusterDescription, FromKubeadm } from './source.ts';
  * @throws BootstrapError if it cannot be read
  */
 export function draftFromKubeadm(
-  space: Workspace,
+  workspace: Workspace,
   { file, description }: FromKubeadm,
   defaultVersion?: string,
 ): Promise<Draft> {
-  const settings = clusterWideSettings(space, description);
+  const settings = clusterWideSettings(workspace, description);
   return withDiagnosticsAsWritten(settings, async () => {
     const text = readTextFile(resolve(file), file);
-    const options = { ...kubeadmOptions(space, description, settings), defaultVersion, isNewCluster: !defaultVersion };
+    const options = {
+      ...kubeadmOptions(workspace, description, settings),
+      defaultVersion,
+      isNewCluster: !defaultVersion,
+    };
     const conversion = convertKubeadm({ ...options, file, text });
     const notes = conversion.notCarried.map(notCarriedText);
     return { file: convertedFile(file, conversion), origin: { kind: 'created' }, settings, notes, conversion };
@@ -31,8 +35,8 @@ export function draftFromKubeadm(
 }
 
 /** @throws BootstrapError `usage` for a setting of one node, because the order of the nodes is not known yet */
-export function clusterWideSettings(space: Workspace, description: ClusterDescription): readonly Setting[] {
-  const settings = settingsOf(description, description.machines ?? [], space);
+export function clusterWideSettings(workspace: Workspace, description: ClusterDescription): readonly Setting[] {
+  const settings = settingsOf(description, description.machines ?? [], workspace);
   const ofNode = settings.find(({ path }) => path.startsWith('spec.nodes['));
   if (!ofNode) return settings;
 
@@ -42,12 +46,12 @@ export function clusterWideSettings(space: Workspace, description: ClusterDescri
 }
 
 export function kubeadmOptions(
-  space: Workspace,
+  workspace: Workspace,
   description: ClusterDescription,
   settings: readonly Setting[],
 ): KubeadmOptions {
   const { machines = [], endpoint, name, profile = [] } = description;
-  const profiles = profilesForFile(profile, space);
+  const profiles = profilesForFile(profile, workspace);
   // control-plane nodes have no role
   const extraNodes = machines.filter(({ role }) => role === undefined);
   return { sets: setsOf(settings, description), extraNodes, endpoint, name, profiles };

@@ -29,8 +29,8 @@ export function clusterFileText(content: unknown): string {
 }
 
 /** @throws BootstrapError `usage` if the directory has a cluster file with other content */
-export function draftFromObject(space: Workspace, text: string): Draft {
-  const shown = space.show(space.clusterFile);
+export function draftFromObject(workspace: Workspace, text: string): Draft {
+  const shown = workspace.show(workspace.clusterFile);
   checkNewClusterFile(text, shown);
 
   const origin: Origin = { kind: 'option', text: 'createCluster' };
@@ -38,12 +38,12 @@ export function draftFromObject(space: Workspace, text: string): Draft {
   const [tree] = documents;
   if (!tree) throw new BootstrapError('cluster-file', 'the new cluster file cannot be read', { diagnostics });
 
-  if (!hasClusterFile(space)) {
+  if (!hasClusterFile(workspace)) {
     const file = { kind: 'generated', text, sourceName: 'the new cluster', tree, sourceErrors: [] } as const;
     return { file, origin: { kind: 'created' }, settings: [], notes: [] };
   }
 
-  const draft = draftFromFile(space, {});
+  const draft = draftFromFile(workspace, {});
   const [existing] = readYaml({ file: shown, text: draft.file.text }).documents;
   if (existing && sameJson(toJson(existing), toJson(tree))) return draft;
   throw new BootstrapError('usage', `${shown} already exists, and has other content`, {

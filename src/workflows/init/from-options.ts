@@ -26,9 +26,13 @@ import type { ClusterDescription } from './source.ts';
  * Its file has the old version, which turns nothing on
  * @throws BootstrapError if it would be too large
  */
-export function draftFromOptions(space: Workspace, description: ClusterDescription, runningVersion?: string): Draft {
-  const shown = space.show(space.clusterFile);
-  const text = clusterFileText(space, description, runningVersion);
+export function draftFromOptions(
+  workspace: Workspace,
+  description: ClusterDescription,
+  runningVersion?: string,
+): Draft {
+  const shown = workspace.show(workspace.clusterFile);
+  const text = clusterFileText(workspace, description, runningVersion);
   // the size is checked first, because the next steps would take long for a text that is too large
   checkNewClusterFile(text, shown);
 
@@ -37,9 +41,9 @@ export function draftFromOptions(space: Workspace, description: ClusterDescripti
   // the generated text is valid YAML, so only a size limit can make reading fail
   if (!tree) throw new BootstrapError('cluster-file', `${shown} would be too large`, { hint: 'list fewer workers' });
 
-  const settings = settingsOf(description, description.machines ?? [], space);
+  const settings = settingsOf(description, description.machines ?? [], workspace);
   const givenSets = setsOf(settings, description);
-  const spec = uncheckedSpec(space, givenSets.reduce(applySet, tree));
+  const spec = uncheckedSpec(workspace, givenSets.reduce(applySet, tree));
   const ranges = runningVersion ? {} : chooseRanges(spec);
   const rangeSettings = Object.entries(ranges).map(
     ([field, value]): Setting => ({ source: 'bootstrap init', path: `spec.networking.${field}`, value }),
@@ -57,9 +61,9 @@ export function draftFromOptions(space: Workspace, description: ClusterDescripti
 }
 
 /** The errors in the cluster file that this description would create. */
-export function errorsInDescription(space: Workspace, description: ClusterDescription): readonly Diagnostic[] {
+export function errorsInDescription(workspace: Workspace, description: ClusterDescription): readonly Diagnostic[] {
   try {
-    load(space, {}, { text: draftFromOptions(space, description).file.text });
+    load(workspace, {}, { text: draftFromOptions(workspace, description).file.text });
     return [];
   } catch (error) {
     if (!(error instanceof BootstrapError)) throw error;
@@ -82,13 +86,13 @@ const COMMENTS = {
 
 /** Fields that are undefined are left out. */
 function clusterFileText(
-  space: Workspace,
+  workspace: Workspace,
   description: ClusterDescription,
   runningVersion: string | undefined,
 ): string {
-  const name = description.name ?? nameInFleet(space);
-  const inherited = inheritedSpec(space, description);
-  const spec = specOf(space, description, runningVersion, inherited);
+  const name = description.name ?? nameInFleet(workspace);
+  const inherited = inheritedSpec(workspace, description);
+  const spec = specOf(workspace, description, runningVersion, inherited);
   const document = new Document({
     apiVersion: runningVersion ? OLD_API_VERSION : API_VERSION,
     kind: 'Cluster',
@@ -115,7 +119,7 @@ function clusterFileText(
 
 /** The spec contains the profiles, and the version unless they set it, so that later runs give the same result. */
 function specOf(
-  space: Workspace,
+  workspace: Workspace,
   description: ClusterDescription,
   runningVersion: string | undefined,
   inherited: Tree | undefined,
@@ -129,7 +133,7 @@ function specOf(
   const hasControlPlane = machines.some(({ role }) => role === undefined);
 
   const spec: Record<string, Json | undefined> = {};
-  if (profileNames.length) spec['profiles'] = profilesForFile(profileNames, space);
+  if (profileNames.length) spec['profiles'] = profilesForFile(profileNames, workspace);
   if (!inProfiles('kubernetesVersion')) spec['kubernetesVersion'] = runningVersion ?? DEFAULT_VERSION;
   spec['controlPlaneEndpoint'] = writtenEndpoint(description);
   if (loadBalancer) spec['loadBalancer'] = { type: loadBalancer };

@@ -13,15 +13,24 @@ type ManagedCluster = NonNullable<Awaited<ReturnType<typeof readManagedCluster>>
 type KubeadmCluster = Awaited<ReturnType<typeof readKubeadmCluster>>;
 
 /** Reads the settings, CAs and keys of a cluster through its API and SSH. It changes nothing there. */
-export function draftFromRunningCluster(space: Workspace, source: FromRunningCluster, dryRun: boolean): Promise<Draft> {
+export function draftFromRunningCluster(
+  workspace: Workspace,
+  source: FromRunningCluster,
+  dryRun: boolean,
+): Promise<Draft> {
   const { description, kubeconfig } = source;
-  const settings = clusterWideSettings(space, description);
+  const settings = clusterWideSettings(workspace, description);
   const sets = setsOf(settings, description);
 
   const read = async (run: Run) => {
-    const managed = await readManagedCluster(run, space, kubeconfig, { sets, dryRun });
+    const managed = await readManagedCluster(run, workspace, kubeconfig, { sets, dryRun });
     if (managed) return fromStoredFile(managed, settings, sets);
-    const found = await readKubeadmCluster(run, space, kubeconfig, kubeadmOptions(space, description, settings));
+    const found = await readKubeadmCluster(
+      run,
+      workspace,
+      kubeconfig,
+      kubeadmOptions(workspace, description, settings),
+    );
     return fromKubeadmConfig(found, settings);
   };
 

@@ -10,20 +10,20 @@ import type { Workspace } from '../../directory/workspace.ts';
 import type { ClusterDescription } from './source.ts';
 
 /** What a new cluster file inherits. If `init` repeated it, the cluster would ignore later edits of the profiles. */
-export function inheritedSpec(space: Workspace, description: ClusterDescription): Tree | undefined {
-  const { profile = [], set = [], name = nameInFleet(space) } = description;
-  const json = { metadata: name ? { name } : {}, spec: { profiles: profilesForFile(profile, space) } };
+export function inheritedSpec(workspace: Workspace, description: ClusterDescription): Tree | undefined {
+  const { profile = [], set = [], name = nameInFleet(workspace) } = description;
+  const json = { metadata: name ? { name } : {}, spec: { profiles: profilesForFile(profile, workspace) } };
   const document = fromJson(json, '', { kind: 'option', text: 'bootstrap init' });
 
   const inputs = set.filter((each) => /^(?:metadata|spec\.(?:values|profiles))\b/.test(each));
-  return specOfProfiles(space, inputs.reduce(applySet, document));
+  return specOfProfiles(workspace, inputs.reduce(applySet, document));
 }
 
 /** Whether the profiles make `--endpoint` unnecessary. */
-export function inheritsEndpoint(space: Workspace, description: ClusterDescription): boolean {
+export function inheritsEndpoint(workspace: Workspace, description: ClusterDescription): boolean {
   if (description.endpoint !== undefined) return false;
 
-  const inherited = inheritedSpec(space, description);
+  const inherited = inheritedSpec(workspace, description);
   return (
     child(inherited, 'controlPlaneEndpoint') !== undefined ||
     asText(at(inherited, ['loadBalancer', 'type'])) === 'local'

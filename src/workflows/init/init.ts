@@ -37,36 +37,36 @@ export interface InitResult extends RenderedCluster {
  * @throws BootstrapError with all errors in the cluster file, before anything is written
  */
 export async function initCluster(
-  space: Workspace,
+  workspace: Workspace,
   request: InitRequest,
   access: DirectoryAccess,
 ): Promise<InitResult> {
   const { dryRun, pkiDir } = request;
 
   // configuration
-  const { draft, loaded } = await loadClusterFile(space, request);
+  const { draft, config } = await loadClusterFile(workspace, request);
   const keys = keysToImport(draft, request);
-  const directory = { space, loaded };
+  const directory = { workspace, config };
   const originalKeys = pkiDir === undefined ? [] : keysIn(pkiDir);
-  await access.decryptKeys(loaded.cluster);
-  if (!dryRun) await makeDirectory(space.dir, 0o755);
+  await access.decryptKeys(config.cluster);
+  if (!dryRun) await makeDirectory(workspace.dir, 0o755);
 
   return access.withLock(async () => {
     // certificates
     const plan = await planCertificates(directory, { ...request, ...keys, founding: true });
-    if (!keys.importFrom) rejectSecondPki(space);
+    if (!keys.importFrom) rejectSecondPki(workspace);
     const isNew = plan.isNewCluster && draft.origin.kind === 'created';
-    if (isNew) rejectUnsafeNewCluster(space, loaded.cluster, plan.trial);
+    if (isNew) rejectUnsafeNewCluster(workspace, config.cluster, plan.trial);
     // saved only after the keys were imported: if the file existed after a failed import, the next run would create new CAs
-    if (!dryRun) await saveDraft(space, draft);
+    if (!dryRun) await saveDraft(workspace, draft);
     // before the first key: a directory with keys, but without this record, counts as a cluster that may have machines
-    if (!dryRun && isNew) await recordUnapplied(space, apiPlace(loaded.cluster));
-    if (!dryRun && pkiDir !== undefined) await ignoreImportedKeys(space.dir, [pkiDir, ...originalKeys]);
+    if (!dryRun && isNew) await recordUnapplied(workspace, apiPlace(config.cluster));
+    if (!dryRun && pkiDir !== undefined) await ignoreImportedKeys(workspace.dir, [pkiDir, ...originalKeys]);
     const certificates = await withCopyCheck(directory, dryRun, () => ensureCertificates(directory, plan));
 
     // files
     const rendered = await renderFiles(directory, certificates, request);
-    return { space, loaded, rendered, draft, dryRun, originalKeys };
+    return { workspace, config, rendered, draft, dryRun, originalKeys };
   });
 }
 

@@ -40,18 +40,18 @@ const FIELDS = {
 export function settingsOf(
   options: ClusterDescription,
   nodes: readonly NewNode[],
-  space: Workspace,
+  workspace: Workspace,
 ): readonly Setting[] {
   const settings = [
     ...sshSettings(nodes, options),
     ...optionSettings(options),
-    ...packageSettings(options, space),
+    ...packageSettings(options, workspace),
     ...nodes.flatMap((node, i) => nodeSettings(node, `spec.nodes[${i}]`, options.schedulable)),
   ];
 
   return settings.map((setting) => {
     if (!setting.path.endsWith('.identityFile')) return setting;
-    return { ...setting, value: keyPath(String(setting.value), space.clusterFile) };
+    return { ...setting, value: keyPath(String(setting.value), workspace.clusterFile) };
   });
 }
 
@@ -65,10 +65,10 @@ function optionSettings(options: ClusterDescription): readonly Setting[] {
   return settings;
 }
 
-function packageSettings(description: ClusterDescription, space: Workspace): readonly Setting[] {
+function packageSettings(description: ClusterDescription, workspace: Workspace): readonly Setting[] {
   if (!description.installPackages) return [];
 
-  const fields = notInProfiles(INSTALL_PACKAGES, inheritedSpec(space, description));
+  const fields = notInProfiles(INSTALL_PACKAGES, inheritedSpec(workspace, description));
   return fields.map(({ field, value }) => ({ source: '--install-packages', path: `spec.packages.${field}`, value }));
 }
 

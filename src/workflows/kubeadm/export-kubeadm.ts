@@ -46,14 +46,14 @@ interface ExportRequest extends Omit<ApplyRequest, 'check' | 'onConfirmed'> {
  * @throws BootstrapError `refused` in the middle of an upgrade or rotation, and with settings that kubeadm would break
  */
 export function exportToKubeadm(run: Run, request: ExportRequest): Promise<ApplyResult> {
-  const { space, loaded, chosen, onKey } = request;
-  const onRendered = ({ identities }: RenderedDirectory) => rejectUnsupported(loaded.cluster, identities);
-  const opening = { space, loaded, needed: chosen, machines: chosen, rendering: { onKey }, onRendered };
+  const { workspace, config, chosen, onKey } = request;
+  const onRendered = ({ identities }: RenderedDirectory) => rejectUnsupported(config.cluster, identities);
+  const opening = { workspace, config, needed: chosen, machines: chosen, rendering: { onKey }, onRendered };
 
   return withChange(run, opening, async (opened, change) => {
     const resolved = await resolveEndpoints(run, { ...opened, chosen, renderWith: async () => opened.rendered });
-    const desired = await withoutEarlyChecks(loaded, resolved);
-    const withKubeadm = withDesiredFiles(desired.connections, kubeadmFiles(loaded, desired.rendered));
+    const desired = await withoutEarlyChecks(config, resolved);
+    const withKubeadm = withDesiredFiles(desired.connections, kubeadmFiles(config, desired.rendered));
     return runTasks(run, request, change, { ...desired, connections: withKubeadm }, EXPORT);
   });
 }
@@ -69,15 +69,15 @@ const EXPORT = [
 
 /** Writes what kubeadm reads from the API: the CRI socket annotation of each Node, and its ConfigMaps. */
 function kubeadmObjects(input: TaskInput): PlannedTask {
-  const { loaded, rendered } = input;
+  const { config, rendered } = input;
   const run = async ({ run, results }: TaskContext) => {
     const api = await openApiWithObjectLock(input);
-    for (const { name, kubelet } of allNodes(loaded.cluster)) {
+    for (const { name, kubelet } of allNodes(config.cluster)) {
       const annotations = { 'kubeadm.alpha.kubernetes.io/cri-socket': kubelet.criSocket };
       await patchObject(api, PATHS.nodes.named(name), { metadata: { annotations } }, retryFor(30, run.signal));
     }
 
-    const objects = kubeadmConfigMaps(loaded, rendered.identities);
+    const objects = kubeadmConfigMaps(config, rendered.identities);
     results.objects.push(...(await applyAndReportObjects(run, api, { objects, nodes: [] })).changed);
   };
   return { step: 'kubeadm-config', when: alwaysRun, run };
@@ -85,12 +85,12 @@ function kubeadmObjects(input: TaskInput): PlannedTask {
 
 /** kubeadm writes the manifests and the kubelets' configuration from these, so they need the secret settings too. */
 export function kubeadmConfigMaps(
-  loaded: Pick<CheckedCluster, 'cluster' | 'context'>,
+  config: Pick<CheckedCluster, 'cluster' | 'context'>,
   pki: Pki,
 ): readonly ClusterObject[] {
-  return clusterObjects(loaded.cluster, pki, loaded.context, true)
+  return clusterObjects(config.cluster, pki, config.context, true)
     .objects.filter(({ kind, name }) => kind === 'ConfigMap' && ['kubeadm-config', 'kubelet-config'].includes(name))
-    .map((each) => (each.name === 'kubeadm-config' ? completeConfig(each, loaded) : each));
+    .map((each) => (each.name === 'kubeadm-config' ? completeConfig(each, config) : each));
 }
 
 function rejectUnsupported({ upgradedFrom, leastPrivilege }: Cluster, { authorities }: Pki): void {

@@ -34,11 +34,11 @@ import { readControlPlane } from './read-kubeadm-nodes.ts';
  */
 function queryCluster<T>(
   run: Run,
-  space: Workspace,
+  workspace: Workspace,
   kubeconfig: string,
   ask: (api: ApiClient) => Promise<T>,
 ): Promise<T> {
-  const { server, ...access } = readKubeconfig(kubeconfig, space.show(kubeconfig));
+  const { server, ...access } = readKubeconfig(kubeconfig, workspace.show(kubeconfig));
   const api = openApi({ ...access, what: `the API at ${server}` });
   return run.step(`asking ${api.what}`, () => ask(api)).finally(() => api.close());
 }
@@ -50,18 +50,18 @@ function queryCluster<T>(
  */
 export async function readManagedCluster(
   run: Run,
-  space: Workspace,
+  workspace: Workspace,
   kubeconfig: string,
   { sets, dryRun }: { readonly sets: readonly string[]; readonly dryRun: boolean },
 ) {
-  const shown = space.show(space.clusterFile);
-  const localText = existsSync(space.clusterFile) ? readTextFile(space.clusterFile, shown) : undefined;
+  const shown = workspace.show(workspace.clusterFile);
+  const localText = existsSync(workspace.clusterFile) ? readTextFile(workspace.clusterFile, shown) : undefined;
 
   const readFromApi = async () => {
-    const proxy = unusedProxy(readKubeconfig(kubeconfig, space.show(kubeconfig)).reach.host);
+    const proxy = unusedProxy(readKubeconfig(kubeconfig, workspace.show(kubeconfig)).reach.host);
     if (proxy) run.warn(proxy);
-    return queryCluster(run, space, kubeconfig, async (api) => ({
-      ...(await restoreFilesFromSecret(api, space, { dryRun })),
+    return queryCluster(run, workspace, kubeconfig, async (api) => ({
+      ...(await restoreFilesFromSecret(api, workspace, { dryRun })),
       generations: (await readApiRecord(api)).generations,
     }));
   };
@@ -79,12 +79,12 @@ export async function readManagedCluster(
   if (applied !== undefined && !sameJson(parseManifest(text), parseManifest(applied)))
     run.warn(`${shown} differs from the last applied one`, '`bootstrap plan` shows the effects');
 
-  const { cluster } = await loadUnchecked(space, { set: sets }, { text });
+  const { cluster } = await loadUnchecked(workspace, { set: sets }, { text });
   const machines = new Set(allNodes(cluster).map(({ name }) => name));
   const needed = new Set(cluster.controlPlaneNodes.map(({ name }) => name));
   const found = await withTransports(run, { cluster, machines, needed }, (transports, unreachable) => {
     const reached = [...transports.values()].filter(({ node }) => !unreachable.has(node));
-    const agents = reached.map((each) => openAgent(each, { packageDir: space.packageDir, signal: run.signal }));
+    const agents = reached.map((each) => openAgent(each, { packageDir: workspace.packageDir, signal: run.signal }));
     return run.step('reading certificates and keys from the nodes', () => readPkiOnNodes(cluster, agents, generations));
   });
   if (found) return { ...found, text };
@@ -98,18 +98,18 @@ export async function readManagedCluster(
  * Reads a running kubeadm cluster: its API, then its control-plane nodes.
  * @param kubeconfig its path
  */
-export async function readKubeadmCluster(run: Run, space: Workspace, kubeconfig: string, options: KubeadmOptions) {
-  const found = await queryCluster(run, space, kubeconfig, readKubeadmObjects);
+export async function readKubeadmCluster(run: Run, workspace: Workspace, kubeconfig: string, options: KubeadmOptions) {
+  const found = await queryCluster(run, workspace, kubeconfig, readKubeadmObjects);
   const { cluster: clusterConfig, others } = found;
-  const { server } = readKubeconfig(kubeconfig, space.show(kubeconfig));
+  const { server } = readKubeconfig(kubeconfig, workspace.show(kubeconfig));
   const madeBy = `\`bootstrap init --from-cluster\` from ${server}`;
   const input: KubeadmInput = { ...options, ...clusterConfig, others, madeBy };
   const { text, diagnostics } = convertKubeadm(input);
   if (diagnostics.length) throw clusterFileError(clusterConfig.file, diagnostics);
 
   // This first conversion is needed to connect to the nodes. It is checked only after the second one has added their settings.
-  const loaded = await loadUnchecked(space, { set: [], profile: [] }, { text });
-  const nodes = await readControlPlane(run, space, loaded, found.kubelet, found.generations);
+  const config = await loadUnchecked(workspace, { set: [], profile: [] }, { text });
+  const nodes = await readControlPlane(run, workspace, config, found.kubelet, found.generations);
   const conversion = convertKubeadm({ ...input, running: nodes.running });
   return { ...nodes, source: clusterConfig.file, conversion, workers: found.workers };
 }

@@ -37,13 +37,13 @@ interface NodeFound extends Differences {
 
 /**
  * Reads the manifests, kubelet settings, certificates and keys of the control-plane nodes over SSH without changing anything.
- * @param loaded the cluster according to its configuration in the API
+ * @param config the cluster according to its configuration in the API
  * @param clusterKubeletConfig the KubeletConfiguration from the API
  * @throws BootstrapError if a node is unreachable or cannot be read
  */
 export function readControlPlane(
   run: Run,
-  space: Workspace,
+  workspace: Workspace,
   { cluster, context }: Pick<CheckedCluster, 'cluster' | 'context'>,
   clusterKubeletConfig: string,
   generationsInApi: readonly Generation[],
@@ -51,7 +51,7 @@ export function readControlPlane(
   const machines = new Set(cluster.controlPlaneNodes.map(({ name }) => name));
   return withTransports(run, { cluster, machines, needed: machines }, (transports) =>
     run.step('reading the control-plane nodes', async () => {
-      const scripts = { packageDir: space.packageDir, signal: run.signal };
+      const scripts = { packageDir: workspace.packageDir, signal: run.signal };
       const agents = new Map([...transports].map(([name, transport]) => [name, openAgent(transport, scripts)]));
       // undefined unless bootstrap already manages the nodes; then its result overrides the PKI below
       const managed = await readPkiOnNodes(cluster, [...agents.values()], generationsInApi);

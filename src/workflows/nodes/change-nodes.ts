@@ -41,7 +41,7 @@ export function addNodes(input: ChangeInput, nodes: readonly NewNode[]): Change 
 }
 
 function rejectOtherSettings(input: ChangeInput, known: ClusterNode, { name, role, group, addresses }: NewNode): void {
-  const { space, cluster, current } = input;
+  const { workspace, cluster, current } = input;
   if (group !== undefined) {
     const knownGroup = asText(at(cluster.spec, ['nodes', indexOf(input, name), 'group']));
     if (knownGroup !== group)
@@ -52,7 +52,7 @@ function rejectOtherSettings(input: ChangeInput, known: ClusterNode, { name, rol
 
   const hasSameRole = known.role === (role ?? 'control-plane');
   if (hasSameRole && known.addresses.join() === addresses.join()) return;
-  const message = `${name} is already in ${space.show(space.clusterFile)}: a ${known.role} node at ${known.addresses.join(', ')}`;
+  const message = `${name} is already in ${workspace.show(workspace.clusterFile)}: a ${known.role} node at ${known.addresses.join(', ')}`;
   const hint = `\`bootstrap nodes replace ${name} --address …\` changes its address`;
   throw new BootstrapError('usage', message, { hint });
 }

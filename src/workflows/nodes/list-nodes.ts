@@ -37,7 +37,7 @@ interface NodeList {
 
 /** All nodes, also those that are only in the API or in etcd. */
 export async function listNodes(run: Run, request: OpenRequest): Promise<NodeList> {
-  const { cluster } = request.loaded;
+  const { cluster } = request.config;
   const declared = allNodes(cluster).map((node) => ({ name: node.name, node, api: undefined, etcd: undefined }));
   if (!cluster.controlPlaneNodes.length)
     return { nodes: declared, pools: [], silent: 'the cluster has no control-plane nodes', isUnreachable: false };
@@ -52,7 +52,7 @@ export async function listNodes(run: Run, request: OpenRequest): Promise<NodeLis
 
 /** Like `listNodes`, with only the API and the public parts of the cluster directory. */
 export function listNodesThroughApi(run: Run, input: ReaderInput): Promise<NodeList> {
-  const { cluster } = input.loaded;
+  const { cluster } = input.config;
   return withReader(run, input, async (context) => {
     const observed = await observePoolsAsReader(input, context);
     const etcd = cluster.etcd.kind === 'local' ? await context.queryEtcd() : undefined;

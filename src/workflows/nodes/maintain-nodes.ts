@@ -111,14 +111,14 @@ export interface Maintenance extends ClusterUnderTest {
  */
 export function withMaintenance<T>(
   run: Run,
-  { space, loaded, nodes, seconds, gate, dryRun }: MaintenanceRequest,
+  { workspace, config, nodes, seconds, gate, dryRun }: MaintenanceRequest,
   machines: readonly string[],
   work: (maintenance: Maintenance) => Promise<T>,
 ): Promise<T> {
-  const controlPlaneNames = loaded.cluster.controlPlaneNodes.map(({ name }) => name);
+  const controlPlaneNames = config.cluster.controlPlaneNodes.map(({ name }) => name);
   const input = {
-    space,
-    loaded,
+    workspace,
+    config,
     needed: new Set(machines),
     machines: new Set([...controlPlaneNames, ...machines]),
     fallsBackToApi: !machines.length,
@@ -145,8 +145,8 @@ export function withMaintenance<T>(
         );
 
       await refreshAll(connections);
-      if (affectsControlPlane && !dryRun) await holdObjectLock({ space, rendered, connections }, objectLock);
-      return work({ space, loaded, rendered, connections, record, disrupt });
+      if (affectsControlPlane && !dryRun) await holdObjectLock({ workspace, rendered, connections }, objectLock);
+      return work({ workspace, config, rendered, connections, record, disrupt });
     },
   );
 }
@@ -156,7 +156,7 @@ export function withMaintenance<T>(
  * its only lock, so API errors are not ignored.
  */
 async function holdObjectLock(
-  opened: Pick<ConnectedCluster, 'space' | 'rendered' | 'connections'>,
+  opened: Pick<ConnectedCluster, 'workspace' | 'rendered' | 'connections'>,
   lock: ObjectLock,
 ): Promise<void> {
   const api = await anyApi(opened.connections);

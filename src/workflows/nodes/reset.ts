@@ -104,12 +104,12 @@ const NO_FILES: InstalledFiles = {
  * @throws BootstrapError `refused` if the cluster needs one of them, or it may belong to another cluster
  */
 export function reset(run: Run, request: ResetRequest): Promise<ResetResult> {
-  const { space, loaded, targets, isAll = false, dryRun } = request;
-  const { cluster } = loaded;
+  const { workspace, config, targets, isAll = false, dryRun } = request;
+  const { cluster } = config;
   const names = new Set(targets.map(({ name }) => name));
   const input = {
-    space,
-    loaded,
+    workspace,
+    config,
     removed: targets.filter((target) => !allNodes(cluster).includes(target)),
     needed: request.skipUnreachable ? new Set<string>() : names,
     machines: new Set([...cluster.controlPlaneNodes.map((node) => node.name), ...names]),
@@ -173,8 +173,8 @@ async function resetMachines(
     record,
   }: Pick<ConnectedCluster, 'connections' | 'rendered'> & { readonly record: RecordChange },
 ): Promise<void> {
-  const { space, loaded, isAll = false, keepData } = request;
-  const { cluster } = loaded;
+  const { workspace, config, isAll = false, keepData } = request;
+  const { cluster } = config;
   const names = machines.map(({ name }) => name);
   const resetsAllControlPlane = isAll || cluster.controlPlaneNodes.every(({ name }) => names.includes(name));
   // the mode tells the script on the node what to remove, such as `keep-data+flannel`
@@ -201,7 +201,7 @@ async function resetMachines(
 
   await refreshAll(connections);
   if (!keepData && (await deletesLastCopy(run, machines, connections)))
-    await takeSnapshot(run, { space, loaded, rendered, connections });
+    await takeSnapshot(run, { workspace, config, rendered, connections });
 
   await withNodeLocks(machines, run.who, async () => {
     if (!resetsAllControlPlane) return record(remove);
@@ -225,8 +225,8 @@ async function deletesLastCopy(run: Run, machines: readonly MachineToReset[], { 
 }
 
 /** From now on, the backups of this cluster do not keep `apply` from creating an empty one. */
-async function giveUpData({ space, keepData }: ResetRequest): Promise<void> {
-  if (!keepData) await recordReset(openPlainStore(space.dir), Date.now());
+async function giveUpData({ workspace, keepData }: ResetRequest): Promise<void> {
+  if (!keepData) await recordReset(openPlainStore(workspace.dir), Date.now());
 }
 
 const dataDirOf = ({ fileSet, node }: ManagedNode): string | undefined =>
@@ -240,7 +240,7 @@ const dataDirOf = ({ fileSet, node }: ManagedNode): string | undefined =>
 async function inspect(
   machine: ManagedNode,
   snapshots: readonly string[],
-  { loaded: { cluster }, targets, isAll, force, dryRun }: ResetRequest,
+  { config: { cluster }, targets, isAll, force, dryRun }: ResetRequest,
   trust: DirectoryTrust,
   observe: () => Promise<ClusterView>,
 ): Promise<FoundOnNode | undefined> {
@@ -294,7 +294,7 @@ async function unmanagedNodes(connections: Connections, managed: ReadonlySet<str
  * @throws BootstrapError `usage` if there is no such node and no address, or the address belongs to another node
  */
 export async function resetTarget(
-  space: Workspace,
+  workspace: Workspace,
   options: ClusterOptions,
   cluster: Cluster,
   { name, address }: { readonly name: string; readonly address: string | undefined },
@@ -302,19 +302,23 @@ export async function resetTarget(
   const node = allNodes(cluster).find((each) => each.name === name);
   if (address === undefined) {
     if (node) return node;
-    throw new BootstrapError('usage', `node ${JSON.stringify(name)} is not in ${space.show(space.clusterFile)}`, {
-      hint: 'for a removed node, specify its address: --address 10.0.0.14',
-    });
+    throw new BootstrapError(
+      'usage',
+      `node ${JSON.stringify(name)} is not in ${workspace.show(workspace.clusterFile)}`,
+      {
+        hint: 'for a removed node, specify its address: --address 10.0.0.14',
+      },
+    );
   }
   if (node) {
-    const message = `${name} has its address in ${space.show(space.clusterFile)}`;
+    const message = `${name} has its address in ${workspace.show(workspace.clusterFile)}`;
     throw new BootstrapError('usage', message, { hint: 'leave --address out' });
   }
 
   // add the node to the cluster file in memory only, so that it gets the cluster-wide settings
   const entry = { name, role: 'worker', addresses: [address] } as const;
-  const text = asRead(withEntry('nodes', readCurrent(space), entry));
-  return nodeNamed((await loadChecked(space, options, { text })).cluster, name);
+  const text = asRead(withEntry('nodes', readCurrent(workspace), entry));
+  return nodeNamed((await loadChecked(workspace, options, { text })).cluster, name);
 }
 
 /** Why a machine does not belong to this cluster, according to its records; undefined if it does. */

@@ -68,7 +68,7 @@ export function updateNodes(run: Run, request: UpdateRequest): Promise<UpdateRes
       mapConcurrent(nodes, (node) => findPending(run, request, node, cordoned), MACHINES_AT_ONCE),
     );
     const pending = found.filter(({ packages, reboots, isCordoned }) => packages.length || reboots || isCordoned);
-    const poolWorkers = await listPoolWorkers(await readyApi(connections), request.loaded.cluster);
+    const poolWorkers = await listPoolWorkers(await readyApi(connections), request.config.cluster);
     const pools = [...new Set(poolWorkers.values())].sort();
     if (request.dryRun) return { pending, restarted: [], pools };
 
@@ -182,8 +182,8 @@ async function findPending(
 }
 
 /** The packages that are not updated, because the cluster file or the user chooses their versions. */
-function keptPackages({ loaded }: UpdateRequest): readonly string[] {
-  const { packages } = loaded.cluster;
+function keptPackages({ config }: UpdateRequest): readonly string[] {
+  const { packages } = config.cluster;
   const configured = [packages?.kubelet, packages?.containerd].flatMap((origin) =>
     origin && 'name' in origin ? origin.name : [],
   );

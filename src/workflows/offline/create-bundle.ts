@@ -54,13 +54,13 @@ const OCI_INDEX_TYPE = 'application/vnd.oci.image.index.v1+json';
  * @returns the images
  */
 export async function createBundle(run: Run, request: BundleRequest): Promise<readonly string[]> {
-  const { space, loaded, distributions, architectures } = request;
+  const { workspace, config, distributions, architectures } = request;
   const out = resolve(request.out);
   const dir = join(dirname(out), `.${basename(out)}.partial`);
   mkdirSync(join(dir, 'images'), { recursive: true });
 
-  const addons = await allAddons(loaded);
-  const used = usedImages(loaded.cluster, loaded.context, addons);
+  const addons = await allAddons(config);
+  const used = usedImages(config.cluster, config.context, addons);
   const isGuessed = new Map(used.map(({ image, isGuessed = false }) => [fullImageName(image), isGuessed]));
   const found = await mapConcurrent([...isGuessed.keys()].sort(), (image) =>
     downloadImage(run, dir, image, architectures).catch(skipIfGuessed(run, isGuessed.get(image) === true)),
@@ -74,18 +74,18 @@ export async function createBundle(run: Run, request: BundleRequest): Promise<re
     JSON.stringify({ schemaVersion: 2, mediaType: OCI_INDEX_TYPE, manifests: withTags(imageIndexes, used) }),
   );
   writeFileSync(join(dir, 'oci-layout'), JSON.stringify({ imageLayoutVersion: '1.0.0' }));
-  writeFileSync(join(dir, INSTALLER), readScript(join(space.packageDir, 'templates/node/packages.sh')));
+  writeFileSync(join(dir, INSTALLER), readScript(join(workspace.packageDir, 'templates/node/packages.sh')));
 
   rmSync(join(dir, 'packages'), { recursive: true, force: true });
   for (const distribution of distributions)
     for (const architecture of architectures)
       await run.step(`downloading the packages of ${distribution} for ${architecture}`, () =>
-        addPackages(run, dir, loaded.cluster, { distribution, architecture, packageDir: space.packageDir }),
+        addPackages(run, dir, config.cluster, { distribution, architecture, packageDir: workspace.packageDir }),
       );
 
   const read = (path: string) => readFileSync(join(dir, path));
   const blobs = imageIndexes.flatMap((root) => architectures.flatMap((each) => blobsOf(root, each, read)));
-  await run.step(`writing ${request.out}`, () => pack(run, dir, out, space.packageDir, [...new Set(blobs)]));
+  await run.step(`writing ${request.out}`, () => pack(run, dir, out, workspace.packageDir, [...new Set(blobs)]));
   rmSync(dir, { recursive: true });
   return images;
 }

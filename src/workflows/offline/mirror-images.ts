@@ -34,14 +34,14 @@ interface MirrorPlan {
 
 /** Compares the images that the cluster uses by default with those that it uses with `registry` as `spec.imageRepository`. */
 export async function planMirror(
-  space: Workspace,
+  workspace: Workspace,
   options: ClusterOptions,
   cluster: Cluster,
   registry: string,
 ): Promise<MirrorPlan> {
   const loadWith = (repository: string) => {
     const set = [...(options.set ?? []), `spec.imageRepository=${repository}`];
-    return loadChecked(space, { ...options, set }, undefined, 'keep');
+    return loadChecked(workspace, { ...options, set }, undefined, 'keep');
   };
   const source = await loadWith('registry.k8s.io');
   const target = await loadWith(registry);
@@ -81,8 +81,8 @@ export async function planMirror(
   return { copies: withUniqueTargets(copies), registryMirrors: Object.fromEntries(mirrors), kept: [...kept], pins };
 }
 
-const imagesWith = async (loaded: CheckedCluster, images: ImagePins) =>
-  usedImages({ ...loaded.cluster, images }, loaded.context, await allAddons(loaded));
+const imagesWith = async (config: CheckedCluster, images: ImagePins) =>
+  usedImages({ ...config.cluster, images }, config.context, await allAddons(config));
 
 /** A copy has the same digest, so only the repository of a pin changes. */
 function movedPins(cluster: Cluster): ImagePins {

@@ -205,10 +205,10 @@ async function readSnapshot(
       const { node, path } = holderOf(opened, source);
       return node.agent.giveSnapshot(path);
     }
-    const stored = snapshotsIn(opened.space.dir);
+    const stored = snapshotsIn(opened.workspace.dir);
     file = place === 'bucket' ? await downloadSnapshot(run, opened, source) : resolve(source);
     if (!stored.includes(file)) fetched.add(file);
-    return readDecrypted(file, opened.space.ageIdentities);
+    return readDecrypted(file, opened.workspace.ageIdentities);
   };
 
   try {

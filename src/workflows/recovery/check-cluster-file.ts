@@ -53,14 +53,14 @@ interface Recovery {
  */
 export async function checkClusterFile(
   run: Run,
-  { space, loaded, force = false, repeatsRolledBack = false }: CheckRequest,
+  { workspace, config, force = false, repeatsRolledBack = false }: CheckRequest,
   recovery: Recovery,
 ): Promise<void> {
   // report invalid addons now: they are otherwise read only when they are first needed
-  loaded.addons();
+  config.addons();
 
-  const machines = new Set(nodeNames(loaded.cluster));
-  await withCluster(run, { space, loaded, machines, needed: new Set() }, async (opened) => {
+  const machines = new Set(nodeNames(config.cluster));
+  await withCluster(run, { workspace, config, machines, needed: new Set() }, async (opened) => {
     const desired = { ...opened, ...(await resolveEndpoints(run, { ...opened, chosen: machines })) };
     await run.step('checking the cluster file', async () => {
       try {
@@ -114,7 +114,7 @@ async function findHarmfulChanges(change: ClusterChange, { isMove, objects }: Re
 
 /** Compares the pinned images with those of the workloads in the data that will be restored, or in the API. */
 export async function findEditedTags(
-  { loaded: { cluster, context }, rendered }: ConnectedCluster,
+  { config: { cluster, context }, rendered }: ConnectedCluster,
   change: ClusterChange,
   { objects }: Recovery,
 ): Promise<readonly Rejection[]> {
@@ -136,7 +136,7 @@ function afterRecovery(change: ClusterChange, nodes: readonly string[]): Cluster
 
 async function checkMachines(
   { signal }: Run,
-  { loaded, connections }: ConnectedCluster,
+  { config, connections }: ConnectedCluster,
   { objects = [] }: Recovery,
   { force, repeatsRolledBack, isUpgrade }: Readonly<Record<'force' | 'repeatsRolledBack' | 'isUpgrade', boolean>>,
 ): Promise<void> {
@@ -154,7 +154,7 @@ async function checkMachines(
     const planned = await planNode(node);
     // a new machine has no earlier settings
     if (planned.facts.current === undefined) return [];
-    const blockers = loaded.cluster.bundle ? [] : await findMissingImages(planned);
+    const blockers = config.cluster.bundle ? [] : await findMissingImages(planned);
     blockers.push(...planned.kubeletBlockers);
 
     const rejections = [...(await findEditedProviderId(planned, objects))];
@@ -176,11 +176,11 @@ async function checkMachines(
   rejectAll(changing.flatMap(({ rejections }) => rejections));
 
   const surveyed = new Map(changing.map((each) => [each.node.name, each]));
-  rejectBlockedPlan([...changing, await checkOidcIssuers({ loaded, connections, changing, surveyed, force, signal })]);
+  rejectBlockedPlan([...changing, await checkOidcIssuers({ config, connections, changing, surveyed, force, signal })]);
 
   if (!isUpgrade) return;
   const existing = changing.map(({ node }) => node);
-  rejectBlockedPlan([await checkMachinesForUpgrade(loaded.cluster, { machines: existing, signal, force })]);
+  rejectBlockedPlan([await checkMachinesForUpgrade(config.cluster, { machines: existing, signal, force })]);
 }
 
 /** Only an edit counts: a snapshot may still have the Node of a machine that was replaced since. */

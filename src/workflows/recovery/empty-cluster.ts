@@ -72,7 +72,7 @@ export async function createEmptyCluster(
   unread: readonly ResourceEncryption[],
 ) {
   // adds the snapshot's old encryption keys to those that the API servers read with
-  const removeOldKeys = await readAlso(openPkiStore(request.space.dir), unread);
+  const removeOldKeys = await readAlso(openPkiStore(request.workspace.dir), unread);
 
   let isConfirmed = false;
   const onConfirmed = async () => {

@@ -43,7 +43,7 @@ export const withoutInterimProblems = (request: ApplyClusterRequest): ApplyClust
 const acceptingLosses =
   (task: Task): Task =>
   async (input) => {
-    const planned = await task({ ...input, space: { ...input.space, acceptsLosses: true } });
+    const planned = await task({ ...input, workspace: { ...input.workspace, acceptsLosses: true } });
     return planned && { ...planned, losses: [] };
   };
 

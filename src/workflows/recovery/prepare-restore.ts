@@ -31,7 +31,7 @@ interface Preparing extends Pick<RestorePoint, 'living'> {
  */
 export async function prepareRestore(
   run: Run,
-  { space, loaded, file, nodes, movedFiles, acceptsUnknown, confirm }: RestoreRequest,
+  { workspace, config, file, nodes, movedFiles, acceptsUnknown, confirm }: RestoreRequest,
   opened: ConnectedCluster,
   { snapshot, living, canCancel, records }: Preparing,
 ): Promise<readonly string[]> {
@@ -51,10 +51,10 @@ export async function prepareRestore(
   if (!nodes) rejectOthers((await observer.cluster()).etcd.members, restored);
 
   const { sha256, size } = snapshot;
-  const note = noteOf(space.dir, file, sha256);
-  const contents = await run.step('reading its objects', () => objectsIn(snapshot, space.show(file)));
+  const note = noteOf(workspace.dir, file, sha256);
+  const contents = await run.step('reading its objects', () => objectsIn(snapshot, workspace.show(file)));
   const newerGenerations = rejectOtherCluster(
-    { rendered, loaded },
+    { rendered, config },
     contents,
     note,
     acceptsUnknown,
@@ -65,13 +65,13 @@ export async function prepareRestore(
   const installedProviders = await providersOn(controlPlane);
   const desiredProviders = rendered.identities.encryption?.providers ?? new Map();
   const unread = await run.step('finding its encrypted objects', () =>
-    unreadable(loaded.cluster, rendered, snapshot, [...installedProviders, desiredProviders]),
+    unreadable(config.cluster, rendered, snapshot, [...installedProviders, desiredProviders]),
   );
-  const store = openPkiStore(space.dir);
+  const store = openPkiStore(workspace.dir);
   await rejectUnread(store, 'the snapshot', undecryptableWith(unread, installedProviders), installedProviders);
 
   const lostNodes = nodes ? [] : await readLostNodes(run, opened, contents, originOf(file, note)?.instance);
-  await confirm({ ...restorePointOf(space.dir, { file, snapshot, contents }), ...tried, living, lostNodes });
+  await confirm({ ...restorePointOf(workspace.dir, { file, snapshot, contents }), ...tried, living, lostNodes });
 
   // adopt the snapshot's newer PKI generations: the restored API will have them, and this directory would then count as outdated
   if (

@@ -44,8 +44,8 @@ const REVERTED: Damage = { kind: 'outdated', evidence: 'its certificates are fro
  * @throws BootstrapError `refused` if the other members have no quorum, or it is unknown which members are wrong
  */
 export function discardDamaged(run: Run, request: RebuildRequest): Promise<ReadonlyMap<string, string>> {
-  const { space, loaded, needed, dryRun, times } = request;
-  const opening = { space, loaded, needed, ...(dryRun && { locks: NO_LOCKS }) };
+  const { workspace, config, needed, dryRun, times } = request;
+  const opening = { workspace, config, needed, ...(dryRun && { locks: NO_LOCKS }) };
   return withChange(run, opening, async (opened, { record }) => {
     const planned = await run.step('checking the etcd data', () => planRebuild(opened, request.only));
     if (!planned.damaged.size && !planned.waiting.length && !planned.isCompared) return new Map();
@@ -79,7 +79,7 @@ interface RebuildPlan {
 
 /** @param onlyNode the only node whose data may be discarded; undefined for all */
 async function planRebuild(
-  { space, cluster, connections, rendered }: ConnectedCluster,
+  { workspace, cluster, connections, rendered }: ConnectedCluster,
   onlyNode: string | undefined,
 ): Promise<RebuildPlan> {
   const observed = await observeMembers(cluster, connections);
@@ -91,7 +91,7 @@ async function planRebuild(
   const removed = outsiders(connections.controlPlane, observed.found, replaced).map((name) => [name, REMOVED] as const);
   // such a member cannot connect to the leader, so it has not noticed yet that it lacks acknowledged writes
   const withData = connections.controlPlane.filter(({ name }) => observed.facts.get(name)?.etcdData.length);
-  const old = observed.leader === undefined ? [] : await findOldMembers(withData, space);
+  const old = observed.leader === undefined ? [] : await findOldMembers(withData, workspace);
   const reverted = old.map((name) => [name, REVERTED] as const);
   const verdict = { ...judged, damaged: new Map([...reverted, ...judged.damaged, ...removed]) };
   const damaged = membersToDiscard(verdict, observed.members, observed.nodes.length, onlyNode);

@@ -107,17 +107,17 @@ export async function recover(run: Run, userRequest: RecoverRequest): Promise<Ap
     : editTasks(userRequest.tasks, insertAfter(lockObjects, rejectRolledBackEdit));
   // always retry repairs, because a restart that failed without a quorum may help now. Edits that were rolled back still need `--retry`
   const request = { ...userRequest, tasks, retry: true, repeatsRolledBack: userRequest.retry };
-  const { space, loaded, from } = request;
-  if (loaded.cluster.etcd.kind === 'external') return recoverWithExternalEtcd(run, request);
+  const { workspace, config, from } = request;
+  if (config.cluster.etcd.kind === 'external') return recoverWithExternalEtcd(run, request);
 
   const found = await observe(run, request);
   const { state } = found;
   const { isResumed, rejectedSnapshot, hasBegun } = decideRecovery({
     state,
     from,
-    wasRestored: (snapshot) => isMarkedRestored(space, snapshot, found.clusterIds),
+    wasRestored: (snapshot) => isMarkedRestored(workspace, snapshot, found.clusterIds),
     members: found.observed.members.length,
-    nodes: loaded.cluster.controlPlaneNodes.length,
+    nodes: config.cluster.controlPlaneNodes.length,
   });
   if (isResumed) run.note(`an earlier run has restored ${from}; this one finishes the recovery`);
   if (rejectedSnapshot !== undefined) throw await snapshotRejectedError(run, request, found, rejectedSnapshot, []);
@@ -161,13 +161,13 @@ async function rebuildFromOtherMembers(
 }
 
 async function restoreAndFinish(run: Run, request: RecoverRequest, found: Found, state: Lost): Promise<ApplyResult> {
-  const { space, loaded, from } = request;
+  const { workspace, config, from } = request;
   const { checked, lostNodes } = await confirmedData(run, request, found, state);
 
   const { kept, first } = await restoreChosen(run, request, { ...found, state }, checked);
   await recordMove(request);
-  warnOfLostNodes(run, loaded.cluster, lostNodes);
-  if (from !== undefined) await markRestored(space, from, await runningClusterId(run, request));
+  warnOfLostNodes(run, config.cluster, lostNodes);
+  if (from !== undefined) await markRestored(workspace, from, await runningClusterId(run, request));
 
   // `apply` must follow, because the objects in the snapshot may contain outdated addresses and CAs
   const applied = await finish(run, request, finishRecovery);
@@ -178,10 +178,10 @@ async function restoreAndFinish(run: Run, request: RecoverRequest, found: Found,
 /** Runs the final `apply`. Once that has succeeded or failed, the same `--from` is a new request, and is not resumed. */
 async function finish(run: Run, request: RecoverRequest, apply: typeof finishRecovery): Promise<ApplyResult> {
   const applied = await apply(run, request).catch(async (error: unknown) => {
-    if (isFailure(run, error)) await unmarkRestored(request.space);
+    if (isFailure(run, error)) await unmarkRestored(request.workspace);
     throw error;
   });
-  await unmarkRestored(request.space);
+  await unmarkRestored(request.workspace);
   return applied;
 }
 
@@ -194,14 +194,14 @@ function isFailure({ signal }: Run, error: unknown): boolean {
   return !signal.aborted && error instanceof BootstrapError && error.code === 'failed';
 }
 
-function observe(run: Run, { space, loaded, confirmStart }: RecoverRequest): Promise<Found> {
-  return withChange(run, { space, loaded }, async (opened) => {
+function observe(run: Run, { workspace, config, confirmStart }: RecoverRequest): Promise<Found> {
+  return withChange(run, { workspace, config }, async (opened) => {
     const { connections } = opened;
     await refreshAll(connections);
     await startLateMembers(run, connections, confirmStart);
 
     return run.step('checking the etcd data', async () => {
-      const observed = await observeMembers(loaded.cluster, connections);
+      const observed = await observeMembers(config.cluster, connections);
       const state = await stateOf(observed, () => judgeData(connections, observed));
       const instance = instanceIn([...observed.found.nodes.values()].map(({ facts }) => facts));
       const statuses = observed.members.length ? await statusesOf(connections) : [];
@@ -226,8 +226,8 @@ async function checkMove(opened: ConnectedCluster, observed: Found['observed']):
 }
 
 /** Stores the certificates for the new addresses in the cluster directory. */
-function renderMovedFiles(run: Run, { space, loaded, onKey }: RecoverRequest): Promise<readonly NodeFiles[]> {
-  return withChange(run, { space, loaded, rendering: { onKey } }, async (opened) => {
+function renderMovedFiles(run: Run, { workspace, config, onKey }: RecoverRequest): Promise<readonly NodeFiles[]> {
+  return withChange(run, { workspace, config, rendering: { onKey } }, async (opened) => {
     const { rendered } = await resolveEndpoints(run, { ...opened, chosen: new Set(opened.connections.names) });
     rendered.markApplied?.();
     await recordMove(opened);
@@ -235,18 +235,18 @@ function renderMovedFiles(run: Run, { space, loaded, onKey }: RecoverRequest): P
   });
 }
 
-const runningClusterId = (run: Run, { space, loaded }: RecoverRequest): Promise<string> =>
-  withCluster(run, { space, loaded }, async ({ connections }) => {
+const runningClusterId = (run: Run, { workspace, config }: RecoverRequest): Promise<string> =>
+  withCluster(run, { workspace, config }, async ({ connections }) => {
     await refreshAll(connections);
     return (await statusesOf(connections))[0]?.clusterId ?? '';
   });
 
 /** Deletes the leftovers of restores that were interrupted before they replaced any data. */
-async function cancelRestores(run: Run, { space, loaded }: RecoverRequest, { observed }: Found): Promise<void> {
+async function cancelRestores(run: Run, { workspace, config }: RecoverRequest, { observed }: Found): Promise<void> {
   const names = [...observed.facts].filter(([, { restore }]) => restore?.copy !== undefined).map(([name]) => name);
   if (!names.length) return;
 
-  await withChange(run, { space, loaded }, ({ connections }) =>
+  await withChange(run, { workspace, config }, ({ connections }) =>
     Promise.all(
       connections.controlPlane.filter(({ name }) => names.includes(name)).map(({ agent }) => agent.cancelRestore()),
     ),
@@ -294,10 +294,10 @@ async function confirmedData(
   found: Found,
   state: Lost,
 ): Promise<Pick<Selected, 'checked' | 'lostNodes'>> {
-  const { space, loaded } = request;
+  const { workspace, config } = request;
   const fetched = new Set<string>();
   try {
-    const { checked, source, others, lostNodes } = await withChange(run, { space, loaded }, (opened) =>
+    const { checked, source, others, lostNodes } = await withChange(run, { workspace, config }, (opened) =>
       selectData(run, request, found, state, { opened, fetched }),
     );
 
@@ -310,14 +310,14 @@ async function confirmedData(
     run.note(`restoring ${source}`);
     const isServed = state.kind !== 'unfinished' && isAlive(found.observed);
     if (isInPlace(state, checked.snapshot.sha256)) await request.confirmFinish();
-    else await request.confirmLoss({ ...restorePointOf(space.dir, checked), isServed, lostNodes }, others);
+    else await request.confirmLoss({ ...restorePointOf(workspace.dir, checked), isServed, lostNodes }, others);
 
     // the old machines may have been started while the prompt waited
-    if (move) await withCluster(run, { space, loaded }, (opened) => rejectOldQuorum(opened, move));
+    if (move) await withCluster(run, { workspace, config }, (opened) => rejectOldQuorum(opened, move));
     let latest = checked;
     if (state.kind !== 'unfinished') {
-      await withCluster(run, { space, loaded }, async (opened) => {
-        rejectIfImproved(observed, await observeMembers(loaded.cluster, opened.connections));
+      await withCluster(run, { workspace, config }, async (opened) => {
+        rejectIfImproved(observed, await observeMembers(config.cluster, opened.connections));
         // members that disagree keep accepting writes while the prompt waits
         if (isServed && source.endsWith(DATABASE)) latest = await fetchChecked(run, opened, source, fetched);
       });
@@ -337,10 +337,10 @@ async function selectData(
   state: Lost,
   { opened, fetched }: Pick<Selecting, 'opened' | 'fetched'>,
 ): Promise<Selected> {
-  const { space, from } = request;
+  const { workspace, from } = request;
   const { observed, instance } = found;
   if (state.kind === 'unfinished') {
-    const source = from ?? space.show(await unfinishedSnapshot(space, state));
+    const source = from ?? workspace.show(await unfinishedSnapshot(workspace, state));
     const checked = await fetchChecked(run, opened, source, fetched);
     const replacesQuorum = isAlive(observed) && state.restore.state !== 'awaited';
     if (replacesQuorum && checked.snapshot.sha256 !== state.restore.sha256)
@@ -387,9 +387,9 @@ async function restoreChosen(
   { state, move }: Found & { readonly state: Lost },
   checked: CheckedSnapshot,
 ): Promise<{ kept: Kept; first?: ApplyResult }> {
-  const { space, loaded } = request;
+  const { workspace, config } = request;
   const { file, snapshot, unread, newer } = checked;
-  const restoreRequest = { space, loaded, file, snapshot, acceptsUnknown: false, confirm: async () => {} };
+  const restoreRequest = { workspace, config, file, snapshot, acceptsUnknown: false, confirm: async () => {} };
   const movedFiles = move ? await renderMovedFiles(run, request) : undefined;
 
   const resumed = decideResume(state, { sha256: snapshot.sha256, isMove: move !== undefined });
@@ -413,7 +413,7 @@ async function restoreChosen(
   }
 
   // adopt the snapshot's newer PKI generations: workers may have them too, and this directory would then count as outdated
-  if (newer) await openPkiStore(space.dir).write([{ path: GENERATIONS, content: generationsText(newer) }]);
+  if (newer) await openPkiStore(workspace.dir).write([{ path: GENERATIONS, content: generationsText(newer) }]);
   const first = await createEmptyCluster(run, request, snapshot.sha256, unread);
   if (unread.length)
     run.warn(
@@ -432,16 +432,16 @@ async function restoreChosen(
  */
 function discardUnlessRestorable(
   run: Run,
-  { space, loaded }: RecoverRequest,
+  { workspace, config }: RecoverRequest,
   checked: CheckedSnapshot,
   { replaced, move }: Pick<Found, 'move'> & { readonly replaced: ReadonlyMap<string, Damage> },
 ): Promise<Kept | undefined> {
-  return withChange(run, { space, loaded, needed: new Set(replaced.keys()) }, async ({ rendered, connections }) => {
+  return withChange(run, { workspace, config, needed: new Set(replaced.keys()) }, async ({ rendered, connections }) => {
     const nodes = connections.controlPlane.filter(({ name }) => replaced.has(name));
-    const unread = await unreadable(loaded.cluster, rendered, checked.snapshot, await providersOn(nodes));
+    const unread = await unreadable(config.cluster, rendered, checked.snapshot, await providersOn(nodes));
     const facts = [...(await recordsOn(nodes)).values()];
     const lacksConfirmedRevision = facts.some((each) => each.current === undefined || (!move && unconfirmedIn(each)));
-    const oldMembers = move ? [] : await findOldMembers(nodes, space);
+    const oldMembers = move ? [] : await findOldMembers(nodes, workspace);
     if (!unread.length && !lacksConfirmedRevision && !oldMembers.length) return undefined;
 
     run.warn(

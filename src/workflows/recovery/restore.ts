@@ -89,11 +89,11 @@ interface Restored {
 
 /** `etcd restore`: like `restore`, and then removes old CAs from the API and resets the network, which `recover` leaves to its `apply`. */
 export async function restoreCluster(run: Run, request: RestoreRequest): Promise<ReadonlyMap<string, string>> {
-  const { space, loaded } = request;
+  const { workspace, config } = request;
   const { kept, lostNodes } = await restore(run, request);
 
-  const machines = new Set(allNodes(loaded.cluster).map(({ name }) => name));
-  await withChange(run, { space, loaded, needed: new Set(), machines }, async (opened) => {
+  const machines = new Set(allNodes(config.cluster).map(({ name }) => name));
+  await withChange(run, { workspace, config, needed: new Set(), machines }, async (opened) => {
     const { unreachable } = opened.connections;
     if (unreachable.size)
       run.warn(
@@ -126,14 +126,16 @@ export async function restoreCluster(run: Run, request: RestoreRequest): Promise
  *   nothing was stopped
  */
 export async function restore(run: Run, request: RestoreRequest): Promise<Restored> {
-  const { space, loaded, file, movedFiles } = request;
-  const { cluster } = loaded;
+  const { workspace, config, file, movedFiles } = request;
+  const { cluster } = config;
   const needed = request.nodes ?? new Set(cluster.controlPlaneNodes.map(({ name }) => name));
   const snapshot =
     request.snapshot ??
-    (await run.step('reading the snapshot', () => readSnapshotFile(file, space.show(file), space.ageIdentities)));
+    (await run.step('reading the snapshot', () =>
+      readSnapshotFile(file, workspace.show(file), workspace.ageIdentities),
+    ));
 
-  return withChange(run, { space, loaded, needed, machines: needed }, async (opened, { record, generations }) => {
+  return withChange(run, { workspace, config, needed, machines: needed }, async (opened, { record, generations }) => {
     const connections = withDesiredFiles(opened.connections, movedFiles ?? []);
     const nodes = connections.controlPlane;
     if (!request.nodes) await rejectMovedMembers(connections);
@@ -164,7 +166,7 @@ export async function restore(run: Run, request: RestoreRequest): Promise<Restor
 
     // the cluster IDs that must be gone afterwards. A resumed restore has none, because its running members may be the restored ones
     const replaced = new Set(resumed ? [] : statusesBefore.map(({ clusterId }) => clusterId));
-    const origin = originOf(file, noteOf(space.dir, file, snapshot.sha256));
+    const origin = originOf(file, noteOf(workspace.dir, file, snapshot.sha256));
     // etcd reports the ID 0 if there is no leader
     const lacksQuorum = statusesBefore.every(({ leaderId }) => leaderId === '0');
     const runsOnRestoredData =
@@ -178,11 +180,11 @@ export async function restore(run: Run, request: RestoreRequest): Promise<Restor
         instance: origin?.instance,
         isMove: movedFiles !== undefined,
       });
-      await removeRestoredAccess(run, loaded, opened);
+      await removeRestoredAccess(run, config, opened);
 
       // find the lost Nodes again, because the user may not have seen them in the prompt of the interrupted run
       if (resumed || (request.nodes && wasInterrupted)) {
-        const contents = await objectsIn(snapshot, space.show(file));
+        const contents = await objectsIn(snapshot, workspace.show(file));
         lostNodes = findLostNodes(contents, await readKeptNodes(connections, kept));
       }
       warnOfLostNodes(run, cluster, lostNodes);
@@ -194,9 +196,12 @@ export async function restore(run: Run, request: RestoreRequest): Promise<Restor
 }
 
 /** Their restored members could not be checked, so the restore would stop half way. */
-async function rejectOldMembers({ space, movedFiles }: RestoreRequest, nodes: readonly ManagedNode[]): Promise<void> {
+async function rejectOldMembers(
+  { workspace, movedFiles }: RestoreRequest,
+  nodes: readonly ManagedNode[],
+): Promise<void> {
   // a move installs the current files with the data
-  const names = movedFiles ? [] : await findOldMembers(nodes, space);
+  const names = movedFiles ? [] : await findOldMembers(nodes, workspace);
   if (names.length)
     throw new BootstrapError('refused', `etcd on ${listed(names)} has certificates from before a rotation of its CA`, {
       hint: 'run `bootstrap apply` first, which installs the current ones',
@@ -206,7 +211,7 @@ async function rejectOldMembers({ space, movedFiles }: RestoreRequest, nodes: re
 /** The snapshot may contain admins that were removed since. A failure is only a warning: the restore itself is complete. */
 async function removeRestoredAccess(
   run: Run,
-  { cluster, context }: RestoreRequest['loaded'],
+  { cluster, context }: RestoreRequest['config'],
   { rendered, connections }: ConnectedCluster,
 ): Promise<void> {
   try {
@@ -224,17 +229,20 @@ async function removeRestoredAccess(
 }
 
 /** The snapshot may contain CAs that a rotation has removed since. A failure is only a warning: the restore itself is complete. */
-async function removeRestoredCas(run: Run, { space, loaded, rendered, connections }: ConnectedCluster): Promise<void> {
+async function removeRestoredCas(
+  run: Run,
+  { workspace, config, rendered, connections }: ConnectedCluster,
+): Promise<void> {
   try {
     const api = await readyApi(connections);
-    const found = await removeRetiredFromApi(run, api, loaded.cluster, readClusterTrust(openPlainStore(space.dir)));
+    const found = await removeRetiredFromApi(run, api, config.cluster, readClusterTrust(openPlainStore(workspace.dir)));
     warnOfUnrecorded(run, found);
     if (!found.some(({ object }) => object === 'cluster-info')) return;
 
     // a new endpoint is published only by `apply`, which checks it first
     const serverIn = (info: Json | undefined) => /server: .*/.exec(textAt(info, 'data', 'kubeconfig'))?.[0];
     const server = serverIn(await api.get(CLUSTER_INFO_PATH));
-    const objects = objectsOf(loaded, rendered).objects.filter(
+    const objects = objectsOf(config, rendered).objects.filter(
       ({ name, data }) => name === 'cluster-info' && serverIn(data) === server,
     );
     await applyAndReportObjects(run, api, { objects, nodes: [] });

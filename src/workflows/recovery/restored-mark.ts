@@ -15,21 +15,21 @@ const markPath = ({ dir }: Workspace): string => join(dir, SNAPSHOT_FOLDERS[0], 
 /** Milliseconds after which the same command is a new request. */
 const RESUMED_MS = 24 * 3600_000;
 
-export async function markRestored(space: Workspace, from: string, clusterId: string): Promise<void> {
-  await makeFolderOf(markPath(space), space.dir);
-  await writeFileAtomic(markPath(space), `${from}\n${clusterId}`, 0o600);
+export async function markRestored(workspace: Workspace, from: string, clusterId: string): Promise<void> {
+  await makeFolderOf(markPath(workspace), workspace.dir);
+  await writeFileAtomic(markPath(workspace), `${from}\n${clusterId}`, 0o600);
 }
 
-export const unmarkRestored = (space: Workspace): Promise<void> => removeFiles([markPath(space)]);
+export const unmarkRestored = (workspace: Workspace): Promise<void> => removeFiles([markPath(workspace)]);
 
 /**
  * Whether an interrupted run has restored this snapshot.
  * @param clusterIds of the members that respond
  */
-export function isMarkedRestored(space: Workspace, from: string, clusterIds: readonly string[]): boolean {
-  const since = statSync(markPath(space), { throwIfNoEntry: false })?.mtimeMs ?? 0;
+export function isMarkedRestored(workspace: Workspace, from: string, clusterIds: readonly string[]): boolean {
+  const since = statSync(markPath(workspace), { throwIfNoEntry: false })?.mtimeMs ?? 0;
   if (Date.now() - since >= RESUMED_MS) return false;
 
-  const [source, id] = readFileSync(markPath(space), 'utf8').split('\n');
+  const [source, id] = readFileSync(markPath(workspace), 'utf8').split('\n');
   return source === from && (id === undefined || clusterIds.includes(id));
 }

@@ -42,10 +42,10 @@ export interface Selecting {
  * @param source as in `etcd snapshots`
  */
 export async function fetchChecked(run: Run, cluster: RenderedCluster, source: string, fetched?: Set<string>) {
-  const existingFiles = [resolve(source), ...snapshotsIn(cluster.space.dir)];
+  const existingFiles = [resolve(source), ...snapshotsIn(cluster.workspace.dir)];
   const file = await fetchSnapshot(run, cluster, source);
   if (!existingFiles.includes(file)) fetched?.add(file);
-  return checkSnapshot(run, cluster, file, cluster.space.show(file));
+  return checkSnapshot(run, cluster, file, cluster.workspace.show(file));
 }
 
 /**
@@ -62,7 +62,7 @@ export async function selectNewest(run: Run, selecting: Selecting): Promise<Sele
     const what = (each: Candidate) =>
       `the newest etcd data may be in a place that cannot be read: ${candidateLine(each)}`;
     rejectLosses(
-      opened.space,
+      opened.workspace,
       unread.map((each) => ({ what: what(each), save })),
     );
     choice = chooseData(
@@ -119,7 +119,7 @@ export async function selectNamed(
 ): Promise<Selected | { readonly newer: readonly string[] }> {
   const checked = await fetchChecked(run, opened, source, fetched);
   const { file, snapshot, contents } = checked;
-  const origin = originOf(file, noteOf(opened.space.dir, file, snapshot.sha256));
+  const origin = originOf(file, noteOf(opened.workspace.dir, file, snapshot.sha256));
   // reinstalled machines do not know their instance, so their members have ''. The snapshot gets the same, to be compared with them
   const namedInstance = instance === undefined ? '' : (origin?.instance ?? instance);
   const namedCandidate: ReadCandidate = { source, instance: namedInstance, data: readDataOf(contents) };

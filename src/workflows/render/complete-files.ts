@@ -15,13 +15,13 @@ import { BootstrapError } from '../../util/errors.ts';
 import { listed } from '../../util/text.ts';
 
 /** The files of `nodes/`, with the secret ones that it lacks if the keys are encrypted. */
-export function completeFileSets({ space, loaded, rendered }: RenderedCluster): readonly NodeFiles[] {
-  if (!loaded.context.onlyCertificates) return rendered.fileSets;
+export function completeFileSets({ workspace, config, rendered }: RenderedCluster): readonly NodeFiles[] {
+  if (!config.context.onlyCertificates) return rendered.fileSets;
 
   // the cluster file has errors, so only certificates and keys are taken from it
   return rendered.fileSets.map((fileSet) => {
     const settings = { ...fileSet, files: fileSet.files.filter(({ path }) => !isOfPki(path)) };
-    const { files } = withContentsIn(join(space.dir, 'nodes'), settings);
+    const { files } = withContentsIn(join(workspace.dir, 'nodes'), settings);
     return { ...fileSet, files: [...fileSet.files.filter(({ path }) => isOfPki(path)), ...files] };
   });
 }
@@ -35,17 +35,17 @@ export async function writeCompleteFiles(source: RenderedCluster, folder: string
   const plan = planDirectory(folder, fileSets, new Set(fileSets.map(({ node }) => node)));
   const [foreign] = plan.foreign;
   if (foreign)
-    throw new BootstrapError('refused', `--out: ${source.space.show(join(folder, foreign))} would be overwritten`, {
+    throw new BootstrapError('refused', `--out: ${source.workspace.show(join(folder, foreign))} would be overwritten`, {
       hint: 'give --out a new directory that is only for these files',
     });
 
-  await prepareKeyDirectory(source.space, folder);
-  await recordRenderedCopy(source.space.dir, folder);
-  await recordInstalled(source.space);
+  await prepareKeyDirectory(source.workspace, folder);
+  await recordRenderedCopy(source.workspace.dir, folder);
+  await recordInstalled(source.workspace);
   await writeDirectory(folder, fileSets, plan);
 
   const texts = deliveryTexts(source, fileSets);
-  texts.set(COPY_OF, digestOfRendered(join(source.space.dir, 'nodes')) ?? '');
+  texts.set(COPY_OF, digestOfRendered(join(source.workspace.dir, 'nodes')) ?? '');
   await writeDeliveryTexts(folder, texts);
 }
 
@@ -54,10 +54,13 @@ export async function writeCompleteFiles(source: RenderedCluster, folder: string
  * @throws BootstrapError `refused` if `render` would change it: only what was rendered is delivered
  */
 export async function readCompleteFiles(directory: ClusterDirectory): Promise<ReadonlyMap<string, Buffer>> {
-  const { space, loaded } = directory;
-  const rendered = await renderClusterDirectory(space, loaded, { dryRun: true, renewBefore: 0 });
+  const { workspace, config } = directory;
+  const rendered = await renderClusterDirectory(workspace, config, { dryRun: true, renewBefore: 0 });
   const changes = rendered.nodes.changes.filter(({ before, after }) => after && !before?.equals(after));
-  const outdated = [...rendered.unsaved, ...changes.map(({ path }) => space.show(join(space.dir, 'nodes', path)))];
+  const outdated = [
+    ...rendered.unsaved,
+    ...changes.map(({ path }) => workspace.show(join(workspace.dir, 'nodes', path))),
+  ];
   if (outdated.length || rendered.pki.length)
     throw new BootstrapError('refused', `nodes/ does not match the cluster file and pki/: ${listed(outdated, 3)}`, {
       hint: 'run `bootstrap render` first. If you render with --set or --file, add --out DIR, and run the script in DIR/.delivery',

@@ -14,18 +14,18 @@ import type { CertifiableCluster } from '../certs/load.ts';
  * @returns the error to throw; undefined if the command can succeed
  */
 export function rejectionOfEdit(
-  space: Workspace,
+  workspace: Workspace,
   options: RenewalTime,
-  loaded: CertifiableCluster,
+  config: CertifiableCluster,
 ): BootstrapError | undefined {
-  if (!loaded.errors.length) return undefined;
+  if (!config.errors.length) return undefined;
 
-  const state = inputState(space, loaded.input);
+  const state = inputState(workspace, config.input);
   if (state === 'unchanged') return undefined;
   // If it is unknown whether the input was edited, the command fails only for this cluster's own errors, and not if a renewal is due:
   // a pipeline must be able to commit renewed certificates, also those of its other clusters.
-  if (state === 'unknown' && (!loaded.hasOwnErrors || isRenewalDue(space, loaded, options))) return undefined;
-  return clusterFileError(space.show(space.clusterFile), loaded.errors);
+  if (state === 'unknown' && (!config.hasOwnErrors || isRenewalDue(workspace, config, options))) return undefined;
+  return clusterFileError(workspace.show(workspace.clusterFile), config.errors);
 }
 
 /**
@@ -33,17 +33,17 @@ export function rejectionOfEdit(
  * replacement. `rejectionOfEdit` rejects an edit in any case.
  */
 export function rejectionOfSettings(
-  space: Workspace,
+  workspace: Workspace,
   options: RenewalTime & { readonly out?: string | undefined },
-  loaded: CertifiableCluster,
+  config: CertifiableCluster,
 ): BootstrapError | undefined {
-  const findings = loaded.warnings.filter(({ unsafe }) => unsafe);
-  if (!findings.length || hasOpenWork(space) || isRenewalDue(space, loaded, options)) return undefined;
+  const findings = config.warnings.filter(({ unsafe }) => unsafe);
+  if (!findings.length || hasOpenWork(workspace) || isRenewalDue(workspace, config, options)) return undefined;
   // with encrypted keys, only --out provides the files of an earlier renewal
-  if (options.out !== undefined && inputState(space, loaded.input) !== 'unknown') return undefined;
+  if (options.out !== undefined && inputState(workspace, config.input) !== 'unknown') return undefined;
 
-  const others = loaded.errors.filter(({ unsafe }) => !unsafe);
-  return clusterFileError(space.show(space.clusterFile), [...others, ...asErrors(findings)]);
+  const others = config.errors.filter(({ unsafe }) => !unsafe);
+  return clusterFileError(workspace.show(workspace.clusterFile), [...others, ...asErrors(findings)]);
 }
 
 interface RenewalTime {
@@ -52,8 +52,12 @@ interface RenewalTime {
 }
 
 /** Whether `render` would renew a certificate because of its age. */
-export function isRenewalDue(space: Workspace, { cluster }: CertifiableCluster, { renewBefore }: RenewalTime): boolean {
-  const { certificates } = listPki(inventoryOf(space, cluster), openPkiStore(space.dir), {
+export function isRenewalDue(
+  workspace: Workspace,
+  { cluster }: CertifiableCluster,
+  { renewBefore }: RenewalTime,
+): boolean {
+  const { certificates } = listPki(inventoryOf(workspace, cluster), openPkiStore(workspace.dir), {
     now: new Date(),
     within: renewBefore,
   });

@@ -8,9 +8,9 @@ import { sha256 } from '../../util/sha256.ts';
 import { listed } from '../../util/text.ts';
 
 /** Plain sources are installed byte for byte, so the nodes would get the line ends of this checkout. Call it before `nodes/` is written. */
-export function warnOfConvertedFiles({ space, loaded }: ClusterDirectory): readonly Diagnostic[] {
-  const recorded = recordedDigests(join(space.dir, 'nodes'));
-  const paths = allNodes(loaded.cluster).flatMap(({ name, files }) =>
+export function warnOfConvertedFiles({ workspace, config }: ClusterDirectory): readonly Diagnostic[] {
+  const recorded = recordedDigests(join(workspace.dir, 'nodes'));
+  const paths = allNodes(config.cluster).flatMap(({ name, files }) =>
     files
       .filter(({ path, content }) => content.includes('\r\n') && recorded[name + path] === sha256(withLf(content)))
       .map(({ path }) => path),

@@ -48,43 +48,43 @@ interface OnlyRenewed extends RenderedCluster {
  * @throws BootstrapError `cluster-file` for an edit with errors, unless a certificate is due for renewal
  */
 export async function renderDirectory(
-  space: Workspace,
+  workspace: Workspace,
   request: RenderRequest,
   access: DirectoryAccess,
 ): Promise<Rendered | OnlyRenewed> {
   const { dryRun, out } = request;
-  if (out !== undefined) await checkKeyDirectory(space, out);
+  if (out !== undefined) await checkKeyDirectory(workspace, out);
 
   // configuration
-  const loaded = forRenewal(await loadForCertificates(space, request));
-  const directory = { space, loaded };
-  await access.decryptKeys(loaded.cluster);
-  if (request.publish && loaded.context.onlyCertificates) throw cannotPublish();
-  const nodes = chosenNodes(loaded.cluster, request.node);
-  const ofSettings = rejectionOfSettings(space, request, loaded);
+  const config = forRenewal(await loadForCertificates(workspace, request));
+  const directory = { workspace, config };
+  await access.decryptKeys(config.cluster);
+  if (request.publish && config.context.onlyCertificates) throw cannotPublish();
+  const nodes = chosenNodes(config.cluster, request.node);
+  const ofSettings = rejectionOfSettings(workspace, request, config);
   if (ofSettings) throw ofSettings;
-  const rejection = rejectionOfEdit(space, request, loaded);
+  const rejection = rejectionOfEdit(workspace, request, config);
   // with encrypted keys, only --out provides the files of an earlier renewal
-  if (rejection && out === undefined && !isRenewalDue(space, loaded, request)) throw rejection;
+  if (rejection && out === undefined && !isRenewalDue(workspace, config, request)) throw rejection;
 
   return access.withLock(async () => {
     // certificates
     // other commands accept losses for other reasons, so only this one replaces a lost key for Secrets
-    const withoutEncryptionKey = space.acceptsLosses ? 'replace' : undefined;
+    const withoutEncryptionKey = workspace.acceptsLosses ? 'replace' : undefined;
     const plan = await planCertificates(directory, { ...request, withoutEncryptionKey });
     const certificates = await withCopyCheck(directory, dryRun, () => ensureCertificates(directory, plan));
 
     // files
     const converted = warnOfConvertedFiles(directory);
     const rendered = await renderFiles(directory, certificates, { ...request, nodes, comparesObjects: true });
-    const result = { space, loaded, rendered };
+    const result = { workspace, config, rendered };
     if (out !== undefined) await writeCompleteFiles(result, out);
     if (rejection) return { ...result, kind: 'only renewed', rejection };
-    if (request.returnsFiles) await recordInstalled(space);
+    if (request.returnsFiles) await recordInstalled(workspace);
     const published = request.publish ? planServeFolder(result, nodes) : undefined;
     if (!dryRun) {
       await published?.publish(nodes);
-      await storeCharts(loaded.charts(), loaded.cluster, false);
+      await storeCharts(config.charts(), config.cluster, false);
     }
     const needsApply = await warnOfCopying(result);
     const warnings = [...warningsOf(result, nodes, published), ...converted];
@@ -93,13 +93,13 @@ export async function renderDirectory(
 }
 
 /** `render --dry-run` for users without keys. */
-export async function renderForReview(space: Workspace, request: RenderRequest): Promise<Rendered> {
-  const loaded = await loadForReview(space, request);
-  const nodes = chosenNodes(loaded.cluster, request.node);
-  const result = await previewWithoutKeys(space, loaded, { ...request, nodes });
+export async function renderForReview(workspace: Workspace, request: RenderRequest): Promise<Rendered> {
+  const config = await loadForReview(workspace, request);
+  const nodes = chosenNodes(config.cluster, request.node);
+  const result = await previewWithoutKeys(workspace, config, { ...request, nodes });
 
   const published = request.publish ? planServeFolder(result, nodes) : undefined;
-  const warnings = [...loaded.warnings, ...result.rendered.warnings, ...warnOfKubeletRestarts(result)];
+  const warnings = [...config.warnings, ...result.rendered.warnings, ...warnOfKubeletRestarts(result)];
   warnings.push(...warnOfConvertedFiles(result));
   return { ...result, kind: 'rendered', published, needsApply: await warnOfCopying(result), warnings };
 }
@@ -115,8 +115,8 @@ function warningsOf(
   nodes: ReadonlySet<string>,
   published: ServePlan | undefined,
 ): readonly Diagnostic[] {
-  const warnings = [...result.loaded.warnings, ...result.rendered.warnings, ...warnOfKubeletRestarts(result)];
+  const warnings = [...result.config.warnings, ...result.rendered.warnings, ...warnOfKubeletRestarts(result)];
   if (published) warnings.push(...published.warnings.map((text) => warning(text)));
-  else if (!result.loaded.context.onlyCertificates) warnings.push(...warnIfUnpublished(result, nodes));
+  else if (!result.config.context.onlyCertificates) warnings.push(...warnIfUnpublished(result, nodes));
   return warnings;
 }

@@ -21,18 +21,18 @@ export async function renewInDirectory(
   selection: RenewalSelection,
   request: Pick<RenderDirectoryOptions, 'onKey'> & { readonly dryRun: boolean },
 ) {
-  const { space, loaded, renewal } = selection;
+  const { workspace, config, renewal } = selection;
   const { dryRun } = request;
 
   const renew = async () => {
-    const rendered = await renderClusterDirectory(space, loaded, { ...ONLY_CHOSEN, ...request, renewal });
+    const rendered = await renderClusterDirectory(workspace, config, { ...ONLY_CHOSEN, ...request, renewal });
     // a renewal also renders pending edits of the cluster file, which may be unsafe to copy to the nodes without `apply`
-    const source = { space, loaded, rendered };
+    const source = { workspace, config, rendered };
     const needsApply = [...(await warnOfCopying(source)), ...warnOfKubeletRestarts(source)];
     const served = dryRun ? undefined : await renewServedCertificate(source);
     return { result: renewalResult(selection, rendered, dryRun), needsApply, served };
   };
-  return dryRun ? renew() : withLockFor(caller, space.dir, 'bootstrap certs renew', renew);
+  return dryRun ? renew() : withLockFor(caller, workspace.dir, 'bootstrap certs renew', renew);
 }
 
 export interface RenewalResult extends RenderedCluster {
@@ -47,7 +47,7 @@ export interface RenewalResult extends RenderedCluster {
 }
 
 export function renewalResult(
-  { space, loaded, inventory, renewal }: RenewalSelection,
+  { workspace, config, inventory, renewal }: RenewalSelection,
   rendered: RenderedDirectory,
   dryRun: boolean,
 ): RenewalResult {
@@ -59,7 +59,7 @@ export function renewalResult(
     return entry ? [{ change, entry }] : [];
   });
   const others = rendered.pki.filter((change) => !renewed.some((each) => each.change === change));
-  return { space, loaded, rendered, renewal, dryRun, leaves, renewed, others };
+  return { workspace, config, rendered, renewal, dryRun, leaves, renewed, others };
 }
 
 /** When a certificate expires, in milliseconds since 1970. */

@@ -27,17 +27,17 @@ interface PreviewRequest {
 
 /** `render --dry-run` in a directory without readable keys. It leaves out the secret files, and certificates that do not exist. */
 export async function previewWithoutKeys(
-  space: Workspace,
-  loaded: ReviewedCluster,
+  workspace: Workspace,
+  config: ReviewedCluster,
   { nodes: chosen, renewBefore }: PreviewRequest,
 ): Promise<RenderedCluster> {
-  const { cluster } = loaded;
-  const root = join(space.dir, 'nodes');
-  rejectOutsidePaths(space, root);
+  const { cluster } = config;
+  const root = join(workspace.dir, 'nodes');
+  rejectOutsidePaths(workspace, root);
 
   // certificates
-  const store = confinedStore(space, openPkiStore(space.dir));
-  const { endpoints } = knownEndpoints(space, cluster, store, new Date());
+  const store = confinedStore(workspace, openPkiStore(workspace.dir));
+  const { endpoints } = knownEndpoints(workspace, cluster, store, new Date());
   const inventory = pkiInventory(cluster, endpoints);
   const due = dueCertificates(inventory, store, renewBefore);
   const isDue = (path: string) => due.some((each) => each.path === `pki/${path}.crt`);
@@ -47,17 +47,17 @@ export async function previewWithoutKeys(
   // files
   const readRendered = readerOfRendered(root);
   const lastRendered = (node: string, path: string) => {
-    rejectOutsidePaths(space, join(root, node, path));
+    rejectOutsidePaths(workspace, join(root, node, path));
     return readRendered(node, path);
   };
-  const { fileSets, served, warnings } = renderWithoutKeys(loaded, identities, lastRendered);
+  const { fileSets, served, warnings } = renderWithoutKeys(config, identities, lastRendered);
   const placed = fileSets.map((fileSet) => ({
     ...fileSet,
     files: fileSet.files.filter((file) => !isOmitted(file) && (file.content.length || !isOfPki(file.path))),
   }));
 
   const recorded = recordedObjects(root);
-  const objects = recorded.size && chosen.size === fileSets.length ? objectTexts(loaded, identities) : undefined;
+  const objects = recorded.size && chosen.size === fileSets.length ? objectTexts(config, identities) : undefined;
   const rendered: RenderedDirectory = {
     ...{ unsaved: [], elsewhere: [], undelivered: [], imported: [], notes: [], newKeys: [], expiring: [] },
     ...{ trust: { generations: [], trust: new Set() }, former: new Set(), kubeconfigs: [] },
@@ -68,9 +68,9 @@ export async function previewWithoutKeys(
     served,
     nodes: comparePublicFiles(root, fileSets, placed, chosen),
     objects: objects && objectChanges(recorded, objects),
-    warnings: [...warnings, ...warnOfUnavailable(space, loaded)],
+    warnings: [...warnings, ...warnOfUnavailable(workspace, config)],
   };
-  return { space, loaded, rendered };
+  return { workspace, config, rendered };
 }
 
 const isOfPki = (path: string): boolean => /\.(?:crt|pub)$/.test(path);

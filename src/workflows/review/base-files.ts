@@ -41,10 +41,10 @@ export const isBelow = (dir: string, path: string): boolean => relative(dir, pat
  * @returns undefined if the revision has no such cluster file
  * @throws BootstrapError if the clone lacks a file, or a link leads out of the repository
  */
-export async function readBaseFiles(revision: Revision, space: Workspace): Promise<BaseFiles | undefined> {
+export async function readBaseFiles(revision: Revision, workspace: Workspace): Promise<BaseFiles | undefined> {
   const reading: Reading = {
     revision,
-    space,
+    workspace,
     contents: new Map(),
     links: new Map(),
     borrowed: new Set(),
@@ -68,15 +68,15 @@ export async function readBaseFiles(revision: Revision, space: Workspace): Promi
     read: (path) => reading.contents.get(followLinks(reading.links, path)),
   };
 
-  if (isBelow(revision.root, space.clusterFile)) await addPath(reading, space.clusterFile);
-  if (!files.read(space.clusterFile)) return undefined;
+  if (isBelow(revision.root, workspace.clusterFile)) await addPath(reading, workspace.clusterFile);
+  if (!files.read(workspace.clusterFile)) return undefined;
 
-  const dirs = [space.dir, join(dirname(space.dir), 'common')];
+  const dirs = [workspace.dir, join(dirname(workspace.dir), 'common')];
   await files.add(dirs.flatMap((dir) => SEARCHED_FOLDERS.map((folder) => join(dir, folder))));
 
   // the loop also processes the profiles that it adds
   const isInProfiles = (path: string) => dirs.some((dir) => dirname(path) === join(dir, 'profiles'));
-  const documents = new Set([space.clusterFile, ...[...files.contents.keys()].filter(isInProfiles)]);
+  const documents = new Set([workspace.clusterFile, ...[...files.contents.keys()].filter(isInProfiles)]);
   for (const document of documents) {
     const profiles = profilePathsIn(document, files.read(document));
     await files.add(profiles);
@@ -99,7 +99,7 @@ async function partsOfProfile(revision: Revision, profile: string): Promise<read
 /** One run of `readBaseFiles`. */
 interface Reading {
   readonly revision: Revision;
-  readonly space: Workspace;
+  readonly workspace: Workspace;
   readonly contents: Map<string, Buffer>;
   readonly links: Map<string, string>;
   readonly borrowed: Set<string>;
@@ -127,7 +127,7 @@ async function addPath(reading: Reading, wanted: string, linksFollowed = 0): Pro
   } else if (entry.kind === 'link') {
     const target = addLink(reading, path, String(await entry.read()));
     await addPath(reading, join(target, relative(path, wanted)), linksFollowed + 1);
-  } else if (path !== reading.space.clusterFile && (await entry.size()) > MAX_FILE_BYTES) {
+  } else if (path !== reading.workspace.clusterFile && (await entry.size()) > MAX_FILE_BYTES) {
     reading.oversized.set(path, await entry.size());
     reading.differs = true;
   } else {
@@ -166,10 +166,10 @@ async function convertLineEnds(reading: Reading): Promise<void> {
 }
 
 function addLink(reading: Reading, path: string, text: string): string {
-  const { revision, space } = reading;
+  const { revision, workspace } = reading;
   const target = resolve(dirname(path), text);
   if (!isBelow(revision.root, target))
-    throw new BootstrapError('cluster-file', `${space.show(path)} is a link that leads out of the repository`);
+    throw new BootstrapError('cluster-file', `${workspace.show(path)} is a link that leads out of the repository`);
 
   reading.links.set(path, target);
   if (!statOf(path)?.isSymbolicLink() || readlinkSync(path) !== text) reading.differs = true;
@@ -177,9 +177,10 @@ function addLink(reading: Reading, path: string, text: string): string {
 }
 
 function addAbsent(reading: Reading, path: string): void {
-  const { revision, space } = reading;
-  const common = commonDir(space.dir);
-  const mayBeRead = space.trusted || isBelow(revision.root, path) || (common !== undefined && isBelow(common, path));
+  const { revision, workspace } = reading;
+  const common = commonDir(workspace.dir);
+  const mayBeRead =
+    workspace.trusted || isBelow(revision.root, path) || (common !== undefined && isBelow(common, path));
   const stat = mayBeRead ? statOf(path) : undefined;
   if (stat?.isDirectory()) for (const name of namesOnDisk(path)) addAbsent(reading, join(path, name));
   else if (stat) reading.absent.push(path);

@@ -27,10 +27,10 @@ export interface Stores {
 /** Files that no node gets. */
 const RECORDS = /^(?:generations|undelivered.*|\..*)$/;
 
-export async function openStores(revision: Revision, space: Workspace, head: Cluster): Promise<Stores> {
-  const local = confinedStore(space);
+export async function openStores(revision: Revision, workspace: Workspace, head: Cluster): Promise<Stores> {
+  const local = confinedStore(workspace);
   // `pki/` may be a link to a safer place, which an untrusted directory must not read
-  const isOutside = !space.trusted && pathBelow(space.dir, local.directory) === undefined;
+  const isOutside = !workspace.trusted && pathBelow(workspace.dir, local.directory) === undefined;
   const after = isOutside ? { ...local, read: () => undefined } : local;
   const folder = (await revision.find(after.directory))?.entry;
   const stored = new Map(folder && after.read('ca.crt') ? await readPublicFiles(folder, '') : []);

@@ -55,7 +55,7 @@ import { compareSettings } from './settings.ts';
 import { userDataPart } from './user-data.ts';
 
 export interface ComparisonInput {
-  readonly space: Workspace;
+  readonly workspace: Workspace;
   readonly base: BaseCluster;
   readonly head: ReviewedCluster;
   readonly files: BaseFiles;
@@ -78,13 +78,13 @@ export interface Comparison {
 
 /** Renders both clusters without keys, and plans the change from one to the other. */
 export async function compareClusters(input: ComparisonInput): Promise<Comparison> {
-  const { space, base, head, files, stores, chosen } = input;
-  const clusters = { base: base.loaded.cluster, head: head.cluster };
+  const { workspace, base, head, files, stores, chosen } = input;
+  const clusters = { base: base.config.cluster, head: head.cluster };
 
   // files of the nodes
   const pki = await comparePki(clusters.base, clusters.head, stores);
   const encrypted = compareEncryptedPods(clusters.base, clusters.head, chosen);
-  const before = { cluster: encrypted.base, ...renderCluster(encrypted.base, pki.before, base.loaded.context) };
+  const before = { cluster: encrypted.base, ...renderCluster(encrypted.base, pki.before, base.config.context) };
   const headContext = { ...head.context, openFiles: openFilesIn(before.fileSets.flatMap(({ files }) => files)) };
   const after = { cluster: encrypted.head, ...renderCluster(encrypted.head, pki.after, headContext) };
   const { pairs, removed: unlisted } = pairNodes(before, after);
@@ -97,10 +97,10 @@ export async function compareClusters(input: ComparisonInput): Promise<Compariso
   const removed = chosenPairs.length === pairs.length ? unlisted : [];
 
   // API objects
-  const rendered = objectChanges(objectTexts(base.loaded, pki.before) ?? new Map(), checkedObjects(head, pki.after));
+  const rendered = objectChanges(objectTexts(base.config, pki.before) ?? new Map(), checkedObjects(head, pki.after));
   const ofUser = [
-    ...compareAddons(space, base.addons, files),
-    ...compareCharts(space, clusters.base, clusters.head, files),
+    ...compareAddons(workspace, base.addons, files),
+    ...compareCharts(workspace, clusters.base, clusters.head, files),
   ];
   const kept = keptObjects(rendered, () => clusterObjects(clusters.head, pki.after, head.context));
   const objects = [
@@ -129,7 +129,7 @@ export async function compareClusters(input: ComparisonInput): Promise<Compariso
   // manifests show only the minor version that they emulate
   const emulationEnd = end && { ...end, from: (!end.untried.length && clusters.base.upgradedFrom?.text) || end.from };
   const span = findUpgradeSpan(settings.nodes, emulationEnd?.from);
-  const upgradeNotes = await listUpgradeNotes(span, { space, cluster: clusters.head, fileSets: after.fileSets });
+  const upgradeNotes = await listUpgradeNotes(span, { workspace, cluster: clusters.head, fileSets: after.fileSets });
   const plan = {
     ...emptyPlan(clusters.head.name),
     nodes: withDrains(plans.filter(({ node }) => controlPlane.has(node))),
@@ -160,7 +160,7 @@ export async function compareClusters(input: ComparisonInput): Promise<Compariso
       ...poolsPart(base.pools),
       ...(packages.length ? [describePackages(packages, () => '')] : packageSettingsPart(clusters.base, clusters.head)),
       ...firewallPart(clusters.base, clusters.head),
-      ...userDataPart(space, clusters.base, clusters.head, files),
+      ...userDataPart(workspace, clusters.base, clusters.head, files),
       ...exceptionsPart(clusters.base, clusters.head),
       ...rotationPart(stores.changed, pki.phases),
       ...recipientsPart(stores),
@@ -174,7 +174,8 @@ export async function compareClusters(input: ComparisonInput): Promise<Compariso
   const sources = encryptedSources(clusters.head).filter(
     (path) => !isSameContent(files.read(path), readIfPossible(path)),
   );
-  if (sources.length) unchecked.push(`the new content of ${listed(sources.map(space.show), 6)}, which is encrypted`);
+  if (sources.length)
+    unchecked.push(`the new content of ${listed(sources.map(workspace.show), 6)}, which is encrypted`);
   const cilium = clusters.head.charts.find(({ isCilium }) => isCilium);
   if (cilium && ofUser.some(({ kind, object }) => kind === 'change' && object === releaseName(cilium)))
     unchecked.push("whether Cilium's agents restart on all nodes: they do if their configuration or version changes");
@@ -198,9 +199,9 @@ const warnOfNewVersion = (base: Cluster, head: Cluster) =>
 const isSameContent = (one: Buffer | undefined, other: Buffer | undefined) => one && other?.equals(one);
 
 /** @throws BootstrapError if a template of API objects has an error */
-function checkedObjects(loaded: ReviewedCluster, pki: Pki): ReadonlyMap<string, string> {
-  const texts = objectTexts(loaded, pki);
-  if (!texts) clusterObjects(loaded.cluster, pki, loaded.context);
+function checkedObjects(config: ReviewedCluster, pki: Pki): ReadonlyMap<string, string> {
+  const texts = objectTexts(config, pki);
+  if (!texts) clusterObjects(config.cluster, pki, config.context);
   return texts ?? new Map();
 }
 

@@ -21,7 +21,7 @@ interface CopyInput {
   readonly temp: string;
   /** Of the work tree. */
   readonly root: string;
-  readonly space: Workspace;
+  readonly workspace: Workspace;
   readonly files: BaseFiles;
   /** The cluster in the working tree, which shows what its files are used for. */
   readonly head: Cluster;
@@ -72,16 +72,16 @@ interface FileUses {
   readonly decryptedCopies: ReadonlySet<string>;
 }
 
-function fileUses({ space, files, head }: CopyInput): FileUses {
-  const toPath = (name: string) => resolve(dirname(space.clusterFile), name);
+function fileUses({ workspace, files, head }: CopyInput): FileUses {
+  const toPath = (name: string) => resolve(dirname(workspace.clusterFile), name);
   const pathsIn = (tree: Tree | undefined, fields = /./) =>
     [...(tree ? referencesIn(tree) : [])].filter(([field]) => fields.test(field)).map(([, name]) => toPath(name));
 
   const namedByFields = new Set(pathsIn(head.spec));
-  const addonFolders = [join(space.dir, 'addons'), join(dirname(space.dir), 'common/addons')];
+  const addonFolders = [join(workspace.dir, 'addons'), join(dirname(workspace.dir), 'common/addons')];
 
   return {
-    clusterFile: space.clusterFile,
+    clusterFile: workspace.clusterFile,
     ofCharts: new Set(pathsIn(head.spec, /^(?:chart|valuesFiles)$/)),
     isAddon: (path) => !namedByFields.has(path) && addonFolders.some((folder) => isBelow(folder, path)),
     patchesAndSettings: new Set([...pathsIn(at(head.spec, ['patches'])), ...pathsIn(head.spec, /^(?:caFile|config)$/)]),
@@ -105,7 +105,7 @@ function placeholderOf(temp: string, path: string, content: Buffer): string {
  * @returns all files that it has placeholders for
  */
 export function writeCopy(input: CopyInput): readonly WithheldFile[] {
-  const { temp, root, space, files } = input;
+  const { temp, root, workspace, files } = input;
   const makeFolder = (path: string) => mkdirSync(join(temp, path), { recursive: true, mode: 0o700 });
   const create = (path: string, write: (target: string) => void) => {
     makeFolder(dirname(path));
@@ -116,7 +116,7 @@ export function writeCopy(input: CopyInput): readonly WithheldFile[] {
 
   // profiles by path must be in a work tree
   makeFolder(join(root, '.git'));
-  makeFolder(space.dir);
+  makeFolder(workspace.dir);
 
   const uses = fileUses(input);
   const withheld: WithheldFile[] = [];
@@ -135,14 +135,14 @@ export function writeCopy(input: CopyInput): readonly WithheldFile[] {
 
   for (const [path, to] of files.links) create(path, (target) => symlinkSync(join(temp, to), target));
   // files in `common/` may only be named if it exists
-  create(join(dirname(space.dir), 'common'), (target) => mkdirSync(target));
+  create(join(dirname(workspace.dir), 'common'), (target) => mkdirSync(target));
   return withheld;
 }
 
 /** The withheld files for the loader, which takes the manifests of static pods from memory. */
-export const asSources = (withheld: readonly WithheldFile[], { temp, space }: CopyInput): GivenSources =>
+export const asSources = (withheld: readonly WithheldFile[], { temp, workspace }: CopyInput): GivenSources =>
   new Map(
-    withheld.map(({ path, content }) => [join(temp, path), { file: space.show(path), text: decodeText(content) }]),
+    withheld.map(({ path, content }) => [join(temp, path), { file: workspace.show(path), text: decodeText(content) }]),
   );
 
 /** Replaces the placeholders in the `files` of a cluster that was loaded from the copy. */

@@ -20,7 +20,7 @@ import type { Revision } from './revision.ts';
 export type OpenWorkspace = (paths: { readonly dir: string; readonly file: string }) => Workspace;
 
 export interface BaseCluster {
-  readonly loaded: ReviewedCluster;
+  readonly config: ReviewedCluster;
   /** The files in `addons/` by name, with their paths in the working tree. */
   readonly addons: ReadonlyMap<string, string>;
   readonly pools: readonly OutdatedPool[];
@@ -37,15 +37,15 @@ const withoutPackages = (spec: MapTree): MapTree => ({
 });
 
 /** The files that a cluster names and may read, without bundles and packages: they are large, and no rendered file depends on them. */
-export function namedFiles(space: Workspace, { spec }: Cluster): readonly string[] {
-  const base = dirname(space.clusterFile);
+export function namedFiles(workspace: Workspace, { spec }: Cluster): readonly string[] {
+  const base = dirname(workspace.clusterFile);
   const named = [...referencesIn(withoutPackages(spec))].filter(
     ([field, name]) => field !== 'chart' || /\.tgz$/.test(name),
   );
   // a source may be encrypted in the revision, in the working tree, or in both
   const names = named.flatMap(([field, name]) => (ENCRYPTABLE_FIELDS.includes(field) ? [name, `${name}.age`] : name));
   return [...new Set(names.map((name) => resolve(base, name)))].filter(
-    (path) => space.trusted || !whyNotRead(path, space.dir, base),
+    (path) => workspace.trusted || !whyNotRead(path, workspace.dir, base),
   );
 }
 
@@ -54,18 +54,18 @@ export function namedFiles(space: Workspace, { spec }: Cluster): readonly string
  */
 export async function loadBase(
   { root }: Revision,
-  { space, loaded: head }: ClusterDirectory,
+  { workspace, config: head }: ClusterDirectory,
   files: BaseFiles,
   openWorkspace: OpenWorkspace,
   set: readonly string[] = [],
 ): Promise<BaseCluster | InvalidBase> {
   const temp = makeRunDir(process.env['XDG_RUNTIME_DIR']);
   try {
-    const copy = { temp, root, space, files, head: head.cluster };
+    const copy = { temp, root, workspace, files, head: head.cluster };
     const load = async () => {
       const withheld = writeCopy(copy);
-      const copySpace = openWorkspace({ dir: join(temp, space.dir), file: join(temp, space.clusterFile) });
-      const text = textOf(files.read(space.clusterFile) ?? Buffer.alloc(0), space.show(space.clusterFile));
+      const copySpace = openWorkspace({ dir: join(temp, workspace.dir), file: join(temp, workspace.clusterFile) });
+      const text = textOf(files.read(workspace.clusterFile) ?? Buffer.alloc(0), workspace.show(workspace.clusterFile));
       const unchecked = await loadUnchecked(copySpace, { set }, { text, sources: asSources(withheld, copy) });
       return { copySpace, withheld, unchecked };
     };
@@ -81,15 +81,21 @@ export async function loadBase(
 
     const addons = listAddonFiles(copySpace).map(([name, { path }]) => [name, path.slice(temp.length)] as const);
     const restored = { ...unchecked, cluster: withWithheldFiles(unchecked.cluster, withheld) };
-    const loaded = await checkBase(space, withBundledPackages(restored, head.cluster));
-    const pools = await findOutdatedPools({ space: copySpace, loaded }, { space, loaded: head }, !withheld.length);
-    return { loaded, addons: new Map(addons), pools };
+    const config = await checkBase(workspace, withBundledPackages(restored, head.cluster));
+    const pools = await findOutdatedPools(
+      { workspace: copySpace, config },
+      { workspace, config: head },
+      !withheld.length,
+    );
+    return { config, addons: new Map(addons), pools };
   } catch (error) {
     if (!(error instanceof BootstrapError) || error.code === 'failed') throw error;
 
     const inCopy = new RegExp(`[^\\s"]*${basename(temp)}(/[^\\s:"]*)`, 'g');
     const errors = diagnosticsOf(error).filter(({ severity }) => severity === 'error');
-    return { errors: errors.map((each) => describeDiagnostic(each).replace(inCopy, (_, path) => space.show(path))) };
+    return {
+      errors: errors.map((each) => describeDiagnostic(each).replace(inCopy, (_, path) => workspace.show(path))),
+    };
   } finally {
     removeRunDir(temp);
   }
@@ -112,11 +118,11 @@ function rejectAbsolutePaths(root: string, { spec, layers }: Cluster): void {
 }
 
 /** A cluster may run with settings that this version rejects, and the edit may be their correction. */
-function checkBase(space: Workspace, unchecked: UncheckedCluster): Promise<ReviewedCluster> {
+function checkBase(workspace: Workspace, unchecked: UncheckedCluster): Promise<ReviewedCluster> {
   const diagnostics = unchecked.diagnostics.filter(
     ({ at }) => !/^spec\.packages\..*\b(?:source|key)$/.test(at?.path ?? ''),
   );
-  return checkAvailableParts(space, {
+  return checkAvailableParts(workspace, {
     ...unchecked,
     diagnostics,
     context: { ...unchecked.context, keepsSettings: true },

@@ -97,11 +97,11 @@ export function compareMarks(base: Cluster, head: Cluster, chosen: ReadonlySet<s
  * @param earlier the paths of the revision's files, by name
  */
 export function compareAddons(
-  space: Workspace,
+  workspace: Workspace,
   earlier: ReadonlyMap<string, string>,
   files: BaseFiles,
 ): readonly ObjectChange[] {
-  const current = new Map(listAddonFiles(space).map(([name, { path }]) => [name, path]));
+  const current = new Map(listAddonFiles(workspace).map(([name, { path }]) => [name, path]));
   const changed = [...new Set([...current.keys(), ...earlier.keys()])].flatMap((name) => {
     const before = readAddonFile(name, earlier.get(name), files.read);
     const after = readAddonFile(name, current.get(name), readIfPossible);
@@ -144,13 +144,13 @@ function readAddonFile(name: string, path: string | undefined, read: ReadFile) {
 
 /** Compares what Helm would get. It does not run Helm, so the objects of a chart are unknown. */
 export function compareCharts(
-  space: Workspace,
+  workspace: Workspace,
   base: Cluster,
   head: Cluster,
   files: BaseFiles,
 ): readonly ObjectChange[] {
   const inputsOf = (cluster: Cluster, read: ReadFile) =>
-    new Map(cluster.charts.map((chart) => [releaseName(chart), chartInputs(space, cluster, chart, read)]));
+    new Map(cluster.charts.map((chart) => [releaseName(chart), chartInputs(workspace, cluster, chart, read)]));
   const before = inputsOf(base, files.read);
   const after = inputsOf(head, readIfPossible);
 

@@ -57,13 +57,13 @@ async function* earlierClusters(base: Base, head: ClusterDirectory, open: OpenWo
     const parent = await commitBeforeChange(current);
     if (!parent) return;
 
-    const revision = await openRevision(parent, base.revision.root, head.space.show);
+    const revision = await openRevision(parent, base.revision.root, head.workspace.show);
     try {
-      const files = await readBaseFiles(revision, head.space);
+      const files = await readBaseFiles(revision, head.workspace);
       if (!files) return;
       const found = await loadBase(revision, head, files, open);
       if ('errors' in found) break;
-      current = { revision, files, cluster: found.loaded.cluster };
+      current = { revision, files, cluster: found.config.cluster };
       yield current.cluster;
     } finally {
       revision.close();

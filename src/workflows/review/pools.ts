@@ -19,10 +19,10 @@ export async function findOutdatedPools(
   head: ClusterDirectory,
   hasSecrets: boolean,
 ): Promise<readonly OutdatedPool[]> {
-  const { cluster } = head.loaded;
-  const names = unlistedGroups(cluster).filter((name) => at(base.loaded.cluster.spec, ['nodeGroups', name]));
+  const { cluster } = head.config;
+  const names = unlistedGroups(cluster).filter((name) => at(base.config.cluster.spec, ['nodeGroups', name]));
 
-  const before = await desiredPools(base, placeholders(base.loaded.cluster), names);
+  const before = await desiredPools(base, placeholders(base.config.cluster), names);
   const after = await desiredPools(head, placeholders(cluster), names);
   const compared = OUTDATED_REASONS.filter((reason) => hasSecrets || reason !== 'secrets');
   return [...after].flatMap(([name, { values }]) => {

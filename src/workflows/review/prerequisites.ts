@@ -41,23 +41,23 @@ type Need = readonly [reason: string, subcommand: string];
  * @param base the cluster of the revision, or 'new' if it has none
  */
 export async function findPrerequisites(
-  space: Workspace,
+  workspace: Workspace,
   head: ReviewedCluster,
   store: PkiStore,
   base: Cluster | 'new',
 ): Promise<readonly Prerequisite[]> {
   const { cluster } = head;
   const needs: Need[] = [];
-  const copied = isReadable(store) && whyTakenForCopy(space.dir, cluster);
+  const copied = isReadable(store) && whyTakenForCopy(workspace.dir, cluster);
   if (copied) needs.push([`${copied}. This command says how to get new keys, or to confirm a move`, 'render']);
   else if (store.read('sa.key') && isReadable(store)) needs.push(...(await missingFromPki(cluster, store)));
-  else if (base === 'new' && !store.read('ca.crt')) needs.push(...firstKeys(space, cluster, store));
+  else if (base === 'new' && !store.read('ca.crt')) needs.push(...firstKeys(workspace, cluster, store));
   else if (base !== 'new') needs.push(...newSince(base, cluster, store));
 
   const charts = missingCharts(head);
   if (charts.length) needs.push([`charts/ lacks ${listed(charts)}`, 'render']);
 
-  const dir = space.show(space.dir);
+  const dir = workspace.show(workspace.dir);
   const option = dir === '.' ? '' : ` --dir ${shellQuoted(dir)}`;
   return needs.map(([reason, subcommand]) => ({ reason, command: `bootstrap ${subcommand}${option}` }));
 }
@@ -69,9 +69,9 @@ const isReadable = (store: PkiStore): boolean =>
   store.read('ca.crt') !== undefined &&
   ['ca.crt', 'sa.pub', GENERATIONS].every((path) => !isFilterOutput(Buffer.from(store.read(path)?.text ?? '')));
 
-function firstKeys(space: Workspace, cluster: Cluster, store: PkiStore): readonly Need[] {
+function firstKeys(workspace: Workspace, cluster: Cluster, store: PkiStore): readonly Need[] {
   // `init` would create a second set of CAs
-  if (isCloneWithoutPki(space.dir)) return [['git ignores pki/ until its keys are encrypted', 'pki encrypt']];
+  if (isCloneWithoutPki(workspace.dir)) return [['git ignores pki/ until its keys are encrypted', 'pki encrypt']];
   return [...missingEncryption(cluster, store), ['the new cluster has no keys in pki/', 'init']];
 }
 

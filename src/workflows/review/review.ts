@@ -50,40 +50,40 @@ export type Review = Outcome & {
  * `plan --base`: what `apply` would change in a healthy cluster that runs the revision. `--set` and `--profile` count as edits.
  * @throws BootstrapError `cluster-file` if the working tree has errors
  */
-export async function reviewCluster(revision: Revision, space: Workspace, request: ReviewRequest): Promise<Review> {
-  const files = await readBaseFiles(revision, space).catch(asInvalidBase);
-  if (files && !existsSync(space.clusterFile))
+export async function reviewCluster(revision: Revision, workspace: Workspace, request: ReviewRequest): Promise<Review> {
+  const files = await readBaseFiles(revision, workspace).catch(asInvalidBase);
+  if (files && !existsSync(workspace.clusterFile))
     return { state: 'deleted', warnings: [], unchecked: [], prerequisites: [] };
 
-  const head = await loadHead(space, request);
+  const head = await loadHead(workspace, request);
   const { cluster, warnings } = head;
   const chosen = chosenNodes(cluster, request.node);
-  const stores = await openStores(revision, space, cluster);
+  const stores = await openStores(revision, workspace, cluster);
   const foundSince = async (base: Cluster | 'new') => ({
-    ...{ cluster, warnings, unchecked: listUnchecked(space, head.unavailable, []) },
-    prerequisites: await findPrerequisites(space, head, stores.after, base),
+    ...{ cluster, warnings, unchecked: listUnchecked(workspace, head.unavailable, []) },
+    prerequisites: await findPrerequisites(workspace, head, stores.after, base),
   });
   if (!files) return { ...(await foundSince('new')), state: 'new' };
   if ('errors' in files) return { ...(await foundSince(cluster)), ...files, state: 'invalid-base' };
 
-  const named = namedFiles(space, cluster);
+  const named = namedFiles(workspace, cluster);
   const invalid = await files.add(named).catch(asInvalidBase);
   if (invalid) return { ...(await foundSince(cluster)), ...invalid, state: 'invalid-base' };
 
   const borrowed = [...files.borrowed].filter((path) => named.includes(path) || /\.(?:ya?ml|json|hbs)$/.test(path));
-  const unchecked = listUnchecked(space, head.unavailable, borrowed);
+  const unchecked = listUnchecked(workspace, head.unavailable, borrowed);
   const isOverridden = request.set?.length || request.profile?.length || request.bundle !== undefined;
   const isUnchanged = !files.differs() && !stores.changed.length && !isOverridden;
   if (isUnchanged) return { ...(await foundSince(cluster)), unchecked, state: 'unchanged' };
 
-  const { base, assumed } = await loadAppliedBase(revision, { space, loaded: head }, files, request.openWorkspace);
+  const { base, assumed } = await loadAppliedBase(revision, { workspace, config: head }, files, request.openWorkspace);
   if ('errors' in base) return { ...(await foundSince(cluster)), ...base, state: 'invalid-base' };
 
-  const comparison = await compareKeepingEmulation({ space, base, head, files, stores, chosen }, request);
+  const comparison = await compareKeepingEmulation({ workspace, base, head, files, stores, chosen }, request);
   return {
-    ...(await foundSince(base.loaded.cluster)),
+    ...(await foundSince(base.config.cluster)),
     ...comparison,
-    unchecked: [...unchecked, ...assumed, ...comparison.unchecked, ...listUndecidedRules(base.loaded.cluster, cluster)],
+    unchecked: [...unchecked, ...assumed, ...comparison.unchecked, ...listUndecidedRules(base.config.cluster, cluster)],
     state: 'compared',
   };
 }
@@ -97,8 +97,8 @@ async function loadAppliedBase(revision: Revision, head: ClusterDirectory, files
   const asWritten = { base, assumed: [] };
   if ('errors' in base) return asWritten;
 
-  const before = base.loaded.cluster;
-  const after = head.loaded.cluster;
+  const before = base.config.cluster;
+  const after = head.config.cluster;
   const finishes = after.isUpgradeFinished && !before.isUpgradeFinished;
   const minors = after.version.minor - before.version.minor;
   const concernsUpgrade = finishes || after.upgradedFrom || after.version.text !== before.version.text;
@@ -128,13 +128,13 @@ async function compareKeepingEmulation(input: ComparisonInput, request: ReviewRe
     return withNextSteps(comparison, input, cluster.upgradedFrom?.text);
 
   const set = [...(request.set ?? []), `spec.upgrade.from=${emulationEnd.from}`];
-  const emulating = await compareClusters({ ...input, head: await loadHead(input.space, { ...request, set }) });
+  const emulating = await compareClusters({ ...input, head: await loadHead(input.workspace, { ...request, set }) });
   return withNextSteps(emulating, input, emulationEnd.from);
 }
 
 /** @param from the version to which a downgrade stays possible */
 function withNextSteps(comparison: Comparison, { base, head }: ComparisonInput, from: string | undefined): Comparison {
-  if (!from || base.loaded.cluster.version.minor === head.cluster.version.minor) return comparison;
+  if (!from || base.config.cluster.version.minor === head.cluster.version.minor) return comparison;
 
   const { plan } = comparison;
   const notes = [...(plan.notes ?? []), nextUpgradeSteps(head.cluster, from)];
@@ -148,16 +148,16 @@ function asInvalidBase(error: unknown): InvalidBase {
 }
 
 /** Also checks `addons/` and the charts, unless the clone lacks one of their files. */
-async function loadHead(space: Workspace, options: ReviewRequest): Promise<ReviewedCluster> {
-  const loaded = await loadForReview(space, options, options.purpose);
+async function loadHead(workspace: Workspace, options: ReviewRequest): Promise<ReviewedCluster> {
+  const config = await loadForReview(workspace, options, options.purpose);
   try {
-    return { ...loaded, ...(await withAddonWarnings(loaded)) };
+    return { ...config, ...(await withAddonWarnings(config)) };
   } catch (error) {
-    const addons = listAddonFiles(space).map(([, { path }]) => path);
-    const named = await unavailableAmong([...namedFiles(space, loaded.cluster), ...addons]);
-    const unavailable = [...new Set([...loaded.unavailable, ...named])];
-    if (unavailable.length === loaded.unavailable.length) throw error;
-    return { ...loaded, unavailable };
+    const addons = listAddonFiles(workspace).map(([, { path }]) => path);
+    const named = await unavailableAmong([...namedFiles(workspace, config.cluster), ...addons]);
+    const unavailable = [...new Set([...config.unavailable, ...named])];
+    if (unavailable.length === config.unavailable.length) throw error;
+    return { ...config, unavailable };
   }
 }
 

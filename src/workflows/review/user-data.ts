@@ -7,7 +7,12 @@ import { oneLine } from '../../util/text.ts';
 import type { BaseFiles } from './base-files.ts';
 
 /** Changes of `spec.userData` and of the files that it merges. No rendered file has them. */
-export function userDataPart(space: Workspace, base: Cluster, head: Cluster, files: BaseFiles): readonly PlanPart[] {
+export function userDataPart(
+  workspace: Workspace,
+  base: Cluster,
+  head: Cluster,
+  files: BaseFiles,
+): readonly PlanPart[] {
   const groups = new Set([...base.userData.groups.keys(), ...head.userData.groups.keys()]);
   const common = changedSettings(base.userData.common, head.userData.common);
   const ofGroups = [...groups].flatMap((group) => {
@@ -19,7 +24,7 @@ export function userDataPart(space: Workspace, base: Cluster, head: Cluster, fil
   // the copy from which the base is loaded has placeholders for secret files, so their content comes from git
   const inGit = (name: string) => {
     const source = head.sources.find(({ at }) => at.kind === 'scalar' && at.value === name);
-    return files.read(source?.path ?? resolve(dirname(space.clusterFile), name));
+    return files.read(source?.path ?? resolve(dirname(workspace.clusterFile), name));
   };
   const earlier = mergedIn(base);
   const edited = [...mergedIn(head)]

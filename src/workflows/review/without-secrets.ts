@@ -14,7 +14,7 @@ import { messageHider, newSecretValues } from './secret-values.ts';
  * Any other text is shown unchanged if the second run has it too. Otherwise it may quote a secret, and is searched for its parts.
  * @throws BootstrapError like {@link reviewCluster}
  */
-export async function reviewWithoutSecrets(revision: Revision, space: Workspace, request: ReviewRequest) {
+export async function reviewWithoutSecrets(revision: Revision, workspace: Workspace, request: ReviewRequest) {
   const run = (base: ValuesEditor, head: ValuesEditor, purpose: 'install' | 'keep') => {
     const openWorkspace: ReviewRequest['openWorkspace'] = (paths) => ({
       ...request.openWorkspace(paths),
@@ -23,7 +23,7 @@ export async function reviewWithoutSecrets(revision: Revision, space: Workspace,
     });
     const review = reviewCluster(
       revision,
-      { ...space, valuesEditor: head, decryptsSources: undefined },
+      { ...workspace, valuesEditor: head, decryptsSources: undefined },
       { ...request, openWorkspace, purpose },
     );
     return review.catch(asResult);

@@ -11,9 +11,9 @@ type Directory = Pick<Workspace, 'dir'>;
 const targetsFile = ({ dir }: Directory) => join(dir, 'nodes', '.rollback.json');
 
 /** The targets of an interrupted rollback by node name; empty if there was none. */
-export function readTargets(space: Directory): ReadonlyMap<string, RollbackTarget> {
-  if (!existsSync(targetsFile(space))) return new Map();
-  const saved = parseJson(readFileSync(targetsFile(space), 'utf8'));
+export function readTargets(workspace: Directory): ReadonlyMap<string, RollbackTarget> {
+  if (!existsSync(targetsFile(workspace))) return new Map();
+  const saved = parseJson(readFileSync(targetsFile(workspace), 'utf8'));
   if (!isMap(saved)) return new Map();
 
   return new Map(
@@ -24,9 +24,9 @@ export function readTargets(space: Directory): ReadonlyMap<string, RollbackTarge
   );
 }
 
-export async function saveTargets(space: Directory, targets: ReadonlyMap<string, RollbackTarget>): Promise<void> {
-  mkdirSync(dirname(targetsFile(space)), { recursive: true, mode: 0o700 });
-  await writeFileAtomic(targetsFile(space), `${JSON.stringify(Object.fromEntries(targets))}\n`, 0o644);
+export async function saveTargets(workspace: Directory, targets: ReadonlyMap<string, RollbackTarget>): Promise<void> {
+  mkdirSync(dirname(targetsFile(workspace)), { recursive: true, mode: 0o700 });
+  await writeFileAtomic(targetsFile(workspace), `${JSON.stringify(Object.fromEntries(targets))}\n`, 0o644);
 }
 
-export const forgetTargets = (space: Directory): Promise<void> => removeFiles([targetsFile(space)]);
+export const forgetTargets = (workspace: Directory): Promise<void> => removeFiles([targetsFile(workspace)]);

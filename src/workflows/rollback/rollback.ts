@@ -41,7 +41,7 @@ export interface RollbackRequest extends Omit<ApplyRequest, 'check' | 'onConfirm
  * cluster directory.
  */
 export async function rollback(run: Run, request: RollbackRequest): Promise<ApplyResult> {
-  const { space, dryRun } = request;
+  const { workspace, dryRun } = request;
   const applied = await withChange(run, { ...request, ...(dryRun && { locks: NO_LOCKS }) }, async (opened, change) => {
     await rejectNewAddresses(opened);
     const { connections, targets } = await run.step('finding previous revisions', () =>
@@ -60,18 +60,18 @@ export async function rollback(run: Run, request: RollbackRequest): Promise<Appl
     return runTasks(run, { ...request, show }, change, desired, tasks);
   });
 
-  if (!dryRun && !applied.unreached.size) await forgetTargets(space);
+  if (!dryRun && !applied.unreached.size) await forgetTargets(workspace);
   return applied;
 }
 
-function phasesFor({ space, to }: RollbackRequest, targets: ReadonlyMap<string, RollbackTarget>) {
+function phasesFor({ workspace, to }: RollbackRequest, targets: ReadonlyMap<string, RollbackTarget>) {
   // also take the lock in the API: `nodes replace --user-data` has no SSH, so it cannot see the locks on the nodes
   const checks: Task[] = [lockObjects, rejectLossOfPods, checkThatPodsCanStart];
   if (to === undefined) checks.push(warnOfOlderChanges);
 
   // without --to, a resumed rollback must not step back a second time
   const rememberTargets: Task = () => ({
-    run: () => (to === undefined ? saveTargets(space, targets) : forgetTargets(space)),
+    run: () => (to === undefined ? saveTargets(workspace, targets) : forgetTargets(workspace)),
   });
 
   return [
@@ -128,7 +128,7 @@ async function rejectNewAddresses({
 /** Finds the target revision of each chosen node. In the returned connections, the desired files are those of that revision. */
 async function findTargets(run: Run, request: RollbackRequest, { rendered, connections: all }: ConnectedCluster) {
   const { chosen, needed } = request;
-  const interrupted = readTargets(request.space);
+  const interrupted = readTargets(request.workspace);
   const targets = new Map<string, RollbackTarget>();
   const unreachable = new Map(all.unreachable);
 

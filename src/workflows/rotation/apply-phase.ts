@@ -39,10 +39,10 @@ export function withControlPlane<T>(
   { workers: others = [], ...rendering }: Opening,
   work: (opened: ConnectedCluster) => Promise<T>,
 ): Promise<T> {
-  const { space, loaded } = run;
-  const needed = new Set(loaded.cluster.controlPlaneNodes.map(({ name }) => name));
-  const machines = new Set([...needed, ...others, ...pollingNodes(loaded.cluster, run.settings.subjects)]);
-  return withChange(run, { space, loaded, ...rendering, needed, machines, locks: NO_LOCKS }, work);
+  const { workspace, config } = run;
+  const needed = new Set(config.cluster.controlPlaneNodes.map(({ name }) => name));
+  const machines = new Set([...needed, ...others, ...pollingNodes(config.cluster, run.settings.subjects)]);
+  return withChange(run, { workspace, config, ...rendering, needed, machines, locks: NO_LOCKS }, work);
 }
 
 const rejectDownControlPlane: Task = () => ({
@@ -76,14 +76,14 @@ export async function applyPhase(
 ): Promise<ReadonlyMap<string, BootstrapError>> {
   const { run, rendered, connections } = context;
   const chosen = new Set(nodes.map(({ name }) => name));
-  const { space, loaded, settings, show } = run;
+  const { workspace, config, settings, show } = run;
   const { times, force } = settings;
   // the user has confirmed all phases at the beginning
-  const request = { space, loaded, chosen, times, force, show, confirm: async () => undefined };
+  const request = { workspace, config, chosen, times, force, show, confirm: async () => undefined };
   // workers that are not chosen may be unreachable
   const ignored = new Set(connections.workers.map(({ name }) => name).filter((name) => !chosen.has(name)));
 
-  const { unreached } = await beginChange(run, { space, rendered, connections }, { ignored }, async (change) => {
+  const { unreached } = await beginChange(run, { workspace, rendered, connections }, { ignored }, async (change) => {
     const phaseConnections = await withPhaseFiles(connections, chosen, context.journal);
     return runTasks(run, request, change, await desiredState(context, phaseConnections), TASKS_OF_PHASE);
   });
@@ -91,7 +91,7 @@ export async function applyPhase(
 }
 
 const desiredState = ({ run, rendered }: RotationContext, connections: Connections) =>
-  withoutEarlyChecks(run.loaded, { rendered, connections, endpoints: undefined });
+  withoutEarlyChecks(run.config, { rendered, connections, endpoints: undefined });
 
 /**
  * Plans what `apply` would change on these nodes with the files of the current phase.
@@ -99,7 +99,7 @@ const desiredState = ({ run, rendered }: RotationContext, connections: Connectio
  */
 async function planPhase(context: RotationContext, nodes: readonly ClusterNode[], onlyFiles = false) {
   const { run, rendered, connections: all, journal } = context;
-  const { space, loaded } = run;
+  const { workspace, config } = run;
   const chosen = new Set(nodes.map(({ name }) => name));
   const connections = onlyFiles ? await withPhaseFiles(all, chosen, journal) : all;
   const desired = await desiredState(context, connections);
@@ -109,7 +109,7 @@ async function planPhase(context: RotationContext, nodes: readonly ClusterNode[]
     { name: 'control-plane', tasks: [onlyFiles ? updateControlPlaneFiles : updateControlPlane] },
     { name: 'workers', tasks: [updateWorkerNodes] },
   ] as const;
-  return planTasks(run, { ...desired, space, loaded, chosen, generations }, tasks);
+  return planTasks(run, { ...desired, workspace, config, chosen, generations }, tasks);
 }
 
 /** Whether the phases of a rotation would install, need or disturb a part of this plan. */
@@ -126,7 +126,7 @@ function concernsRotation({ encryption }: Journal, { changes, unfinished }: Node
  * @throws BootstrapError `refused` with the reasons
  */
 export async function rejectIfUnhealthy(context: RotationContext): Promise<void> {
-  const { cluster, warnings } = context.run.loaded;
+  const { cluster, warnings } = context.run.config;
   const canApply = !warnings.some(({ unsafe }) => unsafe);
   // a journal without a digest of the settings is from an earlier version. The nodes still have the files that it rendered, so other
   // differences are ignored
@@ -164,7 +164,7 @@ export async function rejectIfUnhealthy(context: RotationContext): Promise<void>
  */
 export async function rejectOtherChanges(context: RotationContext): Promise<void> {
   const { run, connections, journal } = context;
-  const { cluster } = run.loaded;
+  const { cluster } = run.config;
   if (!hasSettingsDigest(journal) || journal.settings === settingsDigest(cluster, journal.subjects)) return;
 
   await Promise.all(connections.controlPlane.map((node) => connections.observer.refresh(node)));

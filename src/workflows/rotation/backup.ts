@@ -6,14 +6,14 @@ import type { RotationContext } from './context.ts';
 
 /** Uploads the cluster directory to the bucket: without its new keys, the snapshots from the next phase on could not be restored. */
 export async function uploadNewKeys({ run, journal, rendered, connections }: RotationContext): Promise<void> {
-  const { space, loaded, settings } = run;
-  if (!s3Of(loaded.cluster) || settings.force || isRollback(journal)) return;
+  const { workspace, config, settings } = run;
+  if (!s3Of(config.cluster) || settings.force || isRollback(journal)) return;
 
   const { login, recipients = [] } = rendered.identities.bucket ?? {};
   if (!login || !recipients.length) throw notUploaded('its key or the age recipients are missing');
 
   await run.step('uploading the new keys', () =>
-    uploadDirectory(run, { space, loaded, rendered, connections }, notUploaded),
+    uploadDirectory(run, { workspace, config, rendered, connections }, notUploaded),
   );
 }
 

@@ -61,11 +61,11 @@ export async function beginRotation(
     usesSsh = true,
   }: Partial<Readonly<Record<'rollback' | 'listsFiles' | 'advises' | 'usesSsh', boolean>>>,
 ): Promise<Journal> {
-  const { store, loaded, settings } = run;
+  const { store, config, settings } = run;
   const journal = readJournal(store);
   rejectUnrecordedRotation(store);
   rejectOtherRotation(journal, settings.subjects, rollback);
-  rejectWithoutControlPlane(loaded.cluster);
+  rejectWithoutControlPlane(config.cluster);
 
   if (rollback) return checkFiles(run, rejectIrreversible(store, journal), true);
   if (journal && !isOnlyPrepared(journal)) return checkFiles(run, rejectOtherAuthority(run, journal), false);
@@ -73,7 +73,7 @@ export async function beginRotation(
   rejectOutsideTokenKeys(run);
   await rejectTrustBypasses(run);
   for (const given of settings.given) rejectSameTrust(given, store);
-  const isResumed = journal !== undefined && !isOutdated(journal, loaded.cluster) && !isInUse(store, journal);
+  const isResumed = journal !== undefined && !isOutdated(journal, config.cluster) && !isInUse(store, journal);
   const begun = isResumed ? journal : await prepareJournal(run, listsFiles, usesSsh);
 
   // no node has the prepared CAs yet, so the user can still choose others
@@ -91,7 +91,7 @@ export async function beginRotation(
     for (const note of describeIntermediate({ ...given, issuers })) run.note(note);
   }
 
-  const issuerWarnings = settings.given.length ? warnAboutIssuers(pkiInventory(loaded.cluster), store) : [];
+  const issuerWarnings = settings.given.length ? warnAboutIssuers(pkiInventory(config.cluster), store) : [];
   run.onEvent({ kind: 'diagnostics', diagnostics: [...warnAboutNewAuthorities(run, prepared), ...issuerWarnings] });
   if (!isResumed && advises) adviseToKeep(run, prepared);
   return prepared;
@@ -124,10 +124,10 @@ async function checkFiles(run: RotationRun, from: Journal, rollback: boolean): P
 
 /** Rebuilds a journal that is lost or outdated. The caller must hold the lock of the cluster directory. */
 export async function repairJournal(
-  { loaded, store, warn }: Pick<RotationRun, 'loaded' | 'store' | 'warn'>,
+  { config, store, warn }: Pick<RotationRun, 'config' | 'store' | 'warn'>,
   rollback = false,
 ): Promise<Journal | undefined> {
-  const rebuilt = rebuildJournal(store, loaded.cluster);
+  const rebuilt = rebuildJournal(store, config.cluster);
   if (!rebuilt) return undefined;
   if (rollback) rejectIrreversible(store, rebuilt);
 
@@ -135,12 +135,12 @@ export async function repairJournal(
   return writeJournal(store, rebuilt);
 }
 
-function adviseToKeep({ space, store, warn }: RotationRun, { keys = {}, encryption }: Journal): void {
+function adviseToKeep({ workspace, store, warn }: RotationRun, { keys = {}, encryption }: Journal): void {
   const hasEncryptionKey = encryption?.to !== undefined && keyNameOf(encryption.to.provider) !== undefined;
   if (!hasEncryptionKey && !Object.values(keys).some((each) => each.new.hasKey)) return;
 
   const how = isEncrypted(store.directory) ? 'commit' : 'back up';
-  warn(`the new keys must be kept: ${how} ${space.show(store.directory)} now, and after each phase`);
+  warn(`the new keys must be kept: ${how} ${workspace.show(store.directory)} now, and after each phase`);
 }
 
 function noteCreated(run: RotationRun, paths: readonly string[]): void {
@@ -170,10 +170,10 @@ async function discard(store: RotationRun['store'], { encryption, ...journal }: 
 }
 
 export function warnAboutNewAuthorities(
-  { loaded, store, settings }: RotationRun,
+  { config, store, settings }: RotationRun,
   journal: Journal,
 ): readonly Diagnostic[] {
-  const rotated = pkiInventory(loaded.cluster).authorities.filter(({ name }) => settings.subjects.includes(name));
+  const rotated = pkiInventory(config.cluster).authorities.filter(({ name }) => settings.subjects.includes(name));
   return rotated.flatMap((entry) => warnAboutNewAuthority(entry, store, journal));
 }
 
@@ -219,18 +219,18 @@ function rejectOtherRotation(journal: Journal | undefined, subjects: readonly Su
 
 /** Generates the new keys and certificates, then the journal, which marks the rotation as in progress. */
 async function prepareJournal(run: RotationRun, listsFiles: boolean, usesSsh: boolean): Promise<Journal> {
-  const { loaded, store, settings } = run;
-  const inventory = pkiInventory(loaded.cluster);
+  const { config, store, settings } = run;
+  const inventory = pkiInventory(config.cluster);
   if (!store.read('ca.crt')) {
     const message = `${store.directory} does not contain a PKI yet`;
-    throw new BootstrapError('usage', message, { hint: missingPkiHint(run.space) });
+    throw new BootstrapError('usage', message, { hint: missingPkiHint(run.workspace) });
   }
 
   // keys that a rollback has removed from the nodes are never used again
   if (!readJournal(store) && endsWithRollback(store)) await store.removeTree('rotation');
 
   const { subjects, given, isKeyLost } = settings;
-  const sources = { now: new Date(), randomBytes, generateKey: countedKeys(run.space) };
+  const sources = { now: new Date(), randomBytes, generateKey: countedKeys(run.workspace) };
   const prepare = usesSsh ? prepareEncryption : prepareFromRendered;
   const encryption = subjects.includes('encryption') ? await prepare(run) : undefined;
   const written = await prepareNew(subjects, inventory, store, sources, given, isKeyLost);
@@ -238,7 +238,7 @@ async function prepareJournal(run: RotationRun, listsFiles: boolean, usesSsh: bo
 
   const journal = {
     ...beginJournal(subjects, new Date(), encryption),
-    settings: settingsDigest(loaded.cluster, subjects),
+    settings: settingsDigest(config.cluster, subjects),
   };
   return writeJournal(store, withFingerprints(store, journal));
 }
@@ -273,13 +273,13 @@ function rejectWithoutControlPlane({ controlPlaneNodes }: Cluster): void {
  */
 export async function restoreRotation(
   run: Run,
-  { space, loaded, store }: Pick<RotationRun, 'space' | 'loaded' | 'store'>,
+  { workspace, config, store }: Pick<RotationRun, 'workspace' | 'config' | 'store'>,
 ): Promise<Journal> {
-  const { cluster } = loaded;
+  const { cluster } = config;
   const needed = new Set(cluster.controlPlaneNodes.map(({ name }) => name));
   const tolerates = ({ kind }: OutdatedDirectory) => kind === 'behind';
 
-  return withChange(run, { space, loaded, needed, locks: NO_LOCKS, tolerates }, async ({ rendered }, change) => {
+  return withChange(run, { workspace, config, needed, locks: NO_LOCKS, tolerates }, async ({ rendered }, change) => {
     const { outdated, records } = change.generations;
     if (!outdated)
       throw new BootstrapError('usage', 'this cluster directory is up to date: no rotation has to be restored');

@@ -13,11 +13,11 @@ import type { RotationRun } from './context.ts';
  * @throws BootstrapError `refused` if a component would keep using the old CA or key, or lose it too early
  */
 export async function rejectTrustBypasses(run: RotationRun): Promise<void> {
-  const { cluster, context } = run.loaded;
+  const { cluster, context } = run.config;
   const { subjects, acceptLosses } = run.settings;
   const all = [
     ...draftCluster(cluster, context, true).flatMap(({ bypasses }) => bypasses),
-    ...(await findPoolBypasses(run.space, run.loaded)),
+    ...(await findPoolBypasses(run.workspace, run.config)),
   ];
   // users can update their own files in each phase
   const breaking = all.filter(
@@ -56,7 +56,7 @@ function isBound({ store }: RotationRun, { subject, own }: TrustBypass): boolean
 }
 
 /** @throws BootstrapError `refused` if another program signs the tokens, or if the new key would sign before the user has published it */
-export function rejectOutsideTokenKeys({ loaded: { cluster }, settings }: RotationRun): void {
+export function rejectOutsideTokenKeys({ config: { cluster }, settings }: RotationRun): void {
   if (!settings.subjects.includes('service-account')) return;
 
   const args = cluster.controlPlaneNodes.flatMap(({ apiServer }) => apiServer.extraArgs);

@@ -68,7 +68,7 @@ export function checkBeforeDistrust(context: RotationContext): Promise<void> {
     );
     const findings = await surveyBeforeDistrust({
       ...input,
-      signing: signingTime(journal, context.run.loaded.cluster),
+      signing: signingTime(journal, context.run.config.cluster),
       kubeletIdentities: new Map(identities),
     });
     return isRollback(journal) ? findings : [...findings, ...(await servingFindings(context))];
@@ -78,7 +78,7 @@ export function checkBeforeDistrust(context: RotationContext): Promise<void> {
 /** The checks before `issue` or `distrust` that need no SSH. The user has already waited for processes to reload their files. */
 export async function checkClientsDirectly(
   context: DirectContext,
-  signing = signingTime(context.journal, context.run.loaded.cluster),
+  signing = signingTime(context.journal, context.run.config.cluster),
 ): Promise<void> {
   // the journal is still at the delivered phase: if that changed the signer, the next one removes trust
   const survey: Survey = changesSigner(context.journal)
@@ -155,7 +155,7 @@ async function surveyUntilStable(context: ContextWithApi, survey: Survey) {
 
 async function surveyInput(context: ContextWithApi): Promise<SurveyInput> {
   const { run, journal } = context;
-  const { cluster } = run.loaded;
+  const { cluster } = run.config;
   const behind = workersBehind(cluster, journal);
   return {
     api: await apiOf(context),
@@ -175,7 +175,7 @@ async function surveyInput(context: ContextWithApi): Promise<SurveyInput> {
 
 /** Kubelets that request their serving certificates may still use one from the old CA. */
 async function servingFindings(context: RotationContext): Promise<readonly RotationDiagnostic[]> {
-  const { cluster } = context.run.loaded;
+  const { cluster } = context.run.config;
   const pair = caPair(context, 'kubernetes');
   if (!cluster.checksKubelets || !pair) return [];
 

@@ -21,7 +21,7 @@ import { type RotationChoices, rotationSettings, type SubjectChooser } from './s
 
 /** The steps that all commands for rotations share, with and without SSH. */
 
-interface RotationRequest extends Pick<RotationRun, 'space' | 'loaded' | 'store' | 'show'> {
+interface RotationRequest extends Pick<RotationRun, 'workspace' | 'config' | 'store' | 'show'> {
   readonly options: RotationChoices;
   readonly chooseSubjects: SubjectChooser;
   /** The message at the first signal, for this command. */
@@ -34,32 +34,32 @@ interface RotationRequest extends Pick<RotationRun, 'space' | 'loaded' | 'store'
  */
 export async function loadForRotation(
   caller: Caller,
-  space: Workspace,
+  workspace: Workspace,
   options: RotationChoices,
 ): Promise<CheckedCluster> {
-  const loaded = withRenderedFiles(space, await loadChecked(space, options, undefined, 'keep'));
-  await unlockFor(caller, space, loaded.cluster);
+  const config = withRenderedFiles(workspace, await loadChecked(workspace, options, undefined, 'keep'));
+  await unlockFor(caller, workspace, config.cluster);
 
   if (options.nextPhase && !options.rollback) {
     const rejection = rejectionOfEdit(
-      space,
+      workspace,
       {},
-      await loadForCertificates(space, { ...options, allowsUnsafeSettings: true }),
+      await loadForCertificates(workspace, { ...options, allowsUnsafeSettings: true }),
     );
     if (rejection) throw rejection;
   }
-  return loaded;
+  return config;
 }
 
 /** @throws BootstrapError `usage` for invalid options */
 export function rotationOf(run: Run, request: RotationRequest, subjects: readonly Subject[]): RotationRun {
-  const { space, loaded, store, show, options } = request;
-  return { ...run, space, loaded, store, show, settings: rotationSettings(loaded.cluster, subjects, options) };
+  const { workspace, config, store, show, options } = request;
+  return { ...run, workspace, config, store, show, settings: rotationSettings(config.cluster, subjects, options) };
 }
 
 /** `--dry-run`, which takes no lock. */
 export function previewRotation(caller: Caller, request: RotationRequest): Promise<PhasePreview> {
-  const subjects = request.chooseSubjects(request.loaded.cluster, readJournal(request.store));
+  const subjects = request.chooseSubjects(request.config.cluster, readJournal(request.store));
   return caller.withRun({ command: commandOf(subjects) }, (run) =>
     previewNextPhase(rotationOf(run, request, subjects), request.options.rollback === true),
   );
@@ -71,15 +71,15 @@ export async function withRotation<T>(
   request: RotationRequest,
   work: (rotation: RotationRun) => Promise<T>,
 ): Promise<T> {
-  const { space, store, options, chooseSubjects } = request;
-  const { cluster } = request.loaded;
+  const { workspace, store, options, chooseSubjects } = request;
+  const { cluster } = request.config;
   // a function, because the journal must be read again under the lock
   const subjectsOf = () =>
     chooseSubjects(cluster, rebuildJournal(store, cluster) ?? readJournal(store) ?? readFinished(store));
 
   const command = commandOf(subjectsOf());
   const saying = request.saying?.(command);
-  const result = await caller.withRun({ command, locked: space, saying }, async (run, followsKilledRun) => {
+  const result = await caller.withRun({ command, locked: workspace, saying }, async (run, followsKilledRun) => {
     if (followsKilledRun && options.nextPhase && !options.rollback) await forgetPrinted(store);
     return work(rotationOf(run, request, subjectsOf()));
   });
@@ -103,6 +103,6 @@ export async function takeEarlierEnd(rotation: RotationRun, options: RotationCho
 /** Call it before `beginRotation`. It also keeps the keys of `--new-ca-key` out of git. */
 export async function repairDirectory(rotation: RotationRun, options: RotationChoices): Promise<void> {
   await forgetFinished(rotation.store);
-  await ignoreImportedKeys(rotation.space.dir, newCaFiles(options));
+  await ignoreImportedKeys(rotation.workspace.dir, newCaFiles(options));
   await repairJournal(rotation, options.rollback);
 }

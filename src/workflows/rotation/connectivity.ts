@@ -39,7 +39,7 @@ import { awaitPhaseChecks } from './wait.ts';
 /** Waits until all components of the control plane can connect to each other. Workers are checked when they are updated. */
 export async function awaitConnectivity({ run, journal, rendered, connections }: RotationContext): Promise<void> {
   const { nodeClients } = connections;
-  const isControlPlane = (node: string) => run.loaded.cluster.controlPlaneNodes.some(({ name }) => name === node);
+  const isControlPlane = (node: string) => run.config.cluster.controlPlaneNodes.some(({ name }) => name === node);
   const nodes = new Map([...rendered.identities.nodes].filter(([name]) => isControlPlane(name)));
   const since = Date.parse(currentRecord(journal).placed ?? '');
   const input = { nodeClients, pki: { ...rendered.identities, nodes }, since, signal: run.signal };

@@ -33,7 +33,7 @@ export interface RotationSettings {
 }
 
 /** A run that carries out a rotation. The caller must hold the lock of the cluster directory. */
-export interface RotationRun extends Run, Pick<ApplyRequest, 'space' | 'loaded' | 'show'> {
+export interface RotationRun extends Run, Pick<ApplyRequest, 'workspace' | 'config' | 'show'> {
   /** `pki/` as it is on disk, without the overlay that substitutes the files of the current phase. */
   readonly store: PkiStore;
   readonly settings: RotationSettings;

@@ -53,8 +53,8 @@ import { awaitPhaseChecks } from './wait.ts';
  * @throws BootstrapError `usage` if there is nothing to do; `refused` if a change of the nodes is in progress
  */
 export async function prepareEncryption(run: RotationRun): Promise<Journal['encryption']> {
-  const { loaded, store } = run;
-  const { cluster } = loaded;
+  const { config, store } = run;
+  const { cluster } = config;
   const rendering = { dryRun: true, withoutEncryptionKey: 'ask the nodes' } as const;
   const from = await withControlPlane(
     run,
@@ -149,7 +149,7 @@ export function encryptionForWriting(lists: ProviderLists): ResourceEncryption |
  * missing
  */
 async function rejectUnreadable(
-  { loaded: { cluster }, store, signal }: RotationRun,
+  { config: { cluster }, store, signal }: RotationRun,
   connections: Connections,
   lists: ProviderLists,
 ): Promise<void> {
@@ -225,7 +225,7 @@ function overSsh(context: RotationContext): KeyContext {
     fileSets: connections.controlPlane.map(({ fileSet }) => fileSet),
     api: () => readyApi(connections),
     apiOn: async (node) => connections.nodeClients.get(node)?.api(),
-    stored: (lists) => storedIn(connections, run.loaded.cluster, lists, run.signal),
+    stored: (lists) => storedIn(connections, run.config.cluster, lists, run.signal),
   };
 }
 
@@ -305,7 +305,7 @@ function latestSample(metrics: string, samplePattern: RegExp, requiredLabel = ''
 /** The kube-apiservers that do not use the EncryptionConfiguration of this phase, or cannot be checked. */
 export async function findPendingServers(context: KeyContext, checkKms?: KmsCheck): Promise<readonly Pending[]> {
   const { fileSets, run, journal } = context;
-  const reportsHash = run.loaded.cluster.version.minor >= REPORTS_HASH_SINCE_MINOR;
+  const reportsHash = run.config.cluster.version.minor >= REPORTS_HASH_SINCE_MINOR;
   const secondsLeft = Math.ceil((lastPlaced(journal) + run.settings.settleMs - Date.now()) / 1000);
 
   const pending = fileSets.map(async ({ node: name, files }): Promise<readonly Pending[]> => {
@@ -336,7 +336,7 @@ async function whyKeysNotLoaded(
   // `checkKms` is called even if the file is not loaded yet, because its later calls compare with the first sample
   const kmsProblem = checkKms?.(node, metrics);
 
-  if (!usesConfig(metrics, run.loaded.cluster.version.minor, sha256(config)))
+  if (!usesConfig(metrics, run.config.cluster.version.minor, sha256(config)))
     return 'its API server does not use the keys of this phase; it reloads the file every minute, and only if its KMS plugins are healthy';
   if (kmsProblem !== undefined) return kmsProblem;
   if (api && checkKms && !(await usesReportedKmsKey(api, run.signal)))
@@ -429,7 +429,7 @@ async function rewriteObjects(context: KeyContext, resource: string): Promise<vo
 /** @throws BootstrapError `failed` if something is not encrypted by the first provider */
 async function verifyRewritten(context: KeyContext, lists: ProviderLists): Promise<void> {
   const { run } = context;
-  const { cluster } = run.loaded;
+  const { cluster } = run.config;
   // an external etcd cannot be queried: rely on the successful updates
   if (cluster.etcd.kind === 'external') return;
 

@@ -33,14 +33,14 @@ export function readFinished(store: PkiStore): Journal | undefined {
 }
 
 /** Whether this command asks for exactly what the rotation has done. */
-export function isSameRequest({ loaded, settings }: RotationRun, journal: Journal, rollback: boolean): boolean {
+export function isSameRequest({ config, settings }: RotationRun, journal: Journal, rollback: boolean): boolean {
   if (!isDeepStrictEqual(journal.subjects, settings.subjects) || isRollback(journal) !== rollback) return false;
   if (rollback) return true;
 
   const hasGivenCas = settings.given.every(
     ({ name, certificate }) => journal.keys?.[name]?.new.fingerprint === keyFingerprint(certificate.publicKey),
   );
-  return hasGivenCas && hasDesiredEncryption(journal, loaded.cluster);
+  return hasGivenCas && hasDesiredEncryption(journal, config.cluster);
 }
 
 /** Whether a rotation of the encryption leads to `spec.encryption`. True for other rotations. */

@@ -25,7 +25,7 @@ export interface KeyCopies {
  * @param options select the cluster, to compare its user-data
  */
 export async function findRemovedKeys(run: RotationRun, journal: Journal, options: ClusterOptions): Promise<KeyCopies> {
-  const { space, store } = run;
+  const { workspace, store } = run;
   const { removed: side } = sidesOf(journal);
   const rotated = rotatedIn(journal.subjects).map((subject) => inspectFiles(store, journal, subject));
   const removed = rotated.filter((files) => !keepsKey(files) && files.keys[side].fingerprint);
@@ -35,15 +35,15 @@ export async function findRemovedKeys(run: RotationRun, journal: Journal, option
   const own = removed.map(({ paths }) => store.shown(paths.key[side])).flatMap((file) => [file, file + AGE_SUFFIX]);
   // the end of the rotation deletes these
   const isDeleted = (file: string) => own.includes(file) || file.startsWith(store.shown(NEW));
-  const searched = [space.dir, ...listRenderedCopies(space.dir)].flatMap((folder) => filesIn(folder, 0));
+  const searched = [workspace.dir, ...listRenderedCopies(workspace.dir)].flatMap((folder) => filesIn(folder, 0));
   const copies = searched.filter((file) => !isDeleted(file) && hasKey(file, fingerprints));
 
   const userData = removed.some(wasOnNodes) ? await findUserData(run, options) : [];
-  const files = [...new Set([...copies, ...userData])].sort().map(space.show);
+  const files = [...new Set([...copies, ...userData])].sort().map(workspace.show);
   return {
     files,
     isInGit: await isCommitted(
-      space.dir,
+      workspace.dir,
       removed.map(({ paths }) => paths.key[side]),
     ),
   };
@@ -58,11 +58,11 @@ function wasOnNodes({ journal, subject, keys }: RotationFiles): boolean {
 }
 
 /** User-data has many encodings, so all outdated files of control-plane nodes count. */
-async function findUserData({ space, loaded: { cluster } }: ClusterDirectory, options: ClusterOptions) {
+async function findUserData({ workspace, config: { cluster } }: ClusterDirectory, options: ClusterOptions) {
   const changed = cluster.controlPlaneNodes.map(({ name }) => `${name}${PKI_ON_NODES}`);
-  const outdated = await findOutdatedUserData(space, options, changed);
+  const outdated = await findOutdatedUserData(workspace, options, changed);
 
-  const sources = readSources(space.dir);
+  const sources = readSources(workspace.dir);
   return outdated.filter((file) => {
     const source = sources.get(file);
     return !source?.isGroup && !cluster.workers.some(({ name }) => name === source?.name);

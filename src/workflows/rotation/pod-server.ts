@@ -47,7 +47,7 @@ export async function checkPodServer(context: RotationContext): Promise<void> {
 
 async function podServerFindings(context: RotationContext): Promise<readonly RotationDiagnostic[]> {
   const { run, journal, rendered, connections } = context;
-  const { cluster } = run.loaded;
+  const { cluster } = run.config;
   const nodes = pollingNodes(cluster, journal.subjects);
   const next = nextPhase(journal);
   if (!cluster.serve || !nodes.length || !next) return [];
@@ -71,10 +71,10 @@ async function podServerFindings(context: RotationContext): Promise<readonly Rot
     ({ failure }) => failure.code !== 'unchecked' || isIssuerUnchecked,
   );
 
-  const root = join(run.space.dir, 'serve');
+  const root = join(run.workspace.dir, 'serve');
   const published = publishedIndex(root)?.nodes;
   return groups.map(({ failure, names }) => {
-    const copyHint = `if it runs from a copy, copy ${run.space.show(root)}/ there again`;
+    const copyHint = `if it runs from a copy, copy ${run.workspace.show(root)}/ there again`;
     // a clone of the cluster directory has no published pod lists, so the hint must not suggest copying it over the server's
     const isPublished = names.every((node) => published?.[node]?.list);
     const updateHint = isPublished ? `${copyHint}; otherwise restart it` : `run \`bootstrap apply\`; then, ${copyHint}`;

@@ -53,7 +53,7 @@ async function readPools(context: ContextWithApi): Promise<readonly Pool[]> {
   if (!journal.subjects.includes('kubernetes')) return [];
 
   const nodes = await listNodesForRotation({ api: await apiOf(context), signal: run.signal });
-  const pools = groupByPool(nodes, run.loaded.cluster);
+  const pools = groupByPool(nodes, run.config.cluster);
   const desired = await desiredPools(run, rendered.identities, pools.keys());
   return [...desired.values()].map((each) => ({ desired: each, workers: pools.get(each.name) ?? [] }));
 }
@@ -130,8 +130,8 @@ export async function adviseOnPools(context: ContextWithApi, found: readonly Rot
 
 type OpenedCluster = RenderedCluster & { readonly run: Pick<Run, 'signal'>; readonly api: ApiClient };
 
-function readCaRotation({ space }: RenderedCluster): Journal | undefined {
-  const journal = readJournal(openPlainStore(space.dir));
+function readCaRotation({ workspace }: RenderedCluster): Journal | undefined {
+  const journal = readJournal(openPlainStore(workspace.dir));
   return journal?.subjects.includes('kubernetes') && !isOnlyPrepared(journal) ? journal : undefined;
 }
 
@@ -165,11 +165,13 @@ export async function rejectUndeliveredPhase(opened: OpenedCluster): Promise<voi
 export const REPLACED_TWICE = 'its workers must be replaced twice, after the phases `trust` and `issue`';
 
 /** The pools that the cluster directory shows: its node groups without nodes, and those with user-data. Empty for other CAs. */
-export function knownPools({ run: { space, loaded }, journal }: PhaseContext): readonly string[] {
+export function knownPools({ run: { workspace, config }, journal }: PhaseContext): readonly string[] {
   if (!journal.subjects.includes('kubernetes')) return [];
 
-  const withUserData = [...readSources(space.dir).values()].filter(({ isGroup }) => isGroup).map(({ name }) => name);
-  return [...new Set([...unlistedGroups(loaded.cluster), ...withUserData])];
+  const withUserData = [...readSources(workspace.dir).values()]
+    .filter(({ isGroup }) => isGroup)
+    .map(({ name }) => name);
+  return [...new Set([...unlistedGroups(config.cluster), ...withUserData])];
 }
 
 /** At the start of a rotation. */

@@ -40,7 +40,7 @@ export async function previewNextPhase(onDisk: RotationRun, rollback: boolean): 
 
   // the journal decides which keys for Secrets are compared, so a first one need not exist
   const rendering = { dryRun: true, ...(journal.encryption && { withoutEncryptionKey: 'ignore' as const }) };
-  const context = { run, journal, rendered: await renderClusterDirectory(run.space, run.loaded, rendering) };
+  const context = { run, journal, rendered: await renderClusterDirectory(run.workspace, run.config, rendering) };
   return { ...preview, ...(action === 'enter' ? explainNextPhase(context, next) : explainPhase(context)) };
 }
 

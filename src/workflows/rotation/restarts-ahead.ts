@@ -42,7 +42,7 @@ export async function decideOnRestarts(run: RotationRun, journal: Journal, ask: 
     const pausesBeforeIssue = pauseBefore === 'trust' || pauseBefore === 'issue';
     if (!pausesBeforeIssue && !acceptLosses) return decideOnCaClients(run, ask);
     const nodes = await readApi(run, listNodesForRotation);
-    announcePools(run, groupByPool(nodes ?? [], run.loaded.cluster).keys());
+    announcePools(run, groupByPool(nodes ?? [], run.config.cluster).keys());
   }
   if (acceptLosses) return run;
 
@@ -118,8 +118,8 @@ async function findRestarts(run: RotationRun, reader: ApiReader): Promise<Restar
   // the rotation has not begun, so every running pod counts as too old, whenever it started
   const findings = sortFindings(podFindings(pods, clients.replicaSets, secrets, Number.POSITIVE_INFINITY));
 
-  const listedNodes = new Set(allNodes(run.loaded.cluster).map(({ name }) => name.toLowerCase()));
-  const pools = groupByPool(nodes, run.loaded.cluster);
+  const listedNodes = new Set(allNodes(run.config.cluster).map(({ name }) => name.toLowerCase()));
+  const pools = groupByPool(nodes, run.config.cluster);
   const inPools = new Set([...pools.values()].flat().map(nameOf));
   const unlistedNodes = nodes.map(nameOf).filter((name) => !listedNodes.has(name) && !inPools.has(name));
   const withoutWorkload = findings.filter(({ workload }) => !workload);

@@ -49,7 +49,7 @@ export interface Outcome {
  * @throws BootstrapError `refused` if continuing would endanger the cluster; `failed` if a phase fails
  */
 export async function rotate(run: RotationRun, from: Journal): Promise<Outcome> {
-  const { loaded, store } = run;
+  const { config, store } = run;
   const onRendered = warnOnce(run.onEvent);
 
   let journal = markResumed(from, new Date());
@@ -57,7 +57,7 @@ export async function rotate(run: RotationRun, from: Journal): Promise<Outcome> 
 
   // an interrupted run may have skipped workers or static pods in the last phase
   const hasPodsLeft = !isOnlyPrepared(journal) && mayRestartStaticPods({ run, journal });
-  const hasWorkLeft = hasPodsLeft || workersBehind(loaded.cluster, journal).length > 0;
+  const hasWorkLeft = hasPodsLeft || workersBehind(config.cluster, journal).length > 0;
   // the files on the control-plane nodes must match the phase only if an earlier run has finished installing them
   const wasPlaced = !isOnlyPrepared(from) && currentRecord(from).placed !== undefined;
 
@@ -65,7 +65,7 @@ export async function rotate(run: RotationRun, from: Journal): Promise<Outcome> 
   let isFirstPass = true;
   while (nextAction(journal) !== 'end' || (isFirstPass && hasWorkLeft)) {
     // this includes workers that have the files of the phase: their static pods and serving certificates may still be outdated
-    const workers = workersOf(loaded.cluster, journal);
+    const workers = workersOf(config.cluster, journal);
     // rendering uses the phase in the journal on disk
     const opening = { workers, rendering: {}, onRendered };
     const outcome = await withControlPlane(run, opening, async ({ rendered, connections }) => {
@@ -103,7 +103,7 @@ async function completePhase(context: RotationContext): Promise<Journal> {
   if (nextAction(journal) === 'place') {
     run.onEvent({ kind: 'phase', phase, text, isVerified: false });
     for (const line of describeManifests(explainPhase(context).manifests)) run.note(line);
-    await applyPhase(context, run.loaded.cluster.controlPlaneNodes);
+    await applyPhase(context, run.config.cluster.controlPlaneNodes);
     journal = await writeJournal(run.store, markTime(journal, 'placed', new Date()));
   } else {
     await Promise.all(connections.controlPlane.map((node) => connections.observer.refresh(node)));
@@ -123,7 +123,7 @@ async function completePhase(context: RotationContext): Promise<Journal> {
  */
 async function updateWorkers(context: RotationContext): Promise<Journal> {
   const { run, journal, connections } = context;
-  const names = workersBehind(run.loaded.cluster, journal);
+  const names = workersBehind(run.config.cluster, journal);
   const reachable = connections.workers.filter(({ name }) => names.includes(name));
   const skipped = new Map([...connections.unreachable].filter(([name]) => names.includes(name)));
   if (reachable.length) {
@@ -159,7 +159,7 @@ async function enterNextPhase(context: RotationContext): Promise<Outcome> {
 
   for (const step of steps.before ?? []) await step({ ...context, journal: awaited });
 
-  const settings = settingsDigest(run.loaded.cluster, journal.subjects);
+  const settings = settingsDigest(run.config.cluster, journal.subjects);
   const entered = await writeJournal(run.store, enterPhase({ ...awaited, settings }, next, new Date()));
   return { journal: entered, pause: undefined };
 }
@@ -184,7 +184,7 @@ const REJECTIONS: readonly ErrorCode[] = ['refused', 'unreachable', 'locked'];
 export async function rollBackRotation(run: RotationRun, from: Journal): Promise<Outcome> {
   const isStarting = !isRollback(from) && !isOnlyPrepared(from);
   if (isStarting) await checkBeforeRollback(run, from);
-  const settings = settingsDigest(run.loaded.cluster, from.subjects);
+  const settings = settingsDigest(run.config.cluster, from.subjects);
   const reversed = await recordRollback(run, isStarting ? { ...from, settings } : from);
 
   let hasChangedNodes = false;

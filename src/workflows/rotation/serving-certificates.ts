@@ -36,7 +36,7 @@ export function listRequestingKubelets({ run, journal, rendered }: PhaseContext)
   if (!journal.subjects.includes('kubernetes')) return [];
 
   const fileSets = new Map(rendered.fileSets.map((fileSet) => [fileSet.node, fileSet]));
-  return allNodes(run.loaded.cluster).flatMap(({ name, addresses, kubelet: { extraArgs } }) => {
+  return allNodes(run.config.cluster).flatMap(({ name, addresses, kubelet: { extraArgs } }) => {
     const fileSet = fileSets.get(name);
     if (!fileSet) return [];
 
@@ -62,7 +62,7 @@ export const signsRequests = ({ rendered }: PhaseContext): boolean =>
  */
 export async function renewServingCertificates(context: RotationContext): Promise<void> {
   const { run, journal, connections } = context;
-  const behind = workersBehind(run.loaded.cluster, journal);
+  const behind = workersBehind(run.config.cluster, journal);
   const findings: RotationDiagnostic[] = [];
   for (const kubelet of listRequestingKubelets(context).filter(({ node }) => !behind.includes(node))) {
     const node = [...connections.controlPlane, ...connections.workers].find(({ name }) => name === kubelet.node);
@@ -185,6 +185,6 @@ async function awaitCertificate(context: RotationContext, kubelet: RequestingKub
 
 async function findRequest(context: RotationContext, { node }: RequestingKubelet): Promise<KubeletRequest | undefined> {
   const { run, rendered } = context;
-  const requests = await listPendingKubeletCsrs(await apiOf(context), run.loaded.cluster, rendered.identities);
+  const requests = await listPendingKubeletCsrs(await apiOf(context), run.config.cluster, rendered.identities);
   return requests.find((each) => each.node === node.toLowerCase());
 }

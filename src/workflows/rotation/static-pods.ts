@@ -31,14 +31,14 @@ import { awaitPhaseChecks } from './wait.ts';
 
 /** Whether the cluster file has static pods that this rotation may have to restart. */
 export const mayRestartStaticPods = ({ run, journal }: Pick<PhaseContext, 'run' | 'journal'>): boolean =>
-  !journal.encryption && allNodes(run.loaded.cluster).some(({ staticPods }) => staticPods.length > 0);
+  !journal.encryption && allNodes(run.config.cluster).some(({ staticPods }) => staticPods.length > 0);
 
 /** The static pods of the cluster file that mount a changed file; by default, a file that the current phase changes. */
 export function listAffectedPods(context: PhaseContext, findChanges = findPhaseChanges): readonly MountingPod[] {
   if (!mayRestartStaticPods(context)) return [];
 
   const changes = new Map(findChanges(context).map(({ fileSet, changed }) => [fileSet.node, changed]));
-  return allNodes(context.run.loaded.cluster).flatMap((node) => {
+  return allNodes(context.run.config.cluster).flatMap((node) => {
     const certificates = changes.get(node.name)?.filter(({ effect }) => effect.kind !== 'manifest') ?? [];
     const paths = certificates.map(({ path }) => path);
     return findMountingPods(node, paths);
@@ -57,7 +57,7 @@ export async function updateStaticPods(context: RotationContext, isPausing: bool
   const { run, journal } = context;
   if (isOnlyPrepared(journal)) return;
 
-  const behind = workersBehind(run.loaded.cluster, journal);
+  const behind = workersBehind(run.config.cluster, journal);
   const pods = listAffectedPods(context).filter(({ node }) => !behind.includes(node));
 
   const findings: RotationDiagnostic[] = [];

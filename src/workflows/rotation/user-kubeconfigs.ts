@@ -7,12 +7,12 @@ import { shellQuoted } from '../../util/posix-quote.ts';
 import type { RotationRun } from './context.ts';
 
 /** What the users of a cluster must do when its CA is rotated. No check can find their kubeconfigs. */
-export function describeUserKubeconfigs({ space, store, loaded: { cluster } }: RotationRun) {
+export function describeUserKubeconfigs({ workspace, store, config: { cluster } }: RotationRun) {
   // with an intermediate CA, users also need its issuers, so they get the node's chain file
   const journal = readJournal(store);
   const bundle =
     journal && untrustedIssuers(inspectFiles(store, journal, 'kubernetes'), 'trust') ? CHAIN : 'ca-bundle.crt';
-  const file = space.show(join(space.dir, 'nodes', cluster.controlPlaneNodes[0]?.name ?? '', PKI, bundle));
+  const file = workspace.show(join(workspace.dir, 'nodes', cluster.controlPlaneNodes[0]?.name ?? '', PKI, bundle));
   return {
     file,
     need: "users' kubeconfigs and copies of admin.conf need both CAs: otherwise they stop working in the issue phase",

@@ -154,12 +154,12 @@ function splitRecordByReachability(record: TestRecord, { connections }: ClusterU
 
 /** @throws BootstrapError if the API does not work */
 export async function measureBaseline(run: Run, request: BaselineRequest): Promise<TestSession> {
-  const { space, loaded, rendered, connections, change, postponed } = request;
+  const { workspace, config, rendered, connections, change, postponed } = request;
   const { unconfirmed, untouched, hasUnknown, updateRecords } = request;
   const ready = await readyApi(connections, READ_RETRY_TIMEOUT_SECONDS);
   const api = { ...ready, ...retryingApi(ready, retryFor(READ_RETRY_TIMEOUT_SECONDS, run.signal)) };
 
-  const [storedRecord, image] = await Promise.all([readTestRecord(api), chooseTestImage(api, loaded.cluster)]);
+  const [storedRecord, image] = await Promise.all([readTestRecord(api), chooseTestImage(api, config.cluster)]);
   // The record also marks that test objects may exist. So clean up after an earlier run, or set that mark before creating any.
   if (storedRecord) await deleteTestObjects(api).catch(ignoreProbeError);
   else await writeTestRecord(api, EMPTY_TEST_RECORD).catch(ignoreProbeError);
@@ -169,8 +169,8 @@ export async function measureBaseline(run: Run, request: BaselineRequest): Promi
   const seconds = Math.min(FAILURE_GRACE_SECONDS, request.readySeconds);
   const inputs: TestInputs = {
     run,
-    space,
-    loaded,
+    workspace,
+    config,
     rendered,
     connections,
     image,

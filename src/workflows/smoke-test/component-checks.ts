@@ -46,12 +46,12 @@ function awaitComponentChecks(
 
 /** Reads only this node and the leaders, so that a node takes no longer in a large cluster. */
 async function readNodeProblems(test: TestSession, { machine, restarted }: NodeChange, state: ClusterState) {
-  const { loaded, connections } = test.inputs;
+  const { config, connections } = test.inputs;
   const api = await openNodeApiClient(state, machine.name).catch(unlessRejected);
   // without an API server, the steps of the smoke test report the failure
   if (!api) return [];
 
-  const input = { ...connections, state, cluster: loaded.cluster, api };
+  const input = { ...connections, state, cluster: config.cluster, api };
   const found = await Promise.all([
     checkKubeletWork(input, machine),
     machine.node.role === 'worker' ? [] : checkClusterWork(input),

@@ -36,7 +36,7 @@ import {
 import { testExistingToken, testTokenVolume } from './tokens.ts';
 import type { CheckOutcome } from './verdict.ts';
 
-export type ClusterUnderTest = Pick<HealthInput, 'space' | 'loaded' | 'rendered' | 'connections'>;
+export type ClusterUnderTest = Pick<HealthInput, 'workspace' | 'config' | 'rendered' | 'connections'>;
 
 /** The part of a `TestSession` that the steps use. It exists before the baseline is measured. */
 export interface SmokeTestContext {
@@ -69,7 +69,7 @@ async function buildWorkloadTestInput(
   name: string,
   state: ClusterState,
 ): Promise<WorkloadTestInput> {
-  const { connections, loaded, image } = tester.inputs;
+  const { connections, config, image } = tester.inputs;
   const { undeleted, testPods, requiredPeers } = tester.progress;
   const { nodeClients, signal } = connections;
   const others = [...nodeClients.values()].filter(({ node }) => node !== machine.name);
@@ -78,7 +78,7 @@ async function buildWorkloadTestInput(
   const localServer = nodeClients.get(machine.name)?.endpoints().apiServer;
 
   return {
-    cluster: loaded.cluster,
+    cluster: config.cluster,
     machine,
     name,
     api,
@@ -204,7 +204,7 @@ export async function checkConnections(tester: SmokeTestContext, nodes: readonly
 }
 
 /** Switches from `pause` to the image of CoreDNS if the change has repaired CoreDNS. */
-async function chooseTestImageAgain({ image, connections, loaded: { cluster } }: TestInputs): Promise<TestPodImage> {
+async function chooseTestImageAgain({ image, connections, config: { cluster } }: TestInputs): Promise<TestPodImage> {
   if (image.kind === 'coredns' || cluster.dns.disabled) return image;
   const api = await readyApi(connections, 0).catch(unlessRejected);
   return api ? chooseTestImage(api, cluster) : image;
@@ -274,11 +274,11 @@ export async function cleanUpTestObjects({ inputs, progress }: SmokeTestContext,
 
 /** Passes if one control-plane node, or this machine, reaches a ready API server through the endpoint. */
 export async function testEndpoint({
-  loaded,
+  config,
   connections,
   rendered,
 }: ClusterUnderTest): Promise<readonly CheckOutcome[]> {
-  const { endpoint } = loaded.cluster;
+  const { endpoint } = config.cluster;
   if (!endpoint || !connections.nodeClients.size) return [];
 
   const nodes = [...connections.nodeClients].map(([name, client]) => ({

@@ -40,11 +40,11 @@ export function addPods(input: ChangeInput, manifest: Manifest, options: AddOpti
   const rename = options.name === pod.name ? undefined : options.name;
   const nameOf = (each: StaticPod) => rename ?? each.name;
   const names = pods.map((each) => podNameOf(each.namespace, nameOf(each)));
-  const placed = placeManifest(input.space, manifest, copyNameOf(pod.namespace, nameOf(pod)));
+  const placed = placeManifest(input.workspace, manifest, copyNameOf(pod.namespace, nameOf(pod)));
   if (!errors.length) rejectDifferentCopy(input, manifest, placed, pod, names);
 
   const { current } = input;
-  const entries = podEntriesOf(input.space, input.cluster);
+  const entries = podEntriesOf(input.workspace, input.cluster);
   const via = options.via ?? 'file';
   const wanted = wantedNodes(input, options.node);
   const hasSeveral = pods.length > 1;
@@ -150,7 +150,7 @@ function wantedNodes({ cluster }: ChangeInput, names: readonly string[] | undefi
  * @throws BootstrapError `cluster-file` if it belongs to another pod
  */
 function rejectDifferentCopy(
-  { space, cluster }: ChangeInput,
+  { workspace, cluster }: ChangeInput,
   manifest: Manifest,
   { path, isCopy }: ReturnType<typeof placeManifest>,
   pod: StaticPod,
@@ -161,14 +161,14 @@ function rejectDifferentCopy(
   const conflict = (message: string, hint: string) =>
     notAddedError(manifest, [errorAt(locate(pod.tree, ['metadata', 'name']), message, hint)]);
 
-  const other = podEntriesOf(space, cluster).find((each) => each.file === path);
+  const other = podEntriesOf(workspace, cluster).find((each) => each.file === path);
   if (!other)
     throw conflict(
-      `${space.show(path)} already exists with another content`,
+      `${workspace.show(path)} already exists with another content`,
       'remove it if it is no longer needed, or use --name',
     );
   throw conflict(
-    `${names[0]} already exists: ${placeOf(other)} uses ${space.show(path)}, whose content is different`,
+    `${names[0]} already exists: ${placeOf(other)} uses ${workspace.show(path)}, whose content is different`,
     'to change that pod, edit that file and run `bootstrap apply`; to add another pod, use --name',
   );
 }

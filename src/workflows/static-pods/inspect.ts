@@ -23,18 +23,21 @@ export interface PodsContext extends RenderedCluster {
   readonly nodes: readonly string[];
 }
 
-export function podsContext({ space, loaded, rendered }: RenderedCluster, chosen: ReadonlySet<string>): PodsContext {
-  const { cluster } = loaded;
+export function podsContext(
+  { workspace, config, rendered }: RenderedCluster,
+  chosen: ReadonlySet<string>,
+): PodsContext {
+  const { cluster } = config;
   const nodes = allNodes(cluster)
     .map(({ name }) => name)
     .filter((name) => chosen.has(name));
-  return { space, loaded, cluster, rendered, wanted: desiredStaticPods({ loaded, rendered }), nodes };
+  return { workspace, config, cluster, rendered, wanted: desiredStaticPods({ config, rendered }), nodes };
 }
 
 /** Observes static pods on the nodes, in the API, and in what `bootstrap serve` publishes. */
 export function observeStaticPods(run: Run, context: PodsContext): Promise<ObservedPods> {
-  const { space, cluster, wanted, nodes } = context;
-  const published = readPublished(space.dir);
+  const { workspace, cluster, wanted, nodes } = context;
+  const published = readPublished(workspace.dir);
   // the API is available through any control-plane node
   const machines = new Set([...cluster.controlPlaneNodes.map(({ name }) => name), ...nodes]);
 

@@ -10,11 +10,11 @@ import { affectedNodes, type Entry, type FoundEntry, findEntries, podEntriesOf }
 
 /** Removes a pod's entries, or only these nodes from them. */
 export function removePod(
-  { space, cluster, current }: ChangeInput,
+  { workspace, cluster, current }: ChangeInput,
   name: string,
   nodes: readonly string[] = [],
 ): Change {
-  const all = podEntriesOf(space, cluster);
+  const all = podEntriesOf(workspace, cluster);
   const { podName, entries, pods } = findEntries({ cluster, entries: all }, name, 'remove', nodes);
   const remainingNodes = (entry: FoundEntry) => entry.nodes.filter((node) => !entry.selected.includes(node));
   const deleted = entries.filter((entry) => !remainingNodes(entry).length);
@@ -30,7 +30,7 @@ export function removePod(
       : withoutEntry('staticPods', file, entry.index);
   }
 
-  const paths = deleted.flatMap((entry) => copyOf(space, entry) ?? []);
+  const paths = deleted.flatMap((entry) => copyOf(workspace, entry) ?? []);
   return {
     text,
     said: `${podName} is removed${nodes.length ? ` from ${nodes.join(', ')}` : ''}`,
@@ -39,7 +39,7 @@ export function removePod(
     ...(paths.length && {
       copies: {
         paths,
-        leftBehind: `${paths.map(space.show).join(', ')} is kept, though nothing refers to it any more`,
+        leftBehind: `${paths.map(workspace.show).join(', ')} is kept, though nothing refers to it any more`,
       },
     }),
   };
@@ -78,12 +78,12 @@ const VERBS = {
  * @param nodes only on these, if there are any
  */
 export function setStopped(
-  { space, cluster, current }: ChangeInput,
+  { workspace, cluster, current }: ChangeInput,
   verb: 'stop' | 'start',
   name: string,
   nodes: readonly string[] = [],
 ): Change {
-  const all = podEntriesOf(space, cluster);
+  const all = podEntriesOf(workspace, cluster);
   const { podName, entries, pods } = findEntries({ cluster, entries: all }, name, verb, nodes);
 
   let { text } = current;

@@ -73,7 +73,7 @@ export function observeCluster(run: Run, request: OpenRequest & Omit<NodeSelecti
       reachableAt(opened.connections).catch(() => undefined),
     ]);
     const { outdated } = generations;
-    const { space, loaded, cluster, rendered, connections } = await withInstalledCertificates(
+    const { workspace, config, cluster, rendered, connections } = await withInstalledCertificates(
       run,
       opened,
       generations,
@@ -84,11 +84,11 @@ export function observeCluster(run: Run, request: OpenRequest & Omit<NodeSelecti
     const state = newClusterState(connections);
     const api = valueIfKnown(await state.readyApi());
     const [health, endpoints, addons = [], uncertified, withoutChecks, networkNotes = []] = await Promise.all([
-      observeHealth({ space, loaded, rendered, connections, chosen, state, api, depth: 'thorough' }),
+      observeHealth({ workspace, config, rendered, connections, chosen, state, api, depth: 'thorough' }),
       api && reachable && endpointsOf({ cluster, rendered, signal }, reachable, api),
       api && addonFindings(api, cluster),
       api && missingCertificates(cluster, connections, rendered.identities, state).catch(() => undefined),
-      withoutEarlyChecks(loaded, { rendered, connections, endpoints: undefined }, state).catch(() => undefined),
+      withoutEarlyChecks(config, { rendered, connections, endpoints: undefined }, state).catch(() => undefined),
       api && readNetworkNotes(api, cluster, signal),
     ]);
 
@@ -97,20 +97,20 @@ export function observeCluster(run: Run, request: OpenRequest & Omit<NodeSelecti
     const healthFindings = (health.findings ?? []).filter(
       ({ cause }) => !outdated || !['objects-missing', 'untrusted-ca'].includes(cause),
     );
-    const replacedNode = api && (await findReplacedNode(space, api));
-    const ofPods = await observeStaticPodHealth({ space, loaded, rendered }, connections, api, health.nodes);
-    const ofWorkers = await observeUnlisted({ space, loaded, rendered }, chosen, api, { ...health, outdated });
+    const replacedNode = api && (await findReplacedNode(workspace, api));
+    const ofPods = await observeStaticPodHealth({ workspace, config, rendered }, connections, api, health.nodes);
+    const ofWorkers = await observeUnlisted({ workspace, config, rendered }, chosen, api, { ...health, outdated });
     const upgradedFrom = await findPreviousVersion(health.nodes, rendered.fileSets, connections.controlPlane);
-    const trust = trustUnlessOutdated(space, outdated);
+    const trust = trustUnlessOutdated(workspace, outdated);
 
     return {
       ...health,
       nodes: ofPods.nodes,
       unlisted: ofWorkers.unlisted,
       ...(outdated ? { outdated } : { removedTrust: removedTrustOn(health.nodes, rendered.trust) }),
-      ...aboutCluster(space, cluster, upgradedFrom),
+      ...aboutCluster(workspace, cluster, upgradedFrom),
       generationForBucket: s3Of(cluster) && !outdated ? rendered.trust.generations.at(-1)?.id : undefined,
-      commandsWithoutSsh: commandsWithoutSsh(space, cluster, connections),
+      commandsWithoutSsh: commandsWithoutSsh(workspace, cluster, connections),
       endpoints,
       notes: [...(health.notes ?? []), ...networkNotes, ...ofWorkers.notes],
       unchecked: [...(health.unchecked ?? []), ...ofWorkers.unchecked],
@@ -136,7 +136,7 @@ async function observeUnlisted(
   { podNetwork, outdated }: Pick<ClusterObservation, 'podNetwork' | 'outdated'>,
 ) {
   const nodes = podNetwork?.objects;
-  if (!api || !nodes || !isWholeCluster(source.loaded.cluster, chosen)) return { ...NO_WORKERS, unlisted: undefined };
+  if (!api || !nodes || !isWholeCluster(source.config.cluster, chosen)) return { ...NO_WORKERS, unlisted: undefined };
 
   const unlisted = await observePools(source, outdated ? undefined : source.rendered.identities, nodes, api);
   return { ...(await observeWorkers({ api, readTokens: () => listTokens(api) }, nodes)), unlisted };
@@ -226,8 +226,8 @@ function aboutCluster({ dir }: Workspace, cluster: Cluster, upgradedOnNodes: str
 
 /** Observes the cluster through the API only, for read-only access. */
 export function observeThroughApi(run: Run, input: ReaderInput & Pick<NodeSelection, 'chosen'>): Promise<Observed> {
-  const { space, loaded, chosen } = input;
-  const { cluster } = loaded;
+  const { workspace, config, chosen } = input;
+  const { cluster } = config;
   return withReader(run, input, async (context) => {
     const { api, place, view, fileSets, outdated, unseen, queryEtcd } = context;
     const members = cluster.controlPlaneNodes.map(({ name }) => name);
@@ -261,15 +261,15 @@ export function observeThroughApi(run: Run, input: ReaderInput & Pick<NodeSelect
     const userPods = declaredPods(cluster, [], []).filter(({ node }) => reporting.includes(node));
     const unlisted = isWholeCluster(cluster, chosen) ? await observePoolsAsReader(input, context) : undefined;
     // a read-only user may not read the CAs of aggregated API servers
-    const trust = context.isReader ? new Map() : trustUnlessOutdated(space, outdated);
+    const trust = context.isReader ? new Map() : trustUnlessOutdated(workspace, outdated);
     const ofWorkers = unlisted ? await observeWorkers(context, [...view.nodes.values()]) : NO_WORKERS;
 
     return {
-      ...aboutCluster(space, cluster, await findPreviousVersion(states, fileSets)),
+      ...aboutCluster(workspace, cluster, await findPreviousVersion(states, fileSets)),
       ...(outdated && { outdated }),
       nodes: states.filter(({ node }) => chosen.has(node)),
       unlisted,
-      kubeconfig: space.show(input.kubeconfig),
+      kubeconfig: workspace.show(input.kubeconfig),
       etcd,
       ...(probeFailures.length && {
         looks: [{ from: undefined, tries: probeFailures.length, failed: probeFailures.flatMap((why) => why ?? []) }],
@@ -278,7 +278,9 @@ export function observeThroughApi(run: Run, input: ReaderInput & Pick<NodeSelect
         handleNetworkProbeError,
       ),
       findings: [
-        ...findDownNodes(await findReplacedNode(space, api), cluster, view).filter(({ node = '' }) => chosen.has(node)),
+        ...findDownNodes(await findReplacedNode(workspace, api), cluster, view).filter(({ node = '' }) =>
+          chosen.has(node),
+        ),
         ...(await addonFindings(api, cluster)),
         ...(await staticPodFindingsThroughApi(api, userPods, run.signal)),
         ...(await checkAggregatedApis(api, run.signal)),

@@ -43,8 +43,8 @@ import { objectsOf } from '../desired/objects.ts';
 import { findDriftedObjects, findMissingObjects } from './check-objects.ts';
 
 export interface HealthInput {
-  readonly space: Workspace;
-  readonly loaded: CheckedCluster;
+  readonly workspace: Workspace;
+  readonly config: CheckedCluster;
   readonly rendered: Pick<RenderedDirectory, 'identities' | 'trust'>;
   /** Their clients must know the manifests of the nodes. */
   readonly connections: Connections;
@@ -62,15 +62,15 @@ export interface HealthInput {
  * @throws only if interrupted
  */
 export async function observeHealth(input: HealthInput): Promise<ClusterObservation> {
-  const { space, loaded, connections, state, api, depth } = input;
-  const { cluster } = loaded;
+  const { workspace, config, connections, state, api, depth } = input;
+  const { cluster } = config;
   const members = cluster.controlPlaneNodes.map(({ name }) => name);
   const checkedNodes = new Set([
     ...reachedNodes(connections).map(({ name }) => name),
     ...connections.unreachable.keys(),
   ]);
   // a cluster of only workers has no API
-  const objects = members.length ? objectsOf(loaded, input.rendered).objects : [];
+  const objects = members.length ? objectsOf(config, input.rendered).objects : [];
 
   // what fails
   const [etcd, network, apiChecks, nodes] = await Promise.all([
@@ -86,14 +86,14 @@ export async function observeHealth(input: HealthInput): Promise<ClusterObservat
   const symptoms = { etcd, nodes, looks: endpointProbes, podNetwork, work };
   const causes = depth === 'thorough' ? await findCauses(input, objects, symptoms) : undefined;
   const { data: etcdData, balancerError, needsRecovery = false, moved = [], drifted = [] } = causes ?? {};
-  const untrusted = untrustedFindings({ nodes, etcd }, cluster, readClusterTrust(openPlainStore(space.dir)));
+  const untrusted = untrustedFindings({ nodes, etcd }, cluster, readClusterTrust(openPlainStore(workspace.dir)));
 
   return {
     name: cluster.name,
     kubernetesVersion: cluster.version.text,
     endpoint: getConfiguredEndpoint(cluster),
     members,
-    kubeconfig: space.show(join(space.dir, 'admin.conf')),
+    kubeconfig: workspace.show(join(workspace.dir, 'admin.conf')),
     cluster,
     nodes,
     etcd,
@@ -113,7 +113,7 @@ const reachedNodes = ({ controlPlane, workers }: Connections): readonly ManagedN
 
 /** The API endpoint and the pod network. */
 async function observeNetwork(input: HealthInput, api: ApiClient) {
-  const { cluster } = input.loaded;
+  const { cluster } = input.config;
   const { signal } = input.connections;
   const probingNodes = input.depth === 'quick' ? [] : reachedNodes(input.connections);
 
@@ -129,11 +129,11 @@ async function observeNetwork(input: HealthInput, api: ApiClient) {
 
 /** Whether the API accepts writes, the components do their work, and any aggregated APIs or desired objects are missing. */
 async function checkApi(
-  { loaded, connections, state, depth }: HealthInput,
+  { config, connections, state, depth }: HealthInput,
   api: ApiClient,
   objects: readonly ClusterObject[],
 ) {
-  const { cluster } = loaded;
+  const { cluster } = config;
   const { controlPlane, signal } = connections;
   const [firstNode] = cluster.controlPlaneNodes;
 
@@ -146,14 +146,14 @@ async function checkApi(
 }
 
 async function observeNodes({
-  loaded,
+  config,
   connections,
   chosen,
   state,
   api,
   depth,
 }: HealthInput): Promise<readonly NodeState[]> {
-  const { cluster } = loaded;
+  const { cluster } = config;
   const { unreachable, signal } = connections;
   const reached = reachedNodes(connections);
   const peers = reached.map(({ node }) => node);
@@ -180,11 +180,11 @@ interface Symptoms {
 
 /** The slow checks: the etcd data, changed API objects, and the log of the load balancer. */
 async function findCauses(
-  { loaded, connections, api }: HealthInput,
+  { config, connections, api }: HealthInput,
   objects: readonly ClusterObject[],
   { etcd, nodes, looks: endpointProbes, podNetwork, work }: Symptoms,
 ) {
-  const { cluster } = loaded;
+  const { cluster } = config;
   const members = cluster.controlPlaneNodes.map(({ name }) => name);
   const isEndpointFailing = isEndpointDown(endpointProbes);
   const hasSymptoms =
@@ -208,7 +208,7 @@ function describeUnreadMachines(nodes: readonly NodeState[]): readonly string[] 
 
 /** The problems of the connected nodes with the files that they have now, whether these are the desired ones or not. */
 export async function findClusterProblems(
-  input: Pick<HealthInput, 'space' | 'loaded' | 'rendered' | 'connections'>,
+  input: Pick<HealthInput, 'workspace' | 'config' | 'rendered' | 'connections'>,
   depth: HealthInput['depth'],
   state = newClusterState(input.connections),
 ): Promise<readonly Problem[]> {
@@ -245,12 +245,12 @@ export function handleNetworkProbeError(error: unknown): PodNetwork {
 export const POD_NETWORK_CHECK_TEXT = 'whether pods can use cluster DNS, Services and the pod network';
 
 async function runEndpointProbes({
-  loaded,
+  config,
   connections: { nodeClients, signal },
   rendered,
   depth,
 }: HealthInput): Promise<readonly EndpointProbe[]> {
-  const { endpoint, controlPlaneNodes: nodes } = loaded.cluster;
+  const { endpoint, controlPlaneNodes: nodes } = config.cluster;
   if (!endpoint || !nodes.length) return [];
 
   const machines = [...nodeClients].map(([name, nodeClient]) => ({
@@ -261,7 +261,7 @@ async function runEndpointProbes({
 
   const thisMachine = { name: undefined, forward: async (host: string, port: number) => ({ host, port }) };
   // A load balancer may choose any API server, so there is one try for each. kube-vip sends all connections to the same one.
-  const tries = holderOf(loaded.cluster) === 'kube-vip' ? 1 : nodes.length;
+  const tries = holderOf(config.cluster) === 'kube-vip' ? 1 : nodes.length;
   return probeEndpoint(endpoint, [thisMachine, ...machines], tries, rendered.identities, signal);
 }
 

@@ -36,7 +36,7 @@ export async function observeStaticPodHealth(
   const names = settled.map(({ node }) => node).filter((node) => hasPods.has(node));
   if (!names.length) return { nodes, findings };
 
-  const published = readPublished(directory.space.dir);
+  const published = readPublished(directory.workspace.dir);
   const reached = [...controlPlane, ...workers];
   const seen = await observePods({ nodes: names, reached, unreachable, api, wanted, published, signal });
   return { nodes, findings: [...findings, ...(await staticPodFindings(wanted, seen, api))] };

@@ -6,10 +6,13 @@ import { renderCluster } from '../../render/render.ts';
 import { listUpgradeNotes } from '../apply/check/upgrade-notes.ts';
 
 /** The upgrade notes for `--no-apply`, which has neither keys nor the running cluster. */
-export async function listNotesFromFiles({ space, loaded: { cluster, context } }: ClusterDirectory, version: string) {
+export async function listNotesFromFiles(
+  { workspace, config: { cluster, context } }: ClusterDirectory,
+  version: string,
+) {
   const from = releaseOf(cluster.version.text);
   const to = releaseOf(version);
-  const identities = await placeholderPki(cluster, inventoryOf(space, cluster), confinedStore(space));
+  const identities = await placeholderPki(cluster, inventoryOf(workspace, cluster), confinedStore(workspace));
   const { fileSets } = renderCluster(cluster, identities, context);
-  return listUpgradeNotes(from && to && { from, to }, { space, cluster, fileSets });
+  return listUpgradeNotes(from && to && { from, to }, { workspace, cluster, fileSets });
 }

@@ -11,14 +11,14 @@ import { BootstrapError, uniqueDiagnostics } from '../../util/errors.ts';
  * etcd image of the previous one.
  */
 export async function loadVersions(
-  space: Workspace,
+  workspace: Workspace,
   options: ClusterOptions,
   versions: readonly string[],
 ): Promise<readonly CheckedCluster[]> {
   const loaded: CheckedCluster[] = [];
   for (const version of new Set(versions)) {
     const set = [...(options.set ?? []), `spec.kubernetesVersion=${version}`, 'spec.upgrade=null'];
-    loaded.push(await loadChecked(space, { ...options, set }, undefined, 'keep'));
+    loaded.push(await loadChecked(workspace, { ...options, set }, undefined, 'keep'));
   }
   return loaded;
 }
@@ -28,7 +28,7 @@ export async function loadVersions(
  * @throws BootstrapError `cluster-file` with the pins that any step lacks
  */
 export async function rejectMissingPins(
-  space: Workspace,
+  workspace: Workspace,
   options: ClusterOptions,
   cluster: Cluster,
   way: readonly string[],
@@ -36,7 +36,7 @@ export async function rejectMissingPins(
   if (!cluster.images.size) return;
 
   const command = `bootstrap images pin --to ${way.at(-1)}`;
-  const versions = await loadVersions(space, options, way);
+  const versions = await loadVersions(workspace, options, way);
   const diagnostics = uniqueDiagnostics(versions.flatMap((each) => missingPins(each.cluster, { command })));
   if (diagnostics.length)
     throw new BootstrapError('cluster-file', `the upgrade lacks pins, so ${nothingChanged()}`, { diagnostics });

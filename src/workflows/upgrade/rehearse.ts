@@ -141,12 +141,12 @@ async function listAll(
 
 async function tryAddons(
   api: ApiClient,
-  { loaded, rendered }: RenderedCluster,
+  { config, rendered }: RenderedCluster,
   skipped: IsSkipped,
   signal: AbortSignal,
 ): Promise<RehearsalCheck> {
-  const builtin = objectsOf(loaded, rendered).objects;
-  const { files, charts } = await loadDesiredAddons(loaded, builtin);
+  const builtin = objectsOf(config, rendered).objects;
+  const { files, charts } = await loadDesiredAddons(config, builtin);
 
   const find = openDiscovery(api);
   const objects = [...builtin, ...files.flatMap((file) => file.objects)];

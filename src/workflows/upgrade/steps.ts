@@ -12,7 +12,7 @@ import { applyKeepingEmulation, renewalOnUpgrade, stepTasks, upgradeTo } from '.
 const MAX_KUBELET_SKEW = 3;
 
 interface UpgradeRequest {
-  readonly space: Workspace;
+  readonly workspace: Workspace;
   /** The cluster before the upgrade. */
   readonly cluster: Cluster;
   /** The versions to install, in their order (`wayTo`). */
@@ -41,10 +41,10 @@ export async function upgradeCluster(
   request: UpgradeRequest,
   takeStep: (step: UpgradeStep) => Promise<number>,
 ): Promise<{ readonly status: number; readonly isComplete: boolean }> {
-  const { space, cluster, way, options } = request;
+  const { workspace, cluster, way, options } = request;
 
   // before the first upgrade, check that the cluster file is valid for each version on the way
-  for (const version of way) await checkChange(space, options, (input) => upgradeTo(input, version, false));
+  for (const version of way) await checkChange(workspace, options, (input) => upgradeTo(input, version, false));
 
   let hasSkippedWorkers = false;
   // begin with the current version, because an earlier run may have been interrupted while applying it
@@ -101,6 +101,10 @@ function kubeletsSkip(version: string, { cluster, way }: UpgradeRequest): boolea
 const minorOf = (version = ''): number => releaseOf(version)?.minor ?? 0;
 
 /** Certificates are renewed once, and only if the version changes. */
-export function renewalOfFirstStep(space: Workspace, cluster: Cluster, way: readonly string[]): Renewal | undefined {
-  return way[0] === cluster.version.text ? undefined : renewalOnUpgrade(space, cluster);
+export function renewalOfFirstStep(
+  workspace: Workspace,
+  cluster: Cluster,
+  way: readonly string[],
+): Renewal | undefined {
+  return way[0] === cluster.version.text ? undefined : renewalOnUpgrade(workspace, cluster);
 }

@@ -67,8 +67,8 @@ export function wayTo({ version, upgradedFrom }: Cluster, wanted: string): reado
  * Like kubeadm, an upgrade renews the certificates of the control plane and of admins, but not those of kubelets. Those from the last day
  * are kept, so that a repeated command does not issue them again.
  */
-export function renewalOnUpgrade(space: Workspace, cluster: Cluster): Renewal {
-  const { leaves, certValidity } = inventoryOf(space, cluster);
+export function renewalOnUpgrade(workspace: Workspace, cluster: Cluster): Renewal {
+  const { leaves, certValidity } = inventoryOf(workspace, cluster);
   const renewed = leaves.filter(({ use }) => {
     const isOfKubelet = use.kind === 'node' && use.leaf.startsWith('kubelet');
     return use.kind !== 'serve' && !isOfKubelet;
@@ -275,7 +275,7 @@ const updateUnlessEmulationEnds: NodeUpdateTask = {
 };
 
 /** For spec.upgrade.finished: the new version must have run on all control-plane nodes, and for long enough. */
-const rejectEarlyFinish: Task = async ({ loaded: { cluster }, controlPlane, connections }) => {
+const rejectEarlyFinish: Task = async ({ config: { cluster }, controlPlane, connections }) => {
   const mustSoak = controlPlane?.plan.emulationEnd && cluster.upgradeSoak > 0;
   // spec.upgrade.since may be left from an earlier upgrade
   const since = mustSoak ? (await readOpenUpgrade(connections.controlPlane))?.since : undefined;
@@ -312,7 +312,7 @@ export async function applyKeepingEmulation(
   request: ApplyClusterRequest,
   options: ClusterOptions,
 ): Promise<ApplyResult> {
-  const { cluster } = request.loaded;
+  const { cluster } = request.config;
   const noteNextSteps = (from: string | undefined) => {
     if (request.frozen && from) run.note(nextUpgradeSteps(cluster, from));
   };
@@ -323,12 +323,12 @@ export async function applyKeepingEmulation(
     return applied;
   } catch (error) {
     const end = emulationEndIn(error);
-    const change = await checkChange(request.space, options, (input) => keepEmulation(input, end));
-    const { loaded } = change;
-    if (!request.frozen) return applyChange(run, { ...request, loaded }, change);
+    const change = await checkChange(request.workspace, options, (input) => keepEmulation(input, end));
+    const { config } = change;
+    if (!request.frozen) return applyChange(run, { ...request, config }, change);
 
     // --frozen must not write the cluster file, so the edit applies only in memory
-    const applied = await applyCluster(run, { ...request, loaded });
+    const applied = await applyCluster(run, { ...request, config });
     noteNextSteps(end.from);
     return applied;
   }
@@ -350,15 +350,17 @@ export async function planKeepingEmulation(
     // `apply` would edit the cluster file first, but a saved plan is only valid for the current one
     if (options.out !== undefined) throw noDowngradeError(end, 'this plan cannot be saved');
 
-    const { loaded, current, said } = await checkChange(request.space, options, (input) => keepEmulation(input, end));
-    run.note(request.frozen ? nextUpgradeSteps(request.loaded.cluster, end.from) : `${current.shown}: ${said}`);
-    return planCluster(run, { ...request, loaded });
+    const { config, current, said } = await checkChange(request.workspace, options, (input) =>
+      keepEmulation(input, end),
+    );
+    run.note(request.frozen ? nextUpgradeSteps(request.config.cluster, end.from) : `${current.shown}: ${said}`);
+    return planCluster(run, { ...request, config });
   }
 }
 
 /** Applies `--finish`. */
 export function applyFinish(run: Run, request: ApplyClusterRequest, change: CheckedChange): Promise<ApplyResult> {
-  const check = rejectUntried(change.loaded.cluster, 'run `bootstrap apply` first');
+  const check = rejectUntried(change.config.cluster, 'run `bootstrap apply` first');
   return applyChange(run, { ...request, check, command: FINISH }, change);
 }
 

@@ -144,10 +144,10 @@ withOpenSsl(
   async () => {
     const { edit, company, dir, read } = await initialized();
     const installed = filesOf(join(dir, 'nodes/cp1')).map((path) => `file ${btoa(read(`nodes/cp1/${path}`))} /${path}`);
-    const space = workspaceFor({ dir });
+    const workspace = workspaceFor({ dir });
     const checkRecipe = () =>
       checkCopy({ warn() {}, note() {} } as never, {
-        ...{ space, source: sourceOnDisk(space), kubeconfig: join(dir, 'super-admin.conf'), chosen: ['cp1'] },
+        ...{ workspace, source: sourceOnDisk(workspace), kubeconfig: join(dir, 'super-admin.conf'), chosen: ['cp1'] },
         reports: reportsIn([...installed, 'pod 0', 'end cp1 0'].join('\n')),
       });
     company.issue('root');

@@ -32,10 +32,10 @@ async function withIdentity<T>(work: () => Promise<T>) {
 
 /** Which version commands use. */
 async function usedIn(dir: string) {
-  const { loaded } = await withIdentity(() => openCluster({ dir, quiet: true }));
-  const files = loaded.cluster.controlPlaneNodes[0]?.files.map(({ content }) => String(content));
+  const { config } = await withIdentity(() => openCluster({ dir, quiet: true }));
+  const files = config.cluster.controlPlaneNodes[0]?.files.map(({ content }) => String(content));
   return /version-(\w+)/.exec(
-    JSON.stringify([files, loaded.addons(), loaded.charts().map(({ values }) => values)]),
+    JSON.stringify([files, config.addons(), config.charts().map(({ values }) => values)]),
   )?.[1];
 }
 

@@ -116,7 +116,7 @@ describe('an addon that git ignores', () => {
     const copy = clone();
     renameSync(join(root, 'pki'), join(copy, 'pki'));
     const prunes = async () =>
-      (await openCluster({ dir: copy, prune: true, quiet: true })).loaded.prunes('Secret kube-system/cloud');
+      (await openCluster({ dir: copy, prune: true, quiet: true })).config.prunes('Secret kube-system/cloud');
 
     expect(said(copy, 'config', 'validate')).toContain('addons/05 cloud.yaml is missing here');
     await expect(prunes()).rejects.toMatchObject({ code: 'refused' });
@@ -132,7 +132,7 @@ describe('an addon that git ignores', () => {
     said(root, 'render');
     commit();
     rmSync(join(root, 'addons/cloud.yaml'));
-    expect((await openCluster({ dir: root, prune: true })).loaded.prunes('Secret kube-system/cloud')).toBe(true);
+    expect((await openCluster({ dir: root, prune: true })).config.prunes('Secret kube-system/cloud')).toBe(true);
 
     said(root, 'render');
     commit();

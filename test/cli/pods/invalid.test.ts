@@ -51,9 +51,9 @@ test('an invalid pod is not published, blocks no renewal, and can be stopped or 
   expect(await run('certs renew')).toContain('node_exporter');
 
   // as `recover` loads and publishes it
-  const space = workspaceFor({ dir });
-  const loaded = await loadChecked(space, {}, undefined, 'keep-pods');
-  const plan = planServeFolder(await renderInMemory({ space, loaded }), new Set(['cp1']));
+  const workspace = workspaceFor({ dir });
+  const config = await loadChecked(workspace, {}, undefined, 'keep-pods');
+  const plan = planServeFolder(await renderInMemory({ workspace, config }), new Set(['cp1']));
   await plan.publish(new Set(['cp1']));
   expect(plan.warnings).toEqual([expect.stringContaining('cp1 are not updated')]);
   expect(published()).toBe(before);

@@ -123,8 +123,8 @@ test.each([['moves a submodule', ''], ...Object.entries(DELETED)])(
     repo.commit();
 
     const open = async (root: string) => {
-      const space = workspaceFor({ dir: join(root, 'prod') });
-      return { space, loaded: await loadChecked(space, {}) };
+      const workspace = workspaceFor({ dir: join(root, 'prod') });
+      return { workspace, config: await loadChecked(workspace, {}) };
     };
     const [older, newer] = [await open(old), await open(repo.root)];
     expect(await isBehind(older, await readCheckout(newer))).toBe(true);

@@ -108,8 +108,8 @@ test('`render --publish` changes no pods in a dry run, or if a manifest is inval
 });
 
 async function renewIn(dir: string, ...set: string[]) {
-  const space = workspaceFor({ dir });
-  return renewServedCertificate(await renderInMemory({ space, loaded: await loadChecked(space, { set }) }));
+  const workspace = workspaceFor({ dir });
+  return renewServedCertificate(await renderInMemory({ workspace, config: await loadChecked(workspace, { set }) }));
 }
 
 test('the server keeps its certificate if kubelets might reject the new one', async () => {

@@ -56,11 +56,11 @@ export function reportsIn(text: string): ReadonlyMap<string, InstalledFiles> {
 
 /** @param node several names are separated by spaces */
 export async function verdict(dir: string, reports: string, node = 'cp1', from = 'nodes'): Promise<string> {
-  const space = workspaceFor({ dir });
-  const source = sourceOnDisk(space, join(dir, from));
-  const request = { space, source, kubeconfig: join(dir, 'super-admin.conf'), chosen: node.split(' ') };
+  const workspace = workspaceFor({ dir });
+  const source = sourceOnDisk(workspace, join(dir, from));
+  const request = { workspace, source, kubeconfig: join(dir, 'super-admin.conf'), chosen: node.split(' ') };
   try {
-    rejectStaleFiles(space, source, request.chosen);
+    rejectStaleFiles(workspace, source, request.chosen);
     await checkCopy({ warn() {}, note() {} } as never, { ...request, reports: reportsIn(reports) });
     return 'accepted';
   } catch (error) {

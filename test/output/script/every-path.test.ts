@@ -160,11 +160,11 @@ afterAll(() => rmSync(root, { recursive: true, force: true }));
 const documentOf = (site: Row[0]) => ({ apiVersion: 'bootstrap/v1alpha1', kind: 'Cluster', spec: SPECS[site] });
 
 async function render(dir: string) {
-  const space = workspaceFor({ dir });
-  const loaded = await loadChecked(space, {});
-  const rendered = await renderClusterDirectory(space, loaded, { comparesObjects: true });
-  const { objects } = clusterObjects(loaded.cluster, rendered.identities, loaded.context);
-  return { space, loaded, rendered, objects, cluster: loaded.cluster, fileSets: rendered.fileSets };
+  const workspace = workspaceFor({ dir });
+  const config = await loadChecked(workspace, {});
+  const rendered = await renderClusterDirectory(workspace, config, { comparesObjects: true });
+  const { objects } = clusterObjects(config.cluster, rendered.identities, config.context);
+  return { workspace, config, rendered, objects, cluster: config.cluster, fileSets: rendered.fileSets };
 }
 
 type State = Awaited<ReturnType<typeof render>>;
@@ -214,13 +214,19 @@ const PATHS: Readonly<Record<Path, (before: State, after: State) => Promise<unkn
   replacement(before, after) {
     const get = async () => ({ data: { generations: generationsText(before.rendered.trust.generations) } });
     const etcd = { client: () => ({ request: async () => ({ status: 200, body: Buffer.from('{}'), text: '{}' }) }) };
-    const input = { ...after, node: 'cp1', api: { ...apiOf(before), get }, etcd, store: openPkiStore(after.space.dir) };
+    const input = {
+      ...after,
+      node: 'cp1',
+      api: { ...apiOf(before), get },
+      etcd,
+      store: openPkiStore(after.workspace.dir),
+    };
     const members = [{ voter: true, healthy: true, endpointNode: 'cp2' }];
     const observed = { objects: viewOf(before), view: { members }, fileSet: after.fileSets[0] };
     return rejectHarmfulSettings(input as never, after as never, observed as never);
   },
-  async recipe(before, { space, fileSets }) {
-    const kubeconfig = join(space.dir, 'super-admin.conf');
+  async recipe(before, { workspace, fileSets }) {
+    const kubeconfig = join(workspace.dir, 'super-admin.conf');
     const server = `server: https://127.0.0.1:${await freePorts(1)}`;
     writeFileSync(kubeconfig, readFileSync(kubeconfig, 'utf8').replace(/server: .*/, server));
     const lines = fileSets.flatMap(({ node }, i) => [
@@ -230,17 +236,17 @@ const PATHS: Readonly<Record<Path, (before: State, after: State) => Promise<unkn
     ]);
     const chosen = fileSets.map(({ node }) => node);
     await checkCopy({ warn() {}, note() {} } as never, {
-      space,
-      source: sourceOnDisk(space),
+      workspace,
+      source: sourceOnDisk(workspace),
       kubeconfig,
       chosen,
       reports: reportsIn(lines.join('\n')),
     });
   },
   async review(before, after) {
-    const filesOf = ({ space }: State) =>
+    const filesOf = ({ workspace }: State) =>
       Object.fromEntries(
-        ['cluster.yaml', 'moved.toml'].map((name) => [name, readFileSync(join(space.dir, name), 'utf8')]),
+        ['cluster.yaml', 'moved.toml'].map((name) => [name, readFileSync(join(workspace.dir, name), 'utf8')]),
       );
     const { write, plan } = repository(filesOf(before));
     write(filesOf(after));
@@ -261,7 +267,7 @@ test.for(ROWS)('on the cluster %s, %s = %j is reported by %j', { timeout: 120_00
   const [site, path, value, objecting, field = path] = row;
   const before = installed.get(site) ?? (await install(site));
   const dir = emptyDir();
-  cpSync(before.space.dir, dir, { recursive: true });
+  cpSync(before.workspace.dir, dir, { recursive: true });
   writeFileSync(join(dir, 'cluster.yaml'), JSON.stringify(changed(documentOf(site), parsePath(path), value)));
   const after = await render(dir);
 
@@ -302,11 +308,11 @@ test('the table has every field that can be rejected or needs an empty node', ()
 });
 
 test('plan finds a kubelet setting in the API after it was rendered', { timeout: 120_000 }, async () => {
-  const { space, objects, rendered } = installed.get('one') ?? (await install('one'));
-  const loaded = await loadChecked(space, { set: ['spec.kubelet.config.podLogsDir=/data/logs'] });
+  const { workspace, objects, rendered } = installed.get('one') ?? (await install('one'));
+  const config = await loadChecked(workspace, { set: ['spec.kubelet.config.podLogsDir=/data/logs'] });
   const api = { get: async () => objects.find(({ name }) => name === 'kubelet-config')?.data };
   const plan = { objects: [{ kind: 'change', object: 'ConfigMap kube-system/kubelet-config' }] };
-  const found = await compareKubeletConfig(loaded, { ...rendered, api } as never, plan as never);
+  const found = await compareKubeletConfig(config, { ...rendered, api } as never, plan as never);
   expect(found).toMatchObject([{ field: 'spec.kubelet.config.podLogsDir' }]);
 });
 
@@ -315,7 +321,7 @@ test.for([
   [{}, 'would upgrade the stored data to 1.35'],
 ] as const)('with %j, user-data says that new machines %s', { timeout: 120_000 }, async ([more, text]) => {
   const dir = emptyDir();
-  cpSync((installed.get('one') ?? (await install('one'))).space.dir, dir, { recursive: true });
+  cpSync((installed.get('one') ?? (await install('one'))).workspace.dir, dir, { recursive: true });
   const spec = { ...BASE, kubernetesVersion: 'v1.35.10', ...more };
   writeFileSync(join(dir, 'cluster.yaml'), JSON.stringify({ ...documentOf('one'), spec }));
   expect(await warnOfBooting(await render(dir))).toMatchObject([{ message: expect.stringContaining(text) }]);
@@ -324,7 +330,7 @@ test.for([
 test('copied files cannot change the provider ID of a running machine', { timeout: 120_000 }, async () => {
   const before = await install('identified');
   const dir = emptyDir();
-  cpSync(before.space.dir, dir, { recursive: true });
+  cpSync(before.workspace.dir, dir, { recursive: true });
   const edited = changed(documentOf('identified'), ['spec', 'nodes', 0, 'providerID'], 'lab://two');
   writeFileSync(join(dir, 'cluster.yaml'), JSON.stringify(edited));
   const after = await render(dir);
@@ -336,7 +342,7 @@ test('copied files cannot change the provider ID of a running machine', { timeou
 
 test('render warns once, and user-data always fails, also with --quiet', { timeout: 120_000 }, async () => {
   const dir = emptyDir();
-  cpSync((installed.get('one') ?? (await install('one'))).space.dir, dir, { recursive: true });
+  cpSync((installed.get('one') ?? (await install('one'))).workspace.dir, dir, { recursive: true });
   const warns = (...args: readonly string[]) => {
     const { status, stdout, stderr } = bootstrap(dir, ...args);
     const isReported = /^(?:warning|error): .*a second, empty cluster.*apply/m.test(stderr);
@@ -359,7 +365,7 @@ test.for([
   ['--out', 'cluster.yaml/not-a-directory'],
 ])('user-data %s %s does not lose the warning', { timeout: 120_000 }, async (options) => {
   const dir = emptyDir();
-  cpSync((installed.get('one') ?? (await install('one'))).space.dir, dir, { recursive: true });
+  cpSync((installed.get('one') ?? (await install('one'))).workspace.dir, dir, { recursive: true });
   const grown = changed(documentOf('one'), ['spec', 'nodes'], [1, 2, 3].map(node));
   writeFileSync(join(dir, 'cluster.yaml'), JSON.stringify(grown));
 

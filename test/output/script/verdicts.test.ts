@@ -105,11 +105,11 @@ function applyEdit(dir: string, edit: Edit): void {
 }
 
 async function stateOf(dir: string) {
-  const space = workspaceFor({ dir });
-  const loaded = await loadChecked(space, {});
-  const rendered = await renderClusterDirectory(space, loaded, { dryRun: true });
-  const { objects } = clusterObjects(loaded.cluster, rendered.identities, loaded.context);
-  return { space, loaded, rendered, objects, cluster: loaded.cluster, fileSets: rendered.fileSets };
+  const workspace = workspaceFor({ dir });
+  const config = await loadChecked(workspace, {});
+  const rendered = await renderClusterDirectory(workspace, config, { dryRun: true });
+  const { objects } = clusterObjects(config.cluster, rendered.identities, config.context);
+  return { workspace, config, rendered, objects, cluster: config.cluster, fileSets: rendered.fileSets };
 }
 type State = Awaited<ReturnType<typeof stateOf>>;
 
@@ -167,8 +167,8 @@ const blocking = (way: Way, codes: readonly string[]) =>
   codes.filter((code) => (RULES[code as Code].blocks as readonly Way[]).includes(way));
 
 /** The check of the delivery script, for nodes that run the files of `before`. No API responds. */
-async function deliverCopy(before: State, { space, fileSets }: State): Promise<Verdict> {
-  const kubeconfig = join(space.dir, 'super-admin.conf');
+async function deliverCopy(before: State, { workspace, fileSets }: State): Promise<Verdict> {
+  const kubeconfig = join(workspace.dir, 'super-admin.conf');
   const server = `server: https://127.0.0.1:${await freePorts(1)}`;
   writeFileSync(kubeconfig, readFileSync(kubeconfig, 'utf8').replace(/server: .*/, server));
 
@@ -180,7 +180,13 @@ async function deliverCopy(before: State, { space, fileSets }: State): Promise<V
   });
 
   let text = '';
-  const request = { space, source: sourceOnDisk(space), kubeconfig, chosen, reports: reportsIn(lines.join('\n')) };
+  const request = {
+    workspace,
+    source: sourceOnDisk(workspace),
+    kubeconfig,
+    chosen,
+    reports: reportsIn(lines.join('\n')),
+  };
   try {
     await checkCopy({ warn() {}, note: (note: string) => (text += note) } as never, request);
     return { codes: [], defers: / decides on /.test(text), text };

@@ -154,25 +154,25 @@ test.runIf(HAS_TOOLS)(
     run(world.dir, ['init', '--apply', '--yes'], { status: 0 });
 
     const options = { dir: world.dir, trustClusterFile: true };
-    const space = workspaceFor(options);
-    const opened = await renderInMemory({ space, loaded: await loadChecked(space, {}, undefined, 'keep') });
-    const { loaded, rendered } = opened;
+    const workspace = workspaceFor(options);
+    const opened = await renderInMemory({ workspace, config: await loadChecked(workspace, {}, undefined, 'keep') });
+    const { config, rendered } = opened;
     const started = startRun('test', { signal: new AbortController().signal, onEvent() {} });
     const store = openPlainStore(world.dir);
 
     // no server listens at this address
     const extraArgs = [{ name: 'bind-address', values: ['127.0.0.2'] }];
-    const controlPlaneNodes = loaded.cluster.controlPlaneNodes.map((node) => ({
+    const controlPlaneNodes = config.cluster.controlPlaneNodes.map((node) => ({
       ...node,
       apiServer: { ...node.apiServer, extraArgs },
     }));
     const settings = { settleMs: 0, times: { readySeconds: 30 } };
     const rotation = {
       ...started,
-      space,
+      workspace,
       store,
       settings,
-      loaded: { ...loaded, cluster: { ...loaded.cluster, controlPlaneNodes } },
+      config: { ...config, cluster: { ...config.cluster, controlPlaneNodes } },
     };
     const journal = beginJournal(['encryption'], new Date(), {
       from: { provider: 'secretbox:old', resources: ['secrets'] },

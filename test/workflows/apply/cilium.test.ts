@@ -150,7 +150,7 @@ test('a run waits for the agents of its new nodes, and of no others', async () =
       cilium: { status: { desiredNumberScheduled: 2, numberReady: 1 } },
     });
     const input = {
-      loaded: { cluster },
+      config: { cluster },
       newMachines: new Set([name]),
       connections: { directApi, controlPlane: [], workers: [] },
     };
@@ -165,7 +165,7 @@ test('a run waits for the agents of its new nodes, and of no others', async () =
 
 test('a restore restarts no agent', async () => {
   const chosen = new Set(cluster.controlPlaneNodes.map(({ name }) => name));
-  const input = { loaded: { cluster }, chosen, read: { annotation: async () => 'pending' } };
+  const input = { config: { cluster }, chosen, read: { annotation: async () => 'pending' } };
   expect((await resetRestoredNetwork(input as never))?.part?.restarts).toEqual(['kube-proxy', 'CoreDNS']);
 });
 
@@ -181,7 +181,7 @@ test.each([
     annotation: async () => '',
     addons: async () => ({ desired: { charts: [chart] }, plan: { changes } }),
   };
-  const planned = await planWorkloads({ api: apiWith({}), loaded: { cluster, charts: () => [chart] }, read } as never);
+  const planned = await planWorkloads({ api: apiWith({}), config: { cluster, charts: () => [chart] }, read } as never);
   expect(planned.map(({ own }) => own.workload)).toEqual(restarts ? ['Cilium'] : []);
 });
 

@@ -41,7 +41,7 @@ test.each<[string, string, { history: number[]; applied: number; next: number; a
   const { api } = await objectsServer();
   const apply = async (dir: string) => {
     const [task] = createGitCommitTasks({ allowOlder });
-    const planned = await task({ access: 'api', api, space: { dir } } as never);
+    const planned = await task({ access: 'api', api, workspace: { dir } } as never);
     await planned?.run?.({} as never);
   };
 

@@ -11,7 +11,7 @@ test.each([
   const kubeconfig = `clusters:\n- name: ""\n  cluster:\n    server: https://${published}:6443\n`;
   const input = {
     access: 'api',
-    loaded: { cluster: { ...clusterOf(specOf(1)), endpoint: { host: '192.0.2.10', port: 6443 } } },
+    config: { cluster: { ...clusterOf(specOf(1)), endpoint: { host: '192.0.2.10', port: 6443 } } },
     api: { get: async () => ({ data: { kubeconfig } }) },
     read: {
       objectDiff: async () => ({ changes: [{ kind: 'change', object: CLUSTER_INFO, fields: ['data.kubeconfig'] }] }),

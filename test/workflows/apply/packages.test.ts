@@ -65,7 +65,7 @@ test('a kubelet is upgraded to another minor version only after its node was dra
   } as unknown as Cluster;
 
   const upgrade = async (signal: AbortSignal) => {
-    const found = { loaded: { cluster }, connections, machines: [worker], signal: new AbortController().signal };
+    const found = { config: { cluster }, connections, machines: [worker], signal: new AbortController().signal };
     const input = addClusterReaders(found as unknown as TaskInput);
     const task = await downloadAndInstallPackages(input);
     const run = { signal, who: 'me', note: () => {}, warn: () => {}, waiting: () => {} } as unknown as Run;

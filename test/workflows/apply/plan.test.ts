@@ -29,7 +29,7 @@ test('only the first checks run while the endpoint is probed, so that large addo
   ];
   const run = { step: (_title: string, work: () => unknown) => work() };
   const connections = { names: [], controlPlane: [], workers: [] };
-  const input = { state: { end: () => {} }, loaded: { cluster: {} }, chosen: new Set(), generations: {}, connections };
+  const input = { state: { end: () => {} }, config: { cluster: {} }, chosen: new Set(), generations: {}, connections };
 
   await planTasks(run as never, input as never, phases);
 

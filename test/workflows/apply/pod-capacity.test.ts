@@ -23,7 +23,7 @@ async function reserving(memory: string, origin: 'applied' | 'edited', list = as
     changing: nodes,
     controlPlane: { nodes, plan: { unhealthy: new Set() } },
     workers: [],
-    loaded: { cluster },
+    config: { cluster },
     read: { anyApi: async () => api },
   } as never;
 }
@@ -78,7 +78,7 @@ async function planWithSysctl(name: string, now: object, wanted: object, { onWor
     changing: nodes,
     workers: onWorkers ? nodes : [],
     surveyed: new Map([['cp1', { facts: { cpus: { hasOneNumaNode: true } } }]]),
-    loaded: { cluster },
+    config: { cluster },
     read: { anyApi: async () => ({ get: async () => ({}), list: async () => [pod] }) },
     force,
   } as never);

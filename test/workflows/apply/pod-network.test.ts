@@ -25,7 +25,7 @@ test.each([
   });
 
   const cluster = { controlPlaneNodes: [{ name: 'cp1' }], workers: [], networking: { plugin: 'flannel' } };
-  const input = { loaded: { cluster }, chosen: new Set(['cp1']), connections: { controlPlane: [], workers: [] } };
+  const input = { config: { cluster }, chosen: new Set(['cp1']), connections: { controlPlane: [], workers: [] } };
   const { signal } = new AbortController();
   const run = { signal, onEvent: () => {}, step: (_title: string, work: () => unknown) => work() };
   const context = { run, plan: { mode: 'first-boot' }, times: { bootSeconds: 900 }, results: {} };

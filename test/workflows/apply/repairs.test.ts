@@ -34,7 +34,7 @@ function clusterWith(planned: readonly Finding[], gate?: string) {
   const input = {
     machines,
     connections: { controlPlane, nodeClients: new Map(CONTROL_PLANE.map((name) => [name, clientOf(name)])) },
-    loaded: { cluster: { controlPlaneNodes: controlPlane } },
+    config: { cluster: { controlPlaneNodes: controlPlane } },
   } as unknown as TaskInput;
   const say = (text: string) => void state.said.push(text);
   const times = { readySeconds: 0, gate };

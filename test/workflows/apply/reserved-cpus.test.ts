@@ -66,7 +66,7 @@ test('a node is uncordoned if an interrupted run has drained it, although it nee
   const task = await drainForKubeletPolicyChange({
     changing,
     connections: { directApi: { request } },
-    loaded: { cluster: { controlPlaneNodes: [{}] } },
+    config: { cluster: { controlPlaneNodes: [{}] } },
     read: { anyApi: async () => ({ request }) },
   } as never);
 

@@ -71,7 +71,7 @@ test.each([
     const rendered = await render(given);
     return {
       rendered,
-      loaded: { ...rendered, addons: () => [], charts: () => [] },
+      config: { ...rendered, addons: () => [], charts: () => [] },
       surveyed: new Map(),
       read: { anyApi, addons: async () => undefined },
       connections: { nodeClients: new Map(), workers: [{}], apiThroughWorker: anyApi },
@@ -89,15 +89,15 @@ test.each([
   ['one node', false, 1, false],
   ['one node that has repeated it', true, 1, true],
 ])('a run on %s forgets a rolled-back change of kube-proxy: %s', async (_, expected, nodes, wasRolledBack) => {
-  const loaded = await render(specOf(3));
+  const config = await render(specOf(3));
   const requests: unknown[] = [];
   const request = async (...args: readonly unknown[]) => {
     requests.push(args);
     return { status: 200, body: {} };
   };
   const task = await forgetRolledBackChange({
-    loaded,
-    machines: loaded.cluster.controlPlaneNodes.slice(0, nodes),
+    config,
+    machines: config.cluster.controlPlaneNodes.slice(0, nodes),
     surveyed: new Map(),
     read: { annotation: async () => 'digest', workloads: async () => [{ wasRolledBack }] },
     connections: { nodeClients: new Map(), workers: [{}], apiThroughWorker: async () => ({ request }) },

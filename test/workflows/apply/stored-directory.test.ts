@@ -56,7 +56,7 @@ nodes: [{name: cp1, addresses: [192.0.2.1]}]`);
   const connections = { nodeClients: new Map([['cp1', { api: async () => api }]]), workers: [] };
   const [tree] = readYaml({ file: 'cluster.yaml', text }).documents;
   const cluster = { layers: [], controlPlaneNodes: [{ name: 'cp1' }], spec: tree && at(tree, ['spec']) };
-  const found = { space: spaceIn(dir), loaded: { cluster }, connections };
+  const found = { workspace: spaceIn(dir), config: { cluster }, connections };
   const task = await storeDirectoryInSecret(found as unknown as TaskInput);
   await task?.run?.({} as TaskContext);
 

@@ -25,16 +25,16 @@ test('a backup has the templates of profiles, except those of a hidden profile',
     mkdirSync(dirname(join(root, path)), { recursive: true });
     writeFileSync(join(root, path), text);
   }
-  const space = workspaceFor({ dir: join(root, 'eu') });
-  const paths = backupFiles(space, load(space, {}).cluster, 1 << 20).files.map(({ path }) => path);
+  const workspace = workspaceFor({ dir: join(root, 'eu') });
+  const paths = backupFiles(workspace, load(workspace, {}).cluster, 1 << 20).files.map(({ path }) => path);
   expect(paths.filter((path) => path.endsWith('.hbs'))).toEqual([`profiles/shared/${TEMPLATE}`]);
 });
 
 test('a backup with profiles by path works without their repository', async () => {
   const { root } = repository({ ...SHARED, 'shared/acme/notes': 'hush', [CLUSTER]: clusterWith(ACME) });
   symlinkSync('../notes', join(root, 'shared/acme/templates/link'));
-  const space = workspaceFor({ dir: join(root, dirname(CLUSTER)) });
-  const { files, missing } = backupFiles(space, load(space, {}).cluster, 1 << 20);
+  const workspace = workspaceFor({ dir: join(root, dirname(CLUSTER)) });
+  const { files, missing } = backupFiles(workspace, load(workspace, {}).cluster, 1 << 20);
   expect(missing).toEqual([]);
   expect(files.map(({ content }) => content).join()).not.toContain('hush');
 

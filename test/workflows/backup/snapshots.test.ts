@@ -59,7 +59,7 @@ const [first, second, third] = ['a', 'b', 'c'].map((digit, i) => ({
 const generations = [first, second].flatMap((each) => each ?? []);
 const own = {
   rendered: { trust: { generations, trust: new Set<string>() } },
-  loaded: { cluster: { controlPlaneNodes: [] } },
+  config: { cluster: { controlPlaneNodes: [] } },
 };
 const holding = (identity: string) => ({ identity, values: new Map() });
 const note = (generation: string | null) => ({ generation, time: '2026-12-20T08:00:00Z' });

@@ -13,14 +13,14 @@ const open = async (spec: string) => {
   const dir = clusterDir(unprotectedFile(spec));
   await bootstrapHere(dir, 'init');
   const opened = await openCluster({ dir });
-  const rendered = await renderClusterDirectory(opened.space, opened.loaded, { dryRun: true });
+  const rendered = await renderClusterDirectory(opened.workspace, opened.config, { dryRun: true });
   return { ...opened, rendered, dir };
 };
 
 test('the configuration for kubeadm contains the flags and directories that the components need', async () => {
   const spec = `profiles: [ha, hardened]\nleastPrivilege: false\napiServer: {extraArgs: {audit-log-path: '-'}}\nencryption: {provider: secretbox}\n${THREE}`;
-  const { loaded, rendered } = await open(spec);
-  const object = kubeadmConfigMaps(loaded, rendered.identities).find(({ name }) => name === 'kubeadm-config');
+  const { config, rendered } = await open(spec);
+  const object = kubeadmConfigMaps(config, rendered.identities).find(({ name }) => name === 'kubeadm-config');
   if (!object) throw new Error('kubeadm-config is missing');
   const { data } = object.data as { readonly data: Readonly<Record<string, string>> };
   const { apiServer, scheduler } = parse(data['ClusterConfiguration'] ?? '');
@@ -39,17 +39,17 @@ test('secret flags and variables reach the ConfigMaps only by an export', async 
   const envs = '[{name: UPSTREAM, value: hunter}, {name: LOG_LEVEL, value: debug}]';
   const etcd = 'etcd: {local: {extraArgs: {discovery-password: swordfish}}}';
   const kubelet = 'kubelet: {config: {staticPodURLHeader: {X-Auth: [letmein]}}}';
-  const { loaded, rendered } = await open(`${THREE}\napiServer: {extraEnvs: ${envs}}\n${etcd}\n${kubelet}`);
+  const { config, rendered } = await open(`${THREE}\napiServer: {extraEnvs: ${envs}}\n${etcd}\n${kubelet}`);
   const wordsIn = (objects: unknown) =>
     ['hunter', 'swordfish', 'letmein', 'LOG_LEVEL'].filter((word) => JSON.stringify(objects).includes(word));
 
-  expect(wordsIn(objectsOf(loaded, rendered))).toEqual(['LOG_LEVEL']);
-  expect(wordsIn(kubeadmConfigMaps(loaded, rendered.identities))).toHaveLength(4);
+  expect(wordsIn(objectsOf(config, rendered))).toEqual(['LOG_LEVEL']);
+  expect(wordsIn(kubeadmConfigMaps(config, rendered.identities))).toHaveLength(4);
 });
 
 test('control-plane nodes get the keys of all CAs, and kubeconfigs that kubeadm can renew', async () => {
-  const { loaded, rendered } = await open(`profiles: [ha]\n${THREE}`);
-  const [first] = kubeadmFiles(loaded, rendered);
+  const { config, rendered } = await open(`profiles: [ha]\n${THREE}`);
+  const [first] = kubeadmFiles(config, rendered);
   const text = (path: string) => first?.files.find((each) => each.path === path)?.content.toString() ?? '';
   expect(text('/etc/kubernetes/pki/etcd/ca.key')).toContain('PRIVATE KEY');
   expect(text('/etc/kubernetes/pki/front-proxy-ca.key')).toContain('PRIVATE KEY');

@@ -80,7 +80,7 @@ describe('the plan of `apply`', () => {
   test('names the volumes of a node that is removed, as losses', async () => {
     const input = {
       api: cluster(volume),
-      loaded: loadedWith(),
+      config: loadedWith(),
       chosen: new Set(),
       rendered: { former: new Set(['w1']) },
       signal,
@@ -135,7 +135,7 @@ staticPods: [{manifest: ${JSON.stringify(manifest)}, nodes: [w1]}]`),
     const lists: Record<string, unknown> = { nodes: [{ metadata: { name: 'w1' } }], persistentvolumes: [], pods };
     const input = {
       api: { list: async (path: string) => lists[path.split('/').at(-1) ?? ''] },
-      loaded: { cluster: { controlPlaneNodes: [], workers: [] } },
+      config: { cluster: { controlPlaneNodes: [], workers: [] } },
       chosen: new Set(),
       rendered: { former: new Set(['w1']) },
       signal,

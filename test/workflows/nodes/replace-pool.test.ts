@@ -279,8 +279,8 @@ describe.runIf(needTool('etcd') && needTool('kube-apiserver'))('`nodes replace -
     const clientCas = async () => (await api.get(AUTHENTICATION)).data['client-ca-file'].match(/BEGIN/g).length;
     await expect.poll(clientCas, { timeout: 120_000 }).toBe(2);
 
-    const space = workspaceFor({ dir: api.dir });
-    const source = await renderInMemory({ space, loaded: await loadChecked(space, {}) });
+    const workspace = workspaceFor({ dir: api.dir });
+    const source = await renderInMemory({ workspace, config: await loadChecked(workspace, {}) });
     const run = startRun('test', { signal: new AbortController().signal, onEvent: () => {} });
     const findings = await withDirectApiChange(run, source, (client) => {
       const context = { run: { ...run, ...source }, journal, rendered: source.rendered, api: client };

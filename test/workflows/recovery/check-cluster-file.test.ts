@@ -22,11 +22,11 @@ test('a recovery rejects a pin whose tag differs from that in the restored data,
   const image = (tag: string) => `registry.k8s.io/coredns/coredns:${tag}@sha256:${'7'.repeat(64)}`;
   const dir = emptyDir();
   expect(bootstrap(dir, 'init', ...HA_OPTIONS)).toMatchObject({ status: 0 });
-  const space = workspaceFor({ dir });
-  const loaded = await loadChecked(space, {
+  const workspace = workspaceFor({ dir });
+  const config = await loadChecked(workspace, {
     set: ['spec.dns.imageTag=v1.12.4', `spec.images.coredns=${image('v1.12.4')}`],
   });
-  const opened = { loaded, rendered: await renderClusterDirectory(space, loaded, { dryRun: true }) };
+  const opened = { config, rendered: await renderClusterDirectory(workspace, config, { dryRun: true }) };
 
   const restoring = (tag: string) => {
     const data = { spec: { template: { spec: { containers: [{ image: image(tag) }] } } } };

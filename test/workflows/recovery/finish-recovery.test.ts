@@ -12,7 +12,7 @@ test('a resumed recovery that continues after an error does not claim that nothi
     step: async () => rejectBlockedPlan([{ blockers: ['a package is missing'] }]),
     warn: (text: string) => warnings.push(text),
   } as unknown as Run;
-  const request = { loaded: {}, tasks: APPLY } as ApplyClusterRequest;
+  const request = { config: {}, tasks: APPLY } as ApplyClusterRequest;
 
   await expect(finishRecovery(run, request)).rejects.toThrow('a package is missing');
   expect(warnings).toEqual([expect.stringContaining('no further changes were made')]);

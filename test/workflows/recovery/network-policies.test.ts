@@ -16,7 +16,7 @@ test('a recovery does not wait for kube-router before it has restored the data',
 
 test('the plan after a restore says that kube-router restarts', async () => {
   const chosen = new Set(cluster.controlPlaneNodes.map(({ name }) => name));
-  const input = { loaded: { cluster }, chosen, read: { annotation: async () => 'pending' } };
+  const input = { config: { cluster }, chosen, read: { annotation: async () => 'pending' } };
 
   expect((await resetRestoredNetwork(input as never))?.part?.rows.join()).toContain('kube-router');
 });

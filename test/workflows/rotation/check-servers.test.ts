@@ -39,7 +39,7 @@ async function check(trusted: readonly MadeAuthority[], config = {}) {
     run: {
       signal: new AbortController().signal,
       store: { directory: '/nonexistent/pki', shown: (path: string) => path, read: (path: string) => FILES.get(path) },
-      loaded: { cluster: { controlPlaneNodes: [], workers } },
+      config: { cluster: { controlPlaneNodes: [], workers } },
     },
     rendered: { fileSets: (await render(spec)).fileSets.slice(1), identities: { superAdmin: client } },
   } as unknown as PhaseContext;

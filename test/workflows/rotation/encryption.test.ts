@@ -48,7 +48,7 @@ async function rotating(phase: 'trust' | 'encrypt') {
   await writeJournal(store, journal);
   const run = {
     store,
-    loaded: { cluster: { controlPlaneNodes: [{ name: 'cp1' }], workers: [], encryption: [] } },
+    config: { cluster: { controlPlaneNodes: [{ name: 'cp1' }], workers: [], encryption: [] } },
     settings: { subjects: ['encryption'] },
   } as unknown as RotationRun;
   const rollBack = async () => recordRollback(run, await beginRotation(run, { rollback: true }));

@@ -64,7 +64,7 @@ test.each([
 ] as const)('hours later, a worker of a pool that has joined %s (second %i) counts as %s', (_, signed, expected) => {
   const cluster = { controlPlaneNodes: [{ name: 'cp1', controllerManager: { extraArgs: [] } }] };
   const seenLate = journal('forward', { phase: 'issue', begun: at(0), printed: at(1), seen: at(9000) });
-  const context = { run: { loaded: { cluster } }, journal: seenLate } as unknown as DirectContext;
+  const context = { run: { config: { cluster } }, journal: seenLate } as unknown as DirectContext;
   const certificateEnds = START + (signed + YEAR - 300) * SECOND;
   const worker = { node: 'w1', problem: undefined, startedAt: START, certificateEnds, servers: [] };
 

@@ -88,7 +88,7 @@ function started(subjects: readonly Subject[]) {
       signal,
       onEvent: (event) => void (event.kind === 'warning' && told.push(`${event.text}; ${event.hint}`)),
     }),
-    loaded: {
+    config: {
       cluster: {
         version: {},
         etcd: { kind: 'external' },

@@ -63,7 +63,7 @@ async function kubeletWith(issuer: MadeAuthority, { isExternal = false, isApprov
         shown: (path: string) => `/nonexistent/pki/${path}`,
         read: (path: string) => FILES.get(path),
       },
-      loaded: {
+      config: {
         cluster: {
           ...cluster,
           workers: cluster.workers.map((worker) => ({ ...worker, addresses: ['127.0.0.1'] })),

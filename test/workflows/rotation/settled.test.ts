@@ -83,11 +83,11 @@ async function inDistrust(spec: object = {}) {
   const before = readFileSync(join(ann, 'pki/ca.crt'), 'utf8');
   for (let i = 0; i < 3; i++) await run(ann, 'certs rotate-ca kubernetes --next-phase --yes --accept-losses');
 
-  const space = workspaceFor({ dir: ann });
-  const loaded = await loadChecked(space, {});
+  const workspace = workspaceFor({ dir: ann });
+  const config = await loadChecked(workspace, {});
   const store = openPlainStore(ann);
-  const rendered = await renderClusterDirectory(space, loaded, { dryRun: true });
-  const context = { run: { space, loaded, store }, journal: readJournal(store), rendered } as PhaseContext;
+  const rendered = await renderClusterDirectory(workspace, config, { dryRun: true });
+  const context = { run: { workspace, config, store }, journal: readJournal(store), rendered } as PhaseContext;
   return { context, before, after: readFileSync(join(ann, 'pki/rotation/new/ca.crt'), 'utf8') };
 }
 

@@ -207,7 +207,7 @@ function scriptProblems(cluster: ScriptedCluster): void {
 }
 
 const CONNECTED = {
-  loaded: { cluster: { controlPlaneNodes: [{ name: 'cp1' }], workers: [] } },
+  config: { cluster: { controlPlaneNodes: [{ name: 'cp1' }], workers: [] } },
   connections: {
     signal,
     names: NODES,

@@ -88,7 +88,7 @@ test.each([
   const files = [{ path: KUBELET_CONFIG, content: Buffer.from('clusterDNS: [10.96.0.99]') }];
   const input = {
     changing: [{ node: { fileSet: { files } }, running: {}, plan: { currentRevision: 1, pods: [] } }],
-    loaded: { addons: () => [{ objects: [{ kind, name, data: { spec: { clusterIP } } }] }] },
+    config: { addons: () => [{ objects: [{ kind, name, data: { spec: { clusterIP } } }] }] },
     read: { desiredObjects: () => undefined },
   } as unknown as TaskInput;
   const objects = [{ kind: 'create', object: `${kind} ${name}`, ref: { kind, name }, fields: [] }] as const;

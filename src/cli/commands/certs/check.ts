@@ -44,7 +44,7 @@ import {
 /** `certs check`: lists expired, expiring and unusable certificates, with the fix. Returns 2 if there are any. */
 export async function certsCheck(options: OverviewOptions): Promise<number> {
   const { io, found: overview } = await collectOverview(options);
-  rejectLostJournal(openPlainStore(overview.space.dir), overview.cluster);
+  rejectLostJournal(openPlainStore(overview.workspace.dir), overview.cluster);
   // with --kubeconfig, the user has no access to the keys
   const ofKeys = options.kubeconfig === undefined ? keyFindings(overview) : [];
   const inFiles = await certificatesInFiles(overview, options.node);
@@ -70,7 +70,7 @@ export async function certsCheck(options: OverviewOptions): Promise<number> {
  * If the live check finds the certificates on a node, the record is updated.
  */
 async function findUndelivered(
-  { space: { dir }, rows, now, within, live }: Overview,
+  { workspace: { dir }, rows, now, within, live }: Overview,
   io: Io,
 ): Promise<readonly Undelivered[]> {
   const selected = new Set(rows.map(({ node }) => node));
@@ -227,7 +227,7 @@ interface CertificateProblem extends Fix {
   readonly fault?: { readonly path: string; readonly problem: string };
 }
 
-function keyFindings({ space: { dir } }: Overview): readonly CertificateProblem[] {
+function keyFindings({ workspace: { dir } }: Overview): readonly CertificateProblem[] {
   return findKeyFaults(openPlainStore(dir)).map(({ subject, file, problem, advice }) => ({
     node: undefined,
     name: subject === 'service-account' ? 'service-account key' : `${subject} CA`,
@@ -240,11 +240,11 @@ function keyFindings({ space: { dir } }: Overview): readonly CertificateProblem[
 
 /** One certificate, valid or not, for each of the user's files. Those for an external etcd have their own rows. */
 async function certificatesInFiles(
-  { space, cluster, now, within, clusterFlags }: Overview,
+  { workspace, cluster, now, within, clusterFlags }: Overview,
   chosen: readonly string[] | undefined,
 ): Promise<readonly CertificateProblem[]> {
   const names = chosenNodes(cluster, chosen);
-  const pools = chosen?.length ? [] : await poolWorkers(space, cluster);
+  const pools = chosen?.length ? [] : await poolWorkers(workspace, cluster);
   const nodes = [...allNodes(cluster).filter(({ name }) => names.has(name)), ...pools];
   const ofEtcd = externalEtcdFiles(cluster).map(({ path }) => path);
 

@@ -24,22 +24,22 @@ export type CsrOptions = OptionsOf<typeof CERTS_CSR_OPTIONS>;
 
 /** `certs csr`: creates keys in `pki/pending/`, and certificate signing requests for external CAs. */
 export async function certsCsr(options: CsrOptions, ...names: readonly string[]): Promise<number> {
-  const { io, space, loaded, cluster } = await openForRenewal(options);
-  const inventory = inventoryOf(space, cluster);
+  const { io, workspace, config, cluster } = await openForRenewal(options);
+  const inventory = inventoryOf(workspace, cluster);
   const chosen = chosenLeaves(cluster, inventory, names, options.node);
   const within = expiresWithin(options.expiresWithin, inventory);
-  const out = resolve(options.out ?? join(space.dir, 'csr'));
+  const out = resolve(options.out ?? join(workspace.dir, 'csr'));
 
   const createRequests = async (): Promise<Requests> => {
-    const store = openPkiStore(space.dir);
+    const store = openPkiStore(workspace.dir);
     // it creates only the service-account key of a new cluster, and records no generation
     const keys = { founding: true, removesKeys: true, withoutEncryptionKey: 'ignore' } as const;
-    guardPki({ space, loaded }, inventory, openPlainStore(space.dir), keys);
-    if (hasApi(cluster) && !store.read('sa.pub') && !hasKeysElsewhere(space.dir))
-      rejectUnsafeNewCluster(space, cluster, store);
+    guardPki({ workspace, config }, inventory, openPlainStore(workspace.dir), keys);
+    if (hasApi(cluster) && !store.read('sa.pub') && !hasKeysElsewhere(workspace.dir))
+      rejectUnsafeNewCluster(workspace, cluster, store);
     const done = await makeRequests(inventory, store, {
       now: new Date(),
-      generateKey: countedKeys(space, keyProgress(io)),
+      generateKey: countedKeys(workspace, keyProgress(io)),
       renewBefore: within,
       paths: new Set(chosen.map(({ path }) => path)),
       named: names.length > 0,
@@ -48,10 +48,10 @@ export async function certsCsr(options: CsrOptions, ...names: readonly string[])
     await writeRequests(out, done);
     return done;
   };
-  const result = await withLock(space.dir, 'bootstrap certs csr', io, createRequests);
+  const result = await withLock(workspace.dir, 'bootstrap certs csr', io, createRequests);
 
   io.progress('');
-  reportDiagnostics(loaded.warnings, io);
+  reportDiagnostics(config.warnings, io);
 
   const { issuedHere } = result;
   if (!result.requests.length && issuedHere.length) {
@@ -64,11 +64,11 @@ export async function certsCsr(options: CsrOptions, ...names: readonly string[])
 
   if (result.founded || result.requests.some(({ keptKey }) => !keptKey))
     io.warn(
-      `new keys were created in ${space.show(join(space.dir, 'pki'))}/: keep them, or the signed certificates are useless`,
+      `new keys were created in ${workspace.show(join(workspace.dir, 'pki'))}/: keep them, or the signed certificates are useless`,
     );
 
-  const groups = groupByIssuer(result.requests, inventory, join(space.dir, 'pki'));
-  io.result(requestsData(result, groups, out, space), () => requestsText(result, groups, out, space, io));
+  const groups = groupByIssuer(result.requests, inventory, join(workspace.dir, 'pki'));
+  io.result(requestsData(result, groups, out, workspace), () => requestsText(result, groups, out, workspace, io));
   return 0;
 }
 

@@ -26,9 +26,9 @@ type ExportOptions = OptionsOf<typeof CERTS_EXPORT_OPTIONS>;
 
 /** `certs export`: copies certificates and keys of CAs; `--remove-key` then deletes the keys here. */
 export async function certsExport(options: ExportOptions, ...names: readonly string[]): Promise<number> {
-  const { io, space, loaded } = await openCluster(options, 'keep-pods');
-  await unlockCopies(io, space, [options.out]);
-  const inventory = inventoryOf(space, loaded.cluster);
+  const { io, workspace, config } = await openCluster(options, 'keep-pods');
+  await unlockCopies(io, workspace, [options.out]);
+  const inventory = inventoryOf(workspace, config.cluster);
   const chosen = authorityNames(inventory, names);
   const out = resolve(options.out);
   const removesKeys = options.removeKey === true;
@@ -39,48 +39,48 @@ export async function certsExport(options: ExportOptions, ...names: readonly str
     );
 
   const exportAndRemove = async () => {
-    const store = openPkiStore(space.dir);
+    const store = openPkiStore(workspace.dir);
     rejectDuringRotation(store, 'exported');
     // the files are rendered after the removal
-    if (removesKeys) guardPki({ space, loaded }, inventory, store, { removesKeys });
+    if (removesKeys) guardPki({ workspace, config }, inventory, store, { removesKeys });
 
     const authorities = inventory.authorities.filter(({ name }) => chosen.includes(name));
     await prepareSecretFiles(
-      space.dir,
+      workspace.dir,
       authorities.map(({ path }) => join(out, `${path}.key`)),
     );
     const exported = await exportAuthorities(inventory, store, chosen, out);
     if (!removesKeys) return { exported, warnings: [] };
 
-    io.note(removalText(exported, space, io));
+    io.note(removalText(exported, workspace, io));
     await confirm(io, 'Delete the keys here?', { yes: options.yes });
 
     // Delete the copies in nodes/ first. After an interruption, a key that exists only there would be reported as lost from pki/.
-    const nodes = loaded.cluster.controlPlaneNodes.map(({ name }) => name);
+    const nodes = config.cluster.controlPlaneNodes.map(({ name }) => name);
     for (const { entry } of exported) {
-      await removeFiles(renderedKeys(join(space.dir, 'nodes'), nodes, entry));
+      await removeFiles(renderedKeys(join(workspace.dir, 'nodes'), nodes, entry));
       await store.remove([`${entry.path}.key`]);
     }
 
-    const { warnings } = await renderClusterDirectory(space, loaded, { removesKeys: true });
+    const { warnings } = await renderClusterDirectory(workspace, config, { removesKeys: true });
     return { exported, warnings };
   };
-  const { exported, warnings } = await withLock(space.dir, 'bootstrap certs export', io, exportAndRemove);
+  const { exported, warnings } = await withLock(workspace.dir, 'bootstrap certs export', io, exportAndRemove);
 
-  reportDiagnostics([...loaded.warnings, ...warnings], io);
-  const copyOf = ({ entry }: ExportedAuthority) => space.show(join(out, entry.path));
+  reportDiagnostics([...config.warnings, ...warnings], io);
+  const copyOf = ({ entry }: ExportedAuthority) => workspace.show(join(out, entry.path));
   const data = exported.map((each) => ({
     name: each.entry.name,
     certificate: `${copyOf(each)}.crt`,
-    key: `${copyOf(each)}.key${isEncrypted(join(space.dir, 'pki')) ? '.age' : ''}`,
+    key: `${copyOf(each)}.key${isEncrypted(join(workspace.dir, 'pki')) ? '.age' : ''}`,
     wasThere: each.written.length === 0,
     removed: removesKeys,
   }));
   const lines = data.map(
     ({ name, certificate, key, wasThere }) => `${name}: ${certificate} and ${key}${wasThere ? ' existed already' : ''}`,
   );
-  if (removesKeys) lines.push(...removedLines(exported, space, out, io));
-  io.result({ directory: space.show(out), authorities: data }, () => lines);
+  if (removesKeys) lines.push(...removedLines(exported, workspace, out, io));
+  io.result({ directory: workspace.show(out), authorities: data }, () => lines);
   return 0;
 }
 
@@ -103,18 +103,18 @@ const hasClusterCa = (exported: readonly ExportedAuthority[]) =>
 const WITHOUT_CLUSTER_CA_KEY =
   'The next `bootstrap apply` also deletes the key of the cluster CA on the control-plane nodes. The controller-manager then signs no kubelet certificates: no worker can join, and existing workers need a different signer before their certificates expire.';
 
-function removalText(exported: readonly ExportedAuthority[], space: Workspace, { columns }: Io): string {
+function removalText(exported: readonly ExportedAuthority[], workspace: Workspace, { columns }: Io): string {
   const paragraphs = [
-    `This deletes ${keyFiles(exported, space)}. To renew certificates of these CAs, you will need \`bootstrap certs csr\` and \`certs import\`.`,
+    `This deletes ${keyFiles(exported, workspace)}. To renew certificates of these CAs, you will need \`bootstrap certs csr\` and \`certs import\`.`,
   ];
   if (hasClusterCa(exported)) paragraphs.push(WITHOUT_CLUSTER_CA_KEY);
   return paragraphs.flatMap((text) => wrap(text, columns)).join('\n');
 }
 
-function removedLines(exported: readonly ExportedAuthority[], space: Workspace, out: string, io: Io) {
+function removedLines(exported: readonly ExportedAuthority[], workspace: Workspace, out: string, io: Io) {
   const lines = [
-    `deleted ${keyFiles(exported, space)}`,
-    ...wrap(`\`bootstrap certs import ${space.show(out)}${io.clusterFlags}\` restores the keys.`, io.columns),
+    `deleted ${keyFiles(exported, workspace)}`,
+    ...wrap(`\`bootstrap certs import ${workspace.show(out)}${io.clusterFlags}\` restores the keys.`, io.columns),
   ];
   if (hasClusterCa(exported))
     lines.push('', 'Next', `  bootstrap apply${io.clusterFlags}    also deletes it on the control-plane nodes`);

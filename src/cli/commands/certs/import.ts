@@ -25,13 +25,13 @@ export async function certsImport(
   options: OptionsOf<typeof CERTS_IMPORT_OPTIONS>,
   ...paths: readonly string[]
 ): Promise<number> {
-  const { io, space, loaded, cluster } = await openForRenewal(options);
-  await unlockCopies(io, space, paths);
-  const inventory = inventoryOf(space, cluster);
+  const { io, workspace, config, cluster } = await openForRenewal(options);
+  await unlockCopies(io, workspace, paths);
+  const inventory = inventoryOf(workspace, cluster);
   const files = paths.flatMap((path) => givenFiles(path, inventory));
 
   const { dryRun = false } = options;
-  const store = openPkiStore(space.dir);
+  const store = openPkiStore(workspace.dir);
   const importFiles = async () => {
     const now = new Date();
     if (!dryRun) store.removeStaleTemps();
@@ -39,18 +39,18 @@ export async function certsImport(
     if (accepted.authorities.length) rejectDuringRotation(store, 'imported');
 
     const fileNames = files.map(({ name }) => name);
-    if (!dryRun) await ignoreImportedKeys(space.dir, fileNames);
+    if (!dryRun) await ignoreImportedKeys(workspace.dir, fileNames);
 
-    const renewals = trackRenewals(store, loaded, { now, isRequested: false });
+    const renewals = trackRenewals(store, config, { now, isRequested: false });
     const written = dryRun ? [] : await takeIn(accepted, renewals.store);
     const missing = dryRun ? [] : stillMissing(inventory, store, now);
     return { accepted, written, missing, undelivered: renewals.undelivered() };
   };
   const { accepted, written, missing, undelivered } = await (dryRun
     ? importFiles()
-    : withLock(space.dir, 'bootstrap certs import', io, importFiles));
+    : withLock(workspace.dir, 'bootstrap certs import', io, importFiles));
 
-  reportDiagnostics([...loaded.warnings, ...accepted.warnings], io);
+  reportDiagnostics([...config.warnings, ...accepted.warnings], io);
   for (const note of accepted.notes) io.note(note);
 
   const data: Data = {
@@ -61,7 +61,7 @@ export async function certsImport(
     undelivered: undeliveredData(undelivered),
   };
 
-  const next = existsSync(join(space.dir, 'nodes'))
+  const next = existsSync(join(workspace.dir, 'nodes'))
     ? `  bootstrap apply${io.clusterFlags}    installs them on the nodes`
     : `  bootstrap init${io.clusterFlags}    creates all other files`;
   io.result(data, () => {

@@ -131,13 +131,13 @@ export async function showDelivery(run: RotationRun, journal: Journal, io: Io): 
 
 function describeDelivery(context: PhaseContext, io: Io, isDetailed: boolean) {
   const { journal } = context;
-  const { space } = context.run;
+  const { workspace } = context.run;
   const changes = findPhaseChanges(context);
   const effects = explainPhase(context);
   const yesOption = io.interactive && !io.isData ? '' : ' --yes';
   const steps = listDeliverySteps(context, changes, `${io.clusterFlags}${yesOption}`);
 
-  const directory = space.show(join(space.dir, 'nodes'));
+  const directory = workspace.show(join(workspace.dir, 'nodes'));
   const command = `${commandOf(journal.subjects)}${io.clusterFlags}`;
   const next = `${command}${isRollback(journal) ? ' --rollback' : ''} --next-phase`;
 
@@ -173,9 +173,9 @@ function announceNextRun(journal: Journal): string {
 }
 
 /** `--dry-run`. */
-export function showPreview(space: Workspace, preview: PhasePreview, io: Io): number {
+export function showPreview(workspace: Workspace, preview: PhasePreview, io: Io): number {
   const { action, journal, hasTrialKeys } = preview;
-  const directory = space.show(join(space.dir, 'nodes'));
+  const directory = workspace.show(join(workspace.dir, 'nodes'));
   const { phase } = currentRecord(journal);
 
   const lines: string[] = [];

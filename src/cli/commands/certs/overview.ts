@@ -38,7 +38,7 @@ export type OverviewOptions = OptionsOf<typeof CERTS_LIST_OPTIONS> & OptionsOf<t
 
 /** All certificates of a cluster; with `--live` also those on its nodes. */
 export interface Overview extends CertificateInventory, Pick<Io, 'clusterFlags'> {
-  readonly space: Workspace;
+  readonly workspace: Workspace;
   readonly cluster: Cluster;
   readonly now: Date;
   /** `--expires-within` in milliseconds, if it is set. */
@@ -58,46 +58,54 @@ export async function collectOverview(
   const io = processIo(options);
   const { kubeconfig, expiresWithin } = options;
   const within = expiresWithin === undefined ? undefined : parseTime('--expires-within', expiresWithin);
-  const space = workspaceFor(options);
-  const loaded = await loadForCertificates(space, options);
-  reportDiagnostics(loaded.tolerated, io);
+  const workspace = workspaceFor(options);
+  const config = await loadForCertificates(workspace, options);
+  reportDiagnostics(config.tolerated, io);
 
-  const { cluster, context } = loaded;
+  const { cluster, context } = config;
   // with --kubeconfig, the user has read-only access: no keys are read, and the nodes are checked through the API
   const isReader = kubeconfig !== undefined;
   const chosen = chosenNodes(cluster, options.node);
 
   // list the certificates in the cluster directory
-  const inventory = inventoryOf(space, cluster);
-  const fullStore = openPkiStore(space.dir);
+  const inventory = inventoryOf(workspace, cluster);
+  const fullStore = openPkiStore(workspace.dir);
   const store = isReader ? withoutKeys(fullStore) : fullStore;
   const now = new Date();
   const listed = listPki(inventory, store, { now, within });
-  rejectEmptyPki(listed, space, isReader);
-  reportDiagnostics([...warnAboutOtherTrust(openPlainStore(space.dir)), ...warnAboutIssuers(inventory, store)], io);
+  rejectEmptyPki(listed, workspace, isReader);
+  reportDiagnostics([...warnAboutOtherTrust(openPlainStore(workspace.dir)), ...warnAboutIssuers(inventory, store)], io);
   reportDiagnostics(warnOfExpiredExternalCas(cluster, now.getTime()), io);
 
   const certificates = listed.certificates
     .filter(({ node }) => node === undefined || chosen.has(node))
-    .map((row) => (isReader ? row : withStaleCopyProblem(row, cluster, space.dir)));
+    .map((row) => (isReader ? row : withStaleCopyProblem(row, cluster, workspace.dir)));
   const hasCaKey = store.read('ca.key') !== undefined;
   const managed = certificateInventory(cluster, context, inventory, { ...listed, certificates }, hasCaKey);
   const found = { ...managed, rows: [...managed.rows, ...externalEtcdRows(cluster, chosen, { now, within })] };
   const withinText = expiresWithin ?? timeOption(renewalWindow(inventory.certValidity));
-  const common = { ...found, space, cluster, now, within, expiresWithin: withinText, clusterFlags: io.clusterFlags };
+  const common = {
+    ...found,
+    workspace,
+    cluster,
+    now,
+    within,
+    expiresWithin: withinText,
+    clusterFlags: io.clusterFlags,
+  };
   if (!options.live && !isReader) return { io, found: { ...common, live: undefined } };
 
   // compare them with the certificates on the nodes
-  if (needsKeys(space, kubeconfig)) await unlock(io, space);
+  if (needsKeys(workspace, kubeconfig)) await unlock(io, workspace);
   const nodes = allNodes(cluster)
     .map(({ name }) => name)
     .filter((name) => chosen.has(name));
   const { inspectThroughApi, inspectCertificates } = await import('../../../workflows/certs/inspect.ts');
-  const trust = readClusterTrust(openPlainStore(space.dir));
+  const trust = readClusterTrust(openPlainStore(workspace.dir));
   const seen = await withRun(io, { command: 'bootstrap certs' }, (run) => {
-    if (isReader) return inspectThroughApi(run, { space, loaded, kubeconfig }, nodes, trust);
+    if (isReader) return inspectThroughApi(run, { workspace, config, kubeconfig }, nodes, trust);
     const identities = availablePki(inventory, store);
-    return inspectCertificates(run, { ...found, space, cluster, context, identities, nodes, trust });
+    return inspectCertificates(run, { ...found, workspace, cluster, context, identities, nodes, trust });
   });
   io.progress('');
 
@@ -120,17 +128,17 @@ export const isUnreachable = (live: Overview['live']): boolean =>
   !live.served.length &&
   live.nodes.every(({ why }) => why !== undefined);
 
-function rejectEmptyPki({ certificates, serviceAccount }: ListedPki, space: Workspace, isReader: boolean): void {
+function rejectEmptyPki({ certificates, serviceAccount }: ListedPki, workspace: Workspace, isReader: boolean): void {
   const hasKey = serviceAccount.hasKey && !isReader;
   if (hasKey || certificates.some(({ state }) => state !== 'missing')) return;
 
-  const pki = space.show(join(space.dir, 'pki'));
+  const pki = workspace.show(join(workspace.dir, 'pki'));
   if (isReader)
     throw new BootstrapError('usage', `${pki} contains no certificates to list`, {
       hint: 'git contains them once you have run `bootstrap pki encrypt`. `status` and `plan` need no certificates: run them with the same --kubeconfig',
     });
   throw new BootstrapError('usage', `${pki} contains no CAs and keys of this cluster yet`, {
-    hint: missingPkiHint(space),
+    hint: missingPkiHint(workspace),
   });
 }
 

@@ -43,10 +43,10 @@ export async function certsRenew(options: RenewOptions, ...given: readonly strin
 async function renewAndPrint(io: Io, selection: RenewalSelection, dryRun: boolean): Promise<number> {
   const request = { dryRun, onKey: keyProgress(io) };
   const { result, needsApply, served } = await renewInDirectory(callerOf(io), selection, request);
-  const { loaded, rendered } = result;
+  const { config, rendered } = result;
 
   io.progress('');
-  reportDiagnostics([...loaded.warnings, ...rendered.warnings], io);
+  reportDiagnostics([...config.warnings, ...rendered.warnings], io);
   reportDiagnostics([...needsApply, ...(served?.warnings ?? [])], io);
   if (served?.isRenewed) io.note('serve/ has the new server certificate; update any copies of this folder');
 
@@ -62,20 +62,20 @@ async function renewAndInstall(
   options: RenewOptions,
 ): Promise<number> {
   const { renewal } = selection;
-  const { io, space, loaded } = opened;
+  const { io, workspace, config } = opened;
   const resultOf = (rendered: RenderedDirectory) => renewalResult(selection, rendered, false);
 
   await awaitNewMachines(opened, options);
   const rollout = {
     // `namesThisMachine` skips the confirmation for changing this machine: a renewal changes it only if it is a node already
     ...rolloutRequest(opened, { ...options, namesThisMachine: true }),
-    space,
-    loaded,
+    workspace,
+    config,
     renewal,
     onKey: keyProgress(io),
     showRenewed: (renewed: RenderedDirectory) => {
       io.progress('');
-      reportDiagnostics([...loaded.warnings, ...renewed.warnings], io);
+      reportDiagnostics([...config.warnings, ...renewed.warnings], io);
       io.note(renewedText(resultOf(renewed), io, { isApplied: true }));
     },
   };

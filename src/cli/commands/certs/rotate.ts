@@ -60,8 +60,8 @@ export function rotateEncryption(options: RotationOptions): Promise<number> {
 /** Shows, begins, resumes or rolls back a rotation, depending on the options. */
 async function runRotation(options: RotationOptions, chooseSubjects: SubjectChooser): Promise<number> {
   const io = processIo(options);
-  const space = workspaceFor(options);
-  const store = openPlainStore(space.dir);
+  const workspace = workspaceFor(options);
+  const store = openPlainStore(workspace.dir);
 
   if (options.status) rejectLostJournal(store, undefined);
   const statusJournal = options.status ? readJournal(store) : undefined;
@@ -70,30 +70,30 @@ async function runRotation(options: RotationOptions, chooseSubjects: SubjectChoo
   if (options.status && !awaitsDelivery) return showJournal(statusJournal, io);
 
   const caller = callerOf(io);
-  const loaded = await loadForRotation(caller, space, options);
+  const config = await loadForRotation(caller, workspace, options);
   const show: RotationRun['show'] = (plan) => {
     if (options.verbose) io.note(planText(plan, io));
   };
-  const request = { space, loaded, store, show, options, chooseSubjects };
+  const request = { workspace, config, store, show, options, chooseSubjects };
 
   if (statusJournal)
     return withRun(io, { command: commandOf(statusJournal.subjects) }, (run) =>
       showDelivery(rotationOf(run, request, statusJournal.subjects), statusJournal, io),
     );
 
-  if (options.dryRun) return showPreview(space, await previewRotation(caller, request), io);
+  if (options.dryRun) return showPreview(workspace, await previewRotation(caller, request), io);
 
-  if (!options.nextPhase) await awaitNewMachines({ io, cluster: loaded.cluster }, options);
+  if (!options.nextPhase) await awaitNewMachines({ io, cluster: config.cluster }, options);
   if (options.fromNodes) {
-    const run = { command: 'bootstrap certs rotate-ca --from-nodes', locked: space };
+    const run = { command: 'bootstrap certs rotate-ca --from-nodes', locked: workspace };
     const restored = await withRun(io, run, async (started) => {
-      const rebuilt = await repairJournal({ ...started, loaded, store });
-      return rebuilt ?? restoreRotation(started, { space, loaded, store });
+      const rebuilt = await repairJournal({ ...started, config, store });
+      return rebuilt ?? restoreRotation(started, { workspace, config, store });
     });
     return showJournal(restored, io);
   }
 
-  if (options.apply) rejectWithoutTerminal(io, consentToRotate({ space, loaded }, options));
+  if (options.apply) rejectWithoutTerminal(io, consentToRotate({ workspace, config }, options));
   const flags = `${io.clusterFlags}${options.rollback ? ' --rollback' : ''} ${options.nextPhase ? '--next-phase' : '--apply'}`;
   const saying = (command: string) =>
     `stopping; run \`${command}${flags}\` to resume; press Ctrl-C again to exit immediately`;
@@ -107,9 +107,9 @@ function showJournal(journal: Journal | undefined, io: Io): number {
   return 0;
 }
 
-function consentToRotate({ space, loaded }: Pick<RotationRun, 'space' | 'loaded'>, { yes }: RotationOptions) {
-  const all = new Set(loaded.cluster.controlPlaneNodes.map(({ name }) => name));
-  return consentFor(space, loaded.cluster, all, yes);
+function consentToRotate({ workspace, config }: Pick<RotationRun, 'workspace' | 'config'>, { yes }: RotationOptions) {
+  const all = new Set(config.cluster.controlPlaneNodes.map(({ name }) => name));
+  return consentFor(workspace, config.cluster, all, yes);
 }
 
 async function beginOrResume(rotation: RotationRun, options: RotationOptions, io: Io): Promise<number> {

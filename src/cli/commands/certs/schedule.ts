@@ -46,17 +46,18 @@ export async function certsSchedule(options: CertsScheduleOptions): Promise<numb
   const { cron = false, onCalendar, prometheus } = options;
   checkOptions(options);
 
-  const space = workspaceFor(options);
-  const { cluster } = load(space, options);
+  const workspace = workspaceFor(options);
+  const { cluster } = load(workspace, options);
   const certValidity = cluster.pki.certValidityHours * HOUR_MS;
   const { expiresWithin = durationOption(renewalWindow(certValidity)) } = options;
   const within = parseExpiresWithin(expiresWithin, { certValidity }) ?? 0;
 
   // without an age identity, no job can renew with encrypted keys; the metrics job still works, because it needs no keys
-  const onlyMetrics = prometheus !== undefined && givenIdentity() === undefined && isEncrypted(join(space.dir, 'pki'));
-  const identity = onlyMetrics ? undefined : await identityFile(space);
+  const onlyMetrics =
+    prometheus !== undefined && givenIdentity() === undefined && isEncrypted(join(workspace.dir, 'pki'));
+  const identity = onlyMetrics ? undefined : await identityFile(workspace);
 
-  const clusterArgs = clusterArguments(space, options);
+  const clusterArgs = clusterArguments(workspace, options);
   const argvOf = (...words: readonly string[]): Job['argv'] => [...ownProgram(), ...words];
   const jobs: Job[] = [];
   if (!onlyMetrics)
@@ -101,12 +102,16 @@ function checkOptions({ onCalendar, prometheus }: CertsScheduleOptions): void {
 }
 
 /** The options with which a job reads the same cluster as this command. */
-function clusterArguments(space: Workspace, { file, profile = [], set = [] }: CertsScheduleOptions): readonly string[] {
-  const words = ['--dir', space.dir];
-  if (file !== undefined) words.push('--file', space.clusterFile);
-  for (const name of profile) words.push('--profile', isProfilePath(name, space.profileFolders) ? resolve(name) : name);
+function clusterArguments(
+  workspace: Workspace,
+  { file, profile = [], set = [] }: CertsScheduleOptions,
+): readonly string[] {
+  const words = ['--dir', workspace.dir];
+  if (file !== undefined) words.push('--file', workspace.clusterFile);
+  for (const name of profile)
+    words.push('--profile', isProfilePath(name, workspace.profileFolders) ? resolve(name) : name);
   for (const setting of set) words.push('--set', setting);
-  if (space.trusted) words.push('--trust-cluster-file');
+  if (workspace.trusted) words.push('--trust-cluster-file');
   return words;
 }
 

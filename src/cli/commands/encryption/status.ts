@@ -14,7 +14,7 @@ export function encryptionStatus(options: CommonOptions): Promise<number> {
     options,
     'encryption status',
     { isChange: false },
-    async (run, { connections, rendered }, { io, space, cluster }) => {
+    async (run, { connections, rendered }, { io, workspace, cluster }) => {
       const providerLists = rendered.identities.encryption?.providers ?? new Map();
       const found = await run.step('reading stored objects from etcd', () =>
         storedIn(connections, cluster, providerLists, run.signal),
@@ -23,7 +23,7 @@ export function encryptionStatus(options: CommonOptions): Promise<number> {
       // `isPresent`: the objects are stored with the provider that new objects get. That is unknown (null) with a custom configuration.
       const hasCustomConfig = encryptsItself(rendered);
       const rows = found.map((each) => ({ ...each, isPresent: hasCustomConfig ? null : each.isPresent }));
-      const journal = readJournal(openPlainStore(space.dir));
+      const journal = readJournal(openPlainStore(workspace.dir));
       const rotation = journal?.encryption ? journal : undefined;
       const stored = rows.map((each) => ({ ...each, objects: each.objects.length }));
       io.result({ stored, rotation: rotation?.records.at(-1)?.phase }, () =>

@@ -39,13 +39,17 @@ export async function etcdSnapshots(options: CommonOptions): Promise<number> {
 export async function etcdPrune(options: OptionsOf<typeof ETCD_PRUNE_OPTIONS>): Promise<number> {
   const cutoff = Date.now() - parseTime('--older-than', options.olderThan);
   const opened = await openCluster(options, 'keep');
-  const { io, space, cluster } = opened;
+  const { io, workspace, cluster } = opened;
   if (!s3Of(cluster)) throw new BootstrapError('usage', 'the cluster file has no spec.etcd.backup.s3');
 
   const confirmDeletion = async (old: readonly Backup[]) => {
     if (options.dryRun) return false;
     // the set of nodes is empty, because pruning changes no node
-    await confirm(io, `Delete ${summary(old)} from the bucket?`, consentFor(space, cluster, new Set(), options.yes));
+    await confirm(
+      io,
+      `Delete ${summary(old)} from the bucket?`,
+      consentFor(workspace, cluster, new Set(), options.yes),
+    );
     return true;
   };
   const old = await withRun(io, { command: 'bootstrap etcd prune' }, (run) =>

@@ -23,7 +23,7 @@ import { type OpenedCluster, openCluster } from '../../workspace.ts';
 /** `etcd open`: serves a snapshot as a read-only API until the user ends the command. */
 export async function etcdOpen(options: OptionsOf<typeof ETCD_OPEN_OPTIONS>, snapshot = ''): Promise<number> {
   const opened = await openCluster(options, 'keep');
-  const { io, space } = opened;
+  const { io, workspace } = opened;
 
   // a snapshot given as NODE:PATH is opened on that node, so --node must not name a different one
   const { node: sourceNode, path } = parseNodePath(snapshot) ?? {};
@@ -34,7 +34,7 @@ export async function etcdOpen(options: OptionsOf<typeof ETCD_OPEN_OPTIONS>, sna
 
   await withRun(io, { command: 'bootstrap etcd open', saying: 'closing the snapshot' }, async (run) => {
     const read = (file: string) =>
-      run.step('reading the snapshot', () => readSnapshotFile(file, space.show(file), space.ageIdentities));
+      run.step('reading the snapshot', () => readSnapshotFile(file, workspace.show(file), workspace.ageIdentities));
     // a snapshot on the node is opened in place; the database file of an etcd member must be fetched as a snapshot first
     const isSnapshotOnNode = path && !path.endsWith(DATABASE);
     const source = isSnapshotOnNode ? { path } : await read(await fetchSnapshot(run, opened, snapshot));
@@ -48,7 +48,7 @@ export async function etcdOpen(options: OptionsOf<typeof ETCD_OPEN_OPTIONS>, sna
 
 /** Provides a local port and a temporary kubeconfig for the snapshot. */
 async function serveUntilStopped(
-  { io, loaded, cluster }: OpenedCluster,
+  { io, config, cluster }: OpenedCluster,
   { reach, credentials, notReady, signal }: OpenedSnapshot,
   node: string,
 ): Promise<void> {
@@ -58,7 +58,7 @@ async function serveUntilStopped(
     const kubeconfig = join(dir, 'snapshot.conf');
     const place = { host: '127.0.0.1', port: server.port };
     const named = { ...cluster, name: `${cluster.name}-snapshot` };
-    const text = personKubeconfig(loaded.context, named, SNAPSHOT_READER, credentials.authority, credentials.client, {
+    const text = personKubeconfig(config.context, named, SNAPSHOT_READER, credentials.authority, credentials.client, {
       place,
     });
     await writeFileAtomic(kubeconfig, text, 0o600);

@@ -12,7 +12,7 @@ import { openCluster } from '../../workspace.ts';
 
 /** `etcd restore`: restores a snapshot on all control-plane nodes. */
 export async function etcdRestore(options: OptionsOf<typeof ETCD_RESTORE_OPTIONS>, source = ''): Promise<number> {
-  const { io, space, loaded, cluster } = await openCluster(options, 'keep-pods');
+  const { io, workspace, config, cluster } = await openCluster(options, 'keep-pods');
   if (cluster.etcd.kind === 'external') {
     throw new BootstrapError('usage', 'the etcd of this cluster is external', {
       hint: 'restore the snapshot on its machines, with `etcdutl snapshot restore`',
@@ -20,17 +20,17 @@ export async function etcdRestore(options: OptionsOf<typeof ETCD_RESTORE_OPTIONS
   }
 
   const nodes = cluster.controlPlaneNodes.map(({ name }) => name);
-  const consent = consentFor(space, cluster, new Set(nodes), options.yes);
+  const consent = consentFor(workspace, cluster, new Set(nodes), options.yes);
   rejectIfCannotAsk(io, consent);
   await awaitNewMachines({ io, cluster }, options, nodes);
 
   const saying = 'stopping; run the same command again to resume; press Ctrl-C again to exit immediately';
   const command = 'bootstrap etcd restore';
-  const file = await withRun(io, { command }, (run) => fetchSnapshot(run, { space, loaded }, source));
-  const kept = await withRun(io, { command, locked: space, saying }, (run) =>
+  const file = await withRun(io, { command }, (run) => fetchSnapshot(run, { workspace, config }, source));
+  const kept = await withRun(io, { command, locked: workspace, saying }, (run) =>
     restoreCluster(run, {
-      space,
-      loaded,
+      workspace,
+      config,
       file,
       acceptsUnknown: options.acceptUnknown === true,
       confirm: async (restorePoint) => {
@@ -41,7 +41,7 @@ export async function etcdRestore(options: OptionsOf<typeof ETCD_RESTORE_OPTIONS
   );
 
   io.result({ restored: file, kept: Object.fromEntries(kept) }, () =>
-    [`Restored ${space.show(file)} on ${nodes.join(', ')}.`, ...keptLines(kept)].join('\n'),
+    [`Restored ${workspace.show(file)} on ${nodes.join(', ')}.`, ...keptLines(kept)].join('\n'),
   );
   io.note(
     '`bootstrap plan` shows API objects that were applied after that snapshot; `bootstrap apply` applies them again',

@@ -23,10 +23,10 @@ export async function etcdSnapshot(options: OptionsOf<typeof ETCD_SNAPSHOT_OPTIO
     options,
     'etcd snapshot',
     { isChange: false, fallsBackToApi: true },
-    async (run, etcd, { loaded }) => {
+    async (run, etcd, { config }) => {
       const to = out === undefined || isPiped ? snapshotFile(etcd) : resolve(out);
       const saved = await run.step('taking a snapshot of etcd', () => saveSnapshot(run, etcd, to));
-      return { file: to, note: saved, hasEncryptionKeys: loaded.cluster.encryption.length > 0 };
+      return { file: to, note: saved, hasEncryptionKeys: config.cluster.encryption.length > 0 };
     },
   );
 

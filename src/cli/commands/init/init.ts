@@ -34,15 +34,15 @@ export type InitOptions = OptionsOf<typeof INIT_OPTIONS> & {
 export async function init(given: InitOptions): Promise<number> {
   // the profiles are written to the cluster file, so suggested commands do not need them
   const io = processIo({ ...given, profile: [] });
-  const space = workspaceFor(given);
+  const workspace = workspaceFor(given);
   const { dryRun = false, pki: pkiDir } = given;
   const renewBefore = given.renewBefore === undefined ? undefined : parseTime('--renew-before', given.renewBefore);
   checkApplyOptions(given);
   const options = await readOptions(given);
-  const source = await chooseSource(space, options, io);
+  const source = await chooseSource(workspace, options, io);
 
-  const access = directoryAccess(callerOf(io), space, 'bootstrap init', given);
-  const result = await initCluster(space, { source, pkiDir, dryRun, renewBefore, onKey: keyProgress(io) }, access);
+  const access = directoryAccess(callerOf(io), workspace, 'bootstrap init', given);
+  const result = await initCluster(workspace, { source, pkiDir, dryRun, renewBefore, onKey: keyProgress(io) }, access);
 
   io.progress('');
   reportDiagnostics(sshKeyProblems(options), io);
@@ -51,7 +51,7 @@ export async function init(given: InitOptions): Promise<number> {
   // the prompts choose this by default, unlike the options
   if (source.description.schedulable && !options.schedulable)
     io.note(
-      `note: ordinary pods can run on the control-plane nodes; to prevent that, remove \`taints: []\` from ${space.show(space.clusterFile)}`,
+      `note: ordinary pods can run on the control-plane nodes; to prevent that, remove \`taints: []\` from ${workspace.show(workspace.clusterFile)}`,
     );
   return options.apply ? applyNewCluster(result, source, options) : 0;
 }
@@ -67,8 +67,8 @@ function checkApplyOptions(options: InitOptions): void {
 }
 
 /** Decides what the cluster is created from. For a new cluster without a file, this may prompt for missing options. */
-async function chooseSource(space: Workspace, options: InitOptions, io: Io): Promise<ClusterSource> {
-  const exists = hasClusterFile(space);
+async function chooseSource(workspace: Workspace, options: InitOptions, io: Io): Promise<ClusterSource> {
+  const exists = hasClusterFile(workspace);
   if (options.fromKubeadm !== undefined) return { kind: 'kubeadm', description: options, file: options.fromKubeadm };
   if (options.fromCluster !== undefined) {
     return {
@@ -79,8 +79,8 @@ async function chooseSource(space: Workspace, options: InitOptions, io: Io): Pro
     };
   }
   if (exists) return { kind: 'file', description: options };
-  const check = (answers: InitOptions) => errorsInDescription(space, answers);
-  const description = await describeCluster(options, io, check, inheritsEndpoint(space, options));
+  const check = (answers: InitOptions) => errorsInDescription(workspace, answers);
+  const description = await describeCluster(options, io, check, inheritsEndpoint(workspace, options));
   return { kind: 'options', description };
 }
 

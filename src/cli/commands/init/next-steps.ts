@@ -19,7 +19,7 @@ const isNewCluster = ({ draft }: InitResult): boolean =>
 export function settingsToReview(result: InitResult, { columns }: TextOptions): readonly string[] {
   if (!isNewCluster(result)) return [];
 
-  const { cluster } = result.loaded;
+  const { cluster } = result.config;
   const notes: string[] = [];
   if (cluster.networking.plugin === 'flannel')
     notes.push('The pod network will be flannel; spec.networking.plugin selects another one.');
@@ -31,7 +31,7 @@ export function settingsToReview(result: InitResult, { columns }: TextOptions): 
 
 /** What protects a new cluster, however its file was made. */
 export function protectionsNote(
-  { draft, loaded: { cluster }, rendered }: InitResult,
+  { draft, config: { cluster }, rendered }: InitResult,
   { columns }: TextOptions,
 ): readonly string[] {
   const isFirstRun = draft.origin.kind === 'created' && rendered.endpointMove === 'new';
@@ -51,7 +51,7 @@ export function protectionsNote(
 /** Reminds the user to provide a load balancer: an endpoint IP address is easily mistaken for a virtual one that the nodes hold. */
 export function balancerNote(result: InitResult): readonly string[] {
   if (!isNewCluster(result)) return [];
-  const { endpoint, loadBalancer, controlPlaneNodes: nodes } = result.loaded.cluster;
+  const { endpoint, loadBalancer, controlPlaneNodes: nodes } = result.config.cluster;
   if (!endpoint || loadBalancer.type !== 'external' || !isAddress(endpoint.host)) return [];
   if (!nodes.length || nodes.some(({ addresses }) => addresses.includes(endpoint.host))) return [];
   return [
@@ -90,12 +90,14 @@ function afterRestore(lost: readonly AuthorityName[], flags: string): readonly s
 }
 
 /** The steps that need no machine. */
-function editingSteps({ space, loaded }: InitResult, flags: string, verbose = false): readonly string[] {
-  const [node] = loaded.cluster.controlPlaneNodes;
+function editingSteps({ workspace, config }: InitResult, flags: string, verbose = false): readonly string[] {
+  const [node] = config.cluster.controlPlaneNodes;
   if (!node) return [`  Add a pod: bootstrap pods add FILE --no-apply${flags}`];
   const steps = ['  After an edit, regenerate the files (--dry-run shows a diff):', `    bootstrap render${flags}`];
   if (verbose) {
-    const manifest = space.show(join(space.dir, 'nodes', node.name, 'etc/kubernetes/manifests/kube-apiserver.yaml'));
+    const manifest = workspace.show(
+      join(workspace.dir, 'nodes', node.name, 'etc/kubernetes/manifests/kube-apiserver.yaml'),
+    );
     // `less` would take a path that begins with a dash for an option
     steps.push(`  View a file:      less ${shellQuoted(manifest.replace(/^-/, './-'))}`);
     steps.push(`  Explain a value:  bootstrap explain ${node.name} kube-apiserver --etcd-servers${flags}`);
@@ -104,7 +106,7 @@ function editingSteps({ space, loaded }: InitResult, flags: string, verbose = fa
 }
 
 function installationSteps(
-  { space, loaded: { cluster }, rendered }: InitResult,
+  { workspace, config: { cluster }, rendered }: InitResult,
   flags: string,
   verbose = false,
 ): readonly string[] {
@@ -121,7 +123,7 @@ function installationSteps(
   steps.push(`    ${sudo}bootstrap apply${flags}`);
   if (isHere) return steps;
 
-  const userData = `bootstrap user-data${outOption(space.dir)}${flags}`;
+  const userData = `bootstrap user-data${outOption(workspace.dir)}${flags}`;
   steps.push('  Or without SSH, generate user-data for new machines:', `    ${userData}`);
   steps.push(...ownToolsStep(rendered));
   return steps;

@@ -41,10 +41,10 @@ export function reportBeforeApply(result: InitResult, unused: UnusedInventory, i
 }
 
 function warningsOf(result: InitResult): readonly Diagnostic[] {
-  const { space, draft, loaded, rendered, dryRun } = result;
-  let found: readonly Diagnostic[] = [...loaded.warnings, ...rendered.warnings];
+  const { workspace, draft, config, rendered, dryRun } = result;
+  let found: readonly Diagnostic[] = [...config.warnings, ...rendered.warnings];
   // a dry run does not write the cluster file, so warnings cannot point to its lines
-  if (dryRun && draft.file.kind === 'generated') found = atTheirSource(space, draft.file, found);
+  if (dryRun && draft.file.kind === 'generated') found = atTheirSource(workspace, draft.file, found);
   return diagnosticsAsWritten(
     [...(draft.conversion?.warnings ?? []), ...found, ...warnOfDualStack(result)],
     draft.settings,
@@ -52,37 +52,37 @@ function warningsOf(result: InitResult): readonly Diagnostic[] {
 }
 
 /** The user has not asked for two IP families, and a running cluster cannot change its ranges. */
-function warnOfDualStack({ space, draft }: InitResult): readonly Diagnostic[] {
+function warnOfDualStack({ workspace, draft }: InitResult): readonly Diagnostic[] {
   const [first, second] = cidrsIn(draft.ranges?.serviceSubnet ?? '');
   if (!first || !second) return [];
 
   const family = `IPv${first.family}`;
   const message = 'this is a dual-stack cluster, because all nodes have an IPv4 and an IPv6 address';
-  const edit = `remove the IPv${second.family} ranges from spec.networking in ${space.show(space.clusterFile)}`;
+  const edit = `remove the IPv${second.family} ranges from spec.networking in ${workspace.show(workspace.clusterFile)}`;
   return [warning(message, `for ${family} only, ${edit} before the first boot, and run \`bootstrap init\``)];
 }
 
 function notesOf(
-  { space, draft, loaded, rendered, originalKeys }: InitResult,
+  { workspace, draft, config, rendered, originalKeys }: InitResult,
   unused: UnusedInventory = [],
 ): readonly string[] {
   const notes = [...unused.map(notCarriedText), ...draft.notes];
-  const shown = space.show(space.clusterFile);
-  if (draft.origin.kind === 'created') notes.push(...defaultNameNotes(loaded.cluster, shown));
-  const endOfLife = endOfLifeNote(loaded.cluster.version.text, Date.now());
+  const shown = workspace.show(workspace.clusterFile);
+  if (draft.origin.kind === 'created') notes.push(...defaultNameNotes(config.cluster, shown));
+  const endOfLife = endOfLifeNote(config.cluster.version.text, Date.now());
   if (endOfLife) notes.push(endOfLife);
   if (originalKeys.length && rendered.imported.length)
-    notes.push(`${originalKeys.map(space.show).join(', ')}: not needed after the import, and must stay out of git`);
+    notes.push(`${originalKeys.map(workspace.show).join(', ')}: not needed after the import, and must stay out of git`);
   return [...notes, ...rendered.notes];
 }
 
 function initData(result: InitResult, unused: UnusedInventory): Data {
-  const { space, draft, rendered } = result;
+  const { workspace, draft, rendered } = result;
   const running = draft.conversion?.running;
   const notCarried = draft.conversion?.notCarried ?? unused;
 
   const data: Record<string, Data> = {
-    clusterFile: { path: space.show(space.clusterFile), created: draft.file.kind === 'generated' },
+    clusterFile: { path: workspace.show(workspace.clusterFile), created: draft.file.kind === 'generated' },
   };
   if (running) data['carried'] = running.map(({ path, tree }) => ({ to: path, ...placeData(tree) }));
   if (notCarried) data['notCarried'] = notCarried.map(({ at, why }) => ({ ...placeData(at), why }));
@@ -91,9 +91,9 @@ function initData(result: InitResult, unused: UnusedInventory): Data {
 }
 
 function initText(result: InitResult, io: TextOptions): readonly string[] {
-  const { space, draft, loaded, rendered, dryRun } = result;
-  const where = space.show(space.dir).replace(/^\.$/, 'this directory');
-  const summary = clusterSummary(loaded.cluster);
+  const { workspace, draft, config, rendered, dryRun } = result;
+  const where = workspace.show(workspace.dir).replace(/^\.$/, 'this directory');
+  const summary = clusterSummary(config.cluster);
   if (draft.file.kind === 'existing') {
     const changes = [...rendered.pki, ...rendered.imported, ...rendered.nodes.changes, ...rendered.kubeconfigs];
     if (!changes.length) return [`${where} is complete and up to date (${summary})`];
@@ -108,7 +108,7 @@ function initText(result: InitResult, io: TextOptions): readonly string[] {
   // one paragraph, so that the output fits a screen of 24 lines
   const notes = [
     ...protectionsNote(result, io),
-    ...(dryRun ? [] : expiryLines(space, loaded.cluster, io.clusterFlags).filter(Boolean)),
+    ...(dryRun ? [] : expiryLines(workspace, config.cluster, io.clusterFlags).filter(Boolean)),
     ...settingsToReview(result, io),
   ];
   lines.push('', fileTable(result), ...(notes.length ? ['', ...notes] : []));
@@ -128,23 +128,23 @@ function clusterSummary({ controlPlaneNodes, workers, version, profiles }: Clust
   return parts.join(', ');
 }
 
-function whatWasDone({ draft: { origin }, loaded, dryRun }: InitResult): string {
+function whatWasDone({ draft: { origin }, config, dryRun }: InitResult): string {
   if (origin.kind === 'restored') return `${dryRun ? 'Would restore' : 'Restored'} the cluster directory`;
   if (origin.kind === 'taken over') return `${dryRun ? 'Would take over' : 'Took over'} a control plane`;
-  const files = loaded.cluster.controlPlaneNodes.length ? 'the files of a control plane' : 'files for static pods';
+  const files = config.cluster.controlPlaneNodes.length ? 'the files of a control plane' : 'files for static pods';
   return `${dryRun ? 'Would create' : 'Created'} ${files}`;
 }
 
-function fileTable({ space, draft, loaded: { cluster }, rendered }: InitResult): string {
+function fileTable({ workspace, draft, config: { cluster }, rendered }: InitResult): string {
   const { authorities, nodes } = rendered.identities;
   // the 2 are the certificates of admin and super-admin, which belong to no node
   let certificates = authorities.size + 2;
   for (const leaves of nodes.values()) certificates += leaves.size;
 
   const why = cluster.encryption.length ? '; snapshots need it' : '';
-  const isInside = dirname(space.clusterFile) === space.dir;
+  const isInside = dirname(workspace.clusterFile) === workspace.dir;
   const rows = [
-    [isInside ? basename(space.clusterFile) : space.show(space.clusterFile), 'your cluster file'],
+    [isInside ? basename(workspace.clusterFile) : workspace.show(workspace.clusterFile), 'your cluster file'],
     ...Object.entries(draft.ranges ?? {}).map(([field, range]) => [
       `  ${field}`,
       `${range}, chosen for the addresses of the nodes`,

@@ -110,8 +110,8 @@ async function replaceOverSsh(
   const apply = applyShowingDiff(options);
   let isDamaged = false;
 
-  const discardDamagedData = async (run: Run, { space, loaded }: ClusterDirectory, isEdit: boolean) => {
-    const { cluster } = loaded;
+  const discardDamagedData = async (run: Run, { workspace, config }: ClusterDirectory, isEdit: boolean) => {
+    const { cluster } = config;
     const controlPlaneNames = new Set(cluster.controlPlaneNodes.map((node) => node.name));
     // an edit of the cluster file (a new address or provider ID) means a different machine
     if (isEdit || cluster.etcd.kind !== 'local' || !controlPlaneNames.has(name)) return undefined;
@@ -119,11 +119,12 @@ async function replaceOverSsh(
     const confirmDiscard = async (damaged: DamagedMembers, waiting: readonly string[]) => {
       io.note(discardText(damaged, waiting));
       isDamaged = true;
-      if (!options.dryRun) await confirm(io, 'Continue?', consentFor(space, cluster, controlPlaneNames, options.yes));
+      if (!options.dryRun)
+        await confirm(io, 'Continue?', consentFor(workspace, cluster, controlPlaneNames, options.yes));
     };
     return discardDamaged(run, {
-      space,
-      loaded,
+      workspace,
+      config,
       only: name,
       needed: controlPlaneNames,
       dryRun: options.dryRun,
@@ -135,7 +136,7 @@ async function replaceOverSsh(
   // in a dry run, `changeFile` does not call the callback below, so damaged data is looked for here
   if (options.dryRun && options.apply !== false) {
     const opened = await openCluster(options);
-    const { isEdit } = await checkChange(opened.space, options, decide);
+    const { isEdit } = await checkChange(opened.workspace, options, decide);
     await withRun(io, { command: 'bootstrap nodes replace' }, async (run) => {
       // if the file is edited, `changeFile` waits for the machine at its new address
       if (!isEdit) await awaitMachines(run, opened.cluster.controlPlaneNodes, options);
@@ -190,8 +191,8 @@ export async function remove(given: RemoveOptions, ...names: readonly string[]):
       hint: 'run it once for each node',
     });
 
-  const { space, cluster } = await openCluster(options);
-  targets = [await resetTarget(space, options, cluster, { name, address })];
+  const { workspace, cluster } = await openCluster(options);
+  targets = [await resetTarget(workspace, options, cluster, { name, address })];
   const alreadyRemoved = { said: `${name} was removed earlier`, data: { nodes: [name] }, nodes: undefined };
   return changeFile(
     options,
@@ -203,19 +204,19 @@ export async function remove(given: RemoveOptions, ...names: readonly string[]):
 
 async function resetMachines(
   run: Run,
-  { space, loaded, io, yes }: ClusterDirectory & { readonly io: Io; readonly yes: boolean | undefined },
+  { workspace, config, io, yes }: ClusterDirectory & { readonly io: Io; readonly yes: boolean | undefined },
   targets: readonly ClusterNode[],
 ): Promise<void> {
   const names = new Set(targets.map(({ name }) => name));
   // the removed nodes are no longer in the cluster, so they are passed as workers for `consentFor` to find them
-  const consent = consentFor(space, { ...loaded.cluster, workers: targets }, names, yes);
+  const consent = consentFor(workspace, { ...config.cluster, workers: targets }, names, yes);
 
   for (const [index, target] of targets.entries()) {
     const { name } = target;
     try {
       const { found, keptSnapshots } = await reset(run, {
-        space,
-        loaded,
+        workspace,
+        config,
         targets: [target],
         force: false,
         keepData: false,
@@ -252,7 +253,7 @@ function withResetHint(error: unknown, nodes: readonly ClusterNode[]): unknown {
 function applyShowingDiff(options: ChangeOptions): typeof applyChange {
   return async (run, request, change) => {
     const io = processIo(options);
-    if (change.isEdit && !options.quiet) io.note((await changedLines(io, request.space, change)).join('\n'));
+    if (change.isEdit && !options.quiet) io.note((await changedLines(io, request.workspace, change)).join('\n'));
     return applyChange(run, request, change);
   };
 }

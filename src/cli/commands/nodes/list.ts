@@ -13,20 +13,20 @@ import { openCluster } from '../../workspace.ts';
 /** `nodes list`: compares the nodes in the cluster file, the API and etcd. */
 export async function list(options: ReaderOptions): Promise<number> {
   const opened = await openCluster(options, 'keep');
-  const { io, space, loaded } = opened;
+  const { io, workspace, config } = opened;
   const { kubeconfig } = options;
   // with a kubeconfig, the keys are optional, and not worth a prompt
-  const unlockKeys = givenIdentity() ? () => unlock(io, space) : undefined;
+  const unlockKeys = givenIdentity() ? () => unlock(io, workspace) : undefined;
   const found = await withRun(io, { command: 'bootstrap nodes list' }, (run) =>
     kubeconfig === undefined
       ? listNodes(run, { ...opened, fallsBackToApi: true })
-      : listNodesThroughApi(run, { space, loaded, kubeconfig, unlockKeys }),
+      : listNodesThroughApi(run, { workspace, config, kubeconfig, unlockKeys }),
   );
 
   const { nodes, pools, silent: apiError, unchecked = [] } = found;
   if (apiError !== undefined) io.warn(`cannot connect to the API: ${apiError}`);
 
-  const file = space.show(space.clusterFile);
+  const file = workspace.show(workspace.clusterFile);
   const data = nodes.map(({ name, node, api, etcd, unlisted }) => ({
     name,
     role: node?.role,

@@ -131,7 +131,7 @@ async function maintain(verb: 'reboot' | 'update', options: UpdateOptions, names
   const installsUpdates = verb === 'update';
   const limit = maxUnavailable(options.maxUnavailable);
   const { opened, request } = await openForMaintenance(options, names, { timeoutMinutes: 15, installsUpdates });
-  const { io, space, cluster } = opened;
+  const { io, workspace, cluster } = opened;
 
   // nodes are restarted in the order of the arguments
   const nodes = inOrderOf(names, chosenNodes(cluster, request.nodes), (name) => name);
@@ -141,7 +141,7 @@ async function maintain(verb: 'reboot' | 'update', options: UpdateOptions, names
       hint: `run \`bootstrap nodes drain ${localNode.name}\`, restart the machine, then run \`bootstrap nodes uncordon ${localNode.name}\``,
     });
 
-  const consent = consentFor(space, cluster, new Set(nodes), options.yes);
+  const consent = consentFor(workspace, cluster, new Set(nodes), options.yes);
   if (!dryRun) rejectIfCannotAsk(io, consent);
   const confirmPending = async (pending: readonly PendingUpdate[]) => {
     const due = pending.map(({ node }) => node);

@@ -29,7 +29,7 @@ export async function replacePool(options: ReplaceOptions, pool: string, given: 
   const { dryRun = false, yes } = options;
   const settings = settingsOf(options, pool);
   const opened = await openCluster({ ...options, allowsUnsafeSettings: true });
-  const { io, space, loaded } = opened;
+  const { io, workspace, config } = opened;
 
   const shownProgram = options.with ?? 'the program';
   const confirmPlan = async (plan: ReplacementPlan) => {
@@ -38,7 +38,7 @@ export async function replacePool(options: ReplaceOptions, pool: string, given: 
   };
   const names = [...new Set(given.map((name) => name.toLowerCase()))];
   const result = await withRollout(opened, 'bootstrap nodes replace --group', true, (run) =>
-    replaceWorkers(run, { space, loaded, pool, names, ...settings, confirm: confirmPlan }),
+    replaceWorkers(run, { workspace, config, pool, names, ...settings, confirm: confirmPlan }),
   );
 
   const { plan } = result;

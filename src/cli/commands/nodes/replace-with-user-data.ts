@@ -32,34 +32,37 @@ export async function replaceWithUserData(
   const times = rolloutTimes(options);
   if (!dryRun) rejectIfCannotAsk(io, { yes });
 
-  const space = workspaceFor(options);
+  const workspace = workspaceFor(options);
   // pki/ records a replacement that an earlier run has begun; the workflow then chooses between the new and the resumed change
-  const isRecorded = readReplacement(openPlainStore(space.dir))?.node === node;
-  const firstChange = await checkChange(space, options, (input) => decide(input, false));
-  const resumedChange = isRecorded ? await checkChange(space, options, (input) => decide(input, true)) : undefined;
-  const { cluster, warnings } = firstChange.loaded;
-  await unlock(io, space, cluster);
+  const isRecorded = readReplacement(openPlainStore(workspace.dir))?.node === node;
+  const firstChange = await checkChange(workspace, options, (input) => decide(input, false));
+  const resumedChange = isRecorded ? await checkChange(workspace, options, (input) => decide(input, true)) : undefined;
+  const { cluster, warnings } = firstChange.config;
+  await unlock(io, workspace, cluster);
   reportDiagnostics(warnings, io);
 
   const describe = async (plan: PlanWithChange) => [
-    ...(await changedLines(io, space, plan.change)),
+    ...(await changedLines(io, workspace, plan.change)),
     ...planLines(plan, cluster, io),
   ];
-  const plan = await withRun(io, { command: 'bootstrap nodes replace', locked: dryRun ? undefined : space }, (run) =>
-    prepareReplacement(run, {
-      space,
-      firstChange,
-      resumedChange,
-      node,
-      dryRun,
-      force,
-      times,
-      before: load(space, options).cluster,
-      confirm: async (planned) => {
-        io.note((await describe(planned)).join('\n'));
-        return confirm(io, 'Continue?', { yes });
-      },
-    }),
+  const plan = await withRun(
+    io,
+    { command: 'bootstrap nodes replace', locked: dryRun ? undefined : workspace },
+    (run) =>
+      prepareReplacement(run, {
+        workspace,
+        firstChange,
+        resumedChange,
+        node,
+        dryRun,
+        force,
+        times,
+        before: load(workspace, options).cluster,
+        confirm: async (planned) => {
+          io.note((await describe(planned)).join('\n'));
+          return confirm(io, 'Continue?', { yes });
+        },
+      }),
   );
 
   const isPending = dryRun && changesMembers(plan);

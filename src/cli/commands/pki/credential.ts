@@ -16,15 +16,15 @@ export async function credential(options: Parsed<typeof DIRECTORY>, identity = '
   }
 
   const io = processIo(options);
-  const space = workspaceFor(options);
+  const workspace = workspaceFor(options);
   // decrypt only this key, because kubectl runs this command every time
-  await unlockCopies(io, space, [join(space.dir, 'pki', `${identity}.key${AGE_SUFFIX}`)]);
+  await unlockCopies(io, workspace, [join(workspace.dir, 'pki', `${identity}.key${AGE_SUFFIX}`)]);
 
-  const store = openPkiStore(space.dir);
+  const store = openPkiStore(workspace.dir);
   const certificate = store.read(`${identity}.crt`)?.text;
   const key = store.read(`${identity}.key`)?.text;
   if (certificate === undefined || key === undefined) {
-    throw new BootstrapError('usage', `${space.show(join(store.directory, identity))}.crt and .key do not exist`, {
+    throw new BootstrapError('usage', `${workspace.show(join(store.directory, identity))}.crt and .key do not exist`, {
       hint: 'kubeconfigs contain the path of the cluster directory: if you moved it, run `bootstrap render`',
     });
   }

@@ -39,8 +39,8 @@ type EncryptOptions = OptionsOf<typeof RECIPIENT>;
 /** `pki encrypt`: encrypts all current and future secrets in the cluster directory; also before there is a cluster. */
 export async function encrypt(options: EncryptOptions, ...fileNames: readonly string[]): Promise<number> {
   if (fileNames.length) return encryptFiles(options, fileNames);
-  const { io, space, ageOptions, snapshots: rewriteSnapshots, change } = await prepareKeyChange(options);
-  rejectSecondPki(space);
+  const { io, workspace, ageOptions, snapshots: rewriteSnapshots, change } = await prepareKeyChange(options);
+  rejectSecondPki(workspace);
   const result = await change(
     'encrypt',
     (root) => encryptKeys(root, ageOptions, (files) => lastVersions(root, RECIPIENTS, files)),
@@ -53,16 +53,16 @@ export async function encrypt(options: EncryptOptions, ...fileNames: readonly st
       `some previous recipients could not be verified, and have no access. If you know them, run \`${recipientCommand(keyResult.unverified)}\``,
     );
 
-  const copies = findKeyCopies(space.dir);
-  await ignoreSecretFiles(space.dir, ...copies);
+  const copies = findKeyCopies(workspace.dir);
+  await ignoreSecretFiles(workspace.dir, ...copies);
   for (const file of copies)
     io.warn(
-      `${space.show(file)} is an unencrypted key of this cluster, so .gitignore lists it; move it to a safe place`,
+      `${workspace.show(file)} is an unencrypted key of this cluster, so .gitignore lists it; move it to a safe place`,
     );
 
   const hasEncrypted = keyResult.files.length + snapshotResult.written.length > 0;
   const advice: string[] = [];
-  if (existsSync(join(space.dir, USER_DATA)))
+  if (existsSync(join(workspace.dir, USER_DATA)))
     advice.push(`${USER_DATA}/ may contain unencrypted secrets: delete files that you do not need`);
   if (hasEncrypted && (!options.quiet || io.isData))
     advice.push(
@@ -70,17 +70,17 @@ export async function encrypt(options: EncryptOptions, ...fileNames: readonly st
       'If you have scheduled renewals, replace the job with a new one from `bootstrap certs schedule`: it needs your identity.',
     );
 
-  const unchanged = hasKeys(space.dir)
+  const unchanged = hasKeys(workspace.dir)
     ? 'all keys are encrypted'
-    : `no keys found in ${space.show(join(space.dir, 'pki'))}; \`bootstrap init\` will encrypt new ones`;
+    : `no keys found in ${workspace.show(join(workspace.dir, 'pki'))}; \`bootstrap init\` will encrypt new ones`;
   const heading = hasEncrypted ? `encrypted ${countedFiles(keyResult.files, snapshotResult)}` : unchanged;
-  return report(io, space, result, heading, advice);
+  return report(io, workspace, result, heading, advice);
 }
 
 /** `pki rekey`: encrypts all keys for other recipients, or with a new passphrase. */
 export async function rekey(options: EncryptOptions): Promise<number> {
-  const { io, space, ageOptions, snapshots: rewriteSnapshots, change } = await prepareKeyChange(options);
-  if (!isEncrypted(join(space.dir, 'pki'))) throw notEncrypted(space);
+  const { io, workspace, ageOptions, snapshots: rewriteSnapshots, change } = await prepareKeyChange(options);
+  if (!isEncrypted(join(workspace.dir, 'pki'))) throw notEncrypted(workspace);
   const result = await change(
     'rekey',
     (root) => rekeyKeys(root, ageOptions),
@@ -91,25 +91,25 @@ export async function rekey(options: EncryptOptions): Promise<number> {
     'Previous recipients can still decrypt older copies, snapshots, and files in the git history. To end their access, follow docs/guides/security.md#after-a-theft';
   const heading = `encrypted ${countedFiles(result.done.files, result.after)} again`;
   const hasRemoved = result.done.before.some((recipient) => !result.done.recipients.includes(recipient));
-  return report(io, space, result, heading, hasRemoved ? [advice] : []);
+  return report(io, workspace, result, heading, hasRemoved ? [advice] : []);
 }
 
 export async function decrypt(options: CommonOptions, ...fileNames: readonly string[]): Promise<number> {
   if (fileNames.length) return decryptFiles(options, fileNames);
-  const { io, space, ageOptions, loaded, snapshots: rewriteSnapshots, change } = await prepareKeyChange(options);
-  if (loaded?.cluster.pki.mustBeEncrypted) {
-    throw new BootstrapError('refused', `${space.show(space.clusterFile)}: spec.pki.encryption is age`, {
+  const { io, workspace, ageOptions, config, snapshots: rewriteSnapshots, change } = await prepareKeyChange(options);
+  if (config?.cluster.pki.mustBeEncrypted) {
+    throw new BootstrapError('refused', `${workspace.show(workspace.clusterFile)}: spec.pki.encryption is age`, {
       hint: 'remove that field first',
     });
   }
   // do not require encrypted keys, only pki/: an interrupted run may have decrypted all of them already
-  if (!existsSync(join(space.dir, 'pki'))) throw notEncrypted(space);
+  if (!existsSync(join(workspace.dir, 'pki'))) throw notEncrypted(workspace);
 
   let snapshotResult: ConvertedSnapshots = { written: [], failed: [] };
   // snapshots before keys: if one cannot be read, nothing has been decrypted yet
   const decryptSnapshots = async () => {
-    await rejectTrackedSecrets(space, loaded);
-    await protectKeysFromCheckouts(space.dir, false);
+    await rejectTrackedSecrets(workspace, config);
+    await protectKeysFromCheckouts(workspace.dir, false);
     snapshotResult = await rewriteSnapshots(undefined, 'others');
     const { failed: diagnostics } = snapshotResult;
     if (diagnostics.length)
@@ -117,7 +117,7 @@ export async function decrypt(options: CommonOptions, ...fileNames: readonly str
         diagnostics,
         hint: 'all keys are still encrypted. Move these files out of snapshots/, and run the command again',
       });
-    await writeGitignore(space.dir, false);
+    await writeGitignore(workspace.dir, false);
   };
   const { done: files } = await change(
     'decrypt',
@@ -125,15 +125,15 @@ export async function decrypt(options: CommonOptions, ...fileNames: readonly str
     async () => snapshotResult,
   );
 
-  const all = [...files, ...snapshotResult.written].map(space.show);
+  const all = [...files, ...snapshotResult.written].map(workspace.show);
   const done = all.length ? `${countedFiles(files, snapshotResult)} decrypted` : 'all keys are unencrypted';
-  const warnings = await keepEncryptedKeysInGit(space);
+  const warnings = await keepEncryptedKeysInGit(workspace);
   reportDiagnostics(warnings, io);
   io.result({ files: all, warnings: warnings.map(({ message }) => message) }, () => `${done}: do not add them to git`);
-  const stillEncrypted = encryptedUserFiles(space, loaded?.cluster).map(space.show);
+  const stillEncrypted = encryptedUserFiles(workspace, config?.cluster).map(workspace.show);
   if (stillEncrypted.length) io.note(`still encrypted, so commands need your identity: ${listed(stillEncrypted, 5)}`);
-  const kept = join(space.dir, 'pki', KEPT_RECIPIENTS);
-  if (existsSync(kept)) io.note(`${space.show(kept)} keeps the recipients for the next \`bootstrap pki encrypt\``);
+  const kept = join(workspace.dir, 'pki', KEPT_RECIPIENTS);
+  if (existsSync(kept)) io.note(`${workspace.show(kept)} keeps the recipients for the next \`bootstrap pki encrypt\``);
   return 0;
 }
 
@@ -181,28 +181,28 @@ function rejectWrongDirectory({ dir, clusterFile, show }: Workspace): void {
 /** The common start of `pki encrypt`, `rekey` and `decrypt`. Errors in the cluster file are reported before any key is changed. */
 async function prepareKeyChange(options: EncryptOptions) {
   const io = processIo(options);
-  const space = workspaceFor(options);
-  rejectWrongDirectory(space);
-  const hasFile = existsSync(space.clusterFile);
-  const loaded = hasFile ? await loadChecked(space, options, undefined, 'keep-pods') : undefined;
+  const workspace = workspaceFor(options);
+  rejectWrongDirectory(workspace);
+  const hasFile = existsSync(workspace.clusterFile);
+  const config = hasFile ? await loadChecked(workspace, options, undefined, 'keep-pods') : undefined;
 
-  const nodes = join(space.dir, 'nodes');
-  const root = join(space.dir, 'pki');
+  const nodes = join(workspace.dir, 'nodes');
+  const root = join(workspace.dir, 'pki');
   // admin.conf contains a key too, even if nodes/ was removed; without a CA it belongs to a different cluster
-  const hasAdminConf = existsSync(join(space.dir, 'admin.conf')) && existsSync(join(root, 'ca.crt'));
+  const hasAdminConf = existsSync(join(workspace.dir, 'admin.conf')) && existsSync(join(root, 'ca.crt'));
   const isRendered = hasAdminConf || wasRendered(nodes);
-  if (isRendered && !loaded) {
-    const message = `${space.show(space.clusterFile)} does not exist, but is needed to rewrite the copies of the keys`;
+  if (isRendered && !config) {
+    const message = `${workspace.show(workspace.clusterFile)} does not exist, but is needed to rewrite the copies of the keys`;
     throw new BootstrapError('usage', message, { hint: 'select the cluster file with `--file FILE`' });
   }
 
-  const ageOptions = { ...unlocking(io, space), recipients: options.recipient ?? [] };
+  const ageOptions = { ...unlocking(io, workspace), recipients: options.recipient ?? [] };
   /**
    * @param recipients undefined decrypts the snapshots
    * @param only `others` skips snapshots that are already stored that way
    */
   const snapshots = async (recipients: readonly string[] | undefined, only: 'others' | 'all') => {
-    const written = await convertSnapshots(space, recipients, { only, tell: io.progress });
+    const written = await convertSnapshots(workspace, recipients, { only, tell: io.progress });
     io.progress('');
     return written;
   };
@@ -213,41 +213,41 @@ async function prepareKeyChange(options: EncryptOptions) {
     changeKeys: (root: string) => Promise<T>,
     changeSnapshots: (done: T) => Promise<ConvertedSnapshots>,
   ) => {
-    return withLock(space.dir, `bootstrap pki ${name}`, io, async () => {
-      await protectKeysFromCheckouts(space.dir, isEncrypted(root));
-      const serveDir = join(space.dir, 'serve');
+    return withLock(workspace.dir, `bootstrap pki ${name}`, io, async () => {
+      await protectKeysFromCheckouts(workspace.dir, isEncrypted(root));
+      const serveDir = join(workspace.dir, 'serve');
       // decrypts the files of the static pod server; a failure is ignored here, because `changeKeys` then fails too and reports why
       await openCopies(root, encryptedServedFiles(serveDir), ageOptions).catch(() => {});
 
-      const ofUser = name === 'rekey' ? encryptedUserFiles(space, loaded?.cluster) : [];
+      const ofUser = name === 'rekey' ? encryptedUserFiles(workspace, config?.cluster) : [];
       const undecryptable = await openUserFiles(ofUser, identitySource(root, ageOptions));
 
-      if (name !== 'decrypt') await watchEncryptedKeys(space.dir);
+      if (name !== 'decrypt') await watchEncryptedKeys(workspace.dir);
       const done = await changeKeys(root);
 
       await rekeyUserFiles(ofUser, readRecipients(root) ?? []);
       reportDiagnostics(
         [...undecryptable.keys()].map((file) =>
-          warningAt(undefined, `${space.show(file)} cannot be decrypted, and keeps its recipients`),
+          warningAt(undefined, `${workspace.show(file)} cannot be decrypted, and keeps its recipients`),
         ),
         io,
       );
       await convertServedFiles(serveDir, readRecipients(root));
 
-      if (loaded && isRendered) {
+      if (config && isRendered) {
         // rewrites the copies of the keys; `renewBefore: 0` avoids renewing certificates that are still valid
-        const { warnings } = await renderClusterDirectory(space, loaded, { renewBefore: 0 });
+        const { warnings } = await renderClusterDirectory(workspace, config, { renewBefore: 0 });
         reportDiagnostics(warnings, io);
       }
-      const plainKeyErrors = (await writeGitignore(space.dir)).map((file) => plainKeyError(space.show(file)));
-      await hideIdentity(space);
+      const plainKeyErrors = (await writeGitignore(workspace.dir)).map((file) => plainKeyError(workspace.show(file)));
+      await hideIdentity(workspace);
 
       const after = await changeSnapshots(done);
       return { done, after: { ...after, failed: [...plainKeyErrors, ...after.failed] } };
     });
   };
 
-  return { io, space, loaded, ageOptions, snapshots, change };
+  return { io, workspace, config, ageOptions, snapshots, change };
 }
 
 function plainKeyError(file: string) {

@@ -32,12 +32,12 @@ import { withLock, workspaceFor } from '../../workspace.ts';
 
 /** `pki encrypt FILE…`: replaces files of the user by files that are encrypted like the keys. */
 export async function encryptFiles(options: OptionsOf<typeof RECIPIENT>, names: readonly string[]): Promise<number> {
-  const { io, space, paths } = await unlockAndResolve(options, names);
+  const { io, workspace, paths } = await unlockAndResolve(options, names);
   if (options.recipient?.length)
     throw new BootstrapError('usage', 'files have the recipients of the keys', {
       hint: '`bootstrap pki rekey --recipient` adds one',
     });
-  const recipients = readRecipients(join(space.dir, 'pki'));
+  const recipients = readRecipients(join(workspace.dir, 'pki'));
   if (!recipients)
     throw new BootstrapError('usage', 'the keys are not encrypted yet', {
       hint: 'run `bootstrap pki encrypt` without a file first',
@@ -45,21 +45,21 @@ export async function encryptFiles(options: OptionsOf<typeof RECIPIENT>, names: 
 
   const isAlreadyEncrypted = (path: string) => !existsSync(path) && existsSync(path + AGE_SUFFIX);
   const unencrypted = paths.filter((path) => !isAlreadyEncrypted(path));
-  await rejectOutdatedCopies(space, unencrypted);
+  await rejectOutdatedCopies(workspace, unencrypted);
   // read all files first, so that an unreadable one changes nothing
   const contents = unencrypted.map((path) => {
-    const bytes = readBytes(path, space.show(path), MAX_ADDON_BYTES);
+    const bytes = readBytes(path, workspace.show(path), MAX_ADDON_BYTES);
     return {
       path,
-      content: isAddon(space, path) ? Buffer.from(textOf(bytes, space.show(path), MAX_ADDON_BYTES)) : bytes,
+      content: isAddon(workspace, path) ? Buffer.from(textOf(bytes, workspace.show(path), MAX_ADDON_BYTES)) : bytes,
     };
   });
-  await withLock(space.dir, 'bootstrap pki encrypt', io, async () => {
+  await withLock(workspace.dir, 'bootstrap pki encrypt', io, async () => {
     removeLeftoverCopies(paths.map((path) => path + AGE_SUFFIX));
-    for (const { path, content } of contents) await encryptUserFile(path, content, recipients, space.ageIdentities);
+    for (const { path, content } of contents) await encryptUserFile(path, content, recipients, workspace.ageIdentities);
   });
 
-  const files = paths.map((path) => space.show(path + AGE_SUFFIX));
+  const files = paths.map((path) => workspace.show(path + AGE_SUFFIX));
   io.result({ files, recipients: [...recipients] }, () => `encrypted: ${files.join(', ')}`);
   return 0;
 }
@@ -88,14 +88,14 @@ async function rejectOutdatedCopies({ ageIdentities, show }: Workspace, paths: r
 
 /** `pki decrypt FILE…`: writes copies for editing, which git ignores. */
 export async function decryptFiles(options: CommonOptions, names: readonly string[]): Promise<number> {
-  const { io, space, paths } = await unlockAndResolve(options, names);
-  await openUserFiles(paths.map((path) => path + AGE_SUFFIX).filter(existsSync), space.ageIdentities);
-  await withLock(space.dir, 'bootstrap pki decrypt', io, async () => {
+  const { io, workspace, paths } = await unlockAndResolve(options, names);
+  await openUserFiles(paths.map((path) => path + AGE_SUFFIX).filter(existsSync), workspace.ageIdentities);
+  await withLock(workspace.dir, 'bootstrap pki decrypt', io, async () => {
     removeLeftoverCopies(paths.map((path) => path + AGE_SUFFIX));
-    for (const path of paths) await decryptFile(space, path);
+    for (const path of paths) await decryptFile(workspace, path);
   });
 
-  const files = paths.map(space.show);
+  const files = paths.map(workspace.show);
   io.result({ files }, () => [
     `decrypted: ${files.join(', ')}`,
     `next: edit, then \`bootstrap pki encrypt ${files.join(' ')}${io.clusterFlags}\``,
@@ -118,24 +118,25 @@ async function decryptFile({ dir, show }: Workspace, path: string): Promise<void
 }
 
 /** The files that `pki rekey` encrypts again, besides the keys. Those in `files/` may not be in the cluster file yet. */
-export function encryptedUserFiles(space: Workspace, cluster: Cluster | undefined): readonly string[] {
-  const inFiles = filesIn(space, 'files', /\.age$/).map(({ path }) => path);
+export function encryptedUserFiles(workspace: Workspace, cluster: Cluster | undefined): readonly string[] {
+  const inFiles = filesIn(workspace, 'files', /\.age$/).map(({ path }) => path);
   const forNodes = cluster?.sources.filter(({ state }) => state === 'plain').map(({ path }) => path) ?? [];
-  const all = [...encryptedAddonFiles(space.dir), ...(cluster ? encryptedSources(cluster) : []), ...inFiles];
+  const all = [...encryptedAddonFiles(workspace.dir), ...(cluster ? encryptedSources(cluster) : []), ...inFiles];
   return [...new Set(all)].filter((path) => !forNodes.includes(path));
 }
 
 /** @returns absolute paths without `.age` */
 async function unlockAndResolve(options: CommonOptions, names: readonly string[]) {
   const io = processIo(options);
-  const space = workspaceFor(options);
+  const workspace = workspaceFor(options);
   const paths = names.map((name) => resolve(name.replace(/\.age$/, '')));
-  const others = paths.filter((path) => !isAddon(space, path));
-  const loaded = others.length && existsSync(space.clusterFile) ? await loadUnchecked(space, options) : undefined;
-  for (const path of others) rejectOtherFile(space, loaded?.cluster, path);
+  const others = paths.filter((path) => !isAddon(workspace, path));
+  const config =
+    others.length && existsSync(workspace.clusterFile) ? await loadUnchecked(workspace, options) : undefined;
+  for (const path of others) rejectOtherFile(workspace, config?.cluster, path);
 
-  await unlock(io, space);
-  return { io, space, paths };
+  await unlock(io, workspace);
+  return { io, workspace, paths };
 }
 
 function isAddon({ dir }: Workspace, path: string): boolean {
@@ -144,13 +145,13 @@ function isAddon({ dir }: Workspace, path: string): boolean {
 }
 
 /** @throws BootstrapError `usage` if no command would decrypt this file */
-function rejectOtherFile(space: Workspace, cluster: Cluster | undefined, path: string): void {
+function rejectOtherFile(workspace: Workspace, cluster: Cluster | undefined, path: string): void {
   if (cluster?.sources.some((each) => realPath(each.path) === realPath(path))) return;
 
-  const isUnused = !cluster || !inputPaths(space, cluster).includes(path);
-  if (pathBelow(join(space.dir, 'files'), path) && isUnused) return;
+  const isUnused = !cluster || !inputPaths(workspace, cluster).includes(path);
+  if (pathBelow(join(workspace.dir, 'files'), path) && isUnused) return;
 
-  const message = `${space.show(path)} is not a source that the cluster file names, a file in files/, or a YAML or JSON file in addons/ or charts/`;
+  const message = `${workspace.show(path)} is not a source that the cluster file names, a file in files/, or a YAML or JSON file in addons/ or charts/`;
   // the shell expands an unquoted `--dir clusters/*`, and all directories but the first arrive here as files
   const hint = existsSync(join(path, 'cluster.yaml'))
     ? "for several clusters, quote the pattern: --dir 'clusters/*'"

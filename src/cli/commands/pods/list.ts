@@ -193,10 +193,10 @@ export async function showPod(options: NodeOptions, name: string): Promise<numbe
 
 /** @throws BootstrapError with errors in the cluster file, or `usage` if the node does not exist */
 export async function openPods(options: NodeOptions): Promise<PodsContext & { readonly io: Io }> {
-  const { io, space, loaded, cluster, rendered } = await renderInMemory(await openCluster(options, 'keep'));
+  const { io, workspace, config, cluster, rendered } = await renderInMemory(await openCluster(options, 'keep'));
   const chosen = chosenNodes(cluster, options.node);
-  reportDiagnostics([...loaded.warnings, ...rendered.warnings], io);
-  return { io, ...podsContext({ space, loaded, rendered }, chosen) };
+  reportDiagnostics([...config.warnings, ...rendered.warnings], io);
+  return { io, ...podsContext({ workspace, config, rendered }, chosen) };
 }
 
 /** The current state of the user's pods on the chosen nodes. */

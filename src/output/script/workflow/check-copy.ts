@@ -32,7 +32,7 @@ import { type DeliverySource, readList } from './source.ts';
 import { invalidCertificateRejections, isOldMember, oldQuorumRejections } from './unusable.ts';
 
 export interface CopyRequest {
-  readonly space: Workspace;
+  readonly workspace: Workspace;
   readonly source: DeliverySource;
   readonly kubeconfig: string;
   /** The nodes that get their files. */
@@ -52,10 +52,10 @@ interface ApiFacts {
  * @throws BootstrapError `refused` for a change that copying cannot make; `unreachable` if a necessary report is missing
  */
 export async function checkCopy(run: Run, request: CopyRequest): Promise<void> {
-  const { space, source, chosen, reports } = request;
-  const store = openPkiStore(space.dir);
+  const { workspace, source, chosen, reports } = request;
+  const store = openPkiStore(workspace.dir);
   const nodes = compareNodes(request, reports);
-  const trust = readClusterTrust(openPlainStore(space.dir));
+  const trust = readClusterTrust(openPlainStore(workspace.dir));
   const hasControlPlane = nodes.some(({ wanted }) => wanted.processes.size);
   const answer = hasControlPlane ? await askApi(run, request, store, trust) : undefined;
   const api = answer instanceof ProbeError ? undefined : answer;
@@ -93,9 +93,9 @@ export async function checkCopy(run: Run, request: CopyRequest): Promise<void> {
   if (answer instanceof ProbeError && nodes.some(({ now }) => now?.processes.size))
     run.warn(`only the files on the nodes were compared, because the API cannot be used: ${answer.seen}`);
 
-  markApplied(space);
-  await recordInstalled(space);
-  if (nodes.some(({ isChosen, wanted }) => isChosen && wanted.processes.size)) forgetInstalled(space);
+  markApplied(workspace);
+  await recordInstalled(workspace);
+  if (nodes.some(({ isChosen, wanted }) => isChosen && wanted.processes.size)) forgetInstalled(workspace);
 }
 
 const certificateRejections = (source: DeliverySource, reports: CopyRequest['reports']) => [
@@ -134,12 +134,13 @@ async function askApi(
   store: PkiStore,
   trust: ClusterTrust,
 ): Promise<ApiFacts | ProbeError> {
-  const { space, kubeconfig } = request;
+  const { workspace, kubeconfig } = request;
   const readStored = (path: string) => store.read(path)?.text;
   const hint = '`bootstrap render` writes it';
-  if (!existsSync(kubeconfig)) throw new BootstrapError('usage', `${space.show(kubeconfig)} does not exist`, { hint });
+  if (!existsSync(kubeconfig))
+    throw new BootstrapError('usage', `${workspace.show(kubeconfig)} does not exist`, { hint });
 
-  const { server, ...access } = readKubeconfig(kubeconfig, space.show(kubeconfig), hint, readStored);
+  const { server, ...access } = readKubeconfig(kubeconfig, workspace.show(kubeconfig), hint, readStored);
   const api = openApi({ ...access, what: `the API at ${server}` });
   try {
     return { view: await lookThroughApi(api, { signal }), record: await readApiRecord(api) };

@@ -66,7 +66,7 @@ export type Decision = Awaited<ReturnType<typeof decide>>;
  * @throws BootstrapError `refused` for a change that a delivery cannot make, or not now; `locked`; `unreachable`
  */
 export async function decide(run: Run, request: DeliveryRequest) {
-  const { space, source, chosen } = request;
+  const { workspace, source, chosen } = request;
   const reports = await parseReports(request.input);
   const controlPlane = readList(source, CONTROL_PLANE_LIST);
   const names = [...new Set([...controlPlane, ...chosen])];
@@ -95,15 +95,15 @@ export async function decide(run: Run, request: DeliveryRequest) {
     files,
     inbox: reports.get(node)?.inbox,
   }));
-  return { library: library(space.packageDir), scripts: new Map(scripts), turn: withInbox, asked, result };
+  return { library: library(workspace.packageDir), scripts: new Map(scripts), turn: withInbox, asked, result };
 }
 
-function begin({ space, source, chosen, input, timesFor }: DeliveryRequest): Progress {
+function begin({ workspace, source, chosen, input, timesFor }: DeliveryRequest): Progress {
   const [word, pid = '0', timeout] = input.trim().split(' ');
   if (word !== 'begin') rejectUnreadable(chosen);
 
   timesFor(timeout);
-  rejectStaleFiles(space, source, chosen);
+  rejectStaleFiles(workspace, source, chosen);
   return { token: thisHolder(Number(pid)).token, timeout, updated: [] };
 }
 
@@ -136,9 +136,9 @@ interface Outcome {
 }
 
 async function decideTurn(run: Run, request: DeliveryRequest, observed: Observed): Promise<Outcome> {
-  const { space, source, chosen, timesFor } = request;
+  const { workspace, source, chosen, timesFor } = request;
   const { fileSets, reports, controlPlane, progress } = observed;
-  rejectStaleFiles(space, source, chosen);
+  rejectStaleFiles(workspace, source, chosen);
   const needed = chosen.filter((name) => (progress.asked ?? chosen).includes(name) && !progress.updated.includes(name));
   const missing = needed.filter((name) => !reports.has(name));
   const reported = fileSets.flatMap((fileSet) => {
@@ -162,7 +162,7 @@ async function decideTurn(run: Run, request: DeliveryRequest, observed: Observed
     const quiet = progress.isChecked && { warn() {}, note() {} };
     if (!progress.updated.length) await checkCopy({ ...run, ...quiet }, { ...request, chosen: others, reports });
   };
-  const trust = readClusterTrust(openPlainStore(space.dir));
+  const trust = readClusterTrust(openPlainStore(workspace.dir));
   const { turn, due } = await nextTurn({ ...observed, nodes, chosen, trust, times: timesFor(progress.timeout) }, check);
 
   const isWorker = (name: string) => !controlPlane.includes(name);
@@ -243,7 +243,7 @@ async function describeTurn(run: Run, request: DeliveryRequest, observed: Observ
     case 'done': {
       const chosen = observed.fileSets.filter(({ node }) => request.chosen.includes(node));
       const last = chosen.flatMap((fileSet) => tidyUp(fileSet, reports.get(fileSet.node)));
-      await recordCertificates(run, request.space, reports);
+      await recordCertificates(run, request.workspace, reports);
       return { progress, turn: last, result: resultText(observed) };
     }
   }
@@ -256,7 +256,7 @@ const generationsIn = ({ source }: DeliveryRequest): string => String(source.rea
 async function describeUpdate(request: DeliveryRequest, update: NodeUpdate, report?: NodeReport): Promise<NodeTurn> {
   const { node, plan, nextLeader } = update;
   if (!report) throw new Error(`${node.name} has not reported`);
-  const steps = await updateSteps(request.space.packageDir, { ...update, report });
+  const steps = await updateSteps(request.workspace.packageDir, { ...update, report });
 
   // the node has the other files, except for the originals of the certificates that it has extended
   const changed = [
@@ -324,15 +324,19 @@ function tidyUp(fileSet: NodeFiles, report: NodeReport | undefined): readonly No
   return untrusted.size ? [{ node: fileSet.node, summary, steps: { activate: [verb('forget', ...untrusted)] } }] : [];
 }
 
-async function recordCertificates(run: Run, space: Workspace, reports: ReadonlyMap<string, NodeReport>): Promise<void> {
-  const store = openPlainStore(space.dir);
+async function recordCertificates(
+  run: Run,
+  workspace: Workspace,
+  reports: ReadonlyMap<string, NodeReport>,
+): Promise<void> {
+  const store = openPlainStore(workspace.dir);
   const pending = new Set(readReplaced(store).map(({ node }) => node));
   const delivered = [...reports].filter(([node, report]) => pending.has(node) && hasCertificates(store, node, report));
   if (!delivered.length) return;
 
   // the delivery has succeeded, also if the directory is read-only or locked
   const nodes = delivered.map(([node]) => node);
-  await recordDelivery(space.dir, nodes).catch((error: unknown) => {
+  await recordDelivery(workspace.dir, nodes).catch((error: unknown) => {
     if (!(error instanceof BootstrapError)) throw error;
     run.warn(`the delivery was not recorded: ${error.message}`, '`bootstrap certs check --live` records it later');
   });

@@ -23,10 +23,10 @@ export interface DeliverySource {
 /** Whether a directory has all files of its nodes. With encrypted keys, `nodes/` has not. */
 export const isComplete = (root: string): boolean => existsSync(join(root, DELIVERY, CONTROL_PLANE_LIST));
 
-export function sourceOnDisk(space: Workspace, root = join(space.dir, 'nodes')): DeliverySource {
+export function sourceOnDisk(workspace: Workspace, root = join(workspace.dir, 'nodes')): DeliverySource {
   const digests = recordedDigests(root);
-  const shown = space.show(root);
-  const isCopy = root !== join(space.dir, 'nodes');
+  const shown = workspace.show(root);
+  const isCopy = root !== join(workspace.dir, 'nodes');
   return {
     shown: `${shown}/`,
     renderCommand: isCopy ? `bootstrap render --out ${shellQuoted(shown)}` : 'bootstrap render',

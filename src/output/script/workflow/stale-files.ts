@@ -24,10 +24,10 @@ import { type DeliverySource, readFileSet } from './source.ts';
  * lost or damaged. Also rejects an outdated directory of `render --out`.
  * @throws BootstrapError `refused`
  */
-export function rejectStaleFiles(space: Workspace, source: DeliverySource, nodes: readonly string[]): void {
-  const store = openPkiStore(space.dir);
+export function rejectStaleFiles(workspace: Workspace, source: DeliverySource, nodes: readonly string[]): void {
+  const store = openPkiStore(workspace.dir);
   const hint = `run \`${source.renderCommand}\`, and repeat the delivery`;
-  if (isOutdatedCopy(space, source)) {
+  if (isOutdatedCopy(workspace, source)) {
     const message = `nodes/ has changed since ${source.shown} was written, so ${nothingChanged()}`;
     throw new BootstrapError('refused', message, { hint });
   }
@@ -37,7 +37,8 @@ export function rejectStaleFiles(space: Workspace, source: DeliverySource, nodes
     return files.filter(({ path }) => !isCurrent(source, store, node, path)).map(({ path }) => node + path);
   });
   // the generations also cover the keys that encrypt Secrets
-  const isOfOtherKeys = store.read(GENERATIONS) && generationsIn(space) !== String(source.read(DELIVERY, GENERATIONS));
+  const isOfOtherKeys =
+    store.read(GENERATIONS) && generationsIn(workspace) !== String(source.read(DELIVERY, GENERATIONS));
   if (isOfOtherKeys && !stale.length) stale.push(`${DELIVERY}/${GENERATIONS}`);
   if (!stale.length) return;
 

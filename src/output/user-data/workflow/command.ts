@@ -58,7 +58,7 @@ const COMMAND = 'bootstrap user-data';
  */
 export async function makeUserData(
   caller: Caller,
-  space: Workspace,
+  workspace: Workspace,
   given: UserDataOptions,
   progress: UserDataProgress,
 ) {
@@ -66,25 +66,25 @@ export async function makeUserData(
     rejectOptions('--ttl only works with --workers', 'remove it');
   const own = given.merge?.map(readOwnFile);
 
-  const selected = given.workers === undefined ? given : withGroup(space, given, given.workers);
+  const selected = given.workers === undefined ? given : withGroup(workspace, given, given.workers);
   const onlyWorkers = selected.node?.length ? selected.node : undefined;
   const isPool = given.workers !== undefined;
-  const allowsUnsafeSettings = replacesWorkers(given) || (await continuesOpenWork(space));
+  const allowsUnsafeSettings = replacesWorkers(given) || (await continuesOpenWork(workspace));
   const options = { ...selected, onlyWorkers, allowsMissingPins: isPool, allowsUnsafeSettings };
   // this command also extends the token of a pool, which must not expire. So pins and exceptions are checked after that
-  const loaded = await loadChecked(space, { ...options, allowsUnsafeSettings: allowsUnsafeSettings || isPool });
-  await unlockFor(caller, space, loaded.cluster);
+  const config = await loadChecked(workspace, { ...options, allowsUnsafeSettings: allowsUnsafeSettings || isPool });
+  await unlockFor(caller, workspace, config.cluster);
 
-  const directory = { space, loaded };
+  const directory = { workspace, config };
   const request = requestOf(options, own, directory);
   await checkRequest(directory, request);
 
   const generate = () => generateUserData(directory, request, hooksOf(caller, options, progress));
   if (request.dryRun || request.isReadOnly) return { request, result: await generate() };
 
-  const result = await caller.holding(await acquireLockInTurn(space.dir, COMMAND), COMMAND, async () => {
+  const result = await caller.holding(await acquireLockInTurn(workspace.dir, COMMAND), COMMAND, async () => {
     // an earlier run may have written new keys
-    await unlockFor(caller, space, loaded.cluster);
+    await unlockFor(caller, workspace, config.cluster);
     return generate();
   });
   return { request, result };
@@ -97,7 +97,7 @@ const replacesWorkers = ({ workers }: UserDataOptions): boolean =>
 function requestOf(
   options: UserDataOptions,
   own: readonly Own[] | undefined,
-  { space, loaded: { cluster } }: ClusterDirectory,
+  { workspace, config: { cluster } }: ClusterDirectory,
 ): UserDataRequest {
   const { node, workers, out, iso, set, profile, dryRun = false } = options;
   const hasOverrides = Boolean(set?.length || profile?.length);
@@ -111,7 +111,7 @@ function requestOf(
     nodes,
     dropped: options.dropMerged ?? [],
     replacesWorkers: replacesWorkers(options),
-    isReadOnly: out === TO_STDOUT && !isWritable(space.dir),
+    isReadOnly: out === TO_STDOUT && !isWritable(workspace.dir),
     group: workers,
     hasOverrides,
     clusterOptions: options,
@@ -119,7 +119,7 @@ function requestOf(
     settings,
     isData: options.isData,
   };
-  const folder = join(space.dir, USER_DATA);
+  const folder = join(workspace.dir, USER_DATA);
   if (out === TO_STDOUT) return { ...common, output: 'stdout', folder, isNamed: false };
   return { ...common, output: iso ? 'iso' : 'files', folder: resolve(out ?? folder), isNamed: Boolean(out) };
 }
@@ -133,7 +133,7 @@ function hooksOf(caller: Caller, options: UserDataOptions, progress: UserDataPro
     onRendered: progress.onRendered,
     async compare(source, hasWarnings) {
       const checksWarnings = workers !== undefined && hasWarnings;
-      if (!first && workers === undefined && mayHaveMachines(source.space)) progress.onNotCompared();
+      if (!first && workers === undefined && mayHaveMachines(source.workspace)) progress.onNotCompared();
       if (!first && !checksWarnings) return false;
 
       const { findSplitsInApi, rejectSplit } = await import('./running-cluster.ts');
@@ -165,8 +165,8 @@ function isWritable(dir: string): boolean {
 }
 
 /** For `--workers GROUP`: adds a placeholder worker named like the group with `--set`, and selects it. The file is not changed. */
-function withGroup(space: Workspace, options: UserDataOptions, group: string): UserDataOptions {
-  const { cluster } = load(space, options);
+function withGroup(workspace: Workspace, options: UserDataOptions, group: string): UserDataOptions {
+  const { cluster } = load(workspace, options);
   return { ...options, node: [group], set: [groupEntry(cluster, group), ...(options.set ?? [])] };
 }
 

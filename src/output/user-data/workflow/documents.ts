@@ -35,9 +35,9 @@ export async function documentsOf(
   request: UserDataRequest,
   { token, hasMachines }: Situation,
 ): Promise<Documents> {
-  const { space, loaded, rendered } = source;
-  const { cluster, context } = loaded;
-  const scripts = readInstallScripts(space.packageDir);
+  const { workspace, config, rendered } = source;
+  const { cluster, context } = config;
+  const scripts = readInstallScripts(workspace.packageDir);
   const input = { cluster, scripts, settings: { ...request.settings, generations: rendered.trust.generations } };
 
   const chosen = allNodes(cluster).flatMap((node) => {
@@ -50,7 +50,7 @@ export async function documentsOf(
   const made = [...first.made];
   for (const { node, fileSet } of chosen) {
     if (node.role === 'control-plane') continue;
-    const pool = token && (await desiredPools({ space, loaded }, rendered.identities, [node.name])).get(node.name);
+    const pool = token && (await desiredPools({ workspace, config }, rendered.identities, [node.name])).get(node.name);
     const labelled = pool ? withLabels(fileSet, poolLabels(pool), context) : fileSet;
     const worker = { node, fileSet: token ? withToken(labelled, token.token) : fileSet };
     made.push(...(await userDataOf(input, [worker])));
@@ -69,8 +69,8 @@ async function ofControlPlane(
   nodes: readonly RenderedNode[],
   hasMachines: boolean,
 ): Promise<Documents> {
-  const { space, loaded, rendered } = source;
-  const isRotating = readJournal(openPlainStore(space.dir)) !== undefined;
+  const { workspace, config, rendered } = source;
+  const isRotating = readJournal(openPlainStore(workspace.dir)) !== undefined;
   let made: readonly UserData[];
   try {
     made = await userDataOf(input, nodes);
@@ -82,7 +82,7 @@ async function ofControlPlane(
   }
 
   const { limit = Number.POSITIVE_INFINITY } = PROVIDERS[settings.provider];
-  const { etcd, controlPlaneNodes } = loaded.cluster;
+  const { etcd, controlPlaneNodes } = config.cluster;
   const hasReplacements = etcd.kind === 'local' && controlPlaneNodes.length >= 3;
   if (!hasReplacements || isRotating || rendered.identities.replacement) return { made, warnings: [] };
 

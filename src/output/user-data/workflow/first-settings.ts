@@ -17,14 +17,14 @@ export interface FirstSettings extends InstalledSettings {
   readonly endpoint: string;
 }
 
-export const endpointOf = ({ loaded: { cluster } }: RenderedCluster): string => formatHostPort(machinesPlace(cluster));
+export const endpointOf = ({ config: { cluster } }: RenderedCluster): string => formatHostPort(machinesPlace(cluster));
 
 /**
  * The {@link FirstSettings} of machines from these files, as one word without secrets.
  * @returns undefined without an API server, or if a key is not saved yet, because the machines would get a different one
  */
 export function encodeSettings(source: RenderedCluster): string | undefined {
-  if (!hasApi(source.loaded.cluster) || source.rendered.unsaved.some(isIrreplaceable)) return undefined;
+  if (!hasApi(source.config.cluster) || source.rendered.unsaved.some(isIrreplaceable)) return undefined;
   const data = { ...settingsData(desiredSettings(source), source), endpoint: endpointOf(source) };
   return gzipSync(JSON.stringify(data)).toString('base64');
 }

@@ -76,29 +76,29 @@ export interface UserDataHooks {
  * @throws BootstrapError if a document is too large for the provider, or cannot be written
  */
 export async function generateUserData(
-  { space, loaded }: ClusterDirectory,
+  { workspace, config }: ClusterDirectory,
   request: UserDataRequest,
   hooks: UserDataHooks,
 ): Promise<UserDataResult> {
   const { nodes, group, dryRun } = request;
-  rejectMissingSources(loaded.cluster, request);
-  const hasMachines = mayHaveMachines(space);
-  const rendering = await renderForUserData({ space, loaded }, request, hooks.onKey);
+  rejectMissingSources(config.cluster, request);
+  const hasMachines = mayHaveMachines(workspace);
+  const rendering = await renderForUserData({ workspace, config }, request, hooks.onKey);
   const { rendered, saved } = rendering;
-  const desired = { space, loaded, rendered };
+  const desired = { workspace, config, rendered };
   // a pipeline or another copy of the directory may have applied the change
   const needsApply = (await hooks.compare(desired, rendering.needsApply.length > 0)) ? [] : rendering.needsApply;
-  const bootsControlPlane = !dryRun && loaded.cluster.controlPlaneNodes.some(({ name }) => nodes.has(name));
-  if (bootsControlPlane && mayHaveMachines(space)) rejectSecondEtcd(needsApply);
+  const bootsControlPlane = !dryRun && config.cluster.controlPlaneNodes.some(({ name }) => nodes.has(name));
+  if (bootsControlPlane && mayHaveMachines(workspace)) rejectSecondEtcd(needsApply);
   hooks.onRendered({ ...rendering, needsApply });
-  if (hasMachines && restrictsListedWorkers(loaded.cluster, request)) await hooks.checkFirewalls(desired);
+  if (hasMachines && restrictsListedWorkers(config.cluster, request)) await hooks.checkFirewalls(desired);
 
   // the token of a pool is extended first, if the API responds
   const openGroup = (name: string) =>
-    hooks.openGroup(name, desired).finally(() => rejectFindings(loaded.warnings, request));
+    hooks.openGroup(name, desired).finally(() => rejectFindings(config.warnings, request));
   const { token, isDue = false, oldestApi } = group === undefined ? NO_GROUP : await openGroup(group);
   const { source, warnings: ofVersion } = await limitToApi(desired, request.clusterOptions, oldestApi);
-  if (group !== undefined) rejectUnpinnedWorkers(source.loaded.cluster, loaded.cluster);
+  if (group !== undefined) rejectUnpinnedWorkers(source.config.cluster, config.cluster);
   const forgotten = checkEarlierMerges(source, request);
   const { settings, upload } = await prepareUploads(source, request);
   const { made, warnings: ofSize } = await documentsOf(source, { ...request, settings }, { token, hasMachines });
@@ -106,8 +106,8 @@ export async function generateUserData(
   const warnings = [...userDataWarnings(source, request, made), ...forgotten, ...ofSize];
   const uploaded = await upload?.(made);
   if (!dryRun) rendered.markApplied?.();
-  await recordMerges(space, request);
-  const replaced = replacedFiles(space, request, made);
+  await recordMerges(workspace, request);
+  const replaced = replacedFiles(workspace, request, made);
   const written = await writeUserData(source, request, made);
   // with --set, the keys were created by another rendering than that of the user-data
   const newKeys = (saved?.newKeys ?? []).filter((each) => !rendered.warnings.includes(each));
@@ -123,7 +123,7 @@ export async function generateUserData(
     review: dryRun ? reviewOf(source, needsRun, group !== undefined) : undefined,
     warnings: [
       ...warnings,
-      ...(request.output === 'stdout' ? [] : olderFiles(made, request.folder, space)),
+      ...(request.output === 'stdout' ? [] : olderFiles(made, request.folder, workspace)),
       ...ofVersion,
       ...newKeys,
       ...unsavedToken(source, group),
@@ -145,12 +145,12 @@ function rejectUnpinnedWorkers(cluster: Cluster, desired: Cluster): void {
 }
 
 /** @throws BootstrapError `refused` if a replacement would lack a file of the machine that it replaces */
-function checkEarlierMerges({ space, rendered }: RenderedCluster, request: UserDataRequest): readonly Diagnostic[] {
+function checkEarlierMerges({ workspace, rendered }: RenderedCluster, request: UserDataRequest): readonly Diagnostic[] {
   const replaced = rendered.identities.replacement?.node ?? '';
   const nodes = request.nodes.has(replaced) ? new Set([replaced]) : request.replacesWorkers ? request.nodes : undefined;
-  const [first] = nodes ? findForgottenMerges(space, { ...request, nodes }) : [];
+  const [first] = nodes ? findForgottenMerges(workspace, { ...request, nodes }) : [];
   if (first) throw new BootstrapError('refused', first.message, { hint: first.hint ?? '' });
-  return findForgottenMerges(space, request);
+  return findForgottenMerges(workspace, request);
 }
 
 function rejectSecondEtcd(needsApply: UserDataRendering['needsApply']): void {
@@ -176,7 +176,7 @@ function restrictsListedWorkers(cluster: Cluster, request: UserDataRequest): boo
 const NO_GROUP: Partial<GroupAccess> = {};
 
 /** A group is rendered only in memory, so `bootstrap serve` never learns its token. */
-function unsavedToken({ loaded: { cluster } }: RenderedCluster, group: string | undefined): readonly Diagnostic[] {
+function unsavedToken({ config: { cluster } }: RenderedCluster, group: string | undefined): readonly Diagnostic[] {
   const node = cluster.workers.find(({ name }) => name === group);
   if (!node || !podUrl(cluster, node)) return [];
 
@@ -185,14 +185,14 @@ function unsavedToken({ loaded: { cluster } }: RenderedCluster, group: string | 
 }
 
 function contentsOf(
-  { loaded, rendered }: RenderedCluster,
+  { config, rendered }: RenderedCluster,
   nodes: ReadonlySet<string>,
   token: CreatedToken | undefined,
   made: readonly UserData[],
 ): Contents {
   const files = rendered.fileSets.filter(({ node }) => nodes.has(node)).flatMap((fileSet) => fileSet.files);
   return {
-    controlPlane: loaded.cluster.controlPlaneNodes.some(({ name }) => nodes.has(name)),
+    controlPlane: config.cluster.controlPlaneNodes.some(({ name }) => nodes.has(name)),
     replacement: nodes.has(rendered.identities.replacement?.node ?? ''),
     secrets: files.some(({ sensitive }) => sensitive),
     keys: describeKeys(files, made),

@@ -60,7 +60,7 @@ export function openGroup(
 }
 
 /** The firewalls of pools only cause a warning, because their workers are replaced with this user-data. */
-async function rejectBlockedPool(run: Run, api: ApiClient, { loaded: { cluster } }: RenderedCluster, group: string) {
+async function rejectBlockedPool(run: Run, api: ApiClient, { config: { cluster } }: RenderedCluster, group: string) {
   const pool = cluster.workers.find(({ name }) => name === group);
   if (!pool) return;
 
@@ -96,7 +96,7 @@ const DIRECT_SECONDS = 2;
  */
 export async function oldestApiServer(
   api: ApiClient,
-  { loaded: { cluster }, rendered }: RenderedCluster,
+  { config: { cluster }, rendered }: RenderedCluster,
   signal: AbortSignal,
 ): Promise<Release | undefined> {
   const credentials = superAdmin(rendered.identities);

@@ -10,14 +10,14 @@ import { listed } from '../../../util/text.ts';
  * @param changed the paths in `nodes/` that it has changed
  */
 export async function describeOutdatedUserData(
-  space: Workspace,
+  workspace: Workspace,
   options: ClusterOptions,
   changed: readonly string[],
 ): Promise<string | undefined> {
   // return before the import, which most clusters do not need
-  if (!existsSync(join(space.dir, USER_DATA))) return undefined;
+  if (!existsSync(join(workspace.dir, USER_DATA))) return undefined;
 
   const { findOutdatedUserData } = await import('./outdated.ts');
-  const files = (await findOutdatedUserData(space, options, changed)).map(space.show);
+  const files = (await findOutdatedUserData(workspace, options, changed)).map(workspace.show);
   return files.length ? `user-data is now outdated: ${listed(files, 8)}; regenerate or delete it` : undefined;
 }

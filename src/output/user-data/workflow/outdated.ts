@@ -71,11 +71,11 @@ export async function recordUserData(
 ): Promise<void> {
   const { isGroup = false, format, provider } = settings;
   const options = lastingOptions(settings);
-  const { dir } = cluster.space;
+  const { dir } = cluster.workspace;
   const sources = readSources(dir);
   for (const [path, name] of files) {
     const labels = isGroup ? await labelsText(cluster, name) : undefined;
-    const node = cluster.loaded.cluster.controlPlaneNodes.find((each) => each.name === name);
+    const node = cluster.config.cluster.controlPlaneNodes.find((each) => each.name === name);
     const followsBlockMetadata = !node || !servesClusterKeys(settings, node);
     const canInstallPackages = format === 'cloud-config';
     const machine = { name, isGroup, provider, options, labels, canInstallPackages, followsBlockMetadata };
@@ -96,21 +96,21 @@ export async function recordUserData(
  * without a record, and if the cluster cannot be rendered
  */
 export async function findOutdatedUserData(
-  space: Workspace,
+  workspace: Workspace,
   options: ClusterOptions,
   changed: readonly string[],
 ): Promise<readonly string[]> {
-  const sources = readSources(space.dir);
+  const sources = readSources(workspace.dir);
   const outdated: string[] = [];
-  for (const [path, name] of filesByName(join(space.dir, USER_DATA)))
-    if (!sources.has(path) && isAffected(space, name, changed)) outdated.push(path);
+  for (const [path, name] of filesByName(join(workspace.dir, USER_DATA)))
+    if (!sources.has(path) && isAffected(workspace, name, changed)) outdated.push(path);
 
   const { profile, set = [] } = options;
-  const cluster = sources.size ? await tryRendering(space, () => ({ profile, set })) : undefined;
+  const cluster = sources.size ? await tryRendering(workspace, () => ({ profile, set })) : undefined;
   for (const [path, source] of sources) {
     const isOutdated = cluster
       ? source.digest !== (await currentDigest(cluster, source, options))
-      : isAffected(space, source.name, changed);
+      : isAffected(workspace, source.name, changed);
     if (isOutdated) outdated.push(path);
   }
   return outdated.sort();
@@ -126,9 +126,9 @@ async function currentDigest(
   // only the labels show a new version without spec.packages, or another signing CA
   if (source.labels !== undefined && source.labels !== (await labelsText(cluster, source.name))) return undefined;
 
-  const withGroup = await tryRendering(cluster.space, () => ({
+  const withGroup = await tryRendering(cluster.workspace, () => ({
     profile,
-    set: [groupEntry(cluster.loaded.cluster, source.name), ...set],
+    set: [groupEntry(cluster.config.cluster, source.name), ...set],
     onlyWorkers: [source.name],
   }));
   return withGroup && sourceDigest(withGroup, source);
@@ -141,7 +141,7 @@ async function labelsText(cluster: RenderedCluster, group: string): Promise<stri
 
 /** A digest of the files of the machine and the settings for its first boot. Undefined if the cluster has no such machine. */
 function sourceDigest(
-  { loaded: { cluster }, rendered }: RenderedCluster,
+  { config: { cluster }, rendered }: RenderedCluster,
   { name, isGroup, canInstallPackages, followsBlockMetadata }: Omit<Source, 'digest' | 'sha256'>,
 ): string | undefined {
   const node = allNodes(cluster).find((each) => each.name === name);
@@ -188,14 +188,18 @@ function statedUserData({ spec, userData }: Cluster, { group = '' }: ClusterNode
 }
 
 /** Undefined if the cluster has errors, or if `options` throws a BootstrapError. */
-async function tryRendering(space: Workspace, options: () => ClusterOptions): Promise<RenderedCluster | undefined> {
+async function tryRendering(workspace: Workspace, options: () => ClusterOptions): Promise<RenderedCluster | undefined> {
   try {
     const given = options();
-    const loaded = await loadChecked(space, { ...given, allowsUnsafeSettings: true });
+    const config = await loadChecked(workspace, { ...given, allowsUnsafeSettings: true });
     // a group is also added with `set`, but needs no reproducible certificates, because its user-data contains none
     const hasOverrides = !given.onlyWorkers && (given.set?.length || given.profile?.length);
-    if (hasOverrides) return { space, loaded, rendered: await previewOverridden({ space, loaded }) };
-    return { space, loaded, rendered: await renderClusterDirectory(space, loaded, { dryRun: true, renewBefore: 0 }) };
+    if (hasOverrides) return { workspace, config, rendered: await previewOverridden({ workspace, config }) };
+    return {
+      workspace,
+      config,
+      rendered: await renderClusterDirectory(workspace, config, { dryRun: true, renewBefore: 0 }),
+    };
   } catch (error) {
     return unlessRejected(error);
   }

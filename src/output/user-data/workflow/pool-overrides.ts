@@ -7,16 +7,16 @@ import { type Diagnostic, unlessRejected, warning } from '../../../util/errors.t
 
 /** The labels of a pool record the effects of `--set` and `--profile`, so commands without these options find its workers outdated. */
 export async function warnOfPoolOverrides(
-  { space, loaded, rendered }: RenderedCluster,
+  { workspace, config, rendered }: RenderedCluster,
   pool: string | undefined,
 ): Promise<readonly Diagnostic[]> {
   if (pool === undefined) return [];
 
-  const valuesIn = async (settings: typeof loaded) =>
-    (await desiredPools({ space, loaded: settings }, rendered.identities, [pool])).get(pool)?.values;
+  const valuesIn = async (settings: typeof config) =>
+    (await desiredPools({ workspace, config: settings }, rendered.identities, [pool])).get(pool)?.values;
   const withoutOptions = async () =>
-    valuesIn({ ...loaded, ...(await prepareRendering(space, load(space, {}).cluster)) });
-  const given = await valuesIn(loaded);
+    valuesIn({ ...config, ...(await prepareRendering(workspace, load(workspace, {}).cluster)) });
+  const given = await valuesIn(config);
   // the cluster file may be valid only with the options
   const own = await withoutOptions().catch(unlessRejected);
   if (!given || !own) return [];

@@ -20,9 +20,9 @@ export async function limitToApi(
   options: ClusterOptions,
   oldest: Release | undefined,
 ): Promise<{ readonly source: RenderedCluster; readonly warnings: readonly Diagnostic[] }> {
-  const { space, loaded } = source;
-  const { packages, bundle } = loaded.cluster;
-  const desired = kubeletVersionOf(loaded.cluster);
+  const { workspace, config } = source;
+  const { packages, bundle } = config.cluster;
+  const desired = kubeletVersionOf(config.cluster);
   if (!oldest || desired.minor <= oldest.minor) return { source, warnings: [] };
 
   const version = `v${releaseText(oldest)}`;
@@ -38,7 +38,7 @@ export async function limitToApi(
 
   const set = [...(options.set ?? []), `spec.kubernetesVersion=${version}`, 'spec.upgrade=null'];
   // the control plane's images of that patch release may have no pins, and workers do not run them
-  const limited = await loadChecked(space, {
+  const limited = await loadChecked(workspace, {
     ...options,
     set,
     allowsMissingPins: true,
@@ -49,5 +49,5 @@ export async function limitToApi(
 
   const image = packages ? '' : '; the kubelet in their image must not be newer either';
   const message = `the workers get Kubernetes ${version} instead of ${desired.text}: ${reason}${image}`;
-  return { source: await renderInMemory({ space, loaded: limited }), warnings: [warning(message, hint)] };
+  return { source: await renderInMemory({ workspace, config: limited }), warnings: [warning(message, hint)] };
 }

@@ -44,22 +44,28 @@ export async function renderForUserData(
   const options = { onKey, comparesObjects: true, hasOverrides: hasOverrides && isGroup, dryRun: dryRun || isGroup };
   if (hasOverrides && !isGroup) return renderOverridden(directory, options);
 
-  const installed = readInstalled(directory.space);
-  const rendered = await renderClusterDirectory(directory.space, directory.loaded, options).catch((error: unknown) => {
-    if (isGroup && error instanceof BootstrapError && error.code === 'failed') requireCaKey(directory, group);
-    throw error;
-  });
+  const installed = readInstalled(directory.workspace);
+  const rendered = await renderClusterDirectory(directory.workspace, directory.config, options).catch(
+    (error: unknown) => {
+      if (isGroup && error instanceof BootstrapError && error.code === 'failed') requireCaKey(directory, group);
+      throw error;
+    },
+  );
   const needsApply = await warnOfBooting({ ...directory, rendered }, installed);
   if (isGroup) return { rendered, saved: undefined, needsApply };
-  return { rendered: { ...rendered, markApplied: () => markApplied(directory.space) }, saved: rendered, needsApply };
+  return {
+    rendered: { ...rendered, markApplied: () => markApplied(directory.workspace) },
+    saved: rendered,
+    needsApply,
+  };
 }
 
 /** The kubelets of a pool get their certificates from kube-controller-manager, so no signing request for an external CA can help. */
-function requireCaKey({ space }: ClusterDirectory, group: string): void {
-  const store = openPkiStore(space.dir);
+function requireCaKey({ workspace }: ClusterDirectory, group: string): void {
+  const store = openPkiStore(workspace.dir);
   if (!store.read('ca.crt') || store.read('ca.key')) return;
 
-  const key = space.show(store.shown('ca.key'));
+  const key = workspace.show(store.shown('ca.key'));
   const message = `--workers ${group}: ${key} is missing, and without the key of its CA, the cluster cannot sign the certificates of a pool's kubelets`;
   const hint =
     'with an external CA, list each worker in spec.nodes, and use --node (docs/guides/certs.md#external-cas). For a pool, restore the key, and run `bootstrap apply`';
@@ -69,8 +75,8 @@ function requireCaKey({ space }: ClusterDirectory, group: string): void {
 const changesPki = ({ pki, unsaved }: RenderedDirectory): boolean => pki.length > 0 || unsaved.length > 0;
 
 /** Whether a dry run has left out something that the cluster directory must have before a machine boots. */
-export function needsSaving({ space }: ClusterDirectory, { rendered, saved }: UserDataRendering): boolean {
-  const marksApplied = rendered.markApplied !== undefined && isMarkedUnapplied(space);
+export function needsSaving({ workspace }: ClusterDirectory, { rendered, saved }: UserDataRendering): boolean {
+  const marksApplied = rendered.markApplied !== undefined && isMarkedUnapplied(workspace);
   return marksApplied || (saved !== undefined && changesPki(saved));
 }
 
@@ -79,9 +85,9 @@ async function renderOverridden(
   directory: ClusterDirectory,
   options: RenderDirectoryOptions,
 ): Promise<UserDataRendering> {
-  const { space, loaded } = directory;
+  const { workspace, config } = directory;
   const withoutOverrides = await loadWithoutOverrides(directory);
-  if (withoutOverrides) rejectCopy({ space, loaded: withoutOverrides });
+  if (withoutOverrides) rejectCopy({ workspace, config: withoutOverrides });
   let rendered = await renderReproducibly(directory, withoutOverrides?.cluster, options);
   // this check must run before the previous files are replaced
   const needsApply = await warnOfBooting({ ...directory, rendered });
@@ -89,13 +95,15 @@ async function renderOverridden(
   // renewed certificates, and keys that the cluster file needs even without overrides, are saved as in any run
   const needsKeys = changesPki(rendered);
   const saved =
-    withoutOverrides && needsKeys ? await renderIfPossible({ space, loaded: withoutOverrides }, options) : undefined;
+    withoutOverrides && needsKeys
+      ? await renderIfPossible({ workspace, config: withoutOverrides }, options)
+      : undefined;
   if (saved) rendered = await renderReproducibly(directory, withoutOverrides?.cluster, options);
 
   const secrets = rendered.unsaved.filter(isIrreplaceable);
   if (secrets.length && options.dryRun) return { rendered, saved: rendered, needsApply };
   if (secrets.length) {
-    const all = await renderClusterDirectory(space, loaded, { ...options, hasOverrides: true });
+    const all = await renderClusterDirectory(workspace, config, { ...options, hasOverrides: true });
     const message = `the effects of --set and --profile were saved, because ${listed(secrets)} must not be lost`;
     const warnings = [...all.warnings, warning(message, 'add these settings to the cluster file')];
     return { rendered: { ...all, warnings }, saved: all, needsApply };
@@ -109,9 +117,9 @@ async function renderOverridden(
 
   const { undelivered } = saved ?? rendered;
   // the cluster directory is not marked as applied if the machines get a different API endpoint than the cluster file has
-  if (withoutOverrides && hasOtherEndpoint(withoutOverrides.cluster, loaded.cluster))
+  if (withoutOverrides && hasOtherEndpoint(withoutOverrides.cluster, config.cluster))
     return { rendered: { ...rendered, undelivered }, saved, needsApply };
-  return { rendered: { ...rendered, undelivered, markApplied: () => markApplied(space) }, saved, needsApply };
+  return { rendered: { ...rendered, undelivered, markApplied: () => markApplied(workspace) }, saved, needsApply };
 }
 
 function hasOtherEndpoint(withoutOverrides: Cluster, overridden: Cluster): boolean {
@@ -127,27 +135,27 @@ export async function previewOverridden(directory: ClusterDirectory): Promise<Re
 }
 
 /** Undefined if the cluster file is not valid without `--set` and `--profile`. */
-async function loadWithoutOverrides({ space, loaded }: ClusterDirectory): Promise<CheckedCluster | undefined> {
-  const options = { onlyWorkers: loaded.context.onlyWorkers, allowsUnsafeSettings: true };
-  const plain = await loadChecked(space, options).catch(unlessRejected);
+async function loadWithoutOverrides({ workspace, config }: ClusterDirectory): Promise<CheckedCluster | undefined> {
+  const options = { onlyWorkers: config.context.onlyWorkers, allowsUnsafeSettings: true };
+  const plain = await loadChecked(workspace, options).catch(unlessRejected);
   // its files may be saved with renewed certificates, but not with an edit that needs an exception
-  const isRejected = plain?.warnings.some(({ unsafe }) => unsafe) && inputState(space, plain.input) === 'edited';
+  const isRejected = plain?.warnings.some(({ unsafe }) => unsafe) && inputState(workspace, plain.input) === 'edited';
   return isRejected ? undefined : plain;
 }
 
 /** Renders without saving. Certificates that only the overrides need are the same in each run, so the user-data does not change. */
 async function renderReproducibly(
-  { space, loaded }: ClusterDirectory,
+  { workspace, config }: ClusterDirectory,
   withoutOverrides: Cluster | undefined,
   options: RenderDirectoryOptions,
 ) {
-  const store = openPkiStore(space.dir);
-  const reproducibleAt = timeOfIssue(loaded.cluster, store);
-  const endpoints = withoutOverrides && overriddenEndpoints(withoutOverrides, loaded.cluster, store, reproducibleAt);
+  const store = openPkiStore(workspace.dir);
+  const reproducibleAt = timeOfIssue(config.cluster, store);
+  const endpoints = withoutOverrides && overriddenEndpoints(withoutOverrides, config.cluster, store, reproducibleAt);
   let hasRandomKeys = false;
   const onKey = () => (hasRandomKeys = true);
   const unsaved = { ...options, dryRun: true, hasOverrides: true, reproducibleAt, endpoints, onKey };
-  return { ...(await renderClusterDirectory(space, loaded, unsaved)), hasRandomKeys };
+  return { ...(await renderClusterDirectory(workspace, config, unsaved)), hasRandomKeys };
 }
 
 /** When the stored certificates were issued, so that unsaved ones expire with them. The current time if that is too long ago. */

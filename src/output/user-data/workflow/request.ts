@@ -36,7 +36,7 @@ export interface UserDataRequest {
 }
 
 /** @throws BootstrapError `usage` if the request does not suit its nodes; `refused` if its folder must not get decrypted keys */
-export async function checkRequest({ space }: ClusterDirectory, request: UserDataRequest): Promise<void> {
+export async function checkRequest({ workspace }: ClusterDirectory, request: UserDataRequest): Promise<void> {
   const { output, folder } = request;
   const { secrets } = request.settings;
   const nodes = [...request.nodes];
@@ -48,12 +48,12 @@ export async function checkRequest({ space }: ClusterDirectory, request: UserDat
     });
   }
 
-  if (!storesDecryptedKeys(space, request)) return;
-  if (request.isNamed) return checkKeyDirectory(space, folder);
+  if (!storesDecryptedKeys(workspace, request)) return;
+  if (request.isNamed) return checkKeyDirectory(workspace, folder);
   if (request.dryRun) return;
 
   const what = 'the keys of this cluster are encrypted, but user-data would contain them unencrypted';
-  const named = `name a directory, which git will ignore: \`--out ${shellQuoted(space.show(folder))}\``;
+  const named = `name a directory, which git will ignore: \`--out ${shellQuoted(workspace.show(folder))}\``;
   const pipe = `use a pipe${output === 'iso' ? ' instead of --iso' : ''}: \`--node ${nodes[0]} --out -\``;
   const omit = `leave the keys out with --secrets none${secrets.kind === 'fetch' ? ', without --url' : ''}`;
   throw new BootstrapError('refused', what, { hint: `${named}; or ${pipe}; or ${omit}` });
@@ -67,5 +67,5 @@ export const isNoCloudSeed = ({ output, settings }: UserDataRequest): boolean =>
 const storesKeys = ({ output, group, settings }: UserDataRequest): boolean =>
   output !== 'stdout' && !group && settings.secrets.kind !== 'none';
 
-export const storesDecryptedKeys = ({ dir }: ClusterDirectory['space'], request: UserDataRequest): boolean =>
+export const storesDecryptedKeys = ({ dir }: ClusterDirectory['workspace'], request: UserDataRequest): boolean =>
   storesKeys(request) && isEncrypted(join(dir, 'pki'));

@@ -17,16 +17,16 @@ export interface Review {
 }
 
 export function reviewOf(source: RenderedCluster, needsRun: boolean, isGroup: boolean): Review {
-  if (isGroup || !hasApi(source.loaded.cluster)) return { needsRun, settings: undefined, objectsDigest: undefined };
+  if (isGroup || !hasApi(source.config.cluster)) return { needsRun, settings: undefined, objectsDigest: undefined };
   return { needsRun, settings: encodeSettings(source), objectsDigest: digestObjects(source) };
 }
 
-function digestObjects({ loaded, rendered }: RenderedCluster): string {
-  const { cluster, context } = loaded;
+function digestObjects({ config, rendered }: RenderedCluster): string {
+  const { cluster, context } = config;
   const { objects, nodes } = clusterObjects(cluster, rendered.identities, context);
-  const addons = (loaded.addons() ?? []).map((addon) => [addon.name, addon.objects.map(({ data }) => data)]);
+  const addons = (config.addons() ?? []).map((addon) => [addon.name, addon.objects.map(({ data }) => data)]);
   const entries = at(cluster.spec, ['charts']);
   // the digest of a chart from a repository would change when `apply` downloads it
-  const charts = loaded.charts().map(({ chart, digest, values }) => (isArchive(chart) ? digest : values));
+  const charts = config.charts().map(({ chart, digest, values }) => (isArchive(chart) ? digest : values));
   return sha256(JSON.stringify([objects.map(({ data }) => data), nodes, addons, entries && toJson(entries), charts]));
 }

@@ -12,7 +12,7 @@ import type { UserDataSettings } from '../user-data.ts';
  * @returns the error of the first one that is too large
  */
 export async function findOversizedReplacement(
-  { space, loaded: { cluster }, rendered }: RenderedCluster,
+  { workspace, config: { cluster }, rendered }: RenderedCluster,
   names: readonly string[],
   settings: UserDataSettings,
   isFuture = false,
@@ -32,7 +32,7 @@ export async function findOversizedReplacement(
       const members = [...nodes.filter((each) => each !== own), own].flatMap(({ entries }) => entries);
       return { node: own.node, fileSet: joining(own.fileSet, members) };
     });
-  const scripts = readInstallScripts(space.packageDir);
+  const scripts = readInstallScripts(workspace.packageDir);
   const input = { cluster, scripts, isFuture, settings: { ...settings, generations: rendered.trust.generations } };
   return findOversized(input, replacements);
 }

@@ -59,19 +59,19 @@ export function findSplitsInApi(run: Run, source: RenderedCluster): Promise<read
  */
 export async function rejectBlockedWorkers(run: Run, source: RenderedCluster): Promise<void> {
   const judge = async (api: ApiClient) =>
-    findRejections('user-data', { firewalls: await observeFirewalls(api, source.loaded.cluster) });
+    findRejections('user-data', { firewalls: await observeFirewalls(api, source.config.cluster) });
   rejectAll((await askApi(run, source, judge)) ?? []);
 }
 
 async function askApi<T>(
   run: Run,
-  { loaded, rendered }: RenderedCluster,
+  { config, rendered }: RenderedCluster,
   ask: (api: ApiClient) => Promise<T>,
 ): Promise<T | undefined> {
   const { signal } = run;
-  if (!hasApi(loaded.cluster)) return undefined;
+  if (!hasApi(config.cluster)) return undefined;
 
-  const api = await run.step('looking for an API', () => tryDirectApi(loaded.cluster, rendered.identities, signal));
+  const api = await run.step('looking for an API', () => tryDirectApi(config.cluster, rendered.identities, signal));
   if (api instanceof BootstrapError) return undefined;
   return ask(api)
     .catch(ignoreProbeError)
@@ -84,7 +84,7 @@ export async function compareWithApi(
   api: ApiClient,
   view: ApiView,
 ): Promise<readonly Rejection[] | undefined> {
-  const { loaded, rendered } = source;
+  const { config, rendered } = source;
   const record = await readApiRecord(api);
   const outdated = findOutdatedDirectory(rendered.trust, [record]);
   if (outdated)
@@ -103,7 +103,7 @@ export async function compareWithApi(
   const change = asProcessChange(comparison);
 
   // cluster-info has the endpoint for clients, which machines with their own load balancer do not use
-  const [node] = loaded.cluster.controlPlaneNodes;
+  const [node] = config.cluster.controlPlaneNodes;
   const isLocal = node && nodes.some(({ now }) => now.hasOwnBalancer);
   const installed = isLocal ? { host: loopback(node), port: PORTS.ownBalancer } : published;
   const newMachines = {
@@ -114,8 +114,8 @@ export async function compareWithApi(
   return findRejections('user-data', {
     ...evidenceOfFiles(comparison),
     newMachines,
-    network: await readNetwork(api, loaded.cluster.networking),
-    firewalls: await observeFirewalls(api, loaded.cluster),
+    network: await readNetwork(api, config.cluster.networking),
+    firewalls: await observeFirewalls(api, config.cluster),
   });
 }
 
@@ -124,12 +124,12 @@ export async function compareWithApi(
  * @param running the control-plane nodes that exist
  */
 function isEncryptionRecorded(
-  { space, loaded: { cluster }, rendered }: RenderedCluster,
+  { workspace, config: { cluster }, rendered }: RenderedCluster,
   { generations }: GenerationRecord,
   running: readonly string[],
 ): boolean {
   // the files of each phase of a rotation work with those of the previous phase
-  if (!cluster.encryption.length || !generations.length || readJournal(openPkiStore(space.dir))) return true;
+  if (!cluster.encryption.length || !generations.length || readJournal(openPkiStore(workspace.dir))) return true;
 
   const isRecorded = (roster: readonly string[]) =>
     endsWithState(generations, new Set([...rendered.trust.trust, ...roster]));
@@ -157,4 +157,4 @@ function otherAuthorities({ rendered }: RenderedCluster, { nodes }: FirstSetting
 }
 
 const endpointChange = (source: RenderedCluster, installed: string) =>
-  hasApi(source.loaded.cluster) ? { installed, desired: endpointOf(source) } : undefined;
+  hasApi(source.config.cluster) ? { installed, desired: endpointOf(source) } : undefined;

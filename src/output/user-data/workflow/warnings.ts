@@ -36,8 +36,8 @@ export function userDataWarnings(
   request: UserDataRequest,
   made: readonly UserData[],
 ): readonly Diagnostic[] {
-  const { loaded, rendered } = source;
-  const { cluster } = loaded;
+  const { config, rendered } = source;
+  const { cluster } = config;
   const { settings, group } = request;
   const ofControlPlane = [
     ...unsupportedSettings(cluster, settings.format, settings.provider),
@@ -45,7 +45,7 @@ export function userDataWarnings(
   ];
   const warnings = [...ofControlPlane];
 
-  if (group) warnings.push(...checkGroupTemplates(cluster, loaded.context, group), ...unsetLabels(cluster, group));
+  if (group) warnings.push(...checkGroupTemplates(cluster, config.context, group), ...unsetLabels(cluster, group));
   else warnings.push(...warnIfUnpublished(source, request.nodes));
   if (request.hasOverrides && !group) warnings.push(...otherEndpoint(source));
   const nodes = allNodes(cluster).filter(({ name }) => request.nodes.has(name));
@@ -57,7 +57,7 @@ export function userDataWarnings(
   // the findings about the control plane's machines do not concern a worker
   const hasControlPlane = nodes.some(({ role }) => role === 'control-plane');
   const relevant = warnings.filter((each) => hasControlPlane || !each.unsafe || !ofControlPlane.includes(each));
-  const judged = [...loaded.warnings, ...rendered.warnings, ...judgeSettings(cluster, relevant, 'warning')];
+  const judged = [...config.warnings, ...rendered.warnings, ...judgeSettings(cluster, relevant, 'warning')];
   rejectFindings(judged, request);
   return judged;
 }
@@ -70,7 +70,7 @@ export function rejectFindings(warnings: readonly Diagnostic[], { clusterOptions
 }
 
 /** `apply` rejects these too; see `servedCertificate`. */
-function untrustedCertificates({ loaded: { cluster }, rendered }: RenderedCluster): readonly Diagnostic[] {
+function untrustedCertificates({ config: { cluster }, rendered }: RenderedCluster): readonly Diagnostic[] {
   const node = cluster.controlPlaneNodes.find(({ apiServer }) => argValue(apiServer.extraArgs, SNI_FLAG));
   const fileSet = rendered.fileSets.find((each) => each.node === node?.name);
   if (!node || !fileSet) return [];
@@ -105,14 +105,14 @@ function bootWarnings(
 }
 
 /** The effects of `--set` and `--profile` are not saved, so the kubeconfigs may not lead to the machines. */
-function otherEndpoint({ space, loaded: { cluster } }: RenderedCluster): readonly Diagnostic[] {
-  const kubeconfig = join(space.dir, 'admin.conf');
+function otherEndpoint({ workspace, config: { cluster } }: RenderedCluster): readonly Diagnostic[] {
+  const kubeconfig = join(workspace.dir, 'admin.conf');
   const saved = serverIn(readStored(kubeconfig)?.text ?? '');
   if (!saved || !hasApi(cluster) || sameEndpoint(saved, apiPlace(cluster))) return [];
 
   const endpoint = formatHostPort(apiPlace(cluster));
-  const message = `${space.show(kubeconfig)} keeps the API endpoint ${formatHostPort(saved)}, but the machines get ${endpoint}`;
-  const update = `put the settings of --set and --profile into ${space.show(space.clusterFile)}, and run \`bootstrap render\``;
+  const message = `${workspace.show(kubeconfig)} keeps the API endpoint ${formatHostPort(saved)}, but the machines get ${endpoint}`;
+  const update = `put the settings of --set and --profile into ${workspace.show(workspace.clusterFile)}, and run \`bootstrap render\``;
   return [warning(message, `${update}; or use \`kubectl --server https://${endpoint}\``)];
 }
 

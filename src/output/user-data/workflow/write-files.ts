@@ -33,11 +33,12 @@ export async function writeUserData(
 ): Promise<readonly Written[]> {
   const { settings, output, folder } = request;
   if (request.dryRun) return planFiles(source, request, all).written;
-  if (source.rendered.markApplied) await recordInstalled(source.space);
+  if (source.rendered.markApplied) await recordInstalled(source.workspace);
   if (output === 'stdout' && !all.some((made) => uploadOf(made, request)))
     return all.map((made) => ({ made, file: TO_STDOUT }));
 
-  if (storesDecryptedKeys(source.space, request) && !hasFiles(folder)) await prepareKeyDirectory(source.space, folder);
+  if (storesDecryptedKeys(source.workspace, request) && !hasFiles(folder))
+    await prepareKeyDirectory(source.workspace, folder);
   const isNew = !existsSync(folder);
   await makeDirectory(folder, 0o700);
   if (isNew) await ignoreWholeFolder(folder);
@@ -64,13 +65,13 @@ const uploadOf = ({ upload }: UserData, { settings: { secrets } }: UserDataReque
   secrets.kind === 'fetch' && !secrets.bucket ? upload : undefined;
 
 /** The files to write, and their paths for the user. */
-function planFiles({ space, loaded }: RenderedCluster, request: UserDataRequest, all: readonly UserData[]) {
+function planFiles({ workspace, config }: RenderedCluster, request: UserDataRequest, all: readonly UserData[]) {
   const { output, folder } = request;
   const files: AtomicFile[] = [];
 
   const add = (name: string, content: Buffer | string): string => {
     files.push({ path: join(folder, name), content, mode: 0o600 });
-    return space.show(join(folder, name));
+    return workspace.show(join(folder, name));
   };
 
   const addDocument = (made: UserData): Pick<Written, 'file' | 'metaData'> => {
@@ -80,7 +81,7 @@ function planFiles({ space, loaded }: RenderedCluster, request: UserDataRequest,
     if (isNoCloudSeed(request)) {
       return {
         file: add(`${node}/user-data`, document.content),
-        metaData: add(`${node}/meta-data`, metaData(instanceId(loaded.cluster.name, node), hostname)),
+        metaData: add(`${node}/meta-data`, metaData(instanceId(config.cluster.name, node), hostname)),
       };
     }
 
@@ -89,7 +90,7 @@ function planFiles({ space, loaded }: RenderedCluster, request: UserDataRequest,
 
   const written = all.map((made): Written => {
     const paths = addDocument(made);
-    const iso = output === 'iso' ? space.show(join(folder, `${made.node}.iso`)) : undefined;
+    const iso = output === 'iso' ? workspace.show(join(folder, `${made.node}.iso`)) : undefined;
     const manual = uploadOf(made, request);
     const upload = manual && add(manual.name, manual.sealed.content);
     return { made, file: paths.file, metaData: paths.metaData, iso, upload };

@@ -13,9 +13,9 @@ export function describeNewCaKeys({ etcd }: Cluster, plans: readonly NodePlan[])
   return nodes.length ? [`spec.pki.extendOnNodes installs the ${keys} on ${listed(nodes, 5)}`] : [];
 }
 
-export const noteNewCaKeys: Task = ({ loaded, changing }) => {
+export const noteNewCaKeys: Task = ({ config, changing }) => {
   const notes = describeNewCaKeys(
-    loaded.cluster,
+    config.cluster,
     changing.map(({ plan }) => plan),
   );
   return notes.length ? { notes } : undefined;

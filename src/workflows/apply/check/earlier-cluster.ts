@@ -22,15 +22,15 @@ const earlierCluster = (evidence: string): Loss => ({
 });
 
 /** False for a first `apply` that is resumed: it has passed these checks, and has recorded its instance. */
-async function createsCluster({ controlPlane, loaded, connections, surveyed }: TaskInput): Promise<boolean> {
-  if (controlPlane?.plan.mode !== 'first-boot' || loaded.cluster.etcd.kind !== 'local') return false;
+async function createsCluster({ controlPlane, config, connections, surveyed }: TaskInput): Promise<boolean> {
+  if (controlPlane?.plan.mode !== 'first-boot' || config.cluster.etcd.kind !== 'local') return false;
   const facts = await recordsOn(connections.controlPlane, surveyed);
   // `reset --keep-data` has left the data, which etcd uses again
   if ([...surveyed.values()].some((each) => each.facts.etcdData.length)) return false;
   return !beganEmpty(instanceIn([...facts.values()]) ?? '');
 }
 
-const lastResetOf = ({ space }: TaskInput) => readLastReset(openPlainStore(space.dir));
+const lastResetOf = ({ workspace }: TaskInput) => readLastReset(openPlainStore(workspace.dir));
 
 /** Machines without data may be those of a lost cluster. Its backups count until the user removes it with `reset`. */
 export const checkForEarlierCluster: Task = async (input) => {
@@ -43,11 +43,11 @@ export const checkForEarlierCluster: Task = async (input) => {
 
   const lastReset = lastResetOf(input);
   const newest = snapshots.findLast((snapshot) => !wasRemoved(snapshot, lastReset));
-  const stop = (loss: Loss) => ({ losses: [loss], warnings: input.space.acceptsLosses ? [loss.what] : [] });
+  const stop = (loss: Loss) => ({ losses: [loss], warnings: input.workspace.acceptsLosses ? [loss.what] : [] });
   if (newest) return stop(earlierCluster(`there are snapshots of an earlier one, such as ${newest.source}`));
 
-  if (!failures.length || !s3Of(input.loaded.cluster)) return undefined;
-  if (!lastReset && existsSync(join(input.space.dir, VERSION_FILE)))
+  if (!failures.length || !s3Of(input.config.cluster)) return undefined;
+  if (!lastReset && existsSync(join(input.workspace.dir, VERSION_FILE)))
     return stop(earlierCluster('this directory has changed an earlier one, whose backups may be in the bucket'));
 
   // earlier releases left no mark, and some providers cannot report one
@@ -68,7 +68,7 @@ export const checkForEarlierCluster: Task = async (input) => {
 export const checkMarkInBucket: Task = (input) => ({
   run: async ({ change }) => {
     if (!change.isBucketUnread || (await markBucket(input)) !== 'exists') return;
-    rejectLosses(input.space, [earlierCluster('an earlier one has uploaded its backups to the bucket')]);
+    rejectLosses(input.workspace, [earlierCluster('an earlier one has uploaded its backups to the bucket')]);
   },
 });
 

@@ -24,8 +24,8 @@ export function readWorkloads(
 }
 
 const checkTags = (isTooLate: boolean) =>
-  defineApiTask(async ({ api, loaded, read, signal, warn }) => {
-    if (!api || !loaded.cluster.images.size) return undefined;
+  defineApiTask(async ({ api, config, read, signal, warn }) => {
+    if (!api || !config.cluster.images.size) return undefined;
 
     const workloads = await readWorkloads(read.desiredObjects()?.objects ?? [], (path) => api.get(path, { signal }));
     const rejections = await findRejections('apply', { workloads });

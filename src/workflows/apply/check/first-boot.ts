@@ -3,9 +3,9 @@ import { BootstrapError } from '../../../util/errors.ts';
 import type { Task } from '../task.ts';
 
 /** Rejects `--node` if the etcd members must start together: a single one would wait for the others until the timeout. */
-export const rejectPartialFirstBoot: Task = ({ loaded, chosen }) => ({
+export const rejectPartialFirstBoot: Task = ({ config, chosen }) => ({
   check: ({ mode, nodes, expired }) => {
-    const all = loaded.cluster.controlPlaneNodes;
+    const all = config.cluster.controlPlaneNodes;
     const areAllChosen = all.every(({ name }) => chosen.has(name));
     if (mode === 'rolling' || areAllChosen || !nodes.some(nodeChanges)) return;
 

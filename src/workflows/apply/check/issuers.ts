@@ -17,9 +17,9 @@ import type { PlanContribution } from '../task.ts';
  * and the issuer may run in this cluster.
  */
 export async function checkOidcIssuers(
-  input: Pick<TaskInput, 'loaded' | 'connections' | 'changing' | 'surveyed' | 'force' | 'signal'>,
+  input: Pick<TaskInput, 'config' | 'connections' | 'changing' | 'surveyed' | 'force' | 'signal'>,
 ): Promise<PlanContribution> {
-  const { loaded, connections, changing, surveyed, force, signal } = input;
+  const { config, connections, changing, surveyed, force, signal } = input;
 
   const changesRunningNode = (node: string): boolean => {
     if (!surveyed.get(node)?.facts.current) return false;
@@ -28,7 +28,7 @@ export async function checkOidcIssuers(
   };
 
   const checks = [...connections.nodeClients].flatMap(([node, client]) =>
-    loaded.cluster.access.oidc.map(async (issuer) => {
+    config.cluster.access.oidc.map(async (issuer) => {
       const why = await findOidcDiscoveryError(client, issuer, signal);
       return { node, issuer, why };
     }),

@@ -13,7 +13,7 @@ import { defineApiTask } from '../task.ts';
 export const rejectChangedNetworks = defineApiTask(async (input) => {
   if (!input.api) return undefined;
 
-  const { networking, loadBalancer } = input.loaded.cluster;
+  const { networking, loadBalancer } = input.config.cluster;
   const network = await readNetwork(input.api, networking);
   // a run that uses only the API cannot install HAProxy, so every node must have it already
   const lacksBalancers = input.access === 'api' && loadBalancer.type === 'local';
@@ -24,7 +24,7 @@ export const rejectChangedNetworks = defineApiTask(async (input) => {
 });
 
 /** Warns of IP ranges that the cluster has not adopted, also if there is nothing to do. */
-export const warnOfCidrMismatch = defineApiTask(async ({ access, api, loaded: { cluster }, warn }) => {
+export const warnOfCidrMismatch = defineApiTask(async ({ access, api, config: { cluster }, warn }) => {
   if (!api) return undefined;
 
   // read-only access has no permission to list ServiceCIDRs

@@ -25,7 +25,7 @@ export async function explainRejection(
   throw error;
 }
 
-export const warnOfNewProtections = defineApiTask(async ({ api, loaded }) => {
-  const warnings = api ? await findNewProtections(api, loaded.cluster) : [];
+export const warnOfNewProtections = defineApiTask(async ({ api, config }) => {
+  const warnings = api ? await findNewProtections(api, config.cluster) : [];
   return warnings.length ? { warnings } : undefined;
 });

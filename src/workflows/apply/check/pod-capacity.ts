@@ -122,10 +122,10 @@ function rejection(rows: readonly string[], overfullNode: string | undefined, ev
  * announces that they stop.
  */
 export const rejectLossOfPods: Task = async (input) => {
-  const { changing, loaded, read, force, signal } = input;
+  const { changing, config, read, force, signal } = input;
   const warnings = [...warnOfStricterTopology(input)];
   const due = changing.filter((each) => mayLoseCapacity(each) || losesSysctls(each));
-  if (!due.length || !loaded.cluster.controlPlaneNodes.length) return warnings.length ? { warnings } : undefined;
+  if (!due.length || !config.cluster.controlPlaneNodes.length) return warnings.length ? { warnings } : undefined;
 
   const api = await read.anyApi();
   const results = await mapConcurrent(due, async (each) => ({

@@ -12,8 +12,8 @@ import type { Task } from '../task.ts';
 
 /** Rejects new or changed static pods that the API server finds invalid. It knows more rules than those of rendering. */
 export const rejectInvalidPods: Task = async (input) => {
-  const { loaded, read, force, signal } = input;
-  const { cluster, context } = loaded;
+  const { config, read, force, signal } = input;
+  const { cluster, context } = config;
   // commands that keep the settings, such as a recovery, must not fail because of them
   const keepsPods = context.keepsSettings || context.keepsPods || context.onlyCertificates;
   if (keepsPods || !cluster.controlPlaneNodes.length) return undefined;
@@ -34,9 +34,9 @@ export const rejectInvalidPods: Task = async (input) => {
 };
 
 /** The manifests of the user's pods and of patched pods that start or restart. */
-function changedFiles({ changing, loaded }: TaskInput): readonly JsonMap[] {
+function changedFiles({ changing, config }: TaskInput): readonly JsonMap[] {
   return changing.flatMap(({ node: { name, fileSet }, plan }) => {
-    const patches = loaded.cluster.controlPlaneNodes.find((node) => node.name === name)?.patches ?? [];
+    const patches = config.cluster.controlPlaneNodes.find((node) => node.name === name)?.patches ?? [];
     const isFromUser = (pod: string) =>
       !OWN_PODS.some((own) => own === pod) || patches.some(({ target }) => target === pod);
     const pods = startingPods(plan).filter(isFromUser);

@@ -13,7 +13,7 @@ import type { PlannedTask, Task } from '../task.ts';
  * @param asks false if questions are only warnings
  */
 export async function preflightTask(input: TaskInput, isAdvice: boolean, asks = true): Promise<PlannedTask> {
-  const { loaded, machines, newMachines, connections, signal } = input;
+  const { config, machines, newMachines, connections, signal } = input;
   const machinesToCheck = machines.filter(({ name }) => newMachines.has(name));
 
   // the new machines test their connections only to these nodes, so that an unreachable node does not prevent them from joining
@@ -24,7 +24,7 @@ export async function preflightTask(input: TaskInput, isAdvice: boolean, asks = 
     if (isChange(opening)) closed.add(machine.name);
   const peers = connected.filter(({ name }) => !closed.has(name));
 
-  const problems = await runPreflight(loaded.cluster, machinesToCheck, signal, peers);
+  const problems = await runPreflight(config.cluster, machinesToCheck, signal, peers);
   const failed = problems.filter(
     ({ severity, isQuestion }) => severity === 'error' && !isAdvice && (asks || !isQuestion),
   );
@@ -38,7 +38,7 @@ export async function preflightTask(input: TaskInput, isAdvice: boolean, asks = 
 export const runPreflightChecks: Task = (input) => preflightTask(input, input.force === true);
 
 /** Warns if a running node gets registry mirrors that containerd would ignore, because `apply` does not configure containerd there. */
-export const checkMirrors: Task = async ({ loaded: { cluster }, changing, newMachines, signal }) => {
+export const checkMirrors: Task = async ({ config: { cluster }, changing, newMachines, signal }) => {
   const machines = changing
     .filter(({ plan }) => plan.changes.some(({ path, after }) => after && isWithin(path, REGISTRY_HOSTS)))
     .map(({ node }) => node)

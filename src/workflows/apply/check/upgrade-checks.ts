@@ -22,7 +22,7 @@ export function createUpgradeCheck(finalVersion?: Cluster['version']): Task {
     const isDown = input.controlPlane !== undefined && input.controlPlane.plan.mode !== 'rolling';
     if (isDown) return undefined;
 
-    const { cluster } = input.loaded;
+    const { cluster } = input.config;
     const hasMoreSteps = finalVersion !== undefined && finalVersion.minor > cluster.version.minor;
     const target = hasMoreSteps ? { ...cluster, version: finalVersion } : cluster;
     const machines = input.machines.filter(({ name }) => !input.newMachines.has(name));
@@ -40,7 +40,7 @@ type Inspect = () => ReturnType<typeof inspectAll>;
 
 /** @returns undefined unless this step raises the version */
 async function readNotes(input: TaskInput, { minor, patch }: Cluster['version'], inspect: Inspect) {
-  const { space, loaded, rendered, controlPlane, workers, api } = input;
+  const { workspace, config, rendered, controlPlane, workers, api } = input;
   const span = findUpgradeSpan(controlPlane?.change.controlPlane ?? []);
   if (!span || !controlPlane) return undefined;
 
@@ -51,7 +51,7 @@ async function readNotes(input: TaskInput, { minor, patch }: Cluster['version'],
   });
   return listUpgradeNotes(
     { from: span.from, to: { major: 1, minor, patch } },
-    { space, cluster: loaded.cluster, fileSets: rendered.fileSets },
+    { workspace, cluster: config.cluster, fileSets: rendered.fileSets },
     { api, inspect: inspectMachines },
   );
 }

@@ -8,7 +8,7 @@ import { describeNotes, type NodeSetup, selectNotes, type UpgradeSpan } from '..
 import { isMap } from '../../../util/json.ts';
 
 interface UpgradedCluster {
-  readonly space: Workspace;
+  readonly workspace: Workspace;
   readonly cluster: Cluster;
   /** The desired files of all nodes. */
   readonly fileSets: readonly NodeFiles[];
@@ -20,13 +20,14 @@ interface UpgradedCluster {
  */
 export async function listUpgradeNotes(
   span: UpgradeSpan | undefined,
-  { space, cluster, fileSets }: UpgradedCluster,
+  { workspace, cluster, fileSets }: UpgradedCluster,
   running: Parameters<typeof readEvidence>[1] = { api: undefined },
 ): Promise<ReturnType<typeof describeNotes>> {
   if (!span) return describeNotes([]);
 
   const setups = new Map<string, NodeSetup>(fileSets.map((fileSet) => [fileSet.node, runningWith(fileSet)]));
-  for (const worker of await poolWorkers(space, cluster)) setups.set(`the pool ${worker.group}`, setupOfPool(worker));
+  for (const worker of await poolWorkers(workspace, cluster))
+    setups.set(`the pool ${worker.group}`, setupOfPool(worker));
 
   const selected = selectNotes(span, setups);
   const kinds = selected.flatMap(({ evidence }) => evidence ?? []);

@@ -58,7 +58,7 @@ async function createObjectsOnceApiIsReady(
   context: ApiTaskContext,
   stopWaiting: AbortSignal,
 ): Promise<void> {
-  const { connections, loaded } = input;
+  const { connections, config } = input;
   const clients = [...connections.nodeClients.values()];
   const signal = AbortSignal.any([context.signal, stopWaiting]);
   const until = (what: string, works: () => Promise<boolean>) =>
@@ -76,7 +76,7 @@ async function createObjectsOnceApiIsReady(
 
   await runTask(applyKubeVipObjects);
   // flannel exits if it cannot connect to the endpoint
-  const { endpoint } = loaded.cluster;
+  const { endpoint } = config.cluster;
   if (endpoint) await until('the endpoint', () => canReachEndpoint(clients, endpoint));
 
   await runTask(applyApiObjects);

@@ -20,7 +20,7 @@ import type { Task } from '../task.ts';
  */
 export const updateProviderIds: Task = async (input) => {
   const { api, machines, surveyed, connections, signal } = input;
-  const { cluster } = input.loaded;
+  const { cluster } = input.config;
   const usesProviderIds = cluster.hasCloudProvider || machines.some(({ node }) => node.providerID);
   if (!cluster.controlPlaneNodes.length || !usesProviderIds) return undefined;
 

@@ -29,14 +29,14 @@ import { observeReplacement, otherVoter, outdatedPods, unhealthyComponents } fro
 /** Warns of control-plane nodes that are down. With SSH, the plan reports them instead. */
 export const warnOfDownNodes = defineApiTask(async (input) => {
   if (input.access !== 'api') return undefined;
-  const { controlPlaneNodes, etcd } = input.loaded.cluster;
+  const { controlPlaneNodes, etcd } = input.config.cluster;
   const objects = await listNodes(input.api, { signal: input.signal }).catch(ignoreProbeError);
   if (!objects) return undefined;
 
   // a missing Node counts as down, because a cloud controller deletes the Node of a lost machine. In a new cluster or during a
   // replacement, it may just not have registered yet
   const isNewCluster = !(await readApiRecord(input.api)).generations.length;
-  const replacement = await readOpenReplacement(input.api, openPkiStore(input.space.dir));
+  const replacement = await readOpenReplacement(input.api, openPkiStore(input.workspace.dir));
 
   for (const { name } of controlPlaneNodes) {
     const object = objects.find((each) => nameOf(each) === name.toLowerCase());
@@ -53,12 +53,12 @@ export const warnOfDownNodes = defineApiTask(async (input) => {
 
 /** What `apply --objects` needs to finish a replacement; undefined if there is none. */
 async function findReplacement(input: ApiTaskInput) {
-  const { cluster, context } = input.loaded;
+  const { cluster, context } = input.config;
   const { identities } = input.rendered;
   const node = cluster.controlPlaneNodes.find(({ name }) => name === identities.replacement?.node)?.name;
   if (input.access !== 'api' || node === undefined || cluster.etcd.kind !== 'local') return undefined;
 
-  const store = openPkiStore(input.space.dir);
+  const store = openPkiStore(input.workspace.dir);
   if (!(await readOpenReplacement(input.api, store))) return undefined;
 
   const { fileSets } = renderCluster(cluster, identities, context);
@@ -160,14 +160,14 @@ export const failIfNotReplaced = defineApiTask(({ rendered }) => {
 /** Deletes the record of a replacement that another copy of the directory has finished. */
 export const forgetFinishedReplacement = defineApiTask(async (input) => {
   if (input.access !== 'api' || !input.rendered.identities.replacement) return undefined;
-  const store = openPkiStore(input.space.dir);
+  const store = openPkiStore(input.workspace.dir);
   if (await readOpenReplacement(input.api, store)) return undefined;
 
   return { when: alwaysRun, run: () => store.remove([REPLACEMENT]) };
 });
 
 /** With SSH, the rollout adds the member. The replacement is over once etcd has all its members, whichever machines they run on. */
-export const finishReplacementOverSsh: Task = async ({ space, loaded, rendered, connections, read, signal }) => {
+export const finishReplacementOverSsh: Task = async ({ workspace, config, rendered, connections, read, signal }) => {
   // a restored directory lacks the record of the replacement, but its list of generations still contains the ID
   const id = lastReplacementId(rendered.trust.generations);
   const isOpen = id !== undefined && id !== (await read.annotation('finished-replacement'));
@@ -175,9 +175,9 @@ export const finishReplacementOverSsh: Task = async ({ space, loaded, rendered, 
 
   const run = async () => {
     const { etcd, readyApis } = await connections.observer.cluster();
-    const hasAllMembers = loaded.cluster.controlPlaneNodes.every(({ name }) => etcd.healthy.has(name));
+    const hasAllMembers = config.cluster.controlPlaneNodes.every(({ name }) => etcd.healthy.has(name));
     if (!readyApis.size || !hasAllMembers) return;
-    await endReplacement(await readyApi(connections), openPkiStore(space.dir), retryFor(scaled(60), signal));
+    await endReplacement(await readyApi(connections), openPkiStore(workspace.dir), retryFor(scaled(60), signal));
   };
   return { when: alwaysRun, run };
 };

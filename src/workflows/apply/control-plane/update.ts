@@ -47,13 +47,13 @@ export const FILES_ONLY_ROLLOUT_OPTIONS: Partial<RolloutRequest> = { keepsMember
 
 export const updateControlPlaneFiles = createControlPlaneTask(FILES_ONLY_ROLLOUT_OPTIONS);
 
-export const isControlPlaneSelected = ({ loaded, chosen }: NodePlanningInput): boolean =>
-  loaded.cluster.controlPlaneNodes.some(({ name }) => chosen.has(name));
+export const isControlPlaneSelected = ({ config, chosen }: NodePlanningInput): boolean =>
+  config.cluster.controlPlaneNodes.some(({ name }) => chosen.has(name));
 
 async function buildRolloutRequest(input: NodePlanningInput): Promise<RolloutRequest> {
-  const { loaded, chosen, rendered, connections, state, generations } = input;
+  const { config, chosen, rendered, connections, state, generations } = input;
   const { controlPlane, workers, nodeClients } = connections;
-  const { cluster } = loaded;
+  const { cluster } = config;
   const retired = rendered.identities.encryption?.retired ?? new Set<Provider>();
 
   return {
@@ -61,7 +61,7 @@ async function buildRolloutRequest(input: NodePlanningInput): Promise<RolloutReq
     controlPlane,
     nodes: cluster.controlPlaneNodes.map(({ name }) => name),
     hasOwnEtcd: cluster.etcd.kind === 'local',
-    trust: readClusterTrust(openPlainStore(input.space.dir)),
+    trust: readClusterTrust(openPlainStore(input.workspace.dir)),
     chosen,
     replaced: rendered.identities.replacement?.node,
     now: Date.now,

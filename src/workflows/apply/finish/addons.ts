@@ -30,10 +30,10 @@ import { alwaysRun, defineApiTask } from '../task.ts';
  * The files and charts to apply.
  * @throws BootstrapError if one cannot be used
  */
-export async function loadDesiredAddons(loaded: OwnAddons, builtin: readonly ClusterObject[]) {
-  rejectLocked(loaded);
-  const files = loaded.addons() ?? [];
-  const charts = await loaded.renderCharts();
+export async function loadDesiredAddons(config: OwnAddons, builtin: readonly ClusterObject[]) {
+  rejectLocked(config);
+  const files = config.addons() ?? [];
+  const charts = await config.renderCharts();
   rejectSharedObjects(files, charts, builtin);
   return { files, charts };
 }
@@ -48,19 +48,19 @@ export async function compareAddons(input: ApiTaskInput): Promise<AddonsComparis
   const builtin = input.read.desiredObjects()?.objects;
   if (!builtin || input.access === 'read-only') return undefined;
 
-  const { api, loaded } = input;
+  const { api, config } = input;
   const warned = new Set<string>();
   const warnOnce: DesiredAddons['warn'] = (what, hint) => {
     if (!warned.has(what)) input.warn(what, hint);
     warned.add(what);
   };
-  const desired = { ...(await loadDesiredAddons(loaded, builtin)), prunes: loaded.prunes, warn: warnOnce };
+  const desired = { ...(await loadDesiredAddons(config, builtin)), prunes: config.prunes, warn: warnOnce };
 
   const ofValues = desired.charts.flatMap(({ warnings }) => warnings);
   for (const diagnostic of [...addonWarnings(desired.files), ...ofValues]) warnOnce(describeDiagnostic(diagnostic));
   const addonObjects = [...desired.files, ...desired.charts].flatMap((each) => each.objects);
   const objects = [...builtin, ...addonObjects];
-  for (const { message, hint } of policiesWithoutEffect(loaded.cluster, objects)) warnOnce(message, hint);
+  for (const { message, hint } of policiesWithoutEffect(config.cluster, objects)) warnOnce(message, hint);
 
   const unchecked = desired.charts.filter(({ lacksHelm }) => lacksHelm).map(({ release }) => release);
   if (unchecked.length)
@@ -90,8 +90,8 @@ function checkChartsOffline(desired: DesiredAddons, { isNewCluster }: { isNewClu
 export const installAddons = defineApiTask(async (input) => {
   if (input.access === 'read-only') {
     const builtin = input.read.desiredObjects()?.objects ?? [];
-    rejectSharedObjects(input.loaded.addons(), [], builtin);
-    return { objects: await planAddonsAsReader(input.api, input.loaded, builtin, input) };
+    rejectSharedObjects(input.config.addons(), [], builtin);
+    return { objects: await planAddonsAsReader(input.api, input.config, builtin, input) };
   }
 
   const planned = await input.read.addons();

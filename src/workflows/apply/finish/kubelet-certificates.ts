@@ -77,7 +77,7 @@ export async function listPendingKubeletCsrs(
 
 /** Approves the serving certificates that kubelets request, without showing them in the plan. */
 export function approveKubeletCsrs(input: ApiTaskInput): PlannedTask<ApiTaskContext> | undefined {
-  const { cluster } = input.loaded;
+  const { cluster } = input.config;
   if (input.access === 'read-only') return undefined;
   if (input.access === 'ssh' && !input.connections.controlPlane.length) return undefined;
 
@@ -95,8 +95,8 @@ export function approveKubeletCsrs(input: ApiTaskInput): PlannedTask<ApiTaskCont
 export const showAndApproveKubeletCsrs = defineApiTask(async (input) => {
   if (input.access === 'read-only') return undefined;
 
-  const { api, loaded, rendered } = input;
-  const requests = api ? await listPendingKubeletCsrs(api, loaded.cluster, rendered.identities) : [];
+  const { api, config, rendered } = input;
+  const requests = api ? await listPendingKubeletCsrs(api, config.cluster, rendered.identities) : [];
   const objects = requests.filter(({ problem }) => problem === undefined).map(approvalOf);
   return { ...approveKubeletCsrs(input), objects };
 });
@@ -109,11 +109,11 @@ const approvalOf = (request: KubeletRequest): ObjectChange => ({
   isApproval: true,
 });
 
-async function approveValidCsrs({ run, results }: ApiTaskContext, { loaded, rendered }: ApiTaskInput, api: ApiClient) {
+async function approveValidCsrs({ run, results }: ApiTaskContext, { config, rendered }: ApiTaskInput, api: ApiClient) {
   const approved = await approveRequests(
     run,
     api,
-    await listPendingKubeletCsrs(api, loaded.cluster, rendered.identities),
+    await listPendingKubeletCsrs(api, config.cluster, rendered.identities),
   );
   results.objects.push(...approved.map(requestName));
   results.approved.push(...approved.map(({ node }) => node));

@@ -23,8 +23,8 @@ const hasLabelsOrTaints = ({ labels, taints }: Marks): boolean => Object.keys(la
 
 /** The desired labels and taints ("marks") of the chosen nodes, and the Node objects at the time of the plan. */
 export async function planLabelsAndTaints(input: ApiTaskInput) {
-  const { loaded, workers = [] } = input;
-  const { cluster } = loaded;
+  const { config, workers = [] } = input;
+  const { cluster } = config;
   const isChosen = (name: string) =>
     cluster.controlPlaneNodes.length > 0 && (input.access === 'api' || input.chosen.has(name));
   const chosenWorkers = cluster.workers.filter(({ name }) => isChosen(name));

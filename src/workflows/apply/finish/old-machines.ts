@@ -25,21 +25,21 @@ export const isControlPlaneNode = (object: Node | undefined): boolean =>
   CONTROL_PLANE_LABEL in (object?.metadata?.labels ?? {});
 
 /** The members that this run removes, without those whose machine gets a new member. */
-export function removedMembers({ controlPlane, loaded }: TaskInput): readonly EtcdMemberView[] {
+export function removedMembers({ controlPlane, config }: TaskInput): readonly EtcdMemberView[] {
   const { dead = [], leaving = [], joining = [] } = controlPlane?.members ?? {};
   const isRebuilt = (member: EtcdMemberView) =>
     joining.some(
       ({ replaces, peerUrls }) => replaces === member && peerUrls.some((url) => member.peerUrls.includes(url)),
     );
-  return loaded.cluster.controlPlaneNodes.length ? [...dead.filter((member) => !isRebuilt(member)), ...leaving] : [];
+  return config.cluster.controlPlaneNodes.length ? [...dead.filter((member) => !isRebuilt(member)), ...leaving] : [];
 }
 
 /** If the settings of a removed node are no longer known, it is reached like the first node, at its old address. */
-function machineAt({ removed, loaded }: Input, name: string, host: string | undefined): ClusterNode | undefined {
+function machineAt({ removed, config }: Input, name: string, host: string | undefined): ClusterNode | undefined {
   const known = removed.find(
     (node) => node.name.toLowerCase() === name.toLowerCase() || node.addresses.includes(host ?? ''),
   );
-  const [first] = loaded.cluster.controlPlaneNodes;
+  const [first] = config.cluster.controlPlaneNodes;
   if (known || !first || !host) return known;
   return { ...first, name, addresses: [host], transport: 'ssh', ssh: { ...first.ssh, host } };
 }
@@ -65,16 +65,16 @@ export function listOldMachines(input: Input, objects: readonly (Node | undefine
 /** @param work gets no agent if the machine is unreachable */
 export function withOldMachine<T>(
   run: Run,
-  { space, loaded }: TaskInput,
+  { workspace, config }: TaskInput,
   machine: ClusterNode,
   work: (agent: NodeAgent | undefined) => Promise<T>,
 ): Promise<T> {
   const { name } = machine;
   // it is not in the cluster file, so the connection uses a copy of the cluster that contains only this node
-  const cluster = { ...loaded.cluster, controlPlaneNodes: [], workers: [machine] };
+  const cluster = { ...config.cluster, controlPlaneNodes: [], workers: [machine] };
   return withTransports(run, { cluster, machines: new Set([name]), needed: new Set() }, (transports, unreachable) => {
     const transport = unreachable.has(name) ? undefined : transports.get(name);
-    return work(transport && openAgent(transport, { packageDir: space.packageDir, signal: run.signal }));
+    return work(transport && openAgent(transport, { packageDir: workspace.packageDir, signal: run.signal }));
   });
 }
 
@@ -87,7 +87,7 @@ export function stopOldMachine(run: Run, input: TaskInput, machine: ClusterNode)
   return withOldMachine(run, input, machine, async (agent) => {
     if (!agent || !(await isStillThatMachine(agent, input, machine))) return false;
 
-    const address = virtualAddress(input.loaded.cluster);
+    const address = virtualAddress(input.config.cluster);
     const stop = () => withoutGates('reset').use(agent).leave(address);
     await withNodeLocks([{ agent }], run.who, stop).catch((error: unknown) => {
       if (run.signal.aborted || !(error instanceof BootstrapError)) throw error;
@@ -108,7 +108,7 @@ export function stopOldMachine(run: Run, input: TaskInput, machine: ClusterNode)
 export const createAddressReleaseTask =
   (removed: Input['removed']): Task =>
   (input) => {
-    const { loadBalancer, endpoint, controlPlaneNodes } = input.loaded.cluster;
+    const { loadBalancer, endpoint, controlPlaneNodes } = input.config.cluster;
     const { leaving = [], joining = [] } = input.controlPlane?.members ?? {};
     const hasSuccessor = controlPlaneNodes.length > joining.length;
     if (loadBalancer.type !== 'haproxy-keepalived' || !endpoint || !leaving.length || !hasSuccessor) return undefined;
@@ -129,12 +129,12 @@ export const createAddressReleaseTask =
 export const releaseApiAddress = createAddressReleaseTask([]);
 
 /** Its address may now belong to a node of this cluster, or of another cluster with the same node names. */
-async function isStillThatMachine(agent: NodeAgent, { loaded, rendered }: TaskInput, { name }: ClusterNode) {
+async function isStillThatMachine(agent: NodeAgent, { config, rendered }: TaskInput, { name }: ClusterNode) {
   const files = await agent.read([KUBELET_DROP_IN]).catch(unlessRejected);
   const flags = flagsInDropIn(files?.get(KUBELET_DROP_IN));
   if (flags?.get('hostname-override')?.at(-1)?.toLowerCase() !== name.toLowerCase()) return false;
 
-  const inUse = allNodes(loaded.cluster).flatMap(({ addresses }) => addresses);
+  const inUse = allNodes(config.cluster).flatMap(({ addresses }) => addresses);
   const own = flags.get('node-ip')?.at(-1)?.split(',') ?? [];
   if (own.some((address) => inUse.includes(address))) return false;
 

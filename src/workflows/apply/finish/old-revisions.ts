@@ -14,13 +14,13 @@ export const deleteRevisionsWithOldKeys: Task = (input) => planRevisionDeletion(
 
 /** @param skip called for each worker on which the deletion fails; without it, the task fails */
 export function planRevisionDeletion(
-  { loaded, rendered, surveyed, changing, connections }: TaskInput,
+  { config, rendered, surveyed, changing, connections }: TaskInput,
   skip?: SkipNode,
 ): PlannedTask | undefined {
   const updated = new Set(changing.map(({ node }) => node.name));
   // a rotation changes no other files, so the node keeps its timer, whatever the cluster file says
   const keepsCaKeys = (name: string) =>
-    loaded.cluster.pki.extendOnNodes !== undefined ||
+    config.cluster.pki.extendOnNodes !== undefined ||
     connections.controlPlane.some((node) => node.name === name && fileAt(node.fileSet, EXTENSION_TIMER));
   const revisionsByNode = new Map<string, readonly number[]>();
   for (const [name, { facts, contents }] of surveyed) {

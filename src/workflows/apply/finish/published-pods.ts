@@ -13,12 +13,12 @@ export const renewPodServerCertificate: Task = (input) => planStaticPodPublishin
 
 /** Like `publishStaticPods`, but fails if the folder of `bootstrap serve` does not exist, instead of creating it. */
 export const publishPodsToExistingDir: Task = (input) => {
-  const { space, loaded } = input;
+  const { workspace, config } = input;
   const root = serveFolder(input);
-  if (!loaded.cluster.serve || existsSync(root)) return planStaticPodPublishing(input, input.chosen);
+  if (!config.cluster.serve || existsSync(root)) return planStaticPodPublishing(input, input.chosen);
 
   const hint = 'mount the directory from which `bootstrap serve` serves static pods there';
-  throw new BootstrapError('refused', `--frozen: ${space.show(root)} does not exist`, { hint });
+  throw new BootstrapError('refused', `--frozen: ${workspace.show(root)} does not exist`, { hint });
 };
 
 /** @param chosen nodes whose pods may change */

@@ -48,8 +48,8 @@ interface NodeRemovalOptions {
 export const createNodeRemovalTask =
   (removal: NodeRemovalOptions): Task =>
   async (input) => {
-    const { api, loaded, chosen, rendered } = input;
-    const areAllChosen = allNodes(loaded.cluster).every(({ name }) => chosen.has(name));
+    const { api, config, chosen, rendered } = input;
+    const areAllChosen = allNodes(config.cluster).every(({ name }) => chosen.has(name));
     const names = api && areAllChosen ? await listRemovedNodes(api, rendered.former) : [];
     if (!names.length && !removedMembers(input).length) return undefined;
 
@@ -123,7 +123,7 @@ async function removeNodes(
   const stopped = new Set<string>();
   for (const machine of listOldMachines(input, objects)) {
     if (await stopOldMachine(run, input, machine)) stopped.add(machine.name);
-    else run.warn(...stillRunningWarning(machine, input.loaded.cluster));
+    else run.warn(...stillRunningWarning(machine, input.config.cluster));
   }
 
   for (const [i, node] of nodes.entries()) {

@@ -47,7 +47,7 @@ export async function scheduleNetworkReset({ signal }: Run, connections: Connect
   await annotateRecord(api, 'restored', 'pending', retryFor(scaled(30), signal));
 }
 
-type NetworkInput = Pick<ConnectedCluster, 'loaded' | 'rendered' | 'connections'>;
+type NetworkInput = Pick<ConnectedCluster, 'config' | 'rendered' | 'connections'>;
 
 /** Cilium's agents follow the restored objects, and a restart could give all of them an untested configuration. */
 const restartedByRestore = (cluster: Cluster): readonly OwnWorkload[] =>
@@ -60,7 +60,7 @@ const restartedByRestore = (cluster: Cluster): readonly OwnWorkload[] =>
  */
 export async function resetNetwork(
   run: Run,
-  { loaded: { cluster }, rendered, connections }: NetworkInput,
+  { config: { cluster }, rendered, connections }: NetworkInput,
   permit: Permit,
   workloads = restartedByRestore(cluster),
 ) {
@@ -220,7 +220,7 @@ async function rejectUnregistered(api: ApiClient, { controlPlane, workers, signa
  * @throws BootstrapError `failed` if a node has not registered, or if pods cannot use the restored cluster. The latter is only a
  *   warning while a machine is unreachable
  */
-export async function verifyNetwork(run: Run, { loaded: { cluster }, connections }: NetworkInput): Promise<void> {
+export async function verifyNetwork(run: Run, { config: { cluster }, connections }: NetworkInput): Promise<void> {
   const api = await readyApi(connections);
   await rejectUnregistered(api, connections);
   if (await lacksNetwork(api, cluster)) return;
@@ -248,8 +248,8 @@ export const RESETTING = 'restarting kube-proxy, CoreDNS and the pod network';
 export const VERIFYING = 'checking that pods can use the cluster';
 
 /** Whether this run resets the network after a restore. */
-export async function isRestored({ loaded, chosen, read }: TaskInput): Promise<boolean> {
-  const areAllChosen = allNodes(loaded.cluster).every(({ name }) => chosen.has(name));
+export async function isRestored({ config, chosen, read }: TaskInput): Promise<boolean> {
+  const areAllChosen = allNodes(config.cluster).every(({ name }) => chosen.has(name));
   return areAllChosen && (await read.annotation('restored')) !== '';
 }
 
@@ -257,7 +257,7 @@ export async function isRestored({ loaded, chosen, read }: TaskInput): Promise<b
 export const resetRestoredNetwork: Task = async (input) => {
   if (!(await isRestored(input))) return undefined;
 
-  const restarts = restartedByRestore(input.loaded.cluster).map(({ workload }) => workload);
+  const restarts = restartedByRestore(input.config.cluster).map(({ workload }) => workload);
   const what = 'the network of the nodes is reset to the restored objects';
   const part = {
     label: 'restored',

@@ -24,8 +24,8 @@ const OBJECT = `ConfigMap kube-system/${AUTHENTICATION}`;
  * are updated, because an API server with such a CA adds it again.
  */
 export const removeRetiredCas = defineApiTask(async (input) => {
-  const { cluster } = input.loaded;
-  const trust = readClusterTrust(openPlainStore(input.space.dir));
+  const { cluster } = input.config;
+  const trust = readClusterTrust(openPlainStore(input.workspace.dir));
   // a read-only user may not read the ConfigMap
   const isHidden = input.access === 'read-only' && input.isReader;
   if (isHidden || !hasRotated(trust) || !input.read.desiredObjects()) return undefined;

@@ -25,11 +25,11 @@ const MAX_SECRET_BYTES = 1024 * 1024;
 const MAX_UNPACKED_BYTES = 64 * MAX_SECRET_BYTES;
 
 /** Stores the user's files of the cluster directory in the API, from which `init --from-cluster` restores them. */
-export const storeDirectoryInSecret: Task = ({ space, loaded: { cluster }, connections }) => {
+export const storeDirectoryInSecret: Task = ({ workspace, config: { cluster }, connections }) => {
   if (!cluster.controlPlaneNodes.length) return undefined;
 
   const run = async () => {
-    const files = ownFiles(space, cluster, MAX_SECRET_BYTES);
+    const files = ownFiles(workspace, cluster, MAX_SECRET_BYTES);
     const all = gzipSync(await packFiles(files));
     // if they do not fit, only the first one is stored: the cluster file
     const packed = all.length < MAX_SECRET_BYTES ? all : gzipSync(await packFiles(files.slice(0, 1)));

@@ -36,13 +36,13 @@ import { createNodeTests } from '../verify/tests.ts';
  */
 export async function upgradePackages(
   context: TaskContext,
-  { connections: givenConnections, controlPlane, loaded, force = false }: TaskInput,
+  { connections: givenConnections, controlPlane, config, force = false }: TaskInput,
   changes: readonly PackageChange[],
 ): Promise<void> {
   const { run, times } = context;
   const fleet = {
     controlPlane: givenConnections.controlPlane,
-    nodes: loaded.cluster.controlPlaneNodes.map(({ name }) => name),
+    nodes: config.cluster.controlPlaneNodes.map(({ name }) => name),
   };
   // the plan's control-plane nodes are preferred, because their files have the flags that their etcd members were started with
   const connections = { ...givenConnections, ...(controlPlane && { controlPlane: controlPlane.controlPlane }) };

@@ -33,7 +33,7 @@ function waitingAmong(input: ApiTaskInput, objects: readonly (Node | undefined)[
   const waiting = objects.flatMap((each) =>
     each && lacksUpkeep(each) && !hasStoppedReporting(each) ? nameOf(each) : [],
   );
-  const names = input.loaded.cluster.controlPlaneNodes.map(({ name }) => name);
+  const names = input.config.cluster.controlPlaneNodes.map(({ name }) => name);
   return names.filter(
     (name) => waiting.includes(name.toLowerCase()) && (input.access !== 'ssh' || input.chosen.has(name)),
   );
@@ -67,8 +67,8 @@ export const sendUpkeep = defineApiTask(async (input) => {
 });
 
 async function sendFiles(context: ApiTaskContext, input: ApiTaskInput, direct: ApiClient): Promise<void> {
-  const { space, loaded, rendered, signal } = input;
-  const { cluster } = loaded;
+  const { workspace, config, rendered, signal } = input;
+  const { cluster } = config;
   // a load balancer may already lead to the API server of a node that has only just registered
   const reading = retryingApi(direct, retryFor(scaled(60), signal));
   const objects = await Promise.all(cluster.controlPlaneNodes.map(({ name }) => readNode(reading, name, { signal })));
@@ -86,7 +86,7 @@ async function sendFiles(context: ApiTaskContext, input: ApiTaskInput, direct: A
   }
 
   const { upkeepAnnotations } = await import('../../../output/user-data/upkeep-script.ts');
-  const { fileSets } = renderCluster(cluster, rendered.identities, loaded.context);
+  const { fileSets } = renderCluster(cluster, rendered.identities, config.context);
   const uploads = await prepareUploads(context.run, input, instance);
   const common = { BY: thisUser(), GENERATIONS: generationsText(rendered.trust.generations) };
 
@@ -98,7 +98,7 @@ async function sendFiles(context: ApiTaskContext, input: ApiTaskInput, direct: A
 
     const { settings, files = [] } = uploads?.(name) ?? {};
     const extras = { settings: { ...common, ...settings }, files };
-    const annotations = await upkeepAnnotations(space.packageDir, fileSet, bootId, extras);
+    const annotations = await upkeepAnnotations(workspace.packageDir, fileSet, bootId, extras);
     await patchNode(context, api, name, { annotations: { ...annotations, [ERROR]: null } });
     sentTo.set(name, bootId);
   };

@@ -13,8 +13,8 @@ import { alwaysRun, defineApiTask } from '../task.ts';
 
 /** Deletes the uploads of `user-data` whose machines have joined, or whose URLs have expired. Their keys are in the user-data. */
 export const deleteUsedUploads = defineApiTask((input) => {
-  const { api, space, loaded, rendered } = input;
-  const { s3 } = loaded.cluster.userData.common;
+  const { api, workspace, config, rendered } = input;
+  const { s3 } = config.cluster.userData.common;
   if (!s3 || !api) return undefined;
 
   const isRecent = (time: number) => Date.now() - time < URL_LIFETIME_MS;
@@ -24,10 +24,10 @@ export const deleteUsedUploads = defineApiTask((input) => {
       const nodes = await listNodes(retryingApi(api, retryFor(scaled(60), signal)));
       const created = new Map(nodes.map((node) => [nameOf(node), Date.parse(node.metadata?.creationTimestamp ?? '')]));
       const createdAt = (node: string) => created.get(node.toLowerCase()) ?? 0;
-      mayHaveUploads = allNodes(loaded.cluster).some(({ name }) => isRecent(createdAt(name)));
+      mayHaveUploads = allNodes(config.cluster).some(({ name }) => isRecent(createdAt(name)));
 
       // the kubelet of the old machine can register the Node again
-      const replaced = readReplacement(openPlainStore(space.dir))?.node;
+      const replaced = readReplacement(openPlainStore(workspace.dir))?.node;
       const uploads = openUploads(s3, rendered, signal);
       for (const { node, key, modified } of await uploads.list()) {
         const hasJoined = node !== replaced && createdAt(node) > modified;

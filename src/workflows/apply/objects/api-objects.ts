@@ -28,9 +28,9 @@ import type { ApiTaskInput } from '../input.ts';
 import { alwaysRun, defineApiTask, type PlannedTask, type Task } from '../task.ts';
 import { schedulePodNetworkCheck } from '../verify/pod-network.ts';
 
-export function buildDesiredObjects({ access, controlPlane, loaded, rendered }: ApiTaskInput) {
+export function buildDesiredObjects({ access, controlPlane, config, rendered }: ApiTaskInput) {
   if (access === 'ssh' && !controlPlane) return undefined;
-  return objectsOf(loaded, rendered);
+  return objectsOf(config, rendered);
 }
 
 /** Undefined without an API server that responds. */
@@ -113,7 +113,7 @@ export const publishTrustedCasAndKeys: Task = async (input) => {
   const objects = input.read.desiredObjects()?.objects.filter(isClusterInfo);
   if (!objects) return undefined;
 
-  const desired = { objects: [...objects, generationsObject(input.rendered.trust, input.loaded.cluster)], nodes: [] };
+  const desired = { objects: [...objects, generationsObject(input.rendered.trust, input.config.cluster)], nodes: [] };
   const diff = input.api && (await diffObjects(input.api, desired));
   return planObjects(input, desired, diff?.changes);
 };

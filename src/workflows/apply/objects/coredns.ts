@@ -49,7 +49,7 @@ export const createCoreDns = defineApiTask((input) => {
 
 /** @returns the pods that are still starting after the timeout */
 export async function awaitNetworkPods(input: ApiTaskInput, { run, signal, readySeconds }: ApiTaskContext) {
-  const request = { cluster: input.loaded.cluster, api: await openApiWithObjectLock(input), signal };
+  const request = { cluster: input.config.cluster, api: await openApiWithObjectLock(input), signal };
   return waitFor<Pending>(() => startingNetworkPods(request).then(checkResult).catch(pendingIfSilent), {
     seconds: Math.min(NETWORK_TIMEOUT_SECONDS, readySeconds),
     signal,

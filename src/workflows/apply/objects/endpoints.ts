@@ -15,7 +15,7 @@ import { defineApiTask, type Task } from '../task.ts';
 const VIP_TIMEOUT_SECONDS = scaled(60);
 
 /** Checks the new endpoint before clients are configured to use it. */
-export const checkNewEndpoint: Task = ({ endpoints, loaded: { cluster }, rendered, connections, signal }) => {
+export const checkNewEndpoint: Task = ({ endpoints, config: { cluster }, rendered, connections, signal }) => {
   if (!hasClientsToMove(endpoints)) return undefined;
 
   const run = () => {
@@ -32,7 +32,7 @@ const VIP_TAKEOVER_DELAY_MS = 15_000;
 export const checkNewEndpointWithoutSsh = defineApiTask(async (input) => {
   if (input.access !== 'api' || !(await publishesNewEndpoint(input))) return undefined;
 
-  const { cluster } = input.loaded;
+  const { cluster } = input.config;
   const run = async () => {
     if (hasKubeVip(cluster)) await pause(VIP_TAKEOVER_DELAY_MS, input.signal);
     await rejectUnknownEndpoint(cluster, input.signal);
@@ -41,8 +41,8 @@ export const checkNewEndpointWithoutSsh = defineApiTask(async (input) => {
 });
 
 /** Whether the plan sends kube-proxy or joining machines to a different endpoint. */
-async function publishesNewEndpoint({ api, loaded, read, signal }: ApiTaskInput & { access: 'api' }): Promise<boolean> {
-  const { cluster } = loaded;
+async function publishesNewEndpoint({ api, config, read, signal }: ApiTaskInput & { access: 'api' }): Promise<boolean> {
+  const { cluster } = config;
   const diff = await read.objectDiff();
   const changes = diff?.changes.filter(({ kind }) => kind === 'change') ?? [];
 
@@ -60,7 +60,7 @@ async function publishesNewEndpoint({ api, loaded, read, signal }: ApiTaskInput 
 }
 
 /** Waits until a control-plane node holds the virtual IP address: kube-vip needs its API objects first, keepalived a few seconds. */
-export const awaitVirtualIp: Task = ({ loaded: { cluster }, rendered, connections, signal }) => {
+export const awaitVirtualIp: Task = ({ config: { cluster }, rendered, connections, signal }) => {
   if (!holdsAddress(cluster)) return undefined;
 
   return {

@@ -13,7 +13,7 @@ import { openApiWithObjectLock, planApplyingObjects } from './api-objects.ts';
 
 /** kube-vip needs these objects before it can take the address of the API. */
 export const applyKubeVipObjects = defineApiTask((input) => {
-  if (!hasKubeVip(input.loaded.cluster)) return undefined;
+  if (!hasKubeVip(input.config.cluster)) return undefined;
   const desired = input.read.desiredObjects();
   if (!desired) return undefined;
 
@@ -25,7 +25,7 @@ export const applyKubeVipObjects = defineApiTask((input) => {
  * If that fails, it must fail while the first node can still be rolled back, not later on all nodes at once.
  */
 export const grantKubeVipServiceAccess: Task = (input) => {
-  if (!input.api || !input.loaded.cluster.loadBalancer.services) return undefined;
+  if (!input.api || !input.config.cluster.loadBalancer.services) return undefined;
   const desired = input.read.desiredObjects();
   if (!desired) return undefined;
 
@@ -36,7 +36,7 @@ export const grantKubeVipServiceAccess: Task = (input) => {
 /** Removes the permissions of kube-vip when the cluster no longer uses it. */
 export const removeKubeVipObjects = defineApiTask(async (input) => {
   const { api, chosen } = input;
-  const { cluster } = input.loaded;
+  const { cluster } = input.config;
   if (!api || hasKubeVip(cluster)) return undefined;
   // nodes that are not updated may still need them
   if (!cluster.controlPlaneNodes.every(({ name }) => chosen.has(name))) return undefined;

@@ -68,7 +68,7 @@ export const restartPodsWithUnusableCa: Task = (input) => {
   const surveyed = input.changing.flatMap(({ node }) => input.surveyed.get(node.name) ?? []);
   const hasExpired = surveyed.some(({ expired }) => expired.authorities?.includes('kubernetes'));
 
-  const trust = readClusterTrust(openPlainStore(input.space.dir));
+  const trust = readClusterTrust(openPlainStore(input.workspace.dir));
   const untrusted = surveyed.flatMap(({ contents }) => findUntrustedOnNode({ contents, kubeletIdentity: '' }, trust));
   // if an API server with the current CA is ready, the pods have got that CA from it
   const wasReverted =
@@ -76,7 +76,7 @@ export const restartPodsWithUnusableCa: Task = (input) => {
   if (!hasExpired && !wasReverted) return undefined;
 
   const run = async ({ run }: TaskContext) => {
-    await resetNetwork(run, input, withoutGates('dead'), ownWorkloads(input.loaded.cluster));
+    await resetNetwork(run, input, withoutGates('dead'), ownWorkloads(input.config.cluster));
     run.warn(
       hasExpired
         ? 'the cluster CA had expired, and running pods still trust only its old certificate'

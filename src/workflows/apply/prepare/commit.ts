@@ -47,7 +47,7 @@ async function planGitCommitCheck(
   input: ApiTaskInput,
   { allowOlder }: { readonly allowOlder: boolean },
 ): Promise<PlannedTask<ApiTaskContext>> {
-  const { dir } = input.space;
+  const { dir } = input.workspace;
   const { stdout, stderr } = await git(dir, 'log', '-1', '--format=%H %ct');
   const head = parseCommit(stdout.toString().trim());
   if (!head) {

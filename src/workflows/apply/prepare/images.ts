@@ -29,8 +29,8 @@ async function listMachinesWithoutPods({ newMachines, read }: TaskInput): Promis
 
 /** Copies the images of a bundle to the nodes, and pulls those of all pods that will start, before any old pod stops. */
 export const prePullImages: Task = async (input) => {
-  const { cluster, context } = input.loaded;
-  const addons = await addonsOnNodes(input.loaded);
+  const { cluster, context } = input.config;
+  const addons = await addonsOnNodes(input.config);
   const withoutPods = await listMachinesWithoutPods(input);
   const bundle = cluster.bundle && openOfflineBundle(cluster.bundle.file);
   const needed = imagesByNode(usedImages(cluster, context, addons), bundle);
@@ -48,7 +48,7 @@ export const prePullImages: Task = async (input) => {
  */
 export const pullNetworkImages: Task = async (input) => {
   const { changing } = input;
-  const { cluster, context } = input.loaded;
+  const { cluster, context } = input.config;
   const withoutPods = await listMachinesWithoutPods(input);
   const machines = changing.filter(({ node }) => withoutPods.has(node.name));
   if (!machines.length || !hasApi(cluster)) return undefined;
@@ -92,7 +92,7 @@ export const prePullStaticPodImages: Task = (input) => {
  * @param pinned images that the kubelet must not delete
  */
 async function planImagePulls(
-  { changing, machines, loaded, force }: TaskInput,
+  { changing, machines, config, force }: TaskInput,
   needed: (node: string) => readonly string[],
   withoutPods: ReadonlySet<string>,
   bundle: OfflineBundle | undefined,
@@ -100,7 +100,7 @@ async function planImagePulls(
 ): Promise<PlannedTask> {
   const starting = changing.filter((each) => withoutPods.has(each.node.name) || startingImages(each).length);
   const checkNode = async (node: ManagedNode) => {
-    const found = await node.agent.images(needed(node.name), node.node.kubelet.criSocket, loaded.cluster);
+    const found = await node.agent.images(needed(node.name), node.node.kubelet.criSocket, config.cluster);
     return { node, found, copied: found.missing.filter((image) => bundle?.has(image, found.architecture)) };
   };
   const checked = await mapConcurrent(

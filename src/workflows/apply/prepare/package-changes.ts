@@ -15,7 +15,7 @@ import type { TaskInput } from '../input.ts';
  * @returns also `runtimes`: the desired containerd version by node, '' if unknown. `reverted`: the nodes that have rolled back
  *   that version before
  */
-export async function comparePackages({ read, machines, signal, loaded: { cluster } }: TaskInput) {
+export async function comparePackages({ read, machines, signal, config: { cluster } }: TaskInput) {
   const { packages: settings } = cluster;
   if (!settings) return undefined;
 

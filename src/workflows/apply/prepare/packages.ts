@@ -55,7 +55,7 @@ async function planPackageDownloadAndInstall(
   if (!found) return undefined;
 
   const { settings, blockers, runtimes, api } = found;
-  const { cluster } = input.loaded;
+  const { cluster } = input.config;
   const changes = found.changes.filter(isDue);
   if (!changes.length) return blockers.length ? { blockers } : undefined;
 
@@ -172,7 +172,7 @@ function describePackageChange({ programs, drains, isCordoned }: PlannedPackages
  */
 async function preparePackages(
   run: Run,
-  { loaded, connections }: TaskInput,
+  { config, connections }: TaskInput,
   packages: PackageSettings,
   changes: readonly PackageChange[],
 ): Promise<void> {
@@ -197,7 +197,7 @@ async function preparePackages(
     mapConcurrent(firstInstalls, async ({ machine: node, programs }) => {
       for (const { program } of programs) {
         run.waiting(`installing ${program} on ${node.name}`);
-        const args = prepareArguments(loaded.cluster, node.node, rejectsSwap(node.node));
+        const args = prepareArguments(config.cluster, node.node, rejectsSwap(node.node));
         if (node.packages) await withoutGates('new').use(node.packages).install(program, args);
       }
       run.note(`has ${programs.map(({ program }) => program).join(' and ')} now`, node.name);

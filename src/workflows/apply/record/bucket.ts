@@ -25,8 +25,8 @@ export const testBucket: Task = (input) => planBucketTest(input, input.force ===
 
 /** @param isAdvice a failure is only a warning */
 export async function planBucketTest(input: TaskInput, isAdvice: boolean): Promise<PlannedTask | undefined> {
-  const { loaded, rendered, changing, surveyed, controlPlane } = input;
-  const s3 = s3Of(loaded.cluster);
+  const { config, rendered, changing, surveyed, controlPlane } = input;
+  const s3 = s3Of(config.cluster);
   const keys = rendered.identities.bucket;
   const due = changing.filter(({ plan }) => plan.changes.some(({ path }) => path.startsWith(`${BUCKET_DIR}/`)));
   if (!s3 || !keys || !due.length) return undefined;
@@ -70,7 +70,7 @@ async function tryUpload(node: ManagedNode, input: TaskInput): Promise<readonly 
 /** The packages of a bundle that uploads do not need. */
 const NODE_PACKAGE = /\/(?:containerd|runc|kube|cri-tools)[^/]*$/;
 
-async function installPrograms({ packages }: ManagedNode, { loaded: { cluster } }: TaskInput): Promise<void> {
+async function installPrograms({ packages }: ManagedNode, { config: { cluster } }: TaskInput): Promise<void> {
   if (!packages || !cluster.packages) return;
   const { platform, canUpload } = await packages.installed();
   if (canUpload) return;
@@ -88,8 +88,8 @@ async function installPrograms({ packages }: ManagedNode, { loaded: { cluster } 
  * @param how how the cluster comes into existence, if it needs a new instance
  */
 export function instanceTask(how: 'created' | 'recovered'): Task {
-  return async ({ controlPlane, connections, loaded, surveyed }) => {
-    if (!controlPlane || loaded.cluster.etcd.kind !== 'local') return undefined;
+  return async ({ controlPlane, connections, config, surveyed }) => {
+    if (!controlPlane || config.cluster.etcd.kind !== 'local') return undefined;
 
     const facts = await recordsOn(connections.controlPlane, surveyed);
     const recorded = instanceIn([...facts.values()]);
@@ -97,7 +97,7 @@ export function instanceTask(how: 'created' | 'recovered'): Task {
     // '' means a running cluster without an instance. If it is from user-data, it has uploaded nothing yet, and can still get one
     const revisions = [...facts.values()].flatMap((each) => each.revisions);
     const isFromUserData = recorded === '' && revisions.every(({ by }) => by === BY_USER_DATA);
-    const beginsUploads = isFromUserData && s3Of(loaded.cluster) !== undefined;
+    const beginsUploads = isFromUserData && s3Of(config.cluster) !== undefined;
 
     const run = async ({ change }: TaskContext) => {
       const instance = isNewCluster || beginsUploads ? newInstance(how, Date.now()) : recorded;
@@ -114,8 +114,8 @@ export function instanceTask(how: 'created' | 'recovered'): Task {
 export const recordInstance = instanceTask('created');
 
 /** A machine that replaces a node from user-data gets the instance through the API. */
-export const storeInstanceInApi: Task = ({ loaded, connections }) => {
-  if (!s3Of(loaded.cluster)) return undefined;
+export const storeInstanceInApi: Task = ({ config, connections }) => {
+  if (!s3Of(config.cluster)) return undefined;
 
   const run = async ({ change: { instance } }: TaskContext) => {
     if (instance !== undefined)

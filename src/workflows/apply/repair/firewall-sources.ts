@@ -27,7 +27,7 @@ interface ComparedFirewall extends FirewallChanges {
 
 /** Compares the firewalls of the machines with the cluster file. */
 export async function compareFirewalls(input: TaskInput): Promise<readonly ComparedFirewall[]> {
-  const { cluster } = input.loaded;
+  const { cluster } = input.config;
   const look = async (machine: ManagedNode) =>
     machine.firewallSources ? [{ machine, report: await machine.firewallSources.look() }] : [];
   const reports = (await mapConcurrent(input.machines, look, MACHINES_AT_ONCE)).flat();
@@ -54,7 +54,7 @@ export const rejectBlockedNodes: Task = async (input) => {
     firewalls.filter(({ isManaged, opening }) => isManaged || isChange(opening)).map(({ machine }) => machine.name),
   );
 
-  const observed = api && observeFirewalls(api, input.loaded.cluster, { updated, closes });
+  const observed = api && observeFirewalls(api, input.config.cluster, { updated, closes });
   const found = observed?.then((each) => findRejections('apply', { firewalls: each }));
   // an API that fails must not prevent its repair
   const rejections = (await found?.catch(ignoreProbeError)) ?? [];
@@ -78,13 +78,13 @@ export const admitSources: Task = async (input) => {
   if (!firewalls.length) return undefined;
 
   const open = (firewall: ComparedFirewall) =>
-    updateFirewall(input.loaded.cluster, firewall.machine, 'opening', firewall.registered);
+    updateFirewall(input.config.cluster, firewall.machine, 'opening', firewall.registered);
   return { ...describe('opening', firewalls), run: () => mapConcurrent(firewalls, open, MACHINES_AT_ONCE) };
 };
 
 /** Closes the ports to all other sources. By now, removed nodes have left etcd, and moved ones have their new addresses. */
 export const closeFirewalls: Task = async (input) => {
-  const { cluster } = input.loaded;
+  const { cluster } = input.config;
   const all = await input.read.firewallSources();
   const closing = all.filter((each) => isChange(each.closing));
   // some of their rules are only kept for Nodes, which this run may remove

@@ -6,7 +6,7 @@ import type { TaskInput } from '../input.ts';
 import type { Task } from '../task.ts';
 
 /** The machines whose firewalld lacks rules for this cluster (spec.packages.openFirewalld). */
-export async function findMissingFirewallRules({ machines, loaded: { cluster } }: TaskInput) {
+export async function findMissingFirewallRules({ machines, config: { cluster } }: TaskInput) {
   const compare = async ({ name, node, firewalld }: (typeof machines)[number]) => {
     if (!firewalld) return [];
 

@@ -72,7 +72,7 @@ export async function prepareFollowUpRepairRunner(input: TaskInput, context: Tas
     await runRepairs(createRepairContext(input, context), due, allProblems);
     if (due.length) return true;
 
-    for (const pods of listCrashedWorkloads(input.loaded.cluster, problemsToRepair))
+    for (const pods of listCrashedWorkloads(input.config.cluster, problemsToRepair))
       if (input.controlPlane && !restarted.has(pods.labelSelector)) {
         restarted.add(pods.labelSelector);
         await restartCrashedPods(input, context, pods);

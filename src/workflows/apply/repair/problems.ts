@@ -37,10 +37,10 @@ async function readHealthReportFromState(
   input: TaskInput,
   look: Pick<HealthInput, 'state' | 'api' | 'depth'>,
 ): Promise<HealthReport> {
-  const { loaded, connections, machines, rendered } = input;
+  const { config, connections, machines, rendered } = input;
   const isKnown = (name: string) => connections.nodeClients.has(name) || connections.unreachable.has(name);
   const chosen = new Set([
-    ...loaded.cluster.controlPlaneNodes.map(({ name }) => name).filter(isKnown),
+    ...config.cluster.controlPlaneNodes.map(({ name }) => name).filter(isKnown),
     ...machines.map(({ name }) => name),
   ]);
 
@@ -148,7 +148,7 @@ const API_RECOVERY_TIMEOUT_SECONDS = 15;
 
 /** @throws BootstrapError `failed` with the causes and their repairs, if etcd has no quorum or no API server is ready */
 export async function failIfControlPlaneDown(input: TaskInput, { signal, times }: TaskContext): Promise<void> {
-  const { cluster } = input.loaded;
+  const { cluster } = input.config;
   const { observer, nodeClients } = input.connections;
   // an unreachable node may have a working etcd member and API server, so nothing can be concluded without it
   const isComplete = nodeClients.size === cluster.controlPlaneNodes.length;

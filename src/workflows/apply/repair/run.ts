@@ -274,7 +274,7 @@ async function startNodeRepair(
 }
 
 function buildSafetyCheckOptions(
-  { connections, loaded }: TaskInput,
+  { connections, config }: TaskInput,
   { node, pods }: NodeRepair,
   problems: readonly Problem[],
 ) {
@@ -287,7 +287,7 @@ function buildSafetyCheckOptions(
 
   return {
     controlPlane: connections.controlPlane,
-    nodes: loaded.cluster.controlPlaneNodes.map(({ name }) => name),
+    nodes: config.cluster.controlPlaneNodes.map(({ name }) => name),
     isStuck,
     needsOtherApi: !isStuck && pods.some(({ pod, ifDown }) => pod === 'kube-apiserver' && !ifDown),
   };

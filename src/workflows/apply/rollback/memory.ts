@@ -23,18 +23,18 @@ import { alwaysRun, type Task } from '../task.ts';
  * The digests of each node's files, and of the other settings. Unlike with `digestForTestRecord`, each part is compared separately, and
  * no renewal changes one: a new node or certificate must not allow a change that has broken a node.
  */
-function digestsForRollbackRecord({ loaded, rendered }: TaskInput): Map<string, string> {
-  const { cluster, context } = loaded;
+function digestsForRollbackRecord({ config, rendered }: TaskInput): Map<string, string> {
+  const { cluster, context } = config;
   const describeFile = ({ content, effect }: NodeFile) => {
     const pod = effect.kind === 'manifest' ? readManifest(content) : undefined;
     return sha256(pod ? jsonText(withoutDigests(pod)) : content);
   };
 
-  const addons = (loaded.addons() ?? []).flatMap((addon) => addon.objects);
+  const addons = (config.addons() ?? []).flatMap((addon) => addon.objects);
   const parts = new Map<string, Json>([
     ['workloads', workloads(cluster, context).map(({ data }) => data)],
     ['containerd', cluster.packages?.containerdVersion ?? ''],
-    ['addons', [addons.map(({ data }) => data), loaded.charts().map(({ sourceDigest }) => sourceDigest)]],
+    ['addons', [addons.map(({ data }) => data), config.charts().map(({ sourceDigest }) => sourceDigest)]],
   ]);
   for (const { node, files } of rendered.fileSets)
     parts.set(`node/${node}`, files.filter(({ path }) => !isOfPki(path)).map(describeFile));
@@ -42,8 +42,8 @@ function digestsForRollbackRecord({ loaded, rendered }: TaskInput): Map<string, 
   return new Map([...parts].map(([part, content]) => [part, sha256(jsonText(content)).slice(0, 8)]));
 }
 
-const describeMembers = ({ loaded }: TaskInput): string =>
-  loaded.cluster.controlPlaneNodes.map(({ name, addresses }) => `${name}=${addresses}`).join(' ');
+const describeMembers = ({ config }: TaskInput): string =>
+  config.cluster.controlPlaneNodes.map(({ name, addresses }) => `${name}=${addresses}`).join(' ');
 
 /**
  * Whether the settings differ from those of the last run that was rolled back; false if these are unknown. An added or removed
@@ -51,7 +51,7 @@ const describeMembers = ({ loaded }: TaskInput): string =>
  * @param rolledBackAt the times in the records of the nodes. A later rollback belongs to a run that could not record its digest
  */
 export async function isChangeCorrected(input: TaskInput, rolledBackAt: readonly string[]): Promise<boolean> {
-  const api = input.loaded.cluster.controlPlaneNodes.length ? await input.read.anyApi() : undefined;
+  const api = input.config.cluster.controlPlaneNodes.length ? await input.read.anyApi() : undefined;
   const text = api && (await recordAnnotation(api, 'rolled-back-change').catch(unlessRejected));
   const record = parseJson(text ?? '');
 
@@ -78,7 +78,7 @@ export const rememberRolledBackChange: Task = (input) => {
   const aheadMs = Math.max(0, ...[...input.surveyed.values()].map(({ facts }) => facts.clock - Date.now()));
   return {
     run: async ({ change: { rollback } }) => {
-      if (!input.loaded.cluster.controlPlaneNodes.length) return;
+      if (!input.config.cluster.controlPlaneNodes.length) return;
 
       rollback.rememberWith(async () => {
         // if a restart has stopped a node's pods, only different files on that node are a correction, so the overall record is removed
@@ -108,8 +108,8 @@ async function describeChange(input: TaskInput, aheadMs: number): Promise<string
 
 /** Deletes the records of a rollback after a successful run: the change has been corrected or withdrawn, or it works now. */
 export const forgetRolledBackChange: Task = async (input) => {
-  const { machines, surveyed, loaded, read } = input;
-  const coversAllNodes = machines.length === allNodes(loaded.cluster).length;
+  const { machines, surveyed, config, read } = input;
+  const coversAllNodes = machines.length === allNodes(config.cluster).length;
   const annotations: RecordAnnotation[] = coversAllNodes ? ['rolled-back-change'] : [];
   // a run on some nodes shows nothing about a change of a workload, unless it has repeated that change
   if (coversAllNodes || (await read.workloads()).some(({ wasRolledBack }) => wasRolledBack))

@@ -49,14 +49,14 @@ export const awaitClusterReadyForPods: Task = (input) => ({
   when: alwaysRun,
   run: async (context) => {
     context.results.lacksPodNetwork = await awaitPodNetwork(context, input);
-    context.results.lacksSchedulableNode = await hasNoSchedulableNode(input.loaded.cluster, input.connections);
+    context.results.lacksSchedulableNode = await hasNoSchedulableNode(input.config.cluster, input.connections);
   },
 });
 
 /** Waits until the nodes that join a running cluster have the pod network that the cluster file installs. */
 export const awaitNetworkOfNewNodes: Task = (input) => {
-  const { loaded, newMachines, controlPlane, connections } = input;
-  const { cluster } = loaded;
+  const { config, newMachines, controlPlane, connections } = input;
+  const { cluster } = config;
   const isNewCluster = controlPlane?.plan.mode === 'first-boot';
   if (!newMachines.size || isNewCluster || cluster.networking.plugin === 'none' || !cluster.controlPlaneNodes.length)
     return undefined;
@@ -96,8 +96,8 @@ async function hasNoSchedulableNode(cluster: Cluster, connections: Connections):
  */
 async function awaitPodNetwork(context: TaskContext, input: TaskInput): Promise<boolean> {
   const { run, plan } = context;
-  const { loaded, chosen, connections } = input;
-  const { cluster } = loaded;
+  const { config, chosen, connections } = input;
+  const { cluster } = config;
   const areAllChosen = allNodes(cluster).every(({ name }) => chosen.has(name));
   if (!cluster.controlPlaneNodes.length || !areAllChosen) return false;
 
@@ -113,7 +113,7 @@ async function awaitPodNetwork(context: TaskContext, input: TaskInput): Promise<
   if (!isDue) return false;
 
   // a network that the user installs later is checked by `status`
-  const installsNoNetwork = cluster.networking.plugin === 'none' && !loaded.addons()?.length && !cluster.charts.length;
+  const installsNoNetwork = cluster.networking.plugin === 'none' && !config.addons()?.length && !cluster.charts.length;
   if (installsNoNetwork && (await isPodNetworkMissing(api, retry))) {
     await annotateRecord(api, 'pod-network', undefined, retry);
     return true;
@@ -158,12 +158,12 @@ interface NewNodes {
  */
 async function pollPodNetwork(
   { run }: TaskContext,
-  { loaded, connections }: TaskInput,
+  { config, connections }: TaskInput,
   api: ApiClient,
   seconds: number,
   only?: NewNodes,
 ): Promise<void> {
-  const { cluster } = loaded;
+  const { cluster } = config;
   const counts = ({ severity, cause, node = '' }: Finding) =>
     severity === 'error' &&
     (!only || cause === 'packets-lost' || only.names.some((name) => name.toLowerCase() === node.toLowerCase()));

@@ -141,13 +141,13 @@ export function planWorkloadTests(input: TaskInput, planned: readonly WorkloadPl
 
 /** Whether the plan installs an addon or a Helm release that matches `namePattern`, or an object that contains one of `values`. */
 function installsObjectFor(
-  { loaded, read }: TaskInput,
+  { config, read }: TaskInput,
   { objects = [] }: Plan,
   namePattern: RegExp,
   values: readonly string[] = [],
 ): boolean {
   const builtIn = read.desiredObjects()?.objects ?? [];
-  const desired = [...builtIn, ...(loaded.addons() ?? []).flatMap((addon) => addon.objects)];
+  const desired = [...builtIn, ...(config.addons() ?? []).flatMap((addon) => addon.objects)];
   // only whole words count, so that 10.0.0.1 does not match 10.0.0.10
   const hasValue = (data: unknown) =>
     jsonText(data)
@@ -163,7 +163,7 @@ function installsObjectFor(
     if (namePattern.test(object) && !isBuiltIn) return true;
 
     // a Helm release has no reference
-    if (!ref) return loaded.charts().some((chart) => releaseName(chart) === object && hasValue(chart.values));
+    if (!ref) return config.charts().some((chart) => releaseName(chart) === object && hasValue(chart.values));
     return desired.some((each) => each.kind === ref.kind && each.name === ref.name && hasValue(each.data));
   });
 }
@@ -199,7 +199,7 @@ export function listPostponedTestSteps(
   // reading the log of a pod needs the kubelet's new serving certificate, which must be approved first
   if (nodes.some((node) => hasKubeletFieldChange(node, ['serverTLSBootstrap']))) {
     const isApprovedAtEnd =
-      input.loaded.cluster.common.kubelet.serverCertificates || plan.objects?.some(({ isApproval }) => isApproval);
+      input.config.cluster.common.kubelet.serverCertificates || plan.objects?.some(({ isApproval }) => isApproval);
     if (isApprovedAtEnd || installsObjectFor(input, plan, /approver|csr/i)) steps.push('log');
   }
 
@@ -211,7 +211,7 @@ export function listPostponedTestSteps(
  * changes it, and so does a renewal that restarts a pod. `isChangeCorrected` asks something else: whether the user has edited a part.
  * Running clusters store this digest. With another formula, their failed tests would no longer stop the change.
  */
-export function digestForTestRecord({ loaded: { cluster, context }, rendered }: TaskInput): string {
+export function digestForTestRecord({ config: { cluster, context }, rendered }: TaskInput): string {
   const files = rendered.fileSets.flatMap((each) => each.files.filter(({ path }) => !isOfPki(path)));
   const objects = workloads(cluster, context).map(({ data }) => data);
   const contents = [...new Set(files.map((file) => sha256(file.content)))].sort();

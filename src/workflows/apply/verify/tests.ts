@@ -109,8 +109,8 @@ async function runBaselineTest(
 }
 
 /** A run with only workers has not connected to an API server while planning, so it assumes that the control plane runs. */
-function hasRunningApi({ api, controlPlane, loaded }: TaskInput): boolean {
-  if (!controlPlane) return loaded.cluster.controlPlaneNodes.length > 0;
+function hasRunningApi({ api, controlPlane, config }: TaskInput): boolean {
+  if (!controlPlane) return config.cluster.controlPlaneNodes.length > 0;
   return api !== undefined && controlPlane.plan.mode === 'rolling';
 }
 
@@ -125,9 +125,9 @@ async function hasRecordedFailure(input: TaskInput): Promise<boolean> {
 }
 
 /** The running workers that get a new kube-proxy or flannel, although `--node` leaves them out. */
-async function listAffectedWorkers({ loaded, chosen, connections, api, read, signal }: TaskInput) {
+async function listAffectedWorkers({ config, chosen, connections, api, read, signal }: TaskInput) {
   // a worker with `transport: local` is this machine, which is only used if the user selects it
-  const others = loaded.cluster.workers.filter(
+  const others = config.cluster.workers.filter(
     ({ name, transport }) => transport !== 'local' && !chosen.has(name) && !findMachine(connections, name),
   );
   if (!api || !others.length) return [];
@@ -187,7 +187,7 @@ export const testBeforeChange: Task = async (input) => {
 
 /** Repeats a failed or interrupted smoke test, in a run that would otherwise need none. */
 async function repeatPendingSmokeTest(input: TaskInput, context: TaskContext) {
-  if (!input.loaded.cluster.controlPlaneNodes.length) return undefined;
+  if (!input.config.cluster.controlPlaneNodes.length) return undefined;
   const api = input.api && !input.changing.length ? input.api : await anyApi(input.connections);
   const record = api && (await readTestRecord(retryingApi(api, retryFor(scaled(30), context.signal))));
   if (!record) return undefined;

@@ -33,7 +33,7 @@ export const drainForKubeletPolicyChange: Task = async (input) => {
   // an interrupted run may have drained these nodes. Once a drain has freed the reserved CPUs, the next plan has none
   const resumed = changing.filter(({ plan }) => plan.unfinished || plan.cpuStateAtRisk).map(({ node }) => node.name);
   if (!drained.length && !resumed.length) return undefined;
-  if (!input.loaded.cluster.controlPlaneNodes.length) return undefined;
+  if (!input.config.cluster.controlPlaneNodes.length) return undefined;
 
   const api = input.controlPlane ? input.api : await input.read.anyApi();
   if (!api)

@@ -13,8 +13,8 @@ export function createWorkerUpdateTask({
 }: Partial<Pick<WorkerContext, 'deliver' | 'skip' | 'findBlockers'>>): NodeUpdateTask {
   return {
     planNodes: async (input) => {
-      const { loaded, chosen, connections, rendered, generations } = input;
-      const isChosen = (name: string) => chosen.has(name) && loaded.cluster.workers.some((node) => node.name === name);
+      const { config, chosen, connections, rendered, generations } = input;
+      const isChosen = (name: string) => chosen.has(name) && config.cluster.workers.some((node) => node.name === name);
       const disconnected = new Map(
         [...connections.unreachable, ...generations.unreachable].filter(([name]) => isChosen(name)),
       );

@@ -221,7 +221,7 @@ async function checkKubelet(context: PoolContext, worker: Worker): Promise<void>
 const TEST_SECONDS = scaled(300);
 
 async function test(context: PoolContext, worker: Worker): Promise<void> {
-  const { run, api, loaded, skipWorkChecks } = context;
+  const { run, api, config, skipWorkChecks } = context;
   const node = worker.name;
   const setCordon = async (isSet: boolean) => {
     const metadata = { uid: worker.uid, annotations: { [FAILED_TEST]: isSet ? 'true' : null } };
@@ -232,7 +232,7 @@ async function test(context: PoolContext, worker: Worker): Promise<void> {
 
   const onPending = (pending: readonly string[]) => run.onEvent({ kind: 'readiness', node, pending });
   const options = { seconds: Math.min(context.seconds, TEST_SECONDS), signal: run.signal, onPending };
-  const open = await run.step(`testing ${node}`, () => testNodeThroughApi(api, loaded.cluster, node, options));
+  const open = await run.step(`testing ${node}`, () => testNodeThroughApi(api, config.cluster, node, options));
   if (!open || open.state === 'blocked') await accept();
   if (!open) return run.note('is ready, and its pods reach Services', node);
 
@@ -263,8 +263,8 @@ async function failedReplacement(context: PoolContext, workers: readonly Worker[
 }
 
 /** As `apply` does. Without their serving certificates, `kubectl logs` and the checks of a rotation fail on these nodes. */
-async function approveCertificates({ run, api, loaded, rendered }: PoolContext, nodes: ReadonlySet<string>) {
-  const requests = await listPendingKubeletCsrs(api, loaded.cluster, rendered.identities);
+async function approveCertificates({ run, api, config, rendered }: PoolContext, nodes: ReadonlySet<string>) {
+  const requests = await listPendingKubeletCsrs(api, config.cluster, rendered.identities);
   await approveRequests(
     run,
     api,

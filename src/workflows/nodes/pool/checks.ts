@@ -70,8 +70,8 @@ export async function rejectIfNoWorkerCanJoin(pool: OpenedPool): Promise<void> {
  * uses need not respond.
  */
 export async function endpointError(pool: OpenedPool): Promise<BootstrapError | undefined> {
-  const { run, loaded, rendered } = pool;
-  const { cluster } = loaded;
+  const { run, config, rendered } = pool;
+  const { cluster } = config;
   // each worker's HAProxy finds the API servers that work
   if (cluster.loadBalancer.type === 'local') return undefined;
 

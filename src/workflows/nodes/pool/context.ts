@@ -47,7 +47,7 @@ export const readingApi = ({ run, api }: OpenedPool): ReadingApi => retryingApi(
 
 /** All Nodes of the cluster. */
 export async function readWorkers(pool: OpenedPool): Promise<readonly Worker[]> {
-  return workersOf(await listNodes(readingApi(pool)), pool.loaded.cluster, pool.desired);
+  return workersOf(await listNodes(readingApi(pool)), pool.config.cluster, pool.desired);
 }
 
 /** The same pool for steps that end with another signal. By default, nothing interrupts them. */

@@ -24,7 +24,7 @@ export const readLosses = (pool: OpenedPool, workers: readonly Pick<Worker, 'nam
  */
 export async function rejectLostVolumes(context: PoolContext, workers: readonly Worker[]): Promise<readonly string[]> {
   const losses = await readLosses(context, workers);
-  rejectLosses(context.space, machineLosses(losses, context.force));
+  rejectLosses(context.workspace, machineLosses(losses, context.force));
 
   const unplanned = losses.volumes.filter(({ claim }) => !context.acceptedClaims.has(claim));
   rejectUnplannedLosses([], machineLosses({ volumes: unplanned, directories: [] }));

@@ -124,7 +124,7 @@ async function findBlockers(pool: OpenedPool, settings: PoolSettings, plan: Repl
   await rejectIfNoWorkerCanJoin(pool);
   // the machines of an earlier run come first, and their program may create the token
   const first = plan.record.removals.length ? [] : plan.targets.slice(0, 1).map(({ worker }) => worker);
-  const losses = pool.space.acceptsLosses ? [] : machineLosses(plan.losses, settings.force);
+  const losses = pool.workspace.acceptsLosses ? [] : machineLosses(plan.losses, settings.force);
   const found = [
     await endpointError(pool),
     await tokenError(pool, membersOf(plan.workers, plan), first, true),
@@ -149,10 +149,10 @@ async function warnOfBlockers(
 /** Connects to the API, rejects an outdated cluster directory, and takes the lock of the pools, except in a dry run. */
 async function withPool<T>(
   run: Run,
-  { space, loaded, pool: name, program }: ReplacePoolRequest,
+  { workspace, config, pool: name, program }: ReplacePoolRequest,
   work: (pool: OpenedPool, withHistoryEntry: RecordChange) => Promise<T>,
 ): Promise<T> {
-  const source = await run.step('rendering', () => renderInMemory({ space, loaded }));
+  const source = await run.step('rendering', () => renderInMemory({ workspace, config }));
   const desired = (await desiredPools(source, source.rendered.identities, [name])).get(name);
   if (!desired)
     throw new BootstrapError('usage', `--group ${name}: a cluster without control-plane nodes has no pools`);

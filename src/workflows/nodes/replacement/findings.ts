@@ -7,14 +7,14 @@ import { asErrors } from '../../../rules/unsafe-settings.ts';
  * A replacement needs no exceptions, but it also installs the pending edits on the other nodes.
  * @throws BootstrapError `cluster-file` if it would give them a flag that needs an exception
  */
-export function rejectInstalledFindings({ space, loaded }: ClusterDirectory, plan: Plan, replaced: string): void {
+export function rejectInstalledFindings({ workspace, config }: ClusterDirectory, plan: Plan, replaced: string): void {
   const changes = plan.nodes.filter(({ node }) => node !== replaced).flatMap(({ changes }) => changes);
   const lines = changes.flatMap(({ kind, diff = '' }) => (kind === 'change' ? diff.split('\n') : []));
   const added = lines.filter((line) => line.startsWith('+'));
 
-  const installed = loaded.warnings.filter(({ unsafe }) => {
+  const installed = config.warnings.filter(({ unsafe }) => {
     const flag = unsafe?.setting.match(/ (--.*)/)?.[1];
     return flag !== undefined && added.some((line) => line.includes(flag));
   });
-  if (installed.length) throw clusterFileError(space.show(space.clusterFile), asErrors(installed));
+  if (installed.length) throw clusterFileError(workspace.show(workspace.clusterFile), asErrors(installed));
 }

@@ -36,7 +36,7 @@ import { rejectHarmfulSettings } from './settings.ts';
 import { checkNewUserData } from './user-data.ts';
 
 export interface PrepareRequest {
-  readonly space: Workspace;
+  readonly workspace: Workspace;
   /** The edit of the cluster file, which is written after the confirmation. */
   readonly firstChange: CheckedChange;
   /** Used instead of `firstChange` if an earlier run has begun the replacement of this node. */
@@ -60,22 +60,22 @@ export interface PrepareRequest {
  * @throws BootstrapError `refused` if that would endanger the cluster; `unreachable` without an API
  */
 export async function prepareReplacement(run: Run, request: PrepareRequest): Promise<PlanWithChange> {
-  const { space, node } = request;
-  const { loaded } = request.firstChange;
+  const { workspace, node } = request;
+  const { config } = request.firstChange;
   const { signal } = run;
-  rejectUnsuitableNode(loaded.cluster, node);
-  const initial = await run.step('rendering', () => renderInMemory({ space, loaded }));
+  rejectUnsuitableNode(config.cluster, node);
+  const initial = await run.step('rendering', () => renderInMemory({ workspace, config }));
 
   const reachable = await withoutApiOf(request.before, node);
   let apiInHint = 'the API endpoint';
-  if (loaded.cluster.endpoint && !reachable.endpoint) {
+  if (config.cluster.endpoint && !reachable.endpoint) {
     apiInHint = 'the API server of another node, or point the endpoint to one';
     run.warn(`the API endpoint leads only to ${node}, so its clients cannot connect until the new machine has joined`);
   }
 
   const connection = {
-    space,
-    loaded: { ...loaded, cluster: reachable },
+    workspace,
+    config: { ...config, cluster: reachable },
     rendered: initial.rendered,
     seconds: scaled(PATIENCE_SECONDS),
   };
@@ -107,18 +107,18 @@ async function planAndPrepare(
   initial: RenderedCluster,
   { api, etcd, record, lock }: Connected,
 ): Promise<PlanWithChange> {
-  const { space, node, dryRun } = request;
+  const { workspace, node, dryRun } = request;
   const { signal } = run;
 
   const locked = dryRun ? undefined : await lockedApi(lock, api);
   // check again that the cluster directory is up to date: the previous holder of the lock may have changed the cluster
   await beginApiChange(api, initial);
 
-  const store = openPkiStore(space.dir);
+  const store = openPkiStore(workspace.dir);
   const open = await readOpenReplacement(api, store);
   const resumed = open ? request.resumedChange : undefined;
   const change = resumed ?? request.firstChange;
-  const directory = resumed ? await renderInMemory({ space, loaded: resumed.loaded }) : initial;
+  const directory = resumed ? await renderInMemory({ workspace, config: resumed.config }) : initial;
 
   const access = { node, api, etcd, store, fileSets: directory.rendered.fileSets, signal };
   const ofEtcd = await run.step('checking etcd', () => planReplacement(run, access));
@@ -126,7 +126,7 @@ async function planAndPrepare(
   await rejectHarmfulSettings(access, directory, plan.observed);
   if (changesMembers(plan)) await checkNewUserData(run, directory, plan);
   checkWorkerBalancers(run, plan, request.force);
-  rejectLosses(space, machineLosses(plan.data, request.force));
+  rejectLosses(workspace, machineLosses(plan.data, request.force));
   if (plan.drains && !request.force) await rejectLossesOn(api, [node], signal);
   // a dry run ends here
   if (!locked) return plan;
@@ -144,10 +144,10 @@ async function planAndPrepare(
 /** Once its member is removed, the user has decided about the old machine. */
 const readOldData = (
   api: ApiClient,
-  { loaded }: RenderedCluster,
+  { config }: RenderedCluster,
   { step, observed }: ReplacementPlan,
   signal: AbortSignal,
-) => readMachineData(api, step.kind === 'remove' ? [observed.own.node] : [], signal, loaded.cluster.controlPlaneNodes);
+) => readMachineData(api, step.kind === 'remove' ? [observed.own.node] : [], signal, config.cluster.controlPlaneNodes);
 
 async function replaceMember(
   run: Run,

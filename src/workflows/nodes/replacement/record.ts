@@ -18,7 +18,7 @@ import type { LockedAccess, PlanWithChange } from './plan.ts';
 export async function recordReplacement(
   run: Run,
   { store, node, api, signal }: LockedAccess,
-  { space, loaded, rendered }: RenderedCluster,
+  { workspace, config, rendered }: RenderedCluster,
   { step, observed, change }: PlanWithChange,
 ): Promise<void> {
   const { own, others, recorded } = observed;
@@ -37,7 +37,7 @@ export async function recordReplacement(
   if (!isDeepStrictEqual(replacement, recorded)) {
     // first delete the record of a replacement that another copy of the directory has finished: the new generation would reopen it
     if (!recorded && store.read(REPLACEMENT)) await store.remove([REPLACEMENT]);
-    const state = new Set([...rendered.trust.trust, ...rosterOf(loaded.cluster)]);
+    const state = new Set([...rendered.trust.trust, ...rosterOf(config.cluster)]);
     await addGeneration(store, state, {
       since: new Date().toISOString(),
       by: thisUser(),
@@ -46,10 +46,10 @@ export async function recordReplacement(
     await writeReplacement(store, replacement);
   }
 
-  const { trust } = await renderClusterDirectory(space, loaded, {});
+  const { trust } = await renderClusterDirectory(workspace, config, {});
   await applyObjects(
     api,
-    { objects: [generationsObject(trust, loaded.cluster)], nodes: [] },
+    { objects: [generationsObject(trust, config.cluster)], nodes: [] },
     { signal, retry: retryFor(scaled(60), signal) },
   );
 }

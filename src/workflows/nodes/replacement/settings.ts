@@ -30,7 +30,7 @@ export async function rejectHarmfulSettings(
   observed: ObservedReplacement,
 ): Promise<void> {
   const { api, fileSets } = access;
-  const { cluster } = directory.loaded;
+  const { cluster } = directory.config;
   const context = { view: observed.objects, rendered: () => undefined, isRendered: () => false };
   const nodes = fileSets.map((fileSet) => buildNodeApiView(fileSet, context));
   const upgrade = await rejectHarmfulChanges(nodes, new Set(fileSets.map(({ node }) => node)), context);
@@ -55,7 +55,7 @@ async function observeEncryption(
 ): Promise<Pick<Replacement, 'isRecorded' | 'resources'>> {
   const { api, store, signal } = access;
   const { rendered } = directory;
-  const { cluster } = directory.loaded;
+  const { cluster } = directory.config;
   const desired = providersIn(observed.fileSet, runningWith(observed.fileSet));
   const journal = readJournal(store);
   // a key rotation needs no check, because the files of each phase work with those of the previous phase

@@ -16,10 +16,10 @@ import type { ReplacementPlan } from './plan.ts';
 export async function checkNewUserData(run: Run, source: RenderedCluster, plan: ReplacementPlan): Promise<void> {
   const { node } = plan.observed.own;
   const nodes = new Set([node]);
-  const settings = userDataSettings(source.loaded.cluster, nodes);
+  const settings = userDataSettings(source.config.cluster, nodes);
   run.onEvent({
     kind: 'diagnostics',
-    diagnostics: findForgottenMerges(source.space, { nodes, settings, dropped: [] }),
+    diagnostics: findForgottenMerges(source.workspace, { nodes, settings, dropped: [] }),
   });
 
   const bucket = bucketOf(settings);

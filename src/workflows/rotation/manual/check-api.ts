@@ -37,7 +37,7 @@ export async function checkThroughApi(context: DirectContext, evidence: Evidence
   const { run, journal, rendered, api } = context;
   const nodes = await listNodesForRotation({ api, signal: run.signal });
   // the file sets of control-plane nodes come first
-  const controlPlane = rendered.fileSets.slice(0, run.loaded.cluster.controlPlaneNodes.length);
+  const controlPlane = rendered.fileSets.slice(0, run.config.cluster.controlPlaneNodes.length);
   for (const fileSet of controlPlane) {
     const node = nodes.find((each) => nameOf(each) === fileSet.node.toLowerCase());
     // the mirror pods of a kubelet that does not report are not checked, because they only show their last known state
@@ -129,7 +129,7 @@ async function checkKubelets(
   if (!pair) return;
 
   const { signal } = run;
-  const all = allNodes(run.loaded.cluster).map(({ name }) => name);
+  const all = allNodes(run.config.cluster).map(({ name }) => name);
   const missing = all.filter((name) => !registered.has(name.toLowerCase()));
   if (missing.length) evidence.unverified.push(`nodes that are not registered: ${listed(missing)}`);
 
@@ -178,7 +178,7 @@ const ESTIMATE_PRECISION_MS = 10_000;
  * restart the first kubelet of the control plane only after a wait for the controller-managers, so the new CA has signed since then.
  */
 export function signingTimeOfSteps({ run, journal }: DirectContext, kubelets: readonly KubeletLook[]): SigningTime {
-  const { cluster } = run.loaded;
+  const { cluster } = run.config;
   const signing = signingTime(journal, cluster);
   const controlPlane = kubelets.filter(({ node }) => cluster.controlPlaneNodes.some(({ name }) => name === node));
   const firstRestart = Math.min(...controlPlane.map(({ startedAt = 0 }) => startedAt));

@@ -32,7 +32,7 @@ interface ServedApi {
   readonly isNode: boolean;
 }
 
-export async function readApiCertificates({ loaded: { cluster }, signal }: RotationRun): Promise<readonly ServedApi[]> {
+export async function readApiCertificates({ config: { cluster }, signal }: RotationRun): Promise<readonly ServedApi[]> {
   const ofNodes = apiAddresses({ ...cluster, endpoint: undefined }).map(formatHostPort);
   const served = await mapConcurrent(apiAddresses(cluster), async ({ name, host, port }) => {
     const leaf = await servedCertificate(name, { reach: { host, port }, signal }).catch(ignoreProbeError);
@@ -75,7 +75,7 @@ export function checkApiCertificates(
 
 /** Checks that `bootstrap serve` has a certificate that kubelets will trust in the next phase. */
 export async function checkServedPods({ run, journal, rendered }: PhaseContext, evidence: Evidence): Promise<void> {
-  const { cluster } = run.loaded;
+  const { cluster } = run.config;
   if (!cluster.serve || !pollingNodes(cluster, journal.subjects).length) return;
 
   const object = `bootstrap serve at ${formatHostPort(cluster.serve.endpoint)}`;
@@ -130,7 +130,7 @@ async function checkAllServers(
   expected: 'trusted' | 'refused',
 ) {
   const { run, rendered } = context;
-  const nodes = allNodes(run.loaded.cluster).flatMap((node, i) => {
+  const nodes = allNodes(run.config.cluster).flatMap((node, i) => {
     const fileSet = rendered.fileSets[i];
     return fileSet ? { node, fileSet } : [];
   });

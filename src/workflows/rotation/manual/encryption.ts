@@ -34,17 +34,17 @@ import {
 /** The rotation of the key for Secrets without SSH. A mistake loses data, so only the API counts as evidence, and no option replaces it. */
 
 /** Like `prepareEncryption`, from the files in `nodes/`. The API servers are compared with them before a new key encrypts anything. */
-export async function prepareFromRendered({ space, loaded, store }: RotationRun): Promise<Journal['encryption']> {
-  if (!wasRendered(join(space.dir, 'nodes')))
+export async function prepareFromRendered({ workspace, config, store }: RotationRun): Promise<Journal['encryption']> {
+  if (!wasRendered(join(workspace.dir, 'nodes')))
     throw new BootstrapError('refused', 'nodes/ is missing, so the current encryption is unknown', {
       hint: 'run `bootstrap render` with the spec.encryption that the cluster has now, and then this command',
     });
 
   const rendering = { dryRun: true, withoutEncryptionKey: 'ask the nodes' } as const;
-  rejectOwnConfiguration(await renderClusterDirectory(space, loaded, rendering));
+  rejectOwnConfiguration(await renderClusterDirectory(workspace, config, rendering));
 
   // this record exists if `render` has written an edit that the nodes cannot get without a rotation
-  const installed = [...(readInstalled(space)?.nodes.values() ?? [])].find(({ processes }) => processes.size);
+  const installed = [...(readInstalled(workspace)?.nodes.values() ?? [])].find(({ processes }) => processes.size);
   const lists = installed?.encryption ?? renderedProviders(store) ?? new Map();
   const from = encryptionForWriting(lists);
   if (retiredIn(store).some(({ provider }) => provider !== IDENTITY && provider === from?.provider))
@@ -55,7 +55,7 @@ export async function prepareFromRendered({ space, loaded, store }: RotationRun)
         hint: 'run `bootstrap render`, and then this command',
       },
     );
-  return encryptionBetween(from, loaded.cluster.encryption, store);
+  return encryptionBetween(from, config.cluster.encryption, store);
 }
 
 /** Whether the rotation would leave out the current key of `pki/`. It is unused if `render` has created it, but not if `nodes/` was outdated. */
@@ -133,7 +133,7 @@ const CONNECT_SECONDS = 5;
 /** Connects to each API server at its own address, or otherwise through a port-forward. A load balancer may always choose the same one. */
 async function withServers<T>(context: DirectContext, work: (servers: KeyContext) => Promise<T>): Promise<T> {
   const { run, rendered, api } = context;
-  const { cluster } = run.loaded;
+  const { cluster } = run.config;
   const credentials = superAdmin(rendered.identities);
   const runDir = makeRunDir(process.env['XDG_RUNTIME_DIR']);
   using resources = new DisposableStack();
@@ -175,7 +175,7 @@ function readStored({ run, rendered, api }: DirectContext, lists: ProviderLists)
   return withEtcdThroughApi(api, rendered, signal, async (etcd) => {
     const reports = await etcd.reports();
     const serving = reports.find(({ serves }) => serves);
-    if (serving) return storedInEtcd(etcd.client(serving.node), run.loaded.cluster, lists, { signal });
+    if (serving) return storedInEtcd(etcd.client(serving.node), run.config.cluster, lists, { signal });
 
     const title = 'the old key stays, because no etcd member shows how the objects are stored:';
     const lines = reports.map(({ node, problem }) => `${node}: ${problem}`);

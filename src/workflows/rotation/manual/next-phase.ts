@@ -74,10 +74,10 @@ type Confirm = (journal: Journal, unverified: readonly string[]) => Promise<void
  */
 export async function advanceOnePhase(run: RotationRun, from: Journal, confirm: Confirm): Promise<ManualOutcome> {
   const checksKeys = from.encryption && (!isRollback(from) || needsEvidence(from));
-  if (checksKeys) rejectSilentVersion(run.loaded.cluster);
+  if (checksKeys) rejectSilentVersion(run.config.cluster);
 
   const { printed, proven } = currentRecord(from);
-  const isComplete = proven !== undefined && !workersBehind(run.loaded.cluster, from).length;
+  const isComplete = proven !== undefined && !workersBehind(run.config.cluster, from).length;
   const next = nextPhase(from);
   const mustPause = isPauseRequested(run, from);
   // print the steps of the unfinished phase: for the first time, or again because --pause-before prevents leaving it
@@ -87,7 +87,7 @@ export async function advanceOnePhase(run: RotationRun, from: Journal, confirm: 
     return { kind: 'paused', journal: from, unverified: [], why };
   }
 
-  const rendered = await renderClusterDirectory(run.space, run.loaded, { dryRun: true });
+  const rendered = await renderClusterDirectory(run.workspace, run.config, { dryRun: true });
   const context = { run, journal: from, rendered };
   rejectOutdatedFiles(context);
   const { journal, unverified } = await checkDelivery(context);
@@ -100,7 +100,7 @@ export async function advanceOnePhase(run: RotationRun, from: Journal, confirm: 
 
   if (mustRewrite(journal)) await rewriteObjects({ ...context, journal });
 
-  const settings = settingsDigest(run.loaded.cluster, journal.subjects);
+  const settings = settingsDigest(run.config.cluster, journal.subjects);
   const entered = await writeJournal(run.store, enterPhase({ ...journal, settings }, next, new Date()));
   return renderPhase(run, entered, unverified);
 }
@@ -135,20 +135,20 @@ export async function reverseOnePhase(run: RotationRun, from: Journal): Promise<
     await withOptionalApi(run, { ...run, rendered }, async () => {});
   }
 
-  const settings = settingsDigest(run.loaded.cluster, from.subjects);
+  const settings = settingsDigest(run.config.cluster, from.subjects);
   return renderPhase(run, await recordRollback(run, { ...from, settings }), []);
 }
 
 async function renderPhase(run: RotationRun, journal: Journal, unverified: readonly string[]): Promise<ManualOutcome> {
-  const { space, loaded, store } = run;
-  const missing = stillMissing(inventoryOf(space, loaded.cluster), withRotation(store), new Date());
+  const { workspace, config, store } = run;
+  const missing = stillMissing(inventoryOf(workspace, config.cluster), withRotation(store), new Date());
   if (missing.length) {
     const why = `An external CA must sign ${count(missing.length, 'certificate')}: run \`bootstrap certs csr\`, import the results with \`bootstrap certs import\`, and run the same command again.`;
     return { kind: 'paused', journal, unverified, why };
   }
 
-  const rendered = await renderClusterDirectory(space, loaded, {});
-  const served = await renewServedCertificate({ space, loaded, rendered });
+  const rendered = await renderClusterDirectory(workspace, config, {});
+  const served = await renewServedCertificate({ workspace, config, rendered });
   run.onEvent({ kind: 'diagnostics', diagnostics: [...rendered.warnings, ...served.warnings] });
   return { kind: 'deliver', run, rendered, journal, unverified };
 }
@@ -175,9 +175,9 @@ function rejectOutdatedFiles({ run, journal, rendered: { nodes } }: PhaseContext
   if (!paths.length) return;
 
   const message = `nodes/ is not up to date, and a rotation does not deliver other changes: ${listed(paths)}`;
-  const pin = missingPins(run.loaded.cluster).length ? '`bootstrap images pin` and ' : '';
+  const pin = missingPins(run.config.cluster).length ? '`bootstrap images pin` and ' : '';
   // a missing exception stops `render`, but never a renewal, which renders the same files
-  const render = run.loaded.warnings.some(({ unsafe }) => unsafe) ? 'certs renew' : 'render';
+  const render = run.config.warnings.some(({ unsafe }) => unsafe) ? 'certs renew' : 'render';
   throw new BootstrapError('refused', message, {
     hint: `run ${pin}\`bootstrap ${render}\`, deliver the files that the nodes lack, and run the same command again`,
   });
@@ -283,7 +283,7 @@ function markDelivered({ run, journal }: PhaseContext, podsUpdated: Date | undef
   if (isOnlyPrepared(journal)) return journal;
 
   const { phase, begun, proven } = currentRecord(journal);
-  const withWorkers = markWorkersDone(journal, workersOf(run.loaded.cluster, journal));
+  const withWorkers = markWorkersDone(journal, workersOf(run.config.cluster, journal));
   if (proven !== undefined) return withWorkers;
 
   const now = new Date();
@@ -295,7 +295,7 @@ function markDelivered({ run, journal }: PhaseContext, podsUpdated: Date | undef
 /** The parts of a delivery that cannot be checked without SSH. */
 function listInvisible({ run, journal }: PhaseContext): readonly string[] {
   if (journal.encryption) {
-    const isStorageHidden = mustRewrite(journal) && run.loaded.cluster.etcd.kind === 'external';
+    const isStorageHidden = mustRewrite(journal) && run.config.cluster.etcd.kind === 'external';
     return isStorageHidden ? ['the values in the external etcd; only the API confirms each rewrite'] : [];
   }
   if (journal.subjects.includes('service-account'))
@@ -304,7 +304,7 @@ function listInvisible({ run, journal }: PhaseContext): readonly string[] {
 
   const certificates = changesSigner(journal) ? ', including the client and peer certificates of the components' : '';
   const hasServingCertificates =
-    run.loaded.cluster.checksKubelets && journal.subjects.includes('kubernetes') && changesSigner(journal);
+    run.config.cluster.checksKubelets && journal.subjects.includes('kubernetes') && changesSigner(journal);
 
   const invisible = [`the files on the nodes${certificates}`];
   if (hasServingCertificates)

@@ -58,7 +58,7 @@ export function listDeliverySteps(
   applyFlags: string,
 ): readonly PlannedStep[] {
   const { run, journal } = context;
-  const controlPlaneNames = run.loaded.cluster.controlPlaneNodes.map(({ name }) => name);
+  const controlPlaneNames = run.config.cluster.controlPlaneNodes.map(({ name }) => name);
   const pods = listAffectedPods(context, () => changes);
   const changed = changes.filter((each) => each.changed.length).map(({ fileSet }) => fileSet.node);
   const workers = changed.filter((name) => !controlPlaneNames.includes(name));
@@ -68,7 +68,7 @@ export function listDeliverySteps(
   const steps: PlannedStep[] = [];
   const keepKeys = isEncrypted(run.store.directory) ? 'Back up etcd, and commit pki/' : 'Back up etcd and pki/';
   if (isFirstPhase) steps.push(step('manual', `${keepKeys}: the new keys exist only in this cluster directory`));
-  if (s3Of(run.loaded.cluster))
+  if (s3Of(run.config.cluster))
     steps.push(
       step('manual', 'Store a copy of pki/ with your backups: without SSH, the copy in the bucket is not updated'),
     );
@@ -89,8 +89,8 @@ export function listDeliverySteps(
   return steps;
 }
 
-const kubectlOf = ({ run: { space } }: PhaseContext): string =>
-  `kubectl --kubeconfig ${shellQuoted(space.show(join(space.dir, 'super-admin.conf')))}`;
+const kubectlOf = ({ run: { workspace } }: PhaseContext): string =>
+  `kubectl --kubeconfig ${shellQuoted(workspace.show(join(workspace.dir, 'super-admin.conf')))}`;
 
 /** The script gets the keys, and root on the nodes, so it must not run with whatever version is the newest. */
 function testedZx(packageDir: string): string {
@@ -98,11 +98,11 @@ function testedZx(packageDir: string): string {
   return devDependencies.zx;
 }
 
-function deliverTo({ run: { space } }: PhaseContext, targets: readonly string[]): readonly PlannedStep[] {
-  const script = shellQuoted(space.show(join(space.dir, 'nodes', DELIVERY, 'deliver.mjs')));
-  const dir = space.show(space.dir) === '.' ? '' : ` --dir ${shellQuoted(space.show(space.dir))}`;
+function deliverTo({ run: { workspace } }: PhaseContext, targets: readonly string[]): readonly PlannedStep[] {
+  const script = shellQuoted(workspace.show(join(workspace.dir, 'nodes', DELIVERY, 'deliver.mjs')));
+  const dir = workspace.show(workspace.dir) === '.' ? '' : ` --dir ${shellQuoted(workspace.show(workspace.dir))}`;
   const commands = [
-    `npx zx@${testedZx(space.packageDir)} ${script} --via 'ssh root@{}' files ${targets.join(' ')}${dir}`,
+    `npx zx@${testedZx(workspace.packageDir)} ${script} --via 'ssh root@{}' files ${targets.join(' ')}${dir}`,
   ];
   return targets.length
     ? [step('deliver', `Run a delivery script for ${listed(targets, 7)}`, { targets, commands })]
@@ -121,7 +121,7 @@ const restartStaticPod = (pod: MountingPod): PlannedStep =>
  */
 function awaitStaticPod(context: PhaseContext, pod: MountingPod): readonly PlannedStep[] {
   const { namespace, name } = runtimeNameOf(pod);
-  const isOnWorker = context.run.loaded.cluster.workers.some((worker) => worker.name === pod.node);
+  const isOnWorker = context.run.config.cluster.workers.some((worker) => worker.name === pod.node);
   const hasMirrorPod = namespace === 'kube-system' || (!isOnWorker && pod.manifest !== undefined);
   if (pod.mayFinish || !hasMirrorPod) return [];
 
@@ -200,7 +200,7 @@ const replacePool = (name: string): PlannedStep =>
 
 function updateTrustOfClients(context: PhaseContext): readonly PlannedStep[] {
   const { run, rendered } = context;
-  const { objects } = clusterObjects(run.loaded.cluster, rendered.identities, run.loaded.context);
+  const { objects } = clusterObjects(run.config.cluster, rendered.identities, run.config.context);
   const workloads = objects
     .filter(({ kind }) => kind === 'Deployment' || kind === 'DaemonSet')
     // CoreDNS restarts last: while kube-proxy restarts on a node, that node still sends DNS queries to the old CoreDNS pods
@@ -236,7 +236,7 @@ function replaceOtherCertificates({ run, journal }: PhaseContext): readonly Plan
       },
     ),
   ];
-  if (pollingNodes(run.loaded.cluster, journal.subjects).length)
+  if (pollingNodes(run.config.cluster, journal.subjects).length)
     steps.push(
       step('manual', 'If `bootstrap serve` runs from a copy of serve/, update that copy: it has a new certificate'),
     );

@@ -18,8 +18,8 @@ export async function readKubeRouter(input: ApiTaskInput): Promise<JsonMap | 'ab
 }
 
 /** The part of the plan for turning enforcement on or off. It lists every NetworkPolicy, because all begin or cease to apply. */
-export async function describePolicies({ api, loaded, signal }: ApiTaskInput): Promise<PlanPart> {
-  const enforced = loaded.cluster.networking.networkPolicy;
+export async function describePolicies({ api, config, signal }: ApiTaskInput): Promise<PlanPart> {
+  const enforced = config.cluster.networking.networkPolicy;
   const found = await api?.list(PATHS.networkPolicies.all, { metadataOnly: true, signal }).catch(ignoreProbeError);
   const policies = found?.map((each) => `${namespaceOf(each)}/${nameOf(each)}`);
   const change = `NetworkPolicies ${enforced ? 'begin' : 'cease'} to apply`;

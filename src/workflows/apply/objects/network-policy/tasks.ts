@@ -20,7 +20,7 @@ import { awaitKubeRouterPods } from './pods.ts';
 
 /** When `spec.networking.networkPolicy` is turned on, waits until the nodes have their rules. `applyApiObjects` creates kube-router. */
 export const awaitPolicyEnforcement = defineApiTask(async (input) => {
-  if (!input.loaded.cluster.networking.networkPolicy || !input.read.desiredObjects()) return undefined;
+  if (!input.config.cluster.networking.networkPolicy || !input.read.desiredObjects()) return undefined;
 
   const step = 'waiting until NetworkPolicies are enforced';
   const run = async (context: ApiTaskContext) => {
@@ -60,7 +60,7 @@ const OBJECTS_TO_DELETE = [
 
 /** When the setting is turned off, removes kube-router and its rules, which would otherwise keep blocking traffic. */
 export const removePolicyEnforcement = defineApiTask(async (input) => {
-  if (input.loaded.cluster.networking.networkPolicy || !input.read.desiredObjects()) return undefined;
+  if (input.config.cluster.networking.networkPolicy || !input.read.desiredObjects()) return undefined;
   const live = await readKubeRouter(input);
   if (live === 'absent' || live === 'unknown') return undefined;
 
@@ -69,7 +69,7 @@ export const removePolicyEnforcement = defineApiTask(async (input) => {
     const retry = () => retryFor(scaled(60), context.signal);
     await annotateRecord(api, 'network-policy', undefined, retry());
     await writeRolloutAnnotation(api, KUBE_ROUTER, undefined);
-    await applyOne(api, buildCleanupDaemonSet(live, input.space.packageDir), retry(), { overrides: 'all' });
+    await applyOne(api, buildCleanupDaemonSet(live, input.workspace.packageDir), retry(), { overrides: 'all' });
     if (!(await awaitCleanup(api, context))) {
       // the DaemonSet is kept, so that it cleans up the nodes that are down when they return
       context.results.objects.push(objectName(KUBE_ROUTER));

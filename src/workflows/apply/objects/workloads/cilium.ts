@@ -62,7 +62,7 @@ const recordOf = ({ inventory }: Pick<AddonsRun, 'inventory'>, chart: LoadedChar
  * Its changes are shown in the plan of `installAddons`.
  */
 export const installCilium = defineApiTask(async (input) => {
-  if (input.loaded.cluster.networking.plugin !== 'cilium') return undefined;
+  if (input.config.cluster.networking.plugin !== 'cilium') return undefined;
   const planned = await input.read.addons();
   if (!planned) return undefined;
 
@@ -75,14 +75,14 @@ export const installCilium = defineApiTask(async (input) => {
 
 /** For a recovery: ignores all other addons, which may be invalid. If Cilium fails too, that is only a warning. */
 export const installOnlyCilium = defineApiTask(async (input) => {
-  const { loaded, warn } = input;
-  if (loaded.cluster.networking.plugin !== 'cilium' || !(await hasHelm())) return undefined;
+  const { config, warn } = input;
+  if (config.cluster.networking.plugin !== 'cilium' || !(await hasHelm())) return undefined;
 
   const install = async (context: ApiTaskContext) => {
-    const cilium = loaded.charts().filter(({ isCilium }) => isCilium);
+    const cilium = config.charts().filter(({ isCilium }) => isCilium);
     // false: not frozen, so a missing chart may be downloaded
-    await storeCharts(cilium, loaded.cluster, false);
-    const desired = { files: [], charts: await renderCharts(cilium, [], loaded.cluster), prunes: () => false, warn };
+    await storeCharts(cilium, config.cluster, false);
+    const desired = { files: [], charts: await renderCharts(cilium, [], config.cluster), prunes: () => false, warn };
     await upgradeCilium(input, context, { desired, plan: undefined });
   };
 

@@ -68,7 +68,7 @@ export async function planWorkloads(input: ApiTaskInput): Promise<readonly Workl
   if (!diff) return [];
   const { changes } = diff;
 
-  const workloads = ownWorkloads(input.loaded.cluster).filter((own) => own !== CILIUM);
+  const workloads = ownWorkloads(input.config.cluster).filter((own) => own !== CILIUM);
   const reverted = await input.read.annotation('reverted');
   const records = await Promise.all(workloads.map((own) => input.read.annotation(getRolloutAnnotationKey(own))));
   const changesField = (object: string, prefix: string) =>
@@ -104,13 +104,13 @@ const REPLACES_PODS = /^(spec\.template|spec\.updateStrategy\.type|moves into)/;
 
 /** Undefined if no agent restarts. */
 async function planCilium(input: ApiTaskInput): Promise<WorkloadPlan | undefined> {
-  if (input.loaded.cluster.networking.plugin !== 'cilium' || input.access === 'read-only' || !input.api)
+  if (input.config.cluster.networking.plugin !== 'cilium' || input.access === 'read-only' || !input.api)
     return undefined;
-  const { api, loaded, read } = input;
+  const { api, config, read } = input;
   const unfinished = parseRollout(await read.annotation(getRolloutAnnotationKey(CILIUM)));
 
   // this needs no Helm, unlike the plan of the addons
-  const loadedChart = loaded.charts().find(({ isCilium }) => isCilium);
+  const loadedChart = config.charts().find(({ isCilium }) => isCilium);
   const found = loadedChart && (await releaseState({ api, inventory: await readAddonInventory(api) }, loadedChart));
   if (!found || !(unfinished || runsHelm(found.state))) return undefined;
 

@@ -228,8 +228,8 @@ async function testNetworkOn(
   return [];
 }
 
-const isControlPlaneNode = ({ loaded }: ApiTaskInput, node: string): boolean =>
-  loaded.cluster.controlPlaneNodes.some(({ name }) => name.toLowerCase() === node);
+const isControlPlaneNode = ({ config }: ApiTaskInput, node: string): boolean =>
+  config.cluster.controlPlaneNodes.some(({ name }) => name.toLowerCase() === node);
 
 /**
  * Gives a canary its new pod and tests it.
@@ -265,7 +265,7 @@ async function testCanaryOrRollBack(
 
 /** The workers by node group, with the nodes of the smoke test first. Those that the cluster file does not list are one more group. */
 function groupWorkers(input: ApiTaskInput, { change }: ApiTaskContext, { workingNodes }: WorkloadChange) {
-  const groups = new Map(input.loaded.cluster.workers.map(({ name, group }) => [name.toLowerCase(), group ?? '']));
+  const groups = new Map(input.config.cluster.workers.map(({ name, group }) => [name.toLowerCase(), group ?? '']));
   const testNodes = change.test?.listCanaries().map((node) => node.toLowerCase()) ?? [];
   const workers = [...new Set([...testNodes, ...workingNodes])].filter(
     (node) => workingNodes.has(node) && !isControlPlaneNode(input, node),
