@@ -2,6 +2,7 @@ import { readdirSync, readFileSync } from 'node:fs';
 import { dirname, join, sep } from 'node:path';
 import { fileURLToPath } from 'node:url';
 import { expect, test } from 'vitest';
+import { findUnawaitedReturns } from './support/unawaited-returns.ts';
 
 const ROOT = fileURLToPath(new URL('..', import.meta.url));
 
@@ -16,8 +17,11 @@ const sourcesIn = (folder: string): readonly { readonly file: string; readonly i
       return { file, imports: imports.filter((path) => path.startsWith(`src${sep}`)) };
     });
 
+/** The zx script and user-data keep the steps of their commands next to their files. */
+const OUTPUT_WORKFLOW = /^src\/output\/([\w-]+)\/workflow\//;
+
 /** `pki` of `src/pki/rotation/phases.ts`. */
-const folderOf = (file: string): string => file.split(sep)[1] ?? '';
+const folderOf = (file: string): string => (OUTPUT_WORKFLOW.test(file) ? 'workflows' : (file.split(sep)[1] ?? ''));
 
 const sources = sourcesIn('src');
 const between = sources.flatMap(({ file, imports }) =>
@@ -80,7 +84,7 @@ test('generating files loads no code for running clusters', () => {
 });
 
 test('the rules in src/rules import nothing from the code for running clusters, not even types', () => {
-  const imports = between.filter(({ file }) => folderOf(file) === 'changes');
+  const imports = between.filter(({ file }) => folderOf(file) === 'rules');
   expect(imports).not.toEqual([]);
   expect(imports.filter(({ path }) => isForRunningClusters(path))).toEqual([]);
 });
@@ -93,14 +97,14 @@ test('no workflow imports itself through others, not even types', () => {
       .flatMap(({ imports }) => imports.flatMap(workflowOf))
       .filter((other) => other !== workflow);
   expect(importsOf('recovery')).toContain('apply');
-  expect(findCycles(readdirSync(join(ROOT, 'src/workflows')), importsOf)).toEqual([]);
+  expect(findCycles([...readdirSync(join(ROOT, 'src/workflows')), 'script', 'user-data'], importsOf)).toEqual([]);
 });
 
 test('a folder is reached through the modules that other folders use; only its own tests look further in', () => {
   const open = new Set(between.map(({ path }) => path));
   const inner = sourcesIn('test').flatMap(({ file, imports }) =>
     imports
-      .filter((path) => !open.has(path) && folderOf(path) !== folderOf(file))
+      .filter((path) => !open.has(path) && path.split(sep)[1] !== folderOf(file))
       // shared helpers build the fixtures of several folders
       .filter(() => folderOf(file) !== 'support')
       // no folder imports the command line, so all tests may use its texts
@@ -110,14 +114,26 @@ test('a folder is reached through the modules that other folders use; only its o
   expect(inner).toEqual([]);
 });
 
-test('only src/operation connects to machines, rejects an outdated directory and writes the history', () => {
+test('only src/session connects to machines, rejects an outdated directory and writes the history', () => {
   const callers = (name: string) =>
     sources
       .filter(({ file }) => new RegExp(`(?<!function )\\b${name}\\(`).test(readFileSync(join(ROOT, file), 'utf8')))
       .map(({ file }) => folderOf(file));
-  for (const name of ['openTransport', 'withConnections', 'findApi', 'rejectOutdatedDirectory', 'recordInHistory'])
-    expect([name, ...new Set(callers(name))]).toEqual([name, 'operation']);
-  expect(callers('withChange')).not.toContain('cli');
+  for (const name of ['openTransport', 'openConnections', 'findApi', 'rejectOutdatedDirectory', 'recordInHistory'])
+    expect([name, ...new Set(callers(name))]).toEqual([name, 'session']);
+  expect(callers('openChange')).not.toContain('cli');
+});
+
+test('no function closes a resource while the work that it returns is still running', () => {
+  const mistake = 'async function f() { await using a = open(); return a ? use(a) : 1; }';
+  expect(findUnawaitedReturns(mistake)).toHaveLength(1);
+
+  const found = sources.flatMap(({ file }) => {
+    const text = readFileSync(join(ROOT, file), 'utf8');
+    if (!/\busing \w+ =/.test(text)) return [];
+    return findUnawaitedReturns(text).map((offset) => `${file}: return await ${text.slice(offset, offset + 40)}`);
+  });
+  expect(found).toEqual([]);
 });
 
 test('only disrupt-node.ts issues a permit, and nothing stops or restarts without one', () => {

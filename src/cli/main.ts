@@ -2,7 +2,7 @@ import { relative } from 'node:path';
 import { CommanderError } from 'commander';
 import type { KeyPool } from '../pki/x509/keys.ts';
 import { forgetChanges } from '../util/changed.ts';
-import { BootstrapError, EXIT_STATUS } from '../util/errors.ts';
+import { BootstrapError, EXIT_STATUS, firstError } from '../util/errors.ts';
 import { convertFileError } from '../util/file-error.ts';
 import { forgetSecrets, hasFilterFailed } from '../util/known-secrets.ts';
 import { logFile } from '../util/log.ts';
@@ -44,7 +44,7 @@ export async function main(typed: readonly string[], keyPool?: KeyPool): Promise
     await root.parseAsync(argv, { from: 'user' });
   } catch (error) {
     io.progress('');
-    status = await reportFailure(convertFileError(error), argv, io);
+    status = await reportFailure(convertFileError(firstError(error)), argv, io);
   }
 
   // a command whose output could not be written has failed

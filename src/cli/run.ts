@@ -1,5 +1,5 @@
 import { type Run, type RunOptions, runWorkflow } from '../session/run.ts';
-import { BootstrapError } from '../util/errors.ts';
+import { BootstrapError, firstError } from '../util/errors.ts';
 import { type Io, onSignal } from './io.ts';
 import { Interrupted } from './output/format.ts';
 import { showProgress } from './output/progress.ts';
@@ -35,7 +35,8 @@ export async function withRun<T>(
   try {
     const control = { signal: controller.signal, onEvent: showProgress(io) };
     return await runWorkflow(options, control, (...started) => outlivingStreams(() => work(...started)));
-  } catch (error) {
+  } catch (thrown) {
+    const error = firstError(thrown);
     if (!controller.signal.aborted) throw error;
 
     const { message, hint } = error instanceof BootstrapError ? error : new BootstrapError('failed', 'interrupted');

@@ -12,6 +12,7 @@ import {
   BootstrapError,
   type Diagnostic,
   errorText,
+  firstError,
   placedMessage,
   uniqueDiagnostics,
   warning,
@@ -51,7 +52,7 @@ async function callAlone<T extends object>(options: WorkspaceOptions, work: Work
     if (changed) caller.report(await warnAfterRendering(workspace, changed));
     return { ...result, warnings: publicDiagnostics(warnings) };
   } catch (error) {
-    throw publicError(convertFileError(error), warnings);
+    throw publicError(convertFileError(firstError(error)), warnings);
   } finally {
     forgetChanges();
     forgetSecrets();

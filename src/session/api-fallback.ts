@@ -5,27 +5,29 @@ import { findApi } from '../health/connect/find-api.ts';
 import type { Pki } from '../pki/pki.ts';
 import { observerThroughApi } from '../rollout/control-plane/observer-through-api.ts';
 import { BootstrapError } from '../util/errors.ts';
+import { withResources } from '../util/resources.ts';
 import { type Connections, type ConnectionsInput, unreachableError } from './connections.ts';
 import type { Run } from './run.ts';
 
 /**
- * Runs `work` with a direct connection to the API if SSH reaches no control-plane node, and otherwise with `connections` unchanged.
+ * Adds a direct connection to the API if SSH reaches no control-plane node. Disposing the result closes only that connection.
  * @throws BootstrapError `unreachable` with both errors, if neither SSH nor the direct connection works
  */
-export async function withApiFallback<T>(
+export async function fallBackToApi(
   { signal, step }: Pick<Run, 'signal' | 'step'>,
   { cluster, rendered }: ConnectionsInput,
   connections: Connections,
-  work: (connections: Connections) => Promise<T>,
-): Promise<T> {
+): Promise<Connections & AsyncDisposable> {
+  await using resources = new AsyncDisposableStack();
   const sshError = unreachableError([...connections.unreachable.values()], 'control-plane nodes');
-  if (connections.controlPlane.length || !sshError) return work(connections);
+  if (connections.controlPlane.length || !sshError) return withResources(connections, resources);
 
   const api = await step('connecting to the API without SSH', () => tryDirectApi(cluster, rendered.identities, signal));
   if (api instanceof BootstrapError) throw noAccessError(sshError, api);
+  resources.defer(() => api.close());
 
   const observer = { ...connections.observer, ...observerThroughApi({ api, cluster, rendered, signal }) };
-  return work({ ...connections, directApi: api, observer }).finally(() => api.close());
+  return withResources({ ...connections, directApi: api, observer }, resources);
 }
 
 /**

@@ -27,10 +27,12 @@ import { BootstrapError, isTimeout } from '../util/errors.ts';
 import { toFact, valueIfKnown } from '../util/fact.ts';
 import { anyTimedOut, errorCheck, type FailedCheck, pendingText, prefixed } from '../util/failed-check.ts';
 import { mapInOrderOf } from '../util/order.ts';
+import { withResources } from '../util/resources.ts';
 import { makeRunDir, removeRunDir } from '../util/run-program.ts';
 import { secondsText } from '../util/text.ts';
 import { scaled } from '../util/timeouts.ts';
 import { checkResult, waitFor } from '../util/wait.ts';
+import { type LastEntry, trackLastEntry } from './history.ts';
 import type { Run } from './run.ts';
 
 export interface Connections {
@@ -42,7 +44,7 @@ export interface Connections {
   readonly workers: readonly WorkerNode[];
   readonly nodeClients: ReadonlyMap<string, NodeClient>;
   readonly observer: Observer;
-  /** Set by `withApiFallback` if no control-plane node is connected. */
+  /** Set by `fallBackToApi` if no control-plane node is connected. */
   readonly directApi?: ApiClient;
   /** The API at its endpoint, through a worker: for use without connected control-plane nodes. */
   readonly apiThroughWorker: () => Promise<ApiClient>;
@@ -59,11 +61,9 @@ export interface Connections {
   readonly unreachable: ReadonlyMap<string, BootstrapError>;
   /** Aborted if the user interrupts the run. */
   readonly signal: AbortSignal;
-  /** Sets or removes the function that is called if the command fails, before the connections are closed. */
-  readonly onFailure: (report: FailureReport | undefined) => void;
+  /** The history entry of the last change over these connections. */
+  readonly lastEntry: LastEntry;
 }
-
-export type FailureReport = (error: unknown) => Promise<void>;
 
 export interface ConnectionsInput {
   readonly workspace: Workspace;
@@ -77,88 +77,82 @@ export interface ConnectionsInput {
 }
 
 /**
- * Connects to the control-plane nodes and other machines, and disconnects at the end.
+ * Connects to the control-plane nodes and other machines, until the result is disposed.
  * @throws BootstrapError `unreachable` with every needed node that is unreachable
  */
-export async function withConnections<T>(
+export async function openConnections(
   run: Pick<Run, 'signal' | 'step'>,
   input: ConnectionsInput,
-  work: (connections: Connections) => Promise<T>,
-): Promise<T> {
+): Promise<Connections & AsyncDisposable> {
   const { signal } = run;
   const { cluster, needed = new Set() } = input;
   const { fileSets, identities } = input.rendered;
   const controlPlaneNames = cluster.controlPlaneNodes.map(({ name }) => name);
   const { machines = new Set(controlPlaneNames) } = input;
 
-  return withTransports(run, { cluster, machines, needed }, async (transports, unreachable) => {
-    const nodeClients = new Map<string, NodeClient>();
-    const transportTo = (node: string) => (unreachable.has(node) ? undefined : transports.get(node));
-    let workerApi: Promise<ApiClient> | undefined;
-    let reportFailure: FailureReport | undefined;
+  await using resources = new AsyncDisposableStack();
+  const { transports, unreachable } = resources.use(await openTransports(run, { cluster, machines, needed }));
+  const transportTo = (node: string) => (unreachable.has(node) ? undefined : transports.get(node));
 
-    try {
-      const openConnected = (nodes: readonly ClusterNode[]) =>
-        nodes.flatMap((node) => {
-          const transport = transportTo(node.name);
-          const fileSet = fileSets.find((each) => each.node === node.name);
-          if (!transport || !fileSet) return [];
-
-          return [openNode(node, fileSet, transport, { ...input, signal })];
-        });
-
-      const controlPlane = openConnected(cluster.controlPlaneNodes).map(({ transport, ...node }): ManagedNode => {
-        nodeClients.set(node.name, openNodeClient(transport, identities, signal));
-        return node;
-      });
-      const workers = openConnected(cluster.workers).map(({ transport, ...node }): WorkerNode => {
-        const forward = transport.forward.bind(transport);
-        return { ...node, reachesApi: (place) => reachApi(place, forward, identities, signal) };
-      });
-
-      return await work({
-        names: nodeNames(cluster),
-        controlPlane,
-        workers,
-        nodeClients,
-        observer: liveObserver(nodeClients, controlPlaneNames, cluster.etcd.kind === 'local'),
-        apiThroughWorker: async () => {
-          if (!controlPlaneNames.length)
-            throw new BootstrapError('unreachable', 'a cluster without control-plane nodes has no API');
-
-          const [worker] = workers.flatMap(({ name }) => transports.get(name) ?? []);
-          if (!worker) throw new BootstrapError('unreachable', 'no connected machine can forward requests to the API');
-
-          workerApi ??= apiAt(apiPlace(cluster), (address, port) => worker.forward(address, port), identities);
-          return workerApi;
-        },
-        waysTo: (node, { host, port }) => {
-          const ownTransport = transportTo(node);
-          const [controlPlaneClient] = nodeClients.values();
-          return [
-            ...(ownTransport ? [() => ownTransport.forward('127.0.0.1', port)] : []),
-            ...(controlPlaneClient ? [() => controlPlaneClient.reach({ address: host, port })] : []),
-          ];
-        },
-        forwardFrom: async (node, { host, port }) => {
-          const transport = transportTo(node);
-          if (!transport) throw new BootstrapError('unreachable', `${node} is unreachable`);
-          return transport.forward(host, port);
-        },
-        unreachable,
-        signal,
-        onFailure: (report) => {
-          reportFailure = report;
-        },
-      });
-    } catch (error) {
-      await reportFailure?.(error);
-      throw error;
-    } finally {
-      await workerApi?.then((api) => api.close()).catch(() => undefined);
-      for (const nodeClient of nodeClients.values()) nodeClient.close();
-    }
+  const nodeClients = new Map<string, NodeClient>();
+  let workerApi: Promise<ApiClient> | undefined;
+  resources.defer(async () => {
+    await workerApi?.then((api) => api.close()).catch(() => undefined);
+    for (const nodeClient of nodeClients.values()) nodeClient.close();
   });
+
+  const openConnected = (nodes: readonly ClusterNode[]) =>
+    nodes.flatMap((node) => {
+      const transport = transportTo(node.name);
+      const fileSet = fileSets.find((each) => each.node === node.name);
+      if (!transport || !fileSet) return [];
+
+      return [openNode(node, fileSet, transport, { ...input, signal })];
+    });
+
+  const controlPlane = openConnected(cluster.controlPlaneNodes).map(({ transport, ...node }): ManagedNode => {
+    nodeClients.set(node.name, openNodeClient(transport, identities, signal));
+    return node;
+  });
+  const workers = openConnected(cluster.workers).map(({ transport, ...node }): WorkerNode => {
+    const forward = transport.forward.bind(transport);
+    return { ...node, reachesApi: (place) => reachApi(place, forward, identities, signal) };
+  });
+
+  const connections: Connections = {
+    names: nodeNames(cluster),
+    controlPlane,
+    workers,
+    nodeClients,
+    observer: liveObserver(nodeClients, controlPlaneNames, cluster.etcd.kind === 'local'),
+    apiThroughWorker: async () => {
+      if (!controlPlaneNames.length)
+        throw new BootstrapError('unreachable', 'a cluster without control-plane nodes has no API');
+
+      const [worker] = workers.flatMap(({ name }) => transports.get(name) ?? []);
+      if (!worker) throw new BootstrapError('unreachable', 'no connected machine can forward requests to the API');
+
+      workerApi ??= apiAt(apiPlace(cluster), (address, port) => worker.forward(address, port), identities);
+      return workerApi;
+    },
+    waysTo: (node, { host, port }) => {
+      const ownTransport = transportTo(node);
+      const [controlPlaneClient] = nodeClients.values();
+      return [
+        ...(ownTransport ? [() => ownTransport.forward('127.0.0.1', port)] : []),
+        ...(controlPlaneClient ? [() => controlPlaneClient.reach({ address: host, port })] : []),
+      ];
+    },
+    forwardFrom: async (node, { host, port }) => {
+      const transport = transportTo(node);
+      if (!transport) throw new BootstrapError('unreachable', `${node} is unreachable`);
+      return transport.forward(host, port);
+    },
+    unreachable,
+    signal,
+    lastEntry: trackLastEntry(),
+  };
+  return withResources(connections, resources);
 }
 
 /** Everything that can be done on a connected node, whatever its role. */
@@ -194,46 +188,49 @@ function openNode(
   };
 }
 
+interface Transports extends AsyncDisposable {
+  readonly transports: ReadonlyMap<string, Transport>;
+  readonly unreachable: ReadonlyMap<string, BootstrapError>;
+}
+
 /**
- * Like `withConnections`, but provides only the transports, by node name.
+ * Like `openConnections`, but provides only the transports, by node name.
  * @throws BootstrapError `unreachable` with every needed node that is unreachable
  */
-export async function withTransports<T>(
+export async function openTransports(
   { signal, step }: Pick<Run, 'signal' | 'step'>,
   { cluster, machines, needed }: Required<Pick<ConnectionsInput, 'cluster' | 'needed' | 'machines'>>,
-  work: (transports: ReadonlyMap<string, Transport>, unreachable: ReadonlyMap<string, BootstrapError>) => Promise<T>,
-): Promise<T> {
-  const runDir = makeRunDir(process.env['XDG_RUNTIME_DIR']);
+): Promise<Transports> {
+  await using resources = new AsyncDisposableStack();
+  const runDir = resources.adopt(makeRunDir(process.env['XDG_RUNTIME_DIR']), removeRunDir);
   const transports = new Map(
     allNodes(cluster)
       .filter(({ name }) => machines.has(name))
       .map((node) => [node.name, openTransport(node, runDir)] as const),
   );
-
-  try {
-    const unreachable = new Map<string, BootstrapError>();
-    const connect = async (transport: Transport) => {
-      try {
-        await transport.connect(signal);
-      } catch (error) {
-        if (!(error instanceof BootstrapError)) throw error;
-        unreachable.set(transport.node, error);
-      }
-    };
-
-    await step(`connecting to ${[...transports.keys()].join(', ')}`, () =>
-      mapConcurrent([...transports.values()], connect, MACHINES_AT_ONCE),
-    );
-
-    const lacksWorker = cluster.workers.some(({ name }) => needed.has(name) && unreachable.has(name));
-    const missing = [...needed].flatMap((node) => unreachable.get(node) ?? []);
-    rejectUnreachable(missing, lacksWorker ? 'nodes' : 'control-plane nodes');
-
-    return await work(transports, mapInOrderOf(transports.keys(), unreachable));
-  } finally {
+  resources.defer(async () => {
     await Promise.all([...transports.values()].map((transport) => transport.close()));
-    removeRunDir(runDir);
-  }
+  });
+
+  const unreachable = new Map<string, BootstrapError>();
+  const connect = async (transport: Transport) => {
+    try {
+      await transport.connect(signal);
+    } catch (error) {
+      if (!(error instanceof BootstrapError)) throw error;
+      unreachable.set(transport.node, error);
+    }
+  };
+
+  await step(`connecting to ${[...transports.keys()].join(', ')}`, () =>
+    mapConcurrent([...transports.values()], connect, MACHINES_AT_ONCE),
+  );
+
+  const lacksWorker = cluster.workers.some(({ name }) => needed.has(name) && unreachable.has(name));
+  const missing = [...needed].flatMap((node) => unreachable.get(node) ?? []);
+  rejectUnreachable(missing, lacksWorker ? 'nodes' : 'control-plane nodes');
+
+  return withResources({ transports, unreachable: mapInOrderOf(transports.keys(), unreachable) }, resources);
 }
 
 /** The same connections with other desired file sets. */

@@ -11,7 +11,6 @@ import { thisUser } from '../util/lock.ts';
 import { log, loggedCommand } from '../util/log.ts';
 import { runProgram } from '../util/run-program.ts';
 import { oneLine } from '../util/text.ts';
-import type { Connections } from './connections.ts';
 
 /** What a change has done so far. */
 interface Changes {
@@ -55,8 +54,26 @@ export interface RecordOptions {
   readonly lacksQuorum?: boolean;
   /** Called at the end, also after a failure. */
   readonly changes?: () => Changes;
-  /** Registers a handler for later failures: if the checks after the change fail, their error is added to the entry. */
-  readonly onFailure?: Connections['onFailure'];
+  /** Lets the checks after the change add their error to its entry. */
+  readonly lastEntry?: LastEntry;
+}
+
+/** The history entry of a change that has ended, while the command still checks its result. */
+export interface LastEntry {
+  /** Only for `recordInHistory`. */
+  set(recordError: ((error: unknown) => Promise<void>) | undefined): void;
+  /** Adds the error to the entry, if there is one. The cluster must still be connected. */
+  markFailed(error: unknown): Promise<void>;
+}
+
+export function trackLastEntry(): LastEntry {
+  let recordError: Parameters<LastEntry['set']>[0];
+  return {
+    set: (record) => {
+      recordError = record;
+    },
+    markFailed: async (error) => recordError?.(error),
+  };
 }
 
 /**
@@ -64,7 +81,7 @@ export interface RecordOptions {
  * is carried out anyway: then only the revisions of the nodes show it.
  */
 export async function recordInHistory<T>(
-  { workspace, apis, command = loggedCommand(), changes = () => ({}), onFailure, lacksQuorum }: RecordOptions,
+  { workspace, apis, command = loggedCommand(), changes = () => ({}), lastEntry, lacksQuorum }: RecordOptions,
   work: () => Promise<T>,
 ): Promise<T> {
   const save = async (entry: HistoryEntry) => {
@@ -87,8 +104,8 @@ export async function recordInHistory<T>(
     return save({ ...startEntry, ended: new Date().toISOString(), ...changes(), ...failure });
   };
 
-  // remove the handler of an earlier change by this command: errors from here on do not belong in its entry
-  onFailure?.(undefined);
+  // errors from here on do not belong in the entry of an earlier change by this command
+  lastEntry?.set(undefined);
   if (!lacksQuorum) await save(startEntry);
   markChanged();
 
@@ -98,7 +115,7 @@ export async function recordInHistory<T>(
   });
 
   await recordEnd();
-  onFailure?.(recordEnd);
+  lastEntry?.set(recordEnd);
   return result;
 }
 

@@ -13,8 +13,8 @@ import {
   type NewerLeaf,
   withKept,
 } from './newer-certificates.ts';
-import type { ConnectedCluster, OpenRequest } from './open-cluster.ts';
 import type { Run } from './run.ts';
+import type { ConnectedCluster, OpenRequest } from './session.ts';
 
 type KeepRequest = Pick<OpenRequest, 'rendering' | 'onRendered' | 'chosen' | 'hasSavedPlan' | 'frozen'>;
 

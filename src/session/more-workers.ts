@@ -1,9 +1,10 @@
-import { type Connections, withConnections } from './connections.ts';
-import type { ConnectedCluster } from './open-cluster.ts';
+import { withResources } from '../util/resources.ts';
+import { type Connections, openConnections } from './connections.ts';
 import type { Run } from './run.ts';
+import type { ConnectedCluster } from './session.ts';
 
-/** Adds these workers to the connections of a command, and disconnects from them at the end. Unreachable ones are left out. */
-export function withMoreWorkers<T>(
+/** Adds these workers to the connections of a command, until the result is disposed. Unreachable ones are left out. */
+export async function connectMoreWorkers(
   run: Run,
   {
     workspace,
@@ -12,9 +13,10 @@ export function withMoreWorkers<T>(
     connections,
   }: Pick<ConnectedCluster, 'workspace' | 'config' | 'rendered' | 'connections'>,
   machines: ReadonlySet<string>,
-  work: (connections: Connections) => Promise<T>,
-): Promise<T> {
-  return withConnections(run, { workspace, cluster: config.cluster, rendered, machines }, ({ workers }) =>
-    work({ ...connections, workers: [...connections.workers, ...workers] }),
+): Promise<Connections & AsyncDisposable> {
+  await using resources = new AsyncDisposableStack();
+  const { workers } = resources.use(
+    await openConnections(run, { workspace, cluster: config.cluster, rendered, machines }),
   );
+  return withResources({ ...connections, workers: [...connections.workers, ...workers] }, resources);
 }

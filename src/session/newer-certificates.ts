@@ -11,8 +11,8 @@ import { leafPath, SERVER_TRUST_FILE } from '../render/credentials/pki-files.ts'
 import { PKI } from '../render/layout.ts';
 import { ADMIN_KUBECONFIG } from '../render/node-files.ts';
 import { SecretPem } from '../util/secret.ts';
-import type { ConnectedCluster } from './open-cluster.ts';
 import { CURRENT_REVISION_FILE, leafFileIn } from './read-managed-nodes.ts';
+import type { ConnectedCluster } from './session.ts';
 
 /** Node name → path → the content of each installed file with a certificate. */
 export type InstalledCertificates = ReadonlyMap<string, ReadonlyMap<string, string>>;

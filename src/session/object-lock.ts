@@ -62,15 +62,10 @@ interface LockState {
 }
 
 /**
- * Runs `work` with the Lease `kube-system/bootstrap`, which is only acquired when `work` needs it, and releases it at the end.
+ * Prepares a lock in the API, by default the Lease `kube-system/bootstrap`. The first `hold` acquires it, and disposing releases it.
  * @param apis also used to renew it, while an API server restarts
  */
-export async function withObjectLock<T>(
-  run: LockingRun,
-  apis: ApiServers,
-  work: (lock: ObjectLock) => Promise<T>,
-  subject = OBJECTS,
-): Promise<T> {
+export function openObjectLock(run: LockingRun, apis: ApiServers, subject = OBJECTS): ObjectLock & AsyncDisposable {
   const state: LockState = { run, subject, identity: randomUUID(), apis };
   const hold: ObjectLock['hold'] = (api, seconds) => {
     state.apis = [{ api: async () => api }, ...apis];
@@ -78,12 +73,13 @@ export async function withObjectLock<T>(
   };
 
   const timer = setInterval(() => renewInBackground(state), RENEWAL_MS);
-  try {
-    return await work({ hold });
-  } finally {
-    clearInterval(timer);
-    await release(state);
-  }
+  return {
+    hold,
+    async [Symbol.asyncDispose]() {
+      clearInterval(timer);
+      await release(state);
+    },
+  };
 }
 
 /** See `ObjectLock.hold`. */

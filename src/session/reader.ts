@@ -10,7 +10,7 @@ import { rejectOutsidePaths } from '../directory/own-files.ts';
 import type { PoolPki } from '../directory/pools.ts';
 import type { Workspace } from '../directory/workspace.ts';
 import { inventoryOf } from '../directory/write/certificates.ts';
-import { withEtcdThroughApi } from '../health/etcd/etcd-through-api.ts';
+import { forwardToEtcd } from '../health/etcd/etcd-through-api.ts';
 import { type EtcdView, etcdView } from '../health/etcd/quorum.ts';
 import {
   type DirectoryTrust,
@@ -38,6 +38,7 @@ import { nameOnNode } from '../render/static-pods/static-pod.ts';
 import { type ListedToken, listTokens } from '../rollout/token.ts';
 import { BootstrapError, replaceHint, unlessRejected } from '../util/errors.ts';
 import { jsonText, textAt } from '../util/json.ts';
+import { withResources } from '../util/resources.ts';
 import type { Pem } from '../util/secret.ts';
 import { listed } from '../util/text.ts';
 import type { Run } from './run.ts';
@@ -87,11 +88,10 @@ export interface ReaderInput {
  * and `readPoolPki`.
  * @throws BootstrapError if the kubeconfig or the cluster does not allow that
  */
-export async function withReader<T>(
+export async function openReader(
   run: Run,
   { workspace, config, kubeconfig, unlockKeys }: ReaderInput,
-  work: (context: ReaderContext) => Promise<T>,
-): Promise<T> {
+): Promise<ReaderContext & AsyncDisposable> {
   const storeWithKeys = confinedStore(workspace, openPkiStore(workspace.dir));
   const { read } = storeWithKeys;
 
@@ -109,80 +109,76 @@ export async function withReader<T>(
       hint: basename(kubeconfig) === 'admin.conf' ? '`bootstrap render` renews it' : NEW_KUBECONFIG_HINT,
     });
 
+  await using resources = new AsyncDisposableStack();
   const client = openApi({ ...access, what: `the API at ${server}` });
-  try {
-    const isReader = certificate.x509.subject.split('\n').includes(`O=${READERS}`);
-    const api = readingOnly(client, isReader);
-    const store = withoutKeys(storeWithKeys);
+  resources.defer(() => client.close());
 
-    const { view, trust, outdated } = await run.step(`asking ${api.what}`, async () => {
-      await rejectDenied(api, shown, run.signal);
-      const directoryTrust = {
-        generations: readGenerations(store.read(GENERATIONS)?.text ?? ''),
-        trust: new Set<string>(),
-      };
-      // a copy without `pki/generations` cannot be compared
-      const mismatch = directoryTrust.generations.length
-        ? findOutdatedDirectory(directoryTrust, [await readApiRecord(api)])
-        : undefined;
-      if (mismatch?.kind === 'unrelated') throw unrelated(mismatch, shown);
-      const view = await lookThroughApi(api, { signal: run.signal });
-      if (!directoryTrust.generations.length) rejectOtherMachines(config.cluster, view, shown);
-      return { view, trust: directoryTrust, outdated: mismatch };
-    });
+  const isReader = certificate.x509.subject.split('\n').includes(`O=${READERS}`);
+  const api = readingOnly(client, isReader);
+  const store = withoutKeys(storeWithKeys);
 
-    const identities = withAuthority(
-      availablePki(inventoryOf(workspace, config.cluster), store),
-      access.ca as Pem,
-      view,
-    );
-    const rendered: RenderedFile = (node, path) => {
-      const file = join(workspace.dir, 'nodes', node, path);
-      rejectOutsidePaths(workspace, file);
-      return existsSync(file) ? readFileSync(file) : undefined;
+  const { view, trust, outdated } = await run.step(`asking ${api.what}`, async () => {
+    await rejectDenied(api, shown, run.signal);
+    const directoryTrust = {
+      generations: readGenerations(store.read(GENERATIONS)?.text ?? ''),
+      trust: new Set<string>(),
     };
-    const wanted = renderForReader(config, identities, view, rendered);
+    // a copy without `pki/generations` cannot be compared
+    const mismatch = directoryTrust.generations.length
+      ? findOutdatedDirectory(directoryTrust, [await readApiRecord(api)])
+      : undefined;
+    if (mismatch?.kind === 'unrelated') throw unrelated(mismatch, shown);
+    const view = await lookThroughApi(api, { signal: run.signal });
+    if (!directoryTrust.generations.length) rejectOtherMachines(config.cluster, view, shown);
+    return { view, trust: directoryTrust, outdated: mismatch };
+  });
 
-    const loadKeys = async () => {
-      await unlockKeys?.();
-      return availablePki(inventoryOf(workspace, config.cluster), storeWithKeys);
-    };
-    const queryEtcd = async () => {
-      // do not even try: the audit log would record a denied request
-      if (isReader) return 'read-only users may not connect to them';
-      return queryMembers(client, wanted.fileSets, loadKeys, run.signal);
-    };
+  const identities = withAuthority(availablePki(inventoryOf(workspace, config.cluster), store), access.ca as Pem, view);
+  const rendered: RenderedFile = (node, path) => {
+    const file = join(workspace.dir, 'nodes', node, path);
+    rejectOutsidePaths(workspace, file);
+    return existsSync(file) ? readFileSync(file) : undefined;
+  };
+  const wanted = renderForReader(config, identities, view, rendered);
 
-    const readPoolPki: ReaderContext['readPoolPki'] = async ({ withSecrets }) => {
-      const stored = availablePki(inventoryOf(workspace, config.cluster), store);
-      // a kubeconfig keeps the CAs of the day when it was created
-      if (!stored.authorities.get('kubernetes')?.certificate) return withPublishedCa(stored, api, view);
-      if (!withSecrets || isReader) return stored;
+  const loadKeys = async () => {
+    await unlockKeys?.();
+    return availablePki(inventoryOf(workspace, config.cluster), storeWithKeys);
+  };
+  const queryEtcd = async () => {
+    // do not even try: the audit log would record a denied request
+    if (isReader) return 'read-only users may not connect to them';
+    return queryMembers(client, wanted.fileSets, loadKeys, run.signal);
+  };
 
-      const logins = () => readLogins(config.cluster.registries, { ...storeWithKeys, read });
-      const withKeys = loadKeys().then((pki) => ({ ...pki, logins: logins() }));
-      return (await withKeys.catch(unlessRejected)) ?? stored;
-    };
+  const readPoolPki: ReaderContext['readPoolPki'] = async ({ withSecrets }) => {
+    const stored = availablePki(inventoryOf(workspace, config.cluster), store);
+    // a kubeconfig keeps the CAs of the day when it was created
+    if (!stored.authorities.get('kubernetes')?.certificate) return withPublishedCa(stored, api, view);
+    if (!withSecrets || isReader) return stored;
 
-    return await work({
-      api,
-      queryEtcd,
-      readPoolPki,
-      readTokens: () => listTokens(client),
-      isReader,
-      place: access.reach,
-      view,
-      store,
-      trust,
-      outdated,
-      identities,
-      rendered,
-      isRendered: (node) => existsSync(join(workspace.dir, 'nodes', node)),
-      ...wanted,
-    });
-  } finally {
-    client.close();
-  }
+    const logins = () => readLogins(config.cluster.registries, { ...storeWithKeys, read });
+    const withKeys = loadKeys().then((pki) => ({ ...pki, logins: logins() }));
+    return (await withKeys.catch(unlessRejected)) ?? stored;
+  };
+
+  const reader: ReaderContext = {
+    api,
+    queryEtcd,
+    readPoolPki,
+    readTokens: () => listTokens(client),
+    isReader,
+    place: access.reach,
+    view,
+    store,
+    trust,
+    outdated,
+    identities,
+    rendered,
+    isRendered: (node) => existsSync(join(workspace.dir, 'nodes', node)),
+    ...wanted,
+  };
+  return withResources(reader, resources);
 }
 
 async function queryMembers(
@@ -197,7 +193,8 @@ async function queryMembers(
     if (clients.some(({ key }) => !key.reveal()))
       return 'their client keys in pki/ are missing, or need BOOTSTRAP_AGE_IDENTITY';
 
-    const reports = await withEtcdThroughApi(api, { fileSets, identities }, signal, (etcd) => etcd.reports());
+    await using etcd = await forwardToEtcd(api, { fileSets, identities }, signal);
+    const reports = await etcd.reports();
     const view = etcdView(reports);
     return view.members.length ? view : (reports[0]?.problem ?? 'none of them responds');
   } catch (error) {

@@ -111,13 +111,11 @@ export async function runWorkflow<T>(
   // 0 removes the limit, because every pending request to a node adds a listener
   setMaxListeners(0, control.signal);
 
-  const lock = locked && acquireLock(locked.dir, command, new Date());
-  try {
-    const result = await work(startRun(command, control), lock?.wasAbandoned === true);
-    // records which version has changed the cluster. Only `bootstrap version` reads it, so a failure is ignored
-    if (locked) await writeFileAtomic(join(locked.dir, VERSION_FILE), `${packageVersion()}\n`, 0o644).catch(() => {});
-    return result;
-  } finally {
-    lock?.release();
-  }
+  using resources = new DisposableStack();
+  const lock = locked && resources.adopt(acquireLock(locked.dir, command, new Date()), (held) => held.release());
+
+  const result = await work(startRun(command, control), lock?.wasAbandoned === true);
+  // records which version has changed the cluster. Only `bootstrap version` reads it, so a failure is ignored
+  if (locked) await writeFileAtomic(join(locked.dir, VERSION_FILE), `${packageVersion()}\n`, 0o644).catch(() => {});
+  return result;
 }

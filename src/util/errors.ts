@@ -92,6 +92,10 @@ export interface Diagnostic {
   readonly unsafe?: UnsafeSetting;
 }
 
+/** If `using` fails to close a resource after an error, it throws both as one. The first error is the one that the user needs. */
+export const firstError = (error: unknown): unknown =>
+  error instanceof SuppressedError ? firstError(error.suppressed) : error;
+
 /** The message of anything that was thrown. */
 export const errorText = (error: unknown): string => (error instanceof Error ? error.message : String(error));
 

@@ -21,9 +21,9 @@ import { withNames } from '../render/etcd/etcd-user.ts';
 import { renderCluster } from '../render/render.ts';
 import { hasApi } from '../render/view/common.ts';
 import { anyApi, type Connections } from '../session/connections.ts';
-import type { OpenRequest } from '../session/open-cluster.ts';
-import { withCluster } from '../session/open-cluster.ts';
 import type { Run } from '../session/run.ts';
+import type { OpenRequest } from '../session/session.ts';
+import { openSession } from '../session/session.ts';
 import { sha256 } from '../util/sha256.ts';
 
 /** The result of a check, and the nodes that it applies to. */
@@ -89,24 +89,24 @@ function auditFiles(
  * Runs every check on the current files of the nodes.
  * @throws BootstrapError `unreachable` with these nodes
  */
-export function auditNodes(run: Run, { chosen, ...request }: AuditInput): Promise<readonly AuditResult[]> {
-  return withCluster(run, { ...request, needed: chosen, machines: chosen }, ({ config, rendered, connections }) =>
-    run.step('reading the nodes', async () => {
-      const nodes = [...connections.controlPlane, ...connections.workers];
-      const object = proxyObject(config, rendered);
-      const [proxy, ...fileSets] = await Promise.all([
-        object && liveProxy(connections, object),
-        ...nodes.map(readNodeFiles),
-      ]);
+export async function auditNodes(run: Run, { chosen, ...request }: AuditInput): Promise<readonly AuditResult[]> {
+  await using session = await openSession(run, { ...request, needed: chosen, machines: chosen });
+  const { config, rendered, connections } = session;
+  return await run.step('reading the nodes', async () => {
+    const nodes = [...connections.controlPlane, ...connections.workers];
+    const object = proxyObject(config, rendered);
+    const [proxy, ...fileSets] = await Promise.all([
+      object && liveProxy(connections, object),
+      ...nodes.map(readNodeFiles),
+    ]);
 
-      const api = hasApi(config.cluster) ? await anyApi(connections) : undefined;
-      const policies = api ? await unenforcedPolicies(api, config.cluster, run.signal) : [];
-      for (const { message, hint } of policies) run.warn(message, hint);
+    const api = hasApi(config.cluster) ? await anyApi(connections) : undefined;
+    const policies = api ? await unenforcedPolicies(api, config.cluster, run.signal) : [];
+    for (const { message, hint } of policies) run.warn(message, hint);
 
-      const wanted = { fileSets: nodes.map(({ fileSet }) => withNames(fileSet)), proxy: configIn(object?.data) };
-      return findingsOf({ fileSets, proxy }, wanted);
-    }),
-  );
+    const wanted = { fileSets: nodes.map(({ fileSet }) => withNames(fileSet)), proxy: configIn(object?.data) };
+    return findingsOf({ fileSets, proxy }, wanted);
+  });
 }
 
 /** The ConfigMap with the configuration of kube-proxy; undefined if bootstrap does not manage kube-proxy. */

@@ -22,9 +22,9 @@ import { proxyExport } from '../render/machine/containerd.ts';
 import { managesContainerd, prepareArguments } from '../render/machine/machine-options.ts';
 import { GATE_SECONDS } from '../rollout/control-plane/gates.ts';
 import { disruptNode, only, withoutGates } from '../rollout/disrupt-node.ts';
-import { type Connections, refreshAll, withTransports } from '../session/connections.ts';
-import { withChange } from '../session/open-cluster.ts';
+import { type Connections, openTransports, refreshAll } from '../session/connections.ts';
 import type { Run } from '../session/run.ts';
+import { openChange } from '../session/session.ts';
 import { MACHINES_AT_ONCE, mapConcurrent } from '../util/concurrency.ts';
 import { BootstrapError, errorTextOn } from '../util/errors.ts';
 
@@ -43,65 +43,65 @@ export interface PreflightRequest {
  * Runs the preflight checks, and fixes what is safe to fix.
  * @returns the remaining problems
  */
-export function preflight(run: Run, request: PreflightRequest): Promise<readonly PreflightProblem[]> {
+export async function preflight(run: Run, request: PreflightRequest): Promise<readonly PreflightProblem[]> {
   const { workspace, config, chosen, confirm } = request;
   const { packageDir } = workspace;
   const { cluster, context } = config;
   const { signal } = run;
 
-  return withTransports(run, { cluster, machines: chosen, needed: chosen }, async (transports) => {
-    // the pause image that containerd uses on each node; filled while the machines are inspected
-    const pauseOn = new Map<string, readonly string[]>();
-    const machines = [...transports].map(([name, transport]) => ({
-      node: nodeNamed(cluster, name),
-      transport,
-      look: async (questions: PreflightQuestions) => {
-        const report = await inspectMachine(transport, questions, { packageDir, signal });
-        if (!managesContainerd(cluster, nodeNamed(cluster, name))) pauseOn.set(name, pauseOfRuntime(cluster, report));
-        return report;
-      },
-      packages: openPackages(transport, { packageDir, signal, preamble: proxyExport(cluster) }),
-      agent: openAgent(transport, { packageDir, signal }),
-    }));
-    type Machine = (typeof machines)[number];
+  await using connected = await openTransports(run, { cluster, machines: chosen, needed: chosen });
+  const { transports } = connected;
+  // the pause image that containerd uses on each node; filled while the machines are inspected
+  const pauseOn = new Map<string, readonly string[]>();
+  const machines = [...transports].map(([name, transport]) => ({
+    node: nodeNamed(cluster, name),
+    transport,
+    look: async (questions: PreflightQuestions) => {
+      const report = await inspectMachine(transport, questions, { packageDir, signal });
+      if (!managesContainerd(cluster, nodeNamed(cluster, name))) pauseOn.set(name, pauseOfRuntime(cluster, report));
+      return report;
+    },
+    packages: openPackages(transport, { packageDir, signal, preamble: proxyExport(cluster) }),
+    agent: openAgent(transport, { packageDir, signal }),
+  }));
+  type Machine = (typeof machines)[number];
 
-    const bundle = cluster.bundle && openOfflineBundle(cluster.bundle.file);
-    const images = imagesByNode(usedImages(cluster, context, await addonsOnNodes(config)), bundle);
+  const bundle = cluster.bundle && openOfflineBundle(cluster.bundle.file);
+  const images = imagesByNode(usedImages(cluster, context, await addonsOnNodes(config)), bundle);
 
-    const checkImages = async ({ node, agent }: Machine) => {
-      const needed = new Set([...images(node.name), ...(pauseOn.get(node.name) ?? [])]);
-      // an error is ignored here, because `runPreflight` reports an unreachable machine
-      const report = await agent.images([...needed], node.kubelet.criSocket, cluster).catch(() => undefined);
-      return report ? unavailableImages(node.name, report, bundle) : [];
-    };
-    const checkForwardingAndImages = async (machine: Machine) => [
-      ...(await forwardingFindings(machine.transport)),
-      ...(await checkImages(machine)),
-    ];
-    const checkAll = () =>
-      run.step('checking the machines', async () => {
-        const found = await runPreflight(cluster, machines, signal);
-        const more = await mapConcurrent(machines, checkForwardingAndImages, MACHINES_AT_ONCE);
-        return [...found, ...more.flat()];
-      });
+  const checkImages = async ({ node, agent }: Machine) => {
+    const needed = new Set([...images(node.name), ...(pauseOn.get(node.name) ?? [])]);
+    // an error is ignored here, because `runPreflight` reports an unreachable machine
+    const report = await agent.images([...needed], node.kubelet.criSocket, cluster).catch(() => undefined);
+    return report ? unavailableImages(node.name, report, bundle) : [];
+  };
+  const checkForwardingAndImages = async (machine: Machine) => [
+    ...(await forwardingFindings(machine.transport)),
+    ...(await checkImages(machine)),
+  ];
+  const checkAll = () =>
+    run.step('checking the machines', async () => {
+      const found = await runPreflight(cluster, machines, signal);
+      const more = await mapConcurrent(machines, checkForwardingAndImages, MACHINES_AT_ONCE);
+      return [...found, ...more.flat()];
+    });
 
-    const found = await checkAll();
-    const fixable = found.filter(({ fix }) => fix);
-    if (!confirm || !fixable.length) return found;
+  const found = await checkAll();
+  const fixable = found.filter(({ fix }) => fix);
+  if (!confirm || !fixable.length) return found;
 
-    const fixOn = async (name: string, permit: Permit) => {
-      const { node, packages } = machines.find((each) => each.node.name === name) as Machine;
-      const fixes = new Set(fixable.filter((each) => each.node === name).map(({ fix }) => fix));
-      if (fixes.has('runtime')) {
-        // '' requests no particular version
-        await packages.prepare('containerd', '', CONTAINERD);
-        await permit.use(packages).install('containerd', prepareArguments(cluster, node, false));
-      }
-      await permit.use(packages).prepareMachine(prepareArguments(cluster, node, fixes.has('swap')));
-    };
-    await fixAsChange(run, request, fixable, fixOn);
-    return checkAll();
-  });
+  const fixOn = async (name: string, permit: Permit) => {
+    const { node, packages } = machines.find((each) => each.node.name === name) as Machine;
+    const fixes = new Set(fixable.filter((each) => each.node === name).map(({ fix }) => fix));
+    if (fixes.has('runtime')) {
+      // '' requests no particular version
+      await packages.prepare('containerd', '', CONTAINERD);
+      await permit.use(packages).install('containerd', prepareArguments(cluster, node, false));
+    }
+    await permit.use(packages).prepareMachine(prepareArguments(cluster, node, fixes.has('swap')));
+  };
+  await fixAsChange(run, request, fixable, fixOn);
+  return await checkAll();
 }
 
 /** Checks that ports can be forwarded to the node, which health checks need. This works even if nothing listens on the port. */
@@ -146,34 +146,29 @@ async function fixAsChange(
   const locks = ({ controlPlane, workers }: Connections) =>
     [...controlPlane, ...workers].filter(({ name }) => namesToFix.has(name));
   const machines = new Set([...controlPlaneNames, ...namesToFix]);
-  return withChange(
-    run,
-    { workspace, config, needed: namesToFix, machines, locks },
-    async ({ connections }, { record }) => {
-      await confirm?.(fixable);
-      await refreshAll(connections);
+  await using session = await openChange(run, { workspace, config, needed: namesToFix, machines, locks });
+  const { connections } = session;
+  const { record } = session.change;
+  await confirm?.(fixable);
+  await refreshAll(connections);
 
-      const { observer, controlPlane } = connections;
-      const context = { ...run, observer, gateSeconds: GATE_SECONDS, readySeconds: 0, confirmSeconds: 0 };
-      const machinesToFix = locks(connections);
-      const runtimes = await mapConcurrent(machinesToFix, (node) => runtimeOf(node), MACHINES_AT_ONCE);
-      const running = machinesToFix
-        .filter((_, i) => runtimes[i]?.pods.some(hasRunningContainer))
-        .map(({ name }) => name);
+  const { observer, controlPlane } = connections;
+  const context = { ...run, observer, gateSeconds: GATE_SECONDS, readySeconds: 0, confirmSeconds: 0 };
+  const machinesToFix = locks(connections);
+  const runtimes = await mapConcurrent(machinesToFix, (node) => runtimeOf(node), MACHINES_AT_ONCE);
+  const running = machinesToFix.filter((_, i) => runtimes[i]?.pods.some(hasRunningContainer)).map(({ name }) => name);
 
-      const fixAll = async () => {
-        await fixWithoutGates([...namesToFix].filter((name) => !running.includes(name)));
-        for (const node of running) {
-          // new settings restart containerd, so the cluster must be able to do without a control-plane node that gets them
-          const needsGates =
-            controlPlaneNames.includes(node) && fixable.some((each) => each.node === node && each.fix === 'settings');
-          const role = needsGates ? { context, controlPlane, nodes: controlPlaneNames, stopsEtcd: false } : undefined;
-          await disruptNode(context, { node, controlPlane: role, begin: only((permit) => fix(node, permit)) });
-        }
-      };
-      return record(() => run.step('fixing problems', fixAll));
-    },
-  );
+  const fixAll = async () => {
+    await fixWithoutGates([...namesToFix].filter((name) => !running.includes(name)));
+    for (const node of running) {
+      // new settings restart containerd, so the cluster must be able to do without a control-plane node that gets them
+      const needsGates =
+        controlPlaneNames.includes(node) && fixable.some((each) => each.node === node && each.fix === 'settings');
+      const role = needsGates ? { context, controlPlane, nodes: controlPlaneNames, stopsEtcd: false } : undefined;
+      await disruptNode(context, { node, controlPlane: role, begin: only((permit) => fix(node, permit)) });
+    }
+  };
+  return await record(() => run.step('fixing problems', fixAll));
 }
 
 /** The package of the machine's own distribution. */

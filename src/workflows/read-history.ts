@@ -4,9 +4,9 @@ import { CONFIG_MAP_PATH } from '../health/state/bootstrap-config-map.ts';
 import { apisOf, refreshAll, rejectUnreachable } from '../session/connections.ts';
 import type { HistoryEntry } from '../session/history.ts';
 import { historyIn } from '../session/history.ts';
-import { type OpenRequest, withCluster } from '../session/open-cluster.ts';
-import { type ReaderInput, withReader } from '../session/reader.ts';
+import { openReader, type ReaderInput } from '../session/reader.ts';
 import type { Run } from '../session/run.ts';
+import { type OpenRequest, openSession } from '../session/session.ts';
 import { groupByKey } from '../util/text.ts';
 
 /** A revision on a node. */
@@ -43,8 +43,9 @@ function asOneChange(revisions: readonly NodeRevision[]): HistoryEntry {
 }
 
 /** The changes of a cluster in the API, for read-only access. */
-export function readHistoryThroughApi(run: Run, input: ReaderInput): Promise<readonly HistoryEntry[]> {
-  return withReader(run, input, async ({ api }) => historyIn(await api.get(CONFIG_MAP_PATH)));
+export async function readHistoryThroughApi(run: Run, input: ReaderInput): Promise<readonly HistoryEntry[]> {
+  await using reader = await openReader(run, input);
+  return await reader.api.get(CONFIG_MAP_PATH).then(historyIn);
 }
 
 /**
@@ -52,25 +53,25 @@ export function readHistoryThroughApi(run: Run, input: ReaderInput): Promise<rea
  * @returns also why the API is unavailable, and which nodes are unreachable
  * @throws BootstrapError `unreachable` if neither the API nor a node can be read
  */
-export function readHistory(run: Run, request: OpenRequest) {
-  return withCluster(run, request, async ({ connections }) => {
-    await refreshAll(connections);
-    const inApi = firstAnswer(apisOf(connections), (api) => api.get(CONFIG_MAP_PATH, { seconds: 5 }));
-    const [recordOrError, { found, unreachable }] = await Promise.all([
-      inApi.catch((error: unknown) => (error instanceof Error ? error : new Error(String(error)))),
-      readReachable(connections.controlPlane, async (node) => {
-        const { revisions } = await node.agent.facts(factsRequest(node));
-        return revisions.map(({ number, at, by }) => ({ node: node.name, number, at, by }));
-      }),
-    ]);
+export async function readHistory(run: Run, request: OpenRequest) {
+  await using session = await openSession(run, request);
+  const { connections } = session;
+  await refreshAll(connections);
+  const inApi = firstAnswer(apisOf(connections), (api) => api.get(CONFIG_MAP_PATH, { seconds: 5 }));
+  const [recordOrError, { found, unreachable }] = await Promise.all([
+    inApi.catch((error: unknown) => (error instanceof Error ? error : new Error(String(error)))),
+    readReachable(connections.controlPlane, async (node) => {
+      const { revisions } = await node.agent.facts(factsRequest(node));
+      return revisions.map(({ number, at, by }) => ({ node: node.name, number, at, by }));
+    }),
+  ]);
 
-    const isApiDown = recordOrError instanceof Error;
-    if (isApiDown && !found.length)
-      rejectUnreachable([...connections.unreachable.values(), ...unreachable.values()], 'control-plane nodes');
-    return {
-      entries: withRevisions(isApiDown ? [] : historyIn(recordOrError), found.flat()),
-      silent: isApiDown ? recordOrError.message : undefined,
-      unreachable: [...connections.unreachable.keys(), ...unreachable.keys()],
-    };
-  });
+  const isApiDown = recordOrError instanceof Error;
+  if (isApiDown && !found.length)
+    rejectUnreachable([...connections.unreachable.values(), ...unreachable.values()], 'control-plane nodes');
+  return {
+    entries: withRevisions(isApiDown ? [] : historyIn(recordOrError), found.flat()),
+    silent: isApiDown ? recordOrError.message : undefined,
+    unreachable: [...connections.unreachable.keys(), ...unreachable.keys()],
+  };
 }

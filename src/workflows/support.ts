@@ -7,8 +7,8 @@ import { withHiddenSecrets } from '../config/secrets.ts';
 import { toJson } from '../config/tree.ts';
 import type { ClusterDirectory } from '../directory/cluster-directory.ts';
 import { factsRequest, type ManagedNode } from '../health/connect/managed-node.ts';
-import { withCluster } from '../session/open-cluster.ts';
 import type { Run } from '../session/run.ts';
+import { openSession } from '../session/session.ts';
 import { MACHINES_AT_ONCE, mapConcurrent } from '../util/concurrency.ts';
 import { errorText } from '../util/errors.ts';
 import { isList, isMap, type Json, mapOf } from '../util/json.ts';
@@ -41,17 +41,17 @@ export function localLogs(dir: string): readonly SupportFile[] {
 }
 
 /** The revisions, the journal and the logs of the static pods of each chosen node, read without the API. */
-export function nodeReports(run: Run, directory: ClusterDirectory, machines: ReadonlySet<string>) {
-  return withCluster(run, { ...directory, machines }, async ({ connections }) => {
-    const { controlPlane, workers, unreachable } = connections;
-    const errors = [...unreachable].map(
-      ([name, { message }]): SupportFile => [`nodes/${name}/unreachable.error`, message],
-    );
-    const reports = await run.step('reading logs', () =>
-      mapConcurrent([...controlPlane, ...workers], nodeReport, MACHINES_AT_ONCE),
-    );
-    return [...errors, ...reports.flat()];
-  });
+export async function nodeReports(run: Run, directory: ClusterDirectory, machines: ReadonlySet<string>) {
+  await using session = await openSession(run, { ...directory, machines });
+  const { connections } = session;
+  const { controlPlane, workers, unreachable } = connections;
+  const errors = [...unreachable].map(
+    ([name, { message }]): SupportFile => [`nodes/${name}/unreachable.error`, message],
+  );
+  const reports = await run.step('reading logs', () =>
+    mapConcurrent([...controlPlane, ...workers], nodeReport, MACHINES_AT_ONCE),
+  );
+  return [...errors, ...reports.flat()];
 }
 
 /** Only the logs of these pods are collected. The user's own pods may log private data. */

@@ -1,9 +1,9 @@
 import { expect, test } from 'vitest';
 import { historyText } from '../../src/cli/commands/history.ts';
 import type { ApiClient } from '../../src/clients/api-client.ts';
-import { withConnections } from '../../src/session/connections.ts';
-import { historyIn, recordInHistory } from '../../src/session/history.ts';
-import { startRun } from '../../src/session/run.ts';
+
+import { historyIn, recordInHistory, trackLastEntry } from '../../src/session/history.ts';
+
 import { withRevisions } from '../../src/workflows/read-history.ts';
 import { emptyDir } from '../support/cli.ts';
 
@@ -37,22 +37,9 @@ test('a change is in the history while it runs, and then with its result', async
 
 test('a change is listed as failed if its command fails afterwards', async () => {
   const { data, at } = site();
-  const input = {
-    cluster: { controlPlaneNodes: [], workers: [], etcd: {} },
-    rendered: {},
-    workspace: {},
-    needed: new Set(),
-  };
-  const run = startRun('bootstrap apply', { signal: new AbortController().signal, onEvent: () => {} });
-  const command = withConnections(
-    run,
-    input as unknown as Parameters<typeof withConnections>[1],
-    async ({ onFailure }) => {
-      await recordInHistory({ ...at, onFailure, changes: () => ({ revisions: { cp1: 1 } }) }, async () => undefined);
-      throw new Error('pods cannot use the cluster');
-    },
-  );
-  await expect(command).rejects.toThrow('pods cannot');
+  const lastEntry = trackLastEntry();
+  await recordInHistory({ ...at, lastEntry, changes: () => ({ revisions: { cp1: 1 } }) }, async () => undefined);
+  await lastEntry.markFailed(new Error('pods cannot use the cluster'));
   expect(historyIn({ data })).toMatchObject([{ revisions: { cp1: 1 }, error: 'pods cannot use the cluster' }]);
   expect(historyText(historyIn({ data }))).toContain('failed: pods cannot use the cluster');
 });

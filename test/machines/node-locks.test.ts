@@ -1,6 +1,6 @@
 import { expect, test, vi } from 'vitest';
 import type { NodeAgent } from '../../src/machines/agent.ts';
-import { withNodeLocks } from '../../src/machines/node-locks.ts';
+import { lockNodes } from '../../src/machines/node-locks.ts';
 
 test('locks are renewed while those of many other nodes are still being acquired', async () => {
   vi.useFakeTimers();
@@ -13,8 +13,11 @@ test('locks are renewed while those of many other nodes are still being acquired
         keepLock: async () => void calls.push(`keep ${node}`),
         unlock: async () => void calls.push(`unlock ${node}`),
       }) as unknown as NodeAgent;
-    const work = async () => void calls.push('work');
-    const done = withNodeLocks([{ agent: agentOf('b', 20_000) }, { agent: agentOf('a', 0) }], 'ann', work);
+    const work = async () => {
+      await using _locks = await lockNodes([{ agent: agentOf('b', 20_000) }, { agent: agentOf('a', 0) }], 'ann');
+      calls.push('work');
+    };
+    const done = work();
     await vi.advanceTimersByTimeAsync(20_000);
     await done;
     expect(calls).toEqual(['keep a', 'keep b', 'work', 'unlock a', 'unlock b']);

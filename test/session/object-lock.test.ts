@@ -1,7 +1,7 @@
 import { afterEach, beforeEach, expect, test, vi } from 'vitest';
 import type { ApiClient, ApiRequest } from '../../src/clients/api-client.ts';
 import type { Lease } from '../../src/kubernetes/api/objects.ts';
-import { lockedApi, type ObjectLock, POOLS, withObjectLock } from '../../src/session/object-lock.ts';
+import { lockedApi, openObjectLock, POOLS } from '../../src/session/object-lock.ts';
 import type { BootstrapError } from '../../src/util/errors.ts';
 import { thisProcess } from '../../src/util/lock.ts';
 
@@ -68,18 +68,7 @@ async function start(lease?: Lease, others: readonly ApiClient[] = []) {
   const run = { who: 'ann', signal: interruption.signal, note: (text: string) => void notes.push(text) };
   const apis = others.map((api) => ({ api: async () => api }));
 
-  let finish = () => {};
-  let given: ObjectLock | undefined;
-  const result = track(
-    withObjectLock(run, apis, (lock) => {
-      given = lock;
-      return new Promise<void>((resolve) => {
-        finish = resolve;
-      });
-    }),
-  );
-  await pass(0);
-  const lock = given as ObjectLock;
+  const lock = openObjectLock(run, apis);
 
   async function hold(seconds = 0) {
     const held = track(lock.hold(server.api, seconds));
@@ -88,7 +77,7 @@ async function start(lease?: Lease, others: readonly ApiClient[] = []) {
   }
 
   async function end() {
-    finish();
+    const result = track(Promise.resolve(lock[Symbol.asyncDispose]()));
     await pass(0);
     return result;
   }
@@ -141,7 +130,8 @@ test('the lock is acquired once, renewed while the run works, and released at it
 test('the pools have their own Lease, and a second replacement is rejected', async () => {
   const server = fakeServer(leaseOf(RUNNING), 'bootstrap-pools');
   const run = { who: 'ann', signal: new AbortController().signal, note: () => {} };
-  const result = track(withObjectLock(run, [], (lock) => lock.hold(server.api, 0), POOLS));
+  await using lock = openObjectLock(run, [], POOLS);
+  const result = track(lock.hold(server.api, 0));
   await pass(0);
   expect(result.state).toContain('the pools of this cluster are locked since');
 });

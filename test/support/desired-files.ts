@@ -6,7 +6,7 @@ import type { ManagedNode } from '../../src/health/connect/managed-node.ts';
 import { readCertificate } from '../../src/pki/x509/certificate.ts';
 import type { Connections } from '../../src/session/connections.ts';
 import { readInstalledCertificates } from '../../src/session/newer-certificates.ts';
-import { withInstalledCertificates } from '../../src/session/open-cluster.ts';
+import { withInstalledCertificates } from '../../src/session/session.ts';
 import { withNewerCertificates } from '../../src/workflows/desired/endpoints.ts';
 import { DAY } from './pki-tools.ts';
 import { unprotectedFile } from './spec.ts';

@@ -10,7 +10,7 @@ import { isImageReference } from '../../kubernetes/values/image-references.ts';
 import { openOfflineBundle } from '../../offline/bundle.ts';
 import { loginFile } from '../../pki/secrets/logins.ts';
 import { usedImages } from '../../render/images.ts';
-import { withApi } from '../../session/open-cluster.ts';
+import { openApiSession } from '../../session/session.ts';
 import { BootstrapError } from '../../util/errors.ts';
 import type { Json } from '../../util/json.ts';
 import { count, groupByKey, listed } from '../../util/text.ts';
@@ -75,9 +75,11 @@ export async function listImages(options: CommonOptions): Promise<number> {
 export async function collectImages(options: OptionsOf<typeof IMAGES_COLLECT_OPTIONS>): Promise<number> {
   const opened = await openCluster(options, 'keep');
   const { io, config, cluster } = opened;
-  const pods = await withRun(io, { command: 'bootstrap images collect' }, (run) =>
-    withApi(run, opened, (api) => api.list(PATHS.pods.all, { signal: run.signal })),
-  );
+  const pods = await withRun(io, { command: 'bootstrap images collect' }, async (run) => {
+    await using session = await openApiSession(run, opened);
+    const { api } = session;
+    return await api.list(PATHS.pods.all, { signal: run.signal });
+  });
 
   const known = new Set(
     usedImages(cluster, config.context, await allAddons(config)).map(({ image }) => fullImageName(image)),

@@ -8,7 +8,7 @@ import { poolData, reasonsOf, type UnlistedNode } from '../../health/checks/stat
 import type { NodeStatus, Status } from '../../health/checks/status/status.ts';
 import { statusOf } from '../../health/checks/status/status-of.ts';
 import { endpointData } from '../../health/endpoints/report.ts';
-import type { OpenRequest } from '../../session/open-cluster.ts';
+import type { OpenRequest } from '../../session/session.ts';
 import { EXIT_STATUS } from '../../util/errors.ts';
 import { observeCluster, observeThroughApi } from '../../workflows/status/observe-cluster.ts';
 import type { OptionsOf } from '../command-parts.ts';

@@ -5,7 +5,7 @@ import { hidesClusterInfo } from '../../render/check/rules.ts';
 import { authorityOf } from '../../render/credentials/kubeconfig.ts';
 import { draftCluster } from '../../render/draft-node.ts';
 import { caHashes, createToken, deleteToken, joinCommand, listTokens, workerGroupOf } from '../../rollout/token.ts';
-import { beginApiChange, type ConnectedCluster, withApi } from '../../session/open-cluster.ts';
+import { beginApiChange, type ConnectedCluster, openApiSession } from '../../session/session.ts';
 import { parseTime } from '../../session/time-option.ts';
 import type { CommonOptions, OptionsOf } from '../command-parts.ts';
 import type { TOKEN_CREATE_OPTIONS } from '../definitions/nodes.ts';
@@ -92,7 +92,9 @@ type Work = (api: ApiClient, opened: ConnectedCluster, io: Io) => Promise<number
 /** Connects to the API of the cluster. */
 async function withClusterApi(options: CommonOptions, work: Work): Promise<number> {
   const { io, ...directory } = await openCluster(options, 'keep');
-  return withRun(io, { command: 'bootstrap token' }, (run) =>
-    withApi(run, directory, (api, opened) => work(api, opened, io)),
-  );
+  return withRun(io, { command: 'bootstrap token' }, async (run) => {
+    await using session = await openApiSession(run, directory);
+    const { api } = session;
+    return await work(api, session, io);
+  });
 }

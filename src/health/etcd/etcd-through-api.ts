@@ -10,6 +10,7 @@ import type { Certificate } from '../../pki/x509/certificate.ts';
 import { nodeEndpoints } from '../../render/manifests/process.ts';
 import { nameOnNode } from '../../render/static-pods/static-pod.ts';
 import { BootstrapError } from '../../util/errors.ts';
+import { withResources } from '../../util/resources.ts';
 import { makeRunDir, removeRunDir } from '../../util/run-program.ts';
 import { credentials } from '../connect/find-api.ts';
 import { manifestsOf } from '../pods/desired.ts';
@@ -35,64 +36,60 @@ interface ForwardedMember {
 }
 
 /** @throws BootstrapError `usage` if the manifest of a member has no client URL that can be used */
-export async function withEtcdThroughApi<T>(
+export async function forwardToEtcd(
   api: ApiClient,
   { fileSets, identities }: { readonly fileSets: readonly NodeFiles[]; readonly identities: Pki },
   signal: AbortSignal,
-  work: (etcd: EtcdThroughApi) => Promise<T>,
-): Promise<T> {
-  const runDir = makeRunDir(process.env['XDG_RUNTIME_DIR']);
+): Promise<EtcdThroughApi & AsyncDisposable> {
+  await using resources = new AsyncDisposableStack();
+  const runDir = resources.adopt(makeRunDir(process.env['XDG_RUNTIME_DIR']), removeRunDir);
   const members = new Map<string, ForwardedMember>();
+  resources.defer(() => {
+    for (const { client, forward } of members.values()) {
+      client.close();
+      forward.close();
+    }
+  });
+
   const report = async ([node, { member, forward, client }]: [string, ForwardedMember]): Promise<MemberReport> => {
     const found = await etcdReport(node, client, { member, signal });
     if (found.status) return found;
     return { ...found, problem: `the port-forward to its pod fails: ${forward.lastError() ?? found.problem}` };
   };
 
-  try {
-    for (const fileSet of fileSets) {
-      const { node } = fileSet;
-      const etcdCredentials = credentials(
-        identities,
-        'etcd',
-        identities.nodes.get(node)?.get('etcd/healthcheck-client'),
-      );
-      // Only nodes with an etcd member have this certificate.
-      if (!etcdCredentials) continue;
-      const { etcd, reasons } = nodeEndpoints(manifestsOf(fileSet));
-      if (!etcd) throw new BootstrapError('usage', `cannot connect to etcd: ${reasons.get('etcd')}`, { node });
+  for (const fileSet of fileSets) {
+    const { node } = fileSet;
+    const etcdCredentials = credentials(identities, 'etcd', identities.nodes.get(node)?.get('etcd/healthcheck-client'));
+    // Only nodes with an etcd member have this certificate.
+    if (!etcdCredentials) continue;
+    const { etcd, reasons } = nodeEndpoints(manifestsOf(fileSet));
+    if (!etcd) throw new BootstrapError('usage', `cannot connect to etcd: ${reasons.get('etcd')}`, { node });
 
-      const path = join(runDir, `etcd-${members.size}`);
-      const tls = etcd.scheme === 'https' ? { ...etcdCredentials, identity: etcd.identity } : undefined;
-      const client = openEtcd({ what: `etcd of ${node}`, reach: { path }, tls });
-      const target = { namespace: 'kube-system', pod: nameOnNode('etcd', node), port: etcd.port };
-      // with TLS 1.2, the handshake fails without a client certificate
-      const handshake = {
-        reach: { path },
-        client: { certificate: etcdCredentials.cert, key: etcdCredentials.key },
-        signal,
-      };
-      members.set(node, { member: etcd.member, handshake, client, forward: await forwardToPod(api, target, path) });
-    }
-
-    return await work({
-      reports: () => Promise.all([...members].map(report)),
-      servedCertificate: async (node) => {
-        const handshake = members.get(node)?.handshake;
-        if (!handshake) return undefined;
-        return await servedCertificate(`etcd of ${node}`, handshake).catch(ignoreProbeError);
-      },
-      client: (node) => {
-        const found = members.get(node);
-        if (!found) throw new Error(`${node} has no etcd member`);
-        return found.client;
-      },
-    });
-  } finally {
-    for (const { client, forward } of members.values()) {
-      client.close();
-      forward.close();
-    }
-    removeRunDir(runDir);
+    const path = join(runDir, `etcd-${members.size}`);
+    const tls = etcd.scheme === 'https' ? { ...etcdCredentials, identity: etcd.identity } : undefined;
+    const client = openEtcd({ what: `etcd of ${node}`, reach: { path }, tls });
+    const target = { namespace: 'kube-system', pod: nameOnNode('etcd', node), port: etcd.port };
+    // with TLS 1.2, the handshake fails without a client certificate
+    const handshake = {
+      reach: { path },
+      client: { certificate: etcdCredentials.cert, key: etcdCredentials.key },
+      signal,
+    };
+    members.set(node, { member: etcd.member, handshake, client, forward: await forwardToPod(api, target, path) });
   }
+
+  const etcd: EtcdThroughApi = {
+    reports: () => Promise.all([...members].map(report)),
+    servedCertificate: async (node) => {
+      const handshake = members.get(node)?.handshake;
+      if (!handshake) return undefined;
+      return await servedCertificate(`etcd of ${node}`, handshake).catch(ignoreProbeError);
+    },
+    client: (node) => {
+      const found = members.get(node);
+      if (!found) throw new Error(`${node} has no etcd member`);
+      return found.client;
+    },
+  };
+  return withResources(etcd, resources);
 }

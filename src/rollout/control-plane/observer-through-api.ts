@@ -1,7 +1,7 @@
 import { type ApiClient, isSuccess } from '../../clients/api-client.ts';
 import { ignoreProbeError } from '../../clients/probe-error.ts';
 import type { Cluster } from '../../config/cluster.ts';
-import { withEtcdThroughApi } from '../../health/etcd/etcd-through-api.ts';
+import { forwardToEtcd } from '../../health/etcd/etcd-through-api.ts';
 import { etcdView } from '../../health/etcd/quorum.ts';
 import { hasReadyApiServer, lookThroughApi } from '../../health/state/through-api.ts';
 import { PATHS } from '../../kubernetes/api/objects.ts';
@@ -22,16 +22,17 @@ export function observerThroughApi(access: ApiAccess): Pick<Observer, 'cluster' 
   const nodes = cluster.controlPlaneNodes.map(({ name }) => name);
 
   return {
-    cluster: () =>
-      withEtcdThroughApi(api, rendered, signal, async (etcd) => {
-        const [reports, readyApis] = await Promise.all([etcd.reports(), findReadyApis(access)]);
-        return clusterView(etcdView(reports), readyApis, nodes, cluster.etcd.kind === 'local');
-      }),
+    cluster: async () => {
+      await using etcd = await forwardToEtcd(api, rendered, signal);
+      const [reports, readyApis] = await Promise.all([etcd.reports(), findReadyApis(access)]);
+      const view = clusterView(etcdView(reports), readyApis, nodes, cluster.etcd.kind === 'local');
+      return view;
+    },
 
-    moveLeader: (node) =>
-      withEtcdThroughApi(api, rendered, signal, async (etcd) =>
-        moveLeaderFrom(node, etcdView(await etcd.reports()), async () => etcd.client(node)),
-      ),
+    moveLeader: async (node) => {
+      await using etcd = await forwardToEtcd(api, rendered, signal);
+      return await moveLeaderFrom(node, etcdView(await etcd.reports()), async () => etcd.client(node));
+    },
   };
 }
 

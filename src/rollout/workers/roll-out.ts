@@ -1,7 +1,7 @@
 import { factsRequest, type WorkerNode } from '../../health/connect/managed-node.ts';
 import type { LeaseFact } from '../../health/readiness/heartbeat.ts';
 import { formatHostPort } from '../../kubernetes/values/addresses.ts';
-import { withNodeLocks } from '../../machines/node-locks.ts';
+import { lockNodes } from '../../machines/node-locks.ts';
 import type { Permit } from '../../machines/permit.ts';
 import { sameEndpoint } from '../../pki/records/endpoints.ts';
 import { serverIn } from '../../render/credentials/kubeconfig.ts';
@@ -79,9 +79,10 @@ async function updateWorker(context: WorkerContext, planned: WorkerPlan): Promis
   await context.tests?.checkEarlierNodes(node.name);
 
   // a worker that is skipped after a failure counts as done, so that `takeSteps` continues with the others
-  const outcome = await runOrSkip(node.name, skip, () =>
-    withNodeLocks([node], who, () => updateLockedWorker(context, planned)),
-  );
+  const outcome = await runOrSkip(node.name, skip, async () => {
+    await using _locks = await lockNodes([node], who);
+    return await updateLockedWorker(context, planned);
+  });
   if (!outcome) return { kind: 'done' };
   if (!skip || outcome.kind !== 'failed' || context.signal.aborted) return outcome;
 

@@ -12,9 +12,9 @@ import { planChanges } from '../../rollout/plan/has-changes.ts';
 import { changesSincePlan, type PlanDocument, repairsNoLongerDue } from '../../rollout/plan/plan-document.ts';
 import type { Plan } from '../../rollout/plan/types.ts';
 import { newClusterState } from '../../session/connections.ts';
-import type { ConnectedCluster } from '../../session/open-cluster.ts';
-import { compareWithRecords, withChange, withCluster, withInstalledCertificates } from '../../session/open-cluster.ts';
 import type { Run } from '../../session/run.ts';
+import type { ConnectedCluster } from '../../session/session.ts';
+import { compareWithRecords, openChange, openSession, withInstalledCertificates } from '../../session/session.ts';
 import { BootstrapError, errorTextOn } from '../../util/errors.ts';
 import { count } from '../../util/text.ts';
 import { withSlowHint } from '../../util/timeouts.ts';
@@ -67,50 +67,51 @@ export async function applyCluster(run: Run, request: ApplyClusterRequest): Prom
 
   if (savedPlan) await rejectUnplannedPkiChanges(workspace, config, rendering);
   const opening = { ...request, rendering, onRendered, hasSavedPlan: savedPlan !== undefined };
-  return withChange(run, opening, async (opened, change) => {
-    const renderWith = async (extraOptions: RenderDirectoryOptions) => {
-      if (savedPlan) await rejectUnplannedPkiChanges(workspace, config, { ...rendering, ...extraOptions });
-      return onRendered(await opened.renderWith(extraOptions));
-    };
-    const state = newClusterState(opened.connections);
-    const desired = await resolveDesiredState(run, request, { ...opened, renderWith }, state);
+  await using session = await openChange(run, opening);
+  const { change } = session;
+  const renderWith = async (extraOptions: RenderDirectoryOptions) => {
+    if (savedPlan) await rejectUnplannedPkiChanges(workspace, config, { ...rendering, ...extraOptions });
+    return onRendered(await session.renderWith(extraOptions));
+  };
+  const state = newClusterState(session.connections);
+  const desired = await resolveDesiredState(run, request, { ...session, renderWith }, state);
 
-    // a saved plan never contains a repair that had failed before, so `--retry` must not add one
-    const retry = request.retry && !savedPlan;
-    return runTasks(run, { ...request, state, check, retry }, change, desired, request.tasks(opened.cluster));
-  });
+  // a saved plan never contains a repair that had failed before, so `--retry` must not add one
+  const retry = request.retry && !savedPlan;
+  return await runTasks(run, { ...request, state, check, retry }, change, desired, request.tasks(session.cluster));
 }
 
 /**
  * Plans what `apply` would do, without changing anything.
  * @returns also `isComplete`: false if the plan needs endpoints or certificates that are only on the nodes
  */
-export function planCluster(run: Run, request: PlanClusterRequest): Promise<PlanWithTasks & { isComplete: boolean }> {
+export async function planCluster(
+  run: Run,
+  request: PlanClusterRequest,
+): Promise<PlanWithTasks & { isComplete: boolean }> {
   const rendering = { dryRun: true, renewal: request.renewal };
   const hasSavedPlan = request.kept !== undefined || request.out !== undefined;
   const opening = { ...request, rendering, onRendered: request.showRendered, hasSavedPlan };
-  return withCluster(run, opening, async (connected) => {
-    // the cluster records which CAs and keys it uses; the directory is outdated if it does not match these records
-    const generations = await compareWithRecords(connected.connections, connected.rendered);
-    const opened = await withInstalledCertificates(run, connected, generations, opening);
-    const { cluster, rendered, connections } = opened;
-    const { outdated } = generations;
-    const state = newClusterState(connections);
-    const desired: DesiredState = outdated
-      ? { rendered, connections, endpoints: undefined }
-      : await resolveDesiredState(run, request, opened, state);
+  await using session = await openSession(run, opening);
+  // the cluster records which CAs and keys it uses; the directory is outdated if it does not match these records
+  const generations = await compareWithRecords(session.connections, session.rendered);
+  const opened = await withInstalledCertificates(run, session, generations, opening);
+  const { cluster, rendered, connections } = opened;
+  const { outdated } = generations;
+  const state = newClusterState(connections);
+  const desired: DesiredState = outdated
+    ? { rendered, connections, endpoints: undefined }
+    : await resolveDesiredState(run, request, opened, state);
 
-    const tasks = outdated ? selectTasksForOutdatedDirectory(request.tasks(cluster)) : request.tasks(cluster);
-    const planned = await planTasks(run, { ...request, ...desired, generations, state }, tasks);
-    if (request.kept)
-      rejectOutdatedPlan(request.kept, planned.plan, computePlanDigest(opened.config, desired.rendered.fileSets));
+  const tasks = outdated ? selectTasksForOutdatedDirectory(request.tasks(cluster)) : request.tasks(cluster);
+  const planned = await planTasks(run, { ...request, ...desired, generations, state }, tasks);
+  if (request.kept)
+    rejectOutdatedPlan(request.kept, planned.plan, computePlanDigest(opened.config, desired.rendered.fileSets));
 
-    warnOfPlan(run, planned, connections.unreachable);
-    if (desired.unverified && !planChanges(planned.plan))
-      warnOfMissingServingCerts(run, desired.unverified.uncertified);
-    // `resolveDesiredState` returns the same object unless it had to render again with data from the nodes
-    return { ...planned, isComplete: desired.rendered === rendered };
-  });
+  warnOfPlan(run, planned, connections.unreachable);
+  if (desired.unverified && !planChanges(planned.plan)) warnOfMissingServingCerts(run, desired.unverified.uncertified);
+  // `resolveDesiredState` returns the same object unless it had to render again with data from the nodes
+  return { ...planned, isComplete: desired.rendered === rendered };
 }
 
 /** Reports what would stop `apply`, and what it would not repair. */

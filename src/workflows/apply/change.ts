@@ -1,6 +1,4 @@
-import type { Node } from '../../kubernetes/api/objects.ts';
 import { type ClusterObject, objectName } from '../../render/cluster/object.ts';
-import type { BootstrapError } from '../../util/errors.ts';
 import { below, isMap, withEntries } from '../../util/json.ts';
 import type { ApplyTests } from '../smoke-test/begin-tests.ts';
 import type { UnfinishedRollout, WorkloadPlan } from './objects/workloads/plan.ts';
@@ -15,46 +13,30 @@ export interface WorkloadChange extends WorkloadPlan, UnfinishedRollout {
   readonly failingNode?: string | undefined;
 }
 
-/** What a run has done so far. Tasks fill it in for later tasks. */
+/** What all tasks of a run share. State that only some tasks need is in their own file: see `defineTaskState`. */
 export interface ChangeProgress {
   /** The confirmed revision of each node, in the order of the rollout. Those of `TaskContext.runMore` are recorded separately. */
   readonly revisions: Map<string, number>;
   readonly repairs: RepairLog;
-  /** Waits for the API objects that a new cluster gets in the background. */
-  finishEarlyObjects?: () => Promise<void>;
-  hasUploadedDirectory?: boolean;
-  /** A new cluster is created, and its bucket could not be listed. */
-  isBucketUnread?: boolean;
-  /** The releases that were skipped, because Helm is not installed. */
-  readonly skippedCharts: Set<string>;
   /** `verify/tests.ts` sets it from the first test until the last one has found nothing to roll back. */
   test?: ApplyTests | undefined;
   readonly rollback: RollbackState;
-  /** The nodes whose pods no longer fit, which the user has accepted. */
-  readonly overfullNodes: Set<string>;
-  /** The nodes whose kubelet rejects running pods for their sysctls, which the user has accepted. */
-  readonly rejectingNodes: Set<string>;
-  /** Why changes of workloads have not reached their pods. The run fails only at its end, so that they block nothing else. */
-  readonly undelivered: string[];
-  /** The nodes that were sent their timers through the API. `send` repeats that if the Node reports another boot. */
-  awaitedUpkeep?: { readonly names: readonly string[]; send(name: string, object: Node): Promise<void> };
-  /** Why none were sent. The run fails only at its end. */
-  unsentUpkeep?: BootstrapError;
-  /** The instance that the control-plane nodes have recorded. */
-  instance?: string;
-  /** Why the new machine of a node has not joined. That also fails the run only at its end. */
-  failedReplacement?: { readonly node: string; readonly error: BootstrapError };
 }
 
 export const createChangeProgress = (): ChangeProgress => ({
   revisions: new Map(),
   repairs: { planned: [], results: new Map(), refusals: new Map() },
-  skippedCharts: new Set(),
   rollback: createRollbackState(),
-  overfullNodes: new Set(),
-  rejectingNodes: new Set(),
-  undelivered: [],
 });
+
+/**
+ * Declares state that the tasks of one file pass to each other.
+ * @returns a function that gets the state of a run. Do not export it: other files should ask through functions
+ */
+export function defineTaskState<State>(create: () => State): (change: ChangeProgress) => State {
+  const states = new WeakMap<ChangeProgress, State>();
+  return (change) => states.getOrInsertComputed(change, create);
+}
 
 /** Keeps a DaemonSet from replacing any pod itself, until its canaries have passed. */
 export function pauseUntestedDaemonSet({ rollback }: ChangeProgress, object: ClusterObject): ClusterObject {

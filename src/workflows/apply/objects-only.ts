@@ -9,9 +9,9 @@ import { openPlainStore } from '../../pki/store.ts';
 import { keptWarning } from '../../rollout/objects/apply-objects.ts';
 import { notRegistered } from '../../rollout/objects/mark-nodes.ts';
 import type { ObjectChange, Plan, PlanPart } from '../../rollout/plan/types.ts';
-import type { FailureReport } from '../../session/connections.ts';
-import { withDirectApiChange } from '../../session/open-cluster.ts';
+import { trackLastEntry } from '../../session/history.ts';
 import type { Run } from '../../session/run.ts';
+import { openApiChange } from '../../session/session.ts';
 import { BootstrapError } from '../../util/errors.ts';
 import { rejectBlockedPlan } from './blockers.ts';
 import { createChangeProgress } from './change.ts';
@@ -61,68 +61,66 @@ export async function applyOnlyObjects(run: Run, request: ApplyObjectsRequest) {
   request.showRendered(rendered);
 
   const deadline = performance.now() + seconds * 1000;
-  return withDirectApiChange(run, { ...request, rendered }, async (direct, withHistoryEntry, objectLock) => {
-    // during a replacement, a reused connection could keep leading to the API server of the old machine
-    const api = rendered.identities.replacement ? withNewConnections(direct, signal) : direct;
-    const registerRetry = retryFor(Math.max(0, (deadline - performance.now()) / 1000), signal);
-    const trust = await withoutUnsavedGeneration(api, workspace, rendered.trust);
-    const common = {
-      workspace,
-      config,
-      rendered: { ...rendered, trust },
-      signal,
-      warn,
-      ...(!dryRun && { objectLock }),
-    };
-    const input = addApiReaders({ ...common, access: 'api', api, chosen: new Set() });
+  await using session = await openApiChange(run, { ...request, rendered });
+  const { objectLock } = session;
+  const direct = session.api;
+  const withHistoryEntry = session.record;
+  // during a replacement, a reused connection could keep leading to the API server of the old machine
+  const api = rendered.identities.replacement ? withNewConnections(direct, signal) : direct;
+  const registerRetry = retryFor(Math.max(0, (deadline - performance.now()) / 1000), signal);
+  const trust = await withoutUnsavedGeneration(api, workspace, rendered.trust);
+  const common = {
+    workspace,
+    config,
+    rendered: { ...rendered, trust },
+    signal,
+    warn,
+    ...(!dryRun && { objectLock }),
+  };
+  const input = addApiReaders({ ...common, access: 'api', api, chosen: new Set() });
 
-    // plan
-    const { plan, tasks, planned } = await planAndReport(run, request, input);
-    if (dryRun) return { planned, objects: [], unregistered: planned.unregistered };
+  // plan
+  const { plan, tasks, planned } = await planAndReport(run, request, input);
+  if (dryRun) return { planned, objects: [], unregistered: planned.unregistered };
 
-    // confirmation
-    for (const { check } of tasks) check?.(plan);
-    const isChange = hasObjectChanges(planned);
-    if (isChange) {
-      request.show(planned);
-      rejectBlockedPlan(tasks);
-      await request.confirm();
-    }
+  // confirmation
+  for (const { check } of tasks) check?.(plan);
+  const isChange = hasObjectChanges(planned);
+  if (isChange) {
+    request.show(planned);
+    rejectBlockedPlan(tasks);
+    await request.confirm();
+  }
 
-    // changes
-    const objects: string[] = [];
-    const unregistered: string[] = [];
-    const context: ApiTaskContext = {
-      run,
-      signal,
-      plan,
-      readySeconds: seconds,
-      gate: request.gate,
-      results: { revisions: new Map(), objects, approved: [] },
-      change: createChangeProgress(),
-      registration: {
-        registerRetry,
-        onWaiting: request.waitingForNodes,
-        onTimeout: (nodes) => unregistered.push(...nodes),
-      },
-    };
+  // changes
+  const objects: string[] = [];
+  const unregistered: string[] = [];
+  const context: ApiTaskContext = {
+    run,
+    signal,
+    plan,
+    readySeconds: seconds,
+    gate: request.gate,
+    results: { revisions: new Map(), objects, approved: [] },
+    change: createChangeProgress(),
+    registration: {
+      registerRetry,
+      onWaiting: request.waitingForNodes,
+      onTimeout: (nodes) => unregistered.push(...nodes),
+    },
+  };
 
-    // the history hands out a function with which its entry can still be marked as failed afterwards
-    let reportFailure: FailureReport | undefined;
-    const onFailure = (report: FailureReport | undefined) => {
-      reportFailure = report;
-    };
-    const details = { changes: () => ({ objects: objects.length }), onFailure };
-    await withResumeHint(signal, async () => {
-      await runPreparationTasks(tasks, context);
-      if (isChange) await withHistoryEntry(() => runChangeTasks(tasks, context), details);
-      else await runChangeTasks(tasks, context);
-    });
-
-    // unregistered nodes are recorded as a failure but not thrown, because the command prints its result first, and then fails
-    if (unregistered.length) await reportFailure?.(notRegistered(unregistered, seconds));
-    return { planned, objects, unregistered };
+  const lastEntry = trackLastEntry();
+  const details = { changes: () => ({ objects: objects.length }), lastEntry };
+  await withResumeHint(signal, async () => {
+    await runPreparationTasks(tasks, context);
+    if (isChange) await withHistoryEntry(() => runChangeTasks(tasks, context), details);
+    else await runChangeTasks(tasks, context);
   });
+
+  // unregistered nodes are recorded as a failure but not thrown, because the command prints its result first, and then fails
+  if (unregistered.length) await lastEntry.markFailed(notRegistered(unregistered, seconds));
+  return { planned, objects, unregistered };
 }
 
 /** Plans the tasks, and reports their warnings. */

@@ -30,7 +30,7 @@ import { runningBy, runningWith } from '../../rules/running.ts';
 import { type EmulationEnd, findEmulationEnd } from '../../rules/versions.ts';
 import { NO_MACHINE_DATA, readMachineData } from '../../session/machine-losses.ts';
 import { observePoolsAsReader } from '../../session/observe-pools.ts';
-import { type ReaderContext, type ReaderInput, withReader } from '../../session/reader.ts';
+import { openReader, type ReaderContext, type ReaderInput } from '../../session/reader.ts';
 import type { Run } from '../../session/run.ts';
 import { unlessRejected } from '../../util/errors.ts';
 import { listed } from '../../util/text.ts';
@@ -51,10 +51,9 @@ import { addApiReaders } from './readers.ts';
 type ApiPlanRequest = ReaderInput & { readonly chosen: ReadonlySet<string> };
 
 /** What `apply` would change, according to the API and the public parts of the cluster directory. */
-export function planThroughApi(run: Run, input: ApiPlanRequest): Promise<Plan> {
-  return withReader(run, input, (context) =>
-    run.step('comparing the cluster with the cluster file', () => compareCluster(run, input, context)),
-  );
+export async function planThroughApi(run: Run, input: ApiPlanRequest): Promise<Plan> {
+  await using context = await openReader(run, input);
+  return await run.step('comparing the cluster with the cluster file', () => compareCluster(run, input, context));
 }
 
 async function compareCluster({ signal, warn }: Run, input: ApiPlanRequest, context: ReaderContext): Promise<Plan> {

@@ -6,9 +6,9 @@ import { GATE_SECONDS } from '../../rollout/control-plane/gates.ts';
 import { allPlans, planChanges, processChanges } from '../../rollout/plan/has-changes.ts';
 import type { Plan } from '../../rollout/plan/types.ts';
 import { readyApi } from '../../session/connections.ts';
-import { withMoreWorkers } from '../../session/more-workers.ts';
-import type { OpenedChange } from '../../session/open-cluster.ts';
+import { connectMoreWorkers } from '../../session/more-workers.ts';
 import type { RolloutTimes, Run } from '../../session/run.ts';
+import type { OpenedChange } from '../../session/session.ts';
 import { unlessRejected } from '../../util/errors.ts';
 import { mapInOrderOf } from '../../util/order.ts';
 import type { DesiredState } from '../desired/endpoints.ts';
@@ -67,10 +67,9 @@ export async function runTasks(
   if (!extraWorkers.size) return carryOutPlan(run, request, opened, planned);
 
   // the change also reaches workers that were not selected: connect to them for the tests, and plan again with fresh state
-  return withMoreWorkers(run, input, extraWorkers, async (connections) => {
-    const withWorkers = await planTasks(run, { ...input, connections, state: undefined }, phases);
-    return carryOutPlan(run, request, opened, withWorkers);
-  });
+  await using connections = await connectMoreWorkers(run, input, extraWorkers);
+  const withWorkers = await planTasks(run, { ...input, connections, state: undefined }, phases);
+  return await carryOutPlan(run, request, opened, withWorkers);
 }
 
 async function carryOutPlan(
@@ -95,7 +94,7 @@ async function carryOutPlan(
 
   const details = {
     changes: () => summarizeChanges(context),
-    onFailure: input.connections.onFailure,
+    lastEntry: input.connections.lastEntry,
     ...(request.command && { command: request.command }),
   };
   const withHistoryEntry = (work: () => Promise<void>) => (planChanges(plan) ? opened.record(work, details) : work());

@@ -7,8 +7,8 @@ import { FORMATS } from '../../config/schema/formats.ts';
 import type { UploadBucket } from '../../config/sections/user-data.ts';
 import { type ClusterDirectory, type RenderedCluster, renderInMemory } from '../../directory/cluster-directory.ts';
 import { SNAPSHOT_FOLDERS } from '../../directory/snapshot-files.ts';
-import { withCluster } from '../../session/open-cluster.ts';
 import type { Run } from '../../session/run.ts';
+import { openSession } from '../../session/session.ts';
 import { streamFileAtomic } from '../../util/atomic-file.ts';
 import { mapConcurrent } from '../../util/concurrency.ts';
 import { BootstrapError } from '../../util/errors.ts';
@@ -198,8 +198,11 @@ export function snapshotAt(listing: Listing, running?: Instance): Backup | undef
 export const noSnapshotAt = (url: string) => new BootstrapError('refused', `${url} has no snapshot of this cluster`);
 
 /** The instance that runs on the nodes; undefined if they are new or unreachable. */
-const runningInstance = (run: Run, directory: ClusterDirectory): Promise<Instance | undefined> =>
-  withCluster(run, directory, ({ connections }) => instanceOn(connections.controlPlane));
+const runningInstance = async (run: Run, directory: ClusterDirectory): Promise<Instance | undefined> => {
+  await using session = await openSession(run, directory);
+  const { connections } = session;
+  return await instanceOn(connections.controlPlane);
+};
 
 /**
  * Downloads a snapshot to the cluster directory, where it stays encrypted.

@@ -7,8 +7,8 @@ import type { ManagedNode } from '../../health/connect/managed-node.ts';
 import { DamagedDatabase } from '../../health/etcd/data/bbolt.ts';
 import { DATABASE, readDatabase } from '../../health/etcd/data/members.ts';
 import { refreshAll } from '../../session/connections.ts';
-import { type ConnectedCluster, withCluster } from '../../session/open-cluster.ts';
 import type { Run } from '../../session/run.ts';
+import { type ConnectedCluster, openSession } from '../../session/session.ts';
 import { removeFiles } from '../../util/atomic-file.ts';
 import { BootstrapError } from '../../util/errors.ts';
 import { clusterIdOf, downloadSnapshot, isS3Url } from './bucket.ts';
@@ -36,12 +36,11 @@ export async function fetchSnapshot(
   if (!place) return resolve(source);
 
   const machines = new Set([nodeNamed(config.cluster, place.node).name]);
-  const file = await withCluster(run, { workspace, config, machines, needed: machines }, async (opened) => {
-    const [holder] = opened.connections.controlPlane;
-    if (!holder) throw new BootstrapError('usage', `${place.node} is not a control-plane node`);
-    const copy = place.path.endsWith(DATABASE) ? copyDatabase : copySnapshot;
-    return run.step(`copying it from ${place.node}`, () => copy(opened, holder, place.path));
-  });
+  await using session = await openSession(run, { workspace, config, machines, needed: machines });
+  const [holder] = session.connections.controlPlane;
+  if (!holder) throw new BootstrapError('usage', `${place.node} is not a control-plane node`);
+  const copy = place.path.endsWith(DATABASE) ? copyDatabase : copySnapshot;
+  const file = await run.step(`copying it from ${place.node}`, () => copy(session, holder, place.path));
 
   run.note(`copied ${source} to ${workspace.show(file)}`);
   return file;

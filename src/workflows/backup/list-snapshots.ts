@@ -5,8 +5,8 @@ import { snapshotsIn } from '../../directory/snapshot-files.ts';
 import type { ManagedNode } from '../../health/connect/managed-node.ts';
 import { AUTOMATIC_SNAPSHOTS } from '../../render/layout.ts';
 import type { Connections } from '../../session/connections.ts';
-import { withCluster } from '../../session/open-cluster.ts';
 import type { Run } from '../../session/run.ts';
+import { openSession } from '../../session/session.ts';
 import { BootstrapError, unlessRejected } from '../../util/errors.ts';
 import { clusterIdOf, listBackups } from './bucket.ts';
 import { type Instance, originIn } from './instances.ts';
@@ -44,14 +44,17 @@ export async function listSnapshots(run: Reading, own: ClusterDirectory, connect
     const lists = await Promise.all(controlPlane.map((node) => listOnNode(node, directories).catch(recordFailure)));
     return lists.flat();
   };
+  const listInNewSession = async () => {
+    await using session = await openSession(run, own);
+    return await listOnNodes(session.connections);
+  };
   const connectAndList = async () => {
     if (connected) return listOnNodes(connected);
-    if (backup) return withCluster(run, own, ({ connections }) => listOnNodes(connections));
+    if (backup) return listInNewSession();
 
     // without scheduled snapshots, the list must also work for users without SSH
     if (cluster.etcd.kind !== 'local' || !mayHaveMachines(own.workspace)) return [];
-    const listing = withCluster(run, own, ({ connections }) => listOnNodes(connections));
-    return (await listing.catch(unlessRejected)) ?? [];
+    return (await listInNewSession().catch(unlessRejected)) ?? [];
   };
 
   const local = listInDirectory(own);

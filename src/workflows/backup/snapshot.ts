@@ -11,15 +11,15 @@ import { contentsOf } from '../../health/etcd/data/contents.ts';
 import { CORRUPT } from '../../health/etcd/data/damage.ts';
 import { PIECE_SECONDS } from '../../health/etcd/data/members.ts';
 import { etcdReports, type MemberReport } from '../../health/etcd/etcd-report.ts';
-import { type EtcdThroughApi, withEtcdThroughApi } from '../../health/etcd/etcd-through-api.ts';
+import { type EtcdThroughApi, forwardToEtcd } from '../../health/etcd/etcd-through-api.ts';
 import type { NodeAgent, SnapshotFile, TriedSnapshot } from '../../machines/agent.ts';
 import { encrypting, readDecrypted, type Take } from '../../pki/age/stream.ts';
 import { tokenKeysIn } from '../../pki/records/generation.ts';
 import { AGE_SUFFIX, isEncrypted, readRecipients } from '../../pki/store.ts';
 import { factsIn } from '../../pki/x509/facts.ts';
 import { type Connections, clientOf, refreshAll } from '../../session/connections.ts';
-import type { ConnectedCluster } from '../../session/open-cluster.ts';
 import type { Run } from '../../session/run.ts';
+import type { ConnectedCluster } from '../../session/session.ts';
 import { makeDirectory, streamFileAtomic, writeFileAtomic } from '../../util/atomic-file.ts';
 import { BootstrapError, errorTextOn } from '../../util/errors.ts';
 import { bytesInWords, isoSeconds } from '../../util/text.ts';
@@ -126,9 +126,8 @@ export async function saveSnapshot(
 
   const { directApi } = input.connections;
   if (!directApi) return downloadSnapshot(run, input, overSsh(run, input), file);
-  return withEtcdThroughApi(directApi, input.rendered, run.signal, (etcd) =>
-    downloadSnapshot(run, input, throughApi(etcd), file),
-  );
+  await using etcd = await forwardToEtcd(directApi, input.rendered, run.signal);
+  return await downloadSnapshot(run, input, throughApi(etcd), file);
 }
 
 /** The members from which a snapshot can be read over SSH. */

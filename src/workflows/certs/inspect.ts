@@ -16,9 +16,9 @@ import { COMPONENT_MANIFESTS } from '../../render/layout.ts';
 import { kubeletListeners } from '../../render/machine/listeners.ts';
 import { fileTexts } from '../../render/manifests/process.ts';
 import { tryDirectApi } from '../../session/api-fallback.ts';
-import { type StoredCertificates, withStoredCertificates } from '../../session/open-cluster.ts';
-import { type ReaderInput, withReader } from '../../session/reader.ts';
+import { openReader, type ReaderInput } from '../../session/reader.ts';
 import type { Run } from '../../session/run.ts';
+import { connectWithStoredCertificates, type StoredCertificates } from '../../session/session.ts';
 import { BootstrapError, unlessRejected } from '../../util/errors.ts';
 import { sha256 } from '../../util/sha256.ts';
 
@@ -30,31 +30,27 @@ interface CertificatesRequest extends StoredCertificates, Pick<CertificateInvent
 type SeenOnNodes = Pick<LiveInput, 'nodes' | 'digests' | 'externalEtcd' | 'removedInApi'>;
 
 /** Reads the certificates on nodes. Nodes that cannot be checked are part of the result. */
-export function inspectCertificates(run: Run, request: CertificatesRequest): Promise<SeenOnNodes> {
-  return withStoredCertificates(
-    run,
-    { ...request, machines: new Set(request.nodes) },
-    async (connections, fileSets) => {
-      const { controlPlane, workers, nodeClients, unreachable } = connections;
-      const reached = [...controlPlane, ...workers];
-      const states = await readNodeStates(request.nodes, { reached, unreachable, signal: run.signal }, (node) =>
-        readCertificatesOn(node, nodeClients.get(node.name), request),
-      );
-      // if SSH reached no control-plane node, fall back to the certificates that their servers present
-      const { nodes, removedInApi } = controlPlane.length
-        ? { nodes: states, removedInApi: await findRemovedOverSsh([...nodeClients.values()], request) }
-        : await addServedWithoutSsh(run, request, states, fileSets);
-
-      // an external etcd is checked from one control-plane node
-      const etcd = await observeExternalEtcd(request.cluster, [...nodeClients.values()].slice(0, 1));
-      return {
-        nodes,
-        removedInApi,
-        externalEtcd: seenExternalCertificates(etcd, nodes, Date.now()),
-        digests: new Map(fileSets.map((fileSet) => [fileSet.node, kubeconfigDigests(fileSet)])),
-      };
-    },
+export async function inspectCertificates(run: Run, request: CertificatesRequest): Promise<SeenOnNodes> {
+  await using session = await connectWithStoredCertificates(run, { ...request, machines: new Set(request.nodes) });
+  const { connections, fileSets } = session;
+  const { controlPlane, workers, nodeClients, unreachable } = connections;
+  const reached = [...controlPlane, ...workers];
+  const states = await readNodeStates(request.nodes, { reached, unreachable, signal: run.signal }, (node) =>
+    readCertificatesOn(node, nodeClients.get(node.name), request),
   );
+  // if SSH reached no control-plane node, fall back to the certificates that their servers present
+  const { nodes, removedInApi } = controlPlane.length
+    ? { nodes: states, removedInApi: await findRemovedOverSsh([...nodeClients.values()], request) }
+    : await addServedWithoutSsh(run, request, states, fileSets);
+
+  // an external etcd is checked from one control-plane node
+  const etcd = await observeExternalEtcd(request.cluster, [...nodeClients.values()].slice(0, 1));
+  return {
+    nodes,
+    removedInApi,
+    externalEtcd: seenExternalCertificates(etcd, nodes, Date.now()),
+    digests: new Map(fileSets.map((fileSet) => [fileSet.node, kubeconfigDigests(fileSet)])),
+  };
 }
 
 /** Undefined if no API server responds. */
@@ -103,28 +99,26 @@ const kubeconfigDigests = ({ files }: NodeFiles) =>
   new Map(files.filter(({ path }) => path.endsWith('.conf')).map(({ path, content }) => [path, sha256(content)]));
 
 /** Checks certificates through the API only: those that kube-apiservers serve at the address in a kubeconfig. */
-export function inspectThroughApi(
+export async function inspectThroughApi(
   run: Run,
   input: ReaderInput,
   names: readonly string[],
   trust: ClusterTrust,
 ): Promise<SeenOnNodes> {
-  return withReader(run, input, async ({ api, isReader, place, view, fileSets }) => {
-    const controlPlane = input.config.cluster.controlPlaneNodes.map(({ name }) => name);
-    const presented = await servedThroughApi(place, controlPlane, run.signal);
-    const nodes = fileSets
-      .filter(({ node }) => names.includes(node))
-      .map((fileSet) => ({
-        ...nodeThroughApi(view, fileSet),
-        served: presented
-          .filter(({ node }) => node === fileSet.node)
-          .map(({ certificate }) => ({ server: 'kube-apiserver' as const, port: place.port, certificate })),
-      }));
-    const removedInApi = isReader
-      ? []
-      : await findRemovedInApi(api, input.config.cluster, trust).catch(ignoreProbeError);
-    return { nodes, removedInApi, digests: new Map() };
-  });
+  await using reader = await openReader(run, input);
+  const { api, isReader, place, view, fileSets } = reader;
+  const controlPlane = input.config.cluster.controlPlaneNodes.map(({ name }) => name);
+  const presented = await servedThroughApi(place, controlPlane, run.signal);
+  const nodes = fileSets
+    .filter(({ node }) => names.includes(node))
+    .map((fileSet) => ({
+      ...nodeThroughApi(view, fileSet),
+      served: presented
+        .filter(({ node }) => node === fileSet.node)
+        .map(({ certificate }) => ({ server: 'kube-apiserver' as const, port: place.port, certificate })),
+    }));
+  const removedInApi = isReader ? [] : await findRemovedInApi(api, input.config.cluster, trust).catch(ignoreProbeError);
+  return { nodes, removedInApi, digests: new Map() };
 }
 
 /**

@@ -8,8 +8,8 @@ import type { NodePlan, Plan } from '../../rollout/plan/types.ts';
 import { hasSameFiles, isRenewal, renewedFiles } from '../../rollout/renewed-files.ts';
 import { runOrSkip, type SkipNode } from '../../rollout/take-steps.ts';
 import { type Connections, withDesiredFiles } from '../../session/connections.ts';
-import { beginChange, withCluster, withInstalledCertificates } from '../../session/open-cluster.ts';
 import type { Run } from '../../session/run.ts';
+import { beginChange, openSession, withInstalledCertificates } from '../../session/session.ts';
 import { mapConcurrent } from '../../util/concurrency.ts';
 import { BootstrapError } from '../../util/errors.ts';
 import { mapInOrderOf } from '../../util/order.ts';
@@ -71,53 +71,51 @@ export async function renewOnNodes(run: Run, request: RolloutOfRenewal): Promise
   const { renewal, onKey, showRenewed, chosen } = request;
   const opening = { ...request, rendering: { renewal, onKey, ...ONLY_CHOSEN }, onRendered: showRenewed };
 
-  return withCluster(run, opening, async (opened) => {
-    const { connections } = opened;
-    const pending = new Set<string>();
-    const failed = new Map<string, BootstrapError>();
-    const skip: SkipNode = (node, error) => {
-      if (run.signal.aborted) throw error;
-      if (!failed.has(node)) failed.set(node, error);
-    };
+  await using opened = await openSession(run, opening);
+  const { connections } = opened;
+  const pending = new Set<string>();
+  const failed = new Map<string, BootstrapError>();
+  const skip: SkipNode = (node, error) => {
+    if (run.signal.aborted) throw error;
+    if (!failed.has(node)) failed.set(node, error);
+  };
 
-    await run.step('reading the nodes', () =>
-      readNodes(connections, chosen, skip, async (node) => {
-        const { current } = await node.agent.facts(factsRequest(node));
-        // a node without a current revision was never deployed, so it needs `apply`
-        if (current === undefined) pending.add(node.name);
-        // skips a worker whose records are unreadable; `beginChange` reads them too, but would fail for all nodes
-        else if (node.node.role === 'worker') await readGenerationRecords([node]);
-      }),
-    );
+  await run.step('reading the nodes', () =>
+    readNodes(connections, chosen, skip, async (node) => {
+      const { current } = await node.agent.facts(factsRequest(node));
+      // a node without a current revision was never deployed, so it needs `apply`
+      if (current === undefined) pending.add(node.name);
+      // skips a worker whose records are unreadable; `beginChange` reads them too, but would fail for all nodes
+      else if (node.node.role === 'worker') await readGenerationRecords([node]);
+    }),
+  );
 
-    const deployed = [...chosen].filter((name) => !pending.has(name));
-    // this is checked before the nodes are locked, because the locks would be the first files on these machines
-    if (!deployed.length) throw notDeployed();
+  const deployed = [...chosen].filter((name) => !pending.has(name));
+  // this is checked before the nodes are locked, because the locks would be the first files on these machines
+  if (!deployed.length) throw notDeployed();
 
-    const remaining = () => new Set(deployed.filter((name) => !failed.has(name)));
-    return beginChange(run, opened, { ignored: new Set(failed.keys()) }, async (change) => {
-      const current = await withInstalledCertificates(run, opened, change.generations, opening);
-      // the certificates are already renewed, so rendering again must not repeat that
-      const renderWith = (known: RenderDirectoryOptions) => current.renderWith({ ...known, renewal: undefined });
-      const resolved = await resolveEndpoints(run, { ...current, chosen, renderWith });
-      const fileSets = await readNodes(resolved.connections, remaining(), skip, async (node) => {
-        const fileSet = (await renewedFiles(node)) ?? node.fileSet;
-        if (!hasSameFiles(fileSet, node.fileSet)) pending.add(node.name);
-        return fileSet;
-      });
-
-      const desired = { ...resolved, connections: withDesiredFiles(resolved.connections, fileSets) };
-      const applied = await runTasks(run, { ...request, chosen: remaining() }, change, desired, renewalTasks(skip));
-
-      const { names } = connections;
-      return {
-        ...applied,
-        renewed: current.rendered,
-        pending: names.filter((name) => pending.has(name)),
-        failed: mapInOrderOf(names, failed),
-      };
-    });
+  const remaining = () => new Set(deployed.filter((name) => !failed.has(name)));
+  await using change = await beginChange(run, opened, { ignored: new Set(failed.keys()) });
+  const current = await withInstalledCertificates(run, opened, change.generations, opening);
+  // the certificates are already renewed, so rendering again must not repeat that
+  const renderWith = (known: RenderDirectoryOptions) => current.renderWith({ ...known, renewal: undefined });
+  const resolved = await resolveEndpoints(run, { ...current, chosen, renderWith });
+  const fileSets = await readNodes(resolved.connections, remaining(), skip, async (node) => {
+    const fileSet = (await renewedFiles(node)) ?? node.fileSet;
+    if (!hasSameFiles(fileSet, node.fileSet)) pending.add(node.name);
+    return fileSet;
   });
+
+  const desired = { ...resolved, connections: withDesiredFiles(resolved.connections, fileSets) };
+  const applied = await runTasks(run, { ...request, chosen: remaining() }, change, desired, renewalTasks(skip));
+
+  const { names } = connections;
+  return {
+    ...applied,
+    renewed: current.rendered,
+    pending: names.filter((name) => pending.has(name)),
+    failed: mapInOrderOf(names, failed),
+  };
 }
 
 /** Reads the chosen nodes in parallel, and skips the workers for which that fails. */

@@ -7,7 +7,7 @@ import {
   reasonsNotToStop,
   withoutNoSpace,
 } from '../../health/etcd/quorum.ts';
-import { withNodeLocks } from '../../machines/node-locks.ts';
+import { lockNodes } from '../../machines/node-locks.ts';
 import type { Permit } from '../../machines/permit.ts';
 import { GATE_SECONDS, quorumChecks, unsafe, waitAtGate } from '../../rollout/control-plane/gates.ts';
 import type { ApplyContext } from '../../rollout/control-plane/observer.ts';
@@ -136,7 +136,8 @@ async function pauseMember(
     return checkResult(failure ? [prefixed('kube-apiserver', failure)] : []);
   };
 
-  return withNodeLocks(controlPlane, who, () => disrupt(withoutApiServer, isReady));
+  await using _locks = await lockNodes(controlPlane, who);
+  return await disrupt(withoutApiServer, isReady);
 }
 
 function apiServerNotReady(node: string, { message, pending }: NotReady): BootstrapError {

@@ -1,18 +1,20 @@
 import type { HttpClient } from '../../clients/https-client.ts';
 import type { ClusterDirectory } from '../../directory/cluster-directory.ts';
 import { etcdReports, type MemberReport } from '../../health/etcd/etcd-report.ts';
-import { withEtcdThroughApi } from '../../health/etcd/etcd-through-api.ts';
+import { forwardToEtcd } from '../../health/etcd/etcd-through-api.ts';
 import { type EtcdView, etcdView } from '../../health/etcd/quorum.ts';
 import { clientOf, refreshAll } from '../../session/connections.ts';
+import type { Run } from '../../session/run.ts';
 import {
   type ConnectedCluster,
   NO_LOCKS,
   type OpenRequest,
-  withChange,
-  withCluster,
-} from '../../session/open-cluster.ts';
-import type { Run } from '../../session/run.ts';
+  openChange,
+  openSession,
+  type RecordChange,
+} from '../../session/session.ts';
 import { BootstrapError } from '../../util/errors.ts';
+import { withResources } from '../../util/resources.ts';
 import { noMember } from '../backup/snapshot.ts';
 
 /** The reachable etcd members of a cluster. */
@@ -26,17 +28,20 @@ export interface OpenedEtcd extends ConnectedCluster {
 }
 
 export interface EtcdUse extends Pick<OpenRequest, 'fallsBackToApi'> {
-  /** Rejects an outdated cluster directory, and adds the command to the history. */
+  /** Rejects an outdated cluster directory, and provides `record`. */
   readonly isChange: boolean;
 }
 
-type Work<T> = (etcd: OpenedEtcd) => Promise<T>;
+interface EtcdSession extends OpenedEtcd, AsyncDisposable {
+  /** Only for a change. */
+  readonly record: RecordChange | undefined;
+}
 
 /**
- * Provides the etcd members.
+ * Connects to the etcd members.
  * @throws BootstrapError with an external etcd
  */
-export function withEtcd<T>(run: Run, request: ClusterDirectory & EtcdUse, work: Work<T>): Promise<T> {
+export async function openEtcdSession(run: Run, request: ClusterDirectory & EtcdUse): Promise<EtcdSession> {
   const { cluster } = request.config;
   if (cluster.etcd.kind === 'external' || !cluster.controlPlaneNodes.length)
     throw new BootstrapError('usage', 'no etcd runs on the nodes of this cluster', {
@@ -45,27 +50,31 @@ export function withEtcd<T>(run: Run, request: ClusterDirectory & EtcdUse, work:
 
   // a lost key must not prevent a snapshot
   const rendering = { dryRun: true, withoutEncryptionKey: 'ignore' } as const;
-  if (!request.isChange) return withCluster(run, { ...request, rendering }, (opened) => withMembers(opened, work));
-  return withChange(run, { ...request, locks: NO_LOCKS }, (opened, { record }) =>
-    withMembers(opened, (etcd) => record(() => work(etcd))),
-  );
+  await using resources = new AsyncDisposableStack();
+  const changing = request.isChange ? await openChange(run, { ...request, locks: NO_LOCKS }) : undefined;
+  const session = resources.use(changing ?? (await openSession(run, { ...request, rendering })));
+
+  const members = await connectToMembers(session, resources);
+  return withResources({ ...session, ...members, record: changing?.change.record }, resources);
 }
 
-async function withMembers<T>(opened: ConnectedCluster, work: Work<T>): Promise<T> {
-  const { cluster, rendered, connections } = opened;
+/** Through SSH, or otherwise through port-forwards, which are added to `resources`. */
+async function connectToMembers(
+  { cluster, rendered, connections }: ConnectedCluster,
+  resources: AsyncDisposableStack,
+): Promise<Pick<OpenedEtcd, 'look' | 'client'>> {
   const { directApi, nodeClients, signal } = connections;
-  if (directApi)
-    return withEtcdThroughApi(directApi, rendered, signal, (etcd) =>
-      work({ ...opened, look: () => etcd.reports().then(viewOf), client: async (node) => etcd.client(node) }),
-    );
+  if (directApi) {
+    const etcd = resources.use(await forwardToEtcd(directApi, rendered, signal));
+    return { look: () => etcd.reports().then(viewOf), client: async (node) => etcd.client(node) };
+  }
 
   await refreshAll(connections);
   const names = cluster.controlPlaneNodes.map(({ name }) => name);
-  return work({
-    ...opened,
+  return {
     look: () => etcdReports(names, nodeClients, 'certain').then(viewOf),
     client: (node) => clientOf(connections, node).etcdClient(),
-  });
+  };
 }
 
 function viewOf(reports: readonly MemberReport[]): EtcdView {

@@ -16,8 +16,8 @@ import { API_SERVER_REPLACED, ETCD_REPLACED, startFiles } from '../../render/etc
 import type { PodComponent } from '../../render/layout.ts';
 import { manifestFor, processOf } from '../../render/manifests/process.ts';
 import { clientOf, refreshAll } from '../../session/connections.ts';
-import { type ConnectedCluster, withCluster } from '../../session/open-cluster.ts';
 import type { Run } from '../../session/run.ts';
+import { type ConnectedCluster, openSession } from '../../session/session.ts';
 import { pause } from '../../util/concurrency.ts';
 import { BootstrapError, errorText } from '../../util/errors.ts';
 import { scaled } from '../../util/timeouts.ts';
@@ -57,7 +57,7 @@ interface OneNode extends ConnectedCluster {
 }
 
 /** Connects to the control-plane nodes, and chooses one: by default not the leader of etcd, which has the most load. */
-export function onOneNode<T>(
+export async function onOneNode<T>(
   run: Run,
   directory: ClusterDirectory,
   name: string | undefined,
@@ -70,20 +70,19 @@ export function onOneNode<T>(
     throw new BootstrapError('usage', `${name} is not a control-plane node`);
 
   const needed = new Set(name === undefined ? [] : [name]);
-  return withCluster(run, { ...directory, needed }, async (opened) => {
-    const { connections } = opened;
-    await refreshAll(connections);
-    const reports = await etcdReports([...connections.nodeClients.keys()], connections.nodeClients, 'answers');
+  await using session = await openSession(run, { ...directory, needed });
+  const { connections } = session;
+  await refreshAll(connections);
+  const reports = await etcdReports([...connections.nodeClients.keys()], connections.nodeClients, 'answers');
 
-    const follower = reports.find(({ status, serves }) => serves && status?.leaderId !== status?.memberId);
-    const { controlPlane, unreachable } = connections;
-    const preferred = name ?? follower?.node;
-    const node = controlPlane.find((each) => each.name === preferred) ?? controlPlane[0];
-    if (!node) throw [...unreachable.values()][0];
+  const follower = reports.find(({ status, serves }) => serves && status?.leaderId !== status?.memberId);
+  const { controlPlane, unreachable } = connections;
+  const preferred = name ?? follower?.node;
+  const node = controlPlane.find((each) => each.name === preferred) ?? controlPlane[0];
+  if (!node) throw [...unreachable.values()][0];
 
-    const databaseBytes = Math.max(0, ...reports.map(({ status }) => status?.dbSize ?? 0));
-    return work({ ...opened, node, databaseBytes });
-  });
+  const databaseBytes = Math.max(0, ...reports.map(({ status }) => status?.dbSize ?? 0));
+  return await work({ ...session, node, databaseBytes });
 }
 
 /**

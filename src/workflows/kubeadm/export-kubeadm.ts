@@ -18,8 +18,8 @@ import { draftCluster } from '../../render/draft-node.ts';
 import { BLOCK_OF, KUBERNETES, PKI, SSL_CERTS } from '../../render/layout.ts';
 import { isWithin } from '../../render/view/common.ts';
 import { withDesiredFiles } from '../../session/connections.ts';
-import { withChange } from '../../session/open-cluster.ts';
 import type { Run } from '../../session/run.ts';
+import { openChange } from '../../session/session.ts';
 import { BootstrapError } from '../../util/errors.ts';
 import { below, isMap, type Json, type JsonMap, listAt, textAt, withEntries } from '../../util/json.ts';
 import { emitYaml } from '../../util/yaml-emit.ts';
@@ -45,17 +45,17 @@ interface ExportRequest extends Omit<ApplyRequest, 'check' | 'onConfirmed'> {
  * reverts it.
  * @throws BootstrapError `refused` in the middle of an upgrade or rotation, and with settings that kubeadm would break
  */
-export function exportToKubeadm(run: Run, request: ExportRequest): Promise<ApplyResult> {
+export async function exportToKubeadm(run: Run, request: ExportRequest): Promise<ApplyResult> {
   const { workspace, config, chosen, onKey } = request;
   const onRendered = ({ identities }: RenderedDirectory) => rejectUnsupported(config.cluster, identities);
   const opening = { workspace, config, needed: chosen, machines: chosen, rendering: { onKey }, onRendered };
 
-  return withChange(run, opening, async (opened, change) => {
-    const resolved = await resolveEndpoints(run, { ...opened, chosen, renderWith: async () => opened.rendered });
-    const desired = await withoutEarlyChecks(config, resolved);
-    const withKubeadm = withDesiredFiles(desired.connections, kubeadmFiles(config, desired.rendered));
-    return runTasks(run, request, change, { ...desired, connections: withKubeadm }, EXPORT);
-  });
+  await using session = await openChange(run, opening);
+  const { change } = session;
+  const resolved = await resolveEndpoints(run, { ...session, chosen, renderWith: async () => session.rendered });
+  const desired = await withoutEarlyChecks(config, resolved);
+  const withKubeadm = withDesiredFiles(desired.connections, kubeadmFiles(config, desired.rendered));
+  return await runTasks(run, request, change, { ...desired, connections: withKubeadm }, EXPORT);
 }
 
 /** What `export kubeadm` does, in this order. */

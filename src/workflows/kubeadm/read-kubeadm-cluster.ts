@@ -18,7 +18,7 @@ import { TEMPORARY_TAINT } from '../../kubernetes/api/schedulable.ts';
 import { familyOf, isAddress, parseEndpoint } from '../../kubernetes/values/addresses.ts';
 import { openAgent } from '../../machines/open-agent.ts';
 import { CONTROL_PLANE_LABEL } from '../../render/cluster/object.ts';
-import { withTransports } from '../../session/connections.ts';
+import { openTransports } from '../../session/connections.ts';
 import { readPkiOnNodes } from '../../session/read-managed-nodes.ts';
 import type { Run } from '../../session/run.ts';
 import { removeFiles } from '../../util/atomic-file.ts';
@@ -82,11 +82,13 @@ export async function readManagedCluster(
   const { cluster } = await loadUnchecked(workspace, { set: sets }, { text });
   const machines = new Set(allNodes(cluster).map(({ name }) => name));
   const needed = new Set(cluster.controlPlaneNodes.map(({ name }) => name));
-  const found = await withTransports(run, { cluster, machines, needed }, (transports, unreachable) => {
-    const reached = [...transports.values()].filter(({ node }) => !unreachable.has(node));
-    const agents = reached.map((each) => openAgent(each, { packageDir: workspace.packageDir, signal: run.signal }));
-    return run.step('reading certificates and keys from the nodes', () => readPkiOnNodes(cluster, agents, generations));
-  });
+  await using connected = await openTransports(run, { cluster, machines, needed });
+  const { transports, unreachable } = connected;
+  const reached = [...transports.values()].filter(({ node }) => !unreachable.has(node));
+  const agents = reached.map((each) => openAgent(each, { packageDir: workspace.packageDir, signal: run.signal }));
+  const found = await run.step('reading certificates and keys from the nodes', () =>
+    readPkiOnNodes(cluster, agents, generations),
+  );
   if (found) return { ...found, text };
 
   // kubeadm manages the cluster again, so the files that were restored from the API are out of date

@@ -15,7 +15,7 @@ import type { PkiFile } from '../../pki/store.ts';
 import { POD_SECURITY, policyPath } from '../../render/api-server/policies.ts';
 import { draftCluster, manifestPath, type NodeDraft } from '../../render/draft-node.ts';
 import { ENCRYPTION_PROVIDERS, PKI, POD_COMPONENTS } from '../../render/layout.ts';
-import { withTransports } from '../../session/connections.ts';
+import { openTransports } from '../../session/connections.ts';
 import { readPkiOnNodes } from '../../session/read-managed-nodes.ts';
 import type { Run } from '../../session/run.ts';
 import { BootstrapError, type Located } from '../../util/errors.ts';
@@ -41,7 +41,7 @@ interface NodeFound extends Differences {
  * @param clusterKubeletConfig the KubeletConfiguration from the API
  * @throws BootstrapError if a node is unreachable or cannot be read
  */
-export function readControlPlane(
+export async function readControlPlane(
   run: Run,
   workspace: Workspace,
   { cluster, context }: Pick<CheckedCluster, 'cluster' | 'context'>,
@@ -49,35 +49,35 @@ export function readControlPlane(
   generationsInApi: readonly Generation[],
 ) {
   const machines = new Set(cluster.controlPlaneNodes.map(({ name }) => name));
-  return withTransports(run, { cluster, machines, needed: machines }, (transports) =>
-    run.step('reading the control-plane nodes', async () => {
-      const scripts = { packageDir: workspace.packageDir, signal: run.signal };
-      const agents = new Map([...transports].map(([name, transport]) => [name, openAgent(transport, scripts)]));
-      // undefined unless bootstrap already manages the nodes; then its result overrides the PKI below
-      const managed = await readPkiOnNodes(cluster, [...agents.values()], generationsInApi);
+  await using connected = await openTransports(run, { cluster, machines, needed: machines });
+  const { transports } = connected;
+  return await run.step('reading the control-plane nodes', async () => {
+    const scripts = { packageDir: workspace.packageDir, signal: run.signal };
+    const agents = new Map([...transports].map(([name, transport]) => [name, openAgent(transport, scripts)]));
+    // undefined unless bootstrap already manages the nodes; then its result overrides the PKI below
+    const managed = await readPkiOnNodes(cluster, [...agents.values()], generationsInApi);
 
-      const nodes = await Promise.all(
-        draftCluster(cluster, context, true).flatMap((draft) => {
-          const agent = agents.get(draft.input.node.name);
-          return agent ? [readNode(agent, draft, parseManifest(clusterKubeletConfig), managed !== undefined)] : [];
-        }),
-      );
+    const nodes = await Promise.all(
+      draftCluster(cluster, context, true).flatMap((draft) => {
+        const agent = agents.get(draft.input.node.name);
+        return agent ? [readNode(agent, draft, parseManifest(clusterKubeletConfig), managed !== undefined)] : [];
+      }),
+    );
 
-      const filesByNode = new Map([...machines].map((name, i) => [name, nodes[i]?.files ?? new Map()]));
-      if (!managed) rejectMixedClusters(filesByNode);
-      return {
-        /** Settings of the nodes that differ from the cluster's configuration. */
-        running: [
-          ...versionOf(nodes, cluster.version.text),
-          ...pinsOf(nodes),
-          ...placeSettings(nodes.map(({ settings }) => settings)),
-        ],
-        notCarried: nodes.flatMap(({ left }) => left),
-        pki: withGenerations(pkiOf(filesByNode), generationsInApi),
-        ...managed,
-      };
-    }),
-  );
+    const filesByNode = new Map([...machines].map((name, i) => [name, nodes[i]?.files ?? new Map()]));
+    if (!managed) rejectMixedClusters(filesByNode);
+    return {
+      /** Settings of the nodes that differ from the cluster's configuration. */
+      running: [
+        ...versionOf(nodes, cluster.version.text),
+        ...pinsOf(nodes),
+        ...placeSettings(nodes.map(({ settings }) => settings)),
+      ],
+      notCarried: nodes.flatMap(({ left }) => left),
+      pki: withGenerations(pkiOf(filesByNode), generationsInApi),
+      ...managed,
+    };
+  });
 }
 
 const pairFiles = (path: string) => [`${path}.crt`, `${path}.key`];

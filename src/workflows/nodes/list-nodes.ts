@@ -7,9 +7,9 @@ import type { Node } from '../../kubernetes/api/objects.ts';
 import { isReady, nodeAddresses } from '../../kubernetes/api/objects.ts';
 import { readyApi, refreshAll } from '../../session/connections.ts';
 import { observePools, observePoolsAsReader } from '../../session/observe-pools.ts';
-import { type ConnectedCluster, type OpenRequest, withCluster } from '../../session/open-cluster.ts';
-import { type ReaderInput, withReader } from '../../session/reader.ts';
+import { openReader, type ReaderInput } from '../../session/reader.ts';
 import type { Run } from '../../session/run.ts';
+import { type ConnectedCluster, type OpenRequest, openSession } from '../../session/session.ts';
 import { BootstrapError, errorText } from '../../util/errors.ts';
 
 /** A node according to the cluster file, the API and etcd. */
@@ -43,7 +43,8 @@ export async function listNodes(run: Run, request: OpenRequest): Promise<NodeLis
     return { nodes: declared, pools: [], silent: 'the cluster has no control-plane nodes', isUnreachable: false };
 
   try {
-    return await withCluster(run, request, (opened) => readNodes(run, opened));
+    await using session = await openSession(run, request);
+    return await readNodes(run, session);
   } catch (error) {
     if (!(error instanceof BootstrapError) || error.code !== 'unreachable') throw error;
     return { nodes: declared, pools: [], silent: error.message, isUnreachable: true };
@@ -51,21 +52,20 @@ export async function listNodes(run: Run, request: OpenRequest): Promise<NodeLis
 }
 
 /** Like `listNodes`, with only the API and the public parts of the cluster directory. */
-export function listNodesThroughApi(run: Run, input: ReaderInput): Promise<NodeList> {
+export async function listNodesThroughApi(run: Run, input: ReaderInput): Promise<NodeList> {
   const { cluster } = input.config;
-  return withReader(run, input, async (context) => {
-    const observed = await observePoolsAsReader(input, context);
-    const etcd = cluster.etcd.kind === 'local' ? await context.queryEtcd() : undefined;
-    const members = typeof etcd === 'object' ? etcd.members : [];
+  await using context = await openReader(run, input);
+  const observed = await observePoolsAsReader(input, context);
+  const etcd = cluster.etcd.kind === 'local' ? await context.queryEtcd() : undefined;
+  const members = typeof etcd === 'object' ? etcd.members : [];
 
-    return {
-      nodes: combine(cluster, [...context.view.nodes.values()], members, observed),
-      pools: observed.pools,
-      unchecked: typeof etcd === 'string' ? [...observed.unchecked, `the etcd members: ${etcd}`] : observed.unchecked,
-      silent: undefined,
-      isUnreachable: false,
-    };
-  });
+  return {
+    nodes: combine(cluster, [...context.view.nodes.values()], members, observed),
+    pools: observed.pools,
+    unchecked: typeof etcd === 'string' ? [...observed.unchecked, `the etcd members: ${etcd}`] : observed.unchecked,
+    silent: undefined,
+    isUnreachable: false,
+  };
 }
 
 async function readNodes(run: Run, opened: ConnectedCluster): Promise<NodeList> {

@@ -11,15 +11,16 @@ import { drainNode, rejectLossesOn, rejectUnknownNode, uncordonNode } from '../.
 import { poolOf } from '../../rules/pools.ts';
 import { anyApi, type Connections, readyApi, refreshAll } from '../../session/connections.ts';
 import type { ObjectLock } from '../../session/object-lock.ts';
+import type { Run } from '../../session/run.ts';
 import {
   beginApiChange,
   type ConnectedCluster,
   NO_LOCKS,
+  openApiSession,
+  openChange,
   type RecordChange,
-  withApi,
-  withChange,
-} from '../../session/open-cluster.ts';
-import type { Run } from '../../session/run.ts';
+} from '../../session/session.ts';
+import { withResources } from '../../util/resources.ts';
 import type { ClusterUnderTest } from '../smoke-test/smoke-test.ts';
 
 export interface MaintenanceRequest extends ClusterDirectory {
@@ -38,48 +39,48 @@ export interface MaintenanceRequest extends ClusterDirectory {
  * @returns pods that may still run, because the kubelet of their node does not respond
  * @throws BootstrapError `refused` if the cluster needs the node, or if its pods would lose data
  */
-export function drainNodes(run: Run, request: MaintenanceRequest): Promise<readonly string[]> {
+export async function drainNodes(run: Run, request: MaintenanceRequest): Promise<readonly string[]> {
   const { nodes, seconds, force } = request;
-  return withMaintenance(run, request, [], async ({ connections, record, disrupt }) => {
-    const api = await readyApi(connections);
-    for (const node of nodes) await rejectUnknownNode(api, node, run.signal);
-    if (!force) await rejectLossesOn(api, nodes, run.signal);
+  await using maintenance = await openMaintenance(run, request, []);
+  const { connections, record, disrupt } = maintenance;
+  const api = await readyApi(connections);
+  for (const node of nodes) await rejectUnknownNode(api, node, run.signal);
+  if (!force) await rejectLossesOn(api, nodes, run.signal);
 
-    const remainingPods: string[] = [];
-    const cordoned: Record<string, boolean> = {};
-    const drainOne = (node: string): Change => ({
-      drain: async (permit) => {
-        cordoned[node.toLowerCase()] = true;
-        remainingPods.push(...(await drainNode(run, api, node, { permit, seconds, force })));
-        run.note('is drained', node);
-      },
-      // nothing follows the drain
-      begin: only(),
-    });
-
-    const drainAll = async () => {
-      for (const node of nodes) await run.step(`draining ${node}`, () => disrupt(node, drainOne(node)));
-    };
-    await record(drainAll, { changes: () => ({ cordoned }) });
-    return remainingPods;
+  const remainingPods: string[] = [];
+  const cordoned: Record<string, boolean> = {};
+  const drainOne = (node: string): Change => ({
+    drain: async (permit) => {
+      cordoned[node.toLowerCase()] = true;
+      remainingPods.push(...(await drainNode(run, api, node, { permit, seconds, force })));
+      run.note('is drained', node);
+    },
+    // nothing follows the drain
+    begin: only(),
   });
+
+  const drainAll = async () => {
+    for (const node of nodes) await run.step(`draining ${node}`, () => disrupt(node, drainOne(node)));
+  };
+  await record(drainAll, { changes: () => ({ cordoned }) });
+  return remainingPods;
 }
 
 /**
  * Lets new pods run on nodes again, no matter who has cordoned them.
  * @throws BootstrapError `usage` for an unknown name
  */
-export function uncordonNodes(run: Run, request: Omit<MaintenanceRequest, 'force' | 'seconds'>): Promise<void> {
-  return withApi(run, request, async (api, opened) => {
-    const record = await beginApiChange(api, opened);
-    for (const node of request.nodes) await rejectUnknownNode(api, node, run.signal);
+export async function uncordonNodes(run: Run, request: Omit<MaintenanceRequest, 'force' | 'seconds'>): Promise<void> {
+  await using session = await openApiSession(run, request);
+  const { api } = session;
+  const record = await beginApiChange(api, session);
+  for (const node of request.nodes) await rejectUnknownNode(api, node, run.signal);
 
-    const uncordonAll = async () => {
-      for (const node of request.nodes) await uncordonNode(api, node, run.signal, true);
-    };
-    const cordoned = Object.fromEntries(request.nodes.map((node) => [node.toLowerCase(), false]));
-    await record(uncordonAll, { changes: () => ({ cordoned }) });
-  });
+  const uncordonAll = async () => {
+    for (const node of request.nodes) await uncordonNode(api, node, run.signal, true);
+  };
+  const cordoned = Object.fromEntries(request.nodes.map((node) => [node.toLowerCase(), false]));
+  await record(uncordonAll, { changes: () => ({ cordoned }) });
 }
 
 /** The pool of each worker that is in one, and not in the cluster file. */
@@ -109,12 +110,11 @@ export interface Maintenance extends ClusterUnderTest {
  * Connects to the control-plane nodes and `machines`, and locks what will change.
  * @param machines the nodes that must be reachable over SSH; if there are none, the API is sufficient
  */
-export function withMaintenance<T>(
+export async function openMaintenance(
   run: Run,
   { workspace, config, nodes, seconds, gate, dryRun }: MaintenanceRequest,
   machines: readonly string[],
-  work: (maintenance: Maintenance) => Promise<T>,
-): Promise<T> {
+): Promise<Maintenance & AsyncDisposable> {
   const controlPlaneNames = config.cluster.controlPlaneNodes.map(({ name }) => name);
   const input = {
     workspace,
@@ -127,28 +127,26 @@ export function withMaintenance<T>(
   const locks = ({ controlPlane, workers }: Connections) =>
     affectsControlPlane ? [...controlPlane, ...workers] : workers;
 
-  return withChange(
-    run,
-    { ...input, locks: dryRun ? NO_LOCKS : locks },
-    async ({ connections, rendered }, { record, objectLock }) => {
-      const { controlPlane, observer, directApi } = connections;
-      const { signal, onEvent } = run;
-      const times = { gateSeconds: GATE_SECONDS, readySeconds: seconds, confirmSeconds: 0 };
-      const context: ApplyContext = { observer, signal, onEvent, ...times };
-      // without SSH, an API server may serve although it cannot be checked
-      const needsOtherApi = directApi !== undefined;
-      const role = { context, controlPlane, nodes: controlPlaneNames, stopsEtcd: true, needsOtherApi };
-      const disrupt: Maintenance['disrupt'] = (node, change, isAllowed) =>
-        disruptNode(
-          { ...context, gate: isAllowed ? undefined : gate },
-          { node, controlPlane: controlPlaneNames.includes(node) ? role : undefined, ...change },
-        );
+  await using resources = new AsyncDisposableStack();
+  const session = resources.use(await openChange(run, { ...input, locks: dryRun ? NO_LOCKS : locks }));
+  const { connections, rendered } = session;
+  const { record, objectLock } = session.change;
+  const { controlPlane, observer, directApi } = connections;
+  const { signal, onEvent } = run;
+  const times = { gateSeconds: GATE_SECONDS, readySeconds: seconds, confirmSeconds: 0 };
+  const context: ApplyContext = { observer, signal, onEvent, ...times };
+  // without SSH, an API server may serve although it cannot be checked
+  const needsOtherApi = directApi !== undefined;
+  const role = { context, controlPlane, nodes: controlPlaneNames, stopsEtcd: true, needsOtherApi };
+  const disrupt: Maintenance['disrupt'] = (node, change, isAllowed) =>
+    disruptNode(
+      { ...context, gate: isAllowed ? undefined : gate },
+      { node, controlPlane: controlPlaneNames.includes(node) ? role : undefined, ...change },
+    );
 
-      await refreshAll(connections);
-      if (affectsControlPlane && !dryRun) await holdObjectLock({ workspace, rendered, connections }, objectLock);
-      return work({ workspace, config, rendered, connections, record, disrupt });
-    },
-  );
+  await refreshAll(connections);
+  if (affectsControlPlane && !dryRun) await holdObjectLock({ workspace, rendered, connections }, objectLock);
+  return withResources({ workspace, config, rendered, connections, record, disrupt }, resources);
 }
 
 /**

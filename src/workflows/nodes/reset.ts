@@ -14,7 +14,7 @@ import { type DirectoryTrust, outdatedDirectoryLines } from '../../health/state/
 import { listNodes } from '../../health/state/node-objects.ts';
 import { nameOf } from '../../kubernetes/api/manifest.ts';
 import type { InstalledFiles, NodeAgent } from '../../machines/agent.ts';
-import { withNodeLocks } from '../../machines/node-locks.ts';
+import { lockNodes } from '../../machines/node-locks.ts';
 import { foundFile, makeNodeFiles, manifestEffect } from '../../node-files/node-files.ts';
 import { recordReset } from '../../pki/records/last-reset.ts';
 import { openPlainStore } from '../../pki/store.ts';
@@ -24,14 +24,14 @@ import { podNameOf, podOfFile } from '../../render/static-pods/static-pod.ts';
 import type { ClusterView } from '../../rollout/control-plane/observer.ts';
 import { withoutGates } from '../../rollout/disrupt-node.ts';
 import { anyApi, type Connections, refreshAll } from '../../session/connections.ts';
+import type { Run } from '../../session/run.ts';
 import {
   type ConnectedCluster,
   compareWithNodeRecords,
   NO_LOCKS,
+  openChange,
   type RecordChange,
-  withChange,
-} from '../../session/open-cluster.ts';
-import type { Run } from '../../session/run.ts';
+} from '../../session/session.ts';
 import { nothingChanged } from '../../util/changed.ts';
 import { MACHINES_AT_ONCE, mapConcurrent } from '../../util/concurrency.ts';
 import { BootstrapError } from '../../util/errors.ts';
@@ -103,7 +103,7 @@ const NO_FILES: InstalledFiles = {
  * the same call resumes it.
  * @throws BootstrapError `refused` if the cluster needs one of them, or it may belong to another cluster
  */
-export function reset(run: Run, request: ResetRequest): Promise<ResetResult> {
+export async function reset(run: Run, request: ResetRequest): Promise<ResetResult> {
   const { workspace, config, targets, isAll = false, dryRun } = request;
   const { cluster } = config;
   const names = new Set(targets.map(({ name }) => name));
@@ -121,44 +121,45 @@ export function reset(run: Run, request: ResetRequest): Promise<ResetResult> {
     tolerates: ({ kind }: OutdatedDirectory) => kind !== 'behind' || request.force || dryRun,
   };
 
-  return withChange(run, input, async ({ connections, rendered }, { record }) => {
-    const machines = [...connections.controlPlane, ...connections.workers].filter(({ name }) => names.has(name));
-    // the cluster is observed at most once, and only if a machine needs it
-    let view: Promise<ClusterView> | undefined;
-    const observe = () => {
-      view ??= refreshAll(connections).then(() => connections.observer.cluster());
-      return view;
-    };
-    const remaining = connections.controlPlane.filter(({ name }) => !names.has(name));
-    const inspectOne = async (machine: ManagedNode) => {
-      const { superseded, kept } = request.deletesOldSnapshots
-        ? await findOldSnapshots(cluster, machine, remaining)
-        : NO_SNAPSHOTS;
-      return { machine, kept, found: await inspect(machine, superseded, request, rendered.trust, observe) };
-    };
-    const inspected = await run.step(`finding installed files on ${listed([...names])}`, () =>
-      mapConcurrent(machines, inspectOne, MACHINES_AT_ONCE),
-    );
-    const toReset = inspected.flatMap(({ machine, found }) => (found ? [{ ...machine, found }] : []));
+  await using session = await openChange(run, input);
+  const { connections, rendered } = session;
+  const { record } = session.change;
+  const machines = [...connections.controlPlane, ...connections.workers].filter(({ name }) => names.has(name));
+  // the cluster is observed at most once, and only if a machine needs it
+  let view: Promise<ClusterView> | undefined;
+  const observe = () => {
+    view ??= refreshAll(connections).then(() => connections.observer.cluster());
+    return view;
+  };
+  const remaining = connections.controlPlane.filter(({ name }) => !names.has(name));
+  const inspectOne = async (machine: ManagedNode) => {
+    const { superseded, kept } = request.deletesOldSnapshots
+      ? await findOldSnapshots(cluster, machine, remaining)
+      : NO_SNAPSHOTS;
+    return { machine, kept, found: await inspect(machine, superseded, request, rendered.trust, observe) };
+  };
+  const inspected = await run.step(`finding installed files on ${listed([...names])}`, () =>
+    mapConcurrent(machines, inspectOne, MACHINES_AT_ONCE),
+  );
+  const toReset = inspected.flatMap(({ machine, found }) => (found ? [{ ...machine, found }] : []));
 
-    const result = {
-      found: new Map(toReset.map(({ name, found }) => [name, found])),
-      unreachable: new Map([...connections.unreachable].filter(([name]) => names.has(name))),
-      unmanaged: isAll ? await unmanagedNodes(connections, names) : [],
-      keptSnapshots: inspected.flatMap(({ machine, kept }) => kept.map((path) => `${machine.name}:${path}`)),
-    };
-    if (dryRun) return result;
-    if (!toReset.length) {
-      if (isAll && !result.unreachable.size) await giveUpData(request);
-      return result;
-    }
-
-    request.show(result);
-    await request.confirm(result);
-
-    await resetMachines(run, request, toReset, { connections, rendered, record });
+  const result = {
+    found: new Map(toReset.map(({ name, found }) => [name, found])),
+    unreachable: new Map([...connections.unreachable].filter(([name]) => names.has(name))),
+    unmanaged: isAll ? await unmanagedNodes(connections, names) : [],
+    keptSnapshots: inspected.flatMap(({ machine, kept }) => kept.map((path) => `${machine.name}:${path}`)),
+  };
+  if (dryRun) return result;
+  if (!toReset.length) {
+    if (isAll && !result.unreachable.size) await giveUpData(request);
     return result;
-  });
+  }
+
+  request.show(result);
+  await request.confirm(result);
+
+  await resetMachines(run, request, toReset, { connections, rendered, record });
+  return result;
 }
 
 type MachineToReset = ManagedNode & { readonly found: FoundOnNode };
@@ -203,14 +204,19 @@ async function resetMachines(
   if (!keepData && (await deletesLastCopy(run, machines, connections)))
     await takeSnapshot(run, { workspace, config, rendered, connections });
 
-  await withNodeLocks(machines, run.who, async () => {
-    if (!resetsAllControlPlane) return record(remove);
+  await using _locks = await lockNodes(machines, run.who);
+  if (!resetsAllControlPlane) return await record(remove);
 
-    // no API is left afterwards, so success is recorded in advance; an error replaces it while the API still works
-    await record(async () => {}, { onFailure: connections.onFailure });
+  // no API is left afterwards, so success is recorded in advance; an error replaces it while the API still works
+  const { lastEntry } = connections;
+  await record(async () => {}, { lastEntry });
+  try {
     await remove();
     await giveUpData(request);
-  });
+  } catch (error) {
+    await lastEntry.markFailed(error);
+    throw error;
+  }
 }
 
 /** Whether these are the last members that respond. A cluster whose etcd does not respond can be removed without a snapshot. */

@@ -18,7 +18,7 @@ import { toFact } from '../../util/fact.ts';
 import { anyTimedOut, type Pending } from '../../util/failed-check.ts';
 import { count, secondsText } from '../../util/text.ts';
 import type { CheckResult } from '../../util/wait.ts';
-import { listPoolWorkers, type Maintenance, type MaintenanceRequest, withMaintenance } from './maintain-nodes.ts';
+import { listPoolWorkers, type Maintenance, type MaintenanceRequest, openMaintenance } from './maintain-nodes.ts';
 import { beginUpdateTests, discardUpdateTests, type UpdateTests } from './update-tests.ts';
 
 export interface UpdateRequest extends MaintenanceRequest {
@@ -58,46 +58,45 @@ export interface UpdateResult {
  * resumes it.
  * @throws BootstrapError `refused` before a node that the cluster needs; `failed` for the first node that does not become healthy
  */
-export function updateNodes(run: Run, request: UpdateRequest): Promise<UpdateResult> {
-  return withMaintenance(run, request, request.nodes, async (maintenance) => {
-    const { connections } = maintenance;
-    const machines = [...connections.controlPlane, ...connections.workers];
-    const nodes = request.nodes.flatMap((name) => machines.filter((node) => node.name === name));
-    const cordoned = await nodesToUncordon(await readyApi(connections), run.signal);
-    const found = await run.step('checking the machines', () =>
-      mapConcurrent(nodes, (node) => findPending(run, request, node, cordoned), MACHINES_AT_ONCE),
-    );
-    const pending = found.filter(({ packages, reboots, isCordoned }) => packages.length || reboots || isCordoned);
-    const poolWorkers = await listPoolWorkers(await readyApi(connections), request.config.cluster);
-    const pools = [...new Set(poolWorkers.values())].sort();
-    if (request.dryRun) return { pending, restarted: [], pools };
+export async function updateNodes(run: Run, request: UpdateRequest): Promise<UpdateResult> {
+  await using maintenance = await openMaintenance(run, request, request.nodes);
+  const { connections } = maintenance;
+  const machines = [...connections.controlPlane, ...connections.workers];
+  const nodes = request.nodes.flatMap((name) => machines.filter((node) => node.name === name));
+  const cordoned = await nodesToUncordon(await readyApi(connections), run.signal);
+  const found = await run.step('checking the machines', () =>
+    mapConcurrent(nodes, (node) => findPending(run, request, node, cordoned), MACHINES_AT_ONCE),
+  );
+  const pending = found.filter(({ packages, reboots, isCordoned }) => packages.length || reboots || isCordoned);
+  const poolWorkers = await listPoolWorkers(await readyApi(connections), request.config.cluster);
+  const pools = [...new Set(poolWorkers.values())].sort();
+  if (request.dryRun) return { pending, restarted: [], pools };
 
-    const pendingNames = pending.map(({ node }) => node);
-    if (pending.length) {
-      if (!request.force) await rejectLossesOn(await readyApi(connections), pendingNames, run.signal);
-      await request.confirm(pending);
-    }
+  const pendingNames = pending.map(({ node }) => node);
+  if (pending.length) {
+    if (!request.force) await rejectLossesOn(await readyApi(connections), pendingNames, run.signal);
+    await request.confirm(pending);
+  }
 
-    const changing = nodes.filter(({ name }) => pendingNames.includes(name));
-    let tests: UpdateTests | undefined;
-    if (!request.skipWorkChecks)
-      tests = await beginUpdateTests(run, maintenance, {
-        selected: nodes,
-        machines: changing,
-        cordoned,
-        readySeconds: request.seconds,
-      });
-    else await discardUpdateTests(run, await readyApi(connections), pending.length > 0);
+  const changing = nodes.filter(({ name }) => pendingNames.includes(name));
+  let tests: UpdateTests | undefined;
+  if (!request.skipWorkChecks)
+    tests = await beginUpdateTests(run, maintenance, {
+      selected: nodes,
+      machines: changing,
+      cordoned,
+      readySeconds: request.seconds,
+    });
+  else await discardUpdateTests(run, await readyApi(connections), pending.length > 0);
 
-    if (!pending.length) {
-      // the smoke test of an earlier run may have failed, or was interrupted
-      await tests?.testAll();
-      return { pending, restarted: [], pools };
-    }
+  if (!pending.length) {
+    // the smoke test of an earlier run may have failed, or was interrupted
+    await tests?.testAll();
+    return { pending, restarted: [], pools };
+  }
 
-    const restarted = await updateInOrder({ run, request, maintenance, tests }, nodes, pending);
-    return { pending, restarted, pools };
-  });
+  const restarted = await updateInOrder({ run, request, maintenance, tests }, nodes, pending);
+  return { pending, restarted, pools };
 }
 
 /** @returns the machines that were restarted */

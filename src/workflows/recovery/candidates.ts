@@ -7,8 +7,8 @@ import { type ReadData, readDataOf, withHashes } from '../../health/etcd/data/co
 import { lastRevision } from '../../health/etcd/data/contents.ts';
 import { databaseOf, readMember } from '../../health/etcd/data/members.ts';
 import { DamagedAgeFile, isAgeFile, readDecrypted } from '../../pki/age/stream.ts';
-import type { ConnectedCluster } from '../../session/open-cluster.ts';
 import type { Run } from '../../session/run.ts';
+import type { ConnectedCluster } from '../../session/session.ts';
 import { pause } from '../../util/concurrency.ts';
 import { BootstrapError, unlessRejected } from '../../util/errors.ts';
 import { listed, oneLine } from '../../util/text.ts';

@@ -19,8 +19,8 @@ import { findRejections } from '../../rules/rules.ts';
 import { runningWith } from '../../rules/running.ts';
 import { newUpgrades } from '../../rules/upgrades.ts';
 import { anyApi, refreshAll } from '../../session/connections.ts';
-import { type ConnectedCluster, withCluster } from '../../session/open-cluster.ts';
 import type { Run } from '../../session/run.ts';
+import { type ConnectedCluster, openSession } from '../../session/session.ts';
 import { MACHINES_AT_ONCE, mapConcurrent } from '../../util/concurrency.ts';
 import { BootstrapError, replaceHint, unlessInvalid } from '../../util/errors.ts';
 import { rejectBlockedPlan } from '../apply/blockers.ts';
@@ -60,23 +60,22 @@ export async function checkClusterFile(
   config.addons();
 
   const machines = new Set(nodeNames(config.cluster));
-  await withCluster(run, { workspace, config, machines, needed: new Set() }, async (opened) => {
-    const desired = { ...opened, ...(await resolveEndpoints(run, { ...opened, chosen: machines })) };
-    await run.step('checking the cluster file', async () => {
-      try {
-        const change = await readClusterChange(desired, recovery);
-        const editedTags = await findEditedTags(desired, change, recovery);
-        rejectAll([...(await findHarmfulChanges(change, recovery)), ...editedTags]);
-        await checkMachines(run, desired, recovery, {
-          force,
-          repeatsRolledBack,
-          isUpgrade: newUpgrades(change).length > 0,
-        });
-      } catch (error) {
-        if (!(error instanceof BootstrapError) || error.code !== 'refused') throw error;
-        throw replaceHint(error, 'correct the cluster file, and run `bootstrap recover` again');
-      }
-    });
+  await using session = await openSession(run, { workspace, config, machines, needed: new Set() });
+  const desired = { ...session, ...(await resolveEndpoints(run, { ...session, chosen: machines })) };
+  await run.step('checking the cluster file', async () => {
+    try {
+      const change = await readClusterChange(desired, recovery);
+      const editedTags = await findEditedTags(desired, change, recovery);
+      rejectAll([...(await findHarmfulChanges(change, recovery)), ...editedTags]);
+      await checkMachines(run, desired, recovery, {
+        force,
+        repeatsRolledBack,
+        isUpgrade: newUpgrades(change).length > 0,
+      });
+    } catch (error) {
+      if (!(error instanceof BootstrapError) || error.code !== 'refused') throw error;
+      throw replaceHint(error, 'correct the cluster file, and run `bootstrap recover` again');
+    }
   });
 }
 

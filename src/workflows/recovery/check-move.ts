@@ -14,7 +14,7 @@ import { lacksQuorumAfter, surveyMove } from '../../rollout/evidence/addresses.t
 import { survey } from '../../rollout/survey.ts';
 import { runningWith } from '../../rules/running.ts';
 import { type Connections, refreshAll } from '../../session/connections.ts';
-import type { ConnectedCluster } from '../../session/open-cluster.ts';
+import type { ConnectedCluster } from '../../session/session.ts';
 import { nothingChanged } from '../../util/changed.ts';
 import { BootstrapError } from '../../util/errors.ts';
 import { listed } from '../../util/text.ts';

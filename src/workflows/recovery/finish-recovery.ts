@@ -22,6 +22,8 @@ import { rejectBlockedNodes } from '../apply/repair/firewall-sources.ts';
 import type { ApplyResult } from '../apply/run-tasks.ts';
 import type { PhaseListBuilder, Task } from '../apply/task.ts';
 import { requireHealthyClusterAtEnd } from '../apply/verify/result.ts';
+import { unmarkRestored } from './restored-mark.ts';
+import type { RecoverRequest, RecoverySession } from './session.ts';
 
 /** Leaves out what a recovery does not need, and what cannot be checked before it. */
 const WITHOUT_OPTIONAL_TASKS = [
@@ -104,3 +106,27 @@ async function applyUnlessBlocked(run: Run, request: ApplyClusterRequest): Promi
 
 const withState = (error: BootstrapError, state: string): BootstrapError =>
   replaceHint(error, error.hint ? `${error.hint}\n  ${state}` : state);
+
+/** Runs the final `apply`. Once that has succeeded or failed, the same `--from` is a new request, and is not resumed. */
+export async function runFinalApply(
+  { run, disconnect }: RecoverySession,
+  request: RecoverRequest,
+  apply: typeof finishRecovery,
+): Promise<ApplyResult> {
+  await disconnect();
+  const applied = await apply(run, request).catch(async (error: unknown) => {
+    if (isFailure(run, error)) await unmarkRestored(request.workspace);
+    throw error;
+  });
+  await unmarkRestored(request.workspace);
+  return applied;
+}
+
+export function applyUntilHealthy(run: Run, request: ApplyClusterRequest): Promise<ApplyResult> {
+  return applyCluster(run, { ...request, tasks: requireHealthyClusterAtEnd(request.tasks) });
+}
+
+/** False for an interruption, a rejection or a bug. */
+export function isFailure({ signal }: Run, error: unknown): boolean {
+  return !signal.aborted && error instanceof BootstrapError && error.code === 'failed';
+}

@@ -9,8 +9,8 @@ import { outsiders } from '../../rollout/control-plane/members.ts';
 import { askGateProgram, disruptNode, only } from '../../rollout/disrupt-node.ts';
 import { rejectIfRestoring } from '../../rollout/plan/mode.ts';
 import type { Connections } from '../../session/connections.ts';
-import { type ConnectedCluster, NO_LOCKS, withChange } from '../../session/open-cluster.ts';
 import type { RolloutTimes, Run } from '../../session/run.ts';
+import { type ConnectedCluster, NO_LOCKS, openChange } from '../../session/session.ts';
 import { nothingChanged } from '../../util/changed.ts';
 import { BootstrapError } from '../../util/errors.ts';
 import { listed } from '../../util/text.ts';
@@ -43,28 +43,28 @@ const REVERTED: Damage = { kind: 'outdated', evidence: 'its certificates are fro
  * @returns by node: where its data was moved
  * @throws BootstrapError `refused` if the other members have no quorum, or it is unknown which members are wrong
  */
-export function discardDamaged(run: Run, request: RebuildRequest): Promise<ReadonlyMap<string, string>> {
+export async function discardDamaged(run: Run, request: RebuildRequest): Promise<ReadonlyMap<string, string>> {
   const { workspace, config, needed, dryRun, times } = request;
   const opening = { workspace, config, needed, ...(dryRun && { locks: NO_LOCKS }) };
-  return withChange(run, opening, async (opened, { record }) => {
-    const planned = await run.step('checking the etcd data', () => planRebuild(opened, request.only));
-    if (!planned.damaged.size && !planned.waiting.length && !planned.isCompared) return new Map();
+  await using session = await openChange(run, opening);
+  const { record } = session.change;
+  const planned = await run.step('checking the etcd data', () => planRebuild(session, request.only));
+  if (!planned.damaged.size && !planned.waiting.length && !planned.isCompared) return new Map();
 
-    await request.confirmDiscard(planned.damaged, planned.waiting);
-    if (dryRun) return new Map();
-    for (const name of [...planned.damaged.keys(), ...planned.waiting])
-      await askGateProgram({ gate: times.gate, signal: run.signal }, name);
+  await request.confirmDiscard(planned.damaged, planned.waiting);
+  if (dryRun) return new Map();
+  for (const name of [...planned.damaged.keys(), ...planned.waiting])
+    await askGateProgram({ gate: times.gate, signal: run.signal }, name);
 
-    // the prompt and the gate may have waited for hours
-    const current = await planRebuild(opened, request.only);
-    const other = [...current.damaged.keys()].find((name) => !planned.damaged.has(name));
-    if (other !== undefined)
-      throw new BootstrapError('refused', `the etcd data of ${other} is damaged too; ${nothingChanged()}`, {
-        hint: 'run the same command again',
-      });
+  // the prompt and the gate may have waited for hours
+  const current = await planRebuild(session, request.only);
+  const other = [...current.damaged.keys()].find((name) => !planned.damaged.has(name));
+  if (other !== undefined)
+    throw new BootstrapError('refused', `the etcd data of ${other} is damaged too; ${nothingChanged()}`, {
+      hint: 'run the same command again',
+    });
 
-    return record(() => rebuild(run, opened, current), { lacksQuorum: current.lacksQuorum });
-  });
+  return await record(() => rebuild(run, session, current), { lacksQuorum: current.lacksQuorum });
 }
 
 interface RebuildPlan {

@@ -19,8 +19,8 @@ import { withoutGates } from '../../rollout/disrupt-node.ts';
 import { removeOtherSubjects } from '../../rollout/objects/apply-objects.ts';
 import { updateFirewall } from '../../rollout/update-firewall.ts';
 import { type Connections, readyApi, refreshAll, withDesiredFiles } from '../../session/connections.ts';
-import { type ConnectedCluster, withChange } from '../../session/open-cluster.ts';
 import type { Run } from '../../session/run.ts';
+import { type ConnectedCluster, openChange } from '../../session/session.ts';
 import { BootstrapError } from '../../util/errors.ts';
 import { anyTimedOut, type Pending, pendingLine } from '../../util/failed-check.ts';
 import { type Json, textAt } from '../../util/json.ts';
@@ -93,29 +93,28 @@ export async function restoreCluster(run: Run, request: RestoreRequest): Promise
   const { kept, lostNodes } = await restore(run, request);
 
   const machines = new Set(allNodes(config.cluster).map(({ name }) => name));
-  await withChange(run, { workspace, config, needed: new Set(), machines }, async (opened) => {
-    const { unreachable } = opened.connections;
-    if (unreachable.size)
-      run.warn(
-        `the pod network was not reset on unreachable nodes: ${listed([...unreachable.keys()], 5)}`,
-        'when they are reachable again, `bootstrap status` shows what they need',
-      );
+  await using opened = await openChange(run, { workspace, config, needed: new Set(), machines });
+  const { unreachable } = opened.connections;
+  if (unreachable.size)
+    run.warn(
+      `the pod network was not reset on unreachable nodes: ${listed([...unreachable.keys()], 5)}`,
+      'when they are reachable again, `bootstrap status` shows what they need',
+    );
 
-    await refreshAll(opened.connections);
-    await removeRestoredCas(run, opened);
-    await run.step(RESETTING, () => resetNetwork(run, opened, withoutGates('restore')));
-    await run.step(VERIFYING, () => verifyNetwork(run, opened));
+  await refreshAll(opened.connections);
+  await removeRestoredCas(run, opened);
+  await run.step(RESETTING, () => resetNetwork(run, opened, withoutGates('restore')));
+  await run.step(VERIFYING, () => verifyNetwork(run, opened));
 
-    const lostAndUnreachable = [...unreachable.keys()].filter((name) => lostNodes.includes(name.toLowerCase()));
-    if (lostAndUnreachable.length)
-      throw new BootstrapError(
-        'failed',
-        `etcd is restored, but has lost these nodes, which are unreachable: ${lostAndUnreachable.join(', ')}`,
-        {
-          hint: 'do not restore it again. When they are reachable, `bootstrap apply` registers them',
-        },
-      );
-  });
+  const lostAndUnreachable = [...unreachable.keys()].filter((name) => lostNodes.includes(name.toLowerCase()));
+  if (lostAndUnreachable.length)
+    throw new BootstrapError(
+      'failed',
+      `etcd is restored, but has lost these nodes, which are unreachable: ${lostAndUnreachable.join(', ')}`,
+      {
+        hint: 'do not restore it again. When they are reachable, `bootstrap apply` registers them',
+      },
+    );
   return kept;
 }
 
@@ -135,64 +134,64 @@ export async function restore(run: Run, request: RestoreRequest): Promise<Restor
       readSnapshotFile(file, workspace.show(file), workspace.ageIdentities),
     ));
 
-  return withChange(run, { workspace, config, needed, machines: needed }, async (opened, { record, generations }) => {
-    const connections = withDesiredFiles(opened.connections, movedFiles ?? []);
-    const nodes = connections.controlPlane;
-    if (!request.nodes) await rejectMovedMembers(connections);
-    await rejectOldMembers(request, nodes);
+  await using session = await openChange(run, { workspace, config, needed, machines: needed });
+  const { record, generations } = session.change;
+  const connections = withDesiredFiles(session.connections, movedFiles ?? []);
+  const nodes = connections.controlPlane;
+  if (!request.nodes) await rejectMovedMembers(connections);
+  await rejectOldMembers(request, nodes);
 
-    // the desired manifests supply the addresses and ports, in case an earlier run has removed the installed ones
-    await Promise.all(nodes.map((node) => connections.observer.refresh(node, manifestsOf(node.fileSet))));
-    const restoreRecords = await Promise.all(
-      nodes.map(async (node) => (await node.agent.facts(factsRequest(node))).restore),
+  // the desired manifests supply the addresses and ports, in case an earlier run has removed the installed ones
+  await Promise.all(nodes.map((node) => connections.observer.refresh(node, manifestsOf(node.fileSet))));
+  const restoreRecords = await Promise.all(
+    nodes.map(async (node) => (await node.agent.facts(factsRequest(node))).restore),
+  );
+  const wasInterrupted = restoreRecords.some((restore) => begunRestore({ restore }));
+  const statusesBefore = await statusesOf(connections);
+  const living = statusesBefore.length ? Math.max(...statusesBefore.map(({ revision }) => revision)) : undefined;
+  const resumed = request.isAnew ? undefined : findUnfinishedRestore(restoreRecords, snapshot.sha256);
+
+  let lostNodes: readonly string[] = [];
+  if (resumed) run.note(`resuming the restore of ${resumed.time}`);
+  else {
+    const canCancel = !wasInterrupted;
+    if (movedFiles) await allEnded(nodes.map((node) => settleRevision(node, withoutGates('restore'))));
+    lostNodes = await prepareRestore(
+      run,
+      request,
+      { ...session, connections },
+      { snapshot, living, canCancel, records: generations.records },
     );
-    const wasInterrupted = restoreRecords.some((restore) => begunRestore({ restore }));
-    const statusesBefore = await statusesOf(connections);
-    const living = statusesBefore.length ? Math.max(...statusesBefore.map(({ revision }) => revision)) : undefined;
-    const resumed = request.isAnew ? undefined : findUnfinishedRestore(restoreRecords, snapshot.sha256);
+  }
 
-    let lostNodes: readonly string[] = [];
-    if (resumed) run.note(`resuming the restore of ${resumed.time}`);
-    else {
-      const canCancel = !wasInterrupted;
-      if (movedFiles) await allEnded(nodes.map((node) => settleRevision(node, withoutGates('restore'))));
-      lostNodes = await prepareRestore(
-        run,
-        request,
-        { ...opened, connections },
-        { snapshot, living, canCancel, records: generations.records },
-      );
+  // the cluster IDs that must be gone afterwards. A resumed restore has none, because its running members may be the restored ones
+  const replaced = new Set(resumed ? [] : statusesBefore.map(({ clusterId }) => clusterId));
+  const origin = originOf(file, noteOf(workspace.dir, file, snapshot.sha256));
+  // etcd reports the ID 0 if there is no leader
+  const lacksQuorum = statusesBefore.every(({ leaderId }) => leaderId === '0');
+  const runsOnRestoredData =
+    resumed && !lacksQuorum && restoreRecords.every((each) => !each || each.state === 'placed');
+
+  const change = async () => {
+    if (movedFiles) await admitNewAddresses(run, cluster, nodes);
+    if (!runsOnRestoredData) await run.step('stopping the control plane', () => stopAll(run, nodes));
+    const kept = await replaceData(run, connections, {
+      replaced,
+      instance: origin?.instance,
+      isMove: movedFiles !== undefined,
+    });
+    await removeRestoredAccess(run, config, session);
+
+    // find the lost Nodes again, because the user may not have seen them in the prompt of the interrupted run
+    if (resumed || (request.nodes && wasInterrupted)) {
+      const contents = await objectsIn(snapshot, workspace.show(file));
+      lostNodes = findLostNodes(contents, await readKeptNodes(connections, kept));
     }
+    warnOfLostNodes(run, cluster, lostNodes);
+    return { kept, lostNodes };
+  };
 
-    // the cluster IDs that must be gone afterwards. A resumed restore has none, because its running members may be the restored ones
-    const replaced = new Set(resumed ? [] : statusesBefore.map(({ clusterId }) => clusterId));
-    const origin = originOf(file, noteOf(workspace.dir, file, snapshot.sha256));
-    // etcd reports the ID 0 if there is no leader
-    const lacksQuorum = statusesBefore.every(({ leaderId }) => leaderId === '0');
-    const runsOnRestoredData =
-      resumed && !lacksQuorum && restoreRecords.every((each) => !each || each.state === 'placed');
-
-    const change = async () => {
-      if (movedFiles) await admitNewAddresses(run, cluster, nodes);
-      if (!runsOnRestoredData) await run.step('stopping the control plane', () => stopAll(run, nodes));
-      const kept = await replaceData(run, connections, {
-        replaced,
-        instance: origin?.instance,
-        isMove: movedFiles !== undefined,
-      });
-      await removeRestoredAccess(run, config, opened);
-
-      // find the lost Nodes again, because the user may not have seen them in the prompt of the interrupted run
-      if (resumed || (request.nodes && wasInterrupted)) {
-        const contents = await objectsIn(snapshot, workspace.show(file));
-        lostNodes = findLostNodes(contents, await readKeptNodes(connections, kept));
-      }
-      warnOfLostNodes(run, cluster, lostNodes);
-      return { kept, lostNodes };
-    };
-
-    return record(change, { lacksQuorum });
-  });
+  return await record(change, { lacksQuorum });
 }
 
 /** Their restored members could not be checked, so the restore would stop half way. */

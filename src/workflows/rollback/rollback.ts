@@ -8,9 +8,9 @@ import type { Plan } from '../../rollout/plan/types.ts';
 import { describeKeptFiles } from '../../rollout/roll-back-node.ts';
 import { survey } from '../../rollout/survey.ts';
 import { historyIn } from '../../session/history.ts';
-import type { ConnectedCluster } from '../../session/open-cluster.ts';
-import { NO_LOCKS, withChange } from '../../session/open-cluster.ts';
 import type { Run } from '../../session/run.ts';
+import type { ConnectedCluster } from '../../session/session.ts';
+import { NO_LOCKS, openChange } from '../../session/session.ts';
 import { BootstrapError, unlessRejected } from '../../util/errors.ts';
 import { mapInOrderOf } from '../../util/order.ts';
 import { listed } from '../../util/text.ts';
@@ -42,25 +42,24 @@ export interface RollbackRequest extends Omit<ApplyRequest, 'check' | 'onConfirm
  */
 export async function rollback(run: Run, request: RollbackRequest): Promise<ApplyResult> {
   const { workspace, dryRun } = request;
-  const applied = await withChange(run, { ...request, ...(dryRun && { locks: NO_LOCKS }) }, async (opened, change) => {
-    await rejectNewAddresses(opened);
-    const { connections, targets } = await run.step('finding previous revisions', () =>
-      findTargets(run, request, opened),
-    );
-    const desired = { rendered: opened.rendered, connections, endpoints: undefined };
+  await using session = await openChange(run, { ...request, ...(dryRun && { locks: NO_LOCKS }) });
+  const { change } = session;
+  await rejectNewAddresses(session);
+  const { connections, targets } = await run.step('finding previous revisions', () =>
+    findTargets(run, request, session),
+  );
+  const desired = { rendered: session.rendered, connections, endpoints: undefined };
 
-    const tasks = phasesFor(request, targets);
+  const tasks = phasesFor(request, targets);
 
-    const revisions = new Map([...targets].map(([node, { revision }]) => [node, revision]));
-    const show: ApplyRequest['show'] = (plan, unreached) => request.show(plan, unreached, revisions);
-    if (dryRun) {
-      const { plan, input } = await planTasks(run, { ...request, ...desired, generations: change.generations }, tasks);
-      return { plan, unreached: input.unreached, revisions: new Map(), objects: [], approved: [] };
-    }
-    return runTasks(run, { ...request, show }, change, desired, tasks);
-  });
-
-  if (!dryRun && !applied.unreached.size) await forgetTargets(workspace);
+  const revisions = new Map([...targets].map(([node, { revision }]) => [node, revision]));
+  const show: ApplyRequest['show'] = (plan, unreached) => request.show(plan, unreached, revisions);
+  if (dryRun) {
+    const { plan, input } = await planTasks(run, { ...request, ...desired, generations: change.generations }, tasks);
+    return { plan, unreached: input.unreached, revisions: new Map(), objects: [], approved: [] };
+  }
+  const applied = await runTasks(run, { ...request, show }, change, desired, tasks);
+  if (!applied.unreached.size) await forgetTargets(workspace);
   return applied;
 }
 

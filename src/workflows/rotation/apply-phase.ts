@@ -6,12 +6,12 @@ import { isOfPki } from '../../rules/renewal.ts';
 import type { Connections } from '../../session/connections.ts';
 import {
   beginChange,
-  type ConnectedCluster,
   compareWithNodeRecords,
   NO_LOCKS,
   type OpenRequest,
-  withChange,
-} from '../../session/open-cluster.ts';
+  openChange,
+  type Session,
+} from '../../session/session.ts';
 import { BootstrapError } from '../../util/errors.ts';
 import { updateControlPlane, updateControlPlaneFiles } from '../apply/control-plane/update.ts';
 import { deleteRevisionsWithOldKeys } from '../apply/finish/old-revisions.ts';
@@ -34,15 +34,11 @@ import { pollingNodes } from './pod-server.ts';
 type Opening = Pick<OpenRequest, 'rendering' | 'onRendered'> & { readonly workers?: readonly string[] };
 
 /** Opens the cluster for a rotation. All control-plane nodes must be reachable; workers need not be. */
-export function withControlPlane<T>(
-  run: RotationRun,
-  { workers: others = [], ...rendering }: Opening,
-  work: (opened: ConnectedCluster) => Promise<T>,
-): Promise<T> {
+export function openControlPlane(run: RotationRun, { workers: others = [], ...rendering }: Opening): Promise<Session> {
   const { workspace, config } = run;
   const needed = new Set(config.cluster.controlPlaneNodes.map(({ name }) => name));
   const machines = new Set([...needed, ...others, ...pollingNodes(config.cluster, run.settings.subjects)]);
-  return withChange(run, { workspace, config, ...rendering, needed, machines, locks: NO_LOCKS }, work);
+  return openChange(run, { workspace, config, ...rendering, needed, machines, locks: NO_LOCKS });
 }
 
 const rejectDownControlPlane: Task = () => ({
@@ -83,10 +79,10 @@ export async function applyPhase(
   // workers that are not chosen may be unreachable
   const ignored = new Set(connections.workers.map(({ name }) => name).filter((name) => !chosen.has(name)));
 
-  const { unreached } = await beginChange(run, { workspace, rendered, connections }, { ignored }, async (change) => {
-    const phaseConnections = await withPhaseFiles(connections, chosen, context.journal);
-    return runTasks(run, request, change, await desiredState(context, phaseConnections), TASKS_OF_PHASE);
-  });
+  await using change = await beginChange(run, { workspace, rendered, connections }, { ignored });
+  const phaseConnections = await withPhaseFiles(connections, chosen, context.journal);
+  const desired = await desiredState(context, phaseConnections);
+  const { unreached } = await runTasks(run, request, change, desired, TASKS_OF_PHASE);
   return unreached;
 }
 

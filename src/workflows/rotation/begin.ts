@@ -35,8 +35,8 @@ import { isEncrypted } from '../../pki/store.ts';
 import { findIssuers } from '../../pki/trust/chain.ts';
 import { describeIntermediate } from '../../pki/trust/given-authority.ts';
 import { warnAboutIssuers } from '../../pki/trust/issuer-limits.ts';
-import { NO_LOCKS, withChange } from '../../session/open-cluster.ts';
 import type { Run } from '../../session/run.ts';
+import { NO_LOCKS, openChange } from '../../session/session.ts';
 import { BootstrapError, type Diagnostic } from '../../util/errors.ts';
 import { rejectOutsideTokenKeys, rejectTrustBypasses } from './bypasses.ts';
 import type { RotationRun } from './context.ts';
@@ -279,29 +279,30 @@ export async function restoreRotation(
   const needed = new Set(cluster.controlPlaneNodes.map(({ name }) => name));
   const tolerates = ({ kind }: OutdatedDirectory) => kind === 'behind';
 
-  return withChange(run, { workspace, config, needed, locks: NO_LOCKS, tolerates }, async ({ rendered }, change) => {
-    const { outdated, records } = change.generations;
-    if (!outdated)
-      throw new BootstrapError('usage', 'this cluster directory is up to date: no rotation has to be restored');
+  await using session = await openChange(run, { workspace, config, needed, locks: NO_LOCKS, tolerates });
+  const { change } = session;
+  const { rendered } = session;
+  const { outdated, records } = change.generations;
+  if (!outdated)
+    throw new BootstrapError('usage', 'this cluster directory is up to date: no rotation has to be restored');
 
-    const newer = [...records].filter(([, { name }]) => outdated.who.includes(name));
-    const histories = (newer.length ? newer : [...records]).map(([node, { generations }]) => ({ node, generations }));
-    const [newest] = histories.sort((a, b) => b.generations.length - a.generations.length);
-    const generations = newest?.generations ?? [];
-    const bundles = newest ? await trustBundlesOn(newest.node) : new Map();
+  const newer = [...records].filter(([, { name }]) => outdated.who.includes(name));
+  const histories = (newer.length ? newer : [...records]).map(([node, { generations }]) => ({ node, generations }));
+  const [newest] = histories.sort((a, b) => b.generations.length - a.generations.length);
+  const generations = newest?.generations ?? [];
+  const bundles = newest ? await trustBundlesOn(newest.node) : new Map();
 
-    // generations are hashes of both the trusted keys and the list of control-plane nodes
-    const stateOfCopy = new Set([...rendered.trust.trust, ...rosterOf(cluster)]);
-    const restored = restoreJournal(store, stateOfCopy, { generations, bundles }, new Date());
-    if (typeof restored === 'string')
-      throw new BootstrapError('refused', `the rotation cannot be restored from the nodes: ${restored}`, {
-        hint: 'look for a newer copy of cluster.yaml and pki/',
-      });
+  // generations are hashes of both the trusted keys and the list of control-plane nodes
+  const stateOfCopy = new Set([...rendered.trust.trust, ...rosterOf(cluster)]);
+  const restored = restoreJournal(store, stateOfCopy, { generations, bundles }, new Date());
+  if (typeof restored === 'string')
+    throw new BootstrapError('refused', `the rotation cannot be restored from the nodes: ${restored}`, {
+      hint: 'look for a newer copy of cluster.yaml and pki/',
+    });
 
-    await store.write(restored.files);
-    await writeJournal(store, withFingerprints(store, restored.journal));
-    // the history is written last: until then, this copy counts as stale and must not change anything
-    await store.write([{ path: GENERATIONS, content: generationsText(restored.generations) }]);
-    return restored.journal;
-  });
+  await store.write(restored.files);
+  await writeJournal(store, withFingerprints(store, restored.journal));
+  // the history is written last: until then, this copy counts as stale and must not change anything
+  await store.write([{ path: GENERATIONS, content: generationsText(restored.generations) }]);
+  return restored.journal;
 }

@@ -43,7 +43,7 @@ import {
   storedIn,
   undecryptableWith,
 } from '../encryption-status.ts';
-import { withControlPlane } from './apply-phase.ts';
+import { openControlPlane } from './apply-phase.ts';
 import type { PhaseContext, RotationContext, RotationRun } from './context.ts';
 import { awaitPhaseChecks } from './wait.ts';
 
@@ -56,19 +56,15 @@ export async function prepareEncryption(run: RotationRun): Promise<Journal['encr
   const { config, store } = run;
   const { cluster } = config;
   const rendering = { dryRun: true, withoutEncryptionKey: 'ask the nodes' } as const;
-  const from = await withControlPlane(
-    run,
-    { rendering, onRendered: rejectOwnConfiguration },
-    async ({ connections }) => {
-      const present = await readEncryption(run, connections);
-      if (cluster.encryption.length) {
-        await refreshAll(connections);
-        await rejectUnknownResources(await readyApi(connections), cluster.encryption);
-      }
-      return present;
-    },
-  );
-  return encryptionBetween(from, cluster.encryption, store);
+  await using session = await openControlPlane(run, { rendering, onRendered: rejectOwnConfiguration });
+  const { connections } = session;
+
+  const from = await readEncryption(run, connections);
+  if (cluster.encryption.length) {
+    await refreshAll(connections);
+    await rejectUnknownResources(await readyApi(connections), cluster.encryption);
+  }
+  return await encryptionBetween(from, cluster.encryption, store);
 }
 
 /** @throws BootstrapError `refused` */

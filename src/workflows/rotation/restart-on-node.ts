@@ -1,5 +1,5 @@
 import type { ManagedNode } from '../../health/connect/managed-node.ts';
-import { withNodeLocks } from '../../machines/node-locks.ts';
+import { lockNodes } from '../../machines/node-locks.ts';
 import type { Permit } from '../../machines/permit.ts';
 import { GATE_SECONDS } from '../../rollout/control-plane/gates.ts';
 import { disruptNode, only } from '../../rollout/disrupt-node.ts';
@@ -23,5 +23,6 @@ export async function restartOnNode(
   const step = { node: node.name, controlPlane: controlPlaneChecks, begin: only(restart) };
 
   const nodesToLock = [...new Set([...controlPlane, node])];
-  await withNodeLocks(nodesToLock, run.who, () => disruptNode(context, step));
+  await using _locks = await lockNodes(nodesToLock, run.who);
+  await disruptNode(context, step);
 }

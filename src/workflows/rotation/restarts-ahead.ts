@@ -9,7 +9,7 @@ import { anyApi, refreshAll } from '../../session/connections.ts';
 import { nothingChanged } from '../../util/changed.ts';
 import { BootstrapError } from '../../util/errors.ts';
 import { listed } from '../../util/text.ts';
-import { withControlPlane } from './apply-phase.ts';
+import { openControlPlane } from './apply-phase.ts';
 import type { RotationRun } from './context.ts';
 import { type ApiReader, listNodesForRotation, sortFindings, workloadsOf } from './findings.ts';
 import { listApiClients, podFindings } from './pod-findings.ts';
@@ -58,13 +58,13 @@ const withRestarts = (run: RotationRun): RotationRun => ({
 });
 
 /** Undefined if no API server responds. That is no error here, because the later health check rejects the rotation. */
-function readApi<T>(run: RotationRun, read: (reader: ApiReader) => Promise<T>) {
-  return withControlPlane(run, {}, async ({ connections }) => {
-    await refreshAll(connections);
-    const api = await anyApi(connections);
-    if (!api) return undefined;
-    return read({ api, signal: run.signal }).catch(ignoreProbeError);
-  });
+async function readApi<T>(run: RotationRun, read: (reader: ApiReader) => Promise<T>) {
+  await using session = await openControlPlane(run, {});
+  const { connections } = session;
+  await refreshAll(connections);
+  const api = await anyApi(connections);
+  if (!api) return undefined;
+  return await read({ api, signal: run.signal }).catch(ignoreProbeError);
 }
 
 async function decideOnCaClients(run: RotationRun, ask: Ask): Promise<RotationRun> {

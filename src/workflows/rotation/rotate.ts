@@ -28,7 +28,7 @@ import {
 import { mapInOrderOf } from '../../util/order.ts';
 import { withSlowHint } from '../../util/timeouts.ts';
 import { takeSnapshot } from '../backup/automatic-snapshot.ts';
-import { applyPhase, rejectOtherChanges, withControlPlane } from './apply-phase.ts';
+import { applyPhase, openControlPlane, rejectOtherChanges } from './apply-phase.ts';
 import { type RotationContext, type RotationRun, workersBehind, workersOf } from './context.ts';
 import { recordFinished } from './finished.ts';
 import { rejectOtherPhase, settingsDigest } from './phase-files.ts';
@@ -68,13 +68,13 @@ export async function rotate(run: RotationRun, from: Journal): Promise<Outcome> 
     const workers = workersOf(config.cluster, journal);
     // rendering uses the phase in the journal on disk
     const opening = { workers, rendering: {}, onRendered };
-    const outcome = await withControlPlane(run, opening, async ({ rendered, connections }) => {
-      const context = { run, journal, rendered, connections };
-      await checkCluster(context);
-      if (isFirstPass && wasPlaced) await rejectOtherPhase(connections, journal);
-      const completed = await completePhase(context);
-      return enterNextPhase({ ...context, journal: completed });
-    });
+    await using session = await openControlPlane(run, opening);
+    const { rendered, connections } = session;
+    const context = { run, journal, rendered, connections };
+    await checkCluster(context);
+    if (isFirstPass && wasPlaced) await rejectOtherPhase(connections, journal);
+
+    const outcome = await completeAndEnterNext(context);
     if (outcome.pause !== undefined) return outcome;
 
     journal = outcome.journal;
@@ -83,6 +83,16 @@ export async function rotate(run: RotationRun, from: Journal): Promise<Outcome> 
 
   await finishRotation(store, journal, { report: () => recordFinished(store, journal) });
   return { journal, pause: undefined };
+}
+
+/** If the checks after the installation of a phase fail, its history entry gets their error. */
+async function completeAndEnterNext(context: RotationContext): Promise<Outcome> {
+  try {
+    return await enterNextPhase({ ...context, journal: await completePhase(context) });
+  } catch (error) {
+    await context.connections.lastEntry.markFailed(error);
+    throw error;
+  }
 }
 
 /** Runs whenever the cluster is opened for a phase. Before the first change, it also takes an etcd snapshot. */
@@ -213,13 +223,12 @@ export async function recordRollback(run: Pick<RotationRun, 'store'>, journal: J
 /** Rejects a rollback before it changes the cluster directory, for the reasons that need no plan. */
 async function checkBeforeRollback(run: RotationRun, journal: Journal): Promise<void> {
   if (!(await renderIfPossible(run, { dryRun: true }))) return;
-  await withControlPlane(run, {}, async (opened) => {
-    await rejectOtherChanges({ ...opened, run, journal });
-    // from `trust`, a rollback immediately removes the new CA. `bootstrap serve` may already have a certificate of that CA, from a copy of
-    // the cluster directory that was lost
-    if (currentRecord(journal).phase === 'trust')
-      await checkPodServer({ ...opened, run, journal: { ...journal, direction: 'back' } });
-  });
+  await using session = await openControlPlane(run, {});
+  await rejectOtherChanges({ ...session, run, journal });
+  // from `trust`, a rollback immediately removes the new CA. `bootstrap serve` may already have a certificate of that CA, from a copy of
+  // the cluster directory that was lost
+  if (currentRecord(journal).phase === 'trust')
+    await checkPodServer({ ...session, run, journal: { ...journal, direction: 'back' } });
 }
 
 /** Restores the state of the cluster directory from before a rollback that has changed no node. */

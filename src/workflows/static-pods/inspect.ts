@@ -8,8 +8,8 @@ import type { DesiredPods } from '../../health/pods/state.ts';
 import type { ContainerLog, ContainerLogsOptions } from '../../machines/agent.ts';
 import { podNameOf } from '../../render/static-pods/static-pod.ts';
 import { type Connections, readyApi, refreshAll } from '../../session/connections.ts';
-import { withCluster } from '../../session/open-cluster.ts';
 import type { Run } from '../../session/run.ts';
+import { openSession } from '../../session/session.ts';
 import { pause } from '../../util/concurrency.ts';
 import { errorText, errorTextOn } from '../../util/errors.ts';
 import { withSlowHint } from '../../util/timeouts.ts';
@@ -35,18 +35,18 @@ export function podsContext(
 }
 
 /** Observes static pods on the nodes, in the API, and in what `bootstrap serve` publishes. */
-export function observeStaticPods(run: Run, context: PodsContext): Promise<ObservedPods> {
+export async function observeStaticPods(run: Run, context: PodsContext): Promise<ObservedPods> {
   const { workspace, cluster, wanted, nodes } = context;
   const published = readPublished(workspace.dir);
   // the API is available through any control-plane node
   const machines = new Set([...cluster.controlPlaneNodes.map(({ name }) => name), ...nodes]);
 
-  return withCluster(run, { ...context, machines }, async ({ connections }) => {
-    const { controlPlane, workers, unreachable } = connections;
-    const reached = [...controlPlane, ...workers];
-    const api = await apiOf(connections, cluster);
-    return observePods({ nodes, reached, unreachable, api, wanted, published, signal: run.signal });
-  });
+  await using session = await openSession(run, { ...context, machines });
+  const { connections } = session;
+  const { controlPlane, workers, unreachable } = connections;
+  const reached = [...controlPlane, ...workers];
+  const api = await apiOf(connections, cluster);
+  return await observePods({ nodes, reached, unreachable, api, wanted, published, signal: run.signal });
 }
 
 async function apiOf(connections: Connections, cluster: Cluster): Promise<ObservePodsInput['api']> {
@@ -84,7 +84,7 @@ const POLL_MS = 1000;
  * Reads the logs of a static pod on its nodes, without the API.
  * @returns whether any of the nodes was reachable
  */
-export function readPodLogs(run: Run, context: PodsContext, request: PodLogsRequest): Promise<boolean> {
+export async function readPodLogs(run: Run, context: PodsContext, request: PodLogsRequest): Promise<boolean> {
   const { wanted, nodes } = context;
   const { name, follow, show, isNodeChosen, ...logOptions } = request;
   const declared = wanted.declared.map(({ podName }) => podName);
@@ -93,32 +93,32 @@ export function readPodLogs(run: Run, context: PodsContext, request: PodLogsRequ
   // all selected nodes, unless it is known which of them should run the pod
   const machines = new Set(assigned.length ? assigned : nodes);
 
-  return withCluster(run, { ...context, machines }, async ({ connections }) => {
-    const { controlPlane, workers, unreachable } = connections;
-    for (const [node, error] of unreachable)
-      run.warn(`${node} cannot be reached: ${errorTextOn(node, error)}`, withSlowHint(error.timedOut));
-    const reached = [...controlPlane, ...workers];
-    if (!reached.length) return false;
+  await using session = await openSession(run, { ...context, machines });
+  const { connections } = session;
+  const { controlPlane, workers, unreachable } = connections;
+  for (const [node, error] of unreachable)
+    run.warn(`${node} cannot be reached: ${errorTextOn(node, error)}`, withSlowHint(error.timedOut));
+  const reached = [...controlPlane, ...workers];
+  if (!reached.length) return false;
 
-    const rendered = nodes.flatMap((node) => [...(wanted.manifests.get(node)?.values() ?? [])]);
-    const known = [...declared, ...rendered];
-    // only the container runtime lists static pods that are not in the cluster file
-    const pod = findPod(name, known, nodes) ?? podOfName(name, [...known, ...(await runningPods(reached))], nodes);
+  const rendered = nodes.flatMap((node) => [...(wanted.manifests.get(node)?.values() ?? [])]);
+  const known = [...declared, ...rendered];
+  // only the container runtime lists static pods that are not in the cluster file
+  const pod = findPod(name, known, nodes) ?? podOfName(name, [...known, ...(await runningPods(reached))], nodes);
 
-    let found = await readAll(reached, pod, logOptions);
-    show({ pod, nodes: found });
-    while (follow) {
-      await pause(POLL_MS, run.signal);
-      run.signal.throwIfAborted();
-      const newLogs = await readAll(reached, pod, logOptions, found);
-      show({ pod, nodes: newLogs });
+  let found = await readAll(reached, pod, logOptions);
+  show({ pod, nodes: found });
+  while (follow) {
+    await pause(POLL_MS, run.signal);
+    run.signal.throwIfAborted();
+    const newLogs = await readAll(reached, pod, logOptions, found);
+    show({ pod, nodes: newLogs });
 
-      // a container that is being restarted has no logs for a moment; its previous position is kept, so that no line is shown twice
-      const before = new Map(found.map(({ node, logs }) => [node, logs]));
-      found = newLogs.map(({ node, logs }) => ({ node, logs: logs.length ? logs : (before.get(node) ?? []) }));
-    }
-    return true;
-  });
+    // a container that is being restarted has no logs for a moment; its previous position is kept, so that no line is shown twice
+    const before = new Map(found.map(({ node, logs }) => [node, logs]));
+    found = newLogs.map(({ node, logs }) => ({ node, logs: logs.length ? logs : (before.get(node) ?? []) }));
+  }
+  return true;
 }
 
 async function runningPods(reached: readonly ManagedNode[]): Promise<readonly string[]> {

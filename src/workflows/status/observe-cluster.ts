@@ -38,11 +38,11 @@ import { API_SERVER_CERTIFICATE } from '../../render/layout.ts';
 import { listTokens } from '../../rollout/token.ts';
 import { type Connections, newClusterState } from '../../session/connections.ts';
 import { observePools, observePoolsAsReader } from '../../session/observe-pools.ts';
-import type { OpenRequest } from '../../session/open-cluster.ts';
-import { compareWithRecords, withCluster, withInstalledCertificates } from '../../session/open-cluster.ts';
 import type { ReaderContext, ReaderInput } from '../../session/reader.ts';
-import { withReader } from '../../session/reader.ts';
+import { openReader } from '../../session/reader.ts';
 import type { Run } from '../../session/run.ts';
+import type { OpenRequest } from '../../session/session.ts';
+import { compareWithRecords, openSession, withInstalledCertificates } from '../../session/session.ts';
 import { valueIfKnown } from '../../util/fact.ts';
 import { shellQuoted } from '../../util/posix-quote.ts';
 import { oneLine } from '../../util/text.ts';
@@ -61,71 +61,73 @@ import { NO_WORKERS, observeWorkers } from './observe-workers.ts';
 type Observed = ClusterObservation & Pick<RenderedDirectory, 'fileSets'>;
 
 /** The state of all machines of a cluster, including unreachable ones. */
-export function observeCluster(run: Run, request: OpenRequest & Omit<NodeSelection, 'needed'>): Promise<Observed> {
+export async function observeCluster(
+  run: Run,
+  request: OpenRequest & Omit<NodeSelection, 'needed'>,
+): Promise<Observed> {
   const { chosen } = request;
-  return withCluster(run, request, async (opened) => {
-    const { signal } = run;
+  await using session = await openSession(run, request);
+  const { signal } = run;
 
-    // in parallel, so that both share the same request to each machine
-    const [generations, reachable] = await Promise.all([
-      compareWithRecords(opened.connections, opened.rendered),
-      // unreadable nodes are reported separately
-      reachableAt(opened.connections).catch(() => undefined),
-    ]);
-    const { outdated } = generations;
-    const { workspace, config, cluster, rendered, connections } = await withInstalledCertificates(
-      run,
-      opened,
-      generations,
-      request,
-    );
+  // in parallel, so that both share the same request to each machine
+  const [generations, reachable] = await Promise.all([
+    compareWithRecords(session.connections, session.rendered),
+    // unreadable nodes are reported separately
+    reachableAt(session.connections).catch(() => undefined),
+  ]);
+  const { outdated } = generations;
+  const { workspace, config, cluster, rendered, connections } = await withInstalledCertificates(
+    run,
+    session,
+    generations,
+    request,
+  );
 
-    // without a ready kube-apiserver, only the machines are checked
-    const state = newClusterState(connections);
-    const api = valueIfKnown(await state.readyApi());
-    const [health, endpoints, addons = [], uncertified, withoutChecks, networkNotes = []] = await Promise.all([
-      observeHealth({ workspace, config, rendered, connections, chosen, state, api, depth: 'thorough' }),
-      api && reachable && endpointsOf({ cluster, rendered, signal }, reachable, api),
-      api && addonFindings(api, cluster),
-      api && missingCertificates(cluster, connections, rendered.identities, state).catch(() => undefined),
-      withoutEarlyChecks(config, { rendered, connections, endpoints: undefined }, state).catch(() => undefined),
-      api && readNetworkNotes(api, cluster, signal),
-    ]);
+  // without a ready kube-apiserver, only the machines are checked
+  const state = newClusterState(connections);
+  const api = valueIfKnown(await state.readyApi());
+  const [health, endpoints, addons = [], uncertified, withoutChecks, networkNotes = []] = await Promise.all([
+    observeHealth({ workspace, config, rendered, connections, chosen, state, api, depth: 'thorough' }),
+    api && reachable && endpointsOf({ cluster, rendered, signal }, reachable, api),
+    api && addonFindings(api, cluster),
+    api && missingCertificates(cluster, connections, rendered.identities, state).catch(() => undefined),
+    withoutEarlyChecks(config, { rendered, connections, endpoints: undefined }, state).catch(() => undefined),
+    api && readNetworkNotes(api, cluster, signal),
+  ]);
 
-    const ofKubelets = [...(uncertified ?? [])].map(([node, why]) => kubeletCertificateFinding(node, why));
-    // An outdated directory does not know which objects should exist and which CAs are trusted, so these findings are left out.
-    const healthFindings = (health.findings ?? []).filter(
-      ({ cause }) => !outdated || !['objects-missing', 'untrusted-ca'].includes(cause),
-    );
-    const replacedNode = api && (await findReplacedNode(workspace, api));
-    const ofPods = await observeStaticPodHealth({ workspace, config, rendered }, connections, api, health.nodes);
-    const ofWorkers = await observeUnlisted({ workspace, config, rendered }, chosen, api, { ...health, outdated });
-    const upgradedFrom = await findPreviousVersion(health.nodes, rendered.fileSets, connections.controlPlane);
-    const trust = trustUnlessOutdated(workspace, outdated);
+  const ofKubelets = [...(uncertified ?? [])].map(([node, why]) => kubeletCertificateFinding(node, why));
+  // An outdated directory does not know which objects should exist and which CAs are trusted, so these findings are left out.
+  const healthFindings = (health.findings ?? []).filter(
+    ({ cause }) => !outdated || !['objects-missing', 'untrusted-ca'].includes(cause),
+  );
+  const replacedNode = api && (await findReplacedNode(workspace, api));
+  const ofPods = await observeStaticPodHealth({ workspace, config, rendered }, connections, api, health.nodes);
+  const ofWorkers = await observeUnlisted({ workspace, config, rendered }, chosen, api, { ...health, outdated });
+  const upgradedFrom = await findPreviousVersion(health.nodes, rendered.fileSets, connections.controlPlane);
+  const trust = trustUnlessOutdated(workspace, outdated);
 
-    return {
-      ...health,
-      nodes: ofPods.nodes,
-      unlisted: ofWorkers.unlisted,
-      ...(outdated ? { outdated } : { removedTrust: removedTrustOn(health.nodes, rendered.trust) }),
-      ...aboutCluster(workspace, cluster, upgradedFrom),
-      generationForBucket: s3Of(cluster) && !outdated ? rendered.trust.generations.at(-1)?.id : undefined,
-      commandsWithoutSsh: commandsWithoutSsh(workspace, cluster, connections),
-      endpoints,
-      notes: [...(health.notes ?? []), ...networkNotes, ...ofWorkers.notes],
-      unchecked: [...(health.unchecked ?? []), ...ofWorkers.unchecked],
-      findings: [
-        ...findUnfinishedReplacement(replacedNode, health),
-        ...healthFindings,
-        ...(await findRemovedCas(api, cluster, trust)),
-        ...addons,
-        ...ofKubelets,
-        ...ofPods.findings,
-        ...ofWorkers.findings,
-      ],
-      fileSets: (withoutChecks?.rendered ?? rendered).fileSets,
-    };
-  });
+  return {
+    ...health,
+    nodes: ofPods.nodes,
+    unlisted: ofWorkers.unlisted,
+    ...(outdated ? { outdated } : { removedTrust: removedTrustOn(health.nodes, rendered.trust) }),
+    ...aboutCluster(workspace, cluster, upgradedFrom),
+    generationForBucket: s3Of(cluster) && !outdated ? rendered.trust.generations.at(-1)?.id : undefined,
+    commandsWithoutSsh: commandsWithoutSsh(workspace, cluster, connections),
+    endpoints,
+    notes: [...(health.notes ?? []), ...networkNotes, ...ofWorkers.notes],
+    unchecked: [...(health.unchecked ?? []), ...ofWorkers.unchecked],
+    findings: [
+      ...findUnfinishedReplacement(replacedNode, health),
+      ...healthFindings,
+      ...(await findRemovedCas(api, cluster, trust)),
+      ...addons,
+      ...ofKubelets,
+      ...ofPods.findings,
+      ...ofWorkers.findings,
+    ],
+    fileSets: (withoutChecks?.rendered ?? rendered).fileSets,
+  };
 }
 
 /** Reuses the Nodes that the checks of the pod network have listed. */
@@ -225,83 +227,83 @@ function aboutCluster({ dir }: Workspace, cluster: Cluster, upgradedOnNodes: str
 }
 
 /** Observes the cluster through the API only, for read-only access. */
-export function observeThroughApi(run: Run, input: ReaderInput & Pick<NodeSelection, 'chosen'>): Promise<Observed> {
+export async function observeThroughApi(
+  run: Run,
+  input: ReaderInput & Pick<NodeSelection, 'chosen'>,
+): Promise<Observed> {
   const { workspace, config, chosen } = input;
   const { cluster } = config;
-  return withReader(run, input, async (context) => {
-    const { api, place, view, fileSets, outdated, unseen, queryEtcd } = context;
-    const members = cluster.controlPlaneNodes.map(({ name }) => name);
-    const isThroughEndpoint = cluster.endpoint && sameEndpoint(place, cluster.endpoint);
-    const [served, loopback, probeFailures] = await run.step('looking at the endpoint', () =>
-      Promise.all([
-        servedThroughApi(place, members, run.signal),
-        // with several API servers, it would be unknown which one has answered
-        members.length === 1
-          ? servedCertificate('the API', { reach: place, name: LOOPBACK_NAME, signal: run.signal }).catch(
-              ignoreProbeError,
-            )
-          : undefined,
-        // One connection per control-plane node, because the load balancer may choose a different API server each time.
-        isThroughEndpoint ? Promise.all(members.map(() => probeConnection(api, run.signal))) : [],
-      ]),
-    );
+  await using context = await openReader(run, input);
+  const { api, place, view, fileSets, outdated, unseen, queryEtcd } = context;
+  const members = cluster.controlPlaneNodes.map(({ name }) => name);
+  const isThroughEndpoint = cluster.endpoint && sameEndpoint(place, cluster.endpoint);
+  const [served, loopback, probeFailures] = await run.step('looking at the endpoint', () =>
+    Promise.all([
+      servedThroughApi(place, members, run.signal),
+      // with several API servers, it would be unknown which one has answered
+      members.length === 1
+        ? servedCertificate('the API', { reach: place, name: LOOPBACK_NAME, signal: run.signal }).catch(
+            ignoreProbeError,
+          )
+        : undefined,
+      // One connection per control-plane node, because the load balancer may choose a different API server each time.
+      isThroughEndpoint ? Promise.all(members.map(() => probeConnection(api, run.signal))) : [],
+    ]),
+  );
 
-    const states = fileSets.map((fileSet) => ({
-      ...nodeThroughApi(view, fileSet),
-      isWorker: !members.includes(fileSet.node),
-      loopback: members.includes(fileSet.node) ? loopback : undefined,
-      certificates: served
-        .filter(({ node }) => node === fileSet.node)
-        .map(({ certificate }) => ({ ...certificate, path: API_SERVER_CERTIFICATE })),
-    }));
-    const etcd = await observeEtcdThroughApi(cluster, states, queryEtcd);
-    const reporting = states
-      .filter(({ node, health }) => chosen.has(node) && health.kubelet?.ok)
-      .map(({ node }) => node);
-    const userPods = declaredPods(cluster, [], []).filter(({ node }) => reporting.includes(node));
-    const unlisted = isWholeCluster(cluster, chosen) ? await observePoolsAsReader(input, context) : undefined;
-    // a read-only user may not read the CAs of aggregated API servers
-    const trust = context.isReader ? new Map() : trustUnlessOutdated(workspace, outdated);
-    const ofWorkers = unlisted ? await observeWorkers(context, [...view.nodes.values()]) : NO_WORKERS;
+  const states = fileSets.map((fileSet) => ({
+    ...nodeThroughApi(view, fileSet),
+    isWorker: !members.includes(fileSet.node),
+    loopback: members.includes(fileSet.node) ? loopback : undefined,
+    certificates: served
+      .filter(({ node }) => node === fileSet.node)
+      .map(({ certificate }) => ({ ...certificate, path: API_SERVER_CERTIFICATE })),
+  }));
+  const etcd = await observeEtcdThroughApi(cluster, states, queryEtcd);
+  const reporting = states.filter(({ node, health }) => chosen.has(node) && health.kubelet?.ok).map(({ node }) => node);
+  const userPods = declaredPods(cluster, [], []).filter(({ node }) => reporting.includes(node));
+  const unlisted = isWholeCluster(cluster, chosen) ? await observePoolsAsReader(input, context) : undefined;
+  // a read-only user may not read the CAs of aggregated API servers
+  const trust = context.isReader ? new Map() : trustUnlessOutdated(workspace, outdated);
+  const ofWorkers = unlisted ? await observeWorkers(context, [...view.nodes.values()]) : NO_WORKERS;
 
-    return {
-      ...aboutCluster(workspace, cluster, await findPreviousVersion(states, fileSets)),
-      ...(outdated && { outdated }),
-      nodes: states.filter(({ node }) => chosen.has(node)),
-      unlisted,
-      kubeconfig: workspace.show(input.kubeconfig),
-      etcd,
-      ...(probeFailures.length && {
-        looks: [{ from: undefined, tries: probeFailures.length, failed: probeFailures.flatMap((why) => why ?? []) }],
-      }),
-      podNetwork: await observePodNetwork({ cluster, api, signal: run.signal, testsThroughApi: true }, []).catch(
-        handleNetworkProbeError,
+  return {
+    ...aboutCluster(workspace, cluster, await findPreviousVersion(states, fileSets)),
+    ...(outdated && { outdated }),
+    nodes: states.filter(({ node }) => chosen.has(node)),
+    unlisted,
+    kubeconfig: workspace.show(input.kubeconfig),
+    etcd,
+    ...(probeFailures.length && {
+      looks: [{ from: undefined, tries: probeFailures.length, failed: probeFailures.flatMap((why) => why ?? []) }],
+    }),
+    podNetwork: await observePodNetwork({ cluster, api, signal: run.signal, testsThroughApi: true }, []).catch(
+      handleNetworkProbeError,
+    ),
+    findings: [
+      ...findDownNodes(await findReplacedNode(workspace, api), cluster, view).filter(({ node = '' }) =>
+        chosen.has(node),
       ),
-      findings: [
-        ...findDownNodes(await findReplacedNode(workspace, api), cluster, view).filter(({ node = '' }) =>
-          chosen.has(node),
-        ),
-        ...(await addonFindings(api, cluster)),
-        ...(await staticPodFindingsThroughApi(api, userPods, run.signal)),
-        ...(await checkAggregatedApis(api, run.signal)),
-        ...(await findRemovedCas(api, cluster, trust)),
-        ...((await findRecordedTestFailures(api).catch(ignoreProbeError)) ?? []),
-        ...((await checkWorkloads({ cluster, api, signal: run.signal }).catch(ignoreProbeError)) ?? []),
-        ...ofWorkers.findings,
-      ],
-      notes: [...(await readNetworkNotes(api, cluster, run.signal)), ...ofWorkers.notes],
-      unchecked: [
-        ...unseen,
-        ...(unlisted?.unchecked ?? []),
-        ...ofWorkers.unchecked,
-        'files, revisions, clocks and disks of the nodes',
-        ...(etcd.kind === 'pods' ? [`the status of the etcd members: ${oneLine(etcd.why)}`] : []),
-        'whether the API accepts writes, and whether the scheduler and the controllers do their work',
-        `${POD_NETWORK_CHECK_TEXT}: only the nodes can check that`,
-      ],
-      fileSets,
-    };
-  });
+      ...(await addonFindings(api, cluster)),
+      ...(await staticPodFindingsThroughApi(api, userPods, run.signal)),
+      ...(await checkAggregatedApis(api, run.signal)),
+      ...(await findRemovedCas(api, cluster, trust)),
+      ...((await findRecordedTestFailures(api).catch(ignoreProbeError)) ?? []),
+      ...((await checkWorkloads({ cluster, api, signal: run.signal }).catch(ignoreProbeError)) ?? []),
+      ...ofWorkers.findings,
+    ],
+    notes: [...(await readNetworkNotes(api, cluster, run.signal)), ...ofWorkers.notes],
+    unchecked: [
+      ...unseen,
+      ...(unlisted?.unchecked ?? []),
+      ...ofWorkers.unchecked,
+      'files, revisions, clocks and disks of the nodes',
+      ...(etcd.kind === 'pods' ? [`the status of the etcd members: ${oneLine(etcd.why)}`] : []),
+      'whether the API accepts writes, and whether the scheduler and the controllers do their work',
+      `${POD_NETWORK_CHECK_TEXT}: only the nodes can check that`,
+    ],
+    fileSets,
+  };
 }
 
 async function observeEtcdThroughApi(

@@ -9,8 +9,8 @@ import { KNOWN_MINORS, newestPatch, packageVersionProblem, parseVersion } from '
 import type { Renewal } from '../../pki/checks/assess.ts';
 import type { Plan } from '../../rollout/plan/types.ts';
 import type { HistoryEntry } from '../../session/history.ts';
-import { type OpenRequest, withCluster } from '../../session/open-cluster.ts';
 import type { Run } from '../../session/run.ts';
+import { type OpenRequest, openSession } from '../../session/session.ts';
 import { BootstrapError, describeOrigin } from '../../util/errors.ts';
 import { isoSeconds, listed } from '../../util/text.ts';
 import { DAY_MS } from '../../util/time-units.ts';
@@ -163,8 +163,11 @@ export const UNDO = 'upgrade --undo';
 export const FINISH = 'upgrade --finish';
 
 /** Reads from the nodes an upgrade that `apply --frozen` has started. */
-export const findUpgradeOnNodes = (run: Run, request: OpenRequest): Promise<OpenUpgrade | undefined> =>
-  withCluster(run, request, ({ connections }) => readOpenUpgrade(connections.controlPlane));
+export const findUpgradeOnNodes = async (run: Run, request: OpenRequest): Promise<OpenUpgrade | undefined> => {
+  await using session = await openSession(run, request);
+  const { connections } = session;
+  return await readOpenUpgrade(connections.controlPlane);
+};
 
 /** Whether this command was the last change of the cluster, and did not succeed. It has already edited the cluster file. */
 export function isLastCommandUnfinished(history: readonly HistoryEntry[], command: string): boolean {

@@ -1,7 +1,7 @@
 import { afterEach, beforeEach, describe, expect, test, vi } from 'vitest';
 import type { NodeClient } from '../../../src/health/connect/node-client.ts';
 import { type MemberReport, unreachableMember } from '../../../src/health/etcd/etcd-report.ts';
-import { withNodeLocks } from '../../../src/machines/node-locks.ts';
+import { lockNodes } from '../../../src/machines/node-locks.ts';
 import { startAllAtOnce } from '../../../src/rollout/control-plane/all-at-once.ts';
 import { liveObserver } from '../../../src/rollout/control-plane/live-observer.ts';
 import { rollingSteps } from '../../../src/rollout/control-plane/steps.ts';
@@ -475,8 +475,11 @@ describe('control-plane nodes with expired certificates', () => {
 describe('node locks', () => {
   test('are acquired in the order of the names, renewed during the work, and always released', async () => {
     const { controlPlane, calls } = fakeCluster();
-    const work = () => new Promise<never>((_, reject) => setTimeout(() => reject(new Error('x')), 31_000));
-    await outcome(withNodeLocks(controlPlane.toReversed(), 'bootstrap apply', work));
+    const work = async () => {
+      await using _locks = await lockNodes(controlPlane.toReversed(), 'bootstrap apply');
+      await new Promise<never>((_, reject) => setTimeout(() => reject(new Error('x')), 31_000));
+    };
+    await outcome(work());
     expect(calls.filter((call) => call.endsWith(' lock'))).toEqual(['cp1 lock', 'cp2 lock', 'cp3 lock']);
     expect(calls.filter((call) => call === 'cp2 keep')).toHaveLength(2);
     expect(calls.slice(-3)).toEqual(['cp1 unlock', 'cp2 unlock', 'cp3 unlock']);
@@ -485,7 +488,7 @@ describe('node locks', () => {
   test('are also released on a node whose response was lost, because it may be locked', async () => {
     const { controlPlane, calls, instead } = fakeCluster();
     instead.set('cp2 lock', failing(1, lost('cp2')));
-    expect(textOf(await outcome(withNodeLocks(controlPlane, 'bootstrap apply', async () => {})))).toContain(
+    expect(textOf(await outcome(lockNodes(controlPlane, 'bootstrap apply')))).toContain(
       'unreachable: cp2: the connection broke',
     );
     expect(calls).toEqual(['cp1 lock', 'cp2 lock', 'cp1 unlock', 'cp2 unlock']);

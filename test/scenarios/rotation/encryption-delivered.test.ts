@@ -8,8 +8,8 @@ import { loadChecked } from '../../../src/directory/load/check-cluster.ts';
 import { beginJournal } from '../../../src/pki/rotation/journal.ts';
 import { retiredIn } from '../../../src/pki/secrets/encryption.ts';
 import { openPlainStore } from '../../../src/pki/store.ts';
-import { withOptionalApi } from '../../../src/session/open-cluster.ts';
 import { startRun } from '../../../src/session/run.ts';
+import { openOptionalApi } from '../../../src/session/session.ts';
 import type { DirectContext } from '../../../src/workflows/rotation/context.ts';
 import { checkKeys, rewriteAndRetire } from '../../../src/workflows/rotation/manual/encryption.ts';
 import { HAS_TOOLS } from '../../support/rollout-faults.ts';
@@ -178,19 +178,19 @@ test.runIf(HAS_TOOLS)(
       from: { provider: 'secretbox:old', resources: ['secrets'] },
     });
 
-    await withOptionalApi(started, opened, async (api) => {
-      const context = { run: rotation, journal, rendered, api } as unknown as DirectContext;
-      expect(await checkKeys(context)).toEqual([]);
+    await using session = await openOptionalApi(started, opened);
+    const { api } = session;
+    const context = { run: rotation, journal, rendered, api } as unknown as DirectContext;
+    expect(await checkKeys(context)).toEqual([]);
 
-      const withoutEtcd = { ...rendered, identities: { ...rendered.identities, nodes: new Map() } };
-      await expect(rewriteAndRetire({ ...context, rendered: withoutEtcd })).rejects.toThrow('the old key stays');
-      expect(retiredIn(store)).toEqual([]);
+    const withoutEtcd = { ...rendered, identities: { ...rendered.identities, nodes: new Map() } };
+    await expect(rewriteAndRetire({ ...context, rendered: withoutEtcd })).rejects.toThrow('the old key stays');
+    expect(retiredIn(store)).toEqual([]);
 
-      const withoutNodes = { ...rendered, fileSets: [] };
-      expect(await rewriteAndRetire({ ...context, rendered: withoutNodes })).toEqual([
-        'cp1: runs an API server, but is not a control-plane node of the cluster file',
-      ]);
-      expect(retiredIn(store)).toEqual([]);
-    });
+    const withoutNodes = { ...rendered, fileSets: [] };
+    expect(await rewriteAndRetire({ ...context, rendered: withoutNodes })).toEqual([
+      'cp1: runs an API server, but is not a control-plane node of the cluster file',
+    ]);
+    expect(retiredIn(store)).toEqual([]);
   },
 );

@@ -7,8 +7,8 @@ import { enterPhase, type Journal, markTime } from '../../../src/pki/rotation/jo
 import { readJournal } from '../../../src/pki/rotation/overlay.ts';
 import { writeJournal } from '../../../src/pki/rotation/prepare.ts';
 import { openPlainStore } from '../../../src/pki/store.ts';
-import { withDirectApiChange } from '../../../src/session/open-cluster.ts';
 import { startRun } from '../../../src/session/run.ts';
+import { openApiChange } from '../../../src/session/session.ts';
 import type { DirectContext } from '../../../src/workflows/rotation/context.ts';
 import { adviseOnPools } from '../../../src/workflows/rotation/pools.ts';
 import { kubeletFinding } from '../../../src/workflows/rotation/survey.ts';
@@ -282,10 +282,11 @@ describe.runIf(needTool('etcd') && needTool('kube-apiserver'))('`nodes replace -
     const workspace = workspaceFor({ dir: api.dir });
     const source = await renderInMemory({ workspace, config: await loadChecked(workspace, {}) });
     const run = startRun('test', { signal: new AbortController().signal, onEvent: () => {} });
-    const findings = await withDirectApiChange(run, source, (client) => {
-      const context = { run: { ...run, ...source }, journal, rendered: source.rendered, api: client };
-      return adviseOnPools(context as unknown as DirectContext, [kubeletFinding('w2', 'has started early', 'ssh')]);
-    });
+    await using session = await openApiChange(run, source);
+    const context = { run: { ...run, ...source }, journal, rendered: source.rendered, api: session.api };
+    const findings = await adviseOnPools(context as unknown as DirectContext, [
+      kubeletFinding('w2', 'has started early', 'ssh'),
+    ]);
     const hint = expect.stringContaining('`bootstrap nodes replace --group pool1 --with PROGRAM`');
     expect(findings).toMatchObject([{ message: expect.stringContaining('w1 and w2 must be replaced'), hint }]);
 

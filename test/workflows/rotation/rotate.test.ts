@@ -40,7 +40,7 @@ vi.mock(import('../../../src/health/state/generations.ts'), async (original) => 
 vi.mock(import('../../../src/session/connections.ts'), () => ({
   apisOf: () => [],
   refreshAll: async () => {},
-  withConnections: async (_run, { machines = new Set() }, work) => {
+  openConnections: async (_run, { machines = new Set() }) => {
     const workers = [...machines].filter((name) => name.startsWith('w'));
     const unreachable = new Map(
       workers
@@ -48,14 +48,16 @@ vi.mock(import('../../../src/session/connections.ts'), () => ({
         .map((name) => [name, new BootstrapError('unreachable', 'no route')]),
     );
     const there = workers.filter((name) => !seen.away.has(name)).map((name) => ({ name }));
-    return work({
+    return {
       names: machines,
       controlPlane: [],
       workers: there,
       nodeClients: new Map(),
       observer: {},
       unreachable,
-    } as never);
+      lastEntry: { markFailed: async () => {} },
+      [Symbol.asyncDispose]: async () => {},
+    } as never;
   },
 }));
 vi.mock(import('../../../src/workflows/desired/kubelet-certificates.ts'), () => ({

@@ -388,9 +388,8 @@ export function updateMachines(cluster: ScriptedCluster, options: UpdateOptions 
     if (unhealthy.includes(node)) await recover(new NotReady(['its kubelet does not respond']));
   };
   const record = (change: () => unknown) => change();
-  vi.spyOn(maintain, 'withMaintenance').mockImplementation((_run, _request, _machines, work) =>
-    work({ ...CONNECTED, connections, record, disrupt } as never),
-  );
+  const maintenance = { ...CONNECTED, connections, record, disrupt, [Symbol.asyncDispose]: async () => {} };
+  vi.spyOn(maintain, 'openMaintenance').mockResolvedValue(maintenance as never);
 
   const warn = (text: string, hint = '') => {
     cluster.warnings.push(text);

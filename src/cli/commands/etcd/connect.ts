@@ -1,5 +1,5 @@
 import type { Run } from '../../../session/run.ts';
-import { type EtcdUse, type OpenedEtcd, withEtcd } from '../../../workflows/etcd/open-etcd.ts';
+import { type EtcdUse, type OpenedEtcd, openEtcdSession } from '../../../workflows/etcd/open-etcd.ts';
 import type { CommonOptions } from '../../command-parts.ts';
 import { awaitNewMachines, type SshOptions } from '../../new-machines.ts';
 import { withRun } from '../../run.ts';
@@ -16,7 +16,9 @@ export async function onEtcd<T>(
   const nodes = opened.cluster.controlPlaneNodes.map(({ name }) => name);
   await awaitNewMachines(opened, options, nodes);
 
-  return withRun(opened.io, { command: `bootstrap ${command}` }, (run) =>
-    withEtcd(run, { ...opened, ...use }, (etcd) => work(run, etcd, opened)),
-  );
+  return withRun(opened.io, { command: `bootstrap ${command}` }, async (run) => {
+    await using etcd = await openEtcdSession(run, { ...opened, ...use });
+    const carryOut = () => work(run, etcd, opened);
+    return await (etcd.record ? etcd.record(carryOut) : carryOut());
+  });
 }

@@ -1,8 +1,8 @@
 import { allNodes, type Cluster } from '../../../config/cluster.ts';
 import { chosenNodes, nodeNamed } from '../../../directory/select-nodes.ts';
 import { replaceCommand } from '../../../rules/pools.ts';
-import { withApi } from '../../../session/open-cluster.ts';
 import { maxUnavailable } from '../../../session/rollout-times.ts';
+import { openApiSession } from '../../../session/session.ts';
 import { parseTime } from '../../../session/time-option.ts';
 import { BootstrapError, EXIT_STATUS, unlessRejected } from '../../../util/errors.ts';
 import { inOrderOf } from '../../../util/order.ts';
@@ -108,9 +108,11 @@ async function rejectPoolWorkers(opened: OpenedCluster, names: readonly string[]
   const unlisted = names.filter((name) => !allNodes(cluster).some((node) => node.name === name));
   if (!unlisted.length) return;
 
-  const pools = await withRun(io, { command: 'bootstrap nodes update' }, (run) =>
-    withApi(run, opened, (api) => listPoolWorkers(api, cluster)),
-  ).catch(unlessRejected);
+  const pools = await withRun(io, { command: 'bootstrap nodes update' }, async (run) => {
+    await using session = await openApiSession(run, opened);
+    const { api } = session;
+    return await listPoolWorkers(api, cluster);
+  }).catch(unlessRejected);
   for (const name of unlisted) {
     const pool = pools?.get(name);
     if (pool === undefined) continue;

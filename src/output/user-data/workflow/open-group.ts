@@ -19,9 +19,9 @@ import { poolRejections } from '../../../rollout/evidence/firewalls.ts';
 import { type CreatedToken, extendToken, previewToken } from '../../../rollout/token.ts';
 import { poolOf } from '../../../rules/pools.ts';
 import { rejectAll } from '../../../rules/reject-changes.ts';
-import { withDirectApiChange } from '../../../session/open-cluster.ts';
 import { findNewerVersion, newerPoolTexts, readPoolHistory, recordPoolVersion } from '../../../session/pool-history.ts';
 import type { Run } from '../../../session/run.ts';
+import { openApiChange } from '../../../session/session.ts';
 import { textAt } from '../../../util/json.ts';
 import { scaled } from '../../../util/timeouts.ts';
 
@@ -38,7 +38,7 @@ export interface GroupAccess {
  * @param ttl in seconds; 0 = never expires
  * @param mayShorten the user has given the `ttl`
  */
-export function openGroup(
+export async function openGroup(
   run: Run,
   source: RenderedCluster,
   group: string,
@@ -46,17 +46,17 @@ export function openGroup(
 ): Promise<GroupAccess> {
   const purpose = `workers ${group}`;
   const options = { ttl, now: new Date(), random: randomBytes };
-  return withDirectApiChange(run, source, async (api, record) => {
-    const oldestApi = await oldestApiServer(api, source, run.signal);
-    await rejectBlockedPool(run, api, source, group);
-    await compareWithHistory(run, api, source, group, dryRun);
-    if (dryRun) return { ...(await previewToken(api, purpose, options)), oldestApi };
-    return {
-      token: await record(() => extendToken(api, purpose, { ...options, mayShorten })),
-      isDue: false,
-      oldestApi,
-    };
-  });
+  await using session = await openApiChange(run, source);
+  const { api, record } = session;
+  const oldestApi = await oldestApiServer(api, source, run.signal);
+  await rejectBlockedPool(run, api, source, group);
+  await compareWithHistory(run, api, source, group, dryRun);
+  if (dryRun) return { ...(await previewToken(api, purpose, options)), oldestApi };
+  return {
+    token: await record(() => extendToken(api, purpose, { ...options, mayShorten })),
+    isDue: false,
+    oldestApi,
+  };
 }
 
 /** The firewalls of pools only cause a warning, because their workers are replaced with this user-data. */

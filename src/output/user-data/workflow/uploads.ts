@@ -20,7 +20,7 @@ export async function prepareUploads(source: RenderedCluster, request: UserDataR
   const { secrets } = settings;
   if (secrets.kind !== 'fetch' || !secrets.bucket) return { settings };
 
-  const { openUploads, uploadPrefix } = await import('../bucket.ts');
+  const { openUploads, uploadPrefix } = await import('../../../workflows/backup/user-data-uploads.ts');
   const located = { ...secrets, url: secrets.url + uploadPrefix(secrets.bucket, source.rendered) };
   if (dryRun || settings.layout === 'readable') return { settings: { ...settings, secrets: located } };
 

@@ -10,8 +10,12 @@ import { scaled } from '../../../util/timeouts.ts';
 import { beganEmpty, instanceIn, wasRemoved } from '../../backup/instances.ts';
 import { listOwnSnapshots } from '../../backup/list-snapshots.ts';
 import { bucketSettings, markObject, recordsOn } from '../../backup/upload-directory.ts';
+import { defineTaskState } from '../change.ts';
 import type { TaskInput } from '../input.ts';
 import type { Task } from '../task.ts';
+
+/** `isUnread`: a new cluster is created, and its bucket could not be listed. */
+const bucketState = defineTaskState(() => ({ isUnread: false }));
 
 /** Seconds for listing the bucket, which may be reachable only from the nodes. */
 const LISTING_SECONDS = 10;
@@ -56,7 +60,7 @@ export const checkForEarlierCluster: Task = async (input) => {
   return {
     warnings: lastReset ? [] : [doubt],
     run: async ({ change }) => {
-      change.isBucketUnread = true;
+      bucketState(change).isUnread = true;
     },
   };
 };
@@ -67,7 +71,7 @@ export const checkForEarlierCluster: Task = async (input) => {
  */
 export const checkMarkInBucket: Task = (input) => ({
   run: async ({ change }) => {
-    if (!change.isBucketUnread || (await markBucket(input)) !== 'exists') return;
+    if (!bucketState(change).isUnread || (await markBucket(input)) !== 'exists') return;
     rejectLosses(input.workspace, [earlierCluster('an earlier one has uploaded its backups to the bucket')]);
   },
 });

@@ -3,6 +3,7 @@ import { readyApi } from '../../../session/connections.ts';
 import { errorText } from '../../../util/errors.ts';
 import { log } from '../../../util/log.ts';
 import { checkResult, waitFor } from '../../../util/wait.ts';
+import { defineTaskState } from '../change.ts';
 import type { ApiTaskContext } from '../context.ts';
 import type { TaskInput } from '../input.ts';
 import { applyApiObjects } from '../objects/api-objects.ts';
@@ -15,6 +16,8 @@ import { canReachEndpoint } from './update.ts';
  * In a new cluster, the API objects are created as soon as an API server is ready, so that kube-proxy, flannel and CoreDNS start while the
  * control-plane nodes are still checked. The usual tasks follow in any case: they do what is left, and report errors.
  */
+
+const backgroundWork = defineTaskState((): { finish?: () => Promise<void> } => ({}));
 
 const isFirstBoot = ({ controlPlane }: TaskInput): boolean => controlPlane?.plan.mode === 'first-boot';
 
@@ -36,7 +39,7 @@ export const startCreatingObjects: Task = (input) => {
         (error: unknown) => log('debug', `the API objects are created later: ${errorText(error)}`),
       );
 
-      context.change.finishEarlyObjects = async () => {
+      backgroundWork(context.change).finish = async () => {
         stopWaiting.abort();
         await done;
       };
@@ -51,7 +54,9 @@ export const startCreatingObjects: Task = (input) => {
 
 /** Waits for the background work, after the control-plane nodes are installed. */
 export const finishCreatingObjects: Task = (input) =>
-  isFirstBoot(input) ? { step: 'API objects', run: async ({ change }) => change.finishEarlyObjects?.() } : undefined;
+  isFirstBoot(input)
+    ? { step: 'API objects', run: async ({ change }) => backgroundWork(change).finish?.() }
+    : undefined;
 
 async function createObjectsOnceApiIsReady(
   input: TaskInput,

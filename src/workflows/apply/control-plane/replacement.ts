@@ -2,7 +2,7 @@ import { pendingIfSilent, retryFor } from '../../../clients/api-retry.ts';
 import { promoteMember } from '../../../clients/etcd-client.ts';
 import { ignoreProbeError } from '../../../clients/probe-error.ts';
 import { downNodeHint, finishReplacementHint } from '../../../health/causes/machines.ts';
-import { withEtcdThroughApi } from '../../../health/etcd/etcd-through-api.ts';
+import { forwardToEtcd } from '../../../health/etcd/etcd-through-api.ts';
 import { readApiRecord } from '../../../health/state/generations.ts';
 import { listNodes } from '../../../health/state/node-objects.ts';
 import { endReplacement, readOpenReplacement } from '../../../health/state/replacement.ts';
@@ -20,7 +20,9 @@ import { type Pending, pendingLine } from '../../../util/failed-check.ts';
 import { listed, secondsText } from '../../../util/text.ts';
 import { scaled } from '../../../util/timeouts.ts';
 import { checkResult, waitFor } from '../../../util/wait.ts';
+import { type ChangeProgress, defineTaskState } from '../change.ts';
 import type { ApiTaskContext } from '../context.ts';
+import { failLater } from '../fail-later.ts';
 import type { ApiTaskInput } from '../input.ts';
 import { openApiWithObjectLock } from '../objects/api-objects.ts';
 import { alwaysRun, defineApiTask, type Task } from '../task.ts';
@@ -71,23 +73,23 @@ export const promoteNewMember = defineApiTask(async (input) => {
   if (!replacement) return undefined;
 
   const { node, api, signal } = replacement;
-  const run = (context: ApiTaskContext) =>
-    withEtcdThroughApi(api, replacement, signal, (etcd) =>
-      awaitNewMachine(context, node, async () => {
-        const access = { ...replacement, etcd };
-        const observed = await observeReplacement(access);
-        const step = nextPromotionStep(observed);
-        if (step.kind === 'wait') return step.reasons;
-        if (step.kind === 'joined') return [];
-        if (step.kind === 'not-prepared') throw notPreparedError(node, step.hasOldMember);
+  const run = async (context: ApiTaskContext) => {
+    await using etcd = await forwardToEtcd(api, replacement, signal);
+    return await awaitNewMachine(context, node, async () => {
+      const access = { ...replacement, etcd };
+      const observed = await observeReplacement(access);
+      const step = nextPromotionStep(observed);
+      if (step.kind === 'wait') return step.reasons;
+      if (step.kind === 'joined') return [];
+      if (step.kind === 'not-prepared') throw notPreparedError(node, step.hasOldMember);
 
-        await openApiWithObjectLock(input);
-        // the leader rejects the promotion until the learner has caught up
-        await promoteMember(otherVoter(access, observed).client, step.member.id);
-        context.run.onEvent({ kind: 'member', node, state: 'voter' });
-        return [];
-      }),
-    );
+      await openApiWithObjectLock(input);
+      // the leader rejects the promotion until the learner has caught up
+      await promoteMember(otherVoter(access, observed).client, step.member.id);
+      context.run.onEvent({ kind: 'member', node, state: 'voter' });
+      return [];
+    });
+  };
 
   return {
     notes: [`${node} is being replaced: its new machine becomes a voting etcd member`],
@@ -115,7 +117,8 @@ export const finishReplacement = defineApiTask(async (input) => {
     const outdated = outdatedPods(objects, fileSet).map((pod) => `the manifest of ${pod}`);
 
     // the certificate is compared too, because a renewal changes no manifest
-    const served = await withEtcdThroughApi(api, replacement, signal, (etcd) => etcd.servedCertificate(node));
+    await using etcd = await forwardToEtcd(api, replacement, signal);
+    const served = await etcd.servedCertificate(node);
     const [issued] = certificatesIn(store.read(`nodes/${node}/etcd/server.crt`)?.text ?? '');
     if (!served)
       context.run.warn(
@@ -134,28 +137,25 @@ export const finishReplacement = defineApiTask(async (input) => {
   return { when: alwaysRun, run: deferFailure(node, run) };
 });
 
-/** Keeps an error for `failIfNotReplaced`, so that the other nodes get addons and serving certificates even if the machine never joins. */
+const replacementState = defineTaskState((): { failedNode?: string } => ({}));
+
+/** The node whose new machine has not joined in this run. */
+export const failedReplacementOf = (change: ChangeProgress): string | undefined => replacementState(change).failedNode;
+
+/** Postpones an error, so that the other nodes get addons and serving certificates even if the machine never joins. */
 function deferFailure(node: string, work: (context: ApiTaskContext) => Promise<void>) {
   return async (context: ApiTaskContext): Promise<void> => {
-    if (context.change.failedReplacement) return;
+    if (failedReplacementOf(context.change) !== undefined) return;
     try {
       await work(context);
     } catch (error) {
       if (context.signal.aborted || !(error instanceof BootstrapError) || error.code === 'locked') throw error;
-      context.change.failedReplacement = { node, error };
+      replacementState(context.change).failedNode = node;
+      failLater(context.change, error);
       context.run.note('its replacement has a problem; the other changes are applied first', node);
     }
   };
 }
-
-export const failIfNotReplaced = defineApiTask(({ rendered }) => {
-  if (!rendered.identities.replacement) return undefined;
-
-  const run = async ({ change }: ApiTaskContext) => {
-    if (change.failedReplacement) throw change.failedReplacement.error;
-  };
-  return { when: alwaysRun, run };
-});
 
 /** Deletes the record of a replacement that another copy of the directory has finished. */
 export const forgetFinishedReplacement = defineApiTask(async (input) => {

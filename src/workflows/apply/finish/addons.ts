@@ -21,10 +21,15 @@ import { numberAt, textAt } from '../../../util/json.ts';
 import { INSTALL_HELM } from '../../../util/run-helm.ts';
 import { listed } from '../../../util/text.ts';
 import type { WorkloadChange } from '../change.ts';
+import { defineTaskState } from '../change.ts';
 import type { ApiTaskContext } from '../context.ts';
+import { failLater } from '../fail-later.ts';
 import type { ApiTaskInput } from '../input.ts';
 import { openApiWithObjectLock, shouldApplyObjects } from '../objects/api-objects.ts';
 import { alwaysRun, defineApiTask } from '../task.ts';
+
+/** The releases that were skipped, because Helm is not installed. */
+const skippedCharts = defineTaskState(() => new Set<string>());
 
 /**
  * The files and charts to apply.
@@ -110,12 +115,13 @@ export const installAddons = defineApiTask(async (input) => {
   };
 });
 
-/** Fails if a chart has changed and Helm is missing, after the tasks that do not need it. */
+/** Lets the run fail if a chart has changed and Helm is missing. */
 export const failIfChartsSkipped = defineApiTask(() => {
-  const run = async ({ change: { skippedCharts: skipped } }: ApiTaskContext) => {
+  const run = async ({ change }: ApiTaskContext) => {
+    const skipped = skippedCharts(change);
     if (!skipped.size) return;
     const message = `helm is not installed, so everything was applied except ${listed([...skipped], 5)}`;
-    throw new BootstrapError('failed', message, { hint: INSTALL_HELM });
+    failLater(change, new BootstrapError('failed', message, { hint: INSTALL_HELM }));
   };
   return { when: alwaysRun, run };
 });
@@ -152,7 +158,7 @@ export async function lockAndPrepareAddonInstall(
     },
     onPending: (addon, pending) => waiting(`${addon}: ${pending.join('; ')}`),
     onKept: (kept) => onEvent({ kind: 'diagnostics', diagnostics: kept.map(keptWarning) }),
-    onHelmMissing: (release) => change.skippedCharts.add(release),
+    onHelmMissing: (release) => skippedCharts(change).add(release),
   };
 
   // released objects stay in the cluster, but are left to the user from now on

@@ -4,17 +4,18 @@ import { nameOf } from '../../../kubernetes/api/manifest.ts';
 import { type Node, nodeAddresses } from '../../../kubernetes/api/objects.ts';
 import { parseEtcdUrl } from '../../../kubernetes/values/addresses.ts';
 import type { NodeAgent } from '../../../machines/agent.ts';
-import { withNodeLocks } from '../../../machines/node-locks.ts';
+import { lockNodes } from '../../../machines/node-locks.ts';
 import { openAgent } from '../../../machines/open-agent.ts';
 import { CONTROL_PLANE_LABEL } from '../../../render/cluster/object.ts';
 import { KUBELET_DROP_IN } from '../../../render/layout.ts';
 import { withoutGates } from '../../../rollout/disrupt-node.ts';
 import { flagsInDropIn } from '../../../rules/running.ts';
-import { withTransports } from '../../../session/connections.ts';
-import { compareWithNodeRecords } from '../../../session/open-cluster.ts';
+import { openTransports } from '../../../session/connections.ts';
 import type { Run } from '../../../session/run.ts';
+import { compareWithNodeRecords } from '../../../session/session.ts';
 import { BootstrapError, replaceHint, unlessRejected } from '../../../util/errors.ts';
 import { shellQuoted } from '../../../util/posix-quote.ts';
+import { withResources } from '../../../util/resources.ts';
 import type { TaskInput } from '../input.ts';
 import type { Task } from '../task.ts';
 
@@ -62,20 +63,23 @@ export function listOldMachines(input: Input, objects: readonly (Node | undefine
   return [...new Map(machines.map((machine) => [machine.name.toLowerCase(), machine])).values()];
 }
 
-/** @param work gets no agent if the machine is unreachable */
-export function withOldMachine<T>(
+/** @returns no `agent` if the machine is unreachable */
+export async function connectToOldMachine(
   run: Run,
   { workspace, config }: TaskInput,
   machine: ClusterNode,
-  work: (agent: NodeAgent | undefined) => Promise<T>,
-): Promise<T> {
+): Promise<AsyncDisposable & { readonly agent: NodeAgent | undefined }> {
   const { name } = machine;
   // it is not in the cluster file, so the connection uses a copy of the cluster that contains only this node
   const cluster = { ...config.cluster, controlPlaneNodes: [], workers: [machine] };
-  return withTransports(run, { cluster, machines: new Set([name]), needed: new Set() }, (transports, unreachable) => {
-    const transport = unreachable.has(name) ? undefined : transports.get(name);
-    return work(transport && openAgent(transport, { packageDir: workspace.packageDir, signal: run.signal }));
-  });
+  await using resources = new AsyncDisposableStack();
+  const { transports, unreachable } = resources.use(
+    await openTransports(run, { cluster, machines: new Set([name]), needed: new Set() }),
+  );
+
+  const transport = unreachable.has(name) ? undefined : transports.get(name);
+  const agent = transport && openAgent(transport, { packageDir: workspace.packageDir, signal: run.signal });
+  return withResources({ agent }, resources);
 }
 
 /**
@@ -83,22 +87,24 @@ export function withOldMachine<T>(
  * @returns false if it is unreachable, or another machine has its address
  * @throws BootstrapError if it responds, but cannot be stopped
  */
-export function stopOldMachine(run: Run, input: TaskInput, machine: ClusterNode): Promise<boolean> {
-  return withOldMachine(run, input, machine, async (agent) => {
-    if (!agent || !(await isStillThatMachine(agent, input, machine))) return false;
+export async function stopOldMachine(run: Run, input: TaskInput, machine: ClusterNode): Promise<boolean> {
+  await using connection = await connectToOldMachine(run, input, machine);
+  const { agent } = connection;
+  if (!agent || !(await isStillThatMachine(agent, input, machine))) return false;
 
-    const address = virtualAddress(input.config.cluster);
-    const stop = () => withoutGates('reset').use(agent).leave(address);
-    await withNodeLocks([{ agent }], run.who, stop).catch((error: unknown) => {
-      if (run.signal.aborted || !(error instanceof BootstrapError)) throw error;
-      throw replaceHint(error, `turn the machine at ${machine.ssh.host} off, and run \`bootstrap apply\``);
-    });
-    run.note(
-      `its old machine has no pods, and its kubelet is disabled. ${resetHint(machine.name, machine.addresses[0])}`,
-      machine.name,
-    );
-    return true;
-  });
+  const address = virtualAddress(input.config.cluster);
+  try {
+    await using _lock = await lockNodes([{ agent }], run.who);
+    await withoutGates('reset').use(agent).leave(address);
+  } catch (error) {
+    if (run.signal.aborted || !(error instanceof BootstrapError)) throw error;
+    throw replaceHint(error, `turn the machine at ${machine.ssh.host} off, and run \`bootstrap apply\``);
+  }
+  run.note(
+    `its old machine has no pods, and its kubelet is disabled. ${resetHint(machine.name, machine.addresses[0])}`,
+    machine.name,
+  );
+  return true;
 }
 
 /**
@@ -113,11 +119,13 @@ export const createAddressReleaseTask =
     const hasSuccessor = controlPlaneNodes.length > joining.length;
     if (loadBalancer.type !== 'haproxy-keepalived' || !endpoint || !leaving.length || !hasSuccessor) return undefined;
 
-    const release = (run: Run, machine: ClusterNode) =>
-      withOldMachine(run, input, machine, async (agent) => {
-        if (!agent || !(await isStillThatMachine(agent, input, machine))) return;
-        await withNodeLocks([{ agent }], run.who, () => withoutGates('reset').use(agent).releaseAddress(endpoint.host));
-      });
+    const release = async (run: Run, machine: ClusterNode) => {
+      await using connection = await connectToOldMachine(run, input, machine);
+      const { agent } = connection;
+      if (!agent || !(await isStillThatMachine(agent, input, machine))) return;
+      await using _locks = await lockNodes([{ agent }], run.who);
+      await withoutGates('reset').use(agent).releaseAddress(endpoint.host);
+    };
     const machines = leaving.flatMap((member) => machineOfMember({ ...input, removed }, member) ?? []);
     return {
       step: 'moving the API address to a remaining node',

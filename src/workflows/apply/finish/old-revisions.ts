@@ -1,6 +1,6 @@
 import type { ManagedNode } from '../../../health/connect/managed-node.ts';
 import { revisionsWithExtension, revisionsWithRemovedTrust } from '../../../health/state/generations.ts';
-import { withNodeLocks } from '../../../machines/node-locks.ts';
+import { lockNodes } from '../../../machines/node-locks.ts';
 import { EXTENSION_TIMER } from '../../../render/layout.ts';
 import { runOrSkip, type SkipNode } from '../../../rollout/take-steps.ts';
 import { fileAt } from '../../../rules/renewal.ts';
@@ -59,7 +59,10 @@ export function planRevisionDeletion(
 
       // the control-plane nodes are locked already
       const workers = connections.workers.filter(({ name }) => revisionsByNode.has(name));
-      const removeWithLock = (node: ManagedNode) => withNodeLocks([node], run.who, () => remove([node]));
+      const removeWithLock = async (node: ManagedNode) => {
+        await using _locks = await lockNodes([node], run.who);
+        return await remove([node]);
+      };
       await mapConcurrent(workers, (node) => runOrSkip(node.name, skip, () => removeWithLock(node)), MACHINES_AT_ONCE);
     },
   };

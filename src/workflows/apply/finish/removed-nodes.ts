@@ -7,7 +7,7 @@ import { listNodes, readNode } from '../../../health/state/node-objects.ts';
 import { nameOf } from '../../../kubernetes/api/manifest.ts';
 import { type Node, nodeAddresses } from '../../../kubernetes/api/objects.ts';
 import type { NodeAgent } from '../../../machines/agent.ts';
-import { withNodeLocks } from '../../../machines/node-locks.ts';
+import { lockNodes } from '../../../machines/node-locks.ts';
 import type { Permit } from '../../../machines/permit.ts';
 import { etcdSetting, processOf } from '../../../render/manifests/process.ts';
 import { removeEtcdMember } from '../../../rollout/control-plane/change-members.ts';
@@ -27,6 +27,7 @@ import type { TaskContext } from '../context.ts';
 import type { TaskInput } from '../input.ts';
 import type { Task } from '../task.ts';
 import {
+  connectToOldMachine,
   isControlPlaneNode,
   listOldMachines,
   machineOfMember,
@@ -34,7 +35,6 @@ import {
   resetHint,
   stillRunningWarning,
   stopOldMachine,
-  withOldMachine,
 } from './old-machines.ts';
 
 interface NodeRemovalOptions {
@@ -146,22 +146,21 @@ async function removeMember(
   if (!node) return removeEtcdMember(context, member);
 
   const { name } = node;
-  await withOldMachine(run, input, node, async (agent) => {
-    if (!agent || !(await isEtcdMemberHost(agent, member))) {
-      const what = `${name} cannot be reached at ${node.ssh.host}, so requests to its API server fail until load balancers notice that it has no etcd`;
-      run.warn(what, '`bootstrap nodes remove` connects with the SSH settings of the removed node');
-      return removeEtcdMember(context, member);
-    }
+  await using connection = await connectToOldMachine(run, input, node);
+  const { agent } = connection;
+  if (!agent || !(await isEtcdMemberHost(agent, member))) {
+    const what = `${name} cannot be reached at ${node.ssh.host}, so requests to its API server fail until load balancers notice that it has no etcd`;
+    run.warn(what, '`bootstrap nodes remove` connects with the SSH settings of the removed node');
+    return await removeEtcdMember(context, member);
+  }
 
-    await withNodeLocks([{ agent }], run.who, async () => {
-      await permit.use(agent).apiServer('stop');
-      run.note('its API server was stopped', name);
-      await removeEtcdMember(context, member).catch(async (error: unknown) => {
-        // the member was not removed, so its API server must serve again
-        await agent.apiServer('start');
-        throw error;
-      });
-    });
+  await using _locks = await lockNodes([{ agent }], run.who);
+  await permit.use(agent).apiServer('stop');
+  run.note('its API server was stopped', name);
+  await removeEtcdMember(context, member).catch(async (error: unknown) => {
+    // the member was not removed, so its API server must serve again
+    await agent.apiServer('start');
+    throw error;
   });
 }
 

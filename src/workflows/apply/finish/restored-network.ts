@@ -20,7 +20,7 @@ import { annotateRecord } from '../../../health/state/bootstrap-config-map.ts';
 import { listNodes } from '../../../health/state/node-objects.ts';
 import { nameOf } from '../../../kubernetes/api/manifest.ts';
 import { isReady, type Node, nodeNameOf, uidOf } from '../../../kubernetes/api/objects.ts';
-import { withNodeLocks } from '../../../machines/node-locks.ts';
+import { lockNodes } from '../../../machines/node-locks.ts';
 import type { Permit } from '../../../machines/permit.ts';
 import { serverTrustOf } from '../../../pki/trust/chain.ts';
 import { authorityOf } from '../../../render/credentials/kubeconfig.ts';
@@ -28,8 +28,8 @@ import { withoutGates } from '../../../rollout/disrupt-node.ts';
 import { restartWorkloads } from '../../../rollout/objects/restart-workloads.ts';
 import { waitForRootCas } from '../../../rollout/objects/wait-for-trust.ts';
 import { type Connections, readyApi } from '../../../session/connections.ts';
-import type { ConnectedCluster } from '../../../session/open-cluster.ts';
 import type { Run } from '../../../session/run.ts';
+import type { ConnectedCluster } from '../../../session/session.ts';
 import { MACHINES_AT_ONCE, mapConcurrent } from '../../../util/concurrency.ts';
 import { BootstrapError, errorTextOn } from '../../../util/errors.ts';
 import type { Pending } from '../../../util/failed-check.ts';
@@ -190,7 +190,8 @@ async function runLockedOrWarn(
   work: () => Promise<unknown>,
 ) {
   try {
-    await withNodeLocks(controlPlane.includes(node) ? [] : [node], run.who, work);
+    await using _lock = await lockNodes(controlPlane.includes(node) ? [] : [node], run.who);
+    await work();
   } catch (error) {
     if (run.signal.aborted || !(error instanceof BootstrapError)) throw error;
     run.warn(`${node.name}: ${errorTextOn(node.name, error)}`, '`bootstrap status` shows what it still needs');

@@ -3,7 +3,7 @@ import type { ManagedNode } from '../../../health/connect/managed-node.ts';
 import { readKubeletLease } from '../../../health/readiness/heartbeat.ts';
 import { nodeNameOf, PATHS } from '../../../kubernetes/api/objects.ts';
 import { releaseOf } from '../../../kubernetes/versions/version.ts';
-import { withNodeLocks } from '../../../machines/node-locks.ts';
+import { lockNodes } from '../../../machines/node-locks.ts';
 import type { Permit } from '../../../machines/permit.ts';
 import { COMPONENT_MANIFESTS } from '../../../render/layout.ts';
 import { processOf } from '../../../render/manifests/process.ts';
@@ -78,8 +78,11 @@ export async function upgradePackages(
       isControlPlane,
       isCanary: () => !isControlPlane && tests.isCanary(node.name),
       node: node.name,
-      // the control-plane nodes are locked already
-      take: isControlPlane ? work : () => withNodeLocks([node], run.who, work),
+      take: async () => {
+        // the control-plane nodes are locked already
+        await using _lock = await lockNodes(isControlPlane ? [] : [node], run.who);
+        return await work();
+      },
     };
   });
 

@@ -18,7 +18,9 @@ import { listed, oneLine, secondsText } from '../../../util/text.ts';
 import { scaled } from '../../../util/timeouts.ts';
 import { checkResult, waitFor } from '../../../util/wait.ts';
 import { instanceThroughApi, prepareUploads } from '../../backup/first-upload.ts';
+import { defineTaskState } from '../change.ts';
 import type { ApiTaskContext } from '../context.ts';
+import { failLater } from '../fail-later.ts';
 import type { ApiTaskInput } from '../input.ts';
 import { openApiWithObjectLock } from '../objects/api-objects.ts';
 import { alwaysRun, defineApiTask } from '../task.ts';
@@ -27,6 +29,14 @@ import { alwaysRun, defineApiTask } from '../task.ts';
 
 /** What a node reports, in base64, if it cannot install the files. */
 const ERROR = 'bootstrap/upkeep-error';
+
+interface SentFiles {
+  readonly names: readonly string[];
+  /** Sends them again if the Node reports another boot. */
+  send(name: string, object: Node): Promise<void>;
+}
+
+const upkeepState = defineTaskState((): { sent?: SentFiles } => ({}));
 
 /** The chosen control-plane nodes among these that still have the label. A node that is down is reported as such. */
 function waitingAmong(input: ApiTaskInput, objects: readonly (Node | undefined)[]): readonly string[] {
@@ -81,7 +91,7 @@ async function sendFiles(context: ApiTaskContext, input: ApiTaskInput, direct: A
   if (instance === undefined) {
     const message = `${listed(waiting)}: the timers are not set up, because only the other nodes know under which name this cluster uploads its snapshots`;
     const hint = 'run `bootstrap apply` over SSH; after that, `bootstrap apply --objects` is enough for new machines';
-    context.change.unsentUpkeep = new BootstrapError('failed', message, { hint });
+    failLater(context.change, new BootstrapError('failed', message, { hint }));
     return;
   }
 
@@ -107,7 +117,7 @@ async function sendFiles(context: ApiTaskContext, input: ApiTaskInput, direct: A
     const object = objects[i];
     if (object && waiting.includes(name)) await send(name, object);
   }
-  context.change.awaitedUpkeep = { names: waiting, send };
+  upkeepState(context.change).sent = { names: waiting, send };
 }
 
 async function patchNode({ signal }: ApiTaskContext, api: ApiClient, name: string, metadata: JsonMap): Promise<void> {
@@ -125,9 +135,8 @@ export const awaitUpkeep = defineApiTask((input) => {
   if (input.access !== 'api') return undefined;
 
   const run = async ({ run, change, readySeconds, signal }: ApiTaskContext) => {
-    if (change.unsentUpkeep) throw change.unsentUpkeep;
-
-    const names = change.awaitedUpkeep?.names ?? [];
+    const { sent } = upkeepState(change);
+    const names = sent?.names ?? [];
     const errors = new Map<string, string>();
     const isPending = async (name: string) => {
       const object = await readNode(input.api, name, { signal });
@@ -136,7 +145,7 @@ export const awaitUpkeep = defineApiTask((input) => {
       if (error || (object && !lacksUpkeep(object))) return [];
 
       // the machine may have restarted, or its kubelet has only now updated the Node of an earlier machine
-      if (object) await change.awaitedUpkeep?.send(name, object);
+      if (object) await sent?.send(name, object);
       return [name];
     };
 

@@ -3,11 +3,11 @@ import { BucketDenied } from '../../../clients/s3-client.ts';
 import { allNodes } from '../../../config/cluster.ts';
 import { listNodes } from '../../../health/state/node-objects.ts';
 import { nameOf } from '../../../kubernetes/api/manifest.ts';
-import { openUploads, URL_LIFETIME_MS, uploadPrefix } from '../../../output/user-data/bucket.ts';
 import { readReplacement } from '../../../pki/records/replacement.ts';
 import { openPlainStore } from '../../../pki/store.ts';
 import { errorText } from '../../../util/errors.ts';
 import { scaled } from '../../../util/timeouts.ts';
+import { openUploads, URL_LIFETIME_MS, uploadPrefix } from '../../backup/user-data-uploads.ts';
 import type { ApiTaskContext } from '../context.ts';
 import { alwaysRun, defineApiTask } from '../task.ts';
 

@@ -18,12 +18,13 @@ import { nodeChanges } from '../../../rollout/plan/has-changes.ts';
 import type { ObjectChange, Plan } from '../../../rollout/plan/types.ts';
 import { readyApi } from '../../../session/connections.ts';
 import { type LockedApi, lockedApi } from '../../../session/object-lock.ts';
-import { rejectIfApiIsNewer } from '../../../session/open-cluster.ts';
 import type { Run } from '../../../session/run.ts';
+import { rejectIfApiIsNewer } from '../../../session/session.ts';
 import { scaled } from '../../../util/timeouts.ts';
 import { objectsOf } from '../../desired/objects.ts';
 import { pauseUntestedDaemonSet } from '../change.ts';
 import type { ApiTaskContext } from '../context.ts';
+import { failedReplacementOf } from '../control-plane/replacement.ts';
 import type { ApiTaskInput } from '../input.ts';
 import { alwaysRun, defineApiTask, type PlannedTask, type Task } from '../task.ts';
 import { schedulePodNetworkCheck } from '../verify/pod-network.ts';
@@ -100,7 +101,7 @@ export const labelAndTaintControlPlane = defineApiTask(async (input) => {
     step: 'labels of the control-plane nodes',
     when: awaitsNodes && diff?.unregistered.length ? alwaysRun : shouldApplyObjects,
     run: (context) => {
-      const failedNode = context.change.failedReplacement?.node.toLowerCase();
+      const failedNode = failedReplacementOf(context.change)?.toLowerCase();
       const nodes = desired.nodes.filter(({ node }) => !cannotRegister(node) && node.toLowerCase() !== failedNode);
       return applyObjectsWithLock(context, input, { objects: [], nodes });
     },

@@ -5,7 +5,7 @@ import {
   unsupportedMove,
 } from '../../../kubernetes/versions/containerd-releases.ts';
 import { VERSIONS } from '../../../kubernetes/versions/default-versions.ts';
-import { withNodeLocks } from '../../../machines/node-locks.ts';
+import { lockNodes } from '../../../machines/node-locks.ts';
 import { prepareArguments, rejectsSwap } from '../../../render/machine/machine-options.ts';
 import { withoutGates } from '../../../rollout/disrupt-node.ts';
 import { drainBlockers } from '../../../rollout/drain.ts';
@@ -193,16 +193,15 @@ async function preparePackages(
   const workers = firstInstalls
     .map(({ machine }) => machine)
     .filter((machine) => !connections.controlPlane.includes(machine));
-  await withNodeLocks(workers, run.who, () =>
-    mapConcurrent(firstInstalls, async ({ machine: node, programs }) => {
-      for (const { program } of programs) {
-        run.waiting(`installing ${program} on ${node.name}`);
-        const args = prepareArguments(config.cluster, node.node, rejectsSwap(node.node));
-        if (node.packages) await withoutGates('new').use(node.packages).install(program, args);
-      }
-      run.note(`has ${programs.map(({ program }) => program).join(' and ')} now`, node.name);
-    }),
-  );
+  await using _locks = await lockNodes(workers, run.who);
+  await mapConcurrent(firstInstalls, async ({ machine: node, programs }) => {
+    for (const { program } of programs) {
+      run.waiting(`installing ${program} on ${node.name}`);
+      const args = prepareArguments(config.cluster, node.node, rejectsSwap(node.node));
+      if (node.packages) await withoutGates('new').use(node.packages).install(program, args);
+    }
+    run.note(`has ${programs.map(({ program }) => program).join(' and ')} now`, node.name);
+  });
   await deleteCopiedPackages(firstInstalls);
 }
 

@@ -15,10 +15,14 @@ import { withSlowHint } from '../../../util/timeouts.ts';
 import { storeInstance } from '../../backup/first-upload.ts';
 import { instanceIn, newInstance } from '../../backup/instances.ts';
 import { recordsOn, testObject, upload, uploadDirectory } from '../../backup/upload-directory.ts';
+import { defineTaskState } from '../change.ts';
 import { markBucket } from '../check/earlier-cluster.ts';
 import type { TaskContext } from '../context.ts';
 import type { TaskInput } from '../input.ts';
 import { alwaysRun, type PlannedTask, type Task } from '../task.ts';
+
+/** `instance`: the one that the control-plane nodes have recorded. */
+const bucketState = defineTaskState((): { instance?: string; hasUploadedDirectory?: boolean } => ({}));
 
 /** Before nodes get new settings for the bucket, each one uploads a test file with them. */
 export const testBucket: Task = (input) => planBucketTest(input, input.force === true);
@@ -101,7 +105,7 @@ export function instanceTask(how: 'created' | 'recovered'): Task {
 
     const run = async ({ change }: TaskContext) => {
       const instance = isNewCluster || beginsUploads ? newInstance(how, Date.now()) : recorded;
-      if (instance !== undefined) change.instance = instance;
+      if (instance !== undefined) bucketState(change).instance = instance;
       if (!instance) return;
 
       const lacking = connections.controlPlane.filter(({ name }) => facts.get(name)?.instance !== instance);
@@ -117,7 +121,8 @@ export const recordInstance = instanceTask('created');
 export const storeInstanceInApi: Task = ({ config, connections }) => {
   if (!s3Of(config.cluster)) return undefined;
 
-  const run = async ({ change: { instance } }: TaskContext) => {
+  const run = async ({ change }: TaskContext) => {
+    const { instance } = bucketState(change);
     if (instance !== undefined)
       await firstAnswer(apisOf(connections), (api) => storeInstance(api, instance)).catch(ignoreProbeError);
   };
@@ -130,8 +135,9 @@ function planUpload(input: TaskInput): PlannedTask | undefined {
   if (!login || !recipients.length || !input.connections.controlPlane.length) return undefined;
 
   const run = async ({ run, change }: TaskContext) => {
-    if (change.hasUploadedDirectory) return;
-    change.hasUploadedDirectory = true;
+    const state = bucketState(change);
+    if (state.hasUploadedDirectory) return;
+    state.hasUploadedDirectory = true;
     await Promise.all([uploadDirectory(run, input), markBucket(input)]);
   };
   return { step: 'uploading the cluster directory', when: alwaysRun, run };

@@ -1,7 +1,7 @@
 import { type Problem, withSubject } from '../../../health/causes/diagnose.ts';
 import { factsRequest, type ManagedNode } from '../../../health/connect/managed-node.ts';
 import { readContainers } from '../../../health/pods/containers.ts';
-import { withNodeLocks } from '../../../machines/node-locks.ts';
+import { lockNodes } from '../../../machines/node-locks.ts';
 import type { Permit } from '../../../machines/permit.ts';
 import { passGates } from '../../../rollout/control-plane/gates.ts';
 import { type DisruptiveStep, disruptNode, only, runAction } from '../../../rollout/disrupt-node.ts';
@@ -123,7 +123,11 @@ export async function runRepairs(
     node: each.node,
     take: async () => {
       // the control-plane nodes are already locked
-      await withNodeLocks(isControlPlane(each) ? [] : [getMachineByName(input, each.node)], context.run.who, work);
+      await using _lock = await lockNodes(
+        isControlPlane(each) ? [] : [getMachineByName(input, each.node)],
+        context.run.who,
+      );
+      await work();
       return { kind: 'done' } as const;
     },
   });

@@ -1,4 +1,5 @@
-import { failIfNotReplaced } from '../control-plane/replacement.ts';
+import { failIfPostponed } from '../fail-later.ts';
+
 import { verifyRestoredNetwork } from '../finish/restored-network.ts';
 import { awaitUpkeep } from '../finish/upkeep.ts';
 import { awaitPolicyEnforcement } from '../objects/network-policy/tasks.ts';
@@ -13,6 +14,8 @@ export const VERIFY_PHASE: Phase = {
   name: 'verify',
   tasks: [
     finishRollouts,
+    // all changes are made now, and the checks would only wait for what has failed
+    failIfPostponed,
     awaitClusterReadyForPods,
     awaitNetworkOfNewNodes,
     awaitPolicyEnforcement,
@@ -20,7 +23,7 @@ export const VERIFY_PHASE: Phase = {
     finishRepairsIfTestIsPending,
     testAfterChange,
     checkRemainingProblems,
-    failIfNotReplaced,
+
     awaitUpkeep,
   ],
   onPlanError: deferRejectedWriteError,

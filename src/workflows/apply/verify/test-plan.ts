@@ -15,6 +15,7 @@ import { sha256 } from '../../../util/sha256.ts';
 import type { NodeChange } from '../../smoke-test/session.ts';
 import type { Step } from '../../smoke-test/steps/steps.ts';
 import type { ChangeProgress } from '../change.ts';
+import { acceptedStops } from '../check/pod-capacity.ts';
 import type { NodeToUpdate, TaskInput } from '../input.ts';
 import type { WorkloadPlan } from '../objects/workloads/plan.ts';
 import type { PackageChange } from '../prepare/package-changes.ts';
@@ -76,14 +77,15 @@ export type PlannedTest = NodeChange & { readonly kind: string; readonly drains:
 /** The ways in which this change could stop pods without the plan having announced it. The test watches for these. */
 export function listUnannouncedStops(
   { machine: { name }, restarted, hasNewThresholds, drains }: PlannedTest,
-  { overfullNodes, rejectingNodes, repairs }: Pick<ChangeProgress, 'overfullNodes' | 'rejectingNodes' | 'repairs'>,
+  change: ChangeProgress,
 ): readonly StopKind[] {
+  const { overfullNodes, rejectingNodes } = acceptedStops(change);
   const kinds: StopKind[] = overfullNodes.has(name) ? [] : ['displaced'];
   if (!restarted.some((each) => NODE_DAEMONS.includes(each))) return kinds;
 
   if (!rejectingNodes.has(name)) kinds.push('rejected');
   if (hasNewThresholds && !overfullNodes.has(name)) kinds.push('evicted');
-  if (!drains && !repairs.planned.some(({ node }) => node === name)) kinds.push('recreated');
+  if (!drains && !change.repairs.planned.some(({ node }) => node === name)) kinds.push('recreated');
   return kinds;
 }
 

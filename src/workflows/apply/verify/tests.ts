@@ -15,6 +15,7 @@ import { beginTests } from '../../smoke-test/begin-tests.ts';
 import { listCanaryCandidates } from '../../smoke-test/canaries.ts';
 import { findMachine } from '../../smoke-test/smoke-test.ts';
 import type { ChangeProgress } from '../change.ts';
+import { acceptedStops } from '../check/pod-capacity.ts';
 import type { TaskContext } from '../context.ts';
 import { isRestored } from '../finish/restored-network.ts';
 import type { TaskInput } from '../input.ts';
@@ -58,7 +59,7 @@ export function createNodeTests(change: ChangeProgress, nodes: readonly PlannedT
       if (!test || !node) return;
 
       // the plan has announced that the node is too small, so the test pod need not fit either
-      if (change.overfullNodes.has(name)) test.acceptOverfullNode(name);
+      if (acceptedStops(change).overfullNodes.has(name)) test.acceptOverfullNode(name);
       await test.recordRunningPods(name, listUnannouncedStops(node, change));
     },
 

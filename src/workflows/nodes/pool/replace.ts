@@ -8,8 +8,7 @@ import { setTaint, uncordonNode } from '../../../rollout/drain.ts';
 import { atOnce, type MaxUnavailable } from '../../../rollout/workers/plan.ts';
 import { poolLabels, replacementTaint } from '../../../rules/pools.ts';
 import { type MachineData, machineLosses } from '../../../session/machine-losses.ts';
-import { lockedApi, POOLS, withObjectLock } from '../../../session/object-lock.ts';
-import { type RecordChange, withDirectApiChange } from '../../../session/open-cluster.ts';
+import { lockedApi, openObjectLock, POOLS } from '../../../session/object-lock.ts';
 import {
   findNewerVersion,
   newerPoolTexts,
@@ -19,9 +18,11 @@ import {
   versionOf,
 } from '../../../session/pool-history.ts';
 import type { Run } from '../../../session/run.ts';
+import { openApiChange, type RecordChange } from '../../../session/session.ts';
 import { mapConcurrent } from '../../../util/concurrency.ts';
 import { BootstrapError, errorText, unlessRejected } from '../../../util/errors.ts';
 import { isMap, parseJson } from '../../../util/json.ts';
+import { withResources } from '../../../util/resources.ts';
 import { listed } from '../../../util/text.ts';
 import { checkResult, waitFor } from '../../../util/wait.ts';
 import { readAwaitedWorkers } from '../../rotation/pools.ts';
@@ -88,29 +89,28 @@ export const hasWork = ({ targets, record }: PoolPlan): boolean => targets.lengt
  * Replaces workers of a pool, with only the API. The cluster directory is not locked, because the program may generate user-data.
  * @throws BootstrapError `refused` before a drain that the cluster cannot afford; `failed` at the first replacement that fails; `locked`
  */
-export function replaceWorkers(run: Run, request: ReplacePoolRequest): Promise<ReplacementResult> {
-  return withPool(run, request, async (pool, withHistoryEntry) => {
-    const { program, force } = request;
-    const plan = await run.step('comparing the workers', () => makePlan(pool, request));
-    const unchanged = { plan, replaced: [], vanished: [], outdated: outdatedIn(plan.workers) };
-    const blockers = hasWork(plan) ? await findBlockers(pool, request, plan) : [];
+export async function replaceWorkers(run: Run, request: ReplacePoolRequest): Promise<ReplacementResult> {
+  await using pool = await openPool(run, request);
+  const { program, force } = request;
+  const plan = await run.step('comparing the workers', () => makePlan(pool, request));
+  const unchanged = { plan, replaced: [], vanished: [], outdated: outdatedIn(plan.workers) };
+  const blockers = hasWork(plan) ? await findBlockers(pool, request, plan) : [];
 
-    if (!program) {
-      await warnOfBlockers(pool, plan, blockers, force);
-      return unchanged;
-    }
+  if (!program) {
+    await warnOfBlockers(pool, plan, blockers, force);
+    return unchanged;
+  }
 
-    if (!hasWork(plan)) {
-      await releaseWorkers(pool, []);
-      await writePoolRecord(pool.api, request.pool, EMPTY_RECORD);
-      return unchanged;
-    }
+  if (!hasWork(plan)) {
+    await releaseWorkers(pool, []);
+    await writePoolRecord(pool.api, request.pool, EMPTY_RECORD);
+    return unchanged;
+  }
 
-    if (blockers[0]) throw blockers[0];
-    if (!force) await rejectLosses(pool, plan.targets);
-    await request.confirm(plan);
-    return withHistoryEntry(() => carryOut(contextOf(pool, { ...request, program }, plan), plan));
-  });
+  if (blockers[0]) throw blockers[0];
+  if (!force) await rejectLosses(pool, plan.targets);
+  await request.confirm(plan);
+  return await pool.record(() => carryOut(contextOf(pool, { ...request, program }, plan), plan));
 }
 
 /**
@@ -147,27 +147,20 @@ async function warnOfBlockers(
 }
 
 /** Connects to the API, rejects an outdated cluster directory, and takes the lock of the pools, except in a dry run. */
-async function withPool<T>(
+async function openPool(
   run: Run,
   { workspace, config, pool: name, program }: ReplacePoolRequest,
-  work: (pool: OpenedPool, withHistoryEntry: RecordChange) => Promise<T>,
-): Promise<T> {
+): Promise<OpenedPool & AsyncDisposable & { readonly record: RecordChange }> {
   const source = await run.step('rendering', () => renderInMemory({ workspace, config }));
   const desired = (await desiredPools(source, source.rendered.identities, [name])).get(name);
   if (!desired)
     throw new BootstrapError('usage', `--group ${name}: a cluster without control-plane nodes has no pools`);
 
-  return withDirectApiChange(run, source, (direct, withHistoryEntry) =>
-    withObjectLock(
-      run,
-      [],
-      async (lock) => {
-        const api = program ? await lockedApi(lock, direct) : { ...direct, holdLock: async () => {} };
-        return work({ ...source, run, api, desired }, withHistoryEntry);
-      },
-      POOLS,
-    ),
-  );
+  await using resources = new AsyncDisposableStack();
+  const { api: direct, record } = resources.use(await openApiChange(run, source));
+  const lock = resources.use(openObjectLock(run, [], POOLS));
+  const api = program ? await lockedApi(lock, direct) : { ...direct, holdLock: async () => {} };
+  return withResources({ ...source, run, api, desired, record }, resources);
 }
 
 async function makePlan(pool: OpenedPool, request: ReplacePoolRequest): Promise<ReplacementPlan> {

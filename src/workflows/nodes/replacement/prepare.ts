@@ -3,7 +3,7 @@ import type { Cluster } from '../../../config/cluster.ts';
 import { type RenderedCluster, renderInMemory } from '../../../directory/cluster-directory.ts';
 import { rejectLosses, rejectUnplannedLosses } from '../../../directory/losses.ts';
 import type { Workspace } from '../../../directory/workspace.ts';
-import { type EtcdThroughApi, withEtcdThroughApi } from '../../../health/etcd/etcd-through-api.ts';
+import { type EtcdThroughApi, forwardToEtcd } from '../../../health/etcd/etcd-through-api.ts';
 import { readOpenReplacement } from '../../../health/state/replacement.ts';
 import type { Permit } from '../../../machines/permit.ts';
 import { openPkiStore } from '../../../pki/store.ts';
@@ -11,8 +11,8 @@ import { disruptNode, only } from '../../../rollout/disrupt-node.ts';
 import { drainNode, rejectLossesOn } from '../../../rollout/drain.ts';
 import { machineLosses, readMachineData } from '../../../session/machine-losses.ts';
 import { lockedApi, type ObjectLock } from '../../../session/object-lock.ts';
-import { beginApiChange, type RecordChange, withDirectApiChange } from '../../../session/open-cluster.ts';
 import type { RolloutTimes, Run } from '../../../session/run.ts';
+import { beginApiChange, openApiChange, type RecordChange } from '../../../session/session.ts';
 import { BootstrapError, replaceHint } from '../../../util/errors.ts';
 import { scaled } from '../../../util/timeouts.ts';
 import { withNewConnections } from '../../apply/control-plane/observe-replacement.ts';
@@ -79,18 +79,16 @@ export async function prepareReplacement(run: Run, request: PrepareRequest): Pro
     rendered: initial.rendered,
     seconds: scaled(PATIENCE_SECONDS),
   };
-  let isConnected = false;
-  try {
-    return await withDirectApiChange(run, connection, (direct, record, lock) =>
-      withEtcdThroughApi(direct, initial.rendered, signal, async (etcd) => {
-        isConnected = true;
-        return planAndPrepare(run, request, initial, { api: withNewConnections(direct, signal), etcd, record, lock });
-      }),
-    );
-  } catch (error) {
-    if (isConnected || !(error instanceof BootstrapError) || error.code !== 'unreachable') throw error;
+  const explain = (error: unknown): never => {
+    if (!(error instanceof BootstrapError) || error.code !== 'unreachable') throw error;
     throw replaceHint(error, `check that this machine can connect to ${apiInHint}. ${LOST_QUORUM_HINT}`);
-  }
+  };
+  await using session = await openApiChange(run, connection).catch(explain);
+  await using etcd = await forwardToEtcd(session.api, initial.rendered, signal).catch(explain);
+
+  const { record, objectLock: lock } = session;
+  const api = withNewConnections(session.api, signal);
+  return await planAndPrepare(run, request, initial, { api, etcd, record, lock });
 }
 
 interface Connected {

@@ -1,5 +1,4 @@
 import type { RenderedCluster } from '../../../directory/cluster-directory.ts';
-import { openUploads } from '../../../output/user-data/bucket.ts';
 import { bucketOf } from '../../../output/user-data/user-data.ts';
 import { findForgottenMerges } from '../../../output/user-data/workflow/earlier-merges.ts';
 import { findOversizedReplacement } from '../../../output/user-data/workflow/room.ts';
@@ -7,6 +6,7 @@ import { userDataSettings } from '../../../output/user-data/workflow/settings.ts
 import type { Run } from '../../../session/run.ts';
 import { nothingChanged } from '../../../util/changed.ts';
 import { BootstrapError } from '../../../util/errors.ts';
+import { openUploads } from '../../backup/user-data-uploads.ts';
 import type { ReplacementPlan } from './plan.ts';
 
 /**

@@ -6,7 +6,7 @@ import type { Cluster } from '../../../config/cluster.ts';
 import { renderClusterDirectory } from '../../../directory/cluster-directory.ts';
 import { readInstalled } from '../../../directory/records/installed-settings.ts';
 import { apiAddresses, superAdmin } from '../../../health/connect/find-api.ts';
-import { withEtcdThroughApi } from '../../../health/etcd/etcd-through-api.ts';
+import { forwardToEtcd } from '../../../health/etcd/etcd-through-api.ts';
 import { nodeNameOf, PATHS } from '../../../kubernetes/api/objects.ts';
 import { wasRendered } from '../../../output/files/nodes-directory.ts';
 import { isOnlyPrepared, isRollback, type Journal, nextPhase, removesTrust } from '../../../pki/rotation/journal.ts';
@@ -170,17 +170,16 @@ async function withServers<T>(context: DirectContext, work: (servers: KeyContext
 }
 
 /** @throws BootstrapError `refused` if no etcd member can be read */
-function readStored({ run, rendered, api }: DirectContext, lists: ProviderLists) {
+async function readStored({ run, rendered, api }: DirectContext, lists: ProviderLists) {
   const { signal } = run;
-  return withEtcdThroughApi(api, rendered, signal, async (etcd) => {
-    const reports = await etcd.reports();
-    const serving = reports.find(({ serves }) => serves);
-    if (serving) return storedInEtcd(etcd.client(serving.node), run.config.cluster, lists, { signal });
+  await using etcd = await forwardToEtcd(api, rendered, signal);
+  const reports = await etcd.reports();
+  const serving = reports.find(({ serves }) => serves);
+  if (serving) return await storedInEtcd(etcd.client(serving.node), run.config.cluster, lists, { signal });
 
-    const title = 'the old key stays, because no etcd member shows how the objects are stored:';
-    const lines = reports.map(({ node, problem }) => `${node}: ${problem}`);
-    throw new BootstrapError('refused', [title, ...lines].join('\n  '), {
-      hint: '`kubectl port-forward` must work for the pods of etcd. Fix this, and run the same command again',
-    });
+  const title = 'the old key stays, because no etcd member shows how the objects are stored:';
+  const lines = reports.map(({ node, problem }) => `${node}: ${problem}`);
+  throw new BootstrapError('refused', [title, ...lines].join('\n  '), {
+    hint: '`kubectl port-forward` must work for the pods of etcd. Fix this, and run the same command again',
   });
 }

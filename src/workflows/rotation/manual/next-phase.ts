@@ -21,7 +21,7 @@ import { writeJournal } from '../../../pki/rotation/prepare.ts';
 import type { PkiStore } from '../../../pki/store.ts';
 import { manifestPath } from '../../../render/draft-node.ts';
 import { missingPins } from '../../../render/own-images.ts';
-import { withOptionalApi } from '../../../session/open-cluster.ts';
+import { openOptionalApi } from '../../../session/session.ts';
 import { BootstrapError } from '../../../util/errors.ts';
 import { pendingText } from '../../../util/failed-check.ts';
 import { count, listed } from '../../../util/text.ts';
@@ -108,9 +108,9 @@ export async function advanceOnePhase(run: RotationRun, from: Journal, confirm: 
 /** It follows the confirmation, so that no prompt delays the next phase after this check. */
 async function rewriteObjects(context: PhaseContext): Promise<void> {
   const { run, rendered } = context;
-  const problems = await withOptionalApi(run, { ...run, rendered }, async (api) =>
-    typeof api === 'string' ? [api] : rewriteAndRetire({ ...context, api }),
-  );
+  await using session = await openOptionalApi(run, { ...run, rendered });
+  const { api } = session;
+  const problems = typeof api === 'string' ? [api] : await rewriteAndRetire({ ...context, api });
   if (problems.length) throw notDelivered(context, problems);
 }
 
@@ -131,8 +131,8 @@ export async function reverseOnePhase(run: RotationRun, from: Journal): Promise<
   if (rendered) {
     const context = { run, journal: from, rendered };
     if (currentRecord(from).printed) rejectOutdatedFiles(context);
-    // the callback is empty, because connecting to the API already rejects an outdated cluster directory
-    await withOptionalApi(run, { ...run, rendered }, async () => {});
+    // connecting to the API rejects an outdated cluster directory
+    await using _session = await openOptionalApi(run, { ...run, rendered });
   }
 
   const settings = settingsDigest(run.config.cluster, from.subjects);
@@ -217,15 +217,15 @@ async function checkDelivery(context: PhaseContext) {
     };
   }
 
-  return withOptionalApi(run, { ...run, rendered }, async (api) => {
-    // a string is the reason why the API cannot be used
-    if (typeof api === 'string') throw notDelivered(context, [...evidence.problems, api]);
-    const journal = await run.step('checking the cluster', () => checkCluster({ ...context, api }, evidence));
-    return {
-      journal: { ...journal, hasSeenApi: true } as const,
-      unverified: [...evidence.unverified, ...listInvisible(context)],
-    };
-  });
+  await using session = await openOptionalApi(run, { ...run, rendered });
+  const { api } = session;
+  // a string is the reason why the API cannot be used
+  if (typeof api === 'string') throw notDelivered(context, [...evidence.problems, api]);
+  const journal = await run.step('checking the cluster', () => checkCluster({ ...context, api }, evidence));
+  return {
+    journal: { ...journal, hasSeenApi: true } as const,
+    unverified: [...evidence.unverified, ...listInvisible(context)],
+  };
 }
 
 /**

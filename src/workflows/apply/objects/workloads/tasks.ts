@@ -22,7 +22,9 @@ import { scaled } from '../../../../util/timeouts.ts';
 import { checkResult, waitFor } from '../../../../util/wait.ts';
 import { type CheckWithVerdict, describeChecks } from '../../../smoke-test/await-verdict.ts';
 import type { WorkloadChange } from '../../change.ts';
+import { defineTaskState } from '../../change.ts';
 import type { ApiTaskContext } from '../../context.ts';
+import { failLater } from '../../fail-later.ts';
 import type { ApiTaskInput } from '../../input.ts';
 import { defineApiTask } from '../../task.ts';
 import { openApiWithObjectLock } from '../api-objects.ts';
@@ -30,6 +32,9 @@ import { awaitCiliumRelease, listNodesWithFailedAgent, readRevisionForRollback }
 import { type WorkloadPlan, writeRolloutAnnotation } from './plan.ts';
 import { awaitAllPods, awaitCanaryPod, awaitHeartbeats, readUpdatedNodes } from './pods.ts';
 import { readObjectsForRollback, restartPods, resumeRollout, rollBackWorkloads } from './roll-back.ts';
+
+/** Why changes of workloads have not reached their pods. */
+const undeliveredChanges = defineTaskState((): string[] => []);
 
 /**
  * Changes of kube-proxy, flannel, Cilium and CoreDNS are tested with their first new pods, and rolled back if these fail. A node that gets
@@ -287,7 +292,7 @@ async function testWorkersAndRelease(
       // if the node has failed before it got the new pod, the next one takes its place
       if (!pending || pending.state === 'blocked') continue;
 
-      change.undelivered.push(pending.text);
+      undeliveredChanges(change).push(pending.text);
       return;
     }
   }
@@ -301,7 +306,7 @@ async function testFirstPod(input: ApiTaskInput, context: ApiTaskContext, worklo
   if (failingNode && !previous.length) await testCanaryOrRollBack(input, context, workload, failingNode);
 
   const pending = await testCanaryOrRollBack(input, context, workload, canary);
-  if (pending) context.change.undelivered.push(pending.text);
+  if (pending) undeliveredChanges(context.change).push(pending.text);
   else if (workload.own.kind === 'Deployment') context.change.rollback.onWorkloadPassed(workload.own);
   // a split network must not last while the workers are updated
   else if (workload.splitsNetwork) await testWorkersAndRelease(input, context, workload);
@@ -373,13 +378,15 @@ export const finishRollouts = defineApiTask(async (input) => {
       if (pending?.verdict === 'roll-back') await rollBackAndFail(input, context, workload, [pending]);
 
       if (change.test) change.test.markNetworkChanged(await readUpdatedNodes(job));
-      if (pending) change.undelivered.push(pending.text);
+      if (pending) undeliveredChanges(change).push(pending.text);
       else await endRollout(input, context, workload);
     }
 
-    if (!change.undelivered.length) return;
-    const message = ['the change has not reached all running nodes:', ...change.undelivered].join('\n  ');
-    throw new BootstrapError('failed', message, { hint: 'once that is fixed, `bootstrap apply` finishes the rollout' });
+    const reasons = undeliveredChanges(change);
+    if (!reasons.length) return;
+    const message = ['the change has not reached all running nodes:', ...reasons].join('\n  ');
+    const hint = 'once that is fixed, `bootstrap apply` finishes the rollout';
+    failLater(change, new BootstrapError('failed', message, { hint }));
   };
   return { step: 'the rollout of the other pods', run: finishAll };
 });

@@ -22,7 +22,7 @@ import {
   readGenerationRecords,
   rejectOutdatedDirectory,
 } from '../health/state/generations.ts';
-import { withNodeLocks } from '../machines/node-locks.ts';
+import { lockNodes } from '../machines/node-locks.ts';
 import { makeNodeFiles, type NodeFile, type NodeFiles } from '../node-files/node-files.ts';
 import { keepOpen, openFilesIn, PRIVATE_MODE } from '../node-files/secret-files.ts';
 import type { Pki } from '../pki/pki.ts';
@@ -30,26 +30,27 @@ import type { RenderContext } from '../render/context.ts';
 import { renderCluster } from '../render/render.ts';
 import { MACHINES_AT_ONCE, mapConcurrent } from '../util/concurrency.ts';
 import { BootstrapError, unlessRejected } from '../util/errors.ts';
-import { tryDirectApi, withApiFallback } from './api-fallback.ts';
+import { withResources } from '../util/resources.ts';
+import { fallBackToApi, tryDirectApi } from './api-fallback.ts';
 import {
   apisOf,
   type Connections,
   type ConnectionsInput,
+  openConnections,
   readyApi,
   refreshAll,
-  withConnections,
   withDesiredFiles,
 } from './connections.ts';
 import { type RecordOptions, recordInHistory } from './history.ts';
 import { keepNewerCertificates } from './keep-newer.ts';
 import { type InstalledCertificates, readInstalledCertificates } from './newer-certificates.ts';
-import { type ObjectLock, withObjectLock } from './object-lock.ts';
+import { type ObjectLock, openObjectLock } from './object-lock.ts';
 import type { Run } from './run.ts';
 
 /** Runs the part of a command that changes the cluster, and adds it to the history. */
 export type RecordChange = <T>(
   work: () => Promise<T>,
-  details?: Pick<RecordOptions, 'changes' | 'command' | 'onFailure' | 'lacksQuorum'>,
+  details?: Pick<RecordOptions, 'changes' | 'command' | 'lastEntry' | 'lacksQuorum'>,
 ) => Promise<T>;
 
 /**
@@ -102,6 +103,14 @@ export interface ConnectedCluster extends RenderedCluster {
   readonly renderWith: (known: RenderDirectoryOptions) => Promise<RenderedDirectory>;
 }
 
+/** The cluster of one command. Open it with `await using`, which disconnects and releases its locks. */
+export interface Session extends ConnectedCluster, AsyncDisposable {}
+
+/** A session that may change the cluster. */
+export interface ChangeSession extends Session {
+  readonly change: OpenedChange;
+}
+
 export interface StoredCertificates extends Pick<ConnectionsInput, 'workspace' | 'cluster'> {
   readonly context: RenderContext;
   /** May be incomplete. */
@@ -128,14 +137,10 @@ interface Guards {
 export const NO_LOCKS = () => [];
 
 /**
- * Opens a cluster to read it: renders the desired files, connects, and disconnects at the end.
+ * Opens a cluster to read it: renders the desired files, and connects to the nodes.
  * @throws BootstrapError with the errors of rendering; `unreachable` with every needed node that is unreachable
  */
-export async function withCluster<T>(
-  run: Pick<Run, 'signal' | 'step'>,
-  request: OpenRequest,
-  work: (opened: ConnectedCluster) => Promise<T>,
-): Promise<T> {
+export async function openSession(run: Pick<Run, 'signal' | 'step'>, request: OpenRequest): Promise<Session> {
   const { workspace, config, rendering = { dryRun: true }, removed = [] } = request;
   const { cluster } = config;
   const renderWith = (known: RenderDirectoryOptions) =>
@@ -147,20 +152,19 @@ export async function withCluster<T>(
   const workers = [...cluster.workers, ...removed];
   const input = { ...request, cluster: { ...cluster, workers }, rendered: { ...rendered, fileSets } };
 
-  const workWith = async (connected: Connections) => {
-    const open = await findOpenFiles(rendered, connected);
-    const withModes = (each: RenderedDirectory) => ({
-      ...each,
-      fileSets: each.fileSets.map((set) => keepOpen(set, open)),
-    });
-    const kept = open ? withModes(rendered) : rendered;
-    const connections = open ? withDesiredFiles(connected, kept.fileSets) : connected;
-    const renderAgain = (known: RenderDirectoryOptions) => renderWith(known).then(withModes);
-    return work({ workspace, config, cluster, rendered: kept, connections, renderWith: renderAgain });
-  };
-  return withConnections(run, input, (connections) =>
-    request.fallsBackToApi ? withApiFallback(run, input, connections, workWith) : workWith(connections),
-  );
+  await using resources = new AsyncDisposableStack();
+  const overSsh = resources.use(await openConnections(run, input));
+  const connected = request.fallsBackToApi ? resources.use(await fallBackToApi(run, input, overSsh)) : overSsh;
+
+  const open = await findOpenFiles(rendered, connected);
+  const withModes = (each: RenderedDirectory) => ({
+    ...each,
+    fileSets: each.fileSets.map((set) => keepOpen(set, open)),
+  });
+  const kept = open ? withModes(rendered) : rendered;
+  const connections = open ? withDesiredFiles(connected, kept.fileSets) : connected;
+  const renderAgain = (known: RenderDirectoryOptions) => renderWith(known).then(withModes);
+  return withResources({ workspace, config, cluster, rendered: kept, connections, renderWith: renderAgain }, resources);
 }
 
 /** A pipeline has no `nodes/`, so only the nodes know which files with secrets are already installed for all users. */
@@ -180,32 +184,27 @@ async function findOpenFiles(
   return openFilesIn(indexes.flatMap((index) => index ?? []));
 }
 
-/** Like `withCluster`, but with the certificates as they are stored: none is issued, even if it is missing or has expired. */
-export function withStoredCertificates<T>(
+/** Like `openSession`, but with the certificates as they are stored: none is issued, even if it is missing or has expired. */
+export async function connectWithStoredCertificates(
   run: Run,
   { context, identities, ...input }: StoredCertificates & Pick<ConnectionsInput, 'machines'>,
-  work: (connections: Connections, fileSets: readonly NodeFiles[]) => Promise<T>,
-): Promise<T> {
+): Promise<AsyncDisposable & { readonly connections: Connections; readonly fileSets: readonly NodeFiles[] }> {
   const { fileSets } = renderCluster(input.cluster, identities, context);
-  return withConnections(run, { ...input, rendered: { fileSets, identities } }, (connections) =>
-    work(connections, fileSets),
-  );
+  await using resources = new AsyncDisposableStack();
+  const connections = resources.use(await openConnections(run, { ...input, rendered: { fileSets, identities } }));
+  return withResources({ connections, fileSets }, resources);
 }
 
 /**
  * Opens a cluster to change it: also locks the nodes, rejects an outdated cluster directory, and keeps newer certificates of the nodes.
- * @throws BootstrapError like `withCluster`; `locked`; `refused` if a connected node or the API has newer records than the directory
+ * @throws BootstrapError like `openSession`; `locked`; `refused` if a connected node or the API has newer records than the directory
  */
-export function withChange<T>(
-  run: Run,
-  request: OpenRequest & Guards,
-  work: (opened: ConnectedCluster, change: OpenedChange) => Promise<T>,
-): Promise<T> {
-  return withCluster(run, request, (opened) =>
-    beginChange(run, opened, request, async (change) =>
-      work(await withInstalledCertificates(run, opened, change.generations, request), change),
-    ),
-  );
+export async function openChange(run: Run, request: OpenRequest & Guards): Promise<ChangeSession> {
+  await using resources = new AsyncDisposableStack();
+  const session = resources.use(await openSession(run, request));
+  const change = resources.use(await beginChange(run, session, request));
+  const current = await withInstalledCertificates(run, session, change.generations, request);
+  return withResources({ ...current, change }, resources);
 }
 
 /** The cluster with the certificates that are newer on its nodes. All desired files that are installed or compared must come from here. */
@@ -220,79 +219,73 @@ export async function withInstalledCertificates(
 }
 
 /** Opens a cluster to use only its API: through SSH, or otherwise directly. */
-export function withApi<T>(
-  run: Run,
-  request: OpenRequest,
-  work: (api: ApiClient, opened: ConnectedCluster) => Promise<T>,
-): Promise<T> {
-  return withCluster(run, { ...request, fallsBackToApi: true }, async (opened) => {
-    await refreshAll(opened.connections);
-    return work(await readyApi(opened.connections), opened);
-  });
+export async function openApiSession(run: Run, request: OpenRequest): Promise<Session & { readonly api: ApiClient }> {
+  await using resources = new AsyncDisposableStack();
+  const session = resources.use(await openSession(run, { ...request, fallsBackToApi: true }));
+  await refreshAll(session.connections);
+  return withResources({ ...session, api: await readyApi(session.connections) }, resources);
 }
 
-/** Like `withChange`, without SSH: connects to the API at its endpoint, or at a control-plane node. */
-export async function withDirectApiChange<T>(
-  run: Run,
-  request: DirectApiRequest,
-  work: (api: ApiClient, record: RecordChange, objectLock: ObjectLock) => Promise<T>,
-): Promise<T> {
+/** A session that may change the cluster, but has only its API. */
+interface ApiChangeSession extends Pick<OpenedChange, 'record' | 'objectLock'>, AsyncDisposable {
+  readonly api: ApiClient;
+}
+
+/** Like `openChange`, without SSH: connects to the API at its endpoint, or at a control-plane node. */
+export async function openApiChange(run: Run, request: DirectApiRequest): Promise<ApiChangeSession> {
   const { config, rendered, seconds = 0, waitingForApi = () => {} } = request;
+  await using resources = new AsyncDisposableStack();
   const api = await run.step('looking for an API', () =>
     findApi(config.cluster, rendered.identities, retryFor(seconds, run.signal), waitingForApi),
   );
+  resources.defer(() => api.close());
 
-  try {
-    const record = await beginApiChange(api, request);
-    return await withObjectLock(run, [], (objectLock) => work(api, record, objectLock));
-  } finally {
-    api.close();
-  }
+  const record = await beginApiChange(api, request);
+  const objectLock = resources.use(openObjectLock(run, []));
+  return withResources({ api, record, objectLock }, resources);
 }
 
 /**
- * Like `withDirectApiChange`, for a command that changes the cluster directory, also if no API server is ready.
- * @param work gets the API, or the reason why there is none
+ * Like `openApiChange`, for a command that changes the cluster directory, also if no API server is ready.
+ * @returns as `api`: the client, or the reason why there is none
  */
-export async function withOptionalApi<T>(
+export async function openOptionalApi(
   run: Run,
   request: RenderedCluster,
-  work: (api: ApiClient | string) => Promise<T>,
-): Promise<T> {
+): Promise<AsyncDisposable & { readonly api: ApiClient | string }> {
   const { config, rendered } = request;
+  await using resources = new AsyncDisposableStack();
   const api = await tryDirectApi(config.cluster, rendered.identities, run.signal);
-  if (api instanceof BootstrapError) return work(api.message);
+  if (api instanceof BootstrapError) return withResources({ api: api.message }, resources);
+  resources.defer(() => api.close());
 
-  try {
-    await beginApiChange(api, request);
-    return await work(api);
-  } finally {
-    api.close();
-  }
+  await beginApiChange(api, request);
+  return withResources({ api }, resources);
 }
 
-/** Like `withChange`, for a cluster that is already connected. */
-export function beginChange<T>(
+/** Like `openChange`, for a cluster that is already connected. Disposing the result releases the locks. */
+export async function beginChange(
   run: Run,
   { workspace, rendered, connections }: Pick<ConnectedCluster, 'workspace' | 'rendered' | 'connections'>,
   { locks = ({ controlPlane }) => controlPlane, ignored, tolerates }: Guards,
-  work: (change: OpenedChange) => Promise<T>,
-): Promise<T> {
-  return withNodeLocks(locks(connections), run.who, async () => {
-    const generations = await compareWithRecords(connections, rendered, ignored);
-    const { outdated } = generations;
-    if (outdated && !tolerates?.(outdated)) rejectOutdatedDirectory(outdated);
-    // without SSH, the API has the only record, so it must be read
-    if (connections.directApi) await beginApiChange(connections.directApi, { workspace, rendered });
+): Promise<OpenedChange & AsyncDisposable> {
+  await using resources = new AsyncDisposableStack();
+  resources.use(await lockNodes(locks(connections), run.who));
 
-    const apis = apisOf(connections);
-    const record: RecordChange = async (change, details) => {
-      rendered.markApplied?.();
-      if (rendered.markApplied) await recordInstalled(workspace);
-      return recordInHistory({ workspace, apis, ...details }, change);
-    };
-    return withObjectLock(run, apis, (objectLock) => work({ generations, record, objectLock }));
-  });
+  const generations = await compareWithRecords(connections, rendered, ignored);
+  const { outdated } = generations;
+  if (outdated && !tolerates?.(outdated)) rejectOutdatedDirectory(outdated);
+  // without SSH, the API has the only record, so it must be read
+  if (connections.directApi) await beginApiChange(connections.directApi, { workspace, rendered });
+
+  const apis = apisOf(connections);
+  const record: RecordChange = async (change, details) => {
+    rendered.markApplied?.();
+    if (rendered.markApplied) await recordInstalled(workspace);
+    return recordInHistory({ workspace, apis, ...details }, change);
+  };
+  const objectLock = resources.use(openObjectLock(run, apis));
+  return withResources({ generations, record, objectLock }, resources);
 }
 
 /** Compares the cluster directory with all records that can be reached: those on the nodes, and the one in the API. */
@@ -345,7 +338,7 @@ export async function compareWithNodeRecords(
 }
 
 /**
- * Like `withChange`, for a change that needs only the API.
+ * Like `openChange`, for a change that needs only the API.
  * @throws BootstrapError `refused` if the API has newer records than the directory
  */
 export async function beginApiChange(

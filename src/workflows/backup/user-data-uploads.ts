@@ -9,10 +9,10 @@ import {
 } from '../../clients/s3-client.ts';
 import type { UploadBucket } from '../../config/sections/user-data.ts';
 import type { RenderedCluster } from '../../directory/cluster-directory.ts';
+import { nodeOfSealed } from '../../output/user-data/seal.ts';
 import { BootstrapError } from '../../util/errors.ts';
 import { DAY_MS } from '../../util/time-units.ts';
-import { bucketFor, clusterIdOf } from '../../workflows/backup/bucket.ts';
-import { nodeOfSealed } from './seal.ts';
+import { bucketFor, clusterIdOf } from './bucket.ts';
 
 /** The encrypted files that `user-data` uploads to the bucket of `spec.userData.s3`, and that `apply` deletes. */
 
