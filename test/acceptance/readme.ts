@@ -1,5 +1,5 @@
 import { shellQuoted } from '../../src/util/posix-quote.ts';
-import { blocksOf } from '../support/manual.ts';
+import { onOneLine, quickStartCommands } from '../support/readme.ts';
 import type { Options } from './options.ts';
 
 /** Of the README's cluster, and of its directory. */
@@ -24,9 +24,7 @@ export const machinesOf = ({ logins }: Options): readonly Machine[] =>
  * @throws Error if the README has changed so much that the commands cannot be adapted
  */
 export function quickStart(options: Options, addresses: readonly string[]) {
-  const block = blocksOf('README.md', 'sh').find((text) => text.startsWith('bootstrap init')) ?? '';
-  const joined = block.trim().replace(/\s*\\\n\s*/g, ' ');
-  const [init = '', apply = '', ...rest] = joined.split('\n');
+  const [init = '', apply = '', ...rest] = quickStartCommands().map(onOneLine);
   const { endpoint, sshConfig, from, initArguments } = options;
   const machines = machinesOf(options);
   const nodes = machines.map(({ name, user }, i) => `--node ${name}=${user}@${addresses[i]}`).join(' ');

@@ -53,7 +53,7 @@ describe('npm install --global', { timeout: 900_000 }, () => {
 
   test('works as in the README, also after the clone has moved', () => {
     const [folder, clone] = [emptyDir(), join(emptyDir(), 'clone')];
-    const [, command = 'false'] = /`npm ci && (npm install [^`]*)`/.exec(read('README.md')) ?? [];
+    const [, command = 'false'] = /^npm ci && (npm install .*)/m.exec(read('README.md')) ?? [];
     // a clone after `npm ci`; without its scripts, npm does not build it again
     for (const path of ['dist', 'templates', 'profiles'])
       cpSync(join(ROOT, path), join(clone, path), { recursive: true });

@@ -1,22 +1,22 @@
 import { execFileSync, spawnSync } from 'node:child_process';
-import { cpSync, existsSync, readFileSync, symlinkSync, writeFileSync } from 'node:fs';
+import { cpSync, existsSync, readFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { expect, test } from 'vitest';
+import { parse } from 'yaml';
 import { bootstrap, emptyDir, filesOf, HA_OPTIONS } from '../support/cli.ts';
-import { blocksOf, ROOT, read } from '../support/manual.ts';
+import { blocksIn, blocksOf, ROOT, read } from '../support/manual.ts';
+import { onOneLine, readmeSection, shellCommands } from '../support/readme.ts';
 import { leftOut, needTool } from '../support/tools.ts';
 import { run as runIn, TIMEOUT_MS } from '../world/commands.ts';
 import { startWorld } from '../world/world.ts';
 
-const [[INIT = ''] = [], TESTS, [ZX = ''] = [], FOR_CLOUD = [], ROTATION = [], , PODS = []] = blocksOf(
-  'README.md',
-  'sh',
-).map((block) =>
-  block
-    .trim()
-    .replace(/\s*\\\n\s*/g, ' ')
-    .split('\n'),
-);
+const commandsBelow = (heading: string) => shellCommands(readmeSection(heading)).map(onOneLine);
+
+const [INSTALL = '', INIT = '', TESTS] = shellCommands(read('README.md')).map(onOneLine);
+const [ZX = ''] = commandsBelow('Install the files with a zx script');
+const FOR_CLOUD = commandsBelow('Generate cloud-init user-data');
+const [RENEW = '', PREVIEW = ''] = commandsBelow('Regenerate manifests after a certificate rotation');
+const ROTATE = PREVIEW.replace(' --dry-run', '');
 
 const CERTIFICATES = read('README.md').match(/(?<=`)bootstrap certs .*? --apply(?=`)/g) ?? [];
 
@@ -37,12 +37,10 @@ const USER_DATA = 'user-data/cp3.yaml.gz';
 const CERTIFICATE = 'nodes/cp3/etc/kubernetes/pki/apiserver.crt';
 const MANIFEST = 'nodes/cp3/etc/kubernetes/manifests/kube-apiserver.yaml';
 
-/** As in a clone, there is no program `bootstrap`. */
-const PATH = process.env['PATH']?.replaceAll(/[^:]*support\/bin:/g, '');
-
-function runOffline(clone: string, script: string): string {
+/** @param PATH by default, it leads to the `bootstrap` of this checkout */
+function runOffline(cwd: string, script: string, PATH = process.env['PATH']): string {
   const command = [...WITHOUT_NETWORK, 'bash', '-c', `exec 2>&1; ${script}`];
-  return execFileSync('unshare', command, { cwd: clone, encoding: 'utf8', env: { ...process.env, PATH } });
+  return execFileSync('unshare', command, { cwd, encoding: 'utf8', env: { ...process.env, PATH } });
 }
 
 function expectOneScreen(output: string): void {
@@ -56,59 +54,57 @@ function expectOneScreen(output: string): void {
     rows.reduce((sum, each) => sum + each),
     output,
   ).toBeLessThanOrEqual(24);
-  expect(output).not.toMatch(/(?:^|[ `])bootstrap (?:apply|certs|plan|render|user-data)/m);
+  // the next steps call the program as the README does
+  expect(output).not.toContain('bootstrap.cjs');
 }
 
 /** Runs a line, and returns which of these three files it has written. */
-function listChanges(clone: string, line: string): readonly string[] {
+function listChanges(clone: string, line: string, PATH?: string): readonly string[] {
   const paths = [USER_DATA, CERTIFICATE, MANIFEST];
   const readAll = () =>
     paths.map((path) => join(clone, 'demo', path)).map((path) => existsSync(path) && readFileSync(path, 'hex'));
   const before = readAll();
   // the reasons for the manifests of a rotation come on top
-  expectOneScreen(runOffline(clone, line).replace(/^ {2}\S+ restarts: .*\n(?: {4}.*\n)*/gm, ''));
+  expectOneScreen(runOffline(clone, line, PATH).replace(/^ {2}\S+ restarts: .*\n(?: {4}.*\n)*/gm, ''));
   const after = readAll();
   return paths.filter((_, i) => after[i] !== before[i]);
 }
 
-function expectDemo(clone: string): void {
-  expect(listChanges(clone, INIT.replace('npm ci && ', ''))).toEqual([CERTIFICATE, MANIFEST]);
-  const [listing = '', excerpts = ''] = blocksOf('README.md', 'text');
-  const shown = runShell(clone, `echo ${listing.replaceAll('\n', ' ')}`)
-    .trim()
-    .split(' ');
-  expect(shown).toContain(`demo/${MANIFEST}`);
-  expect(shown.filter((path) => !existsSync(join(clone, path)))).toEqual([]);
-  let file = '';
-  for (const [, name, line = ''] of excerpts.matchAll(/^(\S*) +(.+)/gm)) {
-    if (name) file = shown.find((path) => path.includes('/cp1/') && path.endsWith(`/${name}`)) ?? name;
-    expect(readFileSync(join(clone, file), 'utf8')).toContain(`${line}\n`);
-  }
-  expect(FOR_CLOUD.flatMap((line) => listChanges(clone, line))).toEqual([USER_DATA]);
+/** The paths in the README's table exist, and its excerpts are in the files that it names. */
+function expectShownFiles(clone: string): void {
+  const paths = readmeSection('From a profile to static pods').match(/(?<=^\| `)[^`]+/gm) ?? [];
+  expect(paths).toContain('nodes/cp1/etc/kubernetes/manifests/');
+  expect(paths.filter((path) => !existsSync(join(clone, 'demo', path)))).toEqual([]);
+
+  const excerpts = [...read('README.md').matchAll(/`(demo\/\S+)`:\n\n```text\n(.*?)^```/gms)];
+  expect(excerpts).toHaveLength(blocksOf('README.md', 'text').length);
+  for (const [, path = '', excerpt = ''] of excerpts)
+    for (const lines of excerpt.split(/^ *\.\.\.\n/m)) expect(readFileSync(join(clone, path), 'utf8')).toContain(lines);
+}
+
+function expectDemo(clone: string, PATH?: string): void {
+  const changedBy = (line: string) => listChanges(clone, line, PATH);
+  expect(changedBy(INIT)).toEqual([CERTIFICATE, MANIFEST]);
+  expect(FOR_CLOUD.flatMap(changedBy)).toEqual([USER_DATA]);
+  expectShownFiles(clone);
   expect(readFileSync(join(clone, 'demo/user-data/cp3.yaml'), 'utf8')).toContain('--advertise-address=192.0.2.13');
   const readCas = () => readFileSync(join(clone, 'demo/nodes/cp3/etc/kubernetes/pki/ca-bundle.crt'), 'utf8');
   const oldCa = readCas();
+  const isRotating = () => existsSync(join(clone, 'demo/pki/rotation.json'));
+  expect([RENEW, PREVIEW].map(changedBy)).toEqual([[CERTIFICATE], []]);
+  expect(isRotating()).toBe(false);
+
   // without a terminal, --yes answers the question of the later runs
-  const runs = [...ROTATION, ...Array(3).fill(`${ROTATION.at(-1)} --yes`)];
-  expect(runs.map((line) => listChanges(clone, line))).toEqual([
-    [CERTIFICATE],
-    [MANIFEST],
-    [CERTIFICATE],
-    [MANIFEST],
-    [],
-  ]);
+  const runs = [ROTATE, ...Array(3).fill(`${ROTATE} --yes`)];
+  expect(runs.map(changedBy)).toEqual([[MANIFEST], [CERTIFICATE], [MANIFEST], []]);
   expect(readCas()).not.toContain(oldCa);
-  expect(existsSync(join(clone, 'demo/pki/rotation.json'))).toBe(false);
+  expect(isRotating()).toBe(false);
 }
 
 test.runIf(canRunOffline())(
   'the commands without machines write the listed files, user-data and new certificates',
   { timeout: TIMEOUT_MS },
-  () => {
-    const clone = emptyDir();
-    symlinkSync(join(ROOT, 'dist'), join(clone, 'dist'));
-    expectDemo(clone);
-  },
+  () => expectDemo(emptyDir()),
 );
 
 test.runIf(canRunOffline())(
@@ -121,8 +117,10 @@ test.runIf(canRunOffline())(
     for (const path of files.filter((each) => each && existsSync(join(ROOT, each))))
       cpSync(join(ROOT, path), join(clone, path));
     runShell(clone, 'git init --quiet && git add .');
-    runShell(clone, INIT.replace(/ && .*/, ''));
-    expectDemo(clone);
+    const prefix = emptyDir();
+    runShell(clone, `${INSTALL} --prefix '${prefix}'`);
+    expect(existsSync(join(prefix, 'bin/bootstrap'))).toBe(true);
+    expectDemo(clone, `${join(prefix, 'bin')}:${process.env['PATH']}`);
     expect(runShell(clone, 'git ls-files --modified --others --exclude-standard')).toBe('');
   },
 );
@@ -133,7 +131,7 @@ test('no command has a comment, which an interactive zsh would pass as arguments
 
 test('the command for the tests is what CI runs with only Node.js and git', () => {
   const inCi = read('.ci/run').match(/(?<=\bPATH=\$bare )npm \w+/gm);
-  expect(TESTS).toEqual([inCi?.join(' && ')]);
+  expect(TESTS).toBe(inCi?.join(' && '));
 });
 
 test.runIf(needTool('etcd') && needTool('sshd') && needTool('openssl'))(
@@ -162,23 +160,18 @@ test.runIf(canRunOffline())(
   { timeout: TIMEOUT_MS },
   () => {
     const clone = emptyDir();
-    symlinkSync(join(ROOT, 'dist'), join(clone, 'dist'));
-    runOffline(clone, INIT.replace('npm ci && ', ''));
+    runOffline(clone, INIT);
     const zx = ZX.replace(/^npx zx@\S+/, join(ROOT, 'node_modules/.bin/zx')).replace(
       "'ssh root@{}'",
       "'echo {} >>asked; false'",
     );
-    symlinkSync(join(ROOT, 'dist/bootstrap.cjs'), join(clone, 'bootstrap'));
-    runOffline(clone, `PATH=$PWD:$PATH ${zx} || true`);
+    runOffline(clone, `${zx} || true`);
     expect(new Set(readFileSync(join(clone, 'asked'), 'utf8').match(/.+/g))).toEqual(new Set(['cp1', 'cp2', 'cp3']));
   },
 );
 
 test.runIf(canRunOffline())('the steps of a rotation run the same version of zx', () => {
-  const clone = emptyDir();
-  symlinkSync(join(ROOT, 'dist'), join(clone, 'dist'));
-  const rotate = 'node dist/bootstrap.cjs certs rotate-ca all --dir demo --next-phase -o json';
-  const printed = runOffline(clone, `${INIT.replace('npm ci && ', '')} && ${rotate}`);
+  const printed = runOffline(emptyDir(), `${INIT} && ${ROTATE} -o json`);
   expect(new Set(printed.match(/npx \S+/g))).toEqual(new Set(ZX.match(/^npx zx@[\d.]+/)));
 });
 
@@ -186,17 +179,18 @@ test('the commands for static pods add a file to one node, and a URL to all', ()
   const dir = emptyDir();
   const run = (line = '', ...more: readonly string[]) =>
     expect(bootstrap(dir, ...line.split(' ').slice(1), ...more)).toMatchObject({ status: 0 });
-  for (const name of ['web', 'agent']) {
-    const pod = `{apiVersion: v1, kind: Pod, metadata: {name: ${name}}, spec: {containers: [{name: a, image: nginx}]}}`;
-    writeFileSync(join(dir, `${name}.yaml`), pod);
-  }
-  run('bootstrap init --dir prod --set spec.serve.endpoint=10.0.0.5:8443', ...HA_OPTIONS);
-  run(PODS[0], '--no-apply');
-  run(PODS[1], '--no-apply');
+  const section = readmeSection('Your own static pods');
+  const [asFile, byUrl, serve] = shellCommands(section).filter((line) => line.startsWith('bootstrap '));
+  const [writeManifest = 'false'] = /^cat >.*?^END$/ms.exec(section) ?? [];
+  const { endpoint } = parse(blocksIn(section, 'yaml').join('')).spec.serve;
+  runShell(dir, writeManifest);
+  run(`bootstrap init --dir prod --set spec.serve.endpoint=${endpoint}`, ...HA_OPTIONS);
+  run(asFile, '--no-apply');
+  run(byUrl, '--no-apply');
   run('bootstrap render --dir prod --publish');
-  run(PODS[2], '--unit');
-  expect(filesOf(join(dir, 'prod/nodes')).filter((path) => /manifests.*(?:web|agent)/.test(path))).toEqual([
-    expect.stringMatching(/^cp1.*web/),
+  run(serve, '--unit');
+  expect(filesOf(join(dir, 'prod/nodes')).filter((path) => /manifests.*web/.test(path))).toEqual([
+    expect.stringMatching(/^cp1.*static-web/),
   ]);
   const kubelet = readFileSync(join(dir, 'prod/nodes/cp3/var/lib/kubelet/config.yaml'), 'utf8');
   expect(kubelet).toMatch(/^staticPodURL: "?https:\/\/10\.0\.0\.5:8443/m);
@@ -204,11 +198,11 @@ test('the commands for static pods add a file to one node, and a URL to all', ()
 
 test.runIf(canRunOffline())('the profile example runs as printed, and adds its flag', { timeout: TIMEOUT_MS }, () => {
   const clone = emptyDir();
-  symlinkSync(join(ROOT, 'dist'), join(clone, 'dist'));
-  runOffline(clone, INIT.replace('npm ci && ', ''));
-  const example = blocksOf('README.md', 'sh').find((block) => block.includes('kind: Profile'));
-  const [, line] = /the new line `(.*?)`/.exec(read('README.md')) ?? [];
+  runOffline(clone, INIT);
+  const section = readmeSection('Your own profile');
+  const [[example], [diff = '']] = [blocksIn(section, 'sh'), blocksIn(section, 'diff')];
   const output = runOffline(clone, `set -eo pipefail\n${example}`);
-  expect(output).toContain(`+    ${line}\n`);
+  expect(diff).toMatch(/^\+ /m);
+  expect(output).toContain(diff);
   expect(output).not.toContain('warning');
 });

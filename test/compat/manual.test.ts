@@ -49,11 +49,13 @@ async function yamlExamples() {
 
 /** Runs the blocks of the README that need no machine. Their addresses are made up, so they get no network. */
 function readme() {
-  const blocks = blocksIn(readEarlier('README.md'), 'sh').filter((block) => block.includes('node dist/bootstrap.cjs'));
+  // up to 0.9.0, these blocks call the program in the clone
+  const call = /(?:node dist\/bootstrap\.cjs|^bootstrap)(?= .*--dir demo)/gm;
+  const blocks = blocksIn(readEarlier('README.md'), 'sh').filter((block) => block.match(call));
   expect(blocks.length).toBeGreaterThan(3);
   const cwd = emptyDir();
   return blocks.flatMap((block) => {
-    const script = block.replace('npm ci && ', '').replaceAll('node dist/bootstrap.cjs', '"$0" "$1"');
+    const script = block.replace(/^npm ci && (?:npm install .*\n)?/, '').replaceAll(call, '"$0" "$1"');
     const { status, stderr } = spawnSync('unshare', ['-rn', 'sh', '-ec', script, process.execPath, BOOTSTRAP], { cwd });
     return status === 0 ? [] : `README.md: ${block.split('\n')[0]}: exit status ${status}: ${stderr}`;
   });

@@ -1,5 +1,6 @@
 import { readFileSync } from 'node:fs';
 import { join } from 'node:path';
+import { quickStartCommands } from '../../support/readme.ts';
 import { ROOT, VERSION } from './places.ts';
 
 /** The commands in the first block below a heading of a page. */
@@ -8,7 +9,7 @@ export function commandsIn(page: string, heading: string): readonly string[] {
   return (/```sh\n(.*?)\n```/s.exec(section)?.[1] ?? '').split(/(?<!\\)\n/);
 }
 
-export const QUICK_START = commandsIn('README.md', 'Quick start over SSH');
+export const QUICK_START = quickStartCommands();
 
 /** Arguments of `init`: the rig's network uses the default subnets, and its hosts share a kernel with cgroup v1. */
 export const RIG_SETTINGS =
