@@ -157,7 +157,7 @@ test('only disrupt-node.ts issues a permit, and nothing stops or restarts withou
     'src/workflows/apply/prepare/packages.ts',
     'src/workflows/nodes/reset.ts',
     'src/workflows/preflight.ts',
-    'src/workflows/recovery/recover.ts',
+    'src/workflows/recovery/restore-steps.ts',
     'src/workflows/recovery/restore.ts',
   ]);
 });

@@ -73,12 +73,12 @@ describe('commands', () => {
     ],
     [/from-kubeadm|(?:commands|workflows)\/init|read-kubeadm|pki\/import/, ['init']],
     // flags of the kubelet
-    [/changes\/upgrade-notes/, []],
+    [/rules\/upgrade-notes/, []],
     // a flag of kubelogin
     [/sections\/access/, []],
     [/merge-kubeconfig/, ['kubeconfig']],
     [/commands\/images/, ['images login']],
-    [/plan-copy|workflows\/review/, ['plan']],
+    [/commands\/script|workflows\/review/, ['plan']],
     [/complete-files/, ['render']],
     [/user-data/, ['user-data']],
     [/serve\//, ['serve']],
@@ -86,11 +86,11 @@ describe('commands', () => {
     [/change-nodes|nodes\/(?:change|replacement|replace-pool|pool\/)/, ['nodes replace']],
     [/reset\.ts/, ['reset']],
     [/check-snapshot/, ['etcd restore']],
-    [/recover\.ts|check-cluster-file|changes\/kubelet|backup\/directory|stored-directory/, ['recover']],
+    [/recover\.ts|check-cluster-file|rules\/kubelet|backup\/directory|stored-directory/, ['recover']],
     [/rotation\/(?:prepare|restarts-ahead|bypasses)/, ['certs rotate-ca']],
     [/rotation\/(?:findings|manual)|certs\/(?:rotate|next-phase)/, ROTATIONS],
     // the second one names `bootstrap apply` before its options
-    [/prepare\/commit|changes\/network/, ['apply']],
+    [/prepare\/commit|rules\/network/, ['apply']],
     [/change-cluster-file|change-file/, FILE_CHANGES],
     [/rollout\/drain/, [...APPLYING, ...MAINTENANCE]],
     [/smoke-test\/baseline/, [...APPLYING, 'nodes reboot', 'nodes update']],
@@ -100,9 +100,9 @@ describe('commands', () => {
       [...ROLLOUTS, 'nodes reboot', 'nodes update', 'etcd restore', 'reset', 'preflight'],
     ],
     [/nodes\/(?:maintain|update-tests)/, ['nodes reboot', 'nodes update']],
-    [/each-cluster|operation\/reader/, ['plan', 'status', 'certs list']],
+    [/each-cluster|session\/reader/, ['plan', 'status', 'certs list']],
     // every command that reads the cluster file has the same options
-    [/config\/|operation\/|output\/format|watch-nodes|commands\/pki/, ['config validate']],
+    [/config\/|directory\/|output\/format|watch-nodes|commands\/pki/, ['config validate']],
   ];
 
   /** An option that a message recommends without naming a command. */

@@ -1,11 +1,10 @@
 import { existsSync, readdirSync, readFileSync } from 'node:fs';
 import { basename, join } from 'node:path';
-import { allNodes } from '../../config/cluster.ts';
-import type { ClusterDirectory } from '../../directory/cluster-directory.ts';
-import type { Workspace } from '../../directory/workspace.ts';
+import { allNodes, type Cluster } from '../../config/cluster.ts';
 import type { NodeFiles } from '../../node-files/node-files.ts';
 import { GENERATIONS, generationsText, readGenerations } from '../../pki/records/generation.ts';
 import { isEncrypted, openPlainStore } from '../../pki/store.ts';
+import type { RenderContext } from '../../render/context.ts';
 import { readAsset } from '../../util/assets.ts';
 import { makeDirectory, removeFiles, writeFilesAtomic } from '../../util/atomic-file.ts';
 import { DELIVERY, renderedFile } from '../files/nodes-directory.ts';
@@ -16,6 +15,12 @@ export const CONTROL_PLANE_LIST = 'control-plane';
 /** Only in a directory of `render --out`: the digest of the `nodes/` that it is a copy of. */
 export const COPY_OF = 'copy-of';
 
+/** The parts of a loaded cluster directory that these files depend on. */
+interface Source {
+  readonly workspace: { readonly dir: string; readonly packageDir: string };
+  readonly config: { readonly cluster: Cluster; readonly context: Pick<RenderContext, 'onlyCertificates'> };
+}
+
 /** The files of `.delivery/` by name. */
 type DeliveryTexts = Map<string, string>;
 
@@ -24,7 +29,7 @@ type DeliveryTexts = Map<string, string>;
  * modes, because git, archives and a umask change those in `nodes/`. Teams commit all this, so it has no contents or checksums.
  * @param fileSets the file sets that were just written to `nodes/`
  */
-export async function writeDeliveryFiles(directory: ClusterDirectory, fileSets: readonly NodeFiles[]): Promise<void> {
+export async function writeDeliveryFiles(directory: Source, fileSets: readonly NodeFiles[]): Promise<void> {
   const { workspace, config } = directory;
   const root = join(workspace.dir, 'nodes');
   if (!existsSync(root)) return;
@@ -57,7 +62,7 @@ export async function writeDeliveryTexts(root: string, texts: DeliveryTexts, kep
 }
 
 /** The content of `.delivery/` for these complete file sets. */
-export function deliveryTexts({ workspace, config }: ClusterDirectory, fileSets: readonly NodeFiles[]): DeliveryTexts {
+export function deliveryTexts({ workspace, config }: Source, fileSets: readonly NodeFiles[]): DeliveryTexts {
   const texts = sharedTexts(workspace);
   texts.set(CONTROL_PLANE_LIST, config.cluster.controlPlaneNodes.map(({ name }) => `${name}\n`).join(''));
   texts.set(GENERATIONS, generationsIn(workspace));
@@ -79,9 +84,9 @@ export function withContentsIn(root: string, fileSet: NodeFiles): NodeFiles {
 
 const SCRIPTS = ['deliver.mjs', 'connection.mjs', 'deliver.sh', 'deliver.yaml', 'deliver-turn.yaml'];
 
-const sharedTexts = ({ packageDir }: Workspace): DeliveryTexts =>
+const sharedTexts = ({ packageDir }: Source['workspace']): DeliveryTexts =>
   new Map(SCRIPTS.map((name) => [name, String(readAsset(join(packageDir, 'templates/delivery', name)))]));
 
 /** The cluster's history of CAs and keys, as the nodes record it. */
-export const generationsIn = ({ dir }: Pick<Workspace, 'dir'>): string =>
+export const generationsIn = ({ dir }: Pick<Source['workspace'], 'dir'>): string =>
   generationsText(readGenerations(openPlainStore(dir).read(GENERATIONS)?.text ?? ''));

@@ -23,7 +23,6 @@ import { nothingChanged } from '../../../util/changed.ts';
 import { mapConcurrent } from '../../../util/concurrency.ts';
 import { BootstrapError, unlessRejected } from '../../../util/errors.ts';
 import { listed } from '../../../util/text.ts';
-import { type ChangeProgress, defineTaskState } from '../change.ts';
 import type { NodeToUpdate, TaskInput } from '../input.ts';
 import type { Task } from '../task.ts';
 import {
@@ -32,20 +31,7 @@ import {
   listChangedKubeletFields,
   revertsKubeletEdit,
 } from '../verify/test-plan.ts';
-
-/** The nodes on which the user has accepted that running pods stop. */
-interface AcceptedStops<Names = ReadonlySet<string>> {
-  /** Their pods no longer fit. */
-  readonly overfullNodes: Names;
-  /** Their kubelet rejects running pods for their sysctls. */
-  readonly rejectingNodes: Names;
-}
-
-const accepted = defineTaskState(
-  (): AcceptedStops<Set<string>> => ({ overfullNodes: new Set(), rejectingNodes: new Set() }),
-);
-
-export const acceptedStops = (change: ChangeProgress): AcceptedStops => accepted(change);
+import { acceptStops } from './accepted-stops.ts';
 
 /** The KubeletConfiguration fields that determine how much of a node pods can use. */
 const CAPACITY_FIELDS =
@@ -166,8 +152,8 @@ export const rejectLossOfPods: Task = async (input) => {
       if (!force) throw rejection(rows, overfull[0], evicting.length > 0);
     },
     run: async ({ change }) => {
-      for (const node of overfull) accepted(change).overfullNodes.add(node);
-      for (const node of force ? rejecting : []) accepted(change).rejectingNodes.add(node);
+      acceptStops(change, 'overfullNodes', overfull);
+      if (force) acceptStops(change, 'rejectingNodes', rejecting);
     },
   };
 };

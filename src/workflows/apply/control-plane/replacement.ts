@@ -20,12 +20,11 @@ import { type Pending, pendingLine } from '../../../util/failed-check.ts';
 import { listed, secondsText } from '../../../util/text.ts';
 import { scaled } from '../../../util/timeouts.ts';
 import { checkResult, waitFor } from '../../../util/wait.ts';
-import { type ChangeProgress, defineTaskState } from '../change.ts';
 import type { ApiTaskContext } from '../context.ts';
-import { failLater } from '../fail-later.ts';
 import type { ApiTaskInput } from '../input.ts';
 import { openApiWithObjectLock } from '../objects/api-objects.ts';
 import { alwaysRun, defineApiTask, type Task } from '../task.ts';
+import { deferFailure } from './failed-replacement.ts';
 import { observeReplacement, otherVoter, outdatedPods, unhealthyComponents } from './observe-replacement.ts';
 
 /** Warns of control-plane nodes that are down. With SSH, the plan reports them instead. */
@@ -136,26 +135,6 @@ export const finishReplacement = defineApiTask(async (input) => {
 
   return { when: alwaysRun, run: deferFailure(node, run) };
 });
-
-const replacementState = defineTaskState((): { failedNode?: string } => ({}));
-
-/** The node whose new machine has not joined in this run. */
-export const failedReplacementOf = (change: ChangeProgress): string | undefined => replacementState(change).failedNode;
-
-/** Postpones an error, so that the other nodes get addons and serving certificates even if the machine never joins. */
-function deferFailure(node: string, work: (context: ApiTaskContext) => Promise<void>) {
-  return async (context: ApiTaskContext): Promise<void> => {
-    if (failedReplacementOf(context.change) !== undefined) return;
-    try {
-      await work(context);
-    } catch (error) {
-      if (context.signal.aborted || !(error instanceof BootstrapError) || error.code === 'locked') throw error;
-      replacementState(context.change).failedNode = node;
-      failLater(context.change, error);
-      context.run.note('its replacement has a problem; the other changes are applied first', node);
-    }
-  };
-}
 
 /** Deletes the record of a replacement that another copy of the directory has finished. */
 export const forgetFinishedReplacement = defineApiTask(async (input) => {

@@ -24,7 +24,7 @@ import { scaled } from '../../../util/timeouts.ts';
 import { objectsOf } from '../../desired/objects.ts';
 import { pauseUntestedDaemonSet } from '../change.ts';
 import type { ApiTaskContext } from '../context.ts';
-import { failedReplacementOf } from '../control-plane/replacement.ts';
+import { failedReplacementOf } from '../control-plane/failed-replacement.ts';
 import type { ApiTaskInput } from '../input.ts';
 import { alwaysRun, defineApiTask, type PlannedTask, type Task } from '../task.ts';
 import { schedulePodNetworkCheck } from '../verify/pod-network.ts';

@@ -15,7 +15,7 @@ import { sha256 } from '../../../util/sha256.ts';
 import type { NodeChange } from '../../smoke-test/session.ts';
 import type { Step } from '../../smoke-test/steps/steps.ts';
 import type { ChangeProgress } from '../change.ts';
-import { acceptedStops } from '../check/pod-capacity.ts';
+import { acceptedStops } from '../check/accepted-stops.ts';
 import type { NodeToUpdate, TaskInput } from '../input.ts';
 import type { WorkloadPlan } from '../objects/workloads/plan.ts';
 import type { PackageChange } from '../prepare/package-changes.ts';

@@ -15,7 +15,7 @@ import { beginTests } from '../../smoke-test/begin-tests.ts';
 import { listCanaryCandidates } from '../../smoke-test/canaries.ts';
 import { findMachine } from '../../smoke-test/smoke-test.ts';
 import type { ChangeProgress } from '../change.ts';
-import { acceptedStops } from '../check/pod-capacity.ts';
+import { acceptedStops } from '../check/accepted-stops.ts';
 import type { TaskContext } from '../context.ts';
 import { isRestored } from '../finish/restored-network.ts';
 import type { TaskInput } from '../input.ts';

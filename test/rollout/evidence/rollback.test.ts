@@ -1,12 +1,12 @@
 import { afterAll, beforeAll, expect, test } from 'vitest';
-import { type ClusterChange, loadOwnKeys } from '../../src/rollout/evidence/cluster-change.ts';
-import { rejectionsOf } from '../../src/rollout/evidence/evidence.ts';
-import { judgeRollback } from '../../src/rollout/evidence/rollback.ts';
-import { runningWith } from '../../src/rules/running.ts';
-import type { Json } from '../../src/util/json.ts';
-import { type State, type States, startStates } from '../support/field-changes.ts';
-import { aescbc, KEY_FILE, ownEncryptionSpec } from '../support/own-keys.ts';
-import { changeBetween } from './change.ts';
+import { type ClusterChange, loadOwnKeys } from '../../../src/rollout/evidence/cluster-change.ts';
+import { rejectionsOf } from '../../../src/rollout/evidence/evidence.ts';
+import { judgeRollback } from '../../../src/rollout/evidence/rollback.ts';
+import { runningWith } from '../../../src/rules/running.ts';
+import type { Json } from '../../../src/util/json.ts';
+import { changeBetween } from '../../rules/change.ts';
+import { type State, type States, startStates } from '../../support/field-changes.ts';
+import { aescbc, KEY_FILE, ownEncryptionSpec } from '../../support/own-keys.ts';
 
 const SINGLE = { kubernetesVersion: 'v1.36.2', nodes: [{ name: 'cp1', addresses: ['10.0.0.11'] }] };
 

@@ -1,0 +1,24 @@
+import { BootstrapError } from '../../../util/errors.ts';
+import { type ChangeProgress, defineTaskState } from '../change.ts';
+import type { ApiTaskContext } from '../context.ts';
+import { failLater } from '../fail-later.ts';
+
+const replacementState = defineTaskState((): { failedNode?: string } => ({}));
+
+/** The node whose new machine has not joined in this run. */
+export const failedReplacementOf = (change: ChangeProgress): string | undefined => replacementState(change).failedNode;
+
+/** Postpones an error, so that the other nodes get addons and serving certificates even if the machine never joins. */
+export function deferFailure(node: string, work: (context: ApiTaskContext) => Promise<void>) {
+  return async (context: ApiTaskContext): Promise<void> => {
+    if (failedReplacementOf(context.change) !== undefined) return;
+    try {
+      await work(context);
+    } catch (error) {
+      if (context.signal.aborted || !(error instanceof BootstrapError) || error.code === 'locked') throw error;
+      replacementState(context.change).failedNode = node;
+      failLater(context.change, error);
+      context.run.note('its replacement has a problem; the other changes are applied first', node);
+    }
+  };
+}
