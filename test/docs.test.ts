@@ -31,18 +31,22 @@ describe('commands', () => {
     .filter((path) => !/generated|^src\/build/.test(path))
     .map((path) => {
       const code = read(path).replaceAll(/^\s*(?:\/?\*|\/\/).*/gm, '');
-      return { path, code, text: code.replaceAll(/\$\{[^{}`]*\}|\$1/g, ' … ') };
+      const inline = code.replaceAll(/\$\{(suggest(?:Line)?\('[^']*'\))\}/g, '$1');
+      return { path, code, text: inline.replaceAll(/\$\{[^{}`]*\}|\$1/g, ' … ') };
     });
 
-  /** Commands without backticks, in lists of next steps. */
-  const LISTED = /(?:`|^) {2}(?:[\w ]+: +| *… *| *)bootstrap (.*?)(?: {3}|`|$)/gm;
-
   test('in messages exist', () => {
-    const problems = sources.flatMap(({ path, text }) => [
-      ...problemsIn(path, text, /(?=`bootstrap )(?<=\\|^[^*\n]*[ (]'[^'\n]*)`bootstrap ([^`\n$\\]+)\\?`/gm, false),
-      ...problemsIn(path, text, LISTED, false),
-    ]);
-    expect(problems).toEqual([]);
+    const SUGGESTED = /\bsuggest(?:Line)?\(\s*['`]bootstrap ([^'`\n$\\]+)['`]/g;
+    expect(sources.flatMap(({ text }) => text.match(SUGGESTED) ?? []).length).toBeGreaterThan(400);
+    expect(sources.flatMap(({ path, text }) => problemsIn(path, text, SUGGESTED, false))).toEqual([]);
+  });
+
+  test('in messages are suggestions, so that the printer adds the options that select the cluster', () => {
+    const isHelp = (path: string) =>
+      /cli\/(?:definitions|help|shared-options|entry)|editor-schema|node-script/.test(path);
+    const QUOTED = /(?:\\`|'[^'\n]*`)bootstrap [a-z].*/g;
+    const found = sources.flatMap(({ path, code }) => (isHelp(path) ? [] : (code.match(QUOTED) ?? [])));
+    expect(found.filter((line) => line.startsWith('\\`') || !/suggest|\$\{/.test(line))).toEqual([]);
   });
 
   test('in the scripts for nodes and in profiles exist', () => {
@@ -50,12 +54,6 @@ describe('commands', () => {
       problemsIn(path, read(path), /`bootstrap ([^`\n$\\]+)\\?`/g, false),
     );
     expect(problems).toEqual([]);
-  });
-
-  test('in lists of next steps select the cluster, which is added automatically only in backticks', () => {
-    const lines = sources.flatMap(({ code }) => [...code.matchAll(LISTED)].map(([line]) => line));
-    expect(lines.length).toBeGreaterThan(5);
-    expect(lines.filter((line) => !/flags\}/i.test(line))).toEqual([]);
   });
 
   const PODS = ['pods add', 'pods remove', 'pods stop', 'pods start'];
@@ -112,7 +110,7 @@ describe('commands', () => {
     const problems = sources.flatMap(({ path, text }) => {
       const own = /^src\/cli\/commands\/(.*)\.ts$/.exec(path)?.[1]?.replace('/', ' ');
       const commands = PRINTED_BY.find(([file]) => file.test(path))?.[1] ?? (own === undefined ? undefined : [own]);
-      const bare = text.replaceAll(/`(?:bootstrap|kubectl|kubeadm|etcdctl|helm|git) [^`]*`/g, '');
+      const bare = text.replaceAll(/`(?:bootstrap|kubectl|kubeadm|etcdctl|helm|git) [^`]*`|'bootstrap [^']*'/g, '');
       return [...bare.matchAll(ADVISED)].flatMap(([, option = '']) =>
         commands
           ? commands.flatMap((name) =>

@@ -1,3 +1,4 @@
+import { suggest } from '../util/advice.ts';
 import { shellQuoted } from '../util/posix-quote.ts';
 import { listed } from '../util/text.ts';
 
@@ -115,7 +116,7 @@ export function ignoredOptions(
     const instead = rule.instead?.replace('$0', () => [command, ...args.map(shellQuoted)].join(' '));
     // advice that leaves out --rollback would continue the rotation
     const repeated = given.filter((each) => ignored.includes(each) || each.flag === '--rollback');
-    const advice = instead ? `; run \`bootstrap ${instead} ${repeated.map(asTyped).join(' ')}\`` : '';
+    const advice = instead ? `; run ${suggest(`bootstrap ${instead} ${repeated.map(asTyped).join(' ')}`)}` : '';
     warnings.push(`${listed(flags, flags.length)} had no effect ${why}${advice}`);
   }
   return warnings;

@@ -3,15 +3,14 @@ import { createReadStream, readFileSync } from 'node:fs';
 import { constants } from 'node:os';
 import { pipeline } from 'node:stream/promises';
 import { createColors } from 'picocolors';
+import { plainText } from '../util/advice.ts';
 import type { Json } from '../util/json.ts';
 import { hideSecrets } from '../util/known-secrets.ts';
 import { clusterFlagsOf } from '../util/shown-path.ts';
 import { emitYaml } from '../util/yaml-emit.ts';
 import type { CommonOptions } from './command-parts.ts';
-import { startedAs } from './entry/started-as.ts';
-import { advisedAs, printable, withClusterFlags, withoutFences } from './output/format.ts';
-import { withManualPaths } from './output/manual-paths.ts';
-import { withOutOption } from './output/user-data-advice.ts';
+import { printable, withoutFences } from './output/format.ts';
+import { completeAdvice } from './output/suggestions.ts';
 import { requireCompleteOutput } from './streams.ts';
 
 const COLORS = ['bold', 'dim', 'red', 'green', 'yellow', 'cyan'] as const;
@@ -67,7 +66,7 @@ const ESC_PLACEHOLDER = `<${randomBytes(12).toString('hex')}>`;
 const CLEAR_LINE = '\r\x1b[K';
 
 /** Escapes control characters in texts from nodes, files and servers, for everything that is printed. */
-const escapeOutput = (text: string): string => printable(text).replaceAll(ESC_PLACEHOLDER, '\x1b');
+const escapeOutput = (text: string): string => printable(plainText(text)).replaceAll(ESC_PLACEHOLDER, '\x1b');
 
 /** Selects keys of an object for `-o json` and `-o yaml`. Unlike a spread, it keeps fields that are added later out of the output. */
 export const pick = <T extends object, K extends keyof T & string>(from: T, ...keys: readonly K[]) =>
@@ -82,11 +81,7 @@ export function processIo(options: IoOptions, proc: ProcessLike = process): Io {
   const { output, quiet = false, verbose = false } = options;
   const { stdout, stderr } = proc;
 
-  // suggested commands and pages of the manual must work as they are printed
-  const withOptions = (text: string) => withClusterFlags(withOutOption(text, options.dir), clusterFlagsOf(options));
-  const withCommands = (text: string) =>
-    text.includes('bootstrap ') ? advisedAs(withOptions(text), startedAs(proc)) : text;
-  const adaptSuggestions = (text: string) => withManualPaths(withCommands(text), proc.argv[1]);
+  const adaptSuggestions = (text: string) => completeAdvice(text, options, proc);
 
   const colors = createColors(options.color !== false && showsColors(proc));
   const painter = (name: (typeof COLORS)[number]) => (text: string) =>
@@ -97,7 +92,8 @@ export function processIo(options: IoOptions, proc: ProcessLike = process): Io {
   const err = (text: string) =>
     void stderr.write(`${escapeOutput(withoutFences(hideSecrets(adaptSuggestions(text))))}\n`);
   const printResult = (data: Data, text: () => string | readonly string[], hide: (text: string) => string) => {
-    const shown = () => JSON.parse(jsonText(data), (_, value) => (typeof value === 'string' ? hide(value) : value));
+    const shown = () =>
+      JSON.parse(jsonText(data), (_, value) => (typeof value === 'string' ? hide(plainText(value)) : value));
     if (output === 'json') print(jsonText(shown()));
     else if (output === 'yaml') print(yamlText(shown()));
     else {

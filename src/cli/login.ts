@@ -3,6 +3,7 @@ import { readCurrent } from '../directory/cluster-file.ts';
 import { protectKeysFromCheckouts, warningsAboutGit, writeGitignore } from '../directory/git/gitignore.ts';
 import { rejectSecondPki } from '../directory/keys/guard-pki.ts';
 import { AGE_SUFFIX, isEncrypted, openPlainStore } from '../pki/store.ts';
+import { suggestLine } from '../util/advice.ts';
 import { BootstrapError } from '../util/errors.ts';
 import { SecretText } from '../util/secret.ts';
 import { capitalized } from '../util/text.ts';
@@ -49,7 +50,10 @@ export async function storeLogin(options: CommonOptions, command: string, login:
   });
 
   const file = workspace.show(store.shown(path)) + (isEncrypted(store.directory) ? AGE_SUFFIX : '');
-  io.result({ ...(name && { name }), file }, () => `wrote ${file}\nnext: ${next}, then bootstrap apply`);
+  io.result(
+    { ...(name && { name }), file },
+    () => `wrote ${file}\nnext: ${next}, then ${suggestLine('bootstrap apply')}`,
+  );
   return 0;
 }
 

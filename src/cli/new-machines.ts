@@ -2,6 +2,7 @@ import { allNodes, type Cluster, type ClusterNode } from '../config/cluster.ts';
 import { chosenNodes } from '../directory/select-nodes.ts';
 import type { Run } from '../session/run.ts';
 import { parseTime } from '../session/time-option.ts';
+import { suggest } from '../util/advice.ts';
 import { BootstrapError } from '../util/errors.ts';
 import type { NodeOptions } from './command-parts.ts';
 import type { Parsed } from './option-table.ts';
@@ -27,7 +28,7 @@ export function checkSshOptions(options: SshOptions, whyUnusable?: string | fals
   waitSeconds(options);
   if (whyUnusable && hasSshOptions(options))
     throw new BootstrapError('usage', `--wait-for-ssh and --accept-new-host-keys ${whyUnusable}`, {
-      hint: 'or pass them to `bootstrap apply` later',
+      hint: `or pass them to ${suggest('bootstrap apply')} later`,
     });
 }
 

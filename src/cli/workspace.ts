@@ -5,6 +5,7 @@ import { loadChecked } from '../directory/load/check-cluster.ts';
 import type { ClusterOptions } from '../directory/load/load-cluster.ts';
 import { openWorkspace, type Workspace, type WorkspaceOptions } from '../directory/workspace.ts';
 import { type Caller, withLockFor } from '../session/caller.ts';
+import { suggest } from '../util/advice.ts';
 import { loadForRenewal } from '../workflows/certs/load.ts';
 import type { CommonOptions, ReaderOptions } from './command-parts.ts';
 import { type Io, onSignal, processIo } from './io.ts';
@@ -74,7 +75,7 @@ async function runAndRelease<T>(
   const removeSignalHandlers = onSignal((status) => {
     lock.release();
     io.progress('');
-    io.err(`interrupted; run \`${command}\` again to resume`);
+    io.err(`interrupted; run ${suggest(command)} again to resume`);
     process.exit(status);
   });
 

@@ -1,5 +1,6 @@
 import type { Component } from '../kubernetes/component.ts';
 import { UNSTATED_VERSION } from '../kubernetes/versions/version.ts';
+import { manualPage, suggest } from '../util/advice.ts';
 import type { Json } from '../util/json.ts';
 import {
   type DefaultRule,
@@ -66,7 +67,7 @@ const CHART_CHANGE =
   'Helm upgrades the release. If the upgraded release does not become ready, the upgrade is rolled back';
 const NEW_MACHINES = {
   restarts: [],
-  note: 'the setting affects only new machines, when bootstrap first installs the kubelet or containerd. For existing machines, `bootstrap preflight` prints the commands that you must run',
+  note: `the setting affects only new machines, when bootstrap first installs the kubelet or containerd. For existing machines, ${suggest('bootstrap preflight')} prints the commands that you must run`,
 } as const;
 const NEW_USER_DATA = {
   restarts: [],
@@ -94,7 +95,7 @@ const LOSES_ACCESS = 'all pods would lose access to the API';
 export const FIELDS = {
   apiVersion: {
     restarts: [],
-    note: 'however, bootstrap/v1beta1 turns on the protections that the file does not mention. `bootstrap config migrate` changes the version, and keeps the cluster as it is',
+    note: `however, bootstrap/v1beta1 turns on the protections that the file does not mention. ${suggest('bootstrap config migrate')} changes the version, and keeps the cluster as it is`,
   },
   kind: { restarts: [] },
   'metadata.name': { restarts: ['kube-controller-manager', 'kube-scheduler', 'kubelet'] },
@@ -126,7 +127,7 @@ export const FIELDS = {
     refused: {
       when: 'you add `spec.upgrade` when the API servers already run the new minor version and do not emulate the old one',
       why: 'kube-apiserver may have stored data that the previous version cannot read',
-      instead: ['remove `spec.upgrade`. `bootstrap upgrade --to` sets the field when needed'],
+      instead: [`remove \`spec.upgrade\`. ${suggest('bootstrap upgrade --to')} sets the field when needed`],
     },
   },
   'spec.bundle': {
@@ -149,13 +150,13 @@ export const FIELDS = {
   'spec.controlPlaneEndpoint': {
     restarts: ['kubelet', 'kube-proxy'],
     only: 'if they connect to the API through this endpoint',
-    note: 'on workers, the kubelet uses the endpoint. On all nodes, kube-proxy uses it. The old endpoint stays in the API server certificates while clients still use it. `bootstrap plan` lists those clients. If kube-vip or keepalived holds the virtual IP, a new address is rejected: see `spec.loadBalancer`',
+    note: `on workers, the kubelet uses the endpoint. On all nodes, kube-proxy uses it. The old endpoint stays in the API server certificates while clients still use it. ${suggest('bootstrap plan')} lists those clients. If kube-vip or keepalived holds the virtual IP, a new address is rejected: see \`spec.loadBalancer\``,
   },
 
   'spec.nodes[]': {
     restarts: ['load balancer'],
     only: 'if you add or remove a control-plane node',
-    note: 'that restart is needed because every HAProxy lists all API servers. bootstrap adds and removes etcd members one at a time, so etcd keeps quorum. If you remove a control-plane node, bootstrap stops the API server on that node. To clean up the machine of a removed node, run `bootstrap reset`',
+    note: `that restart is needed because every HAProxy lists all API servers. bootstrap adds and removes etcd members one at a time, so etcd keeps quorum. If you remove a control-plane node, bootstrap stops the API server on that node. To clean up the machine of a removed node, run ${suggest('bootstrap reset')}`,
   },
   'spec.nodes[].name': {
     restarts: [],
@@ -175,8 +176,8 @@ export const FIELDS = {
       when: 'a control-plane node becomes a worker',
       why: 'the control plane components would keep running on the node',
       instead: [
-        'remove the node from the cluster file and run `bootstrap apply`',
-        'run `bootstrap reset --node NAME`',
+        `remove the node from the cluster file and run ${suggest('bootstrap apply')}`,
+        `run ${suggest('bootstrap reset --node NAME')}`,
         'add the node again as a worker',
       ],
     },
@@ -216,14 +217,14 @@ export const FIELDS = {
       when: 'the control-plane nodes would stop serving the API at the current virtual IP and port',
       why: 'clients would keep using the old address and port, and would lose access to the API',
       instead: [
-        'keep the current `loadBalancer.type` and `controlPlaneEndpoint`. To move the virtual IP to a different load balancer, prepare that load balancer first. Then delete kube-vip.yaml (for kube-vip) or keepalived.yaml (for keepalived) from /etc/kubernetes/manifests on one control-plane node. The missing file tells bootstrap that the new load balancer is ready. Finally, run `bootstrap apply`',
+        `keep the current \`loadBalancer.type\` and \`controlPlaneEndpoint\`. To move the virtual IP to a different load balancer, prepare that load balancer first. Then delete kube-vip.yaml (for kube-vip) or keepalived.yaml (for keepalived) from /etc/kubernetes/manifests on one control-plane node. The missing file tells bootstrap that the new load balancer is ready. Finally, run ${suggest('bootstrap apply')}`,
       ],
     },
   },
 
   'spec.networking.serviceSubnet': {
     restarts: ['kube-apiserver', 'kube-controller-manager'],
-    note: 'you can add a range for a second IP family. If you resize an existing range, Services still get their addresses from the original range. If you enlarge a range, `bootstrap plan` and `bootstrap apply` print a warning until you add a ServiceCIDR object with the larger range',
+    note: `you can add a range for a second IP family. If you resize an existing range, Services still get their addresses from the original range. If you enlarge a range, ${suggest('bootstrap plan')} and ${suggest('bootstrap apply')} print a warning until you add a ServiceCIDR object with the larger range`,
     refused: {
       when: 'you change the start address of the first CIDR in this field',
       why: 'the `kubernetes` Service would keep its cluster IP, but the API server certificates would no longer include that IP',
@@ -259,7 +260,7 @@ export const FIELDS = {
   },
   'spec.charts': {
     restarts: [],
-    note: `${CHART_CHANGE}. If you remove a chart from the list, its release is uninstalled only when you run \`bootstrap apply --prune\``,
+    note: `${CHART_CHANGE}. If you remove a chart from the list, its release is uninstalled only when you run ${suggest('bootstrap apply --prune')}`,
     certificates: 'none',
   },
   'spec.cloudProvider': {
@@ -269,7 +270,7 @@ export const FIELDS = {
   },
   'spec.nodes[].providerID': {
     restarts: ['kubelet'],
-    note: 'a Node that already has a provider ID keeps it. To change that ID, run `bootstrap nodes replace`',
+    note: `a Node that already has a provider ID keeps it. To change that ID, run ${suggest('bootstrap nodes replace')}`,
   },
   'spec.loadBalancer.services': { restarts: ['load balancer'], sample: true },
   'spec.networking.blockMetadata': {
@@ -279,7 +280,7 @@ export const FIELDS = {
   },
   'spec.networking.firewallSources': {
     restarts: [],
-    note: '`bootstrap apply` updates firewalld, and the rules that bootstrap has added to ufw: it first admits new sources, and closes the ports to all others at the end. That needs SSH. The workers of pools become outdated. A new node is rejected while a running firewall blocks it, and so is a list that lacks the address of a ready Node',
+    note: `${suggest('bootstrap apply')} updates firewalld, and the rules that bootstrap has added to ufw: it first admits new sources, and closes the ports to all others at the end. That needs SSH. The workers of pools become outdated. A new node is rejected while a running firewall blocks it, and so is a list that lacks the address of a ready Node`,
     certificates: 'none',
     sample: ['10.0.0.0/8'],
   },
@@ -293,7 +294,7 @@ export const FIELDS = {
     refused: {
       when: 'you remove the field while flannel uses a port other than 8472',
       why: 'each node would keep the old port until its next reboot, and only then switch to port 8472',
-      instead: ['set the port to 8472 and run `bootstrap apply`. Then you can remove the field'],
+      instead: [`set the port to 8472 and run ${suggest('bootstrap apply')}. Then you can remove the field`],
     },
   },
   'spec.networking.dnsDomain': {
@@ -301,8 +302,8 @@ export const FIELDS = {
     refused: {
       why: 'running pods would still look up names in the old domain. The old domain is also part of the issuer URL in existing service account tokens',
       instead: [
-        'make CoreDNS serve both the old and the new domain. To do so, add the new domain to the `kubernetes` line in the ConfigMap kube-system/coredns. `bootstrap apply` does not overwrite your edit',
-        'set `spec.kubelet.config.clusterDomain` to the new domain and run `bootstrap apply`. New pods then search the new domain first',
+        `make CoreDNS serve both the old and the new domain. To do so, add the new domain to the \`kubernetes\` line in the ConfigMap kube-system/coredns. ${suggest('bootstrap apply')} does not overwrite your edit`,
+        `set \`spec.kubelet.config.clusterDomain\` to the new domain and run ${suggest('bootstrap apply')}. New pods then search the new domain first`,
       ],
     },
     default: ['cluster.local', KUBEADM],
@@ -315,7 +316,7 @@ export const FIELDS = {
   },
   'spec.registryMirrors': {
     restarts: [],
-    note: 'containerd uses the new mirrors for future image pulls. If containerd ignores the mirrors, run `bootstrap preflight --fix` to correct its configuration',
+    note: `containerd uses the new mirrors for future image pulls. If containerd ignores the mirrors, run ${suggest('bootstrap preflight --fix')} to correct its configuration`,
     certificates: 'none',
   },
   'spec.registries': { restarts: ['containerd'], note: KEEPS_PODS, certificates: 'none' },
@@ -328,7 +329,7 @@ export const FIELDS = {
       why: 'containerd would lose track of the running containers. The old containers would keep running while the kubelet starts new copies',
       instead: [
         'drain one node, and run `systemctl stop kubelet && crictl rmp --all --force` on that node',
-        'apply the change only to that node, with `bootstrap apply --node NAME`. Then repeat both steps for each remaining node',
+        `apply the change only to that node, with ${suggest('bootstrap apply --node NAME')}. Then repeat both steps for each remaining node`,
       ],
     },
     certificates: 'none',
@@ -337,7 +338,7 @@ export const FIELDS = {
   'spec.nodes[].group': GROUP_CHANGE,
   'spec.imageRepository': {
     restarts: [...CONTROL_PLANE, 'CoreDNS', 'kube-proxy'],
-    note: 'if `spec.registries` is not set, containerd still uses the old `pause` image. To switch to the new image, run `bootstrap preflight --fix`',
+    note: `if \`spec.registries\` is not set, containerd still uses the old \`pause\` image. To switch to the new image, run ${suggest('bootstrap preflight --fix')}`,
     default: ['registry.k8s.io', KUBEADM],
     certificates: 'none',
     sample: 'mirror.example.com',
@@ -349,7 +350,7 @@ export const FIELDS = {
     refused: {
       when: 'the tag of an image other than `pause` changes to another version, but its digest stays the same',
       why: 'the digest selects the image, so the current version would keep running',
-      instead: ['run `bootstrap images pin` instead of editing a tag'],
+      instead: [`run ${suggest('bootstrap images pin')} instead of editing a tag`],
     },
     certificates: 'none',
   },
@@ -368,7 +369,7 @@ export const FIELDS = {
       when: 'the port changes on all API servers at the same time',
       why: 'the load balancer and the workers would be unable to connect to any API server',
       instead: [
-        'change the port of one control-plane node (`spec.nodes[].apiServer.bindPort`) and run `bootstrap apply`',
+        `change the port of one control-plane node (\`spec.nodes[].apiServer.bindPort\`) and run ${suggest('bootstrap apply')}`,
         'configure the load balancer with the new port of that node. Then repeat both steps for each remaining control-plane node',
       ],
     },
@@ -385,7 +386,7 @@ export const FIELDS = {
   },
   'spec.apiServer.extraArgs.admission-control-config-file': {
     restarts: ['kube-apiserver'],
-    note: 'pods that violate new PodSecurity settings keep running, but cannot be re-created. docs/guides/hardening.md shows how to find these pods',
+    note: `pods that violate new PodSecurity settings keep running, but cannot be re-created. ${manualPage('docs/guides/hardening.md')} shows how to find these pods`,
   },
   'spec.apiServer.extraArgs.encryption-provider-config': {
     restarts: ['kube-apiserver'],
@@ -407,8 +408,8 @@ export const FIELDS = {
       when: 'kube-apiserver would no longer accept the issuer of the existing service account tokens',
       why: LOSES_ACCESS,
       instead: [
-        'set the flag to a list: first the old issuer, then the new issuer. Then run `bootstrap apply`',
-        'move the new issuer to the start of the list and run `bootstrap apply`. New tokens then use the new issuer. kube-apiserver still accepts tokens from both issuers',
+        `set the flag to a list: first the old issuer, then the new issuer. Then run ${suggest('bootstrap apply')}`,
+        `move the new issuer to the start of the list and run ${suggest('bootstrap apply')}. New tokens then use the new issuer. kube-apiserver still accepts tokens from both issuers`,
         'wait one day, so that all pods have new tokens. Then remove the old issuer from the list',
       ],
     },
@@ -420,7 +421,7 @@ export const FIELDS = {
       why: LOSES_ACCESS,
       instead: [
         'list a current audience too. Without the flag, that is the value of service-account-issuer: by default, https://kubernetes.default.svc.cluster.local',
-        'wait one day, so that all pods have new tokens. Then you can remove the old audience. To skip these steps and restart all pods yourself, run `bootstrap apply --skip-work-checks`',
+        `wait one day, so that all pods have new tokens. Then you can remove the old audience. To skip these steps and restart all pods yourself, run ${suggest('bootstrap apply --skip-work-checks')}`,
       ],
     },
   },
@@ -433,7 +434,7 @@ export const FIELDS = {
     refused: {
       when: 'kube-apiserver would no longer accept the key that signed the existing service account tokens',
       why: LOSES_ACCESS,
-      instead: ['run `bootstrap certs rotate-sa-key` to replace the key'],
+      instead: [`run ${suggest('bootstrap certs rotate-sa-key')} to replace the key`],
     },
   },
   'spec.controllerManager': { restarts: ['kube-controller-manager'], certificates: 'none' },
@@ -447,7 +448,7 @@ export const FIELDS = {
     refused: {
       why: 'etcd would start without its data',
       instead: [
-        'keep the path. To move to a new disk, copy the data to the disk, mount the disk at the same path and run `bootstrap apply`',
+        `keep the path. To move to a new disk, copy the data to the disk, mount the disk at the same path and run ${suggest('bootstrap apply')}`,
       ],
     },
     default: ['/var/lib/etcd', KUBEADM],
@@ -473,7 +474,7 @@ export const FIELDS = {
     refused: {
       when: 'the new quota is smaller than the etcd database',
       why: 'the cluster would accept no writes',
-      instead: ['choose a larger quota, or shrink the database first with `bootstrap etcd defrag`'],
+      instead: [`choose a larger quota, or shrink the database first with ${suggest('bootstrap etcd defrag')}`],
     },
   },
   'spec.etcd.local.extraArgs.wal-dir': {
@@ -508,7 +509,7 @@ export const FIELDS = {
       when: 'you replace all endpoints at the same time. A switch between external etcd and etcd on the control-plane nodes is also rejected',
       why: 'kube-apiserver might connect to an etcd cluster that does not contain the data of this Kubernetes cluster',
       instead: [
-        'keep at least one of the current endpoints in the list, and run `bootstrap apply`. You can replace that endpoint afterwards. The new endpoints must belong to the same etcd cluster, because bootstrap cannot move data between etcd clusters',
+        `keep at least one of the current endpoints in the list, and run ${suggest('bootstrap apply')}. You can replace that endpoint afterwards. The new endpoints must belong to the same etcd cluster, because bootstrap cannot move data between etcd clusters`,
       ],
     },
   },
@@ -519,9 +520,9 @@ export const FIELDS = {
     refused: {
       why: 'some API servers would be unable to decrypt existing data, or to decrypt data written by other API servers during the change',
       instead: [
-        'change `spec.encryption` in the cluster file, but do not run `bootstrap apply`',
+        `change \`spec.encryption\` in the cluster file, but do not run ${suggest('bootstrap apply')}`,
         'if you change `encryption.kms.endpoint`, also change `encryption.kms.name`',
-        'run `bootstrap encryption rotate --apply`, which applies the change in phases and rewrites the stored resources. Without SSH, run `bootstrap encryption rotate --next-phase`',
+        `run ${suggest('bootstrap encryption rotate --apply')}, which applies the change in phases and rewrites the stored resources. Without SSH, run ${suggest('bootstrap encryption rotate --next-phase')}`,
       ],
     },
     certificates: 'keys',
@@ -553,7 +554,7 @@ export const FIELDS = {
       why: 'every container would run in both the old and the new runtime',
       instead: [
         'on one control-plane node, run `systemctl stop kubelet` and stop the containers of the old runtime',
-        'apply the change only to that node, with `bootstrap apply --node NAME`. Then repeat both steps for each remaining node',
+        `apply the change only to that node, with ${suggest('bootstrap apply --node NAME')}. Then repeat both steps for each remaining node`,
       ],
     },
     default: ['unix:///var/run/containerd/containerd.sock', 'the socket of containerd'],
@@ -600,19 +601,19 @@ export const FIELDS = {
   'spec.pki': { certificates: 'keys' },
   'spec.pki.algorithm': {
     restarts: [],
-    note: 'all certificates except the CA certificates are reissued with new keys. The CAs keep their keys until you run `bootstrap certs rotate-ca`',
+    note: `all certificates except the CA certificates are reissued with new keys. The CAs keep their keys until you run ${suggest('bootstrap certs rotate-ca')}`,
     default: ['ECDSA-P256', 'fast to generate, and small enough for user-data'],
     sample: 'ECDSA-P384',
   },
   'spec.pki.serviceAccountAlgorithm': {
     restarts: [],
-    note: 'the change takes effect when you run `bootstrap certs rotate-sa-key`',
+    note: `the change takes effect when you run ${suggest('bootstrap certs rotate-sa-key')}`,
     default: ['RSA-2048', 'some OIDC relying parties accept only RS256'],
     sample: 'ECDSA-P256',
   },
   'spec.pki.caValidity': {
     restarts: [],
-    note: 'the change takes effect when you run `bootstrap certs rotate-ca`',
+    note: `the change takes effect when you run ${suggest('bootstrap certs rotate-ca')}`,
     default: ['87600h', '10 years, like kubeadm'],
     sample: '80000h',
   },
@@ -629,13 +630,13 @@ export const FIELDS = {
   },
   'spec.pki.encryption': {
     restarts: [],
-    note: 'to encrypt the keys in the cluster directory, run `bootstrap pki encrypt`',
+    note: `to encrypt the keys in the cluster directory, run ${suggest('bootstrap pki encrypt')}`,
   },
   'spec.timeouts': { restarts: CONTROL_PLANE, certificates: 'none' },
   'spec.timeouts.controlPlaneComponentHealthCheck': { default: ['4m', KUBEADM] },
   'spec.podSecurity': {
     restarts: ['kube-apiserver'],
-    note: 'pods that violate `baseline` keep running, but cannot be re-created. docs/guides/protections.md shows how to find these pods',
+    note: `pods that violate \`baseline\` keep running, but cannot be re-created. ${manualPage('docs/guides/protections.md')} shows how to find these pods`,
     certificates: 'none',
     sample: 'baseline',
   },
@@ -675,7 +676,7 @@ export const FIELDS = {
   'spec.serve.endpoint': {
     restarts: ['kubelet', 'static pods'],
     only: 'on nodes that have static pods with `via: http`',
-    note: 'if the port changes, restart `bootstrap serve`',
+    note: `if the port changes, restart ${suggest('bootstrap serve')}`,
   },
 } satisfies Readonly<Record<string, Field>>;
 export const FIELD_ENTRIES = Object.entries<Field>(FIELDS);

@@ -7,6 +7,7 @@ import { readReplaced, undeliveredByNode } from '../pki/records/undelivered.ts';
 import { openPlainStore } from '../pki/store.ts';
 import type { Caller } from '../session/caller.ts';
 import { type Run, runWorkflow } from '../session/run.ts';
+import { plainText } from '../util/advice.ts';
 import { forgetChanges } from '../util/changed.ts';
 import {
   BootstrapError,
@@ -89,15 +90,17 @@ async function warnAfterRendering(workspace: Workspace, changed: readonly string
   return [undelivered, outdated].flatMap((text) => (text ? warning(text) : []));
 }
 
+const publicText = (text: string): string => hideSecrets(plainText(text));
+
 /** Hides the secret values in the texts of a result, as `-o json` does. Not for results that deliver secrets. */
 export const withHiddenSecrets = <T>(data: T): T =>
-  JSON.parse(JSON.stringify(data), (_, value) => (typeof value === 'string' ? hideSecrets(value) : value));
+  JSON.parse(JSON.stringify(data), (_, value) => (typeof value === 'string' ? publicText(value) : value));
 
 function publicDiagnostics(diagnostics: readonly Diagnostic[]): readonly Diagnostic[] {
   return uniqueDiagnostics(diagnostics).map((each) => ({
     severity: each.severity,
-    message: hideSecrets(placedMessage(withoutSecrets(each))),
-    ...(each.hint && { hint: hideSecrets(each.hint) }),
+    message: publicText(placedMessage(withoutSecrets(each))),
+    ...(each.hint && { hint: publicText(each.hint) }),
   }));
 }
 
@@ -105,17 +108,17 @@ function publicDiagnostics(diagnostics: readonly Diagnostic[]): readonly Diagnos
 function publicError(error: unknown, warnings: readonly Diagnostic[]): BootstrapError {
   if (!(error instanceof BootstrapError)) {
     const stack = error instanceof Error ? (error.stack ?? '') : '';
-    return new BootstrapError('internal', hideSecrets(errorText(error)), {
-      hint: `this is a bug in bootstrap; please report it with this stack trace: ${hideSecrets(stack)}`,
+    return new BootstrapError('internal', publicText(errorText(error)), {
+      hint: `this is a bug in bootstrap; please report it with this stack trace: ${publicText(stack)}`,
     });
   }
 
   const { code, text, node, hint, timedOut } = error;
   const diagnostics = publicDiagnostics([...error.diagnostics, ...warnings]);
-  return new BootstrapError(code, hideSecrets(text), {
+  return new BootstrapError(code, publicText(text), {
     node,
     timedOut,
     diagnostics,
-    ...(hint && { hint: hideSecrets(hint) }),
+    ...(hint && { hint: publicText(hint) }),
   });
 }

@@ -3,6 +3,7 @@ import { currentRecord, type Journal } from '../pki/rotation/journal.ts';
 import { commandOf } from '../pki/rotation/phases.ts';
 import { openPlainStore } from '../pki/store.ts';
 import type { Caller } from '../session/caller.ts';
+import { plainText, suggest } from '../util/advice.ts';
 import { BootstrapError, warning } from '../util/errors.ts';
 import { clusterFlagsOf } from '../util/shown-path.ts';
 import { loadForRotation, previewRotation, withRotation } from '../workflows/rotation/command.ts';
@@ -70,7 +71,7 @@ function dialogOf(caller: Caller, clusterFlags: string, { yes }: Api.PhaseOption
         'usage',
         `you must confirm that the phase "${currentRecord(journal).phase}" was delivered`,
         {
-          hint: `\`${commandOf(journal.subjects)}${clusterFlags} --status\` prints its steps. When all are done, pass \`yes: true\``,
+          hint: `${suggest(`${commandOf(journal.subjects)}${clusterFlags} --status`)} prints its steps. When all are done, pass \`yes: true\``,
           diagnostics: unverified.map((text) => warning(`not verified: ${text}`)),
         },
       );
@@ -78,7 +79,11 @@ function dialogOf(caller: Caller, clusterFlags: string, { yes }: Api.PhaseOption
     onAlreadyFinished: (text) => caller.report([warning(text)]),
     async deliver(context, unverified) {
       const planned = listDeliverySteps(context, findPhaseChanges(context), `${clusterFlags} --yes`);
-      const steps = planned.map(({ summary: _, ...step }) => step);
+      const steps = planned.map(({ summary: _, ...step }) => ({
+        ...step,
+        text: plainText(step.text),
+        commands: step.commands.map(plainText),
+      }));
       return { outcome: 'deliver', ...stateOf(context.journal, unverified), steps, ...explainPhase(context) };
     },
     paused: async (journal, why, unverified) => ({ outcome: 'paused', ...stateOf(journal, unverified), why }),

@@ -1,4 +1,5 @@
 import { join } from 'node:path';
+import { suggest } from '../util/advice.ts';
 import { readAsset } from '../util/assets.ts';
 import { nothingChanged } from '../util/changed.ts';
 import { BootstrapError, type ErrorCode } from '../util/errors.ts';
@@ -138,7 +139,10 @@ export function scriptError(
     64: 'internal',
     70: 'internal',
   };
-  const reported = stderr.trim().replaceAll(UNCHANGED_NODE, nothingChanged());
+  const reported = stderr
+    .trim()
+    .replaceAll(UNCHANGED_NODE, nothingChanged())
+    .replaceAll(/`(bootstrap [^`\n]+)`/g, (_, line: string) => suggest(line));
   // indented, so that its lines are not mistaken for our own
   const text =
     reported.replaceAll('\n', '\n  ') || `\`${command}\` failed with status ${status} on the node, without a message`;

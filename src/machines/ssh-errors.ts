@@ -1,6 +1,7 @@
 import { existsSync } from 'node:fs';
 import type { SshSettings } from '../config/cluster.ts';
 import { expandHome } from '../config/read/read-file.ts';
+import { suggest } from '../util/advice.ts';
 import { BootstrapError } from '../util/errors.ts';
 import { shellQuoted } from '../util/posix-quote.ts';
 import type { RemoteMachine } from './run-on-node.ts';
@@ -36,7 +37,7 @@ const KNOWN: readonly KnownError[] = [
     pattern: /No (\S+) host key is known for (\S+) and you have requested strict checking/,
     means: ([, kind = '', name = ''], ssh) => ({
       what: `its host key (${kind}) is not in known_hosts yet, as ${name}`,
-      hint: `${sshForPeople(ssh, 'StrictHostKeyChecking=ask')} shows its fingerprint and accepts it if you answer yes; to compare it, run on the machine: ssh-keygen -lf /etc/ssh/ssh_host_${kind.toLowerCase()}_key.pub. For machines that you have just created: --accept-new-host-keys with a command that changes nodes, such as \`bootstrap apply\``,
+      hint: `${sshForPeople(ssh, 'StrictHostKeyChecking=ask')} shows its fingerprint and accepts it if you answer yes; to compare it, run on the machine: ssh-keygen -lf /etc/ssh/ssh_host_${kind.toLowerCase()}_key.pub. For machines that you have just created: --accept-new-host-keys with a command that changes nodes, such as ${suggest('bootstrap apply')}`,
     }),
   },
   {
@@ -77,7 +78,7 @@ const HINTS: readonly (readonly [pattern: RegExp, hint: string])[] = [
   [/Could not resolve hostname/, 'check spec.nodes[].ssh.host, and Host in ssh_config'],
   [
     /Connection refused/,
-    'check that sshd is running; set a different port with spec.ssh.port; for machines that are still starting: --wait-for-ssh 5m with a command that changes nodes, such as `bootstrap apply`',
+    `check that sshd is running; set a different port with spec.ssh.port; for machines that are still starting: --wait-for-ssh 5m with a command that changes nodes, such as ${suggest('bootstrap apply')}`,
   ],
   [
     /timed out|No route to host|Network is unreachable|Host is down/,

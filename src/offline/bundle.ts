@@ -1,4 +1,5 @@
 import { openSync, readSync } from 'node:fs';
+import { suggest } from '../util/advice.ts';
 import { BootstrapError, systemErrorReason } from '../util/errors.ts';
 import { below, isList, isMap, type Json, parseJson } from '../util/json.ts';
 
@@ -71,7 +72,7 @@ const isDescriptorList = (value: Json): boolean => isList(value) && value.every(
 
 const damaged = (name: string) =>
   new BootstrapError('usage', `${name} is damaged`, {
-    hint: 'copy the bundle again, or create a new one with `bootstrap bundle create`',
+    hint: `copy the bundle again, or create a new one with ${suggest('bootstrap bundle create')}`,
   });
 
 /** The paths of all blobs of an image for one architecture, beginning with `root`, which is its index or manifest. */
@@ -90,7 +91,7 @@ export function openOfflineBundle(file: string): OfflineBundle {
     const entry = files.get(path);
     if (entry) return entry.read(0, entry.size);
     throw new BootstrapError('failed', `${file}: ${path} is missing`, {
-      hint: 'create the file again with `bootstrap bundle create`',
+      hint: `create the file again with ${suggest('bootstrap bundle create')}`,
     });
   };
 
@@ -133,7 +134,7 @@ function entriesOf(file: string): readonly BundledFile[] {
   } catch (error) {
     if (error instanceof BootstrapError) throw error;
     throw new BootstrapError('usage', `${file}: ${systemErrorReason(error)}`, {
-      hint: 'create it on a machine with internet access: `bootstrap bundle create`',
+      hint: `create it on a machine with internet access: ${suggest('bootstrap bundle create')}`,
     });
   }
 }
@@ -167,4 +168,4 @@ function readHeaders(file: string, fd: number): readonly BundledFile[] {
 export const CHECKSUMS_FILE = 'SHA256SUMS';
 
 const notBundle = (file: string) =>
-  new BootstrapError('usage', `${file}: is not a file from \`bootstrap bundle create\``);
+  new BootstrapError('usage', `${file}: is not a file from ${suggest('bootstrap bundle create')}`);

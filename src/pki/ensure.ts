@@ -1,4 +1,5 @@
 import type { KeyAlgorithm } from '../config/cluster.ts';
+import { suggest } from '../util/advice.ts';
 import { type Diagnostic, error, warning } from '../util/errors.ts';
 import { type SecretPem, SecretText } from '../util/secret.ts';
 import { assessLeaf, blockers, keyHasAlgorithm, type LeafVerdict, type Renewal } from './checks/assess.ts';
@@ -36,8 +37,7 @@ export interface PkiChange {
 
 export type EnsuredPki = Awaited<ReturnType<typeof ensurePki>>;
 
-const MISSING_CA_KEY_HINT =
-  '`bootstrap certs csr` creates signing requests for them, `bootstrap certs import` imports the signed certificates; or copy the CA key there, and later remove it with `bootstrap certs export --remove-key`. If it is lost, `bootstrap certs rotate-ca CA --lost-key --apply` replaces the CA';
+const MISSING_CA_KEY_HINT = `${suggest('bootstrap certs csr')} creates signing requests for them, ${suggest('bootstrap certs import')} imports the signed certificates; or copy the CA key there, and later remove it with ${suggest('bootstrap certs export --remove-key')}. If it is lost, ${suggest('bootstrap certs rotate-ca CA --lost-key --apply')} replaces the CA`;
 
 /**
  * Generates all missing, expired or mismatched files of the inventory and keeps the rest. CAs, the service account key and tokens are
@@ -286,7 +286,7 @@ function excludedNames(
 }
 
 function leafWarnings({ leaf, reasons }: LeafVerdict, store: PkiStore): readonly Diagnostic[] {
-  const hint = 'the key of its CA is not here: create a signing request with `bootstrap certs csr`';
+  const hint = `the key of its CA is not here: create a signing request with ${suggest('bootstrap certs csr')}`;
   // `certs import` has reported what the CA added to the subject, and a new request would not change it
   const fixable = reasons.filter(({ kind }) => kind !== 'subject');
   return fixable.map(({ text }) => warning(`${store.shown(`${leaf.entry.path}.crt`)}: ${text}`, hint));
@@ -306,7 +306,7 @@ function sharedCaAdvice({ authorities }: ParsedPki, store: PkiStore): readonly D
   const etcd = authorities.get('etcd');
   if (!cluster || !etcd || !shareAuthority(cluster.bundle, etcd.bundle)) return [];
   const text = 'etcd trusts the cluster CA: every kubelet can read and change all stored data';
-  const hint = '`bootstrap certs rotate-ca etcd --apply` creates a separate CA for etcd';
+  const hint = `${suggest('bootstrap certs rotate-ca etcd --apply')} creates a separate CA for etcd`;
   return [warning(`${store.shown(`${etcd.entry.path}.crt`)}: ${text}`, hint)];
 }
 

@@ -1,6 +1,7 @@
 import { allNodes, type Cluster, type ClusterNode, hasKubeVip, type KeyAlgorithm } from '../config/cluster.ts';
 import { canonicalAddress, isAddress, serviceAddress } from '../kubernetes/values/addresses.ts';
 import { kubeletClientOrganization, minorFacts } from '../kubernetes/versions/facts.ts';
+import { suggest } from '../util/advice.ts';
 import { BootstrapError, type Diagnostic, error } from '../util/errors.ts';
 import { didYouMean } from '../util/text.ts';
 import { HOUR_MS } from '../util/time-units.ts';
@@ -170,7 +171,7 @@ export function checkExternalCa({ leaves }: PkiInventory, name: AuthorityName, f
   return [
     error(
       message,
-      'keep that key in pki/. Otherwise, first set the field to false, and run `bootstrap apply`; without SSH or nodes, `bootstrap render`',
+      `keep that key in pki/. Otherwise, first set the field to false, and run ${suggest('bootstrap apply')}; without SSH or nodes, ${suggest('bootstrap render')}`,
     ),
   ];
 }
@@ -332,10 +333,11 @@ function namesOf(entry: LeafEntry): readonly string[] {
 }
 
 function hintForUnknown(name: string, { leaves, authorities }: PkiInventory): string {
-  if (name === 'sa' || name === 'service-account') return 'this is a key: `bootstrap certs rotate-sa-key` replaces it';
+  if (name === 'sa' || name === 'service-account')
+    return `this is a key: ${suggest('bootstrap certs rotate-sa-key')} replaces it`;
 
   const ca = authorities.find((entry) => entry.name === name || entry.path === name);
-  if (ca) return `this is a CA: \`bootstrap certs rotate-ca ${ca.name}\` replaces it`;
+  if (ca) return `this is a CA: ${suggest(`bootstrap certs rotate-ca ${ca.name}`)} replaces it`;
 
   const all = [...new Set(leaves.map(leafName))];
   return didYouMean(name, [...new Set(leaves.flatMap(namesOf))]) ?? `certificates: ${all.join(', ')}`;

@@ -1,6 +1,7 @@
 import { existsSync, readdirSync } from 'node:fs';
 import { dirname } from 'node:path';
 import type { Cluster } from '../config/cluster.ts';
+import { manualPage, suggest } from '../util/advice.ts';
 import { shellQuoted } from '../util/posix-quote.ts';
 import type { AuthorityEntry, PkiInventory } from './inventory.ts';
 import type { AuthorityName } from './pki.ts';
@@ -109,8 +110,7 @@ function whyIssued(search: Search, authorities: readonly AuthorityName[]): strin
 
 const FROM_BACKUP = 'restore pki/ from a backup, or with git';
 
-const NEW_CLUSTER =
-  'to create a new cluster here, remove pki/, nodes/, user-data/ and both kubeconfigs, and run `bootstrap init --accept-losses`';
+const NEW_CLUSTER = `to create a new cluster here, remove pki/, nodes/, user-data/ and both kubeconfigs, and run ${suggest('bootstrap init --accept-losses')}`;
 
 function missingOfAuthorities(facts: Facts): readonly MissingFile[] {
   const { store, inventory, rotated } = facts;
@@ -137,7 +137,7 @@ function missingAuthority(facts: Facts, { name, path }: AuthorityEntry): readonl
   const evidence = (hadOnlyWorkers() ? undefined : inUse) ?? whyIssued(facts, [name]);
   if (evidence === undefined) return [];
 
-  const restore = `${FROM_BACKUP}, from the nodes with \`bootstrap init --from-cluster\`, or import it with \`bootstrap init --pki DIR\``;
+  const restore = `${FROM_BACKUP}, from the nodes with ${suggest('bootstrap init --from-cluster')}, or import it with ${suggest('bootstrap init --pki DIR')}`;
   return [{ subject: name, file: show(store.shown(`${path}.crt`)), evidence, restore, otherwise: NEW_CLUSTER }];
 }
 
@@ -152,7 +152,7 @@ function missingCaCertificate(facts: Facts, { name, path }: AuthorityEntry): rea
       subject: name,
       file: show(store.shown(`${path}.crt`)),
       evidence: `${chain}, so another CA has issued it`,
-      restore: `${FROM_BACKUP}, or copy ${PKI_ON_NODES}/${path}.crt from a node. If it has expired, pass a new one to \`bootstrap certs import\` afterwards`,
+      restore: `${FROM_BACKUP}, or copy ${PKI_ON_NODES}/${path}.crt from a node. If it has expired, pass a new one to ${suggest('bootstrap certs import')} afterwards`,
       otherwise: `for a self-signed CA with the same key, remove ${show(store.shown(CHAIN))} too`,
     },
   ];
@@ -164,8 +164,7 @@ function missingCaKey(facts: Facts, { name, path }: AuthorityEntry): readonly Mi
   const missing = { subject: name, file: show(shownOnDisk(store, `${path}.key`)) };
   const copy = findCopy(facts, `${path}.key`, `${path}.crt`);
   if (copy) {
-    const otherwise =
-      'if you keep it elsewhere on purpose, remove it from nodes/ too, and run `bootstrap render --accept-losses`';
+    const otherwise = `if you keep it elsewhere on purpose, remove it from nodes/ too, and run ${suggest('bootstrap render --accept-losses')}`;
     return [{ ...missing, ...copy, otherwise }];
   }
 
@@ -175,8 +174,8 @@ function missingCaKey(facts: Facts, { name, path }: AuthorityEntry): readonly Mi
     {
       ...missing,
       evidence: `${evidence}; without it, the certificates of this CA cannot be renewed`,
-      restore: `restore it with git, or from a backup. If it is lost: \`bootstrap certs rotate-ca ${name} --lost-key --apply\``,
-      otherwise: 'if you keep it elsewhere on purpose: `bootstrap render --accept-losses`',
+      restore: `restore it with git, or from a backup. If it is lost: ${suggest(`bootstrap certs rotate-ca ${name} --lost-key --apply`)}`,
+      otherwise: `if you keep it elsewhere on purpose: ${suggest('bootstrap render --accept-losses')}`,
       alternative: 'external CA',
     },
   ];
@@ -220,7 +219,7 @@ function missingTokenKey(facts: Facts): readonly MissingFile[] {
 }
 
 const thenEncrypt = ({ directory }: PkiStore): string =>
-  isEncrypted(directory) ? ', and then run `bootstrap pki encrypt`' : '';
+  isEncrypted(directory) ? `, and then run ${suggest('bootstrap pki encrypt')}` : '';
 
 const ENCRYPTION_CONFIG = `${KEYS}/config.yaml`;
 
@@ -235,7 +234,7 @@ function missingEncryptionKeys(facts: Facts): readonly MissingFile[] {
   const lost = (name: string, record: string) => {
     if (store.read(keyFile(name))) return [];
     const shown = show(store.shown(record));
-    const otherwise = `${NEW_KEY}, delete ${shown}, and run \`bootstrap render --accept-losses\``;
+    const otherwise = `${NEW_KEY}, delete ${shown}, and run ${suggest('bootstrap render --accept-losses')}`;
     return { ...describeKey(facts, name), evidence: `${shown} names it`, otherwise };
   };
 
@@ -253,7 +252,10 @@ function missingCurrentKey(facts: Facts): readonly MissingFile[] {
   const [rendered] = [...(renderedProviders(store)?.values() ?? [])].flatMap(
     ([writer = '']) => keyNameOf(writer) ?? [],
   );
-  const common = { otherwise: `${NEW_KEY}: \`bootstrap render --accept-losses\``, alternative: 'new key' } as const;
+  const common = {
+    otherwise: `${NEW_KEY}: ${suggest('bootstrap render --accept-losses')}`,
+    alternative: 'new key',
+  } as const;
   if (rendered !== undefined && inUse !== undefined && !store.read(keyFile(rendered)))
     return [{ ...describeKey(facts, rendered), ...common, evidence: inUse }];
   if (inUse === undefined || !needsKey(cluster) || hadNoKey(facts, rendered)) return [];
@@ -268,7 +270,7 @@ function missingCurrentKey(facts: Facts): readonly MissingFile[] {
     return [{ ...missing, evidence: `${show(store.shown(KEYS))} contains keys`, restore: restore + command }];
   }
 
-  const restore = `${FROM_BACKUP}, or from a control-plane node (docs/guides/encryption.md#keys)`;
+  const restore = `${FROM_BACKUP}, or from a control-plane node (${manualPage('docs/guides/encryption.md')}#keys)`;
   return [{ ...missing, evidence: 'the cluster may already encrypt its Secrets with a key', restore }];
 }
 
@@ -294,7 +296,10 @@ function describeKey({ store, show }: Search, name: string) {
   const missing = { subject: 'encryption', file: show(shownOnDisk(store, keyFile(name))) } as const;
   const copy = readRendered(store, ENCRYPTION_CONFIG);
   if (!copy?.text.includes(name) || !/^\w+$/.test(name))
-    return { ...missing, restore: `${FROM_BACKUP}, or from a control-plane node (docs/guides/encryption.md#keys)` };
+    return {
+      ...missing,
+      restore: `${FROM_BACKUP}, or from a control-plane node (${manualPage('docs/guides/encryption.md')}#keys)`,
+    };
 
   const quoted = (path: string) => shellQuoted(show(path));
   const target = store.shown(keyFile(name));

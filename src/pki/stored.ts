@@ -1,4 +1,5 @@
 import type { KeyObject } from 'node:crypto';
+import { suggest } from '../util/advice.ts';
 import { BootstrapError, type Diagnostic, error, warning } from '../util/errors.ts';
 import { shellQuoted } from '../util/posix-quote.ts';
 import { type Pem, SecretPem, SecretText } from '../util/secret.ts';
@@ -220,7 +221,7 @@ class PkiReader {
       this.#report(
         entry.path,
         'is not a token: 43 letters, digits, "-" and "_" on one line',
-        `restore it from a copy of pki/, or remove it: a new one is generated, and \`bootstrap apply\` installs it on ${entry.node}`,
+        `restore it from a copy of pki/, or remove it: a new one is generated, and ${suggest('bootstrap apply')} installs it on ${entry.node}`,
       );
     }
     return { entry, token };

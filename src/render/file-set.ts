@@ -15,6 +15,7 @@ import {
 } from '../node-files/node-files.ts';
 import { keepOpen } from '../node-files/secret-files.ts';
 import type { Pki } from '../pki/pki.ts';
+import { suggest } from '../util/advice.ts';
 import { type Diagnostic, errorAt } from '../util/errors.ts';
 import { below, type Json, type JsonMap } from '../util/json.ts';
 import { emitYaml } from '../util/yaml-emit.ts';
@@ -110,8 +111,7 @@ export function checkExtension(draft: NodeDraft): readonly Diagnostic[] {
     if (process === undefined) return [];
 
     const message = `${process} reads ${path} only at startup, and nodes restart nothing when they extend a certificate`;
-    const hint =
-      'change the flag, volume or feature gate that causes this, or set spec.pki.extendOnNodes to false and use `bootstrap certs schedule`';
+    const hint = `change the flag, volume or feature gate that causes this, or set spec.pki.extendOnNodes to false and use ${suggest('bootstrap certs schedule')}`;
     return [errorAt(locate(cluster.spec, ['pki', 'extendOnNodes']), message, hint)];
   });
 }

@@ -5,6 +5,7 @@ import { type ImageParts, joinReference, splitReference } from '../kubernetes/va
 import { VERSIONS } from '../kubernetes/versions/default-versions.ts';
 import { lacksEtcdutl } from '../kubernetes/versions/etcd-releases.ts';
 import { minorFacts } from '../kubernetes/versions/facts.ts';
+import { suggest } from '../util/advice.ts';
 import { type Diagnostic, errorAt } from '../util/errors.ts';
 import { listed } from '../util/text.ts';
 
@@ -138,7 +139,7 @@ export function missingPins(
     return errorAt(
       locate(cluster.spec, ['images', image.name]),
       message,
-      command ? `run \`${command}\`` : pinHint(cluster, image),
+      command ? `run ${suggest(command)}` : pinHint(cluster, image),
     );
   });
 }
@@ -159,5 +160,5 @@ function pinHint({ spec, upgradedFrom }: Cluster, { name }: OwnImage): string {
   // after a manual edit of the version, `apply` adds this field, which keeps the previous etcd, before the file has it
   const from = name === 'etcd' && upgradedFrom ? ` --set spec.upgrade.from=${upgradedFrom.text}` : '';
   const hasOption = SELECTING_FIELDS.some((field) => at(spec, field.split('.'))?.origin.kind === 'option');
-  return `run \`bootstrap images pin${from}\`${hasOption ? ' with the same --set' : ''}`;
+  return `run ${suggest(`bootstrap images pin${from}`)}${hasOption ? ' with the same --set' : ''}`;
 }

@@ -1,5 +1,6 @@
 import type { NodeAgent } from '../machines/agent.ts';
 import type { Guarded, Permit } from '../machines/permit.ts';
+import { suggest } from '../util/advice.ts';
 import { markChanged } from '../util/changed.ts';
 import { BootstrapError, replaceHint } from '../util/errors.ts';
 import { type Pending, pendingLine } from '../util/failed-check.ts';
@@ -172,7 +173,7 @@ const staysCordoned =
   (node: string) =>
   (error: unknown): never => {
     if (!(error instanceof BootstrapError) || error.code !== 'refused') throw error;
-    const hint = `${error.hint}. ${node} is drained, and stays cordoned until then, or until \`bootstrap nodes uncordon ${node}\``;
+    const hint = `${error.hint}. ${node} is drained, and stays cordoned until then, or until ${suggest(`bootstrap nodes uncordon ${node}`)}`;
     throw replaceHint(error, hint);
   };
 

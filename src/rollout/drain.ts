@@ -31,6 +31,7 @@ import {
   uidOf,
 } from '../kubernetes/api/objects.ts';
 import type { Permit } from '../machines/permit.ts';
+import { suggest } from '../util/advice.ts';
 import { mapConcurrent } from '../util/concurrency.ts';
 import { BootstrapError, replaceHint } from '../util/errors.ts';
 import { anyTimedOut, type Pending, pendingLine } from '../util/failed-check.ts';
@@ -145,7 +146,7 @@ export async function drainNode(
     const text = `${node} is not drained after ${secondsText((performance.now() - began) / 1000)}: ${pendingLine(pending)}`;
     throw new NotDrained(isBlockedByBudget ? 'refused' : 'failed', text, {
       timedOut: anyTimedOut(pending),
-      hint: `it stays cordoned until \`bootstrap nodes uncordon ${node}\` or \`kubectl uncordon\`; run the same command again to resume`,
+      hint: `it stays cordoned until ${suggest(`bootstrap nodes uncordon ${node}`)} or \`kubectl uncordon\`; run the same command again to resume`,
     });
   }
   return podsOfUnreachableKubelet;
@@ -296,7 +297,7 @@ export async function uncordonAfterFailure(
 export async function rejectUnknownNode(api: ApiClient, node: string, signal: AbortSignal): Promise<void> {
   const names = (await listNodes(api, { signal })).map(nameOf);
   if (names.includes(node.toLowerCase())) return;
-  const hint = didYouMean(node, names) ?? '`bootstrap nodes list` shows all nodes';
+  const hint = didYouMean(node, names) ?? `${suggest('bootstrap nodes list')} shows all nodes`;
   throw new BootstrapError('usage', `node ${JSON.stringify(node)} does not exist`, { hint });
 }
 

@@ -1,6 +1,7 @@
 import type { ManagedNode } from '../health/connect/managed-node.ts';
 import type { Permit } from '../machines/permit.ts';
 import type { RollbackGuards } from '../machines/rollback-guards.ts';
+import { suggest } from '../util/advice.ts';
 import { BootstrapError, errorTextOn } from '../util/errors.ts';
 import { type Pending, pendingText } from '../util/failed-check.ts';
 import { scaled } from '../util/timeouts.ts';
@@ -30,7 +31,10 @@ export async function commitStep(
     if (!(error instanceof BootstrapError)) throw error;
     const message = `revision ${revision} works on ${name}, but could not be confirmed there: ${errorTextOn(name, error)}`;
     const later = error.code === 'refused' ? '' : rollbackHint(name, confirmSeconds);
-    throw new BootstrapError(error.code, message, { hint: `run \`bootstrap apply\` to resume${later}`, cause: error });
+    throw new BootstrapError(error.code, message, {
+      hint: `run ${suggest('bootstrap apply')} to resume${later}`,
+      cause: error,
+    });
   }
 
   onEvent({ kind: 'committed', node: name, revision, seconds: (performance.now() - began) / 1000 });

@@ -1,5 +1,6 @@
 import { isReady } from '../kubernetes/api/objects.ts';
 import { isOfPki } from '../rules/renewal.ts';
+import { suggest } from '../util/advice.ts';
 import { BootstrapError, errorTextOn, unlessRejected } from '../util/errors.ts';
 import { type Pending, pendingLine, pendingText } from '../util/failed-check.ts';
 import { scaled } from '../util/timeouts.ts';
@@ -67,7 +68,9 @@ export async function rollBackNode(
     if (!(error instanceof BootstrapError)) throw error;
     const lines = [`${name} could not be rolled back: ${errorTextOn(name, error)}`];
     if (confirmSeconds)
-      lines.push(`it automatically rolls back within ${confirmSeconds} s, unless you run \`bootstrap apply\` before`);
+      lines.push(
+        `it automatically rolls back within ${confirmSeconds} s, unless you run ${suggest('bootstrap apply')} before`,
+      );
     return { lines, timedOut: error.timedOut };
   }
 
@@ -107,7 +110,7 @@ async function verifyRollback(
   }
   if (healthy) return `${name} was rolled back, and is healthy`;
   if (!hasHealthyComponents) return describeUnhealthyRollback(name, signal);
-  return `${name} was rolled back, and its components run, but its Node is not ready: \`bootstrap status\` shows more`;
+  return `${name} was rolled back, and its components run, but its Node is not ready: ${suggest('bootstrap status')} shows more`;
 }
 
 /**
@@ -138,8 +141,7 @@ async function awaitReadyNode({ readNode, signal }: StepContext, name: string): 
 }
 
 /** The advice if a rollback would do harm. */
-export const FIX_FORWARD_HINT =
-  'keep that part of the change in cluster.yaml, correct the other settings, and run `bootstrap apply`';
+export const FIX_FORWARD_HINT = `keep that part of the change in cluster.yaml, correct the other settings, and run ${suggest('bootstrap apply')}`;
 
 /** Lines about the files that the rollback of a node does not restore. */
 export const describeKeptFiles = (node: string, paths: readonly string[] = []): readonly string[] => [
@@ -152,7 +154,7 @@ export const describeKeptFiles = (node: string, paths: readonly string[] = []): 
 /** The message for a node that is not healthy after its rollback (`isHealthyAfterRollback`). */
 export function describeUnhealthyRollback(node: string, signal: AbortSignal): string {
   const when = signal.aborted ? 'when this was interrupted' : `within ${ROLLBACK_TIMEOUT_SECONDS} s`;
-  return `${node} was rolled back, but did not become healthy ${when}: \`bootstrap status\` shows more`;
+  return `${node} was rolled back, but did not become healthy ${when}: ${suggest('bootstrap status')} shows more`;
 }
 
 /** Waits until a node is healthy after its rollback. */

@@ -6,6 +6,7 @@ import type { Permit } from '../machines/permit.ts';
 import { transactionJournal } from '../machines/revisions.ts';
 import type { RollbackGuards } from '../machines/rollback-guards.ts';
 import { shutdownDelay, shutdownDelayText } from '../render/manifests/process.ts';
+import { suggest } from '../util/advice.ts';
 import { BootstrapError, errorTextOn } from '../util/errors.ts';
 import { anyTimedOut, errorCheck, type FailedCheck, type Pending, pendingLine } from '../util/failed-check.ts';
 import { scaled } from '../util/timeouts.ts';
@@ -213,8 +214,8 @@ async function recoverStep(
   const message = [what, ...evidence, ...rollback.lines].join('\n');
   const timedOut = rollback.timedOut || anyTimedOut(pending);
   const hint = step.plan.recorded
-    ? `its settings have not changed: \`bootstrap status\` shows what is wrong with ${node.name}`
-    : 'correct cluster.yaml and run `bootstrap apply` again';
+    ? `its settings have not changed: ${suggest('bootstrap status')} shows what is wrong with ${node.name}`
+    : `correct cluster.yaml and run ${suggest('bootstrap apply')} again`;
   return { kind: 'failed', error: new BootstrapError('failed', message, { hint: rollback.hint ?? hint, timedOut }) };
 }
 
@@ -248,7 +249,7 @@ function buildUnreachableError(
   confirmSeconds: number,
 ): BootstrapError {
   const message = `${name} became unreachable while revision ${revision} was installed: ${errorTextOn(name, cause)}`;
-  const hint = `once it is reachable, \`bootstrap apply\` resumes${rollbackHint(name, confirmSeconds)}`;
+  const hint = `once it is reachable, ${suggest('bootstrap apply')} resumes${rollbackHint(name, confirmSeconds)}`;
   return new BootstrapError('unreachable', message, { hint, cause });
 }
 

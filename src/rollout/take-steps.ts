@@ -1,3 +1,4 @@
+import { suggest } from '../util/advice.ts';
 import { BootstrapError, isTimeout } from '../util/errors.ts';
 import { mapInOrderOf } from '../util/order.ts';
 
@@ -118,7 +119,7 @@ export function interrupted(
   const names = placed.map(({ node }) => node).join(', ');
   const what = placed.length ? `interrupted while the new revision was checked on ${names}` : 'interrupted';
   const later = seconds ? `; otherwise the new revision is automatically rolled back within ${seconds} s` : '';
-  const hint = `run \`bootstrap apply\` to resume${later}`;
+  const hint = `run ${suggest('bootstrap apply')} to resume${later}`;
   return new BootstrapError('failed', [what, ...untouchedLines(untouched)].join('\n'), { hint });
 }
 

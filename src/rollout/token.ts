@@ -6,6 +6,7 @@ import type { List, Secret } from '../kubernetes/api/objects.ts';
 import { decodeBase64, PATHS } from '../kubernetes/api/objects.ts';
 import { readCertificates } from '../pki/x509/certificate.ts';
 import { apiEndpoint } from '../render/view/common.ts';
+import { suggest } from '../util/advice.ts';
 import { BootstrapError } from '../util/errors.ts';
 import { sameJson } from '../util/json.ts';
 import type { Pem } from '../util/secret.ts';
@@ -179,7 +180,7 @@ export async function listTokens(api: ObjectApi): Promise<readonly ListedToken[]
 export async function deleteToken(api: ObjectApi, text: string): Promise<string> {
   const id = ID_OR_TOKEN.exec(text)?.[1];
   if (id === undefined) {
-    const hint = 'an ID has six letters or digits; `bootstrap token list` shows them';
+    const hint = `an ID has six letters or digits; ${suggest('bootstrap token list')} shows them`;
     throw new BootstrapError('usage', 'this is neither a bootstrap token nor the ID of one', { hint });
   }
 

@@ -6,6 +6,7 @@ import { IDENTITY, type ProviderLists } from '../pki/secrets/encryption.ts';
 import { onHost } from '../render/check/mounts.ts';
 import { ENCRYPTION_CONFIG, MANIFESTS } from '../render/layout.ts';
 import { etcdDataDir, etcdSetting, type Process } from '../render/manifests/process.ts';
+import { suggest } from '../util/advice.ts';
 import { bytesInWords } from '../util/text.ts';
 import {
   type AskingRule,
@@ -120,7 +121,13 @@ export const demotedNodes: Rule<ProcessChange> = ({ controlPlane }) =>
 export const earlierMembers: Rule<DataChange> = ({ rollback }) => {
   if (!rollback?.hasNewMembers) return [];
   const what = 'the members of etcd have changed since the previous revisions';
-  return [{ field: 'spec.nodes', what, way: 'keep the nodes, and make your other changes with `bootstrap apply`' }];
+  return [
+    {
+      field: 'spec.nodes',
+      what,
+      way: `keep the nodes, and make your other changes with ${suggest('bootstrap apply')}`,
+    },
+  ];
 };
 
 /** Where a kube-apiserver stores its data, and whether it can decrypt it. */

@@ -3,6 +3,7 @@ import { nameOf } from '../kubernetes/api/manifest.ts';
 import { type Node, nodeAddresses } from '../kubernetes/api/objects.ts';
 import { isAddress, isCovered, sameAddress } from '../kubernetes/values/addresses.ts';
 import { SOURCES_FIELD, sourcesOf, stateSourcesHint } from '../render/machine/firewall.ts';
+import { suggest } from '../util/advice.ts';
 import { listed } from '../util/text.ts';
 import { poolOf } from './pools.ts';
 import type { Rejection } from './rejection.ts';
@@ -137,10 +138,12 @@ function openingAdvice(cluster: Cluster, firewalls: readonly Firewall[]): string
   if (!Array.isArray(cluster.networking.firewallSources)) steps.push(stateSourcesHint(cluster));
   if (firewalls.some(({ node }) => !poolOf(node)))
     steps.push(
-      'update these firewalls before you add the node: run `bootstrap apply`, or without SSH replace these machines at their addresses',
+      `update these firewalls before you add the node: run ${suggest('bootstrap apply')}, or without SSH replace these machines at their addresses`,
     );
   for (const pool of new Set(firewalls.flatMap(({ node }) => poolOf(node) ?? [])))
-    steps.push(`replace the workers of ${pool} with new user-data: \`bootstrap nodes replace --group ${pool}\``);
+    steps.push(
+      `replace the workers of ${pool} with new user-data: ${suggest(`bootstrap nodes replace --group ${pool}`)}`,
+    );
   return steps.join('; then ');
 }
 

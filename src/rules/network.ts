@@ -13,6 +13,7 @@ import {
 } from '../kubernetes/values/addresses.ts';
 import { keptEndpoints, sameEndpoint } from '../pki/records/endpoints.ts';
 import { PORTS } from '../render/layout.ts';
+import { suggest } from '../util/advice.ts';
 import { below, type Json, listAt, parseJson, sameJson, textAt } from '../util/json.ts';
 import { listed } from '../util/text.ts';
 import { isFor } from './reachable.ts';
@@ -250,8 +251,7 @@ export const endpoints = ({ controlPlane }: Pick<ProcessChange, 'controlPlane'>)
 
     const places = lost.map(formatHostPort).join(' and ');
     const what = `${node}: clients connect to the API at ${places}, and its certificate would no longer be valid for that`;
-    const way =
-      'set the new endpoint in the cluster file, and run `bootstrap apply`: it keeps all names that are in use';
+    const way = `set the new endpoint in the cluster file, and run ${suggest('bootstrap apply')}: it keeps all names that are in use`;
     return [{ field: 'spec.controlPlaneEndpoint', what, way }];
   });
 
@@ -329,7 +329,6 @@ export function missingBalancers({ nodes, pods, served }: Balancers): readonly R
   if (!withoutBalancer.length) return [];
 
   const what = `${listed(withoutBalancer, 9)} would lose access to the API: kube-proxy would use an HAProxy on the same machine, which does not exist there`;
-  const way =
-    'run `bootstrap apply` for all nodes together, without --node and --objects, while all are reachable; add missing nodes with `bootstrap nodes add`. Or keep the type';
+  const way = `run ${suggest('bootstrap apply')} for all nodes together, without --node and --objects, while all are reachable; add missing nodes with ${suggest('bootstrap nodes add')}. Or keep the type`;
   return [{ field: 'spec.loadBalancer', what, way }];
 }

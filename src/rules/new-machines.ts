@@ -1,4 +1,5 @@
 import type { Provider } from '../pki/secrets/encryption.ts';
+import { suggest } from '../util/advice.ts';
 import { encryptionFlag } from './etcd.ts';
 import type { Rejection } from './rejection.ts';
 import { apiServerFlag } from './releases.ts';
@@ -24,7 +25,11 @@ export function movedMachines({ nodes, members }: NewMachines): readonly Rejecti
 
     const what = `${node} runs at ${from}, and a new machine at ${to} would not take its place`;
     return [
-      { field: 'spec.nodes[].addresses', what, way: 'change the address of the machine, and run `bootstrap apply`' },
+      {
+        field: 'spec.nodes[].addresses',
+        what,
+        way: `change the address of the machine, and run ${suggest('bootstrap apply')}`,
+      },
     ];
   });
 }
@@ -33,7 +38,7 @@ export function movedEndpoint({ endpoint }: NewMachines): readonly Rejection[] {
   if (!endpoint || endpoint.desired === endpoint.installed) return [];
 
   const what = `the running machines use the API at ${endpoint.installed}, and only new machines would use ${endpoint.desired}`;
-  const way = 'run `bootstrap apply`, which gives the API servers certificates for it, and then moves their clients';
+  const way = `run ${suggest('bootstrap apply')}, which gives the API servers certificates for it, and then moves their clients`;
   return [{ field: 'spec.controlPlaneEndpoint', what, way }];
 }
 
@@ -44,7 +49,7 @@ export function unappliedEncryption(machines: NewMachines): readonly Rejection[]
   if (ofFlag.length || machines.isRecorded) return ofFlag;
 
   const what = 'the keys, the encrypted resources or the control-plane nodes differ from those that were last applied';
-  return [{ field: 'spec.encryption', what, way: 'run `bootstrap apply`: changing them needs SSH' }];
+  return [{ field: 'spec.encryption', what, way: `run ${suggest('bootstrap apply')}: changing them needs SSH` }];
 }
 
 /** A control-plane machine that is replaced without SSH. */
@@ -80,8 +85,7 @@ export function conflictingEncryption({ isRecorded, resources }: Replacement): r
   );
   if (!isRecorded) conflicts.unshift('the keys or the encrypted resources differ from those that were last applied');
 
-  const way =
-    'restore the encryption settings that the other nodes run with. Only `bootstrap encryption rotate` changes them';
+  const way = `restore the encryption settings that the other nodes run with. Only ${suggest('bootstrap encryption rotate')} changes them`;
   return conflicts.map((what) => ({ field: 'spec.encryption', what, way }));
 }
 

@@ -1,6 +1,7 @@
 import { OLD_API_VERSION } from '../config/api-version.ts';
 import type { Cluster } from '../config/cluster.ts';
 import { childPath } from '../config/tree.ts';
+import { suggest } from '../util/advice.ts';
 import { flowValue } from '../util/yaml-emit.ts';
 
 /**
@@ -13,6 +14,6 @@ export function describeNewProtections(cluster: Cluster): readonly string[] {
 
   return [
     ...added.map(({ path, value }) => `this apiVersion sets ${path.reduce(childPath, 'spec')} to ${flowValue(value)}`),
-    `if you have only changed apiVersion, restore ${OLD_API_VERSION}, and run \`bootstrap config migrate\`, which keeps the cluster as it is`,
+    `if you have only changed apiVersion, restore ${OLD_API_VERSION}, and run ${suggest('bootstrap config migrate')}, which keeps the cluster as it is`,
   ];
 }

@@ -2,6 +2,7 @@ import type { RejectedField } from '../config/field-changes.ts';
 import { valuesByName } from '../kubernetes/flags/command-line.ts';
 import { parseCsvRecord } from '../kubernetes/values/go-values.ts';
 import { findHiddenName, SNI_ADVICE, SNI_FLAG } from '../render/check/sni.ts';
+import { suggest } from '../util/advice.ts';
 import { isTaken, type ProcessChange, type Rejection, type Rule } from './rejection.ts';
 import type { Running } from './running.ts';
 
@@ -29,7 +30,7 @@ export function changedProviderId(
 ): readonly Rejection[] {
   if (!wanted || !current || wanted === current) return [];
   const what = `the Node ${name} has the ID ${current}, which cannot be changed to ${wanted}`;
-  const way = `restore it. For a new machine, run \`bootstrap nodes replace ${name} --provider-id ID\``;
+  const way = `restore it. For a new machine, run ${suggest(`bootstrap nodes replace ${name} --provider-id ID`)}`;
   return [{ field: 'spec.nodes[].providerID', what, way }];
 }
 

@@ -3,6 +3,7 @@ import type { NodeFiles } from '../node-files/node-files.ts';
 import { IDENTITY, type Provider } from '../pki/secrets/encryption.ts';
 import { onHost } from '../render/check/mounts.ts';
 import { ENCRYPTION_CONFIG } from '../render/layout.ts';
+import { suggest } from '../util/advice.ts';
 import { below, type Json, listAt, textAt } from '../util/json.ts';
 import { sha256 } from '../util/sha256.ts';
 import { groupByKey, listed } from '../util/text.ts';
@@ -114,7 +115,7 @@ export const ownKeys: AskingRule<KeyChange> = async (change) => {
       rejections.push({
         field: 'spec.apiServer.extraArgs.encryption-provider-config',
         what: `${node.node} could not read ${listed(resources)} that may be stored with ${provider}`,
-        way: `keep ${provider} in ${findKeyFile(node.now) ?? findKeyFile(node.wanted)}, and make your other changes with \`bootstrap apply\`. To retire a key, put another one first, apply, and rewrite these resources`,
+        way: `keep ${provider} in ${findKeyFile(node.now) ?? findKeyFile(node.wanted)}, and make your other changes with ${suggest('bootstrap apply')}. To retire a key, put another one first, apply, and rewrite these resources`,
       });
   }
 

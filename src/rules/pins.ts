@@ -1,5 +1,6 @@
 import { splitReference } from '../kubernetes/values/image-references.ts';
 import { releaseOf } from '../kubernetes/versions/version.ts';
+import { suggest } from '../util/advice.ts';
 import { listed } from '../util/text.ts';
 import type { ProcessChange, Rejection } from './rejection.ts';
 import { releaseText } from './releases.ts';
@@ -26,8 +27,7 @@ export function editedTags(images: readonly ImageChange[]): readonly Rejection[]
   if (!names.length) return [];
 
   const what = `the tag of ${listed(names, names.length)} names another version, but the digest is the same, so the current version would keep running`;
-  const way =
-    'restore the tags in spec.images, and run `bootstrap images pin`, which adds the pins of the new version. If a digest does belong to its tag, remove that entry for one `apply`';
+  const way = `restore the tags in spec.images, and run ${suggest('bootstrap images pin')}, which adds the pins of the new version. If a digest does belong to its tag, remove that entry for one \`apply\``;
   return [{ field: 'spec.images', what, way }];
 }
 

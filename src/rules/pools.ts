@@ -1,6 +1,7 @@
 import type { Node, NodeTaint } from '../kubernetes/api/objects.ts';
 import { isDnsLabel } from '../kubernetes/values/names.ts';
 import { CONTROL_PLANE_LABEL } from '../render/cluster/object.ts';
+import { suggest } from '../util/advice.ts';
 
 /**
  * A pool is the workers that have booted from `user-data --workers NAME`. Their kubelets register labels that record what the user-data
@@ -131,6 +132,6 @@ export function replaceAdvice(
   { name, blocker }: Pick<DesiredPool, 'name' | 'blocker'>,
   nodes?: readonly string[],
 ): string {
-  const steps = `give new machines the output of \`bootstrap user-data --workers ${name}\`, and run \`${replaceCommand(name, nodes)}\``;
+  const steps = `give new machines the output of ${suggest(`bootstrap user-data --workers ${name}`)}, and run ${suggest(replaceCommand(name, nodes))}`;
   return blocker ? `${blocker}. Then ${steps}` : steps;
 }

@@ -1,5 +1,6 @@
 import { insteadLines } from '../config/field-changes.ts';
 import { FIELDS } from '../config/fields.ts';
+import { suggest } from '../util/advice.ts';
 import { nothingChanged } from '../util/changed.ts';
 import { BootstrapError } from '../util/errors.ts';
 import {
@@ -41,7 +42,9 @@ export class RejectedChange extends RuleError {
 
   constructor(reasons: readonly string[], rejections: readonly Rejection[] = []) {
     const message = [`these changes would break the running cluster, so ${nothingChanged()}:`, ...reasons].join('\n');
-    super(rejections, 'refused', message, { hint: '`bootstrap explain FIELD` describes the effect of a change' });
+    super(rejections, 'refused', message, {
+      hint: `${suggest('bootstrap explain FIELD')} describes the effect of a change`,
+    });
     this.reasons = reasons;
   }
 }

@@ -1,5 +1,6 @@
 import type { Cluster } from '../config/cluster.ts';
 import { imagesIn, readManifest } from '../kubernetes/api/manifest.ts';
+import { suggest } from '../util/advice.ts';
 import { listed } from '../util/text.ts';
 import { forgottenContainers, type RunningContainerd } from './containerd.ts';
 import {
@@ -459,8 +460,8 @@ export function listUndecidedRules(before: Cluster, after: Cluster): readonly st
   const concerned = ROWS.filter(([, { concerns }]) => concerns?.(before, after));
   const byCommand = Map.groupBy(concerned, ([, { blocks }]) =>
     blocks.includes('apply')
-      ? '`bootstrap apply` decides'
-      : 'for new machines, `bootstrap user-data --dry-run --compare FILE` decides',
+      ? `${suggest('bootstrap apply')} decides`
+      : `for new machines, ${suggest('bootstrap user-data --dry-run --compare FILE')} decides`,
   );
   return [...byCommand].map(
     ([decider, rows]) =>

@@ -1,5 +1,6 @@
 import { OLD_API_VERSION } from '../config/api-version.ts';
 import type { Cluster } from '../config/cluster.ts';
+import { manualPage, suggest } from '../util/advice.ts';
 import { type Diagnostic, warningAt } from '../util/errors.ts';
 import { didYouMean, quote } from '../util/text.ts';
 import type { UnsafeCode, UnsafeSetting } from '../util/unsafe-setting.ts';
@@ -29,7 +30,9 @@ export function judgeSettings(
     if (isAccepted(cluster, unsafe)) return [];
 
     const migrates =
-      cluster.apiVersion === OLD_API_VERSION ? ', or run `bootstrap config migrate` for an existing cluster' : '';
+      cluster.apiVersion === OLD_API_VERSION
+        ? `, or run ${suggest('bootstrap config migrate')} for an existing cluster`
+        : '';
     const accept = `to accept this, add \`- {code: ${unsafe.code}, setting: ${JSON.stringify(unsafe.setting)}}\` to spec.exceptions${migrates}`;
     return { ...diagnostic, severity, hint: hint ? `${hint}; ${accept}` : accept };
   });
@@ -52,7 +55,8 @@ export function unusedExceptions({ exceptions }: Accepting, diagnostics: readonl
     const { code, at } = exception;
     if (!Object.hasOwn(SETTING_RULES, code)) {
       const hint =
-        didYouMean(code, Object.keys(SETTING_RULES)) ?? 'docs/reference/rules.md lists the rules that allow one';
+        didYouMean(code, Object.keys(SETTING_RULES)) ??
+        `${manualPage('docs/reference/rules.md')} lists the rules that allow one`;
       return warningAt(at, `has no effect: no rule with the code ${quote(code)} has exceptions`, hint);
     }
 

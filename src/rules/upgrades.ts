@@ -1,4 +1,5 @@
 import type { Cluster } from '../config/cluster.ts';
+import { suggest } from '../util/advice.ts';
 import { listed } from '../util/text.ts';
 import type { AskingRule, LiveChange, ProcessChange, Rejection, Rule } from './rejection.ts';
 import { minorSteps } from './releases.ts';
@@ -14,7 +15,7 @@ export const noEtcdAlarms: Rule<LiveChange> = (change) => {
     .map(({ name, alarms: raised }) => ({
       field: 'spec.kubernetesVersion',
       what: `the etcd member ${name} has raised the alarm ${listed(raised)}`,
-      way: '`bootstrap status` shows how to resolve it; then run this command again',
+      way: `${suggest('bootstrap status')} shows how to resolve it; then run this command again`,
     }));
 };
 
@@ -41,7 +42,7 @@ export const newUpgrades = (change: ProcessChange): readonly Rejection[] =>
   VERSION_FIELDS.flatMap(([component, field]) => {
     const steps = minorSteps(change, component).length;
     const what = `${component} would get another minor version during the move`;
-    const way = 'keep the previous version until `bootstrap recover` has finished';
+    const way = `keep the previous version until ${suggest('bootstrap recover')} has finished`;
     return steps && steps === change.controlPlane.length ? [{ field, what, way }] : [];
   });
 

@@ -8,6 +8,7 @@ import {
   skewOf,
 } from '../kubernetes/versions/version.ts';
 import type { PodComponent } from '../render/layout.ts';
+import { suggest } from '../util/advice.ts';
 import { listed } from '../util/text.ts';
 import { etcdVersions } from './etcd.ts';
 import { replaceCommand } from './pools.ts';
@@ -102,8 +103,7 @@ function unfinishedEmulation({ controlPlane }: ProcessChange): readonly Rejectio
   if (!nodes.length) return [];
 
   const what = `${listed(nodes.map(({ node }) => node))}: ${API_SERVER} still emulates its previous minor version, and would skip its own`;
-  const way =
-    'restore kubernetesVersion, and first finish its upgrade with `bootstrap upgrade --finish` or spec.upgrade.finished';
+  const way = `restore kubernetesVersion, and first finish its upgrade with ${suggest('bootstrap upgrade --finish')} or spec.upgrade.finished`;
   return [{ field: FIELD, what, way }];
 }
 
@@ -115,7 +115,7 @@ function stepwiseUpgradeHint(from: Release, to: Release): string {
 
   const between = KNOWN_MINORS.filter((minor) => minor > from.minor && minor < to.minor);
   const [first, ...rest] = [...between.map(newestVersion), `v${releaseText(to)}`];
-  return `first \`bootstrap apply --set ${FIELD}=${first}\`, then the same with ${listed(rest, rest.length)}`;
+  return `first ${suggest(`bootstrap apply --set ${FIELD}=${first}`)}, then the same with ${listed(rest, rest.length)}`;
 }
 
 /**
@@ -138,7 +138,7 @@ function unsupportedDowngrades(change: ProcessChange, steps: readonly MinorStep[
   return sameSteps(unsupported).map(({ nodes, step: { from, to } }) => ({
     field: FIELD,
     what: `${nodes}: ${API_SERVER} would be downgraded from ${releaseText(from)} to ${releaseText(to)}, which may not understand the data of the newer version`,
-    way: `use any patch release of ${minorText(from)}; for a downgrade, restore an etcd snapshot from before the upgrade together with the old version. \`bootstrap upgrade\` keeps a downgrade possible`,
+    way: `use any patch release of ${minorText(from)}; for a downgrade, restore an etcd snapshot from before the upgrade together with the old version. ${suggest('bootstrap upgrade')} keeps a downgrade possible`,
   }));
 }
 
@@ -194,7 +194,7 @@ function apiServerSkew(
     .map(([node]) => node);
   const what = `${listed(leftBehind)} would keep ${API_SERVER} ${minorText(oldest)} next to ${minorText(newest)}, but all must be within one minor version`;
   const flags = leftBehind.map((node) => `--node ${node}`).join(' ');
-  const way = `first \`bootstrap apply ${flags} --set ${FIELD}=${newestVersion(oldest.minor + 1)}\``;
+  const way = `first ${suggest(`bootstrap apply ${flags} --set ${FIELD}=${newestVersion(oldest.minor + 1)}`)}`;
   return [{ field: FIELD, what, way }];
 }
 
@@ -219,7 +219,7 @@ function kubeletSkew(
     const whose = `the kubelet of ${listed(nodes.map(({ node }) => node))} is ${listed(versions)}`;
     const install = `first install and restart kubelet ${minorText(skew === 'too new' ? apiServer : before.oldest)} there`;
     const way =
-      skew === 'too old' ? `${install}, or replace a pool's workers with \`${replaceCommand('NAME')}\`` : install;
+      skew === 'too old' ? `${install}, or replace a pool's workers with ${suggest(replaceCommand('NAME'))}` : install;
     return [{ field: FIELD, what: `${whose}, ${why} ${API_SERVER} ${minorText(apiServer)}`, way }];
   };
 
@@ -270,7 +270,7 @@ export const upgradeByNewMachines: Rule<ProcessChange> = (change) => {
   const what = keepsFormat
     ? `new machines would run 1.${minor} without the checks of an upgrade, and could not be rolled back`
     : `the first new machine would upgrade the stored data to 1.${minor}, without checks or a rollback`;
-  return [{ field: FIELD, what, way: 'run `bootstrap apply`: an upgrade needs SSH' }];
+  return [{ field: FIELD, what, way: `run ${suggest('bootstrap apply')}: an upgrade needs SSH` }];
 };
 
 /** An upgrade to a minor version without emulation, after which a downgrade is impossible. */

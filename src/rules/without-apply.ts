@@ -5,6 +5,7 @@ import { manifestPath } from '../render/draft-node.ts';
 import { etcdOwner } from '../render/etcd/etcd-user.ts';
 import { etcdDataDir, etcdSetting } from '../render/manifests/process.ts';
 import { ROOT } from '../render/node-files.ts';
+import { suggest } from '../util/advice.ts';
 import { textAt } from '../util/json.ts';
 import { bytesInWords, listed } from '../util/text.ts';
 import { containerdDirectories, describeMove } from './containerd.ts';
@@ -114,8 +115,7 @@ export function newMembers(comparison: FileComparison): readonly Rejection[] {
   if (!added.length) return [];
 
   const what = `etcd on ${listed(added.map(({ node }) => node))} ${SECOND_CLUSTER}`;
-  const way =
-    'run `bootstrap apply`, which adds etcd members one at a time. For a lost machine without SSH, run `bootstrap nodes replace NAME --user-data`';
+  const way = `run ${suggest('bootstrap apply')}, which adds etcd members one at a time. For a lost machine without SSH, run ${suggest('bootstrap nodes replace NAME --user-data')}`;
   return [{ field: 'spec.nodes', what, way }];
 }
 
@@ -124,7 +124,9 @@ export function removedMembers(comparison: FileComparison): readonly Rejection[]
   const removed = members.filter((member) => !nodes.some(({ node }) => isSameNode(node, member)));
   if (!removed.length || !deliversEtcd(comparison)) return [];
   const what = `etcd would still count ${listed(removed)} for its quorum, and could lose it when a machine is turned off`;
-  return [{ field: 'spec.nodes', what, way: 'run `bootstrap apply`, which removes etcd members one at a time' }];
+  return [
+    { field: 'spec.nodes', what, way: `run ${suggest('bootstrap apply')}, which removes etcd members one at a time` },
+  ];
 }
 
 export const movedMembers = eachMachine(({ node, now, wanted }, { members }) => {
@@ -136,15 +138,14 @@ export const movedMembers = eachMachine(({ node, now, wanted }, { members }) => 
   if (!from || !to || from === to || isPreparedToJoin(wanted)) return [];
 
   const what = `${node}: the other etcd members would still connect to ${from}, not to ${to}`;
-  const way =
-    'run `bootstrap apply`, which updates the member list. If most members have moved, run `bootstrap recover`';
+  const way = `run ${suggest('bootstrap apply')}, which updates the member list. If most members have moved, run ${suggest('bootstrap recover')}`;
   return [{ field: 'spec.nodes[].addresses', what, way }];
 });
 
 export const lowerQuotas = eachMachine(({ node, now, wanted }, comparison) => {
   if (!now.processes.has('etcd') || !deliversEtcd(comparison) || quotaOf(wanted) >= quotaOf(now)) return [];
   const what = `${node}: if its database is larger than ${bytesInWords(quotaOf(wanted))}, the cluster would accept no writes`;
-  const way = 'run `bootstrap apply`, which checks the size first';
+  const way = `run ${suggest('bootstrap apply')}, which checks the size first`;
   return [{ field: 'spec.etcd.local.extraArgs.quota-backend-bytes', what, way }];
 });
 
@@ -161,7 +162,7 @@ export function kubeletState({
   return listStateChanges(now, wanted).map((setting) => ({
     field: setting.field ? `spec.kubelet.config.${setting.field}` : `spec.kubelet.extraArgs.${setting.flag}`,
     what: `${node}: ${setting.harm}`,
-    way: 'run `bootstrap apply`, which drains each node first',
+    way: `run ${suggest('bootstrap apply')}, which drains each node first`,
   }));
 }
 
@@ -213,5 +214,5 @@ export function newEtcdUser({ node, now, wanted }: ExistingNode): readonly Rejec
   if (!from || !to || from === to || to === ROOT) return [];
 
   const what = `${node}: etcd would run as ${to}, and could not read its data, which belongs to ${from}`;
-  return [{ field: 'spec.leastPrivilege', what, way: 'run `bootstrap apply`, which changes the owner' }];
+  return [{ field: 'spec.leastPrivilege', what, way: `run ${suggest('bootstrap apply')}, which changes the owner` }];
 }

@@ -4,6 +4,7 @@ import type { Cluster } from '../config/cluster.ts';
 import { findApi } from '../health/connect/find-api.ts';
 import type { Pki } from '../pki/pki.ts';
 import { observerThroughApi } from '../rollout/control-plane/observer-through-api.ts';
+import { suggest } from '../util/advice.ts';
 import { BootstrapError } from '../util/errors.ts';
 import { withResources } from '../util/resources.ts';
 import { type Connections, type ConnectionsInput, unreachableError } from './connections.ts';
@@ -44,7 +45,7 @@ export function tryDirectApi(cluster: Cluster, pki: Pki, signal: AbortSignal): P
 function noAccessError(ssh: BootstrapError, api: BootstrapError): BootstrapError {
   const forSsh = ssh.hint ? `. For SSH, ${ssh.hint}` : '';
   return new BootstrapError('unreachable', `${api.message}\nSSH fails too: ${ssh.message}`, {
-    hint: `\`bootstrap status\` shows more. This command needs the API or SSH. For the API, check DNS, load balancer and firewall${forSsh}`,
+    hint: `${suggest('bootstrap status')} shows more. This command needs the API or SSH. For the API, check DNS, load balancer and firewall${forSsh}`,
     timedOut: ssh.timedOut || api.timedOut,
   });
 }

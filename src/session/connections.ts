@@ -22,6 +22,7 @@ import { apiPlace } from '../render/view/common.ts';
 import { liveObserver } from '../rollout/control-plane/live-observer.ts';
 import type { Observer } from '../rollout/control-plane/observer.ts';
 import { firewallQuestions } from '../rollout/firewall-changes.ts';
+import { suggest } from '../util/advice.ts';
 import { MACHINES_AT_ONCE, mapConcurrent } from '../util/concurrency.ts';
 import { BootstrapError, isTimeout } from '../util/errors.ts';
 import { toFact, valueIfKnown } from '../util/fact.ts';
@@ -308,7 +309,7 @@ export async function readyApi(connections: Connections, seconds?: number): Prom
   const waited = timeout ? ` within ${secondsText(timeout)}` : '';
   throw new BootstrapError('unreachable', `no apiserver is ready${waited} (${problems.map(pendingText).join('; ')})`, {
     timedOut: anyTimedOut(problems),
-    hint: '`bootstrap status` shows more',
+    hint: `${suggest('bootstrap status')} shows more`,
   });
 }
 

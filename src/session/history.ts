@@ -3,6 +3,7 @@ import type { Workspace } from '../directory/workspace.ts';
 import { firstAnswer, type NodeClient } from '../health/connect/node-client.ts';
 import { CONFIG_MAP_PATH, KEYS } from '../health/state/bootstrap-config-map.ts';
 import type { ConfigMap } from '../kubernetes/api/objects.ts';
+import { plainText } from '../util/advice.ts';
 import { markChanged } from '../util/changed.ts';
 import { errorText } from '../util/errors.ts';
 import { isMap, type JsonMap, mapOf, parseJson, textAt } from '../util/json.ts';
@@ -100,7 +101,7 @@ export async function recordInHistory<T>(
   };
 
   const recordEnd = (error?: unknown) => {
-    const failure = error === undefined ? {} : { error: oneLine(hideSecrets(errorText(error)), 300) };
+    const failure = error === undefined ? {} : { error: oneLine(hideSecrets(plainText(errorText(error))), 300) };
     return save({ ...startEntry, ended: new Date().toISOString(), ...changes(), ...failure });
   };
 

@@ -2,6 +2,7 @@ import type { RenderDirectoryOptions, RenderedDirectory } from '../directory/clu
 import type { Workspace } from '../directory/workspace.ts';
 import type { Renewal } from '../pki/checks/assess.ts';
 import { renderCluster } from '../render/render.ts';
+import { suggest } from '../util/advice.ts';
 import { BootstrapError } from '../util/errors.ts';
 import { count, listed } from '../util/text.ts';
 import { withDesiredFiles } from './connections.ts';
@@ -102,11 +103,11 @@ function warnOnce(
   const copy = 'copy pki/ from the directory that has renewed them';
   if (leaves.length) {
     const lostWay = leaves.every(({ canBeIssued }) => canBeIssued)
-      ? '`bootstrap certs renew --apply` issues new ones'
-      : '`bootstrap certs csr` creates signing requests for new ones';
+      ? `${suggest('bootstrap certs renew --apply')} issues new ones`
+      : `${suggest('bootstrap certs csr')} creates signing requests for new ones`;
     warn(
       `this cluster directory is behind: ${leavesText(leaves)}`,
-      `${copy}. If it is lost, or was a job with \`bootstrap apply --frozen\`, ${lostWay}`,
+      `${copy}. If it is lost, or was a job with ${suggest('bootstrap apply --frozen')}, ${lostWay}`,
     );
   }
 
@@ -128,6 +129,6 @@ function leavesText(leaves: readonly NewerLeaf[]): string {
 function savedPlanError(leaves: readonly NewerLeaf[]): BootstrapError {
   const paths = leaves.map(({ entry }) => `pki/${entry.path}.crt`);
   const message = `a saved plan cannot replace certificates of the nodes by older ones: ${listed(paths, 5)}`;
-  const hint = 'copy cluster.yaml and pki/ from the newer directory, or run `bootstrap certs renew`; then plan again';
+  const hint = `copy cluster.yaml and pki/ from the newer directory, or run ${suggest('bootstrap certs renew')}; then plan again`;
   return new BootstrapError('refused', message, { hint });
 }

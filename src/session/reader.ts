@@ -36,6 +36,7 @@ import { certificatesIn, joinPem } from '../pki/x509/certificate.ts';
 import { SERVER_TRUST_FILE } from '../render/credentials/pki-files.ts';
 import { nameOnNode } from '../render/static-pods/static-pod.ts';
 import { type ListedToken, listTokens } from '../rollout/token.ts';
+import { suggest } from '../util/advice.ts';
 import { BootstrapError, replaceHint, unlessRejected } from '../util/errors.ts';
 import { jsonText, textAt } from '../util/json.ts';
 import { withResources } from '../util/resources.ts';
@@ -106,7 +107,7 @@ export async function openReader(
   const { notAfter } = certificate;
   if (notAfter < Date.now())
     throw new BootstrapError('failed', `${shown}: its certificate has expired on ${day(notAfter)}`, {
-      hint: basename(kubeconfig) === 'admin.conf' ? '`bootstrap render` renews it' : NEW_KUBECONFIG_HINT,
+      hint: basename(kubeconfig) === 'admin.conf' ? `${suggest('bootstrap render')} renews it` : NEW_KUBECONFIG_HINT,
     });
 
   await using resources = new AsyncDisposableStack();
@@ -203,8 +204,7 @@ async function queryMembers(
   }
 }
 
-const NEW_KUBECONFIG_HINT =
-  'ask someone with the keys of the cluster to create one: `bootstrap kubeconfig NAME --out FILE`';
+const NEW_KUBECONFIG_HINT = `ask someone with the keys of the cluster to create one: ${suggest('bootstrap kubeconfig NAME --out FILE')}`;
 
 /**
  * Prevents changes and reading Secrets, even with an admin kubeconfig.
@@ -247,7 +247,7 @@ async function rejectDenied(api: ReadingApi, shown: string, signal: AbortSignal)
     });
   if (answer.status === 403)
     throw new BootstrapError('failed', `${api.what} does not allow ${shown} to read: ${messageOf(answer)}`, {
-      hint: 'an administrator must run `bootstrap apply` once, which grants this access',
+      hint: `an administrator must run ${suggest('bootstrap apply')} once, which grants this access`,
     });
   throw new BootstrapError('unreachable', `${api.what} is not healthy: ${reasonOf(answer)} ${messageOf(answer)}`);
 }

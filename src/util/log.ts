@@ -1,5 +1,6 @@
 import { appendFileSync, closeSync, existsSync, mkdirSync, openSync, readdirSync, rmSync, writeSync } from 'node:fs';
 import { join } from 'node:path';
+import { plainText } from './advice.ts';
 import { errorText } from './errors.ts';
 import { hideSecrets } from './known-secrets.ts';
 import { oneLine } from './text.ts';
@@ -63,7 +64,7 @@ export function log(level: Exclude<LogLevel, 'off'>, text: string): void {
   if (!settings || LOG_LEVELS.indexOf(level) > LOG_LEVELS.indexOf(settings.level)) return;
 
   const elapsed = `+${((performance.now() - began) / 1000).toFixed(3)}`;
-  const line = `${elapsed.padStart(9)}  ${oneLine(hideSecrets(text), MAX_LINE_LENGTH)}`;
+  const line = `${elapsed.padStart(9)}  ${oneLine(hideSecrets(plainText(text)), MAX_LINE_LENGTH)}`;
   settings.live?.(line);
 
   try {

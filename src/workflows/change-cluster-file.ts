@@ -11,6 +11,7 @@ import { LossError } from '../directory/losses.ts';
 import { chosenNodes } from '../directory/select-nodes.ts';
 import type { Workspace } from '../directory/workspace.ts';
 import type { Run } from '../session/run.ts';
+import { suggest } from '../util/advice.ts';
 import { type AtomicFile, removeFiles } from '../util/atomic-file.ts';
 import { BootstrapError, type Diagnostic, errorText, warningAt } from '../util/errors.ts';
 import type { Json } from '../util/json.ts';
@@ -191,14 +192,14 @@ function isKeptDespite(error: unknown, { staysWanted = false, isEdit }: CheckedC
 }
 
 function resumeText({ current, next = 'bootstrap apply', undo }: CheckedChange): string {
-  const text = `${current.shown} was changed: \`${next}\` resumes`;
-  return undo === undefined ? text : `${text};\n  \`${undo}\` reverts the change`;
+  const text = `${current.shown} was changed: ${suggest(next)} resumes`;
+  return undo === undefined ? text : `${text};\n  ${suggest(undo)} reverts the change`;
 }
 
 /** The cluster file already contains another minor version, which must be applied separately. */
 function pendingMinorError({ current, config }: CheckedChange): BootstrapError {
   const message = `${current.shown} has another minor version, ${config.cluster.version.text}, which the nodes do not run yet`;
-  const hint = 'run `bootstrap apply` first, which keeps a downgrade possible; then run this command again';
+  const hint = `run ${suggest('bootstrap apply')} first, which keeps a downgrade possible; then run this command again`;
   return new BootstrapError('refused', message, { hint });
 }
 
@@ -217,7 +218,7 @@ function withNoApplyHint(error: BootstrapError, { isEdit, current }: CheckedChan
   const isUnreachableForEdit = error.code === 'unreachable' && isEdit;
   if (!error.needsAllNodes && !isUnreachableForEdit) return error;
 
-  const noApplyHint = `${current.shown} was not changed; --no-apply changes only this file, then \`bootstrap apply\` updates the nodes`;
+  const noApplyHint = `${current.shown} was not changed; --no-apply changes only this file, then ${suggest('bootstrap apply')} updates the nodes`;
   const hint = error.needsAllNodes ? noApplyHint : [error.hint, noApplyHint].filter(Boolean).join('\n  ');
   return new BootstrapError(error.code, error.message, { hint, cause: error });
 }

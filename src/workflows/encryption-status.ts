@@ -22,6 +22,7 @@ import type { ClusterChange } from '../rollout/evidence/cluster-change.ts';
 import { ownEncryption } from '../rules/etcd.ts';
 import { runningWith } from '../rules/running.ts';
 import type { Connections } from '../session/connections.ts';
+import { suggest } from '../util/advice.ts';
 import { BootstrapError, unlessRejected } from '../util/errors.ts';
 
 /** The objects of a resource that etcd stores with one provider. */
@@ -162,7 +163,7 @@ export async function unreadable(
   if (withoutGroup === undefined) return undecryptable;
 
   const message = `the snapshot contains encrypted ${withoutGroup}, and their API group is unknown`;
-  const hint = `add them to spec.encryption.resources as \`${withoutGroup}.GROUP\`, as they were configured before. On a running cluster, apply this with \`bootstrap encryption rotate --apply\`. Then run this command again`;
+  const hint = `add them to spec.encryption.resources as \`${withoutGroup}.GROUP\`, as they were configured before. On a running cluster, apply this with ${suggest('bootstrap encryption rotate --apply')}. Then run this command again`;
   throw new BootstrapError('refused', message, { hint });
 }
 
@@ -207,8 +208,7 @@ export async function rejectUnread(
 
   const what = unread.map(({ provider, resources }) => `${resources.join(', ')} (${provider})`);
   const message = `${where} contains data that is encrypted with a key that not all API servers have: ${what.join('; ')}`;
-  const hint =
-    'install the key with `bootstrap apply`, then run this command again; if you have changed spec.encryption, restore its previous value before. Afterwards `bootstrap encryption rotate --apply` encrypts everything with a new key';
+  const hint = `install the key with ${suggest('bootstrap apply')}, then run this command again; if you have changed spec.encryption, restore its previous value before. Afterwards ${suggest('bootstrap encryption rotate --apply')} encrypts everything with a new key`;
   throw new BootstrapError('refused', message, { hint });
 }
 
@@ -217,5 +217,7 @@ export async function servingEtcd(nodeClients: Connections['nodeClients']): Prom
     const { serves } = await client.etcd('answers');
     if (serves) return client.etcdClient();
   }
-  throw new BootstrapError('unreachable', 'no etcd member serves requests', { hint: '`bootstrap status` shows more' });
+  throw new BootstrapError('unreachable', 'no etcd member serves requests', {
+    hint: `${suggest('bootstrap status')} shows more`,
+  });
 }

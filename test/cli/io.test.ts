@@ -3,7 +3,7 @@ import { tmpdir } from 'node:os';
 import { delimiter, join } from 'node:path';
 import { expect, onTestFinished, test } from 'vitest';
 import { processIo } from '../../src/cli/io.ts';
-import { advisedAs } from '../../src/cli/output/format.ts';
+import { plainText, suggest, suggestLine } from '../../src/util/advice.ts';
 
 /** Fills the clipboard, paints a green "ok" over the line, and turns the direction of writing. */
 const EVIL = '\x1b]52;c;ZXZpbA==\x07\r\x1b[2K\x9b32mok\x1b[0m\u202e';
@@ -57,17 +57,19 @@ test('suggested commands work as printed, even if the program is not on the PATH
   onTestFinished(() => rmSync(folder, { recursive: true }));
   const argv = ['/usr/bin/node', join(process.cwd(), 'dist/bootstrap.cjs'), 'init'];
   const text = [
-    'what bootstrap has made: run `cd prod && bootstrap plan`, `sudo bootstrap apply` or `less bootstrap (1)`',
+    `what bootstrap has made: run ${suggest('cd prod && bootstrap plan')}, ${suggest('sudo bootstrap apply')} or ${suggest('less bootstrap (1)')}`,
     'Next',
-    '  Check its health:  bootstrap status   what bootstrap reports',
+    `  Check its health:  ${suggestLine('bootstrap status')}   what bootstrap reports`,
   ].join('\n');
   const away = terminal({ started: { argv, env: { PATH: folder } } });
   away.io.result({}, () => text);
-  expect(away.said()).toBe(`${text.replaceAll(/bootstrap (?=plan|apply|status)/g, 'node dist/bootstrap.cjs ')}\n`);
+  expect(away.said()).toBe(
+    `${plainText(text).replaceAll(/bootstrap (?=plan|apply|status)/g, 'node dist/bootstrap.cjs ')}\n`,
+  );
   symlinkSync(join(process.cwd(), 'dist/bootstrap.cjs'), join(folder, 'bootstrap'));
   const onPath = terminal({ started: { argv, env: { PATH: folder } } });
   onPath.io.note(text);
-  expect(onPath.said()).toBe(`${text}\n`);
+  expect(onPath.said()).toBe(`${plainText(text)}\n`);
 });
 
 test('suggested commands start with the name that the user typed', () => {
@@ -84,7 +86,7 @@ test('suggested commands start with the name that the user typed', () => {
     const { io, said } = terminal({
       started: { argv: ['/usr/bin/node', script], env: { PATH: path.join(delimiter) } },
     });
-    io.note('run `bootstrap plan`');
+    io.note(`run ${suggest('bootstrap plan')}`);
     return said();
   };
   expect(suggested(join(folder, 'bootstrap-kubernetes'), folder)).toBe('run `bootstrap-kubernetes plan`\n');
@@ -102,6 +104,16 @@ test('data and documents are printed unchanged', () => {
   expect(said()).toBe(EVIL);
 });
 
-test('suggested commands after a label use the name that started the program', () => {
-  expect(advisedAs('Roll back:  bootstrap certs rotate-ca', './b')).toBe('Roll back:  ./b certs rotate-ca');
+test('a command in the text of a user is printed as it is, and only suggested ones select the cluster', () => {
+  const said: string[] = [];
+  const stream = { write: (text: string) => said.push(text) };
+  const proc = { stdout: stream, stderr: stream, env: {}, argv: [] } as never;
+
+  processIo({ dir: 'prod' }, proc).note(
+    `+ # see \`bootstrap plan\` and docs/guides/certs.md; run ${suggest('bootstrap plan | less')}`,
+  );
+  processIo({ dir: 'prod', output: 'json' }, proc).result({ hint: suggest('bootstrap plan') }, () => '');
+
+  expect(said[0]).toBe('+ # see `bootstrap plan` and docs/guides/certs.md; run `bootstrap plan --dir prod | less`\n');
+  expect(JSON.parse(said[1] ?? '')).toEqual({ hint: '`bootstrap plan`' });
 });

@@ -4,6 +4,7 @@ import type { FieldChange } from '../../src/config/fields.ts';
 import { withDefaults } from '../../src/config/merge/defaults.ts';
 import { CLUSTER_SCHEMA, definition, resolveReference, type SchemaNode } from '../../src/config/schema/schema.ts';
 import { at, fromJson, type MapTree, toJson } from '../../src/config/tree.ts';
+import { plainText } from '../../src/util/advice.ts';
 
 interface Field extends SchemaNode {
   readonly const?: string;
@@ -42,7 +43,9 @@ const DEFAULTS = withDefaults(
 );
 
 /** The text of docs/reference/fields.md. */
-export function fieldReference(): string {
+export const fieldReference = (): string => plainText(describeFields());
+
+function describeFields(): string {
   const { spec: _, ...others } = (CLUSTER_SCHEMA as Field).properties ?? {};
   const described: Described = new Map();
   const top = Object.entries(others).flatMap(([name, field]) => rows(name, field, name !== 'metadata', described));

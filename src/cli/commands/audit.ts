@@ -9,6 +9,7 @@ import { warnAboutOtherTrust } from '../../pki/trust/other-trust.ts';
 import { remedyFor } from '../../render/check/audit.ts';
 import { explainFlag } from '../../render/explain.ts';
 import { KUBELET_DROP_IN } from '../../render/layout.ts';
+import { suggest } from '../../util/advice.ts';
 import { BootstrapError, EXIT_STATUS } from '../../util/errors.ts';
 import { didYouMean } from '../../util/text.ts';
 import { type AuditResult, auditNodes, auditRendered, auditWithoutKeys } from '../../workflows/audit.ts';
@@ -73,7 +74,7 @@ function knownCheck(id: string): string {
 }
 
 /** If a check fails although all files of the cluster file are installed, another kubelet drop-in is the cause. */
-const FOREIGN_DROP_IN_REMEDY = `remove the files from ${dirname(KUBELET_DROP_IN)} that bootstrap did not install: \`bootstrap apply\` does not change them`;
+const FOREIGN_DROP_IN_REMEDY = `remove the files from ${dirname(KUBELET_DROP_IN)} that bootstrap did not install: ${suggest('bootstrap apply')} does not change them`;
 
 /** The finding with its cause, split by cause if that differs between nodes. */
 function linesOf(opened: OpenedCluster, finding: AuditResult): readonly AuditLine[] {
@@ -83,7 +84,7 @@ function linesOf(opened: OpenedCluster, finding: AuditResult): readonly AuditLin
   if (wanted) {
     const isForeign = wanted.verdict === 'pass' && check.path === undefined;
     let remedy = isForeign ? FOREIGN_DROP_IN_REMEDY : remedyOn(nodes[0] ?? '');
-    if (isFixedByApply) remedy = '`bootstrap apply` fixes this';
+    if (isFixedByApply) remedy = `${suggest('bootstrap apply')} fixes this`;
     return [{ ...finding, reason: '', at: undefined, remedy }];
   }
 

@@ -1,6 +1,7 @@
 import { statSync } from 'node:fs';
 import { loadChecked } from '../../directory/load/check-cluster.ts';
 import { missingPins } from '../../render/own-images.ts';
+import { suggestLine } from '../../util/advice.ts';
 import { BootstrapError } from '../../util/errors.ts';
 import { bytesInWords, count } from '../../util/text.ts';
 import { createBundle } from '../../workflows/offline/create-bundle.ts';
@@ -33,7 +34,9 @@ export async function create(options: BundleOptions, out = ''): Promise<number> 
   const { size } = statSync(out);
   io.result({ file: out, bytes: size, images: [...images] }, () => [
     `${out}: ${count(images.length, 'image')}, ${bytesInWords(size)}`,
-    ...(options.quiet ? [] : [`next, on the other side: bootstrap apply --bundle ${out}${io.clusterFlags}`]),
+    ...(options.quiet
+      ? []
+      : [`next, on the other side: ${suggestLine(`bootstrap apply --bundle ${out}${io.clusterFlags}`)}`]),
   ]);
   return 0;
 }

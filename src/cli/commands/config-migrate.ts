@@ -1,6 +1,7 @@
 import { API_VERSION } from '../../config/api-version.ts';
 import { unifiedDiff } from '../../config/edit/unified-diff.ts';
 import { childPath } from '../../config/tree.ts';
+import { manualPage } from '../../util/advice.ts';
 import { placedMessage, warning } from '../../util/errors.ts';
 import { migrateClusterFile } from '../../workflows/migrate.ts';
 import type { GlobalOptions } from '../command-parts.ts';
@@ -37,7 +38,7 @@ export async function migrate(options: GlobalOptions & Parsed<typeof MIGRATE_OPT
     const summary = `${current.shown} ${dryRun ? 'would have' : 'now has'} ${API_VERSION}; nothing changes on the nodes`;
     const findings = accepted.map((each) => `accepted in spec.exceptions: ${placedMessage(each)}`);
     if (options.quiet) return [...findings, summary];
-    const next = stated.length ? ['To turn a protection on, see docs/guides/protections.md.'] : [];
+    const next = stated.length ? [`To turn a protection on, see ${manualPage('docs/guides/protections.md')}.`] : [];
     const diff = (unifiedDiff(current.text, text) ?? '').split(/\r?\n/).filter(Boolean);
     return [...paintedDiff(diff, io.color), ...findings, summary, ...next];
   });

@@ -23,6 +23,7 @@ import {
   type KubeletFieldExplanation,
 } from '../../render/explain.ts';
 import { KUBELET_CONFIG } from '../../render/layout.ts';
+import { suggest } from '../../util/advice.ts';
 import { BootstrapError, describeOrigin, type Located, type Origin } from '../../util/errors.ts';
 import type { Json, JsonMap } from '../../util/json.ts';
 import { HIDDEN } from '../../util/known-secrets.ts';
@@ -77,7 +78,7 @@ async function explainOne(workspace: Workspace, options: CommonOptions, text: st
   if (!first) return explainField(workspace, options, text);
 
   const lines = matches.map(({ path, set }) => (set ? `${path}  (set)` : path));
-  processIo(options).note(`to see one of them, run \`bootstrap explain ${shellQuoted(first.path)}\``);
+  processIo(options).note(`to see one of them, run ${suggest(`bootstrap explain ${shellQuoted(first.path)}`)}`);
   return { data: { search: text, matches }, lines };
 }
 
@@ -123,7 +124,9 @@ function explainUsers(workspace: Workspace, cluster: Cluster, specPath: readonly
   );
   if (!lines.length) effects.push('nothing restarts, because no template uses it');
   else if (!isOnlyInFields || !effects.length)
-    effects.push('only the programs that read the results of these templates restart; `bootstrap plan` lists them');
+    effects.push(
+      `only the programs that read the results of these templates restart; ${suggest('bootstrap plan')} lists them`,
+    );
 
   return { data: { usedIn: lines, sets: fields }, lines: lines.map((line) => `  used in ${line}`), effects };
 }
@@ -210,12 +213,12 @@ async function explainRendered(workspace: Workspace, options: CommonOptions, wha
   }
   if (node.role === 'worker' && component !== 'kubelet') {
     throw new BootstrapError('usage', `${node.name} is a worker and does not run ${component}`, {
-      hint: `run \`bootstrap explain ${node.name} kubelet --config\` for its kubelet`,
+      hint: `run ${suggest(`bootstrap explain ${node.name} kubelet --config`)} for its kubelet`,
     });
   }
   if (flagText === undefined || what.length > 3) {
     throw new BootstrapError('usage', 'specify a node, a component and one flag', {
-      hint: `for example: \`bootstrap explain ${node.name} ${component} --v\``,
+      hint: `for example: ${suggest(`bootstrap explain ${node.name} ${component} --v`)}`,
     });
   }
 

@@ -1,3 +1,4 @@
+import { suggest } from '../../util/advice.ts';
 import { exportToKubeadm, lostWithKubeadm } from '../../workflows/kubeadm/export-kubeadm.ts';
 import { awaitNewMachines } from '../new-machines.ts';
 import { appliedData } from '../output/apply-text.ts';
@@ -20,7 +21,7 @@ export async function exportKubeadm(options: RolloutOptions): Promise<number> {
 
   io.result({ ...appliedData(applied), lost }, () => [
     `${cluster.name} is ready for kubeadm ${cluster.version.text}`,
-    '`bootstrap apply` reverts this, until `kubeadm upgrade` or `kubeadm certs renew` has changed the cluster',
+    `${suggest('bootstrap apply')} reverts this, until \`kubeadm upgrade\` or \`kubeadm certs renew\` has changed the cluster`,
   ]);
   return 0;
 }

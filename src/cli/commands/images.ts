@@ -11,6 +11,7 @@ import { openOfflineBundle } from '../../offline/bundle.ts';
 import { loginFile } from '../../pki/secrets/logins.ts';
 import { usedImages } from '../../render/images.ts';
 import { openApiSession } from '../../session/session.ts';
+import { suggest } from '../../util/advice.ts';
 import { BootstrapError } from '../../util/errors.ts';
 import type { Json } from '../../util/json.ts';
 import { count, groupByKey, listed } from '../../util/text.ts';
@@ -109,7 +110,7 @@ export function mirrorImages(options: OptionsOf<typeof IMAGES_MIRROR_OPTIONS>, r
 
     if (kept.length) io.note(`not copied: the images of ${listed(kept)}, which you pull from your own mirror`);
     io.note(
-      'On machines that already have containerd, run `bootstrap preflight --fix`: it makes containerd use this registry.',
+      `On machines that already have containerd, run ${suggest('bootstrap preflight --fix')}: it makes containerd use this registry.`,
     );
 
     // the registry now has these images, so the warning about them does not apply

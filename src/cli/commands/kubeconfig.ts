@@ -15,6 +15,7 @@ import { certificatesIn, readCertificate, shareAuthority } from '../../pki/x509/
 import { authorityOf, oidcKubeconfig, oidcLogins, personKubeconfig } from '../../render/credentials/kubeconfig.ts';
 import { normalPath } from '../../render/view/common.ts';
 import { parseTime } from '../../session/time-option.ts';
+import { suggest } from '../../util/advice.ts';
 import { writeFileAtomic } from '../../util/atomic-file.ts';
 import { BootstrapError } from '../../util/errors.ts';
 import { textAt } from '../../util/json.ts';
@@ -68,7 +69,7 @@ function checkOptions({ out, merge, oidc, admin }: KubeconfigOptions, name: stri
   const printsKey = out === undefined && !merge && !oidc;
   if (printsKey && process.stdout.isTTY)
     throw new BootstrapError('usage', 'this prints a private key, and stdout is a terminal', {
-      hint: `\`bootstrap kubeconfig ${name}${admin ? ' --admin' : ''} --out ${name}.conf\` writes it to a file that only you can read`,
+      hint: `${suggest(`bootstrap kubeconfig ${name}${admin ? ' --admin' : ''} --out ${name}.conf`)} writes it to a file that only you can read`,
     });
 }
 
@@ -133,7 +134,7 @@ async function forPerson(
   });
   if (admin && !cluster.access.admins.users.includes(name))
     throw new BootstrapError('refused', `${name} is not in spec.access.admins.users`, {
-      hint: 'add the name, and run `bootstrap apply`',
+      hint: `add the name, and run ${suggest('bootstrap apply')}`,
     });
 
   const text = personKubeconfig(context, cluster, name, authority, pair);
@@ -165,7 +166,7 @@ function rejectCaSharedWithEtcd(
   const hint =
     etcd.kind === 'external'
       ? 'use a separate CA for etcd, and set it in spec.etcd.external.caFile'
-      : 'run `bootstrap certs rotate-ca etcd --apply` to create a separate CA for etcd';
+      : `run ${suggest('bootstrap certs rotate-ca etcd --apply')} to create a separate CA for etcd`;
   throw new BootstrapError('refused', what, { hint });
 }
 

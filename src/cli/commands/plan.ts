@@ -8,6 +8,7 @@ import { planChanges } from '../../rollout/plan/has-changes.ts';
 import { planData } from '../../rollout/plan/plan-data.ts';
 import { planDocument } from '../../rollout/plan/plan-document.ts';
 import type { Plan } from '../../rollout/plan/types.ts';
+import { suggest } from '../../util/advice.ts';
 import { writeFileAtomic } from '../../util/atomic-file.ts';
 import { BootstrapError, EXIT_STATUS } from '../../util/errors.ts';
 import { thisUser } from '../../util/lock.ts';
@@ -68,7 +69,7 @@ function showPlan(
 export const tasksFor = ({ tasks, frozen, allowOlder = false }: ApplyOptions): PhaseListBuilder =>
   tasks ?? (frozen ? buildFrozenApplyPhases({ allowOlder }) : APPLY);
 
-const WITHOUT_MACHINES = 'Without machines, `bootstrap render --dry-run` shows the changes of the files.';
+const WITHOUT_MACHINES = `Without machines, ${suggest('bootstrap render --dry-run')} shows the changes of the files.`;
 
 /** `plan` for a loaded cluster. */
 export async function planOpened(opened: OpenedCluster, options: PlanOptions, workflow = planCluster): Promise<number> {
@@ -79,9 +80,11 @@ export async function planOpened(opened: OpenedCluster, options: PlanOptions, wo
     reportDiagnostics([...config.warnings, ...warnings], io);
     if (!pki.length || frozen) return;
     const what = `${count(pki.length, 'certificate or key', 'certificates or keys')} must be issued first`;
-    const hint = 'run `bootstrap render`, then plan again';
+    const hint = `run ${suggest('bootstrap render')}, then plan again`;
     if (out !== undefined) throw new BootstrapError('refused', `${what}, so this plan cannot be saved`, { hint });
-    io.note(`${what}; \`bootstrap render --dry-run\` lists them. This plan shows them with temporary fingerprints.`);
+    io.note(
+      `${what}; ${suggest('bootstrap render --dry-run')} lists them. This plan shows them with temporary fingerprints.`,
+    );
   };
 
   const settings = { ...options, tasks: tasksFor(options) };
@@ -98,7 +101,9 @@ export async function planOpened(opened: OpenedCluster, options: PlanOptions, wo
     const clusterDigest = computePlanDigest(config, found.input.rendered.fileSets);
     const origin = { clusterDigest, at: new Date().toISOString(), by: thisUser() };
     await writeFileAtomic(resolve(out), planDocument(found.plan, origin), 0o600);
-    io.note(`saved to ${out}; \`bootstrap apply ${out}\` applies exactly this plan, or fails if anything has changed`);
+    io.note(
+      `saved to ${out}; ${suggest(`bootstrap apply ${out}`)} applies exactly this plan, or fails if anything has changed`,
+    );
   }
 
   showPlan(found.plan, [...found.input.unreached.keys()], opened);
@@ -110,7 +115,7 @@ function cannotSaveError(): BootstrapError {
   const what =
     'the cluster has old API endpoints that this cluster directory does not list, so this plan cannot be saved';
   return new BootstrapError('refused', what, {
-    hint: 'run `bootstrap plan` without --out to see the plan; `bootstrap apply` adds the endpoints to the directory',
+    hint: `run ${suggest('bootstrap plan')} without --out to see the plan; ${suggest('bootstrap apply')} adds the endpoints to the directory`,
   });
 }
 
@@ -123,17 +128,17 @@ export function readPlanFile(path: string, cluster: Cluster): string {
     const isNode = allNodes(cluster).some(({ name }) => name === path);
     if (isNode)
       throw new BootstrapError('usage', `${path} is a node, not a plan file`, {
-        hint: `use \`bootstrap apply --node ${path}\` to update only this node`,
+        hint: `use ${suggest(`bootstrap apply --node ${path}`)} to update only this node`,
       });
     throw new BootstrapError('usage', `${path}: file not found`, {
-      hint: 'create it with `bootstrap plan --out plan.json`',
+      hint: `create it with ${suggest('bootstrap plan --out plan.json')}`,
     });
   }
 
   const text = decodeText(readFileSync(path));
   if (/^kind: *["']?Cluster["']?\s*$/m.test(text))
     throw new BootstrapError('usage', `${path} is a cluster file, not a plan file`, {
-      hint: `\`bootstrap apply\` applies cluster.yaml of the cluster directory; for a different file, add --file ${shellQuoted(path)}`,
+      hint: `${suggest('bootstrap apply')} applies cluster.yaml of the cluster directory; for a different file, add --file ${shellQuoted(path)}`,
     });
   return text;
 }

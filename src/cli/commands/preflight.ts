@@ -1,5 +1,6 @@
 import { chosenNodes } from '../../directory/select-nodes.ts';
 import { mergeFindings, type PreflightProblem } from '../../health/preflight/checks.ts';
+import { suggest } from '../../util/advice.ts';
 import { EXIT_STATUS } from '../../util/errors.ts';
 import { count } from '../../util/text.ts';
 import { preflight as checkMachines } from '../../workflows/preflight.ts';
@@ -41,7 +42,7 @@ export async function preflight(options: OptionsOf<typeof PREFLIGHT_OPTIONS>): P
       ...findingLines(found, io),
       '',
       `${machines}: ${errors ? count(errors, 'error') : 'no errors'}, ${count(found.length - errors, 'warning')}`,
-      ...(canFix ? wrap('`bootstrap preflight --fix` fixes the problems marked with *', io) : []),
+      ...(canFix ? wrap(`${suggest('bootstrap preflight --fix')} fixes the problems marked with *`, io) : []),
     ];
   });
   return errors ? EXIT_STATUS.difference : 0;

@@ -4,6 +4,7 @@ import type { Workspace } from '../../directory/workspace.ts';
 import { type Move, moveText } from '../../health/etcd/data/addresses.ts';
 import { type DamagedMembers, damageText } from '../../health/etcd/data/damage.ts';
 import type { Run } from '../../session/run.ts';
+import { suggest } from '../../util/advice.ts';
 import { makeDirectory } from '../../util/atomic-file.ts';
 import { markChanged } from '../../util/changed.ts';
 import { BootstrapError } from '../../util/errors.ts';
@@ -91,7 +92,7 @@ async function verifyBackup(io: Io, workspace: Workspace, options: RecoverOption
   const { from } = options;
   if (from === undefined)
     throw new BootstrapError('usage', '--dry-run checks a backup, and needs --from', {
-      hint: '`bootstrap etcd snapshots` lists the backups; `bootstrap status` shows whether the cluster must be recovered',
+      hint: `${suggest('bootstrap etcd snapshots')} lists the backups; ${suggest('bootstrap status')} shows whether the cluster must be recovered`,
     });
 
   // `opener` opens the copy of the cluster directory that is downloaded with a backup

@@ -4,6 +4,7 @@ import { describePodChanges, type ServePlan, servedData, serveFolder } from '../
 import { wasRendered } from '../../output/files/nodes-directory.ts';
 import { directoryAccess } from '../../session/caller.ts';
 import { parseTime } from '../../session/time-option.ts';
+import { manualPage, suggest, suggestLine } from '../../util/advice.ts';
 import { BootstrapError } from '../../util/errors.ts';
 import { shellQuoted } from '../../util/posix-quote.ts';
 import { readCompleteFiles } from '../../workflows/render/complete-files.ts';
@@ -43,7 +44,7 @@ export async function render(options: OptionsOf<typeof RENDER_OPTIONS>): Promise
   if (isKeyless) io.note(noteWithoutKeys(result));
   if (mayHaveMachines(workspace)) io.note(UNDECIDED);
   if (dryRun && !rendered.objects && rendered.nodes.unchanged)
-    io.note(`API objects were not compared; \`bootstrap plan${io.clusterFlags}\` shows their changes`);
+    io.note(`API objects were not compared; ${suggest(`bootstrap plan${io.clusterFlags}`)} shows their changes`);
   const copy = out && workspace.show(out);
   const text = io.isData ? [] : await renderText(result, { dryRun, copy }, io);
   io.result(renderData(result, copy), () => text);
@@ -51,12 +52,12 @@ export async function render(options: OptionsOf<typeof RENDER_OPTIONS>): Promise
 }
 
 /** `nodes/` may be missing, or already have an edit that no node has. */
-const UNDECIDED = 'the nodes were not compared: `bootstrap apply` or the delivery script decides on changes';
+const UNDECIDED = `the nodes were not compared: ${suggest('bootstrap apply')} or the delivery script decides on changes`;
 
 function noteWithoutKeys({ workspace }: Rendered): string {
   const text = 'no keys can be read here, so secret files are left out';
   if (wasRendered(join(workspace.dir, 'nodes'))) return text;
-  return `${text}. Without nodes/, all files are new; \`bootstrap plan --base HEAD\` shows the effect of an edit`;
+  return `${text}. Without nodes/, all files are new; ${suggest('bootstrap plan --base HEAD')} shows the effect of an edit`;
 }
 
 /** `render --out -`: the files of `nodes/` with their keys. */
@@ -109,11 +110,11 @@ async function renderText(
       '',
       'Next, if the cluster is running, follow the warnings. They compare with the previous files in nodes/.',
     );
-    lines.push(`  To compare with the cluster: bootstrap plan${io.clusterFlags}`);
+    lines.push(`  To compare with the cluster: ${suggestLine(`bootstrap plan${io.clusterFlags}`)}`);
   } else if (copy) {
     lines.push(
       '',
-      'Next, run a delivery script (docs/guides/deliver-files.md), such as',
+      `Next, run a delivery script (${manualPage('docs/guides/deliver-files.md')}), such as`,
       `  sh ${shellQuoted(`${copy}/.delivery/deliver.sh`)} NODE...`,
     );
   } else if (!published && (rendered.nodes.changes.length || rendered.objects?.length)) {

@@ -1,6 +1,7 @@
 import { dirname } from 'node:path/posix';
 import { allNodes } from '../../config/cluster.ts';
 import { NODE_STATE } from '../../render/layout.ts';
+import { suggest } from '../../util/advice.ts';
 import { BootstrapError } from '../../util/errors.ts';
 import { bytesInWords, count, groupByKey, listed } from '../../util/text.ts';
 import { type FoundOnNode, type ResetResult, reset as resetNodes, resetTarget } from '../../workflows/nodes/reset.ts';
@@ -96,19 +97,18 @@ function noteWhatRemains({ found }: ResetResult, isAll: boolean, { io, workspace
 
   for (const { name } of stillInFile)
     io.note(
-      `${name} is still in ${workspace.show(workspace.clusterFile)}: \`bootstrap apply\` would make it a node again`,
+      `${name} is still in ${workspace.show(workspace.clusterFile)}: ${suggest('bootstrap apply')} would make it a node again`,
     );
 }
 
-const NOTE_AFTER_FULL_RESET =
-  'The machines keep their packages, images, volumes and etcd snapshots, and until they restart, the iptables rules of Services. The cluster directory keeps its keys, and records the reset in pki/: `bootstrap apply` creates a new cluster with the same CAs, so existing kubeconfigs work there too.';
+const NOTE_AFTER_FULL_RESET = `The machines keep their packages, images, volumes and etcd snapshots, and until they restart, the iptables rules of Services. The cluster directory keeps its keys, and records the reset in pki/: ${suggest('bootstrap apply')} creates a new cluster with the same CAs, so existing kubeconfigs work there too.`;
 
 /** @throws BootstrapError `usage` if the options select no machine, or contradict each other */
 function selectedNames({ node = [], all, address, confirm: name }: ResetOptions): readonly string[] {
   const names = [...new Set(node)];
   if (!all && !names.length)
     throw new BootstrapError('usage', 'no machine selected: use --node, or --all for the whole cluster', {
-      hint: 'to undo the last change instead, run `bootstrap rollback`',
+      hint: `to undo the last change instead, run ${suggest('bootstrap rollback')}`,
     });
   if (!all && name !== undefined)
     throw new BootstrapError('usage', '--confirm only works with --all', { hint: 'use --yes' });

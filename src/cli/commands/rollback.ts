@@ -1,6 +1,7 @@
 import { planChanges } from '../../rollout/plan/has-changes.ts';
 import { planData } from '../../rollout/plan/plan-data.ts';
 import { rolloutTimes } from '../../session/rollout-times.ts';
+import { suggest } from '../../util/advice.ts';
 import { BootstrapError, EXIT_STATUS } from '../../util/errors.ts';
 import { type RollbackRequest, rollback as rollbackNodes } from '../../workflows/rollback/rollback.ts';
 import type { OptionsOf } from '../command-parts.ts';
@@ -52,7 +53,7 @@ export async function rollback(options: OptionsOf<typeof ROLLBACK_OPTIONS>): Pro
 
   if (revisions.size)
     io.note(
-      `${workspace.show(workspace.clusterFile)} is unchanged: \`bootstrap plan\` shows the differences between it and the ${machines}`,
+      `${workspace.show(workspace.clusterFile)} is unchanged: ${suggest('bootstrap plan')} shows the differences between it and the ${machines}`,
     );
   return exitStatusWithSkipped(io, unreached, 0);
 }

@@ -5,6 +5,7 @@ import { type DeliverySource, isComplete, sourceInMemory, sourceOnDisk } from '.
 import { isEncrypted } from '../../pki/store.ts';
 import { rolloutTimes } from '../../session/rollout-times.ts';
 import { parseTime } from '../../session/time-option.ts';
+import { manualPage, plainText } from '../../util/advice.ts';
 import { BootstrapError } from '../../util/errors.ts';
 import { scaled } from '../../util/timeouts.ts';
 import { readCompleteFiles } from '../../workflows/render/complete-files.ts';
@@ -25,7 +26,7 @@ export async function planCopy(options: CopyOptions): Promise<number> {
   const { node: chosen = [], kubeconfig } = options;
   if (kubeconfig === undefined || !chosen.length || process.stdin.isTTY || process.stdout.isTTY)
     throw new BootstrapError('usage', '--before-copy needs --kubeconfig, --node and the reports of the nodes', {
-      hint: 'the scripts in docs/guides/deliver-files.md run it for you',
+      hint: `the scripts in ${manualPage('docs/guides/deliver-files.md')} run it for you`,
     });
 
   const io = processIo(options);
@@ -35,7 +36,9 @@ export async function planCopy(options: CopyOptions): Promise<number> {
 
   const request = { workspace, source: await openSource(workspace, options), kubeconfig, chosen, input, timesFor };
   const decision = await withRun(io, { command: 'bootstrap plan' }, (run) => decide(run, request));
-  await printCompletely(() => io.document(Buffer.from(`${io.isData ? asJson(decision) : asLines(decision)}\n`)));
+  await printCompletely(() =>
+    io.document(Buffer.from(`${plainText(io.isData ? asJson(decision) : asLines(decision))}\n`)),
+  );
   return 0;
 }
 

@@ -9,6 +9,7 @@ import type { NodeStatus, Status } from '../../health/checks/status/status.ts';
 import { statusOf } from '../../health/checks/status/status-of.ts';
 import { endpointData } from '../../health/endpoints/report.ts';
 import type { OpenRequest } from '../../session/session.ts';
+import { suggest } from '../../util/advice.ts';
 import { EXIT_STATUS } from '../../util/errors.ts';
 import { observeCluster, observeThroughApi } from '../../workflows/status/observe-cluster.ts';
 import type { OptionsOf } from '../command-parts.ts';
@@ -54,7 +55,9 @@ export async function status(options: OptionsOf<typeof STATUS_OPTIONS>): Promise
     options.output === 'prometheus' ? metricsText(found, now) : statusText(found, io),
   );
   if (isUnknown(found) && !mayHaveMachines(workspace))
-    io.note('Nothing was applied from this directory yet. `bootstrap apply` installs the cluster over SSH.');
+    io.note(
+      `Nothing was applied from this directory yet. ${suggest('bootstrap apply')} installs the cluster over SSH.`,
+    );
   return found.problems.length ? EXIT_STATUS.difference : 0;
 }
 

@@ -6,6 +6,7 @@ import { ignoreSecretFiles } from '../../directory/git/gitignore.ts';
 import { selectNodes } from '../../directory/select-nodes.ts';
 import { packageVersion } from '../../directory/workspace.ts';
 import { statusOf } from '../../health/checks/status/status-of.ts';
+import { plainText } from '../../util/advice.ts';
 import { writeFileAtomic } from '../../util/atomic-file.ts';
 import { BootstrapError, describeDiagnostic, diagnosticsOf } from '../../util/errors.ts';
 import { packFiles } from '../../util/tar.ts';
@@ -75,7 +76,7 @@ export async function support(options: OptionsOf<typeof SUPPORT_OPTIONS>): Promi
   const redact = redactor(secrets);
   const entries = files.map(([path, text]) => ({
     path: `${name}/${path}`,
-    content: Buffer.from(`${redact(text).trimEnd()}\n`),
+    content: Buffer.from(`${redact(plainText(text)).trimEnd()}\n`),
   }));
   await ignoreSecretFiles(workspace.dir, file);
   await writeFileAtomic(file, gzipSync(await packFiles(entries)), 0o600);

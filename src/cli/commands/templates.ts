@@ -10,6 +10,7 @@ import { fillAll } from '../../render/template/check.ts';
 import { withOrigin } from '../../render/template/origin.ts';
 import { sharedNamesOf, valueNames } from '../../render/template/scope.ts';
 import { TEMPLATE_NAMES, type TemplateName, templateKindOf, templateOf } from '../../render/template/template.ts';
+import { suggest } from '../../util/advice.ts';
 import { readAsset } from '../../util/assets.ts';
 import { BootstrapError } from '../../util/errors.ts';
 import { didYouMean } from '../../util/text.ts';
@@ -90,7 +91,7 @@ function templateNamed(given: string, all: readonly string[]): string {
   const containing = all.filter((each) => wanted && each.includes(wanted));
   const similar = containing.length ? `did you mean ${containing.join(' or ')}?` : didYouMean(wanted, all);
   throw new BootstrapError('usage', `template ${JSON.stringify(given)} does not exist`, {
-    hint: similar ?? '`bootstrap templates list` shows the names',
+    hint: similar ?? `${suggest('bootstrap templates list')} shows the names`,
   });
 }
 

@@ -7,6 +7,7 @@ import { draftCluster } from '../../render/draft-node.ts';
 import { caHashes, createToken, deleteToken, joinCommand, listTokens, workerGroupOf } from '../../rollout/token.ts';
 import { beginApiChange, type ConnectedCluster, openApiSession } from '../../session/session.ts';
 import { parseTime } from '../../session/time-option.ts';
+import { suggest } from '../../util/advice.ts';
 import type { CommonOptions, OptionsOf } from '../command-parts.ts';
 import type { TOKEN_CREATE_OPTIONS } from '../definitions/nodes.ts';
 import type { Io } from '../io.ts';
@@ -36,16 +37,18 @@ export function tokenCreate(options: TokenCreateOptions): Promise<number> {
 
     if (cluster.loadBalancer.type === 'local')
       io.note(
-        'note: use `bootstrap nodes add` for workers of this cluster: a worker that joins with a token gets no local load balancer, so Services do not work on it',
+        `note: use ${suggest('bootstrap nodes add')} for workers of this cluster: a worker that joins with a token gets no local load balancer, so Services do not work on it`,
       );
     if (draftCluster(cluster, opened.config.context, true).some(hidesClusterInfo))
       io.warn(
-        `\`kubeadm join\` will fail, because kube-apiserver rejects anonymous requests for cluster-info. Add {path: ${CLUSTER_INFO_PATH}} to anonymous.conditions in your AuthenticationConfiguration, and run \`bootstrap apply\`. \`bootstrap nodes add\` and \`bootstrap user-data --workers\` need no anonymous access`,
+        `\`kubeadm join\` will fail, because kube-apiserver rejects anonymous requests for cluster-info. Add {path: ${CLUSTER_INFO_PATH}} to anonymous.conditions in your AuthenticationConfiguration, and run ${suggest('bootstrap apply')}. ${suggest('bootstrap nodes add')} and ${suggest('bootstrap user-data --workers')} need no anonymous access`,
       );
     requireCompleteOutput();
     io.exactResult({ id, token, expires, caCertHashes: hashes, command }, () => command);
     if (cluster.common.kubelet.serverCertificates)
-      io.note(`when the worker has joined, run \`bootstrap apply\` to approve the serving certificate of its kubelet`);
+      io.note(
+        `when the worker has joined, run ${suggest('bootstrap apply')} to approve the serving certificate of its kubelet`,
+      );
     return 0;
   });
 }
@@ -85,7 +88,7 @@ export function tokenDelete(options: CommonOptions, token = ''): Promise<number>
 }
 
 const revokedText = (group: string): string =>
-  `no more workers can join with the user-data of ${group}; those that have joined keep their access. For a new token, run \`bootstrap user-data --workers ${group}\` with your usual options, and update your launch template`;
+  `no more workers can join with the user-data of ${group}; those that have joined keep their access. For a new token, run ${suggest(`bootstrap user-data --workers ${group}`)} with your usual options, and update your launch template`;
 
 type Work = (api: ApiClient, opened: ConnectedCluster, io: Io) => Promise<number>;
 

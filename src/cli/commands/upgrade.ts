@@ -3,6 +3,7 @@ import { loadChecked } from '../../directory/load/check-cluster.ts';
 import type { Workspace } from '../../directory/workspace.ts';
 import { endOfLife, endOfLifeNote } from '../../kubernetes/versions/end-of-life.ts';
 import { isNewerThanKnown } from '../../kubernetes/versions/version.ts';
+import { suggest, suggestLine } from '../../util/advice.ts';
 import { BootstrapError, describeDiagnostic, EXIT_STATUS } from '../../util/errors.ts';
 import { addRolledBackChangeCheck } from '../../workflows/apply/check/rolled-back.ts';
 import { APPLY } from '../../workflows/apply/phases.ts';
@@ -81,7 +82,7 @@ async function upgradeToVersion(to: string, options: UpgradeOptions): Promise<nu
   const { cluster: upgraded } = await openCluster(options);
   if (upgraded.upgradedFrom)
     io.note(
-      `\`bootstrap upgrade --undo\` returns to ${upgraded.upgradedFrom.text}; \`bootstrap upgrade --finish\` completes the upgrade`,
+      `${suggest('bootstrap upgrade --undo')} returns to ${upgraded.upgradedFrom.text}; ${suggest('bootstrap upgrade --finish')} completes the upgrade`,
     );
   return status;
 }
@@ -212,7 +213,7 @@ async function listVersions(options: UpgradeOptions): Promise<number> {
     releases.map(async (release) => ({ release, blockers: await blockersTo(workspace, options, release) })),
   );
 
-  const row = (action: string, flags: string) => [action, `bootstrap upgrade ${flags}${io.clusterFlags}`];
+  const row = (action: string, flags: string) => [action, suggestLine(`bootstrap upgrade ${flags}${io.clusterFlags}`)];
   const rows: string[][] = [];
   if (upgradedFrom)
     rows.push(

@@ -5,6 +5,7 @@ import { decodeSettings, type FirstSettings } from '../../output/user-data/workf
 import type { UserDataResult } from '../../output/user-data/workflow/generate.ts';
 import type { UserDataRequest } from '../../output/user-data/workflow/request.ts';
 import { rejectOptions } from '../../output/user-data/workflow/settings.ts';
+import { suggest } from '../../util/advice.ts';
 import { parseJson, textAt } from '../../util/json.ts';
 import type { OptionsOf } from '../command-parts.ts';
 import type { USER_DATA_OPTIONS } from '../definitions/create.ts';
@@ -19,7 +20,7 @@ import { callerOf, keyProgress, workspaceFor } from '../workspace.ts';
 type UserDataOptions = OptionsOf<typeof USER_DATA_OPTIONS>;
 
 /** `nodes/` may be missing, or already have an edit that no machine has. */
-const UNDECIDED = 'no running cluster was compared: `bootstrap user-data --dry-run --compare FILE` decides on changes';
+const UNDECIDED = `no running cluster was compared: ${suggest('bootstrap user-data --dry-run --compare FILE')} decides on changes`;
 
 /** `user-data`: writes user-data for the first boot of each machine. */
 export async function userData(given: UserDataOptions): Promise<number> {
@@ -78,6 +79,6 @@ async function readCompared({ compare: file, dryRun }: UserDataOptions): Promise
   if (first) return first;
   rejectOptions(
     `--compare ${file}: has no valid \`settings\``,
-    'give it the result of `bootstrap user-data --dry-run -o json` from the time when the machines were created',
+    `give it the result of ${suggest('bootstrap user-data --dry-run -o json')} from the time when the machines were created`,
   );
 }

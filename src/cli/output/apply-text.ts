@@ -3,6 +3,7 @@ import { problemsData } from '../../health/causes/diagnose.ts';
 import { podNetworkHint } from '../../health/causes/network.ts';
 import { allPlans } from '../../rollout/plan/has-changes.ts';
 import { poolsData } from '../../rollout/plan/plan-data.ts';
+import { suggestLine } from '../../util/advice.ts';
 import { shellQuoted } from '../../util/posix-quote.ts';
 import { count, groupByKey, listed } from '../../util/text.ts';
 import { describeRepairResults, serializeRepair } from '../../workflows/apply/repair/results.ts';
@@ -62,8 +63,8 @@ function stepsForNewCluster(
     );
   steps.push(
     `  List the nodes:    kubectl --kubeconfig ${shellQuoted(workspace.show(join(workspace.dir, 'admin.conf')))} get nodes`,
-    `  Check its health:  bootstrap status${clusterFlags}`,
-    `  Add a worker:      bootstrap nodes add w1=ADDRESS --role worker${clusterFlags}`,
+    `  Check its health:  ${suggestLine(`bootstrap status${clusterFlags}`)}`,
+    `  Add a worker:      ${suggestLine(`bootstrap nodes add w1=ADDRESS --role worker${clusterFlags}`)}`,
   );
   return steps;
 }

@@ -2,6 +2,7 @@ import type { Workspace } from '../../directory/workspace.ts';
 import { packageVersion } from '../../directory/workspace.ts';
 import { CIS_BENCHMARK, CIS_CHECKS } from '../../kubernetes/cis-checks.ts';
 import type { Verdict } from '../../render/check/audit.ts';
+import { suggest } from '../../util/advice.ts';
 import type { Located } from '../../util/errors.ts';
 import { count, listed } from '../../util/text.ts';
 import type { AuditResult } from '../../workflows/audit.ts';
@@ -51,7 +52,7 @@ export function auditText(
   if (!profiles.includes('hardened') && lines.some(isFailure)) {
     const withHardened = [...profiles, 'hardened'].join(',');
     output.push(
-      ...wrap(`\`bootstrap audit --profile ${withHardened}\` shows the result with the profile hardened`, io),
+      ...wrap(`${suggest(`bootstrap audit --profile ${withHardened}`)} shows the result with the profile hardened`, io),
     );
   }
   return output.join('\n');

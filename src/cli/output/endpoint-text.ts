@@ -1,4 +1,5 @@
 import type { EndpointReport, FormerUse } from '../../health/endpoints/report.ts';
+import { suggest } from '../../util/advice.ts';
 import { shellQuoted } from '../../util/posix-quote.ts';
 import { count, listed } from '../../util/text.ts';
 import type { TextOptions } from '../io.ts';
@@ -72,5 +73,5 @@ function switchCommands(workers: readonly string[], current: string, columns: nu
 
 function dropAdvice([first, ...more]: readonly FormerUse[]): string {
   const which = first && !more.length ? first.endpoint : 'HOST:PORT';
-  return `Keep its DNS name and load balancer. Users' kubeconfigs and other clients cannot be checked: when no client uses it any longer, remove it with \`bootstrap apply --drop-endpoint ${which}\`.`;
+  return `Keep its DNS name and load balancer. Users' kubeconfigs and other clients cannot be checked: when no client uses it any longer, remove it with ${suggest(`bootstrap apply --drop-endpoint ${which}`)}.`;
 }

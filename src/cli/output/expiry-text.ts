@@ -4,6 +4,7 @@ import { day } from '../../pki/checks/life.ts';
 import { pkiInventory } from '../../pki/inventory.ts';
 import { openPlainStore } from '../../pki/store.ts';
 import { certificatesIn } from '../../pki/x509/certificate.ts';
+import { suggest } from '../../util/advice.ts';
 
 /** When a new cluster would stop, and how to prevent that. */
 export function expiryLines({ dir }: Workspace, cluster: Cluster, flags = ''): readonly string[] {
@@ -15,7 +16,7 @@ export function expiryLines({ dir }: Workspace, cluster: Cluster, flags = ''): r
     const ends = paths.flatMap((path) => certificatesIn(store.read(`${path}.crt`)?.text ?? '')[0]?.notAfter ?? []);
     return ends.length ? day(Math.min(...ends)) : undefined;
   };
-  const renew = `run \`bootstrap certs renew --apply${flags}\` before`;
+  const renew = `run ${suggest(`bootstrap certs renew --apply${flags}`)} before`;
 
   const { extendOnNodes } = cluster.pki;
   const date = firstEnd(

@@ -1,5 +1,6 @@
 import type { RuleError } from '../../rules/reject-changes.ts';
 import type { Rejection } from '../../rules/rejection.ts';
+import { plainText } from '../../util/advice.ts';
 import { nothingChanged } from '../../util/changed.ts';
 import {
   BootstrapError,
@@ -15,6 +16,7 @@ import { capitalized, count } from '../../util/text.ts';
 import { withSlowHint } from '../../util/timeouts.ts';
 import type { Io, TextOptions } from '../io.ts';
 import { isNews } from './repeats.ts';
+import { withClusterFlags } from './suggestions.ts';
 
 /**
  * A table with aligned columns; the last column is not padded or limited.
@@ -26,12 +28,12 @@ export function table(
   paint = (cell: string, _column: number, _row: number): string => cell,
 ): string {
   const all = [header, ...rows];
-  const widths = header.map((_, column) => Math.max(...all.map((row) => (row[column] ?? '').length)));
+  const widths = header.map((_, column) => Math.max(...all.map((row) => widthOf(row[column] ?? ''))));
 
   const lines = all.map((row, rowNumber) => {
     const cells = row.map((cell, column) => {
       const isLast = column === row.length - 1;
-      return paint(isLast ? cell : cell.padEnd(widths[column] ?? 0), column, rowNumber);
+      return paint(isLast ? cell : cell + ' '.repeat((widths[column] ?? 0) - widthOf(cell)), column, rowNumber);
     });
     return cells.join('  ').trimEnd();
   });
@@ -51,80 +53,15 @@ export function machinesIn(controlPlane: number, workers: number, separator = ',
   return parts.join(separator);
 }
 
-/** Commands without a cluster directory, and help. */
-const NEEDS_NO_CLUSTER = /^bootstrap (?:completion|config schema|help|templates show)\b| --help\b/;
-
-/** Commands that do not read the cluster file. */
-const ONLY_DIRECTORY = /^bootstrap (?:serve|version|pki credential)\b/;
-
-/** A command line in backticks, and the `bootstrap …` at its end. */
-const QUOTED_COMMAND = /`((?:[^`]* && )?(bootstrap [^`]+))`/g;
-
-/** `--file` or `--profile` with its value, which may be quoted. */
-const FILE_OR_PROFILE = / (--file|--profile) ((?:'[^']*'|[^\s'])+)/g;
-
-/**
- * Adds the options that select this cluster to every `bootstrap …` in backticks, so that copied commands work.
- * @param flags ` --dir prod`; '' if none are needed
- */
-export function withClusterFlags(text: string, flags = ''): string {
-  if (!flags) return text;
-
-  return text.replaceAll(QUOTED_COMMAND, (quoted, line: string, command: string) => {
-    const selectsCluster = / (?:--dir|-d|--file|-f)\b/.test(command);
-    if (NEEDS_NO_CLUSTER.test(command) || selectsCluster) return quoted;
-
-    const needed = flags.replaceAll(FILE_OR_PROFILE, (flag, option: string, value: string) =>
-      needsOption(command, option, value) ? flag : '',
-    );
-    return `\`${line}${needed}\``;
-  });
-}
-
-/** @param option `--file` or `--profile` */
-function needsOption(command: string, option: string, value: string): boolean {
-  if (ONLY_DIRECTORY.test(command)) return false;
-
-  const words = command.split(/\s+/);
-  // leave --file out if the command already names that file as an argument
-  if (option === '--file') return !words.includes(value);
-  return !words.includes(option) && words[1] !== 'profiles';
-}
-
-/** The start of a list of commands without backticks. */
-const NEXT_HEADING = /^next\b/im;
-
-/** A command that is indented or follows a label. Only known commands match, because prose can begin with "bootstrap token". */
-const INDENTED_COMMAND =
-  /^( +(?:\d+\. +|\$ |sudo )?|[\w ]+: {2,})bootstrap (?=(?:apply|certs|etcd|nodes|plan|render|status|user-data)\b)/gm;
-
-/**
- * Replaces `bootstrap` in suggested commands by the way it was started.
- * @param program `bootstrap` if that is on the PATH, otherwise for example `node dist/bootstrap.cjs`
- */
-export function advisedAs(text: string, program: string): string {
-  if (program === 'bootstrap') return text;
-
-  // commands in backticks
-  const quoted = text.replaceAll(/`[^`\n]+`/g, (command) =>
-    command.replaceAll(/(?<=^`|&& |\| |sudo )bootstrap (?=[a-z-])/g, () => `${program} `),
-  );
-
-  // commands below "Next"
-  const listStart = NEXT_HEADING.exec(quoted)?.index ?? quoted.length;
-  const listed = quoted.slice(listStart).replaceAll(/(?<= {2}|: |sudo )bootstrap (?=[a-z-])/g, () => `${program} `);
-
-  return (quoted.slice(0, listStart) + listed).replaceAll(
-    INDENTED_COMMAND,
-    (_, indent: string) => `${indent}${program} `,
-  );
-}
+/** The number of columns that a text takes. */
+const widthOf = (text: string): number => plainText(text).length;
 
 /** A command in backticks counts as one word, so that it can be copied. */
 const WORDS = /(?:`[^`]*`|[^ `]|`)+/g;
 
 /**
- * Wraps a text at spaces; longer words are cut. No-break spaces keep words together, and are printed as normal spaces.
+ * Wraps a text at spaces. A word that is longer than a line stays whole, so that paths and URLs can be copied.
+ * No-break spaces keep words together, and are printed as normal spaces.
  * @param to maximum width; or an output, to which the commands in the text are adapted ({@link withClusterFlags})
  * @param first text before the first line
  * @param indent number of spaces before all other lines
@@ -142,7 +79,7 @@ export function wrap(
   let line = first;
   let margin = first.length;
   const hasWords = () => line.length > margin;
-  const room = () => columns - line.length;
+  const room = () => columns - widthOf(line);
   const endLine = () => {
     lines.push(line.trimEnd());
     line = ' '.repeat(indent);
@@ -151,18 +88,11 @@ export function wrap(
 
   // a command that is longer than a line is split too
   const words = (text.match(WORDS) ?? []).flatMap((word) =>
-    word.length > columns - indent ? word.split(' ') : [word],
+    widthOf(word) > columns - indent ? word.split(' ') : [word],
   );
   for (const word of words) {
-    if (hasWords() && word.length + 1 > room()) endLine();
-    let rest = hasWords() ? ` ${word}` : word;
-    while (rest.length > room() && room() > 0) {
-      const part = rest.slice(0, room());
-      line += part;
-      rest = rest.slice(part.length);
-      endLine();
-    }
-    line += rest;
+    if (hasWords() && widthOf(word) + 1 > room()) endLine();
+    line += hasWords() ? ` ${word}` : word;
   }
 
   if (hasWords() || !lines.length) endLine();

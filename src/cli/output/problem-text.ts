@@ -1,4 +1,5 @@
 import type { ClusterProblem } from '../../health/causes/problem.ts';
+import { editCommands } from '../../util/advice.ts';
 import { count, listed } from '../../util/text.ts';
 import type { TextOptions } from '../io.ts';
 import { severityLines, wrap } from './format.ts';
@@ -105,9 +106,11 @@ function nodeOptions(nodes: readonly string[]): string {
 /** Makes a hint for one node apply to several. */
 function withoutNode(hint: string, node: string): string {
   const name = RegExp.escape(node);
-  return hint
-    .replaceAll(new RegExp(` --node ${name}(?=[ \`])`, 'g'), NODES_PLACEHOLDER)
-    .replaceAll(new RegExp(`\\bon ${name}(?=[\\s,;:?]|$)`, 'g'), 'there');
+  const option = new RegExp(` --node ${name}(?= |$)`, 'g');
+  return editCommands(hint, (line) => line.replaceAll(option, NODES_PLACEHOLDER)).replaceAll(
+    new RegExp(`\\bon ${name}(?=[\\s,;:?]|$)`, 'g'),
+    'there',
+  );
 }
 
 /** For the last line of `plan` and `apply`; '' if there are none. */

@@ -6,6 +6,7 @@ import type { DirectoryChange } from '../../output/files/nodes-directory.ts';
 import { type CertificateFacts, factsIn } from '../../pki/x509/facts.ts';
 import { withoutDigests } from '../../render/manifests/stamp.ts';
 import { describeManifests, type ManifestChange } from '../../rules/manifest-reasons.ts';
+import { manualPage, suggestLine } from '../../util/advice.ts';
 import { placedMessage } from '../../util/errors.ts';
 import type { JsonMap } from '../../util/json.ts';
 import { count, groupByKey, isoTime } from '../../util/text.ts';
@@ -117,9 +118,14 @@ export function deliverySteps(
   const { nodes, objects } = rendered;
   // `onlyCertificates` means that the cluster file has errors, which `apply` would reject
   const command = config.context.onlyCertificates ? 'certs renew --apply' : 'apply';
-  const lines = ['', 'Next, if the cluster is running', `  Over SSH: bootstrap ${command}${clusterFlags}`];
+  const lines = [
+    '',
+    'Next, if the cluster is running',
+    `  Over SSH: ${suggestLine(`bootstrap ${command}${clusterFlags}`)}`,
+  ];
   if (nodes.changes.length) lines.push(...ownToolsStep(rendered));
-  if (objects?.length) lines.push(`  API objects without SSH: bootstrap apply --objects${clusterFlags}`);
+  if (objects?.length)
+    lines.push(`  API objects without SSH: ${suggestLine(`bootstrap apply --objects${clusterFlags}`)}`);
   return lines;
 }
 
@@ -127,8 +133,8 @@ export function deliverySteps(
 export function ownToolsStep({ placed, fileSets }: RenderedDirectory): readonly string[] {
   const isComplete = placed.every(({ files }, i) => files.length === fileSets[i]?.files.length);
   return isComplete
-    ? ['  Or deliver nodes/ with your own tools: see docs/guides/deliver-files.md']
-    : ['  Or deliver the files with a script: see docs/guides/deliver-files.md#encrypted-keys'];
+    ? [`  Or deliver nodes/ with your own tools: see ${manualPage('docs/guides/deliver-files.md')}`]
+    : [`  Or deliver the files with a script: see ${manualPage('docs/guides/deliver-files.md')}#encrypted-keys`];
 }
 
 /** Lists the files that changed in the cluster directory, if any. */

@@ -2,6 +2,7 @@ import { nodeChanges, planChanges, plansInFileOrder, processChanges } from '../.
 import { emptyPlan } from '../../rollout/plan/make-plan.ts';
 import { objectData, planData } from '../../rollout/plan/plan-data.ts';
 import type { MemberChange } from '../../rollout/plan/types.ts';
+import { suggest } from '../../util/advice.ts';
 import { count, groupByKey, listed } from '../../util/text.ts';
 import type { Reissued } from '../../workflows/review/certificates.ts';
 import type { Comparison } from '../../workflows/review/compare.ts';
@@ -58,7 +59,7 @@ export function reviewSummary(
     ? [...dangersOf(review, options.prunes), ...(options.isBrief ? briefChanges(review) : otherChanges(review))]
     : [stateText(review, revision)];
 
-  const commands = new Set(review.prerequisites.map(({ command }) => `\`${command.replace(/ --.*/, '')}\``));
+  const commands = new Set(review.prerequisites.map(({ command }) => suggest(command.replace(/ --.*/, ''))));
   if (commands.size) parts.push(`first needs ${listed([...commands])}`);
   return parts.join('; ');
 }
@@ -160,7 +161,7 @@ function prerequisiteRows({ prerequisites }: Review): readonly string[] {
   const reasonsByCommand = groupByKey(prerequisites.map(({ command, reason }) => [command, reason]));
   return [...reasonsByCommand].map(
     ([command, reasons]) =>
-      `${reasons.join('; ')}: someone with the keys must run \`${command}\`, and commit the result`,
+      `${reasons.join('; ')}: someone with the keys must run ${suggest(command)}, and commit the result`,
   );
 }
 

@@ -8,6 +8,7 @@ import {
 } from '../../pki/rotation/journal.ts';
 import { commandOf, phasesOf, phaseText, subjectsText } from '../../pki/rotation/phases.ts';
 import { keyNameOf } from '../../pki/secrets/encryption.ts';
+import { suggestLine } from '../../util/advice.ts';
 import type { JsonMap } from '../../util/json.ts';
 import { capitalized } from '../../util/text.ts';
 import type { KeyCopies } from '../../workflows/rotation/old-keys.ts';
@@ -69,9 +70,9 @@ export function rotationText(journal: Journal, { color, clusterFlags = '' }: Tex
   const lines = [`${title} of ${subjectsText(subjects)}, started ${started}`, ...phaseLines(journal, color)];
 
   const command = `${commandOf(subjects)}${clusterFlags}`;
-  if (!isRollback(journal)) lines.push(`Resume:     ${command} ${resumeOption(journal)}`);
-  if (isOnlyPrepared(journal)) lines.push(`No SSH:     ${command} --next-phase`);
-  if (canRollBack(journal)) lines.push(`Roll back:  ${command} --rollback ${resumeOption(journal)}`);
+  if (!isRollback(journal)) lines.push(`Resume:     ${suggestLine(`${command} ${resumeOption(journal)}`)}`);
+  if (isOnlyPrepared(journal)) lines.push(`No SSH:     ${suggestLine(`${command} --next-phase`)}`);
+  if (canRollBack(journal)) lines.push(`Roll back:  ${suggestLine(`${command} --rollback ${resumeOption(journal)}`)}`);
   else lines.push('The rotation can no longer be rolled back.');
   return lines.join('\n');
 }

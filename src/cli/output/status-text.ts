@@ -5,12 +5,14 @@ import type { NodeComponent } from '../../health/state/node-state.ts';
 import { NO_SCHEDULABLE_NODE } from '../../kubernetes/api/schedulable.ts';
 import { subjectsText } from '../../pki/rotation/phases.ts';
 import { isWorkerNode } from '../../rules/pools.ts';
+import { suggest } from '../../util/advice.ts';
 import { bytesInWords, count, groupByKey, listed, oneLine, timeInWords } from '../../util/text.ts';
 import type { TextOptions } from '../io.ts';
 import { endpointLines } from './endpoint-text.ts';
-import { machinesIn, table, withClusterFlags, wrap } from './format.ts';
+import { machinesIn, table, wrap } from './format.ts';
 import { workersWithOldEndpoint } from './pool-text.ts';
 import { problemLines } from './problem-text.ts';
+import { withClusterFlags } from './suggestions.ts';
 
 /**
  * The status as text: a table, a summary of shared components, then the problems and what to do. With `verbose` also etcd members,
@@ -81,7 +83,7 @@ function topicLines(status: Status, io: TextOptions): readonly string[] {
 /** Pending reboots do not count as problems: otherwise `status` would fail for weeks after automatic updates. */
 function rebootLines(nodes: readonly NodeStatus[], { clusterFlags }: TextOptions): readonly string[] {
   const due = nodes.filter(({ needsReboot }) => needsReboot).map(({ node }) => node);
-  const text = `pending on ${listed(due, 9)}: \`bootstrap nodes reboot --all --if-needed\``;
+  const text = `pending on ${listed(due, 9)}: ${suggest('bootstrap nodes reboot --all --if-needed')}`;
   return due.length ? [withClusterFlags(text, clusterFlags)] : [];
 }
 

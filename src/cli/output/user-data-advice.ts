@@ -8,10 +8,3 @@ import { shownPath } from '../../util/shown-path.ts';
 export function outOption(dir: string): string {
   return isEncrypted(join(dir, 'pki')) ? ` --out ${shellQuoted(shownPath(resolve(dir, USER_DATA)))}` : '';
 }
-
-/** Adds {@link outOption} to every `bootstrap user-data --…` in backticks that needs it, so that copied commands work. */
-export function withOutOption(text: string, dir = '.'): string {
-  return text.replaceAll(/`(bootstrap user-data --[^`]+)`/g, (quoted, command: string) =>
-    /--(?:out|workers)\b/.test(command) ? quoted : `\`${command}${outOption(dir)}\``,
-  );
-}

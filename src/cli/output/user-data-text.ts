@@ -2,6 +2,7 @@ import { KEPT_ON_THE_MACHINE, PROVIDERS } from '../../output/user-data/providers
 import { bucketOf, type UserData, type UserDataSettings } from '../../output/user-data/user-data.ts';
 import type { Contents, UserDataResult } from '../../output/user-data/workflow/generate.ts';
 import { TO_STDOUT, type Written } from '../../output/user-data/workflow/write-files.ts';
+import { suggest, suggestLine } from '../../util/advice.ts';
 import { describeDiagnostic } from '../../util/errors.ts';
 import { shellQuoted } from '../../util/posix-quote.ts';
 import { listed } from '../../util/text.ts';
@@ -119,11 +120,11 @@ function* aboutSecrets(contents: Contents, settings: UserDataSettings, io: TextO
     yield `It also contains these files with passwords or other secrets, unencrypted: ${listed(sharedSecrets, 9)}.`;
     if (io.verbose && format !== 'tar') yield PROVIDERS[provider].readBy;
   } else if (secrets.kind === 'none') {
-    yield 'The user-data contains no secrets: kubelets start when `bootstrap apply` has installed them.';
+    yield `The user-data contains no secrets: kubelets start when ${suggest('bootstrap apply')} has installed them.`;
   } else if (secrets.kind === 'inline' && contents.secrets) {
     yield aboutInlineKeys(contents, settings, io).join(' ');
   } else if (contents.secrets) {
-    const deleter = bucketOf(settings) ? '`bootstrap apply --objects` deletes' : 'you delete';
+    const deleter = bucketOf(settings) ? `${suggest('bootstrap apply --objects')} deletes` : 'you delete';
     yield `Anyone who can read the user-data can download and decrypt the private keys, until ${deleter} the uploads.`;
   }
 }
@@ -155,7 +156,7 @@ function* aboutImages({ provider, format, distribution }: UserDataSettings): Gen
 function* aboutContents(made: readonly UserData[], { format, layout }: UserDataSettings): Generator<string> {
   if (made.some(({ packages }) => packages)) yield 'The machines install containerd and the kubelet at first boot.';
   if (format === 'ignition')
-    yield 'Nodes with an etcd member do not reboot for updates, unless their files say so. Use `bootstrap nodes reboot`.';
+    yield `Nodes with an etcd member do not reboot for updates, unless their files say so. Use ${suggest('bootstrap nodes reboot')}.`;
   if (made.some(({ blocksMetadata }) => blocksMetadata))
     yield 'The machines use iptables to block pods without hostNetwork from the metadata service. If such pods need it, use --allow-metadata.';
   if (format !== 'cloud-config' || layout || made.every((each) => each.layout === 'readable')) return;
@@ -184,15 +185,19 @@ function stepAfterBoot(
   flags: string,
 ): Step {
   const when = 'when all machines are running';
-  if (settings.secrets.kind === 'none') return [`${when}, install the secrets:`, `bootstrap apply${flags}`];
+  if (settings.secrets.kind === 'none')
+    return [`${when}, install the secrets:`, suggestLine(`bootstrap apply${flags}`)];
   if (contents.replacement)
-    return ['wait for the new machine, and finish the replacement:', `bootstrap apply --objects${flags}`];
+    return ['wait for the new machine, and finish the replacement:', suggestLine(`bootstrap apply --objects${flags}`)];
   if (written.some(({ made }) => made.upkeep === 'api'))
-    return [`${when}, install their timers and the API objects:`, `bootstrap apply --objects${flags}`];
+    return [`${when}, install their timers and the API objects:`, suggestLine(`bootstrap apply --objects${flags}`)];
   if (contents.controlPlane)
-    return [`${when}, create RBAC objects, CoreDNS and kube-proxy:`, `bootstrap apply --objects${flags}`];
-  if (uploaded) return [`${when}, delete their uploads:`, `bootstrap apply --objects${flags}`];
-  return [`${when}, check that they have joined:`, contents.token ? 'kubectl get nodes' : `bootstrap status${flags}`];
+    return [`${when}, create RBAC objects, CoreDNS and kube-proxy:`, suggestLine(`bootstrap apply --objects${flags}`)];
+  if (uploaded) return [`${when}, delete their uploads:`, suggestLine(`bootstrap apply --objects${flags}`)];
+  return [
+    `${when}, check that they have joined:`,
+    contents.token ? 'kubectl get nodes' : suggestLine(`bootstrap status${flags}`),
+  ];
 }
 
 /** The step that passes the user-data to a machine. A tar file is unpacked on the machine instead of being given to the provider. */
@@ -207,10 +212,10 @@ function handOver({ made, iso, file }: Written, { format, provider, isGroup }: U
     blocksMetadata: made.blocksMetadata,
   });
   // the provider returns either `COMMAND … OPTIONS` for its own tool, or a plain description
-  const [command, options] = how.split(' … ');
+  const [command = '', options] = how.split(' … ');
   if (options === undefined) return [how];
   const what = isGroup
     ? 'create the machines'
     : `create each machine with its address from the cluster file and its own user-data`;
-  return [`${what}; for ${made.node}, add this to your \`${command}\` command:`, options];
+  return [`${what}; for ${made.node}, add this to your ${suggest(command)} command:`, options];
 }

@@ -1,4 +1,5 @@
 import { releaseOf } from '../../kubernetes/versions/version.ts';
+import { suggest, suggestLine } from '../../util/advice.ts';
 import { count, listed } from '../../util/text.ts';
 import { listNodes } from '../../workflows/nodes/list-nodes.ts';
 import { withRun } from '../run.ts';
@@ -14,7 +15,7 @@ export async function adviseKubelets({ io, workspace, config, cluster }: OpenedC
   );
   if (silent !== undefined)
     io.warn(
-      `the versions of the kubelets are unknown: ${silent}; run \`bootstrap nodes list\` when the API is available`,
+      `the versions of the kubelets are unknown: ${silent}; run ${suggest('bootstrap nodes list')} when the API is available`,
     );
 
   // the result has already said how to replace the workers of pools
@@ -26,8 +27,8 @@ export async function adviseKubelets({ io, workspace, config, cluster }: OpenedC
   const names = listed(behind.map(({ name }) => name));
   io.note(
     `${count(behind.length, 'kubelet')} with an older minor version: ${names}. They keep working. Upgrade them yourself, one node at a time (or set spec.packages):
-  bootstrap nodes drain NODE${io.clusterFlags}
+  ${suggestLine(`bootstrap nodes drain NODE${io.clusterFlags}`)}
   on NODE: apt-get install --allow-change-held-packages 'kubelet=${version.text.slice(1)}-*' && systemctl restart kubelet
-  bootstrap nodes uncordon NODE${io.clusterFlags}`,
+  ${suggestLine(`bootstrap nodes uncordon NODE${io.clusterFlags}`)}`,
   );
 }

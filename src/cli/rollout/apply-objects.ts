@@ -3,6 +3,7 @@ import type { SeenApi } from '../../health/connect/find-api.ts';
 import { notRegistered } from '../../rollout/objects/mark-nodes.ts';
 import { objectData, poolsData } from '../../rollout/plan/plan-data.ts';
 import { bootSeconds } from '../../session/rollout-times.ts';
+import { suggest } from '../../util/advice.ts';
 import { BootstrapError, EXIT_STATUS } from '../../util/errors.ts';
 import type { JsonMap } from '../../util/json.ts';
 import { count, secondsText, textsByName } from '../../util/text.ts';
@@ -42,7 +43,7 @@ export async function objectsAlone(options: ApplyOptions, tasks: PhaseListBuilde
         warnOfUndelivered(io, undelivered);
         if (!pki.length) return;
         const what = count(pki.length, 'certificate or key has', 'certificates or keys have');
-        io.note(`${what} to be renewed first: run \`bootstrap render\``);
+        io.note(`${what} to be renewed first: run ${suggest('bootstrap render')}`);
       },
       waitingForApi: (seen, left) => {
         // report a missing terminal before waiting, not after 15 minutes

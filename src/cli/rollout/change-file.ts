@@ -3,6 +3,7 @@ import { nodeOptions } from '../../directory/select-nodes.ts';
 import type { Workspace } from '../../directory/workspace.ts';
 import { listsNodes } from '../../render/context.ts';
 import { rolloutTimes } from '../../session/rollout-times.ts';
+import { suggestLine } from '../../util/advice.ts';
 import {
   applyChange,
   type Change,
@@ -78,7 +79,8 @@ export async function changeFile(
   io.result(data, () => {
     const lines = [summary];
     if (isEdit && checked.copies) lines.push(checked.copies.leftBehind);
-    if (!options.quiet) lines.push(`next: ${checked.next ?? 'bootstrap apply'}${io.clusterFlags}${nodeOptions(nodes)}`);
+    if (!options.quiet)
+      lines.push(`next: ${suggestLine(`${checked.next ?? 'bootstrap apply'}${io.clusterFlags}${nodeOptions(nodes)}`)}`);
     return lines;
   });
   return 0;

@@ -5,6 +5,7 @@ import type { Workspace } from '../../directory/workspace.ts';
 import type { Renewal } from '../../pki/checks/assess.ts';
 import { rolloutTimes } from '../../session/rollout-times.ts';
 import type { Run } from '../../session/run.ts';
+import { plainText } from '../../util/advice.ts';
 import { BootstrapError, EXIT_STATUS, errorTextOn, isTimeout } from '../../util/errors.ts';
 import type { ApplyRequest } from '../../workflows/apply/run-tasks.ts';
 import type { PhaseListBuilder } from '../../workflows/apply/task.ts';
@@ -119,7 +120,7 @@ export async function confirm(io: Io, question: string, consent: Consent): Promi
  */
 export async function askYesOrNo(question: string): Promise<boolean> {
   const { confirm: ask, isCancel } = await import('@clack/prompts');
-  const answer = await ask({ message: printable(question), initialValue: false, output: process.stderr });
+  const answer = await ask({ message: printable(plainText(question)), initialValue: false, output: process.stderr });
   if (isCancel(answer)) throw declined();
   return answer;
 }

@@ -1,4 +1,5 @@
 import { DEFAULT_VERSION } from '../../kubernetes/versions/version.ts';
+import { suggest } from '../../util/advice.ts';
 import { type Diagnostic, errorAt } from '../../util/errors.ts';
 import { API_VERSION, apiVersionOf } from '../api-version.ts';
 import type { Profile } from '../merge/profiles.ts';
@@ -17,7 +18,7 @@ export function* checkApiVersion(
     yield errorAt(exceptions, 'cannot be set by a profile', 'move it to the file of each cluster that needs it');
 
   if (apiVersionOf(document) === API_VERSION) {
-    const hint = `add \`kubernetesVersion: ${DEFAULT_VERSION}\` for a new cluster. For an existing one, undo the change of apiVersion, and run \`bootstrap config migrate\``;
+    const hint = `add \`kubernetesVersion: ${DEFAULT_VERSION}\` for a new cluster. For an existing one, undo the change of apiVersion, and run ${suggest('bootstrap config migrate')}`;
     if (at(spec, ['kubernetesVersion'])?.origin.kind === 'default')
       yield errorAt({ path: 'spec', origin: spec.origin }, '"kubernetesVersion" is missing', hint);
     return;
@@ -25,5 +26,9 @@ export function* checkApiVersion(
 
   const request = requests.find(({ name }) => name === PROTECTIONS_PROFILE);
   if (request && !profiles.some(({ name }) => name === PROTECTIONS_PROFILE))
-    yield errorAt(request.at, `needs \`apiVersion: ${API_VERSION}\``, 'remove it, and run `bootstrap config migrate`');
+    yield errorAt(
+      request.at,
+      `needs \`apiVersion: ${API_VERSION}\``,
+      `remove it, and run ${suggest('bootstrap config migrate')}`,
+    );
 }

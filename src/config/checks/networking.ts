@@ -9,6 +9,7 @@ import {
   overlaps,
   unusableAddress,
 } from '../../kubernetes/values/addresses.ts';
+import { suggest } from '../../util/advice.ts';
 import { type Diagnostic, errorAt, warningAt } from '../../util/errors.ts';
 import { listed } from '../../util/text.ts';
 import { asUnsafe } from '../../util/unsafe-setting.ts';
@@ -67,8 +68,7 @@ function* checkFirewallSources(spec: MapTree): Generator<Diagnostic> {
   if (!blocked.length) return;
 
   const names = listed(blocked.map(({ source, owner }) => `${source} (${owner})`));
-  const hint =
-    'use addresses in these networks, or add a network. On a running cluster, `bootstrap apply` then opens the firewalls';
+  const hint = `use addresses in these networks, or add a network. On a running cluster, ${suggest('bootstrap apply')} then opens the firewalls`;
   yield errorAt(list, `does not contain ${names}, which firewalls would block`, hint);
 }
 

@@ -9,6 +9,7 @@ import {
 } from '../../kubernetes/values/addresses.ts';
 import { parseDuration } from '../../kubernetes/values/duration.ts';
 import { packageVersionProblem, parseVersion, releaseOf } from '../../kubernetes/versions/version.ts';
+import { manualPage, suggest } from '../../util/advice.ts';
 import { type Diagnostic, describeOrigin, errorAt, warningAt } from '../../util/errors.ts';
 import { didYouMean } from '../../util/text.ts';
 import { DAY_MS, HOUR_MS } from '../../util/time-units.ts';
@@ -87,7 +88,7 @@ function* checkUpgrade(spec: MapTree): Generator<Diagnostic> {
   const hint =
     from.minor === to.minor
       ? 'to undo the upgrade, remove this field too'
-      : 'restore kubernetesVersion, then run `bootstrap upgrade --finish` or `bootstrap upgrade --undo` first';
+      : `restore kubernetesVersion, then run ${suggest('bootstrap upgrade --finish')} or ${suggest('bootstrap upgrade --undo')} first`;
   yield errorAt(fromTree, message, hint);
 }
 
@@ -134,7 +135,7 @@ function* checkLoadBalancer(spec: MapTree): Generator<Diagnostic> {
     yield errorAt(
       services,
       'needs `type: kube-vip`',
-      'with other types, install MetalLB as a chart (docs/guides/addons.md)',
+      `with other types, install MetalLB as a chart (${manualPage('docs/guides/addons.md')})`,
     );
 }
 
@@ -399,7 +400,7 @@ function* checkServe(spec: MapTree): Generator<Diagnostic> {
     const via = at(entry, ['via']);
     const hint = 'add `serve: {endpoint: pods.example.com:8443}`';
     if (!serve && asText(via) === 'http')
-      yield errorAt(via, 'needs spec.serve, the address of `bootstrap serve`', hint);
+      yield errorAt(via, `needs spec.serve, the address of ${suggest('bootstrap serve')}`, hint);
   }
 
   const frequency = at(serve, ['httpCheckFrequency']);

@@ -10,6 +10,7 @@ import {
   type YAMLSeq,
 } from 'yaml';
 import { joinReference } from '../../kubernetes/values/image-references.ts';
+import { suggest } from '../../util/advice.ts';
 import { BootstrapError, describeOrigin, errorAt, type Origin } from '../../util/errors.ts';
 import { below, isList, isMap, type Json, type JsonMap, listAt, sameJson, withEntries } from '../../util/json.ts';
 import type { Cluster } from '../cluster.ts';
@@ -64,7 +65,7 @@ export function withEntry<L extends List>(list: L, file: ClusterFileText, entry:
   const added = { ...entry } as JsonMap;
   const path = pathOfList(list, file);
   const index = listAt(dataOf(file.text), ...path).length;
-  const byHand = `add \`- {${fieldsOf(added, '').join(', ')}}\` to spec.${list} in an editor, then run \`bootstrap apply\``;
+  const byHand = `add \`- {${fieldsOf(added, '').join(', ')}}\` to spec.${list} in an editor, then run ${suggest('bootstrap apply')}`;
   return edited(file, [[[...path, index], added]], byHand);
 }
 
@@ -249,7 +250,9 @@ function notInFileError(list: List | 'images', origin: Origin, clusterFile: stri
     return new BootstrapError(
       'cluster-file',
       `spec.${list} is set in the profile ${origin.profile} (${describeOrigin(origin)}), not in ${clusterFile}`,
-      { hint: `a list in the cluster file would replace it: edit the profile, then run \`bootstrap apply\`${append}` },
+      {
+        hint: `a list in the cluster file would replace it: edit the profile, then run ${suggest('bootstrap apply')}${append}`,
+      },
     );
   }
 
@@ -267,7 +270,7 @@ function notInFileError(list: List | 'images', origin: Origin, clusterFile: stri
 function edited(
   { shown, text }: ClusterFileText,
   edits: readonly Edit[],
-  byHand = 'change it in an editor, then run `bootstrap apply`',
+  byHand = `change it in an editor, then run ${suggest('bootstrap apply')}`,
   write = withValue,
 ): string {
   const addedLineBreak = text.endsWith('\n') ? '' : lineBreakOf(text);

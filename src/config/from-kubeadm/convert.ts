@@ -1,4 +1,5 @@
 import { Document, isNode, isScalar, visit } from 'yaml';
+import { suggest } from '../../util/advice.ts';
 import { describeOrigin, errorAt, type Located, warningAt } from '../../util/errors.ts';
 import { API_VERSION, type ApiVersion, OLD_API_VERSION } from '../api-version.ts';
 import { clusterFileError } from '../load.ts';
@@ -139,7 +140,7 @@ function fitToSchema(tree: Tree, schema: SchemaNode, outcome: Conversion): Tree 
 }
 
 function headLines(
-  { file, madeBy = `\`bootstrap init --from-kubeadm\` from ${file}` }: KubeadmInput,
+  { file, madeBy = `${suggest('bootstrap init --from-kubeadm')} from ${file}` }: KubeadmInput,
   { cluster, init }: KubeadmDocuments,
   notCarried: readonly NotCarried[],
 ): readonly string[] {

@@ -1,3 +1,5 @@
+import { suggest } from '../../util/advice.ts';
+
 interface CarriedField {
   /** The path in the cluster file. `spec.nodes[]` is the entry of the node that the document describes. */
   readonly to: string;
@@ -72,7 +74,7 @@ const NODE: Fields = {
   'nodeRegistration.taints': { to: 'spec.nodes[].taints' },
   'nodeRegistration.kubeletExtraArgs': { to: 'spec.nodes[].kubelet.extraArgs', as: 'args' },
   'nodeRegistration.ignorePreflightErrors': {
-    why: 'bootstrap has its own preflight checks, which `bootstrap apply --force` ignores',
+    why: `bootstrap has its own preflight checks, which ${suggest('bootstrap apply --force')} ignores`,
   },
   'nodeRegistration.imagePullPolicy': { why: NO_PULL, same: 'IfNotPresent' },
   'nodeRegistration.imagePullSerial': { why: NO_PULL, same: true },
@@ -82,7 +84,7 @@ const NODE: Fields = {
   'timeouts.tlsBootstrap': { why: NO_WAIT, same: '5m' },
   'timeouts.discovery': { why: NO_WAIT, same: '5m' },
   'timeouts.upgradeManifests': { why: NO_WAIT, same: '5m' },
-  dryRun: { why: 'use `bootstrap apply --dry-run`', same: false },
+  dryRun: { why: `use ${suggest('bootstrap apply --dry-run')}`, same: false },
   // has no single target: PHASES in nodes.ts maps each phase to fields
   skipPhases: { to: '' },
   'patches.directory': {
@@ -95,7 +97,7 @@ const INIT: Fields = {
   'timeouts.controlPlaneComponentHealthCheck': { to: 'spec.timeouts.controlPlaneComponentHealthCheck' },
   'localAPIEndpoint.advertiseAddress': { to: 'spec.nodes[].addresses' },
   'localAPIEndpoint.bindPort': { to: 'spec.nodes[].apiServer.bindPort', same: 6443 },
-  bootstrapTokens: { why: 'create tokens on the running cluster with `bootstrap token create`' },
+  bootstrapTokens: { why: `create tokens on the running cluster with ${suggest('bootstrap token create')}` },
   certificateKey: { why: NO_UPLOAD },
 };
 

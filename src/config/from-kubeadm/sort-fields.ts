@@ -1,4 +1,5 @@
 import { parseDuration } from '../../kubernetes/values/duration.ts';
+import { suggest } from '../../util/advice.ts';
 import { type Diagnostic, errorAt, type Located } from '../../util/errors.ts';
 import { didYouMean } from '../../util/text.ts';
 import {
@@ -114,7 +115,7 @@ function withoutDigest(value: Tree, { notCarried }: Conversion): Tree {
   const [tag, digest] = asText(value)?.split('@') ?? [];
   if (!tag || !digest) return value;
 
-  const why = 'only the tag is used; digests belong in spec.images, which `bootstrap images pin` fills';
+  const why = `only the tag is used; digests belong in spec.images, which ${suggest('bootstrap images pin')} fills`;
   notCarried.push({ at: withoutValue(value), why });
   return textTree(value, tag);
 }

@@ -1,4 +1,5 @@
 import { type Document, isMap, isSeq, parseDocument } from 'yaml';
+import { suggest } from '../../util/advice.ts';
 import { BootstrapError, type Origin } from '../../util/errors.ts';
 import { HIDDEN } from '../../util/known-secrets.ts';
 import { NUMBERS_AS_WRITTEN } from '../../util/yaml-document.ts';
@@ -95,7 +96,7 @@ export function parseSet(option: string): SetOption {
   const segments = parsePath(option.slice(0, equals));
   if (segments[0] !== 'spec' && segments[0] !== 'metadata') {
     throw new BootstrapError('usage', `${text}: the path must start with "spec." or "metadata."`, {
-      hint: `\`bootstrap explain ${segments[0]}\` finds the field. The values of templates are below spec.values`,
+      hint: `${suggest(`bootstrap explain ${segments[0]}`)} finds the field. The values of templates are below spec.values`,
     });
   }
 

@@ -1,5 +1,6 @@
 import { lstatSync, readFileSync } from 'node:fs';
 import { basename, dirname, join } from 'node:path';
+import { suggest } from '../../util/advice.ts';
 import { BootstrapError, type Diagnostic, warningAt } from '../../util/errors.ts';
 import { shellQuoted } from '../../util/posix-quote.ts';
 import { sha256 } from '../../util/sha256.ts';
@@ -64,7 +65,7 @@ export function howToChoose(path: string, state: CopyState, show: Show): string 
   const forget = state === 'unrelated' ? '' : `\`rm ${shellQuoted(show(recordOfCopy(path)))}\` and `;
   return [
     `to keep the encrypted content, run \`rm ${copy}\``,
-    `to replace it by the copy, run ${forget}\`bootstrap pki encrypt ${copy}\``,
+    `to replace it by the copy, run ${forget}${suggest(`bootstrap pki encrypt ${copy}`)}`,
   ].join('\n  ');
 }
 
@@ -74,6 +75,6 @@ export function copyWarnings(path: string, state: CopyState | undefined, show: S
   if (state === 'outdated')
     return [warningAt(at, `${copy} is not used, because ${copy}.age has changed`, 'delete it; it has no edits')];
 
-  const hint = `run \`bootstrap pki encrypt ${shellQuoted(copy)}\`, or delete it`;
+  const hint = `run ${suggest(`bootstrap pki encrypt ${shellQuoted(copy)}`)}, or delete it`;
   return state === 'current' ? [warningAt(at, `the decrypted copy ${copy} is used instead of ${copy}.age`, hint)] : [];
 }

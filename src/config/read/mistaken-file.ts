@@ -1,3 +1,4 @@
+import { suggest } from '../../util/advice.ts';
 import { type Diagnostic, errorAt } from '../../util/errors.ts';
 import { asText, at, type Tree } from '../tree.ts';
 
@@ -7,7 +8,9 @@ export function wrongFileKind(documents: readonly Tree[]): Diagnostic | undefine
   const [apiVersion, kind] = ['apiVersion', 'kind'].map((field) => asText(at(document, [field])));
   if (!apiVersion || !kind || apiVersion.startsWith('bootstrap/')) return undefined;
 
-  const hint = apiVersion.startsWith('kubeadm.') ? '`bootstrap init --from-kubeadm FILE` converts it' : undefined;
+  const hint = apiVersion.startsWith('kubeadm.')
+    ? `${suggest('bootstrap init --from-kubeadm FILE')} converts it`
+    : undefined;
   return errorAt(
     document,
     `is ${/^[AEIO]/.test(kind) ? 'an' : 'a'} ${kind} of ${apiVersion}, not a cluster file`,

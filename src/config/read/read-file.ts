@@ -1,6 +1,7 @@
 import { closeSync, constants, fstatSync, openSync, readFileSync } from 'node:fs';
 import { homedir } from 'node:os';
 import { join } from 'node:path';
+import { suggest } from '../../util/advice.ts';
 import { BootstrapError, systemErrorCode, systemErrorReason } from '../../util/errors.ts';
 import { bytesInWords } from '../../util/text.ts';
 
@@ -43,7 +44,7 @@ export function textOf(bytes: Buffer, shown: string, limit = MAX_BYTES, lineEnd 
 export function checkNewClusterFile(text: string, shown: string): void {
   const bytes = Buffer.byteLength(text);
   if (bytes <= MAX_BYTES) return;
-  const hint = 'list fewer workers; any number of them can join with `bootstrap user-data` or `bootstrap token create`';
+  const hint = `list fewer workers; any number of them can join with ${suggest('bootstrap user-data')} or ${suggest('bootstrap token create')}`;
   throw invalid(shown, `would have ${bytes} bytes, more than the limit of ${bytesInWords(MAX_BYTES)}`, hint);
 }
 

@@ -11,6 +11,7 @@ import {
 } from '../../kubernetes/values/names.ts';
 import { isQuantity } from '../../kubernetes/values/quantity.ts';
 import { parseVersion } from '../../kubernetes/versions/version.ts';
+import { suggest } from '../../util/advice.ts';
 import { quote } from '../../util/text.ts';
 
 /** Checks a value; returns what is wrong with `text`, or undefined. */
@@ -126,7 +127,7 @@ export const FORMATS: Readonly<Record<string, FormatCheck>> = {
   image: satisfying(isImageReference, 'an image such as quay.io/calico/node:v3.30.0'),
   'image-tag': (text) =>
     text.includes('sha256:')
-      ? 'contains a digest; set only the tag here, and pin the digest in spec.images, with `bootstrap images pin`'
+      ? `contains a digest; set only the tag here, and pin the digest in spec.images, with ${suggest('bootstrap images pin')}`
       : matching(/^[A-Za-z0-9_][A-Za-z0-9_.-]{0,127}$/, 'an image tag')(text),
   'image-pin': satisfying(
     (text) => isImageReference(text) && text.includes('/') && splitReference(text).tag !== '',
@@ -150,7 +151,7 @@ export const FORMATS: Readonly<Record<string, FormatCheck>> = {
   'login-name': (text) =>
     /^[a-z0-9][a-z0-9.-]{0,99}$/.test(text)
       ? undefined
-      : 'is not the name of a login (lowercase letters, digits, "-" and "."); `bootstrap images login NAME --username USER` stores one',
+      : `is not the name of a login (lowercase letters, digits, "-" and "."); ${suggest('bootstrap images login NAME --username USER')} stores one`,
   'login-user': (text) => (/^[^\s:]+$/.test(text) ? undefined : 'is not a user name without spaces and colons'),
   's3-endpoint': (text) =>
     /^https?:\/\/(?:(?:\{bucket\}\.)?[\w.-]+|\[[\da-f:]+\])(?::\d{1,5})?\/?$/i.test(text)

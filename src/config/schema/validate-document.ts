@@ -1,4 +1,5 @@
 import { validateCluster, validateProfile } from '../../generated/validate-cluster.ts';
+import { manualPage } from '../../util/advice.ts';
 import { type Diagnostic, errorAt, type Located } from '../../util/errors.ts';
 import { didYouMean } from '../../util/text.ts';
 import { mayBeSecret, show, withoutLogin } from '../edit/masked.ts';
@@ -111,7 +112,9 @@ function schemaProblem(error: SchemaError, tree: Tree, schema: SchemaNode): Diag
       const isPlugin = where.path === 'spec.networking.plugin';
       const hint =
         didYouMean(value?.kind === 'scalar' ? value.source : '', allowed) ??
-        (isPlugin ? 'for Calico and others, set none and install them as charts (docs/guides/addons.md)' : undefined);
+        (isPlugin
+          ? `for Calico and others, set none and install them as charts (${manualPage('docs/guides/addons.md')})`
+          : undefined);
       return errorAt(where, `${show(value)} is not one of ${allowed.map((each) => each || '""').join(', ')}`, hint);
     }
     case 'const':

@@ -1,3 +1,4 @@
+import { suggest } from '../../util/advice.ts';
 import { type Diagnostic, errorAt, warningAt } from '../../util/errors.ts';
 import { oneOf } from '../../util/text.ts';
 import { asList, asStrings, asText, at, entriesOf, type Tree } from '../tree.ts';
@@ -48,8 +49,7 @@ export function buildAccess(spec: Tree, cas: ReadonlyMap<string, string>): Acces
 }
 
 /** The cluster file has no field for the client secret, because it is shared and the API server does not need it. */
-export const CLIENT_SECRET_HINT =
-  'add `--oidc-client-secret=SECRET` to the args in the kubeconfig that `bootstrap kubeconfig --oidc` writes';
+export const CLIENT_SECRET_HINT = `add \`--oidc-client-secret=SECRET\` to the args in the kubeconfig that ${suggest('bootstrap kubeconfig --oidc')} writes`;
 
 /** Names that Kubernetes, kubeadm and bootstrap give to their own users and groups. */
 const RESERVED = /^(?:system|kubeadm|bootstrap):/;

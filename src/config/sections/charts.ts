@@ -1,6 +1,7 @@
 import { basename } from 'node:path';
 import { isDnsLabel } from '../../kubernetes/values/names.ts';
 import { VERSIONS } from '../../kubernetes/versions/default-versions.ts';
+import { suggest } from '../../util/advice.ts';
 import { type Diagnostic, errorAt, warningAt } from '../../util/errors.ts';
 import type { JsonMap } from '../../util/json.ts';
 import { isRounded } from '../read/numbers.ts';
@@ -161,6 +162,6 @@ function* checkChartValues(chart: Chart): Generator<Diagnostic> {
   for (const file of chart.valuesFiles) {
     const isEncryptedOutsideCharts = /^(?!charts\/).*\.age$/.test(asText(file) ?? '');
     if (isEncryptedOutsideCharts)
-      yield errorAt(file, 'an encrypted file must be in charts/, where `bootstrap pki rekey` finds it');
+      yield errorAt(file, `an encrypted file must be in charts/, where ${suggest('bootstrap pki rekey')} finds it`);
   }
 }

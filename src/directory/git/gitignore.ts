@@ -2,6 +2,7 @@ import { existsSync, readdirSync, readFileSync, rmSync, statSync } from 'node:fs
 import { join, relative, resolve } from 'node:path';
 import { pathBelow } from '../../config/read/allowed-paths.ts';
 import { isEncrypted } from '../../pki/store.ts';
+import { suggest } from '../../util/advice.ts';
 import { makeDirectory, writeFileAtomic } from '../../util/atomic-file.ts';
 import { BootstrapError, type Diagnostic, warning } from '../../util/errors.ts';
 import { ignoringRules, workTreeOf } from '../../util/git.ts';
@@ -114,7 +115,7 @@ const hasOnlyOurLines = (lines: readonly string[]): boolean => lines.every((line
 
 const DECRYPTED_IN_GIT = warning(
   'git keeps the earlier, encrypted keys, and gets no new ones while pki/ is decrypted',
-  'run `bootstrap pki encrypt` before you commit',
+  `run ${suggest('bootstrap pki encrypt')} before you commit`,
 );
 
 /** @param protection the result of {@link protectKeysFromCheckouts} */
@@ -180,13 +181,13 @@ function howToCommit({ dir, show }: Pick<Workspace, 'dir' | 'show'>, choices: Ch
 
   const gitignore = shellQuoted(show(join(dir, '.gitignore')));
   const checkFilter = 'first check that your filter, such as git-crypt, is set up and covers all of pki/';
-  const add = `run \`echo '!/pki/' >>${gitignore}\` and \`git add --force ${shellQuoted(show(join(dir, 'pki')))}\`, and then \`bootstrap render\``;
+  const add = `run \`echo '!/pki/' >>${gitignore}\` and \`git add --force ${shellQuoted(show(join(dir, 'pki')))}\`, and then ${suggest('bootstrap render')}`;
   const keepOut =
     commits === 'nothing'
       ? `to keep the folder out of git, run \`echo /pki/ >>${gitignore}\``
       : `to commit only the certificates, add the lines *.key, *.token and *.login to ${gitignore}`;
   return commits === 'with keys' || (commits === 'nothing' && hasOurRule)
-    ? `to commit them, ${checkFilter}. Then remove that line, and run \`bootstrap render\``
+    ? `to commit them, ${checkFilter}. Then remove that line, and run ${suggest('bootstrap render')}`
     : `to commit them, ${hasFilter ? `${checkFilter}. Then` : 'in plain text,'} ${add}; ${keepOut}`;
 }
 

@@ -6,6 +6,7 @@ import { readBytes } from '../../config/read/read-file.ts';
 import { isSecret } from '../../config/secrecy/secrecy.ts';
 import { AGE_SUFFIX, isEncrypted } from '../../pki/store.ts';
 import { MAX_ADDON_BYTES } from '../../render/cluster/addons.ts';
+import { suggest } from '../../util/advice.ts';
 import { type Diagnostic, unlessInvalid, warning } from '../../util/errors.ts';
 import { git, workTreeOf } from '../../util/git.ts';
 import { type GitState, gitStates } from '../../util/git-secrets.ts';
@@ -105,8 +106,8 @@ function notEncrypted({ dir, show }: Workspace, { path, isTracked, kind }: OwnFi
   const mustMove = isValuesFile ? pathBelow(join(dir, folder), path) === undefined : isCommonAddon;
   const file = mustMove ? join(dir, folder, basename(path)) : path;
 
-  const steps = [`\`bootstrap pki encrypt ${shellQuoted(show(file))}\``];
-  if (!isEncrypted(join(dir, 'pki'))) steps.unshift('`bootstrap pki encrypt`');
+  const steps = [suggest(`bootstrap pki encrypt ${shellQuoted(show(file))}`)];
+  if (!isEncrypted(join(dir, 'pki'))) steps.unshift(suggest('bootstrap pki encrypt'));
   const move = mustMove ? `move it to ${show(file)}${isValuesFile ? ', correct valuesFiles,' : ''} and ` : '';
   const effect = isTracked ? 'git has it in plain text' : 'git ignores it, so clones lack it';
   return warning(

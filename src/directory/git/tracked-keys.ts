@@ -2,6 +2,7 @@ import { existsSync } from 'node:fs';
 import { basename, join, relative, resolve } from 'node:path';
 import { isOmitted } from '../../node-files/secret-files.ts';
 import { AGE_SUFFIX, RECIPIENTS } from '../../pki/store.ts';
+import { suggest } from '../../util/advice.ts';
 import { BootstrapError, type Diagnostic, warning } from '../../util/errors.ts';
 import { git, trackedFiles } from '../../util/git.ts';
 import { count } from '../../util/text.ts';
@@ -42,7 +43,12 @@ export async function keepEncryptedKeysInGit({ dir }: Workspace): Promise<readon
   if (!removed.length || (await markFiles(dir, '--assume-unchanged', removed))) return [];
 
   const message = `git shows ${count(removed.length, 'encrypted file')} as deleted: a commit now would remove them from the branch`;
-  return [warning(message, 'run `bootstrap pki encrypt` before you commit; it restores the files of unchanged keys')];
+  return [
+    warning(
+      message,
+      `run ${suggest('bootstrap pki encrypt')} before you commit; it restores the files of unchanged keys`,
+    ),
+  ];
 }
 
 /**

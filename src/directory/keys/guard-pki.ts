@@ -9,6 +9,7 @@ import { NEW } from '../../pki/rotation/journal.ts';
 import { rejectLostJournal } from '../../pki/rotation/lost-journal.ts';
 import { openPlainStore, type PkiStore } from '../../pki/store.ts';
 import { installsSettings } from '../../render/context.ts';
+import { suggest } from '../../util/advice.ts';
 import { BootstrapError } from '../../util/errors.ts';
 import { shellQuoted } from '../../util/posix-quote.ts';
 import { listed } from '../../util/text.ts';
@@ -112,7 +113,7 @@ const GET_PKI =
 /** What to do about an empty `pki/`. In a clone, `init` would create a second cluster. */
 export const missingPkiHint = (workspace: Workspace): string =>
   otherPkiHint(workspace) ??
-  `if the cluster already exists, ${GET_PKI}.\n  Only for a new cluster: \`bootstrap init\` creates new CAs, and \`bootstrap init --pki DIR\` imports yours`;
+  `if the cluster already exists, ${GET_PKI}.\n  Only for a new cluster: ${suggest('bootstrap init')} creates new CAs, and ${suggest('bootstrap init --pki DIR')} imports yours`;
 
 /** Whether this cluster has keys, but in another copy of its directory. */
 export const hasKeysElsewhere = (dir: string): boolean =>
@@ -127,7 +128,8 @@ export function rejectSecondPki(workspace: Workspace): void {
 
   const [pki, version] = ['pki', VERSION_FILE].map((name) => shellQuoted(workspace.show(join(workspace.dir, name))));
   const what = `${pki} lacks the keys that were generated for this cluster: its machines and clients would not trust new ones`;
-  const save = otherPkiHint(workspace) ?? `${GET_PKI}. \`bootstrap init --from-cluster\` restores it from the nodes`;
+  const save =
+    otherPkiHint(workspace) ?? `${GET_PKI}. ${suggest('bootstrap init --from-cluster')} restores it from the nodes`;
   throw new LossError([{ what, save }], `to start a new cluster here: \`mkdir -p ${pki} && rm -f ${version}\``);
 }
 

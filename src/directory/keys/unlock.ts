@@ -11,6 +11,7 @@ import { encryptedAddonFiles, forgetUserFiles, openUserFiles } from '../../pki/a
 import { rejectUndecryptable } from '../../pki/rotation/faults.ts';
 import { readJournal } from '../../pki/rotation/overlay.ts';
 import { isEncrypted, openPlainStore } from '../../pki/store.ts';
+import { suggest } from '../../util/advice.ts';
 import type { Diagnostic } from '../../util/errors.ts';
 import { BootstrapError, unlessRejected, warningAt } from '../../util/errors.ts';
 import { holdsKey } from '../../util/secret.ts';
@@ -40,7 +41,7 @@ export async function unlockFor(
   const root = join(workspace.dir, 'pki');
   if (cluster?.pki.mustBeEncrypted && !isEncrypted(root)) {
     throw new BootstrapError('refused', `spec.pki.encryption is age, and ${workspace.show(root)} is not encrypted`, {
-      hint: '`bootstrap pki encrypt` encrypts all current and future keys',
+      hint: `${suggest('bootstrap pki encrypt')} encrypts all current and future keys`,
     });
   }
 
@@ -105,7 +106,7 @@ async function warnOfPlainSnapshots(caller: KeyReader, { dir, show }: Pick<Works
 
   const what = more.length ? `${show(first)} and ${more.length} more are` : `${show(first)} is`;
   const message = `${what} not encrypted, although the keys are`;
-  caller.report([warningAt(undefined, message, '`bootstrap pki encrypt` encrypts snapshots too')]);
+  caller.report([warningAt(undefined, message, `${suggest('bootstrap pki encrypt')} encrypts snapshots too`)]);
 }
 
 /**

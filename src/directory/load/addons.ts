@@ -20,6 +20,7 @@ import {
 } from '../../render/cluster/charts.ts';
 import { checkNetworkAddons } from '../../render/cluster/network-addons.ts';
 import { objectName } from '../../render/cluster/object.ts';
+import { suggest } from '../../util/advice.ts';
 import {
   BootstrapError,
   type Diagnostic,
@@ -126,7 +127,7 @@ function readFile(workspace: Workspace, name: string, path: string, file: string
   if (!secrets.length) return addon;
 
   const message = `${file} is not encrypted, although the keys are, and contains Secrets: ${listed(secrets.map((each) => each.name))}`;
-  const unencrypted = warning(message, `run \`bootstrap pki encrypt ${file}\``);
+  const unencrypted = warning(message, `run ${suggest(`bootstrap pki encrypt ${file}`)}`);
   return { ...addon, warnings: [...addon.warnings, unencrypted] };
 }
 
@@ -244,7 +245,7 @@ export function rejectLocked(config: OwnAddons): void {
   const locked = lockedFiles(config);
   if (!locked.length) return;
   throw new BootstrapError('failed', `cannot decrypt ${listed(locked)}: not encrypted for your identity, or damaged`, {
-    hint: 'set BOOTSTRAP_AGE_IDENTITY, or let another recipient add you with `bootstrap pki rekey --recipient`',
+    hint: `set BOOTSTRAP_AGE_IDENTITY, or let another recipient add you with ${suggest('bootstrap pki rekey --recipient')}`,
   });
 }
 

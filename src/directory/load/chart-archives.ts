@@ -12,6 +12,7 @@ import { locate } from '../../config/tree.ts';
 import { readManifest } from '../../kubernetes/api/manifest.ts';
 import { MAX_ADDON_BYTES } from '../../render/cluster/addons.ts';
 import type { LoadedChart } from '../../render/cluster/charts.ts';
+import { suggest } from '../../util/advice.ts';
 import { makeDirectory, writeFileAtomic } from '../../util/atomic-file.ts';
 import { mapConcurrent } from '../../util/concurrency.ts';
 import { BootstrapError, type Diagnostic, errorAt, placedError, warningAt } from '../../util/errors.ts';
@@ -64,7 +65,7 @@ export async function storeCharts(
     const isStored = !needsDownload(chart);
     if (!isStored && frozen)
       throw new BootstrapError('refused', `--frozen: ${name} must be downloaded first`, {
-        hint: 'run `bootstrap render`, and commit charts/',
+        hint: `run ${suggest('bootstrap render')}, and commit charts/`,
       });
 
     const content = isStored ? readBytes(archive, name, MAX_ADDON_BYTES) : await download(chart, registries);

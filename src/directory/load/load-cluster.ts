@@ -18,6 +18,7 @@ import { openOfflineBundle } from '../../offline/bundle.ts';
 import type { OwnAddons } from '../../render/cluster/charts.ts';
 import type { RenderContext } from '../../render/context.ts';
 import { judgeSettings } from '../../rules/unsafe-settings.ts';
+import { suggest } from '../../util/advice.ts';
 import { BootstrapError, type Diagnostic, diagnosticsOf, warning, warningAt } from '../../util/errors.ts';
 import { renewLocksInThread } from '../../util/lock.ts';
 import { findPoolBypasses } from '../pools.ts';
@@ -207,7 +208,7 @@ export function withHint<T>({ clusterFile, show }: Workspace, read: () => T): T 
   } catch (error) {
     if (!(error instanceof BootstrapError) || error.missingFile !== show(clusterFile)) throw error;
 
-    const hint = '`bootstrap init` creates a cluster file; --dir and --file set its location';
+    const hint = `${suggest('bootstrap init')} creates a cluster file; --dir and --file set its location`;
     throw new BootstrapError('usage', error.message, { hint });
   }
 }

@@ -2,6 +2,7 @@ import type { Cluster } from '../../config/cluster.ts';
 import { copyError, copyWarnings } from '../../config/read/decrypted-copy.ts';
 import { openUserFiles } from '../../pki/age/user-files.ts';
 import { AGE_SUFFIX } from '../../pki/store.ts';
+import { suggest } from '../../util/advice.ts';
 import { BootstrapError, type Diagnostic, errorAt, warningAt } from '../../util/errors.ts';
 import { listed } from '../../util/text.ts';
 import type { Workspace } from '../workspace.ts';
@@ -35,7 +36,7 @@ export function checkEncryptedSources(
     const failure = failures?.get(path + AGE_SUFFIX);
     if (!failure) return warningAt(at, `${file} is encrypted, and was not checked`);
     if (failure.code === 'usage') return errorAt(at, `${file} cannot be decrypted: ${failure.message}`, failure.hint);
-    const hint = 'restore it with git, or ask one of its recipients to run `bootstrap pki rekey`';
+    const hint = `restore it with git, or ask one of its recipients to run ${suggest('bootstrap pki rekey')}`;
     return errorAt(at, `${file} is not encrypted for your identity, or damaged`, hint);
   });
 }

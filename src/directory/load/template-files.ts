@@ -9,6 +9,7 @@ import { openedUserFile } from '../../pki/age/user-files.ts';
 import { AGE_SUFFIX } from '../../pki/store.ts';
 import { checkOrigin, digestOf, type Version } from '../../render/template/origin.ts';
 import { TEMPLATE_NAMES } from '../../render/template/template.ts';
+import { suggest } from '../../util/advice.ts';
 import { BootstrapError, type Diagnostic, warningAt } from '../../util/errors.ts';
 import { didYouMean } from '../../util/text.ts';
 import { filesIn, referencesIn, rejectOutsidePaths } from '../own-files.ts';
@@ -366,5 +367,5 @@ function whyNoTemplate(name: string, reportsAnyFile: boolean): string | undefine
 
   const meant = TEMPLATE_NAMES.find((each) => each === name.replace(/\.yml$/, '.yaml'));
   if (meant) return `rename it to ${basename(meant)}.hbs`;
-  return reportsAnyFile ? 'templates have the names that `bootstrap templates list` shows' : undefined;
+  return reportsAnyFile ? `templates have the names that ${suggest('bootstrap templates list')} shows` : undefined;
 }

@@ -13,6 +13,7 @@ import { installsSettings } from '../../render/context.ts';
 import { API_SERVER_CERTIFICATE } from '../../render/layout.ts';
 import { apiPlace, hasApi } from '../../render/view/common.ts';
 import { reachableBy } from '../../rules/reachable.ts';
+import { suggest } from '../../util/advice.ts';
 import { BootstrapError, warning } from '../../util/errors.ts';
 import { shellQuoted } from '../../util/posix-quote.ts';
 import type { ClusterDirectory } from '../cluster-directory.ts';
@@ -193,12 +194,12 @@ const describeCopy = ({ name }: Cluster, owner: Owner): string =>
 
 function howToSeparate({ workspace, config: { cluster } }: ClusterDirectory): string {
   const show = (name: string) => shellQuoted(workspace.show(join(workspace.dir, name)));
-  const encrypt = isEncrypted(join(workspace.dir, 'pki')) ? '`bootstrap pki encrypt` and ' : '';
+  const encrypt = isEncrypted(join(workspace.dir, 'pki')) ? `${suggest('bootstrap pki encrypt')} and ` : '';
   const identity = [cluster.name, ...hostsOf(cluster)].map(shellQuoted).join(' ');
   return [
     `if it is the same cluster, or no machine has booted, keep its keys: \`echo ${identity} >${show(`pki/${CLUSTER_NAME}`)}\``,
-    'if its machines have new addresses, `bootstrap recover` moves etcd to them, and keeps the keys too',
-    `if ${cluster.name} is new, and the other cluster keeps its own directory, move the keys away: \`${moveKeysCommand(workspace.dir, show)}\`, then run ${encrypt}\`bootstrap init\``,
-    'if both already run: `bootstrap certs rotate-ca all --apply`, then `bootstrap certs rotate-sa-key --apply`',
+    `if its machines have new addresses, ${suggest('bootstrap recover')} moves etcd to them, and keeps the keys too`,
+    `if ${cluster.name} is new, and the other cluster keeps its own directory, move the keys away: \`${moveKeysCommand(workspace.dir, show)}\`, then run ${encrypt}${suggest('bootstrap init')}`,
+    `if both already run: ${suggest('bootstrap certs rotate-ca all --apply')}, then ${suggest('bootstrap certs rotate-sa-key --apply')}`,
   ].join('\n  ');
 }

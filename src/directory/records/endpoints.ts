@@ -15,6 +15,7 @@ import { serverIn } from '../../render/credentials/kubeconfig.ts';
 import { API_SERVER_CERTIFICATE } from '../../render/layout.ts';
 import { apiPlace, hasApi } from '../../render/view/common.ts';
 import { isFor, reachableBy } from '../../rules/reachable.ts';
+import { suggest } from '../../util/advice.ts';
 import { writeFilesAtomic } from '../../util/atomic-file.ts';
 import { type Diagnostic, warningAt } from '../../util/errors.ts';
 import { ignoreSecretFiles } from '../git/gitignore.ts';
@@ -38,7 +39,7 @@ export const forgottenEndpoint = (place: HostPort): Diagnostic =>
   warningAt(
     undefined,
     `the previous endpoint ${formatHostPort(place)} was never applied from this directory, so the new certificates do not include it`,
-    `\`bootstrap apply\` keeps it if the nodes have it; if you install nodes in another way, add ${place.host} to spec.apiServer.certSANs`,
+    `${suggest('bootstrap apply')} keeps it if the nodes have it; if you install nodes in another way, add ${place.host} to spec.apiServer.certSANs`,
   );
 
 export interface KnownEndpoints {

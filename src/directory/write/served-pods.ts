@@ -12,6 +12,7 @@ import {
 import { readRecipients, readStored } from '../../pki/store.ts';
 import { certificatesIn, isIssuedBy } from '../../pki/x509/certificate.ts';
 import { authorityOf } from '../../render/credentials/kubeconfig.ts';
+import { suggest } from '../../util/advice.ts';
 import { type Diagnostic, warning } from '../../util/errors.ts';
 import { entryOf } from '../../util/json.ts';
 import { sha256 } from '../../util/sha256.ts';
@@ -68,7 +69,7 @@ export function planServeFolder(directory: RenderedCluster, selected: ReadonlySe
   };
 }
 
-const HOW_TO_PUBLISH = '`bootstrap apply` updates it; without SSH, run `bootstrap render --publish`';
+const HOW_TO_PUBLISH = `${suggest('bootstrap apply')} updates it; without SSH, run ${suggest('bootstrap render --publish')}`;
 
 /** For commands that render the files of nodes, but must not change what running kubelets load. */
 export function warnIfUnpublished(directory: RenderedCluster, chosen: ReadonlySet<string>): readonly Diagnostic[] {
@@ -122,7 +123,7 @@ export const servedData = (changes: readonly ServedChange[]) =>
  */
 function describeMove(from: string | undefined, to: string | undefined): readonly string[] {
   if (from === undefined || to === undefined || from === to) return [];
-  const restart = 'If its port changes, restart `bootstrap serve` afterwards';
+  const restart = `If its port changes, restart ${suggest('bootstrap serve')} afterwards`;
   return [`spec.serve.endpoint changes from ${from} to ${to}, so all pods by URL restart. ${restart}`];
 }
 

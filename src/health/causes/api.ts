@@ -1,4 +1,5 @@
 import { replaceCommand } from '../../rules/pools.ts';
+import { suggest } from '../../util/advice.ts';
 import { listed, timeInWords } from '../../util/text.ts';
 import { cause, type Part, type ProblemPlace, readLog, rollbackOr } from './cause.ts';
 
@@ -46,7 +47,7 @@ interface StoppedReplacement {
 /** What a kubelet needs to report that its Node is ready. */
 const KUBELET_NEEDS: readonly Part[] = ['runtime', 'kubelet', 'node', 'etcd', 'kube-apiserver', 'writes', 'endpoint'];
 
-const NAME_HINT = '`bootstrap apply` adds that name to the certificates of all control-plane nodes';
+const NAME_HINT = `${suggest('bootstrap apply')} adds that name to the certificates of all control-plane nodes`;
 
 const noProxyHint = (host: string, node: string): string =>
   `add ${host} to the kubelet's NO_PROXY, or remove its HTTPS_PROXY: \`systemctl cat kubelet; systemctl show-environment\` on ${node} shows where they are set. Then run \`systemctl daemon-reload && systemctl restart kubelet\` there`;
@@ -126,7 +127,7 @@ export const API_CAUSES = {
   'objects-missing': cause<Objects>({
     code: 'api-object',
     what: ({ objects }) => `${listed(objects)} ${objects.length === 1 ? 'does' : 'do'} not exist`,
-    repair: ({ objects }) => `\`bootstrap apply\` creates ${objects.length === 1 ? 'it' : 'them'}`,
+    repair: ({ objects }) => `${suggest('bootstrap apply')} creates ${objects.length === 1 ? 'it' : 'them'}`,
     action: 'plan',
     breaks: ({ users }) => users,
     follows: ['writes'],
@@ -134,7 +135,7 @@ export const API_CAUSES = {
   'objects-changed': cause<Objects>({
     code: 'api-object',
     what: ({ objects }) => `${listed(objects)} ${objects.length === 1 ? 'differs' : 'differ'} from the cluster file`,
-    repair: ({ objects }) => `\`bootstrap apply\` restores ${objects.length === 1 ? 'it' : 'them'}`,
+    repair: ({ objects }) => `${suggest('bootstrap apply')} restores ${objects.length === 1 ? 'it' : 'them'}`,
     action: 'plan',
     breaks: ({ users }) => users,
     // `plan` shows all differences, so `status` reports one only if it explains a problem
@@ -146,7 +147,7 @@ export const API_CAUSES = {
     code: 'api-object',
     what: ({ objects }) => `another client has changed ${listed(objects)}`,
     repair: ({ kind, namespace, name }, { kubectl }) =>
-      `\`${kubectl}${namespace ? ` --namespace ${namespace}` : ''} delete ${kind.toLowerCase()} ${name}\` discards that change, then \`bootstrap apply\` creates the object again. To keep the change, correct it instead`,
+      `\`${kubectl}${namespace ? ` --namespace ${namespace}` : ''} delete ${kind.toLowerCase()} ${name}\` discards that change, then ${suggest('bootstrap apply')} creates the object again. To keep the change, correct it instead`,
     breaks: ({ users }) => users,
     isOnlyCause: true,
   }),
@@ -253,7 +254,7 @@ export const API_CAUSES = {
       const theyLose = workers.length > 1 ? 'they lose' : 'it loses';
       return `${listed(workers, 5)} ${use} the API endpoint ${endpoint}, which is missing in the certificate of ${listed(controlPlane, 5)}: ${theyLose} access when the kubelet restarts`;
     },
-    repair: () => '`bootstrap apply` adds that name to the certificates again',
+    repair: () => `${suggest('bootstrap apply')} adds that name to the certificates again`,
     action: 'plan',
   }),
   'workers-disconnected': cause<{ readonly workers: readonly string[]; readonly endpoint: string }>({
@@ -261,7 +262,7 @@ export const API_CAUSES = {
     what: ({ workers }) =>
       `${workers.length > 1 ? 'the kubelets' : 'the kubelet'} of ${listed(workers, 5)} cannot connect to the API`,
     repair: ({ endpoint }) =>
-      `\`grep server: /etc/kubernetes/kubelet.conf\` there shows the endpoint. Repair the connection; or add that name to spec.apiServer.certSANs and run \`bootstrap apply\`; or set https://${endpoint} there and restart the kubelet`,
+      `\`grep server: /etc/kubernetes/kubelet.conf\` there shows the endpoint. Repair the connection; or add that name to spec.apiServer.certSANs and run ${suggest('bootstrap apply')}; or set https://${endpoint} there and restart the kubelet`,
     follows: ['endpoint', 'writes', 'kubelet', 'kubelet-connection'],
   }),
   'node-silent': cause<{ readonly error: string; readonly isRenewing?: boolean }>({
@@ -298,7 +299,7 @@ export const API_CAUSES = {
     },
     repair: ({ nodes: [node], outdatedPool }, { kubectl }) => {
       const replace = outdatedPool
-        ? `Outdated user-data can lock a worker out: \`${replaceCommand(outdatedPool)}\` replaces such workers`
+        ? `Outdated user-data can lock a worker out: ${suggest(replaceCommand(outdatedPool))} replaces such workers`
         : 'Otherwise reboot it, or replace it and delete its Node';
       return `\`${kubectl} describe node ${node}\` and the machine's console log show more. If the machine no longer exists, run \`${kubectl} delete node ${node}\`. ${replace}`;
     },
@@ -320,7 +321,7 @@ export const API_CAUSES = {
       ];
       return `\`nodes replace\` has stopped half way in the pool ${pool}: ${details.join('; ') || 'workers still have its taint'}`;
     },
-    repair: ({ pool }) => `\`${replaceCommand(pool)}\` resumes it, or says what is missing`,
+    repair: ({ pool }) => `${suggest(replaceCommand(pool))} resumes it, or says what is missing`,
     identity: ({ pool }) => pool,
   }),
   'node-pressure': cause<{ readonly resource: 'disk space' | 'memory' | 'process IDs' }>({
@@ -344,7 +345,7 @@ export const API_CAUSES = {
   addon: cause<{ readonly name: string; readonly why: string }>({
     code: 'addon',
     what: ({ name, why }) => `${name} has not become ready: ${why}`,
-    repair: () => '`bootstrap apply` resumes it, or shows why it fails',
+    repair: () => `${suggest('bootstrap apply')} resumes it, or shows why it fails`,
     action: 'plan',
     follows: ['workloads'],
   }),

@@ -1,10 +1,11 @@
+import { suggest } from '../../util/advice.ts';
 import { cause } from './cause.ts';
 
 interface Failure {
   readonly why: string;
 }
 
-const UPLOAD_HINT = '`bootstrap apply` uploads it';
+const UPLOAD_HINT = `${suggest('bootstrap apply')} uploads it`;
 
 /** Causes in scheduled snapshots and their uploads. Times are in ISO 8601. */
 export const BACKUP_CAUSES = {
@@ -41,7 +42,7 @@ export const BACKUP_CAUSES = {
     code: 'backup-directory',
     what: ({ at, why }) => `the cluster directory of ${at} is not in the bucket: ${why}`,
     repair: () =>
-      'the nodes repeat the upload every five minutes, and upload no snapshots before it; `bootstrap apply` repeats it now',
+      `the nodes repeat the upload every five minutes, and upload no snapshots before it; ${suggest('bootstrap apply')} repeats it now`,
     action: 'plan',
   }),
   'directory-missing': cause({
@@ -60,6 +61,6 @@ export const BACKUP_CAUSES = {
   'directory-incomplete': cause<{ readonly files: string }>({
     code: 'backup-directory',
     what: ({ files }) => `the cluster directory in the bucket lacks ${files}`,
-    repair: () => 'copy these files into the cluster directory, then run `bootstrap apply`',
+    repair: () => `copy these files into the cluster directory, then run ${suggest('bootstrap apply')}`,
   }),
 };

@@ -1,3 +1,4 @@
+import { suggest } from '../../util/advice.ts';
 import { timeInWords } from '../../util/text.ts';
 
 /** The `code` of a problem in JSON and in metrics. These are stable; several causes share one. */
@@ -218,5 +219,5 @@ export const readLog = (place: Pick<ProblemPlace, 'node' | 'component'>): string
 /** Advises a rollback if a change is the likely cause. */
 export const rollbackOr = ({ change, node }: ProblemPlace, otherwise: string): string =>
   change
-    ? `revision ${change.revision} was applied ${timeInWords(change.ageMs)} ago: \`bootstrap rollback --node ${node}\` undoes it. If that change is not the cause, ${otherwise}`
+    ? `revision ${change.revision} was applied ${timeInWords(change.ageMs)} ago: ${suggest(`bootstrap rollback --node ${node}`)} undoes it. If that change is not the cause, ${otherwise}`
     : otherwise;

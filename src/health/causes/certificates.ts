@@ -1,5 +1,6 @@
 import { lifeInWords } from '../../pki/checks/life.ts';
 import { type ExternalRenewal, externalRenewalAdvice } from '../../render/credentials/external-etcd.ts';
+import { suggest } from '../../util/advice.ts';
 import { listed } from '../../util/text.ts';
 import { cause, type Part } from './cause.ts';
 
@@ -20,8 +21,8 @@ const subject = ({ names }: Certificates): string =>
 
 const renewalAdvice = ({ expireWithCa }: Certificates): string =>
   expireWithCa
-    ? 'their CA expires, and renewing them does not replace it: plan a CA rotation with `bootstrap certs rotate-ca`'
-    : '`bootstrap apply` renews certificates that expire soon, and installs them';
+    ? `their CA expires, and renewing them does not replace it: plan a CA rotation with ${suggest('bootstrap certs rotate-ca')}`
+    : `${suggest('bootstrap apply')} renews certificates that expire soon, and installs them`;
 
 const externalAdvice = ({ external }: Certificates): string | undefined =>
   external && externalRenewalAdvice(external.renewal, external.path);
@@ -54,7 +55,7 @@ export const CERTIFICATE_CAUSES = {
     what: ({ nodes, names, agoMs }) =>
       `certificates of ${listed(nodes, 5)} have expired, the first ${lifeInWords(agoMs)} ago: ${listed(names, 5)}`,
     repair: () =>
-      '`bootstrap apply` issues new ones and installs them on all control-plane nodes in parallel, without restarting pods; change nothing else before, and do not remove etcd members or data',
+      `${suggest('bootstrap apply')} issues new ones and installs them on all control-plane nodes in parallel, without restarting pods; change nothing else before, and do not remove etcd members or data`,
     action: 'plan',
     breaks: CERTIFICATE_USERS,
   }),
@@ -63,7 +64,7 @@ export const CERTIFICATE_CAUSES = {
     what: (evidence) => `${subject(evidence)} expired ${lifeInWords(evidence.leftMs)} ago`,
     // An expired CA needs no advice here: with one in the cluster directory, `status` fails before its checks.
     repair: (evidence) =>
-      externalAdvice(evidence) ?? '`bootstrap apply` renews expired certificates, and installs them',
+      externalAdvice(evidence) ?? `${suggest('bootstrap apply')} renews expired certificates, and installs them`,
     action: (evidence) => (needsExternalCa(evidence) ? undefined : 'plan'),
     breaks: ({ external }) => (external ? ['etcd'] : CERTIFICATE_USERS),
   }),
@@ -76,7 +77,7 @@ export const CERTIFICATE_CAUSES = {
   'extension-missing': cause({
     code: 'certificate-extension',
     what: () => 'its certificates were issued with spec.pki.extendOnNodes, but it lacks the timer that extends them',
-    repair: () => '`bootstrap apply` installs what the cluster file says',
+    repair: () => `${suggest('bootstrap apply')} installs what the cluster file says`,
     action: 'plan',
   }),
   'loopback-ending': cause<{ readonly date: string }>({

@@ -1,4 +1,5 @@
 import { FIRST_TO_READ_OLD_LOG } from '../../kubernetes/versions/etcd-releases.ts';
+import { suggest } from '../../util/advice.ts';
 import { listed } from '../../util/text.ts';
 import { slowHint } from '../../util/timeouts.ts';
 import {
@@ -235,7 +236,7 @@ export const COMPONENT_CAUSES = {
     ...SYMPTOM,
     // The hint points to the kubelet's log, because the container may not have run yet.
     repair: (_, { node }) =>
-      `run \`bootstrap status\` again in a minute; if it is still starting, \`journalctl -u kubelet\` on ${node} shows why`,
+      `run ${suggest('bootstrap status')} again in a minute; if it is still starting, \`journalctl -u kubelet\` on ${node} shows why`,
     // the kubelet reports its pods as mirror pods, which need the Node
     follows: (_, place) => [...ownAndNeededParts(_, place), 'kube-apiserver', 'node', 'writes'],
     isTransient: true,

@@ -1,4 +1,5 @@
 import type { FailedRepair } from '../../machines/node-facts.ts';
+import { suggest } from '../../util/advice.ts';
 import { groupByKey, listed } from '../../util/text.ts';
 import {
   type Cause,
@@ -44,7 +45,7 @@ export type Problem = Finding &
 /** The commands for the problems of a node, or of the cluster. */
 export type Advice = (node: string | undefined) => Omit<ProblemPlace, 'node' | 'component'>;
 
-const PLAIN_ADVICE: Advice = () => ({ apply: '`bootstrap apply`', kubectl: 'kubectl' });
+const PLAIN_ADVICE: Advice = () => ({ apply: suggest('bootstrap apply'), kubectl: 'kubectl' });
 
 const NOT_ON_WORKERS: readonly Part[] = [...OWN_PODS.filter((pod) => pod !== 'haproxy'), 'peers', 'endpoint'];
 
@@ -245,7 +246,7 @@ function rootProblemOf(root: Entry, effects: readonly Entry[], diagnosis: Diagno
   if (!root.row.leavesBackOff || !waiting.length) return problem;
 
   const crashed = [...new Set(waiting.map(({ found }) => found.component ?? ''))];
-  const hint = `${problem.hint}. Afterwards, \`bootstrap apply\` restarts ${listed(crashed, 5)} without the kubelet's back-off`;
+  const hint = `${problem.hint}. Afterwards, ${suggest('bootstrap apply')} restarts ${listed(crashed, 5)} without the kubelet's back-off`;
   return { ...problem, hint };
 }
 

@@ -1,3 +1,4 @@
+import { suggest } from '../../util/advice.ts';
 import { bytesInWords, listed } from '../../util/text.ts';
 import { slowHint } from '../../util/timeouts.ts';
 import { type Move, moveText } from '../etcd/data/addresses.ts';
@@ -14,7 +15,7 @@ const MAX_SHARE_FOR_DEFRAG = 0.7;
 
 const needsLargerQuota = ({ bytesInUse, quota }: Database): boolean => bytesInUse > MAX_SHARE_FOR_DEFRAG * quota;
 
-const RAISE_QUOTA = 'raise quota-backend-bytes in spec.etcd.local.extraArgs and run `bootstrap apply`';
+const RAISE_QUOTA = `raise quota-backend-bytes in spec.etcd.local.extraArgs and run ${suggest('bootstrap apply')}`;
 
 const BROKEN_BY_NEW_ADDRESS = WHOLE_NODE.filter((part) => part !== 'runtime' && part !== 'kubelet');
 
@@ -23,13 +24,13 @@ export const ETCD_CAUSES = {
   'cluster-moved': cause<Pick<Move, 'members'>>({
     code: 'etcd-quorum',
     what: moveText,
-    repair: () => '`bootstrap recover` moves the cluster to the new addresses, with its data',
+    repair: () => `${suggest('bootstrap recover')} moves the cluster to the new addresses, with its data`,
     breaks: [...BROKEN_BY_NEW_ADDRESS, ...CLUSTER_PARTS, 'files'],
   }),
   'node-moved': cause<Pick<Move, 'members'>>({
     code: 'etcd-member',
     what: moveText,
-    repair: () => '`bootstrap apply` gives the member its new address',
+    repair: () => `${suggest('bootstrap apply')} gives the member its new address`,
     action: 'plan',
     breaks: [...BROKEN_BY_NEW_ADDRESS, 'files'],
   }),
@@ -49,23 +50,24 @@ export const ETCD_CAUSES = {
         : '';
       const kept = 'the damaged data is moved aside';
       if (source === 'best-copy')
-        return `${checkDisk}\`bootstrap recover\` restores etcd from the newest intact database or snapshot; ${kept}`;
+        return `${checkDisk}${suggest('bootstrap recover')} restores etcd from the newest intact database or snapshot; ${kept}`;
 
       const command = source === 'members' ? `nodes replace ${node}` : 'recover';
-      return `${checkDisk}\`bootstrap ${command}\` rebuilds the member from the others, while the pods of ${node} keep running; ${kept}`;
+      return `${checkDisk}${suggest(`bootstrap ${command}`)} rebuilds the member from the others, while the pods of ${node} keep running; ${kept}`;
     },
     breaks: ['etcd', 'writes', 'agreement'],
   }),
   'etcd-disputed': cause<{ readonly detail: string }>({
     code: 'etcd-damaged',
     what: ({ detail }) => `${detail}, and no majority shows which of them is right`,
-    repair: () => '`bootstrap recover` compares all copies, and lets you choose one; do not delete any data',
+    repair: () =>
+      `${suggest('bootstrap recover')} compares all copies, and lets you choose one; do not delete any data`,
     breaks: ['etcd', 'writes', 'agreement'],
   }),
   'etcd-blocked': cause<{ readonly detail: string }>({
     code: 'component',
     what: ({ detail }) => `it does not work, because ${detail}`,
-    repair: () => '`bootstrap recover` compares the members, and lets those whose data is right continue',
+    repair: () => `${suggest('bootstrap recover')} compares the members, and lets those whose data is right continue`,
     breaks: ['etcd'],
     follows: ['agreement'],
   }),
@@ -82,9 +84,10 @@ export const ETCD_CAUSES = {
       return `${hasRevision ? '' : 'it has no revision, and '}it has no etcd data${but}`;
     },
     repair: ({ others, needsRecovery }, { node }) => {
-      let stepIfLost = '`bootstrap apply` to add it to etcd as a new member';
-      if (!others.length) stepIfLost = '`bootstrap recover` to restore a snapshot';
-      else if (needsRecovery) stepIfLost = '`bootstrap recover`: too few voting members are left for a quorum';
+      let stepIfLost = `${suggest('bootstrap apply')} to add it to etcd as a new member`;
+      if (!others.length) stepIfLost = `${suggest('bootstrap recover')} to restore a snapshot`;
+      else if (needsRecovery)
+        stepIfLost = `${suggest('bootstrap recover')}: too few voting members are left for a quorum`;
       return `check whether its disk is mounted: \`findmnt\` on ${node}. If the data is lost, run ${stepIfLost}`;
     },
     action: ({ others, needsRecovery }) => (others.length && !needsRecovery ? 'plan' : undefined),
@@ -99,7 +102,7 @@ export const ETCD_CAUSES = {
     code: 'nothing-applied',
     what: ({ path }) => `it has no revision, but etcd data in ${path}`,
     repair: () =>
-      '`bootstrap recover` continues with the newest intact data of this cluster. For a new cluster, move that data away, and run `bootstrap apply`',
+      `${suggest('bootstrap recover')} continues with the newest intact data of this cluster. For a new cluster, move that data away, and run ${suggest('bootstrap apply')}`,
     breaks: ['files'],
     follows: ['quorum'],
     isOnlyCause: true,
@@ -107,7 +110,8 @@ export const ETCD_CAUSES = {
   'etcd-removed': cause({
     code: 'component',
     what: () => 'it was removed from the etcd cluster, and cannot return with its data',
-    repair: (_, { node }) => `\`bootstrap nodes replace ${node}\` adds it as a new member; its old data is moved aside`,
+    repair: (_, { node }) =>
+      `${suggest(`bootstrap nodes replace ${node}`)} adds it as a new member; its old data is moved aside`,
     breaks: ['etcd'],
   }),
   'quota-exceeded': cause<{ readonly quota: number | undefined }>({
@@ -115,7 +119,7 @@ export const ETCD_CAUSES = {
     what: ({ quota }) =>
       `alarm NOSPACE: the database has reached its quota${quota ? ` of ${bytesInWords(quota)}` : ''}, so the cluster accepts no writes`,
     repair: () =>
-      `\`bootstrap etcd defrag\` releases space, then \`bootstrap etcd alarms --disarm\` enables writes again. If too little is released, ${RAISE_QUOTA}, which also clears the alarm`,
+      `${suggest('bootstrap etcd defrag')} releases space, then ${suggest('bootstrap etcd alarms --disarm')} enables writes again. If too little is released, ${RAISE_QUOTA}, which also clears the alarm`,
     breaks: ['etcd', 'writes'],
     leavesBackOff: true,
     mayBeCausedBySettings: true,
@@ -123,7 +127,7 @@ export const ETCD_CAUSES = {
   'alarm-orphaned': cause<{ readonly alarm: string }>({
     code: 'etcd-member',
     what: ({ alarm }) => `the alarm ${alarm} of a removed member is still active, so the cluster accepts no writes`,
-    repair: () => '`bootstrap etcd alarms --disarm` clears it',
+    repair: () => `${suggest('bootstrap etcd alarms --disarm')} clears it`,
     breaks: ['writes'],
     leavesBackOff: true,
   }),
@@ -134,7 +138,7 @@ export const ETCD_CAUSES = {
     repair: (database) =>
       needsLargerQuota(database)
         ? `delete objects that you no longer need, or ${RAISE_QUOTA}`
-        : '`bootstrap etcd defrag` releases its free space, one member at a time',
+        : `${suggest('bootstrap etcd defrag')} releases its free space, one member at a time`,
   }),
   'etcd-silent': cause<{ readonly why: string; readonly isSlow: boolean }>({
     code: 'etcd-quorum',
@@ -169,7 +173,7 @@ export const ETCD_CAUSES = {
     code: 'etcd-quorum',
     what: () => 'it has no leader, so the API serves neither reads nor writes',
     repair: () =>
-      'an election takes a second: run `bootstrap status` again; if there is still no leader, check the network between the control-plane nodes',
+      `an election takes a second: run ${suggest('bootstrap status')} again; if there is still no leader, check the network between the control-plane nodes`,
     breaks: ['quorum', 'writes'],
     follows: ['etcd'],
   }),
@@ -185,7 +189,7 @@ export const ETCD_CAUSES = {
   'members-disagree': cause<{ readonly disagreements: readonly string[] }>({
     code: 'etcd-member',
     what: ({ disagreements }) => listed(disagreements),
-    repair: () => 'this may be temporary after an election: run `bootstrap status` again',
+    repair: () => `this may be temporary after an election: run ${suggest('bootstrap status')} again`,
     follows: ['etcd', 'kube-apiserver'],
     isTransient: true,
   }),
@@ -195,7 +199,7 @@ export const ETCD_CAUSES = {
       name
         ? `member ${name} (${id}) is not in the cluster file, but counts for the quorum`
         : `a new member has never started (${id})`,
-    repair: () => '`bootstrap apply` removes it from etcd',
+    repair: () => `${suggest('bootstrap apply')} removes it from etcd`,
     action: 'plan',
   }),
   fragmented: cause<{ readonly members: readonly (Omit<Database, 'quota'> & { readonly name: string })[] }>({
@@ -206,6 +210,6 @@ export const ETCD_CAUSES = {
       );
       return `much of the database is free space: ${listed(sizes, 5)}`;
     },
-    repair: () => '`bootstrap etcd defrag` releases it, one member at a time',
+    repair: () => `${suggest('bootstrap etcd defrag')} releases it, one member at a time`,
   }),
 };

@@ -1,7 +1,8 @@
+import { suggest } from '../../util/advice.ts';
 import { count, groupByKey, listed } from '../../util/text.ts';
 import { cause, type Part, WHOLE_NODE } from './cause.ts';
 
-const CORRECT_FILE = 'correct the cluster file, then `bootstrap plan` and `bootstrap apply`';
+const CORRECT_FILE = `correct the cluster file, then ${suggest('bootstrap plan')} and ${suggest('bootstrap apply')}`;
 
 /** Causes in the cluster directory, and in the files and revisions of a node. */
 export const FILE_CAUSES = {
@@ -9,7 +10,7 @@ export const FILE_CAUSES = {
     code: 'nothing-applied',
     what: ({ nodes }) => `nothing has been applied to ${listed(nodes, 5)} yet`,
     repair: ({ areWorkers }) =>
-      `\`bootstrap apply\` ${areWorkers ? 'installs what the cluster file specifies' : 'creates the control plane'}`,
+      `${suggest('bootstrap apply')} ${areWorkers ? 'installs what the cluster file specifies' : 'creates the control plane'}`,
     action: 'plan',
     follows: ['files'],
   }),
@@ -24,13 +25,13 @@ export const FILE_CAUSES = {
       isAwaited
         ? `a new etcd cluster was created here, but the snapshot has not been restored (since ${time})`
         : `an etcd restore was interrupted here (${time})`,
-    repair: () => '`bootstrap recover` resumes it',
+    repair: () => `${suggest('bootstrap recover')} resumes it`,
     breaks: [...WHOLE_NODE, 'files'],
   }),
   'restore-cancelled': cause<{ readonly time: string; readonly copy: string }>({
     code: 'unfinished',
     what: ({ time, copy }) => `an etcd restore ended before it replaced any data (${time}), and has left ${copy}`,
-    repair: () => '`bootstrap recover` deletes that copy; the cluster keeps its data',
+    repair: () => `${suggest('bootstrap recover')} deletes that copy; the cluster keeps its data`,
   }),
   'untrusted-ca': cause<{
     readonly names: readonly string[];
@@ -46,8 +47,8 @@ export const FILE_CAUSES = {
         : `it has certificates of a CA that pki/ does not trust: ${listed(names)}`,
     repair: ({ oldMember }, { node, apply }) => {
       if (oldMember === 'alone')
-        return `\`bootstrap nodes replace ${node}\` installs the current files, and rebuilds its etcd member from the others`;
-      return `${oldMember ? '`bootstrap apply`' : apply} installs the current files`;
+        return `${suggest(`bootstrap nodes replace ${node}`)} installs the current files, and rebuilds its etcd member from the others`;
+      return `${oldMember ? suggest('bootstrap apply') : apply} installs the current files`;
     },
     action: ({ oldMember }) => (oldMember === 'alone' ? undefined : 'plan'),
     breaks: ({ oldMember }) => [
@@ -62,9 +63,9 @@ export const FILE_CAUSES = {
     code: 'never-applied',
     what: ({ running }) =>
       running.length
-        ? `${listed(running, 4)} run there, but \`bootstrap apply\` did not install them: it has no revision`
+        ? `${listed(running, 4)} run there, but ${suggest('bootstrap apply')} did not install them: it has no revision`
         : 'nothing has been applied to it yet',
-    repair: () => '`bootstrap plan` shows what `bootstrap apply` would change',
+    repair: () => `${suggest('bootstrap plan')} shows what ${suggest('bootstrap apply')} would change`,
     action: 'plan',
     breaks: WHOLE_NODE,
   }),
@@ -82,7 +83,7 @@ export const FILE_CAUSES = {
         ? `revision ${revision} was installed, but never confirmed`
         : `the installation of revision ${revision} was interrupted (${state})`,
     repair: (_, { node }) =>
-      `\`bootstrap apply --node ${node}\` completes it, \`bootstrap rollback --node ${node}\` undoes it`,
+      `${suggest(`bootstrap apply --node ${node}`)} completes it, ${suggest(`bootstrap rollback --node ${node}`)} undoes it`,
     action: 'plan',
     breaks: ({ state }) => (state === 'preparing' ? [] : WHOLE_NODE.filter((part) => part !== 'runtime')),
     follows: ['files'],
@@ -120,7 +121,7 @@ export const FILE_CAUSES = {
   'not-applied': cause({
     code: 'not-applied',
     what: () => 'the cluster file has changes that are not applied',
-    repair: () => '`bootstrap plan` shows them, `bootstrap apply` applies them',
+    repair: () => `${suggest('bootstrap plan')} shows them, ${suggest('bootstrap apply')} applies them`,
     action: 'plan',
     follows: ['files'],
   }),
@@ -128,13 +129,13 @@ export const FILE_CAUSES = {
     code: 'not-applied',
     what: () =>
       'its user-data has left the setup of snapshots, uploads or certificates for later, and that is incomplete',
-    repair: () => '`bootstrap apply --objects` completes it, or says what fails',
+    repair: () => `${suggest('bootstrap apply --objects')} completes it, or says what fails`,
   }),
   'pods-differ': cause({
     code: 'not-applied',
     // the API does not show whether the cluster file or the node was changed
     what: () => 'the running pods differ from the cluster file',
-    repair: () => '`bootstrap plan` with the same --kubeconfig shows the difference',
+    repair: () => `${suggest('bootstrap plan')} with the same --kubeconfig shows the difference`,
   }),
   'removed-ca-in-api': cause<{
     readonly object: string;
@@ -146,7 +147,7 @@ export const FILE_CAUSES = {
       `the ConfigMap ${object} trusts a CA that a rotation has ${isCertain ? '' : 'probably '}removed (${listed(fields)}), as after the restore of an older snapshot`,
     repair: ({ object, isCertain }, { kubectl }) =>
       isCertain
-        ? '`bootstrap apply` removes it; without SSH, `bootstrap apply --objects`'
+        ? `${suggest('bootstrap apply')} removes it; without SSH, ${suggest('bootstrap apply --objects')}`
         : `pki/ has no record of this CA. If you have added it, add it to the matching ca-bundle.crt in pki/. Otherwise run \`${kubectl} delete configmap ${object} -n kube-system\`: the API servers create it again`,
     action: ({ isCertain }) => (isCertain ? 'plan' : undefined),
     identity: ({ object, isCertain }) => `${object} ${isCertain}`,
@@ -156,7 +157,7 @@ export const FILE_CAUSES = {
     what: ({ revisions }) =>
       `keeps ${count(revisions.length, 'revision')} (${listed(revisions.map(String), 5)}) with a removed CA or key`,
     repair: ({ revisions }, { node }) =>
-      `\`bootstrap apply --node ${node}\` deletes ${revisions.length === 1 ? 'it' : 'them'}`,
+      `${suggest(`bootstrap apply --node ${node}`)} deletes ${revisions.length === 1 ? 'it' : 'them'}`,
     action: 'plan',
   }),
 };

@@ -1,3 +1,4 @@
+import { suggest } from '../../util/advice.ts';
 import { bytesInWords, listed } from '../../util/text.ts';
 import { slowHint } from '../../util/timeouts.ts';
 import { cause, type Part, type ProblemPlace, WHOLE_NODE } from './cause.ts';
@@ -17,13 +18,13 @@ interface DownNode {
 /** The hint covers a machine that is off and one that was created again, because the API does not show the difference. */
 export function downNodeHint(node: string, { hasEtcdMember }: DownNode): string {
   const replace = hasEtcdMember
-    ? `If it is lost or was created again, run \`bootstrap nodes replace ${node} --user-data\`; with SSH, leave --user-data out`
-    : `If it is lost, create a new one from \`bootstrap user-data --node ${node}\``;
+    ? `If it is lost or was created again, run ${suggest(`bootstrap nodes replace ${node} --user-data`)}; with SSH, leave --user-data out`
+    : `If it is lost, create a new one from ${suggest(`bootstrap user-data --node ${node}`)}`;
   return `check that the machine of ${node} is running. ${replace}`;
 }
 
 export const finishReplacementHint = (node: string): string =>
-  `\`bootstrap nodes replace ${node} --user-data\` resumes its replacement, and prints the remaining steps`;
+  `${suggest(`bootstrap nodes replace ${node} --user-data`)} resumes its replacement, and prints the remaining steps`;
 
 interface LoginFailure {
   readonly hint: string | undefined;
@@ -155,7 +156,7 @@ export const MACHINE_CAUSES = {
     what: ({ what }) => what,
     repair: ({ hint, isFixable }, { node }) =>
       isFixable
-        ? `\`bootstrap preflight --fix --node ${node}\` repairs it. To do that manually: ${hint}`
+        ? `${suggest(`bootstrap preflight --fix --node ${node}`)} repairs it. To do that manually: ${hint}`
         : `on ${node}: ${hint}`,
     breaks: ({ area }) => BROKEN_BY_AREA[area],
   }),

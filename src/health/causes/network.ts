@@ -1,4 +1,5 @@
 import { replaceAdvice } from '../../rules/pools.ts';
+import { suggest } from '../../util/advice.ts';
 import { listed } from '../../util/text.ts';
 import { cause, type Part, type ProblemPlace, readLog } from './cause.ts';
 
@@ -28,7 +29,7 @@ export function podNetworkHint({ plugin }: { readonly plugin: Plugin }, isEveryw
   if (plugin === 'cilium') return 'Cilium installs it: `kubectl get pods --namespace kube-system` shows its progress';
   return plugin === 'flannel'
     ? 'flannel installs it: `kubectl get pods --namespace kube-flannel` shows its progress'
-    : 'set spec.networking.plugin to flannel or cilium, or add a different plugin to spec.charts or addons/, then run `bootstrap apply`';
+    : `set spec.networking.plugin to flannel or cilium, or add a different plugin to spec.charts or addons/, then run ${suggest('bootstrap apply')}`;
 }
 
 /** Open ports are not enough: firewalld also rejects packets that are forwarded between interfaces (flannel#2055). */
@@ -65,11 +66,11 @@ export function fixFor(why: string, node: string): string | undefined {
   if (/no IP addresses available in range/.test(why))
     return `unless ${node} has as many pods as addresses, pods that no longer exist still reserve them: \`${RELEASE_ADDRESSES}\` there releases those`;
   if (/plugin\/loop/.test(why))
-    return 'CoreDNS forwards queries to itself, since its pods got a resolv.conf with a loopback address: `bootstrap apply` configures the kubelets, unless you set `resolvConf`; then `kubectl --namespace kube-system rollout restart deployment coredns`';
+    return `CoreDNS forwards queries to itself, since its pods got a resolv.conf with a loopback address: ${suggest('bootstrap apply')} configures the kubelets, unless you set \`resolvConf\`; then \`kubectl --namespace kube-system rollout restart deployment coredns\``;
   if (/Image/.test(why)) return `can ${node} reach the registry (spec.imageRepository), and is the image there?`;
   if (/permission denied|read-only file system|not permitted/i.test(why)) return fixForDenied(why, node);
   if (/iptables|nft|modprobe|insmod|conntrack/i.test(why))
-    return `kernel modules are missing on ${node}: \`bootstrap preflight\` lists them`;
+    return `kernel modules are missing on ${node}: ${suggest('bootstrap preflight')} lists them`;
   return undefined;
 }
 
@@ -88,7 +89,7 @@ const PROXY_SYSCTLS: readonly (readonly [RegExp, string])[] = [
 function fixForDenied(why: string, node: string): string | undefined {
   const [, change] = PROXY_SYSCTLS.find(([setting]) => setting.test(why)) ?? [];
   if (!change) return undefined;
-  return `kube-proxy may not change this kernel setting on ${node}, as is usual in containers such as LXC: set spec.proxy.config.${change}, then run \`bootstrap apply\``;
+  return `kube-proxy may not change this kernel setting on ${node}, as is usual in containers such as LXC: set spec.proxy.config.${change}, then run ${suggest('bootstrap apply')}`;
 }
 
 const isTransient = ({ isStarting }: Pick<PodError, 'isStarting'>): boolean => isStarting;
@@ -149,7 +150,7 @@ export const NETWORK_CAUSES = {
         ? `it has no route to its own pods (${range})`
         : `cni0, the network device of its pods, is ${state}`,
     repair: ({ state, range }, { node }) => {
-      if (state === 'missing') return `\`bootstrap nodes reboot ${node}\` connects its pods again`;
+      if (state === 'missing') return `${suggest(`bootstrap nodes reboot ${node}`)} connects its pods again`;
       const command = state === 'down' ? 'ip link set cni0 up' : `ip route add ${range} dev cni0`;
       return `run \`${command}\` on ${node}`;
     },
@@ -177,7 +178,7 @@ export const NETWORK_CAUSES = {
 
       const more = `\`${inNamespace} ${hasNoLog ? 'describe pod' : 'logs'} ${pod}\` shows more`;
       if (isStarting) return `wait for it; ${more}`;
-      return `if a setting causes this, correct spec.networking.cilium and run \`bootstrap apply\`; ${more}`;
+      return `if a setting causes this, correct spec.networking.cilium and run ${suggest('bootstrap apply')}; ${more}`;
     },
     breaks: POD_NETWORK_USERS,
     follows: [...POD_NEEDS, 'scheduling', 'controllers', 'pod-network'],

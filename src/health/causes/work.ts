@@ -1,3 +1,4 @@
+import { suggest } from '../../util/advice.ts';
 import { count, listed, timeInWords } from '../../util/text.ts';
 import { cause, type Part, type ProblemPlace } from './cause.ts';
 import { type PodError, podHint } from './network.ts';
@@ -178,7 +179,7 @@ export const WORK_CAUSES = {
     what: ({ workload, nodes, field }) =>
       `${workload} has no pod on ${listed(nodes, 5)}, because the ${field} of its DaemonSet was changed`,
     repair: ({ namespace, object, field }, { kubectl }) =>
-      `restore the ${field} with \`${kubectl} --namespace ${namespace} edit ${object}\`, or delete the DaemonSet and run \`bootstrap apply\``,
+      `restore the ${field} with \`${kubectl} --namespace ${namespace} edit ${object}\`, or delete the DaemonSet and run ${suggest('bootstrap apply')}`,
     breaks: ({ workload }) => BROKEN_BY[workload],
   }),
   'rollout-stalled': cause<OfWorkload & { readonly blocking: readonly string[]; readonly pods: readonly string[] }>({
@@ -192,7 +193,8 @@ export const WORK_CAUSES = {
   'test-failed': cause<{ readonly failures: readonly string[] }>({
     code: 'smoke-test',
     what: ({ failures }) => `the last test after a change has failed: ${failures.slice(0, 3).join('; ')}`,
-    repair: () => 'correct cluster.yaml, or fix the cause elsewhere; then `bootstrap apply` repeats the test',
+    repair: () =>
+      `correct cluster.yaml, or fix the cause elsewhere; then ${suggest('bootstrap apply')} repeats the test`,
   }),
   'pod-fails': cause<OfWorkload & PodError & { readonly pod: string }>({
     code: workloadCode,

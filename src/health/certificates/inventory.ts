@@ -15,6 +15,7 @@ import {
 import { draftCluster, type NodeDraft, selfRotatingKubelets } from '../../render/draft-node.ts';
 import { ETCD_PART, PKI, PKI_PARTS } from '../../render/layout.ts';
 import { renderCluster } from '../../render/render.ts';
+import { suggest } from '../../util/advice.ts';
 import { type Pem, SecretPem, SecretText } from '../../util/secret.ts';
 import type { ExternalEtcd } from '../etcd/external.ts';
 import type { NodeState } from '../state/node-state.ts';
@@ -140,7 +141,7 @@ function usesOutsideNodes(
   { controlPlaneNodes: nodes }: Cluster,
 ): Pick<CertificateRow, 'uses' | 'change'> {
   if (name === 'serve') {
-    const text = 'reload when `bootstrap apply` has updated the server';
+    const text = `reload when ${suggest('bootstrap apply')} has updated the server`;
     const change: OnChange = { kind: 'reload', restarts: [], seconds: undefined, text };
     return { uses: [{ component: 'bootstrap', by: 'serve' }], change };
   }

@@ -1,4 +1,5 @@
 import type { Node } from '../../kubernetes/api/objects.ts';
+import { suggest } from '../../util/advice.ts';
 import { listed } from '../../util/text.ts';
 
 /**
@@ -13,5 +14,5 @@ export const hasUpdateRecord = (node: Node): boolean => node.metadata?.annotatio
 /** The message for nodes that have a record, and the command that tests them without installing anything. */
 export const describeUntestedUpdate = (nodes: readonly string[]): readonly [what: string, hint: string] => [
   `the update or reboot of ${listed(nodes)} has not passed its last test`,
-  `\`bootstrap nodes reboot --if-needed ${nodes.join(' ')}\` runs the test, and restarts only machines whose updates need it`,
+  `${suggest(`bootstrap nodes reboot --if-needed ${nodes.join(' ')}`)} runs the test, and restarts only machines whose updates need it`,
 ];

@@ -6,6 +6,7 @@ import { formatHostPort, type HostPort } from '../../kubernetes/values/addresses
 import type { AuthorityName, KeyPair, Pki } from '../../pki/pki.ts';
 import { advertiseAddress, apiPlace, bindAddress, securePort } from '../../render/view/common.ts';
 import { isFor, namesOf } from '../../rules/reachable.ts';
+import { suggest } from '../../util/advice.ts';
 import { BootstrapError } from '../../util/errors.ts';
 import { secondsText } from '../../util/text.ts';
 import { type Health, notOk, readyz } from '../components/component-health.ts';
@@ -151,7 +152,7 @@ export async function rejectUnknownEndpoint(cluster: Cluster, signal: AbortSigna
   if (!(await leafAt(host, { host, port }))) {
     const what = `no server responds at ${formatHostPort({ host, port })}, so clients are not switched to it`;
     throw new BootstrapError('refused', what, {
-      hint: 'if only the control-plane nodes can connect to it, run `bootstrap apply` without --objects, which checks it from there',
+      hint: `if only the control-plane nodes can connect to it, run ${suggest('bootstrap apply')} without --objects, which checks it from there`,
     });
   }
 
@@ -164,7 +165,7 @@ export async function rejectUnknownEndpoint(cluster: Cluster, signal: AbortSigna
 
   const what = `clients cannot be switched to ${host}: the certificate of ${lacking.join(', ')} is not valid for it`;
   throw new BootstrapError('refused', what, {
-    hint: 'run `bootstrap apply` without --objects first, to install new certificates',
+    hint: `run ${suggest('bootstrap apply')} without --objects first, to install new certificates`,
   });
 }
 
@@ -181,7 +182,7 @@ function noneReadyError({ name }: Cluster, seen: readonly SeenApi[], seconds: nu
   const waited = seconds > 0 ? ` within ${secondsText(seconds)}` : '';
   return new BootstrapError('unreachable', [`no apiserver of ${name} is ready${waited}`, ...lines].join('\n'), {
     timedOut: seen.some(({ timedOut }) => timedOut),
-    hint: 'this machine must be able to connect to one of these addresses: check DNS, load balancer and firewall. If a machine does not boot, see its console. `bootstrap apply` needs no such connection: it uses SSH',
+    hint: `this machine must be able to connect to one of these addresses: check DNS, load balancer and firewall. If a machine does not boot, see its console. ${suggest('bootstrap apply')} needs no such connection: it uses SSH`,
   });
 }
 

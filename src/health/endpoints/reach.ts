@@ -3,6 +3,7 @@ import { ProbeError } from '../../clients/probe-error.ts';
 import { formatHostPort, type HostPort } from '../../kubernetes/values/addresses.ts';
 import type { Reach } from '../../machines/transport.ts';
 import type { Pki } from '../../pki/pki.ts';
+import { suggest } from '../../util/advice.ts';
 import { BootstrapError } from '../../util/errors.ts';
 import { withSlowHint } from '../../util/timeouts.ts';
 import { checkResult, waitFor } from '../../util/wait.ts';
@@ -157,7 +158,7 @@ export async function rejectUnreachableEndpoint(
 
   const what = `no control-plane node can connect to the API at ${formatHostPort(place)}, so clients are not switched to it:`;
   throw new BootstrapError('refused', [what, ...pending].join('\n  '), {
-    hint: 'their certificates are already valid for this endpoint. When it leads to the control-plane nodes, run `bootstrap apply` again; until then, clients keep the old endpoint',
+    hint: `their certificates are already valid for this endpoint. When it leads to the control-plane nodes, run ${suggest('bootstrap apply')} again; until then, clients keep the old endpoint`,
   });
 }
 

@@ -9,6 +9,7 @@ import {
   withoutFormer,
 } from '../../pki/records/endpoints.ts';
 import { isFor, namesOf, type Reachable } from '../../rules/reachable.ts';
+import { suggest } from '../../util/advice.ts';
 import { BootstrapError } from '../../util/errors.ts';
 import type { Json } from '../../util/json.ts';
 import { ENDPOINT_ANNOTATION, KUBE_PROXY, type ObservedClients, type ObservedWorker } from './clients.ts';
@@ -179,7 +180,7 @@ export function dropEndpoint(known: Endpoints, report: EndpointReport, text: str
   const users = usersOf(report, new Set(toDrop.map(formatHostPort)));
   if (!users.length) return withoutFormer(known, toDrop, now);
   throw new BootstrapError('refused', [`${text} may still be in use:`, ...users].join('\n  '), {
-    hint: `\`bootstrap plan\` prints the commands that switch workers. If a node no longer exists, run \`kubectl delete node NODE\`. If a node cannot be checked but certainly uses a different endpoint, run \`kubectl annotate node NODE ${ENDPOINT_ANNOTATION}=${report.current}\``,
+    hint: `${suggest('bootstrap plan')} prints the commands that switch workers. If a node no longer exists, run \`kubectl delete node NODE\`. If a node cannot be checked but certainly uses a different endpoint, run \`kubectl annotate node NODE ${ENDPOINT_ANNOTATION}=${report.current}\``,
   });
 }
 

@@ -1,4 +1,5 @@
 import { nameOnNode, podNameOf } from '../../render/static-pods/static-pod.ts';
+import { suggest } from '../../util/advice.ts';
 import { count, listed, oneLine } from '../../util/text.ts';
 import type { ReachedNode } from '../state/node-state.ts';
 import { digestIn } from './manifest.ts';
@@ -87,7 +88,7 @@ function rejectionProblem({ pod, declared, path, run }: Comparison, seen: PodsOn
       `${state}, because the kubelet ${why}${quoted(error)}`,
       hint,
     );
-  const correct = 'correct or remove the pod that `bootstrap config validate` reports, then run `bootstrap apply`';
+  const correct = `correct or remove the pod that ${suggest('bootstrap config validate')} reports, then run ${suggest('bootstrap apply')}`;
 
   const ofFile = path === undefined ? '' : fileRejection(log, path);
   if (ofFile) return rejected('rejects its manifest', ofFile, declared ? correct : `correct ${path} on ${node}`);
@@ -107,7 +108,7 @@ function podsByUrl({ runtime }: PodsOnNode): readonly string[] {
 }
 
 const serverHint = (node: string) =>
-  `check that \`bootstrap serve\` runs with this directory, and that ${node} can connect to it`;
+  `check that ${suggest('bootstrap serve')} runs with this directory, and that ${node} can connect to it`;
 
 const quoted = (text: string | undefined) => (text ? `: "${text}"` : '');
 
@@ -137,7 +138,7 @@ function containerProblem(
     const container = run.lacking.find(({ state }) => state === 'exited');
     const restarts = container?.restarts ? ` (${count(container.restarts, 'restart')})` : '';
     const what = `its container ${container?.name ?? '?'} has exited${restarts}${quoted(lastMessage(logs.get(podName) ?? ''))}`;
-    return problem('not-running', what, `see \`bootstrap pods logs ${podName} --node ${node}\``);
+    return problem('not-running', what, `see ${suggest(`bootstrap pods logs ${podName} --node ${node}`)}`);
   }
   if (run.state !== 'waiting' && run.state !== 'down') return undefined;
 
@@ -192,6 +193,6 @@ function readinessProblem(podName: string, run: PodVerdict, mirror: MirrorPod, n
   let why = '';
   if (waitingReason) why = `: ${oneLine([waitingReason, waitingMessage].filter(Boolean).join(': '))}`;
   else if (run.state === 'running') why = ': its containers run, but a readiness probe fails';
-  const hint = `see \`bootstrap pods logs ${podName} --node ${node}\` and \`kubectl describe pod\``;
+  const hint = `see ${suggest(`bootstrap pods logs ${podName} --node ${node}`)} and \`kubectl describe pod\``;
   return problem('not-ready', `is not Ready${why}`, hint);
 }

@@ -1,6 +1,7 @@
 import type { RuntimePod } from '../../machines/runtime-pods.ts';
 import { MANIFESTS, POD_SERVER_CA, STOPPED_PODS } from '../../render/layout.ts';
 import { manifestFile, nameOnNode, podNameOf, podOfFile, stoppedFile } from '../../render/static-pods/static-pod.ts';
+import { suggest } from '../../util/advice.ts';
 import { groupByKey, listed, oneLine } from '../../util/text.ts';
 import type { ClusterProblem } from '../causes/problem.ts';
 import { isReached, type ManifestSeen, type NodeState, type ReachedNode } from '../state/node-state.ts';
@@ -83,7 +84,7 @@ function compareUnreachable(
   return [{ pod: undefined, problems: [failure] }, ...pods];
 }
 
-const applyCommand = (node: string) => `\`bootstrap apply --node ${node}\``;
+const applyCommand = (node: string) => suggest(`bootstrap apply --node ${node}`);
 const notApplied = (what: string, node: string): Problem => problem('not-applied', what, applyCommand(node));
 
 function compareDeclaredPod(declared: DeclaredPod, seen: PodsOnNode): Compared {
@@ -212,7 +213,7 @@ function compareUndeclaredFile({ path, pod, digest, containers }: ManifestSeen, 
 
   const wasApplied = fileDigestsOn(seen, path).applied !== undefined;
   const what = `is not in the cluster file: unmanaged file ${path}`;
-  const hint = `remove it on ${node}; to keep the pod, run \`bootstrap pods add\` with its manifest first`;
+  const hint = `remove it on ${node}; to keep the pod, run ${suggest('bootstrap pods add')} with its manifest first`;
   const source: Source = { state: wasApplied ? 'left' : 'stray', isGiven: true, digest };
   const problems = [wasApplied ? removalNotApplied(node) : problem('undeclared', what, hint)];
   return comparePod({ pod, source, path, run: runOf(pod, seen, { digest, containers }), problems }, seen);

@@ -6,6 +6,7 @@ import type { MachineReport } from '../../machines/preflight.ts';
 import type { NodeImages } from '../../machines/runtime-pods.ts';
 import type { OfflineBundle } from '../../offline/bundle.ts';
 import { KUBELET_KUBECONFIG } from '../../render/layout.ts';
+import { manualPage, suggest } from '../../util/advice.ts';
 import { groupByKey, listed, oneLine } from '../../util/text.ts';
 import type { ClusterProblem } from '../causes/problem.ts';
 import { type Finding, finding } from '../causes/table.ts';
@@ -141,7 +142,7 @@ export function unavailableImages(
   if (!images.length) return [];
 
   const what = `it cannot connect to ${listed([...new Set(images.map(registryOf))])}, and lacks ${images.join(', ')}`;
-  const hint = `copy the images for ${architecture} with a bundle, or to your own registry: docs/guides/offline.md`;
+  const hint = `copy the images for ${architecture} with a bundle, or to your own registry: ${manualPage('docs/guides/offline.md')}`;
   return [{ node, severity: 'error', what, hint, fix: undefined }];
 }
 
@@ -157,6 +158,7 @@ export function mergeFindings(found: readonly PreflightProblem[]): readonly Pref
 /** A line for each problem with its solution, beginning with the names of its machines. */
 export function findingLines(found: readonly PreflightProblem[]): readonly string[] {
   return mergeFindings(found).map(
-    ({ node, what, hint, fix }) => `${node}: ${what}: ${hint}${fix ? ', or `bootstrap preflight --fix`' : ''}`,
+    ({ node, what, hint, fix }) =>
+      `${node}: ${what}: ${hint}${fix ? `, or ${suggest('bootstrap preflight --fix')}` : ''}`,
   );
 }

@@ -2,6 +2,7 @@ import { allNodes, type Cluster } from '../../config/cluster.ts';
 import { admittedSources, openTraffic, restrictedPorts, stateSourcesHint } from '../../render/machine/firewall.ts';
 import { kubeletPort } from '../../render/machine/node-ports.ts';
 import { ufwPodCommands, ufwPortCommands } from '../../render/machine/ufw.ts';
+import { manualPage } from '../../util/advice.ts';
 import { groupByKey, listed } from '../../util/text.ts';
 import type { PreflightProblem } from './checks.ts';
 import { type CheckContext, type Machine, willInstallPackages } from './context.ts';
@@ -50,7 +51,7 @@ export function askForSources(machine: Machine): readonly PreflightProblem[] {
 }
 
 function allowPorts({ cluster, node }: Machine): string {
-  const advice = 'allow the ports in docs/guides/network.md';
+  const advice = `allow the ports in ${manualPage('docs/guides/network.md')}`;
   const ports = restrictedPorts(cluster, node);
   return ports.length ? `${advice} (${listed(ports, 20)} only from ${sourcesText(cluster)})` : advice;
 }

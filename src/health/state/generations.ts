@@ -27,6 +27,7 @@ import {
   TRUST_PATHS,
 } from '../../render/credentials/trust-paths.ts';
 import { ENCRYPTION_PROVIDERS, EXTENSION_TIMER, PKI } from '../../render/layout.ts';
+import { suggest } from '../../util/advice.ts';
 import { nothingChanged } from '../../util/changed.ts';
 import { BootstrapError, unlessRejected } from '../../util/errors.ts';
 import { HOUR_MS } from '../../util/time-units.ts';
@@ -222,10 +223,10 @@ export function generationText({ since, by, what }: Generation): string {
 
 export function outdatedDirectoryHint(outdated: OutdatedDirectory): string {
   if ('evidence' in outdated)
-    return `copy cluster.yaml and pki/ from the directory that has rotated them, run \`bootstrap render\`, and run the command again. If that directory was lost, \`bootstrap init --from-cluster\` restores it in an empty directory. If a CA or key was added on the node manually, remove it from ${PKI} there, or add it to the same file in pki/`;
+    return `copy cluster.yaml and pki/ from the directory that has rotated them, run ${suggest('bootstrap render')}, and run the command again. If that directory was lost, ${suggest('bootstrap init --from-cluster')} restores it in an empty directory. If a CA or key was added on the node manually, remove it from ${PKI} there, or add it to the same file in pki/`;
   return outdated.kind === 'behind'
-    ? 'copy cluster.yaml and pki/ from the directory in which these changes were made (an older cluster.yaml would undo them), and run the command again. If that directory was lost during a rotation, run `bootstrap certs rotate-ca --from-nodes`; otherwise, `bootstrap init --from-cluster` restores it in an empty directory'
-    : 'check that this is the right directory, and that its nodes have the right addresses. If so, copy cluster.yaml and pki/ from the copy that was used last. To reset a machine that a different cluster no longer uses, run `bootstrap reset --node NAME --force`';
+    ? `copy cluster.yaml and pki/ from the directory in which these changes were made (an older cluster.yaml would undo them), and run the command again. If that directory was lost during a rotation, run ${suggest('bootstrap certs rotate-ca --from-nodes')}; otherwise, ${suggest('bootstrap init --from-cluster')} restores it in an empty directory`
+    : `check that this is the right directory, and that its nodes have the right addresses. If so, copy cluster.yaml and pki/ from the copy that was used last. To reset a machine that a different cluster no longer uses, run ${suggest('bootstrap reset --node NAME --force')}`;
 }
 
 /** @throws BootstrapError `refused` if the directory is out of date */

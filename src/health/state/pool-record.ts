@@ -8,6 +8,7 @@ import {
   retryFor,
 } from '../../clients/api-retry.ts';
 import { type Node, PATHS } from '../../kubernetes/api/objects.ts';
+import { suggest } from '../../util/advice.ts';
 import { BootstrapError } from '../../util/errors.ts';
 import { parseJson } from '../../util/json.ts';
 
@@ -111,7 +112,7 @@ export async function readPoolRecord(api: ObjectApi, pool: string): Promise<Pool
   // 0.7.0 stores only the first five fields
   if (isPoolRecord(record)) return Object.assign({}, EMPTY_RECORD, record);
   throw new BootstrapError('failed', `${what} is not a record of a replacement that this version supports`, {
-    hint: `check that no machine of ${pool} is missing, then run \`${forgetCommand(pool)}\``,
+    hint: `check that no machine of ${pool} is missing, then run ${suggest(forgetCommand(pool))}`,
   });
 }
 

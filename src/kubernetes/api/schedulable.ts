@@ -1,8 +1,8 @@
+import { suggest } from '../../util/advice.ts';
 import type { Node, NodeTaint, Toleration } from './objects.ts';
 
 /** The advice for a running cluster. It uses kubectl, because `apply` does not remove taints. */
-export const NO_SCHEDULABLE_NODE =
-  'No node runs ordinary pods, because all have taints. Add a worker with `bootstrap nodes add w1=ADDRESS --role worker`, or run `kubectl taint nodes --all node-role.kubernetes.io/control-plane-`.';
+export const NO_SCHEDULABLE_NODE = `No node runs ordinary pods, because all have taints. Add a worker with ${suggest('bootstrap nodes add w1=ADDRESS --role worker')}, or run \`kubectl taint nodes --all node-role.kubernetes.io/control-plane-\`.`;
 
 /** Taints that Kubernetes or Cilium sets temporarily: while a node starts, is cordoned or has a problem. */
 export const TEMPORARY_TAINT = /^node\.(?:(?:cloudprovider\.)?kubernetes|cilium)\.io\//;

@@ -1,3 +1,4 @@
+import { suggest } from '../../util/advice.ts';
 import { type Diagnostic, error, warning } from '../../util/errors.ts';
 import { didYouMean, quote } from '../../util/text.ts';
 import { parseGoBool } from '../values/go-values.ts';
@@ -66,7 +67,7 @@ function checkKey(program: Program, versions: Histories, key: string, emulated: 
   const emulatedVersion = availabilityIn({ ...program, minor: emulated }, versions, groupVersion);
   if (emulatedVersion.kind === 'later') {
     const message = `${groupVersion} was added in ${emulatedVersion.from}, but kube-apiserver emulates 1.${emulated}`;
-    return error(message, 'set it after `bootstrap upgrade --finish`');
+    return error(message, `set it after ${suggest('bootstrap upgrade --finish')}`);
   }
 
   return checkResource(program, versions, groupVersion, resource);

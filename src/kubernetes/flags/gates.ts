@@ -1,3 +1,4 @@
+import { suggest } from '../../util/advice.ts';
 import { type Diagnostic, error, warning } from '../../util/errors.ts';
 import { parseGoBool } from '../values/go-values.ts';
 import {
@@ -67,7 +68,7 @@ function checkGate(program: Program, asEmulated: Program, data: GateData, gate: 
   if (emulated.kind === 'later')
     return error(
       `${text} emulates ${minor}, which does not have the feature gate ${gate} yet: it was added in ${emulated.from}`,
-      'set it after `bootstrap upgrade --finish`',
+      `set it after ${suggest('bootstrap upgrade --finish')}`,
     );
 
   const { on, locked } = stateOf(emulated.kind === 'there' ? emulated.is : '');

@@ -1,3 +1,4 @@
+import { suggest } from '../../util/advice.ts';
 import { groupByKey, listed } from '../../util/text.ts';
 import { hasStricterTopology, listRemovedSysctls, TOPOLOGY_HARM } from './admission.ts';
 import { asSettings, type KubeletSetup } from './pod-state.ts';
@@ -17,14 +18,14 @@ function listRisks(now: KubeletSetup, wanted: KubeletSetup): readonly string[] {
   if (cpus) {
     const condition = cpus.isStrict ? '' : ' if a pod has one of them for itself';
     risks.push(
-      `the number of reserved CPUs changes from ${cpus.from} to ${cpus.to}, so the kubelet rejects its cpu_manager_state and does not start${condition}. \`bootstrap apply\` drains such a node, and removes that file`,
+      `the number of reserved CPUs changes from ${cpus.from} to ${cpus.to}, so the kubelet rejects its cpu_manager_state and does not start${condition}. ${suggest('bootstrap apply')} drains such a node, and removes that file`,
     );
   }
 
   const sysctls = listRemovedSysctls(now, wanted);
   if (sysctls.length)
     risks.push(
-      `allowedUnsafeSysctls loses ${listed(sysctls)}, so the kubelet stops running pods with such a sysctl. Change those pods first; \`bootstrap apply\` checks for them`,
+      `allowedUnsafeSysctls loses ${listed(sysctls)}, so the kubelet stops running pods with such a sysctl. Change those pods first; ${suggest('bootstrap apply')} checks for them`,
     );
 
   if (hasStricterTopology(asSettings(now), asSettings(wanted))) risks.push(TOPOLOGY_HARM);

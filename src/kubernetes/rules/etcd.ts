@@ -1,3 +1,4 @@
+import { suggest } from '../../util/advice.ts';
 import { isMap, type Json } from '../../util/json.ts';
 import { oneOf, quote } from '../../util/text.ts';
 import { readGates } from '../flags/gates.ts';
@@ -231,7 +232,7 @@ export const ETCD_RULES: FlagRules = {
       if (!settings.isOn(flag)) return undefined;
       const effect = `--${flag}=true: every start removes all other members`;
       if (settings.controlPlane > 1)
-        return `${effect}, so each node would form its own cluster; remove the flag: \`bootstrap recover\` restores a lost quorum`;
+        return `${effect}, so each node would form its own cluster; remove the flag: ${suggest('bootstrap recover')} restores a lost quorum`;
       return { ...violation([], `${effect}; remove the flag after one start`), isHarmless: true };
     },
     'client-cert-auth peer-client-cert-auth': warns(

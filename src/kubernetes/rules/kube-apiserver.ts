@@ -1,4 +1,5 @@
 import { isIP } from 'node:net';
+import { manualPage } from '../../util/advice.ts';
 import { oneOf, quote } from '../../util/text.ts';
 import { readRuntimeConfig } from '../flags/api-versions.ts';
 import { canonicalAddress, cidrsIn, contains, parseCidrList } from '../values/addresses.ts';
@@ -221,7 +222,7 @@ export const API_SERVER_RULES: FlagRules = {
       // the hint does not suggest just removing the flags, which would lock out all users of this issuer
       return atFlag(
         oidcFlags[0],
-        `--${flag} and --${oidcFlags.join(', --')} cannot be combined; keep the flags with authentication-config: null, or move the issuer to spec.access.oidc, or to \`jwt:\` in your own file: docs/guides/hardening.md`,
+        `--${flag} and --${oidcFlags.join(', --')} cannot be combined; keep the flags with authentication-config: null, or move the issuer to spec.access.oidc, or to \`jwt:\` in your own file: ${manualPage('docs/guides/hardening.md')}`,
       );
     },
     [OIDC]: (_, settings, flag) =>
@@ -336,7 +337,7 @@ export const API_SERVER_RULES: FlagRules = {
       (plugin, settings) =>
         ['EventRateLimit', 'ImagePolicyWebhook'].includes(plugin) &&
         !settings.text('admission-control-config-file') &&
-        'needs a configuration from --admission-control-config-file; remove it, or set the flag: docs/guides/hardening.md',
+        `needs a configuration from --admission-control-config-file; remove it, or set the flag: ${manualPage('docs/guides/hardening.md')}`,
     ),
   },
   [CONTROL_PLANE]: {

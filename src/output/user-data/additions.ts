@@ -14,6 +14,7 @@ import {
   needsWritableUsr,
   usesContainerd,
 } from '../../render/machine/machine-options.ts';
+import { manualPage } from '../../util/advice.ts';
 import { BootstrapError, type Diagnostic, warning } from '../../util/errors.ts';
 import { posixQuoted } from '../../util/posix-quote.ts';
 import { asUnsafe } from '../../util/unsafe-setting.ts';
@@ -286,8 +287,7 @@ export function unsupportedSettings(cluster: Cluster, format: Format, name: Prov
 
   if (virtualIp && holdsAddress(cluster) && !loadBalancer.bgp) {
     const message = `spec.loadBalancer.type ${loadBalancer.type} moves an address between nodes, which ${title} ${virtualIp}`;
-    const hint =
-      'use the type external with a load balancer of the cloud, or the type local (docs/guides/load-balancer.md)';
+    const hint = `use the type external with a load balancer of the cloud, or the type local (${manualPage('docs/guides/load-balancer.md')})`;
     const problem = warning(message, hint);
     warnings.push(
       virtualIp === NO_ARP ? asUnsafe('virtual-address-in-cloud', 'spec.loadBalancer.type', problem) : problem,

@@ -1,4 +1,5 @@
 import type { Cluster } from '../../config/cluster.ts';
+import { suggest } from '../../util/advice.ts';
 import { BootstrapError } from '../../util/errors.ts';
 import { isTextFile } from './formats/payload.ts';
 import { PROVIDERS } from './providers.ts';
@@ -155,7 +156,7 @@ async function adviceToFit(input: UserDataInput, nodes: readonly RenderedNode[])
   // with room for a signature
   const fetch = { secrets: { kind: 'fetch', url: EXAMPLE_URL + 'a/'.repeat(50) } } as const;
   if (secrets.kind !== 'fetch' && !isGroup && format !== 'tar' && (await fitsWith(fetch))) {
-    const once = command ? `, or run\n  \`${command} --secrets fetch --url ${EXAMPLE_URL}\`` : '';
+    const once = command ? `, or run\n  ${suggest(`${command} --secrets fetch --url ${EXAMPLE_URL}`)}` : '';
     const fits = ways.length ? 'It also fits' : 'it fits';
     ways.push(
       `${fits} if the machines download their files, encrypted: set spec.userData.s3 to a bucket. To upload them to a web server yourself, set spec.userData.url to its address${once}`,

@@ -9,6 +9,7 @@ import { certificatePath } from '../../render/credentials/pki-files.ts';
 import { BACKUP_TIMER, EXTENSION_TIMER } from '../../render/layout.ts';
 import { prepareArguments, rejectsSwap } from '../../render/machine/machine-options.ts';
 import { hasApi } from '../../render/view/common.ts';
+import { suggest } from '../../util/advice.ts';
 import { BootstrapError } from '../../util/errors.ts';
 import { sha256 } from '../../util/sha256.ts';
 import { additionalFiles, checkPackages, packageFeatures, packageInstaller } from './additions.ts';
@@ -133,7 +134,7 @@ export function upkeepChoices(
   if (awaitingUpkeep(cluster, node, fileSet)) return hasBucket ? ['api'] : ['included', 'api'];
   if (!hasBucket) return ['included'];
   throw new BootstrapError('usage', `${node.name}: user-data cannot set up the uploads of spec.etcd.backup.s3`, {
-    hint: 'they need a kubelet with the generated command, its Node, and sa.key on the machine. Use --secrets none, and `bootstrap apply`',
+    hint: `they need a kubelet with the generated command, its Node, and sa.key on the machine. Use --secrets none, and ${suggest('bootstrap apply')}`,
   });
 }
 

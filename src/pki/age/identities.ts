@@ -1,5 +1,6 @@
 import { existsSync, readFileSync } from 'node:fs';
 import { join } from 'node:path';
+import { suggest } from '../../util/advice.ts';
 import { BootstrapError, systemErrorReason } from '../../util/errors.ts';
 import type { SecretText } from '../../util/secret.ts';
 import { AGE_SUFFIX, isEncrypted, readRecipients } from '../store.ts';
@@ -76,7 +77,7 @@ async function identitiesFor(root: string, { identity, askPassphrase, show }: Un
   throw new BootstrapError('usage', what, {
     hint: [
       'set BOOTSTRAP_AGE_IDENTITY=FILE to your age identity. If you have none, run `age-keygen -o FILE`,',
-      'and ask another recipient to add you: `bootstrap pki rekey --recipient age1…`',
+      `and ask another recipient to add you: ${suggest('bootstrap pki rekey --recipient age1…')}`,
     ].join('\n  '),
   });
 }

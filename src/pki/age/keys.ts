@@ -1,5 +1,6 @@
 import { existsSync, readdirSync, statSync } from 'node:fs';
 import { dirname, join } from 'node:path';
+import { suggest } from '../../util/advice.ts';
 import { makeDirectory, removeFiles, writeFilesAtomic } from '../../util/atomic-file.ts';
 import { BootstrapError } from '../../util/errors.ts';
 import { SecretText } from '../../util/secret.ts';
@@ -129,7 +130,7 @@ export async function encryptKeys(
   const added = options.recipients.filter((recipient) => !before?.includes(recipient));
   if (encrypted.length && added.length) {
     throw new BootstrapError('refused', `${options.show(root)} is already encrypted`, {
-      hint: `\`${recipientCommand(added)}\` adds recipients`,
+      hint: `${suggest(recipientCommand(added))} adds recipients`,
     });
   }
 
@@ -248,7 +249,7 @@ function rejectUnencrypted([first, ...more]: readonly string[], { show }: Unlock
   if (first === undefined) return;
   const what = more.length ? `${show(first)} and ${more.length} more are` : `${show(first)} is`;
   throw new BootstrapError('refused', `${what} not encrypted, although this directory uses encryption`, {
-    hint: 'run `bootstrap pki encrypt`; if a `pki decrypt` was interrupted, run that again instead',
+    hint: `run ${suggest('bootstrap pki encrypt')}; if a \`pki decrypt\` was interrupted, run that again instead`,
   });
 }
 
@@ -276,7 +277,7 @@ async function openAll(root: string, files: readonly string[], unlocking: Unlock
   forgetIdentities(unlocking);
   const more = undecryptable.length > 1 ? ` and ${undecryptable.length - 1} more are` : ' is';
   const [yours] = [...mine.others, ...mine.identities];
-  const addYou = `another recipient can add you with \`${recipientCommand(yours ? [yours.recipient] : [])}\``;
+  const addYou = `another recipient can add you with ${suggest(recipientCommand(yours ? [yours.recipient] : []))}`;
   const canOpenOthers = undecryptable.length < files.length;
   throw new BootstrapError('failed', `${show(first.file)}${more} not encrypted for your identity, or damaged`, {
     hint: canOpenOthers ? `restore it with git, or from a backup of pki/. If it is intact, ${addYou}` : addYou,

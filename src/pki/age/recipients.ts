@@ -1,4 +1,5 @@
 import { join } from 'node:path';
+import { suggest } from '../../util/advice.ts';
 import { writeFileAtomic } from '../../util/atomic-file.ts';
 import { BootstrapError } from '../../util/errors.ts';
 import { AGE_SUFFIX, RECIPIENTS, readAsItIs, readRecipients, recipientsIn } from '../store.ts';
@@ -48,7 +49,7 @@ export function rejectChangedRecipients(
       ? `${listFile} has changed since ${show(file)} was encrypted: ${changes.join(', ')}`
       : `${show(file)} does not list its recipients: \`age\` itself encrypted it, so changes of ${listFile} cannot be detected`;
     throw new BootstrapError('refused', message, {
-      hint: `its recipients can decrypt every new key. Restore ${listFile}, or, if you know all recipients in it, run \`${recipientCommand(added)}\``,
+      hint: `its recipients can decrypt every new key. Restore ${listFile}, or, if you know all recipients in it, run ${suggest(recipientCommand(added))}`,
     });
   }
 }
@@ -80,8 +81,8 @@ export function rejectUnknownRecipients(
   const listFile = show(join(root, RECIPIENTS));
   throw new BootstrapError('refused', `${listFile} contains recipients that not all keys have: ${unknown.join(', ')}`, {
     hint: isEncryptedHere
-      ? `remove the ones that you do not know, or add them with \`${recipientCommand(unknown)}\``
-      : `if you do not know them, remove that file and run \`bootstrap pki encrypt\`; otherwise add them with \`${recipientCommand(unknown, 'encrypt')}\``,
+      ? `remove the ones that you do not know, or add them with ${suggest(recipientCommand(unknown))}`
+      : `if you do not know them, remove that file and run ${suggest('bootstrap pki encrypt')}; otherwise add them with ${suggest(recipientCommand(unknown, 'encrypt'))}`,
   });
 }
 

@@ -1,5 +1,6 @@
 import { closeSync, createReadStream, openSync, readSync } from 'node:fs';
 import { ReadableStream, TransformStream } from 'node:stream/web';
+import { suggest } from '../../util/advice.ts';
 import { BootstrapError, systemErrorCode } from '../../util/errors.ts';
 import { AGE_FILE, decrypterFor, encrypterFor, type Identity } from './age.ts';
 
@@ -77,7 +78,7 @@ export async function* readDecrypted(file: string, identities: IdentitySource): 
     const message = `${file}: is not encrypted for your identity, or damaged`;
     const hint = [
       'try a different identity with BOOTSTRAP_AGE_IDENTITY=FILE, such as an old pki/identity.age,',
-      'or a different snapshot with `bootstrap recover --from FILE`',
+      `or a different snapshot with ${suggest('bootstrap recover --from FILE')}`,
     ].join('\n  ');
 
     const isDamaged = isHeaderDecrypted && systemErrorCode(cause) === undefined;

@@ -1,3 +1,4 @@
+import { suggest } from '../../util/advice.ts';
 import { listFaults } from '../rotation/faults.ts';
 import { pathsOf } from '../rotation/files.ts';
 import { probeFile, shownOnDisk } from '../rotation/key-file.ts';
@@ -42,6 +43,6 @@ function checkKey(store: PkiStore, subject: Rotated) {
   const ifLost =
     subject === 'service-account'
       ? 'Control-plane nodes have it in /etc/kubernetes/pki'
-      : `If it is lost, remove the file, and run \`bootstrap certs rotate-ca ${subject} --lost-key --apply\``;
+      : `If it is lost, remove the file, and run ${suggest(`bootstrap certs rotate-ca ${subject} --lost-key --apply`)}`;
   return [{ subject, path: key.old, problem, advice: `restore it with git, or from a backup of pki/. ${ifLost}` }];
 }

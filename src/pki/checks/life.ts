@@ -1,3 +1,4 @@
+import { suggest } from '../../util/advice.ts';
 import { count, timeInWords } from '../../util/text.ts';
 import { DAY_MS, MINUTE_MS } from '../../util/time-units.ts';
 
@@ -100,9 +101,7 @@ export function day(moment: number): string {
 }
 
 /** The procedure for an expired CA, which cannot be rotated: no component trusts it (docs/guides/disaster-recovery.md#expired-ca). */
-export const EXPIRED_CA_ADVICE =
-  'delete the certificate of the expired CA in pki/, and its -bundle.crt if there is one, but keep its key. `bootstrap apply` then issues a new certificate for that key, and restarts the control plane';
+export const EXPIRED_CA_ADVICE = `delete the certificate of the expired CA in pki/, and its -bundle.crt if there is one, but keep its key. ${suggest('bootstrap apply')} then issues a new certificate for that key, and restarts the control plane`;
 
 /** The procedure for an expiring or expired CA that bootstrap has not created. */
-export const RENEWED_CA_ADVICE =
-  'get a valid certificate for the same key from its issuer, and run `bootstrap certs import FILE`';
+export const RENEWED_CA_ADVICE = `get a valid certificate for the same key from its issuer, and run ${suggest('bootstrap certs import FILE')}`;

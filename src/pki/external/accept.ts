@@ -1,3 +1,4 @@
+import { suggest } from '../../util/advice.ts';
 import { type Diagnostic, error, warning } from '../../util/errors.ts';
 import { SecretPem } from '../../util/secret.ts';
 import { blockers } from '../checks/assess.ts';
@@ -142,9 +143,9 @@ function explainUnusedAuthority({ file, content }: Given<Certificate>, stored: P
   return [error(`${ignored}; to renew that CA, import it without signed certificates`)];
 }
 
-const ROTATE_COMMAND = '`bootstrap certs rotate-ca NAME --new-ca NAME=FILE`';
+const ROTATE_COMMAND = suggest('bootstrap certs rotate-ca NAME --new-ca NAME=FILE');
 
-const OTHER_ISSUER_HINT = `the CA in pki/ must sign it directly. To let an intermediate CA sign, make it the CA: for a new cluster with \`bootstrap init --pki\` in an empty directory, otherwise with ${ROTATE_COMMAND}`;
+const OTHER_ISSUER_HINT = `the CA in pki/ must sign it directly. To let an intermediate CA sign, make it the CA: for a new cluster with ${suggest('bootstrap init --pki')} in an empty directory, otherwise with ${ROTATE_COMMAND}`;
 
 /** Only private keys of CAs can be imported. */
 function acceptKey(

@@ -1,3 +1,4 @@
+import { suggest } from '../../util/advice.ts';
 import { BootstrapError } from '../../util/errors.ts';
 import { listAt, parseJson, textAt } from '../../util/json.ts';
 import type { PkiStore } from '../store.ts';
@@ -33,7 +34,7 @@ export function readReplacement(store: Pick<PkiStore, 'read' | 'shown'>): Replac
   if (node && initialCluster.length) return { node, oldMemberId: textAt(data, 'oldMemberId'), initialCluster };
 
   throw new BootstrapError('failed', `${store.shown(REPLACEMENT)} is damaged`, {
-    hint: 'delete it. If a machine is being replaced, run `bootstrap nodes replace NAME --user-data` again',
+    hint: `delete it. If a machine is being replaced, run ${suggest('bootstrap nodes replace NAME --user-data')} again`,
   });
 }
 

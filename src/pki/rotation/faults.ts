@@ -1,5 +1,6 @@
 import { existsSync } from 'node:fs';
 import { dirname } from 'node:path';
+import { suggest } from '../../util/advice.ts';
 import { BootstrapError, type Diagnostic, error } from '../../util/errors.ts';
 import { shellQuoted } from '../../util/posix-quote.ts';
 import type { PkiStore } from '../store.ts';
@@ -205,7 +206,7 @@ function adviceForPair(files: RotationFiles, path: string): string {
     `${shownOnDisk(store, paths.key[side])} matches ${store.shown(paths.certificate[side])}: do not overwrite them`,
   ];
   const resume = `${commandOf(journal.subjects)}${isRollback(journal) ? ' --rollback' : ''} ${resumeOption(journal)}`;
-  if (!faultsAhead(files).includes(path)) return `${ways[0]}. \`${resume}\` finishes the rotation`;
+  if (!faultsAhead(files).includes(path)) return `${ways[0]}. ${suggest(resume)} finishes the rotation`;
 
   if (side === 'old') ways.push(`If they are from a copy that has finished this rotation, ${removalAdvice(store)}`);
   ways.push('If they do not belong here, move both out of pki/, and run the same command again');
@@ -216,7 +217,7 @@ function adviceForPair(files: RotationFiles, path: string): string {
 function adviceIfLost(files: RotationFiles, path: string): readonly string[] {
   const { store, journal, problems } = files;
   const command = (...options: readonly string[]) =>
-    `\`${[commandOf(journal.subjects), ...options, resumeOption(journal)].join(' ')}\``;
+    suggest([commandOf(journal.subjects), ...options, resumeOption(journal)].join(' '));
   const direction = isRollback(journal) ? ['--rollback'] : [];
 
   // no command can decrypt a damaged key, and `--lost-key` does not delete a valid one
@@ -240,7 +241,7 @@ const sideOfFile = (path: string): Side => (path.startsWith(NEW) ? 'new' : 'old'
 function restoreAdvice(files: RotationFiles, path: string): string {
   const { store, journal, subject, paths } = files;
   const command = copyCommand(files, path);
-  if (command) return `\`${command}\` restores it`;
+  if (command) return `${suggest(command)} restores it`;
 
   const fromBackup = 'restore it with git, or from a backup of pki/';
   if (paths.chains.includes(path)) return `${fromBackup}, or get the certificates of the issuers from your CA`;
@@ -259,7 +260,7 @@ function restoreAdvice(files: RotationFiles, path: string): string {
 
   const fromNode = `${fromBackup}, or copy ${PKI_ON_NODES}/${paths.key.old} from a control-plane node`;
   if (shownOnDisk(store, path) === store.shown(path)) return fromNode;
-  return `${fromNode} to ${store.shown(path)}, remove any ${shownOnDisk(store, path)}, and run \`bootstrap pki encrypt\``;
+  return `${fromNode} to ${store.shown(path)}, remove any ${shownOnDisk(store, path)}, and run ${suggest('bootstrap pki encrypt')}`;
 }
 
 /** The shell command that restores a file from `nodes/`; undefined if that has no copy. */

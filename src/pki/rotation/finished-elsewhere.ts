@@ -1,3 +1,4 @@
+import { suggest } from '../../util/advice.ts';
 import { BootstrapError } from '../../util/errors.ts';
 import type { PkiStore } from '../store.ts';
 import { pathsOf } from './files.ts';
@@ -8,7 +9,7 @@ import { type Rotated, rotatedIn, subjectsText } from './phases.ts';
 /** Copying a newer `pki/` over an older one leaves the journal of a rotation that has ended. */
 
 export const removalAdvice = (store: PkiStore): string =>
-  `remove ${store.shown(JOURNAL)} and ${store.shown('rotation')}/, then run \`bootstrap render\``;
+  `remove ${store.shown(JOURNAL)} and ${store.shown('rotation')}/, then run ${suggest('bootstrap render')}`;
 
 /**
  * @param store without the overlay of the rotation

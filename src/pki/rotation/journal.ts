@@ -1,3 +1,4 @@
+import { suggest } from '../../util/advice.ts';
 import { BootstrapError } from '../../util/errors.ts';
 import { parseJson } from '../../util/json.ts';
 import type { ResourceEncryption } from '../secrets/encryption.ts';
@@ -248,7 +249,7 @@ export function removesTrust(journal: Journal, phase: Phase): boolean {
 export function rejectDuringRotation(store: PkiStore, what: 'exported' | 'imported'): void {
   if (!store.read(JOURNAL)) return;
   throw new BootstrapError('refused', `a rotation is in progress: CAs cannot be ${what} until it is complete`, {
-    hint: '`bootstrap certs rotate-ca --status` shows its progress',
+    hint: `${suggest('bootstrap certs rotate-ca --status')} shows its progress`,
   });
 }
 

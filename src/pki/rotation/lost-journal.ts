@@ -1,4 +1,5 @@
 import type { Cluster } from '../../config/cluster.ts';
+import { suggest } from '../../util/advice.ts';
 import { BootstrapError } from '../../util/errors.ts';
 import { endsWithState, GENERATIONS, type Generation, readGenerations } from '../records/generation.ts';
 import type { PkiStore } from '../store.ts';
@@ -127,7 +128,7 @@ export function rejectLostJournal(store: PkiStore, cluster: Cluster | undefined)
 
   const command = `${commandOf(rebuilt.subjects)}${rebuilt.direction === 'back' ? ' --rollback' : ''}`;
   throw new BootstrapError('refused', lostJournalText(store, rebuilt), {
-    hint: `restore it with git, or from a backup of pki/. Otherwise \`${command}\` rebuilds it, and changes no node`,
+    hint: `restore it with git, or from a backup of pki/. Otherwise ${suggest(command)} rebuilds it, and changes no node`,
   });
 }
 

@@ -1,3 +1,4 @@
+import { suggest } from '../../util/advice.ts';
 import { BootstrapError, type Diagnostic, warning } from '../../util/errors.ts';
 import { listed } from '../../util/text.ts';
 import { isNamed } from '../checks/fit.ts';
@@ -87,7 +88,7 @@ export function rejectSameTrust({ name, file, certificate }: GivenAuthority, sto
   const old = readAll(store, `${path}.crt`);
   if (old.some((each) => hasSameKey(each, certificate))) {
     const message = `${file}: has the key of the current CA ${name}, so there is nothing to rotate`;
-    const hint = `to renew the CA with this certificate, run \`bootstrap certs import ${file}\``;
+    const hint = `to renew the CA with this certificate, run ${suggest(`bootstrap certs import ${file}`)}`;
     throw new BootstrapError('refused', message, { hint });
   }
 
@@ -143,7 +144,9 @@ export function warnAboutNewAuthority(
   }
   if (kept.length) {
     const text = `${listed(kept.map(subjectText))} will still be trusted after the rotation`;
-    warnings.push(warning(text, `if no client needs it, delete it from ${bundle}, and run \`bootstrap apply\``));
+    warnings.push(
+      warning(text, `if no client needs it, delete it from ${bundle}, and run ${suggest('bootstrap apply')}`),
+    );
   }
 
   return warnings;

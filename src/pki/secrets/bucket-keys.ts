@@ -1,4 +1,5 @@
 import { type Cluster, s3Of } from '../../config/cluster.ts';
+import { suggest } from '../../util/advice.ts';
 import { SecretText } from '../../util/secret.ts';
 import { type PkiStore, readRecipients } from '../store.ts';
 
@@ -31,8 +32,8 @@ export function readBucketKeys(cluster: Cluster, store: PkiStore): BucketKeys | 
 /** What the nodes lack for their uploads, and how to add it. */
 export function missingBucketKeys({ login, recipients }: BucketKeys): readonly string[] {
   const missing: string[] = [];
-  if (!login) missing.push(`pki/${BUCKET_LOGIN} is missing or invalid: run \`bootstrap etcd login\``);
+  if (!login) missing.push(`pki/${BUCKET_LOGIN} is missing or invalid: run ${suggest('bootstrap etcd login')}`);
   if (!recipients.length)
-    missing.push('no age recipient: set spec.etcd.backup.recipients, or run `bootstrap pki encrypt`');
+    missing.push(`no age recipient: set spec.etcd.backup.recipients, or run ${suggest('bootstrap pki encrypt')}`);
   return missing;
 }

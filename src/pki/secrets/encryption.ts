@@ -1,5 +1,6 @@
 import { randomBytes as newBytes } from 'node:crypto';
 import type { EncryptionSettings } from '../../config/cluster.ts';
+import { suggest } from '../../util/advice.ts';
 import { BootstrapError } from '../../util/errors.ts';
 import { SecretText } from '../../util/secret.ts';
 import { sha256 } from '../../util/sha256.ts';
@@ -71,7 +72,7 @@ function checkRotatedKeys(store: PkiStore, journal: Journal, used: ReadonlySet<s
   const [old, fresh] = [from, to].map((each) => each && keyNameOf(each.provider));
   // until the phase `encrypt`, nothing is written with the new key
   const isUnused = !journal.records.some(({ phase }) => phase === 'encrypt');
-  const rollback = `If it is lost, run \`bootstrap encryption rotate --rollback ${resumeOption(journal)}\``;
+  const rollback = `If it is lost, run ${suggest(`bootstrap encryption rotate --rollback ${resumeOption(journal)}`)}`;
 
   for (const name of [old, fresh]) {
     if (name === undefined || !used.has(name)) continue;
@@ -293,7 +294,7 @@ function unmanagedProvider(provider: Provider, resources: readonly string[]): Bo
     'refused',
     `${resources.join(', ')}: they are encrypted with ${what}, which no API server would have`,
     {
-      hint: 'add it to the cluster file again, with these resources. On a running cluster, apply this with `bootstrap encryption rotate --apply`. Then run the same command again',
+      hint: `add it to the cluster file again, with these resources. On a running cluster, apply this with ${suggest('bootstrap encryption rotate --apply')}. Then run the same command again`,
     },
   );
 }

@@ -1,5 +1,6 @@
 import type { Registries } from '../../config/sections/registries.ts';
 import { asText, type Tree } from '../../config/tree.ts';
+import { suggest } from '../../util/advice.ts';
 import { type Diagnostic, errorAt, placedError } from '../../util/errors.ts';
 import { SecretText } from '../../util/secret.ts';
 import type { PkiStore } from '../store.ts';
@@ -46,6 +47,6 @@ function loginProblem(credentials: Tree | undefined, problem: string): Diagnosti
   return errorAt(
     credentials,
     `pki/${loginFile(name)} ${problem}`,
-    `run \`bootstrap images login ${name} --username USER\``,
+    `run ${suggest(`bootstrap images login ${name} --username USER`)}`,
   );
 }

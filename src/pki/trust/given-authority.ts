@@ -1,3 +1,4 @@
+import { suggest } from '../../util/advice.ts';
 import { type Diagnostic, error } from '../../util/errors.ts';
 import type { SecretPem } from '../../util/secret.ts';
 import { lifeProblems } from '../checks/assess.ts';
@@ -42,6 +43,6 @@ export function describeIntermediate({ name, file, certificate, issuers }: Given
   const missing = issuerText(issuers.at(-1) ?? certificate);
   return [
     trust,
-    `${file}: lacks the certificate of ${missing}. kubectl works without it, but clients such as Python's cannot verify the API server. Add it with \`bootstrap certs import FILE\` when no rotation is in progress`,
+    `${file}: lacks the certificate of ${missing}. kubectl works without it, but clients such as Python's cannot verify the API server. Add it with ${suggest('bootstrap certs import FILE')} when no rotation is in progress`,
   ];
 }

@@ -1,3 +1,4 @@
+import { manualPage } from '../../util/advice.ts';
 import { type Diagnostic, warning } from '../../util/errors.ts';
 import { judgeIssuers } from '../checks/judge.ts';
 import type { PkiInventory } from '../inventory.ts';
@@ -17,7 +18,7 @@ export function warnAboutIssuers({ leaves }: PkiInventory, store: PkiReading): r
     judgeIssuers(ca, known, servers).map(({ issuer, text }) =>
       warning(
         `${subjectText(issuer)}, an issuer of the cluster CA ${subjectText(ca)}, ${text}. kubectl works, but clients that use OpenSSL, such as Python's, can reject the API server`,
-        'use a CA from an issuer without this limit (docs/guides/company-ca.md)',
+        `use a CA from an issuer without this limit (${manualPage('docs/guides/company-ca.md')})`,
       ),
     ),
   );

@@ -1,3 +1,4 @@
+import { suggest } from '../../util/advice.ts';
 import { type Diagnostic, warning } from '../../util/errors.ts';
 import { shellQuoted } from '../../util/posix-quote.ts';
 import { listed } from '../../util/text.ts';
@@ -33,7 +34,7 @@ export function warnAboutOtherTrust(store: PkiReading): readonly Diagnostic[] {
     if (name !== 'etcd') commands.push('kubectl delete configmap extension-apiserver-authentication -n kube-system');
 
     const names = listed(others.map(subjectText), others.length);
-    const steps = commands.map((each) => `\`${each}\``).join(', then ');
+    const steps = commands.map((each) => suggest(each)).join(', then ');
     return warning(
       `${bundle}: trusts ${names}, so the cluster also accepts client certificates from there, and from every CA below`,
       `to accept only clients of the CA ${name}, run ${steps}`,

@@ -5,6 +5,7 @@ import { isProtectedKind } from '../../kubernetes/api/protected-kinds.ts';
 import { kubeVipUser } from '../../pki/inventory.ts';
 import type { Pki } from '../../pki/pki.ts';
 import { READERS } from '../../pki/reader.ts';
+import { suggest } from '../../util/advice.ts';
 import { BootstrapError, errorAt } from '../../util/errors.ts';
 import { below, isMap, type Json, type JsonMap, mapOf, withEntries } from '../../util/json.ts';
 import { sha256 } from '../../util/sha256.ts';
@@ -181,7 +182,7 @@ function checkUnique(objects: readonly ClusterObject[]): void {
   const twice = names.find((name, i) => lastIndex.get(name) !== i);
   if (twice === undefined) return;
   throw new BootstrapError('cluster-file', `the templates contain ${twice} twice`, {
-    hint: 'check your templates in cluster/, which `bootstrap templates list` shows',
+    hint: `check your templates in cluster/, which ${suggest('bootstrap templates list')} shows`,
   });
 }
 

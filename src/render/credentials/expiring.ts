@@ -13,6 +13,7 @@ import {
   readCertificate,
   subjectText,
 } from '../../pki/x509/certificate.ts';
+import { manualPage, suggest } from '../../util/advice.ts';
 import { type Diagnostic, warning } from '../../util/errors.ts';
 import { HOUR_MS } from '../../util/time-units.ts';
 import {
@@ -72,11 +73,11 @@ function expiringOfCa(name: AuthorityName, authority: Authority, input: ExpiryIn
   return [{ name: `the ${name} CA`, notAfter: ca.notAfter, warning: warning(`${text}; ${advice}`) }, ...found];
 }
 
-const FINISH_ROTATION = 'finish its rotation before that: `bootstrap certs rotate-ca --status` shows the next step';
+const FINISH_ROTATION = `finish its rotation before that: ${suggest('bootstrap certs rotate-ca --status')} shows the next step`;
 
 function adviceForCa(name: AuthorityName, ca: Certificate, { key }: Authority): string {
   if (!key || !isSelfIssued(ca)) return RENEWED_CA_ADVICE;
-  return `\`bootstrap certs rotate-ca ${name} --apply\` replaces it. Without SSH or before the first boot, see docs/guides/certs.md#a-ca-expires-soon`;
+  return `${suggest(`bootstrap certs rotate-ca ${name} --apply`)} replaces it. Without SSH or before the first boot, see ${manualPage('docs/guides/certs.md')}#a-ca-expires-soon`;
 }
 
 function expiringIssuer(issuer: Certificate, ca: AuthorityName, now: number): Expiring {

@@ -7,6 +7,7 @@ import {
   isIssuedBy,
   uniqueCertificates,
 } from '../../pki/x509/certificate.ts';
+import { suggest } from '../../util/advice.ts';
 import { PKI } from '../layout.ts';
 import { normalPath } from '../view/common.ts';
 
@@ -39,7 +40,11 @@ export interface ExternalEtcdCertificate {
  */
 export type ExternalRenewal = 'apply' | 'source' | 'node' | 'member';
 
-export function externalRenewalAdvice(renewal: ExternalRenewal, path: string, apply = '`bootstrap apply`'): string {
+export function externalRenewalAdvice(
+  renewal: ExternalRenewal,
+  path: string,
+  apply = suggest('bootstrap apply'),
+): string {
   const request = 'get a new certificate from the CA of the external etcd';
   switch (renewal) {
     case 'apply':
@@ -47,7 +52,7 @@ export function externalRenewalAdvice(renewal: ExternalRenewal, path: string, ap
     case 'source':
       return `${request}, replace the source of ${path} in spec.files, and run ${apply}, which restarts the API servers if their CA file changes`;
     case 'node':
-      return `${request}, and replace ${path} on the control-plane nodes. API servers read their CA file only at startup: if it changes, restart them one at a time, for example with \`bootstrap nodes reboot NODE\``;
+      return `${request}, and replace ${path} on the control-plane nodes. API servers read their CA file only at startup: if it changes, restart them one at a time, for example with ${suggest('bootstrap nodes reboot NODE')}`;
     case 'member':
       return `${request}, and install it on the member at ${path}`;
   }

@@ -1,3 +1,4 @@
+import { manualPage } from '../../util/advice.ts';
 import { EMITTERS } from './helpers.ts';
 import { COMMENT_TAG, problemAt, TAGS, type TemplateProblem } from './limits.ts';
 import type { TemplateKind } from './template.ts';
@@ -30,7 +31,7 @@ export function findSyntaxProblems(source: string, kind: TemplateKind): readonly
     if (!tag.endsWith('}}') || withoutTexts.includes('{{', 3))
       return 'this tag is not closed; end it with }}, or write \\{{ for the text "{{"';
     if (HELM.test(withoutTexts))
-      return `this is the syntax of Helm or Jinja; write {{${EMITTERS[kind][0]} values.NAME}}, or see docs/reference/templates.md`;
+      return `this is the syntax of Helm or Jinja; write {{${EMITTERS[kind][0]} values.NAME}}, or see ${manualPage('docs/reference/templates.md')}`;
 
     const [, sign, name = ''] = /^\{\{~?([#^/])[>*]?\s*(\w+)/.exec(tag) ?? [];
     if (!sign) return undefined;

@@ -1,4 +1,5 @@
 import { createHash } from 'node:crypto';
+import { suggest } from '../../util/advice.ts';
 import { type Diagnostic, warningAt } from '../../util/errors.ts';
 import { templatePlace } from './template.ts';
 
@@ -55,4 +56,4 @@ export function checkOrigin(copy: Version): readonly Diagnostic[] {
 }
 
 export const showBuiltin = ({ name }: Version): string =>
-  `outside of the cluster directory, \`bootstrap templates show ${name}.hbs\` prints the built-in one`;
+  `outside of the cluster directory, ${suggest(`bootstrap templates show ${name}.hbs`)} prints the built-in one`;

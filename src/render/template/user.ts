@@ -1,3 +1,4 @@
+import { suggest } from '../../util/advice.ts';
 import { BootstrapError, errorAt } from '../../util/errors.ts';
 import { didYouMean } from '../../util/text.ts';
 import { makeTemplate } from './fill.ts';
@@ -43,7 +44,8 @@ export async function withUserTemplates(
 
     const name = TEMPLATE_NAMES.find((each) => each === given);
     if (!name) {
-      const similar = didYouMean(given, TEMPLATE_NAMES) ?? '`bootstrap templates list` shows the built-in names.';
+      const similar =
+        didYouMean(given, TEMPLATE_NAMES) ?? `${suggest('bootstrap templates list')} shows the built-in names.`;
       const hint = `${similar} For a new static pod or file, add \`source: ${given}.hbs\` to an entry of spec.staticPods or spec.files`;
       diagnostics.push(errorAt(templatePlace(file, 1, 1), `unknown template "${given}"`, hint));
       continue;

@@ -10,6 +10,7 @@ import {
   releaseName,
 } from '../../render/cluster/charts.ts';
 import { type ClusterObject, objectName } from '../../render/cluster/object.ts';
+import { suggest } from '../../util/advice.ts';
 import { mapConcurrent } from '../../util/concurrency.ts';
 import { BootstrapError } from '../../util/errors.ts';
 import { listed } from '../../util/text.ts';
@@ -263,7 +264,10 @@ async function planPruning(
   for (const { object, name, protectedObject } of orphans) {
     if (!protectedObject) continue;
     const [what, hint] = keptObjectWarning(object, protectedObject, 'no file in addons/ contains it');
-    warn(what, prunes(name) ? hint : `${hint}. \`bootstrap apply --prune\` keeps it too, and ends this warning`);
+    warn(
+      what,
+      prunes(name) ? hint : `${hint}. ${suggest('bootstrap apply --prune')} keeps it too, and ends this warning`,
+    );
   }
 
   const deletable = orphans.filter(({ protectedObject }) => !protectedObject);
@@ -280,6 +284,6 @@ function keptWarning(objects: readonly string[]): readonly [what: string, hint: 
   const [are, them] = objects.length === 1 ? ['is', 'it'] : ['are', 'them'];
   return [
     `${listed(objects, 5)} ${are} kept, although no file in addons/ contains ${them}`,
-    `if your addons/ is up to date, \`bootstrap apply --prune\` deletes ${them}`,
+    `if your addons/ is up to date, ${suggest('bootstrap apply --prune')} deletes ${them}`,
   ];
 }

@@ -4,6 +4,7 @@ import { deleteCommand } from '../../kubernetes/api/protected-kinds.ts';
 import { type LoadedChart, type RenderedChart, releaseName } from '../../render/cluster/charts.ts';
 import { networkPluginOf } from '../../render/cluster/network-addons.ts';
 import { objectName } from '../../render/cluster/object.ts';
+import { suggest } from '../../util/advice.ts';
 import { mapConcurrent } from '../../util/concurrency.ts';
 import { BootstrapError } from '../../util/errors.ts';
 import { listed, oneLine } from '../../util/text.ts';
@@ -25,8 +26,7 @@ import { keptObjectWarning } from './protected-objects.ts';
 import { checkRelease } from './release-pods.ts';
 import { isPending, type ReleaseState, versionChange, versionOf } from './release-state.ts';
 
-export const RETRY_HINT =
-  'fix its version or values, or run `bootstrap apply --retry`, if necessary with a longer --timeout';
+export const RETRY_HINT = `fix its version or values, or run ${suggest('bootstrap apply --retry')}, if necessary with a longer --timeout`;
 
 export const notCompared = ({ message }: BootstrapError): string => `not compared: ${oneLine(message)}`;
 
@@ -184,7 +184,7 @@ function blockerIn(removed: readonly Removal[], helmArguments: string): string |
   if (!dataObjects.length) return undefined;
 
   const commands = dataObjects.map((each) => `\n    ${deleteCommand(each)}`).join('');
-  return `it contains ${listed(dataObjects.map(objectName), 2)}. If your cluster file is up to date and you want to delete the data, run this, and then \`bootstrap apply --prune\`:${commands}`;
+  return `it contains ${listed(dataObjects.map(objectName), 2)}. If your cluster file is up to date and you want to delete the data, run this, and then ${suggest('bootstrap apply --prune')}:${commands}`;
 }
 
 /** Plans `uninstallCharts`, and warns about the releases that are kept. */
@@ -195,7 +195,7 @@ export async function planUninstalls(context: AddonsContext): Promise<readonly O
       return [deletionOf(name), ...removed.flatMap(removalChange)];
     }
 
-    const hint = blocker ?? 'if your cluster file is up to date, `bootstrap apply --prune` uninstalls it';
+    const hint = blocker ?? `if your cluster file is up to date, ${suggest('bootstrap apply --prune')} uninstalls it`;
     context.warn(`${name} is kept, although it is no longer in the cluster file`, hint);
     return [];
   });

@@ -1,3 +1,4 @@
+import { suggest } from '../../util/advice.ts';
 import { BootstrapError } from '../../util/errors.ts';
 import { anyTimedOut, errorCheck, type Pending, pendingLine } from '../../util/failed-check.ts';
 import { retryable } from '../../util/wait.ts';
@@ -18,11 +19,11 @@ const FIRST_START_SECONDS = 30;
 
 const NOT_UP = {
   failure: 'the control plane did not start',
-  hint: 'nothing was rolled back, so that you can find the cause; fix it and run `bootstrap apply` again',
+  hint: `nothing was rolled back, so that you can find the cause; fix it and run ${suggest('bootstrap apply')} again`,
 };
 const NOT_HEALTHY = {
   failure: 'the new files are installed, but the control plane is not healthy',
-  hint: 'nothing was rolled back; `bootstrap status` shows the problem, `bootstrap apply` resumes',
+  hint: `nothing was rolled back; ${suggest('bootstrap status')} shows the problem, ${suggest('bootstrap apply')} resumes`,
 };
 
 /**

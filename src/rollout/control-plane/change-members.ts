@@ -1,6 +1,7 @@
 import { addLearner, disarmWhere, promoteMember, removeMember, updateMember } from '../../clients/etcd-client.ts';
 import type { ManagedNode } from '../../health/connect/managed-node.ts';
 import type { EtcdMemberView } from '../../health/etcd/quorum.ts';
+import { suggest } from '../../util/advice.ts';
 import { BootstrapError } from '../../util/errors.ts';
 import { type CheckResult, checkResult, waitFor } from '../../util/wait.ts';
 import { waitAtGate } from './gates.ts';
@@ -76,7 +77,7 @@ export async function promoteRunningLearner(context: ApplyContext, joining: Pend
 
   throw new BootstrapError('failed', `timed out waiting for ${awaited}`, {
     node,
-    hint: '`bootstrap status` shows why',
+    hint: `${suggest('bootstrap status')} shows why`,
   });
 }
 

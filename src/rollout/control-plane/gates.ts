@@ -1,4 +1,5 @@
 import { factsRequest, type ManagedNode } from '../../health/connect/managed-node.ts';
+import { suggest } from '../../util/advice.ts';
 import { BootstrapError } from '../../util/errors.ts';
 import {
   anyTimedOut,
@@ -119,7 +120,7 @@ export const waitAtGate = <T extends Pending = string>(
 /** The error for a node that cannot be updated safely now. */
 export function unsafe(node: string, pending: readonly Pending[]): BootstrapError {
   const message = `${node} was not changed, because that would endanger the cluster now: ${pendingLine(pending)}`;
-  const hint = '`bootstrap status` shows the problem; once it is fixed, run the same command again';
+  const hint = `${suggest('bootstrap status')} shows the problem; once it is fixed, run the same command again`;
   return new BootstrapError('refused', message, { hint, timedOut: anyTimedOut(pending) });
 }
 

@@ -5,6 +5,7 @@ import { nodeFilesDigest } from '../../node-files/node-files.ts';
 import { joining, keepingFirstFlags } from '../../render/etcd/initial-cluster.ts';
 import { type DesiredMember, desiredMembers, peerUrlsOf } from '../../rules/desired-members.ts';
 import type { Running } from '../../rules/running.ts';
+import { suggest } from '../../util/advice.ts';
 import { BootstrapError } from '../../util/errors.ts';
 import { listed } from '../../util/text.ts';
 import type { MemberChange } from '../plan/types.ts';
@@ -150,7 +151,7 @@ function takenOut(nodes: readonly string[]): BootstrapError {
   const [has, is, its] = nodes.length === 1 ? ['has', 'is', 'its'] : ['have', 'are', 'their'];
   const message = `${listed(nodes)} ${has} etcd data, but ${is} no longer a member: a removed member cannot return with ${its} old data`;
   const command = nodes.length === 1 ? `nodes replace ${nodes.join()}` : 'recover';
-  const hint = `\`bootstrap ${command}\` moves that data aside, and adds ${nodes.length === 1 ? 'a new member' : 'new members'}`;
+  const hint = `${suggest(`bootstrap ${command}`)} moves that data aside, and adds ${nodes.length === 1 ? 'a new member' : 'new members'}`;
   return new BootstrapError('refused', message, { hint });
 }
 

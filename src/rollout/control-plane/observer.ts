@@ -14,6 +14,7 @@ import type { ClusterState } from '../../health/state/cluster-state.ts';
 import { runtimeOf } from '../../health/state/node-state.ts';
 import type { ManifestText } from '../../render/manifests/process.ts';
 import type { EtcdState } from '../../rules/rejection.ts';
+import { suggest } from '../../util/advice.ts';
 import { listed } from '../../util/text.ts';
 import type { Watch } from '../../util/wait.ts';
 import type { StepContext, StepExpectations } from '../step.ts';
@@ -145,7 +146,7 @@ function mayNotLose(view: EtcdView, nodes: readonly string[]) {
     });
     if (!notJoined.length || !reasons.length) return reasons;
 
-    const advice = `first \`bootstrap apply ${notJoined.map((name) => `--node ${name}`).join(' ')}\``;
+    const advice = `first ${suggest(`bootstrap apply ${notJoined.map((name) => `--node ${name}`).join(' ')}`)}`;
     const [is, them] = notJoined.length === 1 ? ['is not an etcd member', 'it'] : ['are not etcd members', 'them'];
     return [...reasons, `${listed(notJoined)} ${is} yet: ${advice}, or remove ${them} from the cluster file`];
   };

@@ -3,6 +3,7 @@ import type { ClusterState } from '../../health/state/cluster-state.ts';
 import { rewritesData } from '../../rules/etcd.ts';
 import { rejectAll } from '../../rules/reject-changes.ts';
 import { type EmulationEnd, findEmulationEnd, targetMinor, unknownVersions } from '../../rules/versions.ts';
+import { suggest } from '../../util/advice.ts';
 import { BootstrapError } from '../../util/errors.ts';
 import { rejectMovedCluster } from '../evidence/addresses.ts';
 import { type ClusterChange, clusterChange } from '../evidence/cluster-change.ts';
@@ -150,7 +151,7 @@ function warnOfOldMembers({ etcd }: Situation): readonly string[] {
   if (!etcd?.old?.size) return [];
   const cause = `etcd on ${[...etcd.old].join(', ')} has certificates from before a rotation of its CA`;
   if (etcd.healthy.size)
-    return [`${cause}. If its data is as old, it may not start: \`bootstrap nodes replace\` rebuilds it`];
+    return [`${cause}. If its data is as old, it may not start: ${suggest('bootstrap nodes replace')} rebuilds it`];
   return [
     `${cause}. The whole control plane restarts with the data that it has. To get later writes back, restore a snapshot afterwards`,
   ];
@@ -168,7 +169,6 @@ export async function rejectSecondCluster(request: RolloutRequest, planned: Plan
   if (at === undefined) return;
 
   const message = `an apiserver of this cluster responds at ${at}, but etcd has never run on ${request.nodes.join(', ')}: a first boot would create a second, empty cluster`;
-  const hint =
-    'check the addresses of the machines (nodes[].addresses, ssh). To replace all machines, keep one that runs in the cluster file until the new ones have joined. For a new cluster, create another directory with `bootstrap init`';
+  const hint = `check the addresses of the machines (nodes[].addresses, ssh). To replace all machines, keep one that runs in the cluster file until the new ones have joined. For a new cluster, create another directory with ${suggest('bootstrap init')}`;
   throw new BootstrapError('refused', message, { hint });
 }

@@ -1,4 +1,5 @@
 import { type Move, moveText, needsRestore, observeMove } from '../../health/etcd/data/addresses.ts';
+import { suggest } from '../../util/advice.ts';
 import { nothingChanged } from '../../util/changed.ts';
 import { BootstrapError } from '../../util/errors.ts';
 import { surveyQuorumData } from '../control-plane/quorum-data.ts';
@@ -23,6 +24,6 @@ export async function rejectMovedCluster(request: Nodes, found: Survey): Promise
   const move = await surveyMove(request, found);
   if (!move || !(await lacksQuorumAfter(move, request, found))) return;
   throw new BootstrapError('refused', `${moveText(move)}; ${nothingChanged('no node')}`, {
-    hint: '`bootstrap recover` moves the cluster to the new addresses, with its data',
+    hint: `${suggest('bootstrap recover')} moves the cluster to the new addresses, with its data`,
   });
 }

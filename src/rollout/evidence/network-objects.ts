@@ -14,6 +14,7 @@ import {
   PLUGINS,
   usesDefaultPort,
 } from '../../rules/network.ts';
+import { suggest } from '../../util/advice.ts';
 import { below, type JsonMap } from '../../util/json.ts';
 import { listed } from '../../util/text.ts';
 
@@ -100,7 +101,7 @@ export async function podRangeWarnings(
   const nodes = (await listNodes(api)).filter(({ spec }) => spec?.podCIDRs?.length === 1).map(nameOf);
   if (!nodes.length) return [];
 
-  const instead = 'Drain each of these nodes, delete its Node object and reboot it; then run `bootstrap apply`';
+  const instead = `Drain each of these nodes, delete its Node object and reboot it; then run ${suggest('bootstrap apply')}`;
   return [
     `spec.networking.podSubnet: existing nodes get no pod range in ${secondFamilySubnet} (${listed(nodes)}). ${instead}`,
   ];

@@ -3,6 +3,7 @@ import { watchObjects } from '../../clients/api-watch.ts';
 import { applyRank } from '../../kubernetes/api/api-kinds.ts';
 import { PATHS } from '../../kubernetes/api/objects.ts';
 import { type ClusterObject, type ClusterObjects, objectName, objectPath } from '../../render/cluster/object.ts';
+import { suggest } from '../../util/advice.ts';
 import { mapConcurrent } from '../../util/concurrency.ts';
 import { BootstrapError, type Diagnostic, warning } from '../../util/errors.ts';
 import type { JsonMap } from '../../util/json.ts';
@@ -125,7 +126,7 @@ function rejectOtherSubjects(object: ClusterObject, stored: JsonMap): void {
 /** The warning for a field that is kept because another manager owns it. */
 export function keptWarning({ object, field, manager, isProtected }: KeptField): Diagnostic {
   const message = `${object}: ${field} is managed by "${manager}" and was not changed to the value from the cluster file`;
-  const how = isProtected ? 'use `kubectl edit`' : 'delete the object and run `bootstrap apply` again';
+  const how = isProtected ? 'use `kubectl edit`' : `delete the object and run ${suggest('bootstrap apply')} again`;
   return warning(message, `to change it, ${how}`);
 }
 
@@ -135,7 +136,7 @@ export const keptSubjectsWarnings = (kept: readonly KeptField[]): readonly (read
     .filter(({ field }) => field === SUBJECTS_FIELD)
     .map(({ object, manager }) => [
       `${object}: "${manager}" has changed its subjects, so names that you add to or remove from your files have no effect`,
-      'correct them with `kubectl edit`, or delete the binding and run `bootstrap apply` again',
+      `correct them with \`kubectl edit\`, or delete the binding and run ${suggest('bootstrap apply')} again`,
     ]);
 
 /** Groups objects that can be applied in parallel. */

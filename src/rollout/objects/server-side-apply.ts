@@ -3,6 +3,7 @@ import { type ObjectApi, type RetryOptions, requestWithRetry } from '../../clien
 import type { ApiStatus } from '../../kubernetes/api/objects.ts';
 import { isProtectedKind } from '../../kubernetes/api/protected-kinds.ts';
 import { type ClusterObject, objectName, objectPath } from '../../render/cluster/object.ts';
+import { suggest } from '../../util/advice.ts';
 import { BootstrapError } from '../../util/errors.ts';
 import { isList, isMap, type Json, type JsonMap, parseJson, sameJson, withEntries } from '../../util/json.ts';
 
@@ -110,7 +111,7 @@ function applyError(name: string, { kind }: ClusterObject, answer: ApiAnswer): B
   const isImmutable = answer.status === 422 && /immutable|cannot change roleRef/.test(apiMessage);
   const hint = isProtectedKind({ kind })
     ? 'this field is immutable: restore its value. Deleting the object would delete its data'
-    : 'this field is immutable: delete the object and run `bootstrap apply` again';
+    : `this field is immutable: delete the object and run ${suggest('bootstrap apply')} again`;
   const message = `the apiserver does not accept ${name} (${reasonOf(answer)})${apiMessage && `: ${apiMessage}`}`;
   return new BootstrapError('failed', message, isImmutable ? { hint } : {});
 }

@@ -5,6 +5,7 @@ import type { NodeFile, NodeFiles } from '../../node-files/node-files.ts';
 import { lifeState } from '../../pki/checks/life.ts';
 import { type Certificate, certificatesIn, isIssuedBy } from '../../pki/x509/certificate.ts';
 import { ETCD_PKI, KUBELET_CLIENT_CERTIFICATE, PKI } from '../../render/layout.ts';
+import { suggest } from '../../util/advice.ts';
 import { BootstrapError } from '../../util/errors.ts';
 import { listed } from '../../util/text.ts';
 import type { NodePlan } from './types.ts';
@@ -133,7 +134,7 @@ export function renewCertificatesFirst(nodes: readonly ExpiredNode[], otherChang
     'refused',
     `${expiredText(nodes)}, but other files would change too: ${listed(otherChanges, 4)}`,
     {
-      hint: 'renew them first: `bootstrap certs renew --apply` changes nothing else and restarts no pod; then run this command again',
+      hint: `renew them first: ${suggest('bootstrap certs renew --apply')} changes nothing else and restarts no pod; then run this command again`,
     },
   );
 }
@@ -143,7 +144,7 @@ export function stillExpired(nodes: readonly ExpiredNode[]): BootstrapError {
     .filter(({ expired }) => expired.wanted.length)
     .map(({ node, expired }) => `${node} (${listed(expired.wanted.map(certificateName), 4)})`);
   const message = `${expiredText(nodes)}, and so have those in the cluster directory: ${listed(lines, 4)}`;
-  const hint = '`bootstrap certs renew` renews them; with an external CA, `bootstrap certs csr` and `certs import`';
+  const hint = `${suggest('bootstrap certs renew')} renews them; with an external CA, ${suggest('bootstrap certs csr')} and \`certs import\``;
   return new BootstrapError('refused', message, { hint });
 }
 

@@ -1,6 +1,7 @@
 import { quorumOf } from '../../health/etcd/quorum.ts';
 import { hasRestored } from '../../machines/node-facts.ts';
 import { BY as BY_USER_DATA } from '../../output/user-data/seal.ts';
+import { suggest } from '../../util/advice.ts';
 import { BootstrapError } from '../../util/errors.ts';
 import { slowHint } from '../../util/timeouts.ts';
 import { changesBesidesRenewal, renewCertificatesFirst, stillExpired } from './expired.ts';
@@ -81,14 +82,14 @@ function modeWithOldMembers(cluster: WithLocalEtcd, plans: readonly NodePlan[]):
   if (others.length) {
     const reset = `bootstrap reset ${old.map((node) => `--node ${node}`).join(' ')} --force`;
     throw new BootstrapError('refused', `${cause}, and may have other data than ${others.join(', ')}`, {
-      hint: `to keep the data of ${others.join(', ')}, run \`${reset}\`, and then \`bootstrap recover\`. To keep the older data, revert the other control-plane machines too, and run \`bootstrap apply\``,
+      hint: `to keep the data of ${others.join(', ')}, run ${suggest(reset)}, and then ${suggest('bootstrap recover')}. To keep the older data, revert the other control-plane machines too, and run ${suggest('bootstrap apply')}`,
     });
   }
 
   const isUpdated = (name: string) =>
     plans.some(({ node, pods }) => node === name && pods.some(({ pod }) => pod === 'etcd'));
   if (old.every(isUpdated)) return 'cold-start';
-  throw new BootstrapError('refused', cause, { hint: 'run `bootstrap apply` for all control-plane nodes' });
+  throw new BootstrapError('refused', cause, { hint: `run ${suggest('bootstrap apply')} for all control-plane nodes` });
 }
 
 /** Members restart together only if they certainly have no quorum to lose. */
@@ -162,8 +163,7 @@ function rejectIfEtcdHasRun(nodes: readonly NodeSituation[]): void {
   if (!names.length) return;
 
   const message = `etcd has run on ${names.join(', ')}, but no control-plane node has its data any more: a first boot would replace the cluster with an empty one`;
-  const hint =
-    'check that the etcd disk is mounted. If the data is lost, `bootstrap recover` restores a snapshot. To start with an empty cluster, remove /var/lib/bootstrap on all control-plane nodes first';
+  const hint = `check that the etcd disk is mounted. If the data is lost, ${suggest('bootstrap recover')} restores a snapshot. To start with an empty cluster, remove /var/lib/bootstrap on all control-plane nodes first`;
   throw new BootstrapError('refused', message, { hint });
 }
 
@@ -183,8 +183,8 @@ function rejectEmptyMembers(
   const up = answering.size ? `members that respond: ${[...answering].join(', ')}` : 'no member responds';
   const message = `${emptied.join(', ')} ${has} no etcd data, unlike ${others.join(', ')} (${up}): an empty member would not start, or etcd would lose its quorum`;
   const next = needsRecovery
-    ? 'If the data is lost, run `bootstrap recover`: too few voting members are left for a quorum'
-    : 'A member can join or be replaced once the others have a quorum: `bootstrap status` shows what prevents that';
+    ? `If the data is lost, run ${suggest('bootstrap recover')}: too few voting members are left for a quorum`
+    : `A member can join or be replaced once the others have a quorum: ${suggest('bootstrap status')} shows what prevents that`;
   throw new BootstrapError('refused', message, { hint: `check that the etcd disk is mounted. ${next}` });
 }
 
@@ -196,7 +196,7 @@ function noResponseError({ nodes, etcd }: WithLocalEtcd): BootstrapError {
 
   const silent = namesOf(nodes).filter((node) => !etcd.dead.has(node));
   const message = `no etcd member responds, but members may still run on ${silent.join(', ')}, so nothing was restarted`;
-  const hint = '`bootstrap status` shows why they do not respond; one possible reason is the pki/ of another cluster';
+  const hint = `${suggest('bootstrap status')} shows why they do not respond; one possible reason is the pki/ of another cluster`;
   return new BootstrapError('refused', message, { hint });
 }
 
@@ -207,6 +207,6 @@ function noResponseError({ nodes, etcd }: WithLocalEtcd): BootstrapError {
 export function rejectIfRestoring(restored: readonly string[]): void {
   if (restored.length)
     throw new BootstrapError('refused', `an etcd restore was interrupted on ${restored.join(', ')}`, {
-      hint: 'run `bootstrap recover` to resume it',
+      hint: `run ${suggest('bootstrap recover')} to resume it`,
     });
 }

@@ -1,6 +1,7 @@
 import { isDeepStrictEqual } from 'node:util';
 import type { PlanFacts } from '../../machines/node-facts.ts';
 import type { NodeFiles } from '../../node-files/node-files.ts';
+import { plainText, suggest } from '../../util/advice.ts';
 import { BootstrapError } from '../../util/errors.ts';
 import { below, parseJson } from '../../util/json.ts';
 import { sha256 } from '../../util/sha256.ts';
@@ -22,7 +23,7 @@ interface PlanOrigin {
 
 /** The text of a plan file. It contains no secrets, but many details of the cluster: use mode 0600. */
 export const planDocument = (plan: Plan, { clusterDigest, at, by }: PlanOrigin): string =>
-  `${JSON.stringify({ kind: 'Plan', format: PLAN_FORMAT, at, by, clusterDigest, ...planData(plan) }, null, 1)}\n`;
+  `${plainText(JSON.stringify({ kind: 'Plan', format: PLAN_FORMAT, at, by, clusterDigest, ...planData(plan) }, null, 1))}\n`;
 
 /** The part of a plan file (`plan.schema.json`) that shows whether the cluster has changed since. */
 export interface PlanDocument
@@ -41,7 +42,9 @@ type DocumentNode = PlanDocument['nodes'][number];
  */
 export async function readPlanDocument(text: string, shown = 'the plan file'): Promise<PlanDocument> {
   const invalidPlan = (what: string) =>
-    new BootstrapError('usage', `${shown}: ${what}`, { hint: 'create a new one with `bootstrap plan --out`' });
+    new BootstrapError('usage', `${shown}: ${what}`, {
+      hint: `create a new one with ${suggest('bootstrap plan --out')}`,
+    });
 
   const data = parseJson(text);
   if (data === undefined) throw invalidPlan('is not JSON');
@@ -160,6 +163,6 @@ export function observedDigest(facts: PlanFacts, fileSet: NodeFiles): string {
     ...index,
   ];
 
-  const texts = lines.map((line) => `${JSON.stringify(line)}\n`);
+  const texts = lines.map((line) => `${plainText(JSON.stringify(line))}\n`);
   return sha256(texts.sort().join(''));
 }

@@ -3,6 +3,7 @@ import type { ClusterState } from '../../health/state/cluster-state.ts';
 import { KUBELET_CONFIG, KUBELET_KUBECONFIG } from '../../render/layout.ts';
 import { otherNode, otherRuntime } from '../../rules/node.ts';
 import { type Running, runningWith } from '../../rules/running.ts';
+import { suggest } from '../../util/advice.ts';
 import { BootstrapError } from '../../util/errors.ts';
 import { sameJson } from '../../util/json.ts';
 import { nodeChanges } from '../plan/has-changes.ts';
@@ -84,7 +85,9 @@ function blockersOnNode({ node, facts, kubeletBlockers: ofKubelet }: WorkerPlan,
   const isEtcdMember = facts.index.some(({ path }) => path === ETCD_MANIFEST) && facts.files.has(ETCD_MANIFEST);
   if (isEtcdMember) {
     const reset = `bootstrap reset --node ${node.name}`;
-    blockers.push(`it has an etcd member: remove it from the cluster file, apply, run \`${reset}\`, and add it again`);
+    blockers.push(
+      `it has an etcd member: remove it from the cluster file, apply, run ${suggest(reset)}, and add it again`,
+    );
   }
   return blockers;
 }

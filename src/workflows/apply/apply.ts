@@ -15,6 +15,7 @@ import { newClusterState } from '../../session/connections.ts';
 import type { Run } from '../../session/run.ts';
 import type { ConnectedCluster } from '../../session/session.ts';
 import { compareWithRecords, openChange, openSession, withInstalledCertificates } from '../../session/session.ts';
+import { suggest } from '../../util/advice.ts';
 import { BootstrapError, errorTextOn } from '../../util/errors.ts';
 import { count } from '../../util/text.ts';
 import { withSlowHint } from '../../util/timeouts.ts';
@@ -148,7 +149,7 @@ function rejectOutdatedPlan(
   const differences = changesSincePlan(plan, currentPlan, digest);
   if (!differences.length) return;
   const message = [`the plan in ${file} is out of date:`, ...differences.map((line) => `  ${line}`)].join('\n');
-  throw new BootstrapError('refused', message, { hint: 'run `bootstrap plan` again' });
+  throw new BootstrapError('refused', message, { hint: `run ${suggest('bootstrap plan')} again` });
 }
 
 /** Rejects a saved plan if applying it would issue certificates that the plan did not show. */
@@ -162,7 +163,9 @@ async function rejectUnplannedPkiChanges(
   if (!first) return;
 
   const message = `the plan is out of date: ${first.path} would be reissued`;
-  throw new BootstrapError('refused', message, { hint: 'run `bootstrap render`, then `bootstrap plan` again' });
+  throw new BootstrapError('refused', message, {
+    hint: `run ${suggest('bootstrap render')}, then ${suggest('bootstrap plan')} again`,
+  });
 }
 
 /** Maximum number of files in a message. */
@@ -177,5 +180,7 @@ function rejectUnsavedPkiFiles({ unsaved }: RenderedDirectory): void {
   const more = unsaved.length > MAX_LISTED_FILES ? [`and ${unsaved.length - MAX_LISTED_FILES} more`] : [];
   const files = [...unsaved.slice(0, MAX_LISTED_FILES), ...more];
   const message = ['--frozen: these files must be created or updated first:', ...files].join('\n  ');
-  throw new BootstrapError('refused', message, { hint: 'run `bootstrap render`, and commit cluster.yaml and pki/' });
+  throw new BootstrapError('refused', message, {
+    hint: `run ${suggest('bootstrap render')}, and commit cluster.yaml and pki/`,
+  });
 }

@@ -1,3 +1,4 @@
+import { suggest } from '../../util/advice.ts';
 import { nothingChanged } from '../../util/changed.ts';
 import { BootstrapError } from '../../util/errors.ts';
 import type { PlanContribution } from './task.ts';
@@ -12,7 +13,7 @@ export function rejectBlockedPlan(tasks: readonly PlanContribution[]): void {
   throw new BootstrapError(
     'refused',
     lines.join('\n  '),
-    canForce ? { hint: '`bootstrap apply --force` ignores them' } : {},
+    canForce ? { hint: `${suggest('bootstrap apply --force')} ignores them` } : {},
   );
 }
 

@@ -16,6 +16,7 @@ import {
 import { type ResourceEncryption, readAlso } from '../../pki/secrets/encryption.ts';
 import { inMemory, openPkiStore } from '../../pki/store.ts';
 import type { Run } from '../../session/run.ts';
+import { suggest } from '../../util/advice.ts';
 import { nothingChanged } from '../../util/changed.ts';
 import { BootstrapError, systemErrorReason } from '../../util/errors.ts';
 import { unreadable } from '../encryption-status.ts';
@@ -160,7 +161,7 @@ export function rejectOtherCluster(
     const message = 'neither the snapshot nor its metadata contains the cluster that it is from';
     const hint =
       acceptsUnknown === 'never'
-        ? 'put the .json file that was written with it next to it. `bootstrap etcd open FILE` shows what it contains, and changes nothing'
+        ? `put the .json file that was written with it next to it. ${suggest('bootstrap etcd open FILE')} shows what it contains, and changes nothing`
         : 'if you are sure that it is this one: --accept-unknown';
     throw new BootstrapError('refused', message, { hint });
   }

@@ -3,6 +3,7 @@ import { type ClusterDirectory, type RenderedCluster, renderInMemory } from '../
 import { rejectLocked } from '../../directory/load/addons.ts';
 import type { Workspace } from '../../directory/workspace.ts';
 import type { Run } from '../../session/run.ts';
+import { suggest } from '../../util/advice.ts';
 import { makeDirectory } from '../../util/atomic-file.ts';
 import { BootstrapError } from '../../util/errors.ts';
 import { makeRunDir, removeRunDir } from '../../util/run-program.ts';
@@ -91,7 +92,7 @@ export function rejectIncomplete({ config, rendered }: RenderedCluster, shown: s
 
 const incompleteError = (shown: string, what: string) =>
   new BootstrapError('refused', `${shown} is incomplete: it lacks ${what}`, {
-    hint: 'add the missing files to the cluster directory, then run `bootstrap apply`, which uploads it',
+    hint: `add the missing files to the cluster directory, then run ${suggest('bootstrap apply')}, which uploads it`,
   });
 
 export function proofOf(

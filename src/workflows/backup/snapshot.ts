@@ -20,6 +20,7 @@ import { factsIn } from '../../pki/x509/facts.ts';
 import { type Connections, clientOf, refreshAll } from '../../session/connections.ts';
 import type { Run } from '../../session/run.ts';
 import type { ConnectedCluster } from '../../session/session.ts';
+import { suggest } from '../../util/advice.ts';
 import { makeDirectory, streamFileAtomic, writeFileAtomic } from '../../util/atomic-file.ts';
 import { BootstrapError, errorTextOn } from '../../util/errors.ts';
 import { bytesInWords, isoSeconds } from '../../util/text.ts';
@@ -165,7 +166,7 @@ async function verifyByReading(node: string, snapshot: SnapshotFile, why: string
   } catch (error) {
     if (!(error instanceof DamagedDatabase)) throw error;
     throw new BootstrapError('failed', `the snapshot from ${node} is damaged: ${error.message}`, {
-      hint: 'do not use it. With SSH, `bootstrap status` checks the data of the members',
+      hint: `do not use it. With SSH, ${suggest('bootstrap status')} checks the data of the members`,
     });
   }
 }
@@ -256,7 +257,7 @@ export function sourceOf(reports: readonly MemberReport[]): Source {
   const intact = responding.filter((member) => !isDamaged(member));
   if (responding.length && !intact.length)
     throw new BootstrapError('refused', `the data of all etcd members that respond is damaged (alarm ${CORRUPT})`, {
-      hint: '`bootstrap recover` restores an earlier snapshot',
+      hint: `${suggest('bootstrap recover')} restores an earlier snapshot`,
     });
 
   const serving = intact.filter(({ serves }) => serves);
@@ -274,7 +275,7 @@ export function noMember(reports: readonly MemberReport[]): BootstrapError {
   const why = reports.map(({ node, problem }) => `${node}: ${problem ?? 'it does not respond'}`).join('; ');
   const message = `no member of etcd answers (${why || 'no control-plane node can be reached'})`;
   const timedOut = reports.some((report) => report.timedOut);
-  return new BootstrapError('unreachable', message, { hint: '`bootstrap status` shows more', timedOut });
+  return new BootstrapError('unreachable', message, { hint: `${suggest('bootstrap status')} shows more`, timedOut });
 }
 
 /**

@@ -11,6 +11,7 @@ import { openPlainStore } from '../../pki/store.ts';
 import { BUCKET_DIR } from '../../render/layout.ts';
 import type { Run } from '../../session/run.ts';
 import type { ConnectedCluster } from '../../session/session.ts';
+import { suggest } from '../../util/advice.ts';
 import { BootstrapError, errorText } from '../../util/errors.ts';
 import type { TarFile } from '../../util/tar.ts';
 import { listed, oneLine } from '../../util/text.ts';
@@ -110,7 +111,7 @@ export async function uploadDirectory(
       .filter((note) => note.status === 'rejected')
       .map(({ reason }) => errorText(reason));
     const hint = unrecorded.length
-      ? '`bootstrap apply` tries it again'
+      ? `${suggest('bootstrap apply')} tries it again`
       : 'the nodes repeat it every five minutes, and upload no snapshots before it';
     run.warn([`the cluster directory was not uploaded: ${problem}`, ...unrecorded].join('\n  '), hint);
   }
@@ -140,7 +141,7 @@ export function warnOfIncompleteCopy(run: Run, { spec }: Cluster, missing: strin
   if (fields.length)
     run.warn(
       `the copy of the cluster directory for the bucket lacks the options that set ${listed(fields, 5)}`,
-      'put them into the cluster file, or give them to `bootstrap recover` too',
+      `put them into the cluster file, or give them to ${suggest('bootstrap recover')} too`,
     );
 }
 

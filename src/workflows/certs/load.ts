@@ -20,6 +20,7 @@ import { builtinTemplates } from '../../render/template/builtin.ts';
 import { checkUserTemplates } from '../../render/template/check.ts';
 import type { Template } from '../../render/template/template.ts';
 import { judgeSettings } from '../../rules/unsafe-settings.ts';
+import { suggest } from '../../util/advice.ts';
 import { type Diagnostic, describeDiagnostic, diagnosticsOf, uniqueDiagnostics, warningAt } from '../../util/errors.ts';
 
 /**
@@ -106,7 +107,7 @@ export async function loadForCertificates(workspace: Workspace, options: Cluster
 /** Adds warnings about `addons/`, and about the files that a renewal does not update. */
 export function forRenewal(config: CertifiableCluster): CertifiableCluster {
   const consequence = 'only certificates and keys are updated, because other files cannot be rendered';
-  const hint = 'fix the errors that `bootstrap config validate` lists';
+  const hint = `fix the errors that ${suggest('bootstrap config validate')} lists`;
   const skipped = config.context.onlyCertificates ? [warningAt(undefined, consequence, hint)] : [];
   return { ...config, warnings: [...config.warnings, ...asWarnings(addonProblems(config)), ...skipped] };
 }

@@ -10,6 +10,7 @@ import { runOrSkip, type SkipNode } from '../../rollout/take-steps.ts';
 import { type Connections, withDesiredFiles } from '../../session/connections.ts';
 import type { Run } from '../../session/run.ts';
 import { beginChange, openSession, withInstalledCertificates } from '../../session/session.ts';
+import { suggest } from '../../util/advice.ts';
 import { mapConcurrent } from '../../util/concurrency.ts';
 import { BootstrapError } from '../../util/errors.ts';
 import { mapInOrderOf } from '../../util/order.ts';
@@ -134,7 +135,7 @@ async function readNodes<T>(
 
 const notDeployed = () =>
   new BootstrapError('usage', 'no node of this cluster runs yet, so no certificates were renewed on nodes', {
-    hint: '`bootstrap apply` starts the cluster',
+    hint: `${suggest('bootstrap apply')} starts the cluster`,
   });
 
 /** @throws BootstrapError `refused` if a node would get more than certificates: missing files, or its first revision */
@@ -147,11 +148,13 @@ function rejectOtherChanges(plan: Plan): void {
   if (!others.length) return;
 
   const message = ['other files than certificates would change:', ...others].join('\n');
-  const hint = '`bootstrap plan` shows the changes; `bootstrap apply` applies all of them, with the new certificates';
+  const hint = `${suggest('bootstrap plan')} shows the changes; ${suggest('bootstrap apply')} applies all of them, with the new certificates`;
   throw new BootstrapError('refused', message, { hint });
 }
 
 function describeOtherChanges({ changes }: NodePlan): readonly string[] {
   const paths = changes.filter((change) => !isRenewal(change)).map(({ path }) => path);
-  return paths.length ? [`other files than certificates would change (${listed(paths)}): run \`bootstrap apply\``] : [];
+  return paths.length
+    ? [`other files than certificates would change (${listed(paths)}): run ${suggest('bootstrap apply')}`]
+    : [];
 }

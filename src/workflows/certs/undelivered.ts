@@ -1,5 +1,6 @@
 import { day, leftInWords } from '../../pki/checks/life.ts';
 import { UNDELIVERED, type Undelivered } from '../../pki/records/undelivered.ts';
+import { manualPage, suggest } from '../../util/advice.ts';
 import { listed } from '../../util/text.ts';
 
 export const isUrgent = ({ state }: Undelivered): boolean => state !== 'ok';
@@ -15,8 +16,8 @@ export function undeliveredText(undelivered: readonly Undelivered[]): string {
 }
 
 export const HOW_TO_DELIVER = [
-  'over SSH, run `bootstrap certs renew --apply`. Without SSH, see docs/guides/certs.md#renew-without-ssh',
-  `the scripts in nodes/.delivery record their delivery, and \`bootstrap certs check --live\` confirms any other; without access to the nodes, delete pki/${UNDELIVERED}`,
+  `over SSH, run ${suggest('bootstrap certs renew --apply')}. Without SSH, see ${manualPage('docs/guides/certs.md')}#renew-without-ssh`,
+  `the scripts in nodes/.delivery record their delivery, and ${suggest('bootstrap certs check --live')} confirms any other; without access to the nodes, delete pki/${UNDELIVERED}`,
 ];
 
 /** Undefined unless installed certificates expire soon. */

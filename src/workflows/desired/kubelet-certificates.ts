@@ -17,6 +17,7 @@ import { runningOn } from '../../rollout/evidence/cluster-change.ts';
 import { runsApiServer } from '../../rules/releases.ts';
 import { type Running, runningWith } from '../../rules/running.ts';
 import { anyApi, type Connections, withDesiredFiles } from '../../session/connections.ts';
+import { suggest } from '../../util/advice.ts';
 import { mapConcurrent } from '../../util/concurrency.ts';
 import { BootstrapError } from '../../util/errors.ts';
 import { inOrderOf } from '../../util/order.ts';
@@ -125,5 +126,4 @@ async function tlsProblem(connect: () => Promise<Reach>, ca: string, { host }: H
 }
 
 /** What to do about a node without a valid serving certificate. */
-export const SERVING_CERTIFICATE_HINT =
-  '`bootstrap apply` installs it, or approves the request of the kubelet. On a worker that has joined with kubeadm, first set `serverTLSBootstrap: true` in /var/lib/kubelet/config.yaml and restart the kubelet';
+export const SERVING_CERTIFICATE_HINT = `${suggest('bootstrap apply')} installs it, or approves the request of the kubelet. On a worker that has joined with kubeadm, first set \`serverTLSBootstrap: true\` in /var/lib/kubelet/config.yaml and restart the kubelet`;

@@ -14,6 +14,7 @@ import type { ApplyContext } from '../../rollout/control-plane/observer.ts';
 import { type Action, disruptNode, NotReady } from '../../rollout/disrupt-node.ts';
 import { clientOf } from '../../session/connections.ts';
 import type { Run } from '../../session/run.ts';
+import { suggest } from '../../util/advice.ts';
 import { BootstrapError } from '../../util/errors.ts';
 import { anyTimedOut, prefixed } from '../../util/failed-check.ts';
 import { bytesInWords } from '../../util/text.ts';
@@ -142,7 +143,7 @@ async function pauseMember(
 
 function apiServerNotReady(node: string, { message, pending }: NotReady): BootstrapError {
   return new BootstrapError('failed', `${node} is not ready after the defragmentation: ${message}`, {
-    hint: '`bootstrap status` shows more',
+    hint: `${suggest('bootstrap status')} shows more`,
     timedOut: anyTimedOut(pending),
   });
 }
@@ -202,7 +203,8 @@ export async function checkAlarms(
  * resolved: if the database is still full, the next write raises it again.
  */
 function causeOf({ dbSize = 0, dbSizeInUse = 0, dbSizeQuota }: EtcdMemberView, alarm: string): string | undefined {
-  if (alarm !== NO_SPACE) return 'its data differs from the other members; `bootstrap status` shows the repair';
+  if (alarm !== NO_SPACE)
+    return `its data differs from the other members; ${suggest('bootstrap status')} shows the repair`;
   if (dbSizeQuota === undefined || dbSize < dbSizeQuota) return undefined;
   const free = Math.max(0, dbSize - dbSizeInUse);
   return `its database has reached its quota of ${bytesInWords(dbSizeQuota)}, ${bytesInWords(free)} of it are free space`;

@@ -9,6 +9,7 @@ import { readTextFile } from '../../config/read/read-file.ts';
 import { readYaml } from '../../config/read/read-yaml.ts';
 import { asList, asStrings, asText, at, type Tree, toJson } from '../../config/tree.ts';
 import type { Workspace } from '../../directory/workspace.ts';
+import { suggest } from '../../util/advice.ts';
 import { BootstrapError } from '../../util/errors.ts';
 import { sameJson } from '../../util/json.ts';
 import { listed } from '../../util/text.ts';
@@ -115,7 +116,7 @@ function differingSettings(
 
 function conflict(shown: string, difference: string): BootstrapError {
   return new BootstrapError('usage', `${shown} already exists, and ${difference}`, {
-    hint: 'edit that file and run `bootstrap init` without these options, or choose a different directory with --dir',
+    hint: `edit that file and run ${suggest('bootstrap init')} without these options, or choose a different directory with --dir`,
   });
 }
 

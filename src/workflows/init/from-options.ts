@@ -10,6 +10,7 @@ import { load, uncheckedSpec } from '../../directory/load/load-cluster.ts';
 import type { Workspace } from '../../directory/workspace.ts';
 import { formatHostPort, parseEndpoint } from '../../kubernetes/values/addresses.ts';
 import { DEFAULT_VERSION } from '../../kubernetes/versions/version.ts';
+import { suggest } from '../../util/advice.ts';
 import { BootstrapError, type Diagnostic, type Origin } from '../../util/errors.ts';
 import type { Json } from '../../util/json.ts';
 import type { Draft, GeneratedFile } from './draft.ts';
@@ -79,7 +80,7 @@ export function writtenEndpoint({ endpoint, loadBalancer }: ClusterDescription):
 }
 
 const COMMENTS = {
-  apiVersion: 'with the defaults that `bootstrap profiles show protections` prints',
+  apiVersion: `with the defaults that ${suggest('bootstrap profiles show protections')} prints`,
   'spec.networking.plugin': 'pod network: flannel, cilium, or none to install a different one yourself, such as Calico',
   'spec.packages.repository': 'apply installs kubelet and containerd; remove `packages` to install them yourself',
 };

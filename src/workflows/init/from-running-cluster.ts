@@ -2,6 +2,7 @@ import { applySet, withSets } from '../../config/merge/set-option.ts';
 import { readYaml } from '../../config/read/read-yaml.ts';
 import type { Workspace } from '../../directory/workspace.ts';
 import type { Run } from '../../session/run.ts';
+import { suggest } from '../../util/advice.ts';
 import { BootstrapError, describeOrigin } from '../../util/errors.ts';
 import { readKubeadmCluster, readManagedCluster } from '../kubeadm/read-kubeadm-cluster.ts';
 import type { Draft, GeneratedFile } from './draft.ts';
@@ -65,7 +66,7 @@ function fromKubeadmConfig(found: KubeadmCluster, settings: readonly Setting[]):
   const notes: string[] = [];
   if (origin.kind === 'restored')
     notes.push(
-      'the API does not have the cluster file, so it was made from kubeadm-config: add what `bootstrap plan` shows',
+      `the API does not have the cluster file, so it was made from kubeadm-config: add what ${suggest('bootstrap plan')} shows`,
     );
   for (const { path, tree } of running) notes.push(`converted: ${describeOrigin(tree.origin)}: ${path}`);
   notes.push(...notCarried.map(notCarriedText));

@@ -20,6 +20,7 @@ import { isWithin } from '../../render/view/common.ts';
 import { withDesiredFiles } from '../../session/connections.ts';
 import type { Run } from '../../session/run.ts';
 import { openChange } from '../../session/session.ts';
+import { suggest } from '../../util/advice.ts';
 import { BootstrapError } from '../../util/errors.ts';
 import { below, isMap, type Json, type JsonMap, listAt, textAt, withEntries } from '../../util/json.ts';
 import { emitYaml } from '../../util/yaml-emit.ts';
@@ -95,11 +96,11 @@ export function kubeadmConfigMaps(
 
 function rejectUnsupported({ upgradedFrom, leastPrivilege }: Cluster, { authorities }: Pki): void {
   const reject = (what: string, hint: string) => new BootstrapError('refused', what, { hint });
-  if (upgradedFrom) throw reject('an upgrade is not finished', 'first run `bootstrap upgrade --finish`');
+  if (upgradedFrom) throw reject('an upgrade is not finished', `first run ${suggest('bootstrap upgrade --finish')}`);
   if (leastPrivilege)
     throw reject(
       'with spec.leastPrivilege, components use copies of the certificates, which kubeadm does not renew',
-      'set `leastPrivilege: false` in the cluster file and run `bootstrap apply` first',
+      `set \`leastPrivilege: false\` in the cluster file and run ${suggest('bootstrap apply')} first`,
     );
 
   for (const [name, { bundle }] of authorities) {
@@ -107,7 +108,7 @@ function rejectUnsupported({ upgradedFrom, leastPrivilege }: Cluster, { authorit
     if (certificates > 1)
       throw reject(
         `the cluster trusts several certificates of the CA ${name}, but kubeadm supports only one`,
-        'first finish the rotation: `bootstrap certs rotate-ca all --apply`',
+        `first finish the rotation: ${suggest('bootstrap certs rotate-ca all --apply')}`,
       );
   }
 }

@@ -21,6 +21,7 @@ import { CONTROL_PLANE_LABEL } from '../../render/cluster/object.ts';
 import { openTransports } from '../../session/connections.ts';
 import { readPkiOnNodes } from '../../session/read-managed-nodes.ts';
 import type { Run } from '../../session/run.ts';
+import { suggest } from '../../util/advice.ts';
 import { removeFiles } from '../../util/atomic-file.ts';
 import { BootstrapError } from '../../util/errors.ts';
 import { type Json, sameJson } from '../../util/json.ts';
@@ -77,7 +78,7 @@ export async function readManagedCluster(
   const text = localText ?? applied;
   if (text === undefined) return undefined;
   if (applied !== undefined && !sameJson(parseManifest(text), parseManifest(applied)))
-    run.warn(`${shown} differs from the last applied one`, '`bootstrap plan` shows the effects');
+    run.warn(`${shown} differs from the last applied one`, `${suggest('bootstrap plan')} shows the effects`);
 
   const { cluster } = await loadUnchecked(workspace, { set: sets }, { text });
   const machines = new Set(allNodes(cluster).map(({ name }) => name));
@@ -104,7 +105,7 @@ export async function readKubeadmCluster(run: Run, workspace: Workspace, kubecon
   const found = await queryCluster(run, workspace, kubeconfig, readKubeadmObjects);
   const { cluster: clusterConfig, others } = found;
   const { server } = readKubeconfig(kubeconfig, workspace.show(kubeconfig));
-  const madeBy = `\`bootstrap init --from-cluster\` from ${server}`;
+  const madeBy = `${suggest('bootstrap init --from-cluster')} from ${server}`;
   const input: KubeadmInput = { ...options, ...clusterConfig, others, madeBy };
   const { text, diagnostics } = convertKubeadm(input);
   if (diagnostics.length) throw clusterFileError(clusterConfig.file, diagnostics);
@@ -140,7 +141,7 @@ async function readKubeadmObjects(api: ApiClient) {
   ]);
   if (!cluster.text) {
     const message = `${api.what}: this cluster was not created by kubeadm: it has no ${cluster.file}`;
-    const hint = 'write its cluster file by hand, and import its PKI with `bootstrap init --pki DIR`';
+    const hint = `write its cluster file by hand, and import its PKI with ${suggest('bootstrap init --pki DIR')}`;
     throw new BootstrapError('refused', message, { hint });
   }
 

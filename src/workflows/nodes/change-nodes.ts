@@ -2,6 +2,7 @@ import { allNodes, type ClusterNode } from '../../config/cluster.ts';
 import { itemsInFile, type NewEntry, withEntry, withFields, withoutEntry } from '../../config/edit/edit-lists.ts';
 import { asText, at } from '../../config/tree.ts';
 import { nodeNamed } from '../../directory/select-nodes.ts';
+import { suggest } from '../../util/advice.ts';
 import { BootstrapError } from '../../util/errors.ts';
 import { shellQuoted } from '../../util/posix-quote.ts';
 import type { Change, ChangeInput } from '../change-cluster-file.ts';
@@ -46,14 +47,14 @@ function rejectOtherSettings(input: ChangeInput, known: ClusterNode, { name, rol
     const knownGroup = asText(at(cluster.spec, ['nodes', indexOf(input, name), 'group']));
     if (knownGroup !== group)
       throw new BootstrapError('usage', `${name} is already in ${current.shown}, but not in the group ${group}`, {
-        hint: `set \`group: ${group}\` in its entry, and run \`bootstrap apply\``,
+        hint: `set \`group: ${group}\` in its entry, and run ${suggest('bootstrap apply')}`,
       });
   }
 
   const hasSameRole = known.role === (role ?? 'control-plane');
   if (hasSameRole && known.addresses.join() === addresses.join()) return;
   const message = `${name} is already in ${workspace.show(workspace.clusterFile)}: a ${known.role} node at ${known.addresses.join(', ')}`;
-  const hint = `\`bootstrap nodes replace ${name} --address …\` changes its address`;
+  const hint = `${suggest(`bootstrap nodes replace ${name} --address …`)} changes its address`;
   throw new BootstrapError('usage', message, { hint });
 }
 
@@ -70,7 +71,7 @@ export function removeNodes(
   const removed = [...new Set(names)].map((name) => nodeNamed(cluster, name));
   if (removed.length === allNodes(cluster).length)
     throw new BootstrapError('usage', 'the cluster file would contain no nodes', {
-      hint: '`bootstrap reset --node NAME` removes everything that was installed on a machine',
+      hint: `${suggest('bootstrap reset --node NAME')} removes everything that was installed on a machine`,
     });
 
   // in descending order, so that the other indexes stay valid

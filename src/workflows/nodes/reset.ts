@@ -32,6 +32,7 @@ import {
   openChange,
   type RecordChange,
 } from '../../session/session.ts';
+import { suggest } from '../../util/advice.ts';
 import { nothingChanged } from '../../util/changed.ts';
 import { MACHINES_AT_ONCE, mapConcurrent } from '../../util/concurrency.ts';
 import { BootstrapError } from '../../util/errors.ts';
@@ -371,7 +372,7 @@ export function whyNeeded(
 
 function stillNeeded(name: string, needs: readonly string[]): BootstrapError {
   return new BootstrapError('refused', needs.join('\n'), {
-    hint: `remove ${name} from the cluster first, after \`bootstrap recover\` if etcd has no quorum. To remove the whole cluster: \`bootstrap reset --all\`. To reset only this node anyway: --force`,
+    hint: `remove ${name} from the cluster first, after ${suggest('bootstrap recover')} if etcd has no quorum. To remove the whole cluster: ${suggest('bootstrap reset --all')}. To reset only this node anyway: --force`,
   });
 }
 

@@ -12,6 +12,7 @@ import { createWorkerChecks } from '../../rollout/workers/check-pods.ts';
 import { atOnce, type MaxUnavailable } from '../../rollout/workers/plan.ts';
 import { type Connections, readyApi } from '../../session/connections.ts';
 import type { Run } from '../../session/run.ts';
+import { suggest } from '../../util/advice.ts';
 import { MACHINES_AT_ONCE, mapConcurrent } from '../../util/concurrency.ts';
 import { BootstrapError, replaceHint } from '../../util/errors.ts';
 import { toFact } from '../../util/fact.ts';
@@ -278,7 +279,7 @@ async function buildDrainingStep(
     commit: async () => ({ kind: 'done' }),
     recover: async (error) => {
       const noRollback = what === 'updates' ? 'packages cannot be rolled back; ' : '';
-      const hint = `${noRollback}\`bootstrap status\` shows the problem. Then run the same command again, or \`bootstrap nodes uncordon ${name}\`: until then, no new pods run there`;
+      const hint = `${noRollback}${suggest('bootstrap status')} shows the problem. Then run the same command again, or ${suggest(`bootstrap nodes uncordon ${name}`)}: until then, no new pods run there`;
       if (error instanceof NotReady)
         throw new BootstrapError('failed', `${name} is not healthy after its ${what}: ${error.message}`, {
           hint,
@@ -298,7 +299,7 @@ function rejectUnsettled(name: string, { kubelet, transaction }: NodeFacts): voi
     });
   if (transaction)
     throw new BootstrapError('refused', `revision ${transaction.to} on ${name} is not confirmed yet`, {
-      hint: 'run `bootstrap apply` first',
+      hint: `run ${suggest('bootstrap apply')} first`,
     });
 }
 

@@ -4,6 +4,7 @@ import { describeUntestedUpdate } from '../../health/checks/untested-updates.ts'
 import type { ManagedNode } from '../../health/connect/managed-node.ts';
 import { newClusterState, readyApi } from '../../session/connections.ts';
 import type { Run } from '../../session/run.ts';
+import { suggest } from '../../util/advice.ts';
 import { BootstrapError, unlessRejected } from '../../util/errors.ts';
 import { listed } from '../../util/text.ts';
 import { type CheckWithVerdict, describeChecks } from '../smoke-test/await-verdict.ts';
@@ -97,7 +98,7 @@ function buildHints({ machines, cordoned }: UpdateTestsRequest, all: UpdateRecor
   const selected = new Set(machines.map(({ nodeName }) => nodeName));
   const adviceFor = (nodes: readonly string[]) => {
     if (!nodes.length) return HINT;
-    return `the cause may be the unfinished drain of ${listed(nodes)}: run \`bootstrap nodes uncordon ${nodes.join(' ')}\`, then the same command again. Otherwise, ${HINT}`;
+    return `the cause may be the unfinished drain of ${listed(nodes)}: run ${suggest(`bootstrap nodes uncordon ${nodes.join(' ')}`)}, then the same command again. Otherwise, ${HINT}`;
   };
   return { atStart: adviceFor(drained), later: adviceFor(drained.filter((node) => !selected.has(node))) };
 }

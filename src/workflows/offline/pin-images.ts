@@ -6,6 +6,7 @@ import { type ImageParts, joinReference } from '../../kubernetes/values/image-re
 import { usedImages } from '../../render/images.ts';
 import { etcdutlImage, type OwnImage, ownImages, pinOf, uniqueImages } from '../../render/own-images.ts';
 import type { Run } from '../../session/run.ts';
+import { suggest } from '../../util/advice.ts';
 import { mapConcurrent } from '../../util/concurrency.ts';
 import { BootstrapError } from '../../util/errors.ts';
 import { listed } from '../../util/text.ts';
@@ -101,7 +102,7 @@ async function resolvePin(
 
   // a pin exists so that a moved tag changes nothing
   const kept = { repository, tag, digest: earlier.digest };
-  const hint = 'to pin the image that has this tag now, run `bootstrap images pin --update`';
+  const hint = `to pin the image that has this tag now, run ${suggest('bootstrap images pin --update')}`;
   await skopeoDigest(run, fullImageName(joinReference(kept))).catch((error: unknown) => {
     throw error instanceof BootstrapError ? new BootstrapError(error.code, error.message, { hint }) : error;
   });
@@ -119,7 +120,7 @@ function warnAboutRepositories(run: Run, images: readonly OwnImage[], pins: Imag
 
   run.warn(
     `because of spec.images, nodes pull from ${listed([...new Set(elsewhere)])}`,
-    "to use upstream's repositories, delete these entries, and run `bootstrap images pin` again",
+    `to use upstream's repositories, delete these entries, and run ${suggest('bootstrap images pin')} again`,
   );
 }
 

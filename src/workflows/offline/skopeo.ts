@@ -1,4 +1,5 @@
 import type { Run } from '../../session/run.ts';
+import { suggest } from '../../util/advice.ts';
 import { BootstrapError } from '../../util/errors.ts';
 import { PROGRAM_STATUS, runProgram } from '../../util/run-program.ts';
 import { sha256 } from '../../util/sha256.ts';
@@ -26,7 +27,7 @@ export async function skopeoDigest(run: Run, image: string): Promise<string> {
   const { stdout, problem } = await skopeo(run, ['inspect', '--raw', '--retry-times', '3', `docker://${image}`]);
   if (problem === undefined) return `sha256:${sha256(stdout)}`;
   throw new BootstrapError('failed', `cannot get the digest of ${image}: ${problem}`, {
-    hint: `if the registry is your mirror, copy the image there with \`bootstrap images mirror\`; ${LOGIN_HINT}`,
+    hint: `if the registry is your mirror, copy the image there with ${suggest('bootstrap images mirror')}; ${LOGIN_HINT}`,
   });
 }
 

@@ -9,6 +9,7 @@ import { databaseOf, readMember } from '../../health/etcd/data/members.ts';
 import { DamagedAgeFile, isAgeFile, readDecrypted } from '../../pki/age/stream.ts';
 import type { Run } from '../../session/run.ts';
 import type { ConnectedCluster } from '../../session/session.ts';
+import { suggest } from '../../util/advice.ts';
 import { pause } from '../../util/concurrency.ts';
 import { BootstrapError, unlessRejected } from '../../util/errors.ts';
 import { listed, oneLine } from '../../util/text.ts';
@@ -60,7 +61,7 @@ async function rejectIfWriting({ signal }: Run, node: ManagedNode): Promise<void
 
   throw new BootstrapError('refused', 'its database is changing, so its member may be part of a quorum', {
     node: node.name,
-    hint: '`bootstrap status` shows why it does not respond',
+    hint: `${suggest('bootstrap status')} shows why it does not respond`,
   });
 }
 

@@ -21,6 +21,7 @@ import { newUpgrades } from '../../rules/upgrades.ts';
 import { anyApi, refreshAll } from '../../session/connections.ts';
 import type { Run } from '../../session/run.ts';
 import { type ConnectedCluster, openSession } from '../../session/session.ts';
+import { suggest } from '../../util/advice.ts';
 import { MACHINES_AT_ONCE, mapConcurrent } from '../../util/concurrency.ts';
 import { BootstrapError, replaceHint, unlessInvalid } from '../../util/errors.ts';
 import { rejectBlockedPlan } from '../apply/blockers.ts';
@@ -74,7 +75,7 @@ export async function checkClusterFile(
       });
     } catch (error) {
       if (!(error instanceof BootstrapError) || error.code !== 'refused') throw error;
-      throw replaceHint(error, 'correct the cluster file, and run `bootstrap recover` again');
+      throw replaceHint(error, `correct the cluster file, and run ${suggest('bootstrap recover')} again`);
     }
   });
 }

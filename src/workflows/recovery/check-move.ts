@@ -15,6 +15,7 @@ import { survey } from '../../rollout/survey.ts';
 import { runningWith } from '../../rules/running.ts';
 import { type Connections, refreshAll } from '../../session/connections.ts';
 import type { ConnectedCluster } from '../../session/session.ts';
+import { suggest } from '../../util/advice.ts';
 import { nothingChanged } from '../../util/changed.ts';
 import { BootstrapError } from '../../util/errors.ts';
 import { listed } from '../../util/text.ts';
@@ -110,7 +111,7 @@ export async function rejectMovedMembers({ controlPlane, observer }: Connections
   const keepsQuorum = move && !begun && !(await lacksQuorumAfter(move, all, found));
   const command = keepsQuorum ? 'apply' : 'recover';
   throw new BootstrapError('refused', move ? moveText(move) : 'a move to new addresses was interrupted', {
-    hint: `run \`bootstrap ${command}\` first`,
+    hint: `run ${suggest(`bootstrap ${command}`)} first`,
   });
 }
 

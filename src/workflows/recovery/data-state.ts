@@ -5,6 +5,7 @@ import { dataForQuorum, type Membership } from '../../health/etcd/data/voters.ts
 import { type EtcdMemberView, quorumOf } from '../../health/etcd/quorum.ts';
 import { hasRestored, type NodeFacts, type RestoreFacts } from '../../machines/node-facts.ts';
 import { isAt } from '../../rollout/control-plane/members.ts';
+import { suggest } from '../../util/advice.ts';
 import { nothingChanged } from '../../util/changed.ts';
 import { BootstrapError } from '../../util/errors.ts';
 import { listed } from '../../util/text.ts';
@@ -202,12 +203,12 @@ export function membersToDiscard(
   if (disputed.length)
     throw refused(
       `the etcd members disagree, and no majority shows whether the data of ${listed(disputed, 5)} is right`,
-      '`bootstrap recover` compares all copies, and lets you choose',
+      `${suggest('bootstrap recover')} compares all copies, and lets you choose`,
     );
 
   const names = [...damaged.keys()];
   const what = `the etcd data of ${listed(names, 5)} is damaged`;
-  const forAll = '`bootstrap recover` rebuilds the damaged members';
+  const forAll = `${suggest('bootstrap recover')} rebuilds the damaged members`;
   if (only !== undefined && damaged.size && blocked.includes(only))
     throw refused(`${what}, not that of ${only}`, forAll);
   const hasNothingToDiscard = only === undefined ? !damaged.size : !damaged.has(only);
@@ -217,8 +218,8 @@ export function membersToDiscard(
     throw refused(
       `${what}, and the other members have no quorum`,
       only === undefined
-        ? '`bootstrap status` shows why the other members do not work'
-        : '`bootstrap recover` restores the newest intact data',
+        ? `${suggest('bootstrap status')} shows why the other members do not work`
+        : `${suggest('bootstrap recover')} restores the newest intact data`,
     );
   // etcd accepts no new member while another one is down
   if (only !== undefined && damaged.size > 1) throw refused(what, forAll);
@@ -235,15 +236,16 @@ export function rejectIfImproved(before: ObservedEtcd, now: ObservedEtcd): void 
   if (!returned.length && !hasQuorum) return;
 
   const what = hasQuorum ? 'etcd has a quorum again' : `the etcd data of ${listed(returned)} has returned`;
-  throw new BootstrapError('refused', `${what}, so nothing was restored`, { hint: 'run `bootstrap recover` again' });
+  throw new BootstrapError('refused', `${what}, so nothing was restored`, {
+    hint: `run ${suggest('bootstrap recover')} again`,
+  });
 }
 
 const memberName = ({ name, id }: EtcdMemberView): string => name || id;
 
 function keepsQuorum({ time }: RestoreFacts): BootstrapError {
   const message = `a restore was interrupted (${time}), but etcd has a quorum now: finishing it would discard the writes since then`;
-  const hint =
-    '`bootstrap etcd restore FILE` ends the interrupted restore with that snapshot. To keep the current data, take it with `bootstrap etcd snapshot` first';
+  const hint = `${suggest('bootstrap etcd restore FILE')} ends the interrupted restore with that snapshot. To keep the current data, take it with ${suggest('bootstrap etcd snapshot')} first`;
   return new BootstrapError('refused', message, { hint });
 }
 
@@ -252,8 +254,7 @@ function livesOn(readers: readonly string[], elsewhere: readonly string[]): Boot
     ? `these members are not in the cluster file: ${listed(elsewhere)}`
     : 'too few of its members respond';
   const message = `etcd has a quorum, because ${listed(readers)} can read from it, but ${but}`;
-  const hint =
-    'a restore would create a second cluster. Set the previous addresses of moved nodes in the cluster file again, then replace one machine at a time, each with its own `bootstrap apply`';
+  const hint = `a restore would create a second cluster. Set the previous addresses of moved nodes in the cluster file again, then replace one machine at a time, each with its own ${suggest('bootstrap apply')}`;
   return new BootstrapError('refused', message, { hint });
 }
 

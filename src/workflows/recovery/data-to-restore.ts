@@ -2,6 +2,7 @@ import { snapshotsIn } from '../../directory/snapshot-files.ts';
 import type { Workspace } from '../../directory/workspace.ts';
 import { refreshAll } from '../../session/connections.ts';
 import type { Run } from '../../session/run.ts';
+import { suggest } from '../../util/advice.ts';
 import { BootstrapError } from '../../util/errors.ts';
 import { shellQuoted } from '../../util/posix-quote.ts';
 import { listed } from '../../util/text.ts';
@@ -26,7 +27,7 @@ export async function snapshotRejectedError(
   from: string,
   newer: readonly string[],
 ): Promise<BootstrapError> {
-  const command = (source: string) => `\`bootstrap etcd restore ${shellQuoted(source)}\``;
+  const command = (source: string) => suggest(`bootstrap etcd restore ${shellQuoted(source)}`);
   const groups = isS3Url(from) ? snapshotsAt(await listBackups(run, request, from), instance) : [];
   if (isS3Url(from) && !groups.length) return noSnapshotAt(from);
 
@@ -37,7 +38,7 @@ export async function snapshotRejectedError(
     : 'etcd has enough undamaged data for its quorum';
   const first = newer.length ? 'Afterwards, this' : 'This';
   const hint = [
-    '`bootstrap recover` without --from repairs the cluster with that data.',
+    `${suggest('bootstrap recover')} without --from repairs the cluster with that data.`,
     `${first} replaces it by the snapshot:`,
   ].join(' ');
   return new BootstrapError('refused', `${from} was not restored, because ${why}`, {
@@ -93,6 +94,6 @@ async function unfinishedSnapshot(
   }
 
   const message = `the snapshot that was being restored (${time}) is not in the cluster directory`;
-  const hint = `specify it with \`bootstrap recover --from FILE\`. ${listed([...begun.keys()])} may have it as /var/lib/bootstrap/snapshots/${sha256}/db`;
+  const hint = `specify it with ${suggest('bootstrap recover --from FILE')}. ${listed([...begun.keys()])} may have it as /var/lib/bootstrap/snapshots/${sha256}/db`;
   throw new BootstrapError('refused', message, { hint });
 }

@@ -1,4 +1,5 @@
 import type { Run } from '../../session/run.ts';
+import { suggest } from '../../util/advice.ts';
 import { markChanged } from '../../util/changed.ts';
 import { BootstrapError, replaceHint } from '../../util/errors.ts';
 import { type ApplyClusterRequest, applyCluster } from '../apply/apply.ts';
@@ -83,8 +84,11 @@ export async function finishRecovery(run: Run, request: ApplyClusterRequest): Pr
   const required = editTasks(tasks, ...WITHOUT_OPTIONAL_TASKS);
   const partial = await applyUnlessBlocked(run, { ...request, tasks: required });
   if (partial instanceof BootstrapError)
-    throw withState(partial, 'The recovery is not finished. Correct this, and run `bootstrap recover` again');
-  throw withState(complete, 'The cluster is recovered. Correct this, and run `bootstrap apply`');
+    throw withState(
+      partial,
+      `The recovery is not finished. Correct this, and run ${suggest('bootstrap recover')} again`,
+    );
+  throw withState(complete, `The cluster is recovered. Correct this, and run ${suggest('bootstrap apply')}`);
 }
 
 /** @returns the error that has stopped `apply` before its first change */

@@ -9,6 +9,7 @@ import { MANIFESTS } from '../../render/layout.ts';
 import { etcdDataDir, etcdSetting, processOf } from '../../render/manifests/process.ts';
 import type { Run } from '../../session/run.ts';
 import type { ConnectedCluster } from '../../session/session.ts';
+import { suggest } from '../../util/advice.ts';
 import { BootstrapError } from '../../util/errors.ts';
 import { isoSeconds, listed } from '../../util/text.ts';
 import { type CheckedSnapshot, noteOf, objectsIn, rejectOtherCluster } from '../backup/check-snapshot.ts';
@@ -84,7 +85,7 @@ export async function prepareRestore(
   if (leaving.length)
     run.warn(
       'the snapshot contains objects that are encrypted with a key that was about to be removed, so the key is kept',
-      '`bootstrap encryption rotate --apply` rewrites all objects; then this key can be removed',
+      `${suggest('bootstrap encryption rotate --apply')} rewrites all objects; then this key can be removed`,
     );
 
   const now = Date.now();
@@ -146,7 +147,7 @@ export function rejectOthers(
 
   const [are, them] = others.length === 1 ? ['is an etcd member', 'it'] : ['are etcd members', 'them'];
   const message = `${listed(others)} ${are}, but not in the cluster file: the old cluster could continue there, next to the restored one`;
-  const hint = `\`bootstrap apply\` removes ${them} from etcd, or \`bootstrap recover\` if etcd has no quorum; then run this command again`;
+  const hint = `${suggest('bootstrap apply')} removes ${them} from etcd, or ${suggest('bootstrap recover')} if etcd has no quorum; then run this command again`;
   throw new BootstrapError('refused', message, { hint });
 }
 
@@ -169,7 +170,7 @@ function memberIn(name: string, text: string | undefined): OwnMember {
   if (text === undefined)
     throw new BootstrapError('refused', `${ETCD_MANIFEST} is missing`, {
       node: name,
-      hint: 'run `bootstrap apply` first',
+      hint: `run ${suggest('bootstrap apply')} first`,
     });
 
   const process = processOf(text, 'etcd');

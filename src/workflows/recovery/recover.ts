@@ -2,6 +2,7 @@ import type { Move } from '../../health/etcd/data/addresses.ts';
 import { refreshAll } from '../../session/connections.ts';
 import type { Run } from '../../session/run.ts';
 import type { ConnectedCluster } from '../../session/session.ts';
+import { suggest } from '../../util/advice.ts';
 import { BootstrapError } from '../../util/errors.ts';
 import { editTasks, insertAfter } from '../apply/edit-tasks.ts';
 import { lockObjects } from '../apply/objects/api-objects.ts';
@@ -60,7 +61,7 @@ export async function recover(run: Run, userRequest: RecoverRequest): Promise<Ap
 function recoverWithExternalEtcd(run: Run, request: RecoverRequest): Promise<ApplyResult> {
   if (request.from === undefined) return applyUntilHealthy(run, request);
   throw new BootstrapError('usage', '--from: the etcd of this cluster is external', {
-    hint: 'restore the snapshot on its machines, with `etcdutl snapshot restore`; then run `bootstrap recover`',
+    hint: `restore the snapshot on its machines, with \`etcdutl snapshot restore\`; then run ${suggest('bootstrap recover')}`,
   });
 }
 

@@ -8,6 +8,7 @@ import { withoutGates } from '../../rollout/disrupt-node.ts';
 import { unconfirmedIn } from '../../rollout/plan/has-changes.ts';
 import { refreshAll } from '../../session/connections.ts';
 import { openSession } from '../../session/session.ts';
+import { suggest } from '../../util/advice.ts';
 import { removeFiles } from '../../util/atomic-file.ts';
 import type { ApplyResult } from '../apply/run-tasks.ts';
 import { recordsOn } from '../backup/upload-directory.ts';
@@ -180,7 +181,7 @@ async function replaceEtcdData(session: RecoverySession, restoring: Restore): Pr
   if (unread.length)
     run.warn(
       'the snapshot contains objects that are encrypted differently than the cluster file requires',
-      '`bootstrap encryption rotate --apply` rewrites them',
+      `${suggest('bootstrap encryption rotate --apply')} rewrites them`,
     );
   await restore(run, restoreRequest);
   return { kept, first };

@@ -21,6 +21,7 @@ import { updateFirewall } from '../../rollout/update-firewall.ts';
 import { type Connections, readyApi, refreshAll, withDesiredFiles } from '../../session/connections.ts';
 import type { Run } from '../../session/run.ts';
 import { type ConnectedCluster, openChange } from '../../session/session.ts';
+import { suggest } from '../../util/advice.ts';
 import { BootstrapError } from '../../util/errors.ts';
 import { anyTimedOut, type Pending, pendingLine } from '../../util/failed-check.ts';
 import { type Json, textAt } from '../../util/json.ts';
@@ -98,7 +99,7 @@ export async function restoreCluster(run: Run, request: RestoreRequest): Promise
   if (unreachable.size)
     run.warn(
       `the pod network was not reset on unreachable nodes: ${listed([...unreachable.keys()], 5)}`,
-      'when they are reachable again, `bootstrap status` shows what they need',
+      `when they are reachable again, ${suggest('bootstrap status')} shows what they need`,
     );
 
   await refreshAll(opened.connections);
@@ -112,7 +113,7 @@ export async function restoreCluster(run: Run, request: RestoreRequest): Promise
       'failed',
       `etcd is restored, but has lost these nodes, which are unreachable: ${lostAndUnreachable.join(', ')}`,
       {
-        hint: 'do not restore it again. When they are reachable, `bootstrap apply` registers them',
+        hint: `do not restore it again. When they are reachable, ${suggest('bootstrap apply')} registers them`,
       },
     );
   return kept;
@@ -203,7 +204,7 @@ async function rejectOldMembers(
   const names = movedFiles ? [] : await findOldMembers(nodes, workspace);
   if (names.length)
     throw new BootstrapError('refused', `etcd on ${listed(names)} has certificates from before a rotation of its CA`, {
-      hint: 'run `bootstrap apply` first, which installs the current ones',
+      hint: `run ${suggest('bootstrap apply')} first, which installs the current ones`,
     });
 }
 
@@ -222,7 +223,7 @@ async function removeRestoredAccess(
     if (run.signal.aborted || !(error instanceof BootstrapError)) throw error;
     run.warn(
       `admins that were removed after the snapshot may have access again: ${error.message}`,
-      'run `bootstrap apply`',
+      `run ${suggest('bootstrap apply')}`,
     );
   }
 }
@@ -249,7 +250,10 @@ async function removeRestoredCas(
     warnOfPodsWithOldCa(run);
   } catch (error) {
     if (run.signal.aborted || !(error instanceof BootstrapError)) throw error;
-    run.warn(`the API may trust CAs that were removed after the snapshot: ${error.message}`, 'run `bootstrap apply`');
+    run.warn(
+      `the API may trust CAs that were removed after the snapshot: ${error.message}`,
+      `run ${suggest('bootstrap apply')}`,
+    );
   }
 }
 
@@ -395,7 +399,7 @@ async function startMember({ signal }: Run, node: ManagedNode): Promise<void> {
 
 function awaitComponents(run: Run, { nodeClients }: Connections, components: readonly PodComponent[]): Promise<void> {
   const look = () => unhealthyComponents([...nodeClients.values()], components);
-  return awaitRestoreStep(run, look, START_SECONDS, '`bootstrap status` shows more');
+  return awaitRestoreStep(run, look, START_SECONDS, `${suggest('bootstrap status')} shows more`);
 }
 
 /** @param look returns what is still pending */

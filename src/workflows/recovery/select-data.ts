@@ -5,6 +5,7 @@ import { snapshotsIn } from '../../directory/snapshot-files.ts';
 import { isIntact, readDataOf, withHashes } from '../../health/etcd/data/compare.ts';
 import type { Run } from '../../session/run.ts';
 import type { ConnectedCluster } from '../../session/session.ts';
+import { suggest } from '../../util/advice.ts';
 import { nothingChanged } from '../../util/changed.ts';
 import { BootstrapError, replaceHint } from '../../util/errors.ts';
 import { shellQuoted } from '../../util/posix-quote.ts';
@@ -157,11 +158,12 @@ function otherLines(candidates: readonly Candidate[], chosen: string): readonly 
   const lines = others.filter(wasRead).map((each) => candidateLine(each) + remark(each));
 
   const more = others.length - lines.length;
-  if (more) lines.push(`${count(more, 'more snapshot')}, older or of other clusters (\`bootstrap etcd snapshots\`)`);
+  if (more)
+    lines.push(`${count(more, 'more snapshot')}, older or of other clusters (${suggest('bootstrap etcd snapshots')})`);
   return lines;
 }
 
-const command = ({ source }: Pick<Candidate, 'source'>) => `\`bootstrap recover --from ${shellQuoted(source)}\``;
+const command = ({ source }: Pick<Candidate, 'source'>) => suggest(`bootstrap recover --from ${shellQuoted(source)}`);
 
 const optionLine = (each: Candidate): string => `${command(each)} (${dataText(each)})`;
 
@@ -177,7 +179,7 @@ function noChoiceError(choice: Exclude<Choice, { kind: 'chosen' }>, candidates: 
           ...choice.unread.map(candidateLine),
         ],
         'fix that, and run this command again. To go on without that data:',
-        '`bootstrap recover --from FILE`, with a snapshot from elsewhere',
+        `${suggest('bootstrap recover --from FILE')}, with a snapshot from elsewhere`,
       );
     case 'disputed':
       return refused(
@@ -187,7 +189,7 @@ function noChoiceError(choice: Exclude<Choice, { kind: 'chosen' }>, candidates: 
             5,
           )} have different data, and no majority shows which is right; ${nothingChanged()}`,
         ],
-        'choose the data to continue with; `bootstrap etcd snapshots` lists more:',
+        `choose the data to continue with; ${suggest('bootstrap etcd snapshots')} lists more:`,
         ...choice.options.map(optionLine),
       );
     case 'clusters': {
@@ -206,7 +208,7 @@ function noChoiceError(choice: Exclude<Choice, { kind: 'chosen' }>, candidates: 
           `no control-plane node has usable etcd data, and no usable snapshot was found; ${nothingChanged()}`,
           ...candidates.filter(wasRead).map(candidateLine),
         ],
-        '`bootstrap etcd snapshots` lists those in the cluster directory, on the nodes and in the bucket. If there is one elsewhere, run `bootstrap recover --from FILE`',
+        `${suggest('bootstrap etcd snapshots')} lists those in the cluster directory, on the nodes and in the bucket. If there is one elsewhere, run ${suggest('bootstrap recover --from FILE')}`,
       );
   }
 }

@@ -11,6 +11,7 @@ import type { NodeFiles } from '../../node-files/node-files.ts';
 import { DELIVERY, digestOfRendered, planDirectory, writeDirectory } from '../../output/files/nodes-directory.ts';
 import { COPY_OF, deliveryTexts, withContentsIn, writeDeliveryTexts } from '../../output/script/files.ts';
 import { isOfPki } from '../../rules/renewal.ts';
+import { suggest } from '../../util/advice.ts';
 import { BootstrapError } from '../../util/errors.ts';
 import { listed } from '../../util/text.ts';
 
@@ -63,7 +64,7 @@ export async function readCompleteFiles(directory: ClusterDirectory): Promise<Re
   ];
   if (outdated.length || rendered.pki.length)
     throw new BootstrapError('refused', `nodes/ does not match the cluster file and pki/: ${listed(outdated, 3)}`, {
-      hint: 'run `bootstrap render` first. If you render with --set or --file, add --out DIR, and run the script in DIR/.delivery',
+      hint: `run ${suggest('bootstrap render')} first. If you render with --set or --file, add --out DIR, and run the script in DIR/.delivery`,
     });
 
   const fileSets = completeFileSets({ ...directory, rendered });

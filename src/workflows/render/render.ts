@@ -10,6 +10,7 @@ import type { Workspace } from '../../directory/workspace.ts';
 import { type CertificateOptions, ensureCertificates, planCertificates } from '../../directory/write/certificates.ts';
 import { renderFiles } from '../../directory/write/files.ts';
 import { planServeFolder, type ServePlan, warnIfUnpublished } from '../../directory/write/served-pods.ts';
+import { suggest } from '../../util/advice.ts';
 import { BootstrapError, type Diagnostic, warning } from '../../util/errors.ts';
 import { forRenewal, loadForCertificates } from '../certs/load.ts';
 import { writeCompleteFiles } from './complete-files.ts';
@@ -106,7 +107,7 @@ export async function renderForReview(workspace: Workspace, request: RenderReque
 
 function cannotPublish(): BootstrapError {
   return new BootstrapError('cluster-file', '--publish: the cluster has errors, so its pods cannot be rendered', {
-    hint: 'fix the errors that `bootstrap config validate` lists',
+    hint: `fix the errors that ${suggest('bootstrap config validate')} lists`,
   });
 }
 

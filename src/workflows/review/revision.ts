@@ -1,5 +1,6 @@
 import { dirname, join, relative, sep } from 'node:path';
 import { MAX_FILE_BYTES } from '../../directory/load/for-review.ts';
+import { suggest } from '../../util/advice.ts';
 import { BootstrapError } from '../../util/errors.ts';
 import { readingGit, workTreeRoot } from '../../util/git.ts';
 import { shellQuoted } from '../../util/posix-quote.ts';
@@ -42,7 +43,7 @@ export async function openRevision(
   const own = workTreeRoot(dir);
   if (own === undefined)
     throw new BootstrapError('usage', `--base: ${show(dir)} is not in a git repository`, {
-      hint: 'without git, `bootstrap render --dry-run` compares the cluster file with the last rendered files',
+      hint: `without git, ${suggest('bootstrap render --dry-run')} compares the cluster file with the last rendered files`,
     });
 
   // as in git, a name means a commit of the current repository, which records those of its submodules

@@ -11,6 +11,7 @@ import { historyIn } from '../../session/history.ts';
 import type { Run } from '../../session/run.ts';
 import type { ConnectedCluster } from '../../session/session.ts';
 import { NO_LOCKS, openChange } from '../../session/session.ts';
+import { suggest } from '../../util/advice.ts';
 import { BootstrapError, unlessRejected } from '../../util/errors.ts';
 import { mapInOrderOf } from '../../util/order.ts';
 import { listed } from '../../util/text.ts';
@@ -103,7 +104,7 @@ const warnOfOlderChanges: Task = async ({ changing, surveyed, read }) => {
   const command = ['bootstrap rollback', ...newest.map((node) => `--node ${node}`)].join(' ');
   return {
     warnings: [
-      `this also undoes an older change on ${listed(older, 5)}. To undo only the last one, run \`${command}\``,
+      `this also undoes an older change on ${listed(older, 5)}. To undo only the last one, run ${suggest(command)}`,
     ],
   };
 };

@@ -12,6 +12,7 @@ import {
   openChange,
   type Session,
 } from '../../session/session.ts';
+import { suggest } from '../../util/advice.ts';
 import { BootstrapError } from '../../util/errors.ts';
 import { updateControlPlane, updateControlPlaneFiles } from '../apply/control-plane/update.ts';
 import { deleteRevisionsWithOldKeys } from '../apply/finish/old-revisions.ts';
@@ -45,7 +46,7 @@ const rejectDownControlPlane: Task = () => ({
   check: ({ mode }) => {
     if (mode === 'rolling') return;
     throw new BootstrapError('refused', 'the control plane is down: a rotation needs a healthy one', {
-      hint: '`bootstrap status` shows the problem; `bootstrap apply` starts it with the files of this phase',
+      hint: `${suggest('bootstrap status')} shows the problem; ${suggest('bootstrap apply')} starts it with the files of this phase`,
     });
   },
 });
@@ -140,17 +141,19 @@ export async function rejectIfUnhealthy(context: RotationContext): Promise<void>
 
   const problems: string[] = [];
   if (changing.length)
-    problems.push(`${changing.join(', ')}: differs from the cluster file; \`bootstrap plan\` shows the changes`);
+    problems.push(
+      `${changing.join(', ')}: differs from the cluster file; ${suggest('bootstrap plan')} shows the changes`,
+    );
   if (notReady.length) problems.push(`${notReady.join(', ')}: the apiserver is not ready`);
   if (unhealthy.length) problems.push(`${unhealthy.join(', ')}: the etcd member is not healthy`);
   problems.push(...blockers);
   if (!problems.length) return;
 
   const applyFirst = canApply
-    ? 'run `bootstrap apply` first'
-    : 'undo your edit of the cluster file, or apply it with the missing exception. `bootstrap certs renew --apply` installs changed certificates';
+    ? `run ${suggest('bootstrap apply')} first`
+    : `undo your edit of the cluster file, or apply it with the missing exception. ${suggest('bootstrap certs renew --apply')} installs changed certificates`;
   throw new BootstrapError('refused', ['a rotation can only start in a healthy cluster:', ...problems].join('\n  '), {
-    hint: changing.length ? applyFirst : '`bootstrap status` shows more',
+    hint: changing.length ? applyFirst : `${suggest('bootstrap status')} shows more`,
   });
 }
 

@@ -37,6 +37,7 @@ import { describeIntermediate } from '../../pki/trust/given-authority.ts';
 import { warnAboutIssuers } from '../../pki/trust/issuer-limits.ts';
 import type { Run } from '../../session/run.ts';
 import { NO_LOCKS, openChange } from '../../session/session.ts';
+import { suggest, suggestLine } from '../../util/advice.ts';
 import { BootstrapError, type Diagnostic } from '../../util/errors.ts';
 import { rejectOutsideTokenKeys, rejectTrustBypasses } from './bypasses.ts';
 import type { RotationRun } from './context.ts';
@@ -109,7 +110,7 @@ async function checkFiles(run: RotationRun, from: Journal, rollback: boolean): P
   for (const { files, side, path } of lost) {
     const keys = { ...files.keys, [side]: { ...files.keys[side], hasKey: false } };
     journal = { ...journal, keys: { ...journal.keys, [files.subject]: keys } };
-    const hint = `afterwards, \`${commandOf([files.subject])} --lost-key\` replaces that CA`;
+    const hint = `afterwards, ${suggest(`${commandOf([files.subject])} --lost-key`)} replaces that CA`;
     const staysInUse = side === 'new' || rollback;
     const text = `${shownOnDisk(store, path)} is lost: the rotation continues, but this CA cannot issue certificates`;
     run.warn(text, staysInUse ? hint : undefined);
@@ -207,13 +208,13 @@ function rejectOtherRotation(journal: Journal | undefined, subjects: readonly Su
     journal.subjects.length === subjects.length && subjects.every((subject) => journal.subjects.includes(subject));
   if (!same) {
     const message = `a rotation of ${subjectsText(journal.subjects)} is in progress (phase "${currentRecord(journal).phase}")`;
-    const hint = `finish it first: \`${commandOf(journal.subjects)} ${resumeOption(journal)}\``;
+    const hint = `finish it first: ${suggest(`${commandOf(journal.subjects)} ${resumeOption(journal)}`)}`;
     throw new BootstrapError('refused', message, { hint });
   }
 
   if (isRollback(journal) && !rollback)
     throw new BootstrapError('refused', `the rotation of ${subjectsText(subjects)} is being rolled back`, {
-      hint: `finish that first: \`${commandOf(subjects)} --rollback ${resumeOption(journal)}\``,
+      hint: `finish that first: ${suggest(`${commandOf(subjects)} --rollback ${resumeOption(journal)}`)}`,
     });
 }
 
@@ -250,7 +251,7 @@ function rejectIrreversible(store: RotationRun['store'], journal: Journal | unde
     const message = 'control-plane nodes may no longer trust the old one: a rollback is impossible';
     const hint = lacksNewFiles(store, journal)
       ? 'this directory lacks the new keys: you need a newer copy of pki/, from git, a backup, or the user who ran the rotation'
-      : `continue: ${commandOf(journal.subjects)} ${resumeOption(journal)}; to replace the new one, start another rotation afterwards`;
+      : `continue: ${suggestLine(`${commandOf(journal.subjects)} ${resumeOption(journal)}`)}; to replace the new one, start another rotation afterwards`;
     throw new BootstrapError('refused', message, { hint });
   }
   return journal;
@@ -261,8 +262,7 @@ function rejectWithoutControlPlane({ controlPlaneNodes }: Cluster): void {
   if (controlPlaneNodes.length) return;
 
   const message = 'this cluster has no control-plane nodes, so there is nothing to rotate';
-  const hint =
-    'for a new CA, remove pki/, nodes/ and .bootstrap-version, run `mkdir pki`, then `bootstrap init` and `bootstrap apply`';
+  const hint = `for a new CA, remove pki/, nodes/ and .bootstrap-version, run \`mkdir pki\`, then ${suggest('bootstrap init')} and ${suggest('bootstrap apply')}`;
   throw new BootstrapError('refused', message, { hint });
 }
 

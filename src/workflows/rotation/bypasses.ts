@@ -5,6 +5,7 @@ import { CHAIN, findIssuers } from '../../pki/trust/chain.ts';
 import { certificatesIn, hasCertificate, shareAuthority } from '../../pki/x509/certificate.ts';
 import type { TrustBypass } from '../../render/check/trust.ts';
 import { draftCluster } from '../../render/draft-node.ts';
+import { suggest } from '../../util/advice.ts';
 import { BootstrapError, describeDiagnostic, uniqueDiagnostics } from '../../util/errors.ts';
 import type { RotationRun } from './context.ts';
 
@@ -27,7 +28,7 @@ export async function rejectTrustBypasses(run: RotationRun): Promise<void> {
 
   const lines = uniqueDiagnostics(breaking.map(({ warning }) => warning)).map(describeDiagnostic);
   const title = `the rotation of ${subjectsText(subjects)} was not started, because these settings would break it:`;
-  const fix = 'change them, run `bootstrap apply` or deliver the new files, and run the same command again';
+  const fix = `change them, run ${suggest('bootstrap apply')} or deliver the new files, and run the same command again`;
   const hints = [fix];
   // without the pause, --accept-losses would also skip the checks for clients that lose access
   const start = `--accept-losses --pause-before ${subjects.includes('service-account') ? 'sign' : 'issue'}`;
@@ -36,7 +37,7 @@ export async function rejectTrustBypasses(run: RotationRun): Promise<void> {
       `If these files need no update, or you update them yourself, start with ${start}, and resume without these options`,
     );
   const others = subjects.filter((subject) => !breaking.some((each) => each.subject === subject));
-  if (others.length) hints.push(`To rotate only the other CAs, run \`${commandOf(others)}\``);
+  if (others.length) hints.push(`To rotate only the other CAs, run ${suggest(commandOf(others))}`);
   throw new BootstrapError('refused', [title, ...lines].join('\n  '), { hint: hints.join('. ') });
 }
 

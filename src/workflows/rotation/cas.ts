@@ -28,6 +28,7 @@ import {
   waitForRootCas,
 } from '../../rollout/objects/wait-for-trust.ts';
 import { readyApi } from '../../session/connections.ts';
+import { suggest } from '../../util/advice.ts';
 import { checkResult, type WaitOptions, waitFor } from '../../util/wait.ts';
 import { findMissingServingCertificates } from '../desired/kubelet-certificates.ts';
 import {
@@ -185,7 +186,7 @@ async function servingFindings(context: RotationContext): Promise<readonly Rotat
   return unlisted.map(([node, why]) => {
     const message = `\`kubectl logs\` and \`exec\` would fail there: ${why}`;
     const renew = 'rm /var/lib/kubelet/pki/kubelet-server-current.pem && systemctl restart kubelet';
-    const hint = `on ${node}: \`${renew}\`; then \`bootstrap apply\` approves a new certificate`;
+    const hint = `on ${node}: \`${renew}\`; then ${suggest('bootstrap apply')} approves a new certificate`;
     return kubeletFinding(node, message, hint);
   });
 }

@@ -29,6 +29,7 @@ import type { PkiStore } from '../../pki/store.ts';
 import { ENCRYPTION_CONFIG, ENCRYPTION_PROVIDERS } from '../../render/layout.ts';
 import { collectionOf } from '../../rollout/objects/discovery.ts';
 import { type Connections, readyApi, refreshAll } from '../../session/connections.ts';
+import { suggest } from '../../util/advice.ts';
 import { mapConcurrent } from '../../util/concurrency.ts';
 import { BootstrapError, isTimeout } from '../../util/errors.ts';
 import type { Pending } from '../../util/failed-check.ts';
@@ -124,7 +125,7 @@ async function readEncryption(run: RotationRun, connections: Connections): Promi
   if (present.every((each) => isDeepStrictEqual(each, wanted))) return writing;
 
   const message = `the control-plane nodes use different encryption keys (${ENCRYPTION_PROVIDERS})`;
-  const hint = 'restore the previous spec.encryption, run `bootstrap apply`, then run this command again';
+  const hint = `restore the previous spec.encryption, run ${suggest('bootstrap apply')}, then run this command again`;
   throw new BootstrapError('refused', message, { hint });
 }
 
@@ -261,7 +262,7 @@ export async function verifyOldKeysUnused(context: RotationContext): Promise<voi
   if (!decryptOnlyEncryptions(context.run.store).length) return awaitKeysLoaded(context);
   await reencrypt(context);
   await retireOldKeys(context);
-  context.run.note('`bootstrap apply` removes the old keys from the nodes');
+  context.run.note(`${suggest('bootstrap apply')} removes the old keys from the nodes`);
 }
 
 /** Why the kube-apiserver of a node may not use the current KMS key yet, according to its metrics; undefined if it does. */

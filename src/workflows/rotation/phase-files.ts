@@ -8,6 +8,7 @@ import type { Subject } from '../../pki/rotation/phases.ts';
 import { currentFiles, deliveredFiles, userPaths } from '../../rollout/renewed-files.ts';
 import { differingTrust, rotatedFiles } from '../../rollout/rotated-files.ts';
 import { type Connections, rejectUnreachable, withDesiredFiles } from '../../session/connections.ts';
+import { suggest } from '../../util/advice.ts';
 import { BootstrapError } from '../../util/errors.ts';
 import { jsonText } from '../../util/json.ts';
 import { mapInOrderOf } from '../../util/order.ts';
@@ -39,7 +40,9 @@ export const hasSettingsDigest = ({ settings = '' }: Journal): boolean => settin
 /** The error for nodes that need an `apply` before the rotation can continue. */
 export function otherChanges(nodes: readonly string[]): BootstrapError {
   const message = `${nodes.join(', ')}: differs from the cluster file, and a rotation does not apply other changes`;
-  return new BootstrapError('refused', message, { hint: 'run `bootstrap apply`, then the same command again' });
+  return new BootstrapError('refused', message, {
+    hint: `run ${suggest('bootstrap apply')}, then the same command again`,
+  });
 }
 
 /** @throws BootstrapError `refused` if nothing was ever applied or delivered to the node */

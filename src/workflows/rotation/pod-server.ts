@@ -10,6 +10,7 @@ import type { Subject } from '../../pki/rotation/phases.ts';
 import { comesFrom } from '../../pki/trust/trust-bundles.ts';
 import { authorityOf, tokenOf } from '../../render/credentials/kubeconfig.ts';
 import { bearer, podsPath, podUrl } from '../../render/view/kubelet.ts';
+import { suggest } from '../../util/advice.ts';
 import { MACHINES_AT_ONCE, mapConcurrent } from '../../util/concurrency.ts';
 import { BootstrapError } from '../../util/errors.ts';
 import type { Pem, SecretText } from '../../util/secret.ts';
@@ -77,7 +78,9 @@ async function podServerFindings(context: RotationContext): Promise<readonly Rot
     const copyHint = `if it runs from a copy, copy ${run.workspace.show(root)}/ there again`;
     // a clone of the cluster directory has no published pod lists, so the hint must not suggest copying it over the server's
     const isPublished = names.every((node) => published?.[node]?.list);
-    const updateHint = isPublished ? `${copyHint}; otherwise restart it` : `run \`bootstrap apply\`; then, ${copyHint}`;
+    const updateHint = isPublished
+      ? `${copyHint}; otherwise restart it`
+      : `run ${suggest('bootstrap apply')}; then, ${copyHint}`;
     const object = `bootstrap serve at ${formatHostPort(endpoint)}`;
     return { kind: 'pod-server', severity: 'error', object, ...describe(failure, listed(names), updateHint) };
   });

@@ -22,6 +22,7 @@ import { commandOf } from '../../pki/rotation/phases.ts';
 import { openPlainStore } from '../../pki/store.ts';
 import { type DesiredPool, type OutdatedReason, poolOf, replaceAdvice, workerState } from '../../rules/pools.ts';
 import type { Run } from '../../session/run.ts';
+import { suggest } from '../../util/advice.ts';
 import { BootstrapError, unlessRejected } from '../../util/errors.ts';
 import { listAt, parseJson, textAt } from '../../util/json.ts';
 import { count, groupByKey, listed } from '../../util/text.ts';
@@ -69,7 +70,7 @@ function workersWithout({ desired, workers }: Pool, reason: OutdatedReason): rea
 const NAMES_SHOWN = 10;
 
 const uncheckedAdvice = (node: string, pool: string): string =>
-  `let the API servers connect to its kubelet, which may need \`bootstrap apply --objects\` to approve its certificate. If its machine is broken, run \`bootstrap nodes replace ${node} --group ${pool} --with PROGRAM\`; if it no longer exists, \`kubectl delete node ${node}\``;
+  `let the API servers connect to its kubelet, which may need ${suggest('bootstrap apply --objects')} to approve its certificate. If its machine is broken, run ${suggest(`bootstrap nodes replace ${node} --group ${pool} --with PROGRAM`)}; if it no longer exists, \`kubectl delete node ${node}\``;
 
 /**
  * Turns the findings about the kubelets of each pool into one, and adds the workers whose user-data lacks the new CA. Labels only add
@@ -157,7 +158,7 @@ export async function rejectUndeliveredPhase(opened: OpenedCluster): Promise<voi
   const command = commandOf(journal.subjects);
   const resume = `${command}${isRollback(journal) ? ' --rollback' : ''} ${resumeOption(journal)}`;
   throw new BootstrapError('refused', `the control plane does not have the phase "${phase}" of the rotation yet`, {
-    hint: printed ? `first follow the steps of \`${command} --status\`` : `first run \`${resume}\``,
+    hint: printed ? `first follow the steps of ${suggest(`${command} --status`)}` : `first run ${suggest(resume)}`,
   });
 }
 

@@ -6,6 +6,7 @@ import { isOnlyPrepared, isRollback, type Journal } from '../../pki/rotation/jou
 import { workloadLabel } from '../../rollout/objects/restart-workloads.ts';
 import { replaceCommand } from '../../rules/pools.ts';
 import { anyApi, refreshAll } from '../../session/connections.ts';
+import { suggest } from '../../util/advice.ts';
 import { nothingChanged } from '../../util/changed.ts';
 import { BootstrapError } from '../../util/errors.ts';
 import { listed } from '../../util/text.ts';
@@ -128,7 +129,7 @@ async function findRestarts(run: RotationRun, reader: ApiReader): Promise<Restar
     manual: [
       ...withoutWorkload.map(({ object }) => `${object}: is not a Deployment, DaemonSet or StatefulSet`),
       ...unlistedNodes.map((name) => `${nodeObject(name)}: is not in the cluster file; later, it must also join again`),
-      ...[...pools.keys()].map((name) => `Pool ${name}: ${REPLACED_TWICE}, with \`${replaceCommand(name)}\``),
+      ...[...pools.keys()].map((name) => `Pool ${name}: ${REPLACED_TWICE}, with ${suggest(replaceCommand(name))}`),
     ],
   };
 }

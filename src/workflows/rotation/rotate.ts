@@ -18,6 +18,7 @@ import { finishRotation, writeJournal } from '../../pki/rotation/prepare.ts';
 import { rollBackEncryption, takeUp } from '../../pki/secrets/encryption.ts';
 import { describeManifests } from '../../rules/manifest-reasons.ts';
 import type { Run } from '../../session/run.ts';
+import { suggest } from '../../util/advice.ts';
 import {
   BootstrapError,
   describeDiagnostic,
@@ -141,7 +142,7 @@ async function updateWorkers(context: RotationContext): Promise<Journal> {
     for (const [name, error] of becameUnreachable) skipped.set(name, error);
   }
 
-  const nextCommand = nextPhase(journal) ? 'the same command' : '`bootstrap apply`';
+  const nextCommand = nextPhase(journal) ? 'the same command' : suggest('bootstrap apply');
   for (const [name, error] of mapInOrderOf(connections.names, skipped))
     run.warn(
       `${name} was not updated: ${errorTextOn(name, error)}`,

@@ -10,6 +10,7 @@ import { comesFrom } from '../../pki/trust/trust-bundles.ts';
 import { authorityOf } from '../../render/credentials/kubeconfig.ts';
 import { argValue } from '../../render/manifests/flag-use.ts';
 import { approve, type KubeletRequest } from '../../rollout/objects/kubelet-requests.ts';
+import { suggest } from '../../util/advice.ts';
 import { MACHINES_AT_ONCE, mapConcurrent } from '../../util/concurrency.ts';
 import { BootstrapError } from '../../util/errors.ts';
 import { below } from '../../util/json.ts';
@@ -102,7 +103,7 @@ function describeProblem(
   served: 'old' | 'none',
 ): RotationDiagnostic {
   const then = signsRequests(context)
-    ? '`bootstrap apply --objects` approves its request'
+    ? `${suggest('bootstrap apply --objects')} approves its request`
     : 'sign its request with the external CA';
   const hint = `on ${node}: \`rm -f ${shellQuoted(file)} && systemctl restart kubelet\`; then ${then}`;
 

@@ -6,6 +6,7 @@ import type { Journal } from '../../pki/rotation/journal.ts';
 import { CAS, kindOf, type Phase, phasesOf, type Subject } from '../../pki/rotation/phases.ts';
 import { rolloutTimes, type TimeOptions } from '../../session/rollout-times.ts';
 import { parseTime } from '../../session/time-option.ts';
+import { suggest } from '../../util/advice.ts';
 import { BootstrapError } from '../../util/errors.ts';
 import { didYouMean } from '../../util/text.ts';
 import type { RotationSettings } from './context.ts';
@@ -35,7 +36,7 @@ export const chooseAuthorities =
     if (which !== undefined) return chosenAuthorities(which, cluster.etcd.kind === 'local');
     if (journal && kindOf(journal.subjects) === 'cas') return journal.subjects;
     throw new BootstrapError('usage', 'no CA given', {
-      hint: 'name one: `bootstrap certs rotate-ca kubernetes`, etcd, front-proxy, or all',
+      hint: `name one: ${suggest('bootstrap certs rotate-ca kubernetes')}, etcd, front-proxy, or all`,
     });
   };
 

@@ -15,6 +15,7 @@ import {
 } from '../../render/static-pods/mounting-pods.ts';
 import { findStartProblem } from '../../rollout/runtime.ts';
 import { fileAt } from '../../rules/renewal.ts';
+import { suggest } from '../../util/advice.ts';
 import { mapConcurrent } from '../../util/concurrency.ts';
 import {
   apiOf,
@@ -109,7 +110,7 @@ async function updatePod(
 const failsElsewhere = (finding: RotationDiagnostic, other: MountingPod): RotationDiagnostic => ({
   ...finding,
   message: `was not restarted, because the same pod is not ready on ${other.node}`,
-  hint: '`bootstrap pods list` shows its problem',
+  hint: `${suggest('bootstrap pods list')} shows its problem`,
 });
 
 /** The finding with the reason why the node cannot restart the pod; undefined if it can. */

@@ -5,6 +5,7 @@ import { type CertificateSigningRequest, decodeBase64, PATHS } from '../../kuber
 import { day } from '../../pki/checks/life.ts';
 import { type CaPair, certificatesOf, comesFrom } from '../../pki/trust/trust-bundles.ts';
 import { commonNameOf } from '../../pki/x509/certificate.ts';
+import { suggest } from '../../util/advice.ts';
 import { mapConcurrent } from '../../util/concurrency.ts';
 import { isoSeconds } from '../../util/text.ts';
 import {
@@ -211,7 +212,7 @@ function workerBehindFinding(node: string): RotationDiagnostic {
 
 /** User-data of earlier releases sets no labels, so these Nodes look as if they had joined with kubeadm. */
 const replaceMachine = (node: string): string =>
-  `. If it has booted from user-data of an earlier release instead, give new machines the output of \`bootstrap user-data --workers POOL\`, and run \`bootstrap nodes replace ${node} --group POOL --with PROGRAM\``;
+  `. If it has booted from user-data of an earlier release instead, give new machines the output of ${suggest('bootstrap user-data --workers POOL')}, and run ${suggest(`bootstrap nodes replace ${node} --group POOL --with PROGRAM`)}`;
 
 /** Commands that add both CAs on a node that has joined with kubeadm: for client authentication, and in the kubelet's kubeconfig. */
 function addBothCasCommand(node: string): string {
@@ -239,7 +240,7 @@ function kubeletCertificateFindings(
     if (issuer === 'new') return [];
 
     const leave = `\`kubectl drain ${node} --ignore-daemonsets\`, \`kubeadm reset\` on the node, \`kubectl delete node ${node}\``;
-    const hint = `let it join again: ${leave}, then on the node the output of \`bootstrap token create\`${replaceMachine(node)}`;
+    const hint = `let it join again: ${leave}, then on the node the output of ${suggest('bootstrap token create')}${replaceMachine(node)}`;
     return kubeletFinding(node, describeOldCertificate(kubelet, issuer, requested), hint);
   });
 }

@@ -10,6 +10,7 @@ import {
 } from '../../kubernetes/api/objects.ts';
 import { type CaPair, trustsOnlyOld } from '../../pki/trust/trust-bundles.ts';
 import { isActiveNamespace, ROOT_CA } from '../../rollout/objects/wait-for-trust.ts';
+import { suggest } from '../../util/advice.ts';
 import { listed } from '../../util/text.ts';
 import { type ApiReader, listForRotation, type RotationDiagnostic } from './findings.ts';
 
@@ -47,7 +48,7 @@ export async function surveyAuthentication(
     object: `ConfigMap kube-system/${AUTHENTICATION}`,
     bundles: { [field]: configMap?.data?.[field] },
     detail: ` in {}: aggregated apiservers would reject ${clients}`,
-    hint: 'the apiservers update it within a minute; if not, `bootstrap status` shows why',
+    hint: `the apiservers update it within a minute; if not, ${suggest('bootstrap status')} shows why`,
     severity: 'error',
   });
 
@@ -105,7 +106,7 @@ export async function surveyClusterCa(
 function checkRootCa(namespace: string, configMap: ConfigMap | undefined, pair: CaPair): readonly RotationDiagnostic[] {
   const common = { kind: ROOT_CA, object: `ConfigMap ${namespace}/${ROOT_CA}`, severity: 'error' } as const;
   if (!configMap) {
-    const hint = 'kube-controller-manager creates it: `bootstrap status` shows whether it is healthy';
+    const hint = `kube-controller-manager creates it: ${suggest('bootstrap status')} shows whether it is healthy`;
     return [{ ...common, message: 'does not exist', hint }];
   }
 
@@ -121,7 +122,7 @@ function clusterInfoPlace(configMap: ConfigMap | undefined): TrustPlace {
     object: 'ConfigMap kube-public/cluster-info',
     bundles: Object.fromEntries(bundles.entries()),
     detail: ': joining machines would not trust the apiservers',
-    hint: '`bootstrap apply` updates it',
+    hint: `${suggest('bootstrap apply')} updates it`,
     severity: 'error',
   };
 }

@@ -3,6 +3,7 @@ import { inspectFiles } from '../../pki/rotation/files.ts';
 import { readJournal, untrustedIssuers } from '../../pki/rotation/overlay.ts';
 import { CHAIN } from '../../pki/trust/chain.ts';
 import { PKI } from '../../render/layout.ts';
+import { suggest } from '../../util/advice.ts';
 import { shellQuoted } from '../../util/posix-quote.ts';
 import type { RotationRun } from './context.ts';
 
@@ -17,8 +18,7 @@ export function describeUserKubeconfigs({ workspace, store, config: { cluster } 
     file,
     need: "users' kubeconfigs and copies of admin.conf need both CAs: otherwise they stop working in the issue phase",
     trust: `From the trust phase on, ${file} has both. Users add them with \`kubectl config set-cluster ${shellQuoted(cluster.name)} --embed-certs --certificate-authority ${bundle}\``,
-    certificates:
-      'Client certificates of the old CA stop working in the distrust phase. From the issue phase on, `bootstrap kubeconfig NAME` creates new ones; for admins, run `bootstrap kubeconfig NAME --admin`',
+    certificates: `Client certificates of the old CA stop working in the distrust phase. From the issue phase on, ${suggest('bootstrap kubeconfig NAME')} creates new ones; for admins, run ${suggest('bootstrap kubeconfig NAME --admin')}`,
   };
 }
 

@@ -10,6 +10,7 @@ import {
 } from '../../health/checks/smoke-test-record.ts';
 import { readyApi } from '../../session/connections.ts';
 import type { Run } from '../../session/run.ts';
+import { suggest } from '../../util/advice.ts';
 import { BootstrapError, errorText, unlessRejected } from '../../util/errors.ts';
 import { scaled } from '../../util/timeouts.ts';
 import {
@@ -217,9 +218,9 @@ export async function measureBaseline(run: Run, request: BaselineRequest): Promi
 }
 
 /** The error for a run that must repeat the test of an earlier change, but cannot start it. */
-export const buildUntestedChangeError = (accept = '`bootstrap apply --skip-work-checks`'): BootstrapError =>
+export const buildUntestedChangeError = (accept = suggest('bootstrap apply --skip-work-checks')): BootstrapError =>
   new BootstrapError('failed', 'an earlier change has not passed its smoke test, and the test cannot run now', {
-    hint: `\`bootstrap status\` may show the cause. Fix it and run the same command again, or accept the change with ${accept}`,
+    hint: `${suggest('bootstrap status')} may show the cause. Fix it and run the same command again, or accept the change with ${accept}`,
   });
 
 /** Replaces the record with the failures that remain, or removes it. Never throws. */

@@ -1,6 +1,7 @@
 import type { RecordedFailure, TestRecord } from '../../health/checks/smoke-test-record.ts';
 import type { StopKind } from '../../health/pods/stopped.ts';
 import type { Run } from '../../session/run.ts';
+import { suggest } from '../../util/advice.ts';
 import { BootstrapError, errorText } from '../../util/errors.ts';
 import { describeChecks, type Failures } from './await-verdict.ts';
 import { type BaselineRequest, endTestSession, measureBaseline } from './baseline.ts';
@@ -149,8 +150,8 @@ async function finishTests(test: TestSession, failures: Failures): Promise<void>
 
   test.progress.hasEnded = true;
   const lines = ['the change is installed, but its test could not be finished:', ...describeChecks(failures)];
-  const command = test.baseline.record.change === UPDATES_CHANGE ? 'the same command' : '`bootstrap apply`';
+  const command = test.baseline.record.change === UPDATES_CHANGE ? 'the same command' : suggest('bootstrap apply');
   throw new BootstrapError('failed', lines.join('\n  '), {
-    hint: `\`bootstrap status\` may show the cause. Once the API works, ${command} repeats the test`,
+    hint: `${suggest('bootstrap status')} may show the cause. Once the API works, ${command} repeats the test`,
   });
 }

@@ -3,6 +3,7 @@ import { ProbeError } from '../../clients/probe-error.ts';
 import { isTokenAccepted, mintToken } from '../../clients/service-account-tokens.ts';
 import { TEST_POD, WRITE_SECONDS } from '../../health/checks/api-checks.ts';
 import { PATHS, type Pod } from '../../kubernetes/api/objects.ts';
+import { suggest } from '../../util/advice.ts';
 import { BootstrapError, unlessRejected } from '../../util/errors.ts';
 import { scaled } from '../../util/timeouts.ts';
 import { type AdmissionInput, judgeAdmissionRejection } from './steps/admission.ts';
@@ -63,6 +64,6 @@ export async function testExistingToken(
     return blockedOutcome(error.message);
   }
 
-  const text = `${api.what} rejects them; its flags api-audiences and service-account-issuer must keep their previous values. \`bootstrap apply --retry --skip-work-checks\` accepts that pods need new tokens`;
+  const text = `${api.what} rejects them; its flags api-audiences and service-account-issuer must keep their previous values. ${suggest('bootstrap apply --retry --skip-work-checks')} accepts that pods need new tokens`;
   return { ...failedOutcome(text), seconds: ANSWER_GRACE_SECONDS };
 }

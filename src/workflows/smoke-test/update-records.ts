@@ -10,6 +10,7 @@ import { UPDATE_ANNOTATION } from '../../health/checks/untested-updates.ts';
 import { listNodes } from '../../health/state/node-objects.ts';
 import { nameOf } from '../../kubernetes/api/manifest.ts';
 import { PATHS } from '../../kubernetes/api/objects.ts';
+import { plainText } from '../../util/advice.ts';
 import { mapConcurrent } from '../../util/concurrency.ts';
 import { jsonText } from '../../util/json.ts';
 import { listNodesOfSteps } from './check-key.ts';
@@ -29,7 +30,7 @@ async function annotateNode(api: ApiClient, node: string, value: string | null):
 
 /** Stores the part of `baseline` that is about this node. */
 export const writeUpdateRecord = (api: ApiClient, node: string, baseline: TestRecord): Promise<void> =>
-  annotateNode(api, node, jsonText(selectBaselineOfNode(baseline, node)));
+  annotateNode(api, node, plainText(jsonText(selectBaselineOfNode(baseline, node))));
 
 /** @param nodes default: all that have a record */
 export async function deleteUpdateRecords(api: ApiClient, nodes?: Iterable<string>): Promise<void> {

@@ -10,6 +10,7 @@ import type { Workspace } from '../../directory/workspace.ts';
 import { isObjectName } from '../../kubernetes/values/names.ts';
 import { readPods } from '../../render/static-pods/read-pods.ts';
 import { podNameOf, type StaticPod } from '../../render/static-pods/static-pod.ts';
+import { suggest } from '../../util/advice.ts';
 import { BootstrapError, type Diagnostic, errorAt, type Located } from '../../util/errors.ts';
 import { shellQuoted } from '../../util/posix-quote.ts';
 import { count } from '../../util/text.ts';
@@ -169,7 +170,7 @@ function rejectDifferentCopy(
     );
   throw conflict(
     `${names[0]} already exists: ${placeOf(other)} uses ${workspace.show(path)}, whose content is different`,
-    'to change that pod, edit that file and run `bootstrap apply`; to add another pod, use --name',
+    `to change that pod, edit that file and run ${suggest('bootstrap apply')}; to add another pod, use --name`,
   );
 }
 

@@ -7,6 +7,7 @@ import { withoutNodeSuffix } from '../../health/pods/manifest.ts';
 import { COMPONENTS } from '../../kubernetes/component.ts';
 import { podsOfSource } from '../../render/static-pods/draft-static-pods.ts';
 import { podNameOf } from '../../render/static-pods/static-pod.ts';
+import { suggest } from '../../util/advice.ts';
 import { BootstrapError, describeOrigin, type Located } from '../../util/errors.ts';
 import { groupByKey, listed, nearest } from '../../util/text.ts';
 
@@ -127,7 +128,9 @@ function rejectPodOfProfile(cluster: Cluster, name: string): void {
     const { origin } = source.at;
     if (origin.kind !== 'profile' || !findPod(name, podNamesOf(source), [])) continue;
     const message = `${name} is set in the profile ${origin.profile} (${describeOrigin(origin)}), not in the cluster file`;
-    throw new BootstrapError('cluster-file', message, { hint: 'edit the profile, then run `bootstrap apply`' });
+    throw new BootstrapError('cluster-file', message, {
+      hint: `edit the profile, then run ${suggest('bootstrap apply')}`,
+    });
   }
 }
 
@@ -137,7 +140,7 @@ function ownPod(cluster: Cluster, entries: readonly Entry[], name: string): stri
   const podName = name.replace(/^kube-system\//, '');
   if (!pods.includes(podName) && COMPONENTS.some((component) => component === podName))
     throw new BootstrapError('usage', `${podName} is part of the control plane, not a static pod of yours`, {
-      hint: '`bootstrap pods list` shows your own',
+      hint: `${suggest('bootstrap pods list')} shows your own`,
     });
 
   if (!findPod(name, pods, [])) rejectPodOfProfile(cluster, name);
@@ -150,10 +153,10 @@ function sharedEntryError(entry: Entry, podName: string, verb: string): Bootstra
   const from = entry.source ?? 'its manifest';
   const message = `${podName} is defined together with ${others.join(', ')} in ${from} (${placeOf(entry)})`;
   const forAllPods =
-    entry.source === undefined ? '' : `\`bootstrap pods ${verb} ${entry.source}\` ${verb}s all of them; `;
+    entry.source === undefined ? '' : `${suggest(`bootstrap pods ${verb} ${entry.source}`)} ${verb}s all of them; `;
   const hint =
     verb === 'remove'
-      ? `${forAllPods}to remove only this one, delete it from ${from} and run \`bootstrap apply\``
+      ? `${forAllPods}to remove only this one, delete it from ${from} and run ${suggest('bootstrap apply')}`
       : `${forAllPods}to ${verb} only this one, create a separate entry for each`;
   return new BootstrapError('usage', message, { hint });
 }
@@ -201,7 +204,7 @@ export function podOfName(name: string, pods: readonly string[], nodes: readonly
   const all = [...new Set(pods)];
   const near = nearest(baseName(podName), all.map(baseName));
   const meant = all.find((pod) => baseName(pod) === near);
-  const known = all.length ? `there are ${listed(all, 10)}` : '`bootstrap pods add FILE` adds one';
+  const known = all.length ? `there are ${listed(all, 10)}` : `${suggest('bootstrap pods add FILE')} adds one`;
   const hint = meant === undefined ? known : `did you mean "${meant}"?`;
   throw new BootstrapError('usage', `static pod ${JSON.stringify(name)} does not exist`, { hint });
 }

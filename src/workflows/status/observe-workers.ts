@@ -9,6 +9,7 @@ import { type Node, PATHS } from '../../kubernetes/api/objects.ts';
 import { type ListedToken, poolsWithValidToken } from '../../rollout/token.ts';
 import { poolOf, replacementTaint } from '../../rules/pools.ts';
 import { isLockHeld, POOLS } from '../../session/object-lock.ts';
+import { suggest } from '../../util/advice.ts';
 import { mapConcurrent } from '../../util/concurrency.ts';
 import { unlessRejected } from '../../util/errors.ts';
 import { oneLine } from '../../util/text.ts';
@@ -78,5 +79,5 @@ function updateNotes(nodes: readonly Node[]): readonly Note[] {
 
 const tokenNote = (pool: string): Note => ({
   topic: 'pool',
-  text: `the bootstrap token of ${pool} has expired or was deleted, so no new machine can join. Give new machines the output of \`bootstrap user-data --workers ${pool}\``,
+  text: `the bootstrap token of ${pool} has expired or was deleted, so no new machine can join. Give new machines the output of ${suggest(`bootstrap user-data --workers ${pool}`)}`,
 });

@@ -1,5 +1,6 @@
 import type { Cluster } from '../../config/cluster.ts';
 import { asText, at } from '../../config/tree.ts';
+import { suggest } from '../../util/advice.ts';
 
 /**
  * How to end an upgrade with a commit.
@@ -13,7 +14,7 @@ export function nextUpgradeSteps(cluster: Cluster, from: string): string {
   // the most specific file wins, so a value from an earlier upgrade must be changed where it is
   const file = fileOf(cluster, 'upgrade', 'finished') ?? fileOf(cluster, 'kubernetesVersion') ?? 'the cluster file';
   const edit = upgradedFrom
-    ? 'the result of `bootstrap upgrade --finish --no-apply`'
+    ? `the result of ${suggest('bootstrap upgrade --finish --no-apply')}`
     : `\`upgrade: {finished: ${version.text}}\` in the spec of ${file}`;
 
   return [

@@ -11,6 +11,7 @@ import type { Plan } from '../../rollout/plan/types.ts';
 import type { HistoryEntry } from '../../session/history.ts';
 import type { Run } from '../../session/run.ts';
 import { type OpenRequest, openSession } from '../../session/session.ts';
+import { suggest } from '../../util/advice.ts';
 import { BootstrapError, describeOrigin } from '../../util/errors.ts';
 import { isoSeconds, listed } from '../../util/text.ts';
 import { DAY_MS } from '../../util/time-units.ts';
@@ -50,12 +51,12 @@ export function wayTo({ version, upgradedFrom }: Cluster, wanted: string): reado
 
   if (to.minor < version.minor) {
     const hint = upgradedFrom
-      ? `\`bootstrap upgrade --undo\` returns to ${upgradedFrom.text}`
+      ? `${suggest('bootstrap upgrade --undo')} returns to ${upgradedFrom.text}`
       : 'for a downgrade, restore an etcd snapshot from before the upgrade together with the old version';
     throw new BootstrapError('usage', `--to ${to.text}: older than ${version.text} in the cluster file`, { hint });
   }
   if (to.minor > version.minor && upgradedFrom) {
-    const hint = 'run `bootstrap upgrade --finish`, which makes a downgrade impossible, or `bootstrap upgrade --undo`';
+    const hint = `run ${suggest('bootstrap upgrade --finish')}, which makes a downgrade impossible, or ${suggest('bootstrap upgrade --undo')}`;
     throw new BootstrapError('refused', `the upgrade from ${upgradedFrom.text} is not finished`, { hint });
   }
 
@@ -154,7 +155,7 @@ export function undoUpgrade(input: ChangeInput, onNodes?: OpenUpgrade): Change {
 export function undoAtNextApply(input: ChangeInput): Change {
   if (input.cluster.upgradedFrom) return undoUpgrade(input);
   throw noUpgradeError(
-    'if `bootstrap apply --frozen` has started one, revert the commit that raised spec.kubernetesVersion',
+    `if ${suggest('bootstrap apply --frozen')} has started one, revert the commit that raised spec.kubernetesVersion`,
   );
 }
 
@@ -178,8 +179,8 @@ export function isLastCommandUnfinished(history: readonly HistoryEntry[], comman
 /** Continues an interrupted `--undo` or `--finish`. */
 export const resumeUpgrade = (input: ChangeInput): Change => upgradeTo(input, input.cluster.version.text, false);
 
-function noUpgradeError(advice = 'run `bootstrap apply` to resume an interrupted one'): BootstrapError {
-  const hint = `${advice}; \`bootstrap upgrade\` shows the available versions`;
+function noUpgradeError(advice = `run ${suggest('bootstrap apply')} to resume an interrupted one`): BootstrapError {
+  const hint = `${advice}; ${suggest('bootstrap upgrade')} shows the available versions`;
   return new BootstrapError('usage', 'no upgrade is in progress', { hint });
 }
 
@@ -220,7 +221,7 @@ function versionChange(
 
 /** Adds the emulation that `upgrade --to` would have kept, if the user has changed the minor version in the cluster file directly. */
 function keepEmulation({ cluster, current }: ChangeInput, { from, since }: OpenUpgrade): Change {
-  const said = `a downgrade to ${from} stays possible until \`bootstrap upgrade --finish\``;
+  const said = `a downgrade to ${from} stays possible until ${suggest('bootstrap upgrade --finish')}`;
   return versionChange({ cluster, current }, { kubernetesVersion: cluster.version.text, from, since }, said);
 }
 
@@ -234,7 +235,7 @@ export const versionOption = ({ spec }: Pick<Cluster, 'spec'>) =>
  */
 function noDowngradeError({ from }: OpenUpgrade, consequence: string): BootstrapError {
   const message = `with this cluster file, the upgrade from ${from} can no longer be undone, so ${consequence}`;
-  const hint = `first add \`upgrade: {from: ${from}}\` to spec in the cluster file; \`bootstrap upgrade --to\` does this automatically`;
+  const hint = `first add \`upgrade: {from: ${from}}\` to spec in the cluster file; ${suggest('bootstrap upgrade --to')} does this automatically`;
   return new BootstrapError('refused', message, { hint });
 }
 
@@ -363,7 +364,7 @@ export async function planKeepingEmulation(
 
 /** Applies `--finish`. */
 export function applyFinish(run: Run, request: ApplyClusterRequest, change: CheckedChange): Promise<ApplyResult> {
-  const check = rejectUntried(change.config.cluster, 'run `bootstrap apply` first');
+  const check = rejectUntried(change.config.cluster, `run ${suggest('bootstrap apply')} first`);
   return applyChange(run, { ...request, check, command: FINISH }, change);
 }
 

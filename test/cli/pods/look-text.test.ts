@@ -1,7 +1,7 @@
 import { createColors } from 'picocolors';
 import { describe, expect, test } from 'vitest';
 import { listText } from '../../../src/cli/commands/pods/list.ts';
-import { linePrefix, plainText } from '../../../src/cli/commands/pods/logs.ts';
+import { linePrefix, withoutControlCodes } from '../../../src/cli/commands/pods/logs.ts';
 import { BootstrapError } from '../../../src/util/errors.ts';
 import { podOfName } from '../../../src/workflows/static-pods/entries.ts';
 import {
@@ -108,6 +108,6 @@ describe('log lines', () => {
   });
 
   test('cannot control the terminal', () => {
-    expect(plainText('\x1b[31mred\x1b[0m\ttab \x07bell \x1b]0;title\x07')).toBe('red\ttab  bell  ]0;title ');
+    expect(withoutControlCodes('\x1b[31mred\x1b[0m\ttab \x07bell \x1b]0;title\x07')).toBe('red\ttab  bell  ]0;title ');
   });
 });

@@ -24,6 +24,7 @@ import { isRemoved } from '../../../pki/trust/retired.ts';
 import { type CertificateFacts, factsOf } from '../../../pki/x509/facts.ts';
 import { externalEtcdFiles, externalRenewalAdvice, firstToExpire } from '../../../render/credentials/external-etcd.ts';
 import { EXTENSION_TIMER } from '../../../render/layout.ts';
+import { manualPage, suggest } from '../../../util/advice.ts';
 import { BootstrapError, EXIT_STATUS } from '../../../util/errors.ts';
 import { count, groupByKey, listed } from '../../../util/text.ts';
 import { isDelivered, recordDelivery } from '../../../workflows/certs/confirm-delivery.ts';
@@ -129,7 +130,7 @@ function checkText(
   const label = ({ node, name }: CertificateProblem) => onNode(node, name);
   const width = Math.max(...findings.map((finding) => label(finding).length)) + 4;
   const fixTextOf = ({ command, advice }: CertificateProblem) =>
-    [command && `\`${command}\``, advice].filter(Boolean).join('; ');
+    [command && suggest(command), advice].filter(Boolean).join('; ');
 
   const lines: string[] = [];
   for (const [fixText, group] of groupByKey(findings.map((finding) => [fixTextOf(finding), finding]))) {
@@ -254,7 +255,7 @@ async function certificatesInFiles(
     if (!certificate) continue;
 
     const state = lifeState(certificate, now.getTime(), within);
-    const advice = `get a new certificate from its issuer, replace it in the source of that file, and run \`bootstrap apply${clusterFlags}\``;
+    const advice = `get a new certificate from its issuer, replace it in the source of that file, and run ${suggest(`bootstrap apply${clusterFlags}`)}`;
     const finding = { node: undefined, name: path, path, state, facts: factsOf(certificate), advice };
     found.set(path + certificate.fingerprint, { ...finding, where: `in ${at.path}` });
   }
@@ -286,7 +287,7 @@ function fixFor(row: CertificateRow, overview: Overview): Fix {
     return { advice: 'check the clocks of this machine and of the machine that issued it' };
   }
   if (row.isOfExternalEtcd)
-    return { advice: externalRenewalAdvice('source', row.path, `\`bootstrap apply${clusterFlags}\``) };
+    return { advice: externalRenewalAdvice('source', row.path, suggest(`bootstrap apply${clusterFlags}`)) };
 
   const issuer = rows.find(
     ({ kind, name, roles }) => kind === 'authority' && name === row.authority && roles.includes('issues'),
@@ -302,7 +303,7 @@ function fixForAuthority(row: CertificateRow, issuer: CertificateRow | undefined
   if (row.facts === undefined) return { advice: 'restore it from your backup of pki/' };
   if (row.roles.includes('chain'))
     return {
-      advice: `Kubernetes does not need this issuer, but clients such as Python's do: \`bootstrap certs import FILE${clusterFlags}\` replaces it`,
+      advice: `Kubernetes does not need this issuer, but clients such as Python's do: ${suggest(`bootstrap certs import FILE${clusterFlags}`)} replaces it`,
     };
 
   const isOnlyTrusted = row.roles.every((role) => role === 'trusted');
@@ -345,10 +346,10 @@ function rotateCa({ authority }: CertificateRow, clusterFlags: string): Fix {
 function renewOrReplaceCa({ authority }: CertificateRow, issuer: CertificateRow, clusterFlags: string): Fix {
   const keyOption = issuer.hasKey ? ` --new-ca-key ${authority}=FILE` : '';
   const replace = `bootstrap certs rotate-ca ${authority} --new-ca ${authority}=FILE${keyOption} --apply${clusterFlags}`;
-  return { advice: `${RENEWED_CA_ADVICE}; or replace the CA: \`${replace}\`` };
+  return { advice: `${RENEWED_CA_ADVICE}; or replace the CA: ${suggest(replace)}` };
 }
 
-const WITHOUT_SSH = 'without SSH, see docs/guides/certs.md#renew-without-ssh';
+const WITHOUT_SSH = `without SSH, see ${manualPage('docs/guides/certs.md')}#renew-without-ssh`;
 
 /** Certificates that are on the nodes or in use there, but no longer in the cluster directory. */
 function findingsOnNodes({ live, clusterFlags }: Overview): readonly CertificateProblem[] {
@@ -371,14 +372,17 @@ function findingsOnNodes({ live, clusterFlags }: Overview): readonly Certificate
 }
 
 /** One finding for each CA of a node. */
-function untrustedFindings({ untrusted }: LiveView, apply: Fix): readonly CertificateProblem[] {
+function untrustedFindings(
+  { untrusted }: LiveView,
+  apply: { readonly command: string },
+): readonly CertificateProblem[] {
   const groups = groupByKey(untrusted.map((each) => [`${each.node} ${each.authority}`, each]));
   return [...groups.values()].flatMap(([first]): readonly CertificateProblem[] => {
     if (!first) return [];
 
     const { node, authority, place: path, certificate, origin } = first;
     const problem = `has a certificate of a CA that ${isRemoved(origin) ? 'a rotation has removed' : 'pki/ does not trust'}`;
-    const advice = 'for a reverted machine, or without SSH, see docs/guides/disaster-recovery.md#a-reverted-machine';
+    const advice = `for a reverted machine, or without SSH, see ${manualPage('docs/guides/disaster-recovery.md')}#a-reverted-machine`;
     const found = { node, name: `${authority} CA`, facts: factsOf(certificate), fault: { path, problem } };
     return [{ ...found, state: 'misfit', where: 'on the node', ...apply, advice }];
   });
@@ -401,7 +405,7 @@ function timerFindings({ notExtending }: LiveView): readonly CertificateProblem[
   }));
 }
 
-function servedFindings(live: LiveView, apply: Fix): readonly CertificateProblem[] {
+function servedFindings(live: LiveView, apply: { readonly command: string }): readonly CertificateProblem[] {
   const findings: CertificateProblem[] = [];
   for (const { node, server, port, facts, state, now, row } of live.served) {
     // the row of the directory reports it, unless that relies on the node to extend it
@@ -420,7 +424,7 @@ function servedFindings(live: LiveView, apply: Fix): readonly CertificateProblem
 }
 
 /** The client certificates that kubelets have requested themselves. */
-function kubeletFindings(live: LiveView, apply: Fix): readonly CertificateProblem[] {
+function kubeletFindings(live: LiveView, apply: { readonly command: string }): readonly CertificateProblem[] {
   return live.foreign
     .filter(({ kind, state }) => kind === 'own' && state !== 'ok')
     .map(({ node, facts, state, now }) => {
@@ -430,11 +434,11 @@ function kubeletFindings(live: LiveView, apply: Fix): readonly CertificateProble
     });
 }
 
-function externalEtcdFindings(live: LiveView, apply: Fix): readonly CertificateProblem[] {
+function externalEtcdFindings(live: LiveView, apply: { readonly command: string }): readonly CertificateProblem[] {
   return live.externalEtcd
     .filter(({ state }) => state !== 'ok')
     .map(({ node, name, state, facts, path, renewal }): CertificateProblem => {
-      const advice = externalRenewalAdvice(renewal, path, `\`${apply.command}\``);
+      const advice = externalRenewalAdvice(renewal, path, suggest(apply.command));
       if (renewal === 'member') return { node: undefined, name, state, facts, where: `shown at ${path}`, advice };
       return { node, name, state, facts, where: 'on the node', advice };
     });

@@ -9,6 +9,7 @@ import { leafName, leafNode, type PkiInventory } from '../../../pki/inventory.ts
 import { openPkiStore, openPlainStore, readStored } from '../../../pki/store.ts';
 import { subjectText } from '../../../pki/x509/certificate.ts';
 import { hasApi } from '../../../render/view/common.ts';
+import { suggest, suggestLine } from '../../../util/advice.ts';
 import { makeDirectory, writeFilesAtomic } from '../../../util/atomic-file.ts';
 import { BootstrapError } from '../../../util/errors.ts';
 import { shellQuoted } from '../../../util/posix-quote.ts';
@@ -58,7 +59,7 @@ export async function certsCsr(options: CsrOptions, ...names: readonly string[])
     const renewArguments = [...names, ...(options.node ?? []).map((node) => `--node ${node}`)];
     const why = `the CA key of ${issuedHere[0]?.path} is in the cluster directory, so it needs no signing request`;
     throw new BootstrapError('usage', why, {
-      hint: `renew it with \`bootstrap certs renew ${renewArguments.join(' ')}\``,
+      hint: `renew it with ${suggest(`bootstrap certs renew ${renewArguments.join(' ')}`)}`,
     });
   }
 
@@ -132,7 +133,7 @@ function requestsText(
   lines.push(
     '',
     'Next',
-    `  bootstrap certs import ${shellQuoted(show(out))}${clusterFlags}    imports the signed certificates`,
+    `  ${suggestLine(`bootstrap certs import ${shellQuoted(show(out))}${clusterFlags}`)}    imports the signed certificates`,
   );
   return lines.join('\n');
 }

@@ -11,6 +11,7 @@ import type { AuthorityName } from '../../../pki/pki.ts';
 import { rejectDuringRotation } from '../../../pki/rotation/journal.ts';
 import { isEncrypted, openPkiStore } from '../../../pki/store.ts';
 import { failWith } from '../../../pki/stored.ts';
+import { suggest, suggestLine } from '../../../util/advice.ts';
 import { removeFiles } from '../../../util/atomic-file.ts';
 import { BootstrapError } from '../../../util/errors.ts';
 import { didYouMean } from '../../../util/text.ts';
@@ -100,12 +101,11 @@ const keyFiles = (exported: readonly ExportedAuthority[], { dir, show }: Workspa
 const hasClusterCa = (exported: readonly ExportedAuthority[]) =>
   exported.some(({ entry }) => entry.name === 'kubernetes');
 
-const WITHOUT_CLUSTER_CA_KEY =
-  'The next `bootstrap apply` also deletes the key of the cluster CA on the control-plane nodes. The controller-manager then signs no kubelet certificates: no worker can join, and existing workers need a different signer before their certificates expire.';
+const WITHOUT_CLUSTER_CA_KEY = `The next ${suggest('bootstrap apply')} also deletes the key of the cluster CA on the control-plane nodes. The controller-manager then signs no kubelet certificates: no worker can join, and existing workers need a different signer before their certificates expire.`;
 
 function removalText(exported: readonly ExportedAuthority[], workspace: Workspace, { columns }: Io): string {
   const paragraphs = [
-    `This deletes ${keyFiles(exported, workspace)}. To renew certificates of these CAs, you will need \`bootstrap certs csr\` and \`certs import\`.`,
+    `This deletes ${keyFiles(exported, workspace)}. To renew certificates of these CAs, you will need ${suggest('bootstrap certs csr')} and \`certs import\`.`,
   ];
   if (hasClusterCa(exported)) paragraphs.push(WITHOUT_CLUSTER_CA_KEY);
   return paragraphs.flatMap((text) => wrap(text, columns)).join('\n');
@@ -114,9 +114,16 @@ function removalText(exported: readonly ExportedAuthority[], workspace: Workspac
 function removedLines(exported: readonly ExportedAuthority[], workspace: Workspace, out: string, io: Io) {
   const lines = [
     `deleted ${keyFiles(exported, workspace)}`,
-    ...wrap(`\`bootstrap certs import ${workspace.show(out)}${io.clusterFlags}\` restores the keys.`, io.columns),
+    ...wrap(
+      `${suggest(`bootstrap certs import ${workspace.show(out)}${io.clusterFlags}`)} restores the keys.`,
+      io.columns,
+    ),
   ];
   if (hasClusterCa(exported))
-    lines.push('', 'Next', `  bootstrap apply${io.clusterFlags}    also deletes it on the control-plane nodes`);
+    lines.push(
+      '',
+      'Next',
+      `  ${suggestLine(`bootstrap apply${io.clusterFlags}`)}    also deletes it on the control-plane nodes`,
+    );
   return lines;
 }

@@ -10,6 +10,7 @@ import { type LeafEntry, leafName, leafNode, type PkiInventory } from '../../../
 import { rejectDuringRotation } from '../../../pki/rotation/journal.ts';
 import { AGE_SUFFIX, openPkiStore, readStored } from '../../../pki/store.ts';
 import { subjectText } from '../../../pki/x509/certificate.ts';
+import { suggest, suggestLine } from '../../../util/advice.ts';
 import { BootstrapError, systemErrorReason } from '../../../util/errors.ts';
 import type { OptionsOf } from '../../command-parts.ts';
 import type { CERTS_IMPORT_OPTIONS } from '../../definitions/certs.ts';
@@ -62,8 +63,8 @@ export async function certsImport(
   };
 
   const next = existsSync(join(workspace.dir, 'nodes'))
-    ? `  bootstrap apply${io.clusterFlags}    installs them on the nodes`
-    : `  bootstrap init${io.clusterFlags}    creates all other files`;
+    ? `  ${suggestLine(`bootstrap apply${io.clusterFlags}`)}    installs them on the nodes`
+    : `  ${suggestLine(`bootstrap init${io.clusterFlags}`)}    creates all other files`;
   io.result(data, () => {
     const lines = importedLines(accepted, dryRun ? 'would import' : 'imported', io);
     if (io.quiet) return lines[0] ?? '';
@@ -174,7 +175,7 @@ function afterRenewalLines({ renewed }: Accepted, io: Io): readonly string[] {
 function missingLines(missing: readonly LeafEntry[], { columns, clusterFlags }: Io): readonly string[] {
   const what = `${certificates(missing.length)} of external CAs still missing or unusable`;
   return [
-    ...wrap(`${what}; \`bootstrap certs csr${clusterFlags}\` writes signing requests:`, columns),
+    ...wrap(`${what}; ${suggest(`bootstrap certs csr${clusterFlags}`)} writes signing requests:`, columns),
     ...leafLines(missing, columns),
   ];
 }

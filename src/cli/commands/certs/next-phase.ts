@@ -11,6 +11,7 @@ import {
   nextPhase,
 } from '../../../pki/rotation/journal.ts';
 import { commandOf, phasesOf } from '../../../pki/rotation/phases.ts';
+import { manualPage, suggest, suggestLine } from '../../../util/advice.ts';
 import { BootstrapError } from '../../../util/errors.ts';
 import type { PhaseContext, RotationRun } from '../../../workflows/rotation/context.ts';
 import { runOnePhase } from '../../../workflows/rotation/manual/command.ts';
@@ -97,7 +98,7 @@ async function confirmDelivery(
       'usage',
       `you must confirm that the phase "${phase}" was delivered, but stdin or stderr is not a terminal`,
       {
-        hint: `\`${commandOf(journal.subjects)} --status\` prints its steps. When all are done, add --yes`,
+        hint: `${suggest(`${commandOf(journal.subjects)} --status`)} prints its steps. When all are done, add --yes`,
       },
     );
 
@@ -122,7 +123,7 @@ function finishedLines(journal: Journal, copies: KeyCopies, io: Io): readonly st
 export async function showDelivery(run: RotationRun, journal: Journal, io: Io): Promise<number> {
   const rendered = await renderIfPossible(run, { dryRun: true });
   if (!rendered || rendered.nodes.changes.length)
-    io.warn('nodes/ is not up to date: run `bootstrap render` before you copy its files');
+    io.warn(`nodes/ is not up to date: run ${suggest('bootstrap render')} before you copy its files`);
 
   const delivery = rendered && describeDelivery({ run, journal, rendered }, io, true);
   io.result(delivery?.data ?? rotationData(journal), () => [rotationText(journal, io), '', ...(delivery?.lines ?? [])]);
@@ -145,14 +146,14 @@ function describeDelivery(context: PhaseContext, io: Io, isDetailed: boolean) {
     ...wrap(phaseTitle(journal), io),
     ...regeneratedLines(effects, { verb: 'Regenerated', directory }, io),
     '',
-    'Next, deliver them (docs/guides/deliver-files.md); stop if a step fails:',
+    `Next, deliver them (${manualPage('docs/guides/deliver-files.md')}); stop if a step fails:`,
     ...(isDetailed ? detailedStepLines(steps, io) : shortStepLines(steps, io)),
   ];
   lines.push(...wrap(announceNextRun(journal), io).filter(Boolean));
-  if (!isDetailed) lines.push(`Details:    ${command} --status`);
-  lines.push(`Continue:   ${next}${io.interactive ? '' : ' --yes'}`);
+  if (!isDetailed) lines.push(`Details:    ${suggestLine(`${command} --status`)}`);
+  lines.push(`Continue:   ${suggestLine(io.interactive ? next : `${next} --yes`)}`);
   if (isDetailed && canRollBack(journal) && !isRollback(journal))
-    lines.push(`Roll back:  ${command} --rollback --next-phase`);
+    lines.push(`Roll back:  ${suggestLine(`${command} --rollback --next-phase`)}`);
 
   const stepData = steps.map((step) => pick(step, 'action', 'text', 'nodes', 'targets', 'commands'));
   return { lines, data: { ...rotationData(journal), directory, ...effectsData(effects), steps: stepData, next } };

@@ -22,6 +22,7 @@ import { readClusterTrust } from '../../../pki/trust/retired.ts';
 import { factsIn } from '../../../pki/x509/facts.ts';
 import { warnOfExpiredExternalCas } from '../../../render/credentials/expiring.ts';
 import { parseTime } from '../../../session/time-option.ts';
+import { suggest } from '../../../util/advice.ts';
 import { BootstrapError } from '../../../util/errors.ts';
 import { count, groupByKey, textsByName } from '../../../util/text.ts';
 import { DAY_MS, HOUR_MS, MINUTE_MS } from '../../../util/time-units.ts';
@@ -135,7 +136,7 @@ function rejectEmptyPki({ certificates, serviceAccount }: ListedPki, workspace: 
   const pki = workspace.show(join(workspace.dir, 'pki'));
   if (isReader)
     throw new BootstrapError('usage', `${pki} contains no certificates to list`, {
-      hint: 'git contains them once you have run `bootstrap pki encrypt`. `status` and `plan` need no certificates: run them with the same --kubeconfig',
+      hint: `git contains them once you have run ${suggest('bootstrap pki encrypt')}. \`status\` and \`plan\` need no certificates: run them with the same --kubeconfig`,
     });
   throw new BootstrapError('usage', `${pki} contains no CAs and keys of this cluster yet`, {
     hint: missingPkiHint(workspace),
@@ -165,8 +166,8 @@ function withStaleCopyProblem(
 
   const what = `${file} ${copy ? 'contains a different one' : 'does not contain it'}`;
   const fix = isServer
-    ? '`bootstrap apply` to update it, or without SSH `bootstrap certs renew serve`'
-    : '`bootstrap render`';
+    ? `${suggest('bootstrap apply')} to update it, or without SSH ${suggest('bootstrap certs renew serve')}`
+    : suggest('bootstrap render');
   return { ...row, problems: [...row.problems, `${what}: run ${fix}`] };
 }
 

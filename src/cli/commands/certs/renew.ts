@@ -2,6 +2,7 @@ import type { RenderedDirectory } from '../../../directory/cluster-directory.ts'
 import { day, days } from '../../../pki/checks/life.ts';
 import type { LeafEntry } from '../../../pki/inventory.ts';
 import { rolloutTimes } from '../../../session/rollout-times.ts';
+import { suggest } from '../../../util/advice.ts';
 import { BootstrapError, EXIT_STATUS, errorTextOn, isTimeout, placedMessage } from '../../../util/errors.ts';
 import { count, groupByKey, listed } from '../../../util/text.ts';
 import { renewOnNodes } from '../../../workflows/certs/renew.ts';
@@ -82,7 +83,7 @@ async function renewAndInstall(
   const applied = await withRollout(opened, 'bootstrap apply', false, (run) => renewOnNodes(run, rollout));
 
   const { pending, failed } = applied;
-  const commands = '`bootstrap plan` shows them, `bootstrap apply` applies them';
+  const commands = `${suggest('bootstrap plan')} shows them, ${suggest('bootstrap apply')} applies them`;
   if (pending.length) io.note(wrap(`other changes for ${listed(pending, 4)} are pending: ${commands}`, io).join('\n'));
 
   const data = {
@@ -180,7 +181,10 @@ function externalLines({ rendered, leaves }: RenewalResult, io: TextOptions) {
   if (!paths.length) return [];
   const entries = leaves.filter((entry) => paths.includes(`pki/${entry.path}.crt`));
   const what = `${certificates(paths.length)} not renewed, because the CA is external`;
-  return [...wrap(`${what}; \`bootstrap certs csr\` writes signing requests:`, io), ...leafLines(entries, io.columns)];
+  return [
+    ...wrap(`${what}; ${suggest('bootstrap certs csr')} writes signing requests:`, io),
+    ...leafLines(entries, io.columns),
+  ];
 }
 
 function renewedData(result: RenewalResult): { readonly [key: string]: Data } {

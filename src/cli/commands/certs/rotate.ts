@@ -9,6 +9,7 @@ import { rejectLostJournal } from '../../../pki/rotation/lost-journal.ts';
 import { readJournal } from '../../../pki/rotation/overlay.ts';
 import { commandOf } from '../../../pki/rotation/phases.ts';
 import { openPlainStore } from '../../../pki/store.ts';
+import { suggest } from '../../../util/advice.ts';
 import { BootstrapError } from '../../../util/errors.ts';
 import { beginRotation, repairJournal, restoreRotation } from '../../../workflows/rotation/begin.ts';
 import {
@@ -96,7 +97,7 @@ async function runRotation(options: RotationOptions, chooseSubjects: SubjectChoo
   if (options.apply) rejectWithoutTerminal(io, consentToRotate({ workspace, config }, options));
   const flags = `${io.clusterFlags}${options.rollback ? ' --rollback' : ''} ${options.nextPhase ? '--next-phase' : '--apply'}`;
   const saying = (command: string) =>
-    `stopping; run \`${command}${flags}\` to resume; press Ctrl-C again to exit immediately`;
+    `stopping; run ${suggest(`${command}${flags}`)} to resume; press Ctrl-C again to exit immediately`;
   return withRotation(caller, { ...request, saying }, (rotation) =>
     options.nextPhase ? runNextPhase(rotation, io, options) : beginOrResume(rotation, options, io),
   );
@@ -127,7 +128,7 @@ async function beginOrResume(rotation: RotationRun, options: RotationOptions, io
 
   if (options.rollback)
     throw new BootstrapError('usage', '--rollback needs --apply or --next-phase, so nothing was rolled back', {
-      hint: `run \`${commandOf(journal.subjects)} --rollback ${resumeOption(journal)}\``,
+      hint: `run ${suggest(`${commandOf(journal.subjects)} --rollback ${resumeOption(journal)}`)}`,
     });
   showJournal(journal, io);
   return 0;
@@ -174,7 +175,7 @@ async function rotateOverSsh(
 function notePrepared(journal: Journal | undefined, io: Io): void {
   if (!journal || !isOnlyPrepared(journal)) return;
   io.progress('');
-  io.err(`The rotation stays prepared; \`${commandOf(journal.subjects)} --rollback --apply\` discards it.`);
+  io.err(`The rotation stays prepared; ${suggest(`${commandOf(journal.subjects)} --rollback --apply`)} discards it.`);
 }
 
 type RotationOptions = Partial<

@@ -10,6 +10,7 @@ import { unlockKeys } from '../../../pki/age/keys.ts';
 import { renewalWindow } from '../../../pki/checks/life.ts';
 import { isEncrypted } from '../../../pki/store.ts';
 import { systemdWord } from '../../../render/machine/systemd-word.ts';
+import { suggest } from '../../../util/advice.ts';
 import { BootstrapError } from '../../../util/errors.ts';
 import { posixQuoted } from '../../../util/posix-quote.ts';
 import { DAY_MS, HOUR_MS, MINUTE_MS } from '../../../util/time-units.ts';
@@ -149,7 +150,7 @@ async function identityFile({ dir, show }: Workspace): Promise<string | undefine
     new BootstrapError('usage', `the job could not decrypt the keys in ${show(root)}: ${why}`, {
       hint: [
         `run this command with ${IDENTITY_VARIABLE}=FILE, where FILE contains an age identity without a passphrase.`,
-        '`age-keygen -o FILE` creates one, and `bootstrap pki rekey --recipient age1…` lets it decrypt the keys',
+        `\`age-keygen -o FILE\` creates one, and ${suggest('bootstrap pki rekey --recipient age1…')} lets it decrypt the keys`,
       ].join('\n  '),
     });
 

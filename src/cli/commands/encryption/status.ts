@@ -1,6 +1,7 @@
 import { readJournal } from '../../../pki/rotation/overlay.ts';
 import { IDENTITY } from '../../../pki/secrets/encryption.ts';
 import { openPlainStore } from '../../../pki/store.ts';
+import { suggest } from '../../../util/advice.ts';
 import { EXIT_STATUS } from '../../../util/errors.ts';
 import { encryptsItself, type ObjectsByProvider, storedIn } from '../../../workflows/encryption-status.ts';
 import type { CommonOptions } from '../../command-parts.ts';
@@ -32,7 +33,7 @@ export function encryptionStatus(options: CommonOptions): Promise<number> {
 
       const needsRewrite = rows.some(({ isPresent }) => isPresent === false);
       if (rotation) io.note(rotationText(rotation, io));
-      else if (needsRewrite) io.note(`\`bootstrap encryption rotate --apply\` rewrites them`);
+      else if (needsRewrite) io.note(`${suggest('bootstrap encryption rotate --apply')} rewrites them`);
       return needsRewrite || rotation ? EXIT_STATUS.difference : 0;
     },
   );

@@ -1,3 +1,4 @@
+import { suggest } from '../../../util/advice.ts';
 import { type Alarm, checkAlarms } from '../../../workflows/etcd/defragment.ts';
 import type { OptionsOf } from '../../command-parts.ts';
 import type { ETCD_ALARMS_OPTIONS } from '../../definitions/etcd.ts';
@@ -11,7 +12,7 @@ export function etcdAlarms(options: OptionsOf<typeof ETCD_ALARMS_OPTIONS>): Prom
     io.result(found, () => found.map(alarmText).join('\n') || 'no member has raised an alarm');
     // an alarm has a `cause` only as long as the problem persists
     if (!disarm && found.some(({ cause }) => cause === undefined))
-      io.note('`bootstrap etcd alarms --disarm` clears alarms whose cause is fixed');
+      io.note(`${suggest('bootstrap etcd alarms --disarm')} clears alarms whose cause is fixed`);
     return 0;
   });
 }
@@ -22,5 +23,4 @@ function alarmText({ member, alarm, cause, disarmed }: Alarm): string {
   return cause && alarm === 'NOSPACE' ? `${line}\n  ${NO_SPACE_ADVICE}` : line;
 }
 
-const NO_SPACE_ADVICE =
-  'run `bootstrap etcd defrag` to release free space; if that is not enough, increase quota-backend-bytes in spec.etcd.local.extraArgs';
+const NO_SPACE_ADVICE = `run ${suggest('bootstrap etcd defrag')} to release free space; if that is not enough, increase quota-backend-bytes in spec.etcd.local.extraArgs`;

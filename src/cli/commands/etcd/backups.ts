@@ -1,6 +1,7 @@
 import { s3Of } from '../../../config/cluster.ts';
 import { BUCKET_LOGIN, isBucketLogin } from '../../../pki/secrets/bucket-keys.ts';
 import { parseTime } from '../../../session/time-option.ts';
+import { suggest } from '../../../util/advice.ts';
 import { BootstrapError, EXIT_STATUS } from '../../../util/errors.ts';
 import { bytesInWords, count } from '../../../util/text.ts';
 import { type Backup, pruneBackups } from '../../../workflows/backup/bucket.ts';
@@ -24,7 +25,7 @@ export async function etcdSnapshots(options: CommonOptions): Promise<number> {
   const rows = snapshots.map(({ time, bytes, source }) => [time || 'unknown', bytesInWords(bytes), source]);
   const none = failures.length
     ? 'no snapshots found in the places that could be read'
-    : 'no snapshots found: `bootstrap etcd snapshot` takes one';
+    : `no snapshots found: ${suggest('bootstrap etcd snapshot')} takes one`;
   io.result({ snapshots, errors: failures.map(({ message }) => message) }, () =>
     rows.length ? table(['TIME', 'SIZE', 'SNAPSHOT'], rows) : none,
   );

@@ -1,3 +1,4 @@
+import { suggest } from '../../../util/advice.ts';
 import { BootstrapError } from '../../../util/errors.ts';
 import { timeInWords } from '../../../util/text.ts';
 import { fetchSnapshot } from '../../../workflows/backup/fetch-snapshot.ts';
@@ -44,7 +45,7 @@ export async function etcdRestore(options: OptionsOf<typeof ETCD_RESTORE_OPTIONS
     [`Restored ${workspace.show(file)} on ${nodes.join(', ')}.`, ...keptLines(kept)].join('\n'),
   );
   io.note(
-    '`bootstrap plan` shows API objects that were applied after that snapshot; `bootstrap apply` applies them again',
+    `${suggest('bootstrap plan')} shows API objects that were applied after that snapshot; ${suggest('bootstrap apply')} applies them again`,
   );
   return 0;
 }

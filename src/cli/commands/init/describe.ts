@@ -4,6 +4,7 @@ import { hostname, networkInterfaces } from 'node:os';
 import { expandHome } from '../../../config/read/read-file.ts';
 import { FORMATS } from '../../../config/schema/formats.ts';
 import { packageVersionProblem } from '../../../kubernetes/versions/version.ts';
+import { suggest } from '../../../util/advice.ts';
 import { BootstrapError, type Diagnostic } from '../../../util/errors.ts';
 import { count } from '../../../util/text.ts';
 import { type NewNode, nodeFaults, optionProblem, readNodes } from '../../../workflows/init/new-node.ts';
@@ -39,9 +40,13 @@ export async function readOptions(given: InitOptions): Promise<InitOptions> {
     ...sshKeyProblems(given).filter(({ severity }) => severity === 'error'),
   ];
   if (diagnostics.length)
-    throw new BootstrapError('usage', `${count(diagnostics.length, 'error')} in the options of \`bootstrap init\``, {
-      diagnostics,
-    });
+    throw new BootstrapError(
+      'usage',
+      `${count(diagnostics.length, 'error')} in the options of ${suggest('bootstrap init')}`,
+      {
+        diagnostics,
+      },
+    );
 
   return {
     ...given,
@@ -118,9 +123,9 @@ export async function describeCluster(
   if (!missing.length) return known;
 
   const message = `the cluster file does not exist yet; to create one, add ${missing.join(' and ')}`;
-  const prompts = given.yes ? '' : '\n  In a terminal, `bootstrap init` prompts for them.';
+  const prompts = given.yes ? '' : `\n  In a terminal, ${suggest('bootstrap init')} prompts for them.`;
   throw new BootstrapError('usage', message, {
-    hint: `for example \`${isHa(profile) ? EXAMPLE.replace('--profile ha', `--profile ${profile.join()}`) : EXAMPLE}\`${prompts}`,
+    hint: `for example ${suggest(isHa(profile) ? EXAMPLE.replace('--profile ha', `--profile ${profile.join()}`) : EXAMPLE)}${prompts}`,
   });
 }
 

@@ -4,6 +4,7 @@ import { isSchedulable } from '../../../kubernetes/api/schedulable.ts';
 import { formatHostPort, isAddress } from '../../../kubernetes/values/addresses.ts';
 import type { AuthorityName } from '../../../pki/pki.ts';
 import { subjectsText } from '../../../pki/rotation/phases.ts';
+import { manualPage, suggest, suggestLine } from '../../../util/advice.ts';
 import { shellQuoted } from '../../../util/posix-quote.ts';
 import { listed } from '../../../util/text.ts';
 import { type InitResult, lostAuthorities } from '../../../workflows/init/init.ts';
@@ -55,7 +56,7 @@ export function balancerNote(result: InitResult): readonly string[] {
   if (!endpoint || loadBalancer.type !== 'external' || !isAddress(endpoint.host)) return [];
   if (!nodes.length || nodes.some(({ addresses }) => addresses.includes(endpoint.host))) return [];
   return [
-    `You must provide a load balancer at ${formatHostPort(endpoint)} that forwards to the API servers. To let the control-plane nodes hold this address instead, set spec.loadBalancer.type to kube-vip before \`bootstrap apply\`.`,
+    `You must provide a load balancer at ${formatHostPort(endpoint)} that forwards to the API servers. To let the control-plane nodes hold this address instead, set spec.loadBalancer.type to kube-vip before ${suggest('bootstrap apply')}.`,
   ];
 }
 
@@ -71,8 +72,8 @@ export function nextSteps(result: InitResult, { clusterFlags: flags = '', verbos
       return afterRestore(lostAuthorities(result), flags);
     case 'taken over':
       return [
-        `  bootstrap plan${flags}     shows what the first apply would change and restart`,
-        `  bootstrap apply${flags}    applies it, one control-plane node at a time`,
+        `  ${suggestLine(`bootstrap plan${flags}`)}     shows what the first apply would change and restart`,
+        `  ${suggestLine(`bootstrap apply${flags}`)}    applies it, one control-plane node at a time`,
       ];
     case 'created':
       return [...editingSteps(result, flags, verbose), ...installationSteps(result, flags, verbose)];
@@ -81,10 +82,12 @@ export function nextSteps(result: InitResult, { clusterFlags: flags = '', verbos
 
 /** @param lost CAs whose keys must be replaced */
 function afterRestore(lost: readonly AuthorityName[], flags: string): readonly string[] {
-  const steps = [`  bootstrap plan${flags}    shows differences between the nodes and the restored files`];
+  const steps = [
+    `  ${suggestLine(`bootstrap plan${flags}`)}    shows differences between the nodes and the restored files`,
+  ];
   if (lost.length) {
     steps.push(`  Replace ${subjectsText(lost)}, whose ${lost.length > 1 ? 'keys are' : 'key is'} lost:`);
-    steps.push(`    bootstrap certs rotate-ca ${lost.join()}${flags} --lost-key --apply`);
+    steps.push(`    ${suggestLine(`bootstrap certs rotate-ca ${lost.join()}${flags} --lost-key --apply`)}`);
   }
   return steps;
 }
@@ -92,15 +95,20 @@ function afterRestore(lost: readonly AuthorityName[], flags: string): readonly s
 /** The steps that need no machine. */
 function editingSteps({ workspace, config }: InitResult, flags: string, verbose = false): readonly string[] {
   const [node] = config.cluster.controlPlaneNodes;
-  if (!node) return [`  Add a pod: bootstrap pods add FILE --no-apply${flags}`];
-  const steps = ['  After an edit, regenerate the files (--dry-run shows a diff):', `    bootstrap render${flags}`];
+  if (!node) return [`  Add a pod: ${suggestLine(`bootstrap pods add FILE --no-apply${flags}`)}`];
+  const steps = [
+    '  After an edit, regenerate the files (--dry-run shows a diff):',
+    `    ${suggestLine(`bootstrap render${flags}`)}`,
+  ];
   if (verbose) {
     const manifest = workspace.show(
       join(workspace.dir, 'nodes', node.name, 'etc/kubernetes/manifests/kube-apiserver.yaml'),
     );
     // `less` would take a path that begins with a dash for an option
     steps.push(`  View a file:      less ${shellQuoted(manifest.replace(/^-/, './-'))}`);
-    steps.push(`  Explain a value:  bootstrap explain ${node.name} kube-apiserver --etcd-servers${flags}`);
+    steps.push(
+      `  Explain a value:  ${suggestLine(`bootstrap explain ${node.name} kube-apiserver --etcd-servers${flags}`)}`,
+    );
   }
   return steps;
 }
@@ -115,15 +123,17 @@ function installationSteps(
 
   const steps = [`  Install it on ${targetOf(cluster, isHere)}:`];
   if (!cluster.packages && !cluster.bundle)
-    steps.push('    `apply` can install both programs: see spec.packages in docs/guides/preparation.md');
+    steps.push(
+      `    \`apply\` can install both programs: see spec.packages in ${manualPage('docs/guides/preparation.md')}`,
+    );
   if (verbose) {
-    steps.push(`    ${sudo}bootstrap preflight${flags}   checks the machines`);
-    steps.push(`    ${sudo}bootstrap plan${flags}        shows the changes of each file`);
+    steps.push(`    ${sudo}${suggestLine(`bootstrap preflight${flags}`)}   checks the machines`);
+    steps.push(`    ${sudo}${suggestLine(`bootstrap plan${flags}`)}        shows the changes of each file`);
   }
-  steps.push(`    ${sudo}bootstrap apply${flags}`);
+  steps.push(`    ${sudo}${suggestLine(`bootstrap apply${flags}`)}`);
   if (isHere) return steps;
 
-  const userData = `bootstrap user-data${outOption(workspace.dir)}${flags}`;
+  const userData = suggestLine(`bootstrap user-data${outOption(workspace.dir)}${flags}`);
   steps.push('  Or without SSH, generate user-data for new machines:', `    ${userData}`);
   steps.push(...ownToolsStep(rendered));
   return steps;

@@ -4,6 +4,7 @@ import type { NotCarried } from '../../../config/from-kubeadm/sort-fields.ts';
 import type { RenderedDirectory } from '../../../directory/cluster-directory.ts';
 import { cidrsIn } from '../../../kubernetes/values/addresses.ts';
 import { endOfLifeNote } from '../../../kubernetes/versions/end-of-life.ts';
+import { suggest } from '../../../util/advice.ts';
 import { type Diagnostic, warning } from '../../../util/errors.ts';
 import { count } from '../../../util/text.ts';
 import { atTheirSource } from '../../../workflows/init/draft.ts';
@@ -59,7 +60,7 @@ function warnOfDualStack({ workspace, draft }: InitResult): readonly Diagnostic[
   const family = `IPv${first.family}`;
   const message = 'this is a dual-stack cluster, because all nodes have an IPv4 and an IPv6 address';
   const edit = `remove the IPv${second.family} ranges from spec.networking in ${workspace.show(workspace.clusterFile)}`;
-  return [warning(message, `for ${family} only, ${edit} before the first boot, and run \`bootstrap init\``)];
+  return [warning(message, `for ${family} only, ${edit} before the first boot, and run ${suggest('bootstrap init')}`)];
 }
 
 function notesOf(

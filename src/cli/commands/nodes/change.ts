@@ -5,6 +5,7 @@ import type { DamagedMembers } from '../../../health/etcd/data/damage.ts';
 import type { Plan } from '../../../rollout/plan/types.ts';
 import { rolloutTimes } from '../../../session/rollout-times.ts';
 import type { Run } from '../../../session/run.ts';
+import { suggest } from '../../../util/advice.ts';
 import { BootstrapError, type Diagnostic, EXIT_STATUS, replaceHint } from '../../../util/errors.ts';
 import { count, listed } from '../../../util/text.ts';
 import { editTasks, replaceTask } from '../../../workflows/apply/edit-tasks.ts';
@@ -42,7 +43,7 @@ export function add(options: OptionsOf<typeof NODES_ADD_OPTIONS>, ...described: 
     throw new BootstrapError('usage', `${count(diagnostics.length, 'error')} in the node arguments`, { diagnostics });
   if (options.group !== undefined && options.role === undefined)
     throw new BootstrapError('usage', 'nodes in a group need an explicit role', {
-      hint: 'for workers, use `bootstrap nodes add NAME=ADDRESS --role worker --group NAME`',
+      hint: `for workers, use ${suggest('bootstrap nodes add NAME=ADDRESS --role worker --group NAME')}`,
     });
 
   const entries = nodes.map(({ name, addresses, ssh }) => ({
@@ -61,7 +62,7 @@ export function add(options: OptionsOf<typeof NODES_ADD_OPTIONS>, ...described: 
     if (!options.role && added.length) {
       const what = added.length > 1 ? 'control-plane nodes' : 'a control-plane node';
       processIo(options).note(
-        `${listed(added, 9)} will be ${what}; for workers, use \`bootstrap nodes add NAME=ADDRESS --role worker\``,
+        `${listed(added, 9)} will be ${what}; for workers, use ${suggest('bootstrap nodes add NAME=ADDRESS --role worker')}`,
       );
     }
     return change;
@@ -76,7 +77,7 @@ export async function replace(given: ReplaceOptions, ...names: readonly string[]
   const options = { ...given, allowsMissingPins: true, allowsUnsafeSettings: true };
 
   const [name, second] = names;
-  const hint = 'for the workers of a pool, use `bootstrap nodes replace --group NAME --with PROGRAM`';
+  const hint = `for the workers of a pool, use ${suggest('bootstrap nodes replace --group NAME --with PROGRAM')}`;
   if (options.with !== undefined) throw new BootstrapError('usage', '--with only works with --group', { hint });
   if (name === undefined) throw new BootstrapError('usage', "missing required argument 'name'", { hint });
   if (second !== undefined)
@@ -229,7 +230,7 @@ async function resetMachines(
       if (keptSnapshots.length)
         run.warn(
           `kept, because no remaining node has a newer snapshot of the same data: ${keptSnapshots.join(', ')}`,
-          `snapshots contain all objects. Delete them before you give the machine away, or after the next snapshot on another node, run \`${restOfRemoval(target, true)}\``,
+          `snapshots contain all objects. Delete them before you give the machine away, or after the next snapshot on another node, run ${suggest(restOfRemoval(target, true))}`,
         );
     } catch (error) {
       throw withResetHint(error, targets.slice(index));
@@ -239,7 +240,7 @@ async function resetMachines(
 
 /** Adds the commands that reset these machines after the nodes are no longer in the cluster file. */
 function withResetHint(error: unknown, nodes: readonly ClusterNode[]): unknown {
-  const commands = nodes.map((node) => `\`${restOfRemoval(node, true)}\``);
+  const commands = nodes.map((node) => suggest(restOfRemoval(node, true)));
   const rest = `to reset the machines later: ${commands.join(', then ')}`;
 
   if (error instanceof Interrupted)

@@ -4,6 +4,7 @@ import { replaceCommand } from '../../../rules/pools.ts';
 import { maxUnavailable } from '../../../session/rollout-times.ts';
 import { openApiSession } from '../../../session/session.ts';
 import { parseTime } from '../../../session/time-option.ts';
+import { suggest } from '../../../util/advice.ts';
 import { BootstrapError, EXIT_STATUS, unlessRejected } from '../../../util/errors.ts';
 import { inOrderOf } from '../../../util/order.ts';
 import { listed } from '../../../util/text.ts';
@@ -44,7 +45,9 @@ export async function drain(
   if (remainingPods.length)
     opened.io.warn(`the kubelet does not respond, so these pods may still run: ${remainingPods.join(', ')}`);
   opened.io.result({ nodes: request.nodes }, () => `${request.nodes.join(', ')} drained`);
-  opened.io.note(`when the maintenance is finished, run \`bootstrap nodes uncordon ${request.nodes.join(' ')}\``);
+  opened.io.note(
+    `when the maintenance is finished, run ${suggest(`bootstrap nodes uncordon ${request.nodes.join(' ')}`)}`,
+  );
   return 0;
 }
 
@@ -100,7 +103,7 @@ export async function update(options: UpdateOptions, ...names: readonly string[]
 }
 
 const poolUpdateHint = (pool: string, nodes: readonly string[]): string =>
-  `a pool gets OS updates with new machines: give them a new image or new user-data, and run \`${replaceCommand(pool, nodes)}\``;
+  `a pool gets OS updates with new machines: give them a new image or new user-data, and run ${suggest(replaceCommand(pool, nodes))}`;
 
 /** Queries the API only for names that are not in the cluster file. If that fails, they are reported as unknown later. */
 async function rejectPoolWorkers(opened: OpenedCluster, names: readonly string[]): Promise<void> {
@@ -140,7 +143,7 @@ async function maintain(verb: 'reboot' | 'update', options: UpdateOptions, names
   const localNode = nodes.map((name) => nodeNamed(cluster, name)).find(({ transport }) => transport === 'local');
   if (localNode)
     throw new BootstrapError('usage', `${localNode.name} is this machine, so its restart would end this command`, {
-      hint: `run \`bootstrap nodes drain ${localNode.name}\`, restart the machine, then run \`bootstrap nodes uncordon ${localNode.name}\``,
+      hint: `run ${suggest(`bootstrap nodes drain ${localNode.name}`)}, restart the machine, then run ${suggest(`bootstrap nodes uncordon ${localNode.name}`)}`,
     });
 
   const consent = consentFor(workspace, cluster, new Set(nodes), options.yes);

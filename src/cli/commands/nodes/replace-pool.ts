@@ -4,6 +4,7 @@ import { machineDataLines } from '../../../session/machine-losses.ts';
 import { checkoutText, versionText } from '../../../session/pool-history.ts';
 import { maxUnavailable } from '../../../session/rollout-times.ts';
 import { parseTime } from '../../../session/time-option.ts';
+import { manualPage, suggest } from '../../../util/advice.ts';
 import { BootstrapError, EXIT_STATUS } from '../../../util/errors.ts';
 import { count, listed, oneLine } from '../../../util/text.ts';
 import { scaled } from '../../../util/timeouts.ts';
@@ -51,7 +52,7 @@ export async function replacePool(options: ReplaceOptions, pool: string, given: 
   if (dryRun || names.length || !result.outdated.length) return 0;
 
   const message = `outdated workers have joined in the meantime: ${listed(result.outdated)}`;
-  const hint = `check that all new machines get the output of \`bootstrap user-data --workers ${pool}\`, and run the same command again`;
+  const hint = `check that all new machines get the output of ${suggest(`bootstrap user-data --workers ${pool}`)}, and run the same command again`;
   reportError(new BootstrapError('failed', message, { hint }), io);
   return EXIT_STATUS.failed;
 }
@@ -61,11 +62,11 @@ function settingsOf(options: ReplaceOptions, pool: string) {
   const { dryRun, gate, force = false, retry = false, skipWorkChecks = false, timeout = `${scaled(15)}m` } = options;
   if (!isDnsLabel(pool))
     throw new BootstrapError('usage', `--group ${pool}: is not a valid name for a pool`, {
-      hint: 'use the name from `bootstrap user-data --workers NAME`',
+      hint: `use the name from ${suggest('bootstrap user-data --workers NAME')}`,
     });
   if (options.with === undefined && !dryRun)
     throw new BootstrapError('usage', '--group needs --with PROGRAM', {
-      hint: 'the program gets the name of a drained Node, deletes its machine, and creates a new one; see docs/guides/pools.md. --dry-run works without it',
+      hint: `the program gets the name of a drained Node, deletes its machine, and creates a new one; see ${manualPage('docs/guides/pools.md')}. --dry-run works without it`,
     });
 
   const seconds = Math.ceil(parseTime('--timeout', timeout) / 1000);
@@ -136,7 +137,7 @@ function resultText({ plan, replaced, vanished }: ReplacementResult, pool: strin
 
 function notesOn({ plan, outdated }: ReplacementResult, pool: string, names: readonly string[]): readonly string[] {
   const notes: string[] = [];
-  const command = (nodes: string) => `\`bootstrap nodes replace ${nodes}--group ${pool} --with PROGRAM\``;
+  const command = (nodes: string) => suggest(`bootstrap nodes replace ${nodes}--group ${pool} --with PROGRAM`);
   const isPlanned = (name: string) => plan.targets.some(({ worker }) => worker.name === name);
 
   const left = outdated.filter((name) => !isPlanned(name));

@@ -5,6 +5,7 @@ import { readReplacement } from '../../../pki/records/replacement.ts';
 import { openPlainStore } from '../../../pki/store.ts';
 import { machineDataLines } from '../../../session/machine-losses.ts';
 import { rolloutTimes } from '../../../session/rollout-times.ts';
+import { suggest } from '../../../util/advice.ts';
 import { EXIT_STATUS } from '../../../util/errors.ts';
 import { type Change, type ChangeInput, checkChange } from '../../../workflows/change-cluster-file.ts';
 import {
@@ -103,12 +104,12 @@ function planLines(
     notes.push('If the old machine may still run pods, turn it off first: they are started on other nodes.');
   if (step.kind === 'remove' && step.member.healthy && !userData.common.provider)
     notes.push(
-      `Continue only if you have tried \`bootstrap user-data --node ${node}\` with your usual options, and read its warnings.`,
+      `Continue only if you have tried ${suggest(`bootstrap user-data --node ${node}`)} with your usual options, and read its warnings.`,
     );
   const isMoved = step.kind === 'remove' && step.member.peerUrls.join() !== peerUrls.join();
   if (isMoved && ['local', 'haproxy-keepalived'].includes(loadBalancer.type))
     notes.push(
-      'The load balancers on the other machines keep the old address until you replace these machines too, or run `bootstrap apply` with SSH.',
+      `The load balancers on the other machines keep the old address until you replace these machines too, or run ${suggest('bootstrap apply')} with SSH.`,
     );
 
   return [
@@ -123,14 +124,14 @@ function nextLines(plan: ReplacementPlan, { userData }: Cluster, io: TextOptions
   const { node } = plan.observed.own;
   if (!needsMachine(plan))
     return wrap(
-      `The new machine of ${node} is running: \`bootstrap apply --objects\` finishes the replacement. To start again instead, turn that machine off, and repeat this command.`,
+      `The new machine of ${node} is running: ${suggest('bootstrap apply --objects')} finishes the replacement. To start again instead, turn that machine off, and repeat this command.`,
       io,
     );
 
   const steps = [
-    `\`bootstrap user-data --node ${node}\`${userData.common.provider ? '' : ', with your usual options'}; do not use earlier user-data`,
+    `${suggest(`bootstrap user-data --node ${node}`)}${userData.common.provider ? '' : ', with your usual options'}; do not use earlier user-data`,
     'delete the old machine, and create the new one from this user-data, with an empty etcd disk',
-    '`bootstrap apply --objects` waits for the machine, and finishes the replacement',
+    `${suggest('bootstrap apply --objects')} waits for the machine, and finishes the replacement`,
   ];
   return [
     `etcd is prepared for a new machine for ${node}.`,

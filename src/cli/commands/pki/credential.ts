@@ -1,5 +1,6 @@
 import { join } from 'node:path';
 import { AGE_SUFFIX, openPkiStore } from '../../../pki/store.ts';
+import { suggest } from '../../../util/advice.ts';
 import { BootstrapError } from '../../../util/errors.ts';
 import { processIo } from '../../io.ts';
 import type { Parsed } from '../../option-table.ts';
@@ -25,7 +26,7 @@ export async function credential(options: Parsed<typeof DIRECTORY>, identity = '
   const key = store.read(`${identity}.key`)?.text;
   if (certificate === undefined || key === undefined) {
     throw new BootstrapError('usage', `${workspace.show(join(store.directory, identity))}.crt and .key do not exist`, {
-      hint: 'kubeconfigs contain the path of the cluster directory: if you moved it, run `bootstrap render`',
+      hint: `kubeconfigs contain the path of the cluster directory: if you moved it, run ${suggest('bootstrap render')}`,
     });
   }
 

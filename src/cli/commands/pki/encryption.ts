@@ -21,6 +21,7 @@ import { decryptKeys, type EncryptedKeys, encryptKeys, openCopies, rekeyKeys } f
 import { recipientCommand } from '../../../pki/age/recipients.ts';
 import { openUserFiles, rekeyUserFiles } from '../../../pki/age/user-files.ts';
 import { isEncrypted, RECIPIENTS, readRecipients } from '../../../pki/store.ts';
+import { manualPage, suggest } from '../../../util/advice.ts';
 import { BootstrapError, errorAt, warningAt } from '../../../util/errors.ts';
 import { lastVersions } from '../../../util/git.ts';
 import { shellQuoted } from '../../../util/posix-quote.ts';
@@ -50,7 +51,7 @@ export async function encrypt(options: EncryptOptions, ...fileNames: readonly st
   const { done: keyResult, after: snapshotResult } = result;
   if (keyResult.unverified?.length)
     io.warn(
-      `some previous recipients could not be verified, and have no access. If you know them, run \`${recipientCommand(keyResult.unverified)}\``,
+      `some previous recipients could not be verified, and have no access. If you know them, run ${suggest(recipientCommand(keyResult.unverified))}`,
     );
 
   const copies = findKeyCopies(workspace.dir);
@@ -67,12 +68,12 @@ export async function encrypt(options: EncryptOptions, ...fileNames: readonly st
   if (hasEncrypted && (!options.quiet || io.isData))
     advice.push(
       'Keys in copies, backups and the git history are not encrypted.',
-      'If you have scheduled renewals, replace the job with a new one from `bootstrap certs schedule`: it needs your identity.',
+      `If you have scheduled renewals, replace the job with a new one from ${suggest('bootstrap certs schedule')}: it needs your identity.`,
     );
 
   const unchanged = hasKeys(workspace.dir)
     ? 'all keys are encrypted'
-    : `no keys found in ${workspace.show(join(workspace.dir, 'pki'))}; \`bootstrap init\` will encrypt new ones`;
+    : `no keys found in ${workspace.show(join(workspace.dir, 'pki'))}; ${suggest('bootstrap init')} will encrypt new ones`;
   const heading = hasEncrypted ? `encrypted ${countedFiles(keyResult.files, snapshotResult)}` : unchanged;
   return report(io, workspace, result, heading, advice);
 }
@@ -87,8 +88,7 @@ export async function rekey(options: EncryptOptions): Promise<number> {
     ({ recipients }) => rewriteSnapshots(recipients, 'all'),
   );
 
-  const advice =
-    'Previous recipients can still decrypt older copies, snapshots, and files in the git history. To end their access, follow docs/guides/security.md#after-a-theft';
+  const advice = `Previous recipients can still decrypt older copies, snapshots, and files in the git history. To end their access, follow ${manualPage('docs/guides/security.md')}#after-a-theft`;
   const heading = `encrypted ${countedFiles(result.done.files, result.after)} again`;
   const hasRemoved = result.done.before.some((recipient) => !result.done.recipients.includes(recipient));
   return report(io, workspace, result, heading, hasRemoved ? [advice] : []);
@@ -133,13 +133,14 @@ export async function decrypt(options: CommonOptions, ...fileNames: readonly str
   const stillEncrypted = encryptedUserFiles(workspace, config?.cluster).map(workspace.show);
   if (stillEncrypted.length) io.note(`still encrypted, so commands need your identity: ${listed(stillEncrypted, 5)}`);
   const kept = join(workspace.dir, 'pki', KEPT_RECIPIENTS);
-  if (existsSync(kept)) io.note(`${workspace.show(kept)} keeps the recipients for the next \`bootstrap pki encrypt\``);
+  if (existsSync(kept))
+    io.note(`${workspace.show(kept)} keeps the recipients for the next ${suggest('bootstrap pki encrypt')}`);
   return 0;
 }
 
 function notEncrypted({ dir, show }: Workspace): BootstrapError {
   return new BootstrapError('usage', `${show(join(dir, 'pki'))} is not encrypted`, {
-    hint: '`bootstrap pki encrypt` encrypts the keys there',
+    hint: `${suggest('bootstrap pki encrypt')} encrypts the keys there`,
   });
 }
 
@@ -254,7 +255,7 @@ function plainKeyError(file: string) {
   return errorAt(
     undefined,
     `${file} contains an unencrypted key: until you remove it, .gitignore excludes pki/ and nodes/`,
-    'move it to a safe place, or delete it; then run `bootstrap pki encrypt`',
+    `move it to a safe place, or delete it; then run ${suggest('bootstrap pki encrypt')}`,
   );
 }
 

@@ -23,6 +23,7 @@ import {
 } from '../../../pki/age/user-files.ts';
 import { AGE_SUFFIX, readRecipients } from '../../../pki/store.ts';
 import { MAX_ADDON_BYTES } from '../../../render/cluster/addons.ts';
+import { suggest } from '../../../util/advice.ts';
 import { BootstrapError } from '../../../util/errors.ts';
 import type { CommonOptions, OptionsOf } from '../../command-parts.ts';
 import type { RECIPIENT } from '../../definitions/secure.ts';
@@ -35,12 +36,12 @@ export async function encryptFiles(options: OptionsOf<typeof RECIPIENT>, names: 
   const { io, workspace, paths } = await unlockAndResolve(options, names);
   if (options.recipient?.length)
     throw new BootstrapError('usage', 'files have the recipients of the keys', {
-      hint: '`bootstrap pki rekey --recipient` adds one',
+      hint: `${suggest('bootstrap pki rekey --recipient')} adds one`,
     });
   const recipients = readRecipients(join(workspace.dir, 'pki'));
   if (!recipients)
     throw new BootstrapError('usage', 'the keys are not encrypted yet', {
-      hint: 'run `bootstrap pki encrypt` without a file first',
+      hint: `run ${suggest('bootstrap pki encrypt')} without a file first`,
     });
 
   const isAlreadyEncrypted = (path: string) => !existsSync(path) && existsSync(path + AGE_SUFFIX);
@@ -98,7 +99,7 @@ export async function decryptFiles(options: CommonOptions, names: readonly strin
   const files = paths.map(workspace.show);
   io.result({ files }, () => [
     `decrypted: ${files.join(', ')}`,
-    `next: edit, then \`bootstrap pki encrypt ${files.join(' ')}${io.clusterFlags}\``,
+    `next: edit, then ${suggest(`bootstrap pki encrypt ${files.join(' ')}${io.clusterFlags}`)}`,
   ]);
   return 0;
 }

@@ -1,5 +1,6 @@
 import { resolve } from 'node:path';
 import { readBytes, readTextFile, textOf } from '../../../config/read/read-file.ts';
+import { suggest } from '../../../util/advice.ts';
 import { BootstrapError } from '../../../util/errors.ts';
 import { addPods, type Manifest } from '../../../workflows/static-pods/add.ts';
 import { removePod, setStopped } from '../../../workflows/static-pods/remove.ts';
@@ -33,8 +34,7 @@ async function loadManifest(file: string): Promise<Manifest> {
     return { shown, bytes, text: textOf(bytes, shown), path: undefined };
   }
   if (/^https?:\/\//i.test(file)) {
-    const hint =
-      'download the manifest first: `curl -fsSL URL | bootstrap pods add - --yes`. For a kubelet that polls the URL itself, set spec.kubelet.config.staticPodURL';
+    const hint = `download the manifest first: ${suggest('curl -fsSL URL | bootstrap pods add - --yes')}. For a kubelet that polls the URL itself, set spec.kubelet.config.staticPodURL`;
     throw new BootstrapError('usage', '`pods add` reads a file, not a URL', { hint });
   }
 

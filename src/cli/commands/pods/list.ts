@@ -6,6 +6,7 @@ import { digestIn } from '../../../health/pods/manifest.ts';
 import { comparePods, type PodComparison, type PodProblem, type PodRow } from '../../../health/pods/state.ts';
 import { isReached } from '../../../health/state/node-state.ts';
 import { parsePodName } from '../../../render/static-pods/static-pod.ts';
+import { suggest } from '../../../util/advice.ts';
 import { describeOrigin, EXIT_STATUS } from '../../../util/errors.ts';
 import { HIDDEN } from '../../../util/known-secrets.ts';
 import { count, groupByKey, timeInWords } from '../../../util/text.ts';
@@ -93,7 +94,7 @@ const MAX_ROWS = 40;
  */
 export function listText(comparison: PodComparison, now: number, io: TextOptions): string {
   const { rows, problems, notes } = comparison;
-  const none = 'There are no static pods in the cluster file. `bootstrap pods add FILE` adds one.';
+  const none = `There are no static pods in the cluster file. ${suggest('bootstrap pods add FILE')} adds one.`;
   const { shown, rest } = chosenRows(comparison);
 
   const lines = rows.length ? [...podTable(shown, now), ...rest] : [...wrap(none, io)];

@@ -1,3 +1,4 @@
+import { suggest } from '../../../util/advice.ts';
 import { BootstrapError, EXIT_STATUS } from '../../../util/errors.ts';
 import type { Json } from '../../../util/json.ts';
 import { type NodeLogs, type PodLogs, readPodLogs } from '../../../workflows/static-pods/inspect.ts';
@@ -43,7 +44,7 @@ function print(io: Io, found: readonly NodeLogs[]): void {
   for (const { node, logs: written } of found) {
     for (const { container, lines } of written) {
       const prefix = linePrefix(found, node, container);
-      if (lines.length) io.out(lines.map(({ text }) => `${prefix}${plainText(text)}`).join('\n'));
+      if (lines.length) io.out(lines.map(({ text }) => `${prefix}${withoutControlCodes(text)}`).join('\n'));
     }
   }
 }
@@ -52,7 +53,7 @@ function reportNoLogs(io: Io, { pod, nodes }: PodLogs, { previous, container }: 
   const where = nodes.length > 3 ? `${nodes.length} nodes` : nodes.map(({ node }) => node).join(', ');
   const subject = container ? `${pod}, container ${container},` : pod;
   const what = previous ? `no logs of a previous run of ${pod} on ${where}` : `no logs of ${subject} on ${where}`;
-  io.err(`${what}; \`bootstrap pods list\` shows whether it is running`);
+  io.err(`${what}; ${suggest('bootstrap pods list')} shows whether it is running`);
 }
 
 function tailOf(text = '20'): number {
@@ -72,7 +73,7 @@ const ANSI_ESCAPE = /\x1b\[[0-9;?]*[ -/]*[@-~]/g;
 const CONTROLS_EXCEPT_TAB = /[^\P{Cc}\t]+/gu;
 
 /** Removes colours and control characters from a log line. */
-export function plainText(text: string): string {
+export function withoutControlCodes(text: string): string {
   return text.replace(ANSI_ESCAPE, '').replace(CONTROLS_EXCEPT_TAB, ' ');
 }
 

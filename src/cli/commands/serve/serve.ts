@@ -7,6 +7,7 @@ import { encryptedServedFiles, INDEX, publishedIndex } from '../../../output/ser
 import { answer, listen, type PodServer, type ServeState, startServer } from '../../../output/serve/server.ts';
 import { type DirectoryWatcher, loadTls, watchServeDirectory } from '../../../output/serve/snapshot.ts';
 import { openCopies } from '../../../pki/age/keys.ts';
+import { suggest } from '../../../util/advice.ts';
 import { BootstrapError } from '../../../util/errors.ts';
 import type { CommonOptions } from '../../command-parts.ts';
 import type { SERVE_OPTIONS } from '../../definitions/pods.ts';
@@ -180,7 +181,7 @@ function servedDir({ dir, from }: ServeOptions): string {
   throw new BootstrapError('usage', `${path}: directory not found`, {
     hint:
       from === undefined
-        ? '`bootstrap apply` creates it if a pod has `via: http`, and `bootstrap render --publish` does so without SSH; select the cluster directory with --dir'
+        ? `${suggest('bootstrap apply')} creates it if a pod has \`via: http\`, and ${suggest('bootstrap render --publish')} does so without SSH; select the cluster directory with --dir`
         : 'copy serve/ from the cluster directory to it',
   });
 }

@@ -5,6 +5,7 @@ import { nameOf } from '../../../kubernetes/api/manifest.ts';
 import type { DaemonSet, Pod } from '../../../kubernetes/api/objects.ts';
 import { conditionOf, isFinished, isServing, isTerminating, PATHS } from '../../../kubernetes/api/objects.ts';
 import { objectPath } from '../../../render/cluster/object.ts';
+import { suggest } from '../../../util/advice.ts';
 import { below, type Json, listAt, textAt } from '../../../util/json.ts';
 import { listed, oneLine } from '../../../util/text.ts';
 import { type Finding, finding } from '../../causes/table.ts';
@@ -102,12 +103,11 @@ export async function readAgentNotes(api: Api, { charts }: Cluster, signal: Abor
   const hasChecksum = checksumOf(below(daemonSet, 'spec', 'template')) !== '';
   const isManual = daemonSet.spec?.updateStrategy?.type === 'OnDelete' || chart.isInstalledOnce;
 
-  let advice = `Delete one pod at a time, beginning with \`kubectl --namespace kube-system delete pod ${oneLine(nameOf(first), 253)}\`, and run \`bootstrap status\` after each`;
+  let advice = `Delete one pod at a time, beginning with \`kubectl --namespace kube-system delete pod ${oneLine(nameOf(first), 253)}\`, and run ${suggest('bootstrap status')} after each`;
   if (textAt(record, 'metadata', 'annotations', `bootstrap/rollout-${CILIUM.name}`))
-    advice = '`bootstrap apply` finishes their rollout';
+    advice = `${suggest('bootstrap apply')} finishes their rollout`;
   else if (!hasChecksum && !isManual)
-    advice =
-      'Set spec.networking.cilium.values.rollOutCiliumPods to true and run `bootstrap apply`, which tests one agent before it restarts the others';
+    advice = `Set spec.networking.cilium.values.rollOutCiliumPods to true and run ${suggest('bootstrap apply')}, which tests one agent before it restarts the others`;
 
   const nodes = outdated.map((pod) => oneLine(targetOf(pod), 63)).sort();
   const text = `Cilium's agents on ${listed(nodes, 5)} are older than their configuration, and get it untested when their node reboots. ${advice}`;

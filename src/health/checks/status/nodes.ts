@@ -3,6 +3,7 @@ import { releaseOf, skewOf } from '../../../kubernetes/versions/version.ts';
 import { begunRestore } from '../../../machines/node-facts.ts';
 import type { NodeFile, NodeFiles } from '../../../node-files/node-files.ts';
 import { ETCD_PART, ETCD_PKI, KUBERNETES, MANIFESTS, PKI, POD_COMPONENTS } from '../../../render/layout.ts';
+import { suggest } from '../../../util/advice.ts';
 import { below } from '../../../util/json.ts';
 import { groupByKey, listed, oneLine } from '../../../util/text.ts';
 import { OWN_PODS, type Part } from '../../causes/cause.ts';
@@ -240,6 +241,6 @@ export function olderKubeletNotes({
   if (!older.length) return [];
 
   const versions = [...groupByKey(older)].map(([version, names]) => `${version} on ${listed(names, 5)}`).join('; ');
-  const advice = cluster?.packages ? '`bootstrap apply` upgrades it' : 'Upgrade it there';
+  const advice = cluster?.packages ? `${suggest('bootstrap apply')} upgrades it` : 'Upgrade it there';
   return [{ topic: 'version', text: `the kubelet is older than the control plane: ${versions}. ${advice}` }];
 }

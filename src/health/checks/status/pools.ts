@@ -14,6 +14,7 @@ import {
   type WorkerState,
   workerState,
 } from '../../../rules/pools.ts';
+import { suggest } from '../../../util/advice.ts';
 import { compareTexts, count, groupByKey, listed, oneLine } from '../../../util/text.ts';
 import { type Finding, finding } from '../../causes/table.ts';
 import { withoutPodNetwork } from '../network/probe.ts';
@@ -115,7 +116,7 @@ export function poolAdvice(pool: PoolStatus): readonly string[] {
   }
   if (desired.isUpgrading)
     advice.push(
-      `${name} keeps its kubelet version until \`bootstrap upgrade --finish\`. Afterwards, replace its workers with \`${replaceCommand(name)}\``,
+      `${name} keeps its kubelet version until ${suggest('bootstrap upgrade --finish')}. Afterwards, replace its workers with ${suggest(replaceCommand(name))}`,
     );
   return [...advice, ...otherKubeletAdvice(pool, desired)];
 }

@@ -1,6 +1,7 @@
 import { endOfLifeNote } from '../../../kubernetes/versions/end-of-life.ts';
 import { type NodeFiles, nodeFilesDigest } from '../../../node-files/node-files.ts';
 import { keepingFirstFlags } from '../../../render/etcd/initial-cluster.ts';
+import { suggest } from '../../../util/advice.ts';
 import { shellQuoted } from '../../../util/posix-quote.ts';
 import { isoSeconds, oneLine } from '../../../util/text.ts';
 import type { ProblemPlace } from '../../causes/cause.ts';
@@ -176,11 +177,11 @@ function adviceFor(observed: ClusterObservation): Advice {
 
   return (node) => {
     const seen = nodes.find((each) => each.node === node);
-    if (!seen) return { apply: '`bootstrap apply`', kubectl, change: undefined };
+    if (!seen) return { apply: suggest('bootstrap apply'), kubectl, change: undefined };
 
     const selected = seen.isWorker || hasQuorum ? [seen] : selectedWithoutQuorum;
     const options = selected.map((each) => ` --node ${each.node}`).join('');
-    return { apply: `\`bootstrap apply${options}\``, kubectl, change: recentChange(seen) };
+    return { apply: suggest(`bootstrap apply${options}`), kubectl, change: recentChange(seen) };
   };
 }
 

@@ -21,6 +21,7 @@ import { evidenceOfFiles, findRejections } from '../../../rules/rules.ts';
 import { readSettings } from '../../../rules/settings.ts';
 import type { ComparedNode, FileComparison } from '../../../rules/without-apply.ts';
 import type { Run } from '../../../session/run.ts';
+import { suggest } from '../../../util/advice.ts';
 import { nothingChanged } from '../../../util/changed.ts';
 import { BootstrapError } from '../../../util/errors.ts';
 import { listed } from '../../../util/text.ts';
@@ -40,7 +41,7 @@ export interface CopyRequest {
   readonly reports: ReadonlyMap<string, InstalledFiles>;
 }
 
-const OBJECTS_UNDECIDED = 'API objects are not compared: `bootstrap apply --objects` decides on their changes';
+const OBJECTS_UNDECIDED = `API objects are not compared: ${suggest('bootstrap apply --objects')} decides on their changes`;
 
 interface ApiFacts {
   readonly view: ApiView;
@@ -136,7 +137,7 @@ async function askApi(
 ): Promise<ApiFacts | ProbeError> {
   const { workspace, kubeconfig } = request;
   const readStored = (path: string) => store.read(path)?.text;
-  const hint = '`bootstrap render` writes it';
+  const hint = `${suggest('bootstrap render')} writes it`;
   if (!existsSync(kubeconfig))
     throw new BootstrapError('usage', `${workspace.show(kubeconfig)} does not exist`, { hint });
 
@@ -168,7 +169,7 @@ async function rejectUnknownApi(
 
   const message = `the API at ${server} has a certificate of a CA that this cluster directory does not know, so ${nothingChanged()}`;
   throw new BootstrapError('refused', message, {
-    hint: 'if its CAs were rotated in another copy of this directory, get cluster.yaml and pki/ from there, and run `bootstrap render`. Otherwise, this address leads to a different cluster: check spec.controlPlaneEndpoint and the load balancer',
+    hint: `if its CAs were rotated in another copy of this directory, get cluster.yaml and pki/ from there, and run ${suggest('bootstrap render')}. Otherwise, this address leads to a different cluster: check spec.controlPlaneEndpoint and the load balancer`,
   });
 }
 

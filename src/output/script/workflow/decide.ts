@@ -19,6 +19,7 @@ import { processChanges } from '../../../rollout/plan/has-changes.ts';
 import type { NodePlan } from '../../../rollout/plan/types.ts';
 import { readerOf } from '../../../rules/settings.ts';
 import type { RolloutTimes, Run } from '../../../session/run.ts';
+import { suggest } from '../../../util/advice.ts';
 import { BootstrapError } from '../../../util/errors.ts';
 import { thisUser } from '../../../util/lock.ts';
 import { count, groupByKey, listed } from '../../../util/text.ts';
@@ -338,7 +339,10 @@ async function recordCertificates(
   const nodes = delivered.map(([node]) => node);
   await recordDelivery(workspace.dir, nodes).catch((error: unknown) => {
     if (!(error instanceof BootstrapError)) throw error;
-    run.warn(`the delivery was not recorded: ${error.message}`, '`bootstrap certs check --live` records it later');
+    run.warn(
+      `the delivery was not recorded: ${error.message}`,
+      `${suggest('bootstrap certs check --live')} records it later`,
+    );
   });
 }
 

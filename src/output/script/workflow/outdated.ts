@@ -28,6 +28,7 @@ import { certificatePath } from '../../../render/credentials/pki-files.ts';
 import { KUBELET_CONFIG, PKI } from '../../../render/layout.ts';
 import type { Rejection } from '../../../rules/rejection.ts';
 import type { ComparedNode } from '../../../rules/without-apply.ts';
+import { manualPage, suggest } from '../../../util/advice.ts';
 import { listed } from '../../../util/text.ts';
 import { DELIVERY } from '../../files/nodes-directory.ts';
 import type { InstalledFiles } from './reports.ts';
@@ -60,7 +61,7 @@ export function outdatedTrustRejections(
   const outdated = findOutdatedDirectory(own, records);
   if (!outdated) return [];
   if (outdated.kind === 'unrelated' && hasLostHistory(store, ofNodes)) {
-    const way = `copy /var/lib/bootstrap/generations from a control-plane node to pki/, and run \`${source.renderCommand}\``;
+    const way = `copy /var/lib/bootstrap/generations from a control-plane node to pki/, and run ${suggest(source.renderCommand)}`;
     return [
       {
         field: 'pki/',
@@ -70,7 +71,7 @@ export function outdatedTrustRejections(
     ];
   }
 
-  const way = `${outdatedDirectoryHint(outdated)}. Without SSH, see docs/guides/deliver-files.md#if-the-newest-copy-is-lost`;
+  const way = `${outdatedDirectoryHint(outdated)}. Without SSH, see ${manualPage('docs/guides/deliver-files.md')}#if-the-newest-copy-is-lost`;
   return [{ field: 'pki/', what: outdatedDirectoryLines(outdated).join('; '), way }];
 }
 
@@ -108,8 +109,8 @@ export function olderCertificateRejections(
   reports: ReadonlyMap<string, InstalledFiles>,
 ): readonly Rejection[] {
   const { renderCommand } = source;
-  const getNewer = `copy pki/ from the directory that has renewed them (for example with \`git pull\`), and run \`${renderCommand}\``;
-  const andRender = renderCommand.includes('--out') ? ` and \`${renderCommand}\`` : '';
+  const getNewer = `copy pki/ from the directory that has renewed them (for example with \`git pull\`), and run ${suggest(renderCommand)}`;
+  const andRender = renderCommand.includes('--out') ? ` and ${suggest(renderCommand)}` : '';
   const behind = (what: string, ifLost: string): Rejection => ({
     field: 'pki/',
     what: `this cluster directory is behind: ${what}`,
@@ -136,7 +137,7 @@ export function olderCertificateRejections(
     const rejections = caFiles.map((file) =>
       behind(
         `${node} has a renewed CA certificate in ${PKI}/${file}`,
-        'replace the older certificate in pki/ by that one, and run `bootstrap render`',
+        `replace the older certificate in pki/ by that one, and run ${suggest('bootstrap render')}`,
       ),
     );
     if (!leaves.length) return rejections;
@@ -144,7 +145,10 @@ export function olderCertificateRejections(
     const what = `${node} has newer or longer valid certificates (${listed(leaves, 3)})`;
     return [
       ...rejections,
-      behind(what, "or to go back to these settings, check this machine's clock, and run `bootstrap certs renew`"),
+      behind(
+        what,
+        `or to go back to these settings, check this machine's clock, and run ${suggest('bootstrap certs renew')}`,
+      ),
     ];
   });
 }

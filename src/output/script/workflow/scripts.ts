@@ -22,6 +22,7 @@ import {
   type RevisionStep,
 } from '../../../rollout/step.ts';
 import { comparedPaths, readerOf } from '../../../rules/settings.ts';
+import { suggest } from '../../../util/advice.ts';
 import { readAsset } from '../../../util/assets.ts';
 import { textAt } from '../../../util/json.ts';
 import { thisUser } from '../../../util/lock.ts';
@@ -176,8 +177,8 @@ export const awaitRollback = (nodeName: string, probes: readonly Probe[]): strin
 function rollBackSteps(update: Update, revision: string): readonly string[] {
   const { node, plan } = update;
   const hint = plan.recorded
-    ? `its settings have not changed: \`bootstrap status\` shows what is wrong with ${node.name}`
-    : 'correct cluster.yaml, run `bootstrap render`, and deliver again';
+    ? `its settings have not changed: ${suggest('bootstrap status')} shows what is wrong with ${node.name}`
+    : `correct cluster.yaml, run ${suggest('bootstrap render')}, and deliver again`;
   const blame = `blame ${revision}`;
   const [blocker] = update.confirmSeconds ? (update.rollBackRisks ?? []) : ['it has no working revision to return to'];
   if (blocker)

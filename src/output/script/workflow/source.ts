@@ -2,6 +2,7 @@ import { existsSync } from 'node:fs';
 import { join } from 'node:path';
 import type { Workspace } from '../../../directory/workspace.ts';
 import { makeNodeFiles, type NodeFiles } from '../../../node-files/node-files.ts';
+import { suggest } from '../../../util/advice.ts';
 import { BootstrapError } from '../../../util/errors.ts';
 import { shellQuoted } from '../../../util/posix-quote.ts';
 import { sha256 } from '../../../util/sha256.ts';
@@ -53,7 +54,7 @@ function readText(source: DeliverySource, name: string): string {
   const content = source.read(DELIVERY, name);
   if (content) return String(content);
   throw new BootstrapError('usage', `${source.shown}${DELIVERY}/${name} does not exist`, {
-    hint: `check the names of the nodes, and run \`${source.renderCommand}\``,
+    hint: `check the names of the nodes, and run ${suggest(source.renderCommand)}`,
   });
 }
 

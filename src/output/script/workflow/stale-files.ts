@@ -12,6 +12,7 @@ import { certificatePath } from '../../../render/credentials/pki-files.ts';
 import { PKI } from '../../../render/layout.ts';
 import { ADMIN_KUBECONFIG } from '../../../render/node-files.ts';
 import { isOfPki } from '../../../rules/renewal.ts';
+import { suggest } from '../../../util/advice.ts';
 import { nothingChanged } from '../../../util/changed.ts';
 import { BootstrapError } from '../../../util/errors.ts';
 import { listed } from '../../../util/text.ts';
@@ -26,7 +27,7 @@ import { type DeliverySource, readFileSet } from './source.ts';
  */
 export function rejectStaleFiles(workspace: Workspace, source: DeliverySource, nodes: readonly string[]): void {
   const store = openPkiStore(workspace.dir);
-  const hint = `run \`${source.renderCommand}\`, and repeat the delivery`;
+  const hint = `run ${suggest(source.renderCommand)}, and repeat the delivery`;
   if (isOutdatedCopy(workspace, source)) {
     const message = `nodes/ has changed since ${source.shown} was written, so ${nothingChanged()}`;
     throw new BootstrapError('refused', message, { hint });

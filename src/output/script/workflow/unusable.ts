@@ -5,6 +5,7 @@ import { lifeState } from '../../../pki/checks/life.ts';
 import type { ClusterTrust } from '../../../pki/trust/retired.ts';
 import { hasCertificate } from '../../../pki/x509/certificate.ts';
 import type { Rejection } from '../../../rules/rejection.ts';
+import { manualPage, suggest } from '../../../util/advice.ts';
 import { isoSeconds, listed } from '../../../util/text.ts';
 import type { InstalledFiles } from './reports.ts';
 import type { DeliverySource } from './source.ts';
@@ -26,10 +27,14 @@ export function invalidCertificateRejections(
     ({ place, certificate }) => !place.endsWith('-bundle.crt') && !hasCertificate(certificatesIn(place), certificate),
   );
 
-  const andRender = source.renderCommand.includes('--out') ? ` and \`${source.renderCommand}\`` : '';
+  const andRender = source.renderCommand.includes('--out') ? ` and ${suggest(source.renderCommand)}` : '';
   const problems = [
-    ['expired', 'have expired', `run \`bootstrap certs renew\`${andRender}`],
-    ['not-yet-valid', 'are not valid yet', `check this machine's clock, and run \`bootstrap certs renew\`${andRender}`],
+    ['expired', 'have expired', `run ${suggest('bootstrap certs renew')}${andRender}`],
+    [
+      'not-yet-valid',
+      'are not valid yet',
+      `check this machine's clock, and run ${suggest('bootstrap certs renew')}${andRender}`,
+    ],
   ] as const;
 
   return problems.flatMap(([state, problem, fix]) => {
@@ -60,6 +65,6 @@ export function oldQuorumRejections(
   if (!others.length)
     return old.every((node) => chosen.includes(node)) ? [] : [{ field: 'pki/', what: cause, way: together }];
 
-  const way = `to keep the older data, revert ${listed(others)} too, and ${together}. To keep the newer data, see docs/guides/disaster-recovery.md#a-reverted-machine`;
+  const way = `to keep the older data, revert ${listed(others)} too, and ${together}. To keep the newer data, see ${manualPage('docs/guides/disaster-recovery.md')}#a-reverted-machine`;
   return [{ field: 'pki/', what: `${cause}, and may have other data than the other members`, way }];
 }

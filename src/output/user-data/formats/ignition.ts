@@ -3,6 +3,7 @@ import type { Cluster, ClusterNode } from '../../../config/cluster.ts';
 import type { NodeDirectory, NodeFile } from '../../../node-files/node-files.ts';
 import { inPlacingOrder } from '../../../node-files/revision-index.ts';
 import { KUBELET_DROP_IN, KUBELET_UNIT } from '../../../render/layout.ts';
+import { manualPage } from '../../../util/advice.ts';
 import { type Diagnostic, warning } from '../../../util/errors.ts';
 import type { Json } from '../../../util/json.ts';
 import { listed } from '../../../util/text.ts';
@@ -86,8 +87,7 @@ export function rebootWarnings({ etcd }: Cluster, nodes: readonly ClusterNode[])
 
   const names = listed(rebooting.map(({ name }) => name));
   const message = `${names}: Flatcar (locksmithd) and Fedora CoreOS (Zincati) reboot after each update, without a drain`;
-  const hint =
-    'add /etc/flatcar/update.conf with REBOOT_STRATEGY=off, or a file in /etc/zincati/config.d, to the files of these nodes: see docs/guides/user-data.md#automatic-reboots';
+  const hint = `add /etc/flatcar/update.conf with REBOOT_STRATEGY=off, or a file in /etc/zincati/config.d, to the files of these nodes: see ${manualPage('docs/guides/user-data.md')}#automatic-reboots`;
   return [warning(message, hint)];
 }
 

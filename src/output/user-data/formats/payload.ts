@@ -4,6 +4,7 @@ import { dirname } from 'node:path/posix';
 import type { NodeDirectory, NodeFile, NodeFiles } from '../../../node-files/node-files.ts';
 import { checkLine, effectWord, inPlacingOrder, revisionIndex } from '../../../node-files/revision-index.ts';
 import { NODE_STATE } from '../../../render/layout.ts';
+import { suggest } from '../../../util/advice.ts';
 import { BootstrapError } from '../../../util/errors.ts';
 import { packEntries, type TarEntry } from '../../../util/tar.ts';
 import { BY, type Secrets, type UserDataMachine, withoutSecretFiles } from '../seal.ts';
@@ -202,7 +203,7 @@ const ROOT = 'root:root';
 export async function tarOf(machine: UserDataMachine, secrets: Secrets): Promise<Buffer> {
   if (secrets.kind === 'fetch') {
     throw new BootstrapError('usage', '--secrets fetch cannot be used with --format tar', {
-      hint: 'use --format cloud-config or ignition, or --secrets none and `bootstrap apply` later',
+      hint: `use --format cloud-config or ignition, or --secrets none and ${suggest('bootstrap apply')} later`,
     });
   }
 

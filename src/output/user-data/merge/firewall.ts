@@ -8,6 +8,7 @@ import {
   stateSourcesHint,
 } from '../../../render/machine/firewall.ts';
 import { namesTraffic, portsOpenToAll, ufwPodCommands, ufwPortCommands } from '../../../render/machine/ufw.ts';
+import { manualPage } from '../../../util/advice.ts';
 import { type Diagnostic, errorAt, warningAt } from '../../../util/errors.ts';
 import { listed } from '../../../util/text.ts';
 import { asUnsafe } from '../../../util/unsafe-setting.ts';
@@ -160,7 +161,7 @@ export function missingSources(
   return [errorAt(firewall.at, message, stateSourcesHint(cluster))];
 }
 
-const SEE_PORTS = 'see docs/guides/network.md#ports';
+const SEE_PORTS = `see ${manualPage('docs/guides/network.md')}#ports`;
 
 /** Warnings about the firewalls that the user's file sets up on these nodes. */
 export function* firewallWarnings(

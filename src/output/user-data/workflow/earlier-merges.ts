@@ -2,6 +2,7 @@ import { basename } from 'node:path';
 import type { Workspace } from '../../../directory/workspace.ts';
 import { readMergedFiles, writeMergedFiles } from '../../../pki/records/merged-files.ts';
 import { openPlainStore } from '../../../pki/store.ts';
+import { suggest } from '../../../util/advice.ts';
 import { type Diagnostic, warning } from '../../../util/errors.ts';
 import { shellQuoted } from '../../../util/posix-quote.ts';
 import { groupByKey, listed } from '../../../util/text.ts';
@@ -26,7 +27,7 @@ export function findForgottenMerges({ dir }: Workspace, run: Run): readonly Diag
   return [...groupByKey(forgotten)].map(([name, nodes]) =>
     warning(
       `${listed(nodes)}: earlier user-data has merged ${name}, which is now in neither spec.userData.merge nor --merge`,
-      `to keep it, add it to one of them; to drop it, give \`bootstrap user-data\` the option --drop-merged ${shellQuoted(name)}`,
+      `to keep it, add it to one of them; to drop it, give ${suggest('bootstrap user-data')} the option --drop-merged ${shellQuoted(name)}`,
     ),
   );
 }

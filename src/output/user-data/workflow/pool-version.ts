@@ -4,6 +4,7 @@ import { loadChecked } from '../../../directory/load/check-cluster.ts';
 import type { ClusterOptions } from '../../../directory/load/load-cluster.ts';
 import { minorText, type Release } from '../../../kubernetes/versions/version.ts';
 import { releaseText } from '../../../rules/releases.ts';
+import { suggest } from '../../../util/advice.ts';
 import { BootstrapError, type Diagnostic, warning } from '../../../util/errors.ts';
 
 /** Until an upgrade is finished, kubelets keep the previous version. */
@@ -27,7 +28,7 @@ export async function limitToApi(
 
   const version = `v${releaseText(oldest)}`;
   const reason = `kubelets must not be newer than an API server, which serves ${minorText(oldest)}`;
-  const hint = `finish the upgrade of the control plane with \`bootstrap upgrade\`, or set spec.kubernetesVersion to ${version}`;
+  const hint = `finish the upgrade of the control plane with ${suggest('bootstrap upgrade')}, or set spec.kubernetesVersion to ${version}`;
   const reject = (why: string, cause?: BootstrapError) =>
     new BootstrapError('refused', `spec.kubernetesVersion is ${desired.text}, but ${reason}, and ${why}`, {
       hint,

@@ -21,6 +21,7 @@ import { openPkiStore, type PkiStore } from '../../../pki/store.ts';
 import { certificatesIn } from '../../../pki/x509/certificate.ts';
 import { BACKDATED_MS } from '../../../pki/x509/x509.ts';
 import { apiPlace, hasApi } from '../../../render/view/common.ts';
+import { manualPage, suggest } from '../../../util/advice.ts';
 import { BootstrapError, unlessRejected, warning } from '../../../util/errors.ts';
 import { listed } from '../../../util/text.ts';
 import type { UserDataRequest } from './request.ts';
@@ -67,8 +68,7 @@ function requireCaKey({ workspace }: ClusterDirectory, group: string): void {
 
   const key = workspace.show(store.shown('ca.key'));
   const message = `--workers ${group}: ${key} is missing, and without the key of its CA, the cluster cannot sign the certificates of a pool's kubelets`;
-  const hint =
-    'with an external CA, list each worker in spec.nodes, and use --node (docs/guides/certs.md#external-cas). For a pool, restore the key, and run `bootstrap apply`';
+  const hint = `with an external CA, list each worker in spec.nodes, and use --node (${manualPage('docs/guides/certs.md')}#external-cas). For a pool, restore the key, and run ${suggest('bootstrap apply')}`;
   throw new BootstrapError('failed', message, { hint });
 }
 

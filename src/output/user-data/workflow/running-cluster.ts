@@ -29,6 +29,7 @@ import { readerOf, readSettings } from '../../../rules/settings.ts';
 import { asProcessChange } from '../../../rules/without-apply.ts';
 import { tryDirectApi } from '../../../session/api-fallback.ts';
 import type { Run } from '../../../session/run.ts';
+import { suggest } from '../../../util/advice.ts';
 import { BootstrapError } from '../../../util/errors.ts';
 import { etcdNodesIn } from '../../../workflows/apply/needs-apply.ts';
 import { buildNodeApiView } from '../../../workflows/apply/plan-through-api.ts';
@@ -151,8 +152,7 @@ function otherAuthorities({ rendered }: RenderedCluster, { nodes }: FirstSetting
   if (findOutdatedDirectory(rendered.trust, records)?.kind !== 'unrelated') return [];
 
   const what = 'it has other CAs or keys than the running machines, so new machines would not join them';
-  const way =
-    'restore pki/ from git or a backup. With SSH, `bootstrap init --from-cluster` restores it in an empty directory';
+  const way = `restore pki/ from git or a backup. With SSH, ${suggest('bootstrap init --from-cluster')} restores it in an empty directory`;
   return [{ field: 'pki/', what, way }];
 }
 

@@ -12,6 +12,7 @@ import { argValue } from '../../../render/manifests/flag-use.ts';
 import { advertiseAddress, apiPlace, hasApi } from '../../../render/view/common.ts';
 import { readerOf, readSettings } from '../../../rules/settings.ts';
 import { asErrors, judgeSettings } from '../../../rules/unsafe-settings.ts';
+import { suggest } from '../../../util/advice.ts';
 import { BootstrapError, type Diagnostic, uniqueDiagnostics, warning } from '../../../util/errors.ts';
 import { asUnsafe } from '../../../util/unsafe-setting.ts';
 import { unsupportedSettings } from '../additions.ts';
@@ -112,7 +113,7 @@ function otherEndpoint({ workspace, config: { cluster } }: RenderedCluster): rea
 
   const endpoint = formatHostPort(apiPlace(cluster));
   const message = `${workspace.show(kubeconfig)} keeps the API endpoint ${formatHostPort(saved)}, but the machines get ${endpoint}`;
-  const update = `put the settings of --set and --profile into ${workspace.show(workspace.clusterFile)}, and run \`bootstrap render\``;
+  const update = `put the settings of --set and --profile into ${workspace.show(workspace.clusterFile)}, and run ${suggest('bootstrap render')}`;
   return [warning(message, `${update}; or use \`kubectl --server https://${endpoint}\``)];
 }
 

@@ -5,6 +5,7 @@ import { type Loss, rejectLosses } from '../../../directory/losses.ts';
 import { VERSION_FILE } from '../../../directory/own-files.ts';
 import { readLastReset } from '../../../pki/records/last-reset.ts';
 import { openPlainStore } from '../../../pki/store.ts';
+import { suggest } from '../../../util/advice.ts';
 import { unlessRejected } from '../../../util/errors.ts';
 import { scaled } from '../../../util/timeouts.ts';
 import { beganEmpty, instanceIn, wasRemoved } from '../../backup/instances.ts';
@@ -22,7 +23,7 @@ const LISTING_SECONDS = 10;
 
 const earlierCluster = (evidence: string): Loss => ({
   what: `this creates a new, empty cluster, although ${evidence}`,
-  save: 'to get its data back, run `bootstrap recover` instead',
+  save: `to get its data back, run ${suggest('bootstrap recover')} instead`,
 });
 
 /** False for a first `apply` that is resumed: it has passed these checks, and has recorded its instance. */
@@ -55,8 +56,7 @@ export const checkForEarlierCluster: Task = async (input) => {
     return stop(earlierCluster('this directory has changed an earlier one, whose backups may be in the bucket'));
 
   // earlier releases left no mark, and some providers cannot report one
-  const doubt =
-    'this creates a new, empty cluster. The bucket cannot be read: to get a lost cluster back, run `bootstrap recover` instead';
+  const doubt = `this creates a new, empty cluster. The bucket cannot be read: to get a lost cluster back, run ${suggest('bootstrap recover')} instead`;
   return {
     warnings: lastReset ? [] : [doubt],
     run: async ({ change }) => {

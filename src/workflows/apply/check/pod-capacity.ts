@@ -19,6 +19,7 @@ import { nameOnNode, podNameOf } from '../../../render/static-pods/static-pod.ts
 import { startingPods } from '../../../rollout/plan/has-changes.ts';
 import { whatWithCode } from '../../../rules/reject-changes.ts';
 import { findRejections } from '../../../rules/rules.ts';
+import { suggest } from '../../../util/advice.ts';
 import { nothingChanged } from '../../../util/changed.ts';
 import { mapConcurrent } from '../../../util/concurrency.ts';
 import { BootstrapError, unlessRejected } from '../../../util/errors.ts';
@@ -113,7 +114,7 @@ function rejection(rows: readonly string[], overfullNode: string | undefined, ev
   if (evicts)
     advice = 'free space on these nodes, or lower the thresholds in spec.kubelet.config.evictionHard (0% for none)';
   if (overfullNode)
-    advice = `leave more resources for pods, or move the pods first: \`bootstrap nodes drain ${overfullNode}\`, the same command with \`--node ${overfullNode}\`, then \`bootstrap nodes uncordon ${overfullNode}\``;
+    advice = `leave more resources for pods, or move the pods first: ${suggest(`bootstrap nodes drain ${overfullNode}`)}, the same command with \`--node ${overfullNode}\`, then ${suggest(`bootstrap nodes uncordon ${overfullNode}`)}`;
   const hint = `${advice}. --force stops them, regardless of disruption budgets`;
   return new BootstrapError('refused', lines.join('\n  '), { hint });
 }

@@ -15,6 +15,7 @@ import { certificatesIn } from '../../../pki/x509/certificate.ts';
 import { renderCluster } from '../../../render/render.ts';
 import { nextPromotionStep } from '../../../rollout/control-plane/replacement.ts';
 import { readyApi } from '../../../session/connections.ts';
+import { suggest } from '../../../util/advice.ts';
 import { BootstrapError } from '../../../util/errors.ts';
 import { type Pending, pendingLine } from '../../../util/failed-check.ts';
 import { listed, secondsText } from '../../../util/text.ts';
@@ -128,7 +129,7 @@ export const finishReplacement = defineApiTask(async (input) => {
     await endReplacement(api, store, retryFor(scaled(60), signal));
     if (outdated.length)
       throw new BootstrapError('failed', `${node} has joined, but its user-data was outdated: ${listed(outdated, 5)}`, {
-        hint: `to install the current files, run \`bootstrap nodes replace ${node} --user-data\` again, and generate new user-data`,
+        hint: `to install the current files, run ${suggest(`bootstrap nodes replace ${node} --user-data`)} again, and generate new user-data`,
       });
     context.run.note('the new machine is healthy, and the replacement is finished', node);
   };

@@ -7,6 +7,7 @@ import type { NodeMarks } from '../../../render/cluster/object.ts';
 import { disruptNode, only } from '../../../rollout/disrupt-node.ts';
 import { markNode, missingTaints, taintText } from '../../../rollout/objects/mark-nodes.ts';
 import { takeSteps } from '../../../rollout/take-steps.ts';
+import { suggest } from '../../../util/advice.ts';
 import { mapConcurrent } from '../../../util/concurrency.ts';
 import { BootstrapError, unlessRejected } from '../../../util/errors.ts';
 import { count, listed, secondsText } from '../../../util/text.ts';
@@ -96,7 +97,7 @@ async function addTaints(
     if (isShown(change) || (await isHarmless(change))) {
       due.push(change);
     } else {
-      const hint = 'run `bootstrap apply` again: its plan shows how many';
+      const hint = `run ${suggest('bootstrap apply')} again: its plan shows how many`;
       run.warn(`${change.marks.node} did not get its new taint, which evicts pods`, hint);
     }
   }

@@ -10,6 +10,7 @@ import { compareMarks, hasRecord, missingTaints, taintText } from '../../../roll
 import { nodeChanges } from '../../../rollout/plan/has-changes.ts';
 import type { WorkerPlan } from '../../../rollout/workers/plan.ts';
 import { readyApi } from '../../../session/connections.ts';
+import { suggest } from '../../../util/advice.ts';
 import { mapConcurrent } from '../../../util/concurrency.ts';
 import { BootstrapError } from '../../../util/errors.ts';
 import { isMap, type Json, listAt, sameJson } from '../../../util/json.ts';
@@ -151,7 +152,10 @@ async function patchLabelsAndTaints(
   nodes: readonly NodeMarks[],
 ) {
   const warn = (names: readonly string[], why: string) =>
-    run.warn(`the labels and taints of ${listed(names, 5)} were not set: ${why}`, 'run `bootstrap apply` again later');
+    run.warn(
+      `the labels and taints of ${listed(names, 5)} were not set: ${why}`,
+      `run ${suggest('bootstrap apply')} again later`,
+    );
 
   const api = (await readNodes(input))?.api;
   if (!api) {

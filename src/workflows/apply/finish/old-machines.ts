@@ -13,6 +13,7 @@ import { flagsInDropIn } from '../../../rules/running.ts';
 import { openTransports } from '../../../session/connections.ts';
 import type { Run } from '../../../session/run.ts';
 import { compareWithNodeRecords } from '../../../session/session.ts';
+import { suggest } from '../../../util/advice.ts';
 import { BootstrapError, replaceHint, unlessRejected } from '../../../util/errors.ts';
 import { shellQuoted } from '../../../util/posix-quote.ts';
 import { withResources } from '../../../util/resources.ts';
@@ -98,7 +99,7 @@ export async function stopOldMachine(run: Run, input: TaskInput, machine: Cluste
     await withoutGates('reset').use(agent).leave(address);
   } catch (error) {
     if (run.signal.aborted || !(error instanceof BootstrapError)) throw error;
-    throw replaceHint(error, `turn the machine at ${machine.ssh.host} off, and run \`bootstrap apply\``);
+    throw replaceHint(error, `turn the machine at ${machine.ssh.host} off, and run ${suggest('bootstrap apply')}`);
   }
   run.note(
     `its old machine has no pods, and its kubelet is disabled. ${resetHint(machine.name, machine.addresses[0])}`,
@@ -155,7 +156,7 @@ const virtualAddress = ({ loadBalancer, endpoint }: Cluster): string | undefined
   ['kube-vip', 'haproxy-keepalived'].includes(loadBalancer.type) ? endpoint?.host : undefined;
 
 export const resetHint = (node: string, address: string | undefined): string =>
-  `\`bootstrap reset --node ${shellQuoted(node)}${address ? ` --address ${address}` : ''}\` cleans the machine`;
+  `${suggest(`bootstrap reset --node ${shellQuoted(node)}${address ? ` --address ${address}` : ''}`)} cleans the machine`;
 
 export function stillRunningWarning(
   { name, ssh, addresses }: ClusterNode,

@@ -1,5 +1,6 @@
 import { existsSync } from 'node:fs';
 import { describePodChanges, planServeFolder, servedData, serveFolder } from '../../../directory/write/served-pods.ts';
+import { suggest } from '../../../util/advice.ts';
 import { BootstrapError } from '../../../util/errors.ts';
 import { count, textsByName } from '../../../util/text.ts';
 import type { TaskInput } from '../input.ts';
@@ -17,7 +18,7 @@ export const publishPodsToExistingDir: Task = (input) => {
   const root = serveFolder(input);
   if (!config.cluster.serve || existsSync(root)) return planStaticPodPublishing(input, input.chosen);
 
-  const hint = 'mount the directory from which `bootstrap serve` serves static pods there';
+  const hint = `mount the directory from which ${suggest('bootstrap serve')} serves static pods there`;
   throw new BootstrapError('refused', `--frozen: ${workspace.show(root)} does not exist`, { hint });
 };
 

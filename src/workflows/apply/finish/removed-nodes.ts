@@ -22,6 +22,7 @@ import {
   NO_MACHINE_DATA,
   readMachineData,
 } from '../../../session/machine-losses.ts';
+import { suggest } from '../../../util/advice.ts';
 import { mapConcurrent } from '../../../util/concurrency.ts';
 import type { TaskContext } from '../context.ts';
 import type { TaskInput } from '../input.ts';
@@ -150,7 +151,7 @@ async function removeMember(
   const { agent } = connection;
   if (!agent || !(await isEtcdMemberHost(agent, member))) {
     const what = `${name} cannot be reached at ${node.ssh.host}, so requests to its API server fail until load balancers notice that it has no etcd`;
-    run.warn(what, '`bootstrap nodes remove` connects with the SSH settings of the removed node');
+    run.warn(what, `${suggest('bootstrap nodes remove')} connects with the SSH settings of the removed node`);
     return await removeEtcdMember(context, member);
   }
 

@@ -30,6 +30,7 @@ import { waitForRootCas } from '../../../rollout/objects/wait-for-trust.ts';
 import { type Connections, readyApi } from '../../../session/connections.ts';
 import type { Run } from '../../../session/run.ts';
 import type { ConnectedCluster } from '../../../session/session.ts';
+import { suggest } from '../../../util/advice.ts';
 import { MACHINES_AT_ONCE, mapConcurrent } from '../../../util/concurrency.ts';
 import { BootstrapError, errorTextOn } from '../../../util/errors.ts';
 import type { Pending } from '../../../util/failed-check.ts';
@@ -194,7 +195,10 @@ async function runLockedOrWarn(
     await work();
   } catch (error) {
     if (run.signal.aborted || !(error instanceof BootstrapError)) throw error;
-    run.warn(`${node.name}: ${errorTextOn(node.name, error)}`, '`bootstrap status` shows what it still needs');
+    run.warn(
+      `${node.name}: ${errorTextOn(node.name, error)}`,
+      `${suggest('bootstrap status')} shows what it still needs`,
+    );
   }
 }
 
@@ -213,7 +217,7 @@ async function rejectUnregistered(api: ApiClient, { controlPlane, workers, signa
   if (!names) return;
 
   throw new BootstrapError('failed', `etcd is restored, but these nodes have not registered: ${names}`, {
-    hint: 'do not restore it again; `bootstrap status` shows what they need',
+    hint: `do not restore it again; ${suggest('bootstrap status')} shows what they need`,
   });
 }
 
@@ -242,7 +246,9 @@ export async function verifyNetwork(run: Run, { config: { cluster }, connections
   const lines = causes.flatMap((each) => [`  ${withSubject(each)}`, `    ${each.hint}`]);
   const message = ['etcd is restored, but pods cannot use the cluster:', ...lines].join('\n');
   if (connections.unreachable.size) return run.warn(message);
-  throw new BootstrapError('failed', message, { hint: 'do not restore it again; `bootstrap status` shows more' });
+  throw new BootstrapError('failed', message, {
+    hint: `do not restore it again; ${suggest('bootstrap status')} shows more`,
+  });
 }
 
 export const RESETTING = 'restarting kube-proxy, CoreDNS and the pod network';

@@ -11,6 +11,7 @@ import { removeFromAuthentication } from '../../../rollout/objects/wait-for-trus
 import { planChanges } from '../../../rollout/plan/has-changes.ts';
 import type { ObjectChange } from '../../../rollout/plan/types.ts';
 import type { Run } from '../../../session/run.ts';
+import { suggest } from '../../../util/advice.ts';
 import { BootstrapError } from '../../../util/errors.ts';
 import { pendingLine } from '../../../util/failed-check.ts';
 import { scaled } from '../../../util/timeouts.ts';
@@ -78,7 +79,7 @@ export async function removeRetiredFromApi(
   );
   if (pending.length)
     throw new BootstrapError('failed', pendingLine(pending), {
-      hint: '`bootstrap status` shows whether a control-plane node still has that CA. Then run `bootstrap apply` for all nodes',
+      hint: `${suggest('bootstrap status')} shows whether a control-plane node still has that CA. Then run ${suggest('bootstrap apply')} for all nodes`,
     });
 
   onEvent({ kind: 'object', object: OBJECT, what: 'no longer trusts a CA that a rotation has removed' });

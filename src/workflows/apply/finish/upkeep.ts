@@ -10,6 +10,7 @@ import { generationsText } from '../../../pki/records/generation.ts';
 import { UPKEEP_LABEL } from '../../../render/layout.ts';
 import { renderCluster } from '../../../render/render.ts';
 import type { ObjectChange } from '../../../rollout/plan/types.ts';
+import { suggest } from '../../../util/advice.ts';
 import { BootstrapError } from '../../../util/errors.ts';
 import { type Pending, pendingText } from '../../../util/failed-check.ts';
 import type { JsonMap } from '../../../util/json.ts';
@@ -90,7 +91,7 @@ async function sendFiles(context: ApiTaskContext, input: ApiTaskInput, direct: A
   const instance = s3Of(cluster) ? await instanceThroughApi(api, isFirst) : '';
   if (instance === undefined) {
     const message = `${listed(waiting)}: the timers are not set up, because only the other nodes know under which name this cluster uploads its snapshots`;
-    const hint = 'run `bootstrap apply` over SSH; after that, `bootstrap apply --objects` is enough for new machines';
+    const hint = `run ${suggest('bootstrap apply')} over SSH; after that, ${suggest('bootstrap apply --objects')} is enough for new machines`;
     failLater(context.change, new BootstrapError('failed', message, { hint }));
     return;
   }
@@ -161,7 +162,7 @@ export const awaitUpkeep = defineApiTask((input) => {
         'failed',
         ['the setup of snapshots and certificates is incomplete:', ...lines].join('\n  '),
         {
-          hint: '`journalctl -u bootstrap-upkeep` on the node has details. Then run this command again; with SSH, `bootstrap apply` installs them too',
+          hint: `\`journalctl -u bootstrap-upkeep\` on the node has details. Then run this command again; with SSH, ${suggest('bootstrap apply')} installs them too`,
         },
       );
     for (const name of names) run.note('its timers and scripts are installed', name);

@@ -5,6 +5,7 @@ import { listNodes } from '../../../health/state/node-objects.ts';
 import { nameOf } from '../../../kubernetes/api/manifest.ts';
 import { readReplacement } from '../../../pki/records/replacement.ts';
 import { openPlainStore } from '../../../pki/store.ts';
+import { suggest } from '../../../util/advice.ts';
 import { errorText } from '../../../util/errors.ts';
 import { scaled } from '../../../util/timeouts.ts';
 import { openUploads, URL_LIFETIME_MS, uploadPrefix } from '../../backup/user-data-uploads.ts';
@@ -54,7 +55,7 @@ export const deleteUsedUploads = defineApiTask((input) => {
       if (error instanceof BucketDenied && !mayHaveUploads) return;
       run.warn(
         `the uploads of user-data in s3://${s3.bucket}/${uploadPrefix(s3, rendered)} were not deleted: ${errorText(error)}`,
-        'set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY to a key that may list and delete them, and run `bootstrap apply --objects`',
+        `set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY to a key that may list and delete them, and run ${suggest('bootstrap apply --objects')}`,
       );
     }
   };

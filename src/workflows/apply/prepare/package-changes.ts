@@ -7,6 +7,7 @@ import type { InstalledPrograms } from '../../../machines/packages.ts';
 import { type BundledFile, openOfflineBundle } from '../../../offline/bundle.ts';
 import { usesContainerd } from '../../../render/machine/machine-options.ts';
 import { nodesToUncordon } from '../../../rollout/drain.ts';
+import { suggest } from '../../../util/advice.ts';
 import { mapConcurrent } from '../../../util/concurrency.ts';
 import type { TaskInput } from '../input.ts';
 
@@ -64,7 +65,7 @@ export async function comparePackages({ read, machines, signal, config: { cluste
 function blockersWithoutPackages(node: string, { versions, platform }: InstalledPrograms): readonly string[] {
   if (versions.kubelet && versions.containerd) return [];
 
-  const advice = 'create it with `bootstrap bundle create FILE --distribution IMAGE`';
+  const advice = `create it with ${suggest('bootstrap bundle create FILE --distribution IMAGE')}`;
   return [`${node}: the bundle has no packages for ${platform}: ${advice}`];
 }
 

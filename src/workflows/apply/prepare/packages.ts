@@ -12,6 +12,7 @@ import { drainBlockers } from '../../../rollout/drain.ts';
 import type { PlanPart } from '../../../rollout/plan/types.ts';
 import { readyApi } from '../../../session/connections.ts';
 import type { Run } from '../../../session/run.ts';
+import { suggest } from '../../../util/advice.ts';
 import { mapConcurrent } from '../../../util/concurrency.ts';
 import { BootstrapError } from '../../../util/errors.ts';
 import { bytesInWords, count, groupByKey, listed, textsByName } from '../../../util/text.ts';
@@ -182,7 +183,9 @@ async function preparePackages(
     const [blocked] = await findBlockedKubeletUpgrades(await readyApi(connections), firstInstalls);
     if (blocked) {
       const [node, why] = blocked;
-      throw new BootstrapError('refused', `${node}: ${why}`, { hint: 'first `bootstrap apply` without --node' });
+      throw new BootstrapError('refused', `${node}: ${why}`, {
+        hint: `first ${suggest('bootstrap apply')} without --node`,
+      });
     }
   }
 

@@ -8,6 +8,7 @@ import { checkRecipients } from '../../../pki/age/age.ts';
 import { missingBucketKeys } from '../../../pki/secrets/bucket-keys.ts';
 import { BUCKET_DIR } from '../../../render/layout.ts';
 import { apisOf } from '../../../session/connections.ts';
+import { suggest } from '../../../util/advice.ts';
 import { nothingChanged } from '../../../util/changed.ts';
 import { mapConcurrent } from '../../../util/concurrency.ts';
 import { BootstrapError, errorText, isTimeout } from '../../../util/errors.ts';
@@ -48,7 +49,7 @@ export async function planBucketTest(input: TaskInput, isAdvice: boolean): Promi
     const message = ['snapshots cannot be uploaded:', ...errors.map(errorText)].join('\n  ');
     const timedOut = errors.some(isTimeout);
     if (isAdvice || !isNewSetting) return run.warn(message, withSlowHint(timedOut));
-    const hint = `${nothingChanged()}. Correct spec.etcd.backup.s3 or \`bootstrap etcd login\`; --force skips this test`;
+    const hint = `${nothingChanged()}. Correct spec.etcd.backup.s3 or ${suggest('bootstrap etcd login')}; --force skips this test`;
     throw new BootstrapError('refused', message, { hint, timedOut });
   };
 

@@ -4,6 +4,7 @@ import { type ApiEvent, PATHS } from '../../../kubernetes/api/objects.ts';
 import { cordonNode } from '../../../rollout/drain.ts';
 import { anyApi, readyApi } from '../../../session/connections.ts';
 import { type HistoryEntry, historyIn } from '../../../session/history.ts';
+import { suggest } from '../../../util/advice.ts';
 import { pause } from '../../../util/concurrency.ts';
 import { unlessRejected } from '../../../util/errors.ts';
 import type { TaskContext } from '../context.ts';
@@ -84,7 +85,7 @@ function cordonOnRegistration({ connections }: TaskInput, { run }: TaskContext, 
     for (const node of left)
       run.warn(
         `${node} was cordoned, but is schedulable when it registers`,
-        `then run \`bootstrap nodes drain ${node}\``,
+        `then run ${suggest(`bootstrap nodes drain ${node}`)}`,
       );
     left.clear();
   };
@@ -106,7 +107,7 @@ export const restoreCordons: Task = async (input) => {
   return {
     warnings: nodes.map(
       (node) =>
-        `${node} was cordoned, and is cordoned again when it registers; \`bootstrap nodes uncordon ${node}\` undoes that`,
+        `${node} was cordoned, and is cordoned again when it registers; ${suggest(`bootstrap nodes uncordon ${node}`)} undoes that`,
     ),
     run: async (context) => {
       stop = cordonOnRegistration(input, context, nodes);

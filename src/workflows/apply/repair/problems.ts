@@ -3,6 +3,7 @@ import type { CauseName } from '../../../health/causes/table.ts';
 import { statusOf } from '../../../health/checks/status/status-of.ts';
 import { type NodeState, runtimeOf } from '../../../health/state/node-state.ts';
 import { newClusterState } from '../../../session/connections.ts';
+import { suggest } from '../../../util/advice.ts';
 import { MACHINES_AT_ONCE, mapConcurrent } from '../../../util/concurrency.ts';
 import { BootstrapError } from '../../../util/errors.ts';
 import { valueIfKnown } from '../../../util/fact.ts';
@@ -172,5 +173,5 @@ export async function failIfControlPlaneDown(input: TaskInput, { signal, times }
   const causes = selectRootCauses(selectProblemsToReport(problems));
   const lines = causes.flatMap((each) => [`  ${withSubject(each)}`, `    what to do: ${each.hint}`]);
   const message = [`the control plane of ${cluster.name} is down: ${down}`, ...lines].join('\n');
-  throw new BootstrapError('failed', message, { hint: '`bootstrap status` shows more' });
+  throw new BootstrapError('failed', message, { hint: `${suggest('bootstrap status')} shows more` });
 }

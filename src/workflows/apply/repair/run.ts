@@ -7,6 +7,7 @@ import { passGates } from '../../../rollout/control-plane/gates.ts';
 import { type DisruptiveStep, disruptNode, only, runAction } from '../../../rollout/disrupt-node.ts';
 import { takeSteps } from '../../../rollout/take-steps.ts';
 import { atOnce } from '../../../rollout/workers/plan.ts';
+import { suggest } from '../../../util/advice.ts';
 import { MACHINES_AT_ONCE, mapConcurrent } from '../../../util/concurrency.ts';
 import { BootstrapError, errorTextOn } from '../../../util/errors.ts';
 import type { Pending } from '../../../util/failed-check.ts';
@@ -374,7 +375,7 @@ async function recordFailedRepairs(
 ): Promise<void> {
   const { input, context } = repairContext;
   recordRepairOutcome(repairContext, repairs, 'did-not-help');
-  context.run.warn(what, '`bootstrap apply` does not repeat it, unless you add --retry');
+  context.run.warn(what, `${suggest('bootstrap apply')} does not repeat it, unless you add --retry`);
 
   const machine = getMachineByName(input, node);
   const added = repairs.map(({ action, problem }) => ({ action, problem: problem.key, at: isoSeconds(Date.now()) }));

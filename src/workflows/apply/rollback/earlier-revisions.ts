@@ -19,6 +19,7 @@ import { planNodeChanges, type SurveyedNode, surveyNode } from '../../../rollout
 import type { SkipNode } from '../../../rollout/take-steps.ts';
 import { findKeyFile, findKeyFileToKeep } from '../../../rules/own-keys.ts';
 import { runningWith } from '../../../rules/running.ts';
+import { suggest } from '../../../util/advice.ts';
 import { BootstrapError } from '../../../util/errors.ts';
 import { listed } from '../../../util/text.ts';
 import { rejectMovedContainerdDirs } from '../check/runtime-places.ts';
@@ -144,7 +145,7 @@ const rejectExpiredCertificates: Task = ({ surveyed, chosen }) => {
     if (path === undefined || !chosen.has(node)) continue;
 
     const message = `${node} cannot be rolled back: certificates of that revision have expired, such as ${path}`;
-    const hint = 'restore the previous cluster file and run `bootstrap apply`, which installs valid certificates';
+    const hint = `restore the previous cluster file and run ${suggest('bootstrap apply')}, which installs valid certificates`;
     throw new BootstrapError('refused', message, { hint });
   }
   return undefined;
@@ -154,15 +155,13 @@ function removedTrustError(node: string, revision: number, { generations }: Dire
   const last = generations.at(-1);
   const when = last ? ` (${generationText(last)})` : '';
   const message = `${node} cannot be rolled back to revision ${revision}: it trusts a CA or key that was removed later${when}`;
-  const hint =
-    'restore the previous cluster file and run `bootstrap apply`, which installs the same with current certificates';
+  const hint = `restore the previous cluster file and run ${suggest('bootstrap apply')}, which installs the same with current certificates`;
   return new BootstrapError('refused', message, { hint });
 }
 
 function notEncrypted(node: string, revision: number, resources: readonly string[]): BootstrapError {
   const message = `${node} cannot be rolled back to revision ${revision}: its API server would store ${listed(resources)} unencrypted`;
-  const hint =
-    'restore the other settings of the cluster file and run `bootstrap apply`; use `bootstrap encryption rotate` to end the encryption';
+  const hint = `restore the other settings of the cluster file and run ${suggest('bootstrap apply')}; use ${suggest('bootstrap encryption rotate')} to end the encryption`;
   return new BootstrapError('refused', message, { hint });
 }
 
@@ -173,7 +172,7 @@ function noRevision(
   { generations }: DirectoryTrust,
 ): BootstrapError {
   if (current === undefined) {
-    const hint = `run \`bootstrap apply\` to create the first one`;
+    const hint = `run ${suggest('bootstrap apply')} to create the first one`;
     return new BootstrapError('refused', `${node} has no revision: nothing was ever applied to it`, { hint });
   }
 

@@ -1,12 +1,11 @@
 import { FIX_FORWARD_HINT } from '../../../rollout/roll-back-node.ts';
+import { suggest } from '../../../util/advice.ts';
 import { describeCheck } from '../../smoke-test/await-verdict.ts';
 import type { CheckOutcome } from '../../smoke-test/verdict.ts';
 
-export const FAILED_TEST_HINT =
-  '`bootstrap status` may show the cause. Later runs fail until the test passes, or until you run `bootstrap apply --skip-work-checks`';
+export const FAILED_TEST_HINT = `${suggest('bootstrap status')} may show the cause. Later runs fail until the test passes, or until you run ${suggest('bootstrap apply --skip-work-checks')}`;
 
-const STOPPED_PODS_HINT =
-  'correct cluster.yaml and run `bootstrap apply` again. If pods may stop, drain each node and update it with `bootstrap apply --node NAME --retry --skip-work-checks`';
+const STOPPED_PODS_HINT = `correct cluster.yaml and run ${suggest('bootstrap apply')} again. If pods may stop, drain each node and update it with ${suggest('bootstrap apply --node NAME --retry --skip-work-checks')}`;
 
 export const describeRegressions = (lines: readonly string[]): string =>
   ['the change has broken what worked before:', ...lines].join('\n  ');

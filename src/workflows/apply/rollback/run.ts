@@ -1,4 +1,5 @@
 import { objectName } from '../../../render/cluster/object.ts';
+import { suggest } from '../../../util/advice.ts';
 import { BootstrapError, unlessRejected } from '../../../util/errors.ts';
 import { inOrderOf } from '../../../util/order.ts';
 import { type CheckWithVerdict, describeChecks } from '../../smoke-test/await-verdict.ts';
@@ -12,7 +13,7 @@ import { describeRegressions, describeRollbackEnd, type RollbackEnd } from './re
 import { restoreSettingsConfigMaps } from './settings.ts';
 import { undoChanges } from './undo.ts';
 
-const FIX_CONFIG_HINT = 'correct cluster.yaml and run `bootstrap apply` again';
+const FIX_CONFIG_HINT = `correct cluster.yaml and run ${suggest('bootstrap apply')} again`;
 
 /** The nodes that this run has changed and confirmed, the last one first. */
 function listChangedNodes({ changing }: TaskInput, { results }: TaskContext): readonly NodeToUpdate[] {
@@ -42,7 +43,7 @@ export async function handleApplyFailure(input: TaskInput, context: TaskContext,
       )
         run.warn(
           `the rollout of ${own.workload} is paused, and not fully tested`,
-          'only new pods get the change, until `bootstrap apply` resumes it',
+          `only new pods get the change, until ${suggest('bootstrap apply')} resumes it`,
         );
   }
 }

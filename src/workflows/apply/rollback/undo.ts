@@ -2,6 +2,7 @@ import { factsRequest, readReachable } from '../../../health/connect/managed-nod
 import { findRenewedPaths, isOnlyRenewal } from '../../../rollout/renewals.ts';
 import { describeKeptFiles } from '../../../rollout/roll-back-node.ts';
 import { RejectedChange } from '../../../rules/reject-changes.ts';
+import { suggest } from '../../../util/advice.ts';
 import { mapConcurrent } from '../../../util/concurrency.ts';
 import { BootstrapError, errorText } from '../../../util/errors.ts';
 import { inOrderOf } from '../../../util/order.ts';
@@ -114,7 +115,7 @@ async function rollBackNodes(
     if (!(error instanceof BootstrapError)) throw error;
 
     const what = `${listed(names, 5)} could not all be rolled back: ${errorText(error)}`;
-    const hint = 'restore the previous cluster.yaml, and run `bootstrap apply`';
+    const hint = `restore the previous cluster.yaml, and run ${suggest('bootstrap apply')}`;
     if (signal.aborted) throw new BootstrapError('failed', `${why}\n${what}`, { hint });
     return { lines: [what, `to undo the change, ${hint}`], isComplete: false };
   }

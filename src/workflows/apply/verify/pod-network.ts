@@ -20,6 +20,7 @@ import { listNodes } from '../../../health/state/node-objects.ts';
 import { hasSchedulableNode, isSchedulable } from '../../../kubernetes/api/schedulable.ts';
 import { MIN_READY_MS } from '../../../rollout/step.ts';
 import { type Connections, readyApi } from '../../../session/connections.ts';
+import { suggest } from '../../../util/advice.ts';
 import { BootstrapError } from '../../../util/errors.ts';
 import { anyTimedOut, type Pending, pendingText } from '../../../util/failed-check.ts';
 import { count, listed } from '../../../util/text.ts';
@@ -227,7 +228,7 @@ function buildNetworkError(
     : `the control plane of ${cluster.name} runs, but pods cannot use the cluster`;
   const message = [`${problem}: ${count(problems.length, 'problem')}`, ...lines].join('\n');
   const hint = newNodes
-    ? 'fix this, then check it with `bootstrap status`'
-    : 'fix this, then run `bootstrap apply` again: it repeats the check';
+    ? `fix this, then check it with ${suggest('bootstrap status')}`
+    : `fix this, then run ${suggest('bootstrap apply')} again: it repeats the check`;
   return new BootstrapError('failed', message, { hint, timedOut: anyTimedOut(pending) });
 }

@@ -1,3 +1,4 @@
+import { suggest } from '../../../util/advice.ts';
 import { BootstrapError } from '../../../util/errors.ts';
 import type { TaskInput } from '../input.ts';
 import { alwaysRun, isApiTask, type PlannedTask, type Task } from '../task.ts';
@@ -21,7 +22,7 @@ export async function deferRejectedWriteError(input: TaskInput, task: Task, erro
   if (!hasRepairs || changesSettings)
     throw new BootstrapError('failed', message, { hint: rejection.hint, cause: error });
 
-  const hint = `the repairs of the nodes may have fixed that: run \`bootstrap apply\` again. Otherwise, ${rejection.hint}`;
+  const hint = `the repairs of the nodes may have fixed that: run ${suggest('bootstrap apply')} again. Otherwise, ${rejection.hint}`;
   return {
     objects: 'unknown',
     when: alwaysRun,

@@ -3,6 +3,7 @@ import { relievesAlarm } from '../../../rollout/evidence/quota.ts';
 import { planChanges } from '../../../rollout/plan/has-changes.ts';
 import { runningWith } from '../../../rules/running.ts';
 import { refreshAll } from '../../../session/connections.ts';
+import { suggest } from '../../../util/advice.ts';
 import { BootstrapError } from '../../../util/errors.ts';
 import type { TaskContext } from '../context.ts';
 import { editTasks, replaceTask } from '../edit-tasks.ts';
@@ -153,7 +154,9 @@ function rejectFailedRevisions({ surveyed, chosen, changing }: TaskInput, proble
   if (!failing.length) return;
 
   const message = ['a change that could not be rolled back still fails:', ...failing.map(withSubject)].join('\n  ');
-  throw new BootstrapError('failed', message, { hint: 'correct cluster.yaml and run `bootstrap apply` again' });
+  throw new BootstrapError('failed', message, {
+    hint: `correct cluster.yaml and run ${suggest('bootstrap apply')} again`,
+  });
 }
 
 function buildUnhealthyError({ plan }: TaskContext, problems: readonly Problem[]): BootstrapError {
@@ -161,7 +164,7 @@ function buildUnhealthyError({ plan }: TaskContext, problems: readonly Problem[]
   const lines = [...new Set(problems.flatMap((each) => [each.causedBy ?? each, each]))].map(withSubject);
   return new BootstrapError('failed', [`${done}, but the cluster is not healthy:`, ...lines].join('\n  '), {
     timedOut: problems.some(({ cause }) => cause === 'slow' || cause === 'hangs'),
-    hint: '`bootstrap status` shows the cause, and what repairs it',
+    hint: `${suggest('bootstrap status')} shows the cause, and what repairs it`,
   });
 }
 

@@ -2,6 +2,7 @@ import { drainBlockers, drainNode, uncordonNode } from '../../../rollout/drain.t
 import type { NodeDrainer } from '../../../rollout/step.ts';
 import { type Connections, readyApi } from '../../../session/connections.ts';
 import type { Run } from '../../../session/run.ts';
+import { suggest } from '../../../util/advice.ts';
 import { mapConcurrent } from '../../../util/concurrency.ts';
 import { BootstrapError, errorText } from '../../../util/errors.ts';
 import type { TaskInput } from '../input.ts';
@@ -12,7 +13,10 @@ async function uncordonOrWarn(run: Run, connections: Connections, node: string):
   try {
     await uncordonNode(await readyApi(connections), node, new AbortController().signal);
   } catch (error) {
-    run.warn(`${node} may still be cordoned: ${errorText(error)}`, `run \`bootstrap nodes uncordon ${node}\``);
+    run.warn(
+      `${node} may still be cordoned: ${errorText(error)}`,
+      `run ${suggest(`bootstrap nodes uncordon ${node}`)}`,
+    );
   }
 }
 

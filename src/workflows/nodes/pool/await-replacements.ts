@@ -2,6 +2,7 @@ import { findSharedNodes } from '../../../health/checks/status/shared-nodes.ts';
 import { readNode } from '../../../health/state/node-objects.ts';
 import { forgetCommand, type Removal } from '../../../health/state/pool-record.ts';
 import { patchNode } from '../../../rollout/drain.ts';
+import { suggest } from '../../../util/advice.ts';
 import { mapConcurrent } from '../../../util/concurrency.ts';
 import { BootstrapError } from '../../../util/errors.ts';
 import { shellQuoted } from '../../../util/posix-quote.ts';
@@ -160,7 +161,7 @@ function notRegistered({ desired: { name: pool }, seconds }: PoolContext, missin
   const hints = [
     `check that a machine was created, and read /var/log/cloud-init-output.log on it. If its user-data or token is old, ${templateAdvice(pool)}`,
     'the same command continues to wait; with --retry, it runs the program again',
-    `if the pool should stay smaller, run \`${forgetCommand(pool)}\``,
+    `if the pool should stay smaller, run ${suggest(forgetCommand(pool))}`,
   ];
   const message = `no new worker has registered for ${listed(missing)} within ${secondsText(seconds)}`;
   return new BootstrapError('failed', message, { hint: hints.join('\n  ') });
@@ -196,7 +197,7 @@ async function rejectWrongArrivals(context: PoolContext, arrivals: Arrivals): Pr
     'failed',
     `the new Node ${name} lacks the labels of ${pool}, so it may have booted from old user-data`,
     {
-      hint: `${templateAdvice(pool)}, and run \`bootstrap nodes replace ${name} --group ${pool} --with ${shellQuoted(context.program.shown)}\`. If ${name} does not belong to ${pool}, run the same command again once the new worker has registered`,
+      hint: `${templateAdvice(pool)}, and run ${suggest(`bootstrap nodes replace ${name} --group ${pool} --with ${shellQuoted(context.program.shown)}`)}. If ${name} does not belong to ${pool}, run the same command again once the new worker has registered`,
     },
   );
 }
@@ -249,7 +250,8 @@ async function test(context: PoolContext, worker: Worker): Promise<void> {
   throw await failedReplacement(context, [worker], `fails the smoke test: ${describeStep(open)}`, advice);
 }
 
-const showMore = (node: string | undefined) => `\`bootstrap status\` and \`kubectl describe node ${node}\` show more`;
+const showMore = (node: string | undefined) =>
+  `${suggest('bootstrap status')} and \`kubectl describe node ${node}\` show more`;
 
 /** Their removals stay open, so the next run checks them again. */
 async function failedReplacement(context: PoolContext, workers: readonly Worker[], what: string, advice: string) {

@@ -12,6 +12,7 @@ import { drainBlockers, rejectLossesOn } from '../../../rollout/drain.ts';
 import { waitForAuthentication } from '../../../rollout/objects/wait-for-trust.ts';
 import { listTokens, poolsWithValidToken, workerGroupOf } from '../../../rollout/token.ts';
 import { comparesVersion } from '../../../rules/pools.ts';
+import { suggest } from '../../../util/advice.ts';
 import { mapConcurrent } from '../../../util/concurrency.ts';
 import { BootstrapError } from '../../../util/errors.ts';
 import { pendingLine } from '../../../util/failed-check.ts';
@@ -50,7 +51,7 @@ export async function rejectIfNoWorkerCanJoin(pool: OpenedPool): Promise<void> {
       'refused',
       `new workers would have the kubelet ${kubelet}, but an API server serves ${minorText(oldest)}`,
       {
-        hint: 'upgrade the control plane first, with `bootstrap upgrade`',
+        hint: `upgrade the control plane first, with ${suggest('bootstrap upgrade')}`,
       },
     );
 
@@ -60,7 +61,7 @@ export async function rejectIfNoWorkerCanJoin(pool: OpenedPool): Promise<void> {
   const pending = await waitForAuthentication(api, wanted, { seconds: 0, signal });
   if (pending.length) {
     const message = `the cluster does not have the CAs of this directory: ${pendingLine(pending)}`;
-    const hint = 'update the control plane with `bootstrap apply`. If you have just done that, try again in a minute';
+    const hint = `update the control plane with ${suggest('bootstrap apply')}. If you have just done that, try again in a minute`;
     throw new BootstrapError('refused', message, { hint });
   }
 }
@@ -94,8 +95,8 @@ export async function endpointError(pool: OpenedPool): Promise<BootstrapError | 
   if (isApplied && !hasResponded) return void run.warn(what, 'check that new workers can connect to it');
 
   const hint = isApplied
-    ? '`bootstrap status` shows why'
-    : 'the cluster does not use it yet: run `bootstrap apply` first, or undo the edit';
+    ? `${suggest('bootstrap status')} shows why`
+    : `the cluster does not use it yet: run ${suggest('bootstrap apply')} first, or undo the edit`;
   return new BootstrapError('refused', `no new worker could join, because ${what}`, { hint });
 }
 

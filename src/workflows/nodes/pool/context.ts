@@ -6,6 +6,7 @@ import type { PoolRecord } from '../../../health/state/pool-record.ts';
 import type { DesiredPool } from '../../../rules/pools.ts';
 import type { LockedApi } from '../../../session/object-lock.ts';
 import type { Run } from '../../../session/run.ts';
+import { suggest } from '../../../util/advice.ts';
 import { scaled } from '../../../util/timeouts.ts';
 import type { ReplacementProgram } from './program.ts';
 import { type Worker, workersOf } from './workers.ts';
@@ -58,4 +59,4 @@ export const withSignal = <T extends OpenedPool>(pool: T, signal = new AbortCont
 
 /** The advice for a template that may be old. */
 export const templateAdvice = (pool: string): string =>
-  `give new machines the output of \`bootstrap user-data --workers ${pool}\``;
+  `give new machines the output of ${suggest(`bootstrap user-data --workers ${pool}`)}`;

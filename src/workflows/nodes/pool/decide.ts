@@ -1,4 +1,5 @@
 import type { PoolRecord, Removal } from '../../../health/state/pool-record.ts';
+import { suggest } from '../../../util/advice.ts';
 import { BootstrapError } from '../../../util/errors.ts';
 import { compareTexts, didYouMean } from '../../../util/text.ts';
 import { isInPool, type Worker } from './workers.ts';
@@ -180,7 +181,7 @@ function rejectInvalidName({ record, workers }: PlanInput, name: string): void {
 
   if (worker || [...record.named, ...record.removals].some((each) => each.name === name)) return;
   const all = workers.map((each) => each.name);
-  const hint = didYouMean(name, all) ?? '`bootstrap nodes list` shows all nodes';
+  const hint = didYouMean(name, all) ?? `${suggest('bootstrap nodes list')} shows all nodes`;
   throw new BootstrapError('usage', `node ${JSON.stringify(name)} does not exist`, { hint });
 }
 

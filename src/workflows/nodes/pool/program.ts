@@ -1,6 +1,7 @@
 import { accessSync, closeSync, constants, openSync, readSync, statSync } from 'node:fs';
 import { delimiter, resolve } from 'node:path';
 import type { Machine } from '../../../health/state/pool-record.ts';
+import { manualPage } from '../../../util/advice.ts';
 import { BootstrapError, errorText } from '../../../util/errors.ts';
 import { runUntilExit } from '../../../util/run-program.ts';
 import { secondsText } from '../../../util/text.ts';
@@ -37,7 +38,7 @@ export function findProgram(shown: string): ReplacementProgram {
 function hintForMissing(shown: string): string {
   if (isFile(shown)) return `for a file in this directory, use --with ./${shown}`;
   if (/\s/.test(shown)) return 'it is run without a shell; put a command with arguments into a script';
-  return 'give the path of a script that deletes the machine of the Node in its argument, and creates a new one; see docs/guides/pools.md';
+  return `give the path of a script that deletes the machine of the Node in its argument, and creates a new one; see ${manualPage('docs/guides/pools.md')}`;
 }
 
 const isInPath = (name: string): boolean =>

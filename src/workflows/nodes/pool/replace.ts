@@ -19,6 +19,7 @@ import {
 } from '../../../session/pool-history.ts';
 import type { Run } from '../../../session/run.ts';
 import { openApiChange, type RecordChange } from '../../../session/session.ts';
+import { suggest } from '../../../util/advice.ts';
 import { mapConcurrent } from '../../../util/concurrency.ts';
 import { BootstrapError, errorText, unlessRejected } from '../../../util/errors.ts';
 import { isMap, parseJson } from '../../../util/json.ts';
@@ -296,10 +297,10 @@ const unavailableText = (workers: readonly Worker[]): string =>
 function shortError(pool: string, { unavailable }: Extract<Batch, { kind: 'short' }>): BootstrapError {
   const names = unavailable.map(({ name }) => name).join(' ');
   const repair = unavailable.every(({ isReady }) => isReady)
-    ? `run \`bootstrap nodes uncordon ${names}\``
+    ? `run ${suggest(`bootstrap nodes uncordon ${names}`)}`
     : 'if a machine no longer exists, run `kubectl delete node NAME`. Otherwise repair it';
   return new BootstrapError('refused', `${pool} cannot spare another worker: ${unavailableText(unavailable)}`, {
-    hint: `${repair}, or run \`bootstrap nodes replace ${names} --group ${pool} --with PROGRAM\` first; --max-unavailable ${unavailable.length + 1} continues anyway`,
+    hint: `${repair}, or run ${suggest(`bootstrap nodes replace ${names} --group ${pool} --with PROGRAM`)} first; --max-unavailable ${unavailable.length + 1} continues anyway`,
   });
 }
 

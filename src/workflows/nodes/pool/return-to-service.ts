@@ -1,5 +1,6 @@
 import { forgetCommand, type Removal } from '../../../health/state/pool-record.ts';
 import { isReady } from '../../../kubernetes/api/objects.ts';
+import { suggest } from '../../../util/advice.ts';
 import { mapConcurrent } from '../../../util/concurrency.ts';
 import { BootstrapError } from '../../../util/errors.ts';
 import { listed, secondsText } from '../../../util/text.ts';
@@ -74,7 +75,7 @@ async function settle(context: PoolContext, removals: readonly Removal[], runnin
     const isRunning = running.includes(removal);
     const uid = isRunning ? await createNode(context, removal) : undefined;
     if (isRunning && uid === undefined) {
-      const hint = `delete the machine, or reboot it so that it registers again. If ${desired.name} does not need it, run \`${forgetCommand(desired.name)}\``;
+      const hint = `delete the machine, or reboot it so that it registers again. If ${desired.name} does not need it, run ${suggest(forgetCommand(desired.name))}`;
       run.warn(`the old machine of ${name} may still run, but another Node has its name or its pod range now`, hint);
       continue;
     }

@@ -7,6 +7,7 @@ import { nameOnNode } from '../../../render/static-pods/static-pod.ts';
 import { isAt } from '../../../rollout/control-plane/members.ts';
 import type { PreparationStep } from '../../../rollout/control-plane/replacement.ts';
 import type { Run } from '../../../session/run.ts';
+import { suggest } from '../../../util/advice.ts';
 import { BootstrapError } from '../../../util/errors.ts';
 import { type Json, textAt } from '../../../util/json.ts';
 import { listed } from '../../../util/text.ts';
@@ -30,7 +31,7 @@ export function checkWorkerBalancers(
 
   const { node, peerUrls } = observed.own;
   const message = `the load balancer on ${listed(workers, 5)} has outdated settings, and may know no other API server than that of ${node}`;
-  const updateHint = 'replace these workers with new user-data, or update them with `bootstrap apply` over SSH';
+  const updateHint = `replace these workers with new user-data, or update them with ${suggest('bootstrap apply')} over SSH`;
   // Only moving a healthy node to a new address takes a working API server from these workers permanently. Otherwise a warning
   // is enough: the node is already down, or its API server returns at the same address.
   const movesHealthyNode = step.member.healthy && !isAt(step.member, peerUrls);

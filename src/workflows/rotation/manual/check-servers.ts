@@ -13,6 +13,7 @@ import { alternativeNames, type Certificate } from '../../../pki/x509/certificat
 import { authorityOf } from '../../../render/credentials/kubeconfig.ts';
 import { type Endpoint, nodeEndpoints } from '../../../render/manifests/process.ts';
 import { bindAddress } from '../../../render/view/common.ts';
+import { suggest } from '../../../util/advice.ts';
 import { MACHINES_AT_ONCE, mapConcurrent } from '../../../util/concurrency.ts';
 import { BootstrapError, errorText } from '../../../util/errors.ts';
 import type { Pem } from '../../../util/secret.ts';
@@ -57,7 +58,7 @@ export function rejectUnknownApi({ store }: RotationRun, journal: Journal, serve
   const addresses = listed(unknown.map(({ name }) => name));
   const message = `the API at ${addresses} has a certificate that this cluster directory has not issued: the directory is out of date, or belongs to another cluster`;
   throw new BootstrapError('refused', message, {
-    hint: 'run the command in the newest copy, or update this one, for example with `git pull`. If that copy is lost, `bootstrap certs rotate-ca --from-nodes` restores its rotation',
+    hint: `run the command in the newest copy, or update this one, for example with \`git pull\`. If that copy is lost, ${suggest('bootstrap certs rotate-ca --from-nodes')} restores its rotation`,
   });
 }
 
@@ -84,7 +85,7 @@ export async function checkServedPods({ run, journal, rendered }: PhaseContext, 
     if (comesFrom(leaf, authorityOf(rendered.identities, 'kubernetes').certificate)) return;
 
     const message = 'does not have the certificate of this phase, so kubelets would get no static pods from it';
-    const hint = 'run `bootstrap render --publish`; if the server runs from a copy of serve/, update that copy';
+    const hint = `run ${suggest('bootstrap render --publish')}; if the server runs from a copy of serve/, update that copy`;
     evidence.findings.push({ kind: 'pod-server', severity: 'error', object, message, hint });
   } catch (error) {
     evidence.unverified.push(`${object}, which a restarted kubelet needs for its pods: ${failureIn(error).seen}`);

@@ -14,6 +14,7 @@ import { renderedProviders } from '../../../pki/rotation/phase-state.ts';
 import { CURRENT, IDENTITY, keyNameOf, type ProviderLists, retiredIn } from '../../../pki/secrets/encryption.ts';
 import type { PkiStore } from '../../../pki/store.ts';
 import { nameOnNode } from '../../../render/static-pods/static-pod.ts';
+import { suggest } from '../../../util/advice.ts';
 import { BootstrapError } from '../../../util/errors.ts';
 import { pendingText } from '../../../util/failed-check.ts';
 import { makeRunDir, removeRunDir } from '../../../util/run-program.ts';
@@ -37,7 +38,7 @@ import {
 export async function prepareFromRendered({ workspace, config, store }: RotationRun): Promise<Journal['encryption']> {
   if (!wasRendered(join(workspace.dir, 'nodes')))
     throw new BootstrapError('refused', 'nodes/ is missing, so the current encryption is unknown', {
-      hint: 'run `bootstrap render` with the spec.encryption that the cluster has now, and then this command',
+      hint: `run ${suggest('bootstrap render')} with the spec.encryption that the cluster has now, and then this command`,
     });
 
   const rendering = { dryRun: true, withoutEncryptionKey: 'ask the nodes' } as const;
@@ -52,7 +53,7 @@ export async function prepareFromRendered({ workspace, config, store }: Rotation
       'refused',
       'nodes/ is older than pki/: it has a key that an earlier rotation has replaced',
       {
-        hint: 'run `bootstrap render`, and then this command',
+        hint: `run ${suggest('bootstrap render')}, and then this command`,
       },
     );
   return encryptionBetween(from, config.cluster.encryption, store);

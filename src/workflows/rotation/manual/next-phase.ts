@@ -22,6 +22,7 @@ import type { PkiStore } from '../../../pki/store.ts';
 import { manifestPath } from '../../../render/draft-node.ts';
 import { missingPins } from '../../../render/own-images.ts';
 import { openOptionalApi } from '../../../session/session.ts';
+import { suggest } from '../../../util/advice.ts';
 import { BootstrapError } from '../../../util/errors.ts';
 import { pendingText } from '../../../util/failed-check.ts';
 import { count, listed } from '../../../util/text.ts';
@@ -143,7 +144,7 @@ async function renderPhase(run: RotationRun, journal: Journal, unverified: reado
   const { workspace, config, store } = run;
   const missing = stillMissing(inventoryOf(workspace, config.cluster), withRotation(store), new Date());
   if (missing.length) {
-    const why = `An external CA must sign ${count(missing.length, 'certificate')}: run \`bootstrap certs csr\`, import the results with \`bootstrap certs import\`, and run the same command again.`;
+    const why = `An external CA must sign ${count(missing.length, 'certificate')}: run ${suggest('bootstrap certs csr')}, import the results with ${suggest('bootstrap certs import')}, and run the same command again.`;
     return { kind: 'paused', journal, unverified, why };
   }
 
@@ -175,11 +176,11 @@ function rejectOutdatedFiles({ run, journal, rendered: { nodes } }: PhaseContext
   if (!paths.length) return;
 
   const message = `nodes/ is not up to date, and a rotation does not deliver other changes: ${listed(paths)}`;
-  const pin = missingPins(run.config.cluster).length ? '`bootstrap images pin` and ' : '';
+  const pin = missingPins(run.config.cluster).length ? `${suggest('bootstrap images pin')} and ` : '';
   // a missing exception stops `render`, but never a renewal, which renders the same files
   const render = run.config.warnings.some(({ unsafe }) => unsafe) ? 'certs renew' : 'render';
   throw new BootstrapError('refused', message, {
-    hint: `run ${pin}\`bootstrap ${render}\`, deliver the files that the nodes lack, and run the same command again`,
+    hint: `run ${pin}${suggest(`bootstrap ${render}`)}, deliver the files that the nodes lack, and run the same command again`,
   });
 }
 
@@ -324,6 +325,6 @@ function notDelivered({ journal }: PhaseContext, problems: readonly string[]): B
     );
   return reject(
     `the phase "${currentRecord(journal).phase}" is not complete:`,
-    `\`${commandOf(journal.subjects)} --status\` prints its steps. If you have just finished them, try again in a minute`,
+    `${suggest(`${commandOf(journal.subjects)} --status`)} prints its steps. If you have just finished them, try again in a minute`,
   );
 }

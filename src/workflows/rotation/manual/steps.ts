@@ -9,6 +9,7 @@ import { clusterObjects } from '../../../render/cluster/cluster-objects.ts';
 import { isCoreDns } from '../../../render/cluster/object.ts';
 import { type MountingPod, restartCommandOf, runtimeNameOf } from '../../../render/static-pods/mounting-pods.ts';
 import { replaceAdvice } from '../../../rules/pools.ts';
+import { suggest, suggestLine } from '../../../util/advice.ts';
 import { readAsset } from '../../../util/assets.ts';
 import { shellQuoted } from '../../../util/posix-quote.ts';
 import { groupByKey, isoSeconds, listed } from '../../../util/text.ts';
@@ -158,7 +159,7 @@ function approveServingCertificates(context: PhaseContext, applyFlags: string): 
   const loop = [
     `for node in ${nodes.join(' ')}; do`,
     `  until ${kubectlOf(context)} get --raw /api/v1/nodes/$node/proxy/healthz; do`,
-    `    bootstrap apply --objects${applyFlags}`,
+    `    ${suggestLine(`bootstrap apply --objects${applyFlags}`)}`,
     '    sleep 2',
     '  done',
     'done',
@@ -174,8 +175,8 @@ function updateObjects(context: PhaseContext, applyFlags: string): readonly Plan
   const text = `${publishesCas ? 'Update cluster-info, and record' : 'Record'} the phase in the API`;
   const steps = [
     step('run', text, {
-      commands: [`bootstrap apply --objects${applyFlags}`],
-      summary: 'Run `bootstrap apply --objects`',
+      commands: [suggestLine(`bootstrap apply --objects${applyFlags}`)],
+      summary: `Run ${suggest('bootstrap apply --objects')}`,
     }),
   ];
 
@@ -229,7 +230,7 @@ function replaceOtherCertificates({ run, journal }: PhaseContext): readonly Plan
   const steps = [
     step(
       'manual',
-      `Replace copies of admin.conf, and the kubeconfigs of users with client certificates (\`bootstrap kubeconfig NAME\`; for admins, \`bootstrap kubeconfig NAME --admin\`). Let nodes that the cluster file does not list join again. For a pool, ${POOL_STEPS}`,
+      `Replace copies of admin.conf, and the kubeconfigs of users with client certificates (${suggest('bootstrap kubeconfig NAME')}; for admins, ${suggest('bootstrap kubeconfig NAME --admin')}). Let nodes that the cluster file does not list join again. For a pool, ${POOL_STEPS}`,
       {
         summary:
           "Replace copies of admin.conf and users' client certificates, and let workers outside the cluster file join again",
@@ -238,7 +239,10 @@ function replaceOtherCertificates({ run, journal }: PhaseContext): readonly Plan
   ];
   if (pollingNodes(run.config.cluster, journal.subjects).length)
     steps.push(
-      step('manual', 'If `bootstrap serve` runs from a copy of serve/, update that copy: it has a new certificate'),
+      step(
+        'manual',
+        `If ${suggest('bootstrap serve')} runs from a copy of serve/, update that copy: it has a new certificate`,
+      ),
     );
   return steps;
 }

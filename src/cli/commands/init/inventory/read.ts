@@ -2,6 +2,7 @@ import { existsSync } from 'node:fs';
 import { resolve } from 'node:path';
 import type { NotCarried } from '../../../../config/from-kubeadm/sort-fields.ts';
 import { decodeText, readBytes, textOf } from '../../../../config/read/read-file.ts';
+import { suggest } from '../../../../util/advice.ts';
 import { BootstrapError } from '../../../../util/errors.ts';
 import { below, isMap, parseJson } from '../../../../util/json.ts';
 import { shellQuoted } from '../../../../util/posix-quote.ts';
@@ -32,7 +33,7 @@ export async function readInventory(file: string): Promise<Machines> {
   const looksLikeCountOrAddress = /^\d+$|=|^[\d.]+(?:,|$)/.test(file);
   if (!existsSync(file) && looksLikeCountOrAddress)
     throw new BootstrapError('usage', `${option}: takes a file that lists the machines`, {
-      hint: 'name each machine instead: --node cp1=10.0.0.11 --node cp2=10.0.0.12 --node cp3=10.0.0.13, and --worker w1=10.0.0.21 for workers. In a terminal, `bootstrap init --profile ha` prompts for them',
+      hint: `name each machine instead: --node cp1=10.0.0.11 --node cp2=10.0.0.12 --node cp3=10.0.0.13, and --worker w1=10.0.0.21 for workers. In a terminal, ${suggest('bootstrap init --profile ha')} prompts for them`,
     });
 
   const bytes = file === '-' ? await readStdin(MAX_BYTES) : readBytes(resolve(file), file, MAX_BYTES);
@@ -107,5 +108,5 @@ async function parse(bytes: Buffer, file: string): Promise<Inventory> {
 const rawAnsibleError = (format: string, file: string) =>
   new InventoryError(
     `is an Ansible inventory in ${format}`,
-    `let Ansible read it: \`ansible-inventory -i ${file === '-' ? 'FILE' : shellQuoted(file)} --list | bootstrap init --nodes -\``,
+    `let Ansible read it: ${suggest(`ansible-inventory -i ${file === '-' ? 'FILE' : shellQuoted(file)} --list | bootstrap init --nodes -`)}`,
   );

@@ -14,6 +14,7 @@ import {
 } from '../../../../kubernetes/api/objects.ts';
 import { RETRY_HINT } from '../../../../rollout/addons/plan-charts.ts';
 import type { PlanPart } from '../../../../rollout/plan/types.ts';
+import { suggest } from '../../../../util/advice.ts';
 import { BootstrapError } from '../../../../util/errors.ts';
 import { textAt } from '../../../../util/json.ts';
 import { groupByKey, listed } from '../../../../util/text.ts';
@@ -212,7 +213,7 @@ async function rollBackAndFail(
   const hint =
     // the other fixes are for flannel and kube-proxy
     (workload.chart ? undefined : fixFor(evidence.join('\n'), workload.canary)) ??
-    `correct the settings of ${own.workload}, and run \`bootstrap apply\` again`;
+    `correct the settings of ${own.workload}, and run ${suggest('bootstrap apply')} again`;
   throw new BootstrapError('failed', message.join('\n'), { hint });
 }
 
@@ -385,7 +386,7 @@ export const finishRollouts = defineApiTask(async (input) => {
     const reasons = undeliveredChanges(change);
     if (!reasons.length) return;
     const message = ['the change has not reached all running nodes:', ...reasons].join('\n  ');
-    const hint = 'once that is fixed, `bootstrap apply` finishes the rollout';
+    const hint = `once that is fixed, ${suggest('bootstrap apply')} finishes the rollout`;
     failLater(change, new BootstrapError('failed', message, { hint }));
   };
   return { step: 'the rollout of the other pods', run: finishAll };

@@ -8,13 +8,14 @@ import { nameOf } from '../../../../kubernetes/api/manifest.ts';
 import { isServing, isTerminating, PATHS, type Pod } from '../../../../kubernetes/api/objects.ts';
 import type { LoadedChart } from '../../../../render/cluster/charts.ts';
 import type { AddonsRun } from '../../../../rollout/addons/addon-run.ts';
+import { suggest } from '../../../../util/advice.ts';
 import { BootstrapError } from '../../../../util/errors.ts';
 import { textAt } from '../../../../util/json.ts';
 import { listed } from '../../../../util/text.ts';
 import { scaled } from '../../../../util/timeouts.ts';
 import { checkResult, waitFor } from '../../../../util/wait.ts';
 
-export const RESUME_HINT = '`bootstrap status` shows why. Once that is fixed, `bootstrap apply` restarts the others';
+export const RESUME_HINT = `${suggest('bootstrap status')} shows why. Once that is fixed, ${suggest('bootstrap apply')} restarts the others`;
 
 const MIN_START_SECONDS = scaled(90);
 

@@ -1,0 +1,46 @@
+/**
+ * Advice names commands and pages of the manual. Only the printer knows how the user has started the program, and which cluster is
+ * selected, so it completes them. They travel inside messages, between noncharacters, which Unicode reserves for such uses.
+ * So messages can be joined like any text, and the printer changes nothing else, such as a line of the user's file.
+ */
+
+/** A part of a message that the printer completes. */
+export type Suggestion =
+  | { readonly kind: 'command'; readonly line: string; readonly isQuoted: boolean }
+  | { readonly kind: 'page'; readonly path: string };
+
+const COMMAND = '\ufdd0';
+const PAGE = '\ufdd1';
+const END = '\ufdd2';
+
+const SUGGESTION = /([\ufdd0\ufdd1])([^\ufdd0-\ufdd2]*)\ufdd2/g;
+const MARKERS = /[\ufdd0-\ufdd2]/g;
+
+/** A command line inside a sentence: `bootstrap apply` in backticks. */
+export const suggest = (line: string): string => suggestLine(`\`${line}\``);
+
+/** A command line without backticks, for a list of next steps. */
+export const suggestLine = (line: string): string => `${COMMAND}${plainText(line)}${END}`;
+
+/** @param path such as `docs/guides/certs.md` */
+export const manualPage = (path: string): string => `${PAGE}${path}${END}`;
+
+/** Replaces each suggestion in a message by what `complete` returns. */
+export function completeSuggestions(text: string, complete: (suggestion: Suggestion) => string): string {
+  return text.replace(SUGGESTION, (_, marker: string, content: string) => {
+    if (marker === PAGE) return complete({ kind: 'page', path: content });
+
+    const isQuoted = content.startsWith('`');
+    return complete({ kind: 'command', line: isQuoted ? content.slice(1, -1) : content, isQuoted });
+  });
+}
+
+/** Changes the command lines in a message. They remain suggestions. */
+export const editCommands = (text: string, edit: (line: string) => string): string =>
+  completeSuggestions(text, (suggestion) => {
+    if (suggestion.kind === 'page') return manualPage(suggestion.path);
+    return (suggestion.isQuoted ? suggest : suggestLine)(edit(suggestion.line));
+  });
+
+/** A message with its suggestions as they were written: for JSON, logs and everything that is stored. */
+export const plainText = (text: string): string => text.replace(MARKERS, '');
