@@ -104,7 +104,7 @@ test('a folder is reached through the modules that other folders use; only its o
   const open = new Set(between.map(({ path }) => path));
   const inner = sourcesIn('test').flatMap(({ file, imports }) =>
     imports
-      .filter((path) => !open.has(path) && path.split(sep)[1] !== folderOf(file))
+      .filter((path) => !open.has(path) && ![path.split(sep)[1], folderOf(path)].includes(folderOf(file)))
       // shared helpers build the fixtures of several folders
       .filter(() => folderOf(file) !== 'support')
       // no folder imports the command line, so all tests may use its texts

@@ -1,5 +1,5 @@
 import { join } from 'node:path';
-import { suggest } from '../util/advice.ts';
+import { readAdvice } from '../util/advice.ts';
 import { readAsset } from '../util/assets.ts';
 import { nothingChanged } from '../util/changed.ts';
 import { BootstrapError, type ErrorCode } from '../util/errors.ts';
@@ -139,10 +139,7 @@ export function scriptError(
     64: 'internal',
     70: 'internal',
   };
-  const reported = stderr
-    .trim()
-    .replaceAll(UNCHANGED_NODE, nothingChanged())
-    .replaceAll(/`(bootstrap [^`\n]+)`/g, (_, line: string) => suggest(line));
+  const reported = readAdvice(stderr.trim().replaceAll(UNCHANGED_NODE, nothingChanged()));
   // indented, so that its lines are not mistaken for our own
   const text =
     reported.replaceAll('\n', '\n  ') || `\`${command}\` failed with status ${status} on the node, without a message`;

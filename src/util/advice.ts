@@ -25,6 +25,12 @@ export const suggestLine = (line: string): string => `${COMMAND}${plainText(line
 /** @param path such as `docs/guides/certs.md` */
 export const manualPage = (path: string): string => `${PAGE}${path}${END}`;
 
+/** For advice that is not written in TypeScript, as in `node.sh` or a data file: marks its commands in backticks, and its pages. */
+export const readAdvice = (text: string): string =>
+  text
+    .replaceAll(/`(bootstrap [^`\n]+)`/g, (_, line: string) => suggest(line))
+    .replaceAll(/(?<![\w/.-])docs\/(?:guides|reference)\/[\w/-]+\.md/g, manualPage);
+
 /** Replaces each suggestion in a message by what `complete` returns. */
 export function completeSuggestions(text: string, complete: (suggestion: Suggestion) => string): string {
   return text.replace(SUGGESTION, (_, marker: string, content: string) => {

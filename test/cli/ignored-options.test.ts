@@ -7,6 +7,7 @@ import { IGNORED_OPTIONS, ignoredOptions } from '../../src/cli/ignored-options.t
 import { program } from '../../src/cli/program.ts';
 import { bootstrap, emptyDir, HA_OPTIONS } from '../support/cli.ts';
 import { runnableBelow } from '../support/command-reference.ts';
+import { printed } from '../support/printed.ts';
 
 const nameOf = (command: Command) => pathOf(command).replace('bootstrap ', '');
 const ROOT_COMMAND = program(() => {});
@@ -100,7 +101,7 @@ describe('an option without effect', () => {
   ])('in `%s %s` is reported as: %s', (name, options, expected) => {
     const given = options.split(' ').map((word) => word.split('='));
     const parsed = given.map(([flag = '', value]) => ({ flag, value, isList: false }));
-    expect(ignoredOptions(name, [], parsed)).toEqual(expected ? [expected] : []);
+    expect(printed(ignoredOptions(name, [], parsed))).toEqual(expected ? [expected] : []);
   });
 });
 

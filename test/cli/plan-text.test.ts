@@ -23,13 +23,14 @@ import {
   nodeWith,
   planOf,
 } from '../support/plan-fixtures.ts';
+import { printed } from '../support/printed.ts';
 import { clusterOf, contextFor, render, specOf } from '../support/render-fixtures.ts';
 
 const golden = fileURLToPath(new URL('../golden/plan', import.meta.url));
 const DAY = 864e5;
 
 const textOf = (plan: Plan, more: Partial<Parameters<typeof planText>[1]> = {}, clusterFile?: string): string =>
-  planText(plan, { color: createColors(false), columns: 80, ...more }, clusterFile);
+  printed(planText(plan, { color: createColors(false), columns: 80, ...more }, clusterFile));
 
 /** The text on record; UPDATE_GOLDEN=1 writes it anew. Fingerprints of secrets are never the same twice. */
 function onRecord(name: string, text: string): void {

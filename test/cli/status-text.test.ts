@@ -9,6 +9,7 @@ import type { ClusterObservation } from '../../src/health/checks/status/observe.
 import { statusOf } from '../../src/health/checks/status/status-of.ts';
 import type { EndpointReport } from '../../src/health/endpoints/report.ts';
 import { member } from '../support/member-fixtures.ts';
+import { printed } from '../support/printed.ts';
 import {
   bundleOf,
   CRASHING,
@@ -204,7 +205,7 @@ const CASES: Readonly<Record<string, readonly [ClusterObservation, Partial<TextO
 describe('the output of status (UPDATE_GOLDEN=1 updates the golden files)', () => {
   test.each(Object.entries(CASES))('matches the golden file %s', (name, [observed, options = {}, content]) => {
     const columns = options.columns ?? 80;
-    const text = `${statusText(status(observed, content), { columns, color: plain, ...options })}\n`;
+    const text = printed(`${statusText(status(observed, content), { columns, color: plain, ...options })}\n`);
     expect(text).toBe(onRecord(`${name}.txt`, text));
     const isRow = (line: string) => /^(NODE|cp\d+) /.test(line);
     for (const line of text.split('\n')) if (!isRow(line)) expect(line.length, line).toBeLessThanOrEqual(columns);

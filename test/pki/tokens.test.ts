@@ -9,6 +9,7 @@ import { inMemory, openPkiStore } from '../../src/pki/store.ts';
 import { describeDiagnostic } from '../../src/util/errors.ts';
 import { testCluster } from '../support/pki-clusters.ts';
 import { contents, ensure, modes, refusal, temporaryDirectory } from '../support/pki-tools.ts';
+import { printed } from '../support/printed.ts';
 
 const inventory = pkiInventory(testCluster({ nodes: {}, workers: ['node01', 'node02'], serve: 'pods.example.com' }));
 const FILE = 'nodes/node01/static-pod-url.token';
@@ -96,7 +97,9 @@ describe('tokens for static pods by URL', () => {
     const before = contents(dir);
     const said = await refusal(ensure(inventory, dir));
     expect(said).toContain(`${pki(FILE)}: is not a token`);
-    expect(said).toContain('or remove it: a new one is generated, and `bootstrap apply` installs it on node01');
+    expect(printed(said)).toContain(
+      'or remove it: a new one is generated, and `bootstrap apply` installs it on node01',
+    );
     if (text.length > 3) expect(said).not.toContain(text.trim());
     expect(contents(dir)).toEqual(before);
   });

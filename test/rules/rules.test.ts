@@ -3,6 +3,7 @@ import { parsePath } from '../../src/config/merge/set-option.ts';
 import type { ClusterChange } from '../../src/rollout/evidence/cluster-change.ts';
 import { rejectionsOf } from '../../src/rollout/evidence/evidence.ts';
 import { rejectAll } from '../../src/rules/reject-changes.ts';
+import { suggest } from '../../src/util/advice.ts';
 import type { Json } from '../../src/util/json.ts';
 import { changed, type State, type States, startStates } from '../support/field-changes.ts';
 import { SITES } from '../support/field-samples.ts';
@@ -150,10 +151,10 @@ test('the error lists all rejected fields with alternatives', () => {
     `these changes would break the running cluster, so nothing was changed:
   spec.etcd.local.dataDir: cp1: one
   spec.etcd.local.dataDir: cp2: two
-    keep the path. To move to a new disk, copy the data to the disk, mount the disk at the same path and run \`bootstrap apply\`
+    keep the path. To move to a new disk, copy the data to the disk, mount the disk at the same path and run ${suggest('bootstrap apply')}
   spec.nodes[].role: cp3 is no control-plane node any more
-    1. remove the node from the cluster file and run \`bootstrap apply\`
-    2. run \`bootstrap reset --node NAME\`
+    1. remove the node from the cluster file and run ${suggest('bootstrap apply')}
+    2. run ${suggest('bootstrap reset --node NAME')}
     3. add the node again as a worker
   spec.kubernetesVersion: two minors at once
     take v1.37 first`,

@@ -7,6 +7,7 @@ import type { ClusterChange } from '../../src/rollout/evidence/cluster-change.ts
 import { editedTagsOfPods } from '../../src/rules/pins.ts';
 import type { Running } from '../../src/rules/running.ts';
 import { unknownVersions, versions } from '../../src/rules/versions.ts';
+import { printed } from '../support/printed.ts';
 
 const [ETCD_35, ETCD_36] = [newestEtcdTag('3.5'), newestEtcdTag('3.6')];
 const NODES = ['cp1', 'cp2', 'cp3'];
@@ -113,7 +114,7 @@ describe('Kubernetes', () => {
     [['v1.37.4', 'v1.37.4', 'v1.36.2'], 'v1.36.2', /^allowed$/],
     [['v1.37.4', 'v1.36.2', 'v1.36.2'], 'v1.35.10', /^cp1: .* to 1\.35\.10.*\ncp2 and cp3: .* to 1\.35\.10/],
   ])('the verdict on a version change from %s to %s matches %s', (from, to, expected) => {
-    expect(verdict(change(from, to))).toMatch(expected);
+    expect(printed(verdict(change(from, to)))).toMatch(expected);
   });
 
   test('can be downgraded if the newer version was never confirmed', () => {
@@ -157,7 +158,7 @@ describe('Kubernetes', () => {
   });
 
   test('leaves no control-plane node that is not updated more than one minor version behind', () => {
-    expect(verdict(change(['v1.36.2', 'v1.35.7', 'v1.35.7'], 'v1.37.4', { chosen: ['cp1'] }))).toBe(
+    expect(printed(verdict(change(['v1.36.2', 'v1.35.7', 'v1.35.7'], 'v1.37.4', { chosen: ['cp1'] })))).toBe(
       `cp2 and cp3 would keep kube-apiserver 1.35 next to 1.37, but all must be within one minor version → first \`bootstrap apply --node cp2 --node cp3 --set spec.kubernetesVersion=${newestVersion(36)}\``,
     );
     expect(verdict(change('v1.36.2', 'v1.37.4', { chosen: ['cp1'] }))).toBe('allowed');
@@ -188,7 +189,7 @@ describe('kubelets', () => {
   ]);
 
   test('may be at most three minor versions behind, also on workers', () => {
-    expect(verdict(change('v1.36.2', 'v1.37.4', { kubelets }))).toBe(
+    expect(printed(verdict(change('v1.36.2', 'v1.37.4', { kubelets })))).toBe(
       "the kubelet of w1 and w2 is 1.33, more than three minors older than kube-apiserver 1.37 → first install and restart kubelet 1.36 there, or replace a pool's workers with `bootstrap nodes replace --group NAME --with PROGRAM`",
     );
     expect(verdict(change('v1.35.2', 'v1.36.4', { kubelets }))).toBe('allowed');

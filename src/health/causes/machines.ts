@@ -97,7 +97,7 @@ export const MACHINE_CAUSES = {
     code: 'unreachable',
     what: () => 'no machine accepts an SSH login, so the state of the cluster is unknown',
     repair: ({ commands, first, ...failure }) =>
-      `to check the cluster without SSH, run ${commands.map((command) => `\`${command}\``).join(', then ')}. To use SSH: ${loginHint(failure, first)}`,
+      `to check the cluster without SSH, run ${commands.map(suggest).join(', then ')}. To use SSH: ${loginHint(failure, first)}`,
     breaks: ['login'],
   }),
   unreachable: cause<LoginFailure & { readonly why: string }>({

@@ -15,6 +15,7 @@ import {
   shown,
   truth,
 } from '../../support/pods-fixtures.ts';
+import { printed } from '../../support/printed.ts';
 
 const text = (given: Given) =>
   listText(truth(given), NOW, { columns: 80, color: createColors(false), clusterFlags: ' --dir prod' });
@@ -35,7 +36,7 @@ describe('the list of static pods', () => {
     const withoutNodeName = (name: string) =>
       node({ node: name, index: new Map(), files: new Map(), manifests: [], pods: [] });
     const given = { pods: names.map((name) => declared({ node: name })), nodes: names.map(withoutNodeName) };
-    expect(text(given)).toBe(
+    expect(printed(text(given))).toBe(
       [
         'POD                 NODE  SOURCE       RUNS  RESTARTS  MIRROR  LABELS',
         'default/static-web  cp1   not applied  no    -         -',

@@ -9,6 +9,7 @@ import {
   withoutEntry,
 } from '../../../src/config/edit/edit-lists.ts';
 import { BootstrapError, describeDiagnostic } from '../../../src/util/errors.ts';
+import { printed } from '../../support/printed.ts';
 
 const named = (text: string) => ({ shown: 'cluster.yaml', text });
 const add = (text: string, entry: NewEntry = { source: 'new.yaml', nodes: ['cp1', 'cp2'] }) =>
@@ -205,7 +206,7 @@ describe('text that cannot be edited safely', () => {
     const alias = 'x: &pods [{source: a}]\nspec:\n  staticPods: *pods\n';
     const at = `cluster.yaml:3:3: spec.staticPods: ${why}\n${head}\n`;
     const byHand = 'add `- {source: new.yaml, nodes: [cp1, cp2]}` to spec.staticPods in an editor';
-    expect(refusal(() => add(alias))).toBe(`${at}${byHand}, then run \`bootstrap apply\``);
+    expect(printed(refusal(() => add(alias)))).toBe(`${at}${byHand}, then run \`bootstrap apply\``);
     for (const action of [() => remove(alias), () => set(alias, { stopped: true })])
       expect(refusal(action)).toBe(`${at}change it in an editor, then run \`bootstrap apply\``);
     const item = 'x: &pod {source: a}\nspec:\n  staticPods:\n    - *pod\n    - source: b\n';

@@ -1,4 +1,5 @@
 import { describe, expect, test } from 'vitest';
+import { printed } from '../../support/printed.ts';
 import { diagnosticsOf, file, THREE } from '../../support/spec.ts';
 
 const entry = (yaml: string) => diagnosticsOf(file(`${THREE}\nstaticPods:\n  - ${yaml}`));
@@ -35,7 +36,7 @@ describe('an entry of spec.staticPods', () => {
     expect(entry('{manifest: {kind: Pod}, via: ftp}')).toEqual([
       expect.stringMatching(/^cluster\.yaml:10:36: spec\.staticPods\[0\]\.via: .*file/),
     ]);
-    expect(entry('{manifest: {kind: Pod}, via: http}')).toEqual([
+    expect(printed(entry('{manifest: {kind: Pod}, via: http}'))).toEqual([
       'cluster.yaml:10:36: spec.staticPods[0].via: needs spec.serve, the address of `bootstrap serve`; ' +
         'add `serve: {endpoint: pods.example.com:8443}`',
     ]);

@@ -6,6 +6,7 @@ import type { ClusterObservation } from '../../../src/health/checks/status/obser
 import type { NodeState } from '../../../src/health/state/node-state.ts';
 import { BLOCKED, disk, etcdExits, FREED, FROZEN, FULL, MIB, problemsOf } from '../../support/incident-fixtures.ts';
 import { read } from '../../support/manual.ts';
+import { printed } from '../../support/printed.ts';
 import { facts, NOW, nodeOf, reached, wellCluster, withMember, withNode } from '../../support/status-fixtures.ts';
 
 /** Consequences start with a dash. */
@@ -101,7 +102,7 @@ describe('`status`', () => {
   ])('names %s first, with its consequences and its repair', (_, observed, expected, repair) => {
     const problems = problemsOf(observed);
     expect(outline(problems)).toEqual(expected);
-    expect(problems[0]?.hint).toMatch(repair);
+    expect(printed(problems[0]?.hint)).toMatch(repair);
   });
 
   test('does not report ufw while all connections work', () => {
@@ -128,7 +129,7 @@ describe('`status`', () => {
       const contact = reached({ revisions: facts('cp3').revisions.map((each) => ({ ...each, at })) }, 'cp3');
       return problemsOf(etcdExits('bad flag', { contact }))[0]?.hint;
     };
-    expect(hintAfter(5)).toMatch(/^revision 4 was applied .* `bootstrap rollback --node cp3`/);
+    expect(printed(hintAfter(5))).toMatch(/^revision 4 was applied .* `bootstrap rollback --node cp3`/);
     expect(hintAfter(600)).not.toMatch(/revision|change|bootstrap/);
   });
 

@@ -17,6 +17,7 @@ import {
   told,
   truth,
 } from '../../support/pods-fixtures.ts';
+import { printed } from '../../support/printed.ts';
 
 const CALLED = 'default/static-web-cp1';
 
@@ -33,7 +34,7 @@ describe('a static pod from a file', () => {
     const withoutNodeName = node({ index: new Map(), files: new Map(), manifests: [], pods: [] });
     const { rows, problems } = truth({ nodes: [withoutNodeName] });
     expect(rows).toMatchObject([{ source: 'not applied', run: { state: 'absent' } }]);
-    expect(problems).toEqual([
+    expect(printed(problems)).toEqual([
       {
         code: 'not-applied',
         node: 'cp1',

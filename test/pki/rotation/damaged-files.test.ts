@@ -14,6 +14,7 @@ import { BootstrapError } from '../../../src/util/errors.ts';
 import { generateKey } from '../../support/keys.ts';
 import { testCluster } from '../../support/pki-clusters.ts';
 import { ensure, temporaryDirectory } from '../../support/pki-tools.ts';
+import { printed } from '../../support/printed.ts';
 
 const inventory = pkiInventory(testCluster({ nodes: { cp1: ['10.0.0.11'] }, serviceAccountAlgorithm: 'ECDSA-P256' }));
 
@@ -113,7 +114,7 @@ test.each([
 
   for (const path of paths) {
     rmSync(join(dir, 'pki', path));
-    execSync(/^`(.*?)`/.exec(errorOf(inUse).hint ?? '')?.[1] ?? 'false');
+    execSync(/^`(.*?)`/.exec(printed(errorOf(inUse).hint ?? ''))?.[1] ?? 'false');
     expect(inUse(), path).toEqual(wanted);
   }
 });

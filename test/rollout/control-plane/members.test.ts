@@ -16,6 +16,7 @@ import { desiredMembers } from '../../../src/rules/desired-members.ts';
 import { runningWith } from '../../../src/rules/running.ts';
 import { BootstrapError } from '../../../src/util/errors.ts';
 import { UNTOLD } from '../../support/member-fixtures.ts';
+import { printed } from '../../support/printed.ts';
 
 const MACHINES = ['cp1', 'cp2', 'cp3', 'cp4', 'cp5', 'cp6', 'cp7'];
 const urlOf = (name: string) => `https://10.0.0.1${name.slice(2)}:2380`;
@@ -135,7 +136,7 @@ test('a removed member does not return with its old data, and the membership doe
       return error instanceof BootstrapError && `${error.message} | ${error.hint}`;
     }
   };
-  expect(refusal('cp1', 'cp4')).toMatch(/its old data \| `bootstrap nodes replace cp4` .* adds a new member$/);
+  expect(printed(refusal('cp1', 'cp4'))).toMatch(/its old data \| `bootstrap nodes replace cp4` .* adds a new member$/);
   expect(refusal('cp4', 'cp5')).toMatch(
     /^cp4 and cp5 have .* are .* their old data \| `bootstrap recover` .* new members$/,
   );

@@ -9,6 +9,7 @@ import { takeSteps } from '../../../src/rollout/take-steps.ts';
 import { pause } from '../../../src/util/concurrency.ts';
 import { BootstrapError } from '../../../src/util/errors.ts';
 import { failing, fakeCluster, GOOD, lost } from '../../support/control-plane-fixtures.ts';
+import { printed } from '../../support/printed.ts';
 
 beforeEach(
   () =>
@@ -35,7 +36,7 @@ async function outcome(work: Promise<unknown>): Promise<BootstrapError | 'done'>
 }
 
 const textOf = (error: BootstrapError | 'done'): string =>
-  error === 'done' ? 'done' : `${error.code}: ${error.message}\n${error.hint}`;
+  error === 'done' ? 'done' : printed(`${error.code}: ${error.message}\n${error.hint}`);
 
 /** The status that an etcd member reports. @param leader '' if there is none */
 function member(name: string, leader: string, all: readonly string[]): MemberReport {

@@ -3,6 +3,7 @@ import { modeOf } from '../../../src/rollout/plan/mode.ts';
 import type { NodeSituation } from '../../../src/rollout/plan/order.ts';
 import type { Mode, NodePlan } from '../../../src/rollout/plan/types.ts';
 import { BootstrapError } from '../../../src/util/errors.ts';
+import { printed } from '../../support/printed.ts';
 
 /**
  * A cluster is written as the traits of cp1, cp2 and so on, with commas between the nodes. A node without traits has etcd data, a
@@ -146,6 +147,6 @@ test.each<[string, string, Mode | RegExp, Options?]>([
   ['installed files and a restart', 'placed, restarts, ', SILENT],
 ])('the rollout mode for %s', (...[, cluster, expected, options]) => {
   const mode = decide(cluster, options);
-  if (expected instanceof RegExp) expect(mode).toMatch(expected);
+  if (expected instanceof RegExp) expect(printed(mode)).toMatch(expected);
   else expect(mode).toBe(expected);
 });

@@ -4,6 +4,7 @@ import { atOnce, planWorkers } from '../../../src/rollout/workers/plan.ts';
 import { rollOutWorkers } from '../../../src/rollout/workers/roll-out.ts';
 import { BootstrapError } from '../../../src/util/errors.ts';
 import { known } from '../../../src/util/fact.ts';
+import { printed } from '../../support/printed.ts';
 import {
   bundleOf,
   fakeHost,
@@ -110,7 +111,7 @@ describe('workers', () => {
     const [first] = all;
     if (first) breaks(first);
     const { result, order, told } = await carriedOut(all);
-    expect(result).toBe(
+    expect(printed(result)).toBe(
       [
         'failed: revision 2 does not work on node01: default/web: crashes (4 restarts)',
         'last lines of default/web:',
@@ -207,7 +208,7 @@ describe('a step on a worker', () => {
     expect(it.run.order).toEqual(['node01 activate 1 start 0', 'node01 commit 1']);
     const failing = only('node01', bundleOf('node01', webFile('web:1')));
     breaks(failing.host, 'gone');
-    expect(await take(failing)).toBe(
+    expect(printed(await take(failing))).toBe(
       [
         'failed: revision 1 does not work on node01: default/web: does not run yet',
         'node01 was not rolled back, because it has no working revision, and so that you can find the cause',
@@ -310,7 +311,7 @@ describe('a step on a worker', () => {
       return 'gone';
     });
     const { result, order } = await carriedOut(all, run);
-    expect(result).toBe(
+    expect(printed(result)).toBe(
       'failed: interrupted while the new revision was checked on node01\nnot changed: node02\n' +
         'run `bootstrap apply` to resume; otherwise the new revision is automatically rolled back within 600 s',
     );

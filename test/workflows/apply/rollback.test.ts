@@ -1,6 +1,7 @@
 import { expect, test } from 'vitest';
 import { decideRollback, type RollbackFacts } from '../../../src/workflows/apply/rollback/decide.ts';
 import { describeRollbackEnd, type RollbackEnd } from '../../../src/workflows/apply/rollback/report.ts';
+import { printed } from '../../support/printed.ts';
 
 const NODES = [
   { name: 'gpu1', isWorker: true, group: 'gpu' },
@@ -95,5 +96,5 @@ test.each<[Partial<RollbackEnd>, RegExp]>([
     hasStoppedPods: false,
     ...end,
   });
-  expect(lines.concat(hint).join('\n')).toMatch(expected);
+  expect(printed(lines.concat(hint).join('\n'))).toMatch(expected);
 });

@@ -12,6 +12,7 @@ import {
   unfinishedRestore,
 } from '../../../src/workflows/recovery/data-state.ts';
 import { member } from '../../support/member-fixtures.ts';
+import { printed } from '../../support/printed.ts';
 
 const NOW = Date.parse('2026-12-30T12:00:00Z');
 const urlOf = (host: string) => `https://${host}:2380`;
@@ -262,7 +263,7 @@ describe('an earlier restore', () => {
       if (state) expect(state.kind).toBe('unfinished');
       return state && resumed(state.isResumable, ...state.begun.keys());
     });
-    expect(found).toEqual(expected);
+    expect(printed(found)).toEqual(expected);
   });
 });
 
@@ -345,7 +346,9 @@ describe('the data of a member', () => {
       refusal(/no majority .* cp1 and cp2 .* lets you choose/),
     ],
   ])('%s', (_, judged, members, only, expected) =>
-    expect(outcome(() => [...membersToDiscard(judged, members, members.length, only).keys()])).toEqual(expected),
+    expect(printed(outcome(() => [...membersToDiscard(judged, members, members.length, only).keys()]))).toEqual(
+      expected,
+    ),
   );
 });
 

@@ -2,6 +2,7 @@ import { expect, test } from 'vitest';
 import { type DesiredPool, poolLabels } from '../../../src/rules/pools.ts';
 import { mergePoolFindings } from '../../../src/workflows/rotation/pools.ts';
 import { kubeletFinding } from '../../../src/workflows/rotation/survey.ts';
+import { printed } from '../../support/printed.ts';
 
 const unset = { version: undefined, machine: undefined, secrets: undefined, endpoint: undefined };
 const desired: DesiredPool = { name: 'pool1', values: { ...unset, kubelet: 'k', trust: 'both', signer: 'old' } };
@@ -24,7 +25,7 @@ test.for([
 
   const hint = expect.stringMatching(/user-data --workers pool1`.*nodes replace --group pool1 --with PROGRAM`$/);
   const ofPool = why ? [{ severity: 'error', message: expect.stringContaining(why), hint }] : [];
-  expect(findings).toMatchObject([joined, ...ofPool]);
+  expect(printed(findings)).toMatchObject([joined, ...ofPool]);
   expect(awaited).toEqual(why ? ['uid'] : []);
 });
 

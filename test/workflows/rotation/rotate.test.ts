@@ -9,6 +9,7 @@ import { BootstrapError } from '../../../src/util/errors.ts';
 import type { RotationRun } from '../../../src/workflows/rotation/context.ts';
 import { rollBackRotation, rotate } from '../../../src/workflows/rotation/rotate.ts';
 import { temporaryDirectory } from '../../support/pki-tools.ts';
+import { printed } from '../../support/printed.ts';
 
 /** The recorded actions and unreachable nodes; this test uses no machines. */
 const seen = vi.hoisted(() => {
@@ -132,7 +133,7 @@ describe('a rotation', () => {
     await rotate(run, from);
     expect(seen.done).toContain('brought to w1');
     expect(told[0]).toBe('w2 was not updated: no route; the same command updates it once it is reachable');
-    expect(told.at(-1)).toContain('`bootstrap apply` updates it');
+    expect(printed(told.at(-1))).toContain('`bootstrap apply` updates it');
   });
 
   test('updates the workers and finishes if it was interrupted before the last phase reached them', async () => {

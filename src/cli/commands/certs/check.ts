@@ -405,7 +405,7 @@ function timerFindings({ notExtending }: LiveView): readonly CertificateProblem[
   }));
 }
 
-function servedFindings(live: LiveView, apply: { readonly command: string }): readonly CertificateProblem[] {
+function servedFindings(live: LiveView, apply: Fix & { readonly command: string }): readonly CertificateProblem[] {
   const findings: CertificateProblem[] = [];
   for (const { node, server, port, facts, state, now, row } of live.served) {
     // the row of the directory reports it, unless that relies on the node to extend it
@@ -424,7 +424,7 @@ function servedFindings(live: LiveView, apply: { readonly command: string }): re
 }
 
 /** The client certificates that kubelets have requested themselves. */
-function kubeletFindings(live: LiveView, apply: { readonly command: string }): readonly CertificateProblem[] {
+function kubeletFindings(live: LiveView, apply: Fix & { readonly command: string }): readonly CertificateProblem[] {
   return live.foreign
     .filter(({ kind, state }) => kind === 'own' && state !== 'ok')
     .map(({ node, facts, state, now }) => {
@@ -434,7 +434,10 @@ function kubeletFindings(live: LiveView, apply: { readonly command: string }): r
     });
 }
 
-function externalEtcdFindings(live: LiveView, apply: { readonly command: string }): readonly CertificateProblem[] {
+function externalEtcdFindings(
+  live: LiveView,
+  apply: Fix & { readonly command: string },
+): readonly CertificateProblem[] {
   return live.externalEtcd
     .filter(({ state }) => state !== 'ok')
     .map(({ node, name, state, facts, path, renewal }): CertificateProblem => {

@@ -7,6 +7,7 @@ import { statusOf } from '../../../../src/health/checks/status/status-of.ts';
 import { isSchedulable } from '../../../../src/kubernetes/api/schedulable.ts';
 import type { JsonMap } from '../../../../src/util/json.ts';
 import { agent, ago, apiWith, configChanged, node } from '../../../support/cilium-pods.ts';
+import { printed } from '../../../support/printed.ts';
 import { clusterOf, specOf } from '../../../support/render-fixtures.ts';
 import { BUNDLES, NOW, withNode } from '../../../support/status-fixtures.ts';
 
@@ -102,7 +103,7 @@ describe('agents that are older than their configuration', () => {
   }
 
   test('are noted with a restart that is tested', async () => {
-    expect(await noteFor({}, agent('w1', 'ready'), configChanged('helm', 60))).toMatch(
+    expect(printed(await noteFor({}, agent('w1', 'ready'), configChanged('helm', 60)))).toMatch(
       /on w1 are older than their configuration.*rollOutCiliumPods to true and run `bootstrap apply`/,
     );
     expect(await noteFor({}, agent('w1', 'ready'), configChanged('helm', 7200))).toBeUndefined();

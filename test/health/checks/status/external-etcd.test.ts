@@ -13,6 +13,7 @@ import { externalEtcdFiles } from '../../../../src/render/credentials/external-e
 import { bootstrapHere, emptyDir } from '../../../support/cli.ts';
 import { companyPki } from '../../../support/company-ca.ts';
 import { openssl } from '../../../support/pki-tools.ts';
+import { printed } from '../../../support/printed.ts';
 import { clusterOf, specOf } from '../../../support/render-fixtures.ts';
 import {
   BUNDLES,
@@ -80,7 +81,7 @@ test.runIf(needTool('openssl')).each([
 
   const { problems } = statusOf(wellCluster({ nodes, etcd }), BUNDLES, Date.now() + 20 * DAY);
 
-  expect(problems.filter(({ code }) => code.startsWith('certificate'))).toMatchObject([
+  expect(printed(problems.filter(({ code }) => code.startsWith('certificate')))).toMatchObject([
     { what: expect.stringContaining('external-etcd/client expired'), hint: expect.stringContaining(advice), action },
   ]);
 });

@@ -15,6 +15,7 @@ import {
 } from '../../../../src/health/state/node-state.ts';
 import { POD_COMPONENTS, type PodComponent } from '../../../../src/render/layout.ts';
 import { UNTOLD } from '../../../support/member-fixtures.ts';
+import { printed } from '../../../support/printed.ts';
 import { bundleOf, facts, NOW, served } from '../../../support/status-fixtures.ts';
 
 const maybe = <T>(arbitrary: fc.Arbitrary<T>) => fc.option(arbitrary, { nil: undefined });
@@ -176,10 +177,13 @@ test('any combination of observations is reported completely, without exceptions
       (observed, columns, verbose, wanted) => {
         const bundles = observed.nodes.map(({ node: name }) => ({ ...bundleOf('cp1', wanted), node: name }));
         const status = statusOf(observed, bundles, NOW);
-        const printed = statusText(status, { columns, color: createColors(false), verbose });
+        const text = printed(statusText(status, { columns, color: createColors(false), verbose }));
         const isRow = (line: string) => /^(NODE|cp\d+) /.test(line);
-        expect(printed.split('\n').filter((line) => line.length > columns && !isRow(line))).toEqual([]);
-        expect(printed).not.toMatch(/[^\P{Cc}\n]/u);
+        // a word that is longer than a line is not cut
+        const canBeWrapped = (line: string) =>
+          line.length > columns && /\S +\S/.test(line.replace(/^(?:\w+ {2,}|\s*- )/, ''));
+        expect(text.split('\n').filter((line) => canBeWrapped(line) && !isRow(line))).toEqual([]);
+        expect(text).not.toMatch(/[^\P{Cc}\n]/u);
         expect(JSON.parse(JSON.stringify(statusData(status)))).toEqual(statusData(status));
         for (const each of status.nodes) {
           if (each.components.every(({ state }) => state === 'ok')) continue;
@@ -187,7 +191,7 @@ test('any combination of observations is reported completely, without exceptions
             true,
           );
         }
-        expect(printed.includes('No problems found.')).toBe(!status.problems.length);
+        expect(text.includes('No problems found.')).toBe(!status.problems.length);
         for (const { what, hint } of status.problems) expect(what && hint).toBeTruthy();
         const severities = status.problems.filter(({ causedBy }) => !causedBy).map(({ severity }) => severity);
         expect(severities).toEqual([...severities].sort());

@@ -6,6 +6,7 @@ import { endOfLife } from '../../../../src/kubernetes/versions/end-of-life.ts';
 import { sha256 } from '../../../../src/util/sha256.ts';
 import { listed } from '../../../../src/util/text.ts';
 import { member } from '../../../support/member-fixtures.ts';
+import { printed } from '../../../support/printed.ts';
 import {
   BUNDLES,
   bundleOf,
@@ -417,7 +418,7 @@ describe('errors in status', () => {
     const causes = problems
       .filter(({ causedBy }) => !causedBy)
       .map((each) => `${told(each)}${withIt && `; with it: ${withIt}`}`);
-    expect(causes).toEqual([typeof expected === 'string' ? expected : expect.stringMatching(expected)]);
+    expect(printed(causes)).toEqual([typeof expected === 'string' ? expected : expect.stringMatching(expected)]);
     expect(problems[0]?.hint).not.toBe('');
   });
 });
