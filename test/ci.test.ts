@@ -92,10 +92,10 @@ describe.runIf(needTool('bash') && needTool('dpkg'))('.ci/run', () => {
 case "$*" in ${failing}) exit 7 ;; esac
 case "$*" in
   'run vitest') echo "selected: $TEST_SCOPE $TEST_PART" ;;
-  *leftToAll*) exec node_modules/.bin/"$@" ;;
+  *leftToAll*) exec '${process.execPath}' "$@" ;;
 esac
 `;
-    for (const program of ['npm', 'npx', 'micromamba', 'git'])
+    for (const program of ['npm', 'npx', 'node', 'micromamba', 'git'])
       writeFileSync(join(bin, program), script, { mode: 0o755 });
     const env = { ...process.env, PATH: `${bin}:${process.env['PATH']}` };
     return spawnSync(join(ROOT, '.ci/run'), args, { env, encoding: 'utf8' });

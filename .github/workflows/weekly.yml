@@ -43,8 +43,8 @@ jobs:
       - name: Install the programs for the tests
         run: |
           apt-get update
-          npx tsx test/runner/missing-tools.ts | DEBIAN_FRONTEND=noninteractive xargs apt-get install -y --no-install-recommends
-          npx tsx test/runner/missing-tools.ts conda-forge | xargs micromamba create -qy -p /opt/tools -c conda-forge
+          node test/runner/missing-tools.ts | DEBIAN_FRONTEND=noninteractive xargs apt-get install -y --no-install-recommends
+          node test/runner/missing-tools.ts conda-forge | xargs micromamba create -qy -p /opt/tools -c conda-forge
       - run: PATH=$PATH:/opt/tools/bin REQUIRE_TOOLS=1 npm run compat -- ${{ matrix.release }}
   mutate:
     runs-on: ubuntu-latest

@@ -62,7 +62,7 @@ test.each([
 });
 
 describe('a run', () => {
-  const COMMAND = [process.execPath, '--import', 'tsx', 'test/acceptance/run.ts', ...LOGINS];
+  const COMMAND = [process.execPath, 'test/acceptance/run.ts', ...LOGINS];
 
   /** @param ssh the shell script that stands in for it */
   function start(ssh: string, [program = '', ...args]: readonly string[]) {

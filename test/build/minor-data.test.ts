@@ -19,7 +19,7 @@ function workplace() {
   cpSync(DATA, data, { recursive: true });
   mkdirSync(bin);
   const run = (...args: readonly string[]) =>
-    spawnSync(process.execPath, ['--import=tsx', 'src/build/minor-data/main.ts', '--data', data, ...args], {
+    spawnSync(process.execPath, ['src/build/minor-data/main.ts', '--data', data, ...args], {
       cwd: ROOT,
       encoding: 'utf8',
     });

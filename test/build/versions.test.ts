@@ -21,7 +21,7 @@ test('docs and scripts have the default versions; otherwise run `npm run version
 });
 
 test('--matrix prints one upgrade for each supported minor version', () => {
-  const args = ['--import', 'tsx', 'src/build/versions/main.ts', '--matrix'];
+  const args = ['src/build/versions/main.ts', '--matrix'];
   const { status, stdout } = spawnSync(process.execPath, args, { cwd: ROOT, encoding: 'utf8' });
   const [oldest, ...later] = KNOWN_MINORS;
   const before = newestVersion(oldest).replace(/\d+$/, (patch) => String(Number(patch) - 1));

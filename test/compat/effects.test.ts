@@ -27,8 +27,6 @@ async function compare(cluster: string, earlier: string, later: string, ...optio
   const dir = mkdtempSync(join(tmpdir(), 'bootstrap-compat-'));
   const observe = [
     process.execPath,
-    '--import',
-    'tsx',
     'test/compat/observe.ts',
     cluster,
     dir,

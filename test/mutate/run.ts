@@ -78,7 +78,7 @@ function mutate(file: string): { readonly source: string; readonly mutants: read
     // Stryker would read it with the API of TypeScript 5
     tsconfigFile: 'none',
     disableTypeChecks: false,
-    ignorePatterns: ['/dist', '/release', '/test/support/bin'],
+    ignorePatterns: ['/.builds', '/dist', '/release', '/test/support/bin'],
     tempDirName: '.stryker',
     cleanTempDir: 'always',
     concurrency: '100%',

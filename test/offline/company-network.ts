@@ -3,7 +3,6 @@ import { createHash } from 'node:crypto';
 import { once } from 'node:events';
 import { mkdirSync, mkdtempSync, readFileSync, rmSync, symlinkSync, writeFileSync } from 'node:fs';
 import { connect } from 'node:http2';
-import { createRequire } from 'node:module';
 import { createConnection } from 'node:net';
 import { tmpdir } from 'node:os';
 import { dirname, join } from 'node:path';
@@ -95,8 +94,7 @@ export async function startNetwork() {
     },
     /** Starts test/support/harbor.ts. */
     async startHarbor(port: number) {
-      const resolve = createRequire(import.meta.url).resolve;
-      const program = [process.execPath, '--import', resolve('tsx'), resolve('../support/harbor.ts')];
+      const program = [process.execPath, join(import.meta.dirname, '../support/harbor.ts')];
       start([...program, dir, String(port), `${LOGIN.user}:${LOGIN.password}`]);
       await listens(port);
     },

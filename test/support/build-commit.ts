@@ -1,10 +1,10 @@
 import { execFileSync } from 'node:child_process';
 import { existsSync, mkdirSync, mkdtempSync, renameSync, rmSync } from 'node:fs';
 import { join } from 'node:path';
-import { fileURLToPath } from 'node:url';
 
-const ROOT = fileURLToPath(new URL('../..', import.meta.url));
-const BUILDS = join(ROOT, 'node_modules/.cache/builds');
+const ROOT = join(import.meta.dirname, '../..');
+/** Not in `node_modules`, where Node.js does not run TypeScript. */
+const BUILDS = join(ROOT, '.builds');
 
 /** Builds the program of a commit, unless an earlier run has done so. @returns its entry file */
 export function buildCommit(commit: string): string {

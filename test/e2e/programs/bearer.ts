@@ -5,7 +5,7 @@ import { connections, sendRequest } from './identity.ts';
  * Sends service-account tokens to every API server, every 500 ms: an existing one, and a new one that any of the API servers has just
  * signed.
  *
- *     node --import tsx bearer.ts KUBECONFIG TOKEN-FILE NODE=ADDRESS...
+ *     node bearer.ts KUBECONFIG TOKEN-FILE NODE=ADDRESS...
  *
  * Runs until its stdin closes, then prints the result as JSON (`Borne`).
  */

@@ -5,7 +5,7 @@ import { type Connection, connections, requestText, withTime } from './identity.
  * Two clients that read what the writer writes, each over one connection to the endpoint. One watches. The other one reads every 500 ms
  * and retries at most ONCE. A watch that closes is resumed at its last version.
  *
- *     node --import tsx follower.ts KUBECONFIG
+ *     node follower.ts KUBECONFIG
  *
  * Runs until its stdin closes, then prints the result as JSON (`Followed`).
  */

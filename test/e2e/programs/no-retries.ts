@@ -6,7 +6,7 @@ import { connections, requestText } from './identity.ts';
  * Creates objects at a fixed rate over persistent connections, without waiting for earlier responses and without retries. They have twelve
  * resource types, because an API server has separate connections to etcd for each. After every fifth, it requests `/readyz`.
  *
- *     node --import tsx no-retries.ts KUBECONFIG PER_SECOND HOST:PORT...
+ *     node no-retries.ts KUBECONFIG PER_SECOND HOST:PORT...
  *
  * Runs until its stdin closes, then prints the result as JSON (`Requests`).
  */

@@ -3,7 +3,7 @@ import { get } from 'node:https';
 /**
  * Opens a new connection to /readyz every 100 ms, without waiting for earlier ones.
  *
- *     node --import tsx outage.ts URL
+ *     node outage.ts URL
  *
  * Runs until its stdin closes and the API responds, then prints the result as JSON (`Outage`).
  */

@@ -3,7 +3,7 @@ import { connections, requestText, withTime } from './identity.ts';
 /**
  * Opens a new connection every 100 ms, reads one object, and does not retry.
  *
- *     node --import tsx visitor.ts KUBECONFIG
+ *     node visitor.ts KUBECONFIG
  *
  * Runs until its stdin closes, then prints the result as JSON (`Visited`).
  */

@@ -4,7 +4,7 @@ import { nodeConnections } from './node-connections.ts';
 /**
  * Checks all control-plane nodes every 250 ms: the etcd members through their JSON gateway, and /readyz of the API servers.
  *
- *     node --import tsx watcher.ts CLUSTER-DIRECTORY NODE=ADDRESS...
+ *     node watcher.ts CLUSTER-DIRECTORY NODE=ADDRESS...
  *
  * Runs until its stdin closes, then prints the result as JSON (`Watched`).
  */

@@ -3,7 +3,7 @@ import { type Connection, connections, requestText, withTime } from './identity.
 /**
  * A typical client: it keeps one connection to the endpoint open, writes every 50 ms, and retries each write at most ONCE.
  *
- *     node --import tsx writer.ts KUBECONFIG
+ *     node writer.ts KUBECONFIG
  *
  * Runs until its stdin closes, then prints the result as JSON (`Written`).
  */

@@ -41,7 +41,7 @@ describe('personal access to a hardened cluster', () => {
     makeRegistryCertificates(DIR, 'IP:10.99.0.1');
     copyFileSync(join(DIR, 'ca.crt'), join(CLUSTER, 'id-ca.crt'));
     const program = join(ROOT, 'test/e2e/programs/issuer.ts');
-    server = startRig(['admin', process.execPath, '--import', 'tsx', program, DIR, 'bob']);
+    server = startRig(['admin', process.execPath, program, DIR, 'bob']);
     for await (const line of createInterface(server.stdout as Readable)) {
       if (!line.startsWith('{')) continue;
       issuer = JSON.parse(line);

@@ -32,8 +32,9 @@ export const startBootstrapIn = (namespace: string, args: readonly string[]): Ru
 /** Builds the release of this commit. @returns a function that runs it like `bootstrap` */
 export function earlierRelease(commit: string, ...currentFiles: readonly string[]): typeof bootstrap {
   const dir = join(HOME, commit);
+  // with the dependencies of that commit, some of which this one no longer has
   const build =
-    'mkdir -p "$2" && git archive "$1" | tar x -C "$2" && for file in $3; do cp "$file" "$2/$file"; done && ln -sfT "$PWD/node_modules" "$2/node_modules" && cd "$2" && npm run build';
+    'mkdir -p "$2" && git archive "$1" | tar x -C "$2" && for file in $3; do cp "$file" "$2/$file"; done && cd "$2" && rm -rf node_modules && npm ci --ignore-scripts --prefer-offline --no-audit --no-fund && npm run build';
   execFileSync('sh', ['-c', build, 'sh', commit, dir, currentFiles.join(' ')], { cwd: ROOT, stdio: 'pipe' });
   return (...args) => startProgram([process.execPath, join(dir, 'dist/bootstrap.cjs')], args).ended;
 }

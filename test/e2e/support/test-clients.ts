@@ -77,7 +77,7 @@ interface Program<T> {
 
 export async function startProgram<T>(name: string, ...args: readonly string[]): Promise<Program<T>> {
   const file = join(ROOT, 'test/e2e/programs', `${name}.ts`);
-  const child = startRig(['admin', process.execPath, '--import', 'tsx', file, ...args], 'pipe');
+  const child = startRig(['admin', process.execPath, file, ...args], 'pipe');
   const end = ended(child);
   await waitForStderr(child);
   return {
