@@ -14,12 +14,12 @@
  * `npm run validation` uses the recorded results instead, and needs no programs.
  */
 import { spawn, spawnSync } from 'node:child_process';
-import { cpSync, existsSync, mkdirSync, mkdtempSync, readFileSync, rmSync, writeFileSync, readdirSync } from 'node:fs';
+import { cpSync, existsSync, mkdirSync, mkdtempSync, readdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { dirname, join, resolve } from 'node:path';
 import { fileURLToPath } from 'node:url';
 import { parseArgs } from 'node:util';
-import { ADDRESS, clusterFile, DIRECTORY as OURS, merge } from './cluster-file.mjs';
+import { ADDRESS, clusterFile, merge, DIRECTORY as OURS } from './cluster-file.mjs';
 import { serveCri } from './fakecri.mjs';
 import { isIdle } from './idle.mjs';
 
@@ -42,7 +42,17 @@ if (!options.bin) {
 }
 
 if (!process.env.ORACLE_INSIDE) {
-  const flags = ['--user', '--map-root-user', '--net', '--uts', '--mount', '--pid', '--mount-proc', '--fork', '--kill-child'];
+  const flags = [
+    '--user',
+    '--map-root-user',
+    '--net',
+    '--uts',
+    '--mount',
+    '--pid',
+    '--mount-proc',
+    '--fork',
+    '--kill-child',
+  ];
   const work = mkdtempSync(join(tmpdir(), 'oracle-'));
   const inside = spawn('unshare', [...flags, process.execPath, ...process.argv.slice(1)], {
     stdio: 'inherit',
@@ -83,7 +93,7 @@ const APIS_INSTALLED = /Adding GroupVersion apiregistration\.k8s\.io v1|Serving 
 const SERVING_FLAGS = /^(?:tls-|disable-http2|http2-|runtime-config|feature-gates|emulat)/;
 const DEEP_SIGNS = {
   // The API server syncs some caches before it serves requests, so only look for output after that.
-  'kube-apiserver': /Serving securely[^]*(?:Caches are synced|system priority classes are created)/,
+  'kube-apiserver': /Serving securely.*(?:Caches are synced|system priority classes are created)/s,
   'kube-controller-manager': /Starting GC controller|"Starting controller" name="replicaset"/,
   'kube-scheduler': /Successfully acquired lease/,
 };
@@ -140,7 +150,9 @@ function readYaml(text) {
 }
 
 const pathOf = (name) =>
-  [BIN, ...(name === 'etcd' ? process.env.PATH.split(':') : [])].map((directory) => join(directory, name)).find(existsSync);
+  [BIN, ...(name === 'etcd' ? process.env.PATH.split(':') : [])]
+    .map((directory) => join(directory, name))
+    .find(existsSync);
 const versionOf = (name) => /v?(\d+\.\d+\.\d+)/.exec(sh(pathOf(name), '--version'))?.[1];
 const has = (name) => pathOf(name) !== undefined;
 const [minorSource] = ['kube-apiserver', 'kubelet', 'kube-scheduler', 'kube-controller-manager'].filter(has);
@@ -260,7 +272,9 @@ function reason(output) {
     find(/"command failed" err="(.*)"\s*$/) ??
     find(/"msg":"command failed".*?"err":"(.*)"\}/) ??
     find(/^[Ee]rror: (.*)/) ??
-    find(/"level":"(?:fatal|panic|warn|error)".*?"msg":"(?:failed to verify flags|error verifying flags|discovery failed|failed to start etcd)[^"]*".*?"error":"((?:\\.|[^"\\])*)"/) ??
+    find(
+      /"level":"(?:fatal|panic|warn|error)".*?"msg":"(?:failed to verify flags|error verifying flags|discovery failed|failed to start etcd)[^"]*".*?"error":"((?:\\.|[^"\\])*)"/,
+    ) ??
     find(/^F\d{4} \S+ +\d+ (.*)/) ??
     find(/^panic: (.*)/) ??
     find(/"level":"(?:fatal|panic)".*?"msg":"(.*)"/) ??
@@ -346,14 +360,19 @@ async function start(test, isPatient) {
   if (how !== 'ended') return { verdict: 'starts', says: hasSign ? '' : '(runs, but without the expected output)' };
 
   const says = reason(output);
-  if (ended.signal === 'SIGKILL' || OVERLOAD.test(says)) return { verdict: 'not run', says: `${says} (overloaded?)`, mayRetry: true };
+  if (ended.signal === 'SIGKILL' || OVERLOAD.test(says))
+    return { verdict: 'not run', says: `${says} (overloaded?)`, mayRetry: true };
   if (component === 'kubelet' && PAST_KUBELET.test(says))
-    return { verdict: 'starts', says: `(accepts its configuration, then fails on this machine: ${says.slice(0, 120)})` };
+    return {
+      verdict: 'starts',
+      says: `(accepts its configuration, then fails on this machine: ${says.slice(0, 120)})`,
+    };
   return { verdict: 'exits', says };
 }
 
 /** The programs' own time limits, which also expire on a busy machine. */
-const OVERLOAD = /deadline exceeded|timed out|i\/o timeout|handshake timeout|Client\.Timeout|(?:renew|update) (?:lease|lock)/i;
+const OVERLOAD =
+  /deadline exceeded|timed out|i\/o timeout|handshake timeout|Client\.Timeout|(?:renew|update) (?:lease|lock)/i;
 
 /** @param isAccepted by `config validate` */
 async function observe(test, isAccepted) {
@@ -369,7 +388,8 @@ async function observe(test, isAccepted) {
 }
 
 /** Errors that a kubelet reports after it has accepted its configuration, because this is not a real machine. */
-const PAST_KUBELET = /validate CRI v1 runtime API|failed to get rootfs info|start ContainerManager|read-only file system|oom_score_adj|dbus/i;
+const PAST_KUBELET =
+  /validate CRI v1 runtime API|failed to get rootfs info|start ContainerManager|read-only file system|oom_score_adj|dbus/i;
 
 function prepare() {
   for (const path of [root, cluster]) mkdirSync(path, { recursive: true });
@@ -381,7 +401,21 @@ function prepare() {
   sh('mount', '-t', 'tmpfs', 'none', root);
   cpSync(join(cluster, 'nodes/cp1'), base, { recursive: true });
   cpSync(base, root, { recursive: true });
-  for (const path of ['bin', 'dev', 'proc', 'sys', 'tmp', 'run', 'root', 'var/lib/etcd', 'var/log', 'usr/lib', 'usr/local/bin', 'lib', 'lib64'])
+  for (const path of [
+    'bin',
+    'dev',
+    'proc',
+    'sys',
+    'tmp',
+    'run',
+    'root',
+    'var/lib/etcd',
+    'var/log',
+    'usr/lib',
+    'usr/local/bin',
+    'lib',
+    'lib64',
+  ])
     mkdirSync(join(root, path), { recursive: true });
   sh('mount', '--rbind', '/dev', join(root, 'dev'));
   // The kubelet opens the kernel log, which needs root on the machine itself.
@@ -445,7 +479,9 @@ try {
   prepare();
   for (const component of COMPONENTS) {
     const cases = wanted.filter((test) => test.component === component);
-    const later = COMPONENTS.slice(COMPONENTS.indexOf(component)).filter((name) => wanted.some((test) => test.component === name));
+    const later = COMPONENTS.slice(COMPONENTS.indexOf(component)).filter((name) =>
+      wanted.some((test) => test.component === name),
+    );
     if (component !== 'etcd' && later.length && !(has('etcd') && has('kube-apiserver'))) {
       console.error(`etcd or kube-apiserver not found in ${options.bin}: only etcd is checked`);
       break;
@@ -454,12 +490,16 @@ try {
       rmSync(join(root, 'var/lib/etcd'), { recursive: true, force: true });
       const etcd = launch('etcd', rendered(base, 'etcd'));
       helpers.push(etcd);
-      if ((await follow(etcd, /serving client traffic securely/, 20_000)) !== 'sign') throw new Error(`etcd: ${reason(etcd.output)}`);
+      if ((await follow(etcd, /serving client traffic securely/, 20_000)) !== 'sign')
+        throw new Error(`etcd: ${reason(etcd.output)}`);
     }
     if (component === 'kube-controller-manager' && later.length) {
       const api = launch('kube-apiserver', rendered(base, 'kube-apiserver'));
       helpers.push(api);
-      if ((await follow(api, /all system priority classes are created|Caches are synced for cidrallocator/, 60_000)) === 'ended')
+      if (
+        (await follow(api, /all system priority classes are created|Caches are synced for cidrallocator/, 60_000)) ===
+        'ended'
+      )
         throw new Error(`kube-apiserver: ${reason(api.output)}`);
       await follow(api, NEVER, 1000);
     }
@@ -480,7 +520,9 @@ try {
       if (results.length % 10 === 0) save();
       if (options.list === 'none' || (options.list === 'differ' && agree)) continue;
       const mark = agree === undefined ? '?' : agree ? '=' : isAccepted ? 'X' : 'x';
-      console.log(`${mark} ${test.id}\n    bootstrap ${errors.join('; ') || 'valid'}\n    real      ${real.verdict} ${real.says}`);
+      console.log(
+        `${mark} ${test.id}\n    bootstrap ${errors.join('; ') || 'valid'}\n    real      ${real.verdict} ${real.says}`,
+      );
     }
   }
 } catch (problem) {

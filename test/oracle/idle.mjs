@@ -5,7 +5,9 @@ export function isIdle() {
   const others = readdirSync('/proc').filter((name) => /^\d+$/.test(name) && Number(name) !== process.pid);
   try {
     return others.every((pid) =>
-      readdirSync(`/proc/${pid}/task`).every((id) => !/\) [RD] /.test(readFileSync(`/proc/${pid}/task/${id}/stat`, 'latin1'))),
+      readdirSync(`/proc/${pid}/task`).every(
+        (id) => !/\) [RD] /.test(readFileSync(`/proc/${pid}/task/${id}/stat`, 'latin1')),
+      ),
     );
   } catch (error) {
     // a thread has just exited
