@@ -1,6 +1,5 @@
 import { chmod, rm } from 'node:fs/promises';
 import { basename, join, relative } from 'node:path';
-import { fileURLToPath } from 'node:url';
 import { type BuildOptions, build, type Metafile, type Plugin } from 'esbuild';
 import { writeCodeCache } from './code-cache.ts';
 import { writeLibrary } from './library.ts';
@@ -13,7 +12,7 @@ import { writeLicences } from './licences.ts';
 
 await import('./generate.ts');
 
-const root = fileURLToPath(new URL('../..', import.meta.url));
+const root = join(import.meta.dirname, '../..');
 const outdir = join(root, 'dist');
 
 /** Modules that are built as separate files, `dist/<name>.cjs`. `imported` matches the import paths that are redirected to that file. */

@@ -1,5 +1,5 @@
 import { execFileSync } from 'node:child_process';
-import { createHash } from 'node:crypto';
+import { hash } from 'node:crypto';
 import { existsSync, mkdirSync, readdirSync, readFileSync, writeFileSync } from 'node:fs';
 import { join, relative } from 'node:path';
 import { build } from 'esbuild';
@@ -53,7 +53,7 @@ function nodeFor(platform: string, root: string): string {
   execFileSync('npm', ['pack', '--silent', '--pack-destination', dir, pinned.node], { stdio: 'ignore' });
 
   const archive = join(dir, `${pinned.node.replace('@', '-')}.tgz`);
-  const checksum = createHash('sha512').update(readFileSync(archive)).digest('base64');
+  const checksum = hash('sha512', readFileSync(archive), 'base64');
   if (checksum !== pinned.checksum) throw new Error(`${archive}: has the SHA-512 ${checksum}, not ${pinned.checksum}`);
 
   execFileSync('tar', ['-xzf', archive, '-C', dir, 'package/LICENSE', 'package/bin/node']);

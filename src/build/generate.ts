@@ -1,6 +1,5 @@
 import { mkdir, readFile, writeFile } from 'node:fs/promises';
 import { join } from 'node:path';
-import { fileURLToPath } from 'node:url';
 import { Ajv2020 } from 'ajv/dist/2020.js';
 import standaloneCode from 'ajv/dist/standalone/index.js';
 import { build } from 'esbuild';
@@ -13,7 +12,7 @@ import { compileTemplates } from './templates.ts';
  * commands do not need to do this at run time. Also the type of the cluster file, for the library.
  */
 
-const root = fileURLToPath(new URL('../..', import.meta.url));
+const root = join(import.meta.dirname, '../..');
 const out = join(root, 'src/generated');
 
 /** Standalone ajv code still imports parts of ajv; bundling them makes it load within a millisecond. */

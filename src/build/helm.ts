@@ -1,5 +1,5 @@
 import { spawnSync } from 'node:child_process';
-import { mkdtempSync, readdirSync, readFileSync, rmSync, statSync } from 'node:fs';
+import { mkdtempDisposableSync, readdirSync, readFileSync, statSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { VERSIONS } from '../kubernetes/versions/default-versions.ts';
@@ -24,34 +24,30 @@ const PACKAGES: Readonly<Record<'amd64' | 'arm64', { readonly platform: string; 
  */
 export async function helmLayer(architecture: keyof typeof PACKAGES): Promise<Buffer | undefined> {
   const { platform, checksum } = PACKAGES[architecture];
-  const dir = mkdtempSync(join(tmpdir(), 'helm-'));
-  try {
-    const source = ['--override-channels', '--channel=conda-forge', `--platform=${platform}`];
-    // `*_0` selects the first build of this version, so that a rebuild at conda-forge does not change the release
-    const args = ['create', '--yes', `--prefix=${dir}/env`, ...source, `kubernetes-helm=${HELM_VERSION}=*_0`];
-    // an empty cache, so that the files come from the package that is checked
-    const env = { ...process.env, CONDA_PKGS_DIRS: join(dir, 'cache') };
-    const { status } = spawnSync('micromamba', args, { env, stdio: ['ignore', 'ignore', 'inherit'] });
-    if (status !== 0) return undefined;
+  using temporary = mkdtempDisposableSync(join(tmpdir(), 'helm-'));
+  const dir = temporary.path;
+  const source = ['--override-channels', '--channel=conda-forge', `--platform=${platform}`];
+  // `*_0` selects the first build of this version, so that a rebuild at conda-forge does not change the release
+  const args = ['create', '--yes', `--prefix=${dir}/env`, ...source, `kubernetes-helm=${HELM_VERSION}=*_0`];
+  // an empty cache, so that the files come from the package that is checked
+  const env = { ...process.env, CONDA_PKGS_DIRS: join(dir, 'cache') };
+  const { status } = spawnSync('micromamba', args, { env, stdio: ['ignore', 'ignore', 'inherit'] });
+  if (status !== 0) return undefined;
 
-    const records = join(dir, 'env/conda-meta');
-    const record = readdirSync(records).find((name) => name.startsWith('kubernetes-helm-')) ?? '';
-    const unpacked: string = JSON.parse(readFileSync(join(records, record), 'utf8')).extracted_package_dir;
-    const found = sha256(readFileSync(`${unpacked}.conda`));
-    if (checksum && found !== checksum)
-      throw new Error(`Helm for ${platform} has the SHA-256 ${found}, not ${checksum}`);
+  const records = join(dir, 'env/conda-meta');
+  const record = readdirSync(records).find((name) => name.startsWith('kubernetes-helm-')) ?? '';
+  const unpacked: string = JSON.parse(readFileSync(join(records, record), 'utf8')).extracted_package_dir;
+  const found = sha256(readFileSync(`${unpacked}.conda`));
+  if (checksum && found !== checksum) throw new Error(`Helm for ${platform} has the SHA-256 ${found}, not ${checksum}`);
 
-    const modules = join(unpacked, 'info/licenses/license-files');
-    const licences = readdirSync(modules, { recursive: true, encoding: 'utf8' })
-      .filter((path) => statSync(join(modules, path)).isFile())
-      .sort()
-      .map((path) => [`usr/share/doc/helm/modules/${path}`, readFileSync(join(modules, path))]);
-    return await installedLayer({
-      'usr/bin/helm': readFileSync(join(unpacked, 'bin/helm')),
-      'usr/share/doc/helm/LICENSE': readFileSync(join(unpacked, 'info/licenses/src/k8s.io/helm/LICENSE')),
-      ...Object.fromEntries(licences),
-    });
-  } finally {
-    rmSync(dir, { recursive: true, force: true });
-  }
+  const modules = join(unpacked, 'info/licenses/license-files');
+  const licences = readdirSync(modules, { recursive: true, encoding: 'utf8' })
+    .filter((path) => statSync(join(modules, path)).isFile())
+    .sort()
+    .map((path) => [`usr/share/doc/helm/modules/${path}`, readFileSync(join(modules, path))]);
+  return await installedLayer({
+    'usr/bin/helm': readFileSync(join(unpacked, 'bin/helm')),
+    'usr/share/doc/helm/LICENSE': readFileSync(join(unpacked, 'info/licenses/src/k8s.io/helm/LICENSE')),
+    ...Object.fromEntries(licences),
+  });
 }

@@ -1,7 +1,6 @@
 import { execFileSync, spawnSync } from 'node:child_process';
 import { copyFileSync, mkdirSync, readdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { dirname, join } from 'node:path';
-import { fileURLToPath } from 'node:url';
 import { gzipSync } from 'node:zlib';
 import { sha256 } from '../util/sha256.ts';
 import { buildExecutables, NODE_VERSIONS, nodeLicence } from './executables.ts';
@@ -15,7 +14,7 @@ import { billOfMaterials, manualPages } from './texts.ts';
  * those of the commit, or SOURCE_DATE_EPOCH.
  */
 
-const root = fileURLToPath(new URL('../..', import.meta.url));
+const root = join(import.meta.dirname, '../..');
 const out = join(root, 'release');
 const run = (program: string, ...args: readonly string[]) =>
   execFileSync(program, args, { cwd: root, encoding: 'utf8' });

@@ -2,7 +2,7 @@ import { randomBytes } from 'node:crypto';
 import { createReadStream, readFileSync } from 'node:fs';
 import { constants } from 'node:os';
 import { pipeline } from 'node:stream/promises';
-import { createColors } from 'picocolors';
+import { styleText } from 'node:util';
 import type { Json } from '../util/json.ts';
 import { hideSecrets } from '../util/known-secrets.ts';
 import { clusterFlagsOf } from '../util/shown-path.ts';
@@ -139,6 +139,14 @@ export function processIo(options: IoOptions, proc: ProcessLike = process): Io {
       return clusterFlagsOf(options);
     },
   };
+}
+
+/** Functions that add the ANSI codes of each colour, or that leave the text unchanged. */
+export function createColors(isEnabled: boolean): TextOptions['color'] {
+  // `showsColors` decides, because it checks both streams
+  const painter = (name: (typeof COLORS)[number]) => (text: string) =>
+    isEnabled ? styleText(name, text, { validateStream: false }) : text;
+  return Object.fromEntries(COLORS.map((name) => [name, painter(name)])) as TextOptions['color'];
 }
 
 function showsColors({ env, stdout, stderr }: ProcessLike): boolean {

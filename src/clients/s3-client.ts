@@ -1,4 +1,4 @@
-import { createHash } from 'node:crypto';
+import { hash } from 'node:crypto';
 import { once } from 'node:events';
 import { type IncomingMessage, request as requestHttp } from 'node:http';
 import { request as requestHttps } from 'node:https';
@@ -86,7 +86,7 @@ async function send<T>(
   const { region, ca, signal } = bucket;
   const url = new URL(`${bucket.url}/${path}`);
   // buckets with Object Lock require the MD5
-  const content = body && { body, headers: { 'Content-MD5': createHash('md5').update(body).digest('base64') } };
+  const content = body && { body, headers: { 'Content-MD5': hash('md5', body, 'base64') } };
   const { headers } = aws4.sign(
     { service: 's3', region, method, host: url.host, path: url.pathname + url.search, ...content },
     credentialsOf(bucket),

@@ -131,7 +131,7 @@ function missingAuthority(facts: Facts, { name, path }: AuthorityEntry): readonl
     if (name === 'kubernetes' || !store.read('ca.crt')) return false;
     if (nodes !== undefined) return !readRendered(store, 'sa.pub');
     const recorded = facts.recorded();
-    return recorded !== undefined && ![...recorded].some((line) => line.startsWith('front-proxy '));
+    return recorded !== undefined && !recorded.values().some((line) => line.startsWith('front-proxy '));
   };
 
   const evidence = (hadOnlyWorkers() ? undefined : inUse) ?? whyIssued(facts, [name]);
@@ -279,7 +279,7 @@ function hadNoKey(facts: Facts, rendered: string | undefined): boolean {
 
   const recorded = facts.recorded();
   const isKeyWriter = (line: string) => line.startsWith('encryption writes ') && keyNameOf(line.split(' ')[3] ?? '');
-  return recorded !== undefined && ![...recorded].some(isKeyWriter);
+  return recorded !== undefined && !recorded.values().some(isKeyWriter);
 }
 
 /** The names of the stored keys that are not retired. */

@@ -1,20 +1,11 @@
-import {
-  closeSync,
-  constants,
-  existsSync,
-  fstatSync,
-  lstatSync,
-  openSync,
-  readdirSync,
-  readFileSync,
-  rmSync,
-} from 'node:fs';
+import { constants, existsSync, fstatSync, lstatSync, readdirSync, readFileSync, rmSync } from 'node:fs';
 import { basename, dirname, join } from 'node:path';
 import { decodeText } from '../config/read/read-file.ts';
 import { type AtomicFile, isTemporaryName, makeDirectory, removeFiles, writeFilesAtomic } from '../util/atomic-file.ts';
 import { BootstrapError, systemErrorCode } from '../util/errors.ts';
 import { fileError } from '../util/file-error.ts';
 import { rejectMissingFilter } from '../util/git-secrets.ts';
+import { openFile } from '../util/open-file.ts';
 import { Secret } from '../util/secret.ts';
 import { encryptTexts, openedText } from './age/age.ts';
 import { withRotation } from './rotation/overlay.ts';
@@ -229,30 +220,23 @@ export function withoutKeys(store: PkiStore): PkiStore {
  * @throws BootstrapError if it exists but cannot be read
  */
 export function readAsItIs(file: string): StoredFile | undefined {
-  let descriptor: number;
   try {
     // lstat is much faster than a failed open; new clusters have no files yet
     if (!lstatSync(file, { throwIfNoEntry: false })) return undefined;
-    // non-blocking, because opening a named pipe would wait for a writer
-    descriptor = openSync(file, constants.O_RDONLY | constants.O_NONBLOCK);
-  } catch (error) {
-    if (systemErrorCode(error) !== 'ENOENT') throw fileError(file, 'read', error);
-    // a key may be on a removable medium that is not mounted: this is not the same as a missing key
-    throw new BootstrapError('failed', `${file}: is a link to a missing file`);
-  }
 
-  try {
-    const stat = fstatSync(descriptor);
+    // non-blocking, because opening a named pipe would wait for a writer
+    using opened = openFile(file, constants.O_RDONLY | constants.O_NONBLOCK);
+    const stat = fstatSync(opened.descriptor);
     if (!stat.isFile()) throw new BootstrapError('failed', `${file}: is not a regular file`);
     if (stat.size > MAX_BYTES) {
       throw new BootstrapError('failed', `${file}: is too large (${stat.size} bytes) to be a key or a certificate`);
     }
-    return { text: decodeText(readFileSync(descriptor)), mode: stat.mode & 0o7777 };
+    return { text: decodeText(readFileSync(opened.descriptor)), mode: stat.mode & 0o7777 };
   } catch (error) {
     if (error instanceof BootstrapError) throw error;
-    throw fileError(file, 'read', error);
-  } finally {
-    closeSync(descriptor);
+    if (systemErrorCode(error) !== 'ENOENT') throw fileError(file, 'read', error);
+    // a key may be on a removable medium that is not mounted: this is not the same as a missing key
+    throw new BootstrapError('failed', `${file}: is a link to a missing file`);
   }
 }
 

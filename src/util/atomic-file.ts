@@ -1,13 +1,11 @@
 import { randomBytes } from 'node:crypto';
 import {
   chmodSync,
-  closeSync,
   existsSync,
   fchmodSync,
   fstatSync,
   fsync,
   mkdirSync,
-  openSync,
   readdirSync,
   readFileSync,
   renameSync,
@@ -21,6 +19,7 @@ import { promisify } from 'node:util';
 import { mapConcurrent } from './concurrency.ts';
 import { BootstrapError, systemErrorCode } from './errors.ts';
 import { fileError } from './file-error.ts';
+import { openFile } from './open-file.ts';
 
 export interface AtomicFile {
   readonly path: string;
@@ -191,16 +190,12 @@ async function writeTemporary(
   { path, temporary, content, mode }: AtomicFile & { readonly temporary: string },
   durable: boolean,
 ): Promise<void> {
-  const descriptor = withFileError(path, () => openSync(temporary, 'wx', mode));
-  try {
-    withFileError(path, () => {
-      if ((fstatSync(descriptor).mode & 0o7777) !== mode) fchmodSync(descriptor, mode);
-      writeFileSync(descriptor, content);
-    });
-    if (durable) await sync(descriptor).catch((error: unknown) => fail(path, error));
-  } finally {
-    closeSync(descriptor);
-  }
+  using file = withFileError(path, () => openFile(temporary, 'wx', mode));
+  withFileError(path, () => {
+    if ((fstatSync(file.descriptor).mode & 0o7777) !== mode) fchmodSync(file.descriptor, mode);
+    writeFileSync(file.descriptor, content);
+  });
+  if (durable) await sync(file.descriptor).catch((error: unknown) => fail(path, error));
 }
 
 async function syncDirectories(directories: readonly string[]): Promise<void> {
@@ -208,14 +203,12 @@ async function syncDirectories(directories: readonly string[]): Promise<void> {
 }
 
 async function syncDirectory(directory: string): Promise<void> {
-  const descriptor = withFileError(directory, () => openSync(directory, 'r'));
+  using file = withFileError(directory, () => openFile(directory, 'r'));
   try {
-    await sync(descriptor);
+    await sync(file.descriptor);
   } catch (error) {
     // some network and FUSE file systems cannot sync directories; there is no alternative
     if (!['EINVAL', 'ENOTSUP', 'EPERM'].includes(systemErrorCode(error) ?? '')) fail(directory, error);
-  } finally {
-    closeSync(descriptor);
   }
 }
 

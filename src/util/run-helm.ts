@@ -1,7 +1,7 @@
 import { join } from 'node:path';
 import { BootstrapError } from './errors.ts';
 import type { JsonMap } from './json.ts';
-import { MEBIBYTE, makeRunDir, PROGRAM_STATUS, removeRunDir, runProgram } from './run-program.ts';
+import { disposableRunDir, MEBIBYTE, PROGRAM_STATUS, runProgram } from './run-program.ts';
 import { withoutSecrets } from './secret.ts';
 import { oneLine } from './text.ts';
 import { flowValue } from './yaml-emit.ts';
@@ -27,32 +27,28 @@ export async function runHelm(
   args: readonly string[],
   { what, proxyUrl, values, secrets = [], signal }: HelmOptions,
 ): Promise<string> {
-  const dir = makeRunDir(process.env['XDG_RUNTIME_DIR']);
+  using dir = disposableRunDir(process.env['XDG_RUNTIME_DIR']);
   const variablesToUnset = Object.keys(process.env).filter((name) =>
     /^HELM_(?:KUBE|DRIVER|DEBUG|MAX_HISTORY)/.test(name),
   );
   const env = {
     ...Object.fromEntries(variablesToUnset.map((name) => [name, undefined])),
     HELM_KUBEAPISERVER: proxyUrl,
-    HELM_PLUGINS: join(dir, 'plugins'),
-    KUBECACHEDIR: dir,
-    KUBECONFIG: join(dir, 'none'),
+    HELM_PLUGINS: join(dir.path, 'plugins'),
+    KUBECACHEDIR: dir.path,
+    KUBECONFIG: join(dir.path, 'none'),
   };
 
-  try {
-    // without the line break, Helm 4 drops values whose length is a multiple of 4096 (helm/helm#32506)
-    const input = values && Buffer.from(`${flowValue(values)}\n`);
-    const command = ['helm', ...args, ...(input ? ['--values=-'] : [])];
-    const options = { env, maxBytes: 256 * MEBIBYTE, ...(input && { input }), ...(signal && { signal }) };
-    const { status, stdout, stderr } = await runProgram(command, options);
-    if (status === 0) return stdout.toString();
+  // without the line break, Helm 4 drops values whose length is a multiple of 4096 (helm/helm#32506)
+  const input = values && Buffer.from(`${flowValue(values)}\n`);
+  const command = ['helm', ...args, ...(input ? ['--values=-'] : [])];
+  const options = { env, maxBytes: 256 * MEBIBYTE, ...(input && { input }), ...(signal && { signal }) };
+  const { status, stdout, stderr } = await runProgram(command, options);
+  if (status === 0) return stdout.toString();
 
-    if (signal?.aborted) throw new BootstrapError('failed', 'interrupted');
-    if (status === PROGRAM_STATUS.notFound) throw new HelmMissing();
-    throw new BootstrapError('failed', `${what}: ${errorIn(stderr.toString(), proxyUrl, secrets)}`);
-  } finally {
-    removeRunDir(dir);
-  }
+  if (signal?.aborted) throw new BootstrapError('failed', 'interrupted');
+  if (status === PROGRAM_STATUS.notFound) throw new HelmMissing();
+  throw new BootstrapError('failed', `${what}: ${errorIn(stderr.toString(), proxyUrl, secrets)}`);
 }
 
 export const INSTALL_HELM = 'install Helm 3.17 or later on this machine, and run the command again';

@@ -284,6 +284,12 @@ export function makeRunDir(runtimeDir: string | undefined): string {
   throw failure;
 }
 
+/** Like `makeRunDir`, for `using`. */
+export function disposableRunDir(runtimeDir: string | undefined): Disposable & { readonly path: string } {
+  const path = makeRunDir(runtimeDir);
+  return { path, [Symbol.dispose]: () => removeRunDir(path) };
+}
+
 /** Removes the directory and its content, if it exists. */
 export function removeRunDir(dir: string): void {
   runDirs.delete(dir);

@@ -1,7 +1,6 @@
 import { mkdirSync, mkdtempSync, rmSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { dirname, join } from 'node:path';
-import { fileURLToPath } from 'node:url';
 import { parse, stringify } from 'yaml';
 import { isHere } from '../support/tools.ts';
 import { withoutProtections } from '../support/without-protections.ts';
@@ -20,7 +19,7 @@ import { userDataSizes } from './user-data.ts';
  * `npm run bench -- cpu` compares CPU times with earlier releases instead.
  */
 
-const root = fileURLToPath(new URL('../..', import.meta.url));
+const root = join(import.meta.dirname, '../..');
 const bootstrap = join(root, 'dist/bootstrap.cjs');
 const scratch = mkdtempSync(join(tmpdir(), 'bootstrap-bench-'));
 const rounds = Number(process.env['ROUNDS'] ?? 9);

@@ -1,9 +1,8 @@
 import { type ChildProcess, execFileSync, spawn, spawnSync } from 'node:child_process';
 import { once } from 'node:events';
-import { existsSync, mkdirSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
+import { existsSync, mkdirSync, mkdtempDisposableSync, readFileSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
-import { fileURLToPath } from 'node:url';
 import { listFile, publishServed } from '../../src/output/serve/published.ts';
 import { loopbackPair, podsPath, tokenOf, wantedFor } from '../support/serve-fixtures.ts';
 
@@ -12,7 +11,7 @@ import { loopbackPair, podsPath, tokenOf, wantedFor } from '../support/serve-fix
  * that keep a connection open and send a request every 20 seconds.
  */
 
-const root = fileURLToPath(new URL('../..', import.meta.url));
+const root = join(import.meta.dirname, '../..');
 const bootstrap = join(root, 'dist/bootstrap.cjs');
 const REQUESTED = Number(process.env['NODES'] ?? 20_000);
 /** Limit of open files; the server needs one for each connection. */
@@ -183,23 +182,20 @@ export async function serveBench(): Promise<void> {
     console.log(`\nserve: not measured; install ${missing.join(', ')}`);
     return;
   }
-  const work = mkdtempSync(join(tmpdir(), 'bootstrap-bench-serve-'));
-  try {
-    const [one, many] = [join(work, 'one'), join(work, 'many')];
-    const tls = await loopbackPair();
-    await publishServed(one, wantedFor(['cp1'], tls, { pods: 3 }));
-    mkdirSync(join(work, 'nginx'));
-    await compareWithNginx(one, join(work, 'nginx'));
-    await publishServed(
-      many,
-      wantedFor(
-        Array.from({ length: NODES }, (_, i) => `n${i}`),
-        tls,
-        { pods: 3 },
-      ),
-    );
-    await simulateKubelets(NODES, many);
-  } finally {
-    rmSync(work, { recursive: true, force: true });
-  }
+  using temporary = mkdtempDisposableSync(join(tmpdir(), 'bootstrap-bench-serve-'));
+  const work = temporary.path;
+  const [one, many] = [join(work, 'one'), join(work, 'many')];
+  const tls = await loopbackPair();
+  await publishServed(one, wantedFor(['cp1'], tls, { pods: 3 }));
+  mkdirSync(join(work, 'nginx'));
+  await compareWithNginx(one, join(work, 'nginx'));
+  await publishServed(
+    many,
+    wantedFor(
+      Array.from({ length: NODES }, (_, i) => `n${i}`),
+      tls,
+      { pods: 3 },
+    ),
+  );
+  await simulateKubelets(NODES, many);
 }

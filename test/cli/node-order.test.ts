@@ -1,6 +1,6 @@
 import { setImmediate as nextTurn } from 'node:timers/promises';
-import { createColors } from 'picocolors';
 import { describe, expect, test } from 'vitest';
+import { createColors } from '../../src/cli/io.ts';
 import { planText } from '../../src/cli/output/plan-text.ts';
 import { chosenNodes } from '../../src/directory/select-nodes.ts';
 import { type ManagedNode, readReachable } from '../../src/health/connect/managed-node.ts';

@@ -1,5 +1,5 @@
-import { createColors } from 'picocolors';
 import { expect, test } from 'vitest';
+import { createColors } from '../../src/cli/io.ts';
 import { plannedText, waitingForApi } from '../../src/cli/rollout/apply-objects.ts';
 
 const io = { columns: 60, color: createColors(false) };

@@ -1,6 +1,6 @@
-import { createColors } from 'picocolors';
 import { describe, expect, test } from 'vitest';
 import { statusData } from '../../src/cli/commands/status.ts';
+import { createColors } from '../../src/cli/io.ts';
 import { planText } from '../../src/cli/output/plan-text.ts';
 import { statusText } from '../../src/cli/output/status-text.ts';
 import { judgeUnlisted } from '../../src/health/checks/status/pools.ts';

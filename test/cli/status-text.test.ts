@@ -1,9 +1,9 @@
 import { existsSync, mkdirSync, readFileSync, writeFileSync } from 'node:fs';
 import { fileURLToPath } from 'node:url';
-import { createColors } from 'picocolors';
 import { describe, expect, test } from 'vitest';
 import { statusData } from '../../src/cli/commands/status.ts';
 import type { TextOptions } from '../../src/cli/io.ts';
+import { createColors } from '../../src/cli/io.ts';
 import { statusText } from '../../src/cli/output/status-text.ts';
 import type { ClusterObservation } from '../../src/health/checks/status/observe.ts';
 import { statusOf } from '../../src/health/checks/status/status-of.ts';

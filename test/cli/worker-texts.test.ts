@@ -1,6 +1,6 @@
-import { createColors } from 'picocolors';
 import { describe, expect, test } from 'vitest';
 import { statusData } from '../../src/cli/commands/status.ts';
+import { createColors } from '../../src/cli/io.ts';
 import { planText } from '../../src/cli/output/plan-text.ts';
 import { statusText } from '../../src/cli/output/status-text.ts';
 import { chosenNodes, nodeNamed, selectNodes } from '../../src/directory/select-nodes.ts';

@@ -1,5 +1,5 @@
 import { availableParallelism } from 'node:os';
-import { fileURLToPath } from 'node:url';
+import { join } from 'node:path';
 import { configDefaults, defineConfig } from 'vitest/config';
 import { BaseSequencer, type TestSpecification } from 'vitest/node';
 import { filesOfPart, secondsOf } from './selection.ts';
@@ -21,7 +21,7 @@ class LongestFirst extends BaseSequencer {
 
 export default defineConfig({
   test: {
-    root: fileURLToPath(new URL('../..', import.meta.url)),
+    root: join(import.meta.dirname, '../..'),
     include: PART ? [...filesOfPart(PART, SCOPE)] : ['test/**/*.test.ts'],
     globalSetup: ['test/runner/global-setup.ts'],
     // needs the rig: npm run e2e
@@ -45,7 +45,7 @@ export default defineConfig({
     env: {
       TMPDIR: scratchDir(),
       // so that suggested commands start with `bootstrap`, as for users
-      PATH: `${fileURLToPath(new URL('../support/bin', import.meta.url))}:${process.env['PATH']}`,
+      PATH: `${join(import.meta.dirname, '../support/bin')}:${process.env['PATH']}`,
       // reading all CAs of the machine would take 60 ms at each start of Node, and no test needs them
       NODE_EXTRA_CA_CERTS: '',
       // fewer garbage collections in kube-apiserver, Helm and other programs in Go

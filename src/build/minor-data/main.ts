@@ -3,7 +3,6 @@ import { once } from 'node:events';
 import { existsSync, mkdtempSync, readdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join, resolve } from 'node:path';
-import { fileURLToPath } from 'node:url';
 import { parseArgs } from 'node:util';
 import { errorText } from '../../util/errors.ts';
 import { measure } from './measure.ts';
@@ -110,7 +109,7 @@ function readArguments() {
     const [bin, ...more] = positionals;
     // npm changes to the root of the repository
     const from = process.env['INIT_CWD'] ?? '.';
-    const data = values.data ?? fileURLToPath(new URL('../../kubernetes/data', import.meta.url));
+    const data = values.data ?? join(import.meta.dirname, '../../kubernetes/data');
     return bin === undefined || more.length ? undefined : { bin: resolve(from, bin), data: resolve(from, data) };
   } catch {
     return undefined;

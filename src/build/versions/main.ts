@@ -1,8 +1,8 @@
-import { fileURLToPath } from 'node:url';
+import { join } from 'node:path';
 import { runVersions } from './run.ts';
 
 try {
-  const root = fileURLToPath(new URL('../../..', import.meta.url));
+  const root = join(import.meta.dirname, '../../..');
   const { status, output } = await runVersions(process.argv.slice(2), root, Date.now());
   console.log(output);
   process.exitCode = status;

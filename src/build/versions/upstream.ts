@@ -1,5 +1,5 @@
 import { execFile, spawnSync } from 'node:child_process';
-import { mkdtempSync, rmSync } from 'node:fs';
+import { mkdtempDisposableSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { promisify } from 'node:util';
@@ -49,12 +49,11 @@ export function openUpstream(server?: URL): Upstream {
 }
 
 function readKeyEnd(address: string, input: string): string {
-  const home = mkdtempSync(join(tmpdir(), 'bootstrap-gpg-'));
-  const { stdout, error } = spawnSync('gpg', ['--homedir', home, '--show-keys', '--with-colons'], {
+  using home = mkdtempDisposableSync(join(tmpdir(), 'bootstrap-gpg-'));
+  const { stdout, error } = spawnSync('gpg', ['--homedir', home.path, '--show-keys', '--with-colons'], {
     input,
     encoding: 'utf8',
   });
-  rmSync(home, { recursive: true, force: true });
   if (error) throw new Error(`cannot read the key in ${address}: install gpg`);
 
   // the seventh field of a `pub` line is the expiry; it is empty if the key never expires

@@ -1,7 +1,8 @@
-import { closeSync, constants, fstatSync, openSync, readFileSync } from 'node:fs';
+import { constants, fstatSync, readFileSync } from 'node:fs';
 import { homedir } from 'node:os';
 import { join } from 'node:path';
 import { BootstrapError, systemErrorCode, systemErrorReason } from '../../util/errors.ts';
+import { type OpenFile, openFile } from '../../util/open-file.ts';
 import { bytesInWords } from '../../util/text.ts';
 
 const MAX_BYTES = 1024 * 1024;
@@ -71,27 +72,25 @@ export const decodeText = (bytes: Buffer, fatal = false): string =>
 
 /** Reads a file of at most `limit` bytes. Throws the same errors as `readTextFile`. */
 export function readBytes(path: string, shown: string, limit: number): Buffer {
-  let handle: number;
+  using file = openInput(path, shown);
+  const stat = fstatSync(file.descriptor);
+  if (!stat.isFile())
+    throw invalid(shown, `is ${stat.isDirectory() ? 'a directory' : 'a device or a pipe'}, not a file`);
+
+  checkSize(stat.size, shown, limit);
+  const bytes = readFileSync(file.descriptor);
+  checkSize(bytes.length, shown, limit);
+  return bytes;
+}
+
+function openInput(path: string, shown: string): OpenFile {
   try {
     // non-blocking, because opening a named pipe would wait for a writer
-    handle = openSync(path, constants.O_RDONLY | constants.O_NONBLOCK);
+    return openFile(path, constants.O_RDONLY | constants.O_NONBLOCK);
   } catch (error) {
     const problem = `cannot be read: ${systemErrorReason(error)}`;
     if (systemErrorCode(error) !== 'ENOENT') throw invalid(shown, problem);
     throw new BootstrapError('usage', `${shown}: ${problem}`, { missingFile: shown });
-  }
-
-  try {
-    const stat = fstatSync(handle);
-    if (!stat.isFile())
-      throw invalid(shown, `is ${stat.isDirectory() ? 'a directory' : 'a device or a pipe'}, not a file`);
-
-    checkSize(stat.size, shown, limit);
-    const bytes = readFileSync(handle);
-    checkSize(bytes.length, shown, limit);
-    return bytes;
-  } finally {
-    closeSync(handle);
   }
 }
 

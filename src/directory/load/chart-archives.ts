@@ -18,7 +18,7 @@ import { BootstrapError, type Diagnostic, errorAt, placedError, warningAt } from
 import { textAt } from '../../util/json.ts';
 import { shellQuoted } from '../../util/posix-quote.ts';
 import { runHelm } from '../../util/run-helm.ts';
-import { makeRunDir, removeRunDir } from '../../util/run-program.ts';
+import { disposableRunDir } from '../../util/run-program.ts';
 import { sha256 } from '../../util/sha256.ts';
 import { findFile, unpackFiles } from '../../util/tar.ts';
 
@@ -92,9 +92,9 @@ const hostOf = ({ chart, repository }: Chart): string => (repository || chart).s
 async function download(source: Chart, registries: Registries): Promise<Buffer> {
   const { chart, repository, version } = source;
   const { ca, isPlain } = registries.hosts.get(hostOf(source)) ?? {};
-  const dir = makeRunDir(undefined);
-  const caFile = join(dir, 'ca.crt');
-  const destination = join(dir, 'chart');
+  using dir = disposableRunDir(undefined);
+  const caFile = join(dir.path, 'ca.crt');
+  const destination = join(dir.path, 'chart');
 
   try {
     mkdirSync(destination);
@@ -114,8 +114,6 @@ async function download(source: Chart, registries: Registries): Promise<Buffer> 
   } catch (error) {
     if (!(error instanceof BootstrapError) || !NEEDS_LOGIN.test(error.message)) throw error;
     throw new BootstrapError('failed', error.message, { hint: loginHint(source, registries) });
-  } finally {
-    removeRunDir(dir);
   }
 }
 

@@ -8,7 +8,7 @@ import { mapConcurrent } from '../../util/concurrency.ts';
 import { BootstrapError } from '../../util/errors.ts';
 import { below, listAt, textAt } from '../../util/json.ts';
 import { runHelm } from '../../util/run-helm.ts';
-import { makeRunDir, removeRunDir } from '../../util/run-program.ts';
+import { disposableRunDir } from '../../util/run-program.ts';
 import { packFiles } from '../../util/tar.ts';
 import { openChart } from './chart-archives.ts';
 
@@ -32,7 +32,7 @@ export async function renderCharts(
 
     const texts = [...files].filter(([path]) => !path.includes('crds/')).map(([, content]) => content);
     const mentions = (word: string) => texts.some((text) => text.includes(word));
-    const hasPackedSubchart = [...files.keys()].some((path) => path.endsWith('.tgz'));
+    const hasPackedSubchart = files.keys().some((path) => path.endsWith('.tgz'));
     // templates query the cluster with `.Capabilities.APIVersions` or `lookup`; packed subcharts are not searched, so they might too
     const needsCluster = hasPackedSubchart || ['APIVersions', 'lookup'].some(mentions);
     return { mentions, chart: { ...chart, ...rendered, definitions, needsCluster } };
@@ -102,13 +102,9 @@ async function helmTemplate(
  */
 async function definitionsIn(files: ReadonlyMap<string, Buffer>, chart: LoadedChart, cluster: Cluster) {
   const kept = [...files].filter(([path]) => !/^(?:charts\/[^/]+\/)*templates\//.test(path));
-  const dir = makeRunDir(undefined);
-  try {
-    const archive = join(dir, 'chart.tgz');
-    const entries = kept.map(([path, content]) => ({ path: `chart/${path}`, content }));
-    writeFileSync(archive, gzipSync(await packFiles(entries)));
-    return (await helmTemplate({ ...chart, archive }, cluster, [], true)).definitions;
-  } finally {
-    removeRunDir(dir);
-  }
+  using dir = disposableRunDir(undefined);
+  const archive = join(dir.path, 'chart.tgz');
+  const entries = kept.map(([path, content]) => ({ path: `chart/${path}`, content }));
+  writeFileSync(archive, gzipSync(await packFiles(entries)));
+  return (await helmTemplate({ ...chart, archive }, cluster, [], true)).definitions;
 }

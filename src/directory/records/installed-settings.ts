@@ -91,7 +91,7 @@ export function previousSettings(source: RenderedCluster): InstalledSettings {
     else objects.set(name, before);
   }
   const nodes = new Map([...names].map((node) => [node, settingsOf(node)]));
-  const hasControlPlane = [...nodes.values()].some(({ processes }) => processes.size);
+  const hasControlPlane = nodes.values().some(({ processes }) => processes.size);
   return { nodes: hasControlPlane ? nodes : new Map([...nodes, ...membersInPki(source)]), objects };
 }
 
@@ -162,7 +162,7 @@ export function compareSettings(
       const { node } = fileSet;
       const wanted = readSettings(readerOf(fileSet));
       // a removed node with the same address was only renamed
-      const [oldName = node] = [...removed].find(([, settings]) => isSameMachine(settings, wanted)) ?? [];
+      const [oldName = node] = removed.entries().find(([, settings]) => isSameMachine(settings, wanted)) ?? [];
       removed.delete(oldName);
       return { node, now: installed.nodes.get(oldName) ?? readSettings(() => undefined), wanted, isChosen: true };
     });

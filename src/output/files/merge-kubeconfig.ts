@@ -19,6 +19,22 @@ export async function mergeKubeconfig(file: string, added: JsonMap): Promise<rea
   await makeDirectory(dirname(file), 0o700);
 
   // the lock of client-go (tools/clientcmd/config.go)
+  using _lock = lockKubeconfig(file);
+
+  const path = existsSync(file) ? realpathSync(file) : file;
+  const before = contentOf(path);
+  const present = parsed(file, before);
+  rejectOtherCluster(file, present, added);
+
+  const desired = merged(present, added);
+  if (sameJson(present, desired)) return [];
+
+  if (before) await writeFileAtomic(`${file}.bak`, before, 0o600);
+  await writeFileAtomic(path, editInPlace(before, present, desired) ?? emitYaml(desired), 0o600);
+  return replacementWarnings(file, present, desired);
+}
+
+function lockKubeconfig(file: string): Disposable {
   const lock = `${file}.lock`;
   try {
     closeSync(openSync(lock, 'wx', 0o600));
@@ -28,22 +44,7 @@ export async function mergeKubeconfig(file: string, added: JsonMap): Promise<rea
       hint: `if none is running, delete ${lock}`,
     });
   }
-
-  try {
-    const path = existsSync(file) ? realpathSync(file) : file;
-    const before = contentOf(path);
-    const present = parsed(file, before);
-    rejectOtherCluster(file, present, added);
-
-    const desired = merged(present, added);
-    if (sameJson(present, desired)) return [];
-
-    if (before) await writeFileAtomic(`${file}.bak`, before, 0o600);
-    await writeFileAtomic(path, editInPlace(before, present, desired) ?? emitYaml(desired), 0o600);
-    return replacementWarnings(file, present, desired);
-  } finally {
-    rmSync(lock, { force: true });
-  }
+  return { [Symbol.dispose]: () => rmSync(lock, { force: true }) };
 }
 
 function contentOf(path: string): string {

@@ -1,6 +1,7 @@
-import { closeSync, createReadStream, openSync, readSync } from 'node:fs';
+import { createReadStream, readSync } from 'node:fs';
 import { ReadableStream, TransformStream } from 'node:stream/web';
 import { BootstrapError, systemErrorCode } from '../../util/errors.ts';
+import { openFile } from '../../util/open-file.ts';
 import { AGE_FILE, decrypterFor, encrypterFor, type Identity } from './age.ts';
 
 /** Age files that can be larger than memory. */
@@ -90,13 +91,9 @@ export async function* readDecrypted(file: string, identities: IdentitySource): 
 export const isAgeFile = (file: string): boolean => AGE_FILE.test(readStart(file));
 
 function readStart(file: string): string {
-  const descriptor = openSync(file, 'r');
-  try {
-    const start = Buffer.alloc(64);
-    return start.toString('latin1', 0, readSync(descriptor, start, 0, start.length, 0));
-  } finally {
-    closeSync(descriptor);
-  }
+  using opened = openFile(file, 'r');
+  const start = Buffer.alloc(64);
+  return start.toString('latin1', 0, readSync(opened.descriptor, start, 0, start.length, 0));
 }
 
 /** Decodes an armored file line by line: every line except the last one contains complete base64 groups. */

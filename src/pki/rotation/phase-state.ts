@@ -62,7 +62,7 @@ function isChangedByRotation(line: string, { name, old, fresh, issuers }: KeyCha
 /** The lines of `Trust` for one CA or key. */
 function linesIn(phase: Phase, own: Trust, { name, old, fresh }: KeyChange): readonly string[] {
   const used = hasReached(phase, 'issue') ? fresh : old;
-  const isExternal = [...own].some((line) => line.startsWith(`${name} signs `) && line.endsWith(' elsewhere'));
+  const isExternal = own.values().some((line) => line.startsWith(`${name} signs `) && line.endsWith(' elsewhere'));
 
   const lines: string[] = [];
   if (phase !== 'distrust') lines.push(`${name} trusts ${old}`);

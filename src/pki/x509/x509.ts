@@ -1,4 +1,4 @@
-import { createHash, type KeyObject, sign } from 'node:crypto';
+import { hash, type KeyObject, sign } from 'node:crypto';
 import type { asn1 } from 'node-forge';
 import { addressBytes, canonicalAddress } from '../../kubernetes/values/addresses.ts';
 import { BootstrapError } from '../../util/errors.ts';
@@ -301,7 +301,7 @@ function keyIdentifier(forge: Forge, publicKey: Buffer): Asn1 {
   const bits = derElements(publicKey)[1];
   if (!bits) throw new BootstrapError('internal', 'a public key without bits');
   // the first byte of a BIT STRING is the number of unused bits, not part of the key
-  const digest = createHash('sha256').update(derContent(bits).subarray(1)).digest().subarray(0, 20);
+  const digest = hash('sha256', derContent(bits).subarray(1), 'buffer').subarray(0, 20);
   return primitive(forge, forge.asn1.Type.OCTETSTRING, digest.toString('latin1'));
 }
 

@@ -52,7 +52,7 @@ export function knownFiles(
   for (const { path } of pki) files.set(path, () => pkiFile(path));
   for (const { path, data } of documents) files.set(path, () => ({ is: 'other', data }));
 
-  const isDirectory = (path: string) => [...files.keys()].some((file) => path !== '' && file.startsWith(`${path}/`));
+  const isDirectory = (path: string) => files.keys().some((file) => path !== '' && file.startsWith(`${path}/`));
   return (path) => files.get(path)?.() ?? (isDirectory(path) ? { is: 'directory' } : undefined);
 }
 

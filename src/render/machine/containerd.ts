@@ -46,7 +46,7 @@ function settingsFiles(input: NodeInput): readonly DraftFile[] {
     ...(hasOwnPause(cluster) && { sandbox_image: sandboxImage(cluster) }),
     ...(hosts.size + mirrors.size > 0 && { registry: { config_path: REGISTRY_HOSTS } }),
   };
-  const hasLogins = [...hosts.values()].some(({ credentials }) => credentials);
+  const hasLogins = hosts.values().some(({ credentials }) => credentials);
   const isEncrypted = cluster.sources.some(
     ({ state, at }) => state !== 'plain' && at.path.endsWith('containerd.config'),
   );

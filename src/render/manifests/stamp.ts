@@ -22,7 +22,7 @@ export function inputsDigest(starts: ReadonlySet<string>, files: readonly Conten
 }
 
 export function isStartFile(starts: ReadonlySet<string>, path: string): boolean {
-  return starts.has(path) || [...starts].some((dir) => isWithin(path, dir));
+  return starts.has(path) || starts.values().some((dir) => isWithin(path, dir));
 }
 
 /**

@@ -1,5 +1,5 @@
-import { createHash } from 'node:crypto';
 import { type Diagnostic, warningAt } from '../../util/errors.ts';
+import { sha256 } from '../../util/sha256.ts';
 import { templatePlace } from './template.ts';
 
 const ORIGIN = /^\{\{! origin: (built-in|common|profile \S+) ([0-9a-f]+) \}\}\r?(?:\n|$)/m;
@@ -9,7 +9,7 @@ const TEMPLATE_COMMENT = /^\{\{!.*?(?:\}\}\n?|$(?!.))/gms;
 /** Identifies a version of a template. Comments for the reader of the template do not count. */
 export function digestOf(text: string): string {
   const content = text.replace(TEMPLATE_COMMENT, '').trimEnd();
-  return createHash('sha256').update(content).digest('hex').slice(0, 12);
+  return sha256(content).slice(0, 12);
 }
 
 /**

@@ -1,7 +1,7 @@
-import { createColors } from 'picocolors';
 import { describe, expect, test } from 'vitest';
 import { listText } from '../../../src/cli/commands/pods/list.ts';
 import { linePrefix, plainText } from '../../../src/cli/commands/pods/logs.ts';
+import { createColors } from '../../../src/cli/io.ts';
 import { BootstrapError } from '../../../src/util/errors.ts';
 import { podOfName } from '../../../src/workflows/static-pods/entries.ts';
 import {

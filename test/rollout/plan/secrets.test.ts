@@ -1,7 +1,7 @@
 import { randomBytes } from 'node:crypto';
 import * as fc from 'fast-check';
-import { createColors } from 'picocolors';
 import { describe, expect, test } from 'vitest';
+import { createColors } from '../../../src/cli/io.ts';
 import { planText } from '../../../src/cli/output/plan-text.ts';
 import { isSecret } from '../../../src/config/secrecy/secrecy.ts';
 import { makeNodeFiles, type NodeFiles } from '../../../src/node-files/node-files.ts';

@@ -1,5 +1,5 @@
-import { createColors } from 'picocolors';
 import { describe, expect, test } from 'vitest';
+import { createColors } from '../../../src/cli/io.ts';
 import { planText } from '../../../src/cli/output/plan-text.ts';
 import { desiredPods } from '../../../src/health/pods/desired.ts';
 import type { NodeFiles } from '../../../src/node-files/node-files.ts';

@@ -1,5 +1,5 @@
-import { createColors } from 'picocolors';
 import { expect, onTestFinished, test } from 'vitest';
+import { createColors } from '../../../src/cli/io.ts';
 import { nodeSections } from '../../../src/cli/output/plan-nodes-text.ts';
 import { loadCatalogue } from '../../../src/kubernetes/catalogue.ts';
 import { openAgent } from '../../../src/machines/open-agent.ts';

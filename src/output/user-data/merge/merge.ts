@@ -1,4 +1,4 @@
-import { closeSync, openSync, readSync } from 'node:fs';
+import { readSync } from 'node:fs';
 import { posix } from 'node:path';
 import { show } from '../../../config/edit/masked.ts';
 import { textOf } from '../../../config/read/read-file.ts';
@@ -14,6 +14,7 @@ import {
   warningAt,
 } from '../../../util/errors.ts';
 import { type Json, sameJson } from '../../../util/json.ts';
+import { openFile } from '../../../util/open-file.ts';
 import { bytesInWords, oneOf } from '../../../util/text.ts';
 import { FIRST_BOOT_DIR, INSTALL } from '../first-boot.ts';
 import { CLOUD_CONFIG, cloudConfigText } from '../formats/cloud-config.ts';
@@ -58,16 +59,12 @@ const DOWNLOAD_HINT = 'let the machine download large files, with a command in `
  */
 export function readOwnBytes(file: string): Buffer {
   const buffer = Buffer.alloc(MAX_BYTES + 1);
-  const handle = openSync(file, 'r');
-  try {
-    let length = 0;
-    while (length <= MAX_BYTES) {
-      const count = readSync(handle, buffer, length, buffer.length - length, null);
-      if (!count) return buffer.subarray(0, length);
-      length += count;
-    }
-  } finally {
-    closeSync(handle);
+  using opened = openFile(file, 'r');
+  let length = 0;
+  while (length <= MAX_BYTES) {
+    const count = readSync(opened.descriptor, buffer, length, buffer.length - length, null);
+    if (!count) return buffer.subarray(0, length);
+    length += count;
   }
   const message = `--merge ${file}: is larger than the limit of ${bytesInWords(MAX_BYTES)}`;
   throw new BootstrapError('usage', message, { hint: DOWNLOAD_HINT });
@@ -243,7 +240,7 @@ function* conflicts(hostname: string | undefined, config: MapTree, paths: Readon
     if (dir) yield errorAt(place, `${path}: only bootstrap may write to ${dir}`, 'use a different directory');
     else if (paths.has(path))
       yield errorAt(place, `${path}: the cluster provides this file`, 'change it in the cluster file, or remove it');
-    else if ([...paths].some((each) => isWithin(each, path) || isWithin(path, each)))
+    else if (paths.values().some((each) => isWithin(each, path) || isWithin(path, each)))
       yield errorAt(
         place,
         `${path}: a file of the cluster cannot be installed if this file exists`,

@@ -1,8 +1,8 @@
 import { createSocket } from 'node:dgram';
 import { once } from 'node:events';
 import { type AddressInfo, createServer, type Server } from 'node:net';
-import { createColors } from 'picocolors';
 import { afterEach, describe, expect, test, vi } from 'vitest';
+import { createColors } from '../../../../src/cli/io.ts';
 import { statusText } from '../../../../src/cli/output/status-text.ts';
 import type { ApiAnswer, ApiClient } from '../../../../src/clients/api-client.ts';
 import { ProbeError } from '../../../../src/clients/probe-error.ts';

@@ -1,7 +1,7 @@
 import * as fc from 'fast-check';
-import { createColors } from 'picocolors';
 import { expect, test } from 'vitest';
 import { statusData } from '../../../../src/cli/commands/status.ts';
+import { createColors } from '../../../../src/cli/io.ts';
 import { statusText } from '../../../../src/cli/output/status-text.ts';
 import type { ClusterObservation, EtcdObservation } from '../../../../src/health/checks/status/observe.ts';
 import { statusOf } from '../../../../src/health/checks/status/status-of.ts';
