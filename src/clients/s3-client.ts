@@ -1,9 +1,10 @@
 import { hash } from 'node:crypto';
 import { once } from 'node:events';
-import { type IncomingMessage, request as requestHttp } from 'node:http';
-import { request as requestHttps } from 'node:https';
+import { Agent as HttpAgent, type IncomingMessage, request as requestHttp } from 'node:http';
+import { Agent as HttpsAgent, request as requestHttps } from 'node:https';
 import { text } from 'node:stream/consumers';
 import aws4 from 'aws4';
+import { bypassesProxy } from '../kubernetes/values/no-proxy.ts';
 import { BootstrapError, errorText } from '../util/errors.ts';
 import { logAction } from '../util/log.ts';
 import type { SecretText } from '../util/secret.ts';
@@ -92,10 +93,11 @@ async function send<T>(
     credentialsOf(bucket),
   );
 
+  const proxy = proxyFor(url);
   const exchange = async () => {
     const options = { method, headers, ca, allowPartialTrustChain: true, signal, timeout: scaled(IDLE_SECONDS) * 1000 };
     const request = url.protocol === 'https:' ? requestHttps : requestHttp;
-    const sent = request(url, options);
+    const sent = request(url, { ...options, agent: proxy?.agent });
     // the empty listener prevents an unhandled 'error' event; the error is thrown where the response or its body is awaited
     sent.on('error', () => undefined).on('timeout', () => sent.destroy(new Error('no response')));
 
@@ -109,8 +111,34 @@ async function send<T>(
     signal.throwIfAborted();
     if (cause instanceof BootstrapError) throw cause;
     const hint = 'check the endpoint. Its CA is in the field s3.caFile, or without a cluster file in AWS_CA_BUNDLE';
-    throw new BootstrapError('unreachable', `${bucket.url}: ${errorText(cause)}`, { cause, hint });
+    const ofProxy = proxy ? `. To connect without the proxy in ${proxy.variable}, add ${url.hostname} to NO_PROXY` : '';
+    throw new BootstrapError('unreachable', `${bucket.url}: ${errorText(cause)}`, { cause, hint: hint + ofProxy });
   });
+}
+
+/**
+ * The proxy that the environment sets for this URL. NO_PROXY is read as by Go programs, because Node.js knows no CIDRs in it.
+ * @throws BootstrapError `usage` if the variable is not the URL of an HTTP proxy
+ */
+function proxyFor(url: URL): { readonly variable: string; readonly agent: HttpAgent } | undefined {
+  const { env } = process;
+  const isHttps = url.protocol === 'https:';
+  const name = isHttps ? 'HTTPS_PROXY' : 'HTTP_PROXY';
+  const variable = [name, name.toLowerCase()].find((each) => env[each]);
+  // a URL has brackets around an IPv6 address
+  const host = url.hostname.replace(/^\[|\]$/g, '');
+  if (!variable || bypassesProxy(host, env['NO_PROXY'] || env['no_proxy'] || '')) return undefined;
+
+  const value = env[variable] ?? '';
+  const proxy = URL.parse(value.includes('://') ? value : `http://${value}`);
+  if (!proxy || !['http:', 'https:'].includes(proxy.protocol)) {
+    // without the value, which can contain a password
+    const hint = `set it to http://HOST:PORT, or add ${host} to NO_PROXY`;
+    throw new BootstrapError('usage', `${variable} is not the URL of an HTTP proxy`, { hint });
+  }
+
+  const Agent = isHttps ? HttpsAgent : HttpAgent;
+  return { variable, agent: new Agent({ proxyEnv: { [name]: proxy.href } }) };
 }
 
 function responseError(method: string, url: URL, status: number, xml: string): BootstrapError {

@@ -8,7 +8,7 @@ import { SecretText } from '../../src/util/secret.ts';
 import { generateKey } from './keys.ts';
 
 /** A self-signed certificate for loopback addresses, which is also its own CA. */
-export async function loopbackPair(days = 1): Promise<KeyPair> {
+export async function loopbackPair(days = 1, dnsNames: readonly string[] = []): Promise<KeyPair> {
   const key = await generateKey('ECDSA-P256');
   // clients that trust two certificates with the same name would always use the first one as the issuer
   const subject = { commonName: `serve-${randomBytes(4).toString('hex')}` };
@@ -18,7 +18,7 @@ export async function loopbackPair(days = 1): Promise<KeyPair> {
     {
       subject,
       usages: ['serverAuth'],
-      dnsNames: [],
+      dnsNames,
       addresses: ['127.0.0.1'],
     },
     key,
