@@ -6,13 +6,16 @@ import type { PodComponent } from './layout.ts';
 import type { FlagUse } from './manifests/flag-use.ts';
 import type { TemplateSet } from './template/template.ts';
 
-/** Data for rendering besides the cluster and its PKI; the same for every node. */
+/**
+ * Data for rendering besides the cluster and its PKI; the same for every node. If the draft of a node depends on a new field, add it to
+ * `draftOnce`.
+ */
 export interface RenderContext {
   /** For the cluster's Kubernetes minor version. */
   readonly catalogue: Catalogue;
   readonly templates: TemplateSet;
   /** Only with spec.pki.extendOnNodes; see `readExtensionScript`. */
-  readonly extensionScript?: string;
+  readonly extensionScript?: string | undefined;
   /** The names that the templates of files, static pods and patches use. */
   readonly sourceNames?: readonly string[];
   /** A profile has a template for a file, static pod or patch that this cluster replaces or does not use. */

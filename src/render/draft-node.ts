@@ -1,4 +1,4 @@
-import { allNodes, type Cluster } from '../config/cluster.ts';
+import { allNodes, type Cluster, type ClusterNode } from '../config/cluster.ts';
 import { argsWithProtections, configWithProtections } from '../config/merge/protected-flags.ts';
 import type { Diagnostic } from '../util/errors.ts';
 import { below, type JsonMap } from '../util/json.ts';
@@ -234,14 +234,51 @@ function buildKubeletConfig({ node: { kubelet, patches: all }, catalogue }: Node
   return result;
 }
 
+/** The draft of a node for a command that tolerates no error, and adds all protections. */
+interface StrictDraft {
+  readonly draft: NodeDraft;
+  readonly signs: boolean;
+  /** Whether a protection is added that the user's own list lacks; see `getsProtection`. */
+  readonly addsProtections: boolean;
+}
+
+const strictDrafts = new WeakMap<Cluster, Map<ClusterNode, StrictDraft[]>>();
+
+function strictDraftOf({ cluster, node, catalogue, templates, extensionScript }: NodeInput, signs: boolean) {
+  const known = strictDrafts.getOrInsertComputed(cluster, () => new Map()).getOrInsert(node, []);
+  const isSame = ({ input }: NodeDraft) =>
+    input.templates === templates && input.catalogue === catalogue && input.extensionScript === extensionScript;
+  const found = known.find((each) => each.signs === signs && isSame(each.draft));
+  if (found) return found;
+
+  let addsProtections = false;
+  const readRendered = () => {
+    addsProtections = true;
+    return undefined;
+  };
+  const draft = draftNode({ cluster, node, catalogue, templates, extensionScript, readRendered }, signs);
+  const strict: StrictDraft = { draft, signs, addsProtections };
+  known.push(strict);
+  return strict;
+}
+
+/** Like `draftNode`, but cached. The steps of a command have different contexts, which rarely matter for the draft. */
+function draftOnce(input: NodeInput, signs: boolean): NodeDraft {
+  const { draft, addsProtections } = strictDraftOf(input, signs);
+  const hasErrors = draft.diagnostics.some(({ severity }) => severity === 'error');
+  const toleratesErrors = hasErrors && (input.keepsSettings || input.keepsPods);
+  const mayOmitProtections = addsProtections && input.readRendered;
+  return toleratesErrors || mayOmitProtections ? draftNode(input, signs) : { ...draft, input };
+}
+
 const draftCache = new WeakMap<
   Cluster,
   { readonly context: RenderContext; readonly signs: boolean; readonly drafts: readonly NodeDraft[] }
 >();
 
 /**
- * The drafts of all nodes, the control-plane nodes first. They are cached, because a cluster is checked before its keys
- * are generated, and rendered afterwards.
+ * The drafts of all nodes, the control-plane nodes first. They are cached by the object of the cluster, because it is checked before
+ * its keys are generated, and rendered afterwards.
  * @param signs whether the key of the cluster CA is available
  */
 export function draftCluster(cluster: Cluster, context: RenderContext, signs: boolean): readonly NodeDraft[] {
@@ -249,7 +286,7 @@ export function draftCluster(cluster: Cluster, context: RenderContext, signs: bo
   if (known && known.context === context && known.signs === signs) return known.drafts;
 
   const drafts = allNodes(narrowWorkers(cluster, context)).map((node) =>
-    draftNode({ ...context, cluster, node }, signs),
+    draftOnce({ ...context, cluster, node }, signs),
   );
 
   // problems between nodes are reported with the first node

@@ -1,4 +1,3 @@
-import { isDeepStrictEqual } from 'node:util';
 import type { Cluster } from '../config/cluster.ts';
 import type { NodeFiles } from '../node-files/node-files.ts';
 import type { Pki } from '../pki/pki.ts';
@@ -56,8 +55,8 @@ export function renderCluster(cluster: Cluster, pki: Pki, context: RenderContext
   const ca = pki.authorities.get('kubernetes');
   const signs = ca?.key !== undefined;
   // during a rotation, its phase determines the encryption, not the cluster file
-  const effectiveCluster = pki.encryption ? encryptedBy(cluster, pki.encryption.settings) : cluster;
-  const drafts = draftCluster(ca?.chain ? withChainForPods(effectiveCluster) : effectiveCluster, context, signs);
+  const encryption = pki.encryption?.settings ?? cluster.encryption;
+  const drafts = draftCluster(variantOf(cluster, encryption, Boolean(ca?.chain)), context, signs);
 
   const found = drafts.flatMap(diagnosticsOf);
   const diagnostics = uniqueDiagnostics(context.onlyCertificates ? asWarnings(found) : found);
@@ -89,9 +88,23 @@ export function renderCluster(cluster: Cluster, pki: Pki, context: RenderContext
   };
 }
 
-/** The cluster with these encryption settings. Returns the same object if they are equal, because `draftCluster` caches by object. */
-function encryptedBy(cluster: Cluster, encryption: Cluster['encryption']): Cluster {
-  return isDeepStrictEqual(encryption, cluster.encryption) ? cluster : { ...cluster, encryption };
+const variants = new WeakMap<Cluster, Map<string, Cluster>>();
+
+/** The cluster with the settings that follow from its PKI. Equal ones give the same object, because `draftCluster` caches by object. */
+function variantOf(cluster: Cluster, encryption: Cluster['encryption'], hasChain: boolean): Cluster {
+  const known = variants.getOrInsertComputed(
+    cluster,
+    () => new Map([[variantKey(cluster.encryption, false), cluster]]),
+  );
+  return known.getOrInsertComputed(variantKey(encryption, hasChain), () => {
+    const encrypted = { ...cluster, encryption };
+    return hasChain ? withChainForPods(encrypted) : encrypted;
+  });
+}
+
+function variantKey(encryption: Cluster['encryption'], hasChain: boolean): string {
+  const settings = encryption.map(({ provider, resources, kms }) => [provider, resources, kms?.name, kms?.endpoint]);
+  return JSON.stringify([settings, hasChain]);
 }
 
 /**

@@ -51,6 +51,8 @@ export interface ClusterOptions {
   readonly allowsUnsafeSettings?: boolean;
   /** See {@link RenderContext.allowsMissingPins}. */
   readonly allowsMissingPins?: boolean;
+  /** The command may have loaded this cluster before. If the input is the same, its nodes are not drafted again. */
+  readonly reusesDrafts?: boolean;
 }
 
 /** A cluster file that is not on disk yet. */
@@ -131,10 +133,15 @@ export async function loadUnchecked(
   const isValid = !broken.length && ![...diagnostics, ...warnings].some(({ severity }) => severity === 'error');
   const ofPools = isValid ? await findPoolBypasses(workspace, { cluster, context }) : [];
 
+  const current = { input, cluster: { ...cluster, packages }, templates: context.templates };
+  const isReusable = isValid && !workspace.valuesEditor;
+  const drafted = isReusable ? sameAsLastLoaded(workspace, current, options) : current;
+
   return {
-    cluster: { ...cluster, packages },
+    cluster: drafted.cluster,
     context: {
       ...context,
+      templates: drafted.templates,
       sourceNames: [...(context.sourceNames ?? []), ...templateNames],
       onlyWorkers: options.onlyWorkers,
       allowsMissingPins: options.allowsMissingPins,
@@ -156,6 +163,20 @@ export async function loadUnchecked(
     broken,
     ...lazyAddons(workspace, cluster, options, missing),
   };
+}
+
+/** The objects by which drafts are cached, and the digest of their input. */
+type DraftSources = Pick<CheckedCluster, 'input' | 'cluster'> & Pick<RenderContext, 'templates'>;
+
+const lastLoaded = new WeakMap<Workspace, DraftSources>();
+
+/** Only with `reusesDrafts`, because an edit with the same digest can still have moved the lines that messages refer to. */
+function sameAsLastLoaded(workspace: Workspace, current: DraftSources, { reusesDrafts }: ClusterOptions): DraftSources {
+  const last = lastLoaded.get(workspace);
+  if (reusesDrafts && last?.input === current.input) return last;
+
+  lastLoaded.set(workspace, current);
+  return current;
 }
 
 /** If the bundle has packages, `spec.packages` is not needed. */

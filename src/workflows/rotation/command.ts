@@ -44,7 +44,7 @@ export async function loadForRotation(
     const rejection = rejectionOfEdit(
       workspace,
       {},
-      await loadForCertificates(workspace, { ...options, allowsUnsafeSettings: true }),
+      await loadForCertificates(workspace, { ...options, allowsUnsafeSettings: true, reusesDrafts: true }),
     );
     if (rejection) throw rejection;
   }

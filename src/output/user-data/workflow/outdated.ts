@@ -191,7 +191,7 @@ function statedUserData({ spec, userData }: Cluster, { group = '' }: ClusterNode
 async function tryRendering(workspace: Workspace, options: () => ClusterOptions): Promise<RenderedCluster | undefined> {
   try {
     const given = options();
-    const config = await loadChecked(workspace, { ...given, allowsUnsafeSettings: true });
+    const config = await loadChecked(workspace, { ...given, allowsUnsafeSettings: true, reusesDrafts: true });
     // a group is also added with `set`, but needs no reproducible certificates, because its user-data contains none
     const hasOverrides = !given.onlyWorkers && (given.set?.length || given.profile?.length);
     if (hasOverrides) return { workspace, config, rendered: await previewOverridden({ workspace, config }) };
