@@ -129,9 +129,13 @@ function heldBy(by: HeldPlace['by'], text: string): HeldPlace | undefined {
 }
 
 /** What a control-plane node runs once it has the files of this file set. */
-export function runningWith({ files }: NodeFiles): Running {
-  return runningBy(new Map(files.map(({ path, content }) => [path, content])));
+export function runningWith(fileSet: NodeFiles): Running {
+  const parse = () => runningBy(new Map(fileSet.files.map(({ path, content }) => [path, content])));
+  return parsedFileSets.getOrInsertComputed(fileSet, parse);
 }
+
+/** Some callers need the control plane again for each of hundreds of workers. */
+const parsedFileSets = new WeakMap<NodeFiles, Running>();
 
 export const flagsInDropIn = (content: Buffer | undefined): KubeletSetup['kubeletFlags'] =>
   content && kubeletFlagsOf(unitCommand(new Map([[KUBELET_DROP_IN, content.toString()]])));

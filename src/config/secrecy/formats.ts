@@ -44,7 +44,9 @@ const isLogin = (base64: string): boolean =>
 
 /** The credentials in a text that need no name to be recognized. */
 export function credentialsByFormat(text: string): readonly string[] {
-  const find = (pattern: RegExp) => [...text.matchAll(pattern)].map(([, secret = '']) => secret);
+  // `matchAll` copies the pattern, which takes longer than a search in the thousands of short texts without a match
+  const find = (pattern: RegExp) =>
+    text.search(pattern) < 0 ? [] : [...text.matchAll(pattern)].map(([, secret = '']) => secret);
   return [
     ...FORMATS.flatMap(find),
     ...IF_RANDOM.flatMap(find).filter(looksRandom),

@@ -7,6 +7,7 @@ import {
   readdirSync,
   readFileSync,
   rmdirSync,
+  statSync,
 } from 'node:fs';
 import { basename, dirname, join } from 'node:path';
 import type { NodeFile, NodeFiles } from '../../node-files/node-files.ts';
@@ -159,6 +160,8 @@ function readIndex(root: string): Index {
 /** @throws BootstrapError for an unreadable file: it would otherwise count as missing and be overwritten */
 function contentOf(path: string): Buffer | undefined {
   try {
+    // callers ask for many files that a worker does not have, and an exception takes much longer than this
+    if (!statSync(path, { throwIfNoEntry: false })) return undefined;
     return readFileSync(path);
   } catch (error) {
     if (['ENOENT', 'ENOTDIR'].includes(systemErrorCode(error) ?? '')) return undefined;

@@ -174,8 +174,15 @@ export function commonNameOf(certificate: Certificate): string {
 
 /** Whether a CA signed it. Checked by the signature, because old and new CAs have the same name. */
 export function isIssuedBy(certificate: Certificate, issuer: Certificate): boolean {
-  return certificate.issuer.equals(issuer.subject) && certificate.x509.verify(issuer.publicKey);
+  if (verifiedIssuers.get(certificate) === issuer) return true;
+
+  const isIssued = certificate.issuer.equals(issuer.subject) && certificate.x509.verify(issuer.publicKey);
+  if (isIssued) verifiedIssuers.set(certificate, issuer);
+  return isIssued;
 }
+
+/** Several steps of a command check the same certificates. */
+const verifiedIssuers = new WeakMap<Certificate, Certificate>();
 
 /** Whether both lists contain the same CA, compared by key: a CA can have several certificates. */
 export function shareAuthority(some: readonly Certificate[], others: readonly Certificate[]): boolean {

@@ -22,6 +22,9 @@ const ENCODINGS: Readonly<Record<string, 'pkcs1' | 'sec1' | 'pkcs8'>> = {
 
 const generate = promisify(generateKeyPair);
 
+/** OpenSSL needs longer to parse a key than to sign with it. An entry lives only as long as the key's own text. */
+const parsedKeys = new WeakMap<SecretPem, KeyObject>();
+
 /**
  * Generates a private key in libuv's thread pool, so that several can be generated in parallel. The PEM format is the one of kubeadm:
  * PKCS#1 for RSA, SEC1 for ECDSA.
@@ -32,7 +35,9 @@ export async function generateKey(algorithm: KeyAlgorithm): Promise<SecretPem> {
   const pair = await (isRsa
     ? generate('rsa', { modulusLength: Number(size) })
     : generate('ec', { namedCurve: size.replace('P', 'P-') }));
-  return new SecretPem(String(pair.privateKey.export({ type: isRsa ? 'pkcs1' : 'sec1', format: 'pem' })));
+  const pem = new SecretPem(String(pair.privateKey.export({ type: isRsa ? 'pkcs1' : 'sec1', format: 'pem' })));
+  parsedKeys.set(pem, pair.privateKey);
+  return pem;
 }
 
 /** Returns a key that was generated in advance, as PEM; undefined if it has none of this kind. Tests pass one, because RSA keys are slow. */
@@ -65,7 +70,9 @@ export const ownPublicKeyInfo = (key: SecretPem): Buffer => publicKeyInfoOf(publ
  * Parses a private key for node:crypto.
  * @throws PemError with a message that continues a file name and contains nothing of the key
  */
-export function privateKey(pem: SecretPem): KeyObject {
+export const privateKey = (pem: SecretPem): KeyObject => parsedKeys.getOrInsertComputed(pem, parsePrivateKey);
+
+function parsePrivateKey(pem: SecretPem): KeyObject {
   const block = privateBlock(pem);
   const type = ENCODINGS[block.label];
   if (!type) throw new PemError(`contains a block "${block.label}" instead of a private key`);
@@ -123,9 +130,17 @@ export function signatureDigest(key: KeyObject): 'sha256' | 'sha384' | 'sha512' 
  * Whether a certificate and a key belong together.
  * @throws PemError if the key is invalid
  */
-export function matchesCertificate({ publicKey }: Certificate, key: SecretPem): boolean {
-  return samePublicKey(publicKey, publicKeyOf(key));
+export function matchesCertificate(certificate: Certificate, key: SecretPem): boolean {
+  const digest = sha256(key.reveal());
+  if (matchingKeys.get(certificate) === digest) return true;
+
+  const matches = samePublicKey(certificate.publicKey, publicKeyOf(key));
+  if (matches) matchingKeys.set(certificate, digest);
+  return matches;
 }
+
+/** The digest of the key file that matched. Several steps of a command read and check all files of `pki/`. */
+const matchingKeys = new WeakMap<Certificate, string>();
 
 /**
  * Whether two public keys are equal. Their types are compared first: when comparing different types, node leaves an entry in

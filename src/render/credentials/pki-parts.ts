@@ -40,7 +40,7 @@ function pathsUsedBy(pod: DraftPod, mounts: readonly Mount[], read: ReadData): R
 
 /** With spec.leastPrivilege, each component has its own copies of PKI files. Returns the path of the original in `PKI`. */
 export function originalOf(path: string): string {
-  return isWithin(path, ETCD_PART)
-    ? path.replace(ETCD_PART, ETCD_PKI)
-    : path.replace(new RegExp(`^${PKI_PARTS}/[^/]+`), PKI);
+  return isWithin(path, ETCD_PART) ? path.replace(ETCD_PART, ETCD_PKI) : path.replace(ANY_PART, PKI);
 }
+
+const ANY_PART = new RegExp(`^${PKI_PARTS}/[^/]+`);

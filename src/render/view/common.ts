@@ -181,7 +181,7 @@ export function etcdCertDirs(cluster: Cluster): readonly HostDir[] {
 
 /** Whether `path` is `dir` or lies below it. */
 export function isWithin(path: string, dir: string): boolean {
-  return path === dir || path.startsWith(dir === '/' ? '/' : `${dir}/`);
+  return path.startsWith(dir) && (dir === '/' || path.length === dir.length || path[dir.length] === '/');
 }
 
 /** Removes `..`, duplicate slashes and a trailing slash from a path. */
