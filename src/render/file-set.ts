@@ -102,10 +102,9 @@ export function checkExtension(draft: NodeDraft): readonly Diagnostic[] {
     (pod) => [pod.component, new Set(mountsOf(pod).map((each) => each.hostPath))] as const,
   );
   const ofServing = reloadsServingCertificate(draft) ? [] : [certificatePath('kubelet-server')];
+  const readers = [...byPod, ['kubelet', new Set([...ofKubelet, ...ofServing])] as const];
   return paths.flatMap((path) => {
-    const readsOnce = [...byPod, ['kubelet', new Set([...ofKubelet, ...ofServing])] as const].filter(([, files]) =>
-      isStartFile(files, path),
-    );
+    const readsOnce = readers.filter(([, files]) => isStartFile(files, path));
     const [process] = [...readsOnce, ...mounted.filter(([, files]) => files.has(path))].map(([name]) => name);
     if (process === undefined) return [];
 

@@ -34,7 +34,10 @@ export function checkCluster(cluster: Cluster, context: RenderContext, signs = t
   return uniqueDiagnostics(draftCluster(cluster, context, signs).flatMap(diagnosticsOf));
 }
 
-const diagnosticsOf = (draft: NodeDraft) => [...draft.diagnostics, ...checkExtension(draft)];
+const checked = new WeakMap<NodeDraft, readonly Diagnostic[]>();
+
+const diagnosticsOf = (draft: NodeDraft) =>
+  checked.getOrInsertComputed(draft, () => [...draft.diagnostics, ...checkExtension(draft)]);
 
 /** Lists the settings that cannot be checked before the processes run, such as whether a webhook responds, without duplicates. */
 export function notChecked(cluster: Cluster, context: RenderContext): readonly Diagnostic[] {

@@ -1,7 +1,7 @@
 import { isIP } from 'node:net';
 import { oneOf, quote } from '../../util/text.ts';
 import { readRuntimeConfig } from '../flags/api-versions.ts';
-import { canonicalAddress, cidrsIn, contains, parseCidrList } from '../values/addresses.ts';
+import { canonicalAddress, cidrsIn, contains, familyOf, parseCidrList } from '../values/addresses.ts';
 import { goRegexpProblem, parseGoBool } from '../values/go-values.ts';
 import { holds, isKeyOf } from './pem.ts';
 import {
@@ -126,8 +126,12 @@ const endpointAddress: FlagCheck = (value, settings) => {
   const address = canonicalAddress(value.trim());
   if (!address || settings.text('endpoint-reconciler-type') === 'none') return undefined;
 
-  const [what] =
-    Object.entries(NO_ENDPOINTS).find(([, ranges]) => cidrsIn(ranges).some((range) => contains(range, address))) ?? [];
+  // only the range of its own family, because the first check of an IPv6 address takes 10 ms
+  const isIn = (ranges: string) => {
+    const [ofIPv4 = '', ofIPv6 = ''] = ranges.split(',');
+    return cidrsIn(familyOf(address) === 4 ? ofIPv4 : ofIPv6).some((range) => contains(range, address));
+  };
+  const [what] = Object.entries(NO_ENDPOINTS).find(([, ranges]) => isIn(ranges)) ?? [];
   return (
     what &&
     `${address} is ${what}, which cannot be an endpoint of the Service kubernetes; use an address of the node, or set endpoint-reconciler-type: none`

@@ -40,6 +40,7 @@ const DIRECTIVE_OR_END = /(?<=^|\n)(?:%[^\n]*|\.\.\.(?=[ \t\n]))/y;
 const DASH = /-(?=[ \t\n])/y;
 const QUESTION_MARK = /\?(?=[ \t\n])/y;
 const COLON = /[ \t]*:(?=[ \t\n])/y;
+const AFTER_VALUE = /[,\]}]|:[ \t\n]/y;
 const NOT_PLAIN = /[,[\]{}#|>%@`]|[-?:][ \t\n]/y;
 const TAG = /![^ \t\n{}]*/y;
 /** The name as Go reads it, or otherwise as the specification allows it. */
@@ -193,7 +194,7 @@ class Parser {
     if (char === '[' || char === '{') return this.#collection(() => this.#brackets());
     if (char === '"' || char === "'") return this.#scalar(Scalar.QUOTE_DOUBLE, () => scanner.quoted());
     if (char === '*') return this.#alias();
-    if (scanner.isAtDocumentEnd || scanner.sees(/[,\]}]|:[ \t\n]/y)) return empty(scanner.offset);
+    if (scanner.isAtDocumentEnd || scanner.sees(AFTER_VALUE)) return empty(scanner.offset);
     if (scanner.sees(NOT_PLAIN)) throw scanner.error(`a value cannot start with ${char}; write it in quotes`);
     return this.#withProperty(() => this.#inline(indent)) ?? this.#scalar(Scalar.PLAIN, () => scanner.plain(indent));
   }

@@ -14,6 +14,9 @@ const DOUBLE_QUOTED_TEXT = /[^"\\ \t\n]*/y;
 const CODE_POINT = /x[\da-fA-F]{2}|u[\da-fA-F]{4}|U00(?:0[\da-fA-F]|10)[\da-fA-F]{4}/y;
 const BLOCK_HEADER = /[|>](?:[1-9][+-]?|[+-][1-9]?)?/y;
 
+/** The code of `#`. Those of white space are lower. */
+const HASH = 0x23;
+
 const ESCAPES: Readonly<Record<string, string>> = {
   '0': '\0',
   a: '\x07',
@@ -58,7 +61,8 @@ export class Scanner {
   }
 
   get isAtDocumentEnd(): boolean {
-    return this.char === '' || this.sees(DOCUMENT_MARKER);
+    const { char } = this;
+    return char === '' || ((char === '-' || char === '.') && this.sees(DOCUMENT_MARKER));
   }
 
   /** @param pattern must be sticky */
@@ -70,14 +74,17 @@ export class Scanner {
   /** Consumes the text that matches a sticky pattern; '' if it does not match. */
   take(pattern: RegExp): string {
     const start = this.offset;
-    if (this.sees(pattern)) this.offset = pattern.lastIndex;
+    if (!this.sees(pattern)) return '';
+    this.offset = pattern.lastIndex;
     return this.#text.slice(start, this.offset);
   }
 
   /** Skips white space and comments. After a quote or a bracket, a comment needs no space before it. */
   skip(): void {
+    // the parser calls this several times for each value, mostly with nothing to skip
+    if (this.#text.charCodeAt(this.offset) > HASH) return;
     do this.take(WHITE_SPACE);
-    while (this.take(COMMENT));
+    while (this.char === '#' && this.take(COMMENT));
   }
 
   error(message: string, offset = this.offset, code: ErrorCode = 'UNEXPECTED_TOKEN'): YAMLParseError {

@@ -1,5 +1,6 @@
 import { isScalar, LineCounter, parseDocument, visit } from 'yaml';
 import { firstDocument } from '../../kubernetes/yaml/data.ts';
+import { newCache } from '../../util/cache.ts';
 import { BootstrapError, errorAt } from '../../util/errors.ts';
 import { isMap, type Json, type JsonMap } from '../../util/json.ts';
 import type { RenderContext } from '../context.ts';
@@ -22,19 +23,17 @@ export function fillAndParse(
  * @throws BootstrapError with the template if it is invalid
  */
 export function parseFilled(text: string, template: Template, linesBefore = 0): JsonMap {
-  const last = lastParsed.get(template);
-  if (last?.text === text) return last.data;
-
-  // all versions of YAML read a built-in template in the same way, and the reader of Kubernetes' files is faster
-  const read = template.builtin ? firstDocument(text, false) : undefined;
-  const data = read && 'data' in read ? read.data : parseWithLibrary(text, template, linesBefore);
-  if (!isMap(data)) throw invalid(template, linesBefore + 1, 1, 'is not a map');
-  lastParsed.set(template, { text, data });
-  return data;
+  return parsedTexts.getOrInsertComputed(template, newCache)(text, () => {
+    // all versions of YAML read a built-in template in the same way, and the reader of Kubernetes' files is faster
+    const read = template.builtin ? firstDocument(text, false) : undefined;
+    const data = read && 'data' in read ? read.data : parseWithLibrary(text, template, linesBefore);
+    if (!isMap(data)) throw invalid(template, linesBefore + 1, 1, 'is not a map');
+    return data;
+  });
 }
 
-/** The last document of each template: thousands of workers have the same. */
-const lastParsed = new WeakMap<Template, { readonly text: string; readonly data: JsonMap }>();
+/** The documents of each template: thousands of workers have the same, and several steps of a command need the API objects. */
+const parsedTexts = new WeakMap<Template, ReturnType<typeof newCache<JsonMap>>>();
 
 function parseWithLibrary(text: string, template: Template, linesBefore: number): Json {
   const lineCounter = new LineCounter();
