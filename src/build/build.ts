@@ -116,6 +116,8 @@ await build({
   ...options,
   entryPoints: [join(root, 'src/cli/entry/bootstrap.ts')],
   outfile: join(outdir, 'bootstrap.cjs'),
+  // an older Node.js must be able to parse it, to print which version is needed
+  target: 'node18',
 });
 
 const metafiles: Metafile[] = [];

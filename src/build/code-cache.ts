@@ -1,38 +1,35 @@
 import { once } from 'node:events';
-import { mkdtempSync, rmSync, writeFileSync } from 'node:fs';
+import { mkdtempDisposableSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
-import { cacheName, loadScript } from '../cli/entry/load-program.ts';
+import { cacheName, encodeCache } from '../cli/entry/code-cache.ts';
+import { evaluateProgram, readMain } from '../cli/entry/load-program.ts';
 
 type Bundle = typeof import('../cli/main.ts') & Pick<typeof import('../util/run-program.ts'), 'startProgram'>;
 
-/** Runs the built program once for each type of command and stores V8's compiled code. */
+/** Runs the most common commands of the built program, and stores V8's compiled code, so that even the first run of a checkout is fast. */
 export async function writeCodeCache(outdir: string): Promise<void> {
-  // '' = without an existing code cache
-  const loaded = loadScript(join(outdir, 'main.cjs'), '');
-  const { main, startProgram } = loaded.exports() as Bundle;
+  const source = readMain(outdir);
+  const program = evaluateProgram(source);
+  const { main, startProgram } = program.exports as Bundle;
 
-  const dir = mkdtempSync(join(tmpdir(), 'bootstrap-build-'));
-  const output = captureOutput();
-  try {
-    const nodes = [1, 2, 3].flatMap((i) => ['--node', `cp${i}=10.0.0.1${i}`]);
-    await main(['init', '--dir', dir, '--profile', 'ha', '--endpoint', 'api.example.com', ...nodes]);
-    if (process.exitCode) throw new Error(`the built program does not work:\n${output.captured()}`);
+  using dir = mkdtempDisposableSync(join(tmpdir(), 'bootstrap-build-'));
+  using output = captureOutput();
+  const nodes = [1, 2, 3].flatMap((i) => ['--node', `cp${i}=10.0.0.1${i}`]);
+  await main(['init', '--dir', dir.path, '--profile', 'ha', '--endpoint', 'api.example.com', ...nodes]);
+  if (process.exitCode) throw new Error(`the built program does not work:\n${output.captured()}`);
 
-    await main(['render', '--dir', dir]);
-    await main(['config', 'validate', '--dir', dir]);
-    // compiles zx, which every command with a connection uses
-    await once(await startProgram(['true']), 'close');
+  await main(['render', '--dir', dir.path]);
+  await main(['config', 'validate', '--dir', dir.path]);
+  // compiles zx, which every command with a connection uses
+  await once(await startProgram(['true']), 'close');
 
-    writeFileSync(join(outdir, cacheName()), loaded.script.createCachedData());
-  } finally {
-    output.end();
-    rmSync(dir, { recursive: true, force: true });
-  }
+  const cache = { tasks: ['init', 'render', 'config validate'], code: program.compiledCode() };
+  writeFileSync(join(outdir, cacheName(source.digest)), encodeCache(cache));
 }
 
-/** Collects stdout and stderr instead of printing them, until `end` is called. */
-function captureOutput(): { captured(): string; end(): void } {
+/** Collects stdout and stderr instead of printing them. */
+function captureOutput(): Disposable & { captured(): string } {
   const streams = [process.stdout, process.stderr].map((stream) => ({ stream, write: stream.write }));
   const captured: string[] = [];
   for (const { stream } of streams) {
@@ -44,7 +41,7 @@ function captureOutput(): { captured(): string; end(): void } {
 
   return {
     captured: () => captured.join(''),
-    end: () => {
+    [Symbol.dispose]: () => {
       for (const { stream, write } of streams) stream.write = write;
     },
   };

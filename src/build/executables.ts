@@ -3,6 +3,7 @@ import { hash } from 'node:crypto';
 import { existsSync, mkdirSync, readdirSync, readFileSync, writeFileSync } from 'node:fs';
 import { join, relative } from 'node:path';
 import { build } from 'esbuild';
+import { EMBEDDED_CACHE } from '../cli/entry/code-cache.ts';
 import { options } from './build.ts';
 import { LIBRARY_FILES } from './library.ts';
 import { signProgram, withoutSignature } from './mach-o.ts';
@@ -64,18 +65,18 @@ export const nodeLicence = (root: string): string =>
   readFileSync(join(nodeFor('linux-x64', root), '../../LICENSE'), 'utf8');
 
 /**
- * Writes V8's compiled code of the program, which halves the time of a run. It contains the functions that run while the program is loaded;
- * with more functions, it would not be reproducible.
+ * Writes V8's compiled code for the first run, and for users without a cache. It contains the functions that run while the program is
+ * loaded; with more functions, it would not be reproducible.
  */
 async function writeCompiled(root: string, node: string, out: string): Promise<void> {
   const script = `${out}.cjs`;
   const contents = `import { writeFileSync } from 'node:fs';
-    import { loadScript } from './src/cli/entry/load-program.ts';
-    const loaded = loadScript(process.argv[2], '');
-    loaded.exports();
-    writeFileSync(process.argv[3], loaded.script.createCachedData());`;
+    import { encodeCache } from './src/cli/entry/code-cache.ts';
+    import { evaluateProgram, readMain } from './src/cli/entry/load-program.ts';
+    const code = evaluateProgram(readMain(process.argv[2])).compiledCode();
+    writeFileSync(process.argv[3], encodeCache({ tasks: [], code }));`;
   await build({ ...options, stdin: { contents, resolveDir: root }, outfile: script });
-  execFileSync(node, ['--predictable', '--random-seed=1', script, join(root, 'dist/main.cjs'), out], { stdio: 'pipe' });
+  execFileSync(node, ['--predictable', '--random-seed=1', script, join(root, 'dist'), out], { stdio: 'pipe' });
 }
 
 /** The files that an executable contains, relative to the root. */
@@ -112,7 +113,7 @@ export async function buildExecutables(root: string, out: string): Promise<Reado
 
   const host = `${process.platform}-${process.arch}`;
   const node = nodeFor(host, root);
-  const compiled = join(cache, 'main.cache');
+  const compiled = join(cache, EMBEDDED_CACHE);
   await writeCompiled(root, node, compiled);
 
   const paths = new Map(Object.keys(PACKAGES).map((platform) => [platform, join(out, `bootstrap-${platform}`)]));
@@ -124,7 +125,7 @@ export async function buildExecutables(root: string, out: string): Promise<Reado
       output,
       disableExperimentalSEAWarning: true,
       // compiled code is only valid on the host
-      assets: { ...assets, ...(platform === host && { 'dist/main.cache': compiled }) },
+      assets: { ...assets, ...(platform === host && { [`dist/${EMBEDDED_CACHE}`]: compiled }) },
     };
     writeFileSync(join(cache, 'sea.json'), JSON.stringify(config));
     execFileSync(node, ['--build-sea', 'sea.json'], { cwd: cache, stdio: 'pipe' });

@@ -4,8 +4,8 @@ import type { Command } from 'commander';
 import { program } from '../cli/program.ts';
 
 /**
- * Writes the `--help` output of every command at 80 columns, so that it can be shown without loading commander, which takes half as
- * long as starting Node.
+ * Writes the version, and the `--help` output of every command at 80 columns, so that the entry file can show them without loading the
+ * program.
  */
 export async function writeHelp(out: string): Promise<void> {
   const texts: Record<string, string> = {};
@@ -23,12 +23,11 @@ export async function writeHelp(out: string): Promise<void> {
 
     for (const below of command.commands) visit(below, path ? `${path} ${below.name()}` : below.name());
   };
-  visit(
-    program(() => undefined),
-    '',
-  );
+  const root = program(() => undefined);
+  visit(root, '');
 
   const head =
     '/** `config show` → its --help output at 80 columns. */\nexport const HELP: Readonly<Record<string, string>> =';
-  await writeFile(join(out, 'help.ts'), `${head} ${JSON.stringify(texts, undefined, 2)};\n`);
+  const version = `export const VERSION = ${JSON.stringify(root.version())};`;
+  await writeFile(join(out, 'help.ts'), `${head} ${JSON.stringify(texts, undefined, 2)};\n${version}\n`);
 }

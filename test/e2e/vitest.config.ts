@@ -22,8 +22,12 @@ export default defineConfig({
       ...excludeUnlessNamed(/speed/, '**/rollout-speed.test.ts'),
     ],
     setupFiles: ['test/e2e/support/keep-evidence.ts'],
-    // contains `bootstrap`, as if it were installed, so that its messages suggest commands that users can run
-    env: { PATH: `${fileURLToPath(new URL('../support/bin', import.meta.url))}:${process.env['PATH']}` },
+    env: {
+      // contains `bootstrap`, as if it were installed, so that its messages suggest commands that users can run
+      PATH: `${fileURLToPath(new URL('../support/bin', import.meta.url))}:${process.env['PATH']}`,
+      // the home directory is left alone; the build's own cache is still used
+      BOOTSTRAP_CACHE_DIR: 'off',
+    },
     tags: [{ name: 'speed', description: 'measures the table in docs/reference/figures.md' }],
     fileParallelism: false,
     sequence: { sequencer: ByName },

@@ -46,6 +46,8 @@ export default defineConfig({
       TMPDIR: scratchDir(),
       // so that suggested commands start with `bootstrap`, as for users
       PATH: `${join(import.meta.dirname, '../support/bin')}:${process.env['PATH']}`,
+      // the home directory is left alone; the build's own cache is still used
+      BOOTSTRAP_CACHE_DIR: 'off',
       // reading all CAs of the machine would take 60 ms at each start of Node, and no test needs them
       NODE_EXTRA_CA_CERTS: '',
       // fewer garbage collections in kube-apiserver, Helm and other programs in Go

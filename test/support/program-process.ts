@@ -1,10 +1,9 @@
 // Usage: program-process PROGRAM MARK. Runs the built program for each message from reused-process.ts, one command line at a time.
 import { join } from 'node:path';
-import { cacheName, loadScript } from '../../src/cli/entry/load-program.ts';
+import { loadProgram } from '../../src/cli/entry/load-program.ts';
 
 const [program = '', mark = ''] = process.argv.slice(2);
-const loaded = loadScript(join(program, '../main.cjs'), join(program, '..', cacheName()));
-const { main, crash } = loaded.exports() as typeof import('../../src/cli/main.ts');
+const { main, crash } = loadProgram(join(program, '..')).exports as typeof import('../../src/cli/main.ts');
 process.on('uncaughtException', crash);
 
 process.on('message', (args: readonly string[]) => {

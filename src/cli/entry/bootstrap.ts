@@ -1,28 +1,26 @@
 #!/usr/bin/env node
 import { join } from 'node:path';
-import { HELP } from '../../generated/help.ts';
+import { HELP, VERSION } from '../../generated/help.ts';
 import { hasAsset } from '../../util/assets.ts';
+import { EXIT_STATUS } from '../../util/errors.ts';
 import { endOnClosedStreams } from '../streams.ts';
-import { cacheName, loadScript } from './load-program.ts';
 
 /** The version in `engines`, which npm does not enforce for users. An older one would crash halfway through a command. */
 const OLDEST_NODE = 26;
 
 const argv = process.argv.slice(2);
-const help = prebuiltHelp();
+const prebuilt = prebuiltOutput();
 const main = join(__dirname, 'main.cjs');
-if (help !== undefined) {
+if (prebuilt !== undefined) {
   endOnClosedStreams();
-  process.stdout.write(help);
+  process.stdout.write(prebuilt);
 } else if (Number.parseInt(process.versions.node, 10) < OLDEST_NODE) {
   fail(
     `bootstrap needs Node.js ${OLDEST_NODE} or later, but ${process.execPath} is ${process.versions.node}`,
     'install a newer one, and use it in scheduled jobs too; `bootstrap certs schedule` prints a new job for renewals',
   );
 } else if (hasAsset(main)) {
-  const program = loadScript(main, join(__dirname, cacheName())).exports() as typeof import('../main.ts');
-  process.on('uncaughtException', program.crash);
-  void program.main(argv);
+  void run();
 } else {
   fail(
     `this copy of bootstrap is incomplete: ${main} is missing`,
@@ -30,13 +28,43 @@ if (help !== undefined) {
   );
 }
 
+async function run(): Promise<void> {
+  // not imported above, because the prebuilt output needs none of the modules of Node.js that they load
+  const { loadProgram } = await import('./load-program.ts');
+  const { delayOptimization } = await import('./v8-settings.ts');
+  const program = loadProgram(__dirname);
+  const { main, crash } = program.exports as typeof import('../main.ts');
+  process.on('uncaughtException', crash);
+
+  let isRunning = true;
+  const hasFailed = () => !isRunning && process.exitCode !== 0 && process.exitCode !== EXIT_STATUS.difference;
+  program.willRun(commandName(), hasFailed);
+  const command = main(argv);
+  // only now, because `main` begins by loading the modules of Node.js for its streams
+  delayOptimization();
+  await command;
+  isRunning = false;
+}
+
+/** Such as `certs renew`. It never contains an argument, which could be a secret. */
+function commandName(): string {
+  let name = '';
+  for (const word of argv) {
+    const longer = name ? `${name} ${word}` : word;
+    if (Object.hasOwn(HELP, longer)) name = longer;
+  }
+  return name;
+}
+
 function fail(message: string, hint: string): void {
   process.stderr.write(`error: ${message}\n  ${hint}\n`);
   process.exitCode = 1;
 }
 
-/** The help text generated at build time, if only help was requested and the terminal is wide enough for it. */
-function prebuiltHelp(): string | undefined {
+/** The text from the build, if only the version was requested, or only help and the terminal is wide enough for it. */
+function prebuiltOutput(): string | undefined {
+  if (argv.length === 1 && (argv[0] === '--version' || argv[0] === '-V')) return `${VERSION}\n`;
+
   const last = argv.at(-1);
   const words = argv.slice(0, -1);
   const asked = last === undefined || last === '--help' || last === '-h';

@@ -1,63 +1,123 @@
-import { statSync } from 'node:fs';
-import { createRequire } from 'node:module';
+import { isAscii } from 'node:buffer';
 import { basename, dirname, join } from 'node:path';
-import { isSea } from 'node:sea';
 import { Script } from 'node:vm';
 import { readAsset } from '../../util/assets.ts';
+import { sha256 } from '../../util/sha256.ts';
+import { type CodeCache, cacheName, readCache, writeUserCache } from './code-cache.ts';
+import { withDefaultSettings } from './v8-settings.ts';
 
-interface CommonJsModule {
-  exports: unknown;
+/** Loads the files of `dist/` like `require`, but with V8's compiled code of earlier runs: compiling takes half the time of a run. */
+
+/** A CommonJS file of `dist/`. */
+interface Source {
+  readonly path: string;
+  readonly content: Buffer;
+  readonly digest: string;
 }
 
-/** A compiled CommonJS file; `exports` runs it. */
-export interface LoadedScript {
-  readonly script: Script;
-  exports(): unknown;
+function readSource(path: string): Source {
+  const content = readAsset(path);
+  return { path, content, digest: sha256(content) };
 }
 
-/**
- * Compiles a CommonJS file like `require`, but with V8's code cache from the build, because compiling takes half the time of
- * a run. Without a matching cache, V8 compiles the source.
- * @param cache path of the code cache (`cacheName`); the file may be missing
- */
-export function loadScript(file: string, cache: string): LoadedScript {
-  const cachedData = readIfThere(cache);
-  const source = `(function(exports,require,module,__filename,__dirname){${readAsset(file)}\n})`;
-  // without the folder, so that the code cache is reproducible
-  const script = new Script(source, { filename: basename(file), ...(cachedData && { cachedData }) });
-  return {
-    script,
-    exports() {
-      const module: CommonJsModule = { exports: {} };
-      const run = script.runInThisContext() as (...args: readonly unknown[]) => void;
-      run(module.exports, isSea() ? requireEmbedded(dirname(file)) : createRequire(file), module, file, dirname(file));
-      return module.exports;
-    },
-  };
+export const readMain = (dist: string): Source => readSource(join(dist, 'main.cjs'));
+
+export interface Program {
+  /** The exports of `main.cjs`. */
+  readonly exports: unknown;
+  /** Whether V8 has accepted the cached code of all files that are loaded so far. */
+  isCached(): boolean;
+  /** The cached code, and what V8 has compiled since. */
+  compiledCode(): CodeCache['code'];
 }
 
-/** `require` for files inside the single executable, which Node's own cannot load. */
-function requireEmbedded(folder: string): (id: string) => unknown {
+/** Evaluates `main.cjs`. V8 compiles the functions that `cached` lacks when they are first called. */
+export function evaluateProgram(main: Source, cached: CodeCache['code'] = new Map()): Program {
+  const dist = dirname(main.path);
+  const scripts = new Map<string, Script>();
   const loaded = new Map<string, unknown>();
-  return (id) => {
-    if (!id.startsWith('./')) return require(id);
-    // the empty path means that these files have no code cache
-    if (!loaded.has(id)) loaded.set(id, loadScript(join(folder, id), '').exports());
-    return loaded.get(id);
-  };
-}
 
-/** The name of the code cache for this Node binary. V8 can accept the cache of another build of its version, and crash. */
-export function cacheName(): string {
-  if (isSea()) return 'main.cache';
-  const { size, mtimeMs } = statSync(process.execPath);
-  return `main-${process.version}-${process.arch}-${size}-${Math.round(mtimeMs)}.cache`;
-}
+  function evaluate(source: Source): unknown {
+    const script = compile(source, cached.get(source.digest));
+    scripts.set(source.digest, script);
 
-function readIfThere(file: string): Buffer | undefined {
-  try {
-    return readAsset(file);
-  } catch {
-    return undefined;
+    const module = { exports: {} };
+    script.runInThisContext()(module.exports, requireFile, module, source.path, dist);
+    return module.exports;
   }
+
+  const requireFile = (id: string) => loaded.getOrInsertComputed(id, () => withDefaultSettings(() => load(id)));
+
+  function load(id: string): unknown {
+    if (id.startsWith('./')) return evaluate(readSource(join(dist, id)));
+
+    // all packages are bundled, except optional native ones, such as those of ws
+    const builtin = process.getBuiltinModule(id);
+    if (!builtin) throw new Error(`Cannot find module '${id}'`);
+    return builtin;
+  }
+
+  function compiledCode(): CodeCache['code'] {
+    const code = new Map(cached);
+    for (const [digest, script] of scripts) code.set(digest, script.createCachedData());
+    return code;
+  }
+
+  const isCached = () => scripts.values().every(({ cachedDataRejected }) => cachedDataRejected === false);
+  return { exports: evaluate(main), isCached, compiledCode };
+}
+
+function compile({ path, content }: Source, cachedData: Buffer | undefined): Script {
+  const head = Buffer.from('(function(exports,require,module,__filename,__dirname){');
+  const wrapped = Buffer.concat([head, content, Buffer.from('\n})')]);
+  // Node.js keeps a large Latin-1 text outside of V8's heap
+  const text = wrapped.toString(isAscii(wrapped) ? 'latin1' : 'utf8');
+  // without the folder, so that the compiled code is reproducible
+  return new Script(text, { filename: basename(path), ...(cachedData && { cachedData }) });
+}
+
+/** V8 discards the code of functions that have not run for a while, so a long run saves it early. */
+const SAVE_AFTER_MS = 5000;
+
+export interface CachingProgram extends Pick<Program, 'exports'> {
+  /**
+   * Adds the code that runs from now on to the user's cache, unless it has that of this task.
+   * @param task a command, or a function of the library
+   * @param hasFailed a task that fails can have skipped most of its code, so its next run adds the rest
+   */
+  willRun(task: string, hasFailed?: () => boolean): void;
+}
+
+/** Evaluates `main.cjs` with the best cache that exists. */
+export function loadProgram(dist: string): CachingProgram {
+  const main = readMain(dist);
+  const name = cacheName(main.digest);
+  const cache = readCache(dist, name);
+  const program = evaluateProgram(main, cache?.code);
+
+  const tasks = new Set(cache?.tasks);
+  const started = new Map<string, () => boolean>();
+  let isSaved = false;
+
+  function save(): void {
+    const known = tasks.size;
+    for (const [task, hasFailed] of started) if (!hasFailed()) tasks.add(task);
+    if (tasks.size === known && (isSaved || program.isCached())) return;
+
+    isSaved = true;
+    withDefaultSettings(() => {
+      // if V8's flags or Node.js have changed meanwhile, the next run would reject the code
+      if (cacheName(main.digest) !== name) return;
+      writeUserCache(name, () => ({ tasks: [...tasks], code: program.compiledCode() }));
+    });
+  }
+
+  function willRun(task: string, hasFailed = () => false): void {
+    if (started.has(task)) return;
+    if (!started.size) process.once('exit', save);
+    started.set(task, hasFailed);
+    setTimeout(save, SAVE_AFTER_MS).unref();
+  }
+
+  return { exports: program.exports, willRun };
 }

@@ -188,7 +188,12 @@ test('the example has three valid clusters, and an audit value changes only the 
 
 test('the libraries are loaded only for the profiles that need them', () => {
   const { root, write } = repository({ 'shared/acme.yaml': profile(), [CLUSTER]: clusterWith(ACME) });
-  write('loaded.cjs', "process.on('exit', () => console.log(Object.keys(require.cache).join()))");
+  write(
+    'loaded.cjs',
+    `const fs = require('node:fs');
+    const { readFileSync } = fs;
+    fs.readFileSync = (path, ...rest) => (console.log(path), readFileSync(path, ...rest));`,
+  );
   const args = ['--require', './loaded.cjs', BOOTSTRAP, 'config', 'validate', '--file', CLUSTER];
   const libraries = () =>
     execFileSync(process.execPath, args, { cwd: root, encoding: 'utf8' }).match(/\b(?:ajv|handlebars)(?=\.cjs)/g);

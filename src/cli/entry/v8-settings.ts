@@ -1,0 +1,46 @@
+import { setFlagsFromString } from 'node:v8';
+
+/**
+ * Most commands end before V8's optimized code has saved as much time as compiling it took: a sixth of their CPU time. So V8 optimizes
+ * less during the first second of a command. The library never changes these settings, because the process is its caller's.
+ */
+
+/** The values below are for this version, that of Node.js 26. With other defaults, they could not be restored. */
+export const V8_VERSION = '14.6.';
+
+/** The default of each flag, and its value for the start. */
+const FLAGS = [
+  ['--invocation-count-for-maglev=400', '--invocation-count-for-maglev=30000'],
+  ['--regexp-peephole-optimization', '--no-regexp-peephole-optimization'],
+  // fewer collections of young objects
+  ['--semi-space-growth-factor=2', '--semi-space-growth-factor=16'],
+] as const;
+
+const START_MS = 1000;
+
+let isDelayed = false;
+
+function setDelayed(delayed: boolean): void {
+  if (delayed !== isDelayed)
+    setFlagsFromString(FLAGS.map(([usual, forStart]) => (delayed ? forStart : usual)).join(' '));
+  isDelayed = delayed;
+}
+
+export function delayOptimization(): void {
+  if (!process.versions.v8.startsWith(V8_VERSION)) return;
+  // the log needs it, and Node.js loads its module at the first use
+  performance.now();
+  setDelayed(true);
+  setTimeout(() => setDelayed(false), START_MS).unref();
+}
+
+/** For loading and saving compiled code, also that of Node's own modules: V8 rejects code that was saved with other settings. */
+export function withDefaultSettings<T>(work: () => T): T {
+  const wasDelayed = isDelayed;
+  setDelayed(false);
+  try {
+    return work();
+  } finally {
+    setDelayed(wasDelayed);
+  }
+}
