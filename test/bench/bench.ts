@@ -7,6 +7,7 @@ import { withoutProtections } from '../support/without-protections.ts';
 import { startWorld } from '../world/world.ts';
 import { cpuBench } from './cpu.ts';
 import { fleetBench } from './fleet.ts';
+import { installedBench } from './installed.ts';
 import { kubeadmScript } from './kubeadm.ts';
 import { printTimings, runOnce, type Subject, timeInTurns } from './measure.ts';
 import { roundTripBench } from './round-trips.ts';
@@ -16,7 +17,8 @@ import { userDataSizes } from './user-data.ts';
 /**
  * `npm run bench`: compares durations that are measured alternately in the same run, and prints their ratios. ROUNDS (default 9) is the
  * number of measurements. KUBEADM is the path of a kubeadm binary to compare with (needs root for chroot).
- * `npm run bench -- cpu` compares CPU times with earlier releases instead.
+ * `npm run bench -- cpu` compares CPU times with earlier releases instead. `npm run bench -- installed [COMMIT]` compares those of the
+ * installed packages, and `npm run bench -- large [COMMIT]` does that for 305 nodes.
  */
 
 const root = join(import.meta.dirname, '../..');
@@ -186,5 +188,8 @@ async function durations(): Promise<void> {
 }
 
 console.log(`Node ${process.version}, ${rounds} rounds`);
-if (process.argv[2] === 'cpu') await cpuBench(bootstrap, threeNodeDirectory, rounds);
+const [kind, commit] = process.argv.slice(2);
+if (kind === 'cpu') await cpuBench(bootstrap, threeNodeDirectory, rounds);
+else if (kind === 'installed' || kind === 'large')
+  installedBench({ root, dir, rounds, commit, isLarge: kind === 'large' });
 else await durations();

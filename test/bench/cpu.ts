@@ -5,7 +5,7 @@ import { cpuMs, median, runOnce, type Subject } from './measure.ts';
 /** The release to compare with, and the largest acceptable ratio to its CPU time. */
 interface Goal {
   readonly commit: string;
-  readonly ratio: number;
+  readonly ratio?: number | undefined;
 }
 
 const RENDER: Goal = { commit: 'cb1ff91', ratio: 1 };
@@ -14,7 +14,7 @@ const CONNECTED: Goal = { commit: 'bd70f61', ratio: 2 / 3 };
 /** Milliseconds of the earlier release and of this version, measured one after the other. */
 type Pair = readonly number[];
 
-const subject = (program: string, cwd: string | undefined, ...args: readonly string[]): Subject => ({
+export const subject = (program: string, cwd: string | undefined, ...args: readonly string[]): Subject => ({
   name: `${program} ${args.join(' ')}`,
   command: [process.execPath, program, ...args],
   ...(cwd !== undefined && { cwd }),
@@ -61,12 +61,13 @@ function measureOn(dir: string, program: string): { readonly status: number; rea
   return { apply: medianOfThree(apply), status: medianOfThree(status) };
 }
 
-function printPairs(command: string, pairs: readonly Pair[], { commit, ratio }: Goal): void {
+export function printPairs(command: string, pairs: readonly Pair[], { commit, ratio }: Goal): void {
   const [earlier, now] = [0, 1].map((i) => median(pairs.map((pair) => pair[i] ?? Number.NaN)).toFixed(0));
   const ratios = pairs.map(([before = Number.NaN, after = Number.NaN]) => after / before);
   const range = `${Math.min(...ratios).toFixed(2)} to ${Math.max(...ratios).toFixed(2)}`;
-  const verdict = `goal ≤ ${ratio.toFixed(2)}×: ${median(ratios) <= ratio ? 'met' : 'MISSED'}`;
+  const verdict =
+    ratio === undefined ? '' : `goal ≤ ${ratio.toFixed(2)}×: ${median(ratios) <= ratio ? 'met' : 'MISSED'}`;
   console.log(
-    `  ${command.padEnd(7)} ${commit} ${earlier} ms, now ${now} ms: ${median(ratios).toFixed(2)}× (${range})  ${verdict}`,
+    `  ${command.padEnd(16)} ${commit} ${earlier} ms, now ${now} ms: ${median(ratios).toFixed(2)}× (${range})  ${verdict}`,
   );
 }

@@ -1,5 +1,5 @@
 import { spawnSync } from 'node:child_process';
-import { readFileSync, rmSync } from 'node:fs';
+import { mkdtempDisposableSync, readFileSync, rmSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 
@@ -22,7 +22,12 @@ const report = join(tmpdir(), `bootstrap-bench-${process.pid}.txt`);
 const reporter = `data:text/javascript,import{appendFileSync as w}from'node:fs';process.on('exit',()=>w(${JSON.stringify(report)},' '+process.resourceUsage().maxRSS))`;
 
 /** Without NODE_EXTRA_CA_CERTS, which makes Node.js start later and would distort the ratios. */
-const { NODE_EXTRA_CA_CERTS: _, ...env } = process.env;
+const { NODE_EXTRA_CA_CERTS: _, ...inherited } = process.env;
+
+/** Compiled code is cached as for users, but not in the home directory. */
+const caches = mkdtempDisposableSync(join(tmpdir(), 'bootstrap-bench-cache-'));
+process.on('exit', () => caches.remove());
+const env = { ...inherited, BOOTSTRAP_CACHE_DIR: caches.path };
 
 /** Runs a command once. @throws Error if it fails, because its duration would be meaningless */
 export function runOnce({ name, command: [program = '', ...args], cwd, prepare }: Subject, memory = false): Sample {
@@ -38,7 +43,8 @@ export function runOnce({ name, command: [program = '', ...args], cwd, prepare }
 }
 
 /** Runs a command once. @returns the user and system time of it and of the child processes that it waited for, in milliseconds */
-export function cpuMs({ name, command, cwd }: Subject): number {
+export function cpuMs({ name, command, cwd, prepare }: Subject): number {
+  prepare?.();
   const timed = 'TIMEFORMAT="%3U %3S"; time "$@"';
   const result = spawnSync('bash', ['-c', timed, 'bash', ...command], {
     cwd,
