@@ -25,15 +25,7 @@ interface Comparison extends Pick<Observed, 'replaced' | 'migration'> {
 /** Runs both programs in a network namespace, in which the addresses of the cluster file are those of the recording API server. */
 async function compare(cluster: string, earlier: string, later: string, ...options: string[]): Promise<Comparison> {
   const dir = mkdtempSync(join(tmpdir(), 'bootstrap-compat-'));
-  const observe = [
-    process.execPath,
-    'test/compat/observe.ts',
-    cluster,
-    dir,
-    earlier,
-    later,
-    ...options,
-  ];
+  const observe = [process.execPath, 'test/compat/observe.ts', cluster, dir, earlier, later, ...options];
   try {
     const { stdout } = await promisify(execFile)('unshare', ['-rn', ...observe], { cwd: ROOT, maxBuffer: 2 ** 26 });
     const { before, after, ...rest }: Observed = JSON.parse(stdout);
