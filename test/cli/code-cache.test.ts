@@ -37,7 +37,8 @@ function installed() {
 
   const folder = join(home, '.cache/bootstrap-kubernetes');
   const options = { cwd: root, env: { HOME: home }, encoding: 'utf8' } as const;
-  const node = (...args: readonly string[]) => spawnSync(process.execPath, ['-r', './reporter.cjs', ...args], options);
+  const node = (...args: readonly string[]) =>
+    spawnSync(process.execPath, ['-r', join(root, 'reporter.cjs'), ...args], options);
   const run = (command = 'profiles list', status = 0) => {
     const ran = node('dist/bootstrap.cjs', ...command.split(' '));
     expect(ran.status, ran.stderr).toBe(status);

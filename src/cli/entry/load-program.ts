@@ -68,10 +68,9 @@ export function evaluateProgram(main: Source, cached: CodeCache['code'] = new Ma
 }
 
 function compile({ path, content }: Source, cachedData: Buffer | undefined): Script {
-  const head = Buffer.from('(function(exports,require,module,__filename,__dirname){');
-  const wrapped = Buffer.concat([head, content, Buffer.from('\n})')]);
   // Node.js keeps a large Latin-1 text outside of V8's heap
-  const text = wrapped.toString(isAscii(wrapped) ? 'latin1' : 'utf8');
+  const body = content.toString(isAscii(content) ? 'latin1' : 'utf8');
+  const text = `(function(exports,require,module,__filename,__dirname){${body}\n})`;
   // without the folder, so that the compiled code is reproducible
   return new Script(text, { filename: basename(path), ...(cachedData && { cachedData }) });
 }
