@@ -5,6 +5,7 @@ import { parseDuration } from '../../kubernetes/values/duration.ts';
 import { parseGoBool } from '../../kubernetes/values/go-values.ts';
 import type { NodeFiles } from '../../node-files/node-files.ts';
 import { certificatesIn, shareAuthority } from '../../pki/x509/certificate.ts';
+import { readAdvice } from '../../util/advice.ts';
 import { below, isMap, type Json, listAt, textAt } from '../../util/json.ts';
 import { listed } from '../../util/text.ts';
 import { manifestPath } from '../draft-node.ts';
@@ -404,7 +405,7 @@ export function remedyFor(
   { on, op, flag = '', field, path, value = '', pass, note }: CisCheck,
   current: readonly string[] = [],
 ): string {
-  if (pass !== undefined) return pass;
+  if (pass !== undefined) return readAdvice(pass);
 
   const setting = (field ?? flag)
     .split(',')
