@@ -25,7 +25,9 @@ interface Options {
 }
 
 /** Compares the CPU time of the npm package with that of an earlier commit's. */
-export function installedBench({ root, dir, rounds, commit = RELEASE, isLarge }: Options): void {
+export function installedBench({ root, dir, rounds, isLarge, ...options }: Options): void {
+  // the release cannot read the large cluster's files, which have the current apiVersion
+  const commit = options.commit ?? (isLarge ? 'HEAD' : RELEASE);
   const checkouts = [join(buildCommit(commit), '../..'), root];
   const programs = checkouts.map((checkout, i) => unpackedPackage(checkout, dir(`package-${i}`)));
   const inits = programs.map((program, i) => initSubject(program, dir(`cluster-${i}`), isLarge));
