@@ -12,7 +12,7 @@ jobs:
   plan:
     if: github.event_name == 'pull_request'
     runs-on: {group: plan}    # needs no access to the clusters, and never gets keys
-    container: registry.example.com/bootstrap-kubernetes:0.9.0
+    container: registry.example.com/bootstrap-kubernetes:0.10.0
     permissions:
       contents: read
       pull-requests: write
@@ -53,7 +53,7 @@ jobs:
   apply:
     if: github.event_name != 'pull_request'
     runs-on: {group: apply}    # can connect to the nodes with SSH. Allow only this workflow of the branch main to use the group
-    container: registry.example.com/bootstrap-kubernetes:0.9.0
+    container: registry.example.com/bootstrap-kubernetes:0.10.0
     environment: clusters    # restrict its secrets to the branch main
     concurrency: clusters
     permissions:

@@ -1,6 +1,6 @@
 default:
   image:
-    name: registry.example.com/bootstrap-kubernetes:0.9.0
+    name: registry.example.com/bootstrap-kubernetes:0.10.0
     entrypoint: ['']
   tags: [plan]    # a runner that needs no access to the clusters, and never gets keys
 

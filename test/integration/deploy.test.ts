@@ -38,7 +38,7 @@ describe.runIf(needTool('kubectl') && hasLabels())('the Jobs in docs/deploy', ()
     const [[job], [renewal]] = [read('Job'), read('CronJob')];
     expect(renewal.spec.jobTemplate.spec).toEqual(job.spec);
     expect(job.spec.template.metadata.annotations.revision).toBe('main');
-    expect(job.spec.template.spec.containers[0].image).toBe('registry.example.com/bootstrap-kubernetes:0.9.0');
+    expect(job.spec.template.spec.containers[0].image).toBe('registry.example.com/bootstrap-kubernetes:0.10.0');
   });
 
   test('contain only fields and types of a Job', () => {

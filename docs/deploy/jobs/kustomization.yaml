@@ -4,7 +4,7 @@ commonAnnotations:
 images:
   - name: bootstrap-kubernetes
     newName: registry.example.com/bootstrap-kubernetes    # to where you copied the image of the release
-    newTag: 0.9.0
+    newTag: 0.10.0
 replacements:
   - source: {kind: Job, fieldPath: spec}
     targets:

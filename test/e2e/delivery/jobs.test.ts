@@ -37,7 +37,7 @@ function publishImage(): void {
   mkdirSync(layout);
   execFileSync('tar', ['-xf', join(release, archive), '-C', layout]);
   const index = JSON.parse(readFileSync(join(layout, 'index.json'), 'utf8'));
-  index.manifests[0].annotations['io.containerd.image.name'] = `${IMAGE}:0.9.0`;
+  index.manifests[0].annotations['io.containerd.image.name'] = `${IMAGE}:0.10.0`;
   writeFileSync(join(layout, 'index.json'), JSON.stringify(index));
 }
 
