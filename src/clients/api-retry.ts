@@ -145,7 +145,7 @@ export function rejection(answer: ApiAnswer, what: string): BootstrapError {
 /** A handler for `.catch()`: turns a ProbeError into a pending check, and rethrows all other errors. */
 export function pendingIfSilent(error: unknown): CheckResult<FailedCheck> {
   if (error instanceof ProbeError)
-    return { kind: 'pending', pending: [{ code: 'unchecked', text: error.message, timedOut: error.timedOut }] };
+    return { kind: 'pending', pending: [{ code: 'unchecked', message: error.message, timedOut: error.timedOut }] };
   throw error;
 }
 

@@ -1,18 +1,19 @@
 import { nothingChanged } from '../util/changed.ts';
 import { BootstrapError } from '../util/errors.ts';
+import type { Problem } from '../util/problem.ts';
 import type { Workspace } from './workspace.ts';
 
 /** Data that a command would destroy, strand or put at risk, and that has no other copy. */
-export interface Loss {
+export interface Loss extends Problem {
   /** Names the data. */
-  readonly what: string;
+  readonly message: string;
   /** How to keep it. */
-  readonly save: string;
+  readonly hint: string;
 }
 
-export const lossLines = (losses: readonly Loss[]): readonly string[] => losses.map(({ what }) => what);
+export const lossLines = (losses: readonly Loss[]): readonly string[] => losses.map(({ message }) => message);
 
-export const howToSave = (losses: readonly Loss[]): readonly string[] => [...new Set(losses.map(({ save }) => save))];
+export const howToSave = (losses: readonly Loss[]): readonly string[] => [...new Set(losses.map(({ hint }) => hint))];
 
 /** The one rejection that only `--accept-losses` overrides. */
 export class LossError extends BootstrapError {
@@ -38,6 +39,6 @@ export function rejectLosses({ acceptsLosses }: Pick<Workspace, 'acceptsLosses'>
  * @throws LossError
  */
 export function rejectUnplannedLosses(planned: readonly Loss[], current: readonly Loss[]): void {
-  const added = current.filter(({ what }) => !lossLines(planned).includes(what));
+  const added = current.filter(({ message }) => !lossLines(planned).includes(message));
   if (added.length) throw new LossError(added, 'this was not in the plan: the same command shows a new one');
 }

@@ -65,7 +65,7 @@ async function callAlone<T extends object>(options: WorkspaceOptions, work: Work
 function silentCaller(warnings: Diagnostic[]): Caller {
   const cache: IdentityCache = new Map();
   const onEvent: Run['onEvent'] = (event) => {
-    if (event.kind === 'warning') warnings.push(warning(event.text, event.hint));
+    if (event.kind === 'warning') warnings.push(warning(event.message, event.hint));
     if (event.kind === 'diagnostics') warnings.push(...event.diagnostics);
   };
 
@@ -113,9 +113,9 @@ function publicError(error: unknown, warnings: readonly Diagnostic[]): Bootstrap
     });
   }
 
-  const { code, text, node, hint, timedOut } = error;
+  const { code, messageWithoutPlace, node, hint, timedOut } = error;
   const diagnostics = publicDiagnostics([...error.diagnostics, ...warnings]);
-  return new BootstrapError(code, publicText(text), {
+  return new BootstrapError(code, publicText(messageWithoutPlace), {
     node,
     timedOut,
     diagnostics,

@@ -4,17 +4,14 @@ import { expandHome } from '../config/read/read-file.ts';
 import { suggest } from '../util/advice.ts';
 import { BootstrapError } from '../util/errors.ts';
 import { shellQuoted } from '../util/posix-quote.ts';
+import type { Problem } from '../util/problem.ts';
 import type { RemoteMachine } from './run-on-node.ts';
 import { sshForPeople, targetOf } from './ssh-command.ts';
 
 /** A known error message of ssh, its meaning and a solution. */
 interface KnownError {
   readonly pattern: RegExp;
-  readonly means: (
-    found: RegExpExecArray,
-    ssh: SshSettings,
-    text: string,
-  ) => { readonly what: string; readonly hint?: string };
+  readonly means: (found: RegExpExecArray, ssh: SshSettings, text: string) => Problem;
 }
 
 export const ALLOW_FORWARDING =
@@ -28,7 +25,7 @@ const KNOWN: readonly KnownError[] = [
       const file = /Offending .*? key in (.+):\d+/.exec(text)?.[1] ?? '~/.ssh/known_hosts';
       const fingerprint = /SHA256:[\w+/=]+/.exec(text)?.[0];
       return {
-        what: `its host key has CHANGED${fingerprint ? ` (to ${fingerprint})` : ''}: the machine was reinstalled, or an attacker is intercepting the connection`,
+        message: `its host key has CHANGED${fingerprint ? ` (to ${fingerprint})` : ''}: the machine was reinstalled, or an attacker is intercepting the connection`,
         hint: `only if you know the reason: ssh-keygen -R ${shellQuoted(name)} -f ${shellQuoted(file)}`,
       };
     },
@@ -36,25 +33,25 @@ const KNOWN: readonly KnownError[] = [
   {
     pattern: /No (\S+) host key is known for (\S+) and you have requested strict checking/,
     means: ([, kind = '', name = ''], ssh) => ({
-      what: `its host key (${kind}) is not in known_hosts yet, as ${name}`,
+      message: `its host key (${kind}) is not in known_hosts yet, as ${name}`,
       hint: `${sshForPeople(ssh, 'StrictHostKeyChecking=ask')} shows its fingerprint and accepts it if you answer yes; to compare it, run on the machine: ssh-keygen -lf /etc/ssh/ssh_host_${kind.toLowerCase()}_key.pub. For machines that you have just created: --accept-new-host-keys with a command that changes nodes, such as ${suggest('bootstrap apply')}`,
     }),
   },
   {
     pattern: /Host key verification failed|REVOKED HOST KEY/i,
-    means: (_, ssh) => ({ what: 'its host key is not accepted', hint: `for details, run: ${sshForPeople(ssh)}` }),
+    means: (_, ssh) => ({ message: 'its host key is not accepted', hint: `for details, run: ${sshForPeople(ssh)}` }),
   },
   {
     pattern: /UNPROTECTED PRIVATE KEY FILE[\s\S]*?Permissions (\d+) for '(.*)' are too open/,
     means: ([, mode = '', file = '']) => ({
-      what: `ssh rejects the key ${file}, because other users can read it (${mode})`,
+      message: `ssh rejects the key ${file}, because other users can read it (${mode})`,
       hint: `chmod 600 ${shellQuoted(file)}`,
     }),
   },
   {
     pattern: /open failed: administratively prohibited/,
     means: (_, { jumpHost }) => ({
-      what: `the jump host${jumpHost ? ` ${jumpHost.host}` : ''} does not allow TCP forwarding`,
+      message: `the jump host${jumpHost ? ` ${jumpHost.host}` : ''} does not allow TCP forwarding`,
       hint: `on the jump host: ${ALLOW_FORWARDING}`,
     }),
   },
@@ -63,9 +60,9 @@ const KNOWN: readonly KnownError[] = [
     means: ([, methods = ''], ssh) => {
       const file = ssh.identityFile;
       if (file !== undefined && !existsSync(expandHome(file)))
-        return { what: `the key file ${file} does not exist`, hint: 'check spec.ssh.identityFile' };
+        return { message: `the key file ${file} does not exist`, hint: 'check spec.ssh.identityFile' };
       return {
-        what: `it rejects ${ssh.user ?? 'this user'} with ${file ?? 'all available keys'} (it accepts: ${methods})`,
+        message: `it rejects ${ssh.user ?? 'this user'} with ${file ?? 'all available keys'} (it accepts: ${methods})`,
         hint: `add a key with a passphrase to the agent (ssh-add); set user and key with spec.ssh.user and .identityFile; try: ${sshForPeople(ssh)}`,
       };
     },
@@ -99,8 +96,8 @@ export function connectError(machine: RemoteMachine, ssh: SshSettings, output: s
   for (const { pattern, means } of KNOWN) {
     const found = pattern.exec(text);
     if (!found) continue;
-    const { what, hint } = means(found, ssh, text);
-    return unreachable(machine, `cannot connect to ${target}: ${what}`, hint);
+    const { message, hint } = means(found, ssh, text);
+    return unreachable(machine, `cannot connect to ${target}: ${message}`, hint);
   }
 
   for (const [pattern, hint] of HINTS) {
@@ -121,7 +118,12 @@ const PERMANENT_ERRORS =
 /** Whether a machine that is starting can cause this error. cloud-init creates the user and its keys while sshd may already run. */
 export const mayBeStarting = (output: string): boolean => !PERMANENT_ERRORS.test(output);
 
-export const unreachable = ({ node }: RemoteMachine, what: string, hint?: string, timedOut = false): BootstrapError =>
-  new BootstrapError('unreachable', what, { node, timedOut, ...(hint !== undefined && { hint }) });
+export const unreachable = (
+  { node }: RemoteMachine,
+  message: string,
+  hint?: string,
+  timedOut = false,
+): BootstrapError =>
+  new BootstrapError('unreachable', message, { node, timedOut, ...(hint !== undefined && { hint }) });
 
 export const lastLine = (text: string): string => text.trim().split('\n').at(-1)?.trim() ?? '';

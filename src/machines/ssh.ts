@@ -139,7 +139,7 @@ export class SshTransport implements Transport {
       });
       if (this.#connection || signal.aborted || remainingMs() > 0) continue;
 
-      const reason = lastError ? `: ${lastError.text}` : '';
+      const reason = lastError ? `: ${lastError.messageWithoutPlace}` : '';
       const error = unreachable(this, `no response for ${seconds} s${reason}`, undefined, lastError?.timedOut);
       this.#closing.abort(error);
       throw error;

@@ -3,6 +3,7 @@ import { imagesIn, readManifest, registryOf } from '../kubernetes/api/manifest.t
 import type { NodeAgent } from '../machines/agent.ts';
 import { runtimeWords } from '../machines/runtime-pods.ts';
 import { blame, type FailedCheck } from '../util/failed-check.ts';
+import type { Problem } from '../util/problem.ts';
 import type { CheckResult } from '../util/wait.ts';
 import type { OnEvent } from './events.ts';
 import { restartsRuntime, startingPods } from './plan/has-changes.ts';
@@ -56,8 +57,7 @@ export async function checkRuntime(onEvent: OnEvent, changing: NodeWithPlan): Pr
 /** An error of the container runtime, rather than one of crictl or of our script. */
 const IS_FROM_RUNTIME = /rpc error|sandbox/i;
 
-interface StartFailure {
-  readonly text: string;
+interface StartFailure extends Problem {
   /** Set if the cause is that this image cannot be pulled. */
   readonly image?: string | undefined;
   /** The check itself has failed. */
@@ -79,7 +79,7 @@ export async function findStartProblem(
   if (images.length) {
     const { missing } = await agent.pull(images, kubelet.criSocket);
     for (const [image, why] of missing)
-      if (!needsCredentials(why)) return { image, text: `${image} is missing and cannot be pulled: ${why}` };
+      if (!needsCredentials(why)) return { image, message: `${image} is missing and cannot be pulled: ${why}` };
   }
 
   const lines = await agent.checkRuntime(kubelet.criSocket, 'sandbox');
@@ -89,13 +89,13 @@ export async function findStartProblem(
 
   // crictl is missing or has failed itself, so only the error of the test pod is left as evidence
   if (HITS_ALL_SANDBOXES.test(testPodError)) return describeSandboxError(testPodError);
-  return sandboxError ? { text: runtimeWords(sandboxError), isUnknown: true } : undefined;
+  return sandboxError ? { message: runtimeWords(sandboxError), isUnknown: true } : undefined;
 }
 
 function describeSandboxError(line: string): StartFailure {
   const image = /\bimage \\?"([^"\\]+)/.exec(line)?.[1];
   const cause = image ? `its image ${image} is missing and cannot be pulled: ` : '';
-  return { image, text: `the container runtime cannot create a sandbox: ${cause}${runtimeWords(line)}` };
+  return { image, message: `the container runtime cannot create a sandbox: ${cause}${runtimeWords(line)}` };
 }
 
 /**

@@ -54,5 +54,5 @@ export async function forgottenContainers(containerd: RunningContainerd): Promis
   if (!moves.length) return [];
 
   if (!(await runsContainers())) return [];
-  return moves.map((move) => ({ field: 'spec.containerd', what: `${node}: ${move}, while pods run there` }));
+  return moves.map((move) => ({ field: 'spec.containerd', message: `${node}: ${move}, while pods run there` }));
 }

@@ -57,11 +57,11 @@ function unsupportedUpgrades(change: ProcessChange, steps: readonly MinorStep[])
       minors > 1 || !requiredPatch
         ? 'it must be upgraded one minor version at a time'
         : `all members must run ${releaseText(requiredPatch)} or newer before the first one runs ${minorText(to)}`;
-    const what = `${nodes}: etcd would be upgraded from ${releaseText(from)} to ${releaseText(to)}, but ${rule}`;
-    const way = intermediateFlags.length
+    const message = `${nodes}: etcd would be upgraded from ${releaseText(from)} to ${releaseText(to)}, but ${rule}`;
+    const hint = intermediateFlags.length
       ? `first run this command with ${intermediateFlags.join(', then with ')} for all control-plane nodes, then again without`
       : 'upgrade it one minor version at a time';
-    return [{ field: FIELD, what, way }];
+    return [{ field: FIELD, message, hint }];
   });
 }
 
@@ -70,10 +70,10 @@ function unsupportedDowngrades(change: ProcessChange, steps: readonly MinorStep[
   const unsupported = steps.filter((step) => step.minors < 0 && !mayDowngrade(change, step));
   return sameSteps(unsupported).map(({ nodes, step: { from, to } }) => {
     const earlier = minorText({ ...from, minor: from.minor - 1 });
-    const what = `${nodes}: etcd would be downgraded from ${releaseText(from)} to ${releaseText(to)}, and would not start, because all members already run ${minorText(from)}`;
+    const message = `${nodes}: etcd would be downgraded from ${releaseText(from)} to ${releaseText(to)}, and would not start, because all members already run ${minorText(from)}`;
     const enable = `\`etcdctl downgrade validate ${earlier}\` and \`etcdctl downgrade enable ${earlier}\``;
-    const way = `stay at ${minorText(from)}; or run ${enable}, and this command again once \`etcdctl endpoint status -w table\` shows the storage version ${earlier} for every member`;
-    return { field: FIELD, what, way };
+    const hint = `stay at ${minorText(from)}; or run ${enable}, and this command again once \`etcdctl endpoint status -w table\` shows the storage version ${earlier} for every member`;
+    return { field: FIELD, message, hint };
   });
 }
 
@@ -105,7 +105,7 @@ export const etcdMembership: Rule<LiveChange> = ({ etcd, workers }) =>
     .map(({ name, id }) => ({
       field: 'spec.nodes[].role',
       // etcdctl prints and reads member IDs in this format
-      what: `${name} is a control-plane node with an etcd member (ID ${BigInt(id).toString(16)})`,
+      message: `${name} is a control-plane node with an etcd member (ID ${BigInt(id).toString(16)})`,
     }));
 
 /** Like `etcdMembership`, but from the manifests alone, if the etcd members cannot be listed. */
@@ -114,18 +114,18 @@ export const demotedNodes: Rule<ProcessChange> = ({ controlPlane }) =>
     .filter(({ now, wanted }) => now.processes.has('etcd') && !wanted.processes.size)
     .map(({ node }) => ({
       field: 'spec.nodes[].role',
-      what: `${node} would keep its control plane and its etcd member`,
+      message: `${node} would keep its control plane and its etcd member`,
     }));
 
 /** Rejects a rollback after the members have changed: the previous revisions contain the addresses of the old control-plane nodes. */
 export const earlierMembers: Rule<DataChange> = ({ rollback }) => {
   if (!rollback?.hasNewMembers) return [];
-  const what = 'the members of etcd have changed since the previous revisions';
+  const message = 'the members of etcd have changed since the previous revisions';
   return [
     {
       field: 'spec.nodes',
-      what,
-      way: `keep the nodes, and make your other changes with ${suggest('bootstrap apply')}`,
+      message,
+      hint: `keep the nodes, and make your other changes with ${suggest('bootstrap apply')}`,
     },
   ];
 };
@@ -148,13 +148,13 @@ export const storedData: Rule<ProcessChange & Pick<DataChange, 'rollback'>> = (c
     if (isNewToCluster((store) => sameServers(store, to)))
       rejections.push({
         field: 'spec.etcd.external.endpoints',
-        what: `${node}: the data of the API is stored in ${placeOf(from)}, not in ${placeOf(to)}`,
+        message: `${node}: the data of the API is stored in ${placeOf(from)}, not in ${placeOf(to)}`,
       });
 
     if (isNewToCluster(({ prefix }) => prefix === to.prefix))
       rejections.push({
         field: 'spec.apiServer.extraArgs.etcd-prefix',
-        what: `${node}: the data of the API is stored below ${from.prefix}, not below ${to.prefix}`,
+        message: `${node}: the data of the API is stored below ${from.prefix}, not below ${to.prefix}`,
       });
 
     // a rollback may remove an EncryptionConfiguration that only decrypts; the rule `ownKeys` checks whether stored data needs it
@@ -162,7 +162,7 @@ export const storedData: Rule<ProcessChange & Pick<DataChange, 'rollback'>> = (c
     if (from.isEncrypted && !isRemovable && isNewToCluster(({ isEncrypted }) => isEncrypted === to.isEncrypted))
       rejections.push({
         field: 'spec.apiServer.extraArgs.encryption-provider-config',
-        what: `${node}: encrypted data could not be read without it`,
+        message: `${node}: encrypted data could not be read without it`,
       });
 
     return rejections;
@@ -203,7 +203,7 @@ export const encryptionFlag: Rule<ProcessChange> = ({ controlPlane }) =>
     if (encryptsNow === willEncrypt || !runsApiServer(now)) return [];
 
     const what = willEncrypt ? 'does not encrypt its data yet' : 'could no longer read its encrypted data';
-    return [{ field: 'spec.encryption', what: `${node}: kube-apiserver ${what}` }];
+    return [{ field: 'spec.encryption', message: `${node}: kube-apiserver ${what}` }];
   });
 
 function storeOf({ processes }: Running) {
@@ -265,12 +265,12 @@ function movedData(node: string, from: string, to: string, etcdData: readonly st
   const field = 'spec.etcd.local.dataDir';
   const start = `${node}: etcd stores its data in ${from}`;
   if (etcdData.includes(to)) {
-    const way = `to use that data, move ${MANIFESTS}/etcd.yaml away on all control-plane nodes, then apply`;
-    return { field, what: `${start}; the data in ${to} is older, or from another cluster`, way };
+    const hint = `to use that data, move ${MANIFESTS}/etcd.yaml away on all control-plane nodes, then apply`;
+    return { field, message: `${start}; the data in ${to} is older, or from another cluster`, hint };
   }
 
-  const way = `keep ${from}; to use another disk, copy the data there, mount it at ${from} and apply`;
-  return { field, what: `${start}; ${to} is empty`, way };
+  const hint = `keep ${from}; to use another disk, copy the data there, mount it at ${from} and apply`;
+  return { field, message: `${start}; ${to} is empty`, hint };
 }
 
 function movedLog(node: string, before: Process, after: Process): readonly Rejection[] {
@@ -279,8 +279,8 @@ function movedLog(node: string, before: Process, after: Process): readonly Rejec
   if (from === to) return [];
 
   const dataDir = etcdDataDir(before);
-  const what = `${node}: etcd stores its write-ahead log in ${from || dataDir}, not in ${to || dataDir}`;
-  return [{ field: 'spec.etcd.local.extraArgs.wal-dir', what }];
+  const message = `${node}: etcd stores its write-ahead log in ${from || dataDir}, not in ${to || dataDir}`;
+  return [{ field: 'spec.etcd.local.extraArgs.wal-dir', message }];
 }
 
 /** On the host; '' if the write-ahead log is in the data directory. */
@@ -311,7 +311,7 @@ export const encryption: AskingRule<EncryptionChange> = async (change) => {
     }
   }
 
-  return [...new Set(problems)].map((what) => ({ field: 'spec.encryption', what }));
+  return [...new Set(problems)].map((message) => ({ field: 'spec.encryption', message }));
 };
 
 /** The providers of a resource during a rollout: `node` has the desired ones, `other` still its current ones. The first one writes. */
@@ -392,6 +392,6 @@ export const etcdQuota: Rule<LiveChange> = ({ controlPlane, etcd }) =>
 export function quotaRejections(node: string, wanted: Running, dbSize: number): readonly Rejection[] {
   const quota = quotaOf(wanted);
   if (quota > dbSize) return [];
-  const what = `the database of ${node} has ${bytesInWords(dbSize)}, so with a quota of ${bytesInWords(quota)} the cluster would accept no writes`;
-  return [{ field: 'spec.etcd.local.extraArgs.quota-backend-bytes', what }];
+  const message = `the database of ${node} has ${bytesInWords(dbSize)}, so with a quota of ${bytesInWords(quota)} the cluster would accept no writes`;
+  return [{ field: 'spec.etcd.local.extraArgs.quota-backend-bytes', message }];
 }

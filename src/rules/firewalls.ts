@@ -108,9 +108,9 @@ function blockedBy(
   if (!first) return [];
 
   const blocked = wanted.filter((source) => blocking.some((firewall) => blocks(firewall, source)));
-  const what = `the firewall of ${namesOf(blocking)} would block ${who} at ${listed(blocked)}; ${nameOf(first.node)} admits only ${listed(first.sources, 9)}`;
+  const message = `the firewall of ${namesOf(blocking)} would block ${who} at ${listed(blocked)}; ${nameOf(first.node)} admits only ${listed(first.sources, 9)}`;
   return [
-    { field: SOURCES_FIELD, what, way: `use addresses in these networks. Or ${openingAdvice(cluster, blocking)}` },
+    { field: SOURCES_FIELD, message, hint: `use addresses in these networks. Or ${openingAdvice(cluster, blocking)}` },
   ];
 }
 
@@ -119,8 +119,8 @@ function uncheckedMembers(cluster: Cluster, unknown: readonly Firewall[], moved:
   const members = unknown.filter(({ node }) => cluster.controlPlaneNodes.some(({ name }) => isObjectOf(node, name)));
   if (!members.length || !cluster.networking.firewallSources) return [];
 
-  const what = `the kubelet of ${namesOf(members)} does not report whether a firewall blocks ${moved.name} at its new address`;
-  return [{ field: SOURCES_FIELD, what, way: 'run the command again, or keep the address' }];
+  const message = `the kubelet of ${namesOf(members)} does not report whether a firewall blocks ${moved.name} at its new address`;
+  return [{ field: SOURCES_FIELD, message, hint: 'run the command again, or keep the address' }];
 }
 
 /** Workers without known networks can only be in one that all firewalls admit. */
@@ -129,8 +129,8 @@ function withoutCommonNetwork(cluster: Cluster, firewalls: readonly Firewall[], 
   const isCommon = (network: string) => firewalls.every(({ sources }) => isCovered(network, sources));
   if (!firewalls.length || networks.some(isCommon)) return [];
 
-  const what = `the firewalls of ${namesOf(firewalls)} admit no common network, so one of them would block each worker of ${who}`;
-  return [{ field: SOURCES_FIELD, what, way: openingAdvice(cluster, firewalls) }];
+  const message = `the firewalls of ${namesOf(firewalls)} admit no common network, so one of them would block each worker of ${who}`;
+  return [{ field: SOURCES_FIELD, message, hint: openingAdvice(cluster, firewalls) }];
 }
 
 function openingAdvice(cluster: Cluster, firewalls: readonly Firewall[]): string {
@@ -161,6 +161,6 @@ function excludedNodes({ cluster, hasStopped }: Firewalls, objects: readonly Nod
     );
   if (!excluded.length) return [];
 
-  const what = `it does not contain ${listed(excluded)}, so firewalls would block these running nodes`;
-  return [{ field: SOURCES_FIELD, what, way: 'add their network, and keep it until they are removed or replaced' }];
+  const message = `it does not contain ${listed(excluded)}, so firewalls would block these running nodes`;
+  return [{ field: SOURCES_FIELD, message, hint: 'add their network, and keep it until they are removed or replaced' }];
 }

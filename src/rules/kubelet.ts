@@ -15,8 +15,8 @@ export interface NodeWithDisks {
 export function crossedThresholds({ node, now, wanted, disks }: NodeWithDisks): readonly Rejection[] {
   return listCrossedThresholds(disks, asSettings(now), asSettings(wanted)).map((signal) => ({
     field: 'spec.kubelet.config.evictionHard',
-    what: `${node}: ${signal} is already below its new threshold, so pods would be evicted`,
-    way: 'free space on this node, or lower the threshold (0% for none)',
+    message: `${node}: ${signal} is already below its new threshold, so pods would be evicted`,
+    hint: 'free space on this node, or lower the threshold (0% for none)',
   }));
 }
 
@@ -64,9 +64,9 @@ export function uncheckedCapacity(kubelet: RecoveredKubelet): readonly Rejection
   const { node, now, desired, flagDiff } = kubelet;
   if (!kubelet.hasStaleState && !mayStopPods(now, desired, flagDiff)) return [];
 
-  const what = `the new kubelet settings of ${node} may stop running pods, which cannot be checked during a recovery`;
-  const way = kubelet.isEditedOnNode
+  const message = `the new kubelet settings of ${node} may stop running pods, which cannot be checked during a recovery`;
+  const firstChoice = kubelet.isEditedOnNode
     ? `the kubelet's settings were edited on ${node}: copy them from ${KUBELET_CONFIG} and its drop-in to the cluster file`
     : 'keep the previous values until the recovery has finished';
-  return [{ field: 'spec.kubelet', what, way: `${way}, or use --force` }];
+  return [{ field: 'spec.kubelet', message, hint: `${firstChoice}, or use --force` }];
 }

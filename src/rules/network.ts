@@ -48,8 +48,8 @@ export function subnetRejections(
     if (nodes && to.podSubnets.length)
       return [...services, ...podRejections(nodes, to), ...overlapRejections(nodes, to)];
     if (!losesPodRanges(from, to)) return services;
-    const what = `nodes have pod ranges in ${from.podSubnets.join()}, and kube-controller-manager exits if one is outside of ${to.podSubnets.join()}`;
-    return [...services, { field: 'spec.networking.podSubnet', what }];
+    const message = `nodes have pod ranges in ${from.podSubnets.join()}, and kube-controller-manager exits if one is outside of ${to.podSubnets.join()}`;
+    return [...services, { field: 'spec.networking.podSubnet', message }];
   });
 
   return rejectionsPerNode.find((rejections) => rejections.length) ?? [];
@@ -110,8 +110,8 @@ export async function earlierSubnets(change: LiveChange): Promise<readonly Rejec
     const withoutRange = hasServed ? nodes.filter(({ spec }) => !spec?.podCIDRs?.length).map(nameOf) : [];
     const isExhausted = withoutRange.length > 0 && withoutRange.length < nodes.length;
     if (isExhausted) {
-      const what = `${listed(withoutRange, 2)} may have got a pod range outside of ${to.podSubnets.join()}`;
-      rejections.push({ field: 'spec.networking.podSubnet', what });
+      const message = `${listed(withoutRange, 2)} may have got a pod range outside of ${to.podSubnets.join()}`;
+      rejections.push({ field: 'spec.networking.podSubnet', message });
     }
     return rejections;
   });
@@ -156,9 +156,9 @@ export function otherPlugin({ plugin: found, desired: { plugin } }: NetworkObjec
   if (!found) return [];
   const [running, namespace, name] = found;
   if (plugin === running || plugin === 'none') return [];
-  const what = `the cluster runs ${running} (DaemonSet ${namespace}/${name}), whose pods could not connect to those of ${plugin}`;
-  const way = `keep ${running}, or set \`plugin: none\` and migrate by hand, as the documentation of ${plugin} describes`;
-  return [{ field: 'spec.networking.plugin', what, way }];
+  const message = `the cluster runs ${running} (DaemonSet ${namespace}/${name}), whose pods could not connect to those of ${plugin}`;
+  const hint = `keep ${running}, or set \`plugin: none\` and migrate by hand, as the documentation of ${plugin} describes`;
+  return [{ field: 'spec.networking.plugin', message, hint }];
 }
 
 /** The default of Linux, which flannel uses if its configuration has no port. */
@@ -172,8 +172,8 @@ export function removedVxlanPort({ desired, flannelConfig = '' }: NetworkObjects
   if (!usesDefaultPort(desired)) return [];
   const port = below(parseJson(flannelConfig), 'Backend', 'Port');
   if (typeof port !== 'number' || port === VXLAN_PORT) return [];
-  const what = `nodes would keep the port ${port} until they reboot, and then use ${VXLAN_PORT}`;
-  return [{ field: 'spec.networking.vxlanPort', what }];
+  const message = `nodes would keep the port ${port} until they reboot, and then use ${VXLAN_PORT}`;
+  return [{ field: 'spec.networking.vxlanPort', message }];
 }
 
 /** The API gets the first address of the first range (kubernetes, pkg/controlplane: ServiceIPRange). */
@@ -185,8 +185,8 @@ export function apiAddress([range = '']: readonly string[]): string | undefined 
 function serviceRejections(address: string | undefined, { serviceSubnets }: Subnets): readonly Rejection[] {
   const wanted = apiAddress(serviceSubnets);
   if (address === undefined || address === wanted) return [];
-  const what = `the Service \`kubernetes\` has the address ${address}; with ${serviceSubnets.join()} it would need ${wanted}`;
-  return [{ field: 'spec.networking.serviceSubnet', what }];
+  const message = `the Service \`kubernetes\` has the address ${address}; with ${serviceSubnets.join()} it would need ${wanted}`;
+  return [{ field: 'spec.networking.serviceSubnet', message }];
 }
 
 /**
@@ -199,7 +199,7 @@ function podRejections(nodes: readonly Node[], { podSubnets }: Subnets): readonl
     return range === undefined ? [] : [`${nameOf(node)} has ${range}`];
   });
   if (!outside.length) return [];
-  return [{ field: 'spec.networking.podSubnet', what: `${listed(outside, 2)}, outside of ${podSubnets.join()}` }];
+  return [{ field: 'spec.networking.podSubnet', message: `${listed(outside, 2)}, outside of ${podSubnets.join()}` }];
 }
 
 /** A service subnet may be within the pod subnet, but only new nodes get their pod ranges outside of it. */
@@ -212,8 +212,8 @@ function overlapRejections(nodes: readonly Node[], { podSubnets, serviceSubnets 
   });
   if (!overlapping.length) return [];
 
-  const what = `${listed(overlapping, 2)}, so Services in ${nested.join()} could get the addresses of pods`;
-  return [{ field: 'spec.networking.serviceSubnet', what }];
+  const message = `${listed(overlapping, 2)}, so Services in ${nested.join()} could get the addresses of pods`;
+  return [{ field: 'spec.networking.serviceSubnet', message }];
 }
 
 export function isWithin(range: string, subnet: string): boolean {
@@ -230,7 +230,9 @@ export function domainRejections(
   { dnsDomain }: Pick<Networking, 'dnsDomain'>,
 ): readonly Rejection[] {
   if (typeof before !== 'string' || before === dnsDomain) return [];
-  return [{ field: 'spec.networking.dnsDomain', what: `pods use names in ${before}, which CoreDNS would not resolve` }];
+  return [
+    { field: 'spec.networking.dnsDomain', message: `pods use names in ${before}, which CoreDNS would not resolve` },
+  ];
 }
 
 /**
@@ -250,9 +252,9 @@ export const endpoints = ({ controlPlane }: Pick<ProcessChange, 'controlPlane'>)
     if (!lost.length) return [];
 
     const places = lost.map(formatHostPort).join(' and ');
-    const what = `${node}: clients connect to the API at ${places}, and its certificate would no longer be valid for that`;
-    const way = `set the new endpoint in the cluster file, and run ${suggest('bootstrap apply')}: it keeps all names that are in use`;
-    return [{ field: 'spec.controlPlaneEndpoint', what, way }];
+    const message = `${node}: clients connect to the API at ${places}, and its certificate would no longer be valid for that`;
+    const hint = `set the new endpoint in the cluster file, and run ${suggest('bootstrap apply')}: it keeps all names that are in use`;
+    return [{ field: 'spec.controlPlaneEndpoint', message, hint }];
   });
 
 /**
@@ -277,14 +279,14 @@ export const heldAddress: Rule<ProcessChange> = ({ controlPlane, unseen, readyAp
   const isReleased = controlPlane.some(({ now: { held } }) => !held || !sameEndpoint(held, now));
   if (!keepsResponding(now, next) && !isReleased) {
     const then = next === undefined ? 'nothing would respond there' : `it would use ${formatHostPort(next)}`;
-    return [{ field, what: `clients connect to the API at ${place}, which ${now.by} provides; afterwards ${then}` }];
+    return [{ field, message: `clients connect to the API at ${place}, which ${now.by} provides; afterwards ${then}` }];
   }
 
   if (now.by === next?.by || !unseen.length) return [];
-  const what = `${unseen.join(', ')} cannot be checked, and would return with ${now.by}, which takes ${place} from the other nodes`;
-  const way =
+  const message = `${unseen.join(', ')} cannot be checked, and would return with ${now.by}, which takes ${place} from the other nodes`;
+  const hint =
     'wait until it is reachable. If it is permanently lost, remove it from the cluster file, and wipe its disk before it is connected to the network again';
-  return [{ field, what, way }];
+  return [{ field, message, hint }];
 };
 
 function keepsResponding(now: HeldPlace, next: HeldPlace | undefined): boolean {
@@ -304,8 +306,8 @@ export const apiPort: AskingRule<ProcessChange> = async ({ controlPlane, running
   if (endpointAnswers && !(await endpointAnswers())) return [];
 
   const ports = moved.map(({ node, now, wanted }) => `${node} from port ${portOf(now)} to ${portOf(wanted)}`);
-  const what = `all API servers would change their port together (${ports.join(', ')}), and controlPlaneEndpoint would no longer lead to them`;
-  return [{ field: 'spec.apiServer.bindPort', what }];
+  const message = `all API servers would change their port together (${ports.join(', ')}), and controlPlaneEndpoint would no longer lead to them`;
+  return [{ field: 'spec.apiServer.bindPort', message }];
 };
 
 const portOf = (running: Running): string => apiServerFlag(running, 'secure-port') ?? String(PORTS.apiServer);
@@ -328,7 +330,7 @@ export function missingBalancers({ nodes, pods, served }: Balancers): readonly R
   const withoutBalancer = nodes.filter((node) => !gettingBalancer.has(node) && !hasOwn(node));
   if (!withoutBalancer.length) return [];
 
-  const what = `${listed(withoutBalancer, 9)} would lose access to the API: kube-proxy would use an HAProxy on the same machine, which does not exist there`;
-  const way = `run ${suggest('bootstrap apply')} for all nodes together, without --node and --objects, while all are reachable; add missing nodes with ${suggest('bootstrap nodes add')}. Or keep the type`;
-  return [{ field: 'spec.loadBalancer', what, way }];
+  const message = `${listed(withoutBalancer, 9)} would lose access to the API: kube-proxy would use an HAProxy on the same machine, which does not exist there`;
+  const hint = `run ${suggest('bootstrap apply')} for all nodes together, without --node and --objects, while all are reachable; add missing nodes with ${suggest('bootstrap nodes add')}. Or keep the type`;
+  return [{ field: 'spec.loadBalancer', message, hint }];
 }

@@ -23,12 +23,12 @@ export function movedMachines({ nodes, members }: NewMachines): readonly Rejecti
     const to = apiServerFlag(wanted, 'advertise-address');
     if (!from || !to || from === to) return [];
 
-    const what = `${node} runs at ${from}, and a new machine at ${to} would not take its place`;
+    const message = `${node} runs at ${from}, and a new machine at ${to} would not take its place`;
     return [
       {
         field: 'spec.nodes[].addresses',
-        what,
-        way: `change the address of the machine, and run ${suggest('bootstrap apply')}`,
+        message,
+        hint: `change the address of the machine, and run ${suggest('bootstrap apply')}`,
       },
     ];
   });
@@ -37,9 +37,9 @@ export function movedMachines({ nodes, members }: NewMachines): readonly Rejecti
 export function movedEndpoint({ endpoint }: NewMachines): readonly Rejection[] {
   if (!endpoint || endpoint.desired === endpoint.installed) return [];
 
-  const what = `the running machines use the API at ${endpoint.installed}, and only new machines would use ${endpoint.desired}`;
-  const way = `run ${suggest('bootstrap apply')}, which gives the API servers certificates for it, and then moves their clients`;
-  return [{ field: 'spec.controlPlaneEndpoint', what, way }];
+  const message = `the running machines use the API at ${endpoint.installed}, and only new machines would use ${endpoint.desired}`;
+  const hint = `run ${suggest('bootstrap apply')}, which gives the API servers certificates for it, and then moves their clients`;
+  return [{ field: 'spec.controlPlaneEndpoint', message, hint }];
 }
 
 export function unappliedEncryption(machines: NewMachines): readonly Rejection[] {
@@ -48,8 +48,9 @@ export function unappliedEncryption(machines: NewMachines): readonly Rejection[]
   const ofFlag = encryptionFlag(asProcessChange(machines));
   if (ofFlag.length || machines.isRecorded) return ofFlag;
 
-  const what = 'the keys, the encrypted resources or the control-plane nodes differ from those that were last applied';
-  return [{ field: 'spec.encryption', what, way: `run ${suggest('bootstrap apply')}: changing them needs SSH` }];
+  const message =
+    'the keys, the encrypted resources or the control-plane nodes differ from those that were last applied';
+  return [{ field: 'spec.encryption', message, hint: `run ${suggest('bootstrap apply')}: changing them needs SSH` }];
 }
 
 /** A control-plane machine that is replaced without SSH. */
@@ -73,9 +74,9 @@ export interface Replacement {
 export function upgradeByReplacement({ upgrade }: Replacement): readonly Rejection[] {
   if (!upgrade) return [];
 
-  const what = `the cluster runs ${upgrade.from}, but the cluster file has ${upgrade.to}`;
-  const way = `set spec.kubernetesVersion to ${upgrade.from}. An upgrade to the next minor version needs SSH`;
-  return [{ field: 'spec.kubernetesVersion', what, way }];
+  const message = `the cluster runs ${upgrade.from}, but the cluster file has ${upgrade.to}`;
+  const hint = `set spec.kubernetesVersion to ${upgrade.from}. An upgrade to the next minor version needs SSH`;
+  return [{ field: 'spec.kubernetesVersion', message, hint }];
 }
 
 /** How the encryption settings of the new machine would conflict with those of the other API servers. */
@@ -85,8 +86,8 @@ export function conflictingEncryption({ isRecorded, resources }: Replacement): r
   );
   if (!isRecorded) conflicts.unshift('the keys or the encrypted resources differ from those that were last applied');
 
-  const way = `restore the encryption settings that the other nodes run with. Only ${suggest('bootstrap encryption rotate')} changes them`;
-  return conflicts.map((what) => ({ field: 'spec.encryption', what, way }));
+  const hint = `restore the encryption settings that the other nodes run with. Only ${suggest('bootstrap encryption rotate')} changes them`;
+  return conflicts.map((message) => ({ field: 'spec.encryption', message, hint }));
 }
 
 /** Why an API server with these providers, of which the first one encrypts, cannot share a resource with the others. */

@@ -11,9 +11,9 @@ export const nodeName: Rule<ProcessChange> = ({ controlPlane, running }) =>
   controlPlane.flatMap(({ now, wanted }): readonly Rejection[] => {
     const rename = otherNode(now, wanted);
     if (!rename) return [];
-    const what = `the machine of ${rename.to} is already the node ${rename.from}`;
+    const message = `the machine of ${rename.to} is already the node ${rename.from}`;
     // if the old name is still a node of the cluster, two nodes lead to the same machine
-    return [{ field: running.has(rename.from) ? 'spec.ssh' : 'spec.nodes[].name', what }];
+    return [{ field: running.has(rename.from) ? 'spec.ssh' : 'spec.nodes[].name', message }];
   });
 
 /** The current and the desired name, if they differ. */
@@ -29,9 +29,9 @@ export function changedProviderId(
   wanted: string | undefined,
 ): readonly Rejection[] {
   if (!wanted || !current || wanted === current) return [];
-  const what = `the Node ${name} has the ID ${current}, which cannot be changed to ${wanted}`;
-  const way = `restore it. For a new machine, run ${suggest(`bootstrap nodes replace ${name} --provider-id ID`)}`;
-  return [{ field: 'spec.nodes[].providerID', what, way }];
+  const message = `the Node ${name} has the ID ${current}, which cannot be changed to ${wanted}`;
+  const hint = `restore it. For a new machine, run ${suggest(`bootstrap nodes replace ${name} --provider-id ID`)}`;
+  return [{ field: 'spec.nodes[].providerID', message, hint }];
 }
 
 /** A kubelet manages only the containers of its own runtime: those of the previous one would keep running next to the new ones. */
@@ -41,8 +41,8 @@ export const containerRuntime: Rule<ProcessChange> = ({ controlPlane, etcd, read
     const isRunning = etcd.answering.has(node) || readyApis.has(node);
     if (!sockets || !isRunning) return [];
 
-    const what = `${node}: the control plane runs in ${sockets.from}, which ${sockets.to} does not manage`;
-    return [{ field: 'spec.kubelet.criSocket', what }];
+    const message = `${node}: the control plane runs in ${sockets.from}, which ${sockets.to} does not manage`;
+    return [{ field: 'spec.kubelet.criSocket', message }];
   });
 
 /** The current and the desired socket, if they differ. */
@@ -66,14 +66,14 @@ export const serviceTokens: Rule<ProcessChange> = (change) =>
     if (issuer !== undefined && !issuers(wanted).includes(issuer) && isNewToCluster(issuers))
       rejections.push({
         field: fieldOf(issuer, ...issuers(wanted)),
-        what: `${node} would reject tokens of ${issuer}, which all pods use`,
+        message: `${node} would reject tokens of ${issuer}, which all pods use`,
       });
 
     const lostKeyFile = verifyingKeys(now).find((file) => !keyFiles(wanted).includes(file));
     if (lostKeyFile !== undefined && isNewToCluster(keyFiles))
       rejections.push({
         field: 'spec.apiServer.extraArgs.service-account-key-file',
-        what: `${node} would reject tokens that are verified by ${lostKeyFile}, which all pods use`,
+        message: `${node} would reject tokens that are verified by ${lostKeyFile}, which all pods use`,
       });
 
     return rejections;
@@ -91,8 +91,8 @@ export const tokenAudiences: Rule<ProcessChange> = (change) =>
     if (isTaken(change, (running) => audiences(running).join() === after.join())) return [];
 
     // the values are left out, because they may come from secret values of a profile
-    const what = `${node} would reject the tokens of all running pods, because none of its current audiences is left`;
-    return [{ field: 'spec.apiServer.extraArgs.api-audiences', what }];
+    const message = `${node} would reject the tokens of all running pods, because none of its current audiences is left`;
+    return [{ field: 'spec.apiServer.extraArgs.api-audiences', message }];
   });
 
 /** Workers cannot verify such a certificate, but notice that only when they reconnect: after the node has passed its checks. */
@@ -103,8 +103,8 @@ export const servedCertificate: Rule<ProcessChange> = (change) =>
       const name = findHiddenName(sni, hosts);
       if (!name || isTaken(change, (running) => apiServerFlagValues(running, SNI_FLAG).includes(sni.value))) return [];
 
-      const what = `${node} would serve ${sni.path} for ${name}, but the cluster's own clients do not trust its CA`;
-      return [{ field: `spec.apiServer.extraArgs.${SNI_FLAG}`, what, way: SNI_ADVICE }];
+      const message = `${node} would serve ${sni.path} for ${name}, but the cluster's own clients do not trust its CA`;
+      return [{ field: `spec.apiServer.extraArgs.${SNI_FLAG}`, message, hint: SNI_ADVICE }];
     });
   });
 

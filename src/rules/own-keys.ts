@@ -114,8 +114,8 @@ export const ownKeys: AskingRule<KeyChange> = async (change) => {
     for (const [provider, resources] of groupByKey(needed))
       rejections.push({
         field: 'spec.apiServer.extraArgs.encryption-provider-config',
-        what: `${node.node} could not read ${listed(resources)} that may be stored with ${provider}`,
-        way: `keep ${provider} in ${findKeyFile(node.now) ?? findKeyFile(node.wanted)}, and make your other changes with ${suggest('bootstrap apply')}. To retire a key, put another one first, apply, and rewrite these resources`,
+        message: `${node.node} could not read ${listed(resources)} that may be stored with ${provider}`,
+        hint: `keep ${provider} in ${findKeyFile(node.now) ?? findKeyFile(node.wanted)}, and make your other changes with ${suggest('bootstrap apply')}. To retire a key, put another one first, apply, and rewrite these resources`,
       });
   }
 

@@ -26,9 +26,9 @@ export function editedTags(images: readonly ImageChange[]): readonly Rejection[]
   const names = [...new Set(edited.map(({ name }) => name))];
   if (!names.length) return [];
 
-  const what = `the tag of ${listed(names, names.length)} names another version, but the digest is the same, so the current version would keep running`;
-  const way = `restore the tags in spec.images, and run ${suggest('bootstrap images pin')}, which adds the pins of the new version. If a digest does belong to its tag, remove that entry for one \`apply\``;
-  return [{ field: 'spec.images', what, way }];
+  const message = `the tag of ${listed(names, names.length)} names another version, but the digest is the same, so the current version would keep running`;
+  const hint = `restore the tags in spec.images, and run ${suggest('bootstrap images pin')}, which adds the pins of the new version. If a digest does belong to its tag, remove that entry for one \`apply\``;
+  return [{ field: 'spec.images', message, hint }];
 }
 
 const imagesOf = ({ processes, balancerImages }: Running): ReadonlyMap<string, readonly string[]> =>

@@ -50,10 +50,10 @@ export class RejectedChange extends RuleError {
 }
 
 /** The consequence, with the code of its rule. */
-export const whatWithCode = ({ what, code }: Rejection): string => (code ? `${what} [${code}]` : what);
+export const messageWithCode = ({ message, code }: Rejection): string => (code ? `${message} [${code}]` : message);
 
-const insteadOf = ({ field, way }: Rejection): readonly string[] =>
-  way === undefined ? FIELDS[field].refused.instead : [way];
+const insteadOf = ({ field, hint }: Rejection): readonly string[] =>
+  hint === undefined ? FIELDS[field].refused.instead : [hint];
 
 /** The first rejection of each kind, with a text for warnings: the field, the consequence, and what to do instead. */
 export function summarizeByKind(rejections: readonly Rejection[]) {
@@ -63,7 +63,7 @@ export function summarizeByKind(rejections: readonly Rejection[]) {
     const instead = insteadLines(insteadOf(rejection)).join('; ');
     kinds.getOrInsert(field + instead, {
       rejection,
-      text: `${field}: ${whatWithCode(rejection)}. Instead: ${instead}`,
+      text: `${field}: ${messageWithCode(rejection)}. Instead: ${instead}`,
     });
   }
   return [...kinds.values()];
@@ -86,7 +86,7 @@ export function rejectAll(rejections: readonly Rejection[]): void {
   const lines: string[] = [];
   for (const field of new Set(rejections.map(({ field }) => field))) {
     const ofField = rejections.filter((rejection) => rejection.field === field);
-    for (const what of ofField.map(whatWithCode)) lines.push(`  ${field.replace(/\[\]$/, '')}: ${what}`);
+    for (const message of ofField.map(messageWithCode)) lines.push(`  ${field.replace(/\[\]$/, '')}: ${message}`);
 
     const alternatives = new Set(ofField.map((rejection) => insteadLines(insteadOf(rejection)).join('\n    ')));
     for (const text of alternatives) lines.push(`    ${text}`);

@@ -2,6 +2,7 @@ import type { RejectedField } from '../config/field-changes.ts';
 import type { Node } from '../kubernetes/api/objects.ts';
 import type { Release } from '../kubernetes/versions/version.ts';
 import type { Provider, ProviderLists } from '../pki/secrets/encryption.ts';
+import type { Problem } from '../util/problem.ts';
 import type { Running } from './running.ts';
 
 /** A control-plane node that is updated, with its current and its desired configuration. */
@@ -94,25 +95,25 @@ export interface LiveChange extends DataChange {
 }
 
 /** A change that would break a running cluster, or that this version does not support yet. */
-export type Rejection = {
+export type Rejection = Problem & {
   /** The rule that has found it. Faults of the cluster directory, such as outdated keys, have none. */
   readonly code?: string;
   /** The current state, the desired state and the consequence. */
-  readonly what: string;
+  readonly message: string;
   /** What would make the change harmless, if only `apply` can see that: `the machine is new`. */
   readonly unless?: string;
 } & (
-  | {
-      /** The field that causes the change. src/config/fields.ts lists what to do instead. */
-      readonly field: RejectedField;
-      readonly way?: undefined;
-    }
-  | {
-      readonly field: string;
-      /** What to do instead. */
-      readonly way: string;
-    }
-);
+    | {
+        /** The field that causes the change. src/config/fields.ts lists what to do instead. */
+        readonly field: RejectedField;
+        readonly hint?: undefined;
+      }
+    | {
+        readonly field: string;
+        /** What to do instead. */
+        readonly hint: string;
+      }
+  );
 
 /** Checks for one kind of change. Returns an empty list if it does not occur or is harmless. */
 export type Rule<Change> = (change: Change) => readonly Rejection[];

@@ -416,7 +416,7 @@ async function runRules(ways: readonly Way[], evidence: GivenEvidence): Promise<
     if (!ways.some((way) => rule.blocks.includes(way))) return [];
     const rejections = (await Promise.all(kinds.map((kind) => check(rule, kind)))).flat();
     // several kinds of evidence can show the same harm
-    const unique = new Map(rejections.map((each) => [each.field + each.what, each]));
+    const unique = new Map(rejections.map((each) => [each.field + each.message, each]));
     return [...unique.values()].map((rejection) => ({ ...rejection, code, blocks: rule.blocks }));
   });
   return (await Promise.all(found)).flat();

@@ -17,16 +17,16 @@ export interface PodsOnNode extends Omit<NodeWithDisks, 'disks'> {
 export function podsThatDoNotFit({ node, nodeObject, wanted, staying, added }: PodsOnNode): readonly Rejection[] {
   return findShortages(nodeObject, asSettings(wanted), staying, added).map((shortage) => ({
     field: 'spec.kubelet',
-    what: describeShortage(node, shortage),
-    way: 'leave more resources for pods, or move the pods first',
+    message: describeShortage(node, shortage),
+    hint: 'leave more resources for pods, or move the pods first',
   }));
 }
 
 export function podsWithForbiddenSysctls({ node, now, wanted, staying }: PodsOnNode): readonly Rejection[] {
   return staying.flatMap((pod) => {
     const sysctls = pod.status?.phase === 'Running' ? listForbiddenSysctls(pod, now, wanted) : [];
-    const what = `${node}: ${fullName(pod)} sets ${listed(sysctls)}, which would no longer be allowed`;
-    return sysctls.length ? { field: 'spec.kubelet', what, way: 'keep these sysctls in allowedUnsafeSysctls' } : [];
+    const message = `${node}: ${fullName(pod)} sets ${listed(sysctls)}, which would no longer be allowed`;
+    return sysctls.length ? { field: 'spec.kubelet', message, hint: 'keep these sysctls in allowedUnsafeSysctls' } : [];
   });
 }
 

@@ -14,8 +14,8 @@ export const noEtcdAlarms: Rule<LiveChange> = (change) => {
     .filter((member) => member.alarms.length)
     .map(({ name, alarms: raised }) => ({
       field: 'spec.kubernetesVersion',
-      what: `the etcd member ${name} has raised the alarm ${listed(raised)}`,
-      way: `${suggest('bootstrap status')} shows how to resolve it; then run this command again`,
+      message: `the etcd member ${name} has raised the alarm ${listed(raised)}`,
+      hint: `${suggest('bootstrap status')} shows how to resolve it; then run this command again`,
     }));
 };
 
@@ -27,8 +27,8 @@ export const readableObjects: AskingRule<LiveChange> = async (change) => {
   const stored = await change.listUnreadable(nextMinor);
   return stored.map((resource) => ({
     field: 'spec.kubernetesVersion',
-    what: `the cluster contains ${resource}, which 1.${nextMinor} cannot read`,
-    way: `first \`kubectl delete ${resource} --all --all-namespaces\``,
+    message: `the cluster contains ${resource}, which 1.${nextMinor} cannot read`,
+    hint: `first \`kubectl delete ${resource} --all --all-namespaces\``,
   }));
 };
 
@@ -41,9 +41,9 @@ const VERSION_FIELDS = [
 export const newUpgrades = (change: ProcessChange): readonly Rejection[] =>
   VERSION_FIELDS.flatMap(([component, field]) => {
     const steps = minorSteps(change, component).length;
-    const what = `${component} would get another minor version during the move`;
-    const way = `keep the previous version until ${suggest('bootstrap recover')} has finished`;
-    return steps && steps === change.controlPlane.length ? [{ field, what, way }] : [];
+    const message = `${component} would get another minor version during the move`;
+    const hint = `keep the previous version until ${suggest('bootstrap recover')} has finished`;
+    return steps && steps === change.controlPlane.length ? [{ field, message, hint }] : [];
   });
 
 export interface ReviewedUpgrade {
@@ -54,6 +54,6 @@ export interface ReviewedUpgrade {
 /** `apply` finishes an upgrade only after all control-plane nodes have run the new version. */
 export function untriedFinish({ cluster: { version, isUpgradeFinished }, end }: ReviewedUpgrade): readonly Rejection[] {
   if (!isUpgradeFinished || !end?.untried.length) return [];
-  const what = `the upgrade would be finished before ${version.text} has run on ${listed(end.untried)}`;
-  return [{ field: 'spec.upgrade', what, way: 'set spec.upgrade.finished in a later commit' }];
+  const message = `the upgrade would be finished before ${version.text} has run on ${listed(end.untried)}`;
+  return [{ field: 'spec.upgrade', message, hint: 'set spec.upgrade.finished in a later commit' }];
 }

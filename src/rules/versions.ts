@@ -88,8 +88,8 @@ function kubernetesSkew(change: ProcessChange, steps: readonly MinorStep[]): rea
 function skippedMinors(steps: readonly MinorStep[]): readonly Rejection[] {
   return sameSteps(steps.filter(({ minors }) => minors > 1)).map(({ nodes, step: { from, to } }) => ({
     field: FIELD,
-    what: `${nodes}: ${API_SERVER} would be upgraded from ${releaseText(from)} to ${releaseText(to)}, but Kubernetes must be upgraded one minor version at a time`,
-    way: stepwiseUpgradeHint(from, to),
+    message: `${nodes}: ${API_SERVER} would be upgraded from ${releaseText(from)} to ${releaseText(to)}, but Kubernetes must be upgraded one minor version at a time`,
+    hint: stepwiseUpgradeHint(from, to),
   }));
 }
 
@@ -102,9 +102,9 @@ function unfinishedEmulation({ controlPlane }: ProcessChange): readonly Rejectio
   });
   if (!nodes.length) return [];
 
-  const what = `${listed(nodes.map(({ node }) => node))}: ${API_SERVER} still emulates its previous minor version, and would skip its own`;
-  const way = `restore kubernetesVersion, and first finish its upgrade with ${suggest('bootstrap upgrade --finish')} or spec.upgrade.finished`;
-  return [{ field: FIELD, what, way }];
+  const message = `${listed(nodes.map(({ node }) => node))}: ${API_SERVER} still emulates its previous minor version, and would skip its own`;
+  const hint = `restore kubernetesVersion, and first finish its upgrade with ${suggest('bootstrap upgrade --finish')} or spec.upgrade.finished`;
+  return [{ field: FIELD, message, hint }];
 }
 
 /** The hint for an upgrade over several minor versions: the first step as a command, then the other versions. */
@@ -137,8 +137,8 @@ function unsupportedDowngrades(change: ProcessChange, steps: readonly MinorStep[
 
   return sameSteps(unsupported).map(({ nodes, step: { from, to } }) => ({
     field: FIELD,
-    what: `${nodes}: ${API_SERVER} would be downgraded from ${releaseText(from)} to ${releaseText(to)}, which may not understand the data of the newer version`,
-    way: `use any patch release of ${minorText(from)}; for a downgrade, restore an etcd snapshot from before the upgrade together with the old version. ${suggest('bootstrap upgrade')} keeps a downgrade possible`,
+    message: `${nodes}: ${API_SERVER} would be downgraded from ${releaseText(from)} to ${releaseText(to)}, which may not understand the data of the newer version`,
+    hint: `use any patch release of ${minorText(from)}; for a downgrade, restore an etcd snapshot from before the upgrade together with the old version. ${suggest('bootstrap upgrade')} keeps a downgrade possible`,
   }));
 }
 
@@ -163,8 +163,8 @@ function resumedEmulation({ controlPlane, running }: ProcessChange): readonly Re
   });
   if (!nodes.length) return [];
 
-  const what = `${listed(nodes.map(({ node }) => node))}: ${API_SERVER} no longer emulates its previous minor version, and may have stored data that this version does not understand`;
-  return [{ field: 'spec.upgrade', what }];
+  const message = `${listed(nodes.map(({ node }) => node))}: ${API_SERVER} no longer emulates its previous minor version, and may have stored data that this version does not understand`;
+  return [{ field: 'spec.upgrade', message }];
 }
 
 interface VersionRange {
@@ -192,10 +192,10 @@ function apiServerSkew(
   const leftBehind = [...releasesAfter]
     .filter(([, release]) => minorsBetween(release, newest) > 1)
     .map(([node]) => node);
-  const what = `${listed(leftBehind)} would keep ${API_SERVER} ${minorText(oldest)} next to ${minorText(newest)}, but all must be within one minor version`;
+  const message = `${listed(leftBehind)} would keep ${API_SERVER} ${minorText(oldest)} next to ${minorText(newest)}, but all must be within one minor version`;
   const flags = leftBehind.map((node) => `--node ${node}`).join(' ');
-  const way = `first ${suggest(`bootstrap apply ${flags} --set ${FIELD}=${newestVersion(oldest.minor + 1)}`)}`;
-  return [{ field: FIELD, what, way }];
+  const hint = `first ${suggest(`bootstrap apply ${flags} --set ${FIELD}=${newestVersion(oldest.minor + 1)}`)}`;
+  return [{ field: FIELD, message, hint }];
 }
 
 function kubeletSkew(
@@ -218,9 +218,9 @@ function kubeletSkew(
     const versions = [...new Set(nodes.map(({ release }) => minorText(release)))].sort();
     const whose = `the kubelet of ${listed(nodes.map(({ node }) => node))} is ${listed(versions)}`;
     const install = `first install and restart kubelet ${minorText(skew === 'too new' ? apiServer : before.oldest)} there`;
-    const way =
+    const hint =
       skew === 'too old' ? `${install}, or replace a pool's workers with ${suggest(replaceCommand('NAME'))}` : install;
-    return [{ field: FIELD, what: `${whose}, ${why} ${API_SERVER} ${minorText(apiServer)}`, way }];
+    return [{ field: FIELD, message: `${whose}, ${why} ${API_SERVER} ${minorText(apiServer)}`, hint }];
   };
 
   // a skew that already exists is accepted, so that an interrupted upgrade can be resumed
@@ -244,8 +244,8 @@ function controllerSkew({ controlPlane }: ProcessChange): readonly Rejection[] {
       const desiredSkew = skew(wanted);
       if (!desiredSkew || desiredSkew === skew(now)) return [];
 
-      const what = `${node}: the image of ${component} would be ${desiredSkew} for its ${API_SERVER}`;
-      return [{ field: 'spec.patches', what, way: 'use the same minor version, or the previous one' }];
+      const message = `${node}: the image of ${component} would be ${desiredSkew} for its ${API_SERVER}`;
+      return [{ field: 'spec.patches', message, hint: 'use the same minor version, or the previous one' }];
     }),
   );
 }
@@ -267,10 +267,10 @@ export const upgradeByNewMachines: Rule<ProcessChange> = (change) => {
   if (minor === undefined || versions(change).some(({ field }) => field === FIELD)) return [];
 
   const keepsFormat = change.controlPlane.every(({ now, wanted }) => behaviourOf(wanted) <= behaviourOf(now));
-  const what = keepsFormat
+  const message = keepsFormat
     ? `new machines would run 1.${minor} without the checks of an upgrade, and could not be rolled back`
     : `the first new machine would upgrade the stored data to 1.${minor}, without checks or a rollback`;
-  return [{ field: FIELD, what, way: `run ${suggest('bootstrap apply')}: an upgrade needs SSH` }];
+  return [{ field: FIELD, message, hint: `run ${suggest('bootstrap apply')}: an upgrade needs SSH` }];
 };
 
 /** An upgrade to a minor version without emulation, after which a downgrade is impossible. */

@@ -114,18 +114,22 @@ export function newMembers(comparison: FileComparison): readonly Rejection[] {
   });
   if (!added.length) return [];
 
-  const what = `etcd on ${listed(added.map(({ node }) => node))} ${SECOND_CLUSTER}`;
-  const way = `run ${suggest('bootstrap apply')}, which adds etcd members one at a time. For a lost machine without SSH, run ${suggest('bootstrap nodes replace NAME --user-data')}`;
-  return [{ field: 'spec.nodes', what, way }];
+  const message = `etcd on ${listed(added.map(({ node }) => node))} ${SECOND_CLUSTER}`;
+  const hint = `run ${suggest('bootstrap apply')}, which adds etcd members one at a time. For a lost machine without SSH, run ${suggest('bootstrap nodes replace NAME --user-data')}`;
+  return [{ field: 'spec.nodes', message, hint }];
 }
 
 export function removedMembers(comparison: FileComparison): readonly Rejection[] {
   const { nodes, members } = comparison;
   const removed = members.filter((member) => !nodes.some(({ node }) => isSameNode(node, member)));
   if (!removed.length || !deliversEtcd(comparison)) return [];
-  const what = `etcd would still count ${listed(removed)} for its quorum, and could lose it when a machine is turned off`;
+  const message = `etcd would still count ${listed(removed)} for its quorum, and could lose it when a machine is turned off`;
   return [
-    { field: 'spec.nodes', what, way: `run ${suggest('bootstrap apply')}, which removes etcd members one at a time` },
+    {
+      field: 'spec.nodes',
+      message,
+      hint: `run ${suggest('bootstrap apply')}, which removes etcd members one at a time`,
+    },
   ];
 }
 
@@ -137,16 +141,16 @@ export const movedMembers = eachMachine(({ node, now, wanted }, { members }) => 
   const to = etcdFlag(wanted, PEER_URLS);
   if (!from || !to || from === to || isPreparedToJoin(wanted)) return [];
 
-  const what = `${node}: the other etcd members would still connect to ${from}, not to ${to}`;
-  const way = `run ${suggest('bootstrap apply')}, which updates the member list. If most members have moved, run ${suggest('bootstrap recover')}`;
-  return [{ field: 'spec.nodes[].addresses', what, way }];
+  const message = `${node}: the other etcd members would still connect to ${from}, not to ${to}`;
+  const hint = `run ${suggest('bootstrap apply')}, which updates the member list. If most members have moved, run ${suggest('bootstrap recover')}`;
+  return [{ field: 'spec.nodes[].addresses', message, hint }];
 });
 
 export const lowerQuotas = eachMachine(({ node, now, wanted }, comparison) => {
   if (!now.processes.has('etcd') || !deliversEtcd(comparison) || quotaOf(wanted) >= quotaOf(now)) return [];
-  const what = `${node}: if its database is larger than ${bytesInWords(quotaOf(wanted))}, the cluster would accept no writes`;
-  const way = `run ${suggest('bootstrap apply')}, which checks the size first`;
-  return [{ field: 'spec.etcd.local.extraArgs.quota-backend-bytes', what, way }];
+  const message = `${node}: if its database is larger than ${bytesInWords(quotaOf(wanted))}, the cluster would accept no writes`;
+  const hint = `run ${suggest('bootstrap apply')}, which checks the size first`;
+  return [{ field: 'spec.etcd.local.extraArgs.quota-backend-bytes', message, hint }];
 });
 
 /** Kubelet settings that need an empty node. */
@@ -161,8 +165,8 @@ export function kubeletState({
 }): readonly Rejection[] {
   return listStateChanges(now, wanted).map((setting) => ({
     field: setting.field ? `spec.kubelet.config.${setting.field}` : `spec.kubelet.extraArgs.${setting.flag}`,
-    what: `${node}: ${setting.harm}`,
-    way: `run ${suggest('bootstrap apply')}, which drains each node first`,
+    message: `${node}: ${setting.harm}`,
+    hint: `run ${suggest('bootstrap apply')}, which drains each node first`,
   }));
 }
 
@@ -170,15 +174,15 @@ export function kubeletState({
 export function workerName({ node, now, wanted }: ExistingNode): readonly Rejection[] {
   const name = otherNode(now, wanted);
   if (!name || now.processes.size) return [];
-  return [{ field: 'spec.nodes[].name', what: `the machine of ${node} is already the node ${name.from}` }];
+  return [{ field: 'spec.nodes[].name', message: `the machine of ${node} is already the node ${name.from}` }];
 }
 
 /** The rule `containerRuntime` covers control-plane nodes. A machine of another node has that node's runtime. */
 export function workerRuntime({ node, now, wanted }: ExistingNode): readonly Rejection[] {
   const runtime = otherRuntime(now, wanted);
   if (!runtime || now.processes.size || otherNode(now, wanted)) return [];
-  const what = `${node}: its pods run in ${runtime.from}, which ${runtime.to} does not manage`;
-  return [{ field: 'spec.kubelet.criSocket', what }];
+  const message = `${node}: its pods run in ${runtime.from}, which ${runtime.to} does not manage`;
+  return [{ field: 'spec.kubelet.criSocket', message }];
 }
 
 /** Only an edit counts, so that an earlier mismatch does not prevent a renewal. */
@@ -198,7 +202,7 @@ export function movedContainers({ node, now, wanted }: ExistingNode): readonly R
     .flatMap(({ key, own, standard }, i) => describeMove(key, before[i]?.own ?? standard, own ?? standard))
     .map((move) => ({
       field: 'spec.containerd',
-      what: `${node}: ${move}, so containerd would lose its containers`,
+      message: `${node}: ${move}, so containerd would lose its containers`,
       unless,
     }));
 }
@@ -213,6 +217,8 @@ export function newEtcdUser({ node, now, wanted }: ExistingNode): readonly Rejec
   const to = etcdUserOf(wanted);
   if (!from || !to || from === to || to === ROOT) return [];
 
-  const what = `${node}: etcd would run as ${to}, and could not read its data, which belongs to ${from}`;
-  return [{ field: 'spec.leastPrivilege', what, way: `run ${suggest('bootstrap apply')}, which changes the owner` }];
+  const message = `${node}: etcd would run as ${to}, and could not read its data, which belongs to ${from}`;
+  return [
+    { field: 'spec.leastPrivilege', message, hint: `run ${suggest('bootstrap apply')}, which changes the owner` },
+  ];
 }

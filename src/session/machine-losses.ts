@@ -63,7 +63,7 @@ export const machineDataLines = ({ volumes, directories }: MachineData): readonl
 /** @param force accepts the directories: like an emptyDir, a hostPath does not follow its pod to another node */
 export function machineLosses(data: MachineData, force = false): readonly Loss[] {
   const lines = machineDataLines(force ? { ...data, directories: [] } : data);
-  return lines.map((what) => ({ what, save: 'move or back up the data first' }));
+  return lines.map((message) => ({ message, hint: 'move or back up the data first' }));
 }
 
 /** Paths that belong to the system. Agents mount them, and a new machine has its own. */

@@ -9,6 +9,7 @@ import { writeFileAtomic } from '../util/atomic-file.ts';
 import { BootstrapError, type Diagnostic, errorText } from '../util/errors.ts';
 import { acquireLock, thisUser } from '../util/lock.ts';
 import { log, recordSpan } from '../util/log.ts';
+import type { Problem } from '../util/problem.ts';
 import { checkTimeoutFactor } from '../util/timeouts.ts';
 
 /** Progress events of a workflow. `src/cli` prints them. */
@@ -18,7 +19,7 @@ type RunEvent =
   | { readonly kind: 'note'; readonly text: string; readonly about?: string }
   /** A note that later ones supersede: a terminal shows only the latest. */
   | { readonly kind: 'progress'; readonly text: string }
-  | { readonly kind: 'warning'; readonly text: string; readonly hint?: string }
+  | ({ readonly kind: 'warning' } & Problem)
   | { readonly kind: 'diagnostics'; readonly diagnostics: readonly Diagnostic[] }
   /** A phase of a rotation has started, or was finished and verified. */
   | { readonly kind: 'phase'; readonly phase: string; readonly text: string; readonly isVerified: boolean }
@@ -38,7 +39,7 @@ export interface Run {
    * @param about the node at the start of the line
    */
   note(text: string, about?: string): void;
-  warn(text: string, hint?: string): void;
+  warn(message: string, hint?: string): void;
   /** Replaces the text that shows what the run is waiting for; '' if nothing. */
   waiting(text: string): void;
 }
@@ -63,9 +64,9 @@ export function startRun(command: string, { signal, onEvent }: Pick<Run, 'signal
       onEvent({ kind: 'note', text, ...(about !== undefined && { about }) });
     },
 
-    warn: (text, hint) => {
-      log('info', `warning: ${text}`);
-      onEvent({ kind: 'warning', text, ...(hint !== undefined && { hint }) });
+    warn: (message, hint) => {
+      log('info', `warning: ${message}`);
+      onEvent({ kind: 'warning', message, hint });
     },
 
     step: async (name, work) => {

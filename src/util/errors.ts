@@ -1,3 +1,4 @@
+import type { Problem, Severity } from './problem.ts';
 import type { UnsafeSetting } from './unsafe-setting.ts';
 
 /** Error codes and their process exit statuses (as in sysexits, if there is an equivalent). */
@@ -30,25 +31,27 @@ interface ErrorDetails {
   readonly cause?: unknown;
 }
 
-/** An error for the user. Any other error that reaches `src/cli` is a bug. */
-export class BootstrapError extends Error {
+/**
+ * An error for the user. Any other error that reaches `src/cli` is a bug.
+ * Unlike that of other problems, its `message` starts with its place, because callers of the library and stack traces show nothing else.
+ */
+export class BootstrapError extends Error implements Problem {
   override readonly name = 'BootstrapError';
   readonly code: ErrorCode;
   readonly hint: string | undefined;
   readonly node: string | undefined;
-  /** The message without the name of `node`. */
-  readonly text: string;
+  readonly messageWithoutPlace: string;
   readonly timedOut: boolean;
   readonly diagnostics: readonly Diagnostic[];
   readonly missingFile: string | undefined;
   readonly needsAllNodes: boolean;
 
-  constructor(code: ErrorCode, text: string, details: ErrorDetails = {}) {
-    super(details.node === undefined ? text : `${details.node}: ${text}`, { cause: details.cause });
+  constructor(code: ErrorCode, message: string, details: ErrorDetails = {}) {
+    super(details.node === undefined ? message : `${details.node}: ${message}`, { cause: details.cause });
     this.code = code;
     this.hint = details.hint;
     this.node = details.node;
-    this.text = text;
+    this.messageWithoutPlace = message;
     this.timedOut = details.timedOut ?? isTimeout(details.cause);
     this.diagnostics = details.diagnostics ?? [];
     this.missingFile = details.missingFile;
@@ -79,11 +82,9 @@ export interface Located {
   readonly origin: Origin;
 }
 
-/** A single error or warning with its place. */
-export interface Diagnostic {
-  readonly severity: 'error' | 'warning';
-  /** Without place and path: `"10.0.0.999" is not an IP address`. */
-  readonly message: string;
+/** An error or warning about the user's files or options. */
+export interface Diagnostic extends Problem {
+  readonly severity: Severity;
   readonly at?: Located;
   readonly hint?: string;
   /** The node may have what is missing in the cluster file, such as a file or an address. Only `config validate` treats this as an error. */
@@ -101,15 +102,15 @@ export const errorText = (error: unknown): string => (error instanceof Error ? e
 
 /** The message of an error, for a sentence that already names this node. */
 export const errorTextOn = (node: string, error: unknown): string =>
-  error instanceof BootstrapError && error.node === node ? error.text : errorText(error);
+  error instanceof BootstrapError && error.node === node ? error.messageWithoutPlace : errorText(error);
 
 /** Whether anything that was thrown is a timeout, or was caused by one. */
 export const isTimeout = (error: unknown): boolean => error instanceof BootstrapError && error.timedOut;
 
 /** A copy of an error with a different hint. */
 export function replaceHint(cause: BootstrapError, hint: string): BootstrapError {
-  const { code, text, node, diagnostics } = cause;
-  return new BootstrapError(code, text, { hint, node, diagnostics, cause });
+  const { code, messageWithoutPlace, node, diagnostics } = cause;
+  return new BootstrapError(code, messageWithoutPlace, { hint, node, diagnostics, cause });
 }
 
 /** The diagnostics that an error consists of. */
@@ -147,16 +148,21 @@ export function describeOrigin(origin: Origin): string {
   return `${origin.place.file}:${origin.place.line}:${origin.place.column}`;
 }
 
-/** Formats a diagnostic: `cluster.yaml:12:9: spec.nodes[1].addresses[0]: "10.0.0.999" is not an IP address`. */
-export function describeDiagnostic(diagnostic: Diagnostic): string {
-  const text = placedMessage(diagnostic);
-  return diagnostic.hint ? `${text}; ${diagnostic.hint}` : text;
+/** A problem in one line: its place, its message and its hint. */
+export function describeDiagnostic(problem: Problem): string {
+  const text = placedMessage(problem);
+  return problem.hint ? `${text}; ${problem.hint}` : text;
 }
 
-/** The message with its place and field, but without the hint. */
-export function placedMessage({ at, message }: Diagnostic): string {
-  const place = at ? [describeOrigin(at.origin), at.path].filter(Boolean) : [];
-  return [...place, message].join(': ');
+/**
+ * The message after its place: `cluster.yaml:12:9: spec.nodes[1].addresses[0]: "10.0.0.999" is not an IP address`, or
+ * `cp3 etcd: its member is unhealthy`.
+ */
+export function placedMessage({ at, node, component, message }: Problem): string {
+  const inFile = at ? [describeOrigin(at.origin), at.path] : [];
+  const inCluster = [node, component].filter(Boolean).join(' ');
+  const places = [...inFile, inCluster].filter(Boolean);
+  return [...places, message].join(': ');
 }
 
 /** Removes duplicates (a cluster-wide value is checked once for every node) and sorts by position. */

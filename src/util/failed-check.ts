@@ -1,4 +1,5 @@
-import { errorTextOn, isTimeout } from './errors.ts';
+import { errorTextOn, isTimeout, placedMessage } from './errors.ts';
+import type { Problem } from './problem.ts';
 
 /** Why a check does not pass. */
 type CheckCode =
@@ -26,13 +27,13 @@ type CheckCode =
   /** Changing the node now would endanger the cluster. */
   | 'unsafe';
 
-/** A check that does not pass. Decisions read its fields; only people read `text`. */
-export interface FailedCheck {
+/** A check that does not pass. Decisions read its fields; only people read `message`. */
+export interface FailedCheck extends Problem {
   readonly code: CheckCode;
   /** `kubelet`, `etcd`, `default/static-web`; left out if no single component of the node is at fault. */
   readonly component?: string;
   /** The evidence, without `component`: `crashes (3 restarts)`. */
-  readonly text: string;
+  readonly message: string;
   readonly timedOut?: boolean;
 }
 
@@ -41,8 +42,7 @@ export type Pending = FailedCheck | string;
 
 /** As users see it: `etcd: crashes (3 restarts)`. */
 export function pendingText(item: Pending): string {
-  if (typeof item === 'string') return item;
-  return item.component === undefined ? item.text : `${item.component}: ${item.text}`;
+  return typeof item === 'string' ? item : placedMessage(item);
 }
 
 /** All items in one line. */
@@ -59,19 +59,19 @@ export const isBlamed = (component: string, pending: readonly Pending[]): boolea
 /** Attributes a failure to a component; plain text counts as `unhealthy`. Empty if there is no failure. */
 export function blame(component: string, failure: Pending | undefined): readonly FailedCheck[] {
   if (failure === undefined) return [];
-  return [typeof failure === 'string' ? { component, code: 'unhealthy', text: failure } : { ...failure, component }];
+  return [typeof failure === 'string' ? { component, code: 'unhealthy', message: failure } : { ...failure, component }];
 }
 
 /** An error that prevented a check of this node. */
 export const errorCheck = (node: string, error: unknown): FailedCheck => ({
   code: 'unchecked',
-  text: errorTextOn(node, error),
+  message: errorTextOn(node, error),
   timedOut: isTimeout(error),
 });
 
-/** Puts words before the text of a check, for lists about several nodes. */
+/** Puts words before the message of a check, for lists about several nodes. */
 export const prefixed = (words: string, check: FailedCheck): FailedCheck => ({
   code: check.code,
-  text: `${words}: ${pendingText(check)}`,
+  message: `${words}: ${pendingText(check)}`,
   timedOut: check.timedOut ?? false,
 });

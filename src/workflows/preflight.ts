@@ -113,7 +113,7 @@ async function forwardingFindings(transport: Transport): Promise<readonly Prefli
   } catch (error) {
     if (!(error instanceof BootstrapError)) throw error;
     const hint = error.hint ?? 'run the command again';
-    return [{ node, severity: 'error', what: errorTextOn(node, error), hint, fix: undefined }];
+    return [{ node, severity: 'error', message: errorTextOn(node, error), hint, fix: undefined }];
   }
 }
 

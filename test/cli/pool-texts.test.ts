@@ -75,7 +75,7 @@ describe('`status`', () => {
     const status = statusWith(...Array.from({ length: 1000 }, (_, i) => node(`w${i}`, OUTDATED, 10)));
     expect(status.problems).toMatchObject([
       {
-        what: expect.stringContaining('1000 Nodes (pool pool1) have not been ready for at least 10 minutes'),
+        message: expect.stringContaining('1000 Nodes (pool pool1) have not been ready for at least 10 minutes'),
         hint: expect.stringContaining('nodes replace --group pool1'),
       },
     ]);

@@ -271,7 +271,7 @@ test('the newest etcd snapshot of each node is shown, and why the last one faile
   const text = statusText(found, { columns: 1000, color: plain });
   const time = '2026-11-23T11:00:00Z';
   expect(text).toContain(`\nsnapshots  cp1 ${time} (3 MiB), cp2 ${time} (3 MiB) and cp3 none yet\n`);
-  expect(found.problems.map(({ node, what }) => [node, what])).toEqual([
+  expect(found.problems.map(({ node, message }) => [node, message])).toEqual([
     ['cp3', 'its last etcd snapshot failed: restic has failed'],
     ['cp2', `its newest etcd snapshot is from ${time}, and two were due since then`],
   ]);
@@ -285,7 +285,7 @@ test('an interrupted etcd restore is reported, unless it is in progress or has s
     const contact = reached({ restore, ...more });
     return status(wellCluster({ nodes: [nodeOf('cp1', { contact }), nodeOf('cp2'), nodeOf('cp3')] })).problems;
   };
-  expect(problemsWith('placed')).toMatchObject([{ node: 'cp1', what: expect.stringContaining('was interrupted') }]);
-  expect(problemsWith('awaited')[0]?.what).toContain('but the snapshot has not been restored');
+  expect(problemsWith('placed')).toMatchObject([{ node: 'cp1', cause: 'restore-interrupted' }]);
+  expect(problemsWith('awaited')[0]?.message).toContain('but the snapshot has not been restored');
   expect([problemsWith('prepared'), problemsWith('placed', { lock })]).toEqual([[], []]);
 });

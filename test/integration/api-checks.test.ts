@@ -37,7 +37,7 @@ describe.runIf(needTool('etcd') && needTool('kube-apiserver'))('the checks of th
         ...(await checkAggregatedApis(api, signal)),
         ...(await checkClusterWork({ api, signal, cluster: BARE, controlPlane: [], state: stateOf(new Map()) })),
       ];
-      return { denials, problems: diagnose(all).map((each) => `${each.severity} ${each.what}: ${each.hint}`) };
+      return { denials, problems: diagnose(all).map((each) => `${each.severity} ${each.message}: ${each.hint}`) };
     } finally {
       api.close();
     }

@@ -49,7 +49,7 @@ describe.runIf(needTool('etcd') && needTool('kube-apiserver'))('the etcd data of
     expect(await rejected({ plugin: 'cilium' })).toEqual(['plugin']);
     const balancers = await readBalancers(api, ['cp1']);
     expect(await findRejections('apply', { balancers })).toMatchObject([
-      { what: expect.stringMatching(/^w1 would lose/) },
+      { field: 'spec.loadBalancer', message: expect.stringMatching(/^w1 would lose/) },
     ]);
   });
 });

@@ -88,7 +88,7 @@ const findings = (looks: Readonly<Record<string, MachineReport['lines']>>, of = 
   preflightFindings(
     of,
     Object.entries(looks).map(([node, lines]) => ({ node, lines, skew: 0, uncertainty: 0 })),
-  ).map(({ node, severity, what }) => `${severity} ${node}: ${what}`);
+  ).map(({ node, severity, message }) => `${severity} ${node}: ${message}`);
 
 test('preflight reports everything that would prevent a cluster from starting', () => {
   const found = findings({ cp1: lookAt(ROUGH) });
@@ -116,7 +116,7 @@ test('preflight detects a containerd with unsuitable settings from any source, w
   const found = (more: Readonly<Record<string, string>>) =>
     preflightFindings(flannel, [
       { node: 'cp1', lines: lookAt({ ...unconfigured, ...more }), skew: 0, uncertainty: 0 },
-    ]).map(({ severity, what, hint, fix }) => `${severity} ${what}: ${hint} ${fix}`);
+    ]).map(({ severity, message, hint, fix }) => `${severity} ${message}: ${hint} ${fix}`);
   const file = '/etc/containerd/config.toml';
   // Ubuntu
   expect(found({ 'usr/bin/containerd': fakeContainerd('1.7.24') })).toContainEqual(
@@ -286,7 +286,7 @@ const firewallHints = (files: Readonly<Record<string, string>>) => {
   const withPods = clusterOf(specOf(3, { networking: { podSubnet: '10.32.0.0/16' } }));
   const lines = lookAt({ ...READY, ...files });
   return preflightFindings(withPods, [{ node: 'cp1', lines, skew: 0, uncertainty: 0 }])
-    .filter(({ what }) => /^(firewalld|ufw)/.test(what))
+    .filter(({ message }) => /^(firewalld|ufw)/.test(message))
     .map(({ hint }) => hint);
 };
 
@@ -329,7 +329,7 @@ test('preflight asks for the networks of a new cluster only if firewalld runs, a
     const spec = specOf(3, { networking: { plugin: 'flannel', firewallSources }, packages: { openFirewalld: true } });
     const lines = new Map(firewall ? [['firewall', [[firewall, '']]]] : []);
     const problems = preflightFindings(clusterOf(spec), [{ node: 'cp1', lines, skew: 0, uncertainty: 0 }]);
-    return problems.filter(({ what }) => /^(firewalld|ufw)/.test(what));
+    return problems.filter(({ message }) => /^(firewalld|ufw)/.test(message));
   };
   expect(found(undefined, 'interface')).toEqual([]);
   expect(found('firewalld', 'interface')[0]).toMatchObject({
@@ -339,7 +339,7 @@ test('preflight asks for the networks of a new cluster only if firewalld runs, a
   expect(found('firewalld', ['10.0.0.0/24'])).toMatchObject([
     {
       severity: 'warning',
-      what: expect.stringMatching(/6443\/tcp to all sources, and .*8472\/udp to 10\.0\.0\.0\/24$/),
+      message: expect.stringMatching(/6443\/tcp to all sources, and .*8472\/udp to 10\.0\.0\.0\/24$/),
     },
   ]);
   expect(found('ufw', ['10.0.0.0/24'])[0]?.hint).toContain('ufw allow from 10.0.0.0/24 to 10.0.0.11 port 8472');
@@ -414,7 +414,9 @@ test('preflight fails for a machine that cannot be inspected, and still reports 
     },
   }));
   const found = await runPreflight(cluster, machines, new AbortController().signal);
-  expect(found.filter(({ severity }) => severity === 'error').map(({ node, what }) => `${node}: ${what}`)).toEqual([
+  expect(
+    found.filter(({ severity }) => severity === 'error').map(({ node, message }) => `${node}: ${message}`),
+  ).toEqual([
     'cp2: it cannot be checked: nothing was heard for 60 s and more',
     'cp1: swap is enabled, so the kubelet does not start',
     'cp3: swap is enabled, so the kubelet does not start',
@@ -433,7 +435,7 @@ test('an upgrade finds what the new version does not work with, unless the clust
   const problems = (spec: Spec) => {
     const next = clusterOf(specOf(3, { kubernetesVersion: 'v1.36.2', ...spec }));
     const found = upgradeProblems(next, [{ node: 'cp1', lines, skew: 0, uncertainty: 0 }]);
-    return [found.failing, found.unsupported].map((list) => list.map(({ what }) => what));
+    return [found.failing, found.unsupported].map((list) => list.map(({ message }) => message));
   };
   expect(problems({})).toEqual([
     [expect.stringContaining('cgroup v1'), expect.stringContaining('its kubelet 1.32.0 is too old')],
@@ -457,7 +459,7 @@ test('preflight detects a kernel that cannot run pods', () => {
   const { 'proc/sys/net/bridge/bridge-nf-call-iptables': _, ...kernel } = READY;
   const lacksModule = { ...kernel, 'usr/bin/modprobe': says('', 1), 'usr/bin/dnf': says('') };
   const [found] = preflightFindings(cluster, [{ node: 'cp1', lines: lookAt(lacksModule), skew: 0, uncertainty: 0 }]);
-  expect(found).toMatchObject({ severity: 'error', what: expect.stringContaining('br_netfilter'), fix: 'settings' });
+  expect(found).toMatchObject({ severity: 'error', message: expect.stringContaining('br_netfilter'), fix: 'settings' });
   expect(found?.hint).toContain(`dnf install kernel-modules-extra-${release()}`);
   expect(findings({ cp1: lookAt({ ...kernel, 'usr/bin/modprobe': says('') }) }).join('\n')).not.toContain('error');
   const { 'usr/bin/kubelet': __, ...bare } = lacksModule;

@@ -23,7 +23,7 @@ async function refused(
     retired: new Set(retired),
     isStored: async (_: string, provider: string) => stored.includes(provider),
   };
-  return (await encryption(change as unknown as ClusterChange)).map(({ what }) => what);
+  return (await encryption(change as unknown as ClusterChange)).map(({ message }) => message);
 }
 
 test('apply does not enable encryption, but restores the providers of a node that has lost them', async () => {

@@ -52,7 +52,7 @@ function specWith(firewallSources: unknown, cp2 = '10.0.2.11') {
 async function replacing(running: Parameters<typeof apiOf>[0], ...spec: Parameters<typeof specWith>) {
   const firewalls = await observeFirewalls(apiOf(running), clusterOf(specWith(...spec)), { replaced: 'cp2' });
   const found = await findRejections('user-data', { firewalls });
-  return found.map(({ what }) => what).join();
+  return found.map(({ message }) => message).join();
 }
 
 async function forPool(running: Parameters<typeof apiOf>[0], firewallSources: unknown, pool = {}) {
@@ -62,7 +62,7 @@ async function forPool(running: Parameters<typeof apiOf>[0], firewallSources: un
   const [node] = cluster.workers;
   if (!node) throw new Error('no pool');
   const { rejections, ofPools } = await poolRejections(apiOf(running), cluster, node);
-  return [rejections, ofPools].map((found) => found.map(({ what }) => what).join());
+  return [rejections, ofPools].map((found) => found.map(({ message }) => message).join());
 }
 
 test('a machine at a new address is rejected only if a running firewall blocks it', async () => {

@@ -22,5 +22,5 @@ test.each([
 ])('the new service subnet %s must not overlap the pod range of a node', async (added, expected) => {
   const { networking } = clusterOf(specOf(1, { networking: { podSubnet, plugin: 'none' } }));
   const rejections = await networkRejections(api, { ...networking, serviceSubnets: ['10.96.0.0/16', added] });
-  expect(rejections.map(({ what }) => what)).toEqual(expected);
+  expect(rejections.map(({ message }) => message)).toEqual(expected);
 });

@@ -91,10 +91,10 @@ describe('a change', () => {
     const repair = { ...change, controlPlane, etcd: { ...change.etcd, dead } };
     expect(await fields(repair)).toEqual([]);
     const alive = await rejectionsOf({ ...change, controlPlane });
-    expect(alive[0]?.what).toBe(
+    expect(alive[0]?.message).toBe(
       'cp1: etcd stores its data in /var/lib/wrong; the data in /var/lib/etcd is older, or from another cluster',
     );
-    expect(alive[0]?.way).toContain('move /etc/kubernetes/manifests/etcd.yaml away on all control-plane nodes');
+    expect(alive[0]?.hint).toContain('move /etc/kubernetes/manifests/etcd.yaml away on all control-plane nodes');
   });
 
   test('is allowed if the API servers return to the port that clients use', async () => {
@@ -142,10 +142,10 @@ test('if the API does not report the current IP ranges, none of them may change'
 test('the error lists all rejected fields with alternatives', () => {
   const refusal = () =>
     rejectAll([
-      { field: 'spec.etcd.local.dataDir', what: 'cp1: one' },
-      { field: 'spec.etcd.local.dataDir', what: 'cp2: two' },
-      { field: 'spec.nodes[].role', what: 'cp3 is no control-plane node any more' },
-      { field: 'spec.kubernetesVersion', what: 'two minors at once', way: 'take v1.37 first' },
+      { field: 'spec.etcd.local.dataDir', message: 'cp1: one' },
+      { field: 'spec.etcd.local.dataDir', message: 'cp2: two' },
+      { field: 'spec.nodes[].role', message: 'cp3 is no control-plane node any more' },
+      { field: 'spec.kubernetesVersion', message: 'two minors at once', hint: 'take v1.37 first' },
     ]);
   expect(refusal).toThrow(
     `these changes would break the running cluster, so nothing was changed:
@@ -181,7 +181,7 @@ describe('if a different load balancer takes over', () => {
     return changeBetween(before, after);
   };
   const said = async (change: ClusterChange) =>
-    (await rejectionsOf(change)).flatMap(({ field, what }) => (field === 'spec.loadBalancer' ? [what] : []));
+    (await rejectionsOf(change)).flatMap(({ field, message }) => (field === 'spec.loadBalancer' ? [message] : []));
 
   test('keepalived may replace kube-vip, because the old endpoint works with both', async () => {
     expect(await said(between('kube-vip', 'haproxy-keepalived'))).toEqual([]);
@@ -190,7 +190,7 @@ describe('if a different load balancer takes over', () => {
   test('the change is rejected while a machine is offline, because that machine could later take the address', async () => {
     const change = { ...between('kube-vip', 'haproxy-keepalived'), unseen: ['cp3'] };
     expect(await said(change)).toEqual([expect.stringContaining('cp3 cannot be checked')]);
-    const ways = (await rejectionsOf(change)).map(({ way }) => way);
+    const ways = (await rejectionsOf(change)).map(({ hint }) => hint);
     expect(ways).toContainEqual(expect.stringContaining('wipe its disk before it is connected to the network again'));
   });
 

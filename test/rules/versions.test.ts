@@ -89,7 +89,7 @@ function change(from: string | readonly string[], to: string, more: More = {}): 
 
 const verdict = (of: ClusterChange): string =>
   versions(of)
-    .map(({ what, way }) => `${what} → ${way}`)
+    .map(({ message, hint }) => `${message} → ${hint}`)
     .join('\n') || 'allowed';
 
 const release = (text: string): Release => releaseOf(text) ?? { major: 0, minor: 0, patch: 0 };
@@ -303,7 +303,7 @@ describe('etcd', () => {
 
 describe('a pinned image', () => {
   const whats = (from: string, to: string, more?: More) =>
-    editedTagsOfPods(change(from, to, more)).map(({ what }) => what);
+    editedTagsOfPods(change(from, to, more)).map(({ message }) => message);
 
   test.each([
     ['v1.36.7@sha256:1', 'v1.36.8@sha256:1', 'kube-apiserver, kube-controller-manager and kube-scheduler'],
@@ -324,7 +324,9 @@ describe('a pinned image', () => {
       ...change('v1.36.8', 'v1.36.8'),
       controlPlane: [{ ...node, isRollback: false }],
     });
-    expect(rejections).toMatchObject([{ what: expect.stringContaining('the tag of kube-vip names another version') }]);
+    expect(rejections).toMatchObject([
+      { message: expect.stringContaining('the tag of kube-vip names another version') },
+    ]);
   });
 
   test('can get a new digest, a first one, and another tag of the same version', () => {

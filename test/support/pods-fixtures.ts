@@ -176,6 +176,8 @@ export function told(given: Given) {
   const { rows, problems } = truth(given);
   return {
     rows: rows.map(({ pod, source, run, mirror }) => `${pod} ${source}/${run.state}/${mirror.kind}`),
-    problems: problems.map(({ code, pod, what }) => `${code}${pod === undefined ? ' (node)' : ''}: ${what}`),
+    problems: problems.map(
+      ({ code, component, message }) => `${code}${component === undefined ? ' (node)' : ''}: ${message}`,
+    ),
   };
 }

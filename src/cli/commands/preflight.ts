@@ -1,14 +1,15 @@
 import { chosenNodes } from '../../directory/select-nodes.ts';
 import { mergeFindings, type PreflightProblem } from '../../health/preflight/checks.ts';
 import { suggest } from '../../util/advice.ts';
-import { EXIT_STATUS } from '../../util/errors.ts';
+import { EXIT_STATUS, placedMessage } from '../../util/errors.ts';
 import { count } from '../../util/text.ts';
 import { preflight as checkMachines } from '../../workflows/preflight.ts';
 import type { OptionsOf } from '../command-parts.ts';
 import type { PREFLIGHT_OPTIONS } from '../definitions/create.ts';
 import type { Io } from '../io.ts';
 import { awaitNewMachines, checkSshOptions } from '../new-machines.ts';
-import { reportDiagnostics, severityLines, wrap } from '../output/format.ts';
+import { reportDiagnostics, wrap } from '../output/format.ts';
+import { severityLines } from '../output/problem-text.ts';
 import { confirm, consentFor, rejectIfCannotAsk } from '../rollout/rollout-request.ts';
 import { withRun } from '../run.ts';
 import { openCluster } from '../workspace.ts';
@@ -34,7 +35,7 @@ export async function preflight(options: OptionsOf<typeof PREFLIGHT_OPTIONS>): P
 
   io.progress('');
   const errors = found.filter(({ severity }) => severity === 'error').length;
-  io.result({ findings: found.map((each) => ({ ...each })) }, () => {
+  io.result({ findings: found.map(findingData) }, () => {
     const machines = count(chosen.size, 'machine');
     if (!found.length) return `${machines}: no problems found`;
     const canFix = found.some(({ fix }) => fix);
@@ -48,11 +49,15 @@ export async function preflight(options: OptionsOf<typeof PREFLIGHT_OPTIONS>): P
   return errors ? EXIT_STATUS.difference : 0;
 }
 
+function findingData({ node, severity, message, hint, fix, isQuestion }: PreflightProblem) {
+  return { node, severity, what: message, hint, fix, ...(isQuestion && { isQuestion }) };
+}
+
 /** Columns before the text of a finding, where its severity is printed. */
 const INDENT = 9;
 
 const findingLines = (found: readonly PreflightProblem[], io: Io): readonly string[] =>
-  mergeFindings(found).flatMap(({ node, severity, what, hint, fix }) => [
-    ...severityLines(severity, `${node}: ${what}`, io, INDENT),
-    ...wrap(`${fix ? '* ' : ''}${hint}`, io, ' '.repeat(INDENT)).map(io.color.dim),
+  mergeFindings(found).flatMap((problem) => [
+    ...severityLines(problem.severity, placedMessage(problem), io, INDENT),
+    ...wrap(`${problem.fix ? '* ' : ''}${problem.hint}`, io, ' '.repeat(INDENT)).map(io.color.dim),
   ]);

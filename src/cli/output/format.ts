@@ -100,21 +100,6 @@ export function wrap(
 }
 
 /**
- * A problem that begins with its coloured severity.
- * @param width of the column with the severity
- */
-export function severityLines(
-  severity: 'error' | 'warning',
-  text: string,
-  { columns, color }: TextOptions,
-  width: number,
-): readonly string[] {
-  const [first = '', ...more] = wrap(text, columns, severity.padEnd(width));
-  const paint = severity === 'error' ? color.red : color.yellow;
-  return [`${paint(severity)}${first.slice(severity.length)}`, ...more];
-}
-
-/**
  * Escapes control characters in text from other sources that could move the cursor, change colours or reverse the
  * writing direction. Line breaks and tabs are kept.
  */
@@ -185,7 +170,7 @@ function rejectionsIn(error: unknown): readonly Rejection[] {
 /** The key `rejections`, if there are any. */
 export function rejectionsData(found: readonly Rejection[]): { readonly [key: string]: Json } {
   if (!found.length) return {};
-  return { rejections: found.map(({ code, field, what }) => ({ ...(code && { code }), field, message: what })) };
+  return { rejections: found.map(({ code, field, message }) => ({ ...(code && { code }), field, message })) };
 }
 
 export function placeData({ path, origin }: Located): { readonly [key: string]: Json } {

@@ -1,15 +1,14 @@
-import type { ClusterProblem } from '../../health/causes/problem.ts';
 import { editCommands } from '../../util/advice.ts';
+import { placedMessage } from '../../util/errors.ts';
+import type { Problem, Severity } from '../../util/problem.ts';
 import { count, listed } from '../../util/text.ts';
 import type { TextOptions } from '../io.ts';
-import { severityLines, wrap } from './format.ts';
+import { wrap } from './format.ts';
 
-interface ShownProblem extends Omit<ClusterProblem, 'severity'> {
+interface ShownProblem extends Problem {
   /** Undefined if all problems are equally severe. */
-  readonly severity?: ClusterProblem['severity'];
-  /** The component or pod that has the problem; a problem of the whole node has neither. */
-  readonly component?: string | undefined;
-  readonly pod?: string | undefined;
+  readonly severity?: Severity;
+  readonly hint: string;
   /** Set if this problem is only a consequence of that one. */
   readonly causedBy?: ShownProblem | undefined;
 }
@@ -68,9 +67,9 @@ function consequenceTexts(
 function grouped(problems: readonly ShownProblem[], { byHint }: { readonly byHint: boolean }): readonly ProblemGroup[] {
   const groups = new Map<string, ProblemGroup>();
   for (const problem of problems) {
-    const { severity, node, component, pod, what } = problem;
+    const { severity, node, component, message } = problem;
     const hintForAnyNode = node === undefined ? problem.hint : withoutNode(problem.hint, node);
-    const key = [severity, node === undefined, component ?? pod, what, byHint && hintForAnyNode].join('\n');
+    const key = [severity, node === undefined, component, message, byHint && hintForAnyNode].join('\n');
 
     const group = groups.get(key);
     const nodes = [...(group?.nodes ?? [])];
@@ -85,17 +84,26 @@ function grouped(problems: readonly ShownProblem[], { byHint }: { readonly byHin
   return [...groups.values()];
 }
 
-const textOf = (group: ProblemGroup): string => `${subjectText(group)}${group.what}`;
-
-/** `cp3 etcd: `, `etcd on cp1 and cp2: `, `cp1, cp2 and cp3: `, `etcd: `, ''. */
-function subjectText({ severity, component, pod, nodes }: ProblemGroup): string {
+/** The message after `cp3 etcd: `, `etcd on cp1 and cp2: `, `cp1, cp2 and cp3: ` or `etcd: `. */
+function textOf({ severity, component, nodes, message }: ProblemGroup): string {
   const names = listed(nodes, 4);
-  const subject = component ?? pod;
-  const isSubjectFirst = subject !== undefined && (nodes.length > 1 || !severity);
-  if (isSubjectFirst) return `${subject} on ${names}: `;
+  const isComponentFirst = component !== undefined && (nodes.length > 1 || !severity);
+  return isComponentFirst ? `${component} on ${names}: ${message}` : placedMessage({ node: names, component, message });
+}
 
-  const text = [names, subject].filter(Boolean).join(' ');
-  return text ? `${text}: ` : '';
+/**
+ * A problem that begins with its coloured severity.
+ * @param width of the column with the severity
+ */
+export function severityLines(
+  severity: Severity,
+  text: string,
+  { columns, color }: TextOptions,
+  width: number,
+): readonly string[] {
+  const [first = '', ...more] = wrap(text, columns, severity.padEnd(width));
+  const paint = severity === 'error' ? color.red : color.yellow;
+  return [`${paint(severity)}${first.slice(severity.length)}`, ...more];
 }
 
 /** ` --node cp1 --node cp2`. Many nodes get a placeholder, because a command without --node would change all nodes. */

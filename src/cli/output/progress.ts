@@ -1,5 +1,7 @@
 import type { Run } from '../../session/run.ts';
+import { placedMessage } from '../../util/errors.ts';
 import { log } from '../../util/log.ts';
+import type { Problem } from '../../util/problem.ts';
 import { count, secondsText } from '../../util/text.ts';
 import { atMostEvery, type Io } from '../io.ts';
 import { reportDiagnostics } from './format.ts';
@@ -141,12 +143,13 @@ function linePrinter(io: Io) {
   return { say, sayOnce, sayBriefly, wait };
 }
 
-function showWarning({ text, hint }: EventOf<'warning'>, io: Io): void {
+function showWarning(warning: Problem, io: Io): void {
+  const text = placedMessage(warning);
   if (!isNews(io, text)) return;
 
   io.progress('');
   io.warn(text);
-  if (hint) io.err(`  ${hint}`);
+  if (warning.hint) io.err(`  ${warning.hint}`);
 }
 
 function showObject({ object, what, isDetail }: EventOf<'object'>, { sayOnce }: LinePrinter, io: Io): void {

@@ -23,7 +23,7 @@ export function statusText(status: Status, io: TextOptions): string {
   const firstProblem = status.problems[0];
   // a cluster that was never applied needs no table, only its one problem
   if (!status.applied && status.problems.length === 1 && firstProblem)
-    return wrap(`${status.cluster.name}: ${firstProblem.what}; ${firstProblem.hint}`, io).join('\n');
+    return wrap(`${status.cluster.name}: ${firstProblem.message}; ${firstProblem.hint}`, io).join('\n');
 
   const lines = [...labelled(status.cluster.name, header(status), columns)];
   if (status.applied && !isUnknown(status)) lines.push(...statusTable(status, color));

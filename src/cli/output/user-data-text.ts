@@ -150,7 +150,7 @@ function aboutInlineKeys(
 /** Mentions the provider's machine images that do not work. With --distribution, a specific warning is given instead, if needed. */
 function* aboutImages({ provider, format, distribution }: UserDataSettings): Generator<string> {
   const { unfitImages } = PROVIDERS[provider];
-  if (unfitImages && format === 'cloud-config' && !distribution) yield `${unfitImages.problem}: ${unfitImages.fix}.`;
+  if (unfitImages && format === 'cloud-config' && !distribution) yield `${unfitImages.message}: ${unfitImages.hint}.`;
 }
 
 function* aboutContents(made: readonly UserData[], { format, layout }: UserDataSettings): Generator<string> {

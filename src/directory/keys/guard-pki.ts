@@ -127,10 +127,10 @@ export function rejectSecondPki(workspace: Workspace): void {
   if (workspace.acceptsLosses || !hasKeysElsewhere(workspace.dir)) return;
 
   const [pki, version] = ['pki', VERSION_FILE].map((name) => shellQuoted(workspace.show(join(workspace.dir, name))));
-  const what = `${pki} lacks the keys that were generated for this cluster: its machines and clients would not trust new ones`;
-  const save =
+  const message = `${pki} lacks the keys that were generated for this cluster: its machines and clients would not trust new ones`;
+  const hint =
     otherPkiHint(workspace) ?? `${GET_PKI}. ${suggest('bootstrap init --from-cluster')} restores it from the nodes`;
-  throw new LossError([{ what, save }], `to start a new cluster here: \`mkdir -p ${pki} && rm -f ${version}\``);
+  throw new LossError([{ message, hint }], `to start a new cluster here: \`mkdir -p ${pki} && rm -f ${version}\``);
 }
 
 /** A hint if the keys are next to the cluster file. */

@@ -91,9 +91,9 @@ interface UnlistedDown {
 export const API_CAUSES = {
   'webhook-fails': cause<Admission & RejectedWrites>({
     code: 'admission',
-    what: (evidence) =>
+    message: (evidence) =>
       `${admissionText(evidence)} fails, so the API rejects writes of ${listed(evidence.resources, 4)}: ${evidence.message}`,
-    repair: (evidence, place) =>
+    hint: (evidence, place) =>
       `${deleteCommand(evidence, place)} removes it; save it first with \`get -o yaml\` if you still need it. Or repair its server, if the cluster can run that`,
     breaks: brokenByRejection,
     // no `follows`: a failing webhook is always a root cause, because it also prevents the repair of pods
@@ -101,41 +101,41 @@ export const API_CAUSES = {
   }),
   'writes-denied': cause<Admission & RejectedWrites>({
     code: 'admission',
-    what: (evidence) =>
+    message: (evidence) =>
       `${admissionText(evidence)} denies writes that the cluster needs, of ${listed(evidence.resources, 4)}: ${evidence.message}`,
-    repair: (evidence, place) =>
+    hint: (evidence, place) =>
       `${deleteCommand(evidence, place)} disables it. To keep it, exempt the namespaces kube-system and kube-node-lease`,
     breaks: brokenByRejection,
     leavesBackOff: true,
   }),
   'writes-fail': cause<RejectedWrites>({
     code: 'admission',
-    what: ({ resources, message }) => `the API rejects writes of ${listed(resources, 4)}: ${message}`,
-    repair: () => 'correct what it reports; the log of kube-apiserver has the details',
+    message: ({ resources, message }) => `the API rejects writes of ${listed(resources, 4)}: ${message}`,
+    hint: () => 'correct what it reports; the log of kube-apiserver has the details',
     breaks: brokenByRejection,
     follows: ['writes', 'etcd'],
     mayBeCausedBySettings: true,
   }),
   'webhook-without-server': cause<Admission & { readonly service: string }>({
     code: 'admission',
-    what: (evidence) =>
+    message: (evidence) =>
       `${admissionText(evidence)} has no server, so the API rejects the writes that it checks: the Service ${evidence.service} has no ready pod`,
-    repair: (evidence, place) =>
+    hint: (evidence, place) =>
       `if its program was uninstalled, ${deleteCommand(evidence, place)} removes it; otherwise repair the pods of that Service`,
     follows: ['workloads'],
   }),
   'objects-missing': cause<Objects>({
     code: 'api-object',
-    what: ({ objects }) => `${listed(objects)} ${objects.length === 1 ? 'does' : 'do'} not exist`,
-    repair: ({ objects }) => `${suggest('bootstrap apply')} creates ${objects.length === 1 ? 'it' : 'them'}`,
+    message: ({ objects }) => `${listed(objects)} ${objects.length === 1 ? 'does' : 'do'} not exist`,
+    hint: ({ objects }) => `${suggest('bootstrap apply')} creates ${objects.length === 1 ? 'it' : 'them'}`,
     action: 'plan',
     breaks: ({ users }) => users,
     follows: ['writes'],
   }),
   'objects-changed': cause<Objects>({
     code: 'api-object',
-    what: ({ objects }) => `${listed(objects)} ${objects.length === 1 ? 'differs' : 'differ'} from the cluster file`,
-    repair: ({ objects }) => `${suggest('bootstrap apply')} restores ${objects.length === 1 ? 'it' : 'them'}`,
+    message: ({ objects }) => `${listed(objects)} ${objects.length === 1 ? 'differs' : 'differ'} from the cluster file`,
+    hint: ({ objects }) => `${suggest('bootstrap apply')} restores ${objects.length === 1 ? 'it' : 'them'}`,
     action: 'plan',
     breaks: ({ users }) => users,
     // `plan` shows all differences, so `status` reports one only if it explains a problem
@@ -145,16 +145,16 @@ export const API_CAUSES = {
     Objects & { readonly kind: string; readonly namespace: string | undefined; readonly name: string }
   >({
     code: 'api-object',
-    what: ({ objects }) => `another client has changed ${listed(objects)}`,
-    repair: ({ kind, namespace, name }, { kubectl }) =>
+    message: ({ objects }) => `another client has changed ${listed(objects)}`,
+    hint: ({ kind, namespace, name }, { kubectl }) =>
       `\`${kubectl}${namespace ? ` --namespace ${namespace}` : ''} delete ${kind.toLowerCase()} ${name}\` discards that change, then ${suggest('bootstrap apply')} creates the object again. To keep the change, correct it instead`,
     breaks: ({ users }) => users,
     isOnlyCause: true,
   }),
   'admin-denied': cause<{ readonly reason: string }>({
     code: 'api-object',
-    what: ({ reason }) => `admin.conf has lost its rights${reason && `: ${reason}`}`,
-    repair: () =>
+    message: ({ reason }) => `admin.conf has lost its rights${reason && `: ${reason}`}`,
+    hint: () =>
       'use super-admin.conf to restore the ClusterRole cluster-admin, or to correct the authorizer that denies the group kubeadm:cluster-admins',
     follows: ['admins'],
     identity: () => 'admin.conf',
@@ -162,9 +162,9 @@ export const API_CAUSES = {
   }),
   'kubelet-http-proxy': cause<{ readonly host: string }>({
     code: 'node',
-    what: ({ host }) =>
+    message: ({ host }) =>
       `its kubelet connects to the API through an HTTP proxy: it has HTTPS_PROXY, and ${host} is not in NO_PROXY`,
-    repair: ({ host }, { node }) => noProxyHint(host, node),
+    hint: ({ host }, { node }) => noProxyHint(host, node),
     breaks: ['kubelet-connection', 'node', 'pod-network', 'services', 'workloads'],
     follows: [...KUBELET_NEEDS, 'rights'],
     isOnlyCause: true,
@@ -172,8 +172,8 @@ export const API_CAUSES = {
   }),
   'node-missing': cause<{ readonly proxiedHost: string | undefined } | undefined>({
     code: 'node',
-    what: () => 'its Node object does not exist, and a kubelet registers only when it starts',
-    repair: (evidence, { apply, node }) => {
+    message: () => 'its Node object does not exist, and a kubelet registers only when it starts',
+    hint: (evidence, { apply, node }) => {
       const register = `${apply} makes it register again`;
       if (evidence?.proxiedHost === undefined) return register;
       return `${register}. But it uses an HTTP proxy. If that cannot reach the API, ${noProxyHint(evidence.proxiedHost, node)}`;
@@ -185,8 +185,9 @@ export const API_CAUSES = {
   }),
   'no-virtual-ip': cause<{ readonly address: string; readonly holder: string; readonly why: string }>({
     code: 'endpoint',
-    what: ({ address, holder, why }) => `no node has the virtual IP ${address}${why && `; ${holder} reports "${why}"`}`,
-    repair: ({ holder }) =>
+    message: ({ address, holder, why }) =>
+      `no node has the virtual IP ${address}${why && `; ${holder} reports "${why}"`}`,
+    hint: ({ holder }) =>
       `\`crictl logs $(crictl ps -aq --name ${holder} | head -1)\` on a control-plane node shows why`,
     breaks: ['endpoint'],
     follows: ['writes', 'quorum', 'kube-vip', 'keepalived', 'haproxy', 'kube-apiserver'],
@@ -197,8 +198,8 @@ export const API_CAUSES = {
     readonly nodes: readonly string[];
   }>({
     code: 'endpoint',
-    what: ({ address, nodes }) => `${listed(nodes)} have the virtual IP ${address} at the same time`,
-    repair: ({ address, holder }, { kubectl }) => {
+    message: ({ address, nodes }) => `${listed(nodes)} have the virtual IP ${address} at the same time`,
+    hint: ({ address, holder }, { kubectl }) => {
       const remove = `\`ip address flush to ${address}\``;
       return holder === 'kube-vip'
         ? `\`${kubectl} get lease -n kube-system plndr-cp-lock\` shows the node that should have it; run ${remove} on the others`
@@ -209,9 +210,9 @@ export const API_CAUSES = {
   }),
   'endpoint-down': cause<EndpointFailure & { readonly ready: readonly string[]; readonly holder: string | undefined }>({
     code: 'endpoint',
-    what: ({ endpoint, ready, why, hasResponded }) =>
+    message: ({ endpoint, ready, why, hasResponded }) =>
       `no machine ${hasResponded ? 'reaches a ready API server' : 'can connect to the API'} at ${endpoint}, but the API server of ${listed(ready)} is ready: ${why}`,
-    repair: ({ lacksName, hasResponded, holder }) => {
+    hint: ({ lacksName, hasResponded, holder }) => {
       if (lacksName) return NAME_HINT;
       if (hasResponded) return NOT_READY_HINT;
       return holder
@@ -224,9 +225,9 @@ export const API_CAUSES = {
   }),
   'endpoint-unreliable': cause<EndpointFailure & { readonly failed: number; readonly tries: number }>({
     code: 'endpoint',
-    what: ({ failed, tries, endpoint, why }) =>
+    message: ({ failed, tries, endpoint, why }) =>
       `${failed} of ${tries} connections to the API at ${endpoint} do not lead to a ready API server: ${why}`,
-    repair: ({ lacksName, hasResponded }) => {
+    hint: ({ lacksName, hasResponded }) => {
       if (lacksName) return NAME_HINT;
       return hasResponded ? NOT_READY_HINT : READYZ_HINT;
     },
@@ -235,9 +236,9 @@ export const API_CAUSES = {
   }),
   'endpoint-partly': cause<EndpointFailure & { readonly nodes: readonly string[] }>({
     code: 'endpoint',
-    what: ({ nodes, endpoint, why, hasResponded }) =>
+    message: ({ nodes, endpoint, why, hasResponded }) =>
       `${listed(nodes, 5)} cannot ${hasResponded ? 'reach a ready API server' : 'connect to the API'} at ${endpoint}, but others can: ${why}`,
-    repair: ({ hasResponded }) =>
+    hint: ({ hasResponded }) =>
       hasResponded
         ? NOT_READY_HINT
         : 'pods there may need it: check DNS, routes and firewalls, and whether the load balancer accepts connections from its own backends',
@@ -249,27 +250,27 @@ export const API_CAUSES = {
     readonly controlPlane: readonly string[];
   }>({
     code: 'endpoint',
-    what: ({ endpoint, workers, controlPlane }) => {
+    message: ({ endpoint, workers, controlPlane }) => {
       const use = workers.length > 1 ? 'use' : 'uses';
       const theyLose = workers.length > 1 ? 'they lose' : 'it loses';
       return `${listed(workers, 5)} ${use} the API endpoint ${endpoint}, which is missing in the certificate of ${listed(controlPlane, 5)}: ${theyLose} access when the kubelet restarts`;
     },
-    repair: () => `${suggest('bootstrap apply')} adds that name to the certificates again`,
+    hint: () => `${suggest('bootstrap apply')} adds that name to the certificates again`,
     action: 'plan',
   }),
   'workers-disconnected': cause<{ readonly workers: readonly string[]; readonly endpoint: string }>({
     code: 'endpoint',
-    what: ({ workers }) =>
+    message: ({ workers }) =>
       `${workers.length > 1 ? 'the kubelets' : 'the kubelet'} of ${listed(workers, 5)} cannot connect to the API`,
-    repair: ({ endpoint }) =>
+    hint: ({ endpoint }) =>
       `\`grep server: /etc/kubernetes/kubelet.conf\` there shows the endpoint. Repair the connection; or add that name to spec.apiServer.certSANs and run ${suggest('bootstrap apply')}; or set https://${endpoint} there and restart the kubelet`,
     follows: ['endpoint', 'writes', 'kubelet', 'kubelet-connection'],
   }),
   'node-silent': cause<{ readonly error: string; readonly isRenewing?: boolean }>({
     code: 'node',
-    what: ({ error }) =>
+    message: ({ error }) =>
       `its Node is not ready: the kubelet has stopped reporting its status${error && `: "${error}"`}`,
-    repair: (_, { apply, node }) =>
+    hint: (_, { apply, node }) =>
       `${apply} restarts the kubelet. If that does not help, \`journalctl -u kubelet\` on ${node} shows why it cannot connect to the API`,
     // After an outage of the API, a kubelet may not notice that its Node was marked, and reports only every five minutes.
     action: 'restart-kubelet',
@@ -283,21 +284,21 @@ export const API_CAUSES = {
   }),
   'node-not-ready': cause<{ readonly message: string }>({
     code: 'node',
-    what: ({ message }) => `its Node is not ready: ${message}`,
-    repair: (_, place) => rollbackOr(place, `\`journalctl -u kubelet\` on ${place.node} shows why`),
+    message: ({ message }) => `its Node is not ready: ${message}`,
+    hint: (_, place) => rollbackOr(place, `\`journalctl -u kubelet\` on ${place.node} shows why`),
     breaks: ['pod-network', 'services', 'workloads'],
     follows: KUBELET_NEEDS,
     mayBeCausedBySettings: true,
   }),
   'unlisted-not-ready': cause<UnlistedDown>({
     code: 'node',
-    what: ({ nodes, pools, shortestMs, message }) => {
+    message: ({ nodes, pools, shortestMs, message }) => {
       const inPools = pools.length ? ` (${pools.length > 1 ? 'pools' : 'pool'} ${listed(pools)})` : '';
       const time = timeInWords(shortestMs);
       if (nodes.length === 1) return `its Node${inPools} has not been ready for ${time}: ${message}`;
       return `${nodes.length} Nodes${inPools} have not been ready for at least ${time}: ${listed(nodes, 5)}. ${nodes[0]}: ${message}`;
     },
-    repair: ({ nodes: [node], outdatedPool }, { kubectl }) => {
+    hint: ({ nodes: [node], outdatedPool }, { kubectl }) => {
       const replace = outdatedPool
         ? `Outdated user-data can lock a worker out: ${suggest(replaceCommand(outdatedPool))} replaces such workers`
         : 'Otherwise reboot it, or replace it and delete its Node';
@@ -306,28 +307,28 @@ export const API_CAUSES = {
   }),
   'node-shared': cause<{ readonly addresses: readonly string[] }>({
     code: 'node',
-    what: ({ addresses }) =>
+    message: ({ addresses }) =>
       `several machines use this Node${addresses.length > 1 ? ` (${listed(addresses, 5)})` : ''}, so each of its pods runs on all of them`,
-    repair: () =>
+    hint: () =>
       'turn all but one of them off. Then give each machine its own host name before it boots: clones keep that of their image',
     identity: () => 'shared',
   }),
   'replacement-stopped': cause<StoppedReplacement>({
     code: 'unfinished',
-    what: ({ pool, removed, cordoned }) => {
+    message: ({ pool, removed, cordoned }) => {
       const details = [
         ...(removed.length ? [`the replacement of ${listed(removed)} is not verified`] : []),
         ...(cordoned.length ? [`cordoned: ${listed(cordoned)}`] : []),
       ];
       return `\`nodes replace\` has stopped half way in the pool ${pool}: ${details.join('; ') || 'workers still have its taint'}`;
     },
-    repair: ({ pool }) => `${suggest(replaceCommand(pool))} resumes it, or says what is missing`,
+    hint: ({ pool }) => `${suggest(replaceCommand(pool))} resumes it, or says what is missing`,
     identity: ({ pool }) => pool,
   }),
   'node-pressure': cause<{ readonly resource: 'disk space' | 'memory' | 'process IDs' }>({
     code: 'node',
-    what: ({ resource }) => `it is short of ${resource}, so the kubelet evicts pods and accepts no new ones`,
-    repair: ({ resource }, { node, kubectl }) =>
+    message: ({ resource }) => `it is short of ${resource}, so the kubelet evicts pods and accepts no new ones`,
+    hint: ({ resource }, { node, kubectl }) =>
       `free ${resource} on ${node}: \`${kubectl} describe node ${node.toLowerCase()}\` lists its pods and events. The kubelet accepts pods five minutes later`,
     breaks: ['workloads'],
     follows: ({ resource }) => (resource === 'disk space' ? ['space'] : []),
@@ -337,15 +338,15 @@ export const API_CAUSES = {
   }),
   'aggregated-api': cause<{ readonly name: string; readonly service: string; readonly why: string }>({
     code: 'aggregated-api',
-    what: ({ name, why }) => `the aggregated API ${name} does not respond, so namespaces cannot be deleted: ${why}`,
-    repair: ({ name, service }, { kubectl }) =>
+    message: ({ name, why }) => `the aggregated API ${name} does not respond, so namespaces cannot be deleted: ${why}`,
+    hint: ({ name, service }, { kubectl }) =>
       `if its program was uninstalled, \`${kubectl} delete apiservice ${name}\` removes it; otherwise repair the pods of the Service ${service}`,
     follows: ['workloads', 'services', 'pod-network'],
   }),
   addon: cause<{ readonly name: string; readonly why: string }>({
     code: 'addon',
-    what: ({ name, why }) => `${name} has not become ready: ${why}`,
-    repair: () => `${suggest('bootstrap apply')} resumes it, or shows why it fails`,
+    message: ({ name, why }) => `${name} has not become ready: ${why}`,
+    hint: () => `${suggest('bootstrap apply')} resumes it, or shows why it fails`,
     action: 'plan',
     follows: ['workloads'],
   }),

@@ -11,56 +11,56 @@ const UPLOAD_HINT = `${suggest('bootstrap apply')} uploads it`;
 export const BACKUP_CAUSES = {
   'snapshot-failed': cause<Failure>({
     code: 'backup',
-    what: ({ why }) => `its last etcd snapshot failed: ${why}`,
-    repair: (_, { node }) =>
+    message: ({ why }) => `its last etcd snapshot failed: ${why}`,
+    hint: (_, { node }) =>
       `\`systemctl start bootstrap-backup\` on ${node} takes a new one; \`journalctl -u bootstrap-backup\` there shows details`,
     follows: ['etcd', 'quorum'],
   }),
   'snapshot-late': cause<{ readonly at: string | undefined }>({
     code: 'backup',
-    what: ({ at }) =>
+    message: ({ at }) =>
       `${at === undefined ? 'it has no etcd snapshot yet' : `its newest etcd snapshot is from ${at}`}, and two were due since then`,
-    repair: (_, { node }) =>
+    hint: (_, { node }) =>
       `\`systemctl status bootstrap-backup.timer bootstrap-backup\` on ${node} shows why; \`systemctl restart bootstrap-backup.timer\` there starts the timer again`,
   }),
   'snapshot-unrestorable': cause<Failure>({
     code: 'backup-restore',
-    what: ({ why }) => `a snapshot could not be restored there while etcd is down: ${why}`,
-    repair: (_, { node }) => `\`systemctl start bootstrap-backup\` on ${node} tests it again`,
+    message: ({ why }) => `a snapshot could not be restored there while etcd is down: ${why}`,
+    hint: (_, { node }) => `\`systemctl start bootstrap-backup\` on ${node} tests it again`,
   }),
   'upload-failed': cause<Failure & { readonly at: string | undefined }>({
     code: 'backup-upload',
-    what: ({ at, why }) => {
+    message: ({ at, why }) => {
       const newest =
         at === undefined ? 'the bucket has no snapshot of it' : `its newest snapshot in the bucket is from ${at}`;
       return `its last upload failed, and ${newest}: ${why}`;
     },
-    repair: (_, { node }) =>
+    hint: (_, { node }) =>
       `it is repeated every five minutes, or now by \`systemctl restart bootstrap-upload\` on ${node}`,
   }),
   'directory-pending': cause<Failure & { readonly at: string }>({
     code: 'backup-directory',
-    what: ({ at, why }) => `the cluster directory of ${at} is not in the bucket: ${why}`,
-    repair: () =>
+    message: ({ at, why }) => `the cluster directory of ${at} is not in the bucket: ${why}`,
+    hint: () =>
       `the nodes repeat the upload every five minutes, and upload no snapshots before it; ${suggest('bootstrap apply')} repeats it now`,
     action: 'plan',
   }),
   'directory-missing': cause({
     code: 'backup-directory',
-    what: () => 'no upload of the cluster directory is recorded, and snapshots are useless without it',
-    repair: () => UPLOAD_HINT,
+    message: () => 'no upload of the cluster directory is recorded, and snapshots are useless without it',
+    hint: () => UPLOAD_HINT,
     action: 'plan',
   }),
   'directory-outdated': cause<{ readonly at: string }>({
     code: 'backup-directory',
-    what: ({ at }) =>
+    message: ({ at }) =>
       `the cluster directory in the bucket (${at}) has other CAs, keys or control-plane nodes than this one`,
-    repair: () => UPLOAD_HINT,
+    hint: () => UPLOAD_HINT,
     action: 'plan',
   }),
   'directory-incomplete': cause<{ readonly files: string }>({
     code: 'backup-directory',
-    what: ({ files }) => `the cluster directory in the bucket lacks ${files}`,
-    repair: () => `copy these files into the cluster directory, then run ${suggest('bootstrap apply')}`,
+    message: ({ files }) => `the cluster directory in the bucket lacks ${files}`,
+    hint: () => `copy these files into the cluster directory, then run ${suggest('bootstrap apply')}`,
   }),
 };

@@ -162,7 +162,7 @@ export interface ProblemPlace {
 /** A fixed value, or one that depends on the evidence: the facts that a check has recorded about the problem. */
 type ByEvidence<Evidence, T> = T | ((evidence: Evidence, place: Pick<ProblemPlace, 'component'>) => T);
 
-/** `action` is set if `apply` repairs the cause. Only then may the hint (`repair`) advise `apply` as the first step. */
+/** `action` is set if `apply` repairs the cause. Only then may the hint advise `apply` as the first step. */
 type Repaired<Evidence> =
   | { readonly action?: ByEvidence<Evidence, 'plan' | undefined>; readonly needs?: undefined }
   | {
@@ -176,9 +176,9 @@ export type Cause<Evidence> = Traits<Evidence> & Repaired<Evidence>;
 
 interface Traits<Evidence> {
   readonly code: ByEvidence<Evidence, ProblemCode>;
-  readonly what: (evidence: Evidence, place: ProblemPlace) => string;
+  readonly message: (evidence: Evidence, place: ProblemPlace) => string;
   /** The one next step. */
-  readonly repair: (evidence: Evidence, place: ProblemPlace) => string;
+  readonly hint: (evidence: Evidence, place: ProblemPlace) => string;
   /** A container has exited, and waits for the kubelet's back-off. `retried`: it gets one more start, because its cause may have been fixed. */
   readonly hasExited?: true | 'retried';
   /** The pods of this workload may have crashed. After other repairs, they are replaced, which ends their back-off. */

@@ -52,51 +52,51 @@ export const CERTIFICATE_CAUSES = {
     readonly agoMs: number;
   }>({
     code: 'certificate-expired',
-    what: ({ nodes, names, agoMs }) =>
+    message: ({ nodes, names, agoMs }) =>
       `certificates of ${listed(nodes, 5)} have expired, the first ${lifeInWords(agoMs)} ago: ${listed(names, 5)}`,
-    repair: () =>
+    hint: () =>
       `${suggest('bootstrap apply')} issues new ones and installs them on all control-plane nodes in parallel, without restarting pods; change nothing else before, and do not remove etcd members or data`,
     action: 'plan',
     breaks: CERTIFICATE_USERS,
   }),
   'certificate-expired': cause<Certificates>({
     code: 'certificate-expired',
-    what: (evidence) => `${subject(evidence)} expired ${lifeInWords(evidence.leftMs)} ago`,
+    message: (evidence) => `${subject(evidence)} expired ${lifeInWords(evidence.leftMs)} ago`,
     // An expired CA needs no advice here: with one in the cluster directory, `status` fails before its checks.
-    repair: (evidence) =>
+    hint: (evidence) =>
       externalAdvice(evidence) ?? `${suggest('bootstrap apply')} renews expired certificates, and installs them`,
     action: (evidence) => (needsExternalCa(evidence) ? undefined : 'plan'),
     breaks: ({ external }) => (external ? ['etcd'] : CERTIFICATE_USERS),
   }),
   'extension-failed': cause<{ readonly why: string }>({
     code: 'certificate-extension',
-    what: ({ why }) => `it cannot extend its certificates: ${why}`,
-    repair: (_, { node }) =>
+    message: ({ why }) => `it cannot extend its certificates: ${why}`,
+    hint: (_, { node }) =>
       `\`systemctl start bootstrap-extend.timer bootstrap-extend\` on ${node} tries again; \`journalctl -u bootstrap-extend\` there shows details`,
   }),
   'extension-missing': cause({
     code: 'certificate-extension',
-    what: () => 'its certificates were issued with spec.pki.extendOnNodes, but it lacks the timer that extends them',
-    repair: () => `${suggest('bootstrap apply')} installs what the cluster file says`,
+    message: () => 'its certificates were issued with spec.pki.extendOnNodes, but it lacks the timer that extends them',
+    hint: () => `${suggest('bootstrap apply')} installs what the cluster file says`,
     action: 'plan',
   }),
   'loopback-ending': cause<{ readonly date: string }>({
     code: 'certificate-in-memory',
-    what: ({ date }) => `it fails on ${date}, when the certificate that it has issued for itself at its start expires`,
-    repair: (_, { node }) =>
-      `while the other API servers are ready, run ${restartCommand('kube-apiserver')} on ${node}`,
+    message: ({ date }) =>
+      `it fails on ${date}, when the certificate that it has issued for itself at its start expires`,
+    hint: (_, { node }) => `while the other API servers are ready, run ${restartCommand('kube-apiserver')} on ${node}`,
   }),
   'certificate-not-yet-valid': cause<Certificates>({
     code: 'certificate-not-yet-valid',
-    what: (evidence) => `${subject(evidence)} ${evidence.names.length === 1 ? 'is' : 'are'} not valid yet`,
-    repair: () => 'check the clocks of this machine and of the machine that issued it',
+    message: (evidence) => `${subject(evidence)} ${evidence.names.length === 1 ? 'is' : 'are'} not valid yet`,
+    hint: () => 'check the clocks of this machine and of the machine that issued it',
     breaks: CERTIFICATE_USERS,
   }),
   'certificate-ending': cause<Certificates>({
     code: 'certificate-ending',
-    what: (evidence) =>
+    message: (evidence) =>
       `${subject(evidence)} ${evidence.names.length === 1 ? 'expires' : 'expire'} in ${lifeInWords(evidence.leftMs)}`,
-    repair: (evidence, { node }) => {
+    hint: (evidence, { node }) => {
       if (evidence.areOfKubelet && !evidence.expireWithCa)
         return `the kubelet should have renewed it: \`journalctl -u kubelet -g certificate\` on ${node} shows why it has not`;
       return externalAdvice(evidence) ?? renewalAdvice(evidence);
@@ -106,17 +106,17 @@ export const CERTIFICATE_CAUSES = {
   }),
   'certificate-in-memory': cause<{ readonly port: number; readonly path: string; readonly leftMs: number }>({
     code: 'certificate-in-memory',
-    what: ({ port, path, leftMs }) => {
+    message: ({ port, path, leftMs }) => {
       const end = leftMs <= 0 ? `expired ${lifeInWords(-leftMs)} ago` : `expires in ${lifeInWords(leftMs)}`;
       return `on port ${port}, it still uses an old certificate, which ${end}; ${path} contains a different one`;
     },
-    repair: (_, { node, component }) =>
+    hint: (_, { node, component }) =>
       `it reloads the file within a minute; if it does not, ${restartCommand(component)} on ${node}`,
   }),
   'kubelet-certificate': cause<{ readonly why: string; readonly hint: string }>({
     code: 'kubelet-certificate',
-    what: ({ why }) => `API servers cannot verify its certificate, so logs and exec do not work there: ${why}`,
-    repair: ({ hint }) => hint,
+    message: ({ why }) => `API servers cannot verify its certificate, so logs and exec do not work there: ${why}`,
+    hint: ({ hint }) => hint,
     action: 'plan',
     follows: ['kubelet'],
   }),

@@ -47,7 +47,7 @@ function ownAndNeededParts(evidence: unknown, place: Pick<ProblemPlace, 'compone
 }
 
 /** A symptom, which can have any cause in the component or in what it needs. */
-const SYMPTOM = { code: 'component', what: detail, breaks: ownParts, follows: ownAndNeededParts } as const;
+const SYMPTOM = { code: 'component', message: detail, breaks: ownParts, follows: ownAndNeededParts } as const;
 
 /** The panic of etcd 3.7.0 to 3.7.3 when they apply a log entry of 3.5, as they log it and as Go prints it. */
 const OLD_LOG_PANIC = /execute job failed: unmarshal should never fail|unmarshal should never fail .*\[recovered/;
@@ -61,12 +61,12 @@ function crashHint({ detail }: Detail, place: ProblemPlace): string {
 /** Recognizes the error of runc when the kubelet and the runtime use different cgroup drivers. */
 const hasOtherCgroupDriver = ({ detail }: Detail): boolean => detail.includes('expected cgroupsPath');
 
-/** A symptom that all control-plane nodes or all workers have. `code` and `what` are those of the first node. */
+/** A symptom that all control-plane nodes or all workers have. `code` and `message` are those of the first node. */
 export interface Common {
   readonly symptom: keyof typeof COMMON_ADVICE;
   readonly nodes: readonly string[];
   readonly code: ProblemCode;
-  readonly what: string;
+  readonly message: string;
 }
 
 const COMMON_ADVICE = {
@@ -82,23 +82,23 @@ const COMMON_ADVICE = {
 export const COMPONENT_CAUSES = {
   'kubelet-missing': cause<Detail>({
     code: 'component',
-    what: detail,
-    repair: (_, { node, apply }) => `install a kubelet and a container runtime on ${node}, then ${apply}`,
+    message: detail,
+    hint: (_, { node, apply }) => `install a kubelet and a container runtime on ${node}, then ${apply}`,
     breaks: ownParts,
   }),
   'kubelet-identity': cause({
     code: 'component',
-    what: () =>
+    message: () =>
       'its client certificate, /var/lib/kubelet/pki/kubelet-client-current.pem, is damaged: the kubelet cannot start with it',
-    repair: (_, { apply }) => `${apply} replaces it`,
+    hint: (_, { apply }) => `${apply} replaces it`,
     action: 'renew-kubelet',
     needs: { state: 'working', effect: ' with the installed certificate', needsNoFiles: true, otherwise: readLog },
     breaks: ownParts,
   }),
   'kubelet-stopped': cause<Detail & { readonly isDisabled?: boolean }>({
     code: 'component',
-    what: ({ detail, isDisabled }) => `${detail}${isDisabled ? ' and disabled' : ''}`,
-    repair: ({ isDisabled }, { node, apply }) =>
+    message: ({ detail, isDisabled }) => `${detail}${isDisabled ? ' and disabled' : ''}`,
+    hint: ({ isDisabled }, { node, apply }) =>
       isDisabled ? `unless that is intended, run \`systemctl enable --now kubelet\` on ${node}` : `${apply} starts it`,
     action: ({ isDisabled }) => (isDisabled ? undefined : 'plan'),
     isTurnedOff: ({ isDisabled }) => isDisabled === true,
@@ -107,24 +107,24 @@ export const COMPONENT_CAUSES = {
   }),
   'manifests-missing': cause<{ readonly components: readonly Part[] }>({
     code: 'component',
-    what: ({ components }) => `the manifests of ${listed(components, 4)} are missing`,
-    repair: (_, { apply }) => `${apply} restores them`,
+    message: ({ components }) => `the manifests of ${listed(components, 4)} are missing`,
+    hint: (_, { apply }) => `${apply} restores them`,
     action: 'plan',
     breaks: ({ components }) => components,
     follows: ({ components }) => components,
   }),
   'manifest-missing': cause<Detail>({
     code: 'component',
-    what: detail,
-    repair: (_, { apply }) => `${apply} restores it`,
+    message: detail,
+    hint: (_, { apply }) => `${apply} restores it`,
     action: 'plan',
     breaks: ownParts,
     follows: ownParts,
   }),
   frozen: cause({
     code: 'component',
-    what: () => 'it hangs: its process was stopped by a signal, or its container was paused',
-    repair: (_, { apply }) => `${apply} restarts it`,
+    message: () => 'it hangs: its process was stopped by a signal, or its container was paused',
+    hint: (_, { apply }) => `${apply} restarts it`,
     action: 'restart-process',
     needs: {
       state: 'frozen',
@@ -135,8 +135,8 @@ export const COMPONENT_CAUSES = {
   }),
   'stale-mount': cause<{ readonly path: string; readonly areFilesMissing: boolean }>({
     code: 'component',
-    what: ({ path }) => `its container still mounts ${path}, which was deleted or replaced`,
-    repair: (_, { apply }) => `${apply} restarts it`,
+    message: ({ path }) => `its container still mounts ${path}, which was deleted or replaced`,
+    hint: (_, { apply }) => `${apply} restarts it`,
     action: 'restart-process',
     needs: { state: 'working', outlastsCause: true, isStuck: true, otherwise: ({ node }) => `reboot ${node}` },
     breaks: ownParts,
@@ -144,9 +144,9 @@ export const COMPONENT_CAUSES = {
   }),
   'port-in-use': cause<{ readonly port: number; readonly process: string; readonly id: string }>({
     code: 'component',
-    what: ({ port, process, id }) =>
+    message: ({ port, process, id }) =>
       `it cannot start, because its port ${port} is in use${process && ` by ${process} (process ${id})`}`,
-    repair: ({ port, id }, { node }) =>
+    hint: ({ port, id }, { node }) =>
       `stop that program on ${node}, or give it a different port: \`${id ? `systemctl status ${id}` : `ss -ltnp sport = :${port}`}\` there shows what it is`,
     breaks: ownParts,
     hasExited: true,
@@ -155,8 +155,8 @@ export const COMPONENT_CAUSES = {
   }),
   image: cause<Detail>({
     code: 'component',
-    what: detail,
-    repair: (_, place) =>
+    message: detail,
+    hint: (_, place) =>
       rollbackOr(
         place,
         `check that ${place.node} can connect to the registry (spec.imageRepository), and that the registry has the image`,
@@ -167,7 +167,7 @@ export const COMPONENT_CAUSES = {
   }),
   'not-started': cause<Detail>({
     ...SYMPTOM,
-    repair: (evidence, place) => {
+    hint: (evidence, place) => {
       if (hasOtherCgroupDriver(evidence))
         return `the kubelet reads the cgroup driver of the container runtime only when it starts: ${place.apply} restarts it`;
       return rollbackOr(
@@ -185,8 +185,8 @@ export const COMPONENT_CAUSES = {
   }),
   'out-of-memory': cause<Detail>({
     code: 'component',
-    what: detail,
-    repair: (_, place) =>
+    message: detail,
+    hint: (_, place) =>
       rollbackOr(
         place,
         `give ${place.node} more memory, or raise the limit in the \`resources\` of ${place.component}`,
@@ -197,37 +197,38 @@ export const COMPONENT_CAUSES = {
   }),
   'common-cause': cause<Common>({
     code: ({ code }) => code,
-    what: ({ nodes, what }) => `all of ${listed(nodes)} have the same symptom, so they have a common cause: ${what}`,
-    repair: ({ symptom, nodes: [node = ''] }, { component }) => COMMON_ADVICE[symptom](node, component),
+    message: ({ nodes, message }) =>
+      `all of ${listed(nodes)} have the same symptom, so they have a common cause: ${message}`,
+    hint: ({ symptom, nodes: [node = ''] }, { component }) => COMMON_ADVICE[symptom](node, component),
   }),
   hangs: cause<Detail>({
     ...SYMPTOM,
-    what: (evidence) => `it hangs: ${evidence.detail}`,
-    repair: (_, { apply }) => `${apply} restarts it, unless it is only slow; ${slowHint()}`,
+    message: (evidence) => `it hangs: ${evidence.detail}`,
+    hint: (_, { apply }) => `${apply} restarts it, unless it is only slow; ${slowHint()}`,
     action: (_, { component }) => (component === 'kubelet' ? 'restart-kubelet' : 'restart-process'),
     needs: { state: 'silent', needsNoFiles: true, otherwise: readLog },
     symptom: 'slow',
   }),
   'back-off': cause<Detail>({
     ...SYMPTOM,
-    repair: (_, { apply }) =>
+    hint: (_, { apply }) =>
       `what made it exit is no longer found, but the kubelet waits up to five minutes: ${apply} restarts it now`,
     action: 'restart-kubelet',
     needs: { ...IN_BACK_OFF, otherwise: readLog },
     hasExited: true,
     mayBeCausedBySettings: true,
   }),
-  crashes: cause<Detail>({ ...SYMPTOM, repair: crashHint, hasExited: 'retried', mayBeCausedBySettings: true }),
-  slow: cause<Detail>({ ...SYMPTOM, repair: slowHint, symptom: 'slow' }),
+  crashes: cause<Detail>({ ...SYMPTOM, hint: crashHint, hasExited: 'retried', mayBeCausedBySettings: true }),
+  slow: cause<Detail>({ ...SYMPTOM, hint: slowHint, symptom: 'slow' }),
   unhealthy: cause<Detail>({
     ...SYMPTOM,
-    repair: (_, place) => rollbackOr(place, readLog(place)),
+    hint: (_, place) => rollbackOr(place, readLog(place)),
     mayBeCausedBySettings: true,
   }),
   'older-manifest': cause<Detail>({
     code: 'component',
-    what: detail,
-    repair: (_, { node }) =>
+    message: detail,
+    hint: (_, { node }) =>
       `this can take up to a minute; \`journalctl -u kubelet\` on ${node} shows the reason if it takes longer`,
     follows: (_, place) => ['runtime', 'kubelet', 'node', 'writes', ...ownParts(_, place)],
     isTransient: true,
@@ -235,7 +236,7 @@ export const COMPONENT_CAUSES = {
   starting: cause<Detail>({
     ...SYMPTOM,
     // The hint points to the kubelet's log, because the container may not have run yet.
-    repair: (_, { node }) =>
+    hint: (_, { node }) =>
       `run ${suggest('bootstrap status')} again in a minute; if it is still starting, \`journalctl -u kubelet\` on ${node} shows why`,
     // the kubelet reports its pods as mirror pods, which need the Node
     follows: (_, place) => [...ownAndNeededParts(_, place), 'kube-apiserver', 'node', 'writes'],
@@ -244,8 +245,8 @@ export const COMPONENT_CAUSES = {
   }),
   unchecked: cause<Detail>({
     code: 'component',
-    what: detail,
-    repair: (_, { node, component }) =>
+    message: detail,
+    hint: (_, { node, component }) =>
       component === 'kubelet'
         ? `check that ${node} uses systemd`
         : `check that ${node} and its API server are running, then run this command again`,
@@ -253,9 +254,9 @@ export const COMPONENT_CAUSES = {
   }),
   'kubelet-version': cause<{ readonly kubelet: string; readonly cluster: string; readonly isTooNew: boolean }>({
     code: 'kubelet-version',
-    what: ({ kubelet, cluster, isTooNew }) =>
+    message: ({ kubelet, cluster, isTooNew }) =>
       `it is ${kubelet} and the cluster ${cluster}: ${isTooNew ? 'it must not be newer' : 'it may be at most three minor versions older'}`,
-    repair: ({ cluster }, { node }) =>
+    hint: ({ cluster }, { node }) =>
       `install a kubelet of ${cluster} on ${node}, then \`systemctl restart kubelet\` there`,
   }),
 };

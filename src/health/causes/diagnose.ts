@@ -18,7 +18,7 @@ import { CAUSES, type Finding, finding } from './table.ts';
 export type RepairKind = RepairNeeds & { readonly action: Exclude<RepairAction, 'plan'> };
 
 /** A finding with its message and its hint, and a link to the problem that has caused it. */
-export type Problem = Finding &
+export type DiagnosedProblem = Finding &
   ClusterProblem & {
     readonly code: ProblemCode;
     /** How `apply` repairs it; undefined if it does not. */
@@ -39,7 +39,7 @@ export type Problem = Finding &
     /** Identifies the problem across observations, even if they attribute it to different causes. */
     readonly key: string;
     /** The root cause, if this problem is a consequence. Both then have the same hint. */
-    readonly causedBy: Problem | undefined;
+    readonly causedBy: DiagnosedProblem | undefined;
   };
 
 /** The commands for the problems of a node, or of the cluster. */
@@ -161,11 +161,11 @@ function withCommonCause(roots: ReadonlyMap<Entry, Entry>, symptoms: readonly En
   if (!first?.row.symptom) return roots;
 
   const { node = '', component, evidence } = first.found;
-  const what = first.row.what(evidence, { ...PLAIN_ADVICE(node), node, component: component ?? '' });
+  const message = first.row.message(evidence, { ...PLAIN_ADVICE(node), node, component: component ?? '' });
   const found = finding(
     'error',
     'common-cause',
-    { symptom: first.row.symptom, nodes, code: first.code, what },
+    { symptom: first.row.symptom, nodes, code: first.code, message },
     { component },
   );
   const common = { ...entryOf(found, false), isSlow: first.isSlow };
@@ -198,7 +198,7 @@ function failedRepairOf(entry: Entry, { rows, failedRepairs }: Diagnosis) {
   return undefined;
 }
 
-function problemOf(entry: Entry, diagnosis: Diagnosis, causedBy?: Problem): Problem {
+function problemOf(entry: Entry, diagnosis: Diagnosis, causedBy?: DiagnosedProblem): DiagnosedProblem {
   const { found, row } = entry;
   const place = { ...diagnosis.advice(found.node), node: found.node ?? '', component: found.component ?? '' };
 
@@ -210,10 +210,10 @@ function problemOf(entry: Entry, diagnosis: Diagnosis, causedBy?: Problem): Prob
 
   const nextStep = (): string => {
     if (causedBy) return causedBy.hint;
-    if (turnedOff) return turnedOff.row.repair(turnedOff.found.evidence, place);
+    if (turnedOff) return turnedOff.row.hint(turnedOff.found.evidence, place);
     if (failed && row.needs)
       return `a restart on ${failed.node} at ${failed.at} has not helped: ${row.needs.otherwise(place)}`;
-    return row.repair(found.evidence, place);
+    return row.hint(found.evidence, place);
   };
 
   return {
@@ -231,16 +231,16 @@ function problemOf(entry: Entry, diagnosis: Diagnosis, causedBy?: Problem): Prob
     code: entry.code,
     key: entry.key,
     causedBy,
-    what: row.what(found.evidence, place),
+    message: row.message(found.evidence, place),
     hint: nextStep(),
   };
 }
 
 /** The problem of a root cause. Its severity and its hint also cover its effects. */
-function rootProblemOf(root: Entry, effects: readonly Entry[], diagnosis: Diagnosis): Problem {
+function rootProblemOf(root: Entry, effects: readonly Entry[], diagnosis: Diagnosis): DiagnosedProblem {
   const all = [root, ...effects];
   const hasError = all.some(({ found }) => found.severity === 'error');
-  const problem: Problem = { ...problemOf(root, diagnosis), severity: hasError ? 'error' : 'warning' };
+  const problem: DiagnosedProblem = { ...problemOf(root, diagnosis), severity: hasError ? 'error' : 'warning' };
 
   const waiting = all.filter((entry) => entry.isInBackOff && !failedRepairOf(entry, diagnosis));
   if (!root.row.leavesBackOff || !waiting.length) return problem;
@@ -258,7 +258,7 @@ export function diagnose(
   findings: readonly Finding[],
   advice = PLAIN_ADVICE,
   { controlPlane = [], workers = [], failedRepairs = [] }: Surroundings = {},
-): readonly Problem[] {
+): readonly DiagnosedProblem[] {
   const sorted = findings
     .map((each) => entryOf(each, workers.includes(each.node ?? '')))
     .toSorted((a, b) => TABLE_ORDER.indexOf(a.found.cause) - TABLE_ORDER.indexOf(b.found.cause));
@@ -266,8 +266,8 @@ export function diagnose(
   const entries = [...roots.keys()];
   const diagnosis = { rows: entries, advice, failedRepairs };
 
-  const errors: Problem[] = [];
-  const warnings: Problem[] = [];
+  const errors: DiagnosedProblem[] = [];
+  const warnings: DiagnosedProblem[] = [];
   for (const root of entries.filter((entry) => roots.get(entry) === entry)) {
     const effects = entries.filter((entry) => entry !== root && roots.get(entry) === root && !entry.isOnlyCause);
     if (root.isOnlyCause && !effects.length) continue;
@@ -280,20 +280,14 @@ export function diagnose(
 }
 
 /** Problems for `-o json`. `causedBy` is the index of the cause in this list. */
-export const problemsData = (problems: readonly Problem[]) =>
-  problems.map(({ severity, code, cause, node = null, component = null, what, hint, causedBy }) => ({
+export const problemsData = (problems: readonly DiagnosedProblem[]) =>
+  problems.map(({ severity, code, cause, node = null, component = null, message, hint, causedBy }) => ({
     severity,
     code,
     cause,
     node,
     component,
-    what,
+    what: message,
     hint,
     causedBy: causedBy ? problems.indexOf(causedBy) : null,
   }));
-
-/** `cp3 etcd: its member is unhealthy`. */
-export function withSubject({ node, component, what }: Problem): string {
-  const subject = [node, component].filter(Boolean).join(' ');
-  return subject ? `${subject}: ${what}` : what;
-}

@@ -23,14 +23,14 @@ const BROKEN_BY_NEW_ADDRESS = WHOLE_NODE.filter((part) => part !== 'runtime' && 
 export const ETCD_CAUSES = {
   'cluster-moved': cause<Pick<Move, 'members'>>({
     code: 'etcd-quorum',
-    what: moveText,
-    repair: () => `${suggest('bootstrap recover')} moves the cluster to the new addresses, with its data`,
+    message: moveText,
+    hint: () => `${suggest('bootstrap recover')} moves the cluster to the new addresses, with its data`,
     breaks: [...BROKEN_BY_NEW_ADDRESS, ...CLUSTER_PARTS, 'files'],
   }),
   'node-moved': cause<Pick<Move, 'members'>>({
     code: 'etcd-member',
-    what: moveText,
-    repair: () => `${suggest('bootstrap apply')} gives the member its new address`,
+    message: moveText,
+    hint: () => `${suggest('bootstrap apply')} gives the member its new address`,
     action: 'plan',
     breaks: [...BROKEN_BY_NEW_ADDRESS, 'files'],
   }),
@@ -42,9 +42,9 @@ export const ETCD_CAUSES = {
     readonly isEmpty?: boolean;
   }>({
     code: 'etcd-damaged',
-    what: ({ detail, isEmpty }) =>
+    message: ({ detail, isEmpty }) =>
       isEmpty ? 'it has started without its etcd data, as on a machine that was created again' : detail,
-    repair: ({ source, isEmpty }, { node }) => {
+    hint: ({ source, isEmpty }, { node }) => {
       const checkDisk = isEmpty
         ? `check whether its disk is mounted: \`findmnt\` on ${node}. If the data is lost, `
         : '';
@@ -59,15 +59,14 @@ export const ETCD_CAUSES = {
   }),
   'etcd-disputed': cause<{ readonly detail: string }>({
     code: 'etcd-damaged',
-    what: ({ detail }) => `${detail}, and no majority shows which of them is right`,
-    repair: () =>
-      `${suggest('bootstrap recover')} compares all copies, and lets you choose one; do not delete any data`,
+    message: ({ detail }) => `${detail}, and no majority shows which of them is right`,
+    hint: () => `${suggest('bootstrap recover')} compares all copies, and lets you choose one; do not delete any data`,
     breaks: ['etcd', 'writes', 'agreement'],
   }),
   'etcd-blocked': cause<{ readonly detail: string }>({
     code: 'component',
-    what: ({ detail }) => `it does not work, because ${detail}`,
-    repair: () => `${suggest('bootstrap recover')} compares the members, and lets those whose data is right continue`,
+    message: ({ detail }) => `it does not work, because ${detail}`,
+    hint: () => `${suggest('bootstrap recover')} compares the members, and lets those whose data is right continue`,
     breaks: ['etcd'],
     follows: ['agreement'],
   }),
@@ -78,12 +77,12 @@ export const ETCD_CAUSES = {
     readonly needsRecovery?: boolean;
   }>({
     code: ({ hasRevision }) => (hasRevision ? 'component' : 'never-applied'),
-    what: ({ others, hasRevision }) => {
+    message: ({ others, hasRevision }) => {
       const verb = others.length > 1 ? 'do' : 'does';
       const but = others.length ? `, but ${listed(others)} ${verb}` : '';
       return `${hasRevision ? '' : 'it has no revision, and '}it has no etcd data${but}`;
     },
-    repair: ({ others, needsRecovery }, { node }) => {
+    hint: ({ others, needsRecovery }, { node }) => {
       let stepIfLost = `${suggest('bootstrap apply')} to add it to etcd as a new member`;
       if (!others.length) stepIfLost = `${suggest('bootstrap recover')} to restore a snapshot`;
       else if (needsRecovery)
@@ -100,8 +99,8 @@ export const ETCD_CAUSES = {
   }),
   'etcd-data-left': cause<{ readonly path: string }>({
     code: 'nothing-applied',
-    what: ({ path }) => `it has no revision, but etcd data in ${path}`,
-    repair: () =>
+    message: ({ path }) => `it has no revision, but etcd data in ${path}`,
+    hint: () =>
       `${suggest('bootstrap recover')} continues with the newest intact data of this cluster. For a new cluster, move that data away, and run ${suggest('bootstrap apply')}`,
     breaks: ['files'],
     follows: ['quorum'],
@@ -109,16 +108,16 @@ export const ETCD_CAUSES = {
   }),
   'etcd-removed': cause({
     code: 'component',
-    what: () => 'it was removed from the etcd cluster, and cannot return with its data',
-    repair: (_, { node }) =>
+    message: () => 'it was removed from the etcd cluster, and cannot return with its data',
+    hint: (_, { node }) =>
       `${suggest(`bootstrap nodes replace ${node}`)} adds it as a new member; its old data is moved aside`,
     breaks: ['etcd'],
   }),
   'quota-exceeded': cause<{ readonly quota: number | undefined }>({
     code: 'component',
-    what: ({ quota }) =>
+    message: ({ quota }) =>
       `alarm NOSPACE: the database has reached its quota${quota ? ` of ${bytesInWords(quota)}` : ''}, so the cluster accepts no writes`,
-    repair: () =>
+    hint: () =>
       `${suggest('bootstrap etcd defrag')} releases space, then ${suggest('bootstrap etcd alarms --disarm')} enables writes again. If too little is released, ${RAISE_QUOTA}, which also clears the alarm`,
     breaks: ['etcd', 'writes'],
     leavesBackOff: true,
@@ -126,44 +125,44 @@ export const ETCD_CAUSES = {
   }),
   'alarm-orphaned': cause<{ readonly alarm: string }>({
     code: 'etcd-member',
-    what: ({ alarm }) => `the alarm ${alarm} of a removed member is still active, so the cluster accepts no writes`,
-    repair: () => `${suggest('bootstrap etcd alarms --disarm')} clears it`,
+    message: ({ alarm }) => `the alarm ${alarm} of a removed member is still active, so the cluster accepts no writes`,
+    hint: () => `${suggest('bootstrap etcd alarms --disarm')} clears it`,
     breaks: ['writes'],
     leavesBackOff: true,
   }),
   'quota-near': cause<Database>({
     code: 'etcd-member',
-    what: ({ bytes, quota }) =>
+    message: ({ bytes, quota }) =>
       `its database has ${bytesInWords(bytes)}, ${Math.floor((100 * bytes) / quota)} % of its quota of ${bytesInWords(quota)}; at the quota, the cluster accepts no writes`,
-    repair: (database) =>
+    hint: (database) =>
       needsLargerQuota(database)
         ? `delete objects that you no longer need, or ${RAISE_QUOTA}`
         : `${suggest('bootstrap etcd defrag')} releases its free space, one member at a time`,
   }),
   'etcd-silent': cause<{ readonly why: string; readonly isSlow: boolean }>({
     code: 'etcd-quorum',
-    what: ({ why, isSlow }) => `${isSlow ? 'members are slow or hang' : 'no member responds'}: ${why}`,
-    repair: ({ isSlow }) =>
+    message: ({ why, isSlow }) => `${isSlow ? 'members are slow or hang' : 'no member responds'}: ${why}`,
+    hint: ({ isSlow }) =>
       `${isSlow ? slowHint() : 'check that the control-plane nodes are running'}; never delete their data`,
     breaks: ['quorum', 'writes'],
     follows: ['etcd'],
   }),
   'no-quorum': cause<{ readonly healthy: number; readonly voters: number; readonly needed: number }>({
     code: 'etcd-quorum',
-    what: ({ healthy, voters, needed }) =>
+    message: ({ healthy, voters, needed }) =>
       `quorum lost: ${healthy} of ${voters} members healthy, ${needed} needed: the API serves neither reads nor writes`,
-    repair: () => 'check that the control-plane nodes can connect to each other; do not remove members or data',
+    hint: () => 'check that the control-plane nodes can connect to each other; do not remove members or data',
     breaks: ['quorum', 'writes'],
     follows: ['etcd'],
   }),
   'members-moved': cause<{ readonly serving: readonly string[]; readonly voters: number; readonly isSlow: boolean }>({
     code: 'etcd-quorum',
-    what: ({ serving, voters, isSlow }) => {
+    message: ({ serving, voters, isSlow }) => {
       const have = serving.length === 1 ? 'has' : 'have';
       const state = isSlow ? 'are slow or hang' : 'cannot be found at their addresses in the cluster file';
       return `${listed(serving)} ${have} a quorum, but ${voters - serving.length} of ${voters} members ${state}`;
     },
-    repair: ({ isSlow }) =>
+    hint: ({ isSlow }) =>
       isSlow
         ? `${slowHint()}; never delete their data`
         : 'if addresses of nodes were changed in the cluster file, restore the old ones; then replace one machine at a time',
@@ -171,16 +170,16 @@ export const ETCD_CAUSES = {
   }),
   'no-leader': cause({
     code: 'etcd-quorum',
-    what: () => 'it has no leader, so the API serves neither reads nor writes',
-    repair: () =>
+    message: () => 'it has no leader, so the API serves neither reads nor writes',
+    hint: () =>
       `an election takes a second: run ${suggest('bootstrap status')} again; if there is still no leader, check the network between the control-plane nodes`,
     breaks: ['quorum', 'writes'],
     follows: ['etcd'],
   }),
   'member-isolated': cause<{ readonly detail: string }>({
     code: 'component',
-    what: ({ detail }) => detail,
-    repair: (_, { node }) =>
+    message: ({ detail }) => detail,
+    hint: (_, { node }) =>
       `check the network between ${node} and the other control-plane nodes; \`crictl logs $(crictl ps -aq --name etcd | head -1)\` on ${node} shows its errors`,
     // without 'etcd': an isolated member is not the cause of a lost quorum
     breaks: ['kube-apiserver'],
@@ -188,28 +187,28 @@ export const ETCD_CAUSES = {
   }),
   'members-disagree': cause<{ readonly disagreements: readonly string[] }>({
     code: 'etcd-member',
-    what: ({ disagreements }) => listed(disagreements),
-    repair: () => `this may be temporary after an election: run ${suggest('bootstrap status')} again`,
+    message: ({ disagreements }) => listed(disagreements),
+    hint: () => `this may be temporary after an election: run ${suggest('bootstrap status')} again`,
     follows: ['etcd', 'kube-apiserver'],
     isTransient: true,
   }),
   'member-unknown': cause<{ readonly name: string; readonly id: string }>({
     code: 'etcd-member',
-    what: ({ name, id }) =>
+    message: ({ name, id }) =>
       name
         ? `member ${name} (${id}) is not in the cluster file, but counts for the quorum`
         : `a new member has never started (${id})`,
-    repair: () => `${suggest('bootstrap apply')} removes it from etcd`,
+    hint: () => `${suggest('bootstrap apply')} removes it from etcd`,
     action: 'plan',
   }),
   fragmented: cause<{ readonly members: readonly (Omit<Database, 'quota'> & { readonly name: string })[] }>({
     code: 'etcd-member',
-    what: ({ members }) => {
+    message: ({ members }) => {
       const sizes = members.map(
         ({ name, bytes, bytesInUse }) => `${name} ${bytesInWords(bytes - bytesInUse)} of ${bytesInWords(bytes)}`,
       );
       return `much of the database is free space: ${listed(sizes, 5)}`;
     },
-    repair: () => `${suggest('bootstrap etcd defrag')} releases it, one member at a time`,
+    hint: () => `${suggest('bootstrap etcd defrag')} releases it, one member at a time`,
   }),
 };

@@ -8,30 +8,30 @@ const CORRECT_FILE = `correct the cluster file, then ${suggest('bootstrap plan')
 export const FILE_CAUSES = {
   'nothing-applied': cause<{ readonly nodes: readonly string[]; readonly areWorkers: boolean }>({
     code: 'nothing-applied',
-    what: ({ nodes }) => `nothing has been applied to ${listed(nodes, 5)} yet`,
-    repair: ({ areWorkers }) =>
+    message: ({ nodes }) => `nothing has been applied to ${listed(nodes, 5)} yet`,
+    hint: ({ areWorkers }) =>
       `${suggest('bootstrap apply')} ${areWorkers ? 'installs what the cluster file specifies' : 'creates the control plane'}`,
     action: 'plan',
     follows: ['files'],
   }),
   outdated: cause<{ readonly lines: readonly string[]; readonly hint: string }>({
     code: 'outdated',
-    what: ({ lines }) => `${lines.join('; ')}. The reported state of the API and etcd may be wrong`,
-    repair: ({ hint }) => hint,
+    message: ({ lines }) => `${lines.join('; ')}. The reported state of the API and etcd may be wrong`,
+    hint: ({ hint }) => hint,
   }),
   'restore-interrupted': cause<{ readonly time: string; readonly isAwaited: boolean }>({
     code: 'unfinished',
-    what: ({ time, isAwaited }) =>
+    message: ({ time, isAwaited }) =>
       isAwaited
         ? `a new etcd cluster was created here, but the snapshot has not been restored (since ${time})`
         : `an etcd restore was interrupted here (${time})`,
-    repair: () => `${suggest('bootstrap recover')} resumes it`,
+    hint: () => `${suggest('bootstrap recover')} resumes it`,
     breaks: [...WHOLE_NODE, 'files'],
   }),
   'restore-cancelled': cause<{ readonly time: string; readonly copy: string }>({
     code: 'unfinished',
-    what: ({ time, copy }) => `an etcd restore ended before it replaced any data (${time}), and has left ${copy}`,
-    repair: () => `${suggest('bootstrap recover')} deletes that copy; the cluster keeps its data`,
+    message: ({ time, copy }) => `an etcd restore ended before it replaced any data (${time}), and has left ${copy}`,
+    hint: () => `${suggest('bootstrap recover')} deletes that copy; the cluster keeps its data`,
   }),
   'untrusted-ca': cause<{
     readonly names: readonly string[];
@@ -41,11 +41,11 @@ export const FILE_CAUSES = {
     readonly oldMember: 'alone' | 'without-quorum' | undefined;
   }>({
     code: 'untrusted-ca',
-    what: ({ names, isRemoved }) =>
+    message: ({ names, isRemoved }) =>
       isRemoved
         ? `it has certificates of a CA that a rotation has removed, as if it was reverted to a snapshot, or has missed the rotation: ${listed(names)}`
         : `it has certificates of a CA that pki/ does not trust: ${listed(names)}`,
-    repair: ({ oldMember }, { node, apply }) => {
+    hint: ({ oldMember }, { node, apply }) => {
       if (oldMember === 'alone')
         return `${suggest(`bootstrap nodes replace ${node}`)} installs the current files, and rebuilds its etcd member from the others`;
       return `${oldMember ? suggest('bootstrap apply') : apply} installs the current files`;
@@ -61,28 +61,28 @@ export const FILE_CAUSES = {
   }),
   'never-applied': cause<{ readonly running: readonly string[] }>({
     code: 'never-applied',
-    what: ({ running }) =>
+    message: ({ running }) =>
       running.length
         ? `${listed(running, 4)} run there, but ${suggest('bootstrap apply')} did not install them: it has no revision`
         : 'nothing has been applied to it yet',
-    repair: () => `${suggest('bootstrap plan')} shows what ${suggest('bootstrap apply')} would change`,
+    hint: () => `${suggest('bootstrap plan')} shows what ${suggest('bootstrap apply')} would change`,
     action: 'plan',
     breaks: WHOLE_NODE,
   }),
   'first-revision-failed': cause<{ readonly revision: number; readonly why: string }>({
     code: 'never-applied',
-    what: ({ revision, why }) => `its first revision, ${revision}, was rolled back: ${why}`,
-    repair: () => CORRECT_FILE,
+    message: ({ revision, why }) => `its first revision, ${revision}, was rolled back: ${why}`,
+    hint: () => CORRECT_FILE,
     action: 'plan',
     breaks: WHOLE_NODE,
   }),
   unfinished: cause<{ readonly revision: number; readonly state: string }>({
     code: 'unfinished',
-    what: ({ revision, state }) =>
+    message: ({ revision, state }) =>
       state === 'placed'
         ? `revision ${revision} was installed, but never confirmed`
         : `the installation of revision ${revision} was interrupted (${state})`,
-    repair: (_, { node }) =>
+    hint: (_, { node }) =>
       `${suggest(`bootstrap apply --node ${node}`)} completes it, ${suggest(`bootstrap rollback --node ${node}`)} undoes it`,
     action: 'plan',
     breaks: ({ state }) => (state === 'preparing' ? [] : WHOLE_NODE.filter((part) => part !== 'runtime')),
@@ -95,47 +95,47 @@ export const FILE_CAUSES = {
     readonly readers: readonly Part[];
   }>({
     code: 'drift',
-    what: ({ revision, files }) => {
+    message: ({ revision, files }) => {
       const detailsByPath = groupByKey(files.map(({ path, detail }) => [path, detail]));
       const all = [...detailsByPath].map(([path, details]) => `${path} (${details.join(', ')})`);
       return `${count(all.length, 'file')} changed since revision ${revision ?? '?'}: ${listed(all)}`;
     },
-    repair: (_, { apply }) => `${apply} restores the files; ${apply.replace('apply', 'plan')} shows the changes first`,
+    hint: (_, { apply }) => `${apply} restores the files; ${apply.replace('apply', 'plan')} shows the changes first`,
     action: 'plan',
     breaks: ({ readers }) => readers,
     follows: ['files'],
   }),
   stray: cause<{ readonly path: string; readonly copyOf: Part | undefined }>({
     code: 'stray',
-    what: ({ path, copyOf }) =>
+    message: ({ path, copyOf }) =>
       `${copyOf ? 'the kubelet may use this copy instead of the manifest' : 'unmanaged file in the manifests directory'}: ${path}`,
-    repair: (_, { node }) => `move it away on ${node}: the kubelet runs all files there, except hidden ones`,
+    hint: (_, { node }) => `move it away on ${node}: the kubelet runs all files there, except hidden ones`,
     breaks: ({ copyOf }) => (copyOf ? [copyOf] : []),
   }),
   reverted: cause<{ readonly revision: number; readonly at: string; readonly why: string }>({
     code: 'reverted',
-    what: ({ revision, at, why }) => `it automatically rolled back revision ${revision} at ${at}: ${why}`,
-    repair: () => CORRECT_FILE,
+    message: ({ revision, at, why }) => `it automatically rolled back revision ${revision} at ${at}: ${why}`,
+    hint: () => CORRECT_FILE,
     action: 'plan',
   }),
   'not-applied': cause({
     code: 'not-applied',
-    what: () => 'the cluster file has changes that are not applied',
-    repair: () => `${suggest('bootstrap plan')} shows them, ${suggest('bootstrap apply')} applies them`,
+    message: () => 'the cluster file has changes that are not applied',
+    hint: () => `${suggest('bootstrap plan')} shows them, ${suggest('bootstrap apply')} applies them`,
     action: 'plan',
     follows: ['files'],
   }),
   'upkeep-pending': cause({
     code: 'not-applied',
-    what: () =>
+    message: () =>
       'its user-data has left the setup of snapshots, uploads or certificates for later, and that is incomplete',
-    repair: () => `${suggest('bootstrap apply --objects')} completes it, or says what fails`,
+    hint: () => `${suggest('bootstrap apply --objects')} completes it, or says what fails`,
   }),
   'pods-differ': cause({
     code: 'not-applied',
     // the API does not show whether the cluster file or the node was changed
-    what: () => 'the running pods differ from the cluster file',
-    repair: () => `${suggest('bootstrap plan')} with the same --kubeconfig shows the difference`,
+    message: () => 'the running pods differ from the cluster file',
+    hint: () => `${suggest('bootstrap plan')} with the same --kubeconfig shows the difference`,
   }),
   'removed-ca-in-api': cause<{
     readonly object: string;
@@ -143,9 +143,9 @@ export const FILE_CAUSES = {
     readonly isCertain: boolean;
   }>({
     code: 'untrusted-ca',
-    what: ({ object, fields, isCertain }) =>
+    message: ({ object, fields, isCertain }) =>
       `the ConfigMap ${object} trusts a CA that a rotation has ${isCertain ? '' : 'probably '}removed (${listed(fields)}), as after the restore of an older snapshot`,
-    repair: ({ object, isCertain }, { kubectl }) =>
+    hint: ({ object, isCertain }, { kubectl }) =>
       isCertain
         ? `${suggest('bootstrap apply')} removes it; without SSH, ${suggest('bootstrap apply --objects')}`
         : `pki/ has no record of this CA. If you have added it, add it to the matching ca-bundle.crt in pki/. Otherwise run \`${kubectl} delete configmap ${object} -n kube-system\`: the API servers create it again`,
@@ -154,9 +154,9 @@ export const FILE_CAUSES = {
   }),
   'removed-trust': cause<{ readonly revisions: readonly number[] }>({
     code: 'given-up',
-    what: ({ revisions }) =>
+    message: ({ revisions }) =>
       `keeps ${count(revisions.length, 'revision')} (${listed(revisions.map(String), 5)}) with a removed CA or key`,
-    repair: ({ revisions }, { node }) =>
+    hint: ({ revisions }, { node }) =>
       `${suggest(`bootstrap apply --node ${node}`)} deletes ${revisions.length === 1 ? 'it' : 'them'}`,
     action: 'plan',
   }),

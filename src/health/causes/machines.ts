@@ -95,30 +95,29 @@ const runtimeLog = ({ node }: ProblemPlace): string =>
 export const MACHINE_CAUSES = {
   'no-login': cause<LoginFailure & { readonly first: string; readonly commands: readonly string[] }>({
     code: 'unreachable',
-    what: () => 'no machine accepts an SSH login, so the state of the cluster is unknown',
-    repair: ({ commands, first, ...failure }) =>
+    message: () => 'no machine accepts an SSH login, so the state of the cluster is unknown',
+    hint: ({ commands, first, ...failure }) =>
       `to check the cluster without SSH, run ${commands.map(suggest).join(', then ')}. To use SSH: ${loginHint(failure, first)}`,
     breaks: ['login'],
   }),
   unreachable: cause<LoginFailure & { readonly why: string }>({
     code: 'unreachable',
-    what: ({ why }) => `it is unreachable: ${why}`,
-    repair: (failure, { node }) => loginHint(failure, node),
+    message: ({ why }) => `it is unreachable: ${why}`,
+    hint: (failure, { node }) => loginHint(failure, node),
     breaks: [...WHOLE_NODE, 'peers'],
     follows: ['login'],
   }),
   'node-down': cause<DownNode & { readonly isReplaced: boolean }>({
     code: 'node',
-    what: ({ isReplaced }) => (isReplaced ? 'its replacement is not finished' : 'this control-plane node is down'),
-    repair: ({ isReplaced, ...down }, { node }) =>
-      isReplaced ? finishReplacementHint(node) : downNodeHint(node, down),
+    message: ({ isReplaced }) => (isReplaced ? 'its replacement is not finished' : 'this control-plane node is down'),
+    hint: ({ isReplaced, ...down }, { node }) => (isReplaced ? finishReplacementHint(node) : downNodeHint(node, down)),
     breaks: [...WHOLE_NODE, 'files', 'endpoint'],
   }),
   'address-missing': cause<{ readonly address: string; readonly others: readonly string[] }>({
     code: 'machine',
-    what: ({ address, others }) =>
+    message: ({ address, others }) =>
       `it no longer has its address ${address}${others.length ? `, but ${listed(others)}` : ''}`,
-    repair: ({ address }, { node }) =>
+    hint: ({ address }, { node }) =>
       `give ${node} the address ${address} again, as a static address or a DHCP reservation: certificates and etcd depend on it. To keep a new address, set it in the cluster file`,
     breaks: [...WHOLE_NODE, 'endpoint'],
     // This can be normal: behind NAT, a machine does not have the address at which others connect to it.
@@ -127,34 +126,34 @@ export const MACHINE_CAUSES = {
   }),
   'disk-read-only': cause<FileSystem>({
     code: 'disk',
-    what: (disk) => `${fileSystemText(disk)} is read-only`,
-    repair: (_, { node }) =>
+    message: (disk) => `${fileSystemText(disk)} is read-only`,
+    hint: (_, { node }) =>
       `a file system becomes read-only when its disk fails: \`dmesg\` on ${node} shows why. Repair it, and mount it again`,
     breaks: brokenByDisk,
     leavesBackOff: true,
   }),
   'disk-full': cause<Space>({
     code: 'disk',
-    what: (space) => `${fileSystemText(space)} is full: ${freeText(space)}`,
-    repair: (space, { node }) => freeSpaceHint(space, node),
+    message: (space) => `${fileSystemText(space)} is full: ${freeText(space)}`,
+    hint: (space, { node }) => freeSpaceHint(space, node),
     breaks: brokenByDisk,
     leavesBackOff: true,
   }),
   'disk-low': cause<Space>({
     code: 'disk',
-    what: (space) => `${fileSystemText(space)} is almost full: ${freeText(space)}`,
-    repair: (space, { node }) => freeSpaceHint(space, node),
+    message: (space) => `${fileSystemText(space)} is almost full: ${freeText(space)}`,
+    hint: (space, { node }) => freeSpaceHint(space, node),
     breaks: ['space'],
   }),
   requirement: cause<{
     readonly area: RequirementArea;
-    readonly what: string;
+    readonly message: string;
     readonly hint: string;
     readonly isFixable: boolean;
   }>({
     code: 'machine',
-    what: ({ what }) => what,
-    repair: ({ hint, isFixable }, { node }) =>
+    message: ({ message }) => message,
+    hint: ({ hint, isFixable }, { node }) =>
       isFixable
         ? `${suggest(`bootstrap preflight --fix --node ${node}`)} repairs it. To do that manually: ${hint}`
         : `on ${node}: ${hint}`,
@@ -162,9 +161,9 @@ export const MACHINE_CAUSES = {
   }),
   'runtime-stopped': cause<{ readonly unit: string; readonly state: string }>({
     code: 'runtime',
-    what: ({ unit, state }) =>
+    message: ({ unit, state }) =>
       `its container runtime is stopped, so no pod can start there: ${unit}.service is ${state}`,
-    repair: (_, { apply }) => `${apply} starts it`,
+    hint: (_, { apply }) => `${apply} starts it`,
     action: 'start-runtime',
     needs: { state: 'stopped', otherwise: runtimeLog },
     breaks: WHOLE_NODE,
@@ -172,8 +171,8 @@ export const MACHINE_CAUSES = {
   }),
   'runtime-hangs': cause<{ readonly unit: string; readonly why: string }>({
     code: 'runtime',
-    what: ({ why }) => `its container runtime does not respond, so no pod can start there: ${why}`,
-    repair: (_, { apply }) => `${apply} restarts it, unless it is only slow; containers keep running`,
+    message: ({ why }) => `its container runtime does not respond, so no pod can start there: ${why}`,
+    hint: (_, { apply }) => `${apply} restarts it, unless it is only slow; containers keep running`,
     action: 'start-runtime',
     needs: { state: 'silent', otherwise: runtimeLog },
     symptom: 'slow runtime',
@@ -187,9 +186,9 @@ export const MACHINE_CAUSES = {
     readonly logged?: string;
   }>({
     code: 'runtime',
-    what: ({ why, logged }) =>
+    message: ({ why, logged }) =>
       `its container runtime does not respond, so no pod can start there: ${why}${logged ? `. Its log has: ${logged}` : ''}`,
-    repair: ({ unit, state }, { node }) => {
+    hint: ({ unit, state }, { node }) => {
       if (!state)
         return `\`journalctl -u ${unit}\` on ${node} shows why; correct that, then run \`systemctl restart ${unit}\` there`;
       const unmask = state === 'masked' ? `systemctl unmask ${unit} && ` : '';
@@ -201,15 +200,15 @@ export const MACHINE_CAUSES = {
   }),
   'runtime-lost': cause({
     code: 'runtime',
-    what: () =>
+    message: () =>
       'its container runtime has lost its data: containers still run there, but can no longer be stopped or replaced',
-    repair: (_, { node, apply }) => `reboot the machine, with \`systemctl reboot\` on ${node}; then run ${apply}`,
+    hint: (_, { node, apply }) => `reboot the machine, with \`systemctl reboot\` on ${node}; then run ${apply}`,
     breaks: [...WHOLE_NODE, 'files'],
   }),
   'ufw-blocks': cause<{ readonly nodes: readonly string[]; readonly commands: readonly string[] }>({
     code: 'port',
-    what: ({ nodes }) => `ufw is active on ${listed(nodes, 9)}, where connections of the cluster fail`,
-    repair: ({ commands }) =>
+    message: ({ nodes }) => `ufw is active on ${listed(nodes, 9)}, where connections of the cluster fail`,
+    hint: ({ commands }) =>
       `on each of them, run \`${commands.join(' && ')}\`. If ufw has these rules, allow the traffic in the security group`,
     breaks: ['firewall'],
     isOnlyCause: true,
@@ -224,13 +223,13 @@ export const MACHINE_CAUSES = {
     readonly to: readonly string[];
   }>({
     code: 'port',
-    what: ({ user, port, from, to }) => {
+    message: ({ user, port, from, to }) => {
       const directions: string[] = [];
       if (from.length) directions.push(`${listed(from)} cannot connect to it`);
       if (to.length) directions.push(`it cannot connect to ${listed(to)}`);
       return `port ${port} (${PORT_USERS[user].name}) is blocked: ${directions.join(', and ')}`;
     },
-    repair: ({ port }, { node }) =>
+    hint: ({ port }, { node }) =>
       `allow TCP port ${port} between the nodes, in the security group and in the firewall: \`iptables-save; nft list ruleset\` on ${node} shows its rules`,
     breaks: ({ user }) => PORT_USERS[user].breaks,
     follows: ['firewall'],
@@ -238,19 +237,19 @@ export const MACHINE_CAUSES = {
   }),
   'external-etcd': cause<{ readonly endpoints: readonly string[]; readonly isAll: boolean }>({
     code: 'port',
-    what: ({ endpoints }) => `it cannot connect to the external etcd at ${listed(endpoints)}`,
-    repair: (_, { node }) => `start those etcd members, and allow the connections from ${node} in their firewall`,
+    message: ({ endpoints }) => `it cannot connect to the external etcd at ${listed(endpoints)}`,
+    hint: (_, { node }) => `start those etcd members, and allow the connections from ${node} in their firewall`,
     breaks: ({ isAll }) => (isAll ? ['etcd'] : []),
     leavesBackOff: true,
   }),
   'external-etcd-fails': cause<ExternalEtcdFailure>({
     code: ({ isUnusable }) => (isUnusable ? 'etcd-quorum' : 'etcd-member'),
-    what: ({ endpoints, silent, isUnusable }) => {
+    message: ({ endpoints, silent, isUnusable }) => {
       if (!isUnusable) return `the external etcd does not respond at ${listed(silent, 9)}`;
       const detail = silent.length ? `: no response from ${listed(silent, 9)}` : '';
       return `kube-apiserver cannot use the external etcd at ${listed(endpoints, 9)}${detail}`;
     },
-    repair: ({ endpoints, silent }) => {
+    hint: ({ endpoints, silent }) => {
       const check = `repair etcd on its own machines: \`etcdctl --endpoints=${endpoints.join(',')} endpoint health\`, with your client certificate, checks its members`;
       return silent.length ? check : `${check}. If they are healthy, check the certificates in spec.etcd.external`;
     },
@@ -259,11 +258,11 @@ export const MACHINE_CAUSES = {
   }),
   'forwarding-off': cause<{ readonly setting: 'ip_forward' | 'br_netfilter'; readonly isSetByKubelet: boolean }>({
     code: 'machine',
-    what: ({ setting }) =>
+    message: ({ setting }) =>
       setting === 'ip_forward'
         ? 'IP forwarding is disabled (net.ipv4.ip_forward = 0), so it forwards no packets of pods'
         : 'the kernel module br_netfilter is not loaded, so Services do not work between its pods',
-    repair: ({ setting, isSetByKubelet }, { node, apply }) => {
+    hint: ({ setting, isSetByKubelet }, { node, apply }) => {
       const command = setting === 'ip_forward' ? 'sysctl -w net.ipv4.ip_forward=1' : 'modprobe br_netfilter';
       const check = setting === 'ip_forward' ? `. If it returns, a file in /etc/sysctl.d on ${node} disables it` : '';
       return isSetByKubelet ? `${apply} enables it${check}` : `run \`${command}\` on ${node}${check}`;
@@ -279,18 +278,18 @@ export const MACHINE_CAUSES = {
   }),
   'not-at-boot': cause<{ readonly state: string }>({
     code: 'boot',
-    what: ({ state }) => `kubelet.service is ${state}: it does not start at boot`,
-    repair: (_, { node }) => `\`systemctl enable kubelet\` on ${node}`,
+    message: ({ state }) => `kubelet.service is ${state}: it does not start at boot`,
+    hint: (_, { node }) => `\`systemctl enable kubelet\` on ${node}`,
   }),
   clock: cause<{ readonly skew: string }>({
     code: 'clock',
-    what: ({ skew }) => `its clock is ${skew}: etcd leases and certificates depend on it`,
-    repair: (_, { node }) =>
+    message: ({ skew }) => `its clock is ${skew}: etcd leases and certificates depend on it`,
+    hint: (_, { node }) =>
       `synchronize it with chrony or systemd-timesyncd; \`timedatectl status\` on ${node} shows which one is running`,
   }),
   'local-clock': cause<{ readonly skew: string }>({
     code: 'clock',
-    what: ({ skew }) => `the clock of this machine is ${skew}`,
-    repair: () => 'correct it: certificates issued here depend on it',
+    message: ({ skew }) => `the clock of this machine is ${skew}`,
+    hint: () => 'correct it: certificates issued here depend on it',
   }),
 };

@@ -114,9 +114,9 @@ const FLANNEL_RESTART = {
 export const NETWORK_CAUSES = {
   'pod-range-changed': cause<{ readonly device: string; readonly address: string; readonly range: string }>({
     code: 'pod-network',
-    what: ({ device, address, range }) =>
+    message: ({ device, address, range }) =>
       `its Node has registered again and got the pod range ${range}, but ${device} still has ${address}`,
-    repair: (_, { apply }) => `${apply} restarts flannel and the pods there, which get new addresses`,
+    hint: (_, { apply }) => `${apply} restarts flannel and the pods there, which get new addresses`,
     action: 'restart-flannel',
     needs: { ...FLANNEL_RESTART, effect: ', and so do the pods in its network', resetsPods: true },
     breaks: POD_NETWORK_USERS,
@@ -124,8 +124,8 @@ export const NETWORK_CAUSES = {
   }),
   'flannel-incomplete': cause<{ readonly missing: string }>({
     code: 'pod-network',
-    what: ({ missing }) => `${missing} is missing, and flannel creates it only when its pod starts`,
-    repair: (_, { apply }) => `${apply} restarts flannel there`,
+    message: ({ missing }) => `${missing} is missing, and flannel creates it only when its pod starts`,
+    hint: (_, { apply }) => `${apply} restarts flannel there`,
     action: 'restart-flannel',
     needs: FLANNEL_RESTART,
     breaks: POD_NETWORK_USERS,
@@ -133,11 +133,11 @@ export const NETWORK_CAUSES = {
   }),
   'routes-missing': cause<{ readonly device: string; readonly state: string; readonly ranges: readonly string[] }>({
     code: 'pod-network',
-    what: ({ device, state, ranges }) =>
+    message: ({ device, state, ranges }) =>
       state === 'up'
         ? `it has no route to ${listed(ranges)} on ${device}, and flannel adds routes only when its pod starts or a node joins`
         : `the network device ${device} is ${state}`,
-    repair: (_, { apply }) => `${apply} restarts flannel there`,
+    hint: (_, { apply }) => `${apply} restarts flannel there`,
     action: 'restart-flannel',
     needs: FLANNEL_RESTART,
     breaks: POD_NETWORK_USERS,
@@ -145,11 +145,11 @@ export const NETWORK_CAUSES = {
   }),
   'bridge-broken': cause<{ readonly state: string; readonly range: string }>({
     code: 'pod-network',
-    what: ({ state, range }) =>
+    message: ({ state, range }) =>
       state === 'up'
         ? `it has no route to its own pods (${range})`
         : `cni0, the network device of its pods, is ${state}`,
-    repair: ({ state, range }, { node }) => {
+    hint: ({ state, range }, { node }) => {
       if (state === 'missing') return `${suggest(`bootstrap nodes reboot ${node}`)} connects its pods again`;
       const command = state === 'down' ? 'ip link set cni0 up' : `ip route add ${range} dev cni0`;
       return `run \`${command}\` on ${node}`;
@@ -160,19 +160,19 @@ export const NETWORK_CAUSES = {
   }),
   'no-service-route': cause<{ readonly range: string; readonly address: string }>({
     code: 'service-network',
-    what: ({ range }) =>
+    message: ({ range }) =>
       `it has no route to Services (${range}), unlike other nodes, so only pods in the pod network can use them`,
-    repair: ({ range, address }, { node }) =>
+    hint: ({ range, address }, { node }) =>
       `restore the default route of ${node}, or run \`ip route replace ${range} via ${address}\` there`,
   }),
   /** `pod` is '' if the node has none. */
   'cilium-agent': cause<PodError & { readonly pod: string }>({
     code: 'pod-network',
-    what: ({ why, isStarting, pod }) => {
+    message: ({ why, isStarting, pod }) => {
       if (!pod) return `Cilium's agent is missing${isStarting ? '' : ': its DaemonSet leaves this node out'}`;
       return `Cilium's agent ${isStarting ? 'is starting' : 'fails'}: ${why}`;
     },
-    repair: ({ pod, hasNoLog, isStarting }, { kubectl }) => {
+    hint: ({ pod, hasNoLog, isStarting }, { kubectl }) => {
       const inNamespace = `${kubectl} --namespace kube-system`;
       if (!pod) return `\`${inNamespace} describe daemonset cilium\` shows its placement and events`;
 
@@ -188,8 +188,8 @@ export const NETWORK_CAUSES = {
   'no-pod-network': cause<PodError & { readonly plugin: Plugin; readonly isEverywhere: boolean }>({
     code: 'pod-network',
     crashedWorkload: 'flannel',
-    what: ({ why }) => `it has no pod network: only static pods start there${why && `. CNI plugin flannel: ${why}`}`,
-    repair: (evidence, { node }) => fixFor(evidence.why, node) ?? podNetworkHint(evidence, evidence.isEverywhere),
+    message: ({ why }) => `it has no pod network: only static pods start there${why && `. CNI plugin flannel: ${why}`}`,
+    hint: (evidence, { node }) => fixFor(evidence.why, node) ?? podNetworkHint(evidence, evidence.isEverywhere),
     breaks: POD_NETWORK_USERS,
     follows: [...POD_NEEDS, 'pod-network'],
     isTransient,
@@ -197,9 +197,9 @@ export const NETWORK_CAUSES = {
   'no-sandbox': cause<PodError>({
     code: 'pod-network',
     crashedWorkload: 'flannel',
-    what: ({ why }) =>
+    message: ({ why }) =>
       `${/cni|network|plugin/i.test(why) ? 'CNI plugin' : 'container runtime'}: new pods do not start there: ${why}`,
-    repair: ({ why }, { node }) => fixFor(why, node) ?? `\`journalctl -u kubelet -u containerd\` on ${node} shows more`,
+    hint: ({ why }, { node }) => fixFor(why, node) ?? `\`journalctl -u kubelet -u containerd\` on ${node} shows more`,
     breaks: ['workloads'],
     follows: [...POD_NEEDS, 'pod-network'],
     isTransient,
@@ -207,32 +207,32 @@ export const NETWORK_CAUSES = {
   'kube-proxy': cause<PodError & { readonly noApi: NoApi | undefined }>({
     code: 'service-network',
     crashedWorkload: 'kube-proxy',
-    what: ({ why, noApi }) => `kube-proxy: ${[noApi && noApiText(noApi), why].filter(Boolean).join(': ')}`,
-    repair: (evidence, place) => podHint(evidence, place, 'kube-system', selector('kube-proxy')),
+    message: ({ why, noApi }) => `kube-proxy: ${[noApi && noApiText(noApi), why].filter(Boolean).join(': ')}`,
+    hint: (evidence, place) => podHint(evidence, place, 'kube-system', selector('kube-proxy')),
     breaks: ['services'],
     follows: ({ why }) => (why ? [...POD_NEEDS, 'services'] : [...POD_NEEDS, 'services', 'api-service']),
     isTransient,
   }),
   'proxy-replacement': cause<NoApi>({
     code: 'service-network',
-    what: (evidence) => `the replacement of kube-proxy: ${noApiText(evidence)}`,
-    repair: () =>
+    message: (evidence) => `the replacement of kube-proxy: ${noApiText(evidence)}`,
+    hint: () =>
       'spec.proxy.disabled is set: `kubectl get pods -A -o wide` lists the pods that forward Services instead',
     breaks: ['services'],
     follows: [...POD_NEEDS, 'services', 'api-service'],
   }),
   'pods-not-forwarded': cause<NoApi & Subnets>({
     code: 'service-network',
-    what: (evidence) => `${noApiText(evidence)}, but it responds to the node`,
-    repair: forwardingHint,
+    message: (evidence) => `${noApiText(evidence)}, but it responds to the node`,
+    hint: forwardingHint,
     breaks: ['services'],
     follows: ['services', 'pod-network', 'api-service', 'firewall'],
   }),
   'cloud-provider': cause<{ readonly nodes: readonly string[] }>({
     code: 'cloud-provider',
-    what: ({ nodes }) =>
+    message: ({ nodes }) =>
       `the cloud controller manager has not initialized ${listed(nodes, 5)}: ordinary pods and CoreDNS do not start there`,
-    repair: () =>
+    hint: () =>
       'add its chart to spec.charts. If it runs, its log shows why: it finds a machine by providerID, or by the name of its node',
     breaks: ['workloads'],
     follows: ['writes'],
@@ -247,12 +247,12 @@ export const NETWORK_CAUSES = {
     readonly vxlanPort: number | undefined;
   }>({
     code: 'pod-network',
-    what: ({ workers, network }) => {
+    message: ({ workers, network }) => {
       const names = workers.map(({ node, address }) => `${node} (${address})`);
       const registered = workers.length > 1 ? 'they have registered addresses' : 'it has registered an address';
       return `the pods on ${listed(names, 5)} cannot be reached: ${registered} outside the nodes' network ${network}`;
     },
-    repair: ({ pool, workers, network, vxlanPort }) => {
+    hint: ({ pool, workers, network, vxlanPort }) => {
       const name = pool || 'NAME';
       // workers in no pool are never outdated, so they must be named
       const nodes = pool ? [] : workers.slice(0, 5).map(({ node }) => node);
@@ -274,12 +274,12 @@ export const NETWORK_CAUSES = {
   >({
     code: 'pod-network',
     crashedWorkload: 'flannel',
-    what: ({ losses, isBetweenNodes }) => {
+    message: ({ losses, isBetweenNodes }) => {
       const pairs = losses.map(({ from, to, error }) => `${from} cannot connect to pods on ${listed(to)} (${error})`);
       const shown = pairs.length > 3 ? [...pairs.slice(0, 2), `and ${pairs.length - 2} more nodes`] : pairs;
       return `packets between ${isBetweenNodes ? 'nodes' : 'pods'} are lost: ${shown.join('; ')}`;
     },
-    repair: (evidence) => {
+    hint: (evidence) => {
       if (!evidence.isBetweenNodes || evidence.isOnlyPods) return forwardingHint(evidence);
       const tunnel = evidence.vxlanPort
         ? `allow UDP port ${evidence.vxlanPort} between the nodes (firewall, security group); \`ip -d link show flannel.1\` there must show the address that the node has in the cluster file`
@@ -296,11 +296,11 @@ export const NETWORK_CAUSES = {
     readonly isFlannel: boolean;
   }>({
     code: 'pod-network',
-    what: ({ pairs }) => {
+    message: ({ pairs }) => {
       const routes = pairs.map(([from, to]) => `${from} to ${to}`);
       return `small packets pass between nodes, but large ones are lost: ${listed(routes, 4)}`;
     },
-    repair: ({ common, isFlannel }) => {
+    hint: ({ common, isFlannel }) => {
       const suspect = common ? `, probably at ${common}` : '';
       const overhead = isFlannel
         ? '. flannel needs 50 bytes more than its pods, and reads the MTU when its pod starts'
@@ -312,25 +312,24 @@ export const NETWORK_CAUSES = {
   }),
   'coredns-absent': cause({
     code: 'cluster-dns',
-    what: () => 'CoreDNS: it has no pods, so pods cannot resolve names',
-    repair: () => '`kubectl --namespace kube-system describe deployment coredns` shows why',
+    message: () => 'CoreDNS: it has no pods, so pods cannot resolve names',
+    hint: () => '`kubectl --namespace kube-system describe deployment coredns` shows why',
     follows: ['dns', 'workloads'],
     isTransient: true,
   }),
   'coredns-fails': cause<PodError & { readonly on: string; readonly unready: number; readonly all: number }>({
     code: 'cluster-dns',
     crashedWorkload: 'CoreDNS',
-    what: ({ why, unready, all }) =>
+    message: ({ why, unready, all }) =>
       `CoreDNS: ${why}; ${unready === all ? 'pods cannot resolve names' : `${unready} of ${all} pods are not ready`}`,
-    repair: (evidence, place) =>
-      podHint(evidence, { ...place, node: evidence.on }, 'kube-system', selector('kube-dns')),
+    hint: (evidence, place) => podHint(evidence, { ...place, node: evidence.on }, 'kube-system', selector('kube-dns')),
     follows: ['dns', 'workloads', 'writes'],
     isTransient,
   }),
   'dns-fails': cause<Subnets & { readonly address: string; readonly error: string; readonly isOnlyPods: boolean }>({
     code: 'cluster-dns',
-    what: ({ address, error }) => `cluster DNS does not work at ${address}: ${error}`,
-    repair: (evidence, place) =>
+    message: ({ address, error }) => `cluster DNS does not work at ${address}: ${error}`,
+    hint: (evidence, place) =>
       evidence.isOnlyPods ? forwardingHint(evidence) : podHint({}, place, 'kube-system', selector('kube-dns')),
     follows: ['dns', 'services', 'pod-network', 'workloads'],
   }),

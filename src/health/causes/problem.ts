@@ -1,10 +1,7 @@
-import type { Diagnostic } from '../../util/errors.ts';
+import type { Problem, Severity } from '../../util/problem.ts';
 
-/** A problem of a machine or a running cluster. Unlike a `Diagnostic`, it is not located in a file, but on a node. */
-export interface ClusterProblem extends Pick<Diagnostic, 'severity'> {
-  /** Undefined for a problem of the entire cluster. */
-  readonly node?: string | undefined;
-  readonly what: string;
-  /** What to do about it. */
+/** A problem of a machine or a running cluster. Without a `node`, it is one of the entire cluster. */
+export interface ClusterProblem extends Problem {
+  readonly severity: Severity;
   readonly hint: string;
 }

@@ -1,10 +1,10 @@
+import type { Problem } from '../../util/problem.ts';
 import { listed } from '../../util/text.ts';
 import { cause } from './cause.ts';
 
-interface PodTrouble {
+interface PodTrouble extends Problem {
   /** `default/web`. */
   readonly pod: string;
-  readonly what: string;
   readonly hint: string;
 }
 
@@ -21,15 +21,15 @@ interface RejectedMirror {
 export const STATIC_POD_CAUSES = {
   'static-pod-down': cause<PodTrouble>({
     code: 'static-pod',
-    what: ({ pod, what }) => `static pod ${pod}: ${what}`,
-    repair: ({ hint }) => hint,
+    message: ({ pod, message }) => `static pod ${pod}: ${message}`,
+    hint: ({ hint }) => hint,
     follows: ['runtime', 'kubelet', 'pod-network'],
     identity: ({ pod }) => pod,
   }),
   'mirror-rejected': cause<RejectedMirror>({
     code: 'admission',
-    what: ({ pod, message }) => `${pod} runs, but the API server rejects its mirror pod: "${message}"`,
-    repair: ({ namespace, limitRanges }, { kubectl }) => {
+    message: ({ pod, message }) => `${pod} runs, but the API server rejects its mirror pod: "${message}"`,
+    hint: ({ namespace, limitRanges }, { kubectl }) => {
       const inNamespace = `${kubectl} -n ${namespace}`;
       const step = limitRanges.length
         ? `change the LimitRange ${listed(limitRanges)}, or remove it: \`${inNamespace} delete limitrange ${limitRanges.join(' ')}\``

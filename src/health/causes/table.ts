@@ -1,3 +1,4 @@
+import type { Severity } from '../../util/problem.ts';
 import { API_CAUSES } from './api.ts';
 import { BACKUP_CAUSES } from './backups.ts';
 import type { Cause } from './cause.ts';
@@ -70,7 +71,7 @@ export interface ProblemSubject {
 /** The result of a check that has failed. It contains only facts: the message and the hint come from its row in `CAUSES`. */
 export type Finding<Name extends CauseName = CauseName> = {
   readonly [Each in Name]: ProblemSubject & {
-    readonly severity: 'error' | 'warning';
+    readonly severity: Severity;
     readonly cause: Each;
     readonly evidence: EvidenceOf<Each>;
   };

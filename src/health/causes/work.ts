@@ -52,17 +52,17 @@ const RESTORE_DEFAULTS =
 export const WORK_CAUSES = {
   'api-not-served': cause<{ readonly versions: readonly string[] }>({
     code: 'work',
-    what: ({ versions }) => `the API server does not serve ${listed(versions)}, which the control plane needs`,
-    repair: () => 'enable it in the flag runtime-config of kube-apiserver',
+    message: ({ versions }) => `the API server does not serve ${listed(versions)}, which the control plane needs`,
+    hint: () => 'enable it in the flag runtime-config of kube-apiserver',
     breaks: ['rights', 'scheduling', 'controllers', 'workloads'],
     mayBeCausedBySettings: true,
     isCertain: true,
   }),
   'binding-missing': cause<{ readonly name: string; readonly subject: string; readonly exists: boolean }>({
     code: 'work',
-    what: ({ name, exists }) =>
+    message: ({ name, exists }) =>
       `the default ClusterRoleBinding ${name} ${exists ? 'has no subjects' : 'does not exist'}`,
-    repair: ({ name, subject, exists }, { kubectl }) =>
+    hint: ({ name, subject, exists }, { kubectl }) =>
       subject && !exists
         ? `\`${kubectl} create clusterrolebinding ${name} --clusterrole=${name} ${subject}\` creates it`
         : RESTORE_DEFAULTS,
@@ -71,9 +71,8 @@ export const WORK_CAUSES = {
   }),
   'rights-missing': cause<{ readonly user: string; readonly action: string; readonly role: string }>({
     code: 'work',
-    what: ({ user, action }) => `the user ${user} may not ${action}`,
-    repair: ({ role }) =>
-      `that needs the ClusterRole ${role}, its binding and the authorizer RBAC; ${RESTORE_DEFAULTS}`,
+    message: ({ user, action }) => `the user ${user} may not ${action}`,
+    hint: ({ role }) => `that needs the ClusterRole ${role}, its binding and the authorizer RBAC; ${RESTORE_DEFAULTS}`,
     breaks: (evidence, place) => (place.component ? stopsWork(evidence, place) : ['services']),
     follows: (_, { component }) => (component ? ['rights'] : ['rights', 'services']),
     identity: ({ user }) => user,
@@ -82,8 +81,8 @@ export const WORK_CAUSES = {
   }),
   'cannot-lead': cause<{ readonly why: string; readonly isFromLog?: boolean }>({
     code: 'work',
-    what: ({ why }) => `it cannot become the leader: ${why}`,
-    repair: () => 'correct its leader-elect flags, or give it the namespace and the rights that its Lease needs',
+    message: ({ why }) => `it cannot become the leader: ${why}`,
+    hint: () => 'correct its leader-elect flags, or give it the namespace and the rights that its Lease needs',
     breaks: (_, place) => [workOf(place)],
     follows: ['rights', 'kube-apiserver', 'writes'],
     mayBeCausedBySettings: true,
@@ -91,8 +90,8 @@ export const WORK_CAUSES = {
   }),
   'work-disabled': cause<{ readonly what: string; readonly setting: string }>({
     code: 'work',
-    what: ({ what, setting }) => `${setting} disables ${what}`,
-    repair: ({ what, setting }) => `enable ${what} in ${setting}`,
+    message: ({ what, setting }) => `${setting} disables ${what}`,
+    hint: ({ what, setting }) => `enable ${what} in ${setting}`,
     breaks: stopsWork,
     mayBeCausedBySettings: true,
     isCertain: true,
@@ -113,13 +112,13 @@ export const WORK_CAUSES = {
     readonly error: string;
   }>({
     code: 'work',
-    what: ({ namespace, name, holder, heldForMs, error }) => {
+    message: ({ namespace, name, holder, heldForMs, error }) => {
       const lease = `its Lease ${namespace}/${name}`;
       if (holder === undefined) return `it has no leader: ${lease} does not exist${errorSuffix(error)}`;
       const until = heldForMs === undefined ? '' : `, and stays valid for ${timeInWords(heldForMs)}`;
       return `it has no leader: ${lease} is not renewed${holder && ` by its holder ${holder}`}${until}${errorSuffix(error)}`;
     },
-    repair: ({ namespace, name, heldForMs, standby }, place) =>
+    hint: ({ namespace, name, heldForMs, standby }, place) =>
       heldForMs === undefined
         ? `${logOf(place, standby ?? 'a control-plane node')} shows why it does not acquire the Lease`
         : `\`${place.kubectl} --namespace ${namespace} delete lease ${name}\` lets a standby take over`,
@@ -138,31 +137,32 @@ export const WORK_CAUSES = {
   }),
   'controller-behind': cause<{ readonly objects: readonly string[]; readonly controller: string }>({
     code: 'work',
-    what: ({ objects, controller }) => `its ${controller} controller has not processed ${listed(objects)}`,
-    repair: (_, place) => `check its flags; ${logOf(place, 'the node of its leader')} shows its errors`,
+    message: ({ objects, controller }) => `its ${controller} controller has not processed ${listed(objects)}`,
+    hint: (_, place) => `check its flags; ${logOf(place, 'the node of its leader')} shows its errors`,
     breaks: ['workloads'],
     follows: ['controllers', 'rights', 'quorum', 'writes'],
     identity: ({ controller }) => controller,
   }),
   'pods-unscheduled': cause<{ readonly pods: readonly string[] }>({
     code: 'work',
-    what: ({ pods }) => `it makes no decision about ${count(pods.length, 'waiting pod')}: ${listed(pods, 2)}`,
-    repair: (_, place) => `${logOf(place, 'the node of its leader')} shows its errors`,
+    message: ({ pods }) => `it makes no decision about ${count(pods.length, 'waiting pod')}: ${listed(pods, 2)}`,
+    hint: (_, place) => `${logOf(place, 'the node of its leader')} shows its errors`,
     breaks: ['workloads'],
     follows: ['scheduling', 'rights', 'quorum', 'writes'],
   }),
   'kubelet-silent': cause<{ readonly ageMs: number; readonly error: string }>({
     code: 'node',
-    what: ({ ageMs, error }) => `its kubelet has not renewed its Lease for ${timeInWords(ageMs)}${errorSuffix(error)}`,
-    repair: (_, { node }) => `\`journalctl -u kubelet\` on ${node} shows why it cannot write to the API`,
+    message: ({ ageMs, error }) =>
+      `its kubelet has not renewed its Lease for ${timeInWords(ageMs)}${errorSuffix(error)}`,
+    hint: (_, { node }) => `\`journalctl -u kubelet\` on ${node} shows why it cannot write to the API`,
     breaks: ['workloads'],
     follows: ['runtime', 'kubelet', 'node', 'etcd', 'kube-apiserver', 'writes', 'endpoint', 'rights'],
     mayBeCausedBySettings: true,
   }),
   'pods-rejected': cause<OfWorkload & { readonly why: string }>({
     code: workloadCode,
-    what: ({ workload, why }) => `new pods of ${workload} cannot be created: ${why}`,
-    repair: ({ namespace, object, why }, { kubectl }) =>
+    message: ({ workload, why }) => `new pods of ${workload} cannot be created: ${why}`,
+    hint: ({ namespace, object, why }, { kubectl }) =>
       why.includes('violates PodSecurity')
         ? `\`${kubectl} label --overwrite namespace ${namespace} pod-security.kubernetes.io/enforce=privileged\` allows them`
         : `correct what it reports; \`${kubectl} --namespace ${namespace} describe ${object}\` shows more`,
@@ -176,31 +176,30 @@ export const WORK_CAUSES = {
   }),
   'pods-excluded': cause<OfWorkload & { readonly nodes: readonly string[]; readonly field: string }>({
     code: workloadCode,
-    what: ({ workload, nodes, field }) =>
+    message: ({ workload, nodes, field }) =>
       `${workload} has no pod on ${listed(nodes, 5)}, because the ${field} of its DaemonSet was changed`,
-    repair: ({ namespace, object, field }, { kubectl }) =>
+    hint: ({ namespace, object, field }, { kubectl }) =>
       `restore the ${field} with \`${kubectl} --namespace ${namespace} edit ${object}\`, or delete the DaemonSet and run ${suggest('bootstrap apply')}`,
     breaks: ({ workload }) => BROKEN_BY[workload],
   }),
   'rollout-stalled': cause<OfWorkload & { readonly blocking: readonly string[]; readonly pods: readonly string[] }>({
     code: workloadCode,
-    what: ({ workload, blocking, pods }) =>
+    message: ({ workload, blocking, pods }) =>
       `the rollout of ${workload} waits for ${listed(blocking, 5)}, which ${blocking.length > 1 ? 'are' : 'is'} not ready, so it has not reached ${count(pods.length, 'running node')}`,
-    repair: ({ namespace, pods }, { kubectl }) =>
+    hint: ({ namespace, pods }, { kubectl }) =>
       `start that machine, or delete its Node if it is gone. Or replace the old pods one at a time, beginning with \`${kubectl} --namespace ${namespace} delete pod ${pods[0]}\``,
     identity: () => 'rollout',
   }),
   'test-failed': cause<{ readonly failures: readonly string[] }>({
     code: 'smoke-test',
-    what: ({ failures }) => `the last test after a change has failed: ${failures.slice(0, 3).join('; ')}`,
-    repair: () =>
-      `correct cluster.yaml, or fix the cause elsewhere; then ${suggest('bootstrap apply')} repeats the test`,
+    message: ({ failures }) => `the last test after a change has failed: ${failures.slice(0, 3).join('; ')}`,
+    hint: () => `correct cluster.yaml, or fix the cause elsewhere; then ${suggest('bootstrap apply')} repeats the test`,
   }),
   'pod-fails': cause<OfWorkload & PodError & { readonly pod: string }>({
     code: workloadCode,
-    what: ({ workload, why }) =>
+    message: ({ workload, why }) =>
       workload === 'kube-router' ? `NetworkPolicies may not apply. kube-router: ${why}` : `${workload}: ${why}`,
-    repair: (evidence, place) => podHint(evidence, place, evidence.namespace, evidence.pod),
+    hint: (evidence, place) => podHint(evidence, place, evidence.namespace, evidence.pod),
     breaks: ({ workload }) => BROKEN_BY[workload],
     follows: ({ workload }) => [
       'runtime',

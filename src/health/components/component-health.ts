@@ -124,7 +124,7 @@ export async function kubeletProblem(
   if (health?.ok) return undefined;
 
   const active = await agent.kubelet();
-  if (active !== 'active') return { code: 'unhealthy', text: `its service is ${active}` };
+  if (active !== 'active') return { code: 'unhealthy', message: `its service is ${active}` };
   return health && healthFailure(health);
 }
 
@@ -153,7 +153,7 @@ export function notOk(seen: string, problem?: ProbeErrorCode): Health {
 
 /** Undefined if the process is healthy. */
 export const healthFailure = ({ ok, seen, problem }: Health): FailedCheck | undefined =>
-  ok ? undefined : { code: 'unhealthy', text: seen, timedOut: problem === 'timeout' };
+  ok ? undefined : { code: 'unhealthy', message: seen, timedOut: problem === 'timeout' };
 
 /** The health of a process that could not be queried because of this error. */
 export const uncheckedHealth = (error: unknown): Health =>

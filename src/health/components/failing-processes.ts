@@ -28,7 +28,7 @@ export async function failingComponents(
 async function problemOf(client: NodeClient, component: PodComponent): Promise<FailedCheck | undefined> {
   if (component === 'etcd') {
     const { serves, problem, timedOut } = await client.etcd('answers');
-    return serves ? undefined : { code: 'unhealthy', text: problem ?? 'it does not serve yet', timedOut };
+    return serves ? undefined : { code: 'unhealthy', message: problem ?? 'it does not serve yet', timedOut };
   }
   return healthFailure(await client.health(component));
 }

@@ -14,15 +14,20 @@ import type { PodVerdict } from './verdict.ts';
 export interface Compared {
   readonly row?: PodRow;
   readonly pod: string | undefined;
-  readonly problems: readonly Problem[];
+  readonly problems: readonly UnplacedProblem[];
 }
 
 /** Everything that was observed about the pods of one node. */
 export type PodsOnNode = ReachedNode & Omit<ObservedPods, 'nodes'>;
 
-export type Problem = Omit<PodProblem, 'node' | 'pod'>;
+/** The caller adds the node and the pod. */
+export type UnplacedProblem = Omit<PodProblem, 'node' | 'component'>;
 
-export const problem = (code: Problem['code'], what: string, hint: string): Problem => ({ code, what, hint });
+export const problem = (code: UnplacedProblem['code'], message: string, hint: string): UnplacedProblem => ({
+  code,
+  message,
+  hint,
+});
 
 const journalHint = (node: string) => `see \`journalctl -u kubelet\` on ${node}`;
 
@@ -52,11 +57,11 @@ interface Comparison extends Pick<PodRow, 'pod' | 'run'> {
   readonly declared?: DeclaredPod;
   readonly source: Source;
   readonly path?: string | undefined;
-  readonly problems: readonly Problem[];
+  readonly problems: readonly UnplacedProblem[];
 }
 
 /** Why the running pod is not what the kubelet is given. */
-function runProblem(comparison: Comparison, seen: PodsOnNode): Problem | undefined {
+function runProblem(comparison: Comparison, seen: PodsOnNode): UnplacedProblem | undefined {
   const { pod: podName, source, run } = comparison;
   const { node, logs } = seen;
   const reason = isKubeletStopped(seen) ? `: the kubelet is ${seen.contact.facts.kubelet.active}` : '';
@@ -71,14 +76,14 @@ function runProblem(comparison: Comparison, seen: PodsOnNode): Problem | undefin
     return problem('not-running', `does not run${reason || quoted(error)}`, error ? journalHint(node) : hint);
   if (run.isOld) {
     const short = (digest: string | undefined) => digest?.slice(0, 8) ?? 'unknown';
-    const what = `runs revision ${short(digestIn(run.pod?.annotations))}, but should run ${short(source.digest)}`;
-    return problem('older', `${what}${reason}`, hint);
+    const message = `runs revision ${short(digestIn(run.pod?.annotations))}, but should run ${short(source.digest)}`;
+    return problem('older', `${message}${reason}`, hint);
   }
   return containerProblem(comparison, seen, error);
 }
 
 /** Why the kubelet has not accepted the manifest that it was given, according to its log. */
-function rejectionProblem({ pod, declared, path, run }: Comparison, seen: PodsOnNode): Problem | undefined {
+function rejectionProblem({ pod, declared, path, run }: Comparison, seen: PodsOnNode): UnplacedProblem | undefined {
   const { node, logs } = seen;
   const log = sinceArrivalOf(logs.get('kubelet') ?? '', [nameOnNode(pod, node)]);
   const state = run.state === 'absent' ? 'does not run' : 'runs an older manifest';
@@ -133,19 +138,19 @@ function containerProblem(
   { pod: podName, run }: Comparison,
   { node, logs }: PodsOnNode,
   error: string,
-): Problem | undefined {
+): UnplacedProblem | undefined {
   if (run.state === 'exited') {
     const container = run.lacking.find(({ state }) => state === 'exited');
     const restarts = container?.restarts ? ` (${count(container.restarts, 'restart')})` : '';
-    const what = `its container ${container?.name ?? '?'} has exited${restarts}${quoted(lastMessage(logs.get(podName) ?? ''))}`;
-    return problem('not-running', what, `see ${suggest(`bootstrap pods logs ${podName} --node ${node}`)}`);
+    const message = `its container ${container?.name ?? '?'} has exited${restarts}${quoted(lastMessage(logs.get(podName) ?? ''))}`;
+    return problem('not-running', message, `see ${suggest(`bootstrap pods logs ${podName} --node ${node}`)}`);
   }
   if (run.state !== 'waiting' && run.state !== 'down') return undefined;
 
   const names = run.lacking.filter(({ state }) => state !== 'unknown').map(({ name }) => name);
-  const what =
+  const message =
     run.state === 'down' ? 'its sandbox is not ready' : `these containers have not started: ${listed(names)}`;
-  return problem('not-running', `${what}${quoted(error)}`, journalHint(node));
+  return problem('not-running', `${message}${quoted(error)}`, journalHint(node));
 }
 
 export function mirrorOf(podName: string, run: PodVerdict, node: string, mirrors: MirrorsSeen): MirrorState {
@@ -166,7 +171,7 @@ function mirrorProblem(
   mirror: MirrorState,
   { node, logs }: ReachedNode,
   isExplained: boolean,
-): Problem | undefined {
+): UnplacedProblem | undefined {
   // the kubelet updates the API some seconds later
   if (run.isYoung) return undefined;
   if (mirror.kind === 'missing') {
@@ -178,15 +183,20 @@ function mirrorProblem(
   if (mirror.kind === 'stale') {
     // the mirror pod is kept until the old pod has terminated
     if (mirror.pod.isDeleted) return undefined;
-    const what = run.pod ? 'its mirror pod has an older manifest' : 'has a mirror pod, but does not run';
-    return problem('stale-mirror', what, `the kubelet updates it within a minute; after that ${journalHint(node)}`);
+    const message = run.pod ? 'its mirror pod has an older manifest' : 'has a mirror pod, but does not run';
+    return problem('stale-mirror', message, `the kubelet updates it within a minute; after that ${journalHint(node)}`);
   }
 
   if (mirror.kind !== 'seen' || mirror.pod.ready || isExplained) return undefined;
   return readinessProblem(podName, run, mirror.pod, node);
 }
 
-function readinessProblem(podName: string, run: PodVerdict, mirror: MirrorPod, node: string): Problem | undefined {
+function readinessProblem(
+  podName: string,
+  run: PodVerdict,
+  mirror: MirrorPod,
+  node: string,
+): UnplacedProblem | undefined {
   const { waitingReason, waitingMessage, phase } = mirror;
   if (run.state === 'unknown' && phase === 'Pending' && !waitingReason) return undefined;
 

@@ -10,9 +10,9 @@ import {
   comparePod,
   mirrorOf,
   type PodsOnNode,
-  type Problem,
   problem,
   type Source,
+  type UnplacedProblem,
 } from './compare-pod.ts';
 import { digestIn, manifestPod, withoutNodeSuffix } from './manifest.ts';
 import type { MirrorPod } from './mirror-pod.ts';
@@ -41,7 +41,7 @@ export function comparePods(wanted: DesiredPods, seen: ObservedPods): PodCompari
   const rows = found.flatMap(({ row }) => row ?? []);
   return {
     rows,
-    problems: found.flatMap(({ node, pod, problems }) => problems.map((each) => ({ ...each, node, pod }))),
+    problems: found.flatMap(({ node, pod, problems }) => problems.map((each) => ({ ...each, node, component: pod }))),
     notes: [
       ...(rows.length ? notesOnUnknown(seen) : []),
       ...seen.nodes
@@ -85,7 +85,8 @@ function compareUnreachable(
 }
 
 const applyCommand = (node: string) => suggest(`bootstrap apply --node ${node}`);
-const notApplied = (what: string, node: string): Problem => problem('not-applied', what, applyCommand(node));
+const notApplied = (message: string, node: string): UnplacedProblem =>
+  problem('not-applied', message, applyCommand(node));
 
 function compareDeclaredPod(declared: DeclaredPod, seen: PodsOnNode): Compared {
   const { podName, via } = declared;
@@ -112,7 +113,7 @@ function secondSourceProblems(
   files: readonly ManifestSeen[],
   instances: readonly RuntimePod[],
   seen: PodsOnNode,
-): readonly Problem[] {
+): readonly UnplacedProblem[] {
   const unmanaged = files
     .map(({ path }) => path)
     .filter((path) => path !== declared.file?.path && fileDigestsOn(seen, path).applied === undefined);
@@ -159,7 +160,7 @@ function pollsPodServer({ contact }: ReachedNode): boolean {
   return contact.facts.index.some(({ path }) => path.startsWith(`${POD_SERVER_CA}/`));
 }
 
-function sourceProblem({ isStopped }: DeclaredPod, { state }: Source, node: string): readonly Problem[] {
+function sourceProblem({ isStopped }: DeclaredPod, { state }: Source, node: string): readonly UnplacedProblem[] {
   if (state === 'not applied') return [notApplied('is declared, but not applied yet', node)];
   if (state === 'older') return [notApplied('has an older manifest; the current one is not applied yet', node)];
   if (state === 'left' || (state === 'stopped' && !isStopped)) {
@@ -168,11 +169,11 @@ function sourceProblem({ isStopped }: DeclaredPod, { state }: Source, node: stri
   }
 
   if (state !== 'edited' && state !== 'missing') return [];
-  const what = `its file on the node was ${state === 'edited' ? 'changed' : 'removed'} manually`;
-  return [problem('edited', what, `${applyCommand(node)} restores it; to keep the change, edit the cluster file`)];
+  const message = `its file on the node was ${state === 'edited' ? 'changed' : 'removed'} manually`;
+  return [problem('edited', message, `${applyCommand(node)} restores it; to keep the change, edit the cluster file`)];
 }
 
-const duplicateFileProblem = (path: string, node: string): Problem =>
+const duplicateFileProblem = (path: string, node: string): UnplacedProblem =>
   problem('two-sources', `another file declares it too: ${path}`, `remove it on ${node}`);
 
 /** The declared pods of a node, followed by pods and manifests there that the cluster file does not declare. */
@@ -201,21 +202,21 @@ function compareReached(
   return [...declared.map((pod) => compareDeclaredPod(pod, seen)), ...strays, ...stopped, ...withoutFile];
 }
 
-const removalNotApplied = (node: string): Problem =>
+const removalNotApplied = (node: string): UnplacedProblem =>
   notApplied('is no longer in the cluster file, but that is not applied yet', node);
 
 function compareUndeclaredFile({ path, pod, digest, containers }: ManifestSeen, seen: PodsOnNode): Compared {
   const { node } = seen;
   if (pod === undefined) {
-    const what = `${path} is not a valid pod; the kubelet tries to run every file in ${MANIFESTS}`;
-    return { pod, problems: [problem('undeclared', what, `remove it on ${node}`)] };
+    const message = `${path} is not a valid pod; the kubelet tries to run every file in ${MANIFESTS}`;
+    return { pod, problems: [problem('undeclared', message, `remove it on ${node}`)] };
   }
 
   const wasApplied = fileDigestsOn(seen, path).applied !== undefined;
-  const what = `is not in the cluster file: unmanaged file ${path}`;
+  const message = `is not in the cluster file: unmanaged file ${path}`;
   const hint = `remove it on ${node}; to keep the pod, run ${suggest('bootstrap pods add')} with its manifest first`;
   const source: Source = { state: wasApplied ? 'left' : 'stray', isGiven: true, digest };
-  const problems = [wasApplied ? removalNotApplied(node) : problem('undeclared', what, hint)];
+  const problems = [wasApplied ? removalNotApplied(node) : problem('undeclared', message, hint)];
   return comparePod({ pod, source, path, run: runOf(pod, seen, { digest, containers }), problems }, seen);
 }
 
@@ -258,9 +259,9 @@ function compareUndeclaredInstance(pod: string, { configSource, annotations }: R
     return comparePod({ pod, source: { state: 'missing', isGiven: false }, run, problems: [] }, seen);
 
   const isServed = seen.published?.get(node)?.has(pod) === true && pollsPodServer(seen);
-  const what = 'runs from a URL, but is not in the cluster file';
+  const message = 'runs from a URL, but is not in the cluster file';
   const hint = `check staticPodURL of the kubelet on ${node}, and what that server returns`;
-  const problems = [isServed ? removalNotApplied(node) : problem('undeclared', what, hint)];
+  const problems = [isServed ? removalNotApplied(node) : problem('undeclared', message, hint)];
   const source: Source = { state: isServed ? 'left' : 'stray', isGiven: true, digest };
   return comparePod({ pod, source, run, problems }, seen);
 }
@@ -333,10 +334,10 @@ type PodProblemCode =
   | 'stale-mirror'
   | 'undeclared';
 
-/** `what` follows the name of the pod: `runs an older manifest than the one in its file`. All are equally severe. */
+/** `message` follows the name of the pod: `runs an older manifest than the one in its file`. All are equally severe. */
 export interface PodProblem extends Omit<ClusterProblem, 'severity'> {
   readonly code: PodProblemCode;
   readonly node: string;
-  /** Undefined for a problem of the node. */
-  readonly pod: string | undefined;
+  /** The name of the pod; undefined for a problem of the node. */
+  readonly component: string | undefined;
 }

@@ -66,8 +66,8 @@ export function preflightFindings(cluster: Cluster, reports: readonly MachineRep
 
   const found: PreflightProblem[] = [];
   for (const machine of machines) {
-    const say: ReportWithSeverity = (severity, what, hint, fix) => {
-      found.push({ node: machine.node.name, severity, what, hint, fix });
+    const say: ReportWithSeverity = (severity, message, hint, fix) => {
+      found.push({ node: machine.node.name, severity, message, hint, fix });
     };
     const error: Report = (...finding) => say('error', ...finding);
     const warn: Report = (...finding) => say('warning', ...finding);
@@ -88,8 +88,8 @@ export function upgradeProblems(cluster: Cluster, reports: readonly MachineRepor
   const unsupported: PreflightProblem[] = [];
   for (const machine of machinesOf(cluster, reports)) {
     const about = { node: machine.node.name, severity: 'error', fix: undefined } as const;
-    const say: ReportWithSeverity = (severity, what, hint) => {
-      if (severity === 'error') failing.push({ ...about, what, hint });
+    const say: ReportWithSeverity = (severity, message, hint) => {
+      if (severity === 'error') failing.push({ ...about, message, hint });
     };
 
     checkCgroupVersion({ ...machine, say });
@@ -117,8 +117,8 @@ export function brokenRequirements(cluster: Cluster, node: ClusterNode, lines: R
 
   const found: Finding[] = [];
   for (const [area, check] of areas) {
-    const error: Report = (what, hint, fix) => {
-      const evidence = { area, what: oneLine(what, 400), hint, isFixable: fix !== undefined };
+    const error: Report = (message, hint, fix) => {
+      const evidence = { area, message: oneLine(message, 400), hint, isFixable: fix !== undefined };
       found.push(finding('warning', 'requirement', evidence, { node: node.name }));
     };
     const say: ReportWithSeverity = (severity, ...rest) => {
@@ -141,14 +141,14 @@ export function unavailableImages(
   const images = missing.filter((image) => !bundle?.has(image, architecture) && unreachable.has(registryOf(image)));
   if (!images.length) return [];
 
-  const what = `it cannot connect to ${listed([...new Set(images.map(registryOf))])}, and lacks ${images.join(', ')}`;
+  const message = `it cannot connect to ${listed([...new Set(images.map(registryOf))])}, and lacks ${images.join(', ')}`;
   const hint = `copy the images for ${architecture} with a bundle, or to your own registry: ${manualPage('docs/guides/offline.md')}`;
-  return [{ node, severity: 'error', what, hint, fix: undefined }];
+  return [{ node, severity: 'error', message, hint, fix: undefined }];
 }
 
 /** Combines the same problem of several machines, with all their names in `node`. */
 export function mergeFindings(found: readonly PreflightProblem[]): readonly PreflightProblem[] {
-  const groups = groupByKey(found.map((each) => [`${each.severity} ${each.what}\0${each.hint}`, each]));
+  const groups = groupByKey(found.map((each) => [`${each.severity} ${each.message}\0${each.hint}`, each]));
   return [...groups.values()].flatMap((same) => {
     const [first] = same;
     return first ? [{ ...first, node: listed(same.map(({ node }) => node)) }] : [];
@@ -158,7 +158,7 @@ export function mergeFindings(found: readonly PreflightProblem[]): readonly Pref
 /** A line for each problem with its solution, beginning with the names of its machines. */
 export function findingLines(found: readonly PreflightProblem[]): readonly string[] {
   return mergeFindings(found).map(
-    ({ node, what, hint, fix }) =>
-      `${node}: ${what}: ${hint}${fix ? `, or ${suggest('bootstrap preflight --fix')}` : ''}`,
+    ({ node, message, hint, fix }) =>
+      `${node}: ${message}: ${hint}${fix ? `, or ${suggest('bootstrap preflight --fix')}` : ''}`,
   );
 }

@@ -34,23 +34,28 @@ function settingsOf({ all }: CheckContext) {
 }
 
 /** Reports a problem that an edit of the configuration file fixes. */
-function adviseEdit(context: CheckContext, severity: PreflightProblem['severity'], what: string, edit: string): void {
+function adviseEdit(
+  context: CheckContext,
+  severity: PreflightProblem['severity'],
+  message: string,
+  edit: string,
+): void {
   const { file, access } = settingsOf(context);
   if (access === 'read-only') {
     const hint = `${file} is read-only: ${edit} in a copy, and start containerd with \`--config\` and its path`;
-    context.say(severity, what, hint);
+    context.say(severity, message, hint);
     return;
   }
 
   const create = access === 'missing' ? `\`containerd config default >${file}\`, ` : '';
-  context.say(severity, what, `${create}${edit} in ${file}, then \`systemctl restart containerd\``, 'settings');
+  context.say(severity, message, `${create}${edit} in ${file}, then \`systemctl restart containerd\``, 'settings');
 }
 
 function checkCriPlugin(context: CheckContext): void {
   if (settingsOf(context).cri !== 'off') return;
 
-  const what = 'the CRI plugin of containerd is disabled, and the kubelet needs it';
-  adviseEdit(context, 'error', what, 'remove cri from disabled_plugins');
+  const message = 'the CRI plugin of containerd is disabled, and the kubelet needs it';
+  adviseEdit(context, 'error', message, 'remove cri from disabled_plugins');
 }
 
 function checkCgroupDriver(context: CheckContext): void {
@@ -61,11 +66,12 @@ function checkCgroupDriver(context: CheckContext): void {
   const edit = `set SystemdCgroup = ${isSystemd} for ${runtime}`;
   // A mismatch is only an error with containerd 1: containerd 2 reports its driver to the kubelet (KEP 4033).
   if (context.value('runtime').startsWith('1.')) {
-    const what = 'containerd and the kubelet use different cgroup drivers, so pods would be restarted again and again';
-    adviseEdit(context, 'error', what, edit);
+    const message =
+      'containerd and the kubelet use different cgroup drivers, so pods would be restarted again and again';
+    adviseEdit(context, 'error', message, edit);
   } else if (isSystemd) {
-    const what = 'containerd manages cgroups without systemd, which makes a node unstable if memory runs out';
-    adviseEdit(context, 'warning', what, edit);
+    const message = 'containerd manages cgroups without systemd, which makes a node unstable if memory runs out';
+    adviseEdit(context, 'warning', message, edit);
   }
 }
 
@@ -73,18 +79,18 @@ function checkPluginDirectory(context: CheckContext): void {
   if (settingsOf(context).findsPlugins !== 'no') return;
 
   const severity = context.cluster.networking.plugin === 'none' ? 'warning' : 'error';
-  const what = 'containerd does not look for CNI plugins in /opt/cni/bin, where pod networks install them';
-  adviseEdit(context, severity, what, 'add /opt/cni/bin to bin_dirs (bin_dir before containerd 2.1)');
+  const message = 'containerd does not look for CNI plugins in /opt/cni/bin, where pod networks install them';
+  adviseEdit(context, severity, message, 'add /opt/cni/bin to bin_dirs (bin_dir before containerd 2.1)');
 }
 
 function checkRegistryMirrors(context: CheckContext): void {
   const { file, readsHosts } = settingsOf(context);
   if (!context.cluster.registries.mirrors.size || readsHosts === 'yes') return;
 
-  const what = 'containerd does not read /etc/containerd/certs.d, so spec.registryMirrors has no effect';
+  const message = 'containerd does not read /etc/containerd/certs.d, so spec.registryMirrors has no effect';
   const edit = 'set config_path = "/etc/containerd/certs.d" for the registries';
-  if (readsHosts === 'no') adviseEdit(context, 'warning', what, edit);
-  else context.warn(what, `move the settings for registries from ${file} to that directory, and ${edit}`);
+  if (readsHosts === 'no') adviseEdit(context, 'warning', message, edit);
+  else context.warn(message, `move the settings for registries from ${file} to that directory, and ${edit}`);
 }
 
 function checkSandboxImage(context: CheckContext): void {
@@ -92,8 +98,8 @@ function checkSandboxImage(context: CheckContext): void {
   const isFromUpstream = /^(registry\.k8s\.io|k8s\.gcr\.io)\//.test(current);
   if (!hasOwnPause(context.cluster) || !isFromUpstream) return;
 
-  const what = `containerd pulls ${current}, not from spec.imageRepository`;
-  adviseEdit(context, 'warning', what, `set the sandbox image to ${sandboxImage(context.cluster)}`);
+  const message = `containerd pulls ${current}, not from spec.imageRepository`;
+  adviseEdit(context, 'warning', message, `set the sandbox image to ${sandboxImage(context.cluster)}`);
 }
 
 function checkFlannelPlugins(context: CheckContext): void {

@@ -2,7 +2,7 @@ import type { Cluster, ClusterNode } from '../../config/cluster.ts';
 import type { MachineReport } from '../../machines/preflight.ts';
 import type { PreflightProblem } from './checks.ts';
 
-export type Report = (what: string, hint: string, fix?: PreflightProblem['fix']) => void;
+export type Report = (message: string, hint: string, fix?: PreflightProblem['fix']) => void;
 export type ReportWithSeverity = (severity: PreflightProblem['severity'], ...finding: Parameters<Report>) => void;
 
 /** A machine with its report, which templates/node/preflight.sh prints as lines of a keyword and values. */

@@ -88,7 +88,7 @@ export function findDuplicates(
   });
 
   return [...groupByKey(found)].flatMap(([value, [first = '', ...others]]) => {
-    const what = `it has the same ${noun} as ${first}, ${value}`;
-    return others.map((node) => ({ node, hint, fix: undefined, severity: 'warning', what }));
+    const message = `it has the same ${noun} as ${first}, ${value}`;
+    return others.map((node) => ({ node, hint, fix: undefined, severity: 'warning', message }));
   });
 }

@@ -44,9 +44,9 @@ export function askForSources(machine: Machine): readonly PreflightProblem[] {
   const { cluster, node } = machine;
   if (cluster.networking.firewallSources !== 'interface' || !opensFirewalld(machine)) return [];
 
-  const what = 'firewalld is active, and needs the networks that may connect to etcd, the kubelet and VXLAN';
+  const message = 'firewalld is active, and needs the networks that may connect to etcd, the kubelet and VXLAN';
   return [
-    { node: node.name, severity: 'error', what, hint: stateSourcesHint(cluster), fix: undefined, isQuestion: true },
+    { node: node.name, severity: 'error', message, hint: stateSourcesHint(cluster), fix: undefined, isQuestion: true },
   ];
 }
 

@@ -13,7 +13,7 @@ export function checkPrograms(context: CheckContext): void {
   checkContainerdFile(context);
 
   const unsupported = unsupportedRuntime(context);
-  if (unsupported) context.warn(unsupported.what, unsupported.hint);
+  if (unsupported) context.warn(unsupported.message, unsupported.hint);
   checkRuntimeSocket(context);
 
   if (context.cluster.packages) return;
@@ -49,7 +49,8 @@ export function unsupportedRuntime({ cluster, node, value }: Machine) {
   // if spec.packages sets a different version, that replaces the installed containerd
   const wanted = usesContainerd(node) ? (cluster.packages?.containerdVersion ?? '') : '';
   const effective = isVersion(containerd, wanted) ? containerd : wanted;
-  return unsupportedContainerd(effective, cluster.version, cluster.bundle !== undefined);
+  const unsupported = unsupportedContainerd(effective, cluster.version, cluster.bundle !== undefined);
+  return unsupported && { message: unsupported.what, hint: unsupported.hint };
 }
 
 export function checkKubeletVersion({ cluster, value, say }: VersionContext): void {

@@ -34,9 +34,9 @@ export async function inspectAll(
       return [await look(questions(node))];
     } catch (error) {
       if (signal.aborted || !(error instanceof BootstrapError)) throw error;
-      const what = `it cannot be checked: ${errorTextOn(node.name, error)}`;
+      const message = `it cannot be checked: ${errorTextOn(node.name, error)}`;
       const hint = withSlowHint(error.timedOut, error.hint ?? 'run the command again');
-      failed.push({ node: node.name, severity: 'error', what, hint, fix: undefined });
+      failed.push({ node: node.name, severity: 'error', message, hint, fix: undefined });
       return [];
     }
   };

@@ -31,7 +31,7 @@ export interface ComponentUptime {
 export function judgeNode(evidence: NodeHealthFacts): CheckResult<FailedCheck> {
   const { bootIds, failures, isCrashLoop, heartbeat, stability, registration } = evidence;
   if (bootIds && bootIds.now === bootIds.before)
-    return checkResult([{ code: 'starting', text: 'the machine has not restarted yet' }]);
+    return checkResult([{ code: 'starting', message: 'the machine has not restarted yet' }]);
   if (failures.length && isCrashLoop) return { kind: 'failed', pending: failures };
   // A failing kubelet already explains a missing heartbeat.
   if (isBlamed('kubelet', failures)) return checkResult(failures);
@@ -44,8 +44,8 @@ export function judgeNode(evidence: NodeHealthFacts): CheckResult<FailedCheck> {
 function checkHeartbeat(heartbeat: KubeletVerdict | undefined): readonly FailedCheck[] {
   if (!heartbeat || heartbeat.kind === 'reporting') return [];
   if (heartbeat.kind === 'unknown')
-    return blame('kubelet', { code: 'unchecked', text: 'its Lease cannot be read from any API server' });
-  return blame('kubelet', { code: 'no-heartbeat', text: 'has not renewed its Lease since its restart' });
+    return blame('kubelet', { code: 'unchecked', message: 'its Lease cannot be read from any API server' });
+  return blame('kubelet', { code: 'no-heartbeat', message: 'has not renewed its Lease since its restart' });
 }
 
 function checkMinimumUptime(stability: ComponentUptime | undefined): readonly FailedCheck[] {
@@ -54,17 +54,17 @@ function checkMinimumUptime(stability: ComponentUptime | undefined): readonly Fa
   const seconds = Math.ceil(stability.requiredMs / 1000);
   return stability.components.flatMap((component) => {
     const state = component === 'kubelet' ? 'is healthy' : 'runs';
-    return blame(component, { code: 'settling', text: `${state}; that must last ${seconds} s` });
+    return blame(component, { code: 'settling', message: `${state}; that must last ${seconds} s` });
   });
 }
 
 function checkNodeReadySinceBoot(registration: NodeHealthFacts['registration']): readonly FailedCheck[] {
   if (!registration) return [];
   const { object, bootId } = registration;
-  if (!object.isKnown) return [{ code: 'unchecked', text: object.error.message, timedOut: object.error.timedOut }];
+  if (!object.isKnown) return [{ code: 'unchecked', message: object.error.message, timedOut: object.error.timedOut }];
 
   // after a quick reboot, the Node is still ready from before
   const isCurrent = (object.value?.status?.nodeInfo?.bootID ?? '') === bootId;
   if (isCurrent && isReady(object.value)) return [];
-  return [{ code: 'starting', text: 'the kubelet has not reported to the API that the node is ready' }];
+  return [{ code: 'starting', message: 'the kubelet has not reported to the API that the node is ready' }];
 }

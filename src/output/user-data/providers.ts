@@ -49,7 +49,7 @@ export interface CloudProvider {
   /** Set if a virtual IP address does not simply work there. It ends the message "… moves an address between nodes, which PROVIDER". */
   readonly virtualIp?: string;
   /** The provider's images of a distribution that do not work unchanged. */
-  readonly unfitImages?: { readonly distribution: Distribution; readonly problem: string; readonly fix: string };
+  readonly unfitImages?: { readonly distribution: Distribution; readonly message: string; readonly hint: string };
 }
 
 /** Applies to every machine that cloud-init has set up (cloudinit/helpers.py: user-data.txt; cloudinit/sources: obj.pkl). */
@@ -121,8 +121,8 @@ export const PROVIDERS: Readonly<Record<ProviderName, CloudProvider>> = {
     // kubernetes/kops#17737
     unfitImages: {
       distribution: 'debian',
-      problem: "Google's Debian images have no cloud-init, and ignore user-data",
-      fix: 'use Ubuntu, or your own image with cloud-init',
+      message: "Google's Debian images have no cloud-init, and ignore user-data",
+      hint: 'use Ubuntu, or your own image with cloud-init',
     },
     virtualIp: NO_ARP,
   },
@@ -196,8 +196,8 @@ export const PROVIDERS: Readonly<Record<ProviderName, CloudProvider>> = {
     // canonical/microk8s#1692
     unfitImages: {
       distribution: 'ubuntu',
-      problem: "Oracle's Ubuntu images reject the traffic of nodes and pods in iptables",
-      fix: 'allow it in /etc/iptables/rules.v4, for example with --merge',
+      message: "Oracle's Ubuntu images reject the traffic of nodes and pods in iptables",
+      hint: 'allow it in /etc/iptables/rules.v4, for example with --merge',
     },
     virtualIp: NO_ARP,
   },

@@ -105,7 +105,7 @@ export function risksToApi(
  * @param slow nodes on which a request to etcd timed out
  */
 export const quorumChecks = (reasons: readonly string[], slow: readonly string[] = []): readonly FailedCheck[] =>
-  reasons.map((text) => ({ code: 'unsafe', text, timedOut: slow.length > 0 }));
+  reasons.map((message) => ({ code: 'unsafe', message, timedOut: slow.length > 0 }));
 
 /**
  * Repeats a check for up to `gateSeconds`, and reports what delays the node.
@@ -140,8 +140,8 @@ async function unrestOn({ observer }: ApplyContext, node: ManagedNode, isOurs: b
 
     const seen = checkReadiness(await observer.readiness(await observer.asFound(node)));
     if (seen.kind === 'good') return [];
-    const text = `${node.name} has just rolled back revision ${reverted.revision}: ${pendingLine(seen.pending)}`;
-    return [{ code: 'unsafe', text, timedOut: anyTimedOut(seen.pending) }];
+    const message = `${node.name} has just rolled back revision ${reverted.revision}: ${pendingLine(seen.pending)}`;
+    return [{ code: 'unsafe', message, timedOut: anyTimedOut(seen.pending) }];
   } catch (error) {
     if (!(error instanceof BootstrapError)) throw error;
     return [prefixed(`${node.name} cannot be checked`, errorCheck(node.name, error))];

@@ -340,10 +340,10 @@ async function kubeletsOf(api: ApiClient): Promise<ReadonlyMap<string, string>> 
 
 function checkEtcd({ members, disagreements, slowNodes }: EtcdView, node: string): CheckFailure {
   const member = members.find(({ endpointNode }) => endpointNode === node);
-  if (!member) return { code: 'starting', text: 'no member answers on this node yet' };
+  if (!member) return { code: 'starting', message: 'no member answers on this node yet' };
   if (!member.healthy)
-    return { code: 'unhealthy', text: member.problem ?? 'not healthy', timedOut: slowNodes.includes(node) };
-  if (!member.voter) return { code: 'starting', text: 'is a learner' };
+    return { code: 'unhealthy', message: member.problem ?? 'not healthy', timedOut: slowNodes.includes(node) };
+  if (!member.voter) return { code: 'starting', message: 'is a learner' };
   return disagreements[0];
 }
 
@@ -353,8 +353,8 @@ async function checkCertificates({ fileSet }: ManagedNode, nodeClient: NodeClien
   return served.flatMap(({ server, path = '', certificate }) => {
     const [wanted] = certificatesIn(String(fileSet.files.find((file) => file.path === path)?.content ?? ''));
     if (!wanted) return [];
-    if (typeof certificate === 'string') return blame(server, { code: 'certificate', text: 'shows no certificate' });
+    if (typeof certificate === 'string') return blame(server, { code: 'certificate', message: 'shows no certificate' });
     if (isSameOrExtended(certificate, wanted)) return [];
-    return blame(server, { code: 'certificate', text: `serves another certificate than ${posix.basename(path)}` });
+    return blame(server, { code: 'certificate', message: `serves another certificate than ${posix.basename(path)}` });
   });
 }

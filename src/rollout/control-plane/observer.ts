@@ -161,7 +161,11 @@ export async function readStartErrors(node: ManagedNode, pods: ReadinessInput['p
   if (runtime.problem !== undefined)
     return {
       ...NO_START_ERRORS,
-      runtime: { code: 'unhealthy', text: `does not respond: ${runtime.problem}`, timedOut: runtime.timedOut ?? false },
+      runtime: {
+        code: 'unhealthy',
+        message: `does not respond: ${runtime.problem}`,
+        timedOut: runtime.timedOut ?? false,
+      },
     };
   return { ...NO_START_ERRORS, startErrors: await podStartErrors(node.agent, pods, runtime) };
 }

@@ -47,8 +47,8 @@ export function checkReadiness(input: ReadinessInput): CheckResult<FailedCheck> 
   // the reason why a pod does not run is more useful than a failed connection to it
   const reasons = new Map(judged.map(({ component, name }) => [component, startErrors.get(name)]));
   const explain = (component: string, failure: CheckFailure) => {
-    const text = reasons.get(component);
-    return blame(component, failure && text !== undefined ? { code: 'start-error', text } : failure);
+    const message = reasons.get(component);
+    return blame(component, failure && message !== undefined ? { code: 'start-error', message } : failure);
   };
   const podFailures = [
     ...explain('etcd', input.etcd),
@@ -57,7 +57,7 @@ export function checkReadiness(input: ReadinessInput): CheckResult<FailedCheck> 
       explain(pod.component, explainUnreadyMirrorPod(pod, { answers: isComponentHealthy(input, pod.component) })),
     ),
     ...input.lingering.flatMap((name) =>
-      blame(name, { code: 'lingering', text: 'the pod is still there, but its manifest is gone' }),
+      blame(name, { code: 'lingering', message: 'the pod is still there, but its manifest is gone' }),
     ),
     ...explain('kube-controller-manager', input.controllerManager),
     ...explain('kube-scheduler', input.scheduler),
@@ -97,7 +97,7 @@ function describePodCrash(
   const end = why === undefined && apiServer === undefined ? mirror?.lastTermination : undefined;
   const exit = end ? `, exit status ${end.exitCode}` : '';
   const text = `crashes (${count(crashes, 'restart')}${exit})`;
-  return { component, code: 'crashing', text: why === undefined ? text : `${text}: ${why}` };
+  return { component, code: 'crashing', message: why === undefined ? text : `${text}: ${why}` };
 }
 
 /** Whether the component responded to its own health check successfully. */
@@ -119,12 +119,12 @@ function explainUnreadyMirrorPod(
   { state, isOld, mirror }: StaticPodStatus,
   { answers }: { answers: boolean },
 ): CheckFailure {
-  if (state === 'unknown') return { code: 'unchecked', text: 'no apiserver can be asked for its mirror pod' };
-  if (!mirror) return { code: 'starting', text: 'has no mirror pod until the next sync of the kubelet' };
-  if (isOld) return { code: 'old-pod', text: 'the pod is still the old one' };
+  if (state === 'unknown') return { code: 'unchecked', message: 'no apiserver can be asked for its mirror pod' };
+  if (!mirror) return { code: 'starting', message: 'has no mirror pod until the next sync of the kubelet' };
+  if (isOld) return { code: 'old-pod', message: 'the pod is still the old one' };
   if (state === 'running' || (answers && mirror.startedAt !== undefined)) return undefined;
 
   const { waitingReason, waitingMessage } = mirror;
-  if (waitingReason === undefined) return { code: 'starting', text: 'the pod is not ready yet' };
-  return { code: 'starting', text: waitingMessage ? `${waitingReason}: ${waitingMessage}` : waitingReason };
+  if (waitingReason === undefined) return { code: 'starting', message: 'the pod is not ready yet' };
+  return { code: 'starting', message: waitingMessage ? `${waitingReason}: ${waitingMessage}` : waitingReason };
 }

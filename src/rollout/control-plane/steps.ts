@@ -174,8 +174,8 @@ function withJoiningFirst(pending: readonly FailedCheck[]): readonly FailedCheck
   const silent = pending.find(({ component, timedOut }) => component === 'etcd' && timedOut);
   if (!silent) return pending;
 
-  const text = `${silent.text}; a new member responds once it has the data and has announced itself`;
-  return [{ ...silent, text }, ...pending.filter((each) => each !== silent)];
+  const message = `${silent.message}; a new member responds once it has the data and has announced itself`;
+  return [{ ...silent, message }, ...pending.filter((each) => each !== silent)];
 }
 
 /** A manifest that is hidden until the etcd member of its node is a voter. */

@@ -62,7 +62,7 @@ export async function judgeRollback(
 
   return {
     keyFile,
-    rejections: rejections.map(({ what }) => what),
+    rejections: rejections.map(({ message }) => message),
     isInUse: lostWriters.length > 0 && reloadsSameFile,
     etcdDecides: addsPlugin && rejectsOnlyKeys && writesOnlyWithAdded && storesLocally(now),
     prefixes: [...new Set(addedProviders)].flatMap(storedPrefixes),

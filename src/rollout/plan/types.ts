@@ -1,4 +1,4 @@
-import type { Problem } from '../../health/causes/diagnose.ts';
+import type { DiagnosedProblem } from '../../health/causes/diagnose.ts';
 import type { Drift } from '../../health/checks/drift.ts';
 import type { PoolStatus } from '../../health/checks/status/pools.ts';
 import type { EndpointReport } from '../../health/endpoints/report.ts';
@@ -55,7 +55,7 @@ export interface Plan {
   /** Possible problems during the rollout, as sentences. */
   readonly warnings: readonly string[];
   /** What fails in the cluster, and is not repaired by this plan. */
-  readonly problems: readonly Problem[];
+  readonly problems: readonly DiagnosedProblem[];
   /** Other changes, described by the tasks of `apply`. */
   readonly parts: readonly PlanPart[];
   /** What stays as it is, although the cluster file differs. */

@@ -50,7 +50,7 @@ export function checkWorkerPods(seen: WorkerPodsInput) {
     explainUnreadyPod(pod, verdict, runtime).flatMap((check) => blame(pod.component, check)),
   );
   const lingering = listLingeringPods(seen).flatMap((name) =>
-    blame(name, { code: 'lingering', text: 'the pod still runs, although its manifest was removed' }),
+    blame(name, { code: 'lingering', message: 'the pod still runs, although its manifest was removed' }),
   );
 
   return {
@@ -101,21 +101,21 @@ function explainUnreadyPod(
 ): readonly FailedCheck[] {
   const { state, isOld, hasOther: hasOtherInstance, hasFailed, crashes, pod, lacking } = verdict;
   if (isOld || (state === 'absent' && hasOtherInstance))
-    return [{ code: 'old-pod', text: 'the pod is still the old one' }];
+    return [{ code: 'old-pod', message: 'the pod is still the old one' }];
   if (runtime.source === 'none') {
-    if (state === 'absent') return [{ code: 'starting', text: 'has written no log yet' }];
+    if (state === 'absent') return [{ code: 'starting', message: 'has written no log yet' }];
     // whether the container runs cannot be checked: the same restart count in two checks must be enough
-    return hasFailed ? [{ code: 'crashing', text: `crashes (${count(crashes, 'restart')})` }] : [];
+    return hasFailed ? [{ code: 'crashing', message: `crashes (${count(crashes, 'restart')})` }] : [];
   }
-  if (!pod) return [{ code: 'starting', text: 'does not run yet' }];
+  if (!pod) return [{ code: 'starting', message: 'does not run yet' }];
 
   const unchecked = listUncheckedContainers(verdict, runtime);
   const unready = lacking.filter((container) => !unchecked.includes(container));
 
   const checks: FailedCheck[] = [];
-  if (!pod.ready) checks.push({ code: 'starting', text: 'its sandbox is not up yet' });
+  if (!pod.ready) checks.push({ code: 'starting', message: 'its sandbox is not up yet' });
   checks.push(...unready.map((container) => explainUnreadyContainer(container, containers)));
-  if (hasOtherInstance) checks.push({ code: 'old-pod', text: 'its old pod has not terminated yet' });
+  if (hasOtherInstance) checks.push({ code: 'old-pod', message: 'its old pod has not terminated yet' });
   return checks;
 }
 
@@ -123,11 +123,11 @@ function explainUnreadyContainer(
   { name, state, restarts }: PodVerdict['lacking'][number],
   containers: DesiredPod['containers'],
 ): FailedCheck {
-  if (!restarts) return { code: 'starting', text: `its container ${name} ${CONTAINER_STATE_TEXTS[state]}` };
+  if (!restarts) return { code: 'starting', message: `its container ${name} ${CONTAINER_STATE_TEXTS[state]}` };
 
   const isOnlyContainer = containers.length === 1 && containers.includes(name);
   const crashes = `crashes (${count(restarts, 'restart')})`;
-  return { code: 'crashing', text: isOnlyContainer ? crashes : `its container ${name} ${crashes}` };
+  return { code: 'crashing', message: isOnlyContainer ? crashes : `its container ${name} ${crashes}` };
 }
 
 /** Pods that must disappear but still run. If their source is unknown, only pods that existed before the step count. */
@@ -223,7 +223,7 @@ export function createWorkerChecks(
       const runtime = await agent.runtimePods();
 
       const stopped = listStoppedPods(podsBefore(), runtime).flatMap((name) =>
-        blame(name, { code: 'starting', text: 'does not run again yet' }),
+        blame(name, { code: 'starting', message: 'does not run again yet' }),
       );
       return judgeNode({ failures: [...blame('kubelet', kubelet), ...stopped] });
     },

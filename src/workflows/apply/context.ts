@@ -1,4 +1,4 @@
-import type { Problem } from '../../health/causes/diagnose.ts';
+import type { DiagnosedProblem } from '../../health/causes/diagnose.ts';
 import type { ApplyContext } from '../../rollout/control-plane/observer.ts';
 import type { ApplyObjectsOptions } from '../../rollout/objects/apply-objects.ts';
 import type { Plan } from '../../rollout/plan/types.ts';
@@ -25,7 +25,7 @@ export interface TaskResults {
   /** What has become of the repairs. */
   repairs?: readonly RepairResult[];
   /** What still fails in the end. */
-  problems?: readonly Problem[];
+  problems?: readonly DiagnosedProblem[];
 }
 
 /** The context for running an `ApiTask`. */

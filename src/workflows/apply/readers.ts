@@ -1,5 +1,5 @@
 import type { ApiClient } from '../../clients/api-client.ts';
-import type { Problem } from '../../health/causes/diagnose.ts';
+import type { DiagnosedProblem } from '../../health/causes/diagnose.ts';
 import { annotationIn, CONFIG_MAP_PATH, type RecordAnnotation } from '../../health/state/bootstrap-config-map.ts';
 import type { ClusterObjects } from '../../render/cluster/object.ts';
 import { anyApi } from '../../session/connections.ts';
@@ -39,7 +39,7 @@ export interface ClusterReaders extends ApiReaders {
   firewallSources(): ReturnType<typeof compareFirewalls>;
   health(): Promise<HealthAtPlanTime>;
   /** The problems from `health` that `apply` must repair or report. */
-  problems(): Promise<readonly Problem[]>;
+  problems(): Promise<readonly DiagnosedProblem[]>;
   repairs(): Promise<readonly Repair[]>;
 }
 

@@ -1,6 +1,6 @@
 import type { Cluster } from '../../config/cluster.ts';
 import type { Loss } from '../../directory/losses.ts';
-import type { Problem } from '../../health/causes/diagnose.ts';
+import type { DiagnosedProblem } from '../../health/causes/diagnose.ts';
 import type { PoolStatus } from '../../health/checks/status/pools.ts';
 import type { ObjectChange, Plan, PlanPart } from '../../rollout/plan/types.ts';
 import type { ApiTaskContext, TaskContext } from './context.ts';
@@ -47,7 +47,7 @@ export interface PlanContribution {
   readonly notes?: readonly string[];
   readonly pools?: readonly PoolStatus[];
   /** What fails in the cluster, and is not repaired by the plan. */
-  readonly problems?: readonly Problem[];
+  readonly problems?: readonly DiagnosedProblem[];
   /** Workers that are not selected, but that the change reaches. The run connects to them for its tests, and plans again. */
   readonly affectedWorkers?: readonly string[];
   /** It restarts something in a phase that only prepares, so the history entry must begin earlier. */

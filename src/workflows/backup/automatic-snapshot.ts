@@ -63,11 +63,11 @@ async function takeFirstThatWorks(
   }
 
   const losses = errors.map(({ message, hint, timedOut }) => ({
-    what: `no snapshot of the etcd data could be taken: ${message}`,
-    save: withSlowHint(timedOut, hint ?? 'correct this, and run the same command again'),
+    message: `no snapshot of the etcd data could be taken: ${message}`,
+    hint: withSlowHint(timedOut, hint ?? 'correct this, and run the same command again'),
   }));
   rejectLosses(workspace, losses);
-  for (const { what } of losses) run.warn(what);
+  for (const { message } of losses) run.warn(message);
 }
 
 async function saveInDirectory(run: Run, input: SnapshotInput | ApiSnapshotInput): Promise<string> {

@@ -109,7 +109,7 @@ async function findHarmfulChanges(change: ClusterChange, { isMove, objects }: Re
   const ofNodes = (await rejectionsOf(change)).filter(({ field }) => !isMove || field !== 'spec.loadBalancer');
   const stored = objects && (await evidenceOfObjects(change, apiOfStored(objects)));
   const ofRecovery = await findRejections('apply', { ...stored, move: isMove ? change : undefined });
-  return [...new Map([...ofNodes, ...ofRecovery].map((each) => [each.what, each])).values()];
+  return [...new Map([...ofNodes, ...ofRecovery].map((each) => [each.message, each])).values()];
 }
 
 /** Compares the pinned images with those of the workloads in the data that will be restored, or in the API. */

@@ -31,6 +31,6 @@ export async function findRolledBackEdit(planned: PlannedNode): Promise<readonly
   const fileSet = keepingFirstFlags(node.fileSet, current.files.find(({ path }) => path === ETCD_MANIFEST)?.content);
   if (hasSameSettings(current, fileSet, userPaths(node))) return [];
 
-  const what = await describeRollbackOfSameChange(facts, { ...planned, node: { ...node, fileSet } });
-  return what ? [{ field: 'spec', what, way: ROLLED_BACK_HINT }] : [];
+  const message = await describeRollbackOfSameChange(facts, { ...planned, node: { ...node, fileSet } });
+  return message ? [{ field: 'spec', message, hint: ROLLED_BACK_HINT }] : [];
 }

@@ -59,12 +59,12 @@ export async function selectNewest(run: Run, selecting: Selecting): Promise<Sele
   let choice = chooseData(candidates, instance);
   if (choice.kind === 'unreadable' && choice.best) {
     const { unread, best } = choice;
-    const save = `fix that, and run this command again; or choose the data yourself: ${optionLine(best)}`;
-    const what = (each: Candidate) =>
+    const hint = `fix that, and run this command again; or choose the data yourself: ${optionLine(best)}`;
+    const messageOf = (each: Candidate) =>
       `the newest etcd data may be in a place that cannot be read: ${candidateLine(each)}`;
     rejectLosses(
       opened.workspace,
-      unread.map((each) => ({ what: what(each), save })),
+      unread.map((each) => ({ message: messageOf(each), hint })),
     );
     choice = chooseData(
       candidates.filter((each) => !unread.includes(each)),

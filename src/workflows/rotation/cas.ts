@@ -121,13 +121,13 @@ async function checkClients(context: RotationContext, survey: Survey): Promise<v
   const acceptedLosses = await restartWorkloadsOrReject(context, look, podsUpdated);
 
   await waitUntil(run, lastPlaced(journal) + run.settings.settleMs, 'all processes reload their files (--settle)');
-  if (acceptedLosses.some(({ kind }) => kind === 'pods'))
+  if (acceptedLosses.some(({ code }) => code === 'pods'))
     await waitUntil(run, podsUpdated + POD_RELOAD_MS, 'pods reload the CA if they can');
   rejectBlocking(context, await look());
 }
 
 /** Objects that the control plane updates automatically after a CA change. */
-const TRANSIENT = new Set<RotationDiagnostic['kind']>([
+const TRANSIENT = new Set<RotationDiagnostic['code']>([
   'kube-root-ca.crt',
   'extension-apiserver-authentication',
   'token-secret',
@@ -143,7 +143,7 @@ async function surveyUntilStable(context: ContextWithApi, survey: Survey) {
   const look = async () => {
     const input = await surveyInput(context);
     findings = input.kubernetes || input.frontProxy ? await survey(input) : [];
-    const pending = findings.filter((finding) => isBlocking(finding) && TRANSIENT.has(finding.kind));
+    const pending = findings.filter((finding) => isBlocking(finding) && TRANSIENT.has(finding.code));
     return checkResult(pending.map(findingText));
   };
 

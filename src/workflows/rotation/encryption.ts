@@ -315,7 +315,7 @@ export async function findPendingServers(context: KeyContext, checkKms?: KmsChec
       const reason = await whyKeysNotLoaded(context, name, file.content, checkKms);
       return reason === undefined ? [] : [`${name}: ${reason}`];
     } catch (error) {
-      return [{ code: 'unchecked', text: `${name}: ${seenIn(error)}`, timedOut: isTimeout(error) }];
+      return [{ code: 'unchecked', message: `${name}: ${seenIn(error)}`, timedOut: isTimeout(error) }];
     }
   });
   return (await Promise.all(pending)).flat();

@@ -1,17 +1,18 @@
 import type { ApiClient } from '../../clients/api-client.ts';
+import type { ClusterProblem } from '../../health/causes/problem.ts';
 import type { Workload } from '../../health/pods/workload-rollout.ts';
 import { listNodes } from '../../health/state/node-objects.ts';
 import type { ApiPath } from '../../kubernetes/api/objects.ts';
 import { nextPhase } from '../../pki/rotation/journal.ts';
 import { restartWorkloads, workloadLabel } from '../../rollout/objects/restart-workloads.ts';
-import { BootstrapError, type Diagnostic } from '../../util/errors.ts';
+import { BootstrapError } from '../../util/errors.ts';
 import type { JsonMap } from '../../util/json.ts';
 import { count } from '../../util/text.ts';
 import { apiOf, type ContextWithApi, type PhaseContext } from './context.ts';
 import { waitUntil } from './wait.ts';
 
 /** In the order of the output. */
-const KINDS = [
+const CODES = [
   'kube-root-ca.crt',
   'cluster-info',
   'extension-apiserver-authentication',
@@ -30,8 +31,8 @@ const KINDS = [
  * Something that a rotation cannot update itself and that would (`error`) or might (`warning`) lose its connection. The message
  * follows the name of the object: `trusts only the old CA`.
  */
-export interface RotationDiagnostic extends Required<Pick<Diagnostic, 'severity' | 'message' | 'hint'>> {
-  readonly kind: (typeof KINDS)[number];
+export interface RotationDiagnostic extends ClusterProblem {
+  readonly code: (typeof CODES)[number];
   /** `ConfigMap default/kube-root-ca.crt`, `Node worker1`. */
   readonly object: string;
   /** The workload whose restart resolves it. */
@@ -61,9 +62,9 @@ export const isBlocking = ({ severity }: RotationDiagnostic): boolean => severit
 
 export const findingText = ({ object, message }: RotationDiagnostic): string => `${object}: ${message}`;
 
-/** Sorts by kind, then by object. */
+/** Sorts by code, then by object. */
 export function sortFindings(findings: readonly RotationDiagnostic[]): readonly RotationDiagnostic[] {
-  const rank = ({ kind }: RotationDiagnostic) => KINDS.indexOf(kind);
+  const rank = ({ code }: RotationDiagnostic) => CODES.indexOf(code);
   const text = ({ object, message }: RotationDiagnostic) => `${object} ${message}`;
   return findings.toSorted((a, b) => {
     if (rank(a) !== rank(b)) return rank(a) - rank(b);
@@ -92,7 +93,7 @@ export async function restartWorkloadsOrReject(
   const { settings, signal } = run;
 
   let findings = await look();
-  if (since > Date.now() && findings.some(({ kind }) => kind === 'pods')) {
+  if (since > Date.now() && findings.some(({ code }) => code === 'pods')) {
     await waitUntil(run, since, 'the kubelets add the new CA to the volumes of their pods');
     findings = await look();
   }

@@ -65,7 +65,7 @@ export function byOwner(
   return [...groups].map(([object, { owner, pods: podsOfOwner }]) => {
     const workload = workloadOf(owner);
     const texts = describe(owner, podsOfOwner.map(nameOf).sort(), podsOfOwner);
-    return { kind: 'pods', object, ...texts, severity: 'error', ...(workload && { workload }) };
+    return { code: 'pods', object, ...texts, severity: 'error', ...(workload && { workload }) };
   });
 }
 

@@ -82,7 +82,7 @@ async function podServerFindings(context: RotationContext): Promise<readonly Rot
       ? `${copyHint}; otherwise restart it`
       : `run ${suggest('bootstrap apply')}; then, ${copyHint}`;
     const object = `bootstrap serve at ${formatHostPort(endpoint)}`;
-    return { kind: 'pod-server', severity: 'error', object, ...describe(failure, listed(names), updateHint) };
+    return { code: 'pod-server', severity: 'error', object, ...describe(failure, listed(names), updateHint) };
   });
 }
 

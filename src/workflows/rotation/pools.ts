@@ -83,7 +83,7 @@ export function mergePoolFindings(
   pools: readonly Pool[],
   checksTrust: boolean,
 ) {
-  const ofKubelets = groupByKey(findings.filter(({ kind }) => kind === 'kubelet').map((each) => [each.object, each]));
+  const ofKubelets = groupByKey(findings.filter(({ code }) => code === 'kubelet').map((each) => [each.object, each]));
   const merged = new Set(findings);
   const awaited: string[] = [];
 
@@ -108,7 +108,7 @@ export function mergePoolFindings(
     const names = blocking.map(({ name }) => name);
     const message = `${listed(names, NAMES_SHOWN)} must be replaced (${first.name}: ${first.why})`;
     const hint = replaceAdvice(pool.desired);
-    merged.add({ kind: 'kubelet', object: `Pool ${pool.desired.name}`, message, hint, severity: 'error' });
+    merged.add({ code: 'kubelet', object: `Pool ${pool.desired.name}`, message, hint, severity: 'error' });
     awaited.push(...blocking.map(({ uid }) => uid));
   }
   return { findings: sortFindings([...merged]), awaited };

@@ -131,7 +131,7 @@ async function findBlocker(
   if (!problem || problem.isUnknown) return undefined;
   return {
     ...finding,
-    message: `was not restarted, because it would stay down: ${problem.text}`,
+    message: `was not restarted, because it would stay down: ${problem.message}`,
     hint: `after you have fixed that, ${finding.hint}`,
   };
 }
@@ -159,7 +159,7 @@ export async function findOutdatedStaticPods(context: DirectContext): Promise<re
 }
 
 const notRunningFinding = (pod: MountingPod): RotationDiagnostic => ({
-  kind: 'static-pod',
+  code: 'static-pod',
   severity: 'warning',
   object: staticPodLabel(pod),
   message: 'mounts files that this phase has changed, but the API does not report it as running',
@@ -174,7 +174,7 @@ function outdatedFinding({ journal }: PhaseContext, pod: MountingPod, isPausing:
   const wouldLoseAccess = journal.subjects.includes('kubernetes') && !pod.isIncidental;
   const entersNextPhase = nextPhase(journal) !== undefined && !isPausing;
   return {
-    kind: 'static-pod',
+    code: 'static-pod',
     severity: wouldLoseAccess && entersNextPhase ? 'error' : 'warning',
     object: staticPodLabel(pod),
     message: `has not restarted since the phase "${currentRecord(journal).phase}" changed files that it mounts`,

@@ -90,12 +90,12 @@ async function surveyTrust(input: SurveyInput) {
 
 const KUBELET_SIGNER = 'kubernetes.io/kube-apiserver-client-kubelet';
 
-/** How findings of the kind `kubelet` refer to a node. */
+/** How findings of the code `kubelet` refer to a node. */
 export const nodeObject = (node: string): string => `Node ${node}`;
 
 /** A kubelet that would lose its connection. */
 export const kubeletFinding = (node: string, message: string, hint: string): RotationDiagnostic => ({
-  kind: 'kubelet',
+  code: 'kubelet',
   object: nodeObject(node),
   message,
   hint,
@@ -156,7 +156,7 @@ function requestFindings(issued: readonly Issued[]): readonly RotationDiagnostic
   const old = issued.filter(({ isOld, signer }) => isOld && signer !== KUBELET_SIGNER);
   return old.map(({ request, user, isClient, notAfter }): RotationDiagnostic => {
     const end = day(notAfter);
-    const base = { kind: 'certificate-request', object: `CertificateSigningRequest ${request}` } as const;
+    const base = { code: 'certificate-request', object: `CertificateSigningRequest ${request}` } as const;
     if (isClient) {
       const message = `the old CA has signed its client certificate for ${user}, valid until ${end}: it would be rejected`;
       const hint = `request a new one, then \`kubectl delete csr ${request}\``;

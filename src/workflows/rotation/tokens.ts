@@ -43,7 +43,7 @@ function secretTokenFindings(secrets: readonly ApiSecret[], old: ReadonlySet<str
     const target = `${nameOf(secret)} -n ${secret.metadata?.namespace}`;
     const hint = `re-create it, then copy it to where it is used: \`kubectl patch secret ${target} --type=json -p '${patch}'\``;
     const message = 'its token was signed with the old key';
-    return { kind: 'token-secret', object: `Secret ${fullName(secret)}`, message, hint, severity: 'error' };
+    return { code: 'token-secret', object: `Secret ${fullName(secret)}`, message, hint, severity: 'error' };
   });
 }
 

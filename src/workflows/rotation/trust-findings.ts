@@ -44,7 +44,7 @@ export async function surveyAuthentication(
 ): Promise<readonly RotationDiagnostic[]> {
   const configMap = await api.get(AUTHENTICATION_PATH, { signal });
   const place = (field: string, clients: string): TrustPlace => ({
-    kind: AUTHENTICATION,
+    code: AUTHENTICATION,
     object: `ConfigMap kube-system/${AUTHENTICATION}`,
     bundles: { [field]: configMap?.data?.[field] },
     detail: ` in {}: aggregated apiservers would reject ${clients}`,
@@ -104,7 +104,7 @@ export async function surveyClusterCa(
 
 /** The CA with which the pods of a namespace verify the kube-apiserver. */
 function checkRootCa(namespace: string, configMap: ConfigMap | undefined, pair: CaPair): readonly RotationDiagnostic[] {
-  const common = { kind: ROOT_CA, object: `ConfigMap ${namespace}/${ROOT_CA}`, severity: 'error' } as const;
+  const common = { code: ROOT_CA, object: `ConfigMap ${namespace}/${ROOT_CA}`, severity: 'error' } as const;
   if (!configMap) {
     const hint = `kube-controller-manager creates it: ${suggest('bootstrap status')} shows whether it is healthy`;
     return [{ ...common, message: 'does not exist', hint }];
@@ -118,7 +118,7 @@ function checkRootCa(namespace: string, configMap: ConfigMap | undefined, pair: 
 function clusterInfoPlace(configMap: ConfigMap | undefined): TrustPlace {
   const bundles = bundlesInClusterInfo(configMap);
   return {
-    kind: 'cluster-info',
+    code: 'cluster-info',
     object: 'ConfigMap kube-public/cluster-info',
     bundles: Object.fromEntries(bundles.entries()),
     detail: ': joining machines would not trust the apiservers',
@@ -129,7 +129,7 @@ function clusterInfoPlace(configMap: ConfigMap | undefined): TrustPlace {
 
 /** Only the CA is read from these Secrets. */
 const tokenSecretPlace = (secret: Secret): TrustPlace => ({
-  kind: 'token-secret',
+  code: 'token-secret',
   object: `Secret ${fullName(secret)}`,
   bundles: { 'ca.crt': decodeBase64(secret.data?.['ca.crt']) },
   detail: ' in {}, and so do copies of it',
@@ -139,13 +139,13 @@ const tokenSecretPlace = (secret: Secret): TrustPlace => ({
 
 /** The user's own servers that kube-apiserver calls. They keep their certificates until the user renews them. */
 const serverPlace = (
-  kind: RotationDiagnostic['kind'],
+  code: RotationDiagnostic['code'],
   objectKind: string,
   object: ApiObject,
   bundles: TrustPlace['bundles'],
   where = '{}',
 ): TrustPlace => ({
-  kind,
+  code,
   object: `${objectKind} ${nameOf(object)}`,
   bundles,
   detail: ` in ${where}: connections fail once its server gets a certificate of the new CA`,

@@ -1,7 +1,7 @@
 import type { ApiClient } from '../../clients/api-client.ts';
 import { retryFor, retryingApi } from '../../clients/api-retry.ts';
 import { ignoreProbeError } from '../../clients/probe-error.ts';
-import type { Problem } from '../../health/causes/diagnose.ts';
+import type { DiagnosedProblem } from '../../health/causes/diagnose.ts';
 import {
   type RecordedFailure,
   readTestRecord,
@@ -62,7 +62,7 @@ export interface BaselineRequest extends ClusterUnderTest, RunStartFacts {
   /** The user's timeout for a node. */
   readonly readySeconds: number;
   /** The current problems of the cluster. */
-  readonly problems: readonly Problem[];
+  readonly problems: readonly DiagnosedProblem[];
   /** The run undoes a change so recent that running pods still have their tokens from before it. */
   readonly undoesRecentChange?: boolean | undefined;
   /** Set for OS updates, which keep their baseline on the Nodes instead of in the test record: the stored ones that this run uses. */
@@ -97,7 +97,7 @@ export function canBeCanary(checks: readonly CheckOutcome[], earlier: TestRecord
 /** The wait if a NetworkPolicy exists: enough for a new Service, but short, because a denied connection would never work. */
 const POLICY_GRACE_SECONDS = scaled(8);
 
-function buildBaselineVerdictOptions(run: Run, problems: readonly Problem[], seconds: number): VerdictOptions {
+function buildBaselineVerdictOptions(run: Run, problems: readonly DiagnosedProblem[], seconds: number): VerdictOptions {
   const readSeconds = problems.some(({ component }) => component)
     ? FAILED_READ_GRACE_SECONDS
     : READ_RETRY_TIMEOUT_SECONDS;

@@ -1,10 +1,10 @@
-import { diagnose, type Problem, withSubject } from '../../health/causes/diagnose.ts';
+import { type DiagnosedProblem, diagnose } from '../../health/causes/diagnose.ts';
 import { checkClusterWork, checkKubeletWork, checkStandbys } from '../../health/checks/work/work.ts';
 import type { StopKind } from '../../health/pods/stopped.ts';
 import type { ClusterState } from '../../health/state/cluster-state.ts';
 import { newClusterState, readyApi } from '../../session/connections.ts';
 import { mapConcurrent } from '../../util/concurrency.ts';
-import { unlessRejected } from '../../util/errors.ts';
+import { placedMessage, unlessRejected } from '../../util/errors.ts';
 import { toFact, valueIfKnown } from '../../util/fact.ts';
 import { checkResult, waitFor } from '../../util/wait.ts';
 import { findClusterProblems } from '../status/observe-health.ts';
@@ -27,7 +27,7 @@ const buildFailedRead = (text: string): CheckOutcome => ({
 
 const findFailedComponents = (
   { baseline, progress }: TestSession,
-  problems: readonly Problem[],
+  problems: readonly DiagnosedProblem[],
 ): readonly CheckOutcome[] =>
   findNewFailures(problems, new Set(baseline.record.broken), progress.changed).map(convertProblemToCheck);
 
@@ -146,7 +146,7 @@ export function checkAllComponents(test: TestSession, options: VerdictOptions, a
         awaitedKeys.includes(FAILED_READS_CHECK_KEY) &&
         awaitedKeys.some((key) => isCheckKeyForAnyNode(key, [node])),
     );
-    const failedReads = unreachable.map((each) => buildFailedRead(withSubject(each)));
+    const failedReads = unreachable.map((each) => buildFailedRead(placedMessage(each)));
 
     const awaitedProblems = problems
       .filter(({ key, node }) => awaitedKeys.includes(key) && !unreachable.some((each) => each.node === node))

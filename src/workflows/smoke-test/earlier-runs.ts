@@ -1,4 +1,4 @@
-import type { Problem } from '../../health/causes/diagnose.ts';
+import type { DiagnosedProblem } from '../../health/causes/diagnose.ts';
 import type { RecordedFailure, TestRecord } from '../../health/checks/smoke-test-record.ts';
 import { describeCheck } from './await-verdict.ts';
 import { FAILED_READS_CHECK_KEY, isCheckKeyForAnyNode, isKeyOfStep, listNodesOfSteps, nodeOfKey } from './check-key.ts';
@@ -72,7 +72,7 @@ export function addBaselineOfNode(record: TestRecord, node: string, stored: Test
 /** The components that have failed since an unfinished run began, on its canaries or in the control plane as a whole. */
 export function findFailuresSinceUnfinishedRun(
   { change, nodes, broken }: TestRecord,
-  problems: readonly Problem[],
+  problems: readonly DiagnosedProblem[],
 ): readonly CheckOutcome[] {
   // A run that has finished leaves no `change` in its record.
   if (!change) return [];

@@ -1,6 +1,5 @@
-import { withSubject } from '../../health/causes/diagnose.ts';
 import { fatalMessage } from '../../health/pods/problems.ts';
-import { unlessRejected } from '../../util/errors.ts';
+import { placedMessage, unlessRejected } from '../../util/errors.ts';
 import { groupByKey, listed } from '../../util/text.ts';
 import { findClusterProblems } from '../status/observe-health.ts';
 import { type CheckWithVerdict, describeChecks, type Failures } from './await-verdict.ts';
@@ -51,5 +50,5 @@ export async function explainFailures(
     const error = (await Promise.all(logs)).map(fatalMessage).find(Boolean);
     return error ? [`${component} has exited: "${error}"`] : [];
   });
-  return [...describeChecks(failures), ...(await Promise.all(exits)).flat(), ...causes.slice(0, 3).map(withSubject)];
+  return [...describeChecks(failures), ...(await Promise.all(exits)).flat(), ...causes.slice(0, 3).map(placedMessage)];
 }

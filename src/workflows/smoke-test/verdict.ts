@@ -1,4 +1,5 @@
-import { diagnose, type Problem, withSubject } from '../../health/causes/diagnose.ts';
+import { type DiagnosedProblem, diagnose } from '../../health/causes/diagnose.ts';
+import { placedMessage } from '../../util/errors.ts';
 import { listed } from '../../util/text.ts';
 import { scaled } from '../../util/timeouts.ts';
 import { formatCheckKey } from './check-key.ts';
@@ -17,7 +18,7 @@ export interface CheckOutcome extends TestOutcome {
   /** The node that has to do this work; undefined for the control plane as a whole. */
   readonly node: string | undefined;
   /** Only set for the problem of a component. */
-  readonly cause?: Problem['cause'];
+  readonly cause?: DiagnosedProblem['cause'];
 }
 
 /** What is known about a check when it is judged. `verdict-options.ts` derives it from the baseline and the progress of a run. */
@@ -66,18 +67,19 @@ export const isInChangeScope = ({ nodes, hasControlPlane }: ChangeScope, node: s
   node === undefined ? hasControlPlane : nodes.has(node.toLowerCase());
 
 /** Pressure is only a warning, but counts here because such a node accepts no pods. */
-const isSevereProblem = ({ severity, cause }: Problem): boolean => severity === 'error' || cause === 'node-pressure';
+const isSevereProblem = ({ severity, cause }: DiagnosedProblem): boolean =>
+  severity === 'error' || cause === 'node-pressure';
 
-const buildNodeDownKey = ({ node = '' }: Problem): string =>
+const buildNodeDownKey = ({ node = '' }: DiagnosedProblem): string =>
   formatCheckKey({ kind: 'node-down', node: node.toLowerCase() });
 
-const isNodeDownProblem = ({ severity, code, component, node }: Problem): boolean =>
+const isNodeDownProblem = ({ severity, code, component, node }: DiagnosedProblem): boolean =>
   severity === 'error' && node !== undefined && (component === 'kubelet' || NODE_DOWN_CODES.includes(code));
 
-const NODE_DOWN_CODES: readonly Problem['code'][] = ['unreachable', 'node'];
+const NODE_DOWN_CODES: readonly DiagnosedProblem['code'][] = ['unreachable', 'node'];
 
 /** The keys of what does not work before a change. */
-export const listBaselineFailureKeys = (problems: readonly Problem[]): readonly string[] => [
+export const listBaselineFailureKeys = (problems: readonly DiagnosedProblem[]): readonly string[] => [
   ...problems.filter(isSevereProblem).map(({ key }) => key),
   ...problems.filter(isNodeDownProblem).map(buildNodeDownKey),
 ];
@@ -85,12 +87,12 @@ export const listBaselineFailureKeys = (problems: readonly Problem[]): readonly 
 /** The short time limit for problems that a restart cannot explain. Another API server may still need a moment to see a new binding. */
 const HARD_FAILURE_GRACE_SECONDS = scaled(2);
 
-export const convertProblemToCheck = (problem: Problem): CheckOutcome => ({
+export const convertProblemToCheck = (problem: DiagnosedProblem): CheckOutcome => ({
   key: problem.key,
   node: problem.node,
   cause: problem.cause,
   state: problem.isTransient ? 'delayed' : 'failed',
-  text: withSubject(problem),
+  text: placedMessage(problem),
   seconds: problem.isCertain ? HARD_FAILURE_GRACE_SECONDS : undefined,
 });
 
@@ -98,7 +100,11 @@ export const convertProblemToCheck = (problem: Problem): CheckOutcome => ({
  * The failures of our own components that new settings can explain. Old problems and those of unchanged nodes are left out first, so that
  * they do not hide a new one as its supposed cause.
  */
-export function findNewFailures(problems: readonly Problem[], broken: ReadonlySet<string>, changed: ChangeScope) {
+export function findNewFailures(
+  problems: readonly DiagnosedProblem[],
+  broken: ReadonlySet<string>,
+  changed: ChangeScope,
+) {
   const candidates = problems.filter((problem) => {
     const { key, node, cause, isCertain } = problem;
     if (broken.has(key)) return false;
@@ -115,7 +121,7 @@ export function findNewFailures(problems: readonly Problem[], broken: ReadonlySe
 }
 
 /** The unchanged nodes to which no pod can connect, whatever the run has changed. */
-export function findFailedPeers(problems: readonly Problem[], changed: ChangeScope): ReadonlySet<string> {
+export function findFailedPeers(problems: readonly DiagnosedProblem[], changed: ChangeScope): ReadonlySet<string> {
   const isUnchanged = (node: string) => !isInChangeScope(changed, node);
   const suspects = problems.flatMap((problem) => {
     if (problem.cause !== 'packets-lost') {

@@ -5,7 +5,7 @@ import { allNodes, type Cluster } from '../../config/cluster.ts';
 import type { RenderedDirectory } from '../../directory/cluster-directory.ts';
 import type { CheckedCluster } from '../../directory/load/load-cluster.ts';
 import type { Workspace } from '../../directory/workspace.ts';
-import type { Problem } from '../../health/causes/diagnose.ts';
+import type { DiagnosedProblem } from '../../health/causes/diagnose.ts';
 import type { Finding } from '../../health/causes/table.ts';
 import { checkAggregatedApis, checkWrites } from '../../health/checks/api-checks.ts';
 import { observePodNetwork, type PodNetwork } from '../../health/checks/network/findings.ts';
@@ -211,7 +211,7 @@ export async function findClusterProblems(
   input: Pick<HealthInput, 'workspace' | 'config' | 'rendered' | 'connections'>,
   depth: HealthInput['depth'],
   state = newClusterState(input.connections),
-): Promise<readonly Problem[]> {
+): Promise<readonly DiagnosedProblem[]> {
   const { connections } = input;
   const readInstalled = async <Node extends ManagedNode>(node: Node): Promise<Node> => {
     const { fileSet } = (await connections.observer.asFound(node).catch(unlessRejected)) ?? node;

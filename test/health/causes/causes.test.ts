@@ -1,5 +1,5 @@
 import { describe, expect, test } from 'vitest';
-import { diagnose, type Problem } from '../../../src/health/causes/diagnose.ts';
+import { type DiagnosedProblem, diagnose } from '../../../src/health/causes/diagnose.ts';
 import { CAUSES, finding } from '../../../src/health/causes/table.ts';
 import { outdatedRange } from '../../../src/health/checks/status/flannel.ts';
 import type { ClusterObservation } from '../../../src/health/checks/status/observe.ts';
@@ -10,7 +10,7 @@ import { printed } from '../../support/printed.ts';
 import { facts, NOW, nodeOf, reached, wellCluster, withMember, withNode } from '../../support/status-fixtures.ts';
 
 /** Consequences start with a dash. */
-const outline = (problems: readonly Problem[]) =>
+const outline = (problems: readonly DiagnosedProblem[]) =>
   problems.map(({ causedBy, cause, node, component }) =>
     [causedBy && '-', cause, node, component].filter(Boolean).join(' '),
   );
@@ -120,7 +120,7 @@ describe('`status`', () => {
   test('quotes the fatal line of a crash, not the last one', () => {
     const log = 'panic: runtime error: invalid memory address\ngoroutine 1 [running]:\nmain.main()\n\t/src/main.go:31';
     const [first] = problemsOf(etcdExits('', { logs: new Map([['etcd', log]]) }));
-    expect(first?.what).toMatch(/"panic: runtime error: invalid memory address"$/);
+    expect(first?.message).toMatch(/"panic: runtime error: invalid memory address"$/);
   });
 
   test('advises a rollback only after a recent change, and never `apply` for a crash', () => {

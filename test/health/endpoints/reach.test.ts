@@ -41,9 +41,9 @@ async function site(behind: readonly ('ready' | 'dead')[], names: readonly strin
       { name: 'cp1', forward: fromNode },
     ];
     const looks = await probeEndpoint(place, machines, 4, pki, new AbortController().signal);
-    return endpointProblems('api:6443', looks, [nodeOf('cp1')]).map(({ severity, what, hint }) => [
+    return endpointProblems('api:6443', looks, [nodeOf('cp1')]).map(({ severity, message, hint }) => [
       severity,
-      what,
+      message,
       hint,
     ]);
   };
@@ -97,13 +97,13 @@ describe('the check of the endpoint', () => {
     const working = { from: 'cp2', tries: 1, failed: [] };
     const cutOff = { from: 'cp3', tries: 1, failed: [REFUSED] };
     const ofServer = {
-      what: expect.stringMatching(/a ready API server.*not ready: etcd$/),
+      message: expect.stringMatching(/a ready API server.*not ready: etcd$/),
       hint: expect.stringMatching(/^the network works/),
     };
     expect(endpointProblems('api:6443', [notReady], [nodeOf('cp2')])).toMatchObject([ofServer]);
     expect(endpointProblems('api:6443', [notReady, working, cutOff], [nodeOf('cp2')])).toMatchObject([
       ofServer,
-      { what: expect.stringMatching(/^cp3 cannot connect/), hint: expect.stringContaining('firewalls') },
+      { message: expect.stringMatching(/^cp3 cannot connect/), hint: expect.stringContaining('firewalls') },
     ]);
   });
 

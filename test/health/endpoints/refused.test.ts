@@ -19,7 +19,9 @@ const controlPlaneNode = (names: readonly string[], known?: Endpoints): Running 
   reachable: { names, endpoints: known },
 });
 const refused = (now: Running, wanted: Running) =>
-  endpoints({ controlPlane: [{ node: 'cp1', now, wanted, isRollback: false, etcdData: [] }] }).map(({ what }) => what);
+  endpoints({ controlPlane: [{ node: 'cp1', now, wanted, isRollback: false, etcdData: [] }] }).map(
+    ({ message }) => message,
+  );
 
 describe('a running control-plane node', () => {
   const now = controlPlaneNode(['old', 'new', 'san'], moved);

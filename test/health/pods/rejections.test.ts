@@ -37,7 +37,7 @@ async function problems(pod: DeclaredPod, state: NodeState, log: readonly string
   };
   const found = diagnose(await staticPodFindings({ declared: [pod], manifests: new Map() }, seen, undefined));
   expect(found.filter(({ mayBeCausedBySettings, action }) => mayBeCausedBySettings || action)).toEqual([]);
-  return found.map(({ severity, what, hint }) => `${severity} ${what}; ${hint}`).join('\n');
+  return found.map(({ severity, message, hint }) => `${severity} ${message}; ${hint}`).join('\n');
 }
 
 test('a running pod is not reported, even if the kubelet has logged errors for it', async () => {
@@ -150,7 +150,7 @@ test('without SSH, the mirror pods show which pods do not run', async () => {
   const pods = [...['a', 'b', 'c'].map((name) => declared({ name })), declared({ name: 'd', isStopped: true })];
 
   const found = await staticPodFindingsThroughApi(api as never, pods, new AbortController().signal);
-  expect(diagnose(found).map(({ what }) => what)).toEqual([
+  expect(diagnose(found).map(({ message }) => message)).toEqual([
     'static pod default/b: does not run: "ErrImagePull: not found"',
     expect.stringContaining('default/c: has no mirror pod'),
   ]);
@@ -171,5 +171,5 @@ test.each([
     [declared({ name: 'a' })],
     new AbortController().signal,
   );
-  expect(diagnose(found).map(({ what }) => what)).toEqual(expected);
+  expect(diagnose(found).map(({ message }) => message)).toEqual(expected);
 });

@@ -38,8 +38,8 @@ describe('a static pod from a file', () => {
       {
         code: 'not-applied',
         node: 'cp1',
-        pod: 'default/static-web',
-        what: 'is declared, but not applied yet',
+        component: 'default/static-web',
+        message: 'is declared, but not applied yet',
         hint: '`bootstrap apply --node cp1`',
       },
     ]);
@@ -393,7 +393,9 @@ describe('a node', () => {
       mirrors: shown([CALLED, mirror()]),
     });
     expect(rows).toMatchObject([{ source: 'unknown', run: { state: 'unknown' }, mirror: { kind: 'seen' } }]);
-    expect(problems).toMatchObject([{ code: 'unreachable', pod: undefined, what: 'cannot connect: no route to host' }]);
+    expect(problems).toMatchObject([
+      { code: 'unreachable', component: undefined, message: 'cannot connect: no route to host' },
+    ]);
   });
 
   test('a change in progress on a node is reported', () => {

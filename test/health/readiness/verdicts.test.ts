@@ -46,7 +46,7 @@ describe('a kubelet', () => {
 });
 
 describe('a node', () => {
-  const down = (component: string) => [{ component, code: 'unhealthy', text: 'is down' } as const];
+  const down = (component: string) => [{ component, code: 'unhealthy', message: 'is down' } as const];
   const awaited = { kind: 'awaited' } as const;
   const stable = (ms: number, ...components: string[]) => ({ components, ms, requiredMs: 5000 });
   const object = (status: string, bootID: string) => ({

@@ -76,7 +76,7 @@ test('a timeout stays a timeout when its error is wrapped or combined with other
   expect(() => rejectUnreachable([new BootstrapError('unreachable', 'down'), late])).toThrow(
     expect.objectContaining({ timedOut: true }),
   );
-  expect(unreachableNode('cp1', late).contact).toMatchObject({ why: late.text, timedOut: true });
+  expect(unreachableNode('cp1', late).contact).toMatchObject({ why: late.messageWithoutPlace, timedOut: true });
 });
 
 test('the words of a message make it neither a timeout nor the error of a node', () => {
@@ -105,8 +105,8 @@ test('status reports members that time out as slow, with the setting', () => {
   const slow = new Map(['cp1', 'cp2', 'cp3'].map((node) => [node, 'no answer within 5 s']));
   const { problems } = statusOf(wellCluster({ etcd: { kind: 'silent', why, slow } }), BUNDLES, NOW);
   expect(problems).not.toEqual([]);
-  for (const { what, hint } of problems) {
-    expect(what).toContain('slow');
+  for (const { message, hint } of problems) {
+    expect(message).toContain('slow');
     expect(hint).toContain('BOOTSTRAP_TIMEOUT_FACTOR=5');
   }
 });

@@ -50,7 +50,7 @@ const rolledBack =
   (at: string, kubelet?: string) =>
   ({ facts, instead }: Fake) => {
     facts.set('cp2', { reverted: { revision: 2, at, why: '' } });
-    instead.set('cp2 proofs', async () => ({ ...GOOD, kubelet: kubelet && { code: 'unhealthy', text: kubelet } }));
+    instead.set('cp2 proofs', async () => ({ ...GOOD, kubelet: kubelet && { code: 'unhealthy', message: kubelet } }));
   };
 
 test.each<[string, Situation, string | RegExp]>([

@@ -54,7 +54,7 @@ describe("a user's pod that is not ready", () => {
     const seen = checkReadiness(await observer.readiness(it));
     expect(seen).toEqual({
       kind: 'pending',
-      pending: [{ component: 'default/static-web', code: 'starting', text: 'the pod is not ready yet' }],
+      pending: [{ component: 'default/static-web', code: 'starting', message: 'the pod is not ready yet' }],
     });
     expect(asked).toEqual(['/api/v1/namespaces/default/pods/static-web-cp1', '/api/v1/nodes/cp1/proxy/pods']);
   });
@@ -74,7 +74,7 @@ describe("a user's pod that is not ready", () => {
         {
           component: 'default/static-web-cp1',
           code: 'lingering',
-          text: 'the pod is still there, but its manifest is gone',
+          message: 'the pod is still there, but its manifest is gone',
         },
       ],
     });

@@ -108,8 +108,8 @@ describe('a revision', () => {
 
   test('the missing certificate of a component that does not run is not reported separately', () => {
     const certificates = [
-      { component: 'kube-apiserver', code: 'certificate', text: 'shows no certificate' },
-      { component: 'etcd', code: 'certificate', text: 'serves another certificate than server.crt' },
+      { component: 'kube-apiserver', code: 'certificate', message: 'shows no certificate' },
+      { component: 'etcd', code: 'certificate', message: 'serves another certificate than server.crt' },
     ] as const;
     expect(pending({ apiServer: 'connection refused', certificates })).toEqual([
       'pending',

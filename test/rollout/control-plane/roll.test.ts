@@ -164,7 +164,7 @@ describe('control-plane nodes are updated one at a time', () => {
 
   test.each([true, false])('the error of a rollout shows whether a readiness check timed out: %s', async (timedOut) => {
     const { context, fleet, stepOf, instead } = fakeCluster();
-    instead.set('cp1 proofs', async () => ({ ...GOOD, etcd: { code: 'unhealthy', text: 'is silent', timedOut } }));
+    instead.set('cp1 proofs', async () => ({ ...GOOD, etcd: { code: 'unhealthy', message: 'is silent', timedOut } }));
     expect(await outcome(rollOut(context, fleet, [stepOf('cp1')]))).toMatchObject({
       message: expect.stringContaining('revision 2 does not work on cp1: etcd: is silent\n'),
       timedOut,

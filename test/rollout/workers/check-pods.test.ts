@@ -36,7 +36,7 @@ const judged = (pods: readonly RuntimePod[], more: Partial<WorkerPodsInput> = {}
 describe('a pod that a step starts or replaces', () => {
   test('is ready if its sandbox has the digests of the manifest and all its containers run', () => {
     expect(judged([pod('web:2')])).toMatchObject({ pending: [], hasFailed: false, unchecked: [] });
-    expect(judged([]).checks).toEqual([{ component: 'default/web', code: 'starting', text: 'does not run yet' }]);
+    expect(judged([]).checks).toEqual([{ component: 'default/web', code: 'starting', message: 'does not run yet' }]);
     expect(judged([pod('web:1')]).pending).toEqual(['default/web: the pod is still the old one']);
     expect(judged([pod('web:2', { ready: false })]).pending).toEqual(['default/web: its sandbox is not up yet']);
     expect(judged([pod('web:2', { containers: [] })]).pending).toEqual([

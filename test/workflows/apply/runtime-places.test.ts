@@ -29,7 +29,7 @@ async function rejected(settings: string, { installed = '', hasPods = true } = {
     runtimePods: async () => ({ source: 'crictl' as const, pods: hasPods ? [pod] : [] }),
   };
   const found = await findMovedContainerdDirs({ name: 'w1', agent, fileSet: nodeFiles([file(SETTINGS, settings)]) });
-  return found.map(({ what }) => what);
+  return found.map(({ message }) => message);
 }
 
 test('containerd must not get another root while pods run, also by removing the setting', async () => {

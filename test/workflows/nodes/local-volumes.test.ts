@@ -87,7 +87,7 @@ describe('the plan of `apply`', () => {
     };
     const planned = await deleteRemovedNodes(input as never);
     expect(planned?.part?.rows).toContain(text);
-    expect(planned?.losses).toMatchObject([{ what: text }]);
+    expect(planned?.losses).toMatchObject([{ message: text }]);
   });
 
   test.for([
@@ -106,7 +106,7 @@ describe('the plan of `apply`', () => {
       signal,
     };
     const { losses = [] } = (await findDataOnOldMachines(input as never)) ?? {};
-    expect(losses.map(({ what }) => what)).toEqual(isLost ? [`the old machine of ${text}`] : []);
+    expect(losses.map(({ message }) => message)).toEqual(isLost ? [`the old machine of ${text}`] : []);
   });
 });
 
@@ -141,6 +141,6 @@ staticPods: [{manifest: ${JSON.stringify(manifest)}, nodes: [w1]}]`),
       signal,
     };
     const planned = await createNodeRemovalTask({ removed, willReset: true })(input as never);
-    expect(planned?.losses?.map(({ what }) => what)).toEqual(expected);
+    expect(planned?.losses?.map(({ message }) => message)).toEqual(expected);
   });
 });

@@ -31,7 +31,7 @@ test.for<[string, () => string, string]>([
 
 test('a program may print any amount, and its last lines are shown', async () => {
   const failure = await run('yes line | head -n 400000; echo last; exit 2');
-  expect(failure?.text).toMatch(/exited with status 2$/);
+  expect(failure?.message).toMatch(/exited with status 2$/);
   expect(failure?.lines).toHaveLength(20);
   expect(failure?.lines.at(-1)).toBe('last');
 });

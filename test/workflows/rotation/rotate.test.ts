@@ -89,7 +89,7 @@ function started(subjects: readonly Subject[]) {
   const run = {
     ...startRun('bootstrap certs rotate', {
       signal,
-      onEvent: (event) => void (event.kind === 'warning' && told.push(`${event.text}; ${event.hint}`)),
+      onEvent: (event) => void (event.kind === 'warning' && told.push(`${event.message}; ${event.hint}`)),
     }),
     config: {
       cluster: {

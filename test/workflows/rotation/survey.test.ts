@@ -115,7 +115,7 @@ describe('objects that trust only one of two CAs', () => {
       'warning APIService v1.metrics',
       'warning CustomResourceDefinition zs.x',
     ]);
-    expect(findings.find(({ kind }) => kind === 'webhook')?.message).toContain('the caBundle of a.x:');
+    expect(findings.find(({ code }) => code === 'webhook')?.message).toContain('the caBundle of a.x:');
     expect(JSON.stringify(findings)).not.toMatch(new RegExp(`TOP-SECRET|${base64('TOP-SECRET')}`));
     server.list({ crds: [], apiservices: [], validating: [] });
     expect(summary(await surveyBeforeIssue(input(server)))).toHaveLength(6);

@@ -60,7 +60,7 @@ describe.runIf(needTool('etcd') && needTool('kube-apiserver'))('the checks of th
       state: stateOf(new Map([['cp1', client as unknown as NodeClient]])),
       signal,
     }).finally(() => api.close());
-    return diagnose(findings).map(({ causedBy, what, hint }) => (causedBy ? `- ${what}` : `${what}: ${hint}`));
+    return diagnose(findings).map(({ causedBy, message, hint }) => (causedBy ? `- ${message}` : `${message}: ${hint}`));
   }
   const checkWithLeaders = async (...args: Parameters<typeof check>) => {
     await Promise.all(ELECTED.map((name) => renew(name)));

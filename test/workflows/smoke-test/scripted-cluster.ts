@@ -294,7 +294,7 @@ export async function apply(cluster: ScriptedCluster, desired: string, options: 
       if (failures.length) {
         rollBack(name);
         tests?.onRolledBack(name);
-        throw new BootstrapError('failed', failures.map(({ text }) => text).join('\n'));
+        throw new BootstrapError('failed', failures.map(({ message }) => message).join('\n'));
       }
 
       results.revisions.set(name, 2);

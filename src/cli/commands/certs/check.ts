@@ -26,6 +26,7 @@ import { externalEtcdFiles, externalRenewalAdvice, firstToExpire } from '../../.
 import { EXTENSION_TIMER } from '../../../render/layout.ts';
 import { manualPage, suggest } from '../../../util/advice.ts';
 import { BootstrapError, EXIT_STATUS } from '../../../util/errors.ts';
+import type { Problem } from '../../../util/problem.ts';
 import { count, groupByKey, listed } from '../../../util/text.ts';
 import { isDelivered, recordDelivery } from '../../../workflows/certs/confirm-delivery.ts';
 import { isUrgent } from '../../../workflows/certs/undelivered.ts';
@@ -50,13 +51,14 @@ export async function certsCheck(options: OverviewOptions): Promise<number> {
   const ofKeys = options.kubeconfig === undefined ? keyFindings(overview) : [];
   const inFiles = await certificatesInFiles(overview, options.node);
   const findings = [...ofKeys, ...findingsOf(overview, inFiles)];
+  const problems = findings.map((finding) => problemOf(finding, overview.now));
   const undelivered = await findUndelivered(overview, io);
   const hasProblems = findings.length > 0 || undelivered.some(isUrgent);
   const notSeen = [...listNotSeen(overview), ...notSeenOfExternalEtcd(overview)];
 
   const data = { ...checkData(overview, findings, hasProblems), undelivered: undeliveredData(undelivered), notSeen };
   io.result(data, () => [
-    checkText(overview, findings, io, undelivered, inFiles),
+    checkText(overview, problems, io, undelivered, inFiles),
     ...notSeen.flatMap((text) => wrap(`not seen: ${text}`, io, '', 2)),
   ]);
   reportRenewal(io, undelivered);
@@ -118,34 +120,45 @@ function notSeenOfExternalEtcd({ cluster, rows, live }: Overview): readonly stri
 /** A line for each certificate, and below each group the command that fixes it. */
 function checkText(
   overview: Overview,
-  findings: readonly CertificateProblem[],
+  problems: readonly CertificateProblem[],
   { columns, color }: Io,
   undelivered: readonly Undelivered[],
-  inFiles: readonly CertificateProblem[],
+  inFiles: readonly CertificateFinding[],
 ): string {
   const heading = undelivered.some(isUrgent) ? ['renewed certificates must be delivered; pki/ contains'] : [];
-  if (!findings.length) return [...heading, ...wrap(allValidText(overview, inFiles), columns)].join('\n');
+  if (!problems.length) return [...heading, ...wrap(allValidText(overview, inFiles), columns)].join('\n');
 
-  const now = overview.now.getTime();
   const label = ({ node, name }: CertificateProblem) => onNode(node, name);
-  const width = Math.max(...findings.map((finding) => label(finding).length)) + 4;
-  const fixTextOf = ({ command, advice }: CertificateProblem) =>
-    [command && suggest(command), advice].filter(Boolean).join('; ');
+  const width = Math.max(...problems.map((problem) => label(problem).length)) + 4;
 
   const lines: string[] = [];
-  for (const [fixText, group] of groupByKey(findings.map((finding) => [fixTextOf(finding), finding]))) {
-    for (const finding of group) {
-      const paint = finding.state === 'ending' ? color.yellow : color.red;
-      lines.push(...wrap(problemText(finding, now), columns, `  ${label(finding)}`.padEnd(width)).map(paint));
+  for (const [hint, group] of Map.groupBy(problems, (problem) => problem.hint)) {
+    for (const problem of group) {
+      const paint = problem.code === 'ending' ? color.yellow : color.red;
+      lines.push(...wrap(problem.message, columns, `  ${label(problem)}`.padEnd(width)).map(paint));
     }
-    lines.push(...wrap(`what to do: ${fixText}`, columns));
+    lines.push(...wrap(`what to do: ${hint}`, columns));
   }
   return lines.join('\n');
 }
 
-function problemText(found: CertificateProblem, localTime: number): string {
+/** A finding in words. */
+interface CertificateProblem extends Problem {
+  readonly code: ListedState;
+  /** The name of the certificate or key. */
+  readonly name: string;
+  readonly hint: string;
+}
+
+function problemOf(finding: CertificateFinding, now: Date): CertificateProblem {
+  const { state, node, name, command } = finding;
+  const hint = [command && suggest(command), finding.hint].filter(Boolean).join('; ');
+  return { code: state, node, name, message: messageOf(finding, now.getTime()), hint };
+}
+
+function messageOf(found: CertificateFinding, localTime: number): string {
   const { state, facts, row, where, fault, now = localTime } = found;
-  if (fault) return `${fault.path}: ${fault.problem}`;
+  if (fault) return `${fault.path}: ${fault.message}`;
 
   const place = where ? ` (${where})` : '';
   if (!facts) return `${row?.problems.join('; ') || state}${place}`;
@@ -161,7 +174,7 @@ function problemText(found: CertificateProblem, localTime: number): string {
   }
 }
 
-function allValidText({ rows, now, live, expiresWithin }: Overview, inFiles: readonly CertificateProblem[]): string {
+function allValidText({ rows, now, live, expiresWithin }: Overview, inFiles: readonly CertificateFinding[]): string {
   const external = [...(live?.externalEtcd ?? []), ...inFiles].map((each) => ({ ...each, isOfExternalEtcd: true }));
   const [first] = [...rows, ...external]
     .flatMap(({ facts, ...row }) => (facts && !facts.isExtendable ? [{ ...row, facts }] : []))
@@ -180,7 +193,7 @@ function allValidText({ rows, now, live, expiresWithin }: Overview, inFiles: rea
 
 function checkData(
   { cluster, now, live, expiresWithin }: Overview,
-  findings: readonly CertificateProblem[],
+  findings: readonly CertificateFinding[],
   hasProblems: boolean,
 ): Readonly<Record<string, Data>> {
   return {
@@ -188,16 +201,16 @@ function checkData(
     ok: !hasProblems && !isUnreachable(live),
     expiresWithin,
     certificates: findings.map(
-      ({ node, name, row, fault, path, state, facts, where = 'in the cluster directory', command, advice }) => ({
+      ({ node, name, row, fault, path, state, facts, where = 'in the cluster directory', command, hint }) => ({
         name,
         node,
         where,
         path: row?.path ?? fault?.path ?? path,
         state,
-        problems: fault ? [fault.problem] : (row?.problems ?? []),
+        problems: fault ? [fault.message] : (row?.problems ?? []),
         ...factsData(facts, now),
         command,
-        advice,
+        advice: hint,
       }),
     ),
     nodes: live?.nodes.map(nodeData),
@@ -207,11 +220,11 @@ function checkData(
 interface Fix {
   /** Undefined if no command is needed. */
   readonly command?: string;
-  readonly advice?: string;
+  readonly hint?: string;
 }
 
 /** A certificate that has expired, expires soon, is not valid yet, cannot be read, or is rejected by Kubernetes. */
-interface CertificateProblem extends Fix {
+interface CertificateFinding extends Fix {
   readonly node: string | undefined;
   readonly name: string;
   /** Undefined for a certificate that is only on a control-plane node. */
@@ -225,17 +238,17 @@ interface CertificateProblem extends Fix {
   /** The time on its node. */
   readonly now?: number;
   /** A key or another file that has no row; its path is relative to the cluster directory, unless `where` is set. */
-  readonly fault?: { readonly path: string; readonly problem: string };
+  readonly fault?: { readonly path: string; readonly message: string };
 }
 
-function keyFindings({ workspace: { dir } }: Overview): readonly CertificateProblem[] {
+function keyFindings({ workspace: { dir } }: Overview): readonly CertificateFinding[] {
   return findKeyFaults(openPlainStore(dir)).map(({ subject, file, problem, advice }) => ({
     node: undefined,
     name: subject === 'service-account' ? 'service-account key' : `${subject} CA`,
     state: 'misfit',
     facts: undefined,
-    fault: { path: relative(dir, file), problem },
-    advice,
+    fault: { path: relative(dir, file), message: problem },
+    hint: advice,
   }));
 }
 
@@ -243,27 +256,27 @@ function keyFindings({ workspace: { dir } }: Overview): readonly CertificateProb
 async function certificatesInFiles(
   { workspace, cluster, now, within, clusterFlags }: Overview,
   chosen: readonly string[] | undefined,
-): Promise<readonly CertificateProblem[]> {
+): Promise<readonly CertificateFinding[]> {
   const names = chosenNodes(cluster, chosen);
   const pools = chosen?.length ? [] : await poolWorkers(workspace, cluster);
   const nodes = [...allNodes(cluster).filter(({ name }) => names.has(name)), ...pools];
   const ofEtcd = externalEtcdFiles(cluster).map(({ path }) => path);
 
-  const found = new Map<string, CertificateProblem>();
+  const found = new Map<string, CertificateFinding>();
   for (const { path, content, at } of nodes.flatMap(({ files }) => files)) {
     const certificate = ofEtcd.includes(path) ? undefined : firstToExpire(content, now.getTime());
     if (!certificate) continue;
 
     const state = lifeState(certificate, now.getTime(), within);
-    const advice = `get a new certificate from its issuer, replace it in the source of that file, and run ${suggest(`bootstrap apply${clusterFlags}`)}`;
-    const finding = { node: undefined, name: path, path, state, facts: factsOf(certificate), advice };
+    const hint = `get a new certificate from its issuer, replace it in the source of that file, and run ${suggest(`bootstrap apply${clusterFlags}`)}`;
+    const finding = { node: undefined, name: path, path, state, facts: factsOf(certificate), hint };
     found.set(path + certificate.fingerprint, { ...finding, where: `in ${at.path}` });
   }
   return [...found.values()];
 }
 
 /** All expired and expiring certificates, the first to expire on top. */
-function findingsOf(overview: Overview, inFiles: readonly CertificateProblem[]): readonly CertificateProblem[] {
+function findingsOf(overview: Overview, inFiles: readonly CertificateFinding[]): readonly CertificateFinding[] {
   const all = [
     ...overview.rows.flatMap((row) => findingsInDirectory(row, overview)),
     ...inFiles.filter(({ state }) => state !== 'ok'),
@@ -272,7 +285,7 @@ function findingsOf(overview: Overview, inFiles: readonly CertificateProblem[]):
   return all.sort((a, b) => (a.facts?.notAfter ?? 0) - (b.facts?.notAfter ?? 0));
 }
 
-function findingsInDirectory(row: CertificateRow, overview: Overview): readonly CertificateProblem[] {
+function findingsInDirectory(row: CertificateRow, overview: Overview): readonly CertificateFinding[] {
   // a mere mismatch with the configuration is not reported: the certificate works unless Kubernetes rejects it
   if (row.time === 'ok' && !row.rejections.length) return [];
   const { node, facts } = row;
@@ -284,32 +297,32 @@ function findingsInDirectory(row: CertificateRow, overview: Overview): readonly 
 function fixFor(row: CertificateRow, overview: Overview): Fix {
   const { rows, clusterFlags } = overview;
   if (row.time === 'not-yet-valid') {
-    return { advice: 'check the clocks of this machine and of the machine that issued it' };
+    return { hint: 'check the clocks of this machine and of the machine that issued it' };
   }
   if (row.isOfExternalEtcd)
-    return { advice: externalRenewalAdvice('source', row.path, suggest(`bootstrap apply${clusterFlags}`)) };
+    return { hint: externalRenewalAdvice('source', row.path, suggest(`bootstrap apply${clusterFlags}`)) };
 
   const issuer = rows.find(
     ({ kind, name, roles }) => kind === 'authority' && name === row.authority && roles.includes('issues'),
   );
   const dependsOnIssuer = row.kind !== 'authority' || row === issuer;
   if (issuer?.time === 'expired' && dependsOnIssuer)
-    return { advice: isOwnRoot(issuer) ? EXPIRED_CA_ADVICE : RENEWED_CA_ADVICE };
+    return { hint: isOwnRoot(issuer) ? EXPIRED_CA_ADVICE : RENEWED_CA_ADVICE };
 
   return row.kind === 'authority' ? fixForAuthority(row, issuer, overview) : fixForLeaf(row, issuer, overview);
 }
 
 function fixForAuthority(row: CertificateRow, issuer: CertificateRow | undefined, { clusterFlags }: Overview): Fix {
-  if (row.facts === undefined) return { advice: 'restore it from your backup of pki/' };
+  if (row.facts === undefined) return { hint: 'restore it from your backup of pki/' };
   if (row.roles.includes('chain'))
     return {
-      advice: `Kubernetes does not need this issuer, but clients such as Python's do: ${suggest(`bootstrap certs import FILE${clusterFlags}`)} replaces it`,
+      hint: `Kubernetes does not need this issuer, but clients such as Python's do: ${suggest(`bootstrap certs import FILE${clusterFlags}`)} replaces it`,
     };
 
   const isOnlyTrusted = row.roles.every((role) => role === 'trusted');
   // only a CA that takes part in a rotation has an age (old or new)
   if (isOnlyTrusted && row.age === undefined) {
-    return { advice: `remove it from ${row.path} when no certificate of this CA is in use` };
+    return { hint: `remove it from ${row.path} when no certificate of this CA is in use` };
   }
 
   if (row === issuer && !isOwnRoot(issuer)) return renewOrReplaceCa(row, issuer, clusterFlags);
@@ -321,19 +334,19 @@ function fixForLeaf(
   issuer: CertificateRow | undefined,
   { cluster, clusterFlags, expiresWithin }: Overview,
 ): Fix {
-  const requestFromCa = { command: `bootstrap certs csr${clusterFlags}`, advice: 'its CA is external' };
+  const requestFromCa = { command: `bootstrap certs csr${clusterFlags}`, hint: 'its CA is external' };
   if (row.rejections.length)
     return issuer?.hasKey ? { command: `bootstrap certs renew --apply${clusterFlags}` } : requestFromCa;
 
   if (row.facts && issuer?.facts && expiresWithCa(row.facts, issuer.facts)) {
     if (!isOwnRoot(issuer)) return renewOrReplaceCa(row, issuer, clusterFlags);
-    return { ...rotateCa(row, clusterFlags), advice: 'it expires with its CA' };
+    return { ...rotateCa(row, clusterFlags), hint: 'it expires with its CA' };
   }
 
   if (issuer && !issuer.hasKey) return requestFromCa;
   if (!row.facts) return { command: `bootstrap render${clusterFlags}` };
   const command = `bootstrap certs renew --expires-within ${expiresWithin} --apply${clusterFlags}`;
-  return cluster.pki.extendOnNodes ? { command, advice: 'without SSH, leave out --apply' } : { command };
+  return cluster.pki.extendOnNodes ? { command, hint: 'without SSH, leave out --apply' } : { command };
 }
 
 const isOwnRoot = ({ hasKey, isIntermediate }: CertificateRow) => hasKey && !isIntermediate;
@@ -346,25 +359,25 @@ function rotateCa({ authority }: CertificateRow, clusterFlags: string): Fix {
 function renewOrReplaceCa({ authority }: CertificateRow, issuer: CertificateRow, clusterFlags: string): Fix {
   const keyOption = issuer.hasKey ? ` --new-ca-key ${authority}=FILE` : '';
   const replace = `bootstrap certs rotate-ca ${authority} --new-ca ${authority}=FILE${keyOption} --apply${clusterFlags}`;
-  return { advice: `${RENEWED_CA_ADVICE}; or replace the CA: ${suggest(replace)}` };
+  return { hint: `${RENEWED_CA_ADVICE}; or replace the CA: ${suggest(replace)}` };
 }
 
 const WITHOUT_SSH = `without SSH, see ${manualPage('docs/guides/certs.md')}#renew-without-ssh`;
 
 /** Certificates that are on the nodes or in use there, but no longer in the cluster directory. */
-function findingsOnNodes({ live, clusterFlags }: Overview): readonly CertificateProblem[] {
+function findingsOnNodes({ live, clusterFlags }: Overview): readonly CertificateFinding[] {
   if (!live) return [];
 
   const apply = { command: `bootstrap apply${clusterFlags}` };
-  const files: readonly CertificateProblem[] = live.differing
+  const files: readonly CertificateFinding[] = live.differing
     .filter(({ state }) => state !== 'ok')
     .map(({ node, row, facts, state, now }) => {
       const isDueToClock = state === 'not-yet-valid' || facts.fingerprint === row.facts?.fingerprint;
-      const fix = isDueToClock ? { ...apply, advice: 'first check the clocks of the node and of this machine' } : apply;
+      const fix = isDueToClock ? { ...apply, hint: 'first check the clocks of the node and of this machine' } : apply;
       return { node, name: row.name, state, facts, now, where: 'on the node', ...fix };
     });
 
-  const isReported = ({ node, facts }: CertificateProblem) =>
+  const isReported = ({ node, facts }: CertificateFinding) =>
     files.some((file) => file.node === node && file.facts?.fingerprint === facts?.fingerprint);
   const served = servedFindings(live, apply).filter((finding) => !isReported(finding));
   const ofCas = [...untrustedFindings(live, apply), ...apiFindings(live), ...timerFindings(live)];
@@ -375,38 +388,38 @@ function findingsOnNodes({ live, clusterFlags }: Overview): readonly Certificate
 function untrustedFindings(
   { untrusted }: LiveView,
   apply: { readonly command: string },
-): readonly CertificateProblem[] {
+): readonly CertificateFinding[] {
   const groups = groupByKey(untrusted.map((each) => [`${each.node} ${each.authority}`, each]));
-  return [...groups.values()].flatMap(([first]): readonly CertificateProblem[] => {
+  return [...groups.values()].flatMap(([first]): readonly CertificateFinding[] => {
     if (!first) return [];
 
     const { node, authority, place: path, certificate, origin } = first;
-    const problem = `has a certificate of a CA that ${isRemoved(origin) ? 'a rotation has removed' : 'pki/ does not trust'}`;
-    const advice = `for a reverted machine, or without SSH, see ${manualPage('docs/guides/disaster-recovery.md')}#a-reverted-machine`;
-    const found = { node, name: `${authority} CA`, facts: factsOf(certificate), fault: { path, problem } };
-    return [{ ...found, state: 'misfit', where: 'on the node', ...apply, advice }];
+    const message = `has a certificate of a CA that ${isRemoved(origin) ? 'a rotation has removed' : 'pki/ does not trust'}`;
+    const hint = `for a reverted machine, or without SSH, see ${manualPage('docs/guides/disaster-recovery.md')}#a-reverted-machine`;
+    const found = { node, name: `${authority} CA`, facts: factsOf(certificate), fault: { path, message } };
+    return [{ ...found, state: 'misfit', where: 'on the node', ...apply, hint }];
   });
 }
 
-function apiFindings({ removedInApi }: LiveView): readonly CertificateProblem[] {
+function apiFindings({ removedInApi }: LiveView): readonly CertificateFinding[] {
   return removedInApi.flatMap((each) =>
-    diagnose(removedInApiFindings([each])).map(({ what, hint }): CertificateProblem => {
+    diagnose(removedInApiFindings([each])).map(({ message, hint }): CertificateFinding => {
       const found = { name: `${each.authority} CA`, facts: factsOf(each.certificate), where: 'in the API' };
-      return { ...found, node: undefined, state: 'misfit', fault: { path: each.place, problem: what }, advice: hint };
+      return { ...found, node: undefined, state: 'misfit', fault: { path: each.place, message }, hint };
     }),
   );
 }
 
-function timerFindings({ notExtending }: LiveView): readonly CertificateProblem[] {
-  return diagnose(notExtending).map(({ node, what, hint }) => ({
+function timerFindings({ notExtending }: LiveView): readonly CertificateFinding[] {
+  return diagnose(notExtending).map(({ node, message, hint }) => ({
     ...{ node, name: 'timer', state: 'misfit', facts: undefined, where: 'on the node' },
-    fault: { path: EXTENSION_TIMER, problem: what },
-    advice: hint,
+    fault: { path: EXTENSION_TIMER, message },
+    hint,
   }));
 }
 
-function servedFindings(live: LiveView, apply: Fix & { readonly command: string }): readonly CertificateProblem[] {
-  const findings: CertificateProblem[] = [];
+function servedFindings(live: LiveView, apply: Fix & { readonly command: string }): readonly CertificateFinding[] {
+  const findings: CertificateFinding[] = [];
   for (const { node, server, port, facts, state, now, row } of live.served) {
     // the row of the directory reports it, unless that relies on the node to extend it
     const isInDirectory = row?.facts?.fingerprint === facts.fingerprint && !facts.isExtendable;
@@ -414,22 +427,22 @@ function servedFindings(live: LiveView, apply: Fix & { readonly command: string 
     if (state === 'ok' || facts.issuedBy === 'itself' || isInDirectory) continue;
 
     const fileOnNode = row && live.agreements.get(row)?.node;
-    let fix = apply;
-    if (fileOnNode === 'unseen') fix = { ...apply, advice: WITHOUT_SSH };
+    let fix: Fix = apply;
+    if (fileOnNode === 'unseen') fix = { ...apply, hint: WITHOUT_SSH };
     if (fileOnNode === 'same' && row?.facts?.fingerprint !== facts.fingerprint)
-      fix = { advice: `${server} reloads the new file within minutes; if it does not, restart it` };
+      fix = { hint: `${server} reloads the new file within minutes; if it does not, restart it` };
     findings.push({ node, name: row?.name ?? server, state, facts, now, where: `shown on port ${port}`, ...fix });
   }
   return findings;
 }
 
 /** The client certificates that kubelets have requested themselves. */
-function kubeletFindings(live: LiveView, apply: Fix & { readonly command: string }): readonly CertificateProblem[] {
+function kubeletFindings(live: LiveView, apply: Fix & { readonly command: string }): readonly CertificateFinding[] {
   return live.foreign
     .filter(({ kind, state }) => kind === 'own' && state !== 'ok')
     .map(({ node, facts, state, now }) => {
-      const advice = `the kubelet renews it automatically; if it does not, see \`journalctl -u kubelet\` on ${node}`;
-      const fix = state === 'expired' ? apply : { advice };
+      const hint = `the kubelet renews it automatically; if it does not, see \`journalctl -u kubelet\` on ${node}`;
+      const fix = state === 'expired' ? apply : { hint };
       return { node, name: 'kubelet', state, facts, now, where: 'its own, on the node', ...fix };
     });
 }
@@ -437,12 +450,12 @@ function kubeletFindings(live: LiveView, apply: Fix & { readonly command: string
 function externalEtcdFindings(
   live: LiveView,
   apply: Fix & { readonly command: string },
-): readonly CertificateProblem[] {
+): readonly CertificateFinding[] {
   return live.externalEtcd
     .filter(({ state }) => state !== 'ok')
-    .map(({ node, name, state, facts, path, renewal }): CertificateProblem => {
-      const advice = externalRenewalAdvice(renewal, path, suggest(apply.command));
-      if (renewal === 'member') return { node: undefined, name, state, facts, where: `shown at ${path}`, advice };
-      return { node, name, state, facts, where: 'on the node', advice };
+    .map(({ node, name, state, facts, path, renewal }): CertificateFinding => {
+      const hint = externalRenewalAdvice(renewal, path, suggest(apply.command));
+      if (renewal === 'member') return { node: undefined, name, state, facts, where: `shown at ${path}`, hint };
+      return { node, name, state, facts, where: 'on the node', hint };
     });
 }

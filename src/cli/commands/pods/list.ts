@@ -37,8 +37,8 @@ function listData({ rows, problems, notes }: PodComparison): Data {
       problems: problemsOf(row, problems),
     })),
     nodes: problems
-      .filter(({ pod }) => pod === undefined)
-      .map(({ node, ...problem }) => ({ node, ...problemData(problem) })),
+      .filter(({ component }) => component === undefined)
+      .map((problem) => ({ node: problem.node, ...problemData(problem) })),
     notes,
   };
 }
@@ -80,10 +80,10 @@ function rowData({ node, declared, source, path, run, mirror }: PodRow): { reado
 }
 
 function problemsOf(row: PodRow, problems: readonly PodProblem[]): readonly Data[] {
-  return problems.filter(({ node, pod }) => node === row.node && pod === row.pod).map(problemData);
+  return problems.filter(({ node, component }) => node === row.node && component === row.pod).map(problemData);
 }
 
-const problemData = ({ code, what, hint }: Omit<PodProblem, 'node' | 'pod'>) => ({ code, what, todo: hint });
+const problemData = ({ code, message, hint }: PodProblem) => ({ code, what: message, todo: hint });
 
 /** If there are more rows, healthy pods are summarized. */
 const MAX_ROWS = 40;
@@ -110,7 +110,7 @@ function chosenRows({ rows, problems }: PodComparison) {
   if (rows.length <= MAX_ROWS) return { shown: byPod, rest: [] };
 
   const hasProblem = (row: PodRow) =>
-    problems.some(({ node, pod }) => node === row.node && (pod === undefined || pod === row.pod));
+    problems.some(({ node, component }) => node === row.node && (component === undefined || component === row.pod));
   const unhealthy = byPod.filter(hasProblem);
   const healthy = groupByKey(byPod.filter((row) => !hasProblem(row)).map(({ pod, node }) => [pod, node]));
 
@@ -158,7 +158,7 @@ export async function showPod(options: NodeOptions, name: string): Promise<numbe
   const known = [...comparison.rows.map((row) => row.pod), ...wanted.declared.map(({ podName }) => podName)];
   const pod = podOfName(name, known, nodes);
   const rows = comparison.rows.filter((row) => row.pod === pod);
-  const problems = comparison.problems.filter((problem) => problem.pod === pod || problem.pod === undefined);
+  const problems = comparison.problems.filter(({ component }) => component === pod || component === undefined);
   // includes the nodes that --node has not selected
   const declared = wanted.declared.filter(({ podName }) => podName === pod);
   // the manifest is the same on all nodes, except for the digest of mounted files

@@ -59,7 +59,7 @@ export async function staticPodFindings(
   const findings: Finding[] = [];
   for (const row of rows.filter(({ declared }) => declared && !declared.isStopped)) {
     const { node, pod } = row;
-    const own = problems.filter((each) => each.node === node && each.pod === pod);
+    const own = problems.filter((each) => each.node === node && each.component === pod);
     findings.push(...own.flatMap((problem) => downFinding(row, problem) ?? []));
     if (!own.some(({ code }) => code === 'no-mirror')) continue;
 
@@ -70,7 +70,7 @@ export async function staticPodFindings(
   return findings;
 }
 
-function downFinding({ node, pod, declared, run }: PodRow, { code, what, hint }: PodProblem): Finding | undefined {
+function downFinding({ node, pod, declared, run }: PodRow, { code, message, hint }: PodProblem): Finding | undefined {
   // Files that are not applied are reported with the revision of the node. A copy of the cluster directory may lack `serve/`.
   const isUnpublished = code === 'not-applied' && declared?.via === 'http' && run.state === 'absent';
   // If another copy has published the current manifest, only `serve/` is outdated.
@@ -78,7 +78,7 @@ function downFinding({ node, pod, declared, run }: PodRow, { code, what, hint }:
   if (code !== 'not-running' && !isOlder && !isUnpublished) return undefined;
 
   const severity = code === 'not-running' && !run.isYoung ? 'error' : 'warning';
-  return finding(severity, 'static-pod-down', { pod, what, hint }, { node });
+  return finding(severity, 'static-pod-down', { pod, message, hint }, { node });
 }
 
 /** Judges the pods of the cluster file by their mirror pods. Nodes whose pods cannot be listed are left out. */
@@ -97,8 +97,8 @@ export async function staticPodFindingsThroughApi(
     return started
       .filter((each) => each.node === node)
       .flatMap(({ podName: pod }) => {
-        const what = mirrorTrouble(mirrors.get(nameOnNode(pod, node)));
-        return what ? [finding('warning', 'static-pod-down', { pod, what, hint }, { node })] : [];
+        const message = mirrorTrouble(mirrors.get(nameOnNode(pod, node)));
+        return message ? [finding('warning', 'static-pod-down', { pod, message, hint }, { node })] : [];
       });
   });
   return found.flat();

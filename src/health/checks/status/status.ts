@@ -1,7 +1,7 @@
 import type { LifeState } from '../../../pki/checks/life.ts';
 import type { Phase, Subject } from '../../../pki/rotation/phases.ts';
 import type { ExternalRenewal } from '../../../render/credentials/external-etcd.ts';
-import type { Problem } from '../../causes/diagnose.ts';
+import type { DiagnosedProblem } from '../../causes/diagnose.ts';
 import type { Server } from '../../certificates/served.ts';
 import type { EndpointProbe } from '../../endpoints/reach.ts';
 import type { EndpointReport } from '../../endpoints/report.ts';
@@ -54,7 +54,7 @@ export interface Status {
   /** Advice, which is not a problem. */
   readonly notes: readonly Note[];
   /** Each cause is followed by its consequences; errors first. */
-  readonly problems: readonly Problem[];
+  readonly problems: readonly DiagnosedProblem[];
 }
 
 export interface Note {

@@ -61,18 +61,18 @@ export function outdatedTrustRejections(
   const outdated = findOutdatedDirectory(own, records);
   if (!outdated) return [];
   if (outdated.kind === 'unrelated' && hasLostHistory(store, ofNodes)) {
-    const way = `copy /var/lib/bootstrap/generations from a control-plane node to pki/, and run ${suggest(source.renderCommand)}`;
+    const hint = `copy /var/lib/bootstrap/generations from a control-plane node to pki/, and run ${suggest(source.renderCommand)}`;
     return [
       {
         field: 'pki/',
-        what: `the nodes have the keys of this directory, but pki/${GENERATIONS} was lost or reverted`,
-        way,
+        message: `the nodes have the keys of this directory, but pki/${GENERATIONS} was lost or reverted`,
+        hint,
       },
     ];
   }
 
-  const way = `${outdatedDirectoryHint(outdated)}. Without SSH, see ${manualPage('docs/guides/deliver-files.md')}#if-the-newest-copy-is-lost`;
-  return [{ field: 'pki/', what: outdatedDirectoryLines(outdated).join('; '), way }];
+  const hint = `${outdatedDirectoryHint(outdated)}. Without SSH, see ${manualPage('docs/guides/deliver-files.md')}#if-the-newest-copy-is-lost`;
+  return [{ field: 'pki/', message: outdatedDirectoryLines(outdated).join('; '), hint }];
 }
 
 /** Whether the last generation of a node is exactly the present state of `pki/`. */
@@ -113,8 +113,8 @@ export function olderCertificateRejections(
   const andRender = renderCommand.includes('--out') ? ` and ${suggest(renderCommand)}` : '';
   const behind = (what: string, ifLost: string): Rejection => ({
     field: 'pki/',
-    what: `this cluster directory is behind: ${what}`,
-    way: `${getNewer}. If that directory is lost, ${ifLost}${andRender}`,
+    message: `this cluster directory is behind: ${what}`,
+    hint: `${getNewer}. If that directory is lost, ${ifLost}${andRender}`,
   });
 
   return [...reports].flatMap(([node, report]) => {

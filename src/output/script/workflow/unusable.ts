@@ -42,8 +42,8 @@ export function invalidCertificateRejections(
     if (!invalid.length) return [];
 
     const names = listed(invalid.map(({ place }) => certificateName(place).replace('/etc/kubernetes/', '')));
-    const what = `certificates for ${node} ${problem} by its clock, which shows ${isoSeconds(clock)}: ${names}`;
-    return [{ field: 'pki/', what, way: `if that time is wrong, correct the node's clock. Otherwise, ${fix}` }];
+    const message = `certificates for ${node} ${problem} by its clock, which shows ${isoSeconds(clock)}: ${names}`;
+    return [{ field: 'pki/', message, hint: `if that time is wrong, correct the node's clock. Otherwise, ${fix}` }];
   });
 }
 
@@ -63,8 +63,8 @@ export function oldQuorumRejections(
   const together = `run the delivery script for ${members.join(' ')} together`;
   const others = members.filter((node) => !old.includes(node));
   if (!others.length)
-    return old.every((node) => chosen.includes(node)) ? [] : [{ field: 'pki/', what: cause, way: together }];
+    return old.every((node) => chosen.includes(node)) ? [] : [{ field: 'pki/', message: cause, hint: together }];
 
-  const way = `to keep the older data, revert ${listed(others)} too, and ${together}. To keep the newer data, see ${manualPage('docs/guides/disaster-recovery.md')}#a-reverted-machine`;
-  return [{ field: 'pki/', what: `${cause}, and may have other data than the other members`, way }];
+  const hint = `to keep the older data, revert ${listed(others)} too, and ${together}. To keep the newer data, see ${manualPage('docs/guides/disaster-recovery.md')}#a-reverted-machine`;
+  return [{ field: 'pki/', message: `${cause}, and may have other data than the other members`, hint }];
 }

@@ -15,13 +15,13 @@ import { mapValues, type Tree } from '../../../config/tree.ts';
 import { lineCounterOf } from '../../../kubernetes/yaml/data.ts';
 import { Scanner } from '../../../kubernetes/yaml/scanner.ts';
 import { errorAt } from '../../../util/errors.ts';
+import type { Problem } from '../../../util/problem.ts';
 import { resolvePlain } from './pyyaml-values.ts';
 
 /** Valid YAML 1.2 that PyYAML rejects, or reads differently. */
-interface Difference {
+interface Difference extends Problem {
   readonly offset: number;
-  readonly what: string;
-  readonly fix: string;
+  readonly hint: string;
 }
 
 const QUOTE = 'write it in quotes';
@@ -46,10 +46,10 @@ export function readLikePyYaml(file: string, text: string): YamlResult {
   }
 
   const lines = lineCounterOf(text);
-  const diagnostics = all.slice(0, MAX_ERRORS).map(({ offset, what, fix }) => {
+  const diagnostics = all.slice(0, MAX_ERRORS).map(({ offset, message, hint }) => {
     const { line, col: column } = lines.linePos(offset);
     const origin = { kind: 'file', place: { file, line, column } } as const;
-    return errorAt({ path: '', origin }, `cloud-init cannot read ${what}`, fix);
+    return errorAt({ path: '', origin }, `cloud-init cannot read ${message}`, hint);
   });
   return { documents: [], diagnostics };
 }
@@ -60,7 +60,7 @@ const SPECIAL = /[^\t\n\r\x20-\x7e\xa0-\ufffd]|[\u2028\u2029\ufeff]|\r(?!\n)/g;
 function* characterDifferences(text: string): Generator<Difference> {
   for (const { index: offset } of text.matchAll(SPECIAL)) {
     const code = text.charCodeAt(offset).toString(16).toUpperCase().padStart(4, '0');
-    yield { offset, what: `the character U+${code}`, fix: `remove it, or write \\u${code} in double quotes` };
+    yield { offset, message: `the character U+${code}`, hint: `remove it, or write \\u${code} in double quotes` };
   }
 }
 
@@ -122,19 +122,19 @@ function* differencesOf(
   text: string,
 ): Generator<Difference> {
   if (source.includes('\t') && !MAY_CONTAIN_TABS.includes(type))
-    yield { offset: offset + source.indexOf('\t'), what: 'a tab here', fix: 'use spaces' };
+    yield { offset: offset + source.indexOf('\t'), message: 'a tab here', hint: 'use spaces' };
 
   if (type === 'plain' && isInBrackets && /^:|\?/.test(source))
-    yield { offset, what: 'a value in brackets with "?", or with ":" at its start', fix: QUOTE };
+    yield { offset, message: 'a value in brackets with "?", or with ":" at its start', hint: QUOTE };
 
   if (type === 'anchor' && (earlier.anchors.has(source) || !/^&[\w-]+$/.test(source)))
-    yield { offset, what: 'this anchor', fix: 'use a unique name of letters, digits, - and _' };
+    yield { offset, message: 'this anchor', hint: 'use a unique name of letters, digits, - and _' };
 
   const nextCharacter = text[offset + source.length] ?? ' ';
-  if (type === 'tag' && !/\s/.test(nextCharacter)) yield { offset, what: 'this tag', fix: 'add a space after it' };
+  if (type === 'tag' && !/\s/.test(nextCharacter)) yield { offset, message: 'this tag', hint: 'add a space after it' };
 
   if (type === 'directive-line' && (earlier.hasContent || !/^%YAML +1\.[12]$/.test(source)))
-    yield { offset, what: 'this directive', fix: 'remove it' };
+    yield { offset, message: 'this directive', hint: 'remove it' };
 }
 
 type Value = ReturnType<typeof resolvePlain>['value'];
@@ -145,7 +145,8 @@ const STANDARD_TAG = 'tag:yaml.org,2002:';
 function readNodes(document: Document, text: string) {
   const values = new Map<number, Value>();
   const differences: Difference[] = [];
-  const add = (node: unknown, what: string, fix: string) => differences.push({ offset: offsetOf(node), what, fix });
+  const add = (node: unknown, message: string, hint: string) =>
+    differences.push({ offset: offsetOf(node), message, hint });
 
   visit(document, {
     Scalar(role, node, path) {

@@ -3,6 +3,7 @@ import type { Cluster, ClusterNode } from '../../../config/cluster.ts';
 import { asBoolean, asList, asText, at, entriesOf, type MapTree, type Tree } from '../../../config/tree.ts';
 import { isAddress } from '../../../kubernetes/values/addresses.ts';
 import { type Diagnostic, type Located, warningAt } from '../../../util/errors.ts';
+import type { Problem } from '../../../util/problem.ts';
 import { asUnsafe } from '../../../util/unsafe-setting.ts';
 import { commandText, decodedContent, type OwnLine } from './lines.ts';
 import type { Own } from './merge.ts';
@@ -174,11 +175,10 @@ const WAITS_FOR_NODE =
   /(?:\b(?:until|while) |\b(?:curl|wget|nc) (?=.{0,200}(?:--retry|&& break))).{0,200}(?:\b(?:6443|1025\d|1024[89]|kube-apiserver)\b|(?<!\/bin\/\S{0,30})\bkubectl |is-active .{0,20}kubelet|\/etc\/kubernetes\/|\/run\/flannel\/)/;
 const IN_BACKGROUND = /\bsystemd-run\b|[^&]&\s{0,9}$|^\s{0,99}(?:echo [^|;&]*$|Exec\w+=)/;
 
-interface ScriptRule {
+interface ScriptRule extends Problem {
   readonly pattern: RegExp;
   /** Lines that are harmless anyway. */
   readonly except?: RegExp;
-  readonly message: string;
   readonly hint: string;
 }
 

@@ -66,7 +66,7 @@ async function rejectBlockedPool(run: Run, api: ApiClient, { config: { cluster }
 
   const { rejections, ofPools } = await poolRejections(api, cluster, pool);
   rejectAll(rejections);
-  for (const { what, way } of ofPools) run.warn(what, way);
+  for (const { message, hint } of ofPools) run.warn(message, hint);
 }
 
 /** Warns if this user-data would take a pool back to older settings. Records them for the same check in other checkouts. */

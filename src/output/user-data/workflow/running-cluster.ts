@@ -89,7 +89,9 @@ export async function compareWithApi(
   const record = await readApiRecord(api);
   const outdated = findOutdatedDirectory(rendered.trust, [record]);
   if (outdated)
-    return [{ field: 'pki/', what: outdatedDirectoryLines(outdated).join('; '), way: outdatedDirectoryHint(outdated) }];
+    return [
+      { field: 'pki/', message: outdatedDirectoryLines(outdated).join('; '), hint: outdatedDirectoryHint(outdated) },
+    ];
 
   const published = serverIn((await api.get(CLUSTER_INFO_PATH))?.data?.['kubeconfig'] ?? '');
   const hasApiServers = [...view.pods.keys()].some((name) => name.startsWith('kube-apiserver-'));
@@ -151,9 +153,9 @@ function otherAuthorities({ rendered }: RenderedCluster, { nodes }: FirstSetting
   const records = [...nodes].map(([node, { contents }]) => recordInFiles(node, contents));
   if (findOutdatedDirectory(rendered.trust, records)?.kind !== 'unrelated') return [];
 
-  const what = 'it has other CAs or keys than the running machines, so new machines would not join them';
-  const way = `restore pki/ from git or a backup. With SSH, ${suggest('bootstrap init --from-cluster')} restores it in an empty directory`;
-  return [{ field: 'pki/', what, way }];
+  const message = 'it has other CAs or keys than the running machines, so new machines would not join them';
+  const hint = `restore pki/ from git or a backup. With SSH, ${suggest('bootstrap init --from-cluster')} restores it in an empty directory`;
+  return [{ field: 'pki/', message, hint }];
 }
 
 const endpointChange = (source: RenderedCluster, installed: string) =>

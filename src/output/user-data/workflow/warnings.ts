@@ -53,7 +53,7 @@ export function userDataWarnings(
   warnings.push(...bootWarnings(cluster, nodes, request, made), ...providerIdWarnings(cluster, settings, nodes));
 
   const images = PROVIDERS[settings.provider].unfitImages;
-  if (images && images.distribution === settings.distribution) warnings.push(warning(images.problem, images.fix));
+  if (images && images.distribution === settings.distribution) warnings.push(warning(images.message, images.hint));
 
   // the findings about the control plane's machines do not concern a worker
   const hasControlPlane = nodes.some(({ role }) => role === 'control-plane');

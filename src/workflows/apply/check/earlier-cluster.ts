@@ -22,8 +22,8 @@ const bucketState = defineTaskState(() => ({ isUnread: false }));
 const LISTING_SECONDS = 10;
 
 const earlierCluster = (evidence: string): Loss => ({
-  what: `this creates a new, empty cluster, although ${evidence}`,
-  save: `to get its data back, run ${suggest('bootstrap recover')} instead`,
+  message: `this creates a new, empty cluster, although ${evidence}`,
+  hint: `to get its data back, run ${suggest('bootstrap recover')} instead`,
 });
 
 /** False for a first `apply` that is resumed: it has passed these checks, and has recorded its instance. */
@@ -48,7 +48,7 @@ export const checkForEarlierCluster: Task = async (input) => {
 
   const lastReset = lastResetOf(input);
   const newest = snapshots.findLast((snapshot) => !wasRemoved(snapshot, lastReset));
-  const stop = (loss: Loss) => ({ losses: [loss], warnings: input.workspace.acceptsLosses ? [loss.what] : [] });
+  const stop = (loss: Loss) => ({ losses: [loss], warnings: input.workspace.acceptsLosses ? [loss.message] : [] });
   if (newest) return stop(earlierCluster(`there are snapshots of an earlier one, such as ${newest.source}`));
 
   if (!failures.length || !s3Of(input.config.cluster)) return undefined;

@@ -1,7 +1,7 @@
 import { imagesIn } from '../../../kubernetes/api/manifest.ts';
 import { type ClusterObject, objectName, objectPath } from '../../../render/cluster/object.ts';
 import type { ImageChange } from '../../../rules/pins.ts';
-import { RuleError, summarizeRejections, whatWithCode } from '../../../rules/reject-changes.ts';
+import { messageWithCode, RuleError, summarizeRejections } from '../../../rules/reject-changes.ts';
 import { findRejections } from '../../../rules/rules.ts';
 import { mapConcurrent } from '../../../util/concurrency.ts';
 import { unlessRejected } from '../../../util/errors.ts';
@@ -31,7 +31,9 @@ const checkTags = (isTooLate: boolean) =>
     const rejections = await findRejections('apply', { workloads });
     const [first] = rejections;
     if (first && !isTooLate)
-      throw new RuleError(rejections, 'refused', `${first.field}: ${whatWithCode(first)}`, { hint: first.way ?? '' });
+      throw new RuleError(rejections, 'refused', `${first.field}: ${messageWithCode(first)}`, {
+        hint: first.hint ?? '',
+      });
 
     for (const text of summarizeRejections(rejections)) warn(text);
     return undefined;

@@ -22,7 +22,7 @@ export const findDataOnOldMachines: Task = async ({ api, machines, surveyed, for
   const ofOldMachine = (text: string) => `the old machine of ${text}`;
   return {
     warnings: machineDataLines(data).map(ofOldMachine),
-    losses: machineLosses(data, force).map((loss) => ({ ...loss, what: ofOldMachine(loss.what) })),
+    losses: machineLosses(data, force).map((loss) => ({ ...loss, message: ofOldMachine(loss.message) })),
   };
 };
 

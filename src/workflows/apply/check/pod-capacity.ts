@@ -17,7 +17,7 @@ import { asSettings } from '../../../kubernetes/kubelet/pod-state.ts';
 import { KUBELET_DROP_IN } from '../../../render/layout.ts';
 import { nameOnNode, podNameOf } from '../../../render/static-pods/static-pod.ts';
 import { startingPods } from '../../../rollout/plan/has-changes.ts';
-import { whatWithCode } from '../../../rules/reject-changes.ts';
+import { messageWithCode } from '../../../rules/reject-changes.ts';
 import { findRejections } from '../../../rules/rules.ts';
 import { suggest } from '../../../util/advice.ts';
 import { nothingChanged } from '../../../util/changed.ts';
@@ -81,7 +81,7 @@ async function readLosses(
   const wanted = kubeletSetupIn(fileSet);
   const podsOnNode = { node: name, nodeObject, now: running, wanted, staying, added };
   const found = await findRejections('apply', { podsOnNode });
-  const rowsOf = (code: string) => found.filter((each) => each.code === code).map(whatWithCode);
+  const rowsOf = (code: string) => found.filter((each) => each.code === code).map(messageWithCode);
   const evictions = await readEvictions(api, update, signal);
   return { shortages: rowsOf('pod-capacity'), forbidden: rowsOf('pod-sysctls'), evictions };
 }
@@ -94,7 +94,7 @@ async function readEvictions(api: ApiClient, update: NodeToUpdate, signal: Abort
   const path = `${PATHS.nodes.named(node.name.toLowerCase())}/proxy/stats/summary`;
   const answer = await api.request('GET', path, { signal }).catch(unlessRejected);
   const disks = [{ node: node.name, now: running, wanted: kubeletSetupIn(node.fileSet), disks: answer?.body }];
-  return (await findRejections('apply', { disks })).map(whatWithCode);
+  return (await findRejections('apply', { disks })).map(messageWithCode);
 }
 
 const losesSysctls = ({ node, running, plan }: NodeToUpdate): boolean =>

@@ -1,7 +1,7 @@
 import type { ApiClient } from '../../../clients/api-client.ts';
 import { pendingIfSilent, retryFor } from '../../../clients/api-retry.ts';
 import { allNodes, type Cluster } from '../../../config/cluster.ts';
-import { diagnose, type Problem, withSubject } from '../../../health/causes/diagnose.ts';
+import { type DiagnosedProblem, diagnose } from '../../../health/causes/diagnose.ts';
 import { observePodNetwork } from '../../../health/checks/network/findings.ts';
 import {
   CILIUM,
@@ -32,7 +32,7 @@ import type { Run } from '../../../session/run.ts';
 import type { ConnectedCluster } from '../../../session/session.ts';
 import { suggest } from '../../../util/advice.ts';
 import { MACHINES_AT_ONCE, mapConcurrent } from '../../../util/concurrency.ts';
-import { BootstrapError, errorTextOn } from '../../../util/errors.ts';
+import { BootstrapError, errorTextOn, placedMessage } from '../../../util/errors.ts';
 import type { Pending } from '../../../util/failed-check.ts';
 import { scaled } from '../../../util/timeouts.ts';
 import { checkResult, waitFor } from '../../../util/wait.ts';
@@ -231,19 +231,19 @@ export async function verifyNetwork(run: Run, { config: { cluster }, connections
   if (await lacksNetwork(api, cluster)) return;
 
   const { signal } = run;
-  let problems: readonly Problem[] = [];
+  let problems: readonly DiagnosedProblem[] = [];
   const check = async () => {
     const machines = [...connections.controlPlane, ...connections.workers];
     const { findings } = await observePodNetwork({ cluster, api, signal }, machines);
     problems = diagnose(findings.filter(({ severity }) => severity === 'error'));
-    return checkResult(problems.map(withSubject));
+    return checkResult(problems.map(placedMessage));
   };
   await waitFor<Pending>(() => check().catch(pendingIfSilent), { seconds: WAIT_SECONDS, signal, pauseMs: 1000 });
 
   const causes = problems.filter(({ causedBy }) => !causedBy);
   if (!causes.length) return;
 
-  const lines = causes.flatMap((each) => [`  ${withSubject(each)}`, `    ${each.hint}`]);
+  const lines = causes.flatMap((each) => [`  ${placedMessage(each)}`, `    ${each.hint}`]);
   const message = ['etcd is restored, but pods cannot use the cluster:', ...lines].join('\n');
   if (connections.unreachable.size) return run.warn(message);
   throw new BootstrapError('failed', message, {

@@ -54,7 +54,7 @@ const isRemovable = ({ object, origin }: RemovedInApi): boolean => object === AU
 /** Reports the CAs that are not removed, because a user may have added them. */
 export function warnOfUnrecorded({ warn }: Pick<Run, 'warn'>, found: readonly RemovedInApi[]): void {
   const unrecorded = found.filter((each) => each.object === AUTHENTICATION && !isRemovable(each));
-  for (const { what, hint } of diagnose(removedInApiFindings(unrecorded))) warn(what, hint);
+  for (const { message, hint } of diagnose(removedInApiFindings(unrecorded))) warn(message, hint);
 }
 
 /**

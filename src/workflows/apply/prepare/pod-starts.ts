@@ -79,13 +79,13 @@ async function findBlockers(
 
   run.waiting(`${node.name}: checking that pods can start`);
   const problem = await findStartProblem(node, images, change.test?.startErrors.get(node.name));
-  if (problem?.isUnknown) run.note(`unknown whether pods can start: ${problem.text}`, node.name);
+  if (problem?.isUnknown) run.note(`unknown whether pods can start: ${problem.message}`, node.name);
   if (!problem || problem.isUnknown) return [];
 
   const mayBeCured = changing.some(({ plan }) => plan.node === node.name && mayCure(plan, problem.image));
-  if (!force && !mayBeCured) return [`${node.name}: ${listed(pods)} would stay down: ${problem.text}`];
+  if (!force && !mayBeCured) return [`${node.name}: ${listed(pods)} would stay down: ${problem.message}`];
 
-  run.warn(`${node.name}: ${listed(pods)} may stay down: ${problem.text}`);
+  run.warn(`${node.name}: ${listed(pods)} may stay down: ${problem.message}`);
   return [];
 }
 

@@ -8,7 +8,7 @@ import { observeFirewalls } from '../../../rollout/evidence/firewalls.ts';
 import { type FirewallChanges, firewallChanges, isChange, type SourceRule } from '../../../rollout/firewall-changes.ts';
 import { describeChange, type FirewallStep, updateFirewall } from '../../../rollout/update-firewall.ts';
 import { registeredSources } from '../../../rules/firewalls.ts';
-import { RuleError, whatWithCode } from '../../../rules/reject-changes.ts';
+import { messageWithCode, RuleError } from '../../../rules/reject-changes.ts';
 import { findRejections } from '../../../rules/rules.ts';
 import { anyApi } from '../../../session/connections.ts';
 import { MACHINES_AT_ONCE, mapConcurrent } from '../../../util/concurrency.ts';
@@ -60,9 +60,14 @@ export const rejectBlockedNodes: Task = async (input) => {
   const rejections = (await found?.catch(ignoreProbeError)) ?? [];
   // not `refused`, after which `nodes add` would keep the address in the cluster file
   if (rejections.length)
-    throw new RuleError(rejections, 'cluster-file', `${SOURCES_FIELD}: ${rejections.map(whatWithCode).join('\n  ')}`, {
-      hint: [...new Set(rejections.map(({ way }) => way))].join('\n  '),
-    });
+    throw new RuleError(
+      rejections,
+      'cluster-file',
+      `${SOURCES_FIELD}: ${rejections.map(messageWithCode).join('\n  ')}`,
+      {
+        hint: [...new Set(rejections.map(({ hint }) => hint))].join('\n  '),
+      },
+    );
 
   const warnings = firewalls.flatMap(({ machine, exposing }) =>
     exposing.map(

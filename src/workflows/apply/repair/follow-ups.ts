@@ -1,6 +1,6 @@
 import { retryFor } from '../../../clients/api-retry.ts';
 import type { Cluster } from '../../../config/cluster.ts';
-import type { Problem } from '../../../health/causes/diagnose.ts';
+import type { DiagnosedProblem } from '../../../health/causes/diagnose.ts';
 import { DNS_PODS, deletePods, FLANNEL_PODS, PROXY_PODS } from '../../../health/checks/network/pods.ts';
 import { mirrorPodOf } from '../../../health/pods/mirror-pod.ts';
 import { nodeNameOf, type Pod } from '../../../kubernetes/api/objects.ts';
@@ -62,7 +62,10 @@ export async function prepareFollowUpRepairRunner(input: TaskInput, context: Tas
   );
   const restarted = new Set<string>();
 
-  return async (allProblems: readonly Problem[], problemsToRepair: readonly Problem[]): Promise<boolean> => {
+  return async (
+    allProblems: readonly DiagnosedProblem[],
+    problemsToRepair: readonly DiagnosedProblem[],
+  ): Promise<boolean> => {
     const found = chooseRepairs([...allProblems, ...slow], names).filter(
       (each) => problemsToRepair.includes(each.problem) && isAllowed(each) && isUntried(each),
     );
@@ -82,7 +85,7 @@ export async function prepareFollowUpRepairRunner(input: TaskInput, context: Tas
 }
 
 /** The built-in workloads that fail. */
-function listCrashedWorkloads({ dns, proxy, networking }: Cluster, problems: readonly Problem[]) {
+function listCrashedWorkloads({ dns, proxy, networking }: Cluster, problems: readonly DiagnosedProblem[]) {
   const fails = (workload: string) => problems.some((each) => each.crashedWorkload === workload && !each.isTransient);
 
   const crashed: (typeof DNS_PODS)[] = [];
@@ -111,7 +114,7 @@ async function restartCrashedPods(input: TaskInput, context: TaskContext, pods: 
 export async function finalizeRepairs(
   input: TaskInput,
   context: TaskContext,
-  problems: readonly Problem[],
+  problems: readonly DiagnosedProblem[],
 ): Promise<void> {
   const { planned, results, refusals } = context.change.repairs;
   const isLeft = (key: string) => problems.some((each) => each.key === key);

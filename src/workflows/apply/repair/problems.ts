@@ -1,11 +1,11 @@
-import { type Problem, withSubject } from '../../../health/causes/diagnose.ts';
+import type { DiagnosedProblem } from '../../../health/causes/diagnose.ts';
 import type { CauseName } from '../../../health/causes/table.ts';
 import { statusOf } from '../../../health/checks/status/status-of.ts';
 import { type NodeState, runtimeOf } from '../../../health/state/node-state.ts';
 import { newClusterState } from '../../../session/connections.ts';
 import { suggest } from '../../../util/advice.ts';
 import { MACHINES_AT_ONCE, mapConcurrent } from '../../../util/concurrency.ts';
-import { BootstrapError } from '../../../util/errors.ts';
+import { BootstrapError, placedMessage } from '../../../util/errors.ts';
 import { valueIfKnown } from '../../../util/fact.ts';
 import { scaled } from '../../../util/timeouts.ts';
 import { checkResult, waitFor } from '../../../util/wait.ts';
@@ -17,7 +17,7 @@ import type { TaskInput } from '../input.ts';
 const CAUSES_SHOWN_IN_PLAN: readonly CauseName[] = ['nothing-applied', 'never-applied', 'first-revision-failed'];
 
 /** Whether `apply` must repair a cause, or report it. The other warnings are left to `status`. */
-function needsRepairOrReport(problem: Problem, all: readonly Problem[]): boolean {
+function needsRepairOrReport(problem: DiagnosedProblem, all: readonly DiagnosedProblem[]): boolean {
   // an unmanaged manifest only counts if it breaks something
   if (problem.cause === 'stray') return all.some(({ causedBy }) => causedBy === problem);
   if (CAUSES_SHOWN_IN_PLAN.includes(problem.cause)) return false;
@@ -28,7 +28,7 @@ function needsRepairOrReport(problem: Problem, all: readonly Problem[]): boolean
 
 /** All problems, by the checks of `status`. */
 export interface HealthReport {
-  readonly problems: readonly Problem[];
+  readonly problems: readonly DiagnosedProblem[];
   readonly nodes: readonly NodeState[];
   /** See `ClusterState.listUnknown`. */
   readonly unknown: readonly string[];
@@ -59,9 +59,9 @@ async function readFreshHealthReport(input: TaskInput, depth: HealthInput['depth
 
 /** The causes that `apply` must repair or report, each followed by its consequences. */
 export function selectProblemsToReport(
-  problems: readonly Problem[],
+  problems: readonly DiagnosedProblem[],
   { withTransient = false } = {},
-): readonly Problem[] {
+): readonly DiagnosedProblem[] {
   return problems.filter((each) => {
     const cause = each.causedBy ?? each;
     return needsRepairOrReport(cause, problems) || (withTransient && cause.isTransient);
@@ -84,7 +84,7 @@ export async function runQuickHealthCheck(input: TaskInput): Promise<HealthRepor
 export async function findNodeAndControlPlaneProblems(
   input: TaskInput,
   nodes: readonly string[],
-): Promise<readonly Problem[]> {
+): Promise<readonly DiagnosedProblem[]> {
   const isSelected = ({ name }: { readonly name: string }) => nodes.includes(name);
   const connections = { ...input.connections, workers: input.connections.workers.filter(isSelected) };
   return (await runFullHealthCheck({ ...input, connections, machines: input.machines.filter(isSelected) })).problems;
@@ -141,7 +141,7 @@ export async function readKnownAndNewProblems(input: TaskInput): Promise<Pick<He
   return { problems: [...planned.problems, ...problems], unknown };
 }
 
-export const selectRootCauses = (problems: readonly Problem[]): readonly Problem[] =>
+export const selectRootCauses = (problems: readonly DiagnosedProblem[]): readonly DiagnosedProblem[] =>
   problems.filter(({ causedBy }) => !causedBy);
 
 /** Seconds for an election, or for an API server that has lost its etcd member for a moment. */
@@ -171,7 +171,7 @@ export async function failIfControlPlaneDown(input: TaskInput, { signal, times }
 
   const { problems } = await runFullHealthCheck(input);
   const causes = selectRootCauses(selectProblemsToReport(problems));
-  const lines = causes.flatMap((each) => [`  ${withSubject(each)}`, `    what to do: ${each.hint}`]);
+  const lines = causes.flatMap((each) => [`  ${placedMessage(each)}`, `    what to do: ${each.hint}`]);
   const message = [`the control plane of ${cluster.name} is down: ${down}`, ...lines].join('\n');
   throw new BootstrapError('failed', message, { hint: `${suggest('bootstrap status')} shows more` });
 }

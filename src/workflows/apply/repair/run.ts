@@ -1,4 +1,4 @@
-import { type Problem, withSubject } from '../../../health/causes/diagnose.ts';
+import type { DiagnosedProblem } from '../../../health/causes/diagnose.ts';
 import { factsRequest, type ManagedNode } from '../../../health/connect/managed-node.ts';
 import { readContainers } from '../../../health/pods/containers.ts';
 import { lockNodes } from '../../../machines/node-locks.ts';
@@ -9,7 +9,7 @@ import { takeSteps } from '../../../rollout/take-steps.ts';
 import { atOnce } from '../../../rollout/workers/plan.ts';
 import { suggest } from '../../../util/advice.ts';
 import { MACHINES_AT_ONCE, mapConcurrent } from '../../../util/concurrency.ts';
-import { BootstrapError, errorTextOn } from '../../../util/errors.ts';
+import { BootstrapError, errorTextOn, placedMessage } from '../../../util/errors.ts';
 import type { Pending } from '../../../util/failed-check.ts';
 import { isoSeconds, listed, secondsText } from '../../../util/text.ts';
 import { scaled } from '../../../util/timeouts.ts';
@@ -53,7 +53,7 @@ export interface RepairLog {
 interface RepairContext {
   readonly input: TaskInput;
   readonly context: TaskContext;
-  readonly look: (nodes: readonly string[]) => Promise<readonly Problem[]>;
+  readonly look: (nodes: readonly string[]) => Promise<readonly DiagnosedProblem[]>;
 }
 
 export const createRepairContext = (input: TaskInput, context: TaskContext): RepairContext => ({
@@ -84,7 +84,7 @@ function recordRepairOutcome(
 export function dropObsoleteRepairs(
   repairContext: RepairContext,
   repairs: readonly Repair[],
-  problems: readonly Problem[],
+  problems: readonly DiagnosedProblem[],
 ): readonly Repair[] {
   const now = chooseRepairs(problems, [...new Set(repairs.map(({ node }) => node))]);
   return repairs.flatMap((planned) => {
@@ -92,7 +92,7 @@ export function dropObsoleteRepairs(
     if (same) return same;
 
     const other = problems.find(({ key, isTransient }) => key === planned.problem.key && !isTransient);
-    const why = other ? `the problem has changed (${withSubject(other.causedBy ?? other)})` : 'the problem is gone';
+    const why = other ? `the problem has changed (${placedMessage(other.causedBy ?? other)})` : 'the problem is gone';
     recordRepairOutcome(repairContext, [planned], 'dropped', why);
     return [];
   });
@@ -109,7 +109,7 @@ const getMachineByName = ({ machines }: TaskInput, name: string): ManagedNode =>
 export async function runRepairs(
   repairContext: RepairContext,
   wanted: readonly Repair[],
-  known?: readonly Problem[],
+  known?: readonly DiagnosedProblem[],
 ): Promise<void> {
   if (!wanted.length) return;
 
@@ -181,7 +181,8 @@ async function selectRepairsToTry(
   const failed = filterRepairsByOutcome(context.change.repairs.results.values(), 'did-not-help');
   const kept = repairs.map(async (each): Promise<readonly Repair[]> => {
     const { node, state, problem } = each;
-    const isSame = ({ cause, component }: Problem) => cause === problem.cause && component === problem.component;
+    const isSame = ({ cause, component }: DiagnosedProblem) =>
+      cause === problem.cause && component === problem.component;
     const failedOn = isProcessDown(each) ? undefined : failed.find((tried) => isSame(tried.problem))?.node;
     if (failedOn !== undefined) {
       recordRepairOutcome(repairContext, [each], 'skipped', `that has not helped on ${failedOn}`);
@@ -221,7 +222,7 @@ interface RepairAttempt extends Pick<NodeRepair, 'node' | 'repairs'> {
 async function startNodeRepair(
   repairContext: RepairContext,
   planned: NodeRepair,
-  known: readonly Problem[],
+  known: readonly DiagnosedProblem[],
   isCurrent: () => boolean,
 ): Promise<readonly RepairAttempt[]> {
   const { input, context } = repairContext;
@@ -281,7 +282,7 @@ async function startNodeRepair(
 function buildSafetyCheckOptions(
   { connections, config }: TaskInput,
   { node, pods }: NodeRepair,
-  problems: readonly Problem[],
+  problems: readonly DiagnosedProblem[],
 ) {
   const hasStaleMount = (name: string | undefined) =>
     problems.some((each) => each.node === name && each.component === 'etcd' && each.repair?.isStuck);
@@ -337,14 +338,14 @@ async function verifyRepairAttempt(
   { node, repairs, isReady }: RepairAttempt,
 ): Promise<void> {
   const { context } = repairContext;
-  let problems: readonly Problem[] = [];
+  let problems: readonly DiagnosedProblem[] = [];
 
   const check = async (): Promise<CheckResult<Pending>> => {
     const seen = await isReady();
     if (seen.kind !== 'good') return seen;
     problems = await repairContext.look([node]);
     const left = problems.filter((each) => repairs.some((repair) => needsSameRepair(each, repair)));
-    return checkResult(left.map(({ what }) => what));
+    return checkResult(left.map(({ message }) => message));
   };
 
   const seconds = Math.min(REPAIR_TIMEOUT_SECONDS, context.times.readySeconds);
@@ -362,7 +363,7 @@ async function verifyRepairAttempt(
   await recordFailedRepairs(repairContext, node, failed, what);
 }
 
-function needsSameRepair(current: Problem, { action, problem }: Repair): boolean {
+function needsSameRepair(current: DiagnosedProblem, { action, problem }: Repair): boolean {
   const rootCause = current.causedBy ?? current;
   return current.key === problem.key && current.repair?.action === action && rootCause.isAttempted;
 }

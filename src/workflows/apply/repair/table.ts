@@ -1,5 +1,5 @@
 import type { RepairAction } from '../../../health/causes/cause.ts';
-import type { Problem, RepairKind } from '../../../health/causes/diagnose.ts';
+import type { DiagnosedProblem, RepairKind } from '../../../health/causes/diagnose.ts';
 import type { Containers } from '../../../health/pods/containers.ts';
 import type { NodePlan } from '../../../rollout/plan/types.ts';
 import { groupByKey } from '../../../util/text.ts';
@@ -7,7 +7,7 @@ import { groupByKey } from '../../../util/text.ts';
 /** What `apply` does on a node in addition to installing files. None of it deletes data. */
 export interface Repair extends RepairKind {
   readonly node: string;
-  readonly problem: Problem;
+  readonly problem: DiagnosedProblem;
 }
 
 /** The order of the repairs in a run: images need the runtime, and flannel needs the API. */
@@ -84,7 +84,7 @@ export const isProcessDown = ({ state }: Pick<Repair, 'state'>): boolean => stat
  * @param planOf undefined if the node does not change
  */
 export function chooseRepairs(
-  problems: readonly Problem[],
+  problems: readonly DiagnosedProblem[],
   nodes: readonly string[],
   planOf: (node: string) => NodePlan | undefined = () => undefined,
 ): readonly Repair[] {
@@ -112,10 +112,10 @@ export function chooseRepairs(
  * @param repaired the keys of the problems that a repair has ended
  */
 export const listStillSlowComponents = (
-  planned: readonly Problem[],
+  planned: readonly DiagnosedProblem[],
   repaired: readonly string[],
   changed: readonly Pick<NodePlan, 'node' | 'pods'>[],
-): readonly Problem[] =>
+): readonly DiagnosedProblem[] =>
   planned.filter(
     ({ isSlow, key, node, component }) =>
       isSlow &&

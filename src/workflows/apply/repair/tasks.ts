@@ -33,7 +33,7 @@ function describeRepair(each: Repair): string {
   const subject = `${node}: ${getRepairTarget(each)}`;
   if (problem.isInBackOff) return `${subject} has crashed, and starts without the kubelet's back-off`;
   const condition = state === 'silent' ? ', unless it responds by then' : '';
-  return `${subject} ${isRuntimeStart(each) ? 'starts' : 'restarts'}${effect}${condition}: ${problem.what}`;
+  return `${subject} ${isRuntimeStart(each) ? 'starts' : 'restarts'}${effect}${condition}: ${problem.message}`;
 }
 
 function describeApiServerRestart({ node, repairs, pods }: NodeRepair): readonly string[] {

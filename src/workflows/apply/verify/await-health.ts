@@ -1,5 +1,5 @@
-import type { Problem } from '../../../health/causes/diagnose.ts';
-import { withSubject } from '../../../health/causes/diagnose.ts';
+import type { DiagnosedProblem } from '../../../health/causes/diagnose.ts';
+import { placedMessage } from '../../../util/errors.ts';
 import { scaled } from '../../../util/timeouts.ts';
 import { checkResult, waitFor } from '../../../util/wait.ts';
 import type { TaskContext } from '../context.ts';
@@ -18,26 +18,26 @@ export interface HealthGoal {
   /** The chosen nodes, and the components that elect a leader, must work, even if they did not before. */
   readonly mustBeHealthy: boolean;
   /** The problems that the plan does not repair. */
-  readonly unrepaired: readonly Problem[];
+  readonly unrepaired: readonly DiagnosedProblem[];
 }
 
 interface FinalHealth {
   /** Causes, each followed by its consequences. */
-  readonly problems: readonly Problem[];
+  readonly problems: readonly DiagnosedProblem[];
   /** What violates `HealthGoal.mustBeHealthy`. */
-  readonly unhealthy: readonly Problem[];
+  readonly unhealthy: readonly DiagnosedProblem[];
 }
 
 /** Seconds for the consequences of a repaired cause to end, such as a Node that is not ready. */
 const RECOVERY_TIMEOUT_SECONDS = scaled(40);
 
-const buildProblemKey = ({ cause, node, component }: Problem): string => [cause, node, component].join();
+const buildProblemKey = ({ cause, node, component }: DiagnosedProblem): string => [cause, node, component].join();
 
 /** The problems that violate `HealthGoal.mustBeHealthy`. */
 function findUnhealthyComponents(
   { machines, connections }: TaskInput,
   { problems, nodes }: HealthReport,
-): readonly Problem[] {
+): readonly DiagnosedProblem[] {
   // a problem without a node belongs to the control plane
   const isChosen = (node: string | undefined): boolean => {
     if (node === undefined) return machines.some(({ name }) => connections.nodeClients.has(name));
@@ -57,8 +57,8 @@ function findUnhealthyComponents(
   });
 }
 
-function pollProblems({ run, signal, times }: TaskContext, findAwaited: () => Promise<readonly Problem[]>) {
-  return waitFor(async () => checkResult((await findAwaited()).map(withSubject)), {
+function pollProblems({ run, signal, times }: TaskContext, findAwaited: () => Promise<readonly DiagnosedProblem[]>) {
+  return waitFor(async () => checkResult((await findAwaited()).map(placedMessage)), {
     seconds: Math.min(REPAIR_TIMEOUT_SECONDS, times.readySeconds),
     signal,
     pauseMs: 2000,
@@ -84,7 +84,7 @@ export async function awaitHealth(input: TaskInput, context: TaskContext): Promi
  * Whether a problem is worth waiting for: no repair of it has failed, and it is transient or has appeared only recently.
  * @param firstSeen when each cause was first seen, from `performance.now()`; new causes are added
  */
-function mayBeTransient({ change }: TaskContext, cause: Problem, firstSeen: Map<string, number>): boolean {
+function mayBeTransient({ change }: TaskContext, cause: DiagnosedProblem, firstSeen: Map<string, number>): boolean {
   const attempts = [...change.repairs.results.values()].filter(({ repair }) => repair.problem.key === cause.key);
   if (attempts.some(({ outcome }) => outcome === 'did-not-help' || outcome === 'skipped')) return false;
 

@@ -9,7 +9,7 @@ import {
 import { watchObjects } from '../../../clients/api-watch.ts';
 import { ignoreProbeError } from '../../../clients/probe-error.ts';
 import { allNodes, type Cluster } from '../../../config/cluster.ts';
-import { diagnose, type Problem, withSubject } from '../../../health/causes/diagnose.ts';
+import { type DiagnosedProblem, diagnose } from '../../../health/causes/diagnose.ts';
 import type { Finding } from '../../../health/causes/table.ts';
 import { observePodNetwork, readNetworkInput } from '../../../health/checks/network/findings.ts';
 import { DNS_PODS, hasFailed, isUp } from '../../../health/checks/network/pods.ts';
@@ -21,7 +21,7 @@ import { hasSchedulableNode, isSchedulable } from '../../../kubernetes/api/sched
 import { MIN_READY_MS } from '../../../rollout/step.ts';
 import { type Connections, readyApi } from '../../../session/connections.ts';
 import { suggest } from '../../../util/advice.ts';
-import { BootstrapError } from '../../../util/errors.ts';
+import { BootstrapError, placedMessage } from '../../../util/errors.ts';
 import { anyTimedOut, type Pending, pendingText } from '../../../util/failed-check.ts';
 import { count, listed } from '../../../util/text.ts';
 import { scaled } from '../../../util/timeouts.ts';
@@ -168,7 +168,7 @@ async function pollPodNetwork(
   const counts = ({ severity, cause, node = '' }: Finding) =>
     severity === 'error' &&
     (!only || cause === 'packets-lost' || only.names.some((name) => name.toLowerCase() === node.toLowerCase()));
-  let problems: readonly Problem[] = [];
+  let problems: readonly DiagnosedProblem[] = [];
   const firstSeen = new Map<string, number>();
 
   const check = async (): Promise<CheckResult<Pending>> => {
@@ -187,7 +187,7 @@ async function pollPodNetwork(
 
     trackLastingErrors(firstSeen, problems);
     const isGraceOver = [...firstSeen.values()].some((time) => performance.now() - time > ERROR_GRACE_SECONDS * 1000);
-    return { kind: isGraceOver ? 'failed' : 'pending', pending: problems.map(withSubject) };
+    return { kind: isGraceOver ? 'failed' : 'pending', pending: problems.map(placedMessage) };
   };
 
   const pending = await waitFor(check, {
@@ -201,7 +201,7 @@ async function pollPodNetwork(
 }
 
 /** Updates `firstSeen`, so that it has the `performance.now()` at which each current non-transient error first appeared. */
-function trackLastingErrors(firstSeen: Map<string, number>, problems: readonly Problem[]): void {
+function trackLastingErrors(firstSeen: Map<string, number>, problems: readonly DiagnosedProblem[]): void {
   const lasting = problems.filter(({ isTransient }) => !isTransient).map(({ code, node = '' }) => `${code} ${node}`);
   for (const key of firstSeen.keys()) if (!lasting.includes(key)) firstSeen.delete(key);
   for (const key of lasting) if (!firstSeen.has(key)) firstSeen.set(key, performance.now());
@@ -216,12 +216,12 @@ function describeProgress([first = '', ...others]: readonly string[]): string {
 
 function buildNetworkError(
   cluster: Cluster,
-  problems: readonly Problem[],
+  problems: readonly DiagnosedProblem[],
   pending: readonly Pending[],
   newNodes: readonly string[] | undefined,
 ): BootstrapError {
   const lines = problems.length
-    ? problems.flatMap((each) => [`  ${withSubject(each)}`, `    ${each.hint}`])
+    ? problems.flatMap((each) => [`  ${placedMessage(each)}`, `    ${each.hint}`])
     : pending.map(pendingText);
   const problem = newNodes
     ? `${listed(newNodes, 5)} joined the cluster, but pods cannot run there`

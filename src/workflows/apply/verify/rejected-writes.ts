@@ -16,7 +16,7 @@ export async function deferRejectedWriteError(input: TaskInput, task: Task, erro
   const rejection = problems.find(({ code, severity }) => code === 'admission' && severity === 'error');
   if (!rejection) throw error;
 
-  const message = `the API objects cannot be compared: ${rejection.what}`;
+  const message = `the API objects cannot be compared: ${rejection.message}`;
   const hasRepairs = input.changing.length > 0 || (await input.read.repairs()).length > 0;
   const changesSettings = input.changing.some(({ plan }) => !plan.recorded);
   if (!hasRepairs || changesSettings)

@@ -1,10 +1,10 @@
-import { type Problem, withSubject } from '../../../health/causes/diagnose.ts';
+import type { DiagnosedProblem } from '../../../health/causes/diagnose.ts';
 import { relievesAlarm } from '../../../rollout/evidence/quota.ts';
 import { planChanges } from '../../../rollout/plan/has-changes.ts';
 import { runningWith } from '../../../rules/running.ts';
 import { refreshAll } from '../../../session/connections.ts';
 import { suggest } from '../../../util/advice.ts';
-import { BootstrapError } from '../../../util/errors.ts';
+import { BootstrapError, placedMessage } from '../../../util/errors.ts';
 import type { TaskContext } from '../context.ts';
 import { editTasks, replaceTask } from '../edit-tasks.ts';
 import type { TaskInput } from '../input.ts';
@@ -28,13 +28,13 @@ function willRaiseEtcdQuota({ controlPlane }: TaskInput): boolean {
   return controlPlane.nodes.some(({ running, node }) => relievesAlarm(etcd, running, runningWith(node.fileSet)));
 }
 
-function isRepairedByPlan(input: TaskInput, problem: Problem): boolean {
+function isRepairedByPlan(input: TaskInput, problem: DiagnosedProblem): boolean {
   const { action, node, cause } = problem.causedBy ?? problem;
   if (cause === 'quota-exceeded') return willRaiseEtcdQuota(input);
   return action !== undefined && (node === undefined || input.chosen.has(node));
 }
 
-async function listUnrepairedProblems(input: TaskInput): Promise<readonly Problem[]> {
+async function listUnrepairedProblems(input: TaskInput): Promise<readonly DiagnosedProblem[]> {
   const unrepaired = (await input.read.problems()).filter((each) => !isRepairedByPlan(input, each));
   const others = unrepaired.filter((each) => (each.causedBy ?? each).cause !== 'cilium-agent');
   if (others.length === unrepaired.length) return unrepaired;
@@ -44,11 +44,11 @@ async function listUnrepairedProblems(input: TaskInput): Promise<readonly Proble
 }
 
 /** Nodes with the problem `runtime-lost` must not change: the change would fail there, and be blamed for it. */
-function findRolloutBlockers({ changing }: TaskInput, problems: readonly Problem[]): readonly string[] {
+function findRolloutBlockers({ changing }: TaskInput, problems: readonly DiagnosedProblem[]): readonly string[] {
   const lost = problems.filter(
     ({ cause, node }) => cause === 'runtime-lost' && changing.some((each) => each.node.name === node),
   );
-  return lost.map((each) => `${withSubject(each)}; ${each.hint}`);
+  return lost.map((each) => `${placedMessage(each)}; ${each.hint}`);
 }
 
 /** Whether the run has restarted anything. New machines do not count, because they are still starting. */
@@ -65,7 +65,7 @@ async function findRemainingProblems(
   input: TaskInput,
   context: TaskContext,
   goal: HealthGoal,
-): Promise<readonly Problem[]> {
+): Promise<readonly DiagnosedProblem[]> {
   const problemsBefore = await input.read.problems();
   const hasChanged = planChanges(context.plan);
   if (hasChanged || problemsBefore.length) await failIfControlPlaneDown(input, context);
@@ -91,7 +91,7 @@ async function runFinalHealthCheck(input: TaskInput, context: TaskContext, goal:
 
   const problems = await findRemainingProblems(input, context, goal);
   context.results.problems = problems;
-  for (const cause of selectRootCauses(problems)) context.run.warn(withSubject(cause), cause.hint);
+  for (const cause of selectRootCauses(problems)) context.run.warn(placedMessage(cause), cause.hint);
   for (const text of (await input.read.health()).unknown) context.run.warn(`not checked: ${text}`);
 
   await finalizeRepairs(input, context, problems);
@@ -142,7 +142,7 @@ export const requireHealthyClusterAtEnd = (tasks: PhaseListBuilder): PhaseListBu
   editTasks(tasks, replaceTask(checkRemainingProblems, verifyClusterHealthy));
 
 /** A pipeline that retries must not succeed only because the failed revision could not be rolled back. */
-function rejectFailedRevisions({ surveyed, chosen, changing }: TaskInput, problems: readonly Problem[]): void {
+function rejectFailedRevisions({ surveyed, chosen, changing }: TaskInput, problems: readonly DiagnosedProblem[]): void {
   const failing = selectRootCauses(problems).filter(({ node = '', component, severity }) => {
     if (severity !== 'error' || !component || !chosen.has(node)) return false;
     if (changing.some((each) => each.node.name === node)) return false;
@@ -153,22 +153,22 @@ function rejectFailedRevisions({ surveyed, chosen, changing }: TaskInput, proble
   });
   if (!failing.length) return;
 
-  const message = ['a change that could not be rolled back still fails:', ...failing.map(withSubject)].join('\n  ');
+  const message = ['a change that could not be rolled back still fails:', ...failing.map(placedMessage)].join('\n  ');
   throw new BootstrapError('failed', message, {
     hint: `correct cluster.yaml and run ${suggest('bootstrap apply')} again`,
   });
 }
 
-function buildUnhealthyError({ plan }: TaskContext, problems: readonly Problem[]): BootstrapError {
+function buildUnhealthyError({ plan }: TaskContext, problems: readonly DiagnosedProblem[]): BootstrapError {
   const done = planChanges(plan) ? 'the change was made' : 'there was nothing to change';
-  const lines = [...new Set(problems.flatMap((each) => [each.causedBy ?? each, each]))].map(withSubject);
+  const lines = [...new Set(problems.flatMap((each) => [each.causedBy ?? each, each]))].map(placedMessage);
   return new BootstrapError('failed', [`${done}, but the cluster is not healthy:`, ...lines].join('\n  '), {
     timedOut: problems.some(({ cause }) => cause === 'slow' || cause === 'hangs'),
     hint: `${suggest('bootstrap status')} shows the cause, and what repairs it`,
   });
 }
 
-function rejectStalledRollouts(problems: readonly Problem[]): void {
+function rejectStalledRollouts(problems: readonly DiagnosedProblem[]): void {
   const stalled = problems.find(({ cause }) => cause === 'rollout-stalled');
-  if (stalled) throw new BootstrapError('failed', stalled.what, { hint: stalled.hint });
+  if (stalled) throw new BootstrapError('failed', stalled.message, { hint: stalled.hint });
 }

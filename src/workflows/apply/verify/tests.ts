@@ -72,7 +72,7 @@ export function createNodeTests(change: ChangeProgress, nodes: readonly PlannedT
 
       rollback.onNodeFailed(name, failures);
       const lines = await test.explain(failures);
-      return lines.map((line) => ({ code: 'not-working', text: line.replace(`${name}: `, '') }));
+      return lines.map((line) => ({ code: 'not-working', message: line.replace(`${name}: `, '') }));
     },
 
     onRolledBack: (name) => {

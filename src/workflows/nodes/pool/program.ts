@@ -3,6 +3,7 @@ import { delimiter, resolve } from 'node:path';
 import type { Machine } from '../../../health/state/pool-record.ts';
 import { manualPage } from '../../../util/advice.ts';
 import { BootstrapError, errorText } from '../../../util/errors.ts';
+import type { Problem } from '../../../util/problem.ts';
 import { runUntilExit } from '../../../util/run-program.ts';
 import { secondsText } from '../../../util/text.ts';
 
@@ -79,9 +80,9 @@ const SHOWN_LINES = 20;
 /** The longest time of a timer. */
 const MAX_TIMEOUT_MS = 2 ** 31 - 1;
 
-export interface ProgramFailure {
+export interface ProgramFailure extends Problem {
   /** `./replace exited with status 1`. */
-  readonly text: string;
+  readonly message: string;
   /** The last lines of its output. They may contain secrets, so they are only shown to the user. */
   readonly lines: readonly string[];
 }
@@ -109,7 +110,7 @@ export async function runReplacementProgram(
   if (status === 0 && !options.signal.aborted) return undefined;
 
   const lines = output.split(/[\r\n]+/).filter((line) => line.trim());
-  const failure = (what: string) => ({ text: `${shown} ${what}`, lines: lines.slice(-SHOWN_LINES) });
+  const failure = (ending: string) => ({ message: `${shown} ${ending}`, lines: lines.slice(-SHOWN_LINES) });
   if (signal.aborted) return failure('was interrupted');
   if (timeout.aborted) return failure(`did not finish within ${secondsText(seconds)} (--timeout)`);
   if (status === undefined) return failure('could not be started');

@@ -111,7 +111,7 @@ export async function runProgramFor(context: PoolContext, removal: Removal): Pro
 
   const next = 'run the same command again to resume: it repeats the program, unless a new worker has registered';
   const hint = [...failure.lines.map((line) => `| ${line}`), next].join('\n  ');
-  throw new BootstrapError('failed', `${name} was drained, but ${failure.text}`, { hint });
+  throw new BootstrapError('failed', `${name} was drained, but ${failure.message}`, { hint });
 }
 
 /** Milliseconds between two checks while the program runs. */

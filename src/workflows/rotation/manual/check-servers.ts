@@ -86,7 +86,7 @@ export async function checkServedPods({ run, journal, rendered }: PhaseContext, 
 
     const message = 'does not have the certificate of this phase, so kubelets would get no static pods from it';
     const hint = `run ${suggest('bootstrap render --publish')}; if the server runs from a copy of serve/, update that copy`;
-    evidence.findings.push({ kind: 'pod-server', severity: 'error', object, message, hint });
+    evidence.findings.push({ code: 'pod-server', severity: 'error', object, message, hint });
   } catch (error) {
     evidence.unverified.push(`${object}, which a restarted kubelet needs for its pods: ${failureIn(error).seen}`);
   }

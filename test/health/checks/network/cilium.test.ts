@@ -1,10 +1,11 @@
 import { describe, expect, test } from 'vitest';
-import { diagnose, withSubject } from '../../../../src/health/causes/diagnose.ts';
+import { diagnose } from '../../../../src/health/causes/diagnose.ts';
 import { finding } from '../../../../src/health/causes/table.ts';
 import { readAgentNotes } from '../../../../src/health/checks/network/cilium.ts';
 import { observePodNetwork } from '../../../../src/health/checks/network/findings.ts';
 import { statusOf } from '../../../../src/health/checks/status/status-of.ts';
 import { isSchedulable } from '../../../../src/kubernetes/api/schedulable.ts';
+import { placedMessage } from '../../../../src/util/errors.ts';
 import type { JsonMap } from '../../../../src/util/json.ts';
 import { agent, ago, apiWith, configChanged, node } from '../../../support/cilium-pods.ts';
 import { printed } from '../../../support/printed.ts';
@@ -45,7 +46,7 @@ describe('the agent is named as the only cause', () => {
     ],
   ] as const)('if it %s', async (_, state, pods, text, isTransient) => {
     const problems = await problemsOn(node('w1', state), pods);
-    expect(problems.map(withSubject)).toEqual([expect.stringContaining(text)]);
+    expect(problems.map(placedMessage)).toEqual([expect.stringContaining(text)]);
     expect(problems[0]?.isTransient).toBe(isTransient);
   });
 

@@ -178,9 +178,9 @@ describe('pods of CoreDNS that have just started and are ready', () => {
 describe('an error with the layer, the message of its component and the fix', () => {
   const only = async (given: Given) => {
     const { problems } = await observe(given);
-    expect(problems.map(({ what }) => what)).toHaveLength(1);
-    const [{ node = '', what, hint } = { what: '', hint: '' }] = problems;
-    return `${node} ${what}\n${hint}`;
+    expect(problems.map(({ message }) => message)).toHaveLength(1);
+    const [{ node = '', message, hint } = { message: '', hint: '' }] = problems;
+    return `${node} ${message}\n${hint}`;
   };
 
   test('is reported if containerd does not find the CNI plugin', async () => {
@@ -306,7 +306,7 @@ describe('an error with the layer, the message of its component and the fix', ()
       },
       probe: (_, { protocol }) => (protocol === 'udp' ? silent : undefined),
     });
-    expect(problems.map(({ node, what }) => `${node} ${what}`)).toEqual(
+    expect(problems.map(({ node, message }) => `${node} ${message}`)).toEqual(
       NODES.map((node) => expect.stringMatching(`${node} it has no pod network.* flannel: ErrImagePull: `)),
     );
   });
@@ -419,7 +419,7 @@ describe('a failed connection that healthy clusters can also have', () => {
     expect((await observe(fromApp(app))).problems).not.toEqual([]);
     const pods = [podObject('kube-dns', 'cp1', { restarts: 3 })];
     const { problems } = await observe({ pods, lists: { [POLICIES]: [policy('Ingress')] }, probe: toDns });
-    expect(problems.map(({ what }) => what)).toEqual([expect.stringContaining('CoreDNS: its container crashes')]);
+    expect(problems.map(({ message }) => message)).toEqual([expect.stringContaining('CoreDNS: its container crashes')]);
   });
 });
 
@@ -460,7 +460,7 @@ describe('the pod network check', () => {
     expect(none.problems).toEqual([]);
     expect(none.unchecked.join()).toContain('no Service has 10.96.0.10');
     // CoreDNS must know the name, wherever the kubelet sends its queries
-    expect((await observe({ kubelet, probe: unknown })).problems[0]?.what).toContain(
+    expect((await observe({ kubelet, probe: unknown })).problems[0]?.message).toContain(
       'to NXDOMAIN instead of 10.96.0.1',
     );
   });

@@ -60,7 +60,7 @@ test.each([
   const causes = status.problems.filter(({ causedBy }) => !causedBy);
   expect(status.externalEtcd?.endpoints).toEqual(URLS);
   expect(causes.map(({ severity, node = 'cluster' }) => `${severity} ${node}`)).toEqual(expected);
-  for (const { what } of causes) expect(what).toContain(URLS[0]);
+  for (const { message } of causes) expect(message).toContain(URLS[0]);
   for (const { hint } of status.problems) expect(hint).toMatch(/^repair etcd on its own machines/);
 });
 
@@ -82,7 +82,7 @@ test.runIf(needTool('openssl')).each([
   const { problems } = statusOf(wellCluster({ nodes, etcd }), BUNDLES, Date.now() + 20 * DAY);
 
   expect(printed(problems.filter(({ code }) => code.startsWith('certificate')))).toMatchObject([
-    { what: expect.stringContaining('external-etcd/client expired'), hint: expect.stringContaining(advice), action },
+    { message: expect.stringContaining('external-etcd/client expired'), hint: expect.stringContaining(advice), action },
   ]);
 });
 
@@ -148,7 +148,7 @@ test.runIf(needTool('openssl')).each([
 
   const { problems } = statusOf(wellCluster({ nodes, etcd }), BUNDLES, Date.now() + 20 * DAY);
 
-  const ofCa = problems.filter(({ what }) => what.includes('external-etcd/ca'));
+  const ofCa = problems.filter(({ message }) => message.includes('external-etcd/ca'));
   expect(ofCa.map(({ code }) => code)).toEqual(codes);
   for (const { hint } of ofCa) expect(hint).toContain('restart them one at a time');
 });

@@ -192,7 +192,7 @@ test('any combination of observations is reported completely, without exceptions
           );
         }
         expect(text.includes('No problems found.')).toBe(!status.problems.length);
-        for (const { what, hint } of status.problems) expect(what && hint).toBeTruthy();
+        for (const { message, hint } of status.problems) expect(message && hint).toBeTruthy();
         const severities = status.problems.filter(({ causedBy }) => !causedBy).map(({ severity }) => severity);
         expect(severities).toEqual([...severities].sort());
       },

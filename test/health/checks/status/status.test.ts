@@ -1,5 +1,5 @@
 import { describe, expect, test } from 'vitest';
-import type { Problem } from '../../../../src/health/causes/diagnose.ts';
+import type { DiagnosedProblem } from '../../../../src/health/causes/diagnose.ts';
 import type { ClusterObservation } from '../../../../src/health/checks/status/observe.ts';
 import { statusOf } from '../../../../src/health/checks/status/status-of.ts';
 import { endOfLife } from '../../../../src/kubernetes/versions/end-of-life.ts';
@@ -29,8 +29,8 @@ import {
 } from '../../../support/status-fixtures.ts';
 
 const problemsOf = (observed: ClusterObservation, fileSets = BUNDLES) => statusOf(observed, fileSets, NOW).problems;
-const told = ({ severity, node, component, what }: Problem) =>
-  `${severity} ${[node, component].filter(Boolean).join(' ')}: ${what}`;
+const told = ({ severity, node, component, message }: DiagnosedProblem) =>
+  `${severity} ${[node, component].filter(Boolean).join(' ')}: ${message}`;
 
 test('a healthy cluster has no problems', () => {
   const status = statusOf(wellCluster(), BUNDLES, NOW);
@@ -528,7 +528,7 @@ test('members that are only slow are not reported as moved', () => {
   const { view } = etcdOf([member('cp1', { leader: false }), member('cp2', slow), member('cp3', slow)]);
   const observed = wellCluster({ etcd: { kind: 'seen', view: { ...view, slowNodes: ['cp2', 'cp3'] } } });
   expect(problemsOf(observed)[0]).toMatchObject({
-    what: 'cp1 has a quorum, but 2 of 3 members are slow or hang',
+    message: 'cp1 has a quorum, but 2 of 3 members are slow or hang',
     hint: expect.stringContaining('BOOTSTRAP_TIMEOUT_FACTOR'),
   });
 });

@@ -36,7 +36,7 @@ async function findProblems(onRunningNode: object, maxUnavailable: number | stri
     cluster,
     signal: new AbortController().signal,
   });
-  return diagnose(findings).map(({ what, hint }) => `${what}: ${hint}`);
+  return diagnose(findings).map(({ message, hint }) => `${message}: ${hint}`);
 }
 
 test('`status` names the dead Node that keeps a DaemonSet from the running ones', async () => {

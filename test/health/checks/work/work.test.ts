@@ -146,7 +146,7 @@ describe('a kubelet that responds', () => {
     { isWaiting: true, restarts: 4, seconds: 9 },
   ])('fails if it keeps exiting, with the error before its exit: %j', (process) =>
     expect(problemsWith(process)).toMatchObject([
-      { severity: 'error', cause: 'crashes', what: expect.stringMatching(/4 restarts.*cpu_manager_state"$/) },
+      { severity: 'error', cause: 'crashes', message: expect.stringMatching(/4 restarts.*cpu_manager_state"$/) },
     ]),
   );
 

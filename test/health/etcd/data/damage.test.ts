@@ -90,7 +90,7 @@ test('if etcd 3.7 panics on log entries of 3.5, `status` advises a newer image, 
   const box = nodeAfter(recorded('etcd-3.7.3', 'its log has entries of 3.5').stderr);
   const logs = new Map([['etcd', await box.agent().logs('etcd', 5, 'fatal')]]);
   const problem = problemsOf(wellCluster(etcdExits('', { logs }))).find(({ component }) => component === 'etcd');
-  expect(problem?.what).toContain('unmarshal should never fail');
+  expect(problem?.message).toContain('unmarshal should never fail');
   expect(problem?.hint).toMatch(/before 3\.7\.4, its data is intact, .*: remove spec\.etcd\.local\.imageTag/);
   expect(problem?.hint).not.toMatch(/replace|recover/);
 });
@@ -158,7 +158,7 @@ test('`status` blames the minority, and advises no replacement without a majorit
   const exited = new Map([['cp1', { kind: 'disagreement', evidence: '' } as const]]);
   const causes = (...data: readonly ReadData[]) =>
     problemsOf(wellCluster({ data: judgeMembers(exited, withHashes(membersWith(...data)), false) })).map(
-      ({ node, cause, what, hint }) => `${node} ${cause}: ${what}; ${/`(.*?)`/.exec(hint)?.[1]}`,
+      ({ node, cause, message, hint }) => `${node} ${cause}: ${message}; ${/`(.*?)`/.exec(hint)?.[1]}`,
     );
   expect(causes(RIGHT, RIGHT, WRONG)).toEqual([
     'cp3 etcd-damaged: its data differs from that of the other members (cp1 and cp2 agree at revision 20); bootstrap nodes replace cp3',
