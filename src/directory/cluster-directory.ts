@@ -3,7 +3,7 @@ import type { NodeFiles } from '../node-files/node-files.ts';
 import type { DirectoryPlan } from '../output/files/nodes-directory.ts';
 import type { Expiring } from '../render/credentials/expiring.ts';
 import type { ServedNode } from '../render/layout.ts';
-import { unlessRejected } from '../util/errors.ts';
+import { ignoreBootstrapError } from '../util/errors.ts';
 import type { CheckedCluster } from './load/load-cluster.ts';
 import { withCopyCheck } from './records/copied.ts';
 import type { ObjectChange } from './records/rendered-objects.ts';
@@ -71,7 +71,7 @@ export async function renderInMemory<T extends ClusterDirectory>(directory: T): 
 
 /** Undefined if the directory cannot be rendered: it may be waiting for the certificates of an external CA. */
 export const renderIfPossible = ({ workspace, config }: ClusterDirectory, options: RenderDirectoryOptions) =>
-  renderClusterDirectory(workspace, config, options).catch(unlessRejected);
+  renderClusterDirectory(workspace, config, options).catch(ignoreBootstrapError);
 
 /**
  * Generates certificates, the files in `nodes/` and the kubeconfigs of the cluster directory, in this order. The caller must hold the

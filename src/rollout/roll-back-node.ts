@@ -1,7 +1,7 @@
 import { isReady } from '../kubernetes/api/objects.ts';
 import { isOfPki } from '../rules/renewal.ts';
 import { suggest } from '../util/advice.ts';
-import { BootstrapError, errorTextOn, unlessRejected } from '../util/errors.ts';
+import { BootstrapError, errorTextOn, ignoreBootstrapError } from '../util/errors.ts';
 import { type Pending, pendingLine, pendingText } from '../util/failed-check.ts';
 import { scaled } from '../util/timeouts.ts';
 import { checkResult, waitFor } from '../util/wait.ts';
@@ -136,7 +136,7 @@ async function awaitReadyNode({ readNode, signal }: StepContext, name: string): 
     const node = await readNode?.(name);
     return checkResult(node && !isReady(node) ? ['its Node is not ready'] : []);
   };
-  const pending = await waitFor(look, { seconds: NODE_READY_TIMEOUT_SECONDS, signal }).catch(unlessRejected);
+  const pending = await waitFor(look, { seconds: NODE_READY_TIMEOUT_SECONDS, signal }).catch(ignoreBootstrapError);
   return pending?.length === 0;
 }
 

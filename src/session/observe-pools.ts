@@ -6,7 +6,7 @@ import { judgeUnlisted, type UnlistedNodes } from '../health/checks/status/pools
 import { nameOf } from '../kubernetes/api/manifest.ts';
 import type { Node } from '../kubernetes/api/objects.ts';
 import { hasSecrets, poolOf } from '../rules/pools.ts';
-import { unlessRejected } from '../util/errors.ts';
+import { ignoreBootstrapError } from '../util/errors.ts';
 import { listed } from '../util/text.ts';
 import { findNewerVersion, newerPoolTexts, readPoolHistory } from './pool-history.ts';
 import type { ReaderContext } from './reader.ts';
@@ -29,7 +29,7 @@ export async function observePools(
   const newer = new Map<string, string>();
   for (const { name, outdated, desired: wanted } of judgeUnlisted(unlisted, desired).pools) {
     if (!api || !wanted || !outdated.length) continue;
-    const history = (await readPoolHistory(api, name).catch(unlessRejected)) ?? [];
+    const history = (await readPoolHistory(api, name).catch(ignoreBootstrapError)) ?? [];
     const labels = outdated.map(({ object }) => object.metadata?.labels ?? {});
     const version = await findNewerVersion(directory, history, wanted, labels);
     if (!version) continue;

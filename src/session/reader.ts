@@ -37,7 +37,7 @@ import { SERVER_TRUST_FILE } from '../render/credentials/pki-files.ts';
 import { nameOnNode } from '../render/static-pods/static-pod.ts';
 import { type ListedToken, listTokens } from '../rollout/token.ts';
 import { suggest } from '../util/advice.ts';
-import { BootstrapError, replaceHint, unlessRejected } from '../util/errors.ts';
+import { BootstrapError, ignoreBootstrapError, replaceHint } from '../util/errors.ts';
 import { jsonText, textAt } from '../util/json.ts';
 import { withResources } from '../util/resources.ts';
 import type { Pem } from '../util/secret.ts';
@@ -160,7 +160,7 @@ export async function openReader(
 
     const logins = () => readLogins(config.cluster.registries, { ...storeWithKeys, read });
     const withKeys = loadKeys().then((pki) => ({ ...pki, logins: logins() }));
-    return (await withKeys.catch(unlessRejected)) ?? stored;
+    return (await withKeys.catch(ignoreBootstrapError)) ?? stored;
   };
 
   const reader: ReaderContext = {
@@ -299,7 +299,7 @@ function withAuthority(pki: Pki, ca: Pem, { pods }: ApiView): Pki {
 
 /** Uses the trusted CAs from the ConfigMap `cluster-info`. If there are several, as during a rotation, the one that signs is unknown. */
 async function withPublishedCa(pki: Pki, api: ReadingApi, view: ApiView): Promise<Pki> {
-  const clusterInfo = await api.get(PATHS.configMaps.named('kube-public', 'cluster-info')).catch(unlessRejected);
+  const clusterInfo = await api.get(PATHS.configMaps.named('kube-public', 'cluster-info')).catch(ignoreBootstrapError);
   const kubeconfig = readManifest(clusterInfo?.data?.['kubeconfig'] ?? '');
   const published = decodeBase64(textAt(kubeconfig, 'clusters', 0, 'cluster', 'certificate-authority-data'));
 

@@ -29,7 +29,7 @@ import type { Pki } from '../pki/pki.ts';
 import type { RenderContext } from '../render/context.ts';
 import { renderCluster } from '../render/render.ts';
 import { MACHINES_AT_ONCE, mapConcurrent } from '../util/concurrency.ts';
-import { BootstrapError, unlessRejected } from '../util/errors.ts';
+import { BootstrapError, ignoreBootstrapError } from '../util/errors.ts';
 import { withResources } from '../util/resources.ts';
 import { fallBackToApi, tryDirectApi } from './api-fallback.ts';
 import {
@@ -179,7 +179,7 @@ async function findOpenFiles(
 
   // the command reports a node that fails
   const indexOf = (node: ManagedNode) =>
-    node.agent.facts(factsRequest(node)).then(({ index }) => index, unlessRejected);
+    node.agent.facts(factsRequest(node)).then(({ index }) => index, ignoreBootstrapError);
   const indexes = await mapConcurrent(nodes, indexOf, MACHINES_AT_ONCE);
   return openFilesIn(indexes.flatMap((index) => index ?? []));
 }

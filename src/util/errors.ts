@@ -199,8 +199,11 @@ export function systemErrorReason(error: unknown): string {
   return /^[A-Z0-9_]+: (.+?), \w+(?: '|$)/.exec(error.message)?.[1] ?? error.message;
 }
 
-/** For `catch`: ignores a BootstrapError, such as a rejected API request, and rethrows all other errors. */
-export function unlessRejected(error: unknown): undefined {
+/**
+ * For `catch`: turns every BootstrapError into undefined, and rethrows bugs. That includes timeouts, lost connections and interruptions,
+ * so undefined means "unknown", not "does not exist".
+ */
+export function ignoreBootstrapError(error: unknown): undefined {
   if (!(error instanceof BootstrapError)) throw error;
 }
 
@@ -209,6 +212,6 @@ export function unlessInvalid<T>(make: () => T): T | undefined {
   try {
     return make();
   } catch (error) {
-    return unlessRejected(error);
+    return ignoreBootstrapError(error);
   }
 }

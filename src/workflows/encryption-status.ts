@@ -23,7 +23,7 @@ import { ownEncryption } from '../rules/etcd.ts';
 import { runningWith } from '../rules/running.ts';
 import type { Connections } from '../session/connections.ts';
 import { suggest } from '../util/advice.ts';
-import { BootstrapError, unlessRejected } from '../util/errors.ts';
+import { BootstrapError, ignoreBootstrapError } from '../util/errors.ts';
 
 /** The objects of a resource that etcd stores with one provider. */
 export interface ObjectsByProvider {
@@ -95,7 +95,7 @@ export function stillStored(
       const etcd = await servingEtcd(nodeClients);
       return [...(await storedWith(etcd, resource, rootOf(cluster), { seconds: 30 })).keys()];
     } catch (error) {
-      return unlessRejected(error);
+      return ignoreBootstrapError(error);
     }
   };
 

@@ -13,7 +13,7 @@ import type { Workspace } from '../directory/workspace.ts';
 import { replaceRecordedInput } from '../output/files/nodes-directory.ts';
 import { groupEntry } from '../output/user-data/worker-group.ts';
 import { exceptionsFor } from '../rules/unsafe-settings.ts';
-import { BootstrapError, type Diagnostic, unlessRejected } from '../util/errors.ts';
+import { BootstrapError, type Diagnostic, ignoreBootstrapError } from '../util/errors.ts';
 import type { UnsafeSetting } from '../util/unsafe-setting.ts';
 import { flowValue } from '../util/yaml-emit.ts';
 
@@ -87,7 +87,7 @@ async function findingsOfPools(workspace: Workspace, { text }: ClusterFileText, 
         'keep',
       );
     // not every group can be a pool
-    findings.push(...((await load().catch(unlessRejected))?.warnings ?? []));
+    findings.push(...((await load().catch(ignoreBootstrapError))?.warnings ?? []));
   }
   return findings;
 }

@@ -13,7 +13,7 @@ import { readJournal } from '../../pki/rotation/overlay.ts';
 import { isEncrypted, openPlainStore } from '../../pki/store.ts';
 import { suggest } from '../../util/advice.ts';
 import type { Diagnostic } from '../../util/errors.ts';
-import { BootstrapError, unlessRejected, warningAt } from '../../util/errors.ts';
+import { BootstrapError, ignoreBootstrapError, warningAt } from '../../util/errors.ts';
 import { holdsKey } from '../../util/secret.ts';
 import { ignoreSecretFiles, protectKeysFromCheckouts } from '../git/gitignore.ts';
 import { watchEncryptedKeys } from '../git/tracked-keys.ts';
@@ -58,7 +58,9 @@ export async function unlockFor(
   if (!isEncrypted(root)) return;
   await watchEncryptedKeys(workspace.dir);
   // `apply` replaces a file that cannot be decrypted
-  await unlockCopiesFor(caller, workspace, encryptedServedFiles(join(workspace.dir, 'serve'))).catch(unlessRejected);
+  await unlockCopiesFor(caller, workspace, encryptedServedFiles(join(workspace.dir, 'serve'))).catch(
+    ignoreBootstrapError,
+  );
   await hideIdentity(workspace);
   await warnOfPlainSnapshots(caller, workspace);
 }

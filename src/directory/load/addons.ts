@@ -25,9 +25,9 @@ import {
   BootstrapError,
   type Diagnostic,
   diagnosticsOf,
+  ignoreBootstrapError,
   placedError,
   unlessInvalid,
-  unlessRejected,
   warning,
 } from '../../util/errors.ts';
 import { isList, isMap, type Json, type JsonMap, jsonText } from '../../util/json.ts';
@@ -148,7 +148,7 @@ export function secretsInAddon(content: Buffer | undefined): readonly string[] {
   try {
     return secretsIn(readAddon('', '', content)).map(objectName);
   } catch (error) {
-    return unlessRejected(error) ?? [];
+    return ignoreBootstrapError(error) ?? [];
   }
 }
 

@@ -6,7 +6,13 @@ import { readBytes } from '../../config/read/read-file.ts';
 import { asText, at, type Tree } from '../../config/tree.ts';
 import { checkCluster } from '../../render/render.ts';
 import { judgeSettings } from '../../rules/unsafe-settings.ts';
-import { BootstrapError, type Diagnostic, uniqueDiagnostics, unlessRejected, warning } from '../../util/errors.ts';
+import {
+  BootstrapError,
+  type Diagnostic,
+  ignoreBootstrapError,
+  uniqueDiagnostics,
+  warning,
+} from '../../util/errors.ts';
 import { ignoredAmong } from '../../util/git.ts';
 import type { Workspace } from '../workspace.ts';
 import { loadChecked } from './check-cluster.ts';
@@ -87,7 +93,7 @@ export function readIfPossible(path: string): Buffer | undefined {
   try {
     return readBytes(path, path, MAX_FILE_BYTES);
   } catch (error) {
-    return unlessRejected(error);
+    return ignoreBootstrapError(error);
   }
 }
 

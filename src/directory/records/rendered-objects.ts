@@ -4,7 +4,7 @@ import { clusterObjects } from '../../render/cluster/cluster-objects.ts';
 import { objectName } from '../../render/cluster/object.ts';
 import { withSecretDigests } from '../../render/secret-values.ts';
 import { hasApi } from '../../render/view/common.ts';
-import { unlessRejected } from '../../util/errors.ts';
+import { ignoreBootstrapError } from '../../util/errors.ts';
 import { isMap, type Json, type JsonMap, mapOf, withEntries } from '../../util/json.ts';
 import { sha256 } from '../../util/sha256.ts';
 import { emitYaml } from '../../util/yaml-emit.ts';
@@ -37,7 +37,7 @@ export function objectTexts(
       }),
     );
   } catch (error) {
-    return unlessRejected(error);
+    return ignoreBootstrapError(error);
   }
 }
 

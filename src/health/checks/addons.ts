@@ -8,7 +8,7 @@ import { hasSchedulableNode } from '../../kubernetes/api/schedulable.ts';
 import { releaseName } from '../../render/cluster/charts.ts';
 import { type ClusterObject, objectName, objectPath } from '../../render/cluster/object.ts';
 import { mapConcurrent } from '../../util/concurrency.ts';
-import { unlessRejected } from '../../util/errors.ts';
+import { ignoreBootstrapError } from '../../util/errors.ts';
 import { isMap, parseJson } from '../../util/json.ts';
 import { listed, oneLine } from '../../util/text.ts';
 import { type Finding, finding } from '../causes/table.ts';
@@ -110,12 +110,12 @@ function whyUnready(
 
 /** Why the workloads that an addon waits for are not ready; empty if they are, or if reading them is not allowed. */
 export async function unreadyIn(api: ReadingApi, record: AddonRecord | undefined): Promise<readonly string[]> {
-  return (await unready(api, record?.awaited ?? [], retryFor(0)).catch(unlessRejected)) ?? [];
+  return (await unready(api, record?.awaited ?? [], retryFor(0)).catch(ignoreBootstrapError)) ?? [];
 }
 
 /** Addons and charts that never became ready. Skips releases that are no longer in the cluster file. */
 export async function addonFindings(api: ReadingApi, { charts }: Cluster): Promise<readonly Finding[]> {
-  const records = (await readAddonInventory(api).catch(unlessRejected))?.records ?? [];
+  const records = (await readAddonInventory(api).catch(ignoreBootstrapError))?.records ?? [];
   const found = await mapConcurrent([...records], async ([name, record]): Promise<readonly Finding[]> => {
     if (record.helm && !charts.map(releaseName).includes(name)) return [];
 

@@ -29,7 +29,7 @@ import {
 import { ENCRYPTION_PROVIDERS, EXTENSION_TIMER, PKI } from '../../render/layout.ts';
 import { suggest } from '../../util/advice.ts';
 import { nothingChanged } from '../../util/changed.ts';
-import { BootstrapError, unlessRejected } from '../../util/errors.ts';
+import { BootstrapError, ignoreBootstrapError } from '../../util/errors.ts';
 import { HOUR_MS } from '../../util/time-units.ts';
 import { readReachable } from '../connect/managed-node.ts';
 import { CONFIG_MAP, CONFIG_MAP_PATH, KEYS } from './bootstrap-config-map.ts';
@@ -121,7 +121,7 @@ export async function readCachedApiRecords(
       server
         .api()
         .then((api) => api.request('GET', CONFIG_MAP_PATH, request))
-        .catch(unlessRejected),
+        .catch(ignoreBootstrapError),
     ),
   );
   return answers.flatMap((answer) => (answer && isSuccess(answer) ? recordIn(bodyOf<ConfigMap>(answer)) : []));

@@ -5,7 +5,7 @@ import { type AddonInventory, readAddonInventory, unready } from '../../health/c
 import { releaseName } from '../../render/cluster/charts.ts';
 import { objectName } from '../../render/cluster/object.ts';
 import { mapConcurrent } from '../../util/concurrency.ts';
-import { unlessRejected } from '../../util/errors.ts';
+import { ignoreBootstrapError } from '../../util/errors.ts';
 import { type DesiredAddons, lineOf } from './addon-run.ts';
 import { fileWith, rivalsOf } from './chart-definitions.ts';
 
@@ -29,7 +29,7 @@ export async function currentInventory(api: ApiClient, desired: DesiredAddons) {
     }
 
     if (!awaited || isUnfinished) return;
-    const pending = await unready(api, awaited, retryFor(0)).catch(unlessRejected);
+    const pending = await unready(api, awaited, retryFor(0)).catch(ignoreBootstrapError);
     const hasBecomeReady = pending?.length === 0;
     if (!hasBecomeReady) return;
 

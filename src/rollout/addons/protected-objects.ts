@@ -6,7 +6,7 @@ import { deleteCommand, isProtectedKind, PROTECTED_KINDS } from '../../kubernete
 import type { AddonObject } from '../../render/cluster/addons.ts';
 import { objectName, objectPath } from '../../render/cluster/object.ts';
 import { mapConcurrent } from '../../util/concurrency.ts';
-import { unlessRejected } from '../../util/errors.ts';
+import { ignoreBootstrapError } from '../../util/errors.ts';
 import { openDiscovery, resolveObject } from '../objects/discovery.ts';
 import { keyOf } from './addon-run.ts';
 
@@ -52,7 +52,7 @@ async function ownersIn(api: ReadingApi, namespace: string | undefined): Promise
 
       // a reference does not say whether the owner is in a namespace
       for (const each of [owner, { ...owner, namespace: undefined }]) owners.set(keyOf(each), dependent);
-      const live = await read(owner).catch(unlessRejected);
+      const live = await read(owner).catch(ignoreBootstrapError);
       if (live) await addOwners(live, dependent);
     }
   };

@@ -1,7 +1,7 @@
 import { factsRequest, type ManagedNode } from '../../health/connect/managed-node.ts';
 import { minorText } from '../../kubernetes/versions/version.ts';
 import type { Permit } from '../../machines/permit.ts';
-import { unlessRejected } from '../../util/errors.ts';
+import { ignoreBootstrapError } from '../../util/errors.ts';
 import type { FailedCheck } from '../../util/failed-check.ts';
 import { type CheckResult, checkResult } from '../../util/wait.ts';
 import { type DisruptiveStep, disruptNode, type StepActions } from '../disrupt-node.ts';
@@ -151,7 +151,7 @@ function memberChecks(
     mustKeep: async (pending) => {
       if (minorUpgrade && !canDowngradeEtcd(minorUpgrade, node.name, await observer.cluster())) {
         // if this cannot be recorded on the node, the next run finds the revision unconfirmed
-        await keepStep(context, step, pending).catch(unlessRejected);
+        await keepStep(context, step, pending).catch(ignoreBootstrapError);
         return `all other members are newer than etcd ${minorText(minorUpgrade.from)}, so that version would not start`;
       }
 

@@ -3,7 +3,7 @@ import { listNodes } from '../../health/state/node-objects.ts';
 import { apiAddress, type NetworkObjects, readSubnets } from '../../rules/network.ts';
 import { isTaken, type LiveChange } from '../../rules/rejection.ts';
 import { findRejections, type GivenEvidence, type RuleRejection } from '../../rules/rules.ts';
-import { unlessRejected } from '../../util/errors.ts';
+import { ignoreBootstrapError } from '../../util/errors.ts';
 import type { ClusterChange } from './cluster-change.ts';
 import { type ObjectReader, readBalancers, readNetwork } from './network-objects.ts';
 
@@ -14,7 +14,7 @@ export async function rejectionsOf(change: ClusterChange): Promise<readonly Rule
     appliesObjects: change.networking !== undefined,
     async listNodes() {
       const listing = change.api().then((api) => api && listNodes(api));
-      return (await listing.catch(unlessRejected)) ?? [];
+      return (await listing.catch(ignoreBootstrapError)) ?? [];
     },
     async listUnreadable(minor) {
       const api = await change.api();

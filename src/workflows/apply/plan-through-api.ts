@@ -32,7 +32,7 @@ import { NO_MACHINE_DATA, readMachineData } from '../../session/machine-losses.t
 import { observePoolsAsReader } from '../../session/observe-pools.ts';
 import { openReader, type ReaderContext, type ReaderInput } from '../../session/reader.ts';
 import type { Run } from '../../session/run.ts';
-import { unlessRejected } from '../../util/errors.ts';
+import { ignoreBootstrapError } from '../../util/errors.ts';
 import { listed } from '../../util/text.ts';
 import { explainRejection, findNewProtections } from './check/new-protections.ts';
 import { listUpgradeNotes } from './check/upgrade-notes.ts';
@@ -80,7 +80,7 @@ async function compareCluster({ signal, warn }: Run, input: ApiPlanRequest, cont
   const knowsFormer = existsSync(join(workspace.dir, 'pki/nodes'));
   const former = knowsFormer ? removedNodeNames(workspace, cluster) : findRemovedControlPlaneNodes(cluster, context);
   const removed = await listRemovedNodes(api, former);
-  const data = context.isReader ? undefined : await readMachineData(api, removed, signal).catch(unlessRejected);
+  const data = context.isReader ? undefined : await readMachineData(api, removed, signal).catch(ignoreBootstrapError);
 
   // API objects
   const hidden: string[] = [];

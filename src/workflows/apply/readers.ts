@@ -4,7 +4,7 @@ import { annotationIn, CONFIG_MAP_PATH, type RecordAnnotation } from '../../heal
 import type { ClusterObjects } from '../../render/cluster/object.ts';
 import { anyApi } from '../../session/connections.ts';
 import { once } from '../../util/cache.ts';
-import { unlessRejected } from '../../util/errors.ts';
+import { ignoreBootstrapError } from '../../util/errors.ts';
 import { compareAddons } from './finish/addons.ts';
 import { planLabelsAndTaints } from './finish/node-marks.ts';
 import type { ApiTaskInput, ApiTaskInputWithoutReaders, TaskInput } from './input.ts';
@@ -45,7 +45,7 @@ export interface ClusterReaders extends ApiReaders {
 
 /** @param getInput a function, because the input contains these readers and does not exist yet */
 function createApiReaders(getInput: () => ApiTaskInput): ApiReaders {
-  const readRecord = once(async () => getInput().api?.get(CONFIG_MAP_PATH).catch(unlessRejected));
+  const readRecord = once(async () => getInput().api?.get(CONFIG_MAP_PATH).catch(ignoreBootstrapError));
   return {
     desiredObjects: once(() => buildDesiredObjects(getInput())),
     objectDiff: once(() => compareObjects(getInput())),

@@ -9,7 +9,7 @@ import { readyApi } from '../../session/connections.ts';
 import { connectMoreWorkers } from '../../session/more-workers.ts';
 import type { RolloutTimes, Run } from '../../session/run.ts';
 import type { OpenedChange } from '../../session/session.ts';
-import { unlessRejected } from '../../util/errors.ts';
+import { ignoreBootstrapError } from '../../util/errors.ts';
 import { mapInOrderOf } from '../../util/order.ts';
 import type { DesiredState } from '../desired/endpoints.ts';
 import { rejectBlockedPlan } from './blockers.ts';
@@ -134,7 +134,7 @@ function createContext(
       if (!config.cluster.controlPlaneNodes.length) return undefined;
       return readyApi(input.connections, 0)
         .then((api) => readNode(api, node))
-        .catch(unlessRejected);
+        .catch(ignoreBootstrapError);
     },
     gate: times.gate,
     gateSeconds: GATE_SECONDS,

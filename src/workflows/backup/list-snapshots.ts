@@ -7,7 +7,7 @@ import { AUTOMATIC_SNAPSHOTS } from '../../render/layout.ts';
 import type { Connections } from '../../session/connections.ts';
 import type { Run } from '../../session/run.ts';
 import { openSession } from '../../session/session.ts';
-import { BootstrapError, unlessRejected } from '../../util/errors.ts';
+import { BootstrapError, ignoreBootstrapError } from '../../util/errors.ts';
 import { clusterIdOf, listBackups } from './bucket.ts';
 import { type Instance, originIn } from './instances.ts';
 import { originOf, readNote, takenAt } from './snapshot.ts';
@@ -54,7 +54,7 @@ export async function listSnapshots(run: Reading, own: ClusterDirectory, connect
 
     // without scheduled snapshots, the list must also work for users without SSH
     if (cluster.etcd.kind !== 'local' || !mayHaveMachines(own.workspace)) return [];
-    return (await listInNewSession().catch(unlessRejected)) ?? [];
+    return (await listInNewSession().catch(ignoreBootstrapError)) ?? [];
   };
 
   const local = listInDirectory(own);

@@ -19,7 +19,7 @@ import { tryDirectApi } from '../../session/api-fallback.ts';
 import { openReader, type ReaderInput } from '../../session/reader.ts';
 import type { Run } from '../../session/run.ts';
 import { connectWithStoredCertificates, type StoredCertificates } from '../../session/session.ts';
-import { BootstrapError, unlessRejected } from '../../util/errors.ts';
+import { BootstrapError, ignoreBootstrapError } from '../../util/errors.ts';
 import { sha256 } from '../../util/sha256.ts';
 
 interface CertificatesRequest extends StoredCertificates, Pick<CertificateInventory, 'drafts' | 'placement'> {
@@ -55,7 +55,7 @@ export async function inspectCertificates(run: Run, request: CertificatesRequest
 
 /** Undefined if no API server responds. */
 const findRemovedOverSsh = (nodeClients: readonly NodeClient[], { cluster, trust }: CertificatesRequest) =>
-  firstAnswer(nodeClients, (api) => findRemovedInApi(api, cluster, trust)).catch(unlessRejected);
+  firstAnswer(nodeClients, (api) => findRemovedInApi(api, cluster, trust)).catch(ignoreBootstrapError);
 
 /** Adds the certificates that the servers of control-plane nodes present. A node that presents none remains unreachable. */
 async function addServedWithoutSsh(

@@ -5,7 +5,7 @@ import type { ManagedNode } from '../../health/connect/managed-node.ts';
 import { newClusterState, readyApi } from '../../session/connections.ts';
 import type { Run } from '../../session/run.ts';
 import { suggest } from '../../util/advice.ts';
-import { BootstrapError, unlessRejected } from '../../util/errors.ts';
+import { BootstrapError, ignoreBootstrapError } from '../../util/errors.ts';
 import { listed } from '../../util/text.ts';
 import { type CheckWithVerdict, describeChecks } from '../smoke-test/await-verdict.ts';
 import { buildUntestedChangeError, discardTestRecord } from '../smoke-test/baseline.ts';
@@ -260,7 +260,7 @@ function createUpdateTests(
 
     testFinishedNodes: async () => {
       const isBetweenNodes = !unfinished.size && !allFailures.length && !hasBegunLastTest;
-      if (isBetweenNodes && finished.length) await testFinishedNodes().catch(unlessRejected);
+      if (isBetweenNodes && finished.length) await testFinishedNodes().catch(ignoreBootstrapError);
     },
 
     abandon: tests.abandon,

@@ -11,7 +11,7 @@ import type { Run } from '../../session/run.ts';
 import type { ConnectedCluster } from '../../session/session.ts';
 import { suggest } from '../../util/advice.ts';
 import { pause } from '../../util/concurrency.ts';
-import { BootstrapError, unlessRejected } from '../../util/errors.ts';
+import { BootstrapError, ignoreBootstrapError } from '../../util/errors.ts';
 import { listed, oneLine } from '../../util/text.ts';
 import { downloadSnapshot } from '../backup/bucket.ts';
 import { inspectSnapshot, rejectOtherSnapshot, UnusableSnapshot } from '../backup/check-snapshot.ts';
@@ -67,7 +67,7 @@ async function rejectIfWriting({ signal }: Run, node: ManagedNode): Promise<void
 
 /** The revision of a database on a node. Undefined if it cannot be read: reading the whole file shows why. */
 const revisionOn = ({ agent }: ManagedNode, path: string): Promise<number | undefined> =>
-  lastRevision((offset, bytes) => agent.readPart(path, offset, bytes)).catch(unlessRejected);
+  lastRevision((offset, bytes) => agent.readPart(path, offset, bytes)).catch(ignoreBootstrapError);
 
 /** A snapshot that was not read, because a later one has at least this revision. */
 export const NOT_READ = 'it is older than another snapshot';

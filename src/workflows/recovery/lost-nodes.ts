@@ -5,7 +5,7 @@ import { nodesIn } from '../../health/etcd/data/contents.ts';
 import { DATABASE, type MemberAccess, readMember } from '../../health/etcd/data/members.ts';
 import type { Run } from '../../session/run.ts';
 import type { ConnectedCluster } from '../../session/session.ts';
-import { BootstrapError, unlessRejected } from '../../util/errors.ts';
+import { BootstrapError, ignoreBootstrapError } from '../../util/errors.ts';
 import { oneLine } from '../../util/text.ts';
 import { type Instance, instanceOn } from '../backup/instances.ts';
 import { rootOf, servingEtcd } from '../encryption-status.ts';
@@ -57,7 +57,7 @@ export async function readLostNodes(
   if (current.length && isSameCluster) return lost;
 
   // without a member of the same cluster, only later snapshots show which Nodes have joined since
-  const snapshots = await withSnapshots(run, opened, [], instance ?? own, new Set()).catch(unlessRejected);
+  const snapshots = await withSnapshots(run, opened, [], instance ?? own, new Set()).catch(ignoreBootstrapError);
   return [...new Set([...lost, ...findLostNodes(restored, intactIn(snapshots ?? []))])];
 }
 

@@ -19,7 +19,7 @@ import { changeOf, creationOf, deletionOf, differingFields } from '../../rollout
 import { taintText } from '../../rollout/objects/mark-nodes.ts';
 import { subjectChanges } from '../../rollout/objects/subjects.ts';
 import type { ObjectChange } from '../../rollout/plan/types.ts';
-import { unlessRejected } from '../../util/errors.ts';
+import { ignoreBootstrapError } from '../../util/errors.ts';
 import { type JsonMap, sameJson, textAt } from '../../util/json.ts';
 import { sha256 } from '../../util/sha256.ts';
 import type { BaseFiles } from './base-files.ts';
@@ -136,7 +136,7 @@ function readAddonFile(name: string, path: string | undefined, read: ReadFile) {
     try {
       return path?.endsWith(AGE_SUFFIX) || isFilterOutput(content) ? undefined : readAddon(name, name, content).objects;
     } catch (error) {
-      return unlessRejected(error);
+      return ignoreBootstrapError(error);
     }
   };
   return { content, parse };

@@ -25,7 +25,7 @@ import { loginFile } from '../../pki/secrets/logins.ts';
 import { type PkiStore, RECIPIENTS } from '../../pki/store.ts';
 import { storedLeaf } from '../../pki/stored.ts';
 import { certificatesIn } from '../../pki/x509/certificate.ts';
-import { unlessRejected } from '../../util/errors.ts';
+import { ignoreBootstrapError } from '../../util/errors.ts';
 import { sameJson } from '../../util/json.ts';
 import { shellQuoted } from '../../util/posix-quote.ts';
 import { listed } from '../../util/text.ts';
@@ -161,6 +161,6 @@ function missingCharts({ charts }: ReviewedCluster): readonly string[] {
       .filter(needsDownload)
       .map(({ archive }) => basename(archive));
   } catch (error) {
-    return unlessRejected(error) ?? [];
+    return ignoreBootstrapError(error) ?? [];
   }
 }

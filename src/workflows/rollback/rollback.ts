@@ -12,7 +12,7 @@ import type { Run } from '../../session/run.ts';
 import type { ConnectedCluster } from '../../session/session.ts';
 import { NO_LOCKS, openChange } from '../../session/session.ts';
 import { suggest } from '../../util/advice.ts';
-import { BootstrapError, unlessRejected } from '../../util/errors.ts';
+import { BootstrapError, ignoreBootstrapError } from '../../util/errors.ts';
 import { mapInOrderOf } from '../../util/order.ts';
 import { listed } from '../../util/text.ts';
 import { withSlowHint } from '../../util/timeouts.ts';
@@ -92,7 +92,7 @@ const warnOfOlderChanges: Task = async ({ changing, surveyed, read }) => {
   });
 
   const api = await read.anyApi();
-  const recorded = historyIn(await api?.get(CONFIG_MAP_PATH).catch(unlessRejected));
+  const recorded = historyIn(await api?.get(CONFIG_MAP_PATH).catch(ignoreBootstrapError));
   // for each change, the nodes that still have its revision
   const changes = withRevisions(recorded, current).map(({ revisions }) =>
     current.filter(({ node, number }) => revisions?.[node] === number).map(({ node }) => node),

@@ -5,7 +5,7 @@ import { writeJournal } from '../../pki/rotation/prepare.ts';
 import type { CaPair } from '../../pki/trust/trust-bundles.ts';
 import { readyApi } from '../../session/connections.ts';
 import { MACHINES_AT_ONCE, mapConcurrent } from '../../util/concurrency.ts';
-import { unlessRejected } from '../../util/errors.ts';
+import { ignoreBootstrapError } from '../../util/errors.ts';
 import { listed } from '../../util/text.ts';
 import { type CheckResult, checkResult, waitFor } from '../../util/wait.ts';
 import { caPair, type RotationContext } from './context.ts';
@@ -82,7 +82,7 @@ interface PodCas {
 }
 
 async function casOn({ agent }: ManagedNode, { old, fresh }: CaPair): Promise<PodCas> {
-  const linesOfKind = await agent.podCas(signatureLine(old), signatureLine(fresh)).catch(unlessRejected);
+  const linesOfKind = await agent.podCas(signatureLine(old), signatureLine(fresh)).catch(ignoreBootstrapError);
   if (!linesOfKind) return { state: 'unknown', time: 0 };
 
   const [timeLine] = linesOfKind('time');

@@ -23,7 +23,7 @@ import { openPlainStore } from '../../pki/store.ts';
 import { type DesiredPool, type OutdatedReason, poolOf, replaceAdvice, workerState } from '../../rules/pools.ts';
 import type { Run } from '../../session/run.ts';
 import { suggest } from '../../util/advice.ts';
-import { BootstrapError, unlessRejected } from '../../util/errors.ts';
+import { BootstrapError, ignoreBootstrapError } from '../../util/errors.ts';
 import { listAt, parseJson, textAt } from '../../util/json.ts';
 import { count, groupByKey, listed } from '../../util/text.ts';
 import { apiOf, type ContextWithApi, type PhaseContext } from './context.ts';
@@ -202,7 +202,7 @@ export async function warnOfOutdatedPools(context: ContextWithApi): Promise<void
 
   const next = nextPhase(journal);
   const removed = isRollback(journal) ? 'new' : 'old';
-  for (const pool of (await readPools(context).catch(unlessRejected)) ?? []) {
+  for (const pool of (await readPools(context).catch(ignoreBootstrapError)) ?? []) {
     const { length } = workersWithout(pool, changesSigner(journal) ? 'signer' : 'trust');
     const what = next
       ? `${count(length, 'worker')} must be replaced before the phase "${next}"`

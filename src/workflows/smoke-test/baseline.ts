@@ -11,7 +11,7 @@ import {
 import { readyApi } from '../../session/connections.ts';
 import type { Run } from '../../session/run.ts';
 import { suggest } from '../../util/advice.ts';
-import { BootstrapError, errorText, unlessRejected } from '../../util/errors.ts';
+import { BootstrapError, errorText, ignoreBootstrapError } from '../../util/errors.ts';
 import { scaled } from '../../util/timeouts.ts';
 import {
   awaitVerdicts,
@@ -255,10 +255,10 @@ export async function endTestSession(
 
 /** For --skip-work-checks: forgets the recorded failures, which would otherwise fail all later runs. */
 export async function discardTestRecord(run: Run, api: ApiClient): Promise<void> {
-  const record = await readTestRecord(api).catch(unlessRejected);
+  const record = await readTestRecord(api).catch(ignoreBootstrapError);
   if (!record) return;
 
-  await deleteTestObjects(api).catch(unlessRejected);
+  await deleteTestObjects(api).catch(ignoreBootstrapError);
   // otherwise, the next update would find the accepted failure again
   if (record.failures.some(({ change }) => change === UPDATES_CHANGE)) await deleteUpdateRecords(api);
   await writeTestRecord(api, undefined);

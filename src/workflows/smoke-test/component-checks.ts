@@ -4,7 +4,7 @@ import type { StopKind } from '../../health/pods/stopped.ts';
 import type { ClusterState } from '../../health/state/cluster-state.ts';
 import { newClusterState, readyApi } from '../../session/connections.ts';
 import { mapConcurrent } from '../../util/concurrency.ts';
-import { placedMessage, unlessRejected } from '../../util/errors.ts';
+import { ignoreBootstrapError, placedMessage } from '../../util/errors.ts';
 import { toFact, valueIfKnown } from '../../util/fact.ts';
 import { checkResult, waitFor } from '../../util/wait.ts';
 import { findClusterProblems } from '../status/observe-health.ts';
@@ -47,7 +47,7 @@ function awaitComponentChecks(
 /** Reads only this node and the leaders, so that a node takes no longer in a large cluster. */
 async function readNodeProblems(test: TestSession, { machine, restarted }: NodeChange, state: ClusterState) {
   const { config, connections } = test.inputs;
-  const api = await openNodeApiClient(state, machine.name).catch(unlessRejected);
+  const api = await openNodeApiClient(state, machine.name).catch(ignoreBootstrapError);
   // without an API server, the steps of the smoke test report the failure
   if (!api) return [];
 
@@ -91,7 +91,7 @@ async function readStoppedPods(
     const before = runningPods.get(node);
     if (!before?.pods.length) return undefined;
     const api = valueIfKnown(await state.readyApi(0));
-    return api && findStoppedPods(api, node, before, run.signal).catch(unlessRejected);
+    return api && findStoppedPods(api, node, before, run.signal).catch(ignoreBootstrapError);
   });
   return found.flatMap((checks) => checks ?? []);
 }
@@ -125,7 +125,7 @@ export function checkKubelets(test: TestSession, options: VerdictOptions, nodes:
     const machines = nodes.flatMap((name) => findMachine(connections, name) ?? []);
     // their machines may have failed since
     const found = await Promise.all(
-      machines.map((each) => api && checkKubeletWork({ api, state, signal }, each).catch(unlessRejected)),
+      machines.map((each) => api && checkKubeletWork({ api, state, signal }, each).catch(ignoreBootstrapError)),
     );
     const problems = diagnose(found.flatMap((findings) => findings ?? []));
     return [...findFailedComponents(test, problems), ...(await readStoppedPods(test, nodes, state))];

@@ -1,5 +1,5 @@
 import { fatalMessage } from '../../health/pods/problems.ts';
-import { placedMessage, unlessRejected } from '../../util/errors.ts';
+import { ignoreBootstrapError, placedMessage } from '../../util/errors.ts';
 import { groupByKey, listed } from '../../util/text.ts';
 import { findClusterProblems } from '../status/observe-health.ts';
 import { type CheckWithVerdict, describeChecks, type Failures } from './await-verdict.ts';
@@ -40,7 +40,7 @@ export async function explainFailures(
   const { connections } = inputs;
   if (!failures.some(({ step }) => step)) return describeChecks(failures);
 
-  const problems = (await findClusterProblems(inputs, 'thorough').catch(unlessRejected)) ?? [];
+  const problems = (await findClusterProblems(inputs, 'thorough').catch(ignoreBootstrapError)) ?? [];
   const causes = problems.filter(
     ({ causedBy, severity, key }) => !causedBy && severity === 'error' && !baseline.record.broken.includes(key),
   );

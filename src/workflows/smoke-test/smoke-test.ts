@@ -6,7 +6,7 @@ import type { ClusterState } from '../../health/state/cluster-state.ts';
 import { formatHostPort } from '../../kubernetes/values/addresses.ts';
 import { type Connections, newClusterState, readyApi } from '../../session/connections.ts';
 import { MACHINES_AT_ONCE, mapConcurrent } from '../../util/concurrency.ts';
-import { BootstrapError, errorTextOn, unlessRejected } from '../../util/errors.ts';
+import { BootstrapError, errorTextOn, ignoreBootstrapError } from '../../util/errors.ts';
 import { requireFact } from '../../util/fact.ts';
 import { scaled } from '../../util/timeouts.ts';
 import { checkResult, waitFor } from '../../util/wait.ts';
@@ -73,7 +73,7 @@ async function buildWorkloadTestInput(
   const { undeleted, testPods, requiredPeers } = tester.progress;
   const { nodeClients, signal } = connections;
   const others = [...nodeClients.values()].filter(({ node }) => node !== machine.name);
-  const otherApis = await Promise.all(others.map((client) => client.api().catch(unlessRejected)));
+  const otherApis = await Promise.all(others.map((client) => client.api().catch(ignoreBootstrapError)));
   const api = await openNodeApiClient(state, machine.name);
   const localServer = nodeClients.get(machine.name)?.endpoints().apiServer;
 
@@ -206,7 +206,7 @@ export async function checkConnections(tester: SmokeTestContext, nodes: readonly
 /** Switches from `pause` to the image of CoreDNS if the change has repaired CoreDNS. */
 async function chooseTestImageAgain({ image, connections, config: { cluster } }: TestInputs): Promise<TestPodImage> {
   if (image.kind === 'coredns' || cluster.dns.disabled) return image;
-  const api = await readyApi(connections, 0).catch(unlessRejected);
+  const api = await readyApi(connections, 0).catch(ignoreBootstrapError);
   return api ? chooseTestImage(api, cluster) : image;
 }
 
@@ -269,7 +269,10 @@ export async function cleanUpTestObjects({ inputs, progress }: SmokeTestContext,
   const { undeleted } = progress;
   const servers = nodeClients.size ? [...nodeClients.values()] : [{ api: apiThroughWorker }];
   if (!undeleted.has(name)) return;
-  await firstAnswer(servers, (api) => deleteTestObjects(api, name)).then(() => undeleted.delete(name), unlessRejected);
+  await firstAnswer(servers, (api) => deleteTestObjects(api, name)).then(
+    () => undeleted.delete(name),
+    ignoreBootstrapError,
+  );
 }
 
 /** Passes if one control-plane node, or this machine, reaches a ready API server through the endpoint. */

@@ -5,7 +5,7 @@ import { podTraffic } from '../../health/checks/network/traffic.ts';
 import { readNode } from '../../health/state/node-objects.ts';
 import { isFinished, isReady, PATHS, type Pod, uidOf } from '../../kubernetes/api/objects.ts';
 import { dnsQuery } from '../../kubernetes/dns-message.ts';
-import { unlessRejected } from '../../util/errors.ts';
+import { ignoreBootstrapError } from '../../util/errors.ts';
 import { type CheckResult, type WaitOptions, waitFor } from '../../util/wait.ts';
 import { buildInstanceSelector, deleteTestObjects, NAMESPACE } from './steps/objects.ts';
 import { judgeDeploymentWithoutPod, judgeScheduling, testPodStart } from './steps/pod.ts';
@@ -53,7 +53,7 @@ export async function testNodeThroughApi(
     await waitFor(look, options);
     return result;
   } finally {
-    await deleteTestObjects(api, name).catch(unlessRejected);
+    await deleteTestObjects(api, name).catch(ignoreBootstrapError);
   }
 }
 

@@ -4,7 +4,7 @@ import { isTokenAccepted, mintToken } from '../../clients/service-account-tokens
 import { TEST_POD, WRITE_SECONDS } from '../../health/checks/api-checks.ts';
 import { PATHS, type Pod } from '../../kubernetes/api/objects.ts';
 import { suggest } from '../../util/advice.ts';
-import { BootstrapError, unlessRejected } from '../../util/errors.ts';
+import { BootstrapError, ignoreBootstrapError } from '../../util/errors.ts';
 import { scaled } from '../../util/timeouts.ts';
 import { type AdmissionInput, judgeAdmissionRejection } from './steps/admission.ts';
 import { NAMESPACE } from './steps/objects.ts';
@@ -52,7 +52,7 @@ export async function testExistingToken(
   try {
     if (!existing.issued || existing.issued.expiresAt < Date.now()) {
       const token = await mintToken(api, { signal });
-      const reviews = otherApis.map((other) => isTokenAccepted(other, token, { signal }).catch(unlessRejected));
+      const reviews = otherApis.map((other) => isTokenAccepted(other, token, { signal }).catch(ignoreBootstrapError));
       // If the API servers already disagree, the change may be what corrects this one, so it must not be rolled back for that.
       if ((await Promise.all(reviews)).includes(false))
         return blockedOutcome('the API servers do not accept the same tokens');

@@ -1,5 +1,5 @@
 import type { TestRecord } from '../../health/checks/smoke-test-record.ts';
-import { unlessRejected } from '../../util/errors.ts';
+import { ignoreBootstrapError } from '../../util/errors.ts';
 import { scaled } from '../../util/timeouts.ts';
 import { findClusterProblems } from '../status/observe-health.ts';
 import type { VerdictOptions } from './await-verdict.ts';
@@ -57,7 +57,9 @@ export function buildVerdictOptions({ inputs, baseline, progress }: TestSession,
 
   const readFailedPeers = async () => {
     // After a change of kube-proxy, flannel or CoreDNS, no node's failure is excused: the change may have reached any of them.
-    const problems = changed.hasNetwork ? [] : await findClusterProblems(inputs, 'thorough').catch(unlessRejected);
+    const problems = changed.hasNetwork
+      ? []
+      : await findClusterProblems(inputs, 'thorough').catch(ignoreBootstrapError);
     return findFailedPeers(problems ?? [], changed);
   };
   return { run, limitFor, describe, readFailedPeers };

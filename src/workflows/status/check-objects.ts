@@ -7,7 +7,7 @@ import { type Finding, finding } from '../../health/causes/table.ts';
 import { type ClusterObject, objectName, objectPath } from '../../render/cluster/object.ts';
 import { diffObject } from '../../rollout/objects/diff-objects.ts';
 import { mapConcurrent } from '../../util/concurrency.ts';
-import { unlessRejected } from '../../util/errors.ts';
+import { ignoreBootstrapError } from '../../util/errors.ts';
 import { listAt, textAt } from '../../util/json.ts';
 import { groupByKey } from '../../util/text.ts';
 
@@ -67,7 +67,7 @@ export async function findDriftedObjects(
   const needed = objects.filter((object) => listObjectDependents(object).length);
   const diffs = await mapConcurrent(needed, async (object) => ({
     object,
-    ...(await diffObject(api, object, retryFor(0, signal)).catch(unlessRejected)),
+    ...(await diffObject(api, object, retryFor(0, signal)).catch(ignoreBootstrapError)),
   }));
 
   const changed = diffs

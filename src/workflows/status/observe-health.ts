@@ -36,7 +36,7 @@ import type { ClusterObject } from '../../render/cluster/object.ts';
 import { apiEndpoint } from '../../render/view/common.ts';
 import { type Connections, newClusterState } from '../../session/connections.ts';
 import { MACHINES_AT_ONCE, mapConcurrent } from '../../util/concurrency.ts';
-import { unlessRejected } from '../../util/errors.ts';
+import { ignoreBootstrapError } from '../../util/errors.ts';
 import { valueIfKnown } from '../../util/fact.ts';
 import { listed, oneLine } from '../../util/text.ts';
 import { objectsOf } from '../desired/objects.ts';
@@ -214,7 +214,7 @@ export async function findClusterProblems(
 ): Promise<readonly DiagnosedProblem[]> {
   const { connections } = input;
   const readInstalled = async <Node extends ManagedNode>(node: Node): Promise<Node> => {
-    const { fileSet } = (await connections.observer.asFound(node).catch(unlessRejected)) ?? node;
+    const { fileSet } = (await connections.observer.asFound(node).catch(ignoreBootstrapError)) ?? node;
     connections.nodeClients.get(node.name)?.learn(manifestsOf(fileSet));
     return { ...node, fileSet };
   };

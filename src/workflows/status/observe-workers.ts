@@ -11,7 +11,7 @@ import { poolOf, replacementTaint } from '../../rules/pools.ts';
 import { isLockHeld, POOLS } from '../../session/object-lock.ts';
 import { suggest } from '../../util/advice.ts';
 import { mapConcurrent } from '../../util/concurrency.ts';
-import { unlessRejected } from '../../util/errors.ts';
+import { ignoreBootstrapError } from '../../util/errors.ts';
 import { oneLine } from '../../util/text.ts';
 
 interface WorkerAccess {
@@ -28,8 +28,8 @@ export async function observeWorkers({ api, isReader, readTokens }: WorkerAccess
   const pools = [...new Set(nodes.flatMap((node) => poolOf(node) ?? []))].sort();
   const [shared, stopped, tokens] = await Promise.all([
     findSharedNodes(api, nodes, Date.now()),
-    isReader ? undefined : findStoppedReplacements(api, nodes).catch(unlessRejected),
-    isReader || !pools.length ? undefined : readTokens().catch(unlessRejected),
+    isReader ? undefined : findStoppedReplacements(api, nodes).catch(ignoreBootstrapError),
+    isReader || !pools.length ? undefined : readTokens().catch(ignoreBootstrapError),
   ]);
 
   const valid = poolsWithValidToken(tokens ?? [], Date.now());

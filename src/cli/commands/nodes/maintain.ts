@@ -5,7 +5,7 @@ import { maxUnavailable } from '../../../session/rollout-times.ts';
 import { openApiSession } from '../../../session/session.ts';
 import { parseTime } from '../../../session/time-option.ts';
 import { suggest } from '../../../util/advice.ts';
-import { BootstrapError, EXIT_STATUS, unlessRejected } from '../../../util/errors.ts';
+import { BootstrapError, EXIT_STATUS, ignoreBootstrapError } from '../../../util/errors.ts';
 import { inOrderOf } from '../../../util/order.ts';
 import { listed } from '../../../util/text.ts';
 import { scaled } from '../../../util/timeouts.ts';
@@ -115,7 +115,7 @@ async function rejectPoolWorkers(opened: OpenedCluster, names: readonly string[]
     await using session = await openApiSession(run, opened);
     const { api } = session;
     return await listPoolWorkers(api, cluster);
-  }).catch(unlessRejected);
+  }).catch(ignoreBootstrapError);
   for (const name of unlisted) {
     const pool = pools?.get(name);
     if (pool === undefined) continue;

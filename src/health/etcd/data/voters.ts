@@ -1,4 +1,4 @@
-import { unlessRejected } from '../../../util/errors.ts';
+import { ignoreBootstrapError } from '../../../util/errors.ts';
 import type { ManagedNode } from '../../connect/managed-node.ts';
 import { type EtcdMemberView, quorumOf } from '../quorum.ts';
 import { desiredMember, readVoters } from './addresses.ts';
@@ -52,7 +52,7 @@ export async function readMembership(
 ): Promise<Membership> {
   if (members.length) return { nodes, members };
 
-  const databases = await Promise.all(controlPlane.map((node) => readStoredList(node).catch(unlessRejected)));
+  const databases = await Promise.all(controlPlane.map((node) => readStoredList(node).catch(ignoreBootstrapError)));
   // at the same revision, the shorter list is newer: the removal of a member does not raise the revision
   const [newest] = databases
     .flatMap((each) => each ?? [])

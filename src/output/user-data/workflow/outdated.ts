@@ -18,7 +18,7 @@ import { prepareArguments, rejectsSwap } from '../../../render/machine/machine-o
 import { desiredMembers } from '../../../rules/desired-members.ts';
 import { poolLabels } from '../../../rules/pools.ts';
 import { makeDirectory, writeFileAtomic } from '../../../util/atomic-file.ts';
-import { unlessRejected } from '../../../util/errors.ts';
+import { ignoreBootstrapError } from '../../../util/errors.ts';
 import { isMap, parseJson } from '../../../util/json.ts';
 import { sha256 } from '../../../util/sha256.ts';
 import { isForBucket } from '../upkeep.ts';
@@ -201,7 +201,7 @@ async function tryRendering(workspace: Workspace, options: () => ClusterOptions)
       rendered: await renderClusterDirectory(workspace, config, { dryRun: true, renewBefore: 0 }),
     };
   } catch (error) {
-    return unlessRejected(error);
+    return ignoreBootstrapError(error);
   }
 }
 

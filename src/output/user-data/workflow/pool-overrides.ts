@@ -3,7 +3,7 @@ import { load } from '../../../directory/load/load-cluster.ts';
 import { prepareRendering } from '../../../directory/load/templates.ts';
 import { desiredPools } from '../../../directory/pools.ts';
 import { OUTDATED_REASONS, reasonsText } from '../../../rules/pools.ts';
-import { type Diagnostic, unlessRejected, warning } from '../../../util/errors.ts';
+import { type Diagnostic, ignoreBootstrapError, warning } from '../../../util/errors.ts';
 
 /** The labels of a pool record the effects of `--set` and `--profile`, so commands without these options find its workers outdated. */
 export async function warnOfPoolOverrides(
@@ -18,7 +18,7 @@ export async function warnOfPoolOverrides(
     valuesIn({ ...config, ...(await prepareRendering(workspace, load(workspace, {}).cluster)) });
   const given = await valuesIn(config);
   // the cluster file may be valid only with the options
-  const own = await withoutOptions().catch(unlessRejected);
+  const own = await withoutOptions().catch(ignoreBootstrapError);
   if (!given || !own) return [];
 
   // `user-data` itself sets an older version while the API servers have not been upgraded

@@ -22,7 +22,7 @@ import { certificatesIn } from '../../../pki/x509/certificate.ts';
 import { BACKDATED_MS } from '../../../pki/x509/x509.ts';
 import { apiPlace, hasApi } from '../../../render/view/common.ts';
 import { manualPage, suggest } from '../../../util/advice.ts';
-import { BootstrapError, unlessRejected, warning } from '../../../util/errors.ts';
+import { BootstrapError, ignoreBootstrapError, warning } from '../../../util/errors.ts';
 import { listed } from '../../../util/text.ts';
 import type { UserDataRequest } from './request.ts';
 
@@ -137,7 +137,7 @@ export async function previewOverridden(directory: ClusterDirectory): Promise<Re
 /** Undefined if the cluster file is not valid without `--set` and `--profile`. */
 async function loadWithoutOverrides({ workspace, config }: ClusterDirectory): Promise<CheckedCluster | undefined> {
   const options = { onlyWorkers: config.context.onlyWorkers, allowsUnsafeSettings: true };
-  const plain = await loadChecked(workspace, options).catch(unlessRejected);
+  const plain = await loadChecked(workspace, options).catch(ignoreBootstrapError);
   // its files may be saved with renewed certificates, but not with an edit that needs an exception
   const isRejected = plain?.warnings.some(({ unsafe }) => unsafe) && inputState(workspace, plain.input) === 'edited';
   return isRejected ? undefined : plain;

@@ -6,7 +6,7 @@ import { VERSION_FILE } from '../../../directory/own-files.ts';
 import { readLastReset } from '../../../pki/records/last-reset.ts';
 import { openPlainStore } from '../../../pki/store.ts';
 import { suggest } from '../../../util/advice.ts';
-import { unlessRejected } from '../../../util/errors.ts';
+import { ignoreBootstrapError } from '../../../util/errors.ts';
 import { scaled } from '../../../util/timeouts.ts';
 import { beganEmpty, instanceIn, wasRemoved } from '../../backup/instances.ts';
 import { listOwnSnapshots } from '../../backup/list-snapshots.ts';
@@ -85,6 +85,6 @@ export async function markBucket(input: TaskInput): Promise<'exists' | undefined
   // the uploads of backups report a bucket that does not work
   const isNew = await node.agent
     .uploadOnce(name, [...bucketSettings(node), { path: 'data', content }])
-    .catch(unlessRejected);
+    .catch(ignoreBootstrapError);
   return isNew === false ? 'exists' : undefined;
 }

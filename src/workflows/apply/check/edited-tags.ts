@@ -4,7 +4,7 @@ import type { ImageChange } from '../../../rules/pins.ts';
 import { messageWithCode, RuleError, summarizeRejections } from '../../../rules/reject-changes.ts';
 import { findRejections } from '../../../rules/rules.ts';
 import { mapConcurrent } from '../../../util/concurrency.ts';
-import { unlessRejected } from '../../../util/errors.ts';
+import { ignoreBootstrapError } from '../../../util/errors.ts';
 import type { Json } from '../../../util/json.ts';
 import { defineApiTask } from '../task.ts';
 
@@ -18,7 +18,7 @@ export function readWorkloads(
 ): Promise<readonly ImageChange[]> {
   const workloads = objects.filter(({ data }) => imagesIn(data).length);
   return mapConcurrent(workloads, async (object) => {
-    const current = await read(objectPath(object)).catch(unlessRejected);
+    const current = await read(objectPath(object)).catch(ignoreBootstrapError);
     return { name: objectName(object), before: imagesIn(current), after: imagesIn(object.data) };
   });
 }

@@ -2,14 +2,14 @@ import type { ApiClient } from '../../../clients/api-client.ts';
 import type { Cluster } from '../../../config/cluster.ts';
 import { annotationIn, CONFIG_MAP_PATH } from '../../../health/state/bootstrap-config-map.ts';
 import { describeNewProtections } from '../../../rules/new-protections.ts';
-import { BootstrapError, unlessRejected } from '../../../util/errors.ts';
+import { BootstrapError, ignoreBootstrapError } from '../../../util/errors.ts';
 import { defineApiTask } from '../task.ts';
 
 /** The protections that the cluster gets from the built-in profile for the first time. */
 export async function findNewProtections(api: Pick<ApiClient, 'get'>, cluster: Cluster): Promise<readonly string[]> {
   if (!cluster.addedProtections().length) return [];
 
-  const record = await api.get(CONFIG_MAP_PATH).catch(unlessRejected);
+  const record = await api.get(CONFIG_MAP_PATH).catch(ignoreBootstrapError);
   return record && !annotationIn(record, 'protections') ? describeNewProtections(cluster) : [];
 }
 
@@ -20,7 +20,7 @@ export async function explainRejection(
   warn: (text: string) => void,
 ): Promise<never> {
   const isRejected = error instanceof BootstrapError && error.code === 'refused';
-  const warnings = isRejected ? await find().catch(unlessRejected) : [];
+  const warnings = isRejected ? await find().catch(ignoreBootstrapError) : [];
   for (const text of warnings ?? []) warn(text);
   throw error;
 }

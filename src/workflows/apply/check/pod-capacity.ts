@@ -22,7 +22,7 @@ import { findRejections } from '../../../rules/rules.ts';
 import { suggest } from '../../../util/advice.ts';
 import { nothingChanged } from '../../../util/changed.ts';
 import { mapConcurrent } from '../../../util/concurrency.ts';
-import { BootstrapError, unlessRejected } from '../../../util/errors.ts';
+import { BootstrapError, ignoreBootstrapError } from '../../../util/errors.ts';
 import { listed } from '../../../util/text.ts';
 import type { NodeToUpdate, TaskInput } from '../input.ts';
 import type { Task } from '../task.ts';
@@ -92,7 +92,7 @@ async function readEvictions(api: ApiClient, update: NodeToUpdate, signal: Abort
 
   const { node, running } = update;
   const path = `${PATHS.nodes.named(node.name.toLowerCase())}/proxy/stats/summary`;
-  const answer = await api.request('GET', path, { signal }).catch(unlessRejected);
+  const answer = await api.request('GET', path, { signal }).catch(ignoreBootstrapError);
   const disks = [{ node: node.name, now: running, wanted: kubeletSetupIn(node.fileSet), disks: answer?.body }];
   return (await findRejections('apply', { disks })).map(messageWithCode);
 }
@@ -132,7 +132,7 @@ export const rejectLossOfPods: Task = async (input) => {
   const api = await read.anyApi();
   const results = await mapConcurrent(due, async (each) => ({
     node: each.node.name,
-    losses: api && (await readLosses(api, each, signal).catch(unlessRejected)),
+    losses: api && (await readLosses(api, each, signal).catch(ignoreBootstrapError)),
   }));
 
   const unread = results.filter(({ losses }) => !losses).map(({ node }) => node);

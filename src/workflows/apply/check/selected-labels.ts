@@ -4,7 +4,7 @@ import { selectsNode } from '../../../kubernetes/api/node-selector.ts';
 import { isFinished } from '../../../kubernetes/api/objects.ts';
 import { compareMarks } from '../../../rollout/objects/mark-nodes.ts';
 import { mapConcurrent } from '../../../util/concurrency.ts';
-import { unlessRejected } from '../../../util/errors.ts';
+import { ignoreBootstrapError } from '../../../util/errors.ts';
 import { below, isMap } from '../../../util/json.ts';
 import { listed } from '../../../util/text.ts';
 import { readNodes } from '../finish/node-marks.ts';
@@ -29,7 +29,7 @@ export const warnOfPodsThatNeedOldLabels = defineApiTask(async (input) => {
   if (!api) return undefined;
 
   const warnings = await mapConcurrent(changes, async ({ name, before, after }) => {
-    const pods = (await listPodsOn(api, name, input.signal).catch(unlessRejected)) ?? [];
+    const pods = (await listPodsOn(api, name, input.signal).catch(ignoreBootstrapError)) ?? [];
     const mismatchedPods = pods.filter(
       (pod) =>
         !isFinished(pod) && selectsNode(pod, { name, labels: before }) && !selectsNode(pod, { name, labels: after }),

@@ -9,7 +9,7 @@ import { markNode, missingTaints, taintText } from '../../../rollout/objects/mar
 import { takeSteps } from '../../../rollout/take-steps.ts';
 import { suggest } from '../../../util/advice.ts';
 import { mapConcurrent } from '../../../util/concurrency.ts';
-import { BootstrapError, unlessRejected } from '../../../util/errors.ts';
+import { BootstrapError, ignoreBootstrapError } from '../../../util/errors.ts';
 import { count, listed, secondsText } from '../../../util/text.ts';
 import { checkResult, waitFor } from '../../../util/wait.ts';
 import type { ApiTaskContext } from '../context.ts';
@@ -72,7 +72,7 @@ async function describeEvictions(input: ApiTaskInput, planned: readonly NodeTain
   const observed = await readNodes(input, 0);
   return mapConcurrent(planned, async (change) => {
     const evicted =
-      observed && (await predictPodEvictionsOnNode(observed.api, change, input.signal).catch(unlessRejected));
+      observed && (await predictPodEvictionsOnNode(observed.api, change, input.signal).catch(ignoreBootstrapError));
     const pods = evicted ? count(evicted.length, 'pod') : 'the pods that do not tolerate it';
     return `${change.marks.node}: the new taint ${listed(change.taints.map(taintText))} evicts ${pods}, regardless of PodDisruptionBudgets`;
   });

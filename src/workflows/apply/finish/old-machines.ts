@@ -14,7 +14,7 @@ import { openTransports } from '../../../session/connections.ts';
 import type { Run } from '../../../session/run.ts';
 import { compareWithNodeRecords } from '../../../session/session.ts';
 import { suggest } from '../../../util/advice.ts';
-import { BootstrapError, replaceHint, unlessRejected } from '../../../util/errors.ts';
+import { BootstrapError, ignoreBootstrapError, replaceHint } from '../../../util/errors.ts';
 import { shellQuoted } from '../../../util/posix-quote.ts';
 import { withResources } from '../../../util/resources.ts';
 import type { TaskInput } from '../input.ts';
@@ -131,7 +131,7 @@ export const createAddressReleaseTask =
     return {
       step: 'moving the API address to a remaining node',
       // `stopOldMachine` tries it again, and reports a failure
-      run: ({ run }) => Promise.all(machines.map((machine) => release(run, machine).catch(unlessRejected))),
+      run: ({ run }) => Promise.all(machines.map((machine) => release(run, machine).catch(ignoreBootstrapError))),
     };
   };
 
@@ -139,7 +139,7 @@ export const releaseApiAddress = createAddressReleaseTask([]);
 
 /** Its address may now belong to a node of this cluster, or of another cluster with the same node names. */
 async function isStillThatMachine(agent: NodeAgent, { config, rendered }: TaskInput, { name }: ClusterNode) {
-  const files = await agent.read([KUBELET_DROP_IN]).catch(unlessRejected);
+  const files = await agent.read([KUBELET_DROP_IN]).catch(ignoreBootstrapError);
   const flags = flagsInDropIn(files?.get(KUBELET_DROP_IN));
   if (flags?.get('hostname-override')?.at(-1)?.toLowerCase() !== name.toLowerCase()) return false;
 

@@ -12,7 +12,7 @@ import { otherRuntime } from '../../../rules/node.ts';
 import { runningWith } from '../../../rules/running.ts';
 import { nothingChanged } from '../../../util/changed.ts';
 import { MACHINES_AT_ONCE, mapConcurrent } from '../../../util/concurrency.ts';
-import { BootstrapError, unlessRejected } from '../../../util/errors.ts';
+import { BootstrapError, ignoreBootstrapError } from '../../../util/errors.ts';
 import { listed } from '../../../util/text.ts';
 import type { TaskContext } from '../context.ts';
 import type { NodeToUpdate, TaskInput } from '../input.ts';
@@ -51,7 +51,7 @@ async function readNodeRestart({ connections }: TaskInput, { node, plan }: NodeT
 
   const client = connections.nodeClients.get(node.name);
   const components = POD_COMPONENTS.filter((component) => pods.includes(component));
-  const failures = client && (await failingComponents(client, components).catch(unlessRejected));
+  const failures = client && (await failingComponents(client, components).catch(ignoreBootstrapError));
   // a component that is down already has nothing to lose. One that has timed out may only be slow
   const isDown = (pod: string) => failures?.some(({ component, timedOut }) => component === pod && !timedOut);
   return { node, pods: pods.filter((pod) => !isDown(pod)), images: [] };

@@ -6,7 +6,7 @@ import { anyApi, readyApi } from '../../../session/connections.ts';
 import { type HistoryEntry, historyIn } from '../../../session/history.ts';
 import { suggest } from '../../../util/advice.ts';
 import { pause } from '../../../util/concurrency.ts';
-import { unlessRejected } from '../../../util/errors.ts';
+import { ignoreBootstrapError } from '../../../util/errors.ts';
 import type { TaskContext } from '../context.ts';
 import type { TaskInput } from '../input.ts';
 import type { Task } from '../task.ts';
@@ -41,10 +41,10 @@ export function wasCordoned(
 }
 
 async function findPreviouslyCordonedNodes(api: ApiClient, nodes: readonly string[]): Promise<readonly string[]> {
-  const history = historyIn(await api.get(CONFIG_MAP_PATH).catch(unlessRejected));
+  const history = historyIn(await api.get(CONFIG_MAP_PATH).catch(ignoreBootstrapError));
   const found = nodes.map(async (node) => {
     const query = { fieldSelector: `involvedObject.kind=Node,involvedObject.name=${node.toLowerCase()}` };
-    const events = await api.list(PATHS.events.in('default'), { query }).catch(unlessRejected);
+    const events = await api.list(PATHS.events.in('default'), { query }).catch(ignoreBootstrapError);
     return wasCordoned(node, events ?? [], history, Date.now()) ? node : [];
   });
   return (await Promise.all(found)).flat();

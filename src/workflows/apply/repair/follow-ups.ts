@@ -5,7 +5,7 @@ import { DNS_PODS, deletePods, FLANNEL_PODS, PROXY_PODS } from '../../../health/
 import { mirrorPodOf } from '../../../health/pods/mirror-pod.ts';
 import { nodeNameOf, type Pod } from '../../../kubernetes/api/objects.ts';
 import { disruptNode, only } from '../../../rollout/disrupt-node.ts';
-import { unlessRejected } from '../../../util/errors.ts';
+import { ignoreBootstrapError } from '../../../util/errors.ts';
 import { scaled } from '../../../util/timeouts.ts';
 import type { TaskContext } from '../context.ts';
 import type { TaskInput } from '../input.ts';
@@ -131,7 +131,8 @@ export async function finalizeRepairs(
     const kept = recorded.filter(
       ({ problem }) => healthAtPlanTime.problems.some(({ key }) => key === problem) && !repaired.includes(problem),
     );
-    if (kept.length < recorded.length && !failedOn.includes(name)) await agent.noteRepairs(kept).catch(unlessRejected);
+    if (kept.length < recorded.length && !failedOn.includes(name))
+      await agent.noteRepairs(kept).catch(ignoreBootstrapError);
   }
 
   for (const each of planned) {

@@ -6,7 +6,7 @@ import { workloads } from '../../../render/cluster/cluster-objects.ts';
 import { isOfPki, withoutDigests } from '../../../rules/renewal.ts';
 import { readyApi } from '../../../session/connections.ts';
 import { MACHINES_AT_ONCE, mapConcurrent } from '../../../util/concurrency.ts';
-import { unlessRejected } from '../../../util/errors.ts';
+import { ignoreBootstrapError } from '../../../util/errors.ts';
 import { type Json, jsonText, parseJson, textAt } from '../../../util/json.ts';
 import { sha256 } from '../../../util/sha256.ts';
 import { isoSeconds } from '../../../util/text.ts';
@@ -52,7 +52,7 @@ const describeMembers = ({ config }: TaskInput): string =>
  */
 export async function isChangeCorrected(input: TaskInput, rolledBackAt: readonly string[]): Promise<boolean> {
   const api = input.config.cluster.controlPlaneNodes.length ? await input.read.anyApi() : undefined;
-  const text = api && (await recordAnnotation(api, 'rolled-back-change').catch(unlessRejected));
+  const text = api && (await recordAnnotation(api, 'rolled-back-change').catch(ignoreBootstrapError));
   const record = parseJson(text ?? '');
 
   // a new or removed member changes the files of the other nodes, but corrects nothing
@@ -69,7 +69,7 @@ export async function isChangeCorrected(input: TaskInput, rolledBackAt: readonly
 async function annotate({ connections }: TaskInput, name: RecordAnnotation, value: string | undefined): Promise<void> {
   await readyApi(connections, 0)
     .then((api) => annotateRecord(api, name, value))
-    .catch(unlessRejected);
+    .catch(ignoreBootstrapError);
 }
 
 /** Makes the run record its digest if it rolls anything back. */
@@ -95,7 +95,7 @@ export const rememberRolledBackChange: Task = (input) => {
  */
 async function describeChange(input: TaskInput, aheadMs: number): Promise<string> {
   const digests = digestsForRollbackRecord(input);
-  const addons = await input.read.addons().catch(unlessRejected);
+  const addons = await input.read.addons().catch(ignoreBootstrapError);
   // addons count only if they were part of the change; otherwise, any routine addon update would look like a correction
   if (!addons?.plan?.changes.length) digests.delete('addons');
 
@@ -123,7 +123,7 @@ export const forgetRolledBackChange: Task = async (input) => {
       // the gates need the record of a node that has not recovered
       const stillFails = (name: string) => problems.some(({ node, component }) => node === name && component);
       const nodes = machines.filter(({ name }) => surveyed.get(name)?.facts.reverted && !stillFails(name));
-      await mapConcurrent(nodes, ({ agent }) => agent.forgetRollback().catch(unlessRejected), MACHINES_AT_ONCE);
+      await mapConcurrent(nodes, ({ agent }) => agent.forgetRollback().catch(ignoreBootstrapError), MACHINES_AT_ONCE);
 
       for (const name of existing) await annotate(input, name, undefined);
     },

@@ -1,6 +1,6 @@
 import { objectName } from '../../../render/cluster/object.ts';
 import { suggest } from '../../../util/advice.ts';
-import { BootstrapError, unlessRejected } from '../../../util/errors.ts';
+import { BootstrapError, ignoreBootstrapError } from '../../../util/errors.ts';
 import { inOrderOf } from '../../../util/order.ts';
 import { type CheckWithVerdict, describeChecks } from '../../smoke-test/await-verdict.ts';
 import type { ApplyTests } from '../../smoke-test/begin-tests.ts';
@@ -122,7 +122,8 @@ async function rollBackAndRetest(input: TaskInput, context: TaskContext, test: A
 
   const { lines, failures, nodes, last } = progress;
   const isKeptOnAllNodes = nodes.length > 0 && nodes.length >= input.changing.filter(hasSettingsChange).length;
-  if (last === 'tested' && !isKeptOnAllNodes) await restoreSettingsConfigMaps(input, context).catch(unlessRejected);
+  if (last === 'tested' && !isKeptOnAllNodes)
+    await restoreSettingsConfigMaps(input, context).catch(ignoreBootstrapError);
 
   const tested = [...workloads.values()].filter(({ own }) => context.change.rollback.testedWorkloads.has(own));
   const kept = [...nodes.map(({ node }) => node.name), ...tested.map(({ own }) => own.workload)];

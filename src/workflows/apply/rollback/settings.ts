@@ -1,6 +1,6 @@
 import { type ClusterObject, objectName, objectPath } from '../../../render/cluster/object.ts';
 import type { Plan } from '../../../rollout/plan/types.ts';
-import { unlessRejected } from '../../../util/errors.ts';
+import { ignoreBootstrapError } from '../../../util/errors.ts';
 import { below, withEntries } from '../../../util/json.ts';
 import type { TaskContext } from '../context.ts';
 import type { TaskInput } from '../input.ts';
@@ -12,7 +12,7 @@ export async function readSettingsConfigMaps(input: TaskInput, plan: Plan): Prom
   const changed = SETTINGS_CONFIG_MAPS.filter((name) => plan.objects?.some(({ object }) => object === name));
   const objects = input.read.desiredObjects()?.objects.filter((each) => changed.includes(objectName(each))) ?? [];
   const found = objects.map(async (object) => {
-    const live = await input.api?.get(objectPath(object)).catch(unlessRejected);
+    const live = await input.api?.get(objectPath(object)).catch(ignoreBootstrapError);
     const data = below(live, 'data');
     return data ? [{ ...object, data: withEntries(object.data, { data }) }] : [];
   });

@@ -6,7 +6,7 @@ import { isReady } from '../../../kubernetes/api/objects.ts';
 import type { NodeTests } from '../../../rollout/step.ts';
 import { hasActivationStarted } from '../../../rollout/step.ts';
 import { anyApi } from '../../../session/connections.ts';
-import { BootstrapError, unlessRejected } from '../../../util/errors.ts';
+import { BootstrapError, ignoreBootstrapError } from '../../../util/errors.ts';
 import { listed } from '../../../util/text.ts';
 import { scaled } from '../../../util/timeouts.ts';
 import { describeChecks } from '../../smoke-test/await-verdict.ts';
@@ -118,7 +118,7 @@ function hasRunningApi({ api, controlPlane, config }: TaskInput): boolean {
 /** Whether the same settings have failed their test in an earlier run. */
 async function hasRecordedFailure(input: TaskInput): Promise<boolean> {
   const api = await input.read.anyApi();
-  const record = api && (await readTestRecord(api).catch(unlessRejected));
+  const record = api && (await readTestRecord(api).catch(ignoreBootstrapError));
   if (!record) return false;
 
   const digest = digestForTestRecord(input);
@@ -135,7 +135,7 @@ async function listAffectedWorkers({ config, chosen, connections, api, read, sig
   const workloads = await read.workloads();
   if (!workloads.some(({ own }) => own.kind === 'DaemonSet')) return [];
 
-  const ready = (await listNodes(api, { signal }).catch(unlessRejected))?.filter(isReady).map(nameOf);
+  const ready = (await listNodes(api, { signal }).catch(ignoreBootstrapError))?.filter(isReady).map(nameOf);
   return others.map(({ name }) => name).filter((name) => ready?.includes(name.toLowerCase()));
 }
 

@@ -5,7 +5,7 @@ import type { Permit } from '../../../machines/permit.ts';
 import { disruptNode, only } from '../../../rollout/disrupt-node.ts';
 import { drainNode, NotDrained } from '../../../rollout/drain.ts';
 import { pause, Semaphore } from '../../../util/concurrency.ts';
-import { BootstrapError, replaceHint, unlessRejected } from '../../../util/errors.ts';
+import { BootstrapError, ignoreBootstrapError, replaceHint } from '../../../util/errors.ts';
 import { type PoolContext, readingApi, readWorkers, withSignal } from './context.ts';
 import { findArrivals } from './decide.ts';
 import { rejectLostVolumes } from './losses.ts';
@@ -125,7 +125,7 @@ async function watchDuringProgram(context: PoolContext, node: string, signal: Ab
   };
 
   for (await pause(GUARD_PAUSE_MS, signal); !signal.aborted; await pause(GUARD_PAUSE_MS, signal))
-    await check().catch((error: unknown) => signal.aborted || unlessRejected(error));
+    await check().catch((error: unknown) => signal.aborted || ignoreBootstrapError(error));
 }
 
 /** Deletes the Nodes that old kubelets have registered again: a new machine with that name would inherit their labels. */

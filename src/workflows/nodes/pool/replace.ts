@@ -21,7 +21,7 @@ import type { Run } from '../../../session/run.ts';
 import { openApiChange, type RecordChange } from '../../../session/session.ts';
 import { suggest } from '../../../util/advice.ts';
 import { mapConcurrent } from '../../../util/concurrency.ts';
-import { BootstrapError, errorText, unlessRejected } from '../../../util/errors.ts';
+import { BootstrapError, errorText, ignoreBootstrapError } from '../../../util/errors.ts';
 import { isMap, parseJson } from '../../../util/json.ts';
 import { withResources } from '../../../util/resources.ts';
 import { listed } from '../../../util/text.ts';
@@ -232,7 +232,7 @@ async function carryOut(context: PoolContext, plan: ReplacementPlan): Promise<Re
 
     if (plan.record.removals.length) {
       // a killed run may have left a test pod, which would keep its node from being drained
-      await deleteTestObjects(api).catch(unlessRejected);
+      await deleteTestObjects(api).catch(ignoreBootstrapError);
       await resumeRemovals(context);
       replaced.push(...(await awaitReplacements(context)));
     }

@@ -5,7 +5,7 @@ import { annotateRecord } from '../../../../health/state/bootstrap-config-map.ts
 import type { LoadedChart } from '../../../../render/cluster/charts.ts';
 import { type ClusterObject, objectName } from '../../../../render/cluster/object.ts';
 import { releaseState, runsHelm } from '../../../../rollout/addons/release-state.ts';
-import { unlessRejected } from '../../../../util/errors.ts';
+import { ignoreBootstrapError } from '../../../../util/errors.ts';
 import { below, isMap, type JsonMap, jsonText, listAt, parseJson, textAt } from '../../../../util/json.ts';
 import { sha256 } from '../../../../util/sha256.ts';
 import type { ApiTaskInput } from '../../input.ts';
@@ -95,7 +95,7 @@ export async function planWorkloads(input: ApiTaskInput): Promise<readonly Workl
   });
 
   // the task of the addons reports their errors
-  const cilium = await planCilium(input).catch(unlessRejected);
+  const cilium = await planCilium(input).catch(ignoreBootstrapError);
   return cilium ? [...planned, cilium] : planned;
 }
 

@@ -5,7 +5,7 @@ import { annotateRecord } from '../../../../health/state/bootstrap-config-map.ts
 import { objectName, objectPath } from '../../../../render/cluster/object.ts';
 import { PORTS } from '../../../../render/layout.ts';
 import { applyOne } from '../../../../rollout/objects/server-side-apply.ts';
-import { BootstrapError, errorText, unlessRejected } from '../../../../util/errors.ts';
+import { BootstrapError, errorText, ignoreBootstrapError } from '../../../../util/errors.ts';
 import { below, isMap, type JsonMap, jsonText, parseJson, textAt, withEntries } from '../../../../util/json.ts';
 import { isoSeconds, listed } from '../../../../util/text.ts';
 import { scaled } from '../../../../util/timeouts.ts';
@@ -69,7 +69,7 @@ export async function rollBackWorkloads(
   try {
     const api = await openApiWithObjectLock(input);
     rollback.onRollback(changes);
-    await annotateRecord(api, 'reverted', rollback.revertedDigests.join()).catch(unlessRejected);
+    await annotateRecord(api, 'reverted', rollback.revertedDigests.join()).catch(ignoreBootstrapError);
 
     for (const each of changes) {
       await (each.chart ? rollBackCilium(input, context) : restoreObjects(api, each, signal));
