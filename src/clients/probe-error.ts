@@ -72,7 +72,6 @@ interface Failure {
 }
 
 const EXPIRED = 'CERT_HAS_EXPIRED';
-const CLIENT_CERTIFICATE_EXPIRED = 'it rejects our client certificate as expired';
 
 /** OpenSSL's X509_V_ERR_… as named by Node. The code is part of the message, so that users can look it up. */
 const CERTIFICATE_ERRORS: Readonly<Record<string, string>> = {
@@ -91,10 +90,10 @@ const CERTIFICATE_ERRORS: Readonly<Record<string, string>> = {
 };
 
 /** TLS alerts about our certificate, RFC 8446 section 6. */
-const ALERTS: readonly (readonly [RegExp, string])[] = [
+const ALERTS: readonly (readonly [pattern: RegExp, seen: string, problem?: ProbeErrorCode])[] = [
   [/ALERT_UNKNOWN_CA|unknown ca/i, 'it does not trust the CA of our client certificate'],
   [/ALERT_(BAD_CERTIFICATE|UNSUPPORTED_CERTIFICATE)|bad certificate/i, 'it rejects our client certificate'],
-  [/ALERT_CERTIFICATE_EXPIRED|certificate expired/i, CLIENT_CERTIFICATE_EXPIRED],
+  [/ALERT_CERTIFICATE_EXPIRED|certificate expired/i, 'it rejects our client certificate as expired', 'expired'],
   [/ALERT_(CERTIFICATE_UNKNOWN|ACCESS_DENIED)|certificate unknown/i, 'it rejects our client certificate'],
   [/CERTIFICATE_REQUIRED|certificate required/i, 'it requires a client certificate'],
   [/WRONG_VERSION_NUMBER|wrong version number|PACKET_LENGTH_TOO_LONG|HTTP_REQUEST/i, 'it does not support TLS'],
@@ -142,9 +141,9 @@ function tlsFailure(code: string, message: string): Failure | undefined {
   if (!isHandshakeError) return undefined;
 
   const alert = ALERTS.find(([pattern]) => pattern.test(code) || pattern.test(message));
-  const [, text = 'the TLS handshake failed'] = alert ?? [];
+  const [, text = 'the TLS handshake failed', problem = 'tls'] = alert ?? [];
   const reason = code === 'EPROTO' ? reasonOf(message) : code;
-  return { problem: text === CLIENT_CERTIFICATE_EXPIRED ? 'expired' : 'tls', seen: `${text} (${reason})` };
+  return { problem, seen: `${text} (${reason})` };
 }
 
 function closedConnectionFailure(code: string, message: string, { ready, bytesRead }: Progress): Failure {

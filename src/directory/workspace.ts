@@ -2,7 +2,7 @@ import { existsSync, statSync } from 'node:fs';
 import { join, resolve } from 'node:path';
 import { fileURLToPath } from 'node:url';
 import { findProfile, type ProfileFolder } from '../config/profiles/find.ts';
-import { commonDir, OUTSIDE } from '../config/read/allowed-paths.ts';
+import { commonDir } from '../config/read/allowed-paths.ts';
 import { readerOfRendered } from '../output/files/nodes-directory.ts';
 import type { IdentitySource } from '../pki/age/stream.ts';
 import type { KeyPool } from '../pki/x509/keys.ts';
@@ -120,7 +120,7 @@ export function checkProfileNames(names: readonly string[], workspace: Workspace
     } catch (error) {
       const [problem] = error instanceof BootstrapError ? error.diagnostics : [];
       // a link out of profiles/ is an error of the cluster directory, which loading reports
-      if (problem?.message.endsWith(OUTSIDE)) continue;
+      if (problem?.code === 'outside-of-directory') continue;
       if (!problem) throw error;
       throw new BootstrapError('usage', problem.message, problem.hint ? { hint: problem.hint } : {});
     }

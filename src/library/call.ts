@@ -113,10 +113,11 @@ function publicError(error: unknown, warnings: readonly Diagnostic[]): Bootstrap
     });
   }
 
-  const { code, messageWithoutPlace, node, hint, timedOut } = error;
+  const { code, messageWithoutPlace, node, file, hint, timedOut } = error;
   const diagnostics = publicDiagnostics([...error.diagnostics, ...warnings]);
   return new BootstrapError(code, publicText(messageWithoutPlace), {
     node,
+    file: file && publicText(file),
     timedOut,
     diagnostics,
     ...(hint && { hint: publicText(hint) }),

@@ -1,3 +1,4 @@
+import { onNode } from '../util/advice.ts';
 import { BootstrapError } from '../util/errors.ts';
 import { MEBIBYTE, PROGRAM_STATUS, spawnNow } from '../util/run-program.ts';
 import { scaled } from '../util/timeouts.ts';
@@ -231,6 +232,6 @@ function rootUnavailable({ node, target }: RemoteMachine, user: string, sudoErro
   const rules = `'Defaults:${user} !requiretty' '${user} ALL=(root) NOPASSWD: ALL'`;
   return new BootstrapError('unreachable', `${user} at ${target} is not root, and sudo fails: ${sudoError}`, {
     node,
-    hint: `on ${node}, as root: printf '%s\\n' ${rules} > /etc/sudoers.d/90-bootstrap; or ${asRoot}`,
+    hint: `${onNode(node)}, as root: printf '%s\\n' ${rules} > /etc/sudoers.d/90-bootstrap; or ${asRoot}`,
   });
 }

@@ -4,6 +4,7 @@ import { join } from 'node:path';
 import { setImmediate } from 'node:timers/promises';
 import type { ClusterNode, SshSettings } from '../config/cluster.ts';
 import { formatHostPort } from '../kubernetes/values/addresses.ts';
+import { onNode } from '../util/advice.ts';
 import { pause, Semaphore } from '../util/concurrency.ts';
 import { BootstrapError, errorText } from '../util/errors.ts';
 import { PROGRAM_STATUS, runLogin, spawnNow } from '../util/run-program.ts';
@@ -346,7 +347,7 @@ class SshConnection {
       throw unreachable(
         this.#machine,
         `sshd at ${this.#machine.target} does not allow port forwarding (AllowTcpForwarding, or PermitOpen without ${to})`,
-        `on ${this.#machine.node}: ${ALLOW_FORWARDING}`,
+        `${onNode(this.#machine.node)}: ${ALLOW_FORWARDING}`,
       );
     this.#isForwardingVerified = true;
   }

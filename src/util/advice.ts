@@ -1,20 +1,23 @@
 /**
  * Advice names commands and pages of the manual. Only the printer knows how the user has started the program, and which cluster is
- * selected, so it completes them. They travel inside messages, between noncharacters, which Unicode reserves for such uses.
+ * selected, so it completes them. Likewise, only the printer knows whether a hint is shown for one node or for several.
+ * These parts travel inside messages, between noncharacters, which Unicode reserves for such uses.
  * So messages can be joined like any text, and the printer changes nothing else, such as a line of the user's file.
  */
 
 /** A part of a message that the printer completes. */
 export type Suggestion =
   | { readonly kind: 'command'; readonly line: string; readonly isQuoted: boolean }
-  | { readonly kind: 'page'; readonly path: string };
+  | { readonly kind: 'page'; readonly path: string }
+  | { readonly kind: 'node'; readonly name: string };
 
 const COMMAND = '\ufdd0';
 const PAGE = '\ufdd1';
-const END = '\ufdd2';
+const NODE = '\ufdd2';
+const END = '\ufdd3';
 
-const SUGGESTION = /([\ufdd0\ufdd1])([^\ufdd0-\ufdd2]*)\ufdd2/g;
-const MARKERS = /[\ufdd0-\ufdd2]/g;
+const SUGGESTION = /([\ufdd0-\ufdd2])([^\ufdd0-\ufdd3]*)\ufdd3/g;
+const MARKERS = /[\ufdd0-\ufdd3]/g;
 
 /** A command line inside a sentence: `bootstrap apply` in backticks. */
 export const suggest = (line: string): string => suggestLine(`\`${line}\``);
@@ -24,6 +27,9 @@ export const suggestLine = (line: string): string => `${COMMAND}${plainText(line
 
 /** @param path such as `docs/guides/certs.md` */
 export const manualPage = (path: string): string => `${PAGE}${path}${END}`;
+
+/** `on cp1`, in the hint of a problem of that node. A hint that is shown once for several nodes says `there`. */
+export const onNode = (name: string): string => `on ${NODE}${name}${END}`;
 
 /** For advice that is not written in TypeScript, as in `node.sh` or a data file: marks its commands in backticks, and its pages. */
 export const readAdvice = (text: string): string =>
@@ -35,6 +41,7 @@ export const readAdvice = (text: string): string =>
 export function completeSuggestions(text: string, complete: (suggestion: Suggestion) => string): string {
   return text.replace(SUGGESTION, (_, marker: string, content: string) => {
     if (marker === PAGE) return complete({ kind: 'page', path: content });
+    if (marker === NODE) return complete({ kind: 'node', name: content });
 
     const isQuoted = content.startsWith('`');
     return complete({ kind: 'command', line: isQuoted ? content.slice(1, -1) : content, isQuoted });
@@ -45,8 +52,12 @@ export function completeSuggestions(text: string, complete: (suggestion: Suggest
 export const editCommands = (text: string, edit: (line: string) => string): string =>
   completeSuggestions(text, (suggestion) => {
     if (suggestion.kind === 'page') return manualPage(suggestion.path);
+    if (suggestion.kind === 'node') return `${NODE}${suggestion.name}${END}`;
     return (suggestion.isQuoted ? suggest : suggestLine)(edit(suggestion.line));
   });
+
+/** Puts `there` in the place of {@link onNode}, for this node. */
+export const withThereFor = (name: string, text: string): string => text.replaceAll(onNode(name), 'there');
 
 /** A message with its suggestions as they were written: for JSON, logs and everything that is stored. */
 export const plainText = (text: string): string => text.replace(MARKERS, '');

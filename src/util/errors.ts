@@ -20,6 +20,8 @@ interface ErrorDetails {
   readonly hint?: string;
   /** The node on which it happened. The message then starts with its name. */
   readonly node?: string | undefined;
+  /** The file or URL that it is about. The message then starts with it, after the node. */
+  readonly file?: string | undefined;
   /** A request, a login or a command on a node timed out. Default: whether `cause` did. */
   readonly timedOut?: boolean;
   /** The individual diagnostics, if the error summarizes several. */
@@ -40,6 +42,7 @@ export class BootstrapError extends Error implements Problem {
   readonly code: ErrorCode;
   readonly hint: string | undefined;
   readonly node: string | undefined;
+  readonly file: string | undefined;
   readonly messageWithoutPlace: string;
   readonly timedOut: boolean;
   readonly diagnostics: readonly Diagnostic[];
@@ -47,10 +50,11 @@ export class BootstrapError extends Error implements Problem {
   readonly needsAllNodes: boolean;
 
   constructor(code: ErrorCode, message: string, details: ErrorDetails = {}) {
-    super(details.node === undefined ? message : `${details.node}: ${message}`, { cause: details.cause });
+    super(afterPlaces([details.node, details.file], message), { cause: details.cause });
     this.code = code;
     this.hint = details.hint;
     this.node = details.node;
+    this.file = details.file;
     this.messageWithoutPlace = message;
     this.timedOut = details.timedOut ?? isTimeout(details.cause);
     this.diagnostics = details.diagnostics ?? [];
@@ -58,6 +62,9 @@ export class BootstrapError extends Error implements Problem {
     this.needsAllNodes = details.needsAllNodes ?? false;
   }
 }
+
+const afterPlaces = (places: readonly (string | undefined)[], message: string): string =>
+  [...places.filter(Boolean), message].join(': ');
 
 /** A position in a text file; line and column start at 1. */
 export interface Place {
@@ -101,16 +108,18 @@ export const firstError = (error: unknown): unknown =>
 export const errorText = (error: unknown): string => (error instanceof Error ? error.message : String(error));
 
 /** The message of an error, for a sentence that already names this node. */
-export const errorTextOn = (node: string, error: unknown): string =>
-  error instanceof BootstrapError && error.node === node ? error.messageWithoutPlace : errorText(error);
+export function errorTextOn(node: string, error: unknown): string {
+  if (!(error instanceof BootstrapError) || error.node !== node) return errorText(error);
+  return afterPlaces([error.file], error.messageWithoutPlace);
+}
 
 /** Whether anything that was thrown is a timeout, or was caused by one. */
 export const isTimeout = (error: unknown): boolean => error instanceof BootstrapError && error.timedOut;
 
 /** A copy of an error with a different hint. */
 export function replaceHint(cause: BootstrapError, hint: string): BootstrapError {
-  const { code, messageWithoutPlace, node, diagnostics } = cause;
-  return new BootstrapError(code, messageWithoutPlace, { hint, node, diagnostics, cause });
+  const { code, messageWithoutPlace, node, file, diagnostics } = cause;
+  return new BootstrapError(code, messageWithoutPlace, { hint, node, file, diagnostics, cause });
 }
 
 /** The diagnostics that an error consists of. */
@@ -128,8 +137,9 @@ export function warningAt(at: Located | undefined, message: string, hint?: strin
 }
 
 /** An error of the cluster file, or a file that belongs to it, with a single place. */
-export function placedError(at: Located | undefined, message: string, hint?: string): BootstrapError {
-  return new BootstrapError('cluster-file', message, { diagnostics: [errorAt(at, message, hint)] });
+export function placedError(at: Located | undefined, message: string, hint?: string, code?: string): BootstrapError {
+  const diagnostic = errorAt(at, message, hint);
+  return new BootstrapError('cluster-file', message, { diagnostics: [code ? { ...diagnostic, code } : diagnostic] });
 }
 
 /** A diagnostic without a place, which the caller adds. */
@@ -161,8 +171,7 @@ export function describeDiagnostic(problem: Problem): string {
 export function placedMessage({ at, node, component, message }: Problem): string {
   const inFile = at ? [describeOrigin(at.origin), at.path] : [];
   const inCluster = [node, component].filter(Boolean).join(' ');
-  const places = [...inFile, inCluster].filter(Boolean);
-  return [...places, message].join(': ');
+  return afterPlaces([...inFile, inCluster], message);
 }
 
 /** Removes duplicates (a cluster-wide value is checked once for every node) and sorts by position. */

@@ -8,7 +8,7 @@ import { suggest } from '../../util/advice.ts';
 import { makeDirectory } from '../../util/atomic-file.ts';
 import { markChanged } from '../../util/changed.ts';
 import { BootstrapError } from '../../util/errors.ts';
-import { listed } from '../../util/text.ts';
+import { capitalized, listed } from '../../util/text.ts';
 import { isS3Url, listBackups, snapshotAt } from '../../workflows/backup/bucket.ts';
 import { directoryFor, downloadDirectory } from '../../workflows/backup/directory.ts';
 import { type ProvenBackup, proofOf, proveBucket, rejectIncomplete } from '../../workflows/backup/prove-backup.ts';
@@ -138,7 +138,7 @@ export function discardText(damaged: DamagedMembers, waiting: readonly string[])
 
 function moveLines(state: EtcdDataState, move: Move): readonly string[] {
   const what =
-    state.kind === 'unfinished' ? 'The cluster is moving to new addresses.' : `${moveText(move).replace(/^t/, 'T')}.`;
+    state.kind === 'unfinished' ? 'The cluster is moving to new addresses.' : `${capitalized(moveText(move))}.`;
   if (state.kind === 'none') return [what, ...stateLines(state)];
 
   const isOnlyMoved =

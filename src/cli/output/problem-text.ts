@@ -1,4 +1,4 @@
-import { editCommands } from '../../util/advice.ts';
+import { editCommands, withThereFor } from '../../util/advice.ts';
 import { placedMessage } from '../../util/errors.ts';
 import type { Problem, Severity } from '../../util/problem.ts';
 import { count, listed } from '../../util/text.ts';
@@ -113,12 +113,9 @@ function nodeOptions(nodes: readonly string[]): string {
 
 /** Makes a hint for one node apply to several. */
 function withoutNode(hint: string, node: string): string {
-  const name = RegExp.escape(node);
-  const option = new RegExp(` --node ${name}(?= |$)`, 'g');
-  return editCommands(hint, (line) => line.replaceAll(option, NODES_PLACEHOLDER)).replaceAll(
-    new RegExp(`\\bon ${name}(?=[\\s,;:?]|$)`, 'g'),
-    'there',
-  );
+  const option = new RegExp(` --node ${RegExp.escape(node)}(?= |$)`, 'g');
+  const withPlaceholder = editCommands(hint, (line) => line.replaceAll(option, NODES_PLACEHOLDER));
+  return withThereFor(node, withPlaceholder);
 }
 
 /** For the last line of `plan` and `apply`; '' if there are none. */

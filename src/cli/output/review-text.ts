@@ -39,7 +39,7 @@ export function reviewData(review: Review, { name, commit }: Revision) {
     objects: plan.objects.map((object) => ({ ...objectData(object), diff: object.diff ?? null })),
     unreached: [],
     base: { revision: name, commit, errors: review.state === 'invalid-base' ? review.errors : [] },
-    prerequisites: review.prerequisites,
+    prerequisites: review.prerequisites.map(({ reason, command }) => ({ reason, command })),
     state: compared ? stateIfCompared : review.state,
     certificates: (compared?.reissued ?? []).map(({ name, node, path, reasons }) => ({ name, node, path, reasons })),
   };
@@ -59,7 +59,7 @@ export function reviewSummary(
     ? [...dangersOf(review, options.prunes), ...(options.isBrief ? briefChanges(review) : otherChanges(review))]
     : [stateText(review, revision)];
 
-  const commands = new Set(review.prerequisites.map(({ command }) => suggest(command.replace(/ --.*/, ''))));
+  const commands = new Set(review.prerequisites.map(({ commandWithoutOptions }) => suggest(commandWithoutOptions)));
   if (commands.size) parts.push(`first needs ${listed([...commands])}`);
   return parts.join('; ');
 }

@@ -14,6 +14,7 @@ export function completeAdvice(
 ): string {
   return completeSuggestions(text, (suggestion) => {
     if (suggestion.kind === 'page') return pageOnThisMachine(suggestion.path, proc.argv[1]);
+    if (suggestion.kind === 'node') return suggestion.name;
 
     const line = editOwnCommands(suggestion.line, (args) => {
       const options = neededOutOption(args, selection.dir) + neededClusterFlags(args, clusterFlagsOf(selection));

@@ -211,9 +211,9 @@ function handOver({ made, iso, file }: Written, { format, provider, isGroup }: U
     format,
     blocksMetadata: made.blocksMetadata,
   });
-  // the provider returns either `COMMAND … OPTIONS` for its own tool, or a plain description
-  const [command = '', options] = how.split(' … ');
-  if (options === undefined) return [how];
+  if (how.kind === 'description') return [how.text];
+
+  const { command, options } = how;
   const what = isGroup
     ? 'create the machines'
     : `create each machine with its address from the cluster file and its own user-data`;

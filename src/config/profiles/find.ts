@@ -127,7 +127,7 @@ function inFolder(name: string, folder: ProfileFolder, requestedAt: Located | un
   const file = `${folder.shown}/${name}.yaml`;
   const path = join(folder.path, `${name}.yaml`);
   if (folder.within !== undefined && pathBelow(folder.within, path) === undefined)
-    throw placedError(requestedAt, `${file} ${OUTSIDE}`, TRUST_HINT);
+    throw placedError(requestedAt, `${file} ${OUTSIDE}`, TRUST_HINT, 'outside-of-directory');
   return { name, path, file, folder, isByPath: false, home: join(folder.path, name) };
 }
 

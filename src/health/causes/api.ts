@@ -1,5 +1,5 @@
 import { replaceCommand } from '../../rules/pools.ts';
-import { suggest } from '../../util/advice.ts';
+import { onNode, suggest } from '../../util/advice.ts';
 import { listed, timeInWords } from '../../util/text.ts';
 import { cause, type Part, type ProblemPlace, readLog, rollbackOr } from './cause.ts';
 
@@ -50,7 +50,7 @@ const KUBELET_NEEDS: readonly Part[] = ['runtime', 'kubelet', 'node', 'etcd', 'k
 const NAME_HINT = `${suggest('bootstrap apply')} adds that name to the certificates of all control-plane nodes`;
 
 const noProxyHint = (host: string, node: string): string =>
-  `add ${host} to the kubelet's NO_PROXY, or remove its HTTPS_PROXY: \`systemctl cat kubelet; systemctl show-environment\` on ${node} shows where they are set. Then run \`systemctl daemon-reload && systemctl restart kubelet\` there`;
+  `add ${host} to the kubelet's NO_PROXY, or remove its HTTPS_PROXY: \`systemctl cat kubelet; systemctl show-environment\` ${onNode(node)} shows where they are set. Then run \`systemctl daemon-reload && systemctl restart kubelet\` there`;
 
 const READYZ_HINT = 'the load balancer must only use API servers that respond to `/readyz` with 200';
 
@@ -271,7 +271,7 @@ export const API_CAUSES = {
     message: ({ error }) =>
       `its Node is not ready: the kubelet has stopped reporting its status${error && `: "${error}"`}`,
     hint: (_, { apply, node }) =>
-      `${apply} restarts the kubelet. If that does not help, \`journalctl -u kubelet\` on ${node} shows why it cannot connect to the API`,
+      `${apply} restarts the kubelet. If that does not help, \`journalctl -u kubelet\` ${onNode(node)} shows why it cannot connect to the API`,
     // After an outage of the API, a kubelet may not notice that its Node was marked, and reports only every five minutes.
     action: 'restart-kubelet',
     needs: { state: 'working', isFollowUp: true, followsOverload: true, otherwise: readLog },
@@ -285,7 +285,7 @@ export const API_CAUSES = {
   'node-not-ready': cause<{ readonly message: string }>({
     code: 'node',
     message: ({ message }) => `its Node is not ready: ${message}`,
-    hint: (_, place) => rollbackOr(place, `\`journalctl -u kubelet\` on ${place.node} shows why`),
+    hint: (_, place) => rollbackOr(place, `\`journalctl -u kubelet\` ${onNode(place.node)} shows why`),
     breaks: ['pod-network', 'services', 'workloads'],
     follows: KUBELET_NEEDS,
     mayBeCausedBySettings: true,
@@ -329,7 +329,7 @@ export const API_CAUSES = {
     code: 'node',
     message: ({ resource }) => `it is short of ${resource}, so the kubelet evicts pods and accepts no new ones`,
     hint: ({ resource }, { node, kubectl }) =>
-      `free ${resource} on ${node}: \`${kubectl} describe node ${node.toLowerCase()}\` lists its pods and events. The kubelet accepts pods five minutes later`,
+      `free ${resource} ${onNode(node)}: \`${kubectl} describe node ${node.toLowerCase()}\` lists its pods and events. The kubelet accepts pods five minutes later`,
     breaks: ['workloads'],
     follows: ({ resource }) => (resource === 'disk space' ? ['space'] : []),
     identity: ({ resource }) => resource,

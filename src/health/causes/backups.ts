@@ -1,4 +1,4 @@
-import { suggest } from '../../util/advice.ts';
+import { onNode, suggest } from '../../util/advice.ts';
 import { cause } from './cause.ts';
 
 interface Failure {
@@ -13,7 +13,7 @@ export const BACKUP_CAUSES = {
     code: 'backup',
     message: ({ why }) => `its last etcd snapshot failed: ${why}`,
     hint: (_, { node }) =>
-      `\`systemctl start bootstrap-backup\` on ${node} takes a new one; \`journalctl -u bootstrap-backup\` there shows details`,
+      `\`systemctl start bootstrap-backup\` ${onNode(node)} takes a new one; \`journalctl -u bootstrap-backup\` there shows details`,
     follows: ['etcd', 'quorum'],
   }),
   'snapshot-late': cause<{ readonly at: string | undefined }>({
@@ -21,12 +21,12 @@ export const BACKUP_CAUSES = {
     message: ({ at }) =>
       `${at === undefined ? 'it has no etcd snapshot yet' : `its newest etcd snapshot is from ${at}`}, and two were due since then`,
     hint: (_, { node }) =>
-      `\`systemctl status bootstrap-backup.timer bootstrap-backup\` on ${node} shows why; \`systemctl restart bootstrap-backup.timer\` there starts the timer again`,
+      `\`systemctl status bootstrap-backup.timer bootstrap-backup\` ${onNode(node)} shows why; \`systemctl restart bootstrap-backup.timer\` there starts the timer again`,
   }),
   'snapshot-unrestorable': cause<Failure>({
     code: 'backup-restore',
     message: ({ why }) => `a snapshot could not be restored there while etcd is down: ${why}`,
-    hint: (_, { node }) => `\`systemctl start bootstrap-backup\` on ${node} tests it again`,
+    hint: (_, { node }) => `\`systemctl start bootstrap-backup\` ${onNode(node)} tests it again`,
   }),
   'upload-failed': cause<Failure & { readonly at: string | undefined }>({
     code: 'backup-upload',
@@ -36,7 +36,7 @@ export const BACKUP_CAUSES = {
       return `its last upload failed, and ${newest}: ${why}`;
     },
     hint: (_, { node }) =>
-      `it is repeated every five minutes, or now by \`systemctl restart bootstrap-upload\` on ${node}`,
+      `it is repeated every five minutes, or now by \`systemctl restart bootstrap-upload\` ${onNode(node)}`,
   }),
   'directory-pending': cause<Failure & { readonly at: string }>({
     code: 'backup-directory',

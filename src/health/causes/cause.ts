@@ -1,4 +1,4 @@
-import { suggest } from '../../util/advice.ts';
+import { onNode, suggest } from '../../util/advice.ts';
 import { timeInWords } from '../../util/text.ts';
 
 /** The `code` of a problem in JSON and in metrics. These are stable; several causes share one. */
@@ -211,8 +211,8 @@ export const cause = <Evidence = undefined>(row: Cause<Evidence>): Cause<Evidenc
 /** `journalctl -u kubelet` on cp1, for the kubelet or a static pod. */
 export const logCommand = ({ node, component }: Pick<ProblemPlace, 'node' | 'component'>): string =>
   component === 'kubelet' || !component
-    ? `\`journalctl -u kubelet\` on ${node}`
-    : `\`crictl logs $(crictl ps -aq --name ${component} | head -1)\` on ${node}`;
+    ? `\`journalctl -u kubelet\` ${onNode(node)}`
+    : `\`crictl logs $(crictl ps -aq --name ${component} | head -1)\` ${onNode(node)}`;
 
 export const readLog = (place: Pick<ProblemPlace, 'node' | 'component'>): string => `${logCommand(place)} shows why`;
 

@@ -1,6 +1,6 @@
 import { lifeInWords } from '../../pki/checks/life.ts';
 import { type ExternalRenewal, externalRenewalAdvice } from '../../render/credentials/external-etcd.ts';
-import { suggest } from '../../util/advice.ts';
+import { onNode, suggest } from '../../util/advice.ts';
 import { listed } from '../../util/text.ts';
 import { cause, type Part } from './cause.ts';
 
@@ -72,7 +72,7 @@ export const CERTIFICATE_CAUSES = {
     code: 'certificate-extension',
     message: ({ why }) => `it cannot extend its certificates: ${why}`,
     hint: (_, { node }) =>
-      `\`systemctl start bootstrap-extend.timer bootstrap-extend\` on ${node} tries again; \`journalctl -u bootstrap-extend\` there shows details`,
+      `\`systemctl start bootstrap-extend.timer bootstrap-extend\` ${onNode(node)} tries again; \`journalctl -u bootstrap-extend\` there shows details`,
   }),
   'extension-missing': cause({
     code: 'certificate-extension',
@@ -84,7 +84,8 @@ export const CERTIFICATE_CAUSES = {
     code: 'certificate-in-memory',
     message: ({ date }) =>
       `it fails on ${date}, when the certificate that it has issued for itself at its start expires`,
-    hint: (_, { node }) => `while the other API servers are ready, run ${restartCommand('kube-apiserver')} on ${node}`,
+    hint: (_, { node }) =>
+      `while the other API servers are ready, run ${restartCommand('kube-apiserver')} ${onNode(node)}`,
   }),
   'certificate-not-yet-valid': cause<Certificates>({
     code: 'certificate-not-yet-valid',
@@ -98,7 +99,7 @@ export const CERTIFICATE_CAUSES = {
       `${subject(evidence)} ${evidence.names.length === 1 ? 'expires' : 'expire'} in ${lifeInWords(evidence.leftMs)}`,
     hint: (evidence, { node }) => {
       if (evidence.areOfKubelet && !evidence.expireWithCa)
-        return `the kubelet should have renewed it: \`journalctl -u kubelet -g certificate\` on ${node} shows why it has not`;
+        return `the kubelet should have renewed it: \`journalctl -u kubelet -g certificate\` ${onNode(node)} shows why it has not`;
       return externalAdvice(evidence) ?? renewalAdvice(evidence);
     },
     action: (evidence) =>
@@ -111,7 +112,7 @@ export const CERTIFICATE_CAUSES = {
       return `on port ${port}, it still uses an old certificate, which ${end}; ${path} contains a different one`;
     },
     hint: (_, { node, component }) =>
-      `it reloads the file within a minute; if it does not, ${restartCommand(component)} on ${node}`,
+      `it reloads the file within a minute; if it does not, ${restartCommand(component)} ${onNode(node)}`,
   }),
   'kubelet-certificate': cause<{ readonly why: string; readonly hint: string }>({
     code: 'kubelet-certificate',

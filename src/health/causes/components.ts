@@ -1,5 +1,5 @@
 import { FIRST_TO_READ_OLD_LOG } from '../../kubernetes/versions/etcd-releases.ts';
-import { suggest } from '../../util/advice.ts';
+import { onNode, suggest } from '../../util/advice.ts';
 import { listed } from '../../util/text.ts';
 import { slowHint } from '../../util/timeouts.ts';
 import {
@@ -73,7 +73,7 @@ const COMMON_ADVICE = {
   slow: (node: string, component: string) =>
     `restart nothing. Look for overload: too many requests, a CPU limit, slow disks or a slow network. ${logCommand({ node, component })} shows more; ${slowHint()}`,
   'slow runtime': (node: string) =>
-    `look for what the nodes share, such as slow storage or a recent update; \`journalctl -u containerd -u crio\` on ${node} shows more`,
+    `look for what the nodes share, such as slow storage or a recent update; \`journalctl -u containerd -u crio\` ${onNode(node)} shows more`,
   silent: (node: string) =>
     `check the connection of the kubelets to the API: ${logCommand({ node, component: 'kubelet' })} shows more. After an outage of the API, they report within five minutes`,
 };
@@ -83,7 +83,7 @@ export const COMPONENT_CAUSES = {
   'kubelet-missing': cause<Detail>({
     code: 'component',
     message: detail,
-    hint: (_, { node, apply }) => `install a kubelet and a container runtime on ${node}, then ${apply}`,
+    hint: (_, { node, apply }) => `install a kubelet and a container runtime ${onNode(node)}, then ${apply}`,
     breaks: ownParts,
   }),
   'kubelet-identity': cause({
@@ -99,7 +99,9 @@ export const COMPONENT_CAUSES = {
     code: 'component',
     message: ({ detail, isDisabled }) => `${detail}${isDisabled ? ' and disabled' : ''}`,
     hint: ({ isDisabled }, { node, apply }) =>
-      isDisabled ? `unless that is intended, run \`systemctl enable --now kubelet\` on ${node}` : `${apply} starts it`,
+      isDisabled
+        ? `unless that is intended, run \`systemctl enable --now kubelet\` ${onNode(node)}`
+        : `${apply} starts it`,
     action: ({ isDisabled }) => (isDisabled ? undefined : 'plan'),
     isTurnedOff: ({ isDisabled }) => isDisabled === true,
     breaks: ownParts,
@@ -129,7 +131,7 @@ export const COMPONENT_CAUSES = {
     needs: {
       state: 'frozen',
       needsNoFiles: true,
-      otherwise: ({ node }) => `find out what stops it on ${node}, or reboot that machine`,
+      otherwise: ({ node }) => `find out what stops it ${onNode(node)}, or reboot that machine`,
     },
     breaks: ownParts,
   }),
@@ -147,7 +149,7 @@ export const COMPONENT_CAUSES = {
     message: ({ port, process, id }) =>
       `it cannot start, because its port ${port} is in use${process && ` by ${process} (process ${id})`}`,
     hint: ({ port, id }, { node }) =>
-      `stop that program on ${node}, or give it a different port: \`${id ? `systemctl status ${id}` : `ss -ltnp sport = :${port}`}\` there shows what it is`,
+      `stop that program ${onNode(node)}, or give it a different port: \`${id ? `systemctl status ${id}` : `ss -ltnp sport = :${port}`}\` there shows what it is`,
     breaks: ownParts,
     hasExited: true,
     leavesBackOff: true,
@@ -172,7 +174,7 @@ export const COMPONENT_CAUSES = {
         return `the kubelet reads the cgroup driver of the container runtime only when it starts: ${place.apply} restarts it`;
       return rollbackOr(
         place,
-        `correct what the runtime reports; \`journalctl -u kubelet -u containerd -u crio\` on ${place.node} shows more`,
+        `correct what the runtime reports; \`journalctl -u kubelet -u containerd -u crio\` ${onNode(place.node)} shows more`,
       );
     },
     action: (evidence) => (hasOtherCgroupDriver(evidence) ? 'restart-kubelet' : undefined),
@@ -229,7 +231,7 @@ export const COMPONENT_CAUSES = {
     code: 'component',
     message: detail,
     hint: (_, { node }) =>
-      `this can take up to a minute; \`journalctl -u kubelet\` on ${node} shows the reason if it takes longer`,
+      `this can take up to a minute; \`journalctl -u kubelet\` ${onNode(node)} shows the reason if it takes longer`,
     follows: (_, place) => ['runtime', 'kubelet', 'node', 'writes', ...ownParts(_, place)],
     isTransient: true,
   }),
@@ -237,7 +239,7 @@ export const COMPONENT_CAUSES = {
     ...SYMPTOM,
     // The hint points to the kubelet's log, because the container may not have run yet.
     hint: (_, { node }) =>
-      `run ${suggest('bootstrap status')} again in a minute; if it is still starting, \`journalctl -u kubelet\` on ${node} shows why`,
+      `run ${suggest('bootstrap status')} again in a minute; if it is still starting, \`journalctl -u kubelet\` ${onNode(node)} shows why`,
     // the kubelet reports its pods as mirror pods, which need the Node
     follows: (_, place) => [...ownAndNeededParts(_, place), 'kube-apiserver', 'node', 'writes'],
     isTransient: true,
@@ -257,6 +259,6 @@ export const COMPONENT_CAUSES = {
     message: ({ kubelet, cluster, isTooNew }) =>
       `it is ${kubelet} and the cluster ${cluster}: ${isTooNew ? 'it must not be newer' : 'it may be at most three minor versions older'}`,
     hint: ({ cluster }, { node }) =>
-      `install a kubelet of ${cluster} on ${node}, then \`systemctl restart kubelet\` there`,
+      `install a kubelet of ${cluster} ${onNode(node)}, then \`systemctl restart kubelet\` there`,
   }),
 };

@@ -1,5 +1,5 @@
 import type { FailedRepair } from '../../machines/node-facts.ts';
-import { suggest } from '../../util/advice.ts';
+import { onNode, suggest } from '../../util/advice.ts';
 import { groupByKey, listed } from '../../util/text.ts';
 import {
   type Cause,
@@ -193,7 +193,7 @@ function failedRepairOf(entry: Entry, { rows, failedRepairs }: Diagnosis) {
 
   for (const candidate of [entry, ...others]) {
     const failed = failedRepairs.find(({ action, problem }) => action === repair?.action && problem === candidate.key);
-    if (failed) return { at: failed.at, node: candidate.found.node };
+    if (failed) return { at: failed.at, node: candidate.found.node ?? '' };
   }
   return undefined;
 }
@@ -212,7 +212,7 @@ function problemOf(entry: Entry, diagnosis: Diagnosis, causedBy?: DiagnosedProbl
     if (causedBy) return causedBy.hint;
     if (turnedOff) return turnedOff.row.hint(turnedOff.found.evidence, place);
     if (failed && row.needs)
-      return `a restart on ${failed.node} at ${failed.at} has not helped: ${row.needs.otherwise(place)}`;
+      return `a restart ${onNode(failed.node)} at ${failed.at} has not helped: ${row.needs.otherwise(place)}`;
     return row.hint(found.evidence, place);
   };
 

@@ -1,4 +1,4 @@
-import { suggest } from '../../util/advice.ts';
+import { onNode, suggest } from '../../util/advice.ts';
 import { bytesInWords, listed } from '../../util/text.ts';
 import { slowHint } from '../../util/timeouts.ts';
 import { type Move, moveText } from '../etcd/data/addresses.ts';
@@ -180,7 +180,7 @@ export const ETCD_CAUSES = {
     code: 'component',
     message: ({ detail }) => detail,
     hint: (_, { node }) =>
-      `check the network between ${node} and the other control-plane nodes; \`crictl logs $(crictl ps -aq --name etcd | head -1)\` on ${node} shows its errors`,
+      `check the network between ${node} and the other control-plane nodes; \`crictl logs $(crictl ps -aq --name etcd | head -1)\` ${onNode(node)} shows its errors`,
     // without 'etcd': an isolated member is not the cause of a lost quorum
     breaks: ['kube-apiserver'],
     follows: ['etcd', 'quorum', 'peers'],

@@ -1,4 +1,4 @@
-import { suggest } from '../../util/advice.ts';
+import { onNode, suggest } from '../../util/advice.ts';
 import { count, groupByKey, listed } from '../../util/text.ts';
 import { cause, type Part, WHOLE_NODE } from './cause.ts';
 
@@ -109,7 +109,7 @@ export const FILE_CAUSES = {
     code: 'stray',
     message: ({ path, copyOf }) =>
       `${copyOf ? 'the kubelet may use this copy instead of the manifest' : 'unmanaged file in the manifests directory'}: ${path}`,
-    hint: (_, { node }) => `move it away on ${node}: the kubelet runs all files there, except hidden ones`,
+    hint: (_, { node }) => `move it away ${onNode(node)}: the kubelet runs all files there, except hidden ones`,
     breaks: ({ copyOf }) => (copyOf ? [copyOf] : []),
   }),
   reverted: cause<{ readonly revision: number; readonly at: string; readonly why: string }>({

@@ -1,4 +1,4 @@
-import { suggest } from '../../util/advice.ts';
+import { onNode, suggest } from '../../util/advice.ts';
 import { bytesInWords, listed } from '../../util/text.ts';
 import { slowHint } from '../../util/timeouts.ts';
 import { cause, type Part, type ProblemPlace, WHOLE_NODE } from './cause.ts';
@@ -61,7 +61,7 @@ function freeSpaceHint({ path, users, freeInodes }: Space, node: string): string
   const du = `\`du ${flags} -d 2 $(findmnt -no TARGET -T ${path})\` shows what uses it`;
   const images = users.includes('the container runtime') ? ', `crictl rmi --prune` deletes unused images' : '';
   const keep = users.includes('etcd') ? `. Do not delete anything in ${path}/member` : '';
-  return `free space on ${node}, or enlarge the file system: ${du}${images}${keep}`;
+  return `free space ${onNode(node)}, or enlarge the file system: ${du}${images}${keep}`;
 }
 
 function brokenByDisk({ users }: FileSystem): readonly Part[] {
@@ -89,7 +89,7 @@ const BROKEN_BY_AREA = {
 export type RequirementArea = keyof typeof BROKEN_BY_AREA;
 
 const runtimeLog = ({ node }: ProblemPlace): string =>
-  `\`journalctl -u containerd -u crio\` on ${node} shows why; correct that, then restart the runtime with \`systemctl\``;
+  `\`journalctl -u containerd -u crio\` ${onNode(node)} shows why; correct that, then restart the runtime with \`systemctl\``;
 
 /** Causes in the machine, below Kubernetes. */
 export const MACHINE_CAUSES = {
@@ -128,7 +128,7 @@ export const MACHINE_CAUSES = {
     code: 'disk',
     message: (disk) => `${fileSystemText(disk)} is read-only`,
     hint: (_, { node }) =>
-      `a file system becomes read-only when its disk fails: \`dmesg\` on ${node} shows why. Repair it, and mount it again`,
+      `a file system becomes read-only when its disk fails: \`dmesg\` ${onNode(node)} shows why. Repair it, and mount it again`,
     breaks: brokenByDisk,
     leavesBackOff: true,
   }),
@@ -156,7 +156,7 @@ export const MACHINE_CAUSES = {
     hint: ({ hint, isFixable }, { node }) =>
       isFixable
         ? `${suggest(`bootstrap preflight --fix --node ${node}`)} repairs it. To do that manually: ${hint}`
-        : `on ${node}: ${hint}`,
+        : `${onNode(node)}: ${hint}`,
     breaks: ({ area }) => BROKEN_BY_AREA[area],
   }),
   'runtime-stopped': cause<{ readonly unit: string; readonly state: string }>({
@@ -190,9 +190,9 @@ export const MACHINE_CAUSES = {
       `its container runtime does not respond, so no pod can start there: ${why}${logged ? `. Its log has: ${logged}` : ''}`,
     hint: ({ unit, state }, { node }) => {
       if (!state)
-        return `\`journalctl -u ${unit}\` on ${node} shows why; correct that, then run \`systemctl restart ${unit}\` there`;
+        return `\`journalctl -u ${unit}\` ${onNode(node)} shows why; correct that, then run \`systemctl restart ${unit}\` there`;
       const unmask = state === 'masked' ? `systemctl unmask ${unit} && ` : '';
-      return `unless that is intended, run \`${unmask}systemctl enable --now ${unit}\` on ${node}`;
+      return `unless that is intended, run \`${unmask}systemctl enable --now ${unit}\` ${onNode(node)}`;
     },
     isTurnedOff: ({ state }) => state !== undefined,
     breaks: WHOLE_NODE,
@@ -202,7 +202,7 @@ export const MACHINE_CAUSES = {
     code: 'runtime',
     message: () =>
       'its container runtime has lost its data: containers still run there, but can no longer be stopped or replaced',
-    hint: (_, { node, apply }) => `reboot the machine, with \`systemctl reboot\` on ${node}; then run ${apply}`,
+    hint: (_, { node, apply }) => `reboot the machine, with \`systemctl reboot\` ${onNode(node)}; then run ${apply}`,
     breaks: [...WHOLE_NODE, 'files'],
   }),
   'ufw-blocks': cause<{ readonly nodes: readonly string[]; readonly commands: readonly string[] }>({
@@ -230,7 +230,7 @@ export const MACHINE_CAUSES = {
       return `port ${port} (${PORT_USERS[user].name}) is blocked: ${directions.join(', and ')}`;
     },
     hint: ({ port }, { node }) =>
-      `allow TCP port ${port} between the nodes, in the security group and in the firewall: \`iptables-save; nft list ruleset\` on ${node} shows its rules`,
+      `allow TCP port ${port} between the nodes, in the security group and in the firewall: \`iptables-save; nft list ruleset\` ${onNode(node)} shows its rules`,
     breaks: ({ user }) => PORT_USERS[user].breaks,
     follows: ['firewall'],
     leavesBackOff: true,
@@ -264,14 +264,15 @@ export const MACHINE_CAUSES = {
         : 'the kernel module br_netfilter is not loaded, so Services do not work between its pods',
     hint: ({ setting, isSetByKubelet }, { node, apply }) => {
       const command = setting === 'ip_forward' ? 'sysctl -w net.ipv4.ip_forward=1' : 'modprobe br_netfilter';
-      const check = setting === 'ip_forward' ? `. If it returns, a file in /etc/sysctl.d on ${node} disables it` : '';
-      return isSetByKubelet ? `${apply} enables it${check}` : `run \`${command}\` on ${node}${check}`;
+      const check =
+        setting === 'ip_forward' ? `. If it returns, a file in /etc/sysctl.d ${onNode(node)} disables it` : '';
+      return isSetByKubelet ? `${apply} enables it${check}` : `run \`${command}\` ${onNode(node)}${check}`;
     },
     action: ({ isSetByKubelet }) => (isSetByKubelet ? 'restart-kubelet' : undefined),
     needs: {
       state: 'working',
       otherwise: ({ node }) =>
-        `run \`sysctl -w net.ipv4.ip_forward=1; modprobe br_netfilter\` on ${node}, and check its files in /etc/sysctl.d`,
+        `run \`sysctl -w net.ipv4.ip_forward=1; modprobe br_netfilter\` ${onNode(node)}, and check its files in /etc/sysctl.d`,
     },
     breaks: ['pod-network', 'services', 'dns', 'workloads'],
     isOnlyCause: ({ isSetByKubelet }) => !isSetByKubelet,
@@ -279,13 +280,13 @@ export const MACHINE_CAUSES = {
   'not-at-boot': cause<{ readonly state: string }>({
     code: 'boot',
     message: ({ state }) => `kubelet.service is ${state}: it does not start at boot`,
-    hint: (_, { node }) => `\`systemctl enable kubelet\` on ${node}`,
+    hint: (_, { node }) => `\`systemctl enable kubelet\` ${onNode(node)}`,
   }),
   clock: cause<{ readonly skew: string }>({
     code: 'clock',
     message: ({ skew }) => `its clock is ${skew}: etcd leases and certificates depend on it`,
     hint: (_, { node }) =>
-      `synchronize it with chrony or systemd-timesyncd; \`timedatectl status\` on ${node} shows which one is running`,
+      `synchronize it with chrony or systemd-timesyncd; \`timedatectl status\` ${onNode(node)} shows which one is running`,
   }),
   'local-clock': cause<{ readonly skew: string }>({
     code: 'clock',

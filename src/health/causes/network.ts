@@ -1,5 +1,5 @@
 import { replaceAdvice } from '../../rules/pools.ts';
-import { suggest } from '../../util/advice.ts';
+import { onNode, suggest } from '../../util/advice.ts';
 import { listed } from '../../util/text.ts';
 import { cause, type Part, type ProblemPlace, readLog } from './cause.ts';
 
@@ -62,7 +62,7 @@ const RELEASE_ADDRESSES = 'ids=$(crictl pods -q) && grep -LF "$ids" /var/lib/cni
 /** The fix for an error message of containerd, CoreDNS or kube-proxy. */
 export function fixFor(why: string, node: string): string | undefined {
   if (/failed to find plugin/.test(why))
-    return `containerd on ${node} does not look for CNI plugins in /opt/cni/bin, where pod networks install them: add it to \`bin_dirs\` (\`bin_dir\` before containerd 2.1) in its config.toml, then \`systemctl restart containerd\``;
+    return `containerd ${onNode(node)} does not look for CNI plugins in /opt/cni/bin, where pod networks install them: add it to \`bin_dirs\` (\`bin_dir\` before containerd 2.1) in its config.toml, then \`systemctl restart containerd\``;
   if (/no IP addresses available in range/.test(why))
     return `unless ${node} has as many pods as addresses, pods that no longer exist still reserve them: \`${RELEASE_ADDRESSES}\` there releases those`;
   if (/plugin\/loop/.test(why))
@@ -70,7 +70,7 @@ export function fixFor(why: string, node: string): string | undefined {
   if (/Image/.test(why)) return `can ${node} reach the registry (spec.imageRepository), and is the image there?`;
   if (/permission denied|read-only file system|not permitted/i.test(why)) return fixForDenied(why, node);
   if (/iptables|nft|modprobe|insmod|conntrack/i.test(why))
-    return `kernel modules are missing on ${node}: ${suggest('bootstrap preflight')} lists them`;
+    return `kernel modules are missing ${onNode(node)}: ${suggest('bootstrap preflight')} lists them`;
   return undefined;
 }
 
@@ -89,7 +89,7 @@ const PROXY_SYSCTLS: readonly (readonly [RegExp, string])[] = [
 function fixForDenied(why: string, node: string): string | undefined {
   const [, change] = PROXY_SYSCTLS.find(([setting]) => setting.test(why)) ?? [];
   if (!change) return undefined;
-  return `kube-proxy may not change this kernel setting on ${node}, as is usual in containers such as LXC: set spec.proxy.config.${change}, then run ${suggest('bootstrap apply')}`;
+  return `kube-proxy may not change this kernel setting ${onNode(node)}, as is usual in containers such as LXC: set spec.proxy.config.${change}, then run ${suggest('bootstrap apply')}`;
 }
 
 const isTransient = ({ isStarting }: Pick<PodError, 'isStarting'>): boolean => isStarting;
@@ -152,7 +152,7 @@ export const NETWORK_CAUSES = {
     hint: ({ state, range }, { node }) => {
       if (state === 'missing') return `${suggest(`bootstrap nodes reboot ${node}`)} connects its pods again`;
       const command = state === 'down' ? 'ip link set cni0 up' : `ip route add ${range} dev cni0`;
-      return `run \`${command}\` on ${node}`;
+      return `run \`${command}\` ${onNode(node)}`;
     },
     breaks: POD_NETWORK_USERS,
     // cni0 is only created for the first pod, so a healthy node may lack it
@@ -199,7 +199,8 @@ export const NETWORK_CAUSES = {
     crashedWorkload: 'flannel',
     message: ({ why }) =>
       `${/cni|network|plugin/i.test(why) ? 'CNI plugin' : 'container runtime'}: new pods do not start there: ${why}`,
-    hint: ({ why }, { node }) => fixFor(why, node) ?? `\`journalctl -u kubelet -u containerd\` on ${node} shows more`,
+    hint: ({ why }, { node }) =>
+      fixFor(why, node) ?? `\`journalctl -u kubelet -u containerd\` ${onNode(node)} shows more`,
     breaks: ['workloads'],
     follows: [...POD_NEEDS, 'pod-network'],
     isTransient,

@@ -1,4 +1,4 @@
-import { suggest } from '../../util/advice.ts';
+import { onNode, suggest } from '../../util/advice.ts';
 import { count, listed, timeInWords } from '../../util/text.ts';
 import { cause, type Part, type ProblemPlace } from './cause.ts';
 import { type PodError, podHint } from './network.ts';
@@ -40,7 +40,7 @@ const workOf = ({ component }: Pick<ProblemPlace, 'component'>): Part =>
 const stopsWork = (_: unknown, place: Pick<ProblemPlace, 'component'>): readonly Part[] => [workOf(place), 'workloads'];
 
 const logOf = ({ component }: ProblemPlace, node: string): string =>
-  `\`crictl logs $(crictl ps -aq --name ${component} | head -1)\` on ${node}`;
+  `\`crictl logs $(crictl ps -aq --name ${component} | head -1)\` ${onNode(node)}`;
 
 const errorSuffix = (error: string): string => error && `: "${error}"`;
 
@@ -154,7 +154,7 @@ export const WORK_CAUSES = {
     code: 'node',
     message: ({ ageMs, error }) =>
       `its kubelet has not renewed its Lease for ${timeInWords(ageMs)}${errorSuffix(error)}`,
-    hint: (_, { node }) => `\`journalctl -u kubelet\` on ${node} shows why it cannot write to the API`,
+    hint: (_, { node }) => `\`journalctl -u kubelet\` ${onNode(node)} shows why it cannot write to the API`,
     breaks: ['workloads'],
     follows: ['runtime', 'kubelet', 'node', 'etcd', 'kube-apiserver', 'writes', 'endpoint', 'rights'],
     mayBeCausedBySettings: true,

@@ -1,5 +1,5 @@
 import { nameOnNode, podNameOf } from '../../render/static-pods/static-pod.ts';
-import { suggest } from '../../util/advice.ts';
+import { onNode, suggest } from '../../util/advice.ts';
 import { count, listed, oneLine } from '../../util/text.ts';
 import type { ReachedNode } from '../state/node-state.ts';
 import { digestIn } from './manifest.ts';
@@ -29,7 +29,7 @@ export const problem = (code: UnplacedProblem['code'], message: string, hint: st
   hint,
 });
 
-const journalHint = (node: string) => `see \`journalctl -u kubelet\` on ${node}`;
+const journalHint = (node: string) => `see \`journalctl -u kubelet\` ${onNode(node)}`;
 
 /** The manifest of a pod, as its kubelet gets it. */
 export interface Source {
@@ -96,14 +96,14 @@ function rejectionProblem({ pod, declared, path, run }: Comparison, seen: PodsOn
   const correct = `correct or remove the pod that ${suggest('bootstrap config validate')} reports, then run ${suggest('bootstrap apply')}`;
 
   const ofFile = path === undefined ? '' : fileRejection(log, path);
-  if (ofFile) return rejected('rejects its manifest', ofFile, declared ? correct : `correct ${path} on ${node}`);
+  if (ofFile) return rejected('rejects its manifest', ofFile, declared ? correct : `correct ${path} ${onNode(node)}`);
 
   const ofList = declared?.via === 'http' ? listRejection(sinceArrivalOf(log, podsByUrl(seen))) : '';
   if (ofList.startsWith('invalid pod')) return rejected('rejects all pods at its URL', ofList, correct);
   if (ofList) return rejected('cannot read its URL', ofList, serverHint(node));
 
   const ofAdmission = admissionRejection(log, nameOnNode(pod, node));
-  const hint = `change the pod, or free what it needs on ${node} and run \`systemctl restart kubelet\` there`;
+  const hint = `change the pod, or free what it needs ${onNode(node)} and run \`systemctl restart kubelet\` there`;
   return ofAdmission ? rejected('does not admit it', ofAdmission, hint) : undefined;
 }
 
@@ -125,7 +125,7 @@ function isKubeletStopped({ contact }: ReachedNode): boolean {
 /** The next step if the kubelet has not started, replaced or removed a pod. */
 function kubeletHint({ declared, run }: Comparison, seen: PodsOnNode): string {
   const { node, mirrors } = seen;
-  if (isKubeletStopped(seen)) return `\`systemctl status kubelet\` on ${node} shows why; start it there`;
+  if (isKubeletStopped(seen)) return `\`systemctl status kubelet\` ${onNode(node)} shows why; start it there`;
   // measured with 1.36.2: a kubelet removes no pod before it has connected to all of its sources, the API too
   if (mirrors.kind === 'silent' && run.state !== 'absent')
     return 'a kubelet removes pods only after it has connected to the API once; restore that first';

@@ -1,7 +1,7 @@
 import type { RuntimePod } from '../../machines/runtime-pods.ts';
 import { MANIFESTS, POD_SERVER_CA, STOPPED_PODS } from '../../render/layout.ts';
 import { manifestFile, nameOnNode, podNameOf, podOfFile, stoppedFile } from '../../render/static-pods/static-pod.ts';
-import { suggest } from '../../util/advice.ts';
+import { onNode, suggest } from '../../util/advice.ts';
 import { groupByKey, listed, oneLine } from '../../util/text.ts';
 import type { ClusterProblem } from '../causes/problem.ts';
 import { isReached, type ManifestSeen, type NodeState, type ReachedNode } from '../state/node-state.ts';
@@ -174,7 +174,7 @@ function sourceProblem({ isStopped }: DeclaredPod, { state }: Source, node: stri
 }
 
 const duplicateFileProblem = (path: string, node: string): UnplacedProblem =>
-  problem('two-sources', `another file declares it too: ${path}`, `remove it on ${node}`);
+  problem('two-sources', `another file declares it too: ${path}`, `remove it ${onNode(node)}`);
 
 /** The declared pods of a node, followed by pods and manifests there that the cluster file does not declare. */
 function compareReached(
@@ -209,12 +209,12 @@ function compareUndeclaredFile({ path, pod, digest, containers }: ManifestSeen, 
   const { node } = seen;
   if (pod === undefined) {
     const message = `${path} is not a valid pod; the kubelet tries to run every file in ${MANIFESTS}`;
-    return { pod, problems: [problem('undeclared', message, `remove it on ${node}`)] };
+    return { pod, problems: [problem('undeclared', message, `remove it ${onNode(node)}`)] };
   }
 
   const wasApplied = fileDigestsOn(seen, path).applied !== undefined;
   const message = `is not in the cluster file: unmanaged file ${path}`;
-  const hint = `remove it on ${node}; to keep the pod, run ${suggest('bootstrap pods add')} with its manifest first`;
+  const hint = `remove it ${onNode(node)}; to keep the pod, run ${suggest('bootstrap pods add')} with its manifest first`;
   const source: Source = { state: wasApplied ? 'left' : 'stray', isGiven: true, digest };
   const problems = [wasApplied ? removalNotApplied(node) : problem('undeclared', message, hint)];
   return comparePod({ pod, source, path, run: runOf(pod, seen, { digest, containers }), problems }, seen);
@@ -260,7 +260,7 @@ function compareUndeclaredInstance(pod: string, { configSource, annotations }: R
 
   const isServed = seen.published?.get(node)?.has(pod) === true && pollsPodServer(seen);
   const message = 'runs from a URL, but is not in the cluster file';
-  const hint = `check staticPodURL of the kubelet on ${node}, and what that server returns`;
+  const hint = `check staticPodURL of the kubelet ${onNode(node)}, and what that server returns`;
   const problems = [isServed ? removalNotApplied(node) : problem('undeclared', message, hint)];
   const source: Source = { state: isServed ? 'left' : 'stray', isGiven: true, digest };
   return comparePod({ pod, source, run, problems }, seen);

@@ -1,6 +1,17 @@
 import { posixQuoted } from '../../util/posix-quote.ts';
 import type { Format } from './formats/encode.ts';
 
+/** How to pass the user-data to a machine. */
+export type HandOver =
+  /** The user adds `options` to their own command of the provider's tool. */
+  | { readonly kind: 'tool'; readonly command: string; readonly options: string }
+  /** No tool of the provider supports it. */
+  | { readonly kind: 'description'; readonly text: string };
+
+const withTool = (command: string, options: string): HandOver => ({ kind: 'tool', command, options });
+
+const described = (text: string): HandOver => ({ kind: 'description', text });
+
 export type ProviderName =
   'aws' | 'azure' | 'gcp' | 'openstack' | 'hetzner' | 'digitalocean' | 'vsphere' | 'oracle' | 'nocloud' | 'none';
 
@@ -36,8 +47,7 @@ export interface CloudProvider {
   readonly gzip: 'binary' | 'base64' | 'no';
   /** Whether `--compress auto` compresses whenever that is smaller, or only if the document is too large otherwise. */
   readonly auto: 'smaller' | 'needed';
-  /** How to pass the file: `COMMAND … OPTIONS` of the provider's own tool, or a description if that does not support it. */
-  readonly handOver: (handed: Handed) => string;
+  readonly handOver: (handed: Handed) => HandOver;
   /** Who can read the user-data there, in complete sentences. */
   readonly readBy: string;
   /** How to restrict that, in complete sentences. */
@@ -78,7 +88,10 @@ export const PROVIDERS: Readonly<Record<ProviderName, CloudProvider>> = {
     auto: 'smaller',
     // with file:// it would be read as text: aws/aws-cli#814, boto/botocore#416
     handOver: ({ file, blocksMetadata }) =>
-      `aws ec2 run-instances … --user-data ${posixQuoted(`fileb://${file}`)}${blocksMetadata ? ` \\\n    ${ONE_HOP}` : ''}`,
+      withTool(
+        'aws ec2 run-instances',
+        `--user-data ${posixQuoted(`fileb://${file}`)}${blocksMetadata ? ` \\\n    ${ONE_HOP}` : ''}`,
+      ),
     readBy: `Processes on the machine can read it at ${METADATA_IP}, and so can users with ec2:DescribeInstanceAttribute or access to the launch template.`,
     narrow: `Restrict these permissions, and require IMDSv2 with a hop limit of 1 (\`${ONE_HOP}\`).`,
     metadataIpv6: 'fd00:ec2::254',
@@ -95,8 +108,10 @@ export const PROVIDERS: Readonly<Record<ProviderName, CloudProvider>> = {
     auto: 'needed',
     handOver: ({ file, form }) =>
       form === 'plain'
-        ? `az vm create … --custom-data ${posixQuoted(file)}`
-        : `customData: loadFileAsBase64('${file}') in Bicep, custom_data = filebase64("${file}") in Terraform; az only supports text`,
+        ? withTool('az vm create', `--custom-data ${posixQuoted(file)}`)
+        : described(
+            `customData: loadFileAsBase64('${file}') in Bicep, custom_data = filebase64("${file}") in Terraform; az only supports text`,
+          ),
     readBy:
       'The metadata service does not return customData. Root on the machine can read it (/var/lib/waagent), and so can all users with access to the deployment or the Terraform state.',
     narrow:
@@ -112,9 +127,13 @@ export const PROVIDERS: Readonly<Record<ProviderName, CloudProvider>> = {
     // DataSourceGCE.py decodes base64 if user-data-encoding is set; Ignition's gcp.go does not support encodings
     gzip: 'base64',
     auto: 'needed',
-    handOver: ({ file, form }) =>
-      `gcloud compute instances create … --metadata-from-file=user-data=${posixQuoted(file)}` +
-      (form === 'plain' ? '' : ' --metadata=user-data-encoding=base64'),
+    handOver: ({ file, form }) => {
+      const encoding = form === 'plain' ? '' : ' --metadata=user-data-encoding=base64';
+      return withTool(
+        'gcloud compute instances create',
+        `--metadata-from-file=user-data=${posixQuoted(file)}${encoding}`,
+      );
+    },
     readBy: `${READABLE_BY_PROCESSES} if it sends \`Metadata-Flavor: Google\`, and so can all users of the project with the permission compute.instances.get.`,
     narrow: `Remove it when the machine is running: \`gcloud compute instances remove-metadata … --keys=user-data\`.`,
     metadataIpv6: 'fd20:ce::254',
@@ -135,7 +154,7 @@ export const PROVIDERS: Readonly<Record<ProviderName, CloudProvider>> = {
     // since 2025.1 Neutron's metadata agent only supports UTF-8: bugs.launchpad.net/neutron/+bug/2120723
     auto: 'needed',
     // read as bytes and encoded: openstackclient/compute/v2/server.py
-    handOver: ({ file }) => `openstack server create … --user-data ${posixQuoted(file)}`,
+    handOver: ({ file }) => withTool('openstack server create', `--user-data ${posixQuoted(file)}`),
     readBy: `${READABLE_BY_PROCESSES} (only root if there is only a config drive), and so can the administrators of the cloud.`,
     narrow: 'Use a config drive (`--config-drive true`) in a network without a metadata service.',
     virtualIp: 'only supports if it is in the allowed address pairs of their ports',
@@ -148,7 +167,7 @@ export const PROVIDERS: Readonly<Record<ProviderName, CloudProvider>> = {
     // DataSourceHetzner.py since 20.3: maybe_b64decode, which fails if there is a single line break (validate=True)
     gzip: 'base64',
     auto: 'smaller',
-    handOver: ({ file }) => `hcloud server create … --user-data-from-file ${posixQuoted(file)}`,
+    handOver: ({ file }) => withTool('hcloud server create', `--user-data-from-file ${posixQuoted(file)}`),
     readBy: `${READABLE_BY_PROCESSES}. The API does not return it.`,
     virtualIp: NO_ARP,
   },
@@ -160,7 +179,7 @@ export const PROVIDERS: Readonly<Record<ProviderName, CloudProvider>> = {
     counts: 'text',
     gzip: 'no',
     auto: 'needed',
-    handOver: ({ file }) => `doctl compute droplet create … --user-data-file ${posixQuoted(file)}`,
+    handOver: ({ file }) => withTool('doctl compute droplet create', `--user-data-file ${posixQuoted(file)}`),
     readBy: `${READABLE_BY_PROCESSES}. It cannot be removed or changed.`,
     virtualIp: NO_ARP,
   },
@@ -189,7 +208,7 @@ export const PROVIDERS: Readonly<Record<ProviderName, CloudProvider>> = {
     gzip: 'binary',
     auto: 'smaller',
     // read as bytes and encoded: oci_cli_compute/compute_cli_extended.py
-    handOver: ({ file }) => `oci compute instance launch … --user-data-file ${posixQuoted(file)}`,
+    handOver: ({ file }) => withTool('oci compute instance launch', `--user-data-file ${posixQuoted(file)}`),
     readBy: `${READABLE_BY_PROCESSES} if it sends \`Authorization: Bearer Oracle\`, and so can all users with access to the instances of the compartment.`,
     narrow: `Disable version 1 of the service, which requires no header (\`--instance-options '{"areLegacyImdsEndpointsDisabled": true}'\`).`,
     metadataIpv6: 'fd00:c1::a9fe:a9fe',
@@ -209,8 +228,8 @@ export const PROVIDERS: Readonly<Record<ProviderName, CloudProvider>> = {
     auto: 'needed',
     handOver: ({ file }) =>
       file.endsWith('.iso')
-        ? `attach ${file} to the machine before its first boot`
-        : `copy ${file} and meta-data to a volume with the label cidata`,
+        ? described(`attach ${file} to the machine before its first boot`)
+        : described(`copy ${file} and meta-data to a volume with the label cidata`),
     readBy:
       'Root on the machine can read it as long as the volume is attached, and so can anyone who can read the volume or its image.',
     narrow: 'Detach and delete the volume and its image when the machine is running.',
@@ -222,7 +241,7 @@ export const PROVIDERS: Readonly<Record<ProviderName, CloudProvider>> = {
     counts: 'raw',
     gzip: 'binary',
     auto: 'needed',
-    handOver: ({ file }) => `pass ${file} to the machine as its user-data`,
+    handOver: ({ file }) => described(`pass ${file} to the machine as its user-data`),
     readBy: `${READABLE_BY_PROCESSES} in most clouds, and so can all users with access to the machine there.`,
   },
 };
@@ -234,8 +253,8 @@ export function metadataAddresses(provider: ProviderName): readonly string[] {
 }
 
 /** cloud-init and Ignition use different keys (DataSourceVMware.py; coreos/ignition internal/providers/vmware). */
-function guestinfo({ file, form, format }: Handed): string {
+function guestinfo({ file, form, format }: Handed): HandOver {
   const key = format === 'ignition' ? 'guestinfo.ignition.config.data' : 'guestinfo.userdata';
   const encoding = form === 'gzip+base64' ? ` -e ${key}.encoding=gzip+base64` : '';
-  return `govc vm.change -vm … -f ${posixQuoted(`${key}=${file}`)}${encoding}`;
+  return withTool('govc vm.change -vm', `-f ${posixQuoted(`${key}=${file}`)}${encoding}`);
 }

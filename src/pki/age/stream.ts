@@ -76,15 +76,15 @@ export async function* readDecrypted(file: string, identities: IdentitySource): 
     isHeaderDecrypted = true;
     for await (const piece of decrypted) yield Buffer.from(piece);
   } catch (cause) {
-    const message = `${file}: is not encrypted for your identity, or damaged`;
+    const message = 'is not encrypted for your identity, or damaged';
     const hint = [
       'try a different identity with BOOTSTRAP_AGE_IDENTITY=FILE, such as an old pki/identity.age,',
       `or a different snapshot with ${suggest('bootstrap recover --from FILE')}`,
     ].join('\n  ');
 
     const isDamaged = isHeaderDecrypted && systemErrorCode(cause) === undefined;
-    if (isDamaged) throw new DamagedAgeFile('failed', message, { cause, hint });
-    throw new BootstrapError('failed', message, { cause, hint });
+    if (isDamaged) throw new DamagedAgeFile('failed', message, { file, cause, hint });
+    throw new BootstrapError('failed', message, { file, cause, hint });
   }
 }
 

@@ -24,8 +24,8 @@ import { originOf, readNote, type SnapshotNote } from './snapshot.ts';
 
 /** A snapshot that is damaged or belongs to another cluster. Callers may fall back to an older one. */
 export class UnusableSnapshot extends BootstrapError {
-  constructor(message: string) {
-    super('refused', message);
+  constructor(message: string, file?: string) {
+    super('refused', message, { file });
   }
 }
 
@@ -69,11 +69,11 @@ async function verifyChecksum(pieces: AsyncIterable<Buffer>, shown: string, take
     }
   } catch (error) {
     if (error instanceof BootstrapError || error instanceof DamagedDatabase) throw error;
-    throw new BootstrapError('usage', `${shown}: cannot be read: ${systemErrorReason(error)}`);
+    throw new BootstrapError('usage', `cannot be read: ${systemErrorReason(error)}`, { file: shown });
   }
 
   if (databaseHash.digest().equals(tail)) return { size, sha256: fileHash.digest('hex') };
-  throw new UnusableSnapshot(`${shown}: is not an etcd snapshot, or is damaged: it does not end with its SHA-256`);
+  throw new UnusableSnapshot('is not an etcd snapshot, or is damaged: it does not end with its SHA-256', shown);
 }
 
 /** Finds the metadata next to the snapshot, or in the cluster directory if the snapshot was moved. */
@@ -119,10 +119,10 @@ export const objectsIn = (snapshot: SnapshotFile, shown: string): Promise<Snapsh
 
 async function rejectIfEmpty(reading: Promise<SnapshotContents>, shown: string): Promise<SnapshotContents> {
   const contents = await reading.catch((error: unknown) => {
-    throw error instanceof DamagedDatabase ? new UnusableSnapshot(`${shown}: is damaged: ${error.message}`) : error;
+    throw error instanceof DamagedDatabase ? new UnusableSnapshot(`is damaged: ${error.message}`, shown) : error;
   });
   if (contents.values.size) return contents;
-  throw new UnusableSnapshot(`${shown}: is damaged, or contains no objects`);
+  throw new UnusableSnapshot('is damaged, or contains no objects', shown);
 }
 
 /** Like `rejectOtherCluster`, for commands that accept no snapshot of an unknown cluster. */

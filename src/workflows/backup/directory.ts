@@ -79,8 +79,11 @@ export async function downloadDirectory(
   const files = await unpack(archive, ageIdentities).catch((cause: unknown) => {
     if (!(cause instanceof BootstrapError))
       throw new BootstrapError('refused', `${copy.url} is damaged: ${errorText(cause)}`, { hint, cause });
+    if (cause.file !== archive) throw cause;
+
     // the message must name the copy in the bucket, not the temporary file
-    throw new BootstrapError(cause.code, cause.message.replace(archive, copy.url), {
+    throw new BootstrapError(cause.code, cause.messageWithoutPlace, {
+      file: copy.url,
       cause,
       ...(cause.hint && { hint: cause.hint }),
     });

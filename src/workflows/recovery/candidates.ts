@@ -70,9 +70,12 @@ const revisionOn = ({ agent }: ManagedNode, path: string): Promise<number | unde
   lastRevision((offset, bytes) => agent.readPart(path, offset, bytes)).catch(ignoreBootstrapError);
 
 /** A snapshot that was not read, because a later one has at least this revision. */
-export const NOT_READ = 'it is older than another snapshot';
-
-const notRead = (atMost: number | undefined): ReadData => ({ kind: 'unreadable', why: NOT_READ, atMost });
+const notRead = (atMost: number | undefined): ReadData => ({
+  kind: 'unreadable',
+  why: 'it is older than another snapshot',
+  atMost,
+  isSkipped: true,
+});
 
 /**
  * Returns the members plus the snapshots in the cluster directory, on the nodes and in the bucket. Snapshots are compared by content;
@@ -221,7 +224,9 @@ async function readSnapshot(
   } catch (error) {
     if (run.signal.aborted || !(error instanceof BootstrapError)) throw error;
 
-    const why = error.message.replace(`${file}: `, '').replace(`${source}: `, '');
+    // the line of a candidate already starts with its source
+    const isAboutSnapshot = error.file === file || error.file === source;
+    const why = isAboutSnapshot ? error.messageWithoutPlace : error.message;
     if (error instanceof UnusableSnapshot || error instanceof DamagedAgeFile) return { kind: 'damaged', why };
     return {
       kind: 'unreadable',

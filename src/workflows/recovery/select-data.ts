@@ -15,7 +15,7 @@ import { type CheckedSnapshot, checkSnapshot, noteOf } from '../backup/check-sna
 import { fetchSnapshot } from '../backup/fetch-snapshot.ts';
 import { choiceLines, type Instance } from '../backup/instances.ts';
 import { originOf } from '../backup/snapshot.ts';
-import { NOT_READ, type ReadCandidate, withSnapshots } from './candidates.ts';
+import { type ReadCandidate, withSnapshots } from './candidates.ts';
 import { type Candidate, type Choice, chooseData, isDenied, membersNewerThan, newestFirst } from './choose-data.ts';
 import { findLostNodes, intactIn } from './lost-nodes.ts';
 
@@ -144,7 +144,7 @@ function dataText({ data }: Candidate): string {
   return `revision ${data.revision}${age}`;
 }
 
-const wasRead = ({ data }: Candidate): boolean => data.kind !== 'unreadable' || data.why !== NOT_READ;
+const wasRead = ({ data }: Candidate): boolean => data.kind !== 'unreadable' || !data.isSkipped;
 
 /** A place that could not be listed has no source. */
 const candidateLine = (each: Candidate): string =>

@@ -31,9 +31,15 @@ import { shellQuoted } from '../../util/posix-quote.ts';
 import { listed } from '../../util/text.ts';
 
 /** A command whose result must be committed before `apply --frozen` accepts the cluster directory. */
-export type Prerequisite = { readonly reason: string; readonly command: string };
+export interface Prerequisite {
+  readonly reason: string;
+  /** The complete command line. */
+  readonly command: string;
+  /** For summaries. */
+  readonly commandWithoutOptions: string;
+}
 
-type Need = readonly [reason: string, subcommand: string];
+type Need = readonly [reason: string, subcommand: string, options?: string];
 
 /**
  * Finds what `apply --frozen` would have to write to the working tree. No key is used.
@@ -58,8 +64,12 @@ export async function findPrerequisites(
   if (charts.length) needs.push([`charts/ lacks ${listed(charts)}`, 'render']);
 
   const dir = workspace.show(workspace.dir);
-  const option = dir === '.' ? '' : ` --dir ${shellQuoted(dir)}`;
-  return needs.map(([reason, subcommand]) => ({ reason, command: `bootstrap ${subcommand}${option}` }));
+  const dirOption = dir === '.' ? '' : `--dir ${shellQuoted(dir)}`;
+  return needs.map(([reason, subcommand, options]) => {
+    const commandWithoutOptions = `bootstrap ${subcommand}`;
+    const command = [commandWithoutOptions, options, dirOption].filter(Boolean).join(' ');
+    return { reason, command, commandWithoutOptions };
+  });
 }
 
 const authorityIn = (store: PkiStore, path: string) => certificatesIn(store.read(`${path}.crt`)?.text ?? '')[0];
@@ -141,9 +151,14 @@ async function missingFromPki(cluster: Cluster, store: PkiStore): Promise<readon
 
 function missingLogins(cluster: Cluster, store: PkiStore): readonly Need[] {
   const names = new Set([...cluster.registries.hosts.values()].flatMap(({ credentials }) => asText(credentials) ?? []));
-  const logins = [...names].map((name): [string, string] => [loginFile(name), `images login ${name} --username USER`]);
-  if (s3Of(cluster)) logins.push([BUCKET_LOGIN, 'etcd login']);
-  return logins.filter(([path]) => !store.read(path)).map(([path, command]) => [`pki/${path} is missing`, command]);
+  const needs: Need[] = [];
+  for (const name of names) {
+    const path = loginFile(name);
+    if (!store.read(path)) needs.push([`pki/${path} is missing`, `images login ${name}`, '--username USER']);
+  }
+
+  if (s3Of(cluster) && !store.read(BUCKET_LOGIN)) needs.push([`pki/${BUCKET_LOGIN} is missing`, 'etcd login']);
+  return needs;
 }
 
 async function isGenerationRecorded(cluster: Cluster, store: PkiStore): Promise<boolean> {

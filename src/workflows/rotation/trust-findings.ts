@@ -18,8 +18,8 @@ import { type ApiReader, listForRotation, type RotationDiagnostic } from './find
 interface TrustPlace extends Omit<RotationDiagnostic, 'message'> {
   /** Trusted certificates as PEM, by the name of the field. */
   readonly bundles: Readonly<Record<string, string | undefined>>;
-  /** Follows `trusts only the old CA`; `{}` is replaced with the names of the fields. */
-  readonly detail: string;
+  /** Follows `trusts only the old CA`. It gets the names of the fields that lack the new one. */
+  readonly detail: (fields: string) => string;
 }
 
 /** A finding if the place trusts the old CA but not the new one. */
@@ -32,7 +32,7 @@ function checkPlace(
   const fields = Object.keys(bundles).filter((field) => trustsOnlyOld(bundles[field] ?? '', pair));
   if (!fields.length) return [];
 
-  const message = `trusts only the old CA${detail.replace('{}', () => listed(fields))}`;
+  const message = `trusts only the old CA${detail(listed(fields))}`;
   return [{ ...finding, message }];
 }
 
@@ -47,7 +47,7 @@ export async function surveyAuthentication(
     code: AUTHENTICATION,
     object: `ConfigMap kube-system/${AUTHENTICATION}`,
     bundles: { [field]: configMap?.data?.[field] },
-    detail: ` in {}: aggregated apiservers would reject ${clients}`,
+    detail: (fields) => ` in ${fields}: aggregated apiservers would reject ${clients}`,
     hint: `the apiservers update it within a minute; if not, ${suggest('bootstrap status')} shows why`,
     severity: 'error',
   });
@@ -111,7 +111,7 @@ function checkRootCa(namespace: string, configMap: ConfigMap | undefined, pair: 
   }
 
   const hint = `kube-controller-manager re-creates it: \`kubectl delete configmap ${ROOT_CA} -n ${namespace}\``;
-  return checkPlace({ ...common, bundles: { 'ca.crt': configMap.data?.['ca.crt'] }, detail: '', hint }, pair);
+  return checkPlace({ ...common, bundles: { 'ca.crt': configMap.data?.['ca.crt'] }, detail: () => '', hint }, pair);
 }
 
 /** The CA for joining machines. */
@@ -121,7 +121,7 @@ function clusterInfoPlace(configMap: ConfigMap | undefined): TrustPlace {
     code: 'cluster-info',
     object: 'ConfigMap kube-public/cluster-info',
     bundles: Object.fromEntries(bundles.entries()),
-    detail: ': joining machines would not trust the apiservers',
+    detail: () => ': joining machines would not trust the apiservers',
     hint: `${suggest('bootstrap apply')} updates it`,
     severity: 'error',
   };
@@ -132,7 +132,7 @@ const tokenSecretPlace = (secret: Secret): TrustPlace => ({
   code: 'token-secret',
   object: `Secret ${fullName(secret)}`,
   bundles: { 'ca.crt': decodeBase64(secret.data?.['ca.crt']) },
-  detail: ' in {}, and so do copies of it',
+  detail: (fields) => ` in ${fields}, and so do copies of it`,
   hint: `kube-controller-manager updates it: \`kubectl annotate secret ${nameOf(secret)} -n ${secret.metadata?.namespace} bootstrap/looked-at=\`, then copy it to where it is used`,
   severity: 'error',
 });
@@ -143,17 +143,17 @@ const serverPlace = (
   objectKind: string,
   object: ApiObject,
   bundles: TrustPlace['bundles'],
-  where = '{}',
+  where = (fields: string) => fields,
 ): TrustPlace => ({
   code,
   object: `${objectKind} ${nameOf(object)}`,
   bundles,
-  detail: ` in ${where}: connections fail once its server gets a certificate of the new CA`,
+  detail: (fields) => ` in ${where(fields)}: connections fail once its server gets a certificate of the new CA`,
   hint: `add both CAs (\`kubectl get configmap ${ROOT_CA} -o jsonpath='{.data.ca\\.crt}'\` shows them), unless a controller manages it: \`kubectl edit ${objectKind.toLowerCase()} ${nameOf(object)}\``,
   severity: 'warning',
 });
 
 function webhookPlace(objectKind: string, object: WebhookConfiguration): TrustPlace {
   const bundles = (object.webhooks ?? []).map(({ name, clientConfig }) => [name, decodeBase64(clientConfig?.caBundle)]);
-  return serverPlace('webhook', objectKind, object, Object.fromEntries(bundles), 'the caBundle of {}');
+  return serverPlace('webhook', objectKind, object, Object.fromEntries(bundles), (names) => `the caBundle of ${names}`);
 }

@@ -1,4 +1,6 @@
 import type { Run } from '../../session/run.ts';
+import { placedMessage } from '../../util/errors.ts';
+import type { Problem } from '../../util/problem.ts';
 import { oneLine } from '../../util/text.ts';
 import { scaled } from '../../util/timeouts.ts';
 import { checkResult, waitFor } from '../../util/wait.ts';
@@ -33,11 +35,13 @@ export type Failures = readonly CheckWithVerdict[];
 
 export const isFailure = ({ verdict }: CheckWithVerdict): boolean => verdict === 'roll-back' || verdict === 'fail';
 
-/** `w1: start of a new pod: its container is not running`. */
-export function describeCheck({ node, step, waitsFor = step, text }: CheckOutcome): string {
-  if (!waitsFor) return text;
-  return [node, STEP_TITLES[waitsFor], text].filter(Boolean).join(': ');
+export function problemOfCheck({ node, step, waitsFor = step, text, problem }: CheckOutcome): Problem {
+  if (!waitsFor) return problem ?? { message: text };
+  return { node, message: [STEP_TITLES[waitsFor], text].filter(Boolean).join(': ') };
 }
+
+/** `w1: start of a new pod: its container is not running`. */
+export const describeCheck = (check: CheckOutcome): string => placedMessage(problemOfCheck(check));
 
 export const describeChecks = (checks: readonly CheckOutcome[]): readonly string[] => [
   ...new Set(checks.map(describeCheck)),

@@ -41,8 +41,8 @@ export interface ChangeTests {
   readonly testEarlierNodes: (except: string) => Promise<Failures>;
   /** Tests all that this run has changed, and at the `end` also what earlier runs have left failing. */
   readonly testCluster: (stage: RolloutStage) => Promise<Failures>;
-  /** The failures and their likely causes, as lines. Never throws. */
-  readonly explain: (failures: Failures) => Promise<readonly string[]>;
+  /** The failures and their likely causes, as lines that do not start with `namedNode`. Never throws. */
+  readonly explain: (failures: Failures, namedNode?: string) => Promise<readonly string[]>;
   /**
    * Ends the tests with the result of the last one, which replaces the failures of earlier runs.
    * @throws BootstrapError `failed` if that test got no response. The record is then kept, so that the next run finishes the test
@@ -106,7 +106,7 @@ function createTests(test: TestSession): ApplyTests {
     testNode: (change, stage) => testNode(test, change, stage),
     testEarlierNodes: (except) => testEarlierNodes(test, except),
     testCluster: (stage) => testCluster(test, stage),
-    explain: (failures) => explainFailures(test, failures),
+    explain: (failures, namedNode) => explainFailures(test, failures, namedNode),
     finish: (failures) => finishTests(test, failures),
     stop: (failures, superseded = []) => {
       const older = baseline.record.failures.filter(({ key }) => !superseded.some((each) => each.key === key));

@@ -1,8 +1,9 @@
 import { fatalMessage } from '../../health/pods/problems.ts';
 import { ignoreBootstrapError, placedMessage } from '../../util/errors.ts';
+import type { Problem } from '../../util/problem.ts';
 import { groupByKey, listed } from '../../util/text.ts';
 import { findClusterProblems } from '../status/observe-health.ts';
-import { type CheckWithVerdict, describeChecks, type Failures } from './await-verdict.ts';
+import { type CheckWithVerdict, type Failures, problemOfCheck } from './await-verdict.ts';
 import { FAILED_READS_CHECK_KEY, listNodesOfSteps, nodeOfKey } from './check-key.ts';
 import type { TestSession } from './session.ts';
 import { STEP_TITLES } from './steps/steps.ts';
@@ -32,13 +33,20 @@ export function reportPassed({ inputs: { run } }: TestSession, checks: readonly 
   }
 }
 
-/** The failures as lines, followed by what `status` and the logs of the components show about them. Never throws. */
+/**
+ * The failures as lines, followed by what `status` and the logs of the components show about them. Never throws.
+ * @param namedNode the caller names this node, so the lines do not start with it
+ */
 export async function explainFailures(
   { inputs, baseline }: TestSession,
   failures: Failures,
+  namedNode?: string,
 ): Promise<readonly string[]> {
   const { connections } = inputs;
-  if (!failures.some(({ step }) => step)) return describeChecks(failures);
+  const lineOf = (problem: Problem) =>
+    placedMessage(problem.node === namedNode ? { ...problem, node: undefined } : problem);
+  const failureLines = [...new Set(failures.map(problemOfCheck).map(lineOf))];
+  if (!failures.some(({ step }) => step)) return failureLines;
 
   const problems = (await findClusterProblems(inputs, 'thorough').catch(ignoreBootstrapError)) ?? [];
   const causes = problems.filter(
@@ -50,5 +58,5 @@ export async function explainFailures(
     const error = (await Promise.all(logs)).map(fatalMessage).find(Boolean);
     return error ? [`${component} has exited: "${error}"`] : [];
   });
-  return [...describeChecks(failures), ...(await Promise.all(exits)).flat(), ...causes.slice(0, 3).map(placedMessage)];
+  return [...failureLines, ...(await Promise.all(exits)).flat(), ...causes.slice(0, 3).map(lineOf)];
 }

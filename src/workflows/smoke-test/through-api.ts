@@ -93,5 +93,6 @@ async function findStepOfUnreadyPod(input: TestInput, pod: Pod, node: string): P
 
   const step = container.started ? 'dns-service' : 'api-service';
   const excuse = await podTraffic(input.api, input.signal).from(node, uidOf(pod));
-  return { step, ...failedOutcome(`its pods get no response${excuse && `; ${excuse}`}`) };
+  const explanation = excuse ? `; ${excuse.message}` : '';
+  return { step, ...failedOutcome(`its pods get no response${explanation}`) };
 }

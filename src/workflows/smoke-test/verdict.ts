@@ -1,5 +1,6 @@
 import { type DiagnosedProblem, diagnose } from '../../health/causes/diagnose.ts';
 import { placedMessage } from '../../util/errors.ts';
+import type { Problem } from '../../util/problem.ts';
 import { listed } from '../../util/text.ts';
 import { scaled } from '../../util/timeouts.ts';
 import { formatCheckKey } from './check-key.ts';
@@ -19,6 +20,8 @@ export interface CheckOutcome extends TestOutcome {
   readonly node: string | undefined;
   /** Only set for the problem of a component. */
   readonly cause?: DiagnosedProblem['cause'];
+  /** The problem of a component that `text` describes. */
+  readonly problem?: Problem;
 }
 
 /** What is known about a check when it is judged. `verdict-options.ts` derives it from the baseline and the progress of a run. */
@@ -91,6 +94,7 @@ export const convertProblemToCheck = (problem: DiagnosedProblem): CheckOutcome =
   key: problem.key,
   node: problem.node,
   cause: problem.cause,
+  problem,
   state: problem.isTransient ? 'delayed' : 'failed',
   text: placedMessage(problem),
   seconds: problem.isCertain ? HARD_FAILURE_GRACE_SECONDS : undefined,

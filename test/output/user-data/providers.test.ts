@@ -1,8 +1,10 @@
 import { spawnSync } from 'node:child_process';
 import { describe, expect, test } from 'vitest';
-import { type Form, PROVIDERS, type ProviderName } from '../../../src/output/user-data/providers.ts';
+import { type Form, type HandOver, PROVIDERS, type ProviderName } from '../../../src/output/user-data/providers.ts';
 
 const names = Object.keys(PROVIDERS) as ProviderName[];
+
+const variablePart = (how: HandOver): string => (how.kind === 'tool' ? how.options : how.text);
 
 describe.each(names)('%s', (name) => {
   const provider = PROVIDERS[name];
@@ -14,7 +16,9 @@ describe.each(names)('%s', (name) => {
 
   test('has a command that contains the file name', () => {
     for (const form of ['plain', 'gzip', 'gzip+base64'] satisfies Form[]) {
-      expect(provider.handOver({ file: 'out/cp1.yaml', form, format: 'cloud-config' })).toContain('out/cp1.yaml');
+      expect(variablePart(provider.handOver({ file: 'out/cp1.yaml', form, format: 'cloud-config' }))).toContain(
+        'out/cp1.yaml',
+      );
     }
   });
 });
@@ -23,26 +27,30 @@ test.each(['aws', 'gcp', 'openstack', 'hetzner', 'digitalocean', 'vsphere', 'ora
   'a file name with spaces and quotes remains a single argument of the command for %s',
   (name) => {
     const file = "it's here/cp 1.yaml";
-    const command = PROVIDERS[name].handOver({ file, form: 'gzip', format: 'cloud-config' });
-    const { stdout } = spawnSync('sh', ['-c', `printf '%s\\n' ${command}`], { encoding: 'utf8' });
+    const options = variablePart(PROVIDERS[name].handOver({ file, form: 'gzip', format: 'cloud-config' }));
+    const { stdout } = spawnSync('sh', ['-c', `printf '%s\\n' ${options}`], { encoding: 'utf8' });
     expect(stdout.split('\n').some((word) => word.endsWith(file))).toBe(true);
   },
 );
 
 test('binary data is passed to aws with fileb://, because file:// is read as text', () => {
   const command = PROVIDERS.aws.handOver({ file: 'cp1.yaml.gz', form: 'gzip', format: 'cloud-config' });
-  expect(command).toBe('aws ec2 run-instances … --user-data fileb://cp1.yaml.gz');
+  expect(command).toEqual({
+    kind: 'tool',
+    command: 'aws ec2 run-instances',
+    options: '--user-data fileb://cp1.yaml.gz',
+  });
 });
 
 test('az, which only supports text, is not recommended for binary data', () => {
   const way = (form: Form) => PROVIDERS.azure.handOver({ file: 'cp1.yaml', form, format: 'cloud-config' });
-  expect(way('plain')).toMatch(/^az vm create .*--custom-data cp1\.yaml$/);
-  expect(way('gzip')).toContain('filebase64("cp1.yaml")');
-  expect(way('gzip')).not.toMatch(/^az /);
+  expect(way('plain')).toEqual({ kind: 'tool', command: 'az vm create', options: '--custom-data cp1.yaml' });
+  expect(way('gzip')).toEqual({ kind: 'description', text: expect.stringContaining('filebase64("cp1.yaml")') });
 });
 
 test('the encoding is declared if the provider requires it, and only then', () => {
-  const way = (name: ProviderName, form: Form) => PROVIDERS[name].handOver({ file: 'f', form, format: 'cloud-config' });
+  const way = (name: ProviderName, form: Form) =>
+    variablePart(PROVIDERS[name].handOver({ file: 'f', form, format: 'cloud-config' }));
   expect(way('gcp', 'plain')).not.toContain('encoding');
   expect(way('gcp', 'gzip+base64')).toContain('user-data-encoding=base64');
   expect(way('vsphere', 'plain')).not.toContain('encoding');
@@ -51,5 +59,5 @@ test('the encoding is declared if the provider requires it, and only then', () =
 
 test('in vSphere, Ignition reads its config from a separate key', () => {
   const command = PROVIDERS.vsphere.handOver({ file: 'cp1.ign', form: 'plain', format: 'ignition' });
-  expect(command).toContain('-f guestinfo.ignition.config.data=cp1.ign');
+  expect(variablePart(command)).toContain('-f guestinfo.ignition.config.data=cp1.ign');
 });

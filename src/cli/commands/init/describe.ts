@@ -125,7 +125,7 @@ export async function describeCluster(
   const message = `the cluster file does not exist yet; to create one, add ${missing.join(' and ')}`;
   const prompts = given.yes ? '' : `\n  In a terminal, ${suggest('bootstrap init')} prompts for them.`;
   throw new BootstrapError('usage', message, {
-    hint: `for example ${suggest(isHa(profile) ? EXAMPLE.replace('--profile ha', `--profile ${profile.join()}`) : EXAMPLE)}${prompts}`,
+    hint: `for example ${suggest(exampleWith(isHa(profile) ? profile : ['ha']))}${prompts}`,
   });
 }
 
@@ -147,8 +147,8 @@ function missingOptions(
   return missing;
 }
 
-const EXAMPLE =
-  'bootstrap init --profile ha --endpoint api.example.com --node cp1=10.0.0.11 --node cp2=10.0.0.12 --node cp3=10.0.0.13';
+const exampleWith = (profiles: readonly string[]): string =>
+  `bootstrap init --profile ${profiles.join()} --endpoint api.example.com --node cp1=10.0.0.11 --node cp2=10.0.0.12 --node cp3=10.0.0.13`;
 
 /** Profiles for several control-plane nodes are `ha` and all that begin with `ha-`. */
 const isHa = (profiles: readonly string[]): boolean => profiles.some((name) => /^ha(?:-|$)/.test(name));

@@ -67,7 +67,7 @@ const INSTALL_PACKAGES =
 
 /**
  * The first new error about the field or the value of an answer. Other errors, such as too few nodes, are ignored: later answers may
- * resolve them.
+ * resolve them. An error about two settings is placed at only one of them, so it also counts if it quotes the value that the user has typed.
  */
 function addedError(
   errorsOf: AnswerCheck,

@@ -13,7 +13,7 @@ import { type JsonMap, textAt } from '../../../util/json.ts';
 import { groupByKey, listed, oneLine } from '../../../util/text.ts';
 import type { ManagedNode } from '../../connect/managed-node.ts';
 import { kubeletConfigIn } from '../../pods/desired.ts';
-import { isPolicyExcuse, type PodTraffic, podTraffic } from './traffic.ts';
+import { type PodTraffic, podTraffic } from './traffic.ts';
 import { type NetworkCheck, type NetworkVerdict, NO_RESPONSE, verdictOf } from './verdict.ts';
 
 /** Nodes that are not ready because they have no pod network, according to the kubelet's message. */
@@ -152,14 +152,14 @@ function summarizeVerdicts(
     ...[...pods.values()].map((verdict) => ({ what: 'connections to other pods', verdict })),
   ];
   const gaps = all.flatMap(({ what, verdict }) =>
-    verdict.kind === 'unknown' ? [{ what, why: `${verdict.error}, but ${verdict.why}` }] : [],
+    verdict.kind === 'unknown' ? [{ what, why: `${verdict.error}, but ${verdict.excuse.message}` }] : [],
   );
 
   const errorsByPeer = new Map<string, string>();
   const excusedByPolicy = new Map<string, string>();
   for (const [name, verdict] of pods) {
     if (verdict.kind !== 'unknown') errorsByPeer.set(name, errorOf(verdict) ?? '');
-    else if (isPolicyExcuse(verdict.why)) excusedByPolicy.set(name, verdict.error);
+    else if (verdict.excuse.code === 'policy') excusedByPolicy.set(name, verdict.error);
   }
 
   const network = {

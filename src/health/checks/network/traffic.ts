@@ -2,14 +2,21 @@ import { type ApiClient, bodyOf, isSuccess, listPodsOn } from '../../../clients/
 import { nameOf } from '../../../kubernetes/api/manifest.ts';
 import type { ApiObject, List, NetworkPolicy, Pod } from '../../../kubernetes/api/objects.ts';
 import { isTerminating, namespaceOf, PATHS, uidOf } from '../../../kubernetes/api/objects.ts';
+import type { Problem } from '../../../util/problem.ts';
 import { sha256 } from '../../../util/sha256.ts';
 
-/** Finds why a connection from or to a pod can fail in a healthy cluster. Each result is a phrase, or '' if no reason applies. */
+/** Why a connection can fail in a healthy cluster. */
+export interface Excuse extends Problem {
+  /** `node`: the probe has run on the node itself, instead of in a pod. */
+  readonly code: 'policy' | 'pod-not-running' | 'own-routing' | 'node';
+}
+
+/** Finds the excuse for a connection from or to a pod; undefined if there is none. */
 export interface PodTraffic {
   /** For connections of the pod with this UID. */
-  from(node: string, uid: string): Promise<string>;
+  from(node: string, uid: string): Promise<Excuse | undefined>;
   /** For connections to one of these pods. */
-  to(pods: readonly Pod[]): Promise<string>;
+  to(pods: readonly Pod[]): Promise<Excuse | undefined>;
 }
 
 /** Policies of network plugins. Their rules are not evaluated: any of them may apply to any pod. */
@@ -27,10 +34,7 @@ const PLUGIN_POLICY_PATHS = [
   '/apis/policy.networking.k8s.io/v1alpha2/clusternetworkpolicies',
 ];
 
-const POLICY_EXCUSE = 'a NetworkPolicy may reject it';
-
-/** Whether a result of `PodTraffic` blames a network policy. */
-export const isPolicyExcuse = (why: string): boolean => why.startsWith(POLICY_EXCUSE);
+const POLICY_EXCUSE: Excuse = { code: 'policy', message: 'a NetworkPolicy may reject it' };
 
 /**
  * A digest that changes whenever a network policy of any kind is added, edited or deleted. Never throws: a list that cannot be read
@@ -62,7 +66,7 @@ export function podTraffic(api: Pick<ApiClient, 'list' | 'request'>, signal: Abo
   };
 
   let hasPluginPolicies: Promise<readonly boolean[]> | undefined;
-  const findPolicy = async (pod: Pod, direction: Direction) => {
+  const findPolicy = async (pod: Pod, direction: Direction): Promise<Excuse | undefined> => {
     const path = PATHS.networkPolicies.in(namespaceOf(pod));
     const policies = await policyLists.getOrInsertComputed(path, () =>
       api.list(path, { signal }).catch(() => undefined),
@@ -70,10 +74,10 @@ export function podTraffic(api: Pick<ApiClient, 'list' | 'request'>, signal: Abo
     if (!policies) return POLICY_EXCUSE;
 
     const policy = policies.find((each) => mayIsolate(each, pod, direction));
-    if (policy) return `${POLICY_EXCUSE} (${namespaceOf(pod)}/${nameOf(policy)})`;
+    if (policy) return { code: 'policy', message: `${POLICY_EXCUSE.message} (${namespaceOf(pod)}/${nameOf(policy)})` };
 
     hasPluginPolicies ??= Promise.all(PLUGIN_POLICY_PATHS.map(mayExist));
-    return (await hasPluginPolicies).includes(true) ? POLICY_EXCUSE : '';
+    return (await hasPluginPolicies).includes(true) ? POLICY_EXCUSE : undefined;
   };
 
   return {
@@ -81,14 +85,15 @@ export function podTraffic(api: Pick<ApiClient, 'list' | 'request'>, signal: Abo
       const pods = await podLists.getOrInsertComputed(node, () => listPodsOn(api, node, signal).catch(() => undefined));
       const pod = pods?.find((each) => uidOf(each) === uid);
       if (pod?.status?.phase !== 'Running' || isTerminating(pod))
-        return 'the pod that was used is starting or terminating';
-      if (hasOwnRouting(pod)) return 'the pod that was used has special network settings';
+        return { code: 'pod-not-running', message: 'the pod that was used is starting or terminating' };
+      if (hasOwnRouting(pod))
+        return { code: 'own-routing', message: 'the pod that was used has special network settings' };
       return findPolicy(pod, 'Egress');
     },
 
     to: async (pods) => {
       const found = await Promise.all(pods.map((pod) => findPolicy(pod, 'Ingress')));
-      return found.find(Boolean) ?? '';
+      return found.find(Boolean);
     },
   };
 }

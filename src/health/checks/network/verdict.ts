@@ -1,7 +1,7 @@
 import type { Pod } from '../../../kubernetes/api/objects.ts';
 import { uidOf } from '../../../kubernetes/api/objects.ts';
 import type { ProbeOutcome, ProbeResult, ProbeTarget } from '../../../machines/probe.ts';
-import type { PodTraffic } from './traffic.ts';
+import type { Excuse, PodTraffic } from './traffic.ts';
 
 /** A connection that pods need. */
 export interface NetworkCheck extends ProbeTarget {
@@ -18,7 +18,7 @@ export type NetworkVerdict =
   /** @param worksFromNode only the pod cannot connect, so its packets are not forwarded */
   | { readonly kind: 'failed'; readonly error: string; readonly worksFromNode?: boolean }
   /** The connection failed, but that also happens in healthy clusters. */
-  | { readonly kind: 'unknown'; readonly error: string; readonly why: string };
+  | { readonly kind: 'unknown'; readonly error: string; readonly excuse: Excuse };
 
 /** How probe.sh reports that nothing came back. */
 export const NO_RESPONSE = 'no response';
@@ -38,14 +38,16 @@ export async function verdictOf(
   const excuseOfServers = await traffic.to(check.servers);
   // the probe has run on the node itself
   if (result.pod === undefined) {
-    const why = excuseOfServers || check.excuseOfNode(error);
-    return why ? { kind: 'unknown', error, why } : { kind: 'failed', error };
+    if (excuseOfServers) return { kind: 'unknown', error, excuse: excuseOfServers };
+
+    const message = check.excuseOfNode(error);
+    return message ? { kind: 'unknown', error, excuse: { code: 'node', message } } : { kind: 'failed', error };
   }
 
   // a pod has failed to connect; if that can be normal, the result of its node counts instead
   const fromNode = await verdictOf(traffic, node, check, result.fromNode ?? { error });
-  const why = excuseOfServers || (await traffic.from(node, result.pod));
-  if (why) return fromNode.kind === 'unknown' ? { kind: 'unknown', error, why } : fromNode;
+  const excuse = excuseOfServers ?? (await traffic.from(node, result.pod));
+  if (excuse) return fromNode.kind === 'unknown' ? { kind: 'unknown', error, excuse } : fromNode;
   if (error === NO_RESPONSE && mayOnlyLackHairpin(check, result.pod, fromNode)) return fromNode;
 
   return { kind: 'failed', error, worksFromNode: fromNode.kind === 'passed' };

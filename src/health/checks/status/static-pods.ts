@@ -4,7 +4,7 @@ import { nameOf } from '../../../kubernetes/api/manifest.ts';
 import { isMirrorPod, namespaceOf, type Pod } from '../../../kubernetes/api/objects.ts';
 import { POD_COMPONENTS } from '../../../render/layout.ts';
 import { nameOnNode, parsePodName, podNameOf } from '../../../render/static-pods/static-pod.ts';
-import { suggest } from '../../../util/advice.ts';
+import { onNode, suggest } from '../../../util/advice.ts';
 import { mapConcurrent } from '../../../util/concurrency.ts';
 import { oneLine } from '../../../util/text.ts';
 import { type Finding, finding } from '../../causes/table.ts';
@@ -93,7 +93,7 @@ export async function staticPodFindingsThroughApi(
     if (!pods) return [];
 
     const mirrors = new Map(pods.filter(isMirrorPod).map((pod) => [podNameOf(namespaceOf(pod), nameOf(pod)), pod]));
-    const hint = `${suggest(`bootstrap pods list --node ${node}`)} shows more over SSH, and \`journalctl -u kubelet\` on ${node}`;
+    const hint = `${suggest(`bootstrap pods list --node ${node}`)} shows more over SSH, and \`journalctl -u kubelet\` ${onNode(node)}`;
     return started
       .filter((each) => each.node === node)
       .flatMap(({ podName: pod }) => {

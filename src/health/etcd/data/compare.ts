@@ -24,6 +24,8 @@ type UnusableData =
       readonly atMost?: number | undefined;
       /** The available access keys may not read the storage bucket that contains it. */
       readonly isDenied?: boolean;
+      /** Reading it was not attempted, because a later snapshot makes it unnecessary. */
+      readonly isSkipped?: boolean;
     };
 
 /** The database of a member, or a snapshot. */

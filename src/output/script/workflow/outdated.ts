@@ -108,9 +108,9 @@ export function olderCertificateRejections(
   source: DeliverySource,
   reports: ReadonlyMap<string, InstalledFiles>,
 ): readonly Rejection[] {
-  const { renderCommand } = source;
+  const { renderCommand, isCopy } = source;
   const getNewer = `copy pki/ from the directory that has renewed them (for example with \`git pull\`), and run ${suggest(renderCommand)}`;
-  const andRender = renderCommand.includes('--out') ? ` and ${suggest(renderCommand)}` : '';
+  const andRender = isCopy ? ` and ${suggest(renderCommand)}` : '';
   const behind = (what: string, ifLost: string): Rejection => ({
     field: 'pki/',
     message: `this cluster directory is behind: ${what}`,

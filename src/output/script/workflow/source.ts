@@ -15,6 +15,8 @@ export interface DeliverySource {
   readonly shown: string;
   /** The command that updates them. */
   readonly renderCommand: string;
+  /** They are from `render --out`, so commands that update `nodes/` do not update them. */
+  readonly isCopy: boolean;
   /** @param folder the name of a node, or `DELIVERY` */
   read(folder: string, path: string): Buffer | undefined;
   /** Whether this file has the content that it was rendered with. */
@@ -31,6 +33,7 @@ export function sourceOnDisk(workspace: Workspace, root = join(workspace.dir, 'n
   return {
     shown: `${shown}/`,
     renderCommand: isCopy ? `bootstrap render --out ${shellQuoted(shown)}` : 'bootstrap render',
+    isCopy,
     read: (folder, path) => renderedFile(root, folder, path),
     isAsRendered(node, path) {
       const content = renderedFile(root, node, path);
@@ -45,6 +48,7 @@ export function sourceOnDisk(workspace: Workspace, root = join(workspace.dir, 'n
 export const sourceInMemory = (files: ReadonlyMap<string, Buffer>): DeliverySource => ({
   shown: 'nodes/',
   renderCommand: 'bootstrap render',
+  isCopy: false,
   read: (folder, path) => files.get(join(folder, path)),
   isAsRendered: () => true,
 });

@@ -27,7 +27,7 @@ export function invalidCertificateRejections(
     ({ place, certificate }) => !place.endsWith('-bundle.crt') && !hasCertificate(certificatesIn(place), certificate),
   );
 
-  const andRender = source.renderCommand.includes('--out') ? ` and ${suggest(source.renderCommand)}` : '';
+  const andRender = source.isCopy ? ` and ${suggest(source.renderCommand)}` : '';
   const problems = [
     ['expired', 'have expired', `run ${suggest('bootstrap certs renew')}${andRender}`],
     [

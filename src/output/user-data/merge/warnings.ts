@@ -16,10 +16,9 @@ export function cloudConfigWarnings(config: MapTree): readonly Diagnostic[] {
     ...asList(at(config, ['write_files'])).flatMap((file) => [...fileWarnings(file)]),
     ...commands.flatMap((command) => scriptWarnings(commandText(command), () => command)),
     ...commands.flatMap(changedWords),
-    ...startedScripts(config, commands)
-      .flatMap(({ text, place }) => scriptWarnings(text, () => place))
-      // `fileWarnings` reports this for all files
-      .filter(({ hint }) => hint !== INSTANCE_DATA.hint),
+    ...startedScripts(config, commands).flatMap(({ text, place }) =>
+      scriptWarnings(text, () => place, RULES_FOR_FILES),
+    ),
     ...placeholders(config),
   ];
 }
@@ -224,13 +223,20 @@ const SCRIPT_RULES: readonly ScriptRule[] = [
   },
 ];
 
+/** `fileWarnings` already reports instance data, for all files. */
+const RULES_FOR_FILES = SCRIPT_RULES.filter((rule) => rule !== INSTANCE_DATA);
+
 /**
  * Warnings about commands of the user.
  * @param placeOf called with the number of a line, from 1
  */
-export function scriptWarnings(script: string, placeOf: (line: number) => Located): readonly Diagnostic[] {
+export function scriptWarnings(
+  script: string,
+  placeOf: (line: number) => Located,
+  rules = SCRIPT_RULES,
+): readonly Diagnostic[] {
   const lines = script.split('\n').map((line) => line.replace(/^\s*#.*/s, ''));
-  return SCRIPT_RULES.flatMap(({ pattern, except, message, hint }) => {
+  return rules.flatMap(({ pattern, except, message, hint }) => {
     const index = lines.findIndex((line) => pattern.test(line) && !except?.test(line));
     return index < 0 ? [] : warningAt(placeOf(index + 1), message, hint);
   });

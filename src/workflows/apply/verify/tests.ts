@@ -71,8 +71,8 @@ export function createNodeTests(change: ChangeProgress, nodes: readonly PlannedT
       if (!failures.length) return [];
 
       rollback.onNodeFailed(name, failures);
-      const lines = await test.explain(failures);
-      return lines.map((line) => ({ code: 'not-working', message: line.replace(`${name}: `, '') }));
+      const lines = await test.explain(failures, name);
+      return lines.map((message) => ({ code: 'not-working', message }));
     },
 
     onRolledBack: (name) => {

@@ -152,16 +152,16 @@ async function testPodConnections(input: WorkloadTestInput, pod: Pod): Promise<r
   if (baseline.hasNetworkPolicy !== undefined && results.every(({ state }) => state !== 'failed')) return results;
 
   const traffic = podTraffic(api, signal);
-  const policyExcuse = (await traffic.to([pod])) || (await traffic.from(machine.name, uidOf(pod)));
-  baseline.hasNetworkPolicy ??= policyExcuse !== '';
-  if (!policyExcuse) return results;
+  const excuse = (await traffic.to([pod])) ?? (await traffic.from(machine.name, uidOf(pod)));
+  baseline.hasNetworkPolicy ??= excuse !== undefined;
+  if (!excuse) return results;
 
   return results.map((each) => {
     if (each.state !== 'failed') return each;
     // an earlier success proves nothing: kube-router isolates a new pod only after a moment, and this run may have installed it
-    if (input.cluster.networking.networkPolicy) return { ...each, ...blockedOutcome(policyExcuse) };
+    if (input.cluster.networking.networkPolicy) return { ...each, ...blockedOutcome(excuse.message) };
     // only a NetworkPolicy that was added after the first test can explain a new failure
-    if (!baseline.hasNetworkPolicy) return { ...each, ...delayedOutcome(policyExcuse) };
-    return { ...each, text: `${each.text}; ${policyExcuse}`, hasOldPolicy: true };
+    if (!baseline.hasNetworkPolicy) return { ...each, ...delayedOutcome(excuse.message) };
+    return { ...each, text: `${each.text}; ${excuse.message}`, hasOldPolicy: true };
   });
 }
