@@ -6,7 +6,7 @@ import { BootstrapError, replaceHint } from '../util/errors.ts';
 import { type Pending, pendingLine } from '../util/failed-check.ts';
 import { runProgram } from '../util/run-program.ts';
 import { oneLine } from '../util/text.ts';
-import { type CheckResult, retryable, type Watch, waitFor } from '../util/wait.ts';
+import { type CheckResult, retryable, type WaitOptions, type Watch, waitFor } from '../util/wait.ts';
 import { transferLeadership } from './control-plane/change-members.ts';
 import { type Gates, passGates } from './control-plane/gates.ts';
 import type { ApplyContext } from './control-plane/observer.ts';
@@ -223,7 +223,7 @@ export async function runAction(
   const ended = new AbortController();
   // the monitor ends the wait early: a check of a node that has lost power would first run into several timeouts
   const machineLost = new Promise<never>((_, reject) => action.monitor?.(ended.signal).catch(reject));
-  const onPending = (pending: readonly string[]) => onEvent({ kind: 'readiness', node, pending });
+  const onPending: WaitOptions['onPending'] = (_, pending) => onEvent({ kind: 'readiness', node, pending });
   const options = { seconds, signal, pauseMs, watch, onPending };
   const pending = await waitFor(() => Promise.race([check(), machineLost]), options).finally(() => ended.abort());
   return action.mayTimeOut && !hasFailedPermanently ? [] : pending;

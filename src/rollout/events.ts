@@ -1,3 +1,5 @@
+import type { Pending } from '../util/failed-check.ts';
+
 /** Progress events of `apply`. `src/cli` prints them. */
 export type ApplyEvent =
   | { readonly kind: 'order'; readonly nodes: readonly string[]; readonly allAtOnce: boolean }
@@ -13,7 +15,7 @@ export type ApplyEvent =
   | { readonly kind: 'runtime'; readonly node: string }
   | { readonly kind: 'activated'; readonly node: string; readonly files: number; readonly kubelet: string }
   /** Readiness checks that still fail after a step. */
-  | { readonly kind: 'readiness'; readonly node: string; readonly pending: readonly string[] }
+  | { readonly kind: 'readiness'; readonly node: string; readonly pending: readonly Pending[] }
   /** What could not be checked and is assumed to work. */
   | { readonly kind: 'unchecked'; readonly node: string; readonly what: readonly string[] }
   | { readonly kind: 'committed'; readonly node: string; readonly revision: number; readonly seconds: number }

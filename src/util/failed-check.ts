@@ -37,7 +37,7 @@ export interface FailedCheck extends Problem {
   readonly timedOut?: boolean;
 }
 
-/** What a wait is waiting for. Plain text is enough if no decision depends on it. */
+/** What a wait is waiting for. Plain text is enough if no decision depends on it, and it can follow "waiting for". */
 export type Pending = FailedCheck | string;
 
 /** As users see it: `etcd: crashes (3 restarts)`. */
@@ -47,6 +47,15 @@ export function pendingText(item: Pending): string {
 
 /** All items in one line. */
 export const pendingLine = (pending: readonly Pending[]): string => pending.map(pendingText).join('; ');
+
+/** Whether the first item is a sentence such as `cannot connect to …`, which cannot follow "waiting for". */
+export function startsWithSentence([first]: readonly Pending[]): boolean {
+  return typeof first === 'object' && first.component === undefined;
+}
+
+/** The progress line of a wait: `usual`, which names the awaited things, unless something prevents their check. */
+export const waitingText = (pending: readonly Pending[], usual: string): string =>
+  startsWithSentence(pending) ? `waiting: ${pendingLine(pending)}` : usual;
 
 /** Whether one of the checks timed out; for `timedOut` of the error that reports them. */
 export const anyTimedOut = (pending: readonly Pending[]): boolean =>

@@ -1,6 +1,6 @@
 import { pause } from './concurrency.ts';
 import { BootstrapError, type ErrorCode } from './errors.ts';
-import { errorCheck, type FailedCheck, type Pending, pendingText } from './failed-check.ts';
+import { errorCheck, type FailedCheck, type Pending, pendingText, waitingText } from './failed-check.ts';
 import { log, recordSpan } from './log.ts';
 
 /** The result of a check: successful, pending, or permanently failed. */
@@ -32,8 +32,8 @@ export interface WaitOptions {
   /** Each change repeats the check at once. Also set `pauseMs` if the check depends on something that is not watched. */
   readonly watch?: Watch | undefined;
   readonly signal: AbortSignal;
-  /** Called with the texts of the pending items, when these change. */
-  readonly onPending?: ((pending: readonly string[]) => void) | undefined;
+  /** Called when the texts of the pending items change. */
+  readonly onPending?: ((texts: readonly string[], pending: readonly Pending[]) => void) | undefined;
 }
 
 /** The first pause after the result of a check has changed, in milliseconds: the next change often follows soon. */
@@ -73,7 +73,7 @@ export async function waitFor<T extends Pending = string>(
       const checked = await look();
       if (checked.kind === 'good') return [];
 
-      progress.report(checked.pending.map(pendingText));
+      progress.report(checked.pending);
       const checkEnd = performance.now();
       if (checked.kind === 'failed' || checkEnd >= deadline) return checked.pending;
 
@@ -101,22 +101,25 @@ const pollingPause = (unchangedMs: number, longestMs = 1000): number =>
 /** Reports the pending items when they change, and adds each state to the timeline. */
 function trackProgress(deadline: number, options: WaitOptions) {
   let reported = '';
+  let spanName = '';
   let since = performance.now();
 
   function endSpan(): void {
-    if (reported) recordSpan(`waiting for ${reported}`, since);
+    if (reported) recordSpan(spanName, since);
   }
 
-  function report(texts: readonly string[]): void {
+  function report(pending: readonly Pending[]): void {
+    const texts = pending.map(pendingText);
     const text = texts.join('\n');
     if (text === reported) return;
 
     const left = Number.isFinite(deadline) ? `, ${Math.round((deadline - performance.now()) / 1000)} s left` : '';
     log('debug', `waiting${left}: ${texts.join('; ')}`);
-    options.onPending?.(texts);
+    options.onPending?.(texts, pending);
 
     endSpan();
     reported = text;
+    spanName = waitingText(pending, `waiting for ${text}`);
     since = performance.now();
   }
 

@@ -51,6 +51,23 @@ test('a long wait prints a reminder each minute', async () => {
   expect(lines).toEqual(['cp1  waiting for etcd', 'cp1  waiting for etcd (60 s since the start)']);
 });
 
+test.each([
+  [{ code: 'unchecked', message: 'cannot connect' }, 'cp1  waiting: cannot connect'],
+  [{ code: 'starting', component: 'etcd', message: 'is not ready' }, 'cp1  waiting for etcd: is not ready'],
+] as const)('only the name of something follows "waiting for": %o', async (check, line) => {
+  const clock = vi.spyOn(performance, 'now').mockReturnValue(0);
+  onTestFinished(() => clock.mockRestore());
+
+  const lines = await linesOf((run) => {
+    for (const seconds of [0, 20]) {
+      clock.mockReturnValue(seconds * 1000);
+      run.onEvent({ kind: 'readiness', node: 'cp1', pending: [check] });
+    }
+  });
+
+  expect(lines).toEqual([line]);
+});
+
 test('created objects are listed only with --verbose, and deleted ones always', async () => {
   const report = (run: Run) => {
     run.onEvent({ kind: 'object', object: 'Namespace a', what: 'created', isDetail: true });

@@ -275,7 +275,7 @@ test('the newest etcd snapshot of each node is shown, and why the last one faile
     ['cp3', 'its last etcd snapshot failed: restic has failed'],
     ['cp2', `its newest etcd snapshot is from ${time}, and two were due since then`],
   ]);
-  expect(text).toContain('`systemctl start bootstrap-backup` on cp3 takes a new one');
+  expect(printed(text)).toContain('`systemctl start bootstrap-backup` on cp3 takes a new one');
 });
 
 test('an interrupted etcd restore is reported, unless it is in progress or has stopped nothing yet', () => {

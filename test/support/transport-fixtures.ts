@@ -8,6 +8,7 @@ import type { RunOptions, Transport } from '../../src/machines/transport.ts';
 import { BootstrapError } from '../../src/util/errors.ts';
 import { makeRunDir, removeRunDir } from '../../src/util/run-program.ts';
 import { emptyDir } from './cli.ts';
+import { printed } from './printed.ts';
 import { type Sshd, type SshdOptions, startSshd } from './sshd.ts';
 
 /** An sshd that stops after the test. By default, the root directory of its node is empty. */
@@ -62,7 +63,7 @@ export async function told(
     (thrown: unknown) => thrown,
   );
   if (!(error instanceof BootstrapError)) throw error;
-  return { code: error.code, message: error.message, hint: error.hint ?? '' };
+  return { code: error.code, message: error.message, hint: printed(error.hint ?? '') };
 }
 
 /** Processes with this text in their command line: process ID and arguments. */

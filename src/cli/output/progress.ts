@@ -1,5 +1,6 @@
 import type { Run } from '../../session/run.ts';
 import { placedMessage } from '../../util/errors.ts';
+import { pendingText, startsWithSentence } from '../../util/failed-check.ts';
 import { log } from '../../util/log.ts';
 import type { Problem } from '../../util/problem.ts';
 import { count, secondsText } from '../../util/text.ts';
@@ -189,8 +190,10 @@ function showNodeEvent(event: NodeEvent, { say, sayOnce, wait }: LinePrinter, io
       return say('containerd runs with its new settings', node);
     case 'activated':
       return sayOnce(`${count(event.files, 'file')} installed${KUBELET_SUFFIXES[event.kubelet] ?? ''}`, node);
-    case 'readiness':
-      return wait(node, 'waiting for', event.pending);
+    case 'readiness': {
+      const introduction = startsWithSentence(event.pending) ? 'waiting:' : 'waiting for';
+      return wait(node, introduction, event.pending.map(pendingText));
+    }
     case 'unchecked':
       for (const what of event.what) sayOnce(`${yellow('not checked:')} ${what}`, node);
       return;

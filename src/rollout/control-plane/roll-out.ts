@@ -6,7 +6,7 @@ import type { Permit } from '../../machines/permit.ts';
 import type { ManifestText } from '../../render/manifests/process.ts';
 import { runningWith } from '../../rules/running.ts';
 import { BootstrapError } from '../../util/errors.ts';
-import { checkResult, retryable, waitFor } from '../../util/wait.ts';
+import { checkResult, retryable, type WaitOptions, waitFor } from '../../util/wait.ts';
 import { disruptNode, only, withoutGates } from '../disrupt-node.ts';
 import { commitStep, keepStep, rollBackUnwanted } from '../end-transaction.ts';
 import { relievesAlarm } from '../evidence/quota.ts';
@@ -324,7 +324,7 @@ async function commitIfReady(
 
   const checks = controlPlaneChecks(observer, node, { heartbeat: false });
   const look = () => retryable(node.name, () => checks.isReadyAsBefore(), ['unreachable', 'failed']);
-  const onPending = (pending: readonly string[]) => onEvent({ kind: 'readiness', node: node.name, pending });
+  const onPending: WaitOptions['onPending'] = (_, pending) => onEvent({ kind: 'readiness', node: node.name, pending });
   const pending = await waitFor(look, { seconds: gateSeconds, signal, onPending });
   if (pending.length) return false;
 

@@ -17,7 +17,7 @@ import { nextPromotionStep } from '../../../rollout/control-plane/replacement.ts
 import { readyApi } from '../../../session/connections.ts';
 import { suggest } from '../../../util/advice.ts';
 import { BootstrapError } from '../../../util/errors.ts';
-import { type Pending, pendingLine } from '../../../util/failed-check.ts';
+import { type Pending, pendingLine, startsWithSentence } from '../../../util/failed-check.ts';
 import { listed, secondsText } from '../../../util/text.ts';
 import { scaled } from '../../../util/timeouts.ts';
 import { checkResult, waitFor } from '../../../util/wait.ts';
@@ -176,13 +176,14 @@ async function awaitNewMachine(
     seconds: readySeconds,
     pauseMs: 2000,
     signal,
-    onPending: (pending) => run.onEvent({ kind: 'readiness', node, pending }),
+    onPending: (_, pending) => run.onEvent({ kind: 'readiness', node, pending }),
   });
   if (pending.length) throw notReadyError(node, context, pending);
 }
 
 function notReadyError(node: string, { readySeconds }: ApiTaskContext, pending: readonly Pending[]): BootstrapError {
-  const message = `the new machine of ${node} is not ready after ${secondsText(readySeconds)}: waiting for ${pendingLine(pending)}`;
+  const why = startsWithSentence(pending) ? pendingLine(pending) : `waiting for ${pendingLine(pending)}`;
+  const message = `the new machine of ${node} is not ready after ${secondsText(readySeconds)}: ${why}`;
   return new BootstrapError('failed', message, {
     hint: `if it is running, see its console. Otherwise, ${finishReplacementHint(node)}`,
   });

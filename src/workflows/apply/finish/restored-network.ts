@@ -34,6 +34,7 @@ import { suggest } from '../../../util/advice.ts';
 import { MACHINES_AT_ONCE, mapConcurrent } from '../../../util/concurrency.ts';
 import { BootstrapError, errorTextOn, placedMessage } from '../../../util/errors.ts';
 import type { Pending } from '../../../util/failed-check.ts';
+import { waitingText } from '../../../util/failed-check.ts';
 import { scaled } from '../../../util/timeouts.ts';
 import { checkResult, waitFor } from '../../../util/wait.ts';
 import type { TaskInput } from '../input.ts';
@@ -108,7 +109,8 @@ async function restartDaemonSets(
     if (old.length) return checkResult(old.map(nameOf));
     return checkResult(await startingNetworkPods({ cluster, api, signal }));
   };
-  const onPending = ([first = '']: readonly string[]) => run.waiting(`waiting for ${first}`);
+  const onPending = ([first = '']: readonly string[], pending: readonly Pending[]) =>
+    run.waiting(waitingText(pending, `waiting for ${first}`));
   await waitFor<Pending>(() => check().catch(pendingIfSilent), {
     seconds: WAIT_SECONDS,
     signal,
@@ -153,7 +155,8 @@ async function registerNodes(run: Run, api: ApiClient, connections: Connections,
     const isMissing = (object: Node | undefined) => !object || (needsRanges && !object.spec?.podCIDRs?.length);
     return checkResult([...awaited].filter((node) => isMissing(objectOf(nodeObjects, node))).map(({ name }) => name));
   };
-  const onPending = ([first = '']: readonly string[]) => run.waiting(`waiting for ${first} to register`);
+  const onPending = ([first = '']: readonly string[], pending: readonly Pending[]) =>
+    run.waiting(waitingText(pending, `waiting for ${first} to register`));
   await waitFor<Pending>(() => check().catch(pendingIfSilent), { seconds: WAIT_SECONDS, signal, onPending });
   return nodeObjects;
 }

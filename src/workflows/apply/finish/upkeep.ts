@@ -12,7 +12,7 @@ import { renderCluster } from '../../../render/render.ts';
 import type { ObjectChange } from '../../../rollout/plan/types.ts';
 import { suggest } from '../../../util/advice.ts';
 import { BootstrapError } from '../../../util/errors.ts';
-import { type Pending, pendingText } from '../../../util/failed-check.ts';
+import { type Pending, pendingText, waitingText } from '../../../util/failed-check.ts';
 import type { JsonMap } from '../../../util/json.ts';
 import { thisUser } from '../../../util/lock.ts';
 import { listed, oneLine, secondsText } from '../../../util/text.ts';
@@ -152,7 +152,8 @@ export const awaitUpkeep = defineApiTask((input) => {
 
     const seconds = Math.max(readySeconds, scaled(60));
     const look = () => Promise.all(names.map(isPending)).then((all) => checkResult(all.flat()), pendingIfSilent);
-    const onPending = (pending: readonly string[]) => run.waiting(`waiting for the timers of ${listed(pending)}`);
+    const onPending = (nodes: readonly string[], pending: readonly Pending[]) =>
+      run.waiting(waitingText(pending, `waiting for the timers of ${listed(nodes)}`));
     const late = await waitFor<Pending>(look, { seconds, signal, onPending });
 
     const lines = [...errors].map(([name, error]) => `${name}: ${error}`);

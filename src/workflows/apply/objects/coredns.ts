@@ -9,6 +9,7 @@ import {
 import { rolloutOf } from '../../../health/pods/workload-rollout.ts';
 import { isCoreDns, objectName, objectPath } from '../../../render/cluster/object.ts';
 import type { Pending } from '../../../util/failed-check.ts';
+import { waitingText } from '../../../util/failed-check.ts';
 import { scaled } from '../../../util/timeouts.ts';
 import { checkResult, waitFor } from '../../../util/wait.ts';
 import type { ApiTaskContext } from '../context.ts';
@@ -55,9 +56,9 @@ export async function awaitNetworkPods(input: ApiTaskInput, { run, signal, ready
     signal,
     pauseMs: 500,
     watch: watchObjects(request.api, [PROXY_PODS, FLANNEL_PODS]),
-    onPending: ([first, ...others]) => {
+    onPending: ([first, ...others], pending) => {
       const more = others.length ? ` (+${others.length})` : '';
-      run.waiting(`CoreDNS waits for ${first}${more}`);
+      run.waiting(waitingText(pending, `CoreDNS waits for ${first}${more}`));
     },
   });
 }

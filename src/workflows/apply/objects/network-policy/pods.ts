@@ -4,7 +4,7 @@ import { errorOf, KUBE_ROUTER, MAX_PODS } from '../../../../health/checks/networ
 import { listReadyNodes, type Rollout, readRollout, targetOf } from '../../../../health/checks/work/rollout.ts';
 import { isObserved } from '../../../../health/pods/workload-rollout.ts';
 import type { Pod } from '../../../../kubernetes/api/objects.ts';
-import { type Pending, pendingText } from '../../../../util/failed-check.ts';
+import { type Pending, pendingText, waitingText } from '../../../../util/failed-check.ts';
 import { listed } from '../../../../util/text.ts';
 import { checkResult, waitFor } from '../../../../util/wait.ts';
 import type { ApiTaskContext } from '../../context.ts';
@@ -40,7 +40,7 @@ export async function awaitKubeRouterPods(
   const pending = await waitFor<Pending>(() => look().catch(pendingIfSilent), {
     seconds: readySeconds,
     signal,
-    onPending: (nodes) => run.waiting(`waiting for ${listed(nodes)}`),
+    onPending: (nodes, pending) => run.waiting(waitingText(pending, `waiting for ${listed(nodes)}`)),
   });
 
   const explain = async (node: string) => {
