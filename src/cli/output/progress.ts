@@ -1,5 +1,8 @@
 import type { Run } from '../../session/run.ts';
+import { placedMessage } from '../../util/errors.ts';
+import { pendingText, startsWithSentence } from '../../util/failed-check.ts';
 import { log } from '../../util/log.ts';
+import type { Problem } from '../../util/problem.ts';
 import { count, secondsText } from '../../util/text.ts';
 import { atMostEvery, type Io } from '../io.ts';
 import { reportDiagnostics } from './format.ts';
@@ -141,12 +144,13 @@ function linePrinter(io: Io) {
   return { say, sayOnce, sayBriefly, wait };
 }
 
-function showWarning({ text, hint }: EventOf<'warning'>, io: Io): void {
+function showWarning(warning: Problem, io: Io): void {
+  const text = placedMessage(warning);
   if (!isNews(io, text)) return;
 
   io.progress('');
   io.warn(text);
-  if (hint) io.err(`  ${hint}`);
+  if (warning.hint) io.err(`  ${warning.hint}`);
 }
 
 function showObject({ object, what, isDetail }: EventOf<'object'>, { sayOnce }: LinePrinter, io: Io): void {
@@ -186,8 +190,10 @@ function showNodeEvent(event: NodeEvent, { say, sayOnce, wait }: LinePrinter, io
       return say('containerd runs with its new settings', node);
     case 'activated':
       return sayOnce(`${count(event.files, 'file')} installed${KUBELET_SUFFIXES[event.kubelet] ?? ''}`, node);
-    case 'readiness':
-      return wait(node, 'waiting for', event.pending);
+    case 'readiness': {
+      const introduction = startsWithSentence(event.pending) ? 'waiting:' : 'waiting for';
+      return wait(node, introduction, event.pending.map(pendingText));
+    }
     case 'unchecked':
       for (const what of event.what) sayOnce(`${yellow('not checked:')} ${what}`, node);
       return;

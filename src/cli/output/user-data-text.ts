@@ -150,7 +150,7 @@ function aboutInlineKeys(
 /** Mentions the provider's machine images that do not work. With --distribution, a specific warning is given instead, if needed. */
 function* aboutImages({ provider, format, distribution }: UserDataSettings): Generator<string> {
   const { unfitImages } = PROVIDERS[provider];
-  if (unfitImages && format === 'cloud-config' && !distribution) yield `${unfitImages.problem}: ${unfitImages.fix}.`;
+  if (unfitImages && format === 'cloud-config' && !distribution) yield `${unfitImages.message}: ${unfitImages.hint}.`;
 }
 
 function* aboutContents(made: readonly UserData[], { format, layout }: UserDataSettings): Generator<string> {
@@ -211,9 +211,9 @@ function handOver({ made, iso, file }: Written, { format, provider, isGroup }: U
     format,
     blocksMetadata: made.blocksMetadata,
   });
-  // the provider returns either `COMMAND … OPTIONS` for its own tool, or a plain description
-  const [command = '', options] = how.split(' … ');
-  if (options === undefined) return [how];
+  if (how.kind === 'description') return [how.text];
+
+  const { command, options } = how;
   const what = isGroup
     ? 'create the machines'
     : `create each machine with its address from the cluster file and its own user-data`;

@@ -1,4 +1,4 @@
-import { suggest } from '../../util/advice.ts';
+import { onNode, suggest } from '../../util/advice.ts';
 import { timeInWords } from '../../util/text.ts';
 
 /** The `code` of a problem in JSON and in metrics. These are stable; several causes share one. */
@@ -162,7 +162,7 @@ export interface ProblemPlace {
 /** A fixed value, or one that depends on the evidence: the facts that a check has recorded about the problem. */
 type ByEvidence<Evidence, T> = T | ((evidence: Evidence, place: Pick<ProblemPlace, 'component'>) => T);
 
-/** `action` is set if `apply` repairs the cause. Only then may the hint (`repair`) advise `apply` as the first step. */
+/** `action` is set if `apply` repairs the cause. Only then may the hint advise `apply` as the first step. */
 type Repaired<Evidence> =
   | { readonly action?: ByEvidence<Evidence, 'plan' | undefined>; readonly needs?: undefined }
   | {
@@ -176,9 +176,9 @@ export type Cause<Evidence> = Traits<Evidence> & Repaired<Evidence>;
 
 interface Traits<Evidence> {
   readonly code: ByEvidence<Evidence, ProblemCode>;
-  readonly what: (evidence: Evidence, place: ProblemPlace) => string;
+  readonly message: (evidence: Evidence, place: ProblemPlace) => string;
   /** The one next step. */
-  readonly repair: (evidence: Evidence, place: ProblemPlace) => string;
+  readonly hint: (evidence: Evidence, place: ProblemPlace) => string;
   /** A container has exited, and waits for the kubelet's back-off. `retried`: it gets one more start, because its cause may have been fixed. */
   readonly hasExited?: true | 'retried';
   /** The pods of this workload may have crashed. After other repairs, they are replaced, which ends their back-off. */
@@ -211,8 +211,8 @@ export const cause = <Evidence = undefined>(row: Cause<Evidence>): Cause<Evidenc
 /** `journalctl -u kubelet` on cp1, for the kubelet or a static pod. */
 export const logCommand = ({ node, component }: Pick<ProblemPlace, 'node' | 'component'>): string =>
   component === 'kubelet' || !component
-    ? `\`journalctl -u kubelet\` on ${node}`
-    : `\`crictl logs $(crictl ps -aq --name ${component} | head -1)\` on ${node}`;
+    ? `\`journalctl -u kubelet\` ${onNode(node)}`
+    : `\`crictl logs $(crictl ps -aq --name ${component} | head -1)\` ${onNode(node)}`;
 
 export const readLog = (place: Pick<ProblemPlace, 'node' | 'component'>): string => `${logCommand(place)} shows why`;
 

@@ -1,5 +1,5 @@
 import { nameOnNode, podNameOf } from '../../render/static-pods/static-pod.ts';
-import { suggest } from '../../util/advice.ts';
+import { onNode, suggest } from '../../util/advice.ts';
 import { count, listed, oneLine } from '../../util/text.ts';
 import type { ReachedNode } from '../state/node-state.ts';
 import { digestIn } from './manifest.ts';
@@ -14,17 +14,22 @@ import type { PodVerdict } from './verdict.ts';
 export interface Compared {
   readonly row?: PodRow;
   readonly pod: string | undefined;
-  readonly problems: readonly Problem[];
+  readonly problems: readonly UnplacedProblem[];
 }
 
 /** Everything that was observed about the pods of one node. */
 export type PodsOnNode = ReachedNode & Omit<ObservedPods, 'nodes'>;
 
-export type Problem = Omit<PodProblem, 'node' | 'pod'>;
+/** The caller adds the node and the pod. */
+export type UnplacedProblem = Omit<PodProblem, 'node' | 'component'>;
 
-export const problem = (code: Problem['code'], what: string, hint: string): Problem => ({ code, what, hint });
+export const problem = (code: UnplacedProblem['code'], message: string, hint: string): UnplacedProblem => ({
+  code,
+  message,
+  hint,
+});
 
-const journalHint = (node: string) => `see \`journalctl -u kubelet\` on ${node}`;
+const journalHint = (node: string) => `see \`journalctl -u kubelet\` ${onNode(node)}`;
 
 /** The manifest of a pod, as its kubelet gets it. */
 export interface Source {
@@ -52,11 +57,11 @@ interface Comparison extends Pick<PodRow, 'pod' | 'run'> {
   readonly declared?: DeclaredPod;
   readonly source: Source;
   readonly path?: string | undefined;
-  readonly problems: readonly Problem[];
+  readonly problems: readonly UnplacedProblem[];
 }
 
 /** Why the running pod is not what the kubelet is given. */
-function runProblem(comparison: Comparison, seen: PodsOnNode): Problem | undefined {
+function runProblem(comparison: Comparison, seen: PodsOnNode): UnplacedProblem | undefined {
   const { pod: podName, source, run } = comparison;
   const { node, logs } = seen;
   const reason = isKubeletStopped(seen) ? `: the kubelet is ${seen.contact.facts.kubelet.active}` : '';
@@ -71,14 +76,14 @@ function runProblem(comparison: Comparison, seen: PodsOnNode): Problem | undefin
     return problem('not-running', `does not run${reason || quoted(error)}`, error ? journalHint(node) : hint);
   if (run.isOld) {
     const short = (digest: string | undefined) => digest?.slice(0, 8) ?? 'unknown';
-    const what = `runs revision ${short(digestIn(run.pod?.annotations))}, but should run ${short(source.digest)}`;
-    return problem('older', `${what}${reason}`, hint);
+    const message = `runs revision ${short(digestIn(run.pod?.annotations))}, but should run ${short(source.digest)}`;
+    return problem('older', `${message}${reason}`, hint);
   }
   return containerProblem(comparison, seen, error);
 }
 
 /** Why the kubelet has not accepted the manifest that it was given, according to its log. */
-function rejectionProblem({ pod, declared, path, run }: Comparison, seen: PodsOnNode): Problem | undefined {
+function rejectionProblem({ pod, declared, path, run }: Comparison, seen: PodsOnNode): UnplacedProblem | undefined {
   const { node, logs } = seen;
   const log = sinceArrivalOf(logs.get('kubelet') ?? '', [nameOnNode(pod, node)]);
   const state = run.state === 'absent' ? 'does not run' : 'runs an older manifest';
@@ -91,14 +96,14 @@ function rejectionProblem({ pod, declared, path, run }: Comparison, seen: PodsOn
   const correct = `correct or remove the pod that ${suggest('bootstrap config validate')} reports, then run ${suggest('bootstrap apply')}`;
 
   const ofFile = path === undefined ? '' : fileRejection(log, path);
-  if (ofFile) return rejected('rejects its manifest', ofFile, declared ? correct : `correct ${path} on ${node}`);
+  if (ofFile) return rejected('rejects its manifest', ofFile, declared ? correct : `correct ${path} ${onNode(node)}`);
 
   const ofList = declared?.via === 'http' ? listRejection(sinceArrivalOf(log, podsByUrl(seen))) : '';
   if (ofList.startsWith('invalid pod')) return rejected('rejects all pods at its URL', ofList, correct);
   if (ofList) return rejected('cannot read its URL', ofList, serverHint(node));
 
   const ofAdmission = admissionRejection(log, nameOnNode(pod, node));
-  const hint = `change the pod, or free what it needs on ${node} and run \`systemctl restart kubelet\` there`;
+  const hint = `change the pod, or free what it needs ${onNode(node)} and run \`systemctl restart kubelet\` there`;
   return ofAdmission ? rejected('does not admit it', ofAdmission, hint) : undefined;
 }
 
@@ -120,7 +125,7 @@ function isKubeletStopped({ contact }: ReachedNode): boolean {
 /** The next step if the kubelet has not started, replaced or removed a pod. */
 function kubeletHint({ declared, run }: Comparison, seen: PodsOnNode): string {
   const { node, mirrors } = seen;
-  if (isKubeletStopped(seen)) return `\`systemctl status kubelet\` on ${node} shows why; start it there`;
+  if (isKubeletStopped(seen)) return `\`systemctl status kubelet\` ${onNode(node)} shows why; start it there`;
   // measured with 1.36.2: a kubelet removes no pod before it has connected to all of its sources, the API too
   if (mirrors.kind === 'silent' && run.state !== 'absent')
     return 'a kubelet removes pods only after it has connected to the API once; restore that first';
@@ -133,19 +138,19 @@ function containerProblem(
   { pod: podName, run }: Comparison,
   { node, logs }: PodsOnNode,
   error: string,
-): Problem | undefined {
+): UnplacedProblem | undefined {
   if (run.state === 'exited') {
     const container = run.lacking.find(({ state }) => state === 'exited');
     const restarts = container?.restarts ? ` (${count(container.restarts, 'restart')})` : '';
-    const what = `its container ${container?.name ?? '?'} has exited${restarts}${quoted(lastMessage(logs.get(podName) ?? ''))}`;
-    return problem('not-running', what, `see ${suggest(`bootstrap pods logs ${podName} --node ${node}`)}`);
+    const message = `its container ${container?.name ?? '?'} has exited${restarts}${quoted(lastMessage(logs.get(podName) ?? ''))}`;
+    return problem('not-running', message, `see ${suggest(`bootstrap pods logs ${podName} --node ${node}`)}`);
   }
   if (run.state !== 'waiting' && run.state !== 'down') return undefined;
 
   const names = run.lacking.filter(({ state }) => state !== 'unknown').map(({ name }) => name);
-  const what =
+  const message =
     run.state === 'down' ? 'its sandbox is not ready' : `these containers have not started: ${listed(names)}`;
-  return problem('not-running', `${what}${quoted(error)}`, journalHint(node));
+  return problem('not-running', `${message}${quoted(error)}`, journalHint(node));
 }
 
 export function mirrorOf(podName: string, run: PodVerdict, node: string, mirrors: MirrorsSeen): MirrorState {
@@ -166,7 +171,7 @@ function mirrorProblem(
   mirror: MirrorState,
   { node, logs }: ReachedNode,
   isExplained: boolean,
-): Problem | undefined {
+): UnplacedProblem | undefined {
   // the kubelet updates the API some seconds later
   if (run.isYoung) return undefined;
   if (mirror.kind === 'missing') {
@@ -178,15 +183,20 @@ function mirrorProblem(
   if (mirror.kind === 'stale') {
     // the mirror pod is kept until the old pod has terminated
     if (mirror.pod.isDeleted) return undefined;
-    const what = run.pod ? 'its mirror pod has an older manifest' : 'has a mirror pod, but does not run';
-    return problem('stale-mirror', what, `the kubelet updates it within a minute; after that ${journalHint(node)}`);
+    const message = run.pod ? 'its mirror pod has an older manifest' : 'has a mirror pod, but does not run';
+    return problem('stale-mirror', message, `the kubelet updates it within a minute; after that ${journalHint(node)}`);
   }
 
   if (mirror.kind !== 'seen' || mirror.pod.ready || isExplained) return undefined;
   return readinessProblem(podName, run, mirror.pod, node);
 }
 
-function readinessProblem(podName: string, run: PodVerdict, mirror: MirrorPod, node: string): Problem | undefined {
+function readinessProblem(
+  podName: string,
+  run: PodVerdict,
+  mirror: MirrorPod,
+  node: string,
+): UnplacedProblem | undefined {
   const { waitingReason, waitingMessage, phase } = mirror;
   if (run.state === 'unknown' && phase === 'Pending' && !waitingReason) return undefined;
 

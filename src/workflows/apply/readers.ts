@@ -1,10 +1,10 @@
 import type { ApiClient } from '../../clients/api-client.ts';
-import type { Problem } from '../../health/causes/diagnose.ts';
+import type { DiagnosedProblem } from '../../health/causes/diagnose.ts';
 import { annotationIn, CONFIG_MAP_PATH, type RecordAnnotation } from '../../health/state/bootstrap-config-map.ts';
 import type { ClusterObjects } from '../../render/cluster/object.ts';
 import { anyApi } from '../../session/connections.ts';
 import { once } from '../../util/cache.ts';
-import { unlessRejected } from '../../util/errors.ts';
+import { ignoreBootstrapError } from '../../util/errors.ts';
 import { compareAddons } from './finish/addons.ts';
 import { planLabelsAndTaints } from './finish/node-marks.ts';
 import type { ApiTaskInput, ApiTaskInputWithoutReaders, TaskInput } from './input.ts';
@@ -39,13 +39,13 @@ export interface ClusterReaders extends ApiReaders {
   firewallSources(): ReturnType<typeof compareFirewalls>;
   health(): Promise<HealthAtPlanTime>;
   /** The problems from `health` that `apply` must repair or report. */
-  problems(): Promise<readonly Problem[]>;
+  problems(): Promise<readonly DiagnosedProblem[]>;
   repairs(): Promise<readonly Repair[]>;
 }
 
 /** @param getInput a function, because the input contains these readers and does not exist yet */
 function createApiReaders(getInput: () => ApiTaskInput): ApiReaders {
-  const readRecord = once(async () => getInput().api?.get(CONFIG_MAP_PATH).catch(unlessRejected));
+  const readRecord = once(async () => getInput().api?.get(CONFIG_MAP_PATH).catch(ignoreBootstrapError));
   return {
     desiredObjects: once(() => buildDesiredObjects(getInput())),
     objectDiff: once(() => compareObjects(getInput())),

@@ -11,7 +11,7 @@ import type { Run } from '../../session/run.ts';
 import type { ConnectedCluster } from '../../session/session.ts';
 import { suggest } from '../../util/advice.ts';
 import { pause } from '../../util/concurrency.ts';
-import { BootstrapError, unlessRejected } from '../../util/errors.ts';
+import { BootstrapError, ignoreBootstrapError } from '../../util/errors.ts';
 import { listed, oneLine } from '../../util/text.ts';
 import { downloadSnapshot } from '../backup/bucket.ts';
 import { inspectSnapshot, rejectOtherSnapshot, UnusableSnapshot } from '../backup/check-snapshot.ts';
@@ -67,12 +67,15 @@ async function rejectIfWriting({ signal }: Run, node: ManagedNode): Promise<void
 
 /** The revision of a database on a node. Undefined if it cannot be read: reading the whole file shows why. */
 const revisionOn = ({ agent }: ManagedNode, path: string): Promise<number | undefined> =>
-  lastRevision((offset, bytes) => agent.readPart(path, offset, bytes)).catch(unlessRejected);
+  lastRevision((offset, bytes) => agent.readPart(path, offset, bytes)).catch(ignoreBootstrapError);
 
 /** A snapshot that was not read, because a later one has at least this revision. */
-export const NOT_READ = 'it is older than another snapshot';
-
-const notRead = (atMost: number | undefined): ReadData => ({ kind: 'unreadable', why: NOT_READ, atMost });
+const notRead = (atMost: number | undefined): ReadData => ({
+  kind: 'unreadable',
+  why: 'it is older than another snapshot',
+  atMost,
+  isSkipped: true,
+});
 
 /**
  * Returns the members plus the snapshots in the cluster directory, on the nodes and in the bucket. Snapshots are compared by content;
@@ -221,7 +224,9 @@ async function readSnapshot(
   } catch (error) {
     if (run.signal.aborted || !(error instanceof BootstrapError)) throw error;
 
-    const why = error.message.replace(`${file}: `, '').replace(`${source}: `, '');
+    // the line of a candidate already starts with its source
+    const isAboutSnapshot = error.file === file || error.file === source;
+    const why = isAboutSnapshot ? error.messageWithoutPlace : error.message;
     if (error instanceof UnusableSnapshot || error instanceof DamagedAgeFile) return { kind: 'damaged', why };
     return {
       kind: 'unreadable',

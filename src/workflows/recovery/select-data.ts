@@ -15,7 +15,7 @@ import { type CheckedSnapshot, checkSnapshot, noteOf } from '../backup/check-sna
 import { fetchSnapshot } from '../backup/fetch-snapshot.ts';
 import { choiceLines, type Instance } from '../backup/instances.ts';
 import { originOf } from '../backup/snapshot.ts';
-import { NOT_READ, type ReadCandidate, withSnapshots } from './candidates.ts';
+import { type ReadCandidate, withSnapshots } from './candidates.ts';
 import { type Candidate, type Choice, chooseData, isDenied, membersNewerThan, newestFirst } from './choose-data.ts';
 import { findLostNodes, intactIn } from './lost-nodes.ts';
 
@@ -59,12 +59,12 @@ export async function selectNewest(run: Run, selecting: Selecting): Promise<Sele
   let choice = chooseData(candidates, instance);
   if (choice.kind === 'unreadable' && choice.best) {
     const { unread, best } = choice;
-    const save = `fix that, and run this command again; or choose the data yourself: ${optionLine(best)}`;
-    const what = (each: Candidate) =>
+    const hint = `fix that, and run this command again; or choose the data yourself: ${optionLine(best)}`;
+    const messageOf = (each: Candidate) =>
       `the newest etcd data may be in a place that cannot be read: ${candidateLine(each)}`;
     rejectLosses(
       opened.workspace,
-      unread.map((each) => ({ what: what(each), save })),
+      unread.map((each) => ({ message: messageOf(each), hint })),
     );
     choice = chooseData(
       candidates.filter((each) => !unread.includes(each)),
@@ -144,7 +144,7 @@ function dataText({ data }: Candidate): string {
   return `revision ${data.revision}${age}`;
 }
 
-const wasRead = ({ data }: Candidate): boolean => data.kind !== 'unreadable' || data.why !== NOT_READ;
+const wasRead = ({ data }: Candidate): boolean => data.kind !== 'unreadable' || !data.isSkipped;
 
 /** A place that could not be listed has no source. */
 const candidateLine = (each: Candidate): string =>

@@ -23,7 +23,7 @@ import { openPlainStore } from '../../pki/store.ts';
 import { type DesiredPool, type OutdatedReason, poolOf, replaceAdvice, workerState } from '../../rules/pools.ts';
 import type { Run } from '../../session/run.ts';
 import { suggest } from '../../util/advice.ts';
-import { BootstrapError, unlessRejected } from '../../util/errors.ts';
+import { BootstrapError, ignoreBootstrapError } from '../../util/errors.ts';
 import { listAt, parseJson, textAt } from '../../util/json.ts';
 import { count, groupByKey, listed } from '../../util/text.ts';
 import { apiOf, type ContextWithApi, type PhaseContext } from './context.ts';
@@ -83,7 +83,7 @@ export function mergePoolFindings(
   pools: readonly Pool[],
   checksTrust: boolean,
 ) {
-  const ofKubelets = groupByKey(findings.filter(({ kind }) => kind === 'kubelet').map((each) => [each.object, each]));
+  const ofKubelets = groupByKey(findings.filter(({ code }) => code === 'kubelet').map((each) => [each.object, each]));
   const merged = new Set(findings);
   const awaited: string[] = [];
 
@@ -108,7 +108,7 @@ export function mergePoolFindings(
     const names = blocking.map(({ name }) => name);
     const message = `${listed(names, NAMES_SHOWN)} must be replaced (${first.name}: ${first.why})`;
     const hint = replaceAdvice(pool.desired);
-    merged.add({ kind: 'kubelet', object: `Pool ${pool.desired.name}`, message, hint, severity: 'error' });
+    merged.add({ code: 'kubelet', object: `Pool ${pool.desired.name}`, message, hint, severity: 'error' });
     awaited.push(...blocking.map(({ uid }) => uid));
   }
   return { findings: sortFindings([...merged]), awaited };
@@ -202,7 +202,7 @@ export async function warnOfOutdatedPools(context: ContextWithApi): Promise<void
 
   const next = nextPhase(journal);
   const removed = isRollback(journal) ? 'new' : 'old';
-  for (const pool of (await readPools(context).catch(unlessRejected)) ?? []) {
+  for (const pool of (await readPools(context).catch(ignoreBootstrapError)) ?? []) {
     const { length } = workersWithout(pool, changesSigner(journal) ? 'signer' : 'trust');
     const what = next
       ? `${count(length, 'worker')} must be replaced before the phase "${next}"`

@@ -3,6 +3,7 @@ import type { Cluster, ClusterNode } from '../../../config/cluster.ts';
 import { asBoolean, asList, asText, at, entriesOf, type MapTree, type Tree } from '../../../config/tree.ts';
 import { isAddress } from '../../../kubernetes/values/addresses.ts';
 import { type Diagnostic, type Located, warningAt } from '../../../util/errors.ts';
+import type { Problem } from '../../../util/problem.ts';
 import { asUnsafe } from '../../../util/unsafe-setting.ts';
 import { commandText, decodedContent, type OwnLine } from './lines.ts';
 import type { Own } from './merge.ts';
@@ -15,10 +16,9 @@ export function cloudConfigWarnings(config: MapTree): readonly Diagnostic[] {
     ...asList(at(config, ['write_files'])).flatMap((file) => [...fileWarnings(file)]),
     ...commands.flatMap((command) => scriptWarnings(commandText(command), () => command)),
     ...commands.flatMap(changedWords),
-    ...startedScripts(config, commands)
-      .flatMap(({ text, place }) => scriptWarnings(text, () => place))
-      // `fileWarnings` reports this for all files
-      .filter(({ hint }) => hint !== INSTANCE_DATA.hint),
+    ...startedScripts(config, commands).flatMap(({ text, place }) =>
+      scriptWarnings(text, () => place, RULES_FOR_FILES),
+    ),
     ...placeholders(config),
   ];
 }
@@ -174,11 +174,10 @@ const WAITS_FOR_NODE =
   /(?:\b(?:until|while) |\b(?:curl|wget|nc) (?=.{0,200}(?:--retry|&& break))).{0,200}(?:\b(?:6443|1025\d|1024[89]|kube-apiserver)\b|(?<!\/bin\/\S{0,30})\bkubectl |is-active .{0,20}kubelet|\/etc\/kubernetes\/|\/run\/flannel\/)/;
 const IN_BACKGROUND = /\bsystemd-run\b|[^&]&\s{0,9}$|^\s{0,99}(?:echo [^|;&]*$|Exec\w+=)/;
 
-interface ScriptRule {
+interface ScriptRule extends Problem {
   readonly pattern: RegExp;
   /** Lines that are harmless anyway. */
   readonly except?: RegExp;
-  readonly message: string;
   readonly hint: string;
 }
 
@@ -224,13 +223,20 @@ const SCRIPT_RULES: readonly ScriptRule[] = [
   },
 ];
 
+/** `fileWarnings` already reports instance data, for all files. */
+const RULES_FOR_FILES = SCRIPT_RULES.filter((rule) => rule !== INSTANCE_DATA);
+
 /**
  * Warnings about commands of the user.
  * @param placeOf called with the number of a line, from 1
  */
-export function scriptWarnings(script: string, placeOf: (line: number) => Located): readonly Diagnostic[] {
+export function scriptWarnings(
+  script: string,
+  placeOf: (line: number) => Located,
+  rules = SCRIPT_RULES,
+): readonly Diagnostic[] {
   const lines = script.split('\n').map((line) => line.replace(/^\s*#.*/s, ''));
-  return SCRIPT_RULES.flatMap(({ pattern, except, message, hint }) => {
+  return rules.flatMap(({ pattern, except, message, hint }) => {
     const index = lines.findIndex((line) => pattern.test(line) && !except?.test(line));
     return index < 0 ? [] : warningAt(placeOf(index + 1), message, hint);
   });

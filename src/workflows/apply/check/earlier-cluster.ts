@@ -6,7 +6,7 @@ import { VERSION_FILE } from '../../../directory/own-files.ts';
 import { readLastReset } from '../../../pki/records/last-reset.ts';
 import { openPlainStore } from '../../../pki/store.ts';
 import { suggest } from '../../../util/advice.ts';
-import { unlessRejected } from '../../../util/errors.ts';
+import { ignoreBootstrapError } from '../../../util/errors.ts';
 import { scaled } from '../../../util/timeouts.ts';
 import { beganEmpty, instanceIn, wasRemoved } from '../../backup/instances.ts';
 import { listOwnSnapshots } from '../../backup/list-snapshots.ts';
@@ -22,8 +22,8 @@ const bucketState = defineTaskState(() => ({ isUnread: false }));
 const LISTING_SECONDS = 10;
 
 const earlierCluster = (evidence: string): Loss => ({
-  what: `this creates a new, empty cluster, although ${evidence}`,
-  save: `to get its data back, run ${suggest('bootstrap recover')} instead`,
+  message: `this creates a new, empty cluster, although ${evidence}`,
+  hint: `to get its data back, run ${suggest('bootstrap recover')} instead`,
 });
 
 /** False for a first `apply` that is resumed: it has passed these checks, and has recorded its instance. */
@@ -48,7 +48,7 @@ export const checkForEarlierCluster: Task = async (input) => {
 
   const lastReset = lastResetOf(input);
   const newest = snapshots.findLast((snapshot) => !wasRemoved(snapshot, lastReset));
-  const stop = (loss: Loss) => ({ losses: [loss], warnings: input.workspace.acceptsLosses ? [loss.what] : [] });
+  const stop = (loss: Loss) => ({ losses: [loss], warnings: input.workspace.acceptsLosses ? [loss.message] : [] });
   if (newest) return stop(earlierCluster(`there are snapshots of an earlier one, such as ${newest.source}`));
 
   if (!failures.length || !s3Of(input.config.cluster)) return undefined;
@@ -85,6 +85,6 @@ export async function markBucket(input: TaskInput): Promise<'exists' | undefined
   // the uploads of backups report a bucket that does not work
   const isNew = await node.agent
     .uploadOnce(name, [...bucketSettings(node), { path: 'data', content }])
-    .catch(unlessRejected);
+    .catch(ignoreBootstrapError);
   return isNew === false ? 'exists' : undefined;
 }

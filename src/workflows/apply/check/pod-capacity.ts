@@ -17,12 +17,12 @@ import { asSettings } from '../../../kubernetes/kubelet/pod-state.ts';
 import { KUBELET_DROP_IN } from '../../../render/layout.ts';
 import { nameOnNode, podNameOf } from '../../../render/static-pods/static-pod.ts';
 import { startingPods } from '../../../rollout/plan/has-changes.ts';
-import { whatWithCode } from '../../../rules/reject-changes.ts';
+import { messageWithCode } from '../../../rules/reject-changes.ts';
 import { findRejections } from '../../../rules/rules.ts';
 import { suggest } from '../../../util/advice.ts';
 import { nothingChanged } from '../../../util/changed.ts';
 import { mapConcurrent } from '../../../util/concurrency.ts';
-import { BootstrapError, unlessRejected } from '../../../util/errors.ts';
+import { BootstrapError, ignoreBootstrapError } from '../../../util/errors.ts';
 import { listed } from '../../../util/text.ts';
 import type { NodeToUpdate, TaskInput } from '../input.ts';
 import type { Task } from '../task.ts';
@@ -81,7 +81,7 @@ async function readLosses(
   const wanted = kubeletSetupIn(fileSet);
   const podsOnNode = { node: name, nodeObject, now: running, wanted, staying, added };
   const found = await findRejections('apply', { podsOnNode });
-  const rowsOf = (code: string) => found.filter((each) => each.code === code).map(whatWithCode);
+  const rowsOf = (code: string) => found.filter((each) => each.code === code).map(messageWithCode);
   const evictions = await readEvictions(api, update, signal);
   return { shortages: rowsOf('pod-capacity'), forbidden: rowsOf('pod-sysctls'), evictions };
 }
@@ -92,9 +92,9 @@ async function readEvictions(api: ApiClient, update: NodeToUpdate, signal: Abort
 
   const { node, running } = update;
   const path = `${PATHS.nodes.named(node.name.toLowerCase())}/proxy/stats/summary`;
-  const answer = await api.request('GET', path, { signal }).catch(unlessRejected);
+  const answer = await api.request('GET', path, { signal }).catch(ignoreBootstrapError);
   const disks = [{ node: node.name, now: running, wanted: kubeletSetupIn(node.fileSet), disks: answer?.body }];
-  return (await findRejections('apply', { disks })).map(whatWithCode);
+  return (await findRejections('apply', { disks })).map(messageWithCode);
 }
 
 const losesSysctls = ({ node, running, plan }: NodeToUpdate): boolean =>
@@ -132,7 +132,7 @@ export const rejectLossOfPods: Task = async (input) => {
   const api = await read.anyApi();
   const results = await mapConcurrent(due, async (each) => ({
     node: each.node.name,
-    losses: api && (await readLosses(api, each, signal).catch(unlessRejected)),
+    losses: api && (await readLosses(api, each, signal).catch(ignoreBootstrapError)),
   }));
 
   const unread = results.filter(({ losses }) => !losses).map(({ node }) => node);

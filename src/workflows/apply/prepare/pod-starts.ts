@@ -12,7 +12,7 @@ import { otherRuntime } from '../../../rules/node.ts';
 import { runningWith } from '../../../rules/running.ts';
 import { nothingChanged } from '../../../util/changed.ts';
 import { MACHINES_AT_ONCE, mapConcurrent } from '../../../util/concurrency.ts';
-import { BootstrapError, unlessRejected } from '../../../util/errors.ts';
+import { BootstrapError, ignoreBootstrapError } from '../../../util/errors.ts';
 import { listed } from '../../../util/text.ts';
 import type { TaskContext } from '../context.ts';
 import type { NodeToUpdate, TaskInput } from '../input.ts';
@@ -51,7 +51,7 @@ async function readNodeRestart({ connections }: TaskInput, { node, plan }: NodeT
 
   const client = connections.nodeClients.get(node.name);
   const components = POD_COMPONENTS.filter((component) => pods.includes(component));
-  const failures = client && (await failingComponents(client, components).catch(unlessRejected));
+  const failures = client && (await failingComponents(client, components).catch(ignoreBootstrapError));
   // a component that is down already has nothing to lose. One that has timed out may only be slow
   const isDown = (pod: string) => failures?.some(({ component, timedOut }) => component === pod && !timedOut);
   return { node, pods: pods.filter((pod) => !isDown(pod)), images: [] };
@@ -79,13 +79,13 @@ async function findBlockers(
 
   run.waiting(`${node.name}: checking that pods can start`);
   const problem = await findStartProblem(node, images, change.test?.startErrors.get(node.name));
-  if (problem?.isUnknown) run.note(`unknown whether pods can start: ${problem.text}`, node.name);
+  if (problem?.isUnknown) run.note(`unknown whether pods can start: ${problem.message}`, node.name);
   if (!problem || problem.isUnknown) return [];
 
   const mayBeCured = changing.some(({ plan }) => plan.node === node.name && mayCure(plan, problem.image));
-  if (!force && !mayBeCured) return [`${node.name}: ${listed(pods)} would stay down: ${problem.text}`];
+  if (!force && !mayBeCured) return [`${node.name}: ${listed(pods)} would stay down: ${problem.message}`];
 
-  run.warn(`${node.name}: ${listed(pods)} may stay down: ${problem.text}`);
+  run.warn(`${node.name}: ${listed(pods)} may stay down: ${problem.message}`);
   return [];
 }
 
