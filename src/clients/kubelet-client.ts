@@ -3,7 +3,7 @@ import type { ApiClient, CallOptions } from './api-client.ts';
 import { seenIn } from './probe-error.ts';
 
 /** Information from the metrics of a kubelet, read through the API server. */
-export interface KubeletLook {
+export interface KubeletObservation {
   readonly node: string;
   /** Why the metrics could not be read. */
   readonly problem: string | undefined;
@@ -30,8 +30,8 @@ export async function askKubelet(
   node: string,
   now: number,
   { signal, seconds = 5 }: CallOptions = {},
-): Promise<KubeletLook> {
-  const withoutMetrics = (problem: string): KubeletLook => ({ ...NO_METRICS, node, problem });
+): Promise<KubeletObservation> {
+  const withoutMetrics = (problem: string): KubeletObservation => ({ ...NO_METRICS, node, problem });
   try {
     const path = `${PATHS.nodes.named(node)}/proxy/metrics`;
     const { status, text } = await api.request('GET', path, { seconds, ...(signal && { signal }) });
@@ -47,7 +47,7 @@ export async function askKubelet(
 
 const NO_METRICS = { problem: undefined, startedAt: undefined, certificateEnds: undefined, servers: [] } as const;
 
-function parseKubeletMetrics(node: string, metrics: string, now: number): KubeletLook {
+function parseKubeletMetrics(node: string, metrics: string, now: number): KubeletObservation {
   const value = (name: string): number | undefined => {
     const text = new RegExp(`^${name} (\\S+)$`, 'm').exec(metrics)?.[1];
     const number = Number(text);

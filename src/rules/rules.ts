@@ -3,6 +3,7 @@ import { imagesIn, readManifest } from '../kubernetes/api/manifest.ts';
 import { suggest } from '../util/advice.ts';
 import { listed } from '../util/text.ts';
 import { forgottenContainers, type RunningContainerd } from './containerd.ts';
+import { ALL, type DeliveryMethod } from './delivery-methods.ts';
 import {
   addsOwnBalancers,
   changesEndpoint,
@@ -66,7 +67,6 @@ import { type PodsOnNode, podsThatDoNotFit, podsWithForbiddenSysctls } from './r
 import { SETTING_RULES } from './setting-rules.ts';
 import { newUpgrades, noEtcdAlarms, type ReviewedUpgrade, readableObjects, untriedFinish } from './upgrades.ts';
 import { upgradeByNewMachines, versions } from './versions.ts';
-import { ALL, type Way } from './ways.ts';
 import {
   asDataChange,
   asProcessChange,
@@ -129,15 +129,15 @@ type Checks = { readonly [Kind in keyof Evidence]?: Check<Evidence[Kind]> };
 interface Row extends Checks {
   /** For docs/reference/rules.md. */
   readonly prevents: string;
-  readonly blocks: readonly Way[];
+  readonly blocks: readonly DeliveryMethod[];
   /** For a rule that a review cannot decide: whether this edit of the cluster file may concern it. */
   readonly concerns?: (before: Cluster, after: Cluster) => boolean;
 }
 
 /** `apply` makes the change in steps, or checks first that it is safe. */
-const WITHOUT_APPLY: readonly Way[] = ['copy', 'user-data'];
+const WITHOUT_APPLY: readonly DeliveryMethod[] = ['copy', 'user-data'];
 /** A new machine can boot with the change. */
-const ON_RUNNING_MACHINES: readonly Way[] = ['apply', 'copy'];
+const ON_RUNNING_MACHINES: readonly DeliveryMethod[] = ['apply', 'copy'];
 
 const ofProcesses =
   (rule: (change: ProcessChange) => readonly Rejection[]): Rule<FileComparison> =>
@@ -399,13 +399,13 @@ export const RULES = {
 type Code = keyof typeof RULES;
 const ROWS = Object.entries<Row>(RULES) as readonly (readonly [Code, Row])[];
 
-export type RuleRejection = Rejection & { readonly code: Code; readonly blocks: readonly Way[] };
+export type RuleRejection = Rejection & { readonly code: Code; readonly blocks: readonly DeliveryMethod[] };
 
 /** The changes that this way cannot make, as far as the evidence shows them. */
-export const findRejections = (way: Way, evidence: GivenEvidence): Promise<readonly RuleRejection[]> =>
+export const findRejections = (way: DeliveryMethod, evidence: GivenEvidence): Promise<readonly RuleRejection[]> =>
   runRules([way], evidence);
 
-async function runRules(ways: readonly Way[], evidence: GivenEvidence): Promise<readonly RuleRejection[]> {
+async function runRules(ways: readonly DeliveryMethod[], evidence: GivenEvidence): Promise<readonly RuleRejection[]> {
   const check = async <Kind extends keyof Evidence>(checks: Checks, kind: Kind) => {
     const given = evidence[kind];
     return (given && checks[kind]?.(given)) ?? [];

@@ -1,9 +1,9 @@
 import type { UnsafeCode } from '../util/unsafe-setting.ts';
-import { ALL, type Way } from './ways.ts';
+import { ALL, type DeliveryMethod } from './delivery-methods.ts';
 
 export interface SettingRule {
   readonly prevents: string;
-  readonly blocks: readonly Way[];
+  readonly blocks: readonly DeliveryMethod[];
   readonly onlyForNewCluster?: true;
 }
 

@@ -53,7 +53,7 @@ export interface Connections {
    * Functions that connect to a port of any node, in order of preference: from that machine itself, if it is connected, then from
    * control-plane nodes.
    */
-  readonly waysTo: (node: string, place: HostPort) => readonly (() => Promise<Reach>)[];
+  readonly routesTo: (node: string, place: HostPort) => readonly (() => Promise<Reach>)[];
   /**
    * Connects from a node to an address.
    * @throws BootstrapError `unreachable` if the node is not connected
@@ -136,7 +136,7 @@ export async function openConnections(
       workerApi ??= apiAt(apiPlace(cluster), (address, port) => worker.forward(address, port), identities);
       return workerApi;
     },
-    waysTo: (node, { host, port }) => {
+    routesTo: (node, { host, port }) => {
       const ownTransport = transportTo(node);
       const [controlPlaneClient] = nodeClients.values();
       return [

@@ -19,7 +19,7 @@ import {
   outdatedDirectoryLines,
   readApiRecord,
 } from '../health/state/generations.ts';
-import { type ApiView, addressesIn, lookThroughApi } from '../health/state/through-api.ts';
+import { type ApiView, addressesIn, readApiView } from '../health/state/through-api.ts';
 import { readManifest } from '../kubernetes/api/manifest.ts';
 import { decodeBase64, PATHS } from '../kubernetes/api/objects.ts';
 import type { HostPort } from '../kubernetes/values/addresses.ts';
@@ -129,7 +129,7 @@ export async function openReader(
       ? findOutdatedDirectory(directoryTrust, [await readApiRecord(api)])
       : undefined;
     if (mismatch?.kind === 'unrelated') throw unrelated(mismatch, shown);
-    const view = await lookThroughApi(api, { signal: run.signal });
+    const view = await readApiView(api, { signal: run.signal });
     if (!directoryTrust.generations.length) rejectOtherMachines(config.cluster, view, shown);
     return { view, trust: directoryTrust, outdated: mismatch };
   });

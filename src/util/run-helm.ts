@@ -44,7 +44,7 @@ export async function runHelm(
   const command = ['helm', ...args, ...(input ? ['--values=-'] : [])];
   const options = { env, maxBytes: 256 * MEBIBYTE, ...(input && { input }), ...(signal && { signal }) };
   const { status, stdout, stderr } = await runProgram(command, options);
-  if (status === 0) return stdout.toString();
+  if (status === 0) return await stdout.toString();
 
   if (signal?.aborted) throw new BootstrapError('failed', 'interrupted');
   if (status === PROGRAM_STATUS.notFound) throw new HelmMissing();

@@ -9,7 +9,7 @@ import { loadChecked } from '../../src/directory/load/check-cluster.ts';
 import { load } from '../../src/directory/load/load-cluster.ts';
 import { checkGroupTemplates, groupEntry } from '../../src/output/user-data/worker-group.ts';
 import { bootstrapHere, emptyDir } from '../support/cli.ts';
-import { writeRecipes } from '../support/recipes.ts';
+import { writeDeliveryScripts } from '../support/delivery-scripts.ts';
 import { file, newFile } from '../support/spec.ts';
 
 // @module-tag slow: 10 s
@@ -45,7 +45,7 @@ beforeEach(() => {
 
 test('the recipes work together with a patch of the cluster, also from common/', async () => {
   dir = join(emptyDir(), 'us');
-  const profiles = writeRecipes(join(dir, '../common'));
+  const profiles = writeDeliveryScripts(join(dir, '../common'));
   const nodes = [
     CP1,
     worker(1, 'group: general'),

@@ -18,7 +18,7 @@ import { count, groupByKey, listed } from '../../util/text.ts';
 import { copyImages, planMirror } from '../../workflows/offline/mirror-images.ts';
 import { pinImages } from '../../workflows/offline/pin-images.ts';
 import { loadVersions } from '../../workflows/upgrade/pins.ts';
-import { wayTo } from '../../workflows/upgrade/upgrade.ts';
+import { upgradePathTo } from '../../workflows/upgrade/upgrade.ts';
 import type { CommonOptions, OptionsOf } from '../command-parts.ts';
 import type {
   IMAGES_COLLECT_OPTIONS,
@@ -131,7 +131,7 @@ export function pin(options: OptionsOf<typeof IMAGES_PIN_OPTIONS>): Promise<numb
   const io = processIo(options);
   return changeFile({ ...options, ...ONLY_EDITS }, 'images pin', async ({ current, workspace, cluster }) => {
     const { version, upgradedFrom } = cluster;
-    const way = options.to === undefined ? [] : wayTo(cluster, options.to);
+    const way = options.to === undefined ? [] : upgradePathTo(cluster, options.to);
     // `upgrade --undo` and `upgrade --finish` need images too
     const ofOpenUpgrade = upgradedFrom ? [upgradedFrom.text, version.text] : [];
     const versions = [

@@ -24,10 +24,10 @@ import {
   UNDO,
   undoAtNextApply,
   undoUpgrade,
+  upgradePathTo,
   upgradeTo,
   versionsAhead,
   WITHOUT_PACKAGES,
-  wayTo,
 } from '../../workflows/upgrade/upgrade.ts';
 import type { OptionsOf } from '../command-parts.ts';
 import type { UPGRADE_OPTIONS } from '../definitions/change.ts';
@@ -139,7 +139,7 @@ function planAndAnnounceVersions(io: Io, cluster: Cluster, to: string): readonly
       `keeping ${version.text}, which is newer than the patches that this version of bootstrap knows; pass a full version, or update bootstrap`,
     );
 
-  const versions = wayTo(cluster, isKept ? version.text : to);
+  const versions = upgradePathTo(cluster, isKept ? version.text : to);
   noteEndOfLife(io, versions.at(-1) ?? to);
   return versions;
 }

@@ -111,7 +111,8 @@ async function download(source: Chart, registries: Registries): Promise<Buffer> 
     const what = `cannot download the chart ${chart} ${version}`;
     await runHelm(args, { what });
     // the archive is the only file that `helm pull` writes
-    return readFileSync(join(destination, readdirSync(destination)[0] ?? ''));
+    const archive = readFileSync(join(destination, readdirSync(destination)[0] ?? ''));
+    return archive;
   } catch (error) {
     if (!(error instanceof BootstrapError) || !NEEDS_LOGIN.test(error.message)) throw error;
     throw new BootstrapError('failed', error.message, { hint: loginHint(source, registries) });

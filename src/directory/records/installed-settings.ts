@@ -8,13 +8,13 @@ import { endsWithState, rosterEntry } from '../../pki/records/generation.ts';
 import { readStored } from '../../pki/store.ts';
 import { manifestPath } from '../../render/draft-node.ts';
 import { withSecretDigests } from '../../render/secret-values.ts';
+import type { DeliveryMethod } from '../../rules/delivery-methods.ts';
 import { networkInRendered } from '../../rules/network.ts';
 import { findKeyFile, type OwnKeys } from '../../rules/own-keys.ts';
 import type { Rejection } from '../../rules/rejection.ts';
 import { apiServerFlag } from '../../rules/releases.ts';
 import { evidenceOfFiles, findRejections } from '../../rules/rules.ts';
 import { type NodeSettings, readerOf, readSettings } from '../../rules/settings.ts';
-import type { Way } from '../../rules/ways.ts';
 import type { FileComparison } from '../../rules/without-apply.ts';
 import { makeDirectory, writeFileAtomic } from '../../util/atomic-file.ts';
 import { below, isMap, type Json, listAt, parseJson, textAt } from '../../util/json.ts';
@@ -188,7 +188,7 @@ function isSameMachine(one: NodeSettings, other: NodeSettings): boolean {
  * @param objects the installed API objects
  */
 export function findBlockers(
-  way: Exclude<Way, 'apply'>,
+  way: Exclude<DeliveryMethod, 'apply'>,
   { config, rendered }: RenderedCluster,
   comparison: FileComparison,
   objects: InstalledSettings['objects'],

@@ -46,7 +46,7 @@ export interface NodeClient {
   /** Whether `health` has found the API server ready at least once. */
   wasApiReady(): boolean;
   /** @param how `certain` also checks whether a member that does not respond is dead, which starts a process on the node */
-  etcd(how: EtcdLook): Promise<MemberReport>;
+  etcd(how: EtcdProbeDepth): Promise<MemberReport>;
   /**
    * A client of the node's etcd member, or of a different member at this client URL.
    * @throws BootstrapError if no connection is possible
@@ -64,7 +64,7 @@ export interface NodeClient {
 export const COMPONENTS_WITH_HEALTH = ['kube-apiserver', 'kube-controller-manager', 'kube-scheduler'] as const;
 export type ComponentWithHealth = (typeof COMPONENTS_WITH_HEALTH)[number];
 
-export type EtcdLook = 'answers' | 'certain';
+export type EtcdProbeDepth = 'answers' | 'certain';
 
 /** Timeout in seconds; a healthy process responds sooner. */
 const TIMEOUT_SECONDS = 5;

@@ -11,7 +11,7 @@ import {
 import type { HttpClient } from '../../clients/https-client.ts';
 import { failureIn, ignoreProbeError, ProbeError, seenIn } from '../../clients/probe-error.ts';
 import { BootstrapError, isTimeout } from '../../util/errors.ts';
-import type { EtcdLook, NodeClient } from '../connect/node-client.ts';
+import type { EtcdProbeDepth, NodeClient } from '../connect/node-client.ts';
 
 /** The observed state of the etcd member of one node. */
 export interface MemberReport {
@@ -138,7 +138,7 @@ function alarmsIn(status: EndpointStatus): readonly EtcdAlarm[] {
 export async function etcdReports(
   nodes: readonly string[],
   nodeClients: ReadonlyMap<string, NodeClient>,
-  how: EtcdLook,
+  how: EtcdProbeDepth,
 ): Promise<readonly MemberReport[]> {
   const reports = await Promise.all(
     nodes.map(

@@ -32,7 +32,7 @@ export interface ApiView {
  * Reads the Nodes and the mirror pods of the control plane.
  * @throws ProbeError if the API does not return the objects
  */
-export async function lookThroughApi(api: Pick<ApiClient, 'list'>, options: CallOptions): Promise<ApiView> {
+export async function readApiView(api: Pick<ApiClient, 'list'>, options: CallOptions): Promise<ApiView> {
   const [nodes, pods] = await Promise.all([
     listNodes(api, options),
     api.list(PATHS.pods.in('kube-system'), {
@@ -140,7 +140,7 @@ function toManifest(pod: Pod): JsonMap {
   return { apiVersion: 'v1', kind: 'Pod', metadata: kept, spec };
 }
 
-/** Whether the pod of a file has the label of control-plane pods, which `lookThroughApi` selects. */
+/** Whether the pod of a file has the label of control-plane pods, which `readApiView` selects. */
 export const isOfControlPlane = ({ effect, content }: NodeFile): boolean =>
   effect.kind === 'manifest' && textAt(readManifest(content), 'metadata', 'labels', 'tier') === 'control-plane';
 

@@ -31,7 +31,8 @@ export async function mergeKubeconfig(file: string, added: JsonMap): Promise<rea
 
   if (before) await writeFileAtomic(`${file}.bak`, before, 0o600);
   await writeFileAtomic(path, editInPlace(before, present, desired) ?? emitYaml(desired), 0o600);
-  return replacementWarnings(file, present, desired);
+  const warnings = replacementWarnings(file, present, desired);
+  return warnings;
 }
 
 function lockKubeconfig(file: string): Disposable {

@@ -6,7 +6,7 @@ import { healthFailure, kubeletProblem } from '../../health/components/component
 import type { ManagedNode } from '../../health/connect/managed-node.ts';
 import {
   type ComponentWithHealth,
-  type EtcdLook,
+  type EtcdProbeDepth,
   firstAnswer,
   type NodeClient,
 } from '../../health/connect/node-client.ts';
@@ -86,7 +86,8 @@ export function liveObserver(
     return nodeClient;
   };
 
-  const readEtcd = async (how: EtcdLook): Promise<EtcdView> => etcdView(await etcdReports(nodes, nodeClients, how));
+  const readEtcd = async (how: EtcdProbeDepth): Promise<EtcdView> =>
+    etcdView(await etcdReports(nodes, nodeClients, how));
   let recent: { readonly at: number; readonly view: Promise<EtcdView> } | undefined;
   const readEtcdShared = (): Promise<EtcdView> => {
     if (!recent || performance.now() - recent.at > SHARED_VIEW_MS)

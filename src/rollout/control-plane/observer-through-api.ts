@@ -3,7 +3,7 @@ import { ignoreProbeError } from '../../clients/probe-error.ts';
 import type { Cluster } from '../../config/cluster.ts';
 import { forwardToEtcd } from '../../health/etcd/etcd-through-api.ts';
 import { etcdView } from '../../health/etcd/quorum.ts';
-import { hasReadyApiServer, lookThroughApi } from '../../health/state/through-api.ts';
+import { hasReadyApiServer, readApiView } from '../../health/state/through-api.ts';
 import { PATHS } from '../../kubernetes/api/objects.ts';
 import type { NodeFiles } from '../../node-files/node-files.ts';
 import type { Pki } from '../../pki/pki.ts';
@@ -41,7 +41,7 @@ export function observerThroughApi(access: ApiAccess): Pick<Observer, 'cluster' 
  * kubelet must respond too.
  */
 async function findReadyApis({ api, rendered, signal }: ApiAccess): Promise<ReadonlySet<string>> {
-  const view = await lookThroughApi(api, { signal }).catch(ignoreProbeError);
+  const view = await readApiView(api, { signal }).catch(ignoreProbeError);
   const reportedReady = rendered.fileSets.filter((fileSet) => view && hasReadyApiServer(view, fileSet));
 
   const responding = reportedReady.map(async ({ node }) => {

@@ -97,7 +97,7 @@ export async function findMissingServingCertificates(
 async function findCertificateProblem(connections: Connections, node: Node, ca: string): Promise<string | undefined> {
   const place = kubeletPlace(node);
   let why = 'it has no address';
-  for (const connect of connections.waysTo(nameOf(node), place)) {
+  for (const connect of connections.routesTo(nameOf(node), place)) {
     const problem = await tlsProblem(connect, ca, place, connections.signal);
     if (!problem) return undefined;
     if (!problem.isUnreachable) return problem.seen;

@@ -1,4 +1,4 @@
-import type { KubeletLook } from '../../clients/kubelet-client.ts';
+import type { KubeletObservation } from '../../clients/kubelet-client.ts';
 import { type CaPair, certificatesOf } from '../../pki/trust/trust-bundles.ts';
 import { HOUR_MS, MINUTE_MS } from '../../util/time-units.ts';
 
@@ -30,7 +30,7 @@ const SHORT_LIVED_MS = 8 * HOUR_MS;
  * @returns `unknown` if the estimate leaves a doubt, which callers must count as `old`
  */
 export function issuerOfKubelet(
-  { certificateEnds: ends, startedAt }: KubeletLook,
+  { certificateEnds: ends, startedAt }: KubeletObservation,
   requested: { readonly isOld: boolean } | undefined,
   { pair, signing, now }: { readonly pair: CaPair; readonly signing: SigningTime; readonly now: number },
 ): 'old' | 'new' | 'unknown' {

@@ -67,7 +67,7 @@ export async function renewServingCertificates(context: RotationContext): Promis
   const findings: RotationDiagnostic[] = [];
   for (const kubelet of listRequestingKubelets(context).filter(({ node }) => !behind.includes(node))) {
     const node = [...connections.controlPlane, ...connections.workers].find(({ name }) => name === kubelet.node);
-    const served = await readServed(context, connections.waysTo(kubelet.node, kubelet.address));
+    const served = await readServed(context, connections.routesTo(kubelet.node, kubelet.address));
     // not from the old CA, so there is nothing to renew
     if (served === 'other') continue;
 
@@ -164,7 +164,7 @@ async function awaitCertificate(context: RotationContext, kubelet: RequestingKub
   const findings: RotationDiagnostic[] = [];
 
   const listPending = async () => {
-    const served = await readServed(context, connections.waysTo(kubelet.node, kubelet.address));
+    const served = await readServed(context, connections.routesTo(kubelet.node, kubelet.address));
     if (served === 'other') return [];
 
     const request = await findRequest(context, kubelet);

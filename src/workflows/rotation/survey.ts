@@ -1,4 +1,4 @@
-import { askKubelet, type KubeletLook, REFUSED } from '../../clients/kubelet-client.ts';
+import { askKubelet, type KubeletObservation, REFUSED } from '../../clients/kubelet-client.ts';
 import { AUTHENTICATION } from '../../health/certificates/held.ts';
 import { fullName, nameOf } from '../../kubernetes/api/manifest.ts';
 import { type CertificateSigningRequest, decodeBase64, PATHS } from '../../kubernetes/api/objects.ts';
@@ -184,7 +184,10 @@ function controlPlaneKubeletFindings(
 }
 
 /** Kubelets that bootstrap does not manage. Their trusted CAs cannot be read directly, and are loaded only at startup. */
-function kubeletTrustFindings(kubelets: readonly KubeletLook[], trustedSince: number): readonly RotationDiagnostic[] {
+function kubeletTrustFindings(
+  kubelets: readonly KubeletObservation[],
+  trustedSince: number,
+): readonly RotationDiagnostic[] {
   return kubelets.flatMap(({ node, problem, startedAt }) => {
     if (startedAt !== undefined && startedAt >= trustedSince) return [];
 
@@ -227,7 +230,7 @@ function addBothCasCommand(node: string): string {
 
 /** Nodes whose kubelet has, or may have, a client certificate of the old CA. */
 function kubeletCertificateFindings(
-  kubelets: readonly KubeletLook[],
+  kubelets: readonly KubeletObservation[],
   requests: ReadonlyMap<string, Issued>,
   rotation: Parameters<typeof issuerOfKubelet>[2],
 ): readonly RotationDiagnostic[] {
@@ -246,7 +249,7 @@ function kubeletCertificateFindings(
 }
 
 function describeOldCertificate(
-  { certificateEnds: ends }: KubeletLook,
+  { certificateEnds: ends }: KubeletObservation,
   issuer: 'old' | 'unknown',
   requested: Issued | undefined,
 ): string {

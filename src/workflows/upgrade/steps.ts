@@ -15,7 +15,7 @@ interface UpgradeRequest {
   readonly workspace: Workspace;
   /** The cluster before the upgrade. */
   readonly cluster: Cluster;
-  /** The versions to install, in their order (`wayTo`). */
+  /** The versions to install, in their order (`upgradePathTo`). */
   readonly way: readonly string[];
   /** From `renewalOfFirstStep`. */
   readonly renewal: Renewal | undefined;

@@ -43,7 +43,7 @@ export function versionsAhead({ version, upgradedFrom }: Pick<Cluster, 'version'
  * @param wanted `v1.37.4`, or `1.37` for its newest patch release
  * @throws BootstrapError `usage` if it is not a valid version, or older than the current one
  */
-export function wayTo({ version, upgradedFrom }: Cluster, wanted: string): readonly string[] {
+export function upgradePathTo({ version, upgradedFrom }: Cluster, wanted: string): readonly string[] {
   const [, minor] = /^v?1\.(\d{1,4})$/.exec(wanted) ?? [];
   const newest = minor === undefined ? undefined : newestPatch(Number(minor));
   const to = packageVersionProblem(wanted) ?? parseVersion(newest === undefined ? wanted : `v1.${minor}.${newest}`);

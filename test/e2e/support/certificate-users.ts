@@ -1,5 +1,5 @@
 import { expect } from 'vitest';
-import { writeRecipes } from '../../support/recipes.ts';
+import { writeDeliveryScripts } from '../../support/delivery-scripts.ts';
 import { edit } from './cluster.ts';
 import { kubectl, kubeJson } from './kube.ts';
 import { CLUSTER } from './places.ts';
@@ -7,7 +7,7 @@ import { until } from './until.ts';
 
 /** Adds the second scheduler of docs/guides/profiles.md, and kubelets with requested serving certificates, which the API servers verify. */
 export function addCertificateUsers(): void {
-  writeRecipes(CLUSTER);
+  writeDeliveryScripts(CLUSTER);
   edit({
     'spec.profiles': ['ha', 'second'],
     'spec.kubelet.config.serverTLSBootstrap': true,

@@ -1,7 +1,7 @@
 import { mkdirSync, rmSync } from 'node:fs';
 import { join } from 'node:path';
 import { beforeAll, describe, expect, test } from 'vitest';
-import { writeRecipes } from '../../support/recipes.ts';
+import { writeDeliveryScripts } from '../../support/delivery-scripts.ts';
 import { bootstrap } from '../support/bootstrap.ts';
 import { addRigSettings, edit, must, NODE_ADDRESSES } from '../support/cluster.ts';
 import { kubectl, kubeJson } from '../support/kube.ts';
@@ -33,7 +33,7 @@ describe('a cluster with the recipes for profiles', { timeout: 20 * 60_000 }, ()
     await rig('push', 'cp1', join(OLDER_BIN, 'kubelet'), '/usr/bin/kubelet');
     rmSync(CLUSTER, { recursive: true, force: true });
     mkdirSync(CLUSTER, { recursive: true, mode: 0o700 });
-    const profiles = ['single', ...writeRecipes(CLUSTER)].join();
+    const profiles = ['single', ...writeDeliveryScripts(CLUSTER)].join();
     must(await bootstrap('init', '--profile', profiles, '--node', `cp1=${NODE_ADDRESSES.cp1}`));
     addRigSettings();
     edit({

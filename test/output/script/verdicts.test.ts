@@ -14,10 +14,10 @@ import { decodeSettings, encodeSettings } from '../../../src/output/user-data/wo
 import { compareWithFirst } from '../../../src/output/user-data/workflow/running-cluster.ts';
 import { clusterObjects } from '../../../src/render/cluster/cluster-objects.ts';
 import { rejectionsOf } from '../../../src/rollout/evidence/evidence.ts';
+import type { DeliveryMethod } from '../../../src/rules/delivery-methods.ts';
 import { RuleError } from '../../../src/rules/reject-changes.ts';
 import type { Rejection } from '../../../src/rules/rejection.ts';
 import { RULES } from '../../../src/rules/rules.ts';
-import type { Way } from '../../../src/rules/ways.ts';
 import type { Json } from '../../../src/util/json.ts';
 import { changeBetween } from '../../rules/change.ts';
 import { bootstrap, emptyDir, type Ran } from '../../support/cli.ts';
@@ -163,8 +163,8 @@ function verdictOf({ status, stdout, stderr }: Ran): Verdict {
 const UNDECIDED_RULES = /whether it passes .*? decides/g;
 const codesIn = (text: string) => Object.keys(RULES).filter((code) => text.includes(`[${code}]`));
 const codesOf = (rejections: readonly Rejection[]) => rejections.map(({ code }) => code ?? 'no code');
-const blocking = (way: Way, codes: readonly string[]) =>
-  codes.filter((code) => (RULES[code as Code].blocks as readonly Way[]).includes(way));
+const blocking = (way: DeliveryMethod, codes: readonly string[]) =>
+  codes.filter((code) => (RULES[code as Code].blocks as readonly DeliveryMethod[]).includes(way));
 
 /** The check of the delivery script, for nodes that run the files of `before`. No API responds. */
 async function deliverCopy(before: State, { workspace, fileSets }: State): Promise<Verdict> {

@@ -77,7 +77,7 @@ async function kubeletWith(issuer: MadeAuthority, { isExternal = false, isApprov
     connections: {
       controlPlane: [],
       workers: [{ name: 'w1', agent: { lock: ignore, unlock: ignore, restartKubeletWithout } }],
-      waysTo: (_: string, address: unknown) => [async () => address],
+      routesTo: (_: string, address: unknown) => [async () => address],
     },
   } as unknown as RotationContext;
   return { context, removed };

@@ -7,7 +7,7 @@ import type { Cluster } from '../../../src/config/cluster.ts';
 import { withSpec } from '../../../src/config/edit/edit-lists.ts';
 import { newestVersion, parseVersion } from '../../../src/kubernetes/versions/version.ts';
 import { checkChange } from '../../../src/workflows/change-cluster-file.ts';
-import { upgradeTo, versionsAhead, wayTo } from '../../../src/workflows/upgrade/upgrade.ts';
+import { upgradePathTo, upgradeTo, versionsAhead } from '../../../src/workflows/upgrade/upgrade.ts';
 
 const release = (text: string) => {
   const version = parseVersion(text);
@@ -18,13 +18,15 @@ const at = (text: string, from?: string) =>
   ({ version: release(text), upgradedFrom: from === undefined ? undefined : release(from) }) as Cluster;
 
 test('an upgrade path includes the newest patch release of every intermediate minor version', () => {
-  expect(wayTo(at('v1.33.4'), 'v1.36.2')).toEqual([newestVersion(34), newestVersion(35), 'v1.36.2']);
-  expect(wayTo(at('v1.36.2'), '1.37')).toEqual([newestVersion(37)]);
-  expect(wayTo(at('v1.36.2'), 'v1.36.6')).toEqual(['v1.36.6']);
-  expect(() => wayTo(at('v1.36.2'), '1.99')).toThrow('is not supported by this version of bootstrap');
-  expect(() => wayTo(at('v1.36.2'), 'v1.35.1')).toThrow('older than v1.36.2 in the cluster file');
-  expect(() => wayTo(at('v1.36.2', 'v1.35.10'), 'v1.37.4')).toThrow('the upgrade from v1.35.10 is not finished');
-  expect(wayTo(at('v1.36.2', 'v1.35.10'), 'v1.36.6')).toEqual(['v1.36.6']);
+  expect(upgradePathTo(at('v1.33.4'), 'v1.36.2')).toEqual([newestVersion(34), newestVersion(35), 'v1.36.2']);
+  expect(upgradePathTo(at('v1.36.2'), '1.37')).toEqual([newestVersion(37)]);
+  expect(upgradePathTo(at('v1.36.2'), 'v1.36.6')).toEqual(['v1.36.6']);
+  expect(() => upgradePathTo(at('v1.36.2'), '1.99')).toThrow('is not supported by this version of bootstrap');
+  expect(() => upgradePathTo(at('v1.36.2'), 'v1.35.1')).toThrow('older than v1.36.2 in the cluster file');
+  expect(() => upgradePathTo(at('v1.36.2', 'v1.35.10'), 'v1.37.4')).toThrow(
+    'the upgrade from v1.35.10 is not finished',
+  );
+  expect(upgradePathTo(at('v1.36.2', 'v1.35.10'), 'v1.36.6')).toEqual(['v1.36.6']);
 });
 
 test('the available upgrades are the newest patch releases of the current and the next minor version', () => {
@@ -84,5 +86,5 @@ spec:
 });
 
 test.each(['1.35.3-1.1', 'v1.35.3-150500.1.1', '1.35.3-00'])('--to %s, the version of a package, is rejected', (to) => {
-  expect(() => wayTo({ version: release('v1.35.0') } as Cluster, to)).toThrow('is the version of a package');
+  expect(() => upgradePathTo({ version: release('v1.35.0') } as Cluster, to)).toThrow('is the version of a package');
 });

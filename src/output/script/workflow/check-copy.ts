@@ -8,7 +8,7 @@ import { markApplied } from '../../../directory/records/endpoints.ts';
 import { forgetInstalled } from '../../../directory/records/installed-settings.ts';
 import type { Workspace } from '../../../directory/workspace.ts';
 import { type GenerationRecord, readApiRecord } from '../../../health/state/generations.ts';
-import { type ApiView, lookThroughApi } from '../../../health/state/through-api.ts';
+import { type ApiView, readApiView } from '../../../health/state/through-api.ts';
 import { describeRestartRisks } from '../../../kubernetes/kubelet/restart-risks.ts';
 import { lifeState } from '../../../pki/checks/life.ts';
 import { retiredIn } from '../../../pki/secrets/encryption.ts';
@@ -144,7 +144,7 @@ async function askApi(
   const { server, ...access } = readKubeconfig(kubeconfig, workspace.show(kubeconfig), hint, readStored);
   const api = openApi({ ...access, what: `the API at ${server}` });
   try {
-    return { view: await lookThroughApi(api, { signal }), record: await readApiRecord(api) };
+    return { view: await readApiView(api, { signal }), record: await readApiRecord(api) };
   } catch (error) {
     if (!(error instanceof ProbeError)) throw error;
     if (error.problem === 'tls') await rejectUnknownApi(server, { ...access, signal }, trust);

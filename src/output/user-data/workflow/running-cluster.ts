@@ -12,7 +12,7 @@ import {
   readApiRecord,
   recordInFiles,
 } from '../../../health/state/generations.ts';
-import { type ApiView, lookThroughApi } from '../../../health/state/through-api.ts';
+import { type ApiView, readApiView } from '../../../health/state/through-api.ts';
 import { formatHostPort } from '../../../kubernetes/values/addresses.ts';
 import { endsWithState, rosterEntry } from '../../../pki/records/generation.ts';
 import { readJournal } from '../../../pki/rotation/overlay.ts';
@@ -50,7 +50,7 @@ export async function rejectSplit(run: Run, source: RenderedCluster, first: Firs
 /** Undefined if the API does not respond, or does not show its control plane. */
 export function findSplitsInApi(run: Run, source: RenderedCluster): Promise<readonly Rejection[] | undefined> {
   return askApi(run, source, async (api) =>
-    compareWithApi(source, api, await lookThroughApi(api, { signal: run.signal })),
+    compareWithApi(source, api, await readApiView(api, { signal: run.signal })),
   );
 }
 

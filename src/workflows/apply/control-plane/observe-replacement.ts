@@ -10,7 +10,7 @@ import { etcdView } from '../../../health/etcd/quorum.ts';
 import { desiredPods } from '../../../health/pods/desired.ts';
 import { digestIn } from '../../../health/pods/manifest.ts';
 import { readOpenReplacement } from '../../../health/state/replacement.ts';
-import { type ApiView, hasReadyApiServer, lookThroughApi, nodeThroughApi } from '../../../health/state/through-api.ts';
+import { type ApiView, hasReadyApiServer, nodeThroughApi, readApiView } from '../../../health/state/through-api.ts';
 import type { NodeFiles } from '../../../node-files/node-files.ts';
 import type { PkiStore } from '../../../pki/store.ts';
 import type { ReplacementFacts } from '../../../rollout/control-plane/replacement.ts';
@@ -60,7 +60,7 @@ export async function observeReplacement(access: ReplacementAccess): Promise<Obs
   const fileSet = fileSets.find((each) => each.node === node);
   if (!own || !fileSet) throw new Error(`${node} has no etcd member`);
 
-  const objects = await lookThroughApi(api, { signal });
+  const objects = await readApiView(api, { signal });
   const recorded = await readOpenReplacement(api, store);
   // etcd is read last, so that its state is as recent as possible when the caller acts on it
   const reports = await etcd.reports();

@@ -6,7 +6,7 @@ import { forwardToEtcd } from '../../../health/etcd/etcd-through-api.ts';
 import { readApiRecord } from '../../../health/state/generations.ts';
 import { listNodes } from '../../../health/state/node-objects.ts';
 import { endReplacement, readOpenReplacement } from '../../../health/state/replacement.ts';
-import { hasStoppedReporting, lookThroughApi } from '../../../health/state/through-api.ts';
+import { hasStoppedReporting, readApiView } from '../../../health/state/through-api.ts';
 import { nameOf } from '../../../kubernetes/api/manifest.ts';
 import { isSameOrExtended } from '../../../pki/checks/newer.ts';
 import { lastReplacementId, REPLACEMENT } from '../../../pki/records/replacement.ts';
@@ -107,13 +107,13 @@ export const finishReplacement = defineApiTask(async (input) => {
   const { node, api, store, signal } = replacement;
   const run = async (context: ApiTaskContext) => {
     await awaitNewMachine(context, node, async () => {
-      const objects = await lookThroughApi(api, { signal });
+      const objects = await readApiView(api, { signal });
       // an earlier task has already waited for the Node to register
       if (!objects.nodes.has(node.toLowerCase())) throw notReadyError(node, context, ['its kubelet to register']);
       return unhealthyComponents(objects, fileSet);
     });
 
-    const objects = await lookThroughApi(api, { signal });
+    const objects = await readApiView(api, { signal });
     const outdated = outdatedPods(objects, fileSet).map((pod) => `the manifest of ${pod}`);
 
     // the certificate is compared too, because a renewal changes no manifest

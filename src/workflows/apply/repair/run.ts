@@ -232,7 +232,7 @@ async function startNodeRepair(
   const machine = getMachineByName(input, node);
   let stillNeeded = planned;
   let problems = known;
-  const lookAgain = async () => {
+  const checkAgain = async () => {
     problems = await repairContext.look([node]);
     stillNeeded = buildNodeRepair(node, dropObsoleteRepairs(repairContext, stillNeeded.repairs, problems));
     return stillNeeded.repairs.length > 0;
@@ -262,7 +262,7 @@ async function startNodeRepair(
   const step: DisruptiveStep = {
     node,
     controlPlane: hasGates ? { context, stopsEtcd, passGate } : undefined,
-    isNeeded: async () => isCurrent() || lookAgain(),
+    isNeeded: async () => isCurrent() || checkAgain(),
     begin: only((permit) =>
       act(permit).catch((error: unknown) => handleRepairError(repairContext, stillNeeded, error)),
     ),
@@ -272,7 +272,7 @@ async function startNodeRepair(
     await disruptNode(context, step);
   } catch (error) {
     if (!isUnsafe || !(error instanceof BootstrapError) || error.code !== 'refused') throw error;
-    await lookAgain();
+    await checkAgain();
     recordRepairOutcome(repairContext, stillNeeded.repairs, 'skipped');
     for (const each of stillNeeded.repairs) context.change.repairs.refusals.set(getRepairId(each), error);
   }

@@ -1,4 +1,4 @@
-import { askKubelet, type KubeletLook } from '../../../clients/kubelet-client.ts';
+import { askKubelet, type KubeletObservation } from '../../../clients/kubelet-client.ts';
 import { keyIdOf, mintToken, signedWith } from '../../../clients/service-account-tokens.ts';
 import { allNodes } from '../../../config/cluster.ts';
 import { bundlesInClusterInfo, CLUSTER_INFO_PATH } from '../../../health/certificates/held.ts';
@@ -143,7 +143,7 @@ async function checkKubelets(
   const signing = signingTimeOfSteps(context, kubelets);
   evidence.signing = signing;
 
-  const findProblem = (kubelet: KubeletLook): RotationDiagnostic | undefined => {
+  const findProblem = (kubelet: KubeletObservation): RotationDiagnostic | undefined => {
     const { node } = kubelet;
     if (kubelet.startedAt === undefined) {
       const message = `its kubelet cannot be checked (${kubelet.problem ?? 'it has no metrics'})`;
@@ -177,7 +177,10 @@ const ESTIMATE_PRECISION_MS = 10_000;
  * The next run may come days after the delivery, and kubelets have got their certificates since, also those of pools. Its steps
  * restart the first kubelet of the control plane only after a wait for the controller-managers, so the new CA has signed since then.
  */
-export function signingTimeOfSteps({ run, journal }: DirectContext, kubelets: readonly KubeletLook[]): SigningTime {
+export function signingTimeOfSteps(
+  { run, journal }: DirectContext,
+  kubelets: readonly KubeletObservation[],
+): SigningTime {
   const { cluster } = run.config;
   const signing = signingTime(journal, cluster);
   const controlPlane = kubelets.filter(({ node }) => cluster.controlPlaneNodes.some(({ name }) => name === node));
@@ -191,7 +194,7 @@ export function signingTimeOfSteps({ run, journal }: DirectContext, kubelets: re
 /** Like `issuerOfKubelet`, for a node that may also use the certificate in `nodes/`. */
 function issuerOf(
   { journal, rendered }: DirectContext,
-  kubelet: KubeletLook,
+  kubelet: KubeletObservation,
   requested: { readonly isOld: boolean; readonly notAfter: number } | undefined,
   rotation: { readonly pair: CaPair; readonly signing: SigningTime },
 ) {
