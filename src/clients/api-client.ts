@@ -1,3 +1,5 @@
+/** The client for the Kubernetes API. It sends JSON through `https-client.ts`; `api-retry.ts` adds retries, and `api-watch.ts` watches. */
+
 import { type ApiPath, type ApiStatus, type List, PATHS, type Pod } from '../kubernetes/api/objects.ts';
 import type { Reach } from '../machines/transport.ts';
 import { isMap, type Json, type JsonMap, jsonText, parseJson } from '../util/json.ts';

@@ -1,3 +1,5 @@
+/** Calls to the Kubernetes API that are repeated after temporary failures, such as the restart of an API server during a rollout. */
+
 import type { ApiPath, ApiStatus } from '../kubernetes/api/objects.ts';
 import { pause } from '../util/concurrency.ts';
 import { BootstrapError } from '../util/errors.ts';

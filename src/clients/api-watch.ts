@@ -1,3 +1,5 @@
+/** Watches API objects, so that a wait (`util/wait.ts`) checks again as soon as one of them changes. */
+
 import { setMaxListeners } from 'node:events';
 import { posix } from 'node:path';
 import { type ApiObject, PATHS } from '../kubernetes/api/objects.ts';

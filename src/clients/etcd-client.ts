@@ -1,3 +1,5 @@
+/** The client for one etcd member: its status, the member list and changes to it, maintenance, and snapshots. */
+
 import { createHash } from 'node:crypto';
 import type { Reach } from '../machines/transport.ts';
 import { below, isMap, type Json, type JsonMap, listAt, parseJson, textAt } from '../util/json.ts';

@@ -1,3 +1,5 @@
+/** A local HTTP proxy between Helm and the Kubernetes API. It adds our credentials, and lets a guard decide on Helm's changes. */
+
 import { randomBytes } from 'node:crypto';
 import { once } from 'node:events';
 import { createServer, type IncomingMessage, request, type ServerResponse } from 'node:http';

@@ -1,3 +1,5 @@
+/** Runs Helm against a cluster, and reads the releases that Helm has stored in the API. */
+
 import { gunzipSync } from 'node:zlib';
 import { decodeBase64, PATHS, type Secret } from '../kubernetes/api/objects.ts';
 import { BootstrapError } from '../util/errors.ts';

@@ -1,3 +1,5 @@
+/** The HTTP and TLS layer below the clients for the API, etcd and health endpoints. A failed request becomes a `ProbeError`. */
+
 import { getFips } from 'node:crypto';
 import { once } from 'node:events';
 import { Agent, type ClientRequest, type IncomingMessage, request as requestHttp } from 'node:http';

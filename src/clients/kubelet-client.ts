@@ -1,3 +1,5 @@
+/** Reads the metrics of a kubelet through the API server, which needs no SSH connection to its node. */
+
 import { PATHS } from '../kubernetes/api/objects.ts';
 import type { ApiClient, CallOptions } from './api-client.ts';
 import { seenIn } from './probe-error.ts';

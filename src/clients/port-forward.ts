@@ -1,3 +1,5 @@
+/** Port-forwarding through the Kubernetes API, to reach etcd and other servers of a node without SSH. */
+
 import { once } from 'node:events';
 import { createServer, type Socket } from 'node:net';
 import { PATHS } from '../kubernetes/api/objects.ts';

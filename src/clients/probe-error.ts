@@ -1,3 +1,5 @@
+/** `ProbeError` is the error of a failed request to a server of the cluster. This file classifies socket, TLS and HTTP errors for it. */
+
 import type { Reach } from '../machines/transport.ts';
 import { BootstrapError } from '../util/errors.ts';
 

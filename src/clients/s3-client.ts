@@ -1,3 +1,5 @@
+/** A small client for S3-compatible buckets, in which backups are stored. */
+
 import { hash } from 'node:crypto';
 import { once } from 'node:events';
 import { Agent as HttpAgent, type IncomingMessage, request as requestHttp } from 'node:http';

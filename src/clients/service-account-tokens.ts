@@ -1,3 +1,5 @@
+/** Requests and tests service-account tokens, to find out which keys an API server signs with and accepts. */
+
 import { createHash, type KeyObject, sign } from 'node:crypto';
 import { PATHS, type TokenRequest, type TokenReview } from '../kubernetes/api/objects.ts';
 import { signatureDigest } from '../pki/x509/keys.ts';

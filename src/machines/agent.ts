@@ -1,3 +1,8 @@
+/**
+ * The interface of the "agent": all operations on a node, as methods. No process stays on the node for it; `open-agent.ts` implements
+ * each method as a call of `node.sh`.
+ */
+
 import type { Cluster } from '../config/cluster.ts';
 import type { NodeFiles } from '../node-files/node-files.ts';
 import type { Generation } from '../pki/records/generation.ts';

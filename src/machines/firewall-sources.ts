@@ -1,3 +1,5 @@
+/** Reads and changes the rules of firewalld or ufw that restrict which networks may connect to a node. */
+
 import { runScript, type ScriptOptions } from './node-script.ts';
 import type { Transport } from './transport.ts';
 
@@ -26,7 +28,7 @@ export interface FirewallReport {
 
 /** The rules for spec.networking.firewallSources on a node (`templates/node/firewall-sources.sh`). Throws BootstrapError. */
 export interface FirewallSources {
-  look(): Promise<FirewallReport>;
+  inspect(): Promise<FirewallReport>;
   /** Takes rules in the form of {@link FirewallReport}. */
   change(firewall: FirewallName, verb: 'add' | 'remove', rules: readonly string[]): Promise<void>;
   record(sources: readonly string[]): Promise<unknown>;
@@ -41,7 +43,7 @@ export function openFirewallSources(
     runScript(transport, options, { name: 'firewall-sources.sh', verb, args, seconds: 300 });
 
   return {
-    async look() {
+    async inspect() {
       const lines = await call('look', [firewalls.join(' '), address, ...own]);
       const firewall = lines.get('firewall')?.[0]?.[0] as FirewallName | undefined;
       const wordsOf = (keyword: string) => (lines.get(keyword) ?? []).flat().join(' ').split(' ').filter(Boolean);

@@ -1,9 +1,11 @@
+/** Waits until new machines accept SSH logins, and records their host keys if the user has allowed that. */
+
 import { join } from 'node:path';
 import type { ClusterNode } from '../config/cluster.ts';
 import { TRUST_HINT } from '../config/read/allowed-paths.ts';
 import { MACHINES_AT_ONCE, mapConcurrent, pause } from '../util/concurrency.ts';
 import { BootstrapError } from '../util/errors.ts';
-import { makeRunDir, PROGRAM_STATUS, removeRunDir, runProgram } from '../util/run-program.ts';
+import { disposableRunDir, PROGRAM_STATUS, runProgram } from '../util/run-program.ts';
 import { scaled } from '../util/timeouts.ts';
 import { configFor, LOGIN_SECONDS } from './ssh.ts';
 import { loginSshCommand } from './ssh-command.ts';
@@ -33,27 +35,23 @@ export async function awaitLogins(nodes: readonly Machine[], options: LoginOptio
   if (acceptsNew) nodes.forEach(rejectKnownHostsOverrides);
 
   const end = performance.now() + seconds * 1000;
-  const dir = makeRunDir(process.env['XDG_RUNTIME_DIR']);
-  try {
-    let remaining = nodes;
-    for (;;) {
-      if (signal.aborted) throw new BootstrapError('failed', 'interrupted');
+  using runDir = disposableRunDir(process.env['XDG_RUNTIME_DIR']);
+  let remaining = nodes;
+  for (;;) {
+    if (signal.aborted) throw new BootstrapError('failed', 'interrupted');
 
-      const attempts = await mapConcurrent(
-        remaining,
-        async (node) => ({ node, reason: await tryLogin(node, dir, options) }),
-        MACHINES_AT_ONCE,
-      );
-      const failed = attempts.filter(({ reason }) => reason !== undefined);
-      const isOver = !failed.length || performance.now() >= end;
-      if (isOver && !signal.aborted) return;
+    const attempts = await mapConcurrent(
+      remaining,
+      async (node) => ({ node, reason: await tryLogin(node, runDir.path, options) }),
+      MACHINES_AT_ONCE,
+    );
+    const failed = attempts.filter(({ reason }) => reason !== undefined);
+    const isOver = !failed.length || performance.now() >= end;
+    if (isOver && !signal.aborted) return;
 
-      remaining = failed.map(({ node }) => node);
-      onPending(failed.map(({ node, reason }) => `${node.name}: ${reason}`));
-      await pause(Math.min(PAUSE_MS, end - performance.now()), signal);
-    }
-  } finally {
-    removeRunDir(dir);
+    remaining = failed.map(({ node }) => node);
+    onPending(failed.map(({ node, reason }) => `${node.name}: ${reason}`));
+    await pause(Math.min(PAUSE_MS, end - performance.now()), signal);
   }
 }
 

@@ -1,3 +1,5 @@
+/** Identifies this process in the locks of nodes, and recognizes the locks of processes that have exited. */
+
 import { randomBytes } from 'node:crypto';
 import { isRunning, startTime, thisMachine } from '../util/lock.ts';
 

@@ -1,3 +1,8 @@
+/**
+ * The "facts" of a node: its revisions, files, lock, kubelet and backups. This file has their types, and parses the output of `node.sh
+ * facts`.
+ */
+
 import type { CpuLayout } from '../kubernetes/kubelet/reserved-cpus.ts';
 import { type IndexEntry, readIndex } from '../node-files/revision-index.ts';
 import { recordsIn } from './node-script.ts';

@@ -1,3 +1,8 @@
+/**
+ * Runs the shell scripts of `templates/node` on a node, and parses their output. A "verb" is a subcommand of such a script, and a
+ * "record" is a line of its output, with tab-separated fields.
+ */
+
 import { join } from 'node:path';
 import { readAdvice } from '../util/advice.ts';
 import { readAsset } from '../util/assets.ts';

@@ -1,3 +1,8 @@
+/**
+ * Implements the operations on a node (`agent.ts`). Each method runs a subcommand of `node.sh`, called a verb, and parses its output.
+ * `verbs.ts` has the limits of each verb.
+ */
+
 import type { Cluster } from '../config/cluster.ts';
 import { urlOf } from '../config/sections/registries.ts';
 import { revisionIndex, SCRIPT_FILE } from '../node-files/revision-index.ts';
@@ -15,114 +20,13 @@ import { PART_BYTES, readNodeScript, recordsIn, scriptCommand, scriptError, send
 import { formatGuards } from './rollback-guards.ts';
 import { parseEnds, parseImages, parsePull, parseRuntimePods } from './runtime-pods.ts';
 import type { CommandResult, Transport } from './transport.ts';
+import { MAX_BYTES, TIMEOUT_SECONDS, UNINTERRUPTIBLE, type Verb } from './verbs.ts';
 
 /** A lock expires after this time without renewal: long enough for any single operation on a node. */
 export const LEASE_SECONDS = 180;
 
-/** The timeout of verbs that may stop an API server: the usual 150 s, and up to ten minutes of `spec.loadBalancer.shutdownDelay`. */
-export const STOPPING_SECONDS = 150 + 600;
-
-/** Timeouts of the verbs on the node. */
-const TIMEOUT_SECONDS = {
-  facts: 60,
-  read: 60,
-  // waits for a command of the previous owner, if that was killed
-  lock: 150,
-  unlock: 30,
-  keep: 30,
-  stage: 150,
-  activate: STOPPING_SECONDS,
-  commit: 60,
-  revert: STOPPING_SECONDS,
-  'note-rollback': 60,
-  'forget-rollback': 60,
-  claim: 60,
-  forget: 60,
-  kubelet: 30,
-  'kubelet-identity': 30,
-  'renew-kubelet': 150,
-  'renew-serving': 150,
-  'restart-pod': STOPPING_SECONDS,
-  reboot: STOPPING_SECONDS,
-  remains: 60,
-  // half a minute for each pod that the kubelet has not terminated
-  reset: 600,
-  leave: STOPPING_SECONDS,
-  'release-address': STOPPING_SECONDS,
-  pods: 30,
-  runtime: 60,
-  ends: 60,
-  'pod-cas': 60,
-  images: 60,
-  // for a new node, this pulls about 400 MB
-  pull: 900,
-  'check-runtime': 900,
-  'check-sandbox': 600,
-  'runtime-places': 60,
-  damage: 60,
-  processes: 30,
-  'restart-processes': STOPPING_SECONDS,
-  'start-runtime': 150,
-  'note-repairs': 60,
-  'reset-pod-network': 150,
-  'remove-routes': 150,
-  'discard-member': STOPPING_SECONDS,
-  'give-snapshot': 600,
-  logs: 30,
-  'container-logs': 30,
-  'take-snapshot': 600,
-  'try-snapshot': 900,
-  'keep-snapshot': 900,
-  'list-backups': 60,
-  'delete-snapshots': 300,
-  upload: 300,
-  'upload-once': 300,
-  'note-directory': 300,
-  instance: 150,
-  open: 60,
-  'start-open': 900,
-  'keep-open': 30,
-  'close-open': 60,
-  'await-restore': 30,
-  'prepare-restore': 900,
-  'begin-restore': 30,
-  // waits for an interrupted `prepare-restore`
-  'cancel-restore': 300,
-  'place-restored': 60,
-  manifests: STOPPING_SECONDS,
-  apiserver: STOPPING_SECONDS,
-  'end-restore': 150,
-} as const;
-
-type Verb = keyof typeof TIMEOUT_SECONDS;
-
+/** The output of the verb `try-snapshot`. */
 const SNAPSHOT_RESULT = /^"Revision" : (\d+)\n"Count" : (\d+)\n$/;
-
-/**
- * Maximum output in bytes; 1 MiB for other verbs. `facts` has a line for each file, `runtime` a few KiB for each container; container
- * logs are rotated at 10 MiB by default.
- */
-const MAX_BYTES: Partial<Record<Verb, number>> = {
-  facts: 8 * MEBIBYTE,
-  runtime: 32 * MEBIBYTE,
-  'give-snapshot': PART_BYTES + MEBIBYTE,
-  logs: 8 * MEBIBYTE,
-  'container-logs': 64 * MEBIBYTE,
-};
-
-/** These verbs also run after an interruption. */
-const UNINTERRUPTIBLE: ReadonlySet<Verb> = new Set([
-  'commit',
-  'revert',
-  'unlock',
-  'apiserver',
-  'restart-processes',
-  'restart-pod',
-  'manifests',
-  'cancel-restore',
-  'open',
-  'close-open',
-]);
 
 interface AgentOptions {
   /** The root of the package, which contains `templates/`. */
@@ -143,8 +47,9 @@ export function openAgent(transport: Transport, options: AgentOptions): Complete
   const { token } = holder;
   const script = readNodeScript(packageDir);
 
+  /** Runs a verb, and returns its result with any exit status. The log leaves out the token of the lock. */
   const run = (verb: Verb, args: readonly string[], payload?: Buffer, maxBytes = MAX_BYTES[verb] ?? MEBIBYTE) => {
-    const { argv, input } = scriptCommand(script.forVerb(verb), verb, args.map(oneLine), payload);
+    const { argv, input } = scriptCommand(script.forVerb(verb), verb, args.map(asRecordField), payload);
     const isInterruptible = signal !== undefined && !UNINTERRUPTIBLE.has(verb);
     const options = { input, seconds: TIMEOUT_SECONDS[verb], maxBytes, ...(isInterruptible && { signal }) };
 
@@ -159,7 +64,7 @@ export function openAgent(transport: Transport, options: AgentOptions): Complete
   /** Like `run`, but throws an error if the verb fails. */
   const call = async (verb: Verb, args: readonly string[], payload?: Buffer, maxBytes?: number): Promise<Buffer> => {
     const outcome = await run(verb, args, payload, maxBytes);
-    if (outcome.status !== 0) throw failure(node, verb, outcome);
+    if (outcome.status !== 0) throw verbError(node, verb, outcome);
     return outcome.stdout;
   };
 
@@ -204,7 +109,7 @@ export function openAgent(transport: Transport, options: AgentOptions): Complete
       const held = lockOwner(first);
       // the lock of a process on this machine that was killed: taken over, so that the user can resume the command
       const outcome = held && holder.isDead(held.token) ? await run('lock', [...args, held.token]) : first;
-      if (outcome.status !== 0) throw failure(node, 'lock', outcome);
+      if (outcome.status !== 0) throw verbError(node, 'lock', outcome);
     },
 
     unlock: () => change('unlock'),
@@ -449,6 +354,7 @@ function parseTriedSnapshot(output: Buffer): TriedSnapshot {
 /** The script omits files larger than 1 MiB; a tar also has a header for each file. */
 const maxReadBytes = (files: number): number => Math.min(64, 1 + 1.1 * files) * MEBIBYTE;
 
+/** The input of a verb that reads one path or image name from each line. */
 function pathLines(node: string, paths: readonly string[]): Buffer {
   const invalid = paths.find((path) => /[\t\n\0]/.test(path));
   if (invalid !== undefined)
@@ -457,7 +363,7 @@ function pathLines(node: string, paths: readonly string[]): Buffer {
 }
 
 /** Arguments become fields of the script's records, so they must not contain tabs or line breaks. */
-const oneLine = (text: string): string => text.replace(/[\t\n\0]+/g, ' ');
+const asRecordField = (text: string): string => text.replace(/[\t\n\0]+/g, ' ');
 
 /**
  * Removes the time and stream that the container runtime writes before each line, and lines of the kubelet that contain the headers of
@@ -479,7 +385,7 @@ const lockOwner = ({ status, stdout }: CommandResult): LockFacts | undefined =>
   status === LOCKED_STATUS ? readLock(recordsIn(stdout)('lock')[0]) : undefined;
 
 /** Converts a failed run of the script to an error for the user. */
-function failure(node: string, verb: Verb, outcome: CommandResult): BootstrapError {
+function verbError(node: string, verb: Verb, outcome: CommandResult): BootstrapError {
   const held = lockOwner(outcome);
   return held ? lockedError(node, held) : scriptError(node, verb, TIMEOUT_SECONDS[verb], outcome);
 }

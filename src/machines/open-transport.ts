@@ -1,3 +1,5 @@
+/** Chooses the transport of a node: SSH, or local commands if the node is this machine. */
+
 import type { ClusterNode } from '../config/cluster.ts';
 import { BootstrapError } from '../util/errors.ts';
 import { removeRunDirsNow, runProgram, terminateProgramsNow } from '../util/run-program.ts';

@@ -1,12 +1,14 @@
+/** Installs the Kubernetes packages and the OS updates of a node. */
+
 import { createReadStream } from 'node:fs';
 import type { PackageOrigin } from '../config/cluster.ts';
 import type { BundledFile } from '../offline/bundle.ts';
 import { fallbackArguments } from '../render/machine/machine-options.ts';
 import { BootstrapError } from '../util/errors.ts';
 import { PART_BYTES, type Records, runScript, type ScriptOptions, sendInParts } from './node-script.ts';
-import { STOPPING_SECONDS } from './open-agent.ts';
 import type { Guarded } from './permit.ts';
 import type { Transport } from './transport.ts';
+import { STOPPING_SECONDS } from './verbs.ts';
 
 type Program = 'kubelet' | 'containerd';
 const PROGRAMS: readonly Program[] = ['containerd', 'kubelet'];

@@ -1,3 +1,5 @@
+/** Runs `templates/node/preflight.sh` on a machine. `health/preflight` judges its report. */
+
 import type { HostPort } from '../kubernetes/values/addresses.ts';
 import { type Records, runScript, type ScriptOptions } from './node-script.ts';
 import type { Transport } from './transport.ts';

@@ -1,3 +1,5 @@
+/** Tests connections from a node, for the network checks of `health/checks/network`. */
+
 import { oneLine } from '../util/text.ts';
 import { runScript, type ScriptOptions } from './node-script.ts';
 import type { Transport } from './transport.ts';

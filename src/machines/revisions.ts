@@ -1,3 +1,5 @@
+/** Reads the revisions that a node has stored. A revision is a set of files that was installed there, and is kept for rollbacks. */
+
 import { type FileEffect, makeNodeFiles, type NodeFile, type NodeFiles } from '../node-files/node-files.ts';
 import { type IndexEntry, readDirectoryLine, readIndex } from '../node-files/revision-index.ts';
 import { KUBELET_CONFIG } from '../render/layout.ts';

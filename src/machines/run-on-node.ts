@@ -1,3 +1,5 @@
+/** Runs commands as root on a node, with time limits and interruption. The SSH transport and the local one share this code. */
+
 import { onNode } from '../util/advice.ts';
 import { BootstrapError } from '../util/errors.ts';
 import { MEBIBYTE, PROGRAM_STATUS, spawnNow } from '../util/run-program.ts';

@@ -1,3 +1,5 @@
+/** The types for the pods and images in a node's container runtime, and the parsers for what `node.sh` prints about them. */
+
 import { below, isMap, type Json, type JsonMap, listAt, numberAt, textAt, textsAt } from '../util/json.ts';
 import { compareTexts, groupByKey, oneLine } from '../util/text.ts';
 import { type RecordLookup, recordsIn } from './node-script.ts';

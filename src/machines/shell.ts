@@ -1,3 +1,5 @@
+/** A long-lived shell on a node that runs one command after another. Random marks in its output show where each result ends. */
+
 import { randomBytes } from 'node:crypto';
 import type { Readable } from 'node:stream';
 import { posixQuoted } from '../util/posix-quote.ts';

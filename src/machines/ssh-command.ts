@@ -1,3 +1,5 @@
+/** Builds the command lines of `ssh`. `ssh.ts` runs them. */
+
 import type { SshSettings } from '../config/cluster.ts';
 import { expandHome } from '../config/read/read-file.ts';
 import { shellQuoted } from '../util/posix-quote.ts';

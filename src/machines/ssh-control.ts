@@ -1,3 +1,5 @@
+/** Talks to the control socket of a shared OpenSSH connection (ControlMaster), to forward ports and to close it. */
+
 import { once } from 'node:events';
 import { connect } from 'node:net';
 import { scaled } from '../util/timeouts.ts';

@@ -1,3 +1,5 @@
+/** Turns the error output of `ssh` into errors with a hint for the user. */
+
 import { existsSync } from 'node:fs';
 import type { SshSettings } from '../config/cluster.ts';
 import { expandHome } from '../config/read/read-file.ts';

@@ -1,3 +1,5 @@
+/** The `Transport` over SSH. All commands and forwarded ports of a node share one connection of the system's `ssh`. */
+
 import { existsSync, readFileSync, unlink, writeFileSync } from 'node:fs';
 import { connect, type Socket } from 'node:net';
 import { join } from 'node:path';

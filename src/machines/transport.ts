@@ -1,3 +1,5 @@
+/** The interface through which all other code reaches a node: it runs commands there, and forwards ports. */
+
 export interface CommandResult {
   /** The exit status; 124 if the command timed out. */
   readonly status: number;

@@ -20,7 +20,7 @@ export async function updateFirewall(
   const { firewallSources: remote, node, name } = machine;
   if (!remote) return;
 
-  const report = await remote.look();
+  const report = await remote.inspect();
   const changes = firewallChanges(cluster, node, report, registered);
   const steps = step === 'opening' ? [changes.opening] : [changes.opening, changes.closing];
   if (!steps.some(isChange)) return;
@@ -33,7 +33,7 @@ export async function updateFirewall(
   }
 
   // firewall-cmd reports success if it has changed any of several rules
-  const left = firewallChanges(cluster, node, await remote.look(), registered)[step];
+  const left = firewallChanges(cluster, node, await remote.inspect(), registered)[step];
   if (!isChange(left)) return;
   const hint =
     report.firewall === 'ufw' ? '`ufw show added` there lists its rules' : '`journalctl -u firewalld` there shows why';

@@ -1,3 +1,5 @@
+/** Lets commands that need only the API work without SSH. */
+
 import type { ApiClient } from '../clients/api-client.ts';
 import { retryFor } from '../clients/api-retry.ts';
 import type { Cluster } from '../config/cluster.ts';

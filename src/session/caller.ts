@@ -1,3 +1,5 @@
+/** The interface through which a workflow reaches its caller, which is the command line or the library. */
+
 import type { DirectoryAccess } from '../directory/cluster-directory.ts';
 import { type KeyReader, unlockCopiesFor, unlockFor } from '../directory/keys/unlock.ts';
 import type { Workspace } from '../directory/workspace.ts';

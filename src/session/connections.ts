@@ -1,3 +1,5 @@
+/** Opens the connections of a command to the nodes, and finds an API server through them. `session.ts` builds on it. */
+
 import type { ApiClient } from '../clients/api-client.ts';
 import { allNodes, type Cluster, type ClusterNode, nodeNames } from '../config/cluster.ts';
 import type { RenderedDirectory } from '../directory/cluster-directory.ts';
@@ -179,7 +181,7 @@ function openNode(
     firewalld: cluster.packages?.openFirewalld ? openFirewalld(transport, scriptOptions) : undefined,
     firewallSources: ofFirewall && openFirewallSources(transport, scriptOptions, ofFirewall),
     updates: openUpdates(transport, optionsWithProxy),
-    look: (questions: PreflightQuestions) => inspectMachine(transport, questions, scriptOptions),
+    inspect: (questions: PreflightQuestions) => inspectMachine(transport, questions, scriptOptions),
     recheck: (verb: 'recheck' | 'diagnose', questions: PreflightQuestions) =>
       recheckMachine(transport, verb, questions, scriptOptions),
     kubeletHealth: (port: number) => kubeletHealth(transport, port, signal),
@@ -234,7 +236,7 @@ export async function openTransports(
   return withResources({ transports, unreachable: mapInOrderOf(transports.keys(), unreachable) }, resources);
 }
 
-/** The same connections with other desired file sets. */
+/** Replaces the desired file sets of the nodes, and keeps their connections. */
 export function withDesiredFiles(connections: Connections, fileSets: readonly NodeFiles[]): Connections {
   const withFiles = <T extends ManagedNode>(node: T): T => {
     const fileSet = fileSets.find((each) => each.node === node.name) ?? node.fileSet;

@@ -1,3 +1,5 @@
+/** The history of a cluster: an entry in the API for each command that has changed it. */
+
 import { type ApiClient, bodyOf, isSuccess, messageOf } from '../clients/api-client.ts';
 import type { Workspace } from '../directory/workspace.ts';
 import { firstAnswer, type NodeClient } from '../health/connect/node-client.ts';

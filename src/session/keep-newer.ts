@@ -1,3 +1,8 @@
+/**
+ * Keeps a command from replacing certificates on the nodes with older ones from its cluster directory. `newer-certificates.ts` finds
+ * them.
+ */
+
 import type { RenderDirectoryOptions, RenderedDirectory } from '../directory/cluster-directory.ts';
 import type { Workspace } from '../directory/workspace.ts';
 import type { Renewal } from '../pki/checks/assess.ts';
@@ -102,12 +107,12 @@ function warnOnce(
 
   const copy = 'copy pki/ from the directory that has renewed them';
   if (leaves.length) {
-    const lostWay = leaves.every(({ canBeIssued }) => canBeIssued)
+    const adviceIfLost = leaves.every(({ canBeIssued }) => canBeIssued)
       ? `${suggest('bootstrap certs renew --apply')} issues new ones`
       : `${suggest('bootstrap certs csr')} creates signing requests for new ones`;
     warn(
       `this cluster directory is behind: ${leavesText(leaves)}`,
-      `${copy}. If it is lost, or was a job with ${suggest('bootstrap apply --frozen')}, ${lostWay}`,
+      `${copy}. If it is lost, or was a job with ${suggest('bootstrap apply --frozen')}, ${adviceIfLost}`,
     );
   }
 

@@ -1,3 +1,5 @@
+/** Finds the data that would be lost with machines that leave the cluster, so that the command can ask first. */
+
 import { listPodsOn, type ReadingApi } from '../clients/api-client.ts';
 import type { ClusterNode } from '../config/cluster.ts';
 import type { Loss } from '../directory/losses.ts';

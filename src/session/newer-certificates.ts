@@ -1,3 +1,5 @@
+/** Finds certificates that are newer on the nodes than in the cluster directory, for example after another copy of it has renewed them. */
+
 import type { RenderDirectoryOptions } from '../directory/cluster-directory.ts';
 import { type ManagedNode, readReachable } from '../health/connect/managed-node.ts';
 import { REVISIONS } from '../machines/revisions.ts';

@@ -1,3 +1,5 @@
+/** A lock in the Kubernetes API, held as a Lease. Unlike the locks on the nodes, it also covers commands that use no SSH. */
+
 import { randomUUID } from 'node:crypto';
 import { type ApiAnswer, type ApiClient, apiFailure, bodyOf, isSuccess } from '../clients/api-client.ts';
 import { ProbeError } from '../clients/probe-error.ts';
@@ -91,12 +93,12 @@ async function awaitLock(state: LockState, seconds: number): Promise<void> {
     if (!(error instanceof ProbeError) || performance.now() >= end) throw error;
   };
 
-  const look = async () => {
+  const tryAcquire = async () => {
     if (state.lost) throw state.lost;
     if (!wasRenewedRecently(state)) await startOrJoinAttempt(state).catch(throwUnlessTemporary);
     return checkResult(wasRenewedRecently(state) ? [] : [`the lock of ${state.subject.what}`]);
   };
-  await waitFor(look, { seconds: Number.POSITIVE_INFINITY, signal: state.run.signal });
+  await waitFor(tryAcquire, { seconds: Number.POSITIVE_INFINITY, signal: state.run.signal });
 }
 
 function renewInBackground(state: LockState): void {

@@ -1,3 +1,5 @@
+/** Finds out which workers of the pools are outdated. A pool is a group of workers that boot from the same user-data. */
+
 import type { ObjectApi } from '../clients/api-retry.ts';
 import { nodeNames } from '../config/cluster.ts';
 import type { ClusterDirectory } from '../directory/cluster-directory.ts';

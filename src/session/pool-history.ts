@@ -1,3 +1,8 @@
+/**
+ * The labels of a worker show that its settings differ, but not whether they are older or newer. So the API remembers which checkout each
+ * version of a pool's settings came from.
+ */
+
 import { isSuccess, messageOf } from '../clients/api-client.ts';
 import { type ObjectApi, patchObject, readObject, retryFor } from '../clients/api-retry.ts';
 import type { ClusterDirectory } from '../directory/cluster-directory.ts';
@@ -8,11 +13,6 @@ import { below, isList, isMap, numberAt, parseJson } from '../util/json.ts';
 import { thisUser } from '../util/lock.ts';
 import { log } from '../util/log.ts';
 import { isoSeconds, oneLine } from '../util/text.ts';
-
-/**
- * The labels of a worker show that its settings differ, but not whether they are older or newer. So the API remembers which checkout each
- * version of a pool's settings came from.
- */
 
 type Labels = Readonly<Record<string, string>>;
 

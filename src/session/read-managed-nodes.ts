@@ -1,3 +1,5 @@
+/** Reads certificates and keys back from the nodes of a cluster that bootstrap manages. */
+
 import type { Cluster } from '../config/cluster.ts';
 import { type ManagedNode, readReachable } from '../health/connect/managed-node.ts';
 import { findOutdatedDirectory, rejectOutdatedDirectory } from '../health/state/generations.ts';

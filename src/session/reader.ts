@@ -1,3 +1,5 @@
+/** Opens a cluster for a "reader": a user who works with a kubeconfig instead of SSH, and changes nothing. */
+
 import { existsSync, readFileSync } from 'node:fs';
 import { basename, join } from 'node:path';
 import { type ApiClient, isSuccess, messageOf, openApi, type ReadingApi, reasonOf } from '../clients/api-client.ts';

@@ -1,3 +1,5 @@
+/** Converts the options of a command into the time limits and the parallelism of a rollout. */
+
 import { existsSync } from 'node:fs';
 import type { MaxUnavailable } from '../rollout/workers/plan.ts';
 import { BootstrapError } from '../util/errors.ts';

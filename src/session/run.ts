@@ -1,3 +1,5 @@
+/** `Run` is what every workflow that uses the network gets: progress, warnings and interruption. This file starts one. */
+
 import { setMaxListeners } from 'node:events';
 import { join } from 'node:path';
 import { VERSION_FILE } from '../directory/own-files.ts';

@@ -1,3 +1,8 @@
+/**
+ * Opens a running cluster for a command. The functions differ in what they need (SSH, or only the API) and in whether they take the locks
+ * for a change; see "Sessions" in docs/architecture.md.
+ */
+
 import type { ApiClient } from '../clients/api-client.ts';
 import { retryFor } from '../clients/api-retry.ts';
 import { ignoreProbeError } from '../clients/probe-error.ts';

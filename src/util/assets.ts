@@ -1,11 +1,11 @@
-import { existsSync, readdirSync, readFileSync } from 'node:fs';
-import { sep } from 'node:path';
-import { getAsset, getRawAsset, isSea } from 'node:sea';
-
 /**
  * The single executable contains the files of the package. Their paths are below the executable, such as
  * `/usr/bin/bootstrap/profiles/ha.yaml`, where no real file can be. For all other paths, these functions use the disk.
  */
+
+import { existsSync, readdirSync, readFileSync } from 'node:fs';
+import { sep } from 'node:path';
+import { getAsset, getRawAsset, isSea } from 'node:sea';
 
 const ROOT = `${process.execPath}${sep}`;
 

@@ -1,3 +1,5 @@
+/** Writes files so that a crash or a power failure never leaves a partial one. */
+
 import { randomBytes } from 'node:crypto';
 import {
   chmodSync,

@@ -1,3 +1,5 @@
+/** `BootstrapError`, which ends a command with an exit status, and `Diagnostic`, which points to a place in the user's files. */
+
 import type { Problem, Severity } from './problem.ts';
 import type { UnsafeSetting } from './unsafe-setting.ts';
 
@@ -216,7 +218,7 @@ export function ignoreBootstrapError(error: unknown): undefined {
   if (!(error instanceof BootstrapError)) throw error;
 }
 
-/** The same for a synchronous function, whose error is reported elsewhere. */
+/** Like `ignoreBootstrapError`, for a synchronous function whose error is reported elsewhere. */
 export function unlessInvalid<T>(make: () => T): T | undefined {
   try {
     return make();

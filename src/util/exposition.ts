@@ -1,3 +1,5 @@
+/** Writes metrics in the text exposition format of Prometheus. */
+
 export interface Sample {
   readonly labels: Readonly<Record<string, string>>;
   readonly value: number;

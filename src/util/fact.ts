@@ -1,3 +1,5 @@
+/** A value that may be unknown. Unlike `undefined`, it keeps the error that has prevented its read. */
+
 import { BootstrapError } from './errors.ts';
 
 /** The result of a read, or the reason why it is unknown. */

@@ -1,3 +1,5 @@
+/** The reasons why a wait (`wait.ts`) is not over yet, and their text in progress lines and errors. */
+
 import { errorTextOn, isTimeout, placedMessage } from './errors.ts';
 import type { Problem } from './problem.ts';
 

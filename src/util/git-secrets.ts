@@ -1,9 +1,9 @@
+/** What git would do with a secret in a file, and whether the user has chosen that. All paths are absolute, and need not exist. */
+
 import { dirname, join, relative } from 'node:path';
 import { BootstrapError } from './errors.ts';
 import { git, ignoredAmong, matchingRules, workTreeRoot } from './git.ts';
 import { groupByKey, listed } from './text.ts';
-
-/** What git would do with a secret in a file, and whether the user has chosen that. All paths are absolute, and need not exist. */
 
 /**
  * The names of the filters, such as git-crypt, that .gitattributes sets to encrypt these files.

@@ -1,9 +1,9 @@
+/** Queries about the git repository that contains a directory. Without a repository, or without git, they find nothing. */
+
 import { existsSync, realpathSync, statSync } from 'node:fs';
 import { dirname, join, relative, resolve } from 'node:path';
 import { runProgram } from './run-program.ts';
 import { groupByKey } from './text.ts';
-
-/** Queries about the git repository that contains a directory. Without a repository, or without git, they find nothing. */
 
 /** Enough for the files of thousands of nodes. */
 const MAX_BYTES = 256 * 1024 * 1024;

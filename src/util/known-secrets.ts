@@ -1,10 +1,10 @@
-import type { Diagnostic } from './errors.ts';
-import { type SecretScope, SecretSearch } from './secret-search.ts';
-
 /**
  * `config/secrecy` decides what is secret. Loading a cluster notes its secrets here, and all output for people, logs and records
  * passes through {@link hideSecrets}.
  */
+
+import type { Diagnostic } from './errors.ts';
+import { type SecretScope, SecretSearch } from './secret-search.ts';
 
 export const HIDDEN = '[secret]';
 /** In a comparison, a secret that replaces another one. */

@@ -1,3 +1,5 @@
+/** The lock of a directory on this machine, which keeps two commands from changing it at the same time. */
+
 import {
   closeSync,
   linkSync,

@@ -1,3 +1,5 @@
+/** The log file of a command, and the timeline of its actions. */
+
 import { appendFileSync, closeSync, existsSync, mkdirSync, openSync, readdirSync, rmSync, writeSync } from 'node:fs';
 import { join } from 'node:path';
 import { plainText } from './advice.ts';

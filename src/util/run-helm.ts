@@ -1,3 +1,5 @@
+/** Runs the `helm` program. `clients/helm.ts` adds access to a cluster. */
+
 import { join } from 'node:path';
 import { BootstrapError } from './errors.ts';
 import type { JsonMap } from './json.ts';

@@ -1,3 +1,8 @@
+/**
+ * Starts local programs such as `ssh` and `helm`, and keeps track of them and their temporary directories, so that an exit can remove
+ * both.
+ */
+
 import { type ChildProcess, type ChildProcessWithoutNullStreams, spawnSync } from 'node:child_process';
 import { once } from 'node:events';
 import { chmodSync, mkdtempSync, rmSync } from 'node:fs';

@@ -30,7 +30,7 @@ function spellingsOf(secret: string): readonly string[] {
 }
 
 interface Form {
-  readonly kind: 'whole' | 'cut' | 'word';
+  readonly kind: 'complete' | 'cut' | 'word';
   readonly text: string;
   /** Compiled on first use. */
   pattern?: RegExp;
@@ -54,11 +54,11 @@ function formsOf(secrets: Iterable<string>): readonly Form[] {
     .sort((a, b) => b.length - a.length);
   const distinctive = texts.filter(isDistinctive);
 
-  const whole = distinctive.flatMap((text) => [...spellingsOf(text), Buffer.from(text).toString('base64')]);
+  const complete = distinctive.flatMap((text) => [...spellingsOf(text), Buffer.from(text).toString('base64')]);
   const cut = distinctive.filter(({ length }) => length > CUT_LENGTH).map((text) => inJson(text.slice(0, CUT_LENGTH)));
   const words = texts.filter((text) => !isDistinctive(text));
   return [
-    ...whole.map((text): Form => ({ kind: 'whole', text })),
+    ...complete.map((text): Form => ({ kind: 'complete', text })),
     ...cut.map((text): Form => ({ kind: 'cut', text })),
     ...words.map((text): Form => ({ kind: 'word', text: text.trim() })),
   ];

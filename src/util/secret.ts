@@ -1,3 +1,5 @@
+/** Types that keep secrets and private keys apart from other text, and functions that recognize them. */
+
 import { inspect } from 'node:util';
 
 /** A text that is printed as `[secret]` everywhere; only `reveal()` returns it. */

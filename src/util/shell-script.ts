@@ -1,3 +1,5 @@
+/** Assembles the shell scripts for nodes from their parts, and reduces them to the functions that are needed. */
+
 import { dirname, join } from 'node:path';
 import { readAsset } from './assets.ts';
 

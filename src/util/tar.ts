@@ -1,3 +1,5 @@
+/** Packs and unpacks tar archives in memory. */
+
 import type { TarHeader } from 'modern-tar';
 
 export interface TarFile {

@@ -1,3 +1,5 @@
+/** Formats numbers, times, lists and foreign text for messages. */
+
 const UNITS = ['KiB', 'MiB', 'GiB', 'TiB'] as const;
 
 /** `24 MiB`, `1.5 GiB`. */
@@ -50,8 +52,8 @@ export const textsByName = (entries: Iterable<readonly [text: string, name: stri
   [...groupByKey(entries)].map(([text, names]) => `${names.join(', ')}: ${text}`);
 
 /** Quotes a text for a message: on one line, shortened if it is long, and without the password of a URL. */
-export function quote(whole: string): string {
-  const text = whole.replace(/(?<=:\/\/[^\s/:@]{0,100}:)[^\s/@]+(?=@)/g, '[secret]');
+export function quote(original: string): string {
+  const text = original.replace(/(?<=:\/\/[^\s/:@]{0,100}:)[^\s/@]+(?=@)/g, '[secret]');
   return JSON.stringify(text.length > 80 ? `${text.slice(0, 77)}...` : text);
 }
 

@@ -1,3 +1,5 @@
+/** Lets the user lengthen all built-in timeouts with one environment variable. */
+
 import { BootstrapError } from './errors.ts';
 
 /** Multiplies the built-in timeouts, for slow machines. Scripts on nodes get it under the same name. */

@@ -1,3 +1,5 @@
+/** Marks diagnostics about settings that cannot work, which the user can still accept in `spec.exceptions`. */
+
 import type { Diagnostic } from './errors.ts';
 
 /** The rules about settings with which the programs start, but the cluster cannot work. `src/rules/setting-rules.ts` describes each one. */

@@ -1,3 +1,5 @@
+/** The polling loop for everything that a command waits for. */
+
 import { pause } from './concurrency.ts';
 import { BootstrapError, type ErrorCode } from './errors.ts';
 import { errorCheck, type FailedCheck, type Pending, pendingText, waitingText } from './failed-check.ts';
@@ -46,10 +48,10 @@ const SHORTEST_PAUSE_MS = 50;
 /**
  * Repeats a check until it succeeds, fails permanently, or times out. It always runs at least once.
  * @returns the items that are still pending; empty on success
- * @throws BootstrapError `failed` if it was interrupted, and errors of `look`
+ * @throws BootstrapError `failed` if it was interrupted, and errors of `check`
  */
 export async function waitFor<T extends Pending = string>(
-  look: () => Promise<CheckResult<T>>,
+  check: () => Promise<CheckResult<T>>,
   options: WaitOptions,
 ): Promise<readonly T[]> {
   const { pauseMs, signal, watch } = options;
@@ -70,7 +72,7 @@ export async function waitFor<T extends Pending = string>(
 
       wakeUp = new AbortController();
       const checkStart = performance.now();
-      const checked = await look();
+      const checked = await check();
       if (checked.kind === 'good') return [];
 
       progress.report(checked.pending);

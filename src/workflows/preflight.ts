@@ -1,3 +1,5 @@
+/** The steps of `bootstrap preflight`, which checks machines before they become nodes. The checks are in `health/preflight`. */
+
 import type { Cluster } from '../config/cluster.ts';
 import { renderIfPossible } from '../directory/cluster-directory.ts';
 import { addonsOnNodes } from '../directory/load/addons.ts';
@@ -56,7 +58,7 @@ export async function preflight(run: Run, request: PreflightRequest): Promise<re
   const machines = [...transports].map(([name, transport]) => ({
     node: nodeNamed(cluster, name),
     transport,
-    look: async (questions: PreflightQuestions) => {
+    inspect: async (questions: PreflightQuestions) => {
       const report = await inspectMachine(transport, questions, { packageDir, signal });
       if (!managesContainerd(cluster, nodeNamed(cluster, name))) pauseOn.set(name, pauseOfRuntime(cluster, report));
       return report;

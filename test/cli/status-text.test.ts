@@ -176,7 +176,7 @@ const CASES: Readonly<Record<string, readonly [ClusterObservation, Partial<TextO
   '300-nodes-40-unwell': [many(40)],
   'endpoint-not-from-here': [
     wellCluster({
-      looks: [
+      endpointProbes: [
         { from: undefined, tries: 1, failed: [{ seen: 'cannot connect (ENOTFOUND)' }] },
         { from: 'cp1', tries: 1, failed: [] },
       ],
@@ -231,8 +231,8 @@ test('the JSON data has exactly the recorded keys', () => {
     findings: [],
     unchecked: [],
   };
-  const looks = [{ from: 'cp1', tries: 3, failed: [{ seen: 'x' }] }];
-  const data = statusData(status({ ...much, endpoints: moved, looks, podNetwork }));
+  const endpointProbes = [{ from: 'cp1', tries: 3, failed: [{ seen: 'x' }] }];
+  const data = statusData(status({ ...much, endpoints: moved, endpointProbes, podNetwork }));
   expect(JSON.parse(JSON.stringify(data))).toEqual(data);
   const listed = `${keys(data).join('\n')}\n`;
   expect(listed).toBe(onRecord('keys.txt', listed));

@@ -374,8 +374,8 @@ describe('a watch', () => {
   test('a wait still ends if the API server rejects the watch', async () => {
     const client = await api((_, answer) => answer.writeHead(403).end(status(403, 'Forbidden', 'no')));
     let checks = 0;
-    const look = async () => checkResult(++checks < 4 ? ['not registered'] : []);
+    const check = async () => checkResult(++checks < 4 ? ['not registered'] : []);
     const options = { seconds: 4, signal: new AbortController().signal };
-    expect(await waitFor(look, { ...options, watch: watchObjects(client, ['/api/v1/nodes/cp1']) })).toEqual([]);
+    expect(await waitFor(check, { ...options, watch: watchObjects(client, ['/api/v1/nodes/cp1']) })).toEqual([]);
   });
 });

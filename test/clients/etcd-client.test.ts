@@ -111,13 +111,13 @@ describe.runIf(needTool('etcd') && needTool('etcdctl'))('a real etcd of three me
     return opened;
   }
 
-  const look = async (seconds = 2): Promise<EtcdView> =>
+  const readView = async (seconds = 2): Promise<EtcdView> =>
     etcdView(await Promise.all(NODES.map((node, i) => etcdReport(node, client(i), { seconds }))));
 
   async function until(what: string, is: (view: EtcdView) => boolean): Promise<EtcdView> {
     const deadline = Date.now() + 40_000;
     for (;;) {
-      const view = await look();
+      const view = await readView();
       if (is(view)) return view;
       if (Date.now() > deadline) throw new Error(`not ${what} within 40 s: ${JSON.stringify(view)}`);
       await new Promise((resolve) => setTimeout(resolve, 200));
@@ -247,7 +247,7 @@ describe.runIf(needTool('etcd') && needTool('etcdctl'))('a real etcd of three me
     const hanging = running.get(name);
     hanging?.kill('SIGSTOP');
     try {
-      const view = await look(1);
+      const view = await readView(1);
       expect(view.members.find((member) => member.name === name)).toMatchObject({
         healthy: false,
         out: false,
@@ -261,7 +261,7 @@ describe.runIf(needTool('etcd') && needTool('etcdctl'))('a real etcd of three me
       expect(
         new Set((await Promise.all(Array.from({ length: 150 }, (_, i) => write(i)))).map(({ status }) => status)),
       ).toEqual(new Set([200]));
-      // what it said before it hung, beside what the others say now
+      // its status from before it hung, next to the current status of the others
       const others = NODES.flatMap((node, i) => (i === follower ? [] : [etcdReport(node, client(i))]));
       const behind = etcdView([before, ...(await Promise.all(others))]);
       expect(behind.members.find((member) => member.name === name)?.lag).toBeGreaterThanOrEqual(150);

@@ -84,10 +84,10 @@ function lookAt(
   return lines;
 }
 
-const findings = (looks: Readonly<Record<string, MachineReport['lines']>>, of = cluster) =>
+const findings = (linesByNode: Readonly<Record<string, MachineReport['lines']>>, of = cluster) =>
   preflightFindings(
     of,
-    Object.entries(looks).map(([node, lines]) => ({ node, lines, skew: 0, uncertainty: 0 })),
+    Object.entries(linesByNode).map(([node, lines]) => ({ node, lines, skew: 0, uncertainty: 0 })),
   ).map(({ node, severity, message }) => `${severity} ${node}: ${message}`);
 
 test('preflight reports everything that would prevent a cluster from starting', () => {
@@ -310,9 +310,9 @@ test('preflight announces what spec.packages changes on a Red Hat machine, and a
       ['silent', [[peer, '2380']]],
     ]);
   const [first = '', second = '', third = ''] = cluster.controlPlaneNodes.map(({ addresses }) => addresses[0]);
-  const looks = { cp1: redHat(second), cp2: redHat(third), cp3: new Map([['silent', [[first, '2380']]]]) };
+  const linesByNode = { cp1: redHat(second), cp2: redHat(third), cp3: new Map([['silent', [[first, '2380']]]]) };
   const withPackages = (packages: Spec) =>
-    findings(looks, clusterOf(specOf(3, { networking: { plugin: 'flannel' }, packages })));
+    findings(linesByNode, clusterOf(specOf(3, { networking: { plugin: 'flannel' }, packages })));
   const found = withPackages({ openFirewalld: true, permissiveSelinux: true });
   expect(found).toContain('warning cp1: SELinux will be switched to permissive mode permanently');
   expect(found).toContain(
@@ -407,7 +407,7 @@ test('preflight does not wait long for a name server that does not respond', () 
 test('preflight fails for a machine that cannot be inspected, and still reports the others', async () => {
   const machines = cluster.controlPlaneNodes.map((node) => ({
     node,
-    look: async (): Promise<MachineReport> => {
+    inspect: async (): Promise<MachineReport> => {
       if (node.name === 'cp2')
         throw new BootstrapError('unreachable', 'nothing was heard for 60 s and more', { node: 'cp2' });
       return { node: node.name, lines: new Map([['swap', [[]]]]), skew: 0, uncertainty: 0 };

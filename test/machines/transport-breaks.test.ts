@@ -2,7 +2,15 @@ import { randomInt } from 'node:crypto';
 import { writeFileSync } from 'node:fs';
 import { describe, expect, test } from 'vitest';
 import { needTool } from '../support/tools.ts';
-import { processesWith, ran, runDirFor, sshdFor, told, transportTo, until } from '../support/transport-fixtures.ts';
+import {
+  errorFrom,
+  processesWith,
+  ran,
+  runDirFor,
+  sshdFor,
+  transportTo,
+  until,
+} from '../support/transport-fixtures.ts';
 
 // @module-tag slow: 45 s
 
@@ -17,7 +25,7 @@ describe.runIf(needTool('sshd'))('a broken connection', () => {
     const sshd = await sshdFor();
     const transport = transportTo(sshd);
     const seconds = uniqueSeconds();
-    const running = told(ran(transport, ['sleep', seconds]));
+    const running = errorFrom(ran(transport, ['sleep', seconds]));
     await until(() => processesWith(`sleep ${seconds}`).length > 1);
     sshd.cut();
     const { code, message, hint } = await running;
@@ -56,7 +64,7 @@ describe.runIf(needTool('sshd'))('a broken connection', () => {
     await ran(transport, ['true']);
     const seconds = uniqueSeconds();
     // it ignores its timeout, so that a busy machine has five more seconds to freeze the connection
-    const running = told(ran(transport, ['sh', '-c', 'trap "" TERM; exec sleep "$0"', seconds], { seconds: 1 }));
+    const running = errorFrom(ran(transport, ['sh', '-c', 'trap "" TERM; exec sleep "$0"', seconds], { seconds: 1 }));
     await until(() => processesWith(`sleep ${seconds}`).length > 0);
     sshd.freeze();
     // after the later timeout of ssh, the message would be that the connection broke
@@ -73,7 +81,7 @@ describe.runIf(needTool('sshd'))('a broken connection', () => {
     writeFileSync(sshd.knownHosts, '');
     sshd.cut();
     await until(() => !masterIn(dir));
-    expect((await told(ran(transport, ['true']))).message).toContain('is not in known_hosts yet');
+    expect((await errorFrom(ran(transport, ['true']))).message).toContain('is not in known_hosts yet');
   });
 });
 
@@ -96,11 +104,11 @@ describe.runIf(needTool('sshd'))('a monitored connection', () => {
     const sshd = await sshdFor();
     const transport = transportTo(sshd);
     await ran(transport, ['true']);
-    const monitoring = told(transport.monitor(15, new AbortController().signal));
+    const monitoring = errorFrom(transport.monitor(15, new AbortController().signal));
     sshd.freeze();
     // a second login would succeed, so this ends only if no time is left for it
     expect(await monitoring).toMatchObject({ code: 'unreachable', message: 'cp1: no response for 15 s' });
-    expect((await told(ran(transport, ['true']))).message).toBe('cp1: no response for 15 s');
+    expect((await errorFrom(ran(transport, ['true']))).message).toBe('cp1: no response for 15 s');
   }, 60_000);
 
   test('reports the reason if it cannot be reopened in time', async () => {
@@ -109,7 +117,7 @@ describe.runIf(needTool('sshd'))('a monitored connection', () => {
     await ran(transport, ['true']);
     writeFileSync(sshd.knownHosts, '');
     sshd.cut();
-    const { message } = await told(transport.monitor(4, new AbortController().signal));
+    const { message } = await errorFrom(transport.monitor(4, new AbortController().signal));
     expect(message).toMatch(/^cp1: no response for 4 s: .*is not in known_hosts yet/);
   });
 });

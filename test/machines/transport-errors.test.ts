@@ -6,7 +6,7 @@ import { join } from 'node:path';
 import { describe, expect, onTestFinished, test } from 'vitest';
 import { emptyDir } from '../support/cli.ts';
 import { needTool } from '../support/tools.ts';
-import { programs, ran, sshdFor, told, transportTo } from '../support/transport-fixtures.ts';
+import { errorFrom, programs, ran, sshdFor, transportTo } from '../support/transport-fixtures.ts';
 
 // @module-tag slow: 20 s
 
@@ -24,7 +24,7 @@ describe.runIf(needTool('sshd'))('connection errors with their cause and solutio
     const sshd = await sshdFor();
     writeFileSync(sshd.knownHosts, '');
     const transport = transportTo(sshd);
-    const { code, message, hint } = await told(ran(transport, ['true']));
+    const { code, message, hint } = await errorFrom(ran(transport, ['true']));
     expect(code).toBe('unreachable');
     expect(message).toMatch(
       /^cp1: cannot connect to 127\.0\.0\.1:\d+: its host key \(ED25519\) is not in known_hosts yet, as \[127/,
@@ -40,13 +40,13 @@ describe.runIf(needTool('sshd'))('connection errors with their cause and solutio
     const key = readFileSync(other.knownHosts, 'utf8').replace(/^\S+/, `[127.0.0.1]:${sshd.port}`);
     writeFileSync(sshd.knownHosts, key);
     const transport = transportTo(sshd);
-    const { code, message, hint } = await told(ran(transport, ['true']));
+    const { code, message, hint } = await errorFrom(ran(transport, ['true']));
     expect(code).toBe('unreachable');
     expect(message).toMatch(/its host key has CHANGED \(to SHA256:\S+\): the machine was reinstalled/);
     const [, command = ''] = /^only if you know the reason: (.*)$/.exec(hint) ?? [];
     expect(command).toBe(`ssh-keygen -R '[127.0.0.1]:${sshd.port}' -f ${sshd.knownHosts}`);
     execSync(command, { stdio: 'ignore' });
-    expect((await told(ran(transport, ['true']))).message).toContain('is not in known_hosts yet');
+    expect((await errorFrom(ran(transport, ['true']))).message).toContain('is not in known_hosts yet');
   });
 
   test('a rejected or missing key is reported', async () => {
@@ -55,11 +55,13 @@ describe.runIf(needTool('sshd'))('connection errors with their cause and solutio
     execFileSync('ssh-keygen', ['-q', '-t', 'ed25519', '-N', '', '-f', key]);
     const configFile = join(emptyDir(), 'config');
     writeFileSync(configFile, readFileSync(sshd.configFile, 'utf8').replace(/IdentityFile.*/, ''));
-    const refused = await told(ran(transportTo(sshd, { identityFile: key, configFile, user: sshd.user }), ['true']));
+    const refused = await errorFrom(
+      ran(transportTo(sshd, { identityFile: key, configFile, user: sshd.user }), ['true']),
+    );
     expect(refused.code).toBe('unreachable');
     expect(refused.message).toContain(`it rejects ${sshd.user} with ${key} (it accepts: publickey)`);
     expect(refused.hint).toContain('ssh-add');
-    const missing = await told(ran(transportTo(sshd, { identityFile: '/no/such/key', configFile }), ['true']));
+    const missing = await errorFrom(ran(transportTo(sshd, { identityFile: '/no/such/key', configFile }), ['true']));
     expect(missing.message).toContain('the key file /no/such/key does not exist');
   });
 
@@ -67,13 +69,15 @@ describe.runIf(needTool('sshd'))('connection errors with their cause and solutio
     const sshd = await sshdFor();
     const config = `${readFileSync(sshd.configFile, 'utf8')}Ciphers no-such-cipher\n`;
     const line = config.trimEnd().split('\n').length;
-    const { message } = await told(ran(transportTo(sshd, { config, configFile: '/etc/prod/ssh_config' }), ['true']));
+    const { message } = await errorFrom(
+      ran(transportTo(sshd, { config, configFile: '/etc/prod/ssh_config' }), ['true']),
+    );
     expect(message).toMatch(new RegExp(`: /etc/prod/ssh_config line ${line}: Bad SSH2 cipher spec`));
   });
 
   test('a closed port, an unknown host name and a missing configuration are reported', async () => {
     const sshd = await sshdFor();
-    const say = async (ssh: Parameters<typeof transportTo>[1]) => told(ran(transportTo(sshd, ssh), ['true']));
+    const say = async (ssh: Parameters<typeof transportTo>[1]) => errorFrom(ran(transportTo(sshd, ssh), ['true']));
     expect((await say({ port: 1 })).message).toContain('connect to host 127.0.0.1 port 1: Connection refused');
     // with an empty label, the lookup fails without a DNS query
     expect((await say({ host: 'no-such-host..invalid' })).message).toContain(
@@ -95,8 +99,8 @@ describe.runIf(needTool('sshd'))('connection errors with their cause and solutio
     });
     const at = (each: typeof server) => ({ port: (each.address() as { readonly port: number }).port });
     const [closed, late] = await Promise.all([
-      told(ran(transportTo(sshd, at(server)), ['true'])),
-      told(ran(transportTo(sshd, at(silent)), ['true'])),
+      errorFrom(ran(transportTo(sshd, at(server)), ['true'])),
+      errorFrom(ran(transportTo(sshd, at(silent)), ['true'])),
     ]);
     expect(closed.hint).toContain('a different program on that port');
     expect(late.message).toContain('timed out');
@@ -104,13 +108,13 @@ describe.runIf(needTool('sshd'))('connection errors with their cause and solutio
 
   test('an account without a shell is reported', async () => {
     const sshd = await sshdFor({ config: ['ForceCommand echo "This account is currently not available."; exit 1'] });
-    const { message } = await told(ran(transportTo(sshd), ['true']));
+    const { message } = await errorFrom(ran(transportTo(sshd), ['true']));
     expect(message).toMatch(/allows logging in, but not running commands: This account is currently not available\.$/);
   });
 
   test('an account with a forced command that reads its input is reported', async () => {
     const sshd = await sshdFor({ config: ['ForceCommand cat; echo "Only file transfers are allowed."; exit 1'] });
-    const { message } = await told(ran(transportTo(sshd), ['true']));
+    const { message } = await errorFrom(ran(transportTo(sshd), ['true']));
     expect(message).toMatch(/allows logging in, but not running commands: Only file transfers are allowed\.$/);
   });
 
@@ -140,17 +144,17 @@ describe.runIf(needTool('sshd'))('connection errors with their cause and solutio
     const id = '[ "$*" = -u ] && echo 1000 || echo ubuntu';
     const path = programs({ id, ...(sudo !== undefined && { sudo }) }, ['sh', 'timeout']);
     const sshd = await sshdFor({ path, env: { BOOTSTRAP_NODE_ROOT: '' } });
-    const said = await told(ran(transportTo(sshd), ['true']));
-    expect(said.code).toBe('unreachable');
-    expect(said.message).toMatch(message);
-    expect(said.message).toMatch(/^cp1: ubuntu at 127\.0\.0\.1:\d+ /);
-    expect(said.hint).toMatch(/sudoers\.d|log in as root/);
+    const failure = await errorFrom(ran(transportTo(sshd), ['true']));
+    expect(failure.code).toBe('unreachable');
+    expect(failure.message).toMatch(message);
+    expect(failure.message).toMatch(/^cp1: ubuntu at 127\.0\.0\.1:\d+ /);
+    expect(failure.hint).toMatch(/sudoers\.d|log in as root/);
   });
 
   test('a host name cannot be an option of ssh', async () => {
     const mark = join(emptyDir(), 'mark');
     const sshd = await sshdFor();
-    const { message } = await told(ran(transportTo(sshd, { host: `-oProxyCommand=touch ${mark}` }), ['true']));
+    const { message } = await errorFrom(ran(transportTo(sshd, { host: `-oProxyCommand=touch ${mark}` }), ['true']));
     expect(message).toContain('cannot connect');
     expect(existsSync(mark)).toBe(false);
   });

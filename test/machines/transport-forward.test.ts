@@ -8,7 +8,7 @@ import { describe, expect, onTestFinished, test } from 'vitest';
 import type { Reach } from '../../src/machines/transport.ts';
 import { emptyDir } from '../support/cli.ts';
 import { needTool } from '../support/tools.ts';
-import { ran, sshdFor, told, transportTo } from '../support/transport-fixtures.ts';
+import { errorFrom, ran, sshdFor, transportTo } from '../support/transport-fixtures.ts';
 
 /** A TLS server that sends its name. Returns its port. */
 async function greeter(host: string): Promise<number> {
@@ -71,7 +71,7 @@ describe.runIf(needTool('sshd') && needTool('openssl'))('a port of a node', () =
 
   test('is reported if sshd does not forward it', async () => {
     const transport = transportTo(await sshdFor({ config: ['AllowTcpForwarding no'] }));
-    const { code, message, hint } = await told(transport.forward('127.0.0.1', await greeter('127.0.0.1')));
+    const { code, message, hint } = await errorFrom(transport.forward('127.0.0.1', await greeter('127.0.0.1')));
     expect(code).toBe('unreachable');
     expect(message).toMatch(/^cp1: sshd at .* does not allow port forwarding \(AllowTcpForwarding, or PermitOpen/);
     expect(hint).toContain('on cp1: set AllowTcpForwarding local in sshd_config');

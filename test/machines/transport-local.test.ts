@@ -5,7 +5,7 @@ import type { Transport } from '../../src/machines/transport.ts';
 import { askGateProgram } from '../../src/rollout/disrupt-node.ts';
 import { emptyDir } from '../support/cli.ts';
 import { clusterOf, file } from '../support/spec.ts';
-import { processesWith, programs, ran, told, until } from '../support/transport-fixtures.ts';
+import { errorFrom, processesWith, programs, ran, until } from '../support/transport-fixtures.ts';
 
 afterEach(() => vi.unstubAllEnvs());
 
@@ -59,7 +59,7 @@ describe('the local machine as a node', () => {
   test('reports if commands cannot run as root', async () => {
     const id = '[ "$*" = -u ] && echo 1000 || echo ann';
     vi.stubEnv('PATH', programs({ id, sudo: 'echo "sudo: a password is required" >&2; exit 1' }, ['sh', 'timeout']));
-    const { code, message, hint } = await told(ran(thisMachine(''), ['true']));
+    const { code, message, hint } = await errorFrom(ran(thisMachine(''), ['true']));
     expect(code).toBe('unreachable');
     expect(message).toBe('cp1: ann at this machine is not root, and sudo fails: sudo: a password is required');
     expect(hint).toContain('run bootstrap as root');

@@ -7,12 +7,12 @@ import { closeAllNow } from '../../src/machines/open-transport.ts';
 import { emptyDir } from '../support/cli.ts';
 import { needTool } from '../support/tools.ts';
 import {
+  errorFrom,
   processesWith,
   programs,
   ran,
   runDirFor,
   sshdFor,
-  told,
   transportTo,
   until,
 } from '../support/transport-fixtures.ts';
@@ -83,7 +83,7 @@ describe.runIf(needTool('sshd'))('a command on a node', () => {
 Host *
   ProxyJump hop
 ${readFileSync(sshd.configFile, 'utf8')}`;
-    const { code } = await told(ran(transportTo(sshd, { config }), ['true']));
+    const { code } = await errorFrom(ran(transportTo(sshd, { config }), ['true']));
     expect(code).toBe('unreachable');
     expect(readFileSync(known, 'utf8')).toBe('');
   });
@@ -209,7 +209,7 @@ ${readFileSync(sshd.configFile, 'utf8')}`;
   test.each(['', ' >&2'])('is terminated on the node if its output is too long%s', async (where) => {
     const transport = transportTo(await sshdFor());
     const endless = `while :; do head -c 100000 /dev/zero${where}; done; echo 4711.6`;
-    const { code, message } = await told(ran(transport, ['sh', '-c', endless], { maxBytes: 3 << 20 }));
+    const { code, message } = await errorFrom(ran(transport, ['sh', '-c', endless], { maxBytes: 3 << 20 }));
     expect([code, message.replace(/on \S+:/, 'on …:')]).toEqual([
       'failed',
       'cp1: terminated a command on …: its output exceeds 3 MiB',

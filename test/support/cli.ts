@@ -101,10 +101,10 @@ function runInThread(args: readonly string[]): Ran {
 export async function bootstrapHere(cwd: string, ...args: readonly string[]): Promise<Ran> {
   const { main } = await import('../../src/cli/main.ts');
   const streams = [process.stdout, process.stderr] as const;
-  const said = streams.map(() => '');
+  const printed = streams.map(() => '');
   const spies = streams.map((stream, i) =>
     vi.spyOn(stream, 'write').mockImplementation((chunk) => {
-      said[i] += chunk.toString();
+      printed[i] += chunk.toString();
       return true;
     }),
   );
@@ -113,7 +113,7 @@ export async function bootstrapHere(cwd: string, ...args: readonly string[]): Pr
   process.chdir(cwd);
   try {
     await main(args, keyPool);
-    const [stdout = '', stderr = ''] = said;
+    const [stdout = '', stderr = ''] = printed;
     const ran = { status: Number(process.exitCode), stdout, stderr };
     return vi.isFakeTimers() ? ran : onAnyDate(ran);
   } finally {

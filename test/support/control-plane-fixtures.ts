@@ -183,7 +183,7 @@ export function fakeCluster(names: readonly string[] = ['cp1', 'cp2', 'cp3']) {
       agent: agentOf(name),
       updates: { list: async () => ({ packages: [], warnings: [] }) },
       recheck: async () => new Map(),
-      look: async () => ({ node: name, lines: new Map(), skew: 0, uncertainty: 0 }),
+      inspect: async () => ({ node: name, lines: new Map(), skew: 0, uncertainty: 0 }),
       monitor: async () => void (await instead.get(`${name} monitor`)?.()),
       probe: async () => undefined,
       kubeletHealth: async () => ({ ok: true, failing: [], seen: 'ok' }),

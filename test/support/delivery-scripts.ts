@@ -1,7 +1,7 @@
 import { mkdirSync, readFileSync, writeFileSync } from 'node:fs';
 import { dirname, join } from 'node:path';
 
-/** Saves the files of the recipes in docs/guides/profiles.md in a cluster directory. @returns the names of their profiles */
+/** Saves the example files of docs/guides/profiles.md in a cluster directory. @returns the names of their profiles */
 export function writeDeliveryScripts(dir: string): readonly string[] {
   const page = readFileSync(new URL('../../docs/guides/profiles.md', import.meta.url), 'utf8');
   return [...page.matchAll(/^```\w+\n((?:#|\{\{!) (profiles\/\S+).*?)^```/gms)].flatMap(([, text = '', path = '']) => {

@@ -10,7 +10,7 @@ export const NOW = Date.parse('2026-11-24T12:00:00Z');
 const LONG_AGO = '2026-11-24T10:00:00.000Z';
 export const JUST_NOW = '2026-11-24T11:59:58.000Z';
 
-/** Digests are 64 hex digits; these are told apart by their first. */
+/** Digests are 64 hex digits; these differ in their first digit. */
 export const digest = (letter: string): string => letter.repeat(64);
 export const NEW = digest('a');
 export const OLD = digest('b');
@@ -107,7 +107,7 @@ export function node(given: NodeGiven = {}): NodeState {
   const { node: name = 'cp1', pods = [runtimePod()], isChanging = false, unreachable, kubelet = 'active' } = given;
   const { index = new Map([[FILE, 'new']]), files = new Map([[FILE, 'new']]) } = given;
   const state = { mode: 0o600, owner: 'root:root' };
-  const said = [...(given.kubeletSays ?? [])].map(([podName, text]) => {
+  const kubeletLines = [...(given.kubeletSays ?? [])].map(([podName, text]) => {
     const { namespace, name: pod } = parsePodName(podName);
     return `E1124 11:59:59.000000       1 pod_workers.go:1] ${JSON.stringify(text)} pod="${namespace}/${pod}-${name}"`;
   });
@@ -128,7 +128,7 @@ export function node(given: NodeGiven = {}): NodeState {
     },
     manifests: given.manifests ?? [manifest()],
     runtime: given.runtime ?? { source: 'crictl', pods },
-    logs: new Map([['kubelet', said.join('\n')], ...(given.podSays ?? [])]),
+    logs: new Map([['kubelet', kubeletLines.join('\n')], ...(given.podSays ?? [])]),
   };
 }
 
@@ -171,8 +171,8 @@ export function truth({
   return comparePods({ declared: pods, manifests }, seen);
 }
 
-/** The one row in short, and what is wrong. */
-export function told(given: Given) {
+/** Compares the given pods, and returns the rows and the problems as short texts. */
+export function comparisonOf(given: Given) {
   const { rows, problems } = truth(given);
   return {
     rows: rows.map(({ pod, source, run, mirror }) => `${pod} ${source}/${run.state}/${mirror.kind}`),

@@ -6,18 +6,18 @@ const keyPool = require('./key-pool.cjs');
 const { program, ended } = workerData;
 const { main } = require(join(program, '../main.cjs'));
 const streams = [process.stdout, process.stderr];
-let said = ['', ''];
+let printed = ['', ''];
 let answer;
 
 for (const [i, stream] of streams.entries()) {
   stream.write = (chunk) => {
-    said[i] += chunk.toString();
+    printed[i] += chunk.toString();
     return true;
   };
 }
 
 parentPort.on('message', (asked) => {
-  said = ['', ''];
+  printed = ['', ''];
   answer = asked.answer;
   process.argv = [process.execPath, program, ...asked.args];
   process.exitCode = undefined;
@@ -33,7 +33,7 @@ process.on('exit', (status) => end(status, true));
 
 function end(status, last) {
   for (const stream of streams) stream.removeAllListeners('error');
-  const [stdout, stderr] = said;
+  const [stdout, stderr] = printed;
   answer.postMessage({ ran: { status, stdout, stderr }, last });
   Atomics.store(ended, 0, 1);
   Atomics.notify(ended, 0);

@@ -18,7 +18,7 @@ interface Result {
 
 /**
  * Runs commands in one process, because a new one spends most of its time loading and compiling. Unlike the thread of cli.ts, it does not
- * block the test. The process ends after a command that has failed: a lock that it has left would otherwise have a living holder.
+ * block the test. The process ends after a command that has failed: a lock that it has left would otherwise have a running holder.
  */
 export function reusedProcess(dir: string) {
   const busy = new Set<ChildProcess>();

@@ -13,7 +13,7 @@ export const TIMEOUT_MS = 300_000;
 /** How often what is tried at random moments is tried; BOOTSTRAP_FAULTS=20 makes a long run of it. */
 export const ROUNDS = Number(process.env['BOOTSTRAP_FAULTS'] ?? 0);
 
-/** Waits for its end, which must be a good one; gives all it has said. */
+/** Waits until the command has exited with status 0, and returns its output. */
 export async function done(run: Running): Promise<string> {
   const { status, signal } = await run.ended;
   expect([status, signal], run.said()).toEqual([0, null]);
@@ -52,7 +52,7 @@ export function startsSince(world: World, before: Readonly<Record<string, number
 export function watchMasters(world: World) {
   const moments = new Set<string>();
   let over = false;
-  const look = async (): Promise<void> => {
+  const check = async (): Promise<void> => {
     const apis = await Promise.all(world.names.map((name) => accepts(world.ports(name).apiServer)));
     const down = {
       etcd: world.names.filter((name) => world.node(name).pods()['etcd']?.running === false),
@@ -63,7 +63,7 @@ export function watchMasters(world: World) {
   };
   const watching = (async () => {
     while (!over) {
-      await look();
+      await check();
       await delay(100);
     }
   })();

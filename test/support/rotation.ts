@@ -17,7 +17,7 @@ interface Record {
   readonly podsUpdated?: string;
 }
 
-/** How far the rotation is, by its journal; undefined where none is under way. */
+/** The state of the rotation according to its journal; undefined if none is in progress. */
 export function now(world: World): Record | undefined {
   const file = join(world.dir, 'pki/rotation.json');
   if (!existsSync(file)) return undefined;

@@ -6,7 +6,7 @@ export interface Running {
   readonly pid: number | undefined;
   /** What it has printed so far. */
   readonly output: Pick<Ran, 'stdout' | 'stderr'>;
-  /** The same, stdout and stderr together. */
+  /** What it has printed so far, on stdout and stderr together. */
   said(): string;
   /** Waits until it has printed this many lines, or this text. @returns false if it ends before */
   says(what: Pick<RegExp, 'test'> | number): Promise<boolean>;

@@ -47,7 +47,7 @@ export function podOf(object: object): StaticPod {
   return pod;
 }
 
-/** All that is said of an object on its way to one node, in short. */
+/** The errors and warnings for an object that is declared as a static pod of one node, each as a short text. */
 export function told(object: object, where: Partial<Where> = {}): readonly string[] {
   const { pods, diagnostics } = read(stringify(object));
   return short([...diagnostics, ...pods.flatMap((pod) => checkAll(pod, { ...WHERE, ...where }))]);

@@ -159,12 +159,12 @@ export function wellCluster(change: Partial<ClusterObservation> = {}): ClusterOb
   };
 }
 
-/** The same with one node seen in another way. */
+/** Changes the observed state of one node. */
 export function withNode(name: string, change: Partial<NodeState>, rest: Partial<ClusterObservation> = {}) {
   return wellCluster({ nodes: NAMES.map((each) => nodeOf(each, each === name ? change : {})), ...rest });
 }
 
-/** The same with one etcd member seen in another way. */
+/** Changes the observed state of one etcd member. */
 export function withMember(name: string, change: Partial<EtcdMemberView>): Pick<ClusterObservation, 'etcd'> {
   return { etcd: etcdOf(NAMES.map((each) => member(each, each === name ? change : {}))) };
 }

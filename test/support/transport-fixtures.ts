@@ -55,7 +55,7 @@ export async function ran(
 }
 
 /** The error for the user: code, message, hint. */
-export async function told(
+export async function errorFrom(
   work: Promise<unknown>,
 ): Promise<{ readonly code: string; readonly message: string; readonly hint: string }> {
   const error = await work.then(

@@ -154,7 +154,7 @@ export function fakeHost(name: string, wanted: NodeFiles, current?: NodeFiles) {
     monitor: async () => {},
     updates: { list: async () => ({ packages: [], warnings: [] }) },
     recheck: async () => new Map(),
-    look: async () => ({ node: name, lines: new Map(), skew: 0, uncertainty: 0 }),
+    inspect: async () => ({ node: name, lines: new Map(), skew: 0, uncertainty: 0 }),
     probe: async () => undefined,
     // a kubelet that is not active does not respond
     kubeletHealth: async () =>

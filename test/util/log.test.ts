@@ -73,9 +73,9 @@ test('the timeline shows long actions and waits in the order of their start', as
   const act = (what: string, ms: number) =>
     logAction(what, () => new Promise((resolve) => setTimeout(resolve, ms)), String);
   await Promise.all([act('cp1: node.sh facts', 120), act('cp2: node.sh facts', 80)]);
-  const looks = ['pending', 'good'] as const;
-  let look = 0;
-  await waitFor(async () => ({ kind: looks[look++] ?? 'good', pending: ['etcd'] }), {
+  const results = ['pending', 'good'] as const;
+  let attempt = 0;
+  await waitFor(async () => ({ kind: results[attempt++] ?? 'good', pending: ['etcd'] }), {
     seconds: 5,
     pauseMs: 80,
     signal: new AbortController().signal,

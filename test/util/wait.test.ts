@@ -6,12 +6,12 @@ test('a check is repeated soon after its result has changed, and rarely while it
   onTestFinished(() => void vi.useRealTimers());
   const began = performance.now();
   const times: number[] = [];
-  const look = async () => {
+  const check = async () => {
     const now = performance.now() - began;
     times.push(now);
     return checkResult(now < 30_000 ? ['connection refused'] : now < 31_100 ? ['not ready'] : []);
   };
-  const waiting = waitFor(look, { seconds: 60, signal: new AbortController().signal });
+  const waiting = waitFor(check, { seconds: 60, signal: new AbortController().signal });
   await vi.runAllTimersAsync();
   expect(await waiting).toEqual([]);
   expect(times.filter((time) => time >= 10_000 && time < 30_000)).toHaveLength(20);
@@ -24,7 +24,7 @@ async function checkTimes(events: readonly number[], isWatching: boolean) {
   onTestFinished(() => void vi.useRealTimers());
   const began = performance.now();
   const times: number[] = [];
-  const look = async () => {
+  const check = async () => {
     times.push(performance.now() - began);
     return checkResult(performance.now() - began < 30_300 ? ['not ready'] : []);
   };
@@ -34,7 +34,7 @@ async function checkTimes(events: readonly number[], isWatching: boolean) {
     for (const time of events) setTimeout(onChange, time);
     return () => isWatching;
   };
-  const waiting = waitFor(look, { seconds: 60, signal: new AbortController().signal, watch });
+  const waiting = waitFor(check, { seconds: 60, signal: new AbortController().signal, watch });
   await vi.runAllTimersAsync();
   expect(await waiting).toEqual([]);
   expect(watched?.aborted).toBe(true);

@@ -77,7 +77,7 @@ describe.runIf(needTool('etcd') && needTool('sshd') && needTool('openssl'))('cer
     return shared;
   };
 
-  test('authenticate clients in all ways of kube-apiserver', { timeout: TIMEOUT_MS }, async () => {
+  test('authenticate clients with all methods of kube-apiserver', { timeout: TIMEOUT_MS }, async () => {
     const world = given();
     const node = world.node('cp1');
     const api = world.api('cp1');

@@ -12,7 +12,7 @@ export const TIMEOUT_MS = 180_000;
 
 export interface RunOptions {
   readonly env?: Readonly<Record<string, string>>;
-  /** Not this status is a failure of the test, with all that was said. */
+  /** The expected exit status. Any other one fails the test, which then shows the output. */
   readonly status?: number;
 }
 
@@ -20,7 +20,7 @@ export interface RunOptions {
 export function run(dir: string, args: readonly string[], { env = {}, status }: RunOptions = {}): Ran {
   const found = bootstrapWith(env, dir, ...args);
   const ran = { ...found, stderr: withoutTheUsual(found.stderr) };
-  soundsRight(ran, args);
+  expectCleanOutput(ran, args);
   if (status !== undefined) expect(ran.status, `bootstrap ${args.join(' ')}\n${ran.stdout}${ran.stderr}`).toBe(status);
   return ran;
 }
@@ -30,7 +30,7 @@ export function begin(dir: string, args: readonly string[]): Running {
   const command = running(dir, ...args);
   const ended = command.ended.then((found) => {
     const ran = { ...found, stderr: withoutTheUsual(found.stderr) };
-    soundsRight(ran, args);
+    expectCleanOutput(ran, args);
     return ran;
   });
   return { ...command, ended, said: () => command.output.stderr };
@@ -43,14 +43,14 @@ function withoutTheUsual(stderr: string): string {
     .replace(/^No node runs ordinary pods[\s\S]*?control-plane-`\.\n/m, '');
 }
 
-/** Whatever happens: no stack, nothing of Node's own, no secret, and without a terminal nothing for one. */
-function soundsRight({ status, stdout, stderr }: Ran, args: readonly string[]): void {
-  const said = `${stdout}${stderr}`;
-  const what = `bootstrap ${args.join(' ')}\n${said}`;
+/** Checks what no command may print: a stack trace, a warning of Node.js, a secret, or control characters for a terminal. */
+function expectCleanOutput({ status, stdout, stderr }: Ran, args: readonly string[]): void {
+  const printed = `${stdout}${stderr}`;
+  const what = `bootstrap ${args.join(' ')}\n${printed}`;
   expect(status, what).not.toBe(70);
-  expect(said, what).not.toMatch(/\n\s+at .+:\d+:\d+|\(node:\d+\)|Warning: |UnhandledPromise|undefined|\[object/);
-  expect(said, what).not.toMatch(/PRIVATE KEY|LS0tLS1CRUdJTiB[PER]/);
-  expect(said, what).not.toMatch(/[\u001b\r]/);
+  expect(printed, what).not.toMatch(/\n\s+at .+:\d+:\d+|\(node:\d+\)|Warning: |UnhandledPromise|undefined|\[object/);
+  expect(printed, what).not.toMatch(/PRIVATE KEY|LS0tLS1CRUdJTiB[PER]/);
+  expect(printed, what).not.toMatch(/[\u001b\r]/);
 }
 
 const testsIn = (suite: Readonly<RunnerTestSuite>): readonly RunnerTestCase[] =>
@@ -91,7 +91,7 @@ export function sharedWorld(nodes: number): () => World {
   };
 }
 
-/** What runs on a node: process ids of its pods; and what systemctl was told to do with the kubelet. */
+/** What runs on a node: process ids of its pods; and the systemctl commands for the kubelet. */
 export function alive(world: World, node: string) {
   const pods = Object.entries(world.node(node).pods()).map(([name, { pid, running }]) => [name, running ? pid : 0]);
   return {
@@ -121,16 +121,16 @@ const OTHERS = ['proc', 'run', 'tmp', 'var/log', 'var/lib/etcd', 'var/lib/kubele
 export function marks(world: World, node: string): Readonly<Record<string, string>> {
   const { root } = world.node(node);
   const found: Record<string, string> = {};
-  const look = (path: string): void => {
+  const visit = (path: string): void => {
     const name = relative(root, path);
     if (OTHERS.includes(name)) return;
     const { mode, ino, mtimeNs, size } = lstatSync(path, { bigint: true });
     const isDirectory = (mode & 0o170000n) === 0o040000n;
     // taking and giving back the lock makes and removes a file
     found[`/${name}`] = `${mode.toString(8)} ${isDirectory ? '' : `${ino} ${mtimeNs} ${size}`}`;
-    if (isDirectory) for (const each of readdirSync(path)) look(join(path, each));
+    if (isDirectory) for (const each of readdirSync(path)) visit(join(path, each));
   };
-  look(root);
+  visit(root);
   return found;
 }
 

@@ -13,16 +13,16 @@ const EVERY_MS = 5000;
 export function onChange(paths: readonly string[], changed: () => void): () => void {
   const hasChanged = changes(paths);
   let soon: ReturnType<typeof setTimeout> | undefined;
-  const look = () => {
+  const check = () => {
     soon = undefined;
     if (hasChanged()) changed();
   };
   const watchers = [...new Set(paths.map((path) => dirname(path)))].map((folder) =>
     watch(folder, { persistent: false }, () => {
-      soon ??= setTimeout(look, SETTLED_MS).unref();
+      soon ??= setTimeout(check, SETTLED_MS).unref();
     }),
   );
-  const timer = setInterval(look, EVERY_MS).unref();
+  const timer = setInterval(check, EVERY_MS).unref();
   return () => {
     for (const watcher of watchers) watcher.close();
     clearTimeout(soon);

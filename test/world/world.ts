@@ -237,8 +237,8 @@ export async function startWorld({
  * Repeats a check until it returns true.
  * @param what description for the error message after a timeout (default: 90 s)
  */
-export async function eventually(what: string, look: () => Promise<boolean> | boolean, seconds = 90): Promise<void> {
-  for (const end = Date.now() + seconds * 1000; !(await look());) {
+export async function eventually(what: string, isTrue: () => Promise<boolean> | boolean, seconds = 90): Promise<void> {
+  for (const end = Date.now() + seconds * 1000; !(await isTrue());) {
     if (Date.now() > end) throw new Error(`timed out after ${seconds} s: ${what}`);
     await delay(100);
   }

@@ -63,7 +63,8 @@ export async function status(options: OptionsOf<typeof STATUS_OPTIONS>): Promise
 
 /** The status for `-o json` and `-o yaml`. Keys are stable (docs/reference/status.md); unknown values are null. */
 export function statusData(status: Status): Data {
-  const { cluster, applied, nodes, etcd, endpoints, looks, certificates, podNetwork, unchecked, problems } = status;
+  const { cluster, applied, nodes, etcd, endpoints, endpointProbes, certificates, podNetwork, unchecked, problems } =
+    status;
   const areAllUnreachable = nodes.length > 0 && nodes.every(({ unreachable }) => unreachable !== undefined);
 
   return {
@@ -86,7 +87,12 @@ export function statusData(status: Status): Data {
       error: etcd.silent,
     },
     endpoints: endpointData(endpoints),
-    reach: looks.map(({ from, tries, failed }) => ({ from, tries, failed: failed.length, why: failed[0]?.seen })),
+    reach: endpointProbes.map(({ from, tries, failed }) => ({
+      from,
+      tries,
+      failed: failed.length,
+      why: failed[0]?.seen,
+    })),
     ...(status.externalEtcd && { externalEtcd: status.externalEtcd }),
     certificates: certificates.map((each) =>
       pick(each, 'name', 'path', 'nodes', 'notAfter', 'daysLeft', 'state', 'servedBy'),

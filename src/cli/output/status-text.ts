@@ -88,8 +88,8 @@ function rebootLines(nodes: readonly NodeStatus[], { clusterFlags }: TextOptions
 }
 
 /** A line if the API endpoint works from the nodes, but not from this machine. */
-function localEndpointLines({ cluster, looks: probes }: Status): readonly string[] {
-  const alwaysFailed = ({ failed, tries }: Status['looks'][number]) => failed.length === tries;
+function localEndpointLines({ cluster, endpointProbes: probes }: Status): readonly string[] {
+  const alwaysFailed = ({ failed, tries }: Status['endpointProbes'][number]) => failed.length === tries;
   const fromThisMachine = probes.find(({ from }) => from === undefined);
   if (!fromThisMachine || !alwaysFailed(fromThisMachine) || probes.every(alwaysFailed)) return [];
   const why = oneLine(fromThisMachine.failed[0]?.seen ?? '');

@@ -1,3 +1,8 @@
+/**
+ * Rows of the table of causes (`table.ts`) about the API, its objects and its endpoint. Each row turns the evidence of a check into a
+ * message and a hint; `cause.ts` explains the fields.
+ */
+
 import { replaceCommand } from '../../rules/pools.ts';
 import { onNode, suggest } from '../../util/advice.ts';
 import { listed, timeInWords } from '../../util/text.ts';

@@ -1,3 +1,8 @@
+/**
+ * Rows of the table of causes (`table.ts`) about scheduled snapshots, and their uploads to a bucket. Each row turns the evidence of a
+ * check into a message and a hint; `cause.ts` explains the fields.
+ */
+
 import { onNode, suggest } from '../../util/advice.ts';
 import { cause } from './cause.ts';
 

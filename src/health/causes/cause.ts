@@ -1,3 +1,8 @@
+/**
+ * The types of a row in the table of causes (`table.ts`), and helpers for its hints. A cause is one kind of problem that `status` can
+ * find. A check reports it with evidence, and the row turns that evidence into a message, a hint and a repair.
+ */
+
 import { onNode, suggest } from '../../util/advice.ts';
 import { timeInWords } from '../../util/text.ts';
 

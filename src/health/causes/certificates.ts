@@ -1,3 +1,8 @@
+/**
+ * Rows of the table of causes (`table.ts`) about certificates that expire, are not valid yet, or are not in use. Each row turns the
+ * evidence of a check into a message and a hint; `cause.ts` explains the fields.
+ */
+
 import { lifeInWords } from '../../pki/checks/life.ts';
 import { type ExternalRenewal, externalRenewalAdvice } from '../../render/credentials/external-etcd.ts';
 import { onNode, suggest } from '../../util/advice.ts';

@@ -1,3 +1,8 @@
+/**
+ * Rows of the table of causes (`table.ts`) about the kubelet and the static pods of the control plane. Each row turns the evidence of a
+ * check into a message and a hint; `cause.ts` explains the fields.
+ */
+
 import { FIRST_TO_READ_OLD_LOG } from '../../kubernetes/versions/etcd-releases.ts';
 import { onNode, suggest } from '../../util/advice.ts';
 import { listed } from '../../util/text.ts';

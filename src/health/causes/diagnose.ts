@@ -1,3 +1,8 @@
+/**
+ * Turns the findings of all checks into the problems that `status` reports and `apply` repairs. It looks each finding up in the table of
+ * causes, links consequences to their root cause, and adds messages and hints.
+ */
+
 import type { FailedRepair } from '../../machines/node-facts.ts';
 import { onNode, suggest } from '../../util/advice.ts';
 import { groupByKey, listed } from '../../util/text.ts';
@@ -83,6 +88,7 @@ function entryOf(found: Finding, isWorker: boolean) {
   };
 }
 
+/** A finding together with its evaluated row of the table. */
 type Entry = ReturnType<typeof entryOf>;
 
 const TABLE_ORDER = Object.keys(CAUSES);
@@ -180,16 +186,16 @@ function withCommonCause(roots: ReadonlyMap<Entry, Entry>, symptoms: readonly En
 
 /** What is needed to turn an entry into a problem. */
 interface Diagnosis {
-  readonly rows: readonly Entry[];
+  readonly entries: readonly Entry[];
   readonly advice: Advice;
   readonly failedRepairs: readonly FailedRepair[];
 }
 
 /** When and where this repair has failed before. For the restart of a running process, a failure on another node counts too. */
-function failedRepairOf(entry: Entry, { rows, failedRepairs }: Diagnosis) {
+function failedRepairOf(entry: Entry, { entries, failedRepairs }: Diagnosis) {
   const { repair, found } = entry;
   const isSame = (other: Entry) => other.found.cause === found.cause && other.found.component === found.component;
-  const others = repair?.state === 'silent' || repair?.state === 'working' ? rows.filter(isSame) : [];
+  const others = repair?.state === 'silent' || repair?.state === 'working' ? entries.filter(isSame) : [];
 
   for (const candidate of [entry, ...others]) {
     const failed = failedRepairs.find(({ action, problem }) => action === repair?.action && problem === candidate.key);
@@ -203,7 +209,8 @@ function problemOf(entry: Entry, diagnosis: Diagnosis, causedBy?: DiagnosedProbl
   const place = { ...diagnosis.advice(found.node), node: found.node ?? '', component: found.component ?? '' };
 
   const failed = failedRepairOf(entry, diagnosis);
-  const turnedOff = entry.repair && diagnosis.rows.find((each) => each.isTurnedOff && each.found.node === found.node);
+  const turnedOff =
+    entry.repair && diagnosis.entries.find((each) => each.isTurnedOff && each.found.node === found.node);
   const mayRepair = !failed && !turnedOff;
   const action = mayRepair ? entry.action : undefined;
   const repair = mayRepair ? entry.repair : undefined;
@@ -264,7 +271,7 @@ export function diagnose(
     .toSorted((a, b) => TABLE_ORDER.indexOf(a.found.cause) - TABLE_ORDER.indexOf(b.found.cause));
   const roots = withCommonCauses(rootsOf(sorted), [controlPlane, workers]);
   const entries = [...roots.keys()];
-  const diagnosis = { rows: entries, advice, failedRepairs };
+  const diagnosis = { entries, advice, failedRepairs };
 
   const errors: DiagnosedProblem[] = [];
   const warnings: DiagnosedProblem[] = [];

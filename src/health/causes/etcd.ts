@@ -1,3 +1,8 @@
+/**
+ * Rows of the table of causes (`table.ts`) about the data, the members and the quorum of etcd. Each row turns the evidence of a check
+ * into a message and a hint; `cause.ts` explains the fields.
+ */
+
 import { onNode, suggest } from '../../util/advice.ts';
 import { bytesInWords, listed } from '../../util/text.ts';
 import { slowHint } from '../../util/timeouts.ts';

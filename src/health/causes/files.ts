@@ -1,3 +1,8 @@
+/**
+ * Rows of the table of causes (`table.ts`) about the cluster directory, and the files and revisions of nodes. Each row turns the evidence
+ * of a check into a message and a hint; `cause.ts` explains the fields.
+ */
+
 import { onNode, suggest } from '../../util/advice.ts';
 import { count, groupByKey, listed } from '../../util/text.ts';
 import { cause, type Part, WHOLE_NODE } from './cause.ts';

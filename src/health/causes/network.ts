@@ -1,3 +1,8 @@
+/**
+ * Rows of the table of causes (`table.ts`) about the pod network, Services and cluster DNS. Each row turns the evidence of a check into a
+ * message and a hint; `cause.ts` explains the fields.
+ */
+
 import { replaceAdvice } from '../../rules/pools.ts';
 import { onNode, suggest } from '../../util/advice.ts';
 import { listed } from '../../util/text.ts';

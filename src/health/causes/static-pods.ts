@@ -1,3 +1,8 @@
+/**
+ * Rows of the table of causes (`table.ts`) about the user's static pods, and mirror pods. Each row turns the evidence of a check into a
+ * message and a hint; `cause.ts` explains the fields.
+ */
+
 import type { Problem } from '../../util/problem.ts';
 import { listed } from '../../util/text.ts';
 import { cause } from './cause.ts';

@@ -1,3 +1,8 @@
+/**
+ * The table of causes, assembled from the other files of this folder. A check reports a `Finding`: the name of a row, and its evidence.
+ * `diagnose.ts` turns findings into the problems that users see.
+ */
+
 import type { Severity } from '../../util/problem.ts';
 import { API_CAUSES } from './api.ts';
 import { BACKUP_CAUSES } from './backups.ts';

@@ -1,3 +1,8 @@
+/**
+ * Rows of the table of causes (`table.ts`) about components that respond, but do not do their work. Each row turns the evidence of a
+ * check into a message and a hint; `cause.ts` explains the fields.
+ */
+
 import { onNode, suggest } from '../../util/advice.ts';
 import { count, listed, timeInWords } from '../../util/text.ts';
 import { cause, type Part, type ProblemPlace } from './cause.ts';

@@ -1,8 +1,10 @@
+/** Checks the timer with which a node extends the validity of its own certificates (`spec.pki.extendOnNodes`). */
+
 import { oneLine } from '../../util/text.ts';
 import { type Finding, finding } from '../causes/table.ts';
 import type { NodeState } from '../state/node-state.ts';
 
-/** A node that should extend its certificates, but does not. */
+/** Warns if a node should extend its certificates, but its timer is missing or stopped, or has failed. */
 export function extensionFindings({ node, contact, certificates }: NodeState): readonly Finding[] {
   if (contact.kind !== 'reached') return [];
 

@@ -1,3 +1,8 @@
+/**
+ * The check that nodes and the API hold only certificates of the CAs that `pki/` trusts. It compares no certificate with that of the
+ * directory, so a node may have a later one. `lifeState` judges the validity, with the clock of the node.
+ */
+
 import type { ReadingApi } from '../../clients/api-client.ts';
 import { allNodes, type Cluster } from '../../config/cluster.ts';
 import { readManifest } from '../../kubernetes/api/manifest.ts';
@@ -14,11 +19,6 @@ import { argValue } from '../../render/manifests/flag-use.ts';
 import { listAt, textAt } from '../../util/json.ts';
 import type { NodeState } from '../state/node-state.ts';
 import { KUBELET_OWN } from './inventory.ts';
-
-/**
- * The check that nodes and the API hold only certificates of the CAs that `pki/` trusts. It compares no certificate with that of the
- * directory, so a node may have a later one. `lifeState` judges the validity, with the clock of the node.
- */
 
 /** A certificate that a node or the API presents or trusts. */
 export interface Held {
@@ -46,7 +46,7 @@ export function heldInFiles(certificatesAt: (path: string) => readonly Certifica
   return [...BUNDLES.flatMap(held), ...leaves.flatMap((leaf) => held(leaf).slice(0, 1))];
 }
 
-/** Those that come from no CA that `pki/` trusts. */
+/** The certificates that come from no CA that `pki/` trusts. */
 export function findUntrusted(held: readonly Held[], trust: ClusterTrust): readonly Untrusted[] {
   return held.flatMap((each) => {
     const { place, authority, certificate } = each;

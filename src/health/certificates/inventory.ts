@@ -1,3 +1,7 @@
+/**
+ * Lists the certificates of a cluster directory as rows: each with its validity, its paths on the nodes, and the processes that read it.
+ */
+
 import { dirname } from 'node:path/posix';
 import { allNodes, type Cluster } from '../../config/cluster.ts';
 import type { NodeFile } from '../../node-files/node-files.ts';

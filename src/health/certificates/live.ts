@@ -1,3 +1,8 @@
+/**
+ * Builds the view that the `certs` commands show of a running cluster: which certificates the nodes have in their files and serve at
+ * their ports, and how these differ from the cluster directory. A "row" is one certificate of that directory (`inventory.ts`).
+ */
+
 import type { Cluster } from '../../config/cluster.ts';
 import { type LifeState, lifeState, reportWindow } from '../../pki/checks/life.ts';
 import { type ClusterTrust, isRemoved } from '../../pki/trust/retired.ts';
@@ -6,10 +11,20 @@ import { type CertificateFacts, factsOf } from '../../pki/x509/facts.ts';
 import type { ExternalEtcdCertificate } from '../../render/credentials/external-etcd.ts';
 import type { Finding } from '../causes/table.ts';
 import { clockOf } from '../checks/status/clocks.ts';
-import { isReached, type NodeState, type ReachedNode } from '../state/node-state.ts';
+import { isReached, type NodeState } from '../state/node-state.ts';
+import {
+  type Agreement,
+  type AgreementInput,
+  certificateOn,
+  certificatePaths,
+  certificatesAt,
+  compareAuthority,
+  compareCertificate,
+  compareLeaf,
+} from './agreement.ts';
 import { extensionFindings } from './extension.ts';
 import { findUntrusted, findUntrustedInRendered, type RemovedInApi, type Untrusted } from './held.ts';
-import { type CertificateInventory, type CertificateRow, KUBELET_OWN, type PlacedFile, placesOf } from './inventory.ts';
+import { type CertificateInventory, type CertificateRow, KUBELET_OWN } from './inventory.ts';
 import { SERVING, type ServedCertificate, type Server } from './served.ts';
 import type { FileUse } from './uses.ts';
 
@@ -17,6 +32,7 @@ import type { FileUse } from './uses.ts';
 export interface LiveView {
   /** The checked nodes, in the order of the cluster file; with `why` if a node is unreachable. */
   readonly nodes: readonly { readonly name: string; readonly why: string | undefined }[];
+  /** For each certificate of the cluster directory that was checked: whether the nodes use it. */
   readonly agreements: ReadonlyMap<CertificateRow, Agreement>;
   /** Certificates from TLS handshakes; without a row if the process generates its own. */
   readonly served: readonly (FoundCertificate & Port)[];
@@ -28,6 +44,7 @@ export interface LiveView {
   readonly externalEtcd: readonly (FoundCertificate & Omit<ExternalEtcdCertificate, 'certificate'>)[];
   /** Certificates in files or at ports of a node that come from no CA that the cluster directory trusts. */
   readonly untrusted: readonly (Untrusted & { readonly node: string })[];
+  /** CAs that a rotation has removed, but that ConfigMaps in the API still contain. */
   readonly removedInApi: readonly RemovedInApi[];
   /** Nodes that should extend their certificates, but do not. */
   readonly notExtending: readonly Finding[];
@@ -37,21 +54,19 @@ export interface LiveView {
 
 type Port = Pick<ServedCertificate, 'server' | 'port'>;
 
+/** A certificate in a file or at a port of a node. */
 interface FoundCertificate {
   readonly node: string;
   /** Its counterpart in the cluster directory. */
   readonly row: CertificateRow | undefined;
   readonly facts: CertificateFacts;
-  /** By the clock of the node, which shows `now`. */
+  /** Whether it is valid at `now`. */
   readonly state: LifeState;
+  /** The time by the node's clock, in milliseconds since the epoch. */
   readonly now: number;
 }
 
-export interface LiveInput extends Pick<CertificateInventory, 'rows' | 'uses' | 'placement' | 'issuerOf'> {
-  /** The checked nodes, in the order of the cluster file. */
-  readonly nodes: readonly NodeState[];
-  /** Expected SHA-256 (hex) of files with keys, by node and path. */
-  readonly digests: ReadonlyMap<string, ReadonlyMap<string, string>>;
+export interface LiveInput extends AgreementInput, Pick<CertificateInventory, 'rows' | 'uses' | 'issuerOf'> {
   readonly externalEtcd?: readonly ExternalEtcdCertificate[];
   readonly cluster: Cluster;
   readonly trust: ClusterTrust;
@@ -63,22 +78,16 @@ export interface LiveInput extends Pick<CertificateInventory, 'rows' | 'uses' | 
   readonly certValidity: number;
 }
 
+/** Compares what was read from the nodes with the cluster directory. Pure. */
 export function liveView(input: LiveInput): LiveView {
-  const { nodes, rows, externalEtcd = [] } = input;
-  const servers = nodes.flatMap(({ node, served }) =>
-    served.map((each) => ({ ...each, node, row: rowOfServer(node, each.server, input) })),
+  const { nodes, rows } = input;
+  const handshakes = nodes.flatMap(({ node, served }) =>
+    served.map((each): Handshake => ({ ...each, node, row: rowOfServer(node, each.server, input) })),
   );
-
-  const agreements = new Map<CertificateRow, Agreement>();
-  for (const row of rows) {
-    const shown = servers.find((each) => each.row === row)?.certificate;
-    const found = row.kind === 'leaf' ? compareLeaf(row, input, shown) : compareAuthority(row, input);
-    if (found) agreements.set(row, found);
-  }
 
   const served: (FoundCertificate & Port)[] = [];
   const silent: LiveView['silent'][number][] = [];
-  for (const { node, server, port, certificate, row } of servers) {
+  for (const { node, server, port, certificate, row } of handshakes) {
     if (typeof certificate === 'string') silent.push({ node, server, port, why: certificate });
     else served.push({ server, port, ...foundCertificate(node, certificate, input, row) });
   }
@@ -87,13 +96,11 @@ export function liveView(input: LiveInput): LiveView {
     nodes: nodes
       .filter(({ contact }) => contact.kind !== 'api')
       .map(({ node, contact }) => ({ name: node, why: contact.kind === 'unreachable' ? contact.why : undefined })),
-    agreements,
+    agreements: agreementsByRow(input, handshakes),
     served,
-    differing: rows.flatMap((row) => differing(row, input)),
+    differing: rows.flatMap((row) => differingOnNode(row, input)),
     foreign: nodes.filter(isReached).flatMap((state) => foreignOn(state, input)),
-    externalEtcd: externalEtcd
-      .filter(({ certificate }) => !rows.some(({ facts }) => facts?.fingerprint === certificate.fingerprint))
-      .map(({ certificate, ...each }) => ({ ...each, ...foundCertificate(each.node, certificate, input) })),
+    externalEtcd: unlistedOfExternalEtcd(input),
     untrusted: nodes.flatMap((state) => untrustedOn(state, input)),
     removedInApi: input.removedInApi ?? [],
     notExtending: nodes.flatMap(extensionFindings),
@@ -101,7 +108,31 @@ export function liveView(input: LiveInput): LiveView {
   };
 }
 
-/** The files of a node show the cause, so its servers count only if the files are right, or were not read. */
+/** A TLS handshake with a server of a node. If it has failed, `certificate` is the reason. */
+type Handshake = ServedCertificate & Pick<FoundCertificate, 'node' | 'row'>;
+
+function agreementsByRow(input: LiveInput, handshakes: readonly Handshake[]): LiveView['agreements'] {
+  const agreements = new Map<CertificateRow, Agreement>();
+  for (const row of input.rows) {
+    const served = handshakes.find((each) => each.row === row)?.certificate;
+    const agreement = row.kind === 'leaf' ? compareLeaf(row, input, served) : compareAuthority(row, input);
+    if (agreement) agreements.set(row, agreement);
+  }
+  return agreements;
+}
+
+/** The certificates of an external etcd that have no row. */
+function unlistedOfExternalEtcd(input: LiveInput): LiveView['externalEtcd'] {
+  const { rows, externalEtcd = [] } = input;
+  return externalEtcd
+    .filter(({ certificate }) => !rows.some(({ facts }) => facts?.fingerprint === certificate.fingerprint))
+    .map(({ certificate, ...each }) => ({ ...each, ...foundCertificate(each.node, certificate, input) }));
+}
+
+/**
+ * The certificates of a node whose CA is not trusted. A wrong file explains a wrong certificate at a port, so ports are only
+ * reported if no file is.
+ */
 function untrustedOn(state: NodeState, input: LiveInput): LiveView['untrusted'] {
   const { node, served } = state;
   const presented = served.flatMap(({ server, port, certificate }) => {
@@ -110,7 +141,7 @@ function untrustedOn(state: NodeState, input: LiveInput): LiveView['untrusted'] 
   });
 
   const inFiles = findUntrustedInRendered(state, input.cluster, input.trust);
-  // the user's own certificate may be served for the name of the endpoint
+  // Only removed CAs count here: for the name of the endpoint, a server may present the user's certificate from an unrelated CA.
   const atPorts = findUntrusted(presented, input.trust).filter(({ origin }) => isRemoved(origin));
   return (inFiles.length ? inFiles : atPorts).map((each) => ({ ...each, node }));
 }
@@ -123,99 +154,27 @@ function rowOfServer(node: string, server: Server, { rows, uses }: LiveInput): C
   return rows.find((row) => row.node === node && row.places.some((place) => place.path === path));
 }
 
-/** @param row its counterpart in the cluster directory. If there is one, the same renewal window decides whether both are expiring. */
+/**
+ * Describes a certificate of a node, and judges its validity by that node's clock.
+ * @param row its counterpart in the cluster directory. If there is one, the same renewal window decides whether both are expiring.
+ */
 function foundCertificate(node: string, certificate: Certificate, input: LiveInput, row?: CertificateRow) {
   const { issuerOf, within, certValidity } = input;
   const now = clockOf(input.nodes, node, input.now);
   const facts = factsOf(certificate, issuerOf(certificate));
-  return {
-    node,
-    row,
-    facts,
-    now,
-    state: lifeState(facts, now, row ? reportWindow(facts, certValidity, within) : within),
-  };
-}
-
-/** @param shown the certificate that the process serves, or the reason why none; undefined without such a process */
-function compareLeaf(row: CertificateRow, { nodes, digests }: LiveInput, shown: Certificate | string | undefined) {
-  const { node, facts, places } = row;
-  const state = nodes.find((each) => each.node === node);
-  if (!state) return undefined;
-  // Without SSH, the node's files cannot be read, so only the served certificate is compared.
-  if (state.contact.kind === 'api')
-    return typeof shown === 'object' ? agreement('unseen', compare(facts, shown)) : undefined;
-  if (!isReached(state)) return agreement('unreachable');
-
-  const onNode = certificateOn(state, row);
-  const file = places.some(isCertificate) ? compare(facts, onNode) : compareKubeconfig(row, state, digests);
-
-  if (shown === undefined) return agreement(file);
-  if (typeof shown === 'string') return agreement(file, 'silent');
-  return agreement(file, compare(facts, shown), onNode?.fingerprint === shown.fingerprint);
-}
-
-/** A kubeconfig contains its key, so only its digest is read. */
-function compareKubeconfig({ places }: CertificateRow, state: ReachedNode, digests: LiveInput['digests']): Comparison {
-  const kubeconfig = places.find(({ path }) => path.endsWith('.conf'))?.path ?? '';
-  const digest = state.contact.facts.files.get(kubeconfig)?.sha256;
-  if (digest === undefined) return 'absent';
-  return digest === digests.get(state.node)?.get(kubeconfig) ? 'same' : 'other';
+  const expiringWithin = row ? reportWindow(facts, certValidity, within) : within;
+  return { node, row, facts, now, state: lifeState(facts, now, expiringWithin) };
 }
 
 /** The certificate in the node's file, if it differs from the one in the cluster directory, or is invalid only by the node's clock. */
-function differing(row: CertificateRow, input: LiveInput) {
+function differingOnNode(row: CertificateRow, input: LiveInput) {
   const state = row.kind === 'leaf' ? input.nodes.find(({ node }) => node === row.node) : undefined;
   const onNode = state && certificateOn(state, row);
   if (!state || !onNode) return [];
 
   const found = { ...foundCertificate(state.node, onNode, input, row), row };
   const isInvalidThere = found.state !== row.time && ['expired', 'not-yet-valid'].includes(found.state);
-  return compare(row.facts, onNode) !== 'same' || isInvalidThere ? [found] : [];
-}
-
-function isCertificate({ path, sensitive }: PlacedFile): boolean {
-  return !sensitive && path.endsWith('.crt');
-}
-
-function certificateOn(state: NodeState, { places }: CertificateRow): Certificate | undefined {
-  return certificatesAt(state, places.find(isCertificate)?.path ?? '')[0];
-}
-
-/** Empty if the file does not exist or cannot be read. */
-function certificatesAt({ contents }: NodeState, path: string): readonly Certificate[] {
-  return certificatesIn(contents.get(path)?.toString() ?? '');
-}
-
-/** Checks that a CA is in all files of all nodes that should contain it. */
-function compareAuthority(row: CertificateRow, input: LiveInput): Agreement | undefined {
-  const { facts } = row;
-  const expectedOn = input.nodes
-    .map((state) => ({ state, paths: certificatePaths(row, state.node, input) }))
-    .filter(({ paths }) => paths.length);
-  if (!expectedOn.length || !facts) return undefined;
-
-  const reached = expectedOn.filter(({ state }) => isReached(state));
-  if (expectedOn.some(({ state }) => state.contact.kind === 'api')) return undefined;
-  if (!reached.length) return agreement('unreachable');
-
-  const missing = reached.flatMap(({ state, paths }) =>
-    paths.filter((path) => !hasCertificate(certificatesAt(state, path), facts)).map((path) => `${state.node} ${path}`),
-  );
-  if (missing.length) {
-    const more = missing.length > 1 ? ` and ${missing.length - 1} more` : '';
-    return { node: 'absent', process: undefined, text: `not in ${missing[0]}${more}` };
-  }
-
-  const names = reached.map(({ state }) => state.node).join(', ');
-  const text = reached.length < expectedOn.length ? `same on ${names}` : 'same';
-  return { node: 'same', process: undefined, text };
-}
-
-function certificatePaths(row: CertificateRow, node: string, { placement }: LiveInput): readonly string[] {
-  return placesOf(row, placement.get(node))
-    .filter(isCertificate)
-    .map(({ path }) => path);
+  return compareCertificate(row.facts, onNode) !== 'same' || isInvalidThere ? [found] : [];
 }
 
 /** The certificates on a node that are not from the cluster directory: unknown CAs, and the kubelet's own. */
@@ -232,53 +191,4 @@ function foreignOn(state: NodeState, input: LiveInput): LiveView['foreign'] {
   // the same CA is usually in several files
   const found = [...uniqueCertificates(trusted), ...own.slice(0, 1)];
   return found.map(({ kind, path, ...certificate }) => ({ kind, path, ...foundCertificate(node, certificate, input) }));
-}
-
-/** A certificate that was found on a node, compared with the one in the cluster directory. */
-type Comparison = 'same' | 'older' | 'newer' | 'other' | 'absent';
-
-/** Whether a node and its process use the certificate of the cluster directory. */
-interface Agreement {
-  /** In the node's files; `unreachable` if they could not be read, `unseen` if they were not checked. */
-  readonly node: Comparison | 'unreachable' | 'unseen';
-  /** In a TLS handshake; `silent` if it failed, undefined if no process serves the certificate. */
-  readonly process: Comparison | 'silent' | undefined;
-  /** `same`, `the node has an older one`, `the process still serves an older one`. */
-  readonly text: string;
-}
-
-function compare(known: CertificateFacts | undefined, found: Certificate | undefined): Comparison {
-  if (!found) return 'absent';
-  if (!known) return 'other';
-  if (found.fingerprint === known.fingerprint) return 'same';
-
-  const newerByMs = found.notBefore - known.notBefore || found.notAfter - known.notAfter;
-  if (newerByMs < 0) return 'older';
-  return newerByMs > 0 ? 'newer' : 'other';
-}
-
-const DIFFERENCE_WORDS = {
-  older: 'an older one',
-  newer: 'a newer one',
-  other: 'a different one',
-  absent: 'none',
-} as const;
-
-/** @param servesNodeFile whether the process serves the certificate in the node's file */
-function agreement(node: Agreement['node'], process?: Agreement['process'], servesNodeFile = false): Agreement {
-  return { node, process, text: agreementText(node, process, servesNodeFile) };
-}
-
-function agreementText(node: Agreement['node'], process: Agreement['process'], servesNodeFile: boolean): string {
-  if (node === 'unreachable') return 'the node is unreachable';
-
-  const file = node === 'same' || node === 'unseen' ? '' : `the node has ${DIFFERENCE_WORDS[node]}`;
-  if (process === undefined) return file || 'same';
-  if (process === 'silent') return `${file || 'same on the node'}, the process serves none`;
-  if (process === 'same' || process === 'absent') return file ? `${file}, the process serves this one` : 'same';
-
-  // the process uses the file of the node, so one statement is enough
-  if (servesNodeFile) return file;
-  const shown = process === 'older' ? 'still serves an older one' : `serves ${DIFFERENCE_WORDS[process]}`;
-  return file ? `${file}, the process ${shown}` : `the process ${shown}`;
 }

@@ -1,3 +1,5 @@
+/** Checks the loopback certificate of kube-apiserver. It exists only in memory, so only a restart renews it. */
+
 import { day } from '../../pki/checks/life.ts';
 import type { Certificate } from '../../pki/x509/certificate.ts';
 import { DAY_MS } from '../../util/time-units.ts';

@@ -1,3 +1,5 @@
+/** Like `served.ts`, for users who have no SSH access to the nodes. */
+
 import { join } from 'node:path';
 import type { ApiClient } from '../../clients/api-client.ts';
 import { type LeafOptions, servedCertificate } from '../../clients/https-client.ts';
@@ -11,7 +13,7 @@ import type { Certificate } from '../../pki/x509/certificate.ts';
 import { nodeEndpoints } from '../../render/manifests/process.ts';
 import { nameOnNode } from '../../render/static-pods/static-pod.ts';
 import { advertiseAddress, bindAddress } from '../../render/view/common.ts';
-import { makeRunDir, removeRunDir } from '../../util/run-program.ts';
+import { disposableRunDir } from '../../util/run-program.ts';
 import { tlsEndpoint } from '../connect/node-client.ts';
 import { manifestsOf } from '../pods/desired.ts';
 import { SERVING, type ServedCertificate, type Server } from './served.ts';
@@ -73,13 +75,9 @@ async function throughPortForward(
   port: number,
   handshake: Handshake,
 ): Promise<Certificate> {
-  const runDir = makeRunDir(process.env['XDG_RUNTIME_DIR']);
-  try {
-    const path = join(runDir, 'port');
-    const target = { namespace: 'kube-system', pod: nameOnNode('kube-apiserver', node), port };
-    const forward = await forwardToPod(api, target, path);
-    return await handshake({ path }).finally(() => forward.close());
-  } finally {
-    removeRunDir(runDir);
-  }
+  using runDir = disposableRunDir(process.env['XDG_RUNTIME_DIR']);
+  const path = join(runDir.path, 'port');
+  const target = { namespace: 'kube-system', pod: nameOnNode('kube-apiserver', node), port };
+  const forward = await forwardToPod(api, target, path);
+  return await handshake({ path }).finally(() => forward.close());
 }

@@ -1,3 +1,5 @@
+/** Reads the certificates that the servers of a node present in TLS handshakes. They can be older than the files on the node. */
+
 import { containerOf, readManifest } from '../../kubernetes/api/manifest.ts';
 import { flagsIn, lastFlag, wordsOf } from '../../kubernetes/flags/command-line.ts';
 import type { NodeFiles } from '../../node-files/node-files.ts';

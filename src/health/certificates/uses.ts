@@ -1,3 +1,5 @@
+/** Finds out which processes of a node read a certificate or key, and what a change of that file restarts. */
+
 import { dirname, resolve } from 'node:path/posix';
 import type { Component } from '../../kubernetes/component.ts';
 import { fileFlag, pathsInFlag, reloadSeconds } from '../../kubernetes/flags/file-flags.ts';

@@ -1,3 +1,5 @@
+/** Reads the cluster's record of its addons and charts, and checks whether their workloads are ready. */
+
 import type { ReadingApi } from '../../clients/api-client.ts';
 import { type ObjectApi, type RetryOptions, readObject, retryFor } from '../../clients/api-retry.ts';
 import type { ReleaseRef } from '../../clients/helm.ts';

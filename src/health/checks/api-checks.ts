@@ -1,3 +1,5 @@
+/** Checks what a ready API server does not prove: that writes pass admission, and that webhooks and aggregated APIs respond. */
+
 import { type ApiAnswer, type ApiClient, isSuccess, messageOf, type ReadingApi } from '../../clients/api-client.ts';
 import { ignoreProbeError } from '../../clients/probe-error.ts';
 import { nameOf } from '../../kubernetes/api/manifest.ts';

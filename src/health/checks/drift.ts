@@ -1,3 +1,5 @@
+/** Finds drift: files on a node that differ from the revision that bootstrap has installed there. */
+
 import type { NodeFacts, PlanFacts } from '../../machines/node-facts.ts';
 import type { NodeFile, NodeFiles } from '../../node-files/node-files.ts';
 import { MANIFESTS } from '../../render/layout.ts';

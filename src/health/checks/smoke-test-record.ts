@@ -1,3 +1,8 @@
+/**
+ * The record of the smoke test, an annotation of the ConfigMap `bootstrap`. `workflows/smoke-test` stores there what worked before a
+ * change and what has failed since; `status` reports the failures.
+ */
+
 import type { ReadingApi } from '../../clients/api-client.ts';
 import type { ObjectApi } from '../../clients/api-retry.ts';
 import { retryFor } from '../../clients/api-retry.ts';
@@ -38,7 +43,7 @@ export interface TestRecord {
   /** The keys of the problems that existed before the change. */
   readonly broken: readonly string[];
   readonly failures: readonly RecordedFailure[];
-  /** The baseline of each tested node, by node name. */
+  /** The baseline of each tested node, by node name. This field name is stored in the API, so it must not change. */
   readonly firstSights?: Readonly<Record<string, NodeBaseline>>;
 }
 
@@ -56,7 +61,7 @@ export function parseTestRecordText(text: string): TestRecord {
     key: textAt(each, 'key'),
     text: oneLine(textAt(each, 'text'), 600),
     change: textAt(each, 'change'),
-    // earlier releases have no such field, and list the key in `passed` too
+    // A record of an earlier release lacks this field, and marks such a failure by listing its key in `passed` too.
     isFromInterruption: (below(each, 'isFromInterruption') ?? passed.includes(textAt(each, 'key'))) === true,
   });
 

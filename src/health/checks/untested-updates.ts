@@ -1,3 +1,5 @@
+/** Recognizes Nodes on which `nodes update` has begun an OS update or a reboot that has not passed its test. */
+
 import type { Node } from '../../kubernetes/api/objects.ts';
 import { suggest } from '../../util/advice.ts';
 import { listed } from '../../util/text.ts';

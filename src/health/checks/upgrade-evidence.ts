@@ -1,3 +1,5 @@
+/** Reads the facts from a running cluster that decide which upgrade notes of a Kubernetes version apply to it. */
+
 import type { ReadingApi } from '../../clients/api-client.ts';
 import { ignoreProbeError } from '../../clients/probe-error.ts';
 import { nameOf } from '../../kubernetes/api/manifest.ts';

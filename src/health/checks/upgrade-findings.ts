@@ -1,3 +1,5 @@
+/** Finds what would break a Kubernetes upgrade: removed APIs that are in use, unreadable objects, and webhooks without a server. */
+
 import type { ApiClient } from '../../clients/api-client.ts';
 import { bodyOf } from '../../clients/api-client.ts';
 import { seenIn } from '../../clients/probe-error.ts';

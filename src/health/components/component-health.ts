@@ -1,3 +1,5 @@
+/** Queries the health endpoints of the API server, controller manager, scheduler and kubelet, and parses their responses. */
+
 import type { ApiClient, ApiOptions, CallOptions } from '../../clients/api-client.ts';
 import { openHttp } from '../../clients/https-client.ts';
 import { failureIn, type ProbeErrorCode } from '../../clients/probe-error.ts';

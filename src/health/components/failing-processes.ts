@@ -1,3 +1,5 @@
+/** Lists the components whose health endpoints report a problem. */
+
 import type { PodComponent } from '../../render/layout.ts';
 import { blame, type FailedCheck, prefixed } from '../../util/failed-check.ts';
 import type { ManagedNode } from '../connect/managed-node.ts';

@@ -1,3 +1,5 @@
+/** Connects to the API directly from this machine, without SSH. It tries the endpoint, and the addresses of the control-plane nodes. */
+
 import { type ApiClient, type ApiOptions, openApi } from '../../clients/api-client.ts';
 import type { RetryOptions } from '../../clients/api-retry.ts';
 import { servedLeaf } from '../../clients/https-client.ts';

@@ -1,3 +1,5 @@
+/** The types through which health checks and rollouts use a node. `session/connections.ts` creates their values. */
+
 import type { ClusterNode } from '../../config/cluster.ts';
 import type { HostPort } from '../../kubernetes/values/addresses.ts';
 import type { FactsRequest, NodeAgent } from '../../machines/agent.ts';
@@ -37,7 +39,7 @@ export interface ManagedNode {
   readonly firewallSources?: FirewallSources | undefined;
   readonly updates: MachineUpdates;
   /** Inspects the machine before it becomes a node. */
-  readonly look: (questions: PreflightQuestions) => Promise<MachineReport>;
+  readonly inspect: (questions: PreflightQuestions) => Promise<MachineReport>;
   /** Inspects the machine of a running cluster; see `recheckMachine`. */
   readonly recheck: (verb: 'recheck' | 'diagnose', questions: PreflightQuestions) => Promise<Records>;
   /** The health of its kubelet, at this loopback port. Never throws. */

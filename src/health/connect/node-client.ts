@@ -1,3 +1,5 @@
+/** The client for the servers of one control-plane node: its API server, etcd member and health endpoints. */
+
 import { type ApiClient, openApi } from '../../clients/api-client.ts';
 import { openEtcd } from '../../clients/etcd-client.ts';
 import { type HttpClient, servedCertificate } from '../../clients/https-client.ts';

@@ -1,3 +1,5 @@
+/** Finds out which API endpoint each client uses. After the endpoint has changed, the old one must keep working until none uses it. */
+
 import type { ApiClient, CallOptions } from '../../clients/api-client.ts';
 import { askKubelet, CUT_OFF } from '../../clients/kubelet-client.ts';
 import { nameOf } from '../../kubernetes/api/manifest.ts';

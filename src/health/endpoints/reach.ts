@@ -1,3 +1,5 @@
+/** Tests whether an endpoint leads to an API server of this cluster, from this machine and from the nodes. */
+
 import { type ApiClient, openApi } from '../../clients/api-client.ts';
 import { ProbeError } from '../../clients/probe-error.ts';
 import { formatHostPort, type HostPort } from '../../kubernetes/values/addresses.ts';

@@ -1,3 +1,5 @@
+/** Reports the previous API endpoints of a cluster, and the clients that still use them (`clients.ts`). */
+
 import { CUT_OFF } from '../../clients/kubelet-client.ts';
 import { formatHostPort, type HostPort, parseEndpoint } from '../../kubernetes/values/addresses.ts';
 import {

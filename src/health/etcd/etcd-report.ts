@@ -1,3 +1,5 @@
+/** Queries each etcd member for its status. `quorum.ts` combines these reports, and decides on them. */
+
 import type { CallOptions } from '../../clients/api-client.ts';
 import {
   type EndpointStatus,

@@ -1,3 +1,5 @@
+/** Connects to the etcd members without SSH, through the Kubernetes API. */
+
 import { join } from 'node:path';
 import type { ApiClient } from '../../clients/api-client.ts';
 import { openEtcd } from '../../clients/etcd-client.ts';

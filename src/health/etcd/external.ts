@@ -1,3 +1,5 @@
+/** Observes an etcd that bootstrap does not manage, from the control-plane nodes. */
+
 import { servedCertificate } from '../../clients/https-client.ts';
 import { ProbeError } from '../../clients/probe-error.ts';
 import type { Cluster } from '../../config/cluster.ts';

@@ -1,3 +1,8 @@
+/**
+ * Combines the reports of the etcd members (`etcd-report.ts`) into one view, and decides whether a member may be stopped, added or
+ * removed without risking the quorum.
+ */
+
 import type { EtcdAlarm, EtcdMember } from '../../clients/etcd-client.ts';
 import { minorsBetween, type Release, releaseOf } from '../../kubernetes/versions/version.ts';
 import { inOrderOf } from '../../util/order.ts';
@@ -151,9 +156,11 @@ function disagreementsOf(reports: readonly MemberReport[], list: readonly EtcdMe
 
   const answering = reports.flatMap(({ node, status, members }) => (status ? [{ node, status, members }] : []));
   const differ = (what: string, textOf: (report: (typeof answering)[number]) => string | undefined) => {
-    const said = answering.map((report) => [report.node, textOf(report)]).filter(([, value]) => value !== undefined);
-    const texts = said.map(([node, value]) => `${node} reports ${value}`);
-    const isSame = new Set(said.map(([, value]) => value)).size < 2;
+    const reported = answering
+      .map((report) => [report.node, textOf(report)])
+      .filter(([, value]) => value !== undefined);
+    const texts = reported.map(([node, value]) => `${node} reports ${value}`);
+    const isSame = new Set(reported.map(([, value]) => value)).size < 2;
     return isSame ? [] : [`the etcd members disagree on ${what}: ${texts.join(', ')}`];
   };
 

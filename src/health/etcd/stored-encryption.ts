@@ -1,3 +1,5 @@
+/** Finds out with which encryption providers the API servers have stored objects, in etcd or in a snapshot. */
+
 import type { CallOptions } from '../../clients/api-client.ts';
 import { contentOf, keysBelow, keysHolding } from '../../clients/etcd-client.ts';
 import type { HttpClient } from '../../clients/https-client.ts';

@@ -1,3 +1,8 @@
+/**
+ * Compares the three views of one static pod: its manifest, the pod in the container runtime, and its mirror pod in the API. `state.ts`
+ * calls it for the user's pods.
+ */
+
 import { nameOnNode, podNameOf } from '../../render/static-pods/static-pod.ts';
 import { onNode, suggest } from '../../util/advice.ts';
 import { count, listed, oneLine } from '../../util/text.ts';

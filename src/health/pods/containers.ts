@@ -1,3 +1,5 @@
+/** Finds control-plane processes that are frozen or have a stale mount. The container runtime does not show either. */
+
 import { containerOf, readManifest } from '../../kubernetes/api/manifest.ts';
 import type { NodeFiles } from '../../node-files/node-files.ts';
 import { listAt, textAt } from '../../util/json.ts';
@@ -10,7 +12,7 @@ export const isBalancer = (pod: string): boolean => BALANCER_PODS.some((each) =>
 
 /** The processes of the control plane and of its load balancer, according to the kernel of a node. All by pod name. */
 export interface Containers {
-  /** Those that have a process. */
+  /** The pods that have a process. */
   readonly running: ReadonlySet<string>;
   /** Their process was stopped by a signal, or their container was paused. */
   readonly frozen: ReadonlySet<string>;

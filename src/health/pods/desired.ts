@@ -1,3 +1,5 @@
+/** Reads from the files of a node which static pods should run there, and how its kubelet is configured. */
+
 import { readManifest } from '../../kubernetes/api/manifest.ts';
 import { asSettings, type KubeletSetup } from '../../kubernetes/kubelet/pod-state.ts';
 import { type HostPort, isLoopback } from '../../kubernetes/values/addresses.ts';

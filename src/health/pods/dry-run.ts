@@ -1,3 +1,5 @@
+/** Lets the API server validate static pods before they are installed. */
+
 import type { ReadingApi } from '../../clients/api-client.ts';
 import { ignoreProbeError } from '../../clients/probe-error.ts';
 import { mapConcurrent } from '../../util/concurrency.ts';

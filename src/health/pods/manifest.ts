@@ -1,3 +1,5 @@
+/** Reads the name and the digest of a static pod from its manifest. */
+
 import { MANIFEST_DIGEST } from '../../render/manifests/stamp.ts';
 import { nameOnNode, podNameOf } from '../../render/static-pods/static-pod.ts';
 import { below, type Json, type JsonMap, listAt, textAt } from '../../util/json.ts';

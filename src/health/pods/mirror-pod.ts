@@ -1,3 +1,5 @@
+/** Reads mirror pods: the copies of static pods that a kubelet creates in the API, and in which it reports their state. */
+
 import type { ApiClient, CallOptions } from '../../clients/api-client.ts';
 import { nameOf } from '../../kubernetes/api/manifest.ts';
 import type { ApiPath, List, Pod } from '../../kubernetes/api/objects.ts';

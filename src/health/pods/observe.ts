@@ -1,3 +1,5 @@
+/** Reads the state of the user's static pods from the nodes and the API. `state.ts` compares it with the cluster file. */
+
 import type { ApiClient } from '../../clients/api-client.ts';
 import { listPodsOn } from '../../clients/api-client.ts';
 import { allNodes, type Cluster, type ClusterNode, type StaticPodSource } from '../../config/cluster.ts';

@@ -1,3 +1,5 @@
+/** Extracts from logs and from the container runtime why a pod does not start, or why a process has exited. */
+
 import type { NodeAgent } from '../../machines/agent.ts';
 import { type ContainerEnd, type RuntimePods, runtimeWords } from '../../machines/runtime-pods.ts';
 import { parsePodName } from '../../render/static-pods/static-pod.ts';

@@ -1,3 +1,8 @@
+/**
+ * Compares the user's static pods in the cluster file with what `observe.ts` has read. The result is a row for each pod, and its
+ * problems.
+ */
+
 import type { RuntimePod } from '../../machines/runtime-pods.ts';
 import { MANIFESTS, POD_SERVER_CA, STOPPED_PODS } from '../../render/layout.ts';
 import { manifestFile, nameOnNode, podNameOf, podOfFile, stoppedFile } from '../../render/static-pods/static-pod.ts';

@@ -1,3 +1,5 @@
+/** Finds out whether a kubelet restart has stopped a pod, or whether it was deleted, has finished or has crashed. All pure. */
+
 import { nameOf } from '../../kubernetes/api/manifest.ts';
 import {
   type ApiEvent,
@@ -8,8 +10,6 @@ import {
   uidOf,
 } from '../../kubernetes/api/objects.ts';
 import { timeOf } from '../checks/network/pods.ts';
-
-/** Finds out whether a kubelet restart has stopped a pod, or whether it was deleted, has finished or has crashed. All pure. */
 
 /** A pod that was ready before a restart. */
 export interface RunningPod {

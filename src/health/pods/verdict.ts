@@ -1,3 +1,5 @@
+/** Decides whether a static pod runs as desired. The source is the container runtime, the pod's log files, or its mirror pod in the API. */
+
 import type { PodRun } from '../../machines/agent.ts';
 import type { RuntimeContainer, RuntimePod, RuntimePods } from '../../machines/runtime-pods.ts';
 import { podNameOf } from '../../render/static-pods/static-pod.ts';
@@ -92,13 +94,13 @@ export interface ByApi {
   readonly crashes?: ReadonlyMap<string, number>;
 }
 
-type WantedPod = Omit<DesiredPod, 'component'>;
+type ExpectedPod = Omit<DesiredPod, 'component'>;
 
 /** The state of a pod of a node. All checks use this function, so they agree. */
-export function judgePod(wanted: WantedPod, by: ByRuntime | ByApi): PodVerdict {
-  if ('mirrors' in by) return judgeMirror(wanted, by);
-  if (by.runtime && by.runtime.source !== 'none') return judgeRuntime(wanted, by, by.runtime);
-  return by.runs ? judgeLogs(wanted.name, by.runs, by.before?.runs ?? []) : UNKNOWN;
+export function judgePod(desired: ExpectedPod, by: ByRuntime | ByApi): PodVerdict {
+  if ('mirrors' in by) return judgeMirror(desired, by);
+  if (by.runtime && by.runtime.source !== 'none') return judgeRuntime(desired, by, by.runtime);
+  return by.runs ? judgeLogs(desired.name, by.runs, by.before?.runs ?? []) : UNKNOWN;
 }
 
 const UNKNOWN: PodVerdict = {
@@ -116,7 +118,7 @@ const UNKNOWN: PodVerdict = {
 
 const crashVerdict = (crashes: number) => ({ crashes, hasFailed: crashes >= MAX_RESTARTS });
 
-function judgeMirror({ name, digest }: WantedPod, { mirrors, now, crashes }: ByApi): PodVerdict {
+function judgeMirror({ name, digest }: ExpectedPod, { mirrors, now, crashes }: ByApi): PodVerdict {
   const mirror = mirrors?.get(name);
   const crashInfo = crashVerdict(crashes?.get(name) ?? 0);
   if (!mirror) return { ...UNKNOWN, ...crashInfo, state: mirrors ? 'absent' : 'unknown' };
@@ -135,7 +137,7 @@ export function mirrorState({ waitingReason, phase, ready, startedAt }: MirrorPo
   return isWithin(READINESS_MS, startedAt, now) === false ? 'waiting' : 'starting';
 }
 
-function judgeRuntime({ name, digest, containers }: WantedPod, by: ByRuntime, runtime: RuntimePods): PodVerdict {
+function judgeRuntime({ name, digest, containers }: ExpectedPod, by: ByRuntime, runtime: RuntimePods): PodVerdict {
   const { now, via, before } = by;
   const instances = instancesOf(runtime, name).filter(
     ({ configSource }) => via === undefined || configSource === undefined || configSource === via,

@@ -1,3 +1,5 @@
+/** Decides whether the rollout of a Deployment, DaemonSet or StatefulSet is complete. */
+
 import type { DaemonSet, Deployment, StatefulSet } from '../../kubernetes/api/objects.ts';
 import type { CheckResult } from '../../util/wait.ts';
 

@@ -1,3 +1,5 @@
+/** Runs the preflight checks of this folder on the reports of the machines (`context.ts`), and merges their problems. */
+
 import { allNodes, type Cluster, type ClusterNode } from '../../config/cluster.ts';
 import { registryOf } from '../../kubernetes/api/manifest.ts';
 import type { NodeFacts } from '../../machines/node-facts.ts';

@@ -1,3 +1,5 @@
+/** The preflight checks of containerd's configuration. */
+
 import { cgroupDriver, hasOwnPause, managesContainerd, sandboxImage } from '../../render/machine/machine-options.ts';
 import type { PreflightProblem } from './checks.ts';
 import { type CheckContext, willInstallPackages } from './context.ts';

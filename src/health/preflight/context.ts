@@ -1,3 +1,5 @@
+/** What all preflight checks get: the report of a machine, and functions to report problems. */
+
 import type { Cluster, ClusterNode } from '../../config/cluster.ts';
 import type { MachineReport } from '../../machines/preflight.ts';
 import type { PreflightProblem } from './checks.ts';

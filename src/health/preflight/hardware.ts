@@ -1,3 +1,5 @@
+/** The preflight checks of a machine's resources and clock, and of identifiers that must differ between machines. */
+
 import type { MachineReport } from '../../machines/preflight.ts';
 import { groupByKey } from '../../util/text.ts';
 import type { PreflightProblem } from './checks.ts';

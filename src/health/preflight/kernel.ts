@@ -1,3 +1,5 @@
+/** The preflight checks of the kernel and the operating system. */
+
 import { FLEX_VOLUME } from '../../kubernetes/versions/facts.ts';
 import {
   acceptsCgroupV1,

@@ -1,3 +1,5 @@
+/** The preflight checks for what already occupies a machine. */
+
 import { kubeletPort } from '../../render/machine/node-ports.ts';
 import { listed } from '../../util/text.ts';
 import type { CheckContext } from './context.ts';

@@ -1,3 +1,5 @@
+/** The preflight checks of name resolution, connections between machines, and firewalls. */
+
 import { allNodes, type Cluster } from '../../config/cluster.ts';
 import { admittedSources, openTraffic, restrictedPorts, stateSourcesHint } from '../../render/machine/firewall.ts';
 import { kubeletPort } from '../../render/machine/node-ports.ts';

@@ -1,3 +1,5 @@
+/** Derives from the cluster file what the preflight script must test on a machine. */
+
 import { allNodes, type Cluster, type ClusterNode } from '../../config/cluster.ts';
 import { isAddress } from '../../kubernetes/values/addresses.ts';
 import type { PreflightQuestions } from '../../machines/preflight.ts';

@@ -1,3 +1,5 @@
+/** The preflight checks of the programs that a node needs. */
+
 import { s3Of } from '../../config/cluster.ts';
 import { unsupportedContainerd } from '../../kubernetes/versions/containerd-releases.ts';
 import { isVersion, releaseOf, skewOf } from '../../kubernetes/versions/version.ts';

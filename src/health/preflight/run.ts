@@ -1,3 +1,5 @@
+/** Collects the preflight reports of several machines, and passes them to `checks.ts`. */
+
 import type { Cluster, ClusterNode } from '../../config/cluster.ts';
 import type { PreflightQuestions } from '../../machines/preflight.ts';
 import { MACHINES_AT_ONCE, mapConcurrent } from '../../util/concurrency.ts';
@@ -14,7 +16,7 @@ import { questionsFor } from './probes.ts';
  */
 export async function runPreflight(
   cluster: Cluster,
-  machines: readonly Pick<ManagedNode, 'node' | 'look'>[],
+  machines: readonly Pick<ManagedNode, 'node' | 'inspect'>[],
   signal: AbortSignal,
   among?: readonly ClusterNode[],
 ): Promise<readonly PreflightProblem[]> {
@@ -24,14 +26,14 @@ export async function runPreflight(
 
 /** @returns the reports of the machines, and an error for each machine that cannot be checked */
 export async function inspectAll(
-  machines: readonly Pick<ManagedNode, 'node' | 'look'>[],
+  machines: readonly Pick<ManagedNode, 'node' | 'inspect'>[],
   questions: (node: ClusterNode) => PreflightQuestions,
   signal: AbortSignal,
 ) {
   const failed: PreflightProblem[] = [];
-  const inspect = async ({ node, look }: (typeof machines)[number]) => {
+  const tryInspect = async ({ node, inspect }: (typeof machines)[number]) => {
     try {
-      return [await look(questions(node))];
+      return [await inspect(questions(node))];
     } catch (error) {
       if (signal.aborted || !(error instanceof BootstrapError)) throw error;
       const message = `it cannot be checked: ${errorTextOn(node.name, error)}`;
@@ -41,7 +43,7 @@ export async function inspectAll(
     }
   };
 
-  const seen = await mapConcurrent(machines, inspect, MACHINES_AT_ONCE);
+  const seen = await mapConcurrent(machines, tryInspect, MACHINES_AT_ONCE);
   const names = machines.map(({ node }) => node.name);
   return { failed: inOrderOf(names, failed, ({ node }) => node), reports: seen.flat() };
 }

@@ -1,3 +1,5 @@
+/** Reads the heartbeats of a kubelet: the renewals of its Lease in the API. `kubelet.ts` judges them. */
+
 import type { Lease } from '../../kubernetes/api/objects.ts';
 import { type Fact, toFact } from '../../util/fact.ts';
 import { firstAnswer, type NodeClient } from '../connect/node-client.ts';

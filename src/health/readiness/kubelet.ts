@@ -1,10 +1,10 @@
-import type { Lease } from '../../kubernetes/api/objects.ts';
-import type { Fact } from '../../util/fact.ts';
-
 /**
  * Does this kubelet report? Only its Lease shows that: a kubelet that cannot authenticate keeps running, and passes its health check. The
  * same rules apply to the Lease of a leader.
  */
+
+import type { Lease } from '../../kubernetes/api/objects.ts';
+import type { Fact } from '../../util/fact.ts';
 
 export interface HeartbeatFacts {
   readonly lease: Fact<Lease | undefined>;

@@ -1,3 +1,5 @@
+/** Decides whether a node works again after a change. A rollout waits for that before it continues with the next node. */
+
 import { isReady, type Node } from '../../kubernetes/api/objects.ts';
 import type { Fact } from '../../util/fact.ts';
 import { blame, type FailedCheck, isBlamed } from '../../util/failed-check.ts';

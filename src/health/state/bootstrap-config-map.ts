@@ -1,8 +1,8 @@
+/** All that bootstrap stores in the ConfigMap `kube-system/bootstrap`. Other releases read it too, so no name may change. */
+
 import { apiFailure, bodyOf, isMissing, isSuccess } from '../../clients/api-client.ts';
 import { type ObjectApi, requestWithRetry, retryFor } from '../../clients/api-retry.ts';
 import { type ConfigMap, PATHS } from '../../kubernetes/api/objects.ts';
-
-/** All that bootstrap stores in the ConfigMap `kube-system/bootstrap`. Other releases read it too, so no name may change. */
 
 export const CONFIG_MAP = { apiVersion: 'v1', kind: 'ConfigMap', namespace: 'kube-system', name: 'bootstrap' } as const;
 export const CONFIG_MAP_PATH = PATHS.configMaps.named(CONFIG_MAP.namespace, CONFIG_MAP.name);

@@ -1,3 +1,5 @@
+/** The cache through which health checks read a running cluster, so that several checks share one request. */
+
 import { type ApiAnswer, type ApiClient, buildApi, isSuccess, reasonOf } from '../../clients/api-client.ts';
 import { ProbeError } from '../../clients/probe-error.ts';
 import type { Lease } from '../../kubernetes/api/objects.ts';

@@ -1,3 +1,8 @@
+/**
+ * Detects a cluster directory that is out of date. A generation is one set of a cluster's CAs, keys and control-plane nodes. The nodes
+ * and the API record the generations that they were given, and this file compares those records with the directory.
+ */
+
 import { type ApiClient, bodyOf, isSuccess } from '../../clients/api-client.ts';
 import type { Cluster } from '../../config/cluster.ts';
 import type { ConfigMap } from '../../kubernetes/api/objects.ts';

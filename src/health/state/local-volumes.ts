@@ -1,3 +1,5 @@
+/** Finds the PersistentVolumes whose data exists only on certain nodes, before those nodes are removed. */
+
 import type { ReadingApi } from '../../clients/api-client.ts';
 import { listPodsOn } from '../../clients/api-client.ts';
 import { nameOf } from '../../kubernetes/api/manifest.ts';

@@ -1,3 +1,5 @@
+/** Detects from the CA bundles on a node that another copy of the cluster directory has begun or finished a rotation. */
+
 import type { Generation, Trust } from '../../pki/records/generation.ts';
 import { parseRecordedPhase, type Rotated } from '../../pki/rotation/phases.ts';
 

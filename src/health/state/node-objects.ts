@@ -1,12 +1,12 @@
-import type { ApiClient, CallOptions, ListOptions } from '../../clients/api-client.ts';
-import { nameOf } from '../../kubernetes/api/manifest.ts';
-import { type Lease, type Node, PATHS } from '../../kubernetes/api/objects.ts';
-import { UPKEEP_LABEL } from '../../render/layout.ts';
-
 /**
  * All code reads Nodes and Leases through these functions, except for locks and for code that changes these objects. With a client of
  * a `ClusterState`, each object is read once. Each function throws a ProbeError if its request fails.
  */
+
+import type { ApiClient, CallOptions, ListOptions } from '../../clients/api-client.ts';
+import { nameOf } from '../../kubernetes/api/manifest.ts';
+import { type Lease, type Node, PATHS } from '../../kubernetes/api/objects.ts';
+import { UPKEEP_LABEL } from '../../render/layout.ts';
 
 export const listNodes = (api: Pick<ApiClient, 'list'>, options: ListOptions = {}): Promise<readonly Node[]> =>
   api.list(PATHS.nodes.all, options);

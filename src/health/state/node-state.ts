@@ -1,3 +1,5 @@
+/** Reads everything that health checks need to know about one node into a `NodeState`. The caller selects the parts. */
+
 import type { ApiClient } from '../../clients/api-client.ts';
 import { readManifest } from '../../kubernetes/api/manifest.ts';
 import type { Node } from '../../kubernetes/api/objects.ts';

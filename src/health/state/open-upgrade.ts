@@ -1,3 +1,5 @@
+/** Detects an unfinished Kubernetes upgrade from the revisions on the nodes. */
+
 import { newestVersion, releaseOf } from '../../kubernetes/versions/version.ts';
 import { REVISIONS } from '../../machines/revisions.ts';
 import type { NodeFiles } from '../../node-files/node-files.ts';

@@ -1,3 +1,5 @@
+/** The record of `nodes replace` for a pool of workers. It is a ConfigMap, so that any later run can resume an interrupted replacement. */
+
 import { isSuccess } from '../../clients/api-client.ts';
 import {
   deleteObject,

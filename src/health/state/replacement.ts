@@ -1,3 +1,5 @@
+/** Tracks whether the replacement of a control-plane machine is still in progress, in the cluster directory and in the API. */
+
 import type { ObjectApi, RetryOptions } from '../../clients/api-retry.ts';
 import { GENERATIONS, readGenerations } from '../../pki/records/generation.ts';
 import { lastReplacementId, REPLACEMENT, type Replacement, readReplacement } from '../../pki/records/replacement.ts';

@@ -1,3 +1,5 @@
+/** Builds the `NodeState` of nodes from the API only, for users without SSH access. */
+
 import type { ApiClient, CallOptions } from '../../clients/api-client.ts';
 import { servedCertificate } from '../../clients/https-client.ts';
 import { isStoredAs } from '../../kubernetes/api/as-stored.ts';

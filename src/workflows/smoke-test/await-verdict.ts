@@ -1,3 +1,5 @@
+/** Repeats checks until their result is certain. Many checks fail for a moment after a restart, so a single failure does not count. */
+
 import type { Run } from '../../session/run.ts';
 import { placedMessage } from '../../util/errors.ts';
 import type { Problem } from '../../util/problem.ts';

@@ -1,3 +1,5 @@
+/** Finds out what works before a change, and keeps that in the API until the change has passed its tests. */
+
 import type { ApiClient } from '../../clients/api-client.ts';
 import { retryFor, retryingApi } from '../../clients/api-retry.ts';
 import { ignoreProbeError } from '../../clients/probe-error.ts';
@@ -48,8 +50,6 @@ import { chooseTestImage, WORKLOAD_STEPS } from './steps/workload.ts';
 import type { ExistingToken } from './tokens.ts';
 import { deleteUpdateRecords, UPDATES_CHANGE, type UpdateRecords } from './update-records.ts';
 import { type CheckOutcome, listBaselineFailureKeys } from './verdict.ts';
-
-/** Finds out what works before a change, and keeps that in the API until the change has passed its tests. */
 
 export interface BaselineRequest extends ClusterUnderTest, RunStartFacts {
   /** A digest of the desired settings. */
@@ -184,9 +184,9 @@ export async function measureBaseline(run: Run, request: BaselineRequest): Promi
   };
 
   const progress = createTestProgress();
-  const firstSights = new Map(Object.entries(allEarlier.firstSights ?? {}));
+  const nodeBaselines = new Map(Object.entries(allEarlier.firstSights ?? {}));
   const existingToken: ExistingToken = {};
-  const tester = { inputs, baseline: { firstSights, existingToken }, progress };
+  const tester = { inputs, baseline: { nodeBaselines, existingToken }, progress };
   const { nodes, checks } = await runBaselineChecks(tester, allEarlier);
   // the token may come from settings that are about to be undone, so it need not stay valid
   if (unconfirmed.length || request.undoesRecentChange) existingToken.issued = undefined;
@@ -196,7 +196,7 @@ export async function measureBaseline(run: Run, request: BaselineRequest): Promi
     change,
     nodes,
     broken,
-    firstSights: Object.fromEntries(firstSights),
+    firstSights: Object.fromEntries(nodeBaselines),
     unconfirmed,
     untouched,
     hasUnknown,
@@ -207,11 +207,12 @@ export async function measureBaseline(run: Run, request: BaselineRequest): Promi
     const isWorker = connections.workers.some(({ nodeName }) => nodeName === node);
     record = addBaselineOfNode(record, node, stored, isWorker);
   }
+  // OS updates keep their baseline on the Nodes, so the shared record only gets their failures
   const shared = updateRecords ? withoutBaseline(record) : record;
   await writeTestRecord(api, mergeTestRecords(shared, elsewhere)).catch(ignoreProbeError);
 
   const startErrors = new Map(checks.filter(isPodStartFailure).map(({ node = '', text }) => [node, text]));
-  const test = { inputs, baseline: { record, elsewhere, startErrors, firstSights, existingToken }, progress };
+  const test = { inputs, baseline: { record, elsewhere, startErrors, nodeBaselines, existingToken }, progress };
   const unrecorded = checks.filter(({ key }) => !record.failures.some((each) => each.key === key));
   reportUntested(test, unrecorded);
   return test;

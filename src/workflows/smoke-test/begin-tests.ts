@@ -1,3 +1,8 @@
+/**
+ * The entry point of this folder. The smoke test runs a pod and other checks before and after a change, so that a command can stop or
+ * roll back if something no longer works.
+ */
+
 import type { RecordedFailure, TestRecord } from '../../health/checks/smoke-test-record.ts';
 import type { StopKind } from '../../health/pods/stopped.ts';
 import type { Run } from '../../session/run.ts';
@@ -123,7 +128,7 @@ function createTests(test: TestSession): ApplyTests {
     hasFailureFromInterruption: () => baseline.record.failures.some(({ isFromInterruption }) => isFromInterruption),
     acceptOverfullNode: (node) => {
       // without its earlier capacity, `judgeScheduling` blames no shortage on the change
-      baseline.firstSights.set(node, { ...baseline.firstSights.get(node), allocatable: {} });
+      baseline.nodeBaselines.set(node, { ...baseline.nodeBaselines.get(node), allocatable: {} });
     },
     recordRunningPods: (node, kinds) => recordRunningPods(test, node, kinds),
     forgetRunningPods: (node) => progress.runningPods.delete(node),

@@ -1,3 +1,5 @@
+/** Chooses the canaries: the few nodes that run the test pod, each for a group of nodes that get the same change. */
+
 import type { ManagedNode } from '../../health/connect/managed-node.ts';
 import { groupByKey } from '../../util/text.ts';
 

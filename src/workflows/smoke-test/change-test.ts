@@ -1,3 +1,8 @@
+/**
+ * Which checks run at each point of a change. Canaries are the nodes that run a test pod; other nodes only get checks that need no pod.
+ * The exported functions return the checks that have failed, and change no node.
+ */
+
 import { pause } from '../../util/concurrency.ts';
 import {
   awaitVerdicts,
@@ -21,11 +26,6 @@ import { checkConnections, runApiServerChecks, runChecksWithoutPod, runSmokeTest
 import { delayedOutcome } from './steps/steps.ts';
 import { isInChangeScope } from './verdict.ts';
 import { buildRetestOptions, buildVerdictOptions, type RolloutStage, withoutOwnBaseline } from './verdict-options.ts';
-
-/**
- * Which checks run at each point of a change. Canaries are the nodes that run a test pod; other nodes only get checks that need no pod.
- * The exported functions return the checks that have failed, and change no node.
- */
 
 /** Runs tests one at a time, until one calls for a rollback. */
 async function runTestsUntilRegression(

@@ -1,3 +1,5 @@
+/** The checks that are not steps of the smoke test: problems of our own components, and pods that a restart has stopped. */
+
 import { type DiagnosedProblem, diagnose } from '../../health/causes/diagnose.ts';
 import { checkClusterWork, checkKubeletWork, checkStandbys } from '../../health/checks/work/work.ts';
 import type { StopKind } from '../../health/pods/stopped.ts';
@@ -15,8 +17,6 @@ import type { NodeChange, TestProgress, TestSession } from './session.ts';
 import { findMachine, openNodeApiClient } from './smoke-test.ts';
 import { delayedOutcome } from './steps/steps.ts';
 import { type CheckOutcome, convertProblemToCheck, findNewFailures } from './verdict.ts';
-
-/** The checks that are not steps of the smoke test: problems of our own components, and pods that a restart has stopped. */
 
 const buildFailedRead = (text: string): CheckOutcome => ({
   key: FAILED_READS_CHECK_KEY,
@@ -70,14 +70,14 @@ export async function recordRunningPods(
   kinds: readonly StopKind[],
 ): Promise<void> {
   runningPods.delete(node);
-  const look = async () => {
+  const attempt = async () => {
     const pods = await toFact(readyApi(connections, 0).then((api) => readRunningPods(api, node, kinds, run.signal)));
     if (pods.isKnown) runningPods.set(node, pods.value);
     return checkResult(pods.isKnown ? [] : [pods.error.message]);
   };
 
   // only one retry: the result of the quorum gates must still be current at the restart
-  const [error] = await waitFor(look, { seconds: 1, signal: run.signal });
+  const [error] = await waitFor(attempt, { seconds: 1, signal: run.signal });
   if (error) run.warn(`not checked: whether the pods on ${node} keep running: ${error}`);
 }
 

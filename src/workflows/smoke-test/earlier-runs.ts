@@ -1,11 +1,11 @@
+/** Decides what the test record of a failed or interrupted run means for this run. Everything here is pure. */
+
 import type { DiagnosedProblem } from '../../health/causes/diagnose.ts';
 import type { RecordedFailure, TestRecord } from '../../health/checks/smoke-test-record.ts';
 import { describeCheck } from './await-verdict.ts';
 import { FAILED_READS_CHECK_KEY, isCheckKeyForAnyNode, isKeyOfStep, listNodesOfSteps, nodeOfKey } from './check-key.ts';
 import type { Step } from './steps/steps.ts';
 import { type CheckOutcome, convertProblemToCheck, findNewFailures } from './verdict.ts';
-
-/** Decides what the test record of a failed or interrupted run means for this run. Everything here is pure. */
 
 export interface RunStartFacts {
   /** The nodes with an unconfirmed revision, which this run finishes or undoes first. */

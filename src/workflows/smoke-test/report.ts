@@ -1,3 +1,5 @@
+/** Reports the results of the smoke test to the user. */
+
 import { fatalMessage } from '../../health/pods/problems.ts';
 import { ignoreBootstrapError, placedMessage } from '../../util/errors.ts';
 import type { Problem } from '../../util/problem.ts';

@@ -1,3 +1,5 @@
+/** Compares the pods of a node with those before its restart. It reads only these pods, and their events. */
+
 import { type ApiClient, listPodsOn } from '../../clients/api-client.ts';
 import { judgePodStop, type RunningPod, type StopKind, summarizePod } from '../../health/pods/stopped.ts';
 import { readNode } from '../../health/state/node-objects.ts';
@@ -7,8 +9,6 @@ import { listed, oneLine } from '../../util/text.ts';
 import { formatCheckKey, parseCheckKey } from './check-key.ts';
 import { failedOutcome } from './steps/steps.ts';
 import type { CheckOutcome } from './verdict.ts';
-
-/** Compares the pods of a node with those before its restart. It reads only these pods, and their events. */
 
 export interface PodsBeforeRestart {
   readonly pods: readonly RunningPod[];

@@ -1,3 +1,5 @@
+/** The state that the files of this folder share during one change: its inputs, the baseline from before the change, and the progress. */
+
 import type { NodeBaseline, TestRecord } from '../../health/checks/smoke-test-record.ts';
 import type { ManagedNode } from '../../health/connect/managed-node.ts';
 import type { Run } from '../../session/run.ts';
@@ -40,7 +42,7 @@ export interface Baseline {
   /** By node: why the test pod did not start. */
   readonly startErrors: ReadonlyMap<string, string>;
   /** By node: what its first test has observed. That test fills it in. */
-  readonly firstSights: Map<string, NodeBaseline>;
+  readonly nodeBaselines: Map<string, NodeBaseline>;
   readonly existingToken: ExistingToken;
 }
 

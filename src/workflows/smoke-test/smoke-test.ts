@@ -1,3 +1,7 @@
+/**
+ * Runs the steps of the smoke test (`steps/`) on one node or several. The same code runs before a change, for the baseline, and after it.
+ */
+
 import type { ApiClient } from '../../clients/api-client.ts';
 import type { ManagedNode } from '../../health/connect/managed-node.ts';
 import { firstAnswer } from '../../health/connect/node-client.ts';
@@ -41,7 +45,7 @@ export type ClusterUnderTest = Pick<HealthInput, 'workspace' | 'config' | 'rende
 /** The part of a `TestSession` that the steps use. It exists before the baseline is measured. */
 export interface SmokeTestContext {
   readonly inputs: TestInputs;
-  readonly baseline: Pick<Baseline, 'firstSights' | 'existingToken'>;
+  readonly baseline: Pick<Baseline, 'nodeBaselines' | 'existingToken'>;
   readonly progress: Pick<TestProgress, 'undeleted' | 'testPods' | 'requiredPeers'>;
 }
 
@@ -92,7 +96,7 @@ async function buildWorkloadTestInput(
       localServer && localServer.identity !== 'kubernetes'
         ? { host: localServer.identity, port: localServer.port }
         : undefined,
-    first: tester.baseline.firstSights.getOrInsertComputed(machine.name, () => ({})),
+    first: tester.baseline.nodeBaselines.getOrInsertComputed(machine.name, () => ({})),
     onCreate: () => undeleted.add(name),
   };
 }

@@ -1,3 +1,5 @@
+/** The smoke test for nodes that bootstrap cannot reach over SSH, such as the workers of a pool. */
+
 import type { ApiClient } from '../../clients/api-client.ts';
 import { ProbeError } from '../../clients/probe-error.ts';
 import type { Cluster } from '../../config/cluster.ts';
@@ -34,7 +36,7 @@ export async function testNodeThroughApi(
   let input: TestInput | undefined;
   let result: StepResult | undefined;
 
-  const look = async (): Promise<CheckResult> => {
+  const checkSteps = async (): Promise<CheckResult> => {
     const program = input?.program ?? (await chooseTestImage(api, cluster));
     // the pods of CoreDNS may be moving, after a drain
     const isDnsAwaited = program.kind === 'pause' && !cluster.dns.disabled;
@@ -50,7 +52,7 @@ export async function testNodeThroughApi(
   };
 
   try {
-    await waitFor(look, options);
+    await waitFor(checkSteps, options);
     return result;
   } finally {
     await deleteTestObjects(api, name).catch(ignoreBootstrapError);

@@ -1,3 +1,5 @@
+/** Tests the tokens of one API server. The test pod cannot do that: its controller may use a different server, and its token is new. */
+
 import { bodyOf, isSuccess, messageOf } from '../../clients/api-client.ts';
 import { ProbeError } from '../../clients/probe-error.ts';
 import { isTokenAccepted, mintToken } from '../../clients/service-account-tokens.ts';
@@ -9,8 +11,6 @@ import { scaled } from '../../util/timeouts.ts';
 import { type AdmissionInput, judgeAdmissionRejection } from './steps/admission.ts';
 import { NAMESPACE } from './steps/objects.ts';
 import { blockedOutcome, failedOutcome, PASSED, type TestOutcome } from './steps/steps.ts';
-
-/** Tests the tokens of one API server. The test pod cannot do that: its controller may use a different server, and its token is new. */
 
 /** A token that was issued before the change, like those of running pods. It is kept only in memory. */
 export interface ExistingToken {

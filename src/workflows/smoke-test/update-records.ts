@@ -1,3 +1,5 @@
+/** Stores on each Node what worked before `nodes update` changed it, so that a later run can finish the test of an interrupted update. */
+
 import { type ApiClient, isMissing, isSuccess } from '../../clients/api-client.ts';
 import { patchObject, rejection, retryFor } from '../../clients/api-retry.ts';
 import {

@@ -1,3 +1,5 @@
+/** Derives the facts for `judgeCheck`, and the time limits, from the baseline and the progress of a run. */
+
 import type { TestRecord } from '../../health/checks/smoke-test-record.ts';
 import { ignoreBootstrapError } from '../../util/errors.ts';
 import { scaled } from '../../util/timeouts.ts';
@@ -7,8 +9,6 @@ import { isKeyOfStep } from './check-key.ts';
 import type { TestSession } from './session.ts';
 import type { Step } from './steps/steps.ts';
 import { type CheckOutcome, findFailedPeers, isInChangeScope } from './verdict.ts';
-
-/** Derives the facts for `judgeCheck`, and the time limits, from the baseline and the progress of a run. */
 
 /** At the `end`, nothing more will change, so recorded failures must pass too, and the API must respond. */
 export type RolloutStage = 'midway' | 'end';

@@ -1,3 +1,5 @@
+/** Decides whether a change is rolled back. Everything here is pure. */
+
 import { type DiagnosedProblem, diagnose } from '../../health/causes/diagnose.ts';
 import { placedMessage } from '../../util/errors.ts';
 import type { Problem } from '../../util/problem.ts';
@@ -5,8 +7,6 @@ import { listed } from '../../util/text.ts';
 import { scaled } from '../../util/timeouts.ts';
 import { formatCheckKey } from './check-key.ts';
 import { blockedOutcome, type Step, type TestOutcome } from './steps/steps.ts';
-
-/** Decides whether a change is rolled back. Everything here is pure. */
 
 /** The result of a step of the smoke test, or a problem of one of our own components. */
 export interface CheckOutcome extends TestOutcome {

@@ -1,3 +1,5 @@
+/** Compares the API objects that the cluster file requires with those in the API, for `status`. */
+
 import { dirname } from 'node:path/posix';
 import type { ApiClient } from '../../clients/api-client.ts';
 import { retryFor } from '../../clients/api-retry.ts';

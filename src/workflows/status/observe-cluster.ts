@@ -1,3 +1,5 @@
+/** Reads everything that `status` reports, over SSH or through the API only. `health/checks/status/status-of.ts` judges the result. */
+
 import { join } from 'node:path';
 import type { ReadingApi } from '../../clients/api-client.ts';
 import type { ObjectApi } from '../../clients/api-retry.ts';
@@ -138,14 +140,15 @@ async function observeUnlisted(
   { podNetwork, outdated }: Pick<ClusterObservation, 'podNetwork' | 'outdated'>,
 ) {
   const nodes = podNetwork?.objects;
-  if (!api || !nodes || !isWholeCluster(source.config.cluster, chosen)) return { ...NO_WORKERS, unlisted: undefined };
+  if (!api || !nodes || !areAllNodesSelected(source.config.cluster, chosen))
+    return { ...NO_WORKERS, unlisted: undefined };
 
   const unlisted = await observePools(source, outdated ? undefined : source.rendered.identities, nodes, api);
   return { ...(await observeWorkers({ api, readTokens: () => listTokens(api) }, nodes)), unlisted };
 }
 
 /** With `--node`, other Nodes are not reported. */
-const isWholeCluster = (cluster: Cluster, chosen: ReadonlySet<string>): boolean =>
+const areAllNodesSelected = (cluster: Cluster, chosen: ReadonlySet<string>): boolean =>
   nodeNames(cluster).every((name) => chosen.has(name));
 
 /** An outdated directory does not know which CAs are trusted. */
@@ -262,7 +265,7 @@ export async function observeThroughApi(
   const etcd = await observeEtcdThroughApi(cluster, states, queryEtcd);
   const reporting = states.filter(({ node, health }) => chosen.has(node) && health.kubelet?.ok).map(({ node }) => node);
   const userPods = declaredPods(cluster, [], []).filter(({ node }) => reporting.includes(node));
-  const unlisted = isWholeCluster(cluster, chosen) ? await observePoolsAsReader(input, context) : undefined;
+  const unlisted = areAllNodesSelected(cluster, chosen) ? await observePoolsAsReader(input, context) : undefined;
   // a read-only user may not read the CAs of aggregated API servers
   const trust = context.isReader ? new Map() : trustUnlessOutdated(workspace, outdated);
   const ofWorkers = unlisted ? await observeWorkers(context, [...view.nodes.values()]) : NO_WORKERS;
@@ -275,7 +278,9 @@ export async function observeThroughApi(
     kubeconfig: workspace.show(input.kubeconfig),
     etcd,
     ...(probeFailures.length && {
-      looks: [{ from: undefined, tries: probeFailures.length, failed: probeFailures.flatMap((why) => why ?? []) }],
+      endpointProbes: [
+        { from: undefined, tries: probeFailures.length, failed: probeFailures.flatMap((why) => why ?? []) },
+      ],
     }),
     podNetwork: await observePodNetwork({ cluster, api, signal: run.signal, testsThroughApi: true }, []).catch(
       handleNetworkProbeError,

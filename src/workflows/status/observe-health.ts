@@ -1,3 +1,5 @@
+/** The part of the observation that `status` shares with commands that change the cluster. */
+
 import { join } from 'node:path';
 import type { ApiClient } from '../../clients/api-client.ts';
 import { ignoreProbeError, ProbeError } from '../../clients/probe-error.ts';
@@ -79,11 +81,11 @@ export async function observeHealth(input: HealthInput): Promise<ClusterObservat
     api && checkApi(input, api, objects),
     observeNodes(input),
   ]);
-  const { looks: endpointProbes, podNetwork, flannel } = network ?? {};
+  const { endpointProbes, podNetwork, flannel } = network ?? {};
   const { writes, work = [], missing = [] } = apiChecks ?? {};
 
   // why it fails
-  const symptoms = { etcd, nodes, looks: endpointProbes, podNetwork, work };
+  const symptoms = { etcd, nodes, endpointProbes, podNetwork, work };
   const causes = depth === 'thorough' ? await findCauses(input, objects, symptoms) : undefined;
   const { data: etcdData, balancerError, needsRecovery = false, moved = [], drifted = [] } = causes ?? {};
   const untrusted = untrustedFindings({ nodes, etcd }, cluster, readClusterTrust(openPlainStore(workspace.dir)));
@@ -101,7 +103,7 @@ export async function observeHealth(input: HealthInput): Promise<ClusterObservat
     podNetwork,
     flannel,
     balancerError,
-    ...(endpointProbes && { looks: endpointProbes }),
+    ...(endpointProbes && { endpointProbes }),
     needsRecovery,
     findings: [...moved, ...untrusted, ...(writes?.findings ?? []), ...work, ...missing, ...drifted],
     notes: writes?.denials.map((text) => ({ topic: 'admission', text })) ?? [],
@@ -124,7 +126,7 @@ async function observeNetwork(input: HealthInput, api: ApiClient) {
     ),
     readFlannelReadyTimes(api, cluster, signal),
   ]);
-  return { looks: endpointProbes, podNetwork, flannel };
+  return { endpointProbes, podNetwork, flannel };
 }
 
 /** Whether the API accepts writes, the components do their work, and any aggregated APIs or desired objects are missing. */
@@ -173,7 +175,7 @@ async function observeNodes({
 interface Symptoms {
   readonly etcd: EtcdObservation;
   readonly nodes: readonly NodeState[];
-  readonly looks: readonly EndpointProbe[] | undefined;
+  readonly endpointProbes: readonly EndpointProbe[] | undefined;
   readonly podNetwork: PodNetwork | undefined;
   readonly work: readonly Finding[];
 }
@@ -182,7 +184,7 @@ interface Symptoms {
 async function findCauses(
   { config, connections, api }: HealthInput,
   objects: readonly ClusterObject[],
-  { etcd, nodes, looks: endpointProbes, podNetwork, work }: Symptoms,
+  { etcd, nodes, endpointProbes, podNetwork, work }: Symptoms,
 ) {
   const { cluster } = config;
   const members = cluster.controlPlaneNodes.map(({ name }) => name);

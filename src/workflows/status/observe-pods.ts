@@ -1,3 +1,5 @@
+/** The part of `status` that reads static pods and their mirror pods. */
+
 import type { ApiClient } from '../../clients/api-client.ts';
 import type { RenderedCluster } from '../../directory/cluster-directory.ts';
 import { desiredStaticPods, readPublished } from '../../directory/static-pods.ts';

@@ -1,3 +1,5 @@
+/** The part of `status` that reads the state of workers and their pools from the API. */
+
 import type { ReadingApi } from '../../clients/api-client.ts';
 import { type Finding, finding } from '../../health/causes/table.ts';
 import { findSharedNodes } from '../../health/checks/status/shared-nodes.ts';

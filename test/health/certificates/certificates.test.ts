@@ -54,7 +54,7 @@ async function apiserver() {
   };
   const places = [{ path: CRT, sensitive: false, effect: { kind: 'none' } as const }];
   const row: CertificateRow = { ...listed, uses: [], places, change: undefined };
-  const look = (seen: Partial<NodeState> | undefined, facts = row.facts) => {
+  const viewWith = (seen: Partial<NodeState> | undefined, facts = row.facts) => {
     const away = unreachableNode('master-0', 'no way there');
     const input: LiveInput = {
       rows: [facts === row.facts ? row : { ...row, facts }],
@@ -75,36 +75,36 @@ async function apiserver() {
   };
   const shows = (certificate: typeof older | string) =>
     ({ server: 'kube-apiserver', port: 6443, certificate }) as const;
-  return { older, newer, row, look, shows };
+  return { older, newer, row, viewWith, shows };
 }
 
 describe('the live view', () => {
   test('reports whether the node or the process has an outdated certificate', async () => {
-    const { older, newer, row, look, shows } = await apiserver();
-    const said = (file: typeof older | undefined, shown: typeof older | string) =>
-      look({ contents: filesWith(file), served: [shows(shown)] }).agreements.get(row)?.text;
-    expect(said(newer, newer)).toBe('same');
-    expect(said(older, older)).toBe('the node has an older one');
-    expect(said(newer, older)).toBe('the process still serves an older one');
-    expect(said(older, newer)).toBe('the node has an older one, the process serves this one');
-    expect(said(newer, 'connection refused')).toBe('same on the node, the process serves none');
-    expect(said(undefined, newer)).toBe('the node has none, the process serves this one');
-    expect(look(undefined).agreements.get(row)?.text).toBe('the node is unreachable');
+    const { older, newer, row, viewWith, shows } = await apiserver();
+    const agreementFor = (file: typeof older | undefined, shown: typeof older | string) =>
+      viewWith({ contents: filesWith(file), served: [shows(shown)] }).agreements.get(row)?.text;
+    expect(agreementFor(newer, newer)).toBe('same');
+    expect(agreementFor(older, older)).toBe('the node has an older one');
+    expect(agreementFor(newer, older)).toBe('the process still serves an older one');
+    expect(agreementFor(older, newer)).toBe('the node has an older one, the process serves this one');
+    expect(agreementFor(newer, 'connection refused')).toBe('same on the node, the process serves none');
+    expect(agreementFor(undefined, newer)).toBe('the node has none, the process serves this one');
+    expect(viewWith(undefined).agreements.get(row)?.text).toBe('the node is unreachable');
   });
 
   test('lists the certificate of a process with its expiry date if only the process is behind', async () => {
-    const { older, newer, row, look, shows } = await apiserver();
-    const { served, differing } = look({ contents: filesWith(newer), served: [shows(older)] });
+    const { older, newer, row, viewWith, shows } = await apiserver();
+    const { served, differing } = viewWith({ contents: filesWith(newer), served: [shows(older)] });
     expect(served).toMatchObject([{ server: 'kube-apiserver', port: 6443, row, facts: { notAfter: older.notAfter } }]);
     expect(differing).toEqual([]);
   });
 
   test('calls a certificate different if it is neither older nor newer', async () => {
-    const { older, newer, row, look } = await apiserver();
-    const said = (facts: CertificateRow['facts']) =>
-      [...look({ contents: filesWith(newer) }, facts).agreements.values()].map(({ text }) => text);
-    expect(said(row.facts && { ...row.facts, fingerprint: 'x' })).toEqual(['the node has a different one']);
-    expect(said(factsOf(older))).toEqual(['the node has a newer one']);
+    const { older, newer, row, viewWith } = await apiserver();
+    const agreementFor = (facts: CertificateRow['facts']) =>
+      [...viewWith({ contents: filesWith(newer) }, facts).agreements.values()].map(({ text }) => text);
+    expect(agreementFor(row.facts && { ...row.facts, fingerprint: 'x' })).toEqual(['the node has a different one']);
+    expect(agreementFor(factsOf(older))).toEqual(['the node has a newer one']);
   });
 });
 
@@ -126,7 +126,7 @@ describe('a CA', () => {
       contact: reached({}, node),
       contents: filesWith(certificate, path),
     });
-    const look = (...seen: readonly NodeState[]) =>
+    const viewWith = (...seen: readonly NodeState[]) =>
       liveView({
         rows: [row],
         nodes: ['cp1', 'node01', 'node02'].map(
@@ -146,29 +146,29 @@ describe('a CA', () => {
         within: undefined,
         certValidity: 365 * DAY,
       });
-    return { newer, row, look, nodeWith, onMaster, onPlain };
+    return { newer, row, viewWith, nodeWith, onMaster, onPlain };
   }
 
   test('is only checked on the nodes that should have it', async () => {
-    const { newer, row, look, nodeWith, onMaster, onPlain } = await trusted();
+    const { newer, row, viewWith, nodeWith, onMaster, onPlain } = await trusted();
     const controlPlaneNode = nodeWith('cp1', onMaster, newer);
     const standalone = nodeWith('node02', '/etc/hosts', newer);
-    expect(look(controlPlaneNode, nodeWith('node01', onPlain, newer), standalone).agreements.get(row)?.text).toBe(
+    expect(viewWith(controlPlaneNode, nodeWith('node01', onPlain, newer), standalone).agreements.get(row)?.text).toBe(
       'same',
     );
-    expect(look(controlPlaneNode, standalone).agreements.get(row)?.text).toBe('same on cp1');
-    expect(look(controlPlaneNode, nodeWith('node01', onMaster, newer)).agreements.get(row)?.text).toBe(
+    expect(viewWith(controlPlaneNode, standalone).agreements.get(row)?.text).toBe('same on cp1');
+    expect(viewWith(controlPlaneNode, nodeWith('node01', onMaster, newer)).agreements.get(row)?.text).toBe(
       `not in node01 ${onPlain}`,
     );
-    expect(look(standalone).agreements.get(row)?.text).toBe('the node is unreachable');
+    expect(viewWith(standalone).agreements.get(row)?.text).toBe('the node is unreachable');
   });
 
   test('a CA that only a worker trusts is listed with its file', async () => {
-    const { newer, look, nodeWith, onPlain } = await trusted();
+    const { newer, viewWith, nodeWith, onPlain } = await trusted();
     const { older } = await issuedTwice();
-    const { foreign } = look(nodeWith('node01', onPlain, older));
+    const { foreign } = viewWith(nodeWith('node01', onPlain, older));
     expect(foreign).toMatchObject([{ node: 'node01', kind: 'trusted', path: onPlain }]);
-    expect(look(nodeWith('node01', onPlain, newer)).foreign).toEqual([]);
+    expect(viewWith(nodeWith('node01', onPlain, newer)).foreign).toEqual([]);
   });
 });
 
@@ -216,7 +216,7 @@ describe('the text for Prometheus', () => {
 
 describe('certificates in `status`', () => {
   const MONTHLY = { certValidity: 30 * DAY };
-  const told = (certificates: readonly CertificateSeen[], more: Partial<ClusterObservation> = {}) => {
+  const diagnosed = (certificates: readonly CertificateSeen[], more: Partial<ClusterObservation> = {}) => {
     const status = statusOf(wellCluster({ nodes: [nodeOf('cp1', { certificates })], ...more }), [], AT);
     const problem = status.problems.find(({ code }) => code.startsWith('certificate-'));
     return { status, problem };
@@ -224,18 +224,18 @@ describe('certificates in `status`', () => {
 
   test('count as expiring depending on the validity of new certificates, as in `render` and `certs list`', () => {
     const ends = (days: number, life?: number) =>
-      told([certificate('cp1', 'apiserver', days, life)], MONTHLY).problem?.code;
+      diagnosed([certificate('cp1', 'apiserver', days, life)], MONTHLY).problem?.code;
     expect([ends(12), ends(8)]).toEqual([undefined, 'certificate-ending']);
     // signed elsewhere, for less than the cluster file asks for
     const short = certificate('cp1', 'apiserver', 15, 20);
-    expect(told([short], { certValidity: 365 * DAY }).problem?.code).toBe('certificate-ending');
+    expect(diagnosed([short], { certValidity: 365 * DAY }).problem?.code).toBe('certificate-ending');
     // a CA has a life of its own
-    expect(told([certificate('cp1', 'ca', 20, 3650)], MONTHLY).problem?.code).toBe('certificate-ending');
+    expect(diagnosed([certificate('cp1', 'ca', 20, 3650)], MONTHLY).problem?.code).toBe('certificate-ending');
   });
 
   test('have the same names as in `certs renew`', () => {
     const files = ['scheduler/client', 'kubelet/client', 'etcd/server', 'apiserver-etcd-client', 'etcd/ca-bundle'];
-    const { certificates } = told(files.map((file) => certificate('cp1', file))).status;
+    const { certificates } = diagnosed(files.map((file) => certificate('cp1', file))).status;
     expect(certificates.map(({ name }) => name).sort()).toEqual([
       'apiserver-etcd-client',
       'etcd/ca-bundle',
@@ -247,7 +247,7 @@ describe('certificates in `status`', () => {
 
   test('are not renewed if they expire with their CA', () => {
     const [ca, leaf] = [certificate('cp1', 'ca', 20, 3650), certificate('cp1', 'apiserver', 20)];
-    expect(told([ca, leaf]).problem?.hint).toContain('plan a CA rotation');
+    expect(diagnosed([ca, leaf]).problem?.hint).toContain('plan a CA rotation');
     const onAll = ['cp1', 'cp2'].map((name) =>
       nodeOf(name, { certificates: [ca, certificate(name, 'apiserver', 20)] }),
     );

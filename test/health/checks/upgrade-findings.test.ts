@@ -56,6 +56,9 @@ test('a webhook that must be called for pods is reported if it does not respond'
   });
   expect(await deadWebhooks(api)).toEqual(['checks/dead (Service ops/dead)']);
   const slices = '/apis/discovery.k8s.io/v1/namespaces/ops/endpointslices';
-  const living = { ...api, list: async (path: string) => (path === slices ? [{ endpoints: [{}] }] : api.list(path)) };
-  expect(await deadWebhooks(living as ApiClient)).toEqual([]);
+  const withEndpoints = {
+    ...api,
+    list: async (path: string) => (path === slices ? [{ endpoints: [{}] }] : api.list(path)),
+  };
+  expect(await deadWebhooks(withEndpoints as ApiClient)).toEqual([]);
 });

@@ -129,19 +129,19 @@ describe('finding an API server', () => {
 
   it('waits until one is ready, reports the errors in the meantime, and stops after the timeout', async () => {
     const authority = await testAuthority();
-    let looks = 0;
+    let requestCount = 0;
     const soon: RequestListener = (request, response) => {
-      looks += 1;
-      (looks > 2 ? ready : starting)(request, response);
+      requestCount += 1;
+      (requestCount > 2 ? ready : starting)(request, response);
     };
     const cluster = clusterAt(1, await server(authority, FIRST, soon));
     const pki = await pkiOf(cluster, authority);
-    const told: (readonly [readonly SeenApi[], number])[] = [];
-    (await findApi(cluster, pki, quick(900), (...what) => told.push(what))).close();
-    expect(told.map(([, left]) => left)).toEqual([900, 898]);
-    expect(told[0]?.[0].map(({ seen }) => seen)).toEqual(['connection refused', 'not ready: etcd']);
+    const progressReports: (readonly [readonly SeenApi[], number])[] = [];
+    (await findApi(cluster, pki, quick(900), (...what) => progressReports.push(what))).close();
+    expect(progressReports.map(([, left]) => left)).toEqual([900, 898]);
+    expect(progressReports[0]?.[0].map(({ seen }) => seen)).toEqual(['connection refused', 'not ready: etcd']);
 
-    looks = -1000;
+    requestCount = -1000;
     const error = await failureOf(findApi(cluster, pki, quick(10), () => undefined));
     expect(error.message).toMatch(/^no apiserver of kubernetes is ready within 10 s\n/);
   });

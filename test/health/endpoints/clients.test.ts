@@ -53,8 +53,8 @@ describe('the API endpoints that clients use', () => {
 
   test('are read from the ConfigMaps for joining machines and for kube-proxy, whose pods read it at startup', async () => {
     const server = await listsServer();
-    const look = () => findApiClients(server.api, { controlPlane: [], hasProxy: true, now: NOW });
-    expect(await look()).toMatchObject({ objects: [], isProxyLagging: false });
+    const findClients = () => findApiClients(server.api, { controlPlane: [], hasProxy: true, now: NOW });
+    expect(await findClients()).toMatchObject({ objects: [], isProxyLagging: false });
     const config = (kubeconfig: JsonMap) => object('x', { data: kubeconfig });
     const text = 'clusters:\n- cluster:\n    server: "https://[fd00::1]:6443"\n';
     server.put('/api/v1/namespaces/kube-public/configmaps/cluster-info', config({ kubeconfig: text }));
@@ -62,7 +62,7 @@ describe('the API endpoints that clients use', () => {
     const template = { metadata: { annotations: { 'bootstrap/inputs-digest': 'x' } } };
     server.put(PROXY, object('kube-proxy', { spec: { template: {} } }));
     const place = { host: 'fd00::1', port: 6443 };
-    expect(await look()).toMatchObject({
+    expect(await findClients()).toMatchObject({
       objects: [
         { object: 'ConfigMap kube-public/cluster-info', server: place },
         { object: 'ConfigMap kube-system/kube-proxy', server: place },
@@ -71,9 +71,9 @@ describe('the API endpoints that clients use', () => {
     });
     const status = { desiredNumberScheduled: 2, updatedNumberScheduled: 1, numberAvailable: 2 };
     server.put(PROXY, object('kube-proxy', { spec: { template }, status }));
-    expect((await look()).isProxyLagging).toBe(true);
+    expect((await findClients()).isProxyLagging).toBe(true);
     server.put(PROXY, object('kube-proxy', { spec: { template }, status: { ...status, updatedNumberScheduled: 2 } }));
-    expect((await look()).isProxyLagging).toBe(false);
+    expect((await findClients()).isProxyLagging).toBe(false);
     const others = await findApiClients(server.api, { controlPlane: [], hasProxy: false, now: NOW });
     expect(others.objects.map((each) => each.object)).toEqual(['ConfigMap kube-public/cluster-info']);
   });

@@ -40,8 +40,8 @@ async function site(behind: readonly ('ready' | 'dead')[], names: readonly strin
       { name: undefined, forward: fromHere },
       { name: 'cp1', forward: fromNode },
     ];
-    const looks = await probeEndpoint(place, machines, 4, pki, new AbortController().signal);
-    return endpointProblems('api:6443', looks, [nodeOf('cp1')]).map(({ severity, message, hint }) => [
+    const endpointProbes = await probeEndpoint(place, machines, 4, pki, new AbortController().signal);
+    return endpointProblems('api:6443', endpointProbes, [nodeOf('cp1')]).map(({ severity, message, hint }) => [
       severity,
       message,
       hint,
@@ -49,8 +49,8 @@ async function site(behind: readonly ('ready' | 'dead')[], names: readonly strin
   };
 }
 
-const endpointProblems = (endpoint: string, looks: readonly EndpointProbe[], nodes: readonly NodeState[]) =>
-  diagnose(endpointFindings(wellCluster({ endpoint, looks, nodes })));
+const endpointProblems = (endpoint: string, endpointProbes: readonly EndpointProbe[], nodes: readonly NodeState[]) =>
+  diagnose(endpointFindings(wellCluster({ endpoint, endpointProbes, nodes })));
 
 describe('the check of the endpoint', () => {
   test('reports no problem if it always leads to a ready API server, even if only nodes can connect', async () => {
@@ -64,7 +64,7 @@ describe('the check of the endpoint', () => {
     const [[severity, what] = [], ...others] = await problems();
     expect([severity, others]).toEqual(['error', []]);
     expect(what).toMatch(
-      // the second request of a look can reach a different API server than the first one
+      // the second request of a probe can reach a different API server than the first one
       /^\d of 8 connections to the API at api:6443 do not lead to a ready API server: (reports ready, but cannot read from etcd: )?connection refused/,
     );
   });

@@ -31,16 +31,16 @@ async function read(etcd: HttpClient): Promise<string> {
 }
 
 test('a snapshot is received in pieces, and is only complete with the digest at its end', async () => {
-  const whole = Buffer.concat([store, digest]).toString('latin1');
-  expect(await read(sending([store.subarray(0, 20), store.subarray(20), digest]))).toBe(whole);
-  expect(await read(sending([Buffer.concat([store, digest.subarray(0, 5)]), digest.subarray(5)]))).toBe(whole);
+  const complete = Buffer.concat([store, digest]).toString('latin1');
+  expect(await read(sending([store.subarray(0, 20), store.subarray(20), digest]))).toBe(complete);
+  expect(await read(sending([Buffer.concat([store, digest.subarray(0, 5)]), digest.subarray(5)]))).toBe(complete);
 });
 
 test('an incomplete or damaged snapshot is rejected', async () => {
-  const notWhole = 'etcd of cp1: its snapshot is incomplete: it does not match its SHA-256';
-  await expect(read(sending([store]))).rejects.toThrow(notWhole);
-  await expect(read(sending([Buffer.from('x'), store, digest]))).rejects.toThrow(notWhole);
-  await expect(read(sending([]))).rejects.toThrow(notWhole);
+  const incomplete = 'etcd of cp1: its snapshot is incomplete: it does not match its SHA-256';
+  await expect(read(sending([store]))).rejects.toThrow(incomplete);
+  await expect(read(sending([Buffer.from('x'), store, digest]))).rejects.toThrow(incomplete);
+  await expect(read(sending([]))).rejects.toThrow(incomplete);
   await expect(read(sending([store], '{"error":{"code":14,"message":"etcdserver: stopped"}}\n'))).rejects.toThrow(
     'etcd of cp1: maintenance/snapshot fails: etcdserver: stopped',
   );

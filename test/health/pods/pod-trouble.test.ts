@@ -37,7 +37,7 @@ const NO_SANDBOX = failed(
   'Failed to create sandbox for pod "etcd-cp1_kube-system(uid-new)": rpc error: code = Unknown desc = failed to setup network for sandbox "c0ffee": plugin type="bridge" failed (add): no address left',
 );
 
-async function told(pods: readonly RuntimePod[], log: readonly string[], ends: readonly ContainerEnd[] = []) {
+async function startErrorOf(pods: readonly RuntimePod[], log: readonly string[], ends: readonly ContainerEnd[] = []) {
   const runtime: RuntimePods = { source: 'crictl', pods };
   const agent = {
     logs: async () => log.join('\n'),
@@ -48,10 +48,10 @@ async function told(pods: readonly RuntimePod[], log: readonly string[], ends: r
 
 describe('the message of the container runtime', () => {
   test('is shown if the image of a pod cannot be pulled, or its sandbox cannot be created', async () => {
-    expect(await told([pod('new')], [complaint('04:00:10', 'uid-new', NOT_FOUND)])).toBe(
+    expect(await startErrorOf([pod('new')], [complaint('04:00:10', 'uid-new', NOT_FOUND)])).toBe(
       'ErrImagePull: registry.k8s.io/etcd:9.9.9: not found',
     );
-    expect(await told([], [complaint('04:00:10', 'uid-new', NO_SANDBOX)])).toBe(
+    expect(await startErrorOf([], [complaint('04:00:10', 'uid-new', NO_SANDBOX)])).toBe(
       'CreatePodSandboxError: plugin type="bridge" failed (add): no address left',
     );
   });
@@ -59,35 +59,35 @@ describe('the message of the container runtime', () => {
   test('is shown if a container ran out of memory, or could not be started', async () => {
     const end = { uid: 'uid-new', container: 'etcd', exitCode: 137, reason: 'OOMKilled', message: '' };
     const crashing = [pod('new', { containers: container('exited', 2) })];
-    expect(await told(crashing, [], [end])).toBe('OOMKilled (exit status 137)');
-    expect(await told(crashing, [], [{ ...end, reason: 'StartError', message: 'exec: "etcdd": not found' }])).toBe(
-      'StartError: exec: "etcdd": not found',
-    );
+    expect(await startErrorOf(crashing, [], [end])).toBe('OOMKilled (exit status 137)');
+    expect(
+      await startErrorOf(crashing, [], [{ ...end, reason: 'StartError', message: 'exec: "etcdd": not found' }]),
+    ).toBe('StartError: exec: "etcdd": not found');
     // of any other end its own log tells more
-    expect(await told(crashing, [], [{ ...end, exitCode: 1, reason: 'Error' }])).toBeUndefined();
+    expect(await startErrorOf(crashing, [], [{ ...end, exitCode: 1, reason: 'Error' }])).toBeUndefined();
   });
 
   test('is not shown if it belongs to an older pod with the same name', async () => {
     const old = complaint('04:00:10', 'uid-old', NOT_FOUND);
-    expect(await told([pod('new')], [old])).toBeUndefined();
-    expect(await told([pod('old', { ready: false })], [old])).toBeUndefined();
+    expect(await startErrorOf([pod('new')], [old])).toBeUndefined();
+    expect(await startErrorOf([pod('old', { ready: false })], [old])).toBeUndefined();
     const end = { uid: 'uid-old', container: 'etcd', exitCode: 137, reason: 'OOMKilled', message: '' };
-    expect(await told([pod('old', { containers: container('exited') })], [], [end])).toBeUndefined();
+    expect(await startErrorOf([pod('old', { containers: container('exited') })], [], [end])).toBeUndefined();
     // one that has left nothing else behind
     const later = 'I1221 04:02:00.000001   22071 kubelet.go:1] "SyncLoop UPDATE"';
-    expect(await told([], [complaint('04:00:10', 'uid-gone', NOT_FOUND), later])).toBeUndefined();
+    expect(await startErrorOf([], [complaint('04:00:10', 'uid-gone', NOT_FOUND), later])).toBeUndefined();
   });
 
   test('is not shown if the pod is running', async () => {
     const log = [complaint('04:00:10', 'uid-new', NOT_FOUND)];
-    expect(await told([pod('new', { containers: container('running') })], log)).toBeUndefined();
+    expect(await startErrorOf([pod('new', { containers: container('running') })], log)).toBeUndefined();
   });
 });
 
 test('errors about mirror pods and back-off messages are not reported as the cause', async () => {
   const mirror = complaint('04:00:11', 'uid-new', 'connection refused', 'kubelet.go:3305');
   const waits = complaint('04:00:12', 'uid-new', failed('StartContainer', 'CrashLoopBackOff', 'back-off 10s'));
-  expect(await told([pod('new')], [complaint('04:00:10', 'uid-new', NOT_FOUND), mirror, waits])).toMatch(
+  expect(await startErrorOf([pod('new')], [complaint('04:00:10', 'uid-new', NOT_FOUND), mirror, waits])).toMatch(
     /^ErrImagePull/,
   );
   expect(lastKubeletError(mirror, 'etcd-cp1')).toBe('connection refused');
@@ -104,8 +104,8 @@ test('recent errors of the kubelet are found around New Year', () => {
 });
 
 test('control characters are removed', async () => {
-  const said = await told([pod('new')], [complaint('04:00:10', 'uid-new', 'no\u001b[2J\nway')]);
-  expect(said).toBe('no way');
+  const startError = await startErrorOf([pod('new')], [complaint('04:00:10', 'uid-new', 'no\u001b[2J\nway')]);
+  expect(startError).toBe('no way');
 });
 
 test('a log only belongs to a pod that has a container', () => {

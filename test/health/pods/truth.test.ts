@@ -1,5 +1,6 @@
 import { describe, expect, test } from 'vitest';
 import {
+  comparisonOf,
   container,
   declared,
   digest,
@@ -14,7 +15,6 @@ import {
   POLLS,
   runtimePod,
   shown,
-  told,
   truth,
 } from '../../support/pods-fixtures.ts';
 import { printed } from '../../support/printed.ts';
@@ -23,8 +23,8 @@ const CALLED = 'default/static-web-cp1';
 
 describe('a static pod from a file', () => {
   test('has no problems if it is installed, runs and has a mirror pod', () => {
-    expect(told({})).toEqual({ rows: ['default/static-web in place/running/none'], problems: [] });
-    expect(told({ mirrors: shown([CALLED, mirror()]) })).toEqual({
+    expect(comparisonOf({})).toEqual({ rows: ['default/static-web in place/running/none'], problems: [] });
+    expect(comparisonOf({ mirrors: shown([CALLED, mirror()]) })).toEqual({
       rows: ['default/static-web in place/running/seen'],
       problems: [],
     });
@@ -53,7 +53,7 @@ describe('a static pod from a file', () => {
       manifests: [manifest({ digest: OLD })],
       pods: [runtimePod({ digest: OLD })],
     });
-    expect(told({ nodes: [older] })).toEqual({
+    expect(comparisonOf({ nodes: [older] })).toEqual({
       rows: ['default/static-web older/running/none'],
       problems: ['not-applied: has an older manifest; the current one is not applied yet'],
     });
@@ -61,9 +61,9 @@ describe('a static pod from a file', () => {
 
   test('a manual change or removal is distinguished from a change that was not applied', () => {
     const edited = node({ files: new Map([[FILE, 'mine']]), manifests: [manifest({ digest: NEW })] });
-    expect(told({ nodes: [edited] }).problems).toEqual([`edited: its file on the node was changed manually`]);
+    expect(comparisonOf({ nodes: [edited] }).problems).toEqual([`edited: its file on the node was changed manually`]);
     const moved = node({ files: new Map(), manifests: [], pods: [] });
-    expect(told({ nodes: [moved] })).toEqual({
+    expect(comparisonOf({ nodes: [moved] })).toEqual({
       rows: ['default/static-web missing/absent/none'],
       problems: ['edited: its file on the node was removed manually'],
     });
@@ -71,28 +71,29 @@ describe('a static pod from a file', () => {
 
   test('is reported as a kubelet problem if it runs an older manifest than its file', () => {
     const pods = [runtimePod({ digest: OLD })];
-    expect(told({ nodes: [node({ pods })] }).problems).toEqual([
+    expect(comparisonOf({ nodes: [node({ pods })] }).problems).toEqual([
       'older: runs revision bbbbbbbb, but should run aaaaaaaa',
     ]);
-    expect(told({ nodes: [node({ pods, kubelet: 'inactive' })] }).problems).toEqual([
+    expect(comparisonOf({ nodes: [node({ pods, kubelet: 'inactive' })] }).problems).toEqual([
       'older: runs revision bbbbbbbb, but should run aaaaaaaa: the kubelet is inactive',
     ]);
     // one that is not of ours, from before
-    expect(told({ nodes: [node({ pods: [runtimePod({ digest: '' })] })] }).problems).toHaveLength(1);
+    expect(comparisonOf({ nodes: [node({ pods: [runtimePod({ digest: '' })] })] }).problems).toHaveLength(1);
     // the old one has yet to end
     const both = [runtimePod({ digest: OLD, uid: 'e'.repeat(32), createdAt: JUST_NOW }), runtimePod()];
-    expect(told({ nodes: [node({ pods: both })] }).problems).toEqual([]);
+    expect(comparisonOf({ nodes: [node({ pods: both })] }).problems).toEqual([]);
   });
 
   test('a pod that does not run is reported with the reason, if the reason is known', () => {
-    const absent = (more: Parameters<typeof node>[0]) => told({ nodes: [node({ pods: [], ...more })] }).problems;
+    const absent = (more: Parameters<typeof node>[0]) =>
+      comparisonOf({ nodes: [node({ pods: [], ...more })] }).problems;
     expect(absent({ kubelet: 'failed' })).toEqual(['not-running: does not run: the kubelet is failed']);
     expect(absent({ kubeletSays: new Map([['default/static-web', 'no port left']]) })).toEqual([
       'not-running: does not run: "no port left"',
     ]);
     expect(absent({})).toEqual(['not-running: does not run']);
     const run = (pod: Parameters<typeof runtimePod>[0], more: Parameters<typeof node>[0] = {}) =>
-      told({ nodes: [node({ pods: [runtimePod(pod)], ...more })] });
+      comparisonOf({ nodes: [node({ pods: [runtimePod(pod)], ...more })] });
     const exited = [container({ state: 'exited', restarts: 3 })];
     expect(run({ containers: exited }, { podSays: new Map([['default/static-web', 'no such file']]) })).toEqual({
       rows: ['default/static-web in place/exited/none'],
@@ -111,7 +112,7 @@ describe('a static pod from a file', () => {
 
   test('is not reported while it may still be starting', () => {
     const pods = [runtimePod({ containers: [], createdAt: JUST_NOW })];
-    expect(told({ nodes: [node({ pods })], mirrors: shown() })).toEqual({
+    expect(comparisonOf({ nodes: [node({ pods })], mirrors: shown() })).toEqual({
       rows: ['default/static-web in place/starting/missing'],
       problems: [],
     });
@@ -119,20 +120,22 @@ describe('a static pod from a file', () => {
 
   test('may have completed init containers, but not a failing one', () => {
     const done = container({ name: 'init', state: 'exited' });
-    expect(told({ nodes: [node({ pods: [runtimePod({ containers: [done, container()] })] })] }).problems).toEqual([]);
+    expect(
+      comparisonOf({ nodes: [node({ pods: [runtimePod({ containers: [done, container()] })] })] }).problems,
+    ).toEqual([]);
     const failing = container({ name: 'init', state: 'exited', restarts: 4 });
-    expect(told({ nodes: [node({ pods: [runtimePod({ containers: [failing] })] })] }).problems).toEqual([
+    expect(comparisonOf({ nodes: [node({ pods: [runtimePod({ containers: [failing] })] })] }).problems).toEqual([
       'not-running: its container init has exited (4 restarts)',
     ]);
   });
 
   test('is reported if a second file or a URL declares it too', () => {
     const stray = manifest({ path: `${FILE}.bak`, digest: undefined });
-    expect(told({ nodes: [node({ manifests: [manifest(), stray] })] }).problems).toEqual([
+    expect(comparisonOf({ nodes: [node({ manifests: [manifest(), stray] })] }).problems).toEqual([
       `two-sources: another file declares it too: ${FILE}.bak`,
     ]);
     const pods = [runtimePod(), runtimePod({ uid: 'e'.repeat(32), configSource: 'http' })];
-    expect(told({ nodes: [node({ pods })] }).problems).toEqual([
+    expect(comparisonOf({ nodes: [node({ pods })] }).problems).toEqual([
       'two-sources: runs twice, from a file and from the URL',
     ]);
   });
@@ -145,12 +148,18 @@ describe('a static pod from a file', () => {
       },
     ];
     const dim = node({ runtime: { source: 'cgroup', pods } });
-    expect(told({ nodes: [dim] })).toEqual({ rows: ['default/static-web in place/running/none'], problems: [] });
+    expect(comparisonOf({ nodes: [dim] })).toEqual({
+      rows: ['default/static-web in place/running/none'],
+      problems: [],
+    });
     expect(truth({ nodes: [dim] }).notes).toEqual([
       'running pods of cp1 are known by their cgroups only: crictl is not installed',
     ]);
     const blind = node({ runtime: { source: 'none', pods: [], problem: 'no such socket' } });
-    expect(told({ nodes: [blind] })).toEqual({ rows: ['default/static-web in place/unknown/none'], problems: [] });
+    expect(comparisonOf({ nodes: [blind] })).toEqual({
+      rows: ['default/static-web in place/unknown/none'],
+      problems: [],
+    });
     expect(truth({ nodes: [blind] }).notes).toEqual([
       'running pods of cp1 are unknown: crictl reports "no such socket"',
     ]);
@@ -158,12 +167,14 @@ describe('a static pod from a file', () => {
 });
 
 describe('the mirror pod of a static pod', () => {
-  const problems = (given: Parameters<typeof told>[0]) => told(given).problems;
+  const problems = (given: Parameters<typeof comparisonOf>[0]) => comparisonOf(given).problems;
 
   test('may be missing because the API rejects it or does not respond', () => {
     expect(problems({ mirrors: shown() })).toEqual(['no-mirror: runs, but has no mirror pod']);
-    const said = node({ kubeletSays: new Map([['default/static-web', 'Failed creating a mirror pod: forbidden']]) });
-    expect(problems({ nodes: [said], mirrors: shown() })).toEqual([
+    const withKubeletError = node({
+      kubeletSays: new Map([['default/static-web', 'Failed creating a mirror pod: forbidden']]),
+    });
+    expect(problems({ nodes: [withKubeletError], mirrors: shown() })).toEqual([
       'no-mirror: runs, but has no mirror pod: "Failed creating a mirror pod: forbidden"',
     ]);
     expect(truth({ mirrors: { kind: 'silent', why: 'no apiserver is ready' } })).toMatchObject({
@@ -174,7 +185,7 @@ describe('the mirror pod of a static pod', () => {
 
   test('is outdated if the pod does not run', () => {
     const old = mirror({ configHash: 'e'.repeat(32) });
-    expect(told({ mirrors: shown([CALLED, old]) })).toEqual({
+    expect(comparisonOf({ mirrors: shown([CALLED, old]) })).toEqual({
       rows: ['default/static-web in place/running/stale'],
       problems: ['stale-mirror: its mirror pod has an older manifest'],
     });
@@ -212,21 +223,24 @@ describe('a stopped pod', () => {
 
   test('has its file outside of the manifests directory and does not run', () => {
     const at = node({ index: kept, files: kept, manifests: [], pods: [] });
-    expect(told({ pods, nodes: [at] })).toEqual({ rows: ['default/static-web stopped/absent/none'], problems: [] });
+    expect(comparisonOf({ pods, nodes: [at] })).toEqual({
+      rows: ['default/static-web stopped/absent/none'],
+      problems: [],
+    });
   });
 
   test('still runs if the stop was not applied, if it is terminating, or if its file was restored manually', () => {
-    expect(told({ pods })).toEqual({
+    expect(comparisonOf({ pods })).toEqual({
       rows: ['default/static-web left/running/none'],
       problems: ['not-applied: is stopped in the cluster file, but that is not applied yet'],
     });
     const ending = { index: kept, files: kept, manifests: [] };
-    expect(told({ pods, nodes: [node(ending)] }).problems).toEqual(['still-running: still runs']);
-    expect(told({ pods, nodes: [node({ ...ending, kubelet: 'inactive' })] }).problems).toEqual([
+    expect(comparisonOf({ pods, nodes: [node(ending)] }).problems).toEqual(['still-running: still runs']);
+    expect(comparisonOf({ pods, nodes: [node({ ...ending, kubelet: 'inactive' })] }).problems).toEqual([
       'still-running: still runs: the kubelet is inactive',
     ]);
     const back = node({ index: kept, files: new Map([...kept, [FILE, 'new']]) });
-    expect(told({ pods, nodes: [back] })).toEqual({
+    expect(comparisonOf({ pods, nodes: [back] })).toEqual({
       rows: ['default/static-web edited/running/none'],
       problems: [`edited: its file on the node was changed manually`],
     });
@@ -234,9 +248,12 @@ describe('a stopped pod', () => {
 
   test('may be listed for a while after it has terminated', () => {
     const at = node({ index: kept, files: kept, manifests: [], pods: [runtimePod({ ready: false })] });
-    expect(told({ pods, nodes: [at] })).toEqual({ rows: ['default/static-web stopped/absent/none'], problems: [] });
+    expect(comparisonOf({ pods, nodes: [at] })).toEqual({
+      rows: ['default/static-web stopped/absent/none'],
+      problems: [],
+    });
     const before = runtimePod({ ready: false, digest: OLD, uid: 'e'.repeat(32) });
-    expect(told({ nodes: [node({ pods: [before] })] }).problems).toEqual(['not-running: does not run']);
+    expect(comparisonOf({ nodes: [node({ pods: [before] })] }).problems).toEqual(['not-running: does not run']);
   });
 
   test('continues to run while its kubelet cannot connect to the API', () => {
@@ -249,7 +266,7 @@ describe('a stopped pod', () => {
 
   test('is started by apply if it should run again', () => {
     const at = node({ index: kept, files: kept, manifests: [], pods: [] });
-    expect(told({ nodes: [at] })).toEqual({
+    expect(comparisonOf({ nodes: [at] })).toEqual({
       rows: ['default/static-web stopped/absent/none'],
       problems: ['not-applied: is started in the cluster file, but that is not applied yet'],
     });
@@ -257,8 +274,10 @@ describe('a stopped pod', () => {
 
   test('may have lost its file', () => {
     const bare = { index: new Map(), files: new Map(), manifests: [], pods: [] };
-    expect(told({ pods, nodes: [node(bare)] }).problems).toEqual(['not-applied: is declared, but not applied yet']);
-    expect(told({ pods, nodes: [node({ ...bare, index: kept })] }).problems).toEqual([
+    expect(comparisonOf({ pods, nodes: [node(bare)] }).problems).toEqual([
+      'not-applied: is declared, but not applied yet',
+    ]);
+    expect(comparisonOf({ pods, nodes: [node({ ...bare, index: kept })] }).problems).toEqual([
       'edited: its file on the node was removed manually',
     ]);
   });
@@ -272,56 +291,60 @@ describe('a static pod from a URL', () => {
   const published = { 'default/static-web': NEW };
 
   test('has no problems if it is published, polled and running', () => {
-    expect(told({ pods, nodes: [polling()], published })).toEqual({
+    expect(comparisonOf({ pods, nodes: [polling()], published })).toEqual({
       rows: ['default/static-web by URL/running/none'],
       problems: [],
     });
   });
 
   test('must be published, and the kubelet must poll the URL', () => {
-    expect(told({ pods, nodes: [polling({ pods: [] })] }).problems).toEqual([
+    expect(comparisonOf({ pods, nodes: [polling({ pods: [] })] }).problems).toEqual([
       'not-applied: is declared, but not applied yet',
     ]);
     const unaware = polling({ index: new Map(), pods: [] });
-    expect(told({ pods, nodes: [unaware], published }).problems).toEqual([
+    expect(comparisonOf({ pods, nodes: [unaware], published }).problems).toEqual([
       'not-applied: is declared, but not applied yet',
     ]);
     const older = { 'default/static-web': OLD };
     const old = polling({ pods: [{ ...byUrl, ...runtimePod({ digest: OLD, configSource: 'http' }) }] });
-    expect(told({ pods, nodes: [old], published: older }).problems).toEqual([
+    expect(comparisonOf({ pods, nodes: [old], published: older }).problems).toEqual([
       'not-applied: has an older manifest; the current one is not applied yet',
     ]);
     const moving = node({});
-    expect(told({ pods, nodes: [moving], published }).problems).toEqual([
+    expect(comparisonOf({ pods, nodes: [moving], published }).problems).toEqual([
       'not-applied: has an older manifest; the current one is not applied yet',
     ]);
   });
 
   test('is compared with the published manifest', () => {
     const old = polling({ pods: [runtimePod({ digest: OLD, configSource: 'http' })] });
-    expect(told({ pods, nodes: [old], published }).problems).toEqual([
+    expect(comparisonOf({ pods, nodes: [old], published }).problems).toEqual([
       'older: runs revision bbbbbbbb, but should run aaaaaaaa',
     ]);
-    expect(told({ pods, nodes: [polling({ pods: [] })], published }).problems).toEqual(['not-running: does not run']);
+    expect(comparisonOf({ pods, nodes: [polling({ pods: [] })], published }).problems).toEqual([
+      'not-running: does not run',
+    ]);
   });
 
   test('is not served while it is stopped', () => {
     const stopped = [declared({ via: 'http', isStopped: true })];
-    expect(told({ pods: stopped, nodes: [polling({ pods: [] })], published: {} })).toEqual({
+    expect(comparisonOf({ pods: stopped, nodes: [polling({ pods: [] })], published: {} })).toEqual({
       rows: ['default/static-web stopped/absent/none'],
       problems: [],
     });
-    expect(told({ pods: stopped, nodes: [polling()], published })).toEqual({
+    expect(comparisonOf({ pods: stopped, nodes: [polling()], published })).toEqual({
       rows: ['default/static-web left/running/none'],
       problems: ['not-applied: is stopped in the cluster file, but that is not applied yet'],
     });
-    expect(told({ pods: stopped, nodes: [polling()], published: {} }).problems).toEqual(['still-running: still runs']);
+    expect(comparisonOf({ pods: stopped, nodes: [polling()], published: {} }).problems).toEqual([
+      'still-running: still runs',
+    ]);
   });
 
   test('is reported if a file declares it too', () => {
     const file = manifest({ path: '/etc/kubernetes/manifests/mine.yaml' });
     const at = polling({ manifests: [file] });
-    expect(told({ pods, nodes: [at], published }).problems).toEqual([
+    expect(comparisonOf({ pods, nodes: [at], published }).problems).toEqual([
       'two-sources: another file declares it too: /etc/kubernetes/manifests/mine.yaml',
     ]);
   });
@@ -332,25 +355,25 @@ describe('an undeclared pod', () => {
 
   test('has an unmanaged file, or one of an earlier cluster file', () => {
     const at = node({ index: new Map(), files: new Map(), manifests: [stray], pods: [runtimePod({ digest: '' })] });
-    expect(told({ pods: [], nodes: [at] })).toEqual({
+    expect(comparisonOf({ pods: [], nodes: [at] })).toEqual({
       rows: ['default/static-web stray/running/none'],
       problems: ['undeclared: is not in the cluster file: unmanaged file /etc/kubernetes/manifests/mine.yaml'],
     });
-    expect(told({ pods: [] })).toEqual({
+    expect(comparisonOf({ pods: [] })).toEqual({
       rows: ['default/static-web left/running/none'],
       problems: ['not-applied: is no longer in the cluster file, but that is not applied yet'],
     });
     const kept = new Map([[KEPT, 'x']]);
-    expect(told({ pods: [], nodes: [node({ index: kept, files: kept, manifests: [], pods: [] })] }).problems).toEqual([
-      'not-applied: is no longer in the cluster file, but that is not applied yet',
-    ]);
+    expect(
+      comparisonOf({ pods: [], nodes: [node({ index: kept, files: kept, manifests: [], pods: [] })] }).problems,
+    ).toEqual(['not-applied: is no longer in the cluster file, but that is not applied yet']);
   });
 
   test('may be an invalid file, or a second control-plane pod', () => {
     const odd = manifest({ path: '/etc/kubernetes/manifests/notes.txt', pod: undefined });
     const etcd = manifest({ path: '/etc/kubernetes/manifests/etcd.yaml.bak', pod: 'etcd' });
     const at = node({ index: new Map(), manifests: [etcd, odd], pods: [] });
-    expect(told({ pods: [], nodes: [at], others: ['etcd'] })).toEqual({
+    expect(comparisonOf({ pods: [], nodes: [at], others: ['etcd'] })).toEqual({
       rows: [],
       problems: [
         'two-sources: another file declares it too: /etc/kubernetes/manifests/etcd.yaml.bak',
@@ -362,18 +385,22 @@ describe('an undeclared pod', () => {
   test('may come from another URL, or run without a file', () => {
     const at = (configSource: 'file' | 'http' | 'api', index = new Map<string, string>()) =>
       node({ index, files: new Map(), manifests: [], pods: [runtimePod({ configSource })] });
-    expect(told({ pods: [], nodes: [at('http')] })).toEqual({
+    expect(comparisonOf({ pods: [], nodes: [at('http')] })).toEqual({
       rows: ['default/static-web stray/running/none'],
       problems: ['undeclared: runs from a URL, but is not in the cluster file'],
     });
     expect(
-      told({ pods: [], nodes: [at('http', new Map([[POLLS, 'x']]))], published: { 'default/static-web': NEW } }),
+      comparisonOf({
+        pods: [],
+        nodes: [at('http', new Map([[POLLS, 'x']]))],
+        published: { 'default/static-web': NEW },
+      }),
     ).toEqual({
       rows: ['default/static-web left/running/none'],
       problems: ['not-applied: is no longer in the cluster file, but that is not applied yet'],
     });
-    expect(told({ pods: [], nodes: [at('file')] }).problems).toEqual(['still-running: still runs']);
-    expect(told({ pods: [], nodes: [at('api')] })).toEqual({ rows: [], problems: [] });
+    expect(comparisonOf({ pods: [], nodes: [at('file')] }).problems).toEqual(['still-running: still runs']);
+    expect(comparisonOf({ pods: [], nodes: [at('api')] })).toEqual({ rows: [], problems: [] });
   });
 
   test('is distinguished from pods of the API by its UID, if only cgroups are available', () => {
@@ -382,7 +409,7 @@ describe('an undeclared pod', () => {
       runtimePod({ configSource: undefined, digest: '', name: 'other-cp1', uid: '1f2e-3d' }),
     ];
     const at = node({ index: new Map(), files: new Map(), manifests: [], runtime: { source: 'cgroup', pods } });
-    expect(told({ pods: [], nodes: [at] }).rows).toEqual(['default/static-web missing/running/none']);
+    expect(comparisonOf({ pods: [], nodes: [at] }).rows).toEqual(['default/static-web missing/running/none']);
   });
 });
 

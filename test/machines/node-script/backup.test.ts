@@ -75,18 +75,18 @@ test('clusters with a shared directory and the same node names do not delete eac
 
 test('learners, members without a quorum and corrupted data produce no snapshot, which is reported', async () => {
   const { box, set, backup, kept } = nodeWithEtcd();
-  const said = async () => {
+  const problemOfFailedBackup = async () => {
     expect((await backup()).status).toBe(1);
     expect(box.read(METRICS)).toContain('\netcd_backup_success 0\n');
     return (await facts(box.agent())).backup?.problem;
   };
   set('answer', 'Error: etcdserver: rpc not supported for learner\n');
-  expect(await said()).toContain('is a learner');
+  expect(await problemOfFailedBackup()).toContain('is a learner');
   set('answer', '{"level":"warn"}\nError: context deadline exceeded\n');
-  expect(await said()).toMatch(/not part of a quorum: Error: context deadline exceeded$/);
+  expect(await problemOfFailedBackup()).toMatch(/not part of a quorum: Error: context deadline exceeded$/);
   set('answer', '');
   set('bad', '');
-  expect(await said()).toMatch(/no good: it cannot be restored: Error: expected sha256$/);
+  expect(await problemOfFailedBackup()).toMatch(/no good: it cannot be restored: Error: expected sha256$/);
   expect(kept().filter((name) => !name.startsWith('.'))).toEqual([]);
 });
 
@@ -124,14 +124,14 @@ test.for([
 
 test('the backup timer is removed with its files, and the snapshots are kept', async () => {
   const { box, backup, kept } = nodeWithEtcd();
-  const told = () => box.systemctl().filter((line) => /backup|^daemon-reload/.test(line));
+  const systemctlCalls = () => box.systemctl().filter((line) => /backup|^daemon-reload/.test(line));
   const other = file('/etc/kubernetes/x', 'x');
   await apply(box.agent(), nodeFiles([other, file(TIMER, '[Timer]\nOnCalendar=daily\n')]));
-  expect(told().slice(-2)).toEqual(['daemon-reload', 'restart --no-block bootstrap-backup.timer']);
+  expect(systemctlCalls().slice(-2)).toEqual(['daemon-reload', 'restart --no-block bootstrap-backup.timer']);
   expect((await facts(box.agent())).backup).toEqual({ taken: undefined, bytes: 0, due: DUE, problem: '' });
   await backup();
   await apply(box.agent(), nodeFiles([other]));
-  expect(told()).toEqual(['stop bootstrap-backup.timer bootstrap-backup.service', 'daemon-reload']);
+  expect(systemctlCalls()).toEqual(['stop bootstrap-backup.timer bootstrap-backup.service', 'daemon-reload']);
   expect((await facts(box.agent())).backup).toBeUndefined();
   expect(kept()).toHaveLength(1);
   expect(box.has(METRICS)).toBe(false);

@@ -133,12 +133,12 @@ async function etcdOn(dir: string, user: number): Promise<ChildProcess> {
     child.kill('SIGKILL');
     execFileSync('rm', ['-rf', cwd]);
   });
-  let said = '';
+  let printed = '';
   child.stderr.on('data', (text) => {
-    said += text;
+    printed += text;
   });
-  for (const end = Date.now() + 20_000; !said.includes('ready to serve client requests'); await delay(50))
-    if (Date.now() > end || child.exitCode !== null) throw new Error(`etcd does not serve as user ${user}: ${said}`);
+  for (const end = Date.now() + 20_000; !printed.includes('ready to serve client requests'); await delay(50))
+    if (Date.now() > end || child.exitCode !== null) throw new Error(`etcd does not serve as user ${user}: ${printed}`);
   return child;
 }
 
@@ -222,16 +222,16 @@ describe.runIf(canMount())('the etcd data', () => {
     box.write(`${DATA}/member/snap/db`, '');
     const agent = box.agent();
     await apply(agent, wanted);
-    const look = async () =>
+    const inspect = async () =>
       driftOf(await agent.facts({ paths: [], etcdDataDir: DATA, manifestsDir: '/etc/kubernetes/manifests' }));
-    expect(await look()).toEqual([]);
+    expect(await inspect()).toEqual([]);
     execFileSync('chown', ['-R', other, box.at(DATA)]);
-    expect(await look()).toEqual([
+    expect(await inspect()).toEqual([
       { path: DATA, what: 'owner', detail: `belongs to ${other}, but etcd runs as ${own}` },
     ]);
     await apply(agent, wanted);
     expect([DATA, `${DATA}/member/snap/db`].map(box.ids)).toEqual([own, own]);
-    expect(await look()).toEqual([]);
+    expect(await inspect()).toEqual([]);
   });
 
   test('keeps its owner, and etcd its manifest, on a file system without owners', async () => {

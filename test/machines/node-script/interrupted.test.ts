@@ -46,9 +46,9 @@ const WHO = 'bootstrap apply by ann@desk (process 1)';
 
 /** Verifies that the kubelet can see only complete files. */
 function expectWholeManifests(box: Box): void {
-  const whole = new Set([...OLD.files, ...NEW.files].map(({ path, content }) => `${path} ${content}`));
+  const complete = new Set([...OLD.files, ...NEW.files].map(({ path, content }) => `${path} ${content}`));
   for (const name of readdirSync(box.at(MANIFESTS)).filter((each) => !each.startsWith('.')))
-    expect(whole).toContain(`${MANIFESTS}/${name} ${readFileSync(box.at(join(MANIFESTS, name)), 'utf8')}`);
+    expect(complete).toContain(`${MANIFESTS}/${name} ${readFileSync(box.at(join(MANIFESTS, name)), 'utf8')}`);
 }
 
 /** Verifies that certificate and key match between any two calls. */
@@ -211,11 +211,11 @@ test('reading the state of a node reports an error if any call fails, or returns
       const { etcdData, files, manifests, revisions, current, index, transaction } = await facts(agent);
       return { etcdData, files, manifests, revisions, current, index, transaction };
     };
-    const whole = await seen(box.agent());
+    const complete = await seen(box.agent());
     for (let at = 1, isOver = false; !isOver; at++) {
       const found = await seen(box.agent(shim(box, at, 'fail'))).catch(() => undefined);
       isOver = !wasReached(box, at);
-      if (found) expect(found, `at call ${at}`).toEqual(whole);
+      if (found) expect(found, `at call ${at}`).toEqual(complete);
       rmSync(join(box.dir, readdirSync(box.dir).find((name) => name.startsWith('shim-')) ?? ''), { recursive: true });
     }
   } finally {

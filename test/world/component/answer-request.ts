@@ -13,7 +13,7 @@ import type { ServiceAccounts } from './service-accounts.ts';
 import { ANONYMOUS, type User } from './user.ts';
 import { watchEvents } from './watch.ts';
 
-export type Said =
+export type Reply =
   Answer | { readonly status: number; readonly text: string } | { readonly events: AsyncIterable<JsonMap> };
 
 export interface Serving {
@@ -27,7 +27,7 @@ export interface Serving {
 }
 
 /** The response to an authenticated request. */
-export async function answerRequest(serving: Serving, request: IncomingMessage): Promise<Said> {
+export async function answerRequest(serving: Serving, request: IncomingMessage): Promise<Reply> {
   const { etcd, accounts } = serving;
   const method = request.method ?? 'GET';
   const url = new URL(request.url ?? '/', 'https://apiserver');
@@ -79,7 +79,7 @@ function asAskedBy({ name, groups }: User, text: string): string {
 }
 
 /** All three fail without etcd (apiserver/pkg/server/healthz; there with a timeout of 2 s for etcd), readyz also while terminating. */
-async function healthOf(etcd: EtcdClient, which: string, verbose: boolean, ending: boolean): Promise<Said> {
+async function healthOf(etcd: EtcdClient, which: string, verbose: boolean, ending: boolean): Promise<Reply> {
   const etcdIsWell = await isWell(etcd);
   const ready: readonly (readonly [string, boolean])[] = [
     ['etcd-readiness', etcdIsWell],

@@ -8,7 +8,7 @@ import { authoritiesIn } from '../authorities.ts';
 import type { Json } from '../json.ts';
 import { NO_AUTHORITIES } from '../secure-context.ts';
 import { onChange } from '../watched.ts';
-import { answerRequest, type Said, type Serving } from './answer-request.ts';
+import { answerRequest, type Reply, type Serving } from './answer-request.ts';
 import { authenticator } from './authentication.ts';
 import { type EtcdClient, etcdClient } from './etcd-client.ts';
 import { type Flags, fatal, flag, listFlag } from './flags.ts';
@@ -50,7 +50,7 @@ export async function apiServer(flags: Flags): Promise<void> {
     overload()
       .then(() => answerRequest(serving, request))
       .catch((error: unknown) => failure(500, 'InternalError', error instanceof Error ? error.message : String(error)))
-      .then((said) => send(response, said, ending))
+      .then((reply) => send(response, reply, ending))
       .catch((error: unknown) => console.error(`E wrap.go:56] ${String(error)}`));
   });
   server.on('upgrade', (request, socket, head) => {
@@ -123,11 +123,11 @@ async function reachable(etcd: EtcdClient): Promise<void> {
   }
 }
 
-async function send(response: ServerResponse, said: Said, ending: boolean): Promise<void> {
-  if ('events' in said) {
+async function send(response: ServerResponse, reply: Reply, ending: boolean): Promise<void> {
+  if ('events' in reply) {
     response.writeHead(200, { 'content-type': 'application/json', connection: 'close' }).flushHeaders();
     try {
-      for await (const event of said.events) response.write(`${JSON.stringify(event)}\n`);
+      for await (const event of reply.events) response.write(`${JSON.stringify(event)}\n`);
     } finally {
       response.end();
     }
@@ -135,8 +135,8 @@ async function send(response: ServerResponse, said: Said, ending: boolean): Prom
   }
   // equivalent to GOAWAY in HTTP/2
   if (ending) response.setHeader('connection', 'close');
-  const isText = 'text' in said;
+  const isText = 'text' in reply;
   response
-    .writeHead(said.status, { 'content-type': isText ? 'text/plain; charset=utf-8' : 'application/json' })
-    .end(isText ? said.text : JSON.stringify(said.body));
+    .writeHead(reply.status, { 'content-type': isText ? 'text/plain; charset=utf-8' : 'application/json' })
+    .end(isText ? reply.text : JSON.stringify(reply.body));
 }

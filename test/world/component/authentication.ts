@@ -48,8 +48,8 @@ export function authenticator(
 
   return async (request) => {
     let isRefused = false;
-    for (const way of [byFrontProxy, byCertificate, byToken]) {
-      const opinion = await way(request);
+    for (const identify of [byFrontProxy, byCertificate, byToken]) {
+      const opinion = await identify(request);
       if (opinion === 'refused') isRefused = true;
       else if (opinion) return authenticated(opinion);
     }

@@ -104,8 +104,8 @@ async function patch(etcd: EtcdClient, asked: Asked, manager: string, notFound: 
       message: `conflict with "${other}"`,
       field,
     }));
-    const said = `Apply failed with ${causes.length} conflict${causes.length > 1 ? 's' : ''}: ${causes.map(({ message, field }) => `${message}: ${field}`).join(', ')}`;
-    return failure(409, 'Conflict', said, { causes });
+    const conflictText = `Apply failed with ${causes.length} conflict${causes.length > 1 ? 's' : ''}: ${causes.map(({ message, field }) => `${message}: ${field}`).join(', ')}`;
+    return failure(409, 'Conflict', conflictText, { causes });
   });
 }
 

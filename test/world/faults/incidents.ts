@@ -133,7 +133,7 @@ function watchActions(world: World, { works, out }: ReturnType<typeof faultsIn>,
       return { node, etcd, api: etcd && works(node, API), actions: actionsOn(node) };
     });
   let before = snapshot();
-  const look = () => {
+  const sample = () => {
     const now = snapshot();
     const hasQuorum = before.filter(({ etcd }) => etcd).length > 1;
     for (const [i, { node, etcd, api, actions }] of before.entries()) {
@@ -150,10 +150,10 @@ function watchActions(world: World, { works, out }: ReturnType<typeof faultsIn>,
     }
     before = now;
   };
-  const timer = setInterval(look, 20);
+  const timer = setInterval(sample, 20);
   return () => {
     clearInterval(timer);
-    look();
+    sample();
     return [...found];
   };
 }

@@ -37,7 +37,7 @@ export async function runWithFault(
 /** Starts a command, and waits until it has made this many changes. */
 export async function untilChange(dir: string, args: readonly string[], changes: number): Promise<Running> {
   const run = running(dir, ...args, '--verbose');
-  const isReached = await run.says({ test: (said) => (said.match(CHANGE)?.length ?? 0) >= changes });
+  const isReached = await run.says({ test: (printed) => (printed.match(CHANGE)?.length ?? 0) >= changes });
   expect(isReached, `${NOT_HAPPENED}: the command made fewer than ${changes} changes\n${run.said()}`).toBe(true);
   return run;
 }

@@ -59,7 +59,7 @@ export function watchMembers(world: World, nodes: () => readonly string[]) {
   /** Members that a fault has stopped, and their starts until then. */
   const failed = new Map<string, number>();
   let [before, mayStop] = [new Map<string, number>(), false];
-  const look = () => {
+  const sample = () => {
     for (const [name, starts] of failed) if ((etcdOn(name)?.starts ?? 0) > starts) failed.delete(name);
     const up = new Map(
       nodes().flatMap((name) => {
@@ -75,11 +75,11 @@ export function watchMembers(world: World, nodes: () => readonly string[]) {
     }
     before = up;
   };
-  const stop = repeat(80, look);
+  const stop = repeat(80, sample);
   return {
     /** Call it before a fault stops a member. @param isSudden the next member may have passed its checks already */
     fail(name: string, isSudden: boolean): void {
-      look();
+      sample();
       failed.set(name, etcdOn(name)?.starts ?? 0);
       mayStop = isSudden;
     },

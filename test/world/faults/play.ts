@@ -11,7 +11,7 @@ import { outdatedCopy, rebuildDamaged, runWithFault } from './inject.ts';
 import { recoverFrom } from './losses.ts';
 import { type Ledger, ledger, type MemberWatch, watchMembers } from './observers.ts';
 import { deliver, deliverWithFault } from './scripts.ts';
-import type { Step, Way } from './sequence.ts';
+import type { DeliveryMethod, Step } from './sequence.ts';
 
 export interface Failure {
   /** Up to the step that failed. */
@@ -20,7 +20,10 @@ export interface Failure {
 }
 
 /** Runs the steps on a new cluster. @returns undefined if all checks pass */
-export async function play(steps: readonly Step[], installedBy: Way = 'apply'): Promise<Failure | undefined> {
+export async function play(
+  steps: readonly Step[],
+  installedBy: DeliveryMethod = 'apply',
+): Promise<Failure | undefined> {
   const world = await startWorld({ nodes: 4 });
   const cluster: TestCluster = { world, spare: 'cp4', changes: 0, flags: {}, distrusted: [] };
   try {
@@ -56,7 +59,7 @@ async function playStep(cluster: TestCluster, writes: Ledger, step: Step): Promi
   const before = membersOf(cluster);
   const { args, verify } = await PREPARE[step.command](cluster, step.variant);
   const work = async (watch: MemberWatch) => {
-    if (step.ways) return deliverWithFault(cluster, step, watch);
+    if (step.methods) return deliverWithFault(cluster, step, watch);
     if (await runWithFault(cluster, args, step, watch)) return;
     // some users repeat the command at once, others ask `status` first
     const advised = step.call % 2 ? [] : await followAdvice(world.dir);

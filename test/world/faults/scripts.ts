@@ -11,24 +11,29 @@ import { followAdvice } from './advice.ts';
 import { membersOf, type TestCluster } from './commands.ts';
 import { DOWN_MS, outdatedCopy } from './inject.ts';
 import type { MemberWatch } from './observers.ts';
-import type { Step, Way } from './sequence.ts';
+import type { DeliveryMethod, Step } from './sequence.ts';
 
-function start(cluster: TestCluster, way: Exclude<Way, 'apply'>, dir = cluster.world.dir, nodes = membersOf(cluster)) {
+function start(
+  cluster: TestCluster,
+  method: Exclude<DeliveryMethod, 'apply'>,
+  dir = cluster.world.dir,
+  nodes = membersOf(cluster),
+) {
   const command = {
     zx: `${ZX} files ${nodes.join(' ')}`,
     rsync: `${RSYNC} ${nodes.join(' ')}`,
     Ansible: ansible(nodes),
   };
-  return startScript(cluster.world, command[way], { dir });
+  return startScript(cluster.world, command[method], { dir });
 }
 
 /** Brings the nodes and the API to the state of the cluster file. */
-export async function deliver(cluster: TestCluster, way: Way): Promise<void> {
+export async function deliver(cluster: TestCluster, method: DeliveryMethod): Promise<void> {
   const { dir } = cluster.world;
-  if (way === 'apply') return void (await done(running(dir, 'apply', '--yes')));
+  if (method === 'apply') return void (await done(running(dir, 'apply', '--yes')));
 
   await done(running(dir, 'render'));
-  const { status, stdout, stderr } = await start(cluster, way).ended;
+  const { status, stdout, stderr } = await start(cluster, method).ended;
   expect(status, stdout + stderr).toBe(0);
   await done(running(dir, 'apply', '--objects', '--yes'));
   const plan = await running(dir, 'plan').ended;
@@ -46,10 +51,10 @@ function progressOn(node: WorldNode, newest: number): number {
 const newestOn = ({ root }: WorldNode): number =>
   Math.max(...readdirSync(join(root, 'var/lib/bootstrap/revisions')).map(Number).filter(Boolean));
 
-/** Runs a script with the fault of its step, and then finishes the change in the other way. */
+/** Runs a script with the fault of its step, and then finishes the change with the step's second method. */
 export async function deliverWithFault(cluster: TestCluster, step: Step, watch: MemberWatch): Promise<void> {
   const { world } = cluster;
-  const [script = 'zx', finishedBy = 'zx'] = step.ways ?? [];
+  const [script = 'zx', finishedBy = 'zx'] = step.methods ?? [];
   await done(running(world.dir, 'render'));
 
   if (step.fault === 'outdated directory') {
@@ -67,7 +72,12 @@ export async function deliverWithFault(cluster: TestCluster, step: Step, watch: 
 }
 
 /** The script is run for the two other nodes. */
-async function withStoppedMember(cluster: TestCluster, step: Step, script: Exclude<Way, 'apply'>, watch: MemberWatch) {
+async function withStoppedMember(
+  cluster: TestCluster,
+  step: Step,
+  script: Exclude<DeliveryMethod, 'apply'>,
+  watch: MemberWatch,
+) {
   const victim = cluster.world.node(membersOf(cluster)[step.node] ?? '');
   const [manifest, away] = ['manifests/etcd.yaml', 'etcd.yaml'].map((path) =>
     join(victim.root, 'etc/kubernetes', path),
@@ -87,7 +97,12 @@ async function withStoppedMember(cluster: TestCluster, step: Step, script: Exclu
   await run.ended;
 }
 
-async function withSuddenFault(cluster: TestCluster, step: Step, script: Exclude<Way, 'apply'>, watch: MemberWatch) {
+async function withSuddenFault(
+  cluster: TestCluster,
+  step: Step,
+  script: Exclude<DeliveryMethod, 'apply'>,
+  watch: MemberWatch,
+) {
   const nodes = membersOf(cluster).map(cluster.world.node);
   const victim = nodes[step.node] ?? expect.fail('no such node');
   const before = nodes.map(newestOn);

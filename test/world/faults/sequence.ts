@@ -9,9 +9,9 @@ const CHANGES = { apply: 9, rollback: 6, upgrade: 9, rotation: 36, members: 9, r
 export type Command = keyof typeof CHANGES;
 const REBUILD_CHANGES = 7;
 
-/** The ways in which files reach the nodes. */
-const WAYS = ['apply', 'zx', 'rsync', 'Ansible'] as const;
-export type Way = (typeof WAYS)[number];
+/** How files reach the nodes. */
+const DELIVERY_METHODS = ['apply', 'zx', 'rsync', 'Ansible'] as const;
+export type DeliveryMethod = (typeof DELIVERY_METHODS)[number];
 
 export const FAULTS = [
   'killed',
@@ -41,8 +41,8 @@ export interface Step {
   /** Before the command. */
   readonly loss?: Loss | undefined;
   readonly command: Command;
-  /** For `apply`: the script that gets the fault instead, and the way in which the change is then finished. */
-  readonly ways?: readonly [Exclude<Way, 'apply'>, Way];
+  /** For `apply`: the script that gets the fault instead, and the method with which the change is then finished. */
+  readonly methods?: readonly [Exclude<DeliveryMethod, 'apply'>, DeliveryMethod];
   /** Selects the flag, the CA or the node that the command changes. */
   readonly variant: number;
   readonly fault: (typeof FAULTS)[number] | undefined;
@@ -77,24 +77,24 @@ export function sequenceOf(seed: number, length: number): readonly Step[] {
   });
 }
 
-/** Like `sequenceOf`, with one more step for a delivery script, on a cluster that is installed in any way. */
+/** Like `sequenceOf`, with one more step for a delivery script, on a cluster that is installed with any method. */
 export function mixedSequenceOf(seed: number, length: number) {
   const random = seededRandom(1000 + seed);
   const below = (limit: number) => Math.floor(random() * limit);
-  const [, ...scripts] = WAYS;
-  const ways = [scripts[below(3)] ?? 'zx', WAYS[below(4)] ?? 'zx'] as const;
+  const [, ...scripts] = DELIVERY_METHODS;
+  const methods = [scripts[below(3)] ?? 'zx', DELIVERY_METHODS[below(4)] ?? 'zx'] as const;
   const fault = ['killed' as const, ...FAULTS][below(FAULTS.length + 1)];
   const call = 1 + below(fault === 'damaged member' ? REBUILD_CHANGES - 1 : CHANGES.apply - 1);
   const steps = [...sequenceOf(seed, length)];
-  steps.splice(below(length + 1), 0, { command: 'apply', ways, variant: below(3), fault, call, node: below(3) });
-  return { steps, installedBy: WAYS[below(4)] ?? 'apply' };
+  steps.splice(below(length + 1), 0, { command: 'apply', methods, variant: below(3), fault, call, node: below(3) });
+  return { steps, installedBy: DELIVERY_METHODS[below(4)] ?? 'apply' };
 }
 
-export function stepText({ loss, command, ways, variant, fault, call, node }: Step): string {
+export function stepText({ loss, command, methods, variant, fault, call, node }: Step): string {
   const when = fault === 'outdated directory' ? '' : ` at ${fault === 'stopped member' ? 'node' : 'change'} ${call}`;
   const where = fault === 'killed' || fault === 'outdated directory' ? '' : ` (node ${node + 1})`;
   const before = loss ? `${loss.kind} (node ${loss.node + 1}), repair killed at change ${loss.call}; ` : '';
-  return `${before}${ways?.join(', then ') ?? command} (variant ${variant})${fault ? `: ${fault}${where}${when}` : ''}`;
+  return `${before}${methods?.join(', then ') ?? command} (variant ${variant})${fault ? `: ${fault}${where}${when}` : ''}`;
 }
 
 /** Removes steps, then faults, as long as the sequence still fails. */

@@ -2,7 +2,7 @@ import { createHash } from 'node:crypto';
 import { parseArgs } from 'node:util';
 import { isMap, type JsonMap, listAt, textAt } from '../json.ts';
 import type { Container, Runtime } from './runtime.ts';
-import type { Said } from './systemd.ts';
+import type { CommandOutput } from './systemd.ts';
 
 /**
  * The output of `crictl pods -o json` and `crictl ps -a -o json`, as measured with crictl 1.36 and containerd 2. Unlike there, a pod whose
@@ -16,7 +16,7 @@ export function criTexts(containers: readonly Container[]): { readonly pods: str
 }
 
 /** `pods -q`, `ps -q`, `stop` and `rmp -f` (cri-tools: cmd/crictl/container.go, sandbox.go). */
-export async function crictl(runtime: Runtime, args: readonly string[]): Promise<Said> {
+export async function crictl(runtime: Runtime, args: readonly string[]): Promise<CommandOutput> {
   const options = { name: { type: 'string' }, label: { type: 'string' }, timeout: { type: 'string' } } as const;
   const { values, positionals } = parseArgs({ args: [...args], options, strict: false });
   const [verb, ...ids] = positionals;

@@ -137,7 +137,7 @@ function seeToCertificate(
 ) {
   let lastValid = Date.now();
   let isBusy = false;
-  async function look(): Promise<void> {
+  async function syncOnce(): Promise<void> {
     if (identity.current()) {
       lastValid = Date.now();
       if (!identity.isDue()) return;
@@ -153,7 +153,7 @@ function seeToCertificate(
   return setInterval(() => {
     if (isBusy) return;
     isBusy = true;
-    void look()
+    void syncOnce()
       .catch((error: unknown) => log(`Failed while requesting a signed certificate err="${String(error)}"`))
       .then(() => {
         isBusy = false;
@@ -166,8 +166,8 @@ function readConfig(settings: MachineSettings, path: string | undefined): Json {
   try {
     return parse(readFileSync(onNode(settings, path), 'utf8')) as Json;
   } catch (error) {
-    const said = String(error).replaceAll(settings.root, '');
-    throw new Error(`command failed err="failed to load kubelet config file, path: ${path}, error: ${said}"`);
+    const reason = String(error).replaceAll(settings.root, '');
+    throw new Error(`command failed err="failed to load kubelet config file, path: ${path}, error: ${reason}"`);
   }
 }
 

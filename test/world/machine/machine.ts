@@ -51,12 +51,12 @@ async function answer(name: string): Promise<void> {
   closeSync(pipe);
 }
 
-function look(): void {
+function handleRequests(): void {
   for (const file of readdirSync(requests)) if (file.endsWith('.asked')) void answer(file.slice(0, -'.asked'.length));
 }
-watch(requests, look);
+watch(requests, handleRequests);
 // a request from before the start
-look();
+handleRequests();
 
 void Promise.all([systemd.boot(), startServices(settings)]).then(() =>
   writeFileSync(join(settings.state, 'booted'), ''),

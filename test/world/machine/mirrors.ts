@@ -20,7 +20,7 @@ const textOf = ({ pod, status }: Mirrored): string => JSON.stringify([pod.uid, s
  */
 export function mirrorPods(api: ApiClient, node: string) {
   /** Name → the status last sent to the API. */
-  const told = new Map<string, string>();
+  const reported = new Map<string, string>();
   let listed = 0;
 
   const call = async (method: string, path: string, body?: Json): Promise<void> => {
@@ -53,8 +53,8 @@ export function mirrorPods(api: ApiClient, node: string) {
    * @throws Error if the API does not respond; the next call completes the missing changes
    */
   return async function sync(wanted: ReadonlyMap<string, Mirrored>): Promise<boolean> {
-    const changed = [...wanted].filter(([name, { pod, status }]) => told.get(name) !== textOf({ pod, status }));
-    const gone = [...told.keys()].some((name) => !wanted.has(name));
+    const changed = [...wanted].filter(([name, { pod, status }]) => reported.get(name) !== textOf({ pod, status }));
+    const gone = [...reported.keys()].some((name) => !wanted.has(name));
     const isCalm = !changed.length && !gone;
     if (isCalm && Date.now() - listed < RELIST_MS) return false;
     const there = await list(isCalm ? '0' : '');
@@ -62,16 +62,16 @@ export function mirrorPods(api: ApiClient, node: string) {
     for (const [name, { namespace }] of there) {
       if (wanted.has(name)) continue;
       await call('DELETE', path(namespace, name));
-      told.delete(name);
+      reported.delete(name);
     }
-    for (const name of told.keys()) if (!wanted.has(name)) told.delete(name);
+    for (const name of reported.keys()) if (!wanted.has(name)) reported.delete(name);
     for (const [name, { pod, status }] of wanted) {
       const hash = there.get(name)?.hash;
-      if (hash === pod.uid && told.get(name) === textOf({ pod, status })) continue;
+      if (hash === pod.uid && reported.get(name) === textOf({ pod, status })) continue;
       if (hash !== undefined && hash !== pod.uid) await call('DELETE', path(pod.namespace, name));
       if (hash !== pod.uid) await call('POST', path(pod.namespace), mirrorOf(pod, node));
       await call('PATCH', `${path(pod.namespace, name)}/status`, { status });
-      told.set(name, textOf({ pod, status }));
+      reported.set(name, textOf({ pod, status }));
     }
     return !isCalm;
   };

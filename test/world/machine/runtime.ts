@@ -88,9 +88,9 @@ export function createRuntime(settings: MachineSettings) {
   }
 
   function tellCrictl(): void {
-    const said = criTexts([...containers.values()].map(({ container }) => container));
-    write(join(settings.state, 'crictl-pods.json'), said.pods);
-    write(join(settings.state, 'crictl-ps.json'), said.containers);
+    const texts = criTexts([...containers.values()].map(({ container }) => container));
+    write(join(settings.state, 'crictl-pods.json'), texts.pods);
+    write(join(settings.state, 'crictl-ps.json'), texts.containers);
   }
   tellCrictl();
   for (const name of readdirSync(onNode(settings, '/proc')).filter(Number))

@@ -9,14 +9,14 @@ import { environment, type MachineSettings, onNode } from './settings.ts';
 import { disable, enable, enabledUnits, isEnabled, readUnit, type Unit, unitName, wordsOf } from './units.ts';
 
 /** The result of a systemctl call. */
-export interface Said {
+export interface CommandOutput {
   readonly status: number;
   readonly out?: string;
   readonly error?: string;
 }
 
 /** What the real systemctl has printed in this situation, for this unit. */
-function asRecorded(situation: string, unit: string): Said {
+function asRecorded(situation: string, unit: string): CommandOutput {
   const { status, stdout, stderr } = recorded(SYSTEMCTL, situation);
   const named = (text: string) => text.replace(/(?:missing|failing)\.service/g, unit);
   return { status, out: named(stdout), error: named(stderr).trimEnd() };
@@ -69,7 +69,7 @@ export function createSystemd(settings: MachineSettings, runtime: Runtime) {
   }
 
   /** Runs a service. Arguments that are paths of the node get the prefix of its root directory. */
-  function runService(name: string, unit: Unit): Promise<Said> {
+  function runService(name: string, unit: Unit): Promise<CommandOutput> {
     const absent = (unit.get('ConditionPathExists') ?? []).some((path) => !existsSync(onNode(settings, path)));
     if (absent) return Promise.resolve({ status: 0 });
     const [program = '', ...args] = wordsOf(unit.get('ExecStart')?.[0] ?? '');
@@ -89,7 +89,7 @@ export function createSystemd(settings: MachineSettings, runtime: Runtime) {
     );
   }
 
-  async function start(name: string, wait: boolean): Promise<Said> {
+  async function start(name: string, wait: boolean): Promise<CommandOutput> {
     if (states.get(name) === 'active') return { status: 0 };
     const unit = load(name);
     if (!unit) return asRecorded('start a missing unit', name);
@@ -120,7 +120,7 @@ export function createSystemd(settings: MachineSettings, runtime: Runtime) {
     timers.set(name, setTimeout(elapse, Math.min(...seconds) * 1000));
   }
 
-  function stop(name: string): Said {
+  function stop(name: string): CommandOutput {
     if (name === 'kubelet.service') {
       clearTimeout(again);
       kubelet?.stop();
@@ -132,7 +132,7 @@ export function createSystemd(settings: MachineSettings, runtime: Runtime) {
     return { status: 0 };
   }
 
-  function show(names: readonly string[], properties: readonly string[], valueOnly: boolean): Said {
+  function show(names: readonly string[], properties: readonly string[], valueOnly: boolean): CommandOutput {
     const lines = names.flatMap((name) => {
       const unit = load(name);
       const active = states.get(name) ?? 'inactive';
@@ -152,15 +152,15 @@ export function createSystemd(settings: MachineSettings, runtime: Runtime) {
     return { status: 0, out: lines.map((line) => `${line}\n`).join('') };
   }
 
-  async function systemctl(args: readonly string[]): Promise<Said> {
+  async function systemctl(args: readonly string[]): Promise<CommandOutput> {
     const { verb, names, options, properties } = readArguments(args);
     const wait = !options.has('--no-block');
-    const each = async (act: (name: string) => Promise<Said> | Said): Promise<Said> => {
-      let result: Said = { status: 0 };
+    const each = async (act: (name: string) => Promise<CommandOutput> | CommandOutput): Promise<CommandOutput> => {
+      let result: CommandOutput = { status: 0 };
       for (const name of names) {
-        const said = await act(name);
-        const out = `${result.out ?? ''}${said.out ?? ''}`;
-        result = { ...said, out, status: result.status || said.status };
+        const unitResult = await act(name);
+        const out = `${result.out ?? ''}${unitResult.out ?? ''}`;
+        result = { ...unitResult, out, status: result.status || unitResult.status };
       }
       return result;
     };

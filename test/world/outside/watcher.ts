@@ -29,7 +29,7 @@ let current = identity();
 const api = apiClient(host, port, () => current, 1);
 let [seen, states, failed, wentBack, version, longestGap, lastTime] = [0, 0, 0, 0, 0, 0, Date.now()];
 
-async function look(): Promise<void> {
+async function sample(): Promise<void> {
   const answer = await api.request(path, { timeoutMs: TIMEOUT_MS });
   // a missing object is also a valid response
   if (answer.status !== 200 && answer.status !== 404) throw new Error(`${answer.status} ${answer.text}`);
@@ -45,7 +45,7 @@ async function look(): Promise<void> {
 async function run(): Promise<void> {
   for (;;) {
     const begun = Date.now();
-    await look().catch((error: Error) => {
+    await sample().catch((error: Error) => {
       failed += 1;
       noteFailure(error);
       api.reconnect();

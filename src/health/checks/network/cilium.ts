@@ -1,3 +1,5 @@
+/** The state of Cilium's agents, according to the API. */
+
 import type { ReadingApi } from '../../../clients/api-client.ts';
 import { ignoreProbeError } from '../../../clients/probe-error.ts';
 import type { Cluster } from '../../../config/cluster.ts';
@@ -16,8 +18,6 @@ import { targetOf } from '../work/rollout.ts';
 import { CILIUM, errorOf, MAX_PODS, runsPods } from './pods.ts';
 import type { NetworkInput } from './probe.ts';
 
-/** The state of Cilium's agents, according to the API. */
-
 type Api = Pick<ReadingApi, 'get' | 'list'>;
 
 export const listAgents = (api: Api, signal: AbortSignal) =>
@@ -34,6 +34,7 @@ export async function agentFindings(input: NetworkInput, withoutNetwork: readonl
   const daemonSet = await api.get<DaemonSet>(objectPath(CILIUM), { signal }).catch(ignoreProbeError);
   const { desiredNumberScheduled = 0, numberReady = 0 } = daemonSet?.status ?? {};
   const nodes = objects.filter(runsPods).map(nameOf);
+  // the pods are only listed if the numbers of the DaemonSet, or a kubelet, point to a problem
   const isComplete = numberReady >= Math.max(desiredNumberScheduled, nodes.length) && !withoutNetwork.length;
   const pods = daemonSet && !isComplete && (await listAgents(api, signal).catch(ignoreProbeError));
   if (!pods) return [];

@@ -1,3 +1,8 @@
+/**
+ * The entry point of the network checks. It runs the probes of `probe.ts`, and finds the cause of each failure in the pods of the network
+ * plugin, kube-proxy and CoreDNS.
+ */
+
 import { type Cluster, nodeNames } from '../../../config/cluster.ts';
 import { nameOf } from '../../../kubernetes/api/manifest.ts';
 import type { Node, Pod } from '../../../kubernetes/api/objects.ts';
@@ -200,6 +205,7 @@ const cordonedNodes = (objects: readonly Node[], pod: Pod | undefined): readonly
 
 function lostLargePackets({ networking }: Cluster, nodes: readonly NodeNetwork[]): readonly Finding[] {
   const pairs = nodes.flatMap(({ node, onlySmall = [] }) => onlySmall.map((to) => [node.toLowerCase(), to] as const));
+  // a node that is part of all failing pairs is the likely cause
   const common = pairs[0]?.filter((name) => pairs.every((pair) => pair.includes(name))) ?? [];
   const evidence = {
     pairs,

@@ -1,3 +1,5 @@
+/** Finds "outsiders": workers that the cluster file does not list, and that have registered an address in the wrong network. */
+
 import { listPodsOn, messageOf } from '../../../clients/api-client.ts';
 import { failureIn } from '../../../clients/probe-error.ts';
 import { allNodes, type Cluster } from '../../../config/cluster.ts';
@@ -29,8 +31,9 @@ const MAX_TESTED = 3;
  */
 export async function findOutsiders(input: NetworkInput, probed: readonly NodeNetwork[]): Promise<readonly Outsider[]> {
   const candidates = outsidersOf(input.cluster, input.objects);
+  /** The result of each listed node's connection to this worker: an error, or '' if it has worked. */
   const errorsOf = ({ node }: Outsider) => probed.flatMap(({ pods }) => pods.get(node) ?? []);
-  // a node that reaches no other node shows nothing about the worker
+  // If every probed node also fails to reach a listed node, the workers' addresses are not the cause.
   const listed = allNodes(input.cluster).map(({ name }) => name.toLowerCase());
   const areListedCutOff = probed.every(({ pods }) => listed.some((name) => pods.get(name)));
   if (probed.length && areListedCutOff) return [];

@@ -1,3 +1,5 @@
+/** The state of the pods of CoreDNS, kube-proxy, flannel, kube-router and Cilium, according to the API. */
+
 import { type ApiClient, isSuccess } from '../../../clients/api-client.ts';
 import type { Cluster } from '../../../config/cluster.ts';
 import { nameOf } from '../../../kubernetes/api/manifest.ts';
@@ -14,8 +16,6 @@ import { lastMessage } from '../../pods/problems.ts';
 import { STARTING_REASONS } from '../../pods/verdict.ts';
 import { listNodes } from '../../state/node-objects.ts';
 import { type NetworkInput, withoutPodNetwork } from './probe.ts';
-
-/** The state of the pods of CoreDNS, kube-proxy, flannel, kube-router and Cilium, according to the API. */
 
 const KUBE_SYSTEM = PATHS.pods.in('kube-system');
 

@@ -1,3 +1,5 @@
+/** Finds NetworkPolicies that have no effect, because nothing in the cluster enforces them. */
+
 import type { ReadingApi } from '../../../clients/api-client.ts';
 import { ignoreProbeError } from '../../../clients/probe-error.ts';
 import type { Cluster } from '../../../config/cluster.ts';

@@ -1,3 +1,8 @@
+/**
+ * Tests the pod network from each node. It chooses the targets (cluster DNS, the API's Service and other pods), lets the node connect to
+ * them from one of its pods, and judges each result with `verdict.ts`. `findings.ts` then looks for the causes.
+ */
+
 import type { ApiClient } from '../../../clients/api-client.ts';
 import type { Cluster } from '../../../config/cluster.ts';
 import { nameOf } from '../../../kubernetes/api/manifest.ts';
@@ -241,7 +246,7 @@ function isInServiceSubnet({ networking: { serviceSubnets } }: Cluster, address:
 function dnsCheck({ cluster, dnsPods }: NetworkInput, node: ManagedNode, address: string): NetworkCheck {
   const domain = textAt(kubeletConfigIn(node.fileSet), 'clusterDomain') || cluster.networking.dnsDomain;
   const name = `kubernetes.default.svc.${domain}`;
-  const wanted = apiServiceAddress(cluster);
+  const expected = apiServiceAddress(cluster);
 
   // a DNS server outside of the cluster need not have its names
   const isExternal = cluster.dns.disabled && !isInServiceSubnet(cluster, address);
@@ -257,14 +262,14 @@ function dnsCheck({ cluster, dnsPods }: NetworkInput, node: ManagedNode, address
     protocol: 'udp',
     address,
     port: 53,
-    request: dnsQuery(name, familyOf(wanted)),
+    request: dnsQuery(name, familyOf(expected)),
     judge: (result) => {
       if ('error' in result) return result.error;
 
       const response = readDnsResponse(result.response);
       if (!response) return 'its response is not a DNS message';
-      if (isExternal || response.addresses.includes(wanted)) return '';
-      return `it resolves ${name} to ${response.addresses.join(', ') || response.code} instead of ${wanted}`;
+      if (isExternal || response.addresses.includes(expected)) return '';
+      return `it resolves ${name} to ${response.addresses.join(', ') || response.code} instead of ${expected}`;
     },
   };
 }

@@ -1,3 +1,5 @@
+/** Finds an "excuse" for a failed network probe: a reason, such as a NetworkPolicy, why that connection can fail in a healthy cluster. */
+
 import { type ApiClient, bodyOf, isSuccess, listPodsOn } from '../../../clients/api-client.ts';
 import { nameOf } from '../../../kubernetes/api/manifest.ts';
 import type { ApiObject, List, NetworkPolicy, Pod } from '../../../kubernetes/api/objects.ts';

@@ -1,3 +1,5 @@
+/** Judges one result of a network probe (`probe.ts`): passed, failed, or unknown if the failure can be normal (`traffic.ts`). */
+
 import type { Pod } from '../../../kubernetes/api/objects.ts';
 import { uidOf } from '../../../kubernetes/api/objects.ts';
 import type { ProbeOutcome, ProbeResult, ProbeTarget } from '../../../machines/probe.ts';

@@ -1,3 +1,5 @@
+/** The findings of `status` about scheduled etcd snapshots, and about the copy of the cluster directory in the bucket. */
+
 import type { NodeFacts } from '../../../machines/node-facts.ts';
 import { isoSeconds, oneLine } from '../../../util/text.ts';
 import { type Finding, finding } from '../../causes/table.ts';

@@ -1,3 +1,5 @@
+/** The certificates that `status` lists, and its findings about them: expired, expiring, not reloaded, or from an untrusted CA. */
+
 import type { Cluster } from '../../../config/cluster.ts';
 import { daysLeft, lifeState, reportWindow } from '../../../pki/checks/life.ts';
 import { CHAIN } from '../../../pki/trust/chain.ts';

@@ -1,3 +1,5 @@
+/** Compares the clocks of the nodes with this machine's. A node judges certificates by its own clock. */
+
 import { BACKDATED_MS } from '../../../pki/x509/x509.ts';
 import { timeInWords } from '../../../util/text.ts';
 import { type Finding, finding } from '../../causes/table.ts';

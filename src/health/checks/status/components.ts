@@ -1,60 +1,24 @@
+/**
+ * Decides the state of the kubelet and of each control-plane component of a node, for `status`. It combines the component's own health
+ * check, its mirror pod in the API, its containers and its log. `processes.ts` turns the verdicts into findings.
+ */
+
 import type { NodeFacts } from '../../../machines/node-facts.ts';
 import { MANIFESTS, POD_COMPONENTS, type PodComponent } from '../../../render/layout.ts';
 import { nameOnNode } from '../../../render/static-pods/static-pod.ts';
 import { count, listed, oneLine } from '../../../util/text.ts';
 import type { Health } from '../../components/component-health.ts';
-import { damageText } from '../../etcd/data/damage.ts';
 import { type DataVerdict, NO_DAMAGE } from '../../etcd/data/verdict.ts';
-import { type EtcdMemberView, type EtcdView, MAX_LAG_ENTRIES } from '../../etcd/quorum.ts';
 import { digestIn } from '../../pods/manifest.ts';
 import type { MirrorPod } from '../../pods/mirror-pod.ts';
 import { exitMessage, fatalMessage, lastMessage } from '../../pods/problems.ts';
 import { judgePod, mirrorState } from '../../pods/verdict.ts';
 import type { NodeState } from '../../state/node-state.ts';
 import { exitText, keepsExiting } from '../work/kubelet.ts';
+import { type Cause, type ComponentVerdict, failing, hangsOrSlow, OK, starting, unknown } from './component-verdict.ts';
+import { dataVerdict, etcdVerdict } from './etcd-member.ts';
 import type { EtcdObservation } from './observe.ts';
 import type { ComponentStatus } from './status.ts';
-
-/** `starting`: in progress, without errors. `unknown`: could not be checked. */
-type State = 'ok' | 'starting' | 'failing' | 'absent' | 'unknown';
-
-/** Why a component is unhealthy; see the table of causes. */
-type Cause =
-  | 'none'
-  | 'kubelet-missing'
-  | 'kubelet-stopped'
-  | 'manifest-missing'
-  | 'older-manifest'
-  | 'image'
-  | 'not-started'
-  | 'crashes'
-  | 'hangs'
-  | 'slow'
-  | 'unhealthy'
-  | 'starting'
-  | 'unchecked'
-  | 'etcd-damaged'
-  | 'etcd-blocked'
-  | 'etcd-disputed'
-  | 'etcd-removed'
-  | 'quota-exceeded'
-  | 'member-isolated';
-
-export interface ComponentVerdict {
-  readonly state: State;
-  /** Human-readable; '' if there is nothing to add. */
-  readonly detail: string;
-  readonly cause: Cause;
-}
-
-const OK: ComponentVerdict = { state: 'ok', detail: '', cause: 'none' };
-const starting = (detail: string, cause: Cause = 'starting'): ComponentVerdict => ({
-  state: 'starting',
-  detail,
-  cause,
-});
-const failing = (detail: string, cause: Cause = 'unhealthy'): ComponentVerdict => ({ state: 'failing', detail, cause });
-const unknown = (detail: string): ComponentVerdict => ({ state: 'unknown', detail, cause: 'unchecked' });
 
 /** The state of all components of a node. `now`: milliseconds since the epoch, by this machine's clock. */
 export function componentsOf(
@@ -73,13 +37,6 @@ export function componentsOf(
     return { component, ...verdict, restarts: node.pods?.get(component)?.restarts };
   });
   return [kubelet, ...pods];
-}
-
-function dataVerdict(node: string, { damaged, blocked, disputed }: DataVerdict): ComponentVerdict | undefined {
-  const damage = damaged.get(node);
-  if (damage) return failing(damageText(damage), 'etcd-damaged');
-  if (disputed.includes(node)) return failing('the members disagree on their data', 'etcd-disputed');
-  return blocked.includes(node) ? failing('another member has or had different data', 'etcd-blocked') : undefined;
 }
 
 function kubeletVerdict(node: NodeState): ComponentVerdict {
@@ -147,7 +104,7 @@ function collectEvidence(node: NodeState, component: PodComponent, etcd: EtcdObs
   return { node, component, own, reported, isApiCurrent, digest, log };
 }
 
-/** etcd reports these itself, so its pod adds nothing. */
+/** Causes that etcd reports itself. The state of its pod adds nothing to them. */
 const MEMBER_CAUSES: readonly Cause[] = ['etcd-removed', 'quota-exceeded', 'member-isolated'];
 
 /** Combines the component's own health check with the state of its pod in the API. */
@@ -167,6 +124,7 @@ function judgeComponent(evidence: Evidence): ComponentVerdict {
   return unknown('neither it nor an API server responds');
 }
 
+/** For a node that is unreachable, or was only observed through the API. */
 function judgeWithoutMachine({ node, component, own, reported }: Evidence): ComponentVerdict {
   if (node.contact.kind === 'api' && node.health.kubelet?.ok) {
     // the member itself is more current than its pod
@@ -249,9 +207,6 @@ function healthVerdict(health: Health | undefined, node: NodeState): ComponentVe
   if (!health) return undefined;
   return health.ok ? OK : failing(healthText(health), health.problem === 'timeout' ? hangsOrSlow(node) : 'unhealthy');
 }
-
-/** After a timeout: the process hangs if another one on its machine is healthy. Otherwise, the entire machine may be slow. */
-const hangsOrSlow = ({ health }: NodeState): Cause => (Object.values(health).some(({ ok }) => ok) ? 'hangs' : 'slow');
 
 /** The kubelet reports to the API server of its own node: while that accepts no writes, the state in the API is old. */
 function canKubeletReport(apiserver: Health | undefined): boolean {
@@ -337,56 +292,4 @@ function crashText(what: string, pod: MirrorPod, log: string): string {
   const ofKubelet = last ? '' : oneLine(pod.waitingMessage ?? '');
   const message = exitMessage(log) || exitMessage(last?.message ?? '') || ofKubelet;
   return message ? `${withRestarts}: "${message}"` : withRestarts;
-}
-
-/** The state of the etcd member of one node; undefined if etcd runs elsewhere. */
-function etcdVerdict(seen: NodeState, etcd: EtcdObservation): ComponentVerdict | undefined {
-  const { node } = seen;
-  if (etcd.kind === 'silent') {
-    const timeout = etcd.slow?.get(node);
-    return timeout === undefined
-      ? failing('no etcd member responds')
-      : failing(`its member is slow or hangs: ${oneLine(timeout, 120)}`, 'slow');
-  }
-  if (etcd.kind !== 'seen') return undefined;
-
-  const member = etcd.view.members.find(({ name }) => name === node);
-  if (!member)
-    return failing(
-      'it is not a member of the etcd cluster',
-      wasRemoved(seen, etcd.view) ? 'etcd-removed' : 'unhealthy',
-    );
-
-  const { alarms, healthy, problem, version } = member;
-  if (alarms.length)
-    return failing(
-      `alarm ${listed(alarms.map((alarm) => oneLine(alarm, 40)))}`,
-      alarms.includes('NOSPACE') ? 'quota-exceeded' : 'unhealthy',
-    );
-  if (etcd.isThroughApi && version === undefined)
-    return unknown(`its member does not respond: ${oneLine(problem ?? '', 120)}`);
-  return healthy ? judgeHealthyMember(member) : judgeUnhealthyMember(member, seen, etcd.view);
-}
-
-/** A node with data was removed if a cluster with a leader has no member that could be its own. */
-function wasRemoved({ node, contact }: NodeState, { members, leader }: EtcdView): boolean {
-  const hasData = contact.kind === 'reached' && contact.facts.etcdData.length > 0;
-  const mayBeListed = members.some(({ name, endpointNode }) => name === '' || endpointNode === node);
-  return hasData && leader !== undefined && !mayBeListed;
-}
-
-function judgeHealthyMember({ learner, voter, lag = 0 }: EtcdMemberView): ComponentVerdict {
-  if (learner || !voter) return starting('its member is still a learner');
-  return lag > MAX_LAG_ENTRIES ? starting(`its member is ${lag} entries behind`) : OK;
-}
-
-function judgeUnhealthyMember(
-  { problem, version }: EtcdMemberView,
-  seen: NodeState,
-  { slowNodes }: EtcdView,
-): ComponentVerdict {
-  const detail = problem ? `its member is unhealthy: ${oneLine(problem, 120)}` : 'its member is unhealthy';
-  const hasResponded = version !== undefined;
-  if (hasResponded) return failing(detail, 'member-isolated');
-  return failing(detail, slowNodes.includes(seen.node) ? hangsOrSlow(seen) : 'unhealthy');
 }

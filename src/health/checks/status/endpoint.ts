@@ -1,3 +1,5 @@
+/** The findings of `status` about the control-plane endpoint: the address at which clients reach the API, often a virtual IP. */
+
 import { type Cluster, hasKubeVip } from '../../../config/cluster.ts';
 import { formatHostPort, sameAddress } from '../../../kubernetes/values/addresses.ts';
 import { advertiseAddress, securePort } from '../../../render/view/common.ts';
@@ -28,8 +30,8 @@ export function clientFindings({ cutOff, lost, current }: EndpointReport): reado
 const isCutOff = ({ failed, tries }: EndpointProbe): boolean => failed.length === tries;
 
 /** Whether no machine can connect to the endpoint. */
-export const isEndpointDown = (looks: readonly EndpointProbe[] = []): boolean =>
-  looks.length > 0 && looks.every(isCutOff);
+export const isEndpointDown = (endpointProbes: readonly EndpointProbe[] = []): boolean =>
+  endpointProbes.length > 0 && endpointProbes.every(isCutOff);
 
 const readyNodes = ({ nodes }: ClusterObservation): readonly string[] =>
   nodes.filter(({ health }) => health['kube-apiserver']?.ok).map(({ node }) => node);
@@ -37,7 +39,7 @@ const readyNodes = ({ nodes }: ClusterObservation): readonly string[] =>
 /** The URL of a ready API server, if the endpoint does not work. */
 export function directServer(observed: ClusterObservation): string | undefined {
   const node = observed.cluster?.controlPlaneNodes.find(({ name }) => readyNodes(observed).includes(name));
-  if (!node || !isEndpointDown(observed.looks)) return undefined;
+  if (!node || !isEndpointDown(observed.endpointProbes)) return undefined;
   return `https://${formatHostPort({ host: advertiseAddress(node), port: securePort(node) })}`;
 }
 
@@ -53,14 +55,15 @@ export function holderOf(cluster: Cluster): 'kube-vip' | 'keepalived' | undefine
  * problem: it may only have SSH access.
  */
 export function endpointFindings(observed: ClusterObservation): readonly Finding[] {
-  const { looks = [] } = observed;
+  const { endpointProbes = [] } = observed;
   const ready = readyNodes(observed);
-  if (!ready.length || !looks.length) return [];
+  if (!ready.length || !endpointProbes.length) return [];
 
   const { holders, findings } = checkVirtualIp(observed);
-  if (!isEndpointDown(looks)) return [...findings, ...unreliableFindings(observed), ...cutOffFindings(observed)];
+  if (!isEndpointDown(endpointProbes))
+    return [...findings, ...unreliableFindings(observed), ...cutOffFindings(observed)];
 
-  const failed = looks.flatMap((probe) => probe.failed);
+  const failed = endpointProbes.flatMap((probe) => probe.failed);
   return [
     ...findings,
     finding('error', 'endpoint-down', { ...failureOf(failed, observed), ready, holder: holders[0] }),
@@ -69,8 +72,8 @@ export function endpointFindings(observed: ClusterObservation): readonly Finding
 
 /** Some connections fail from machines that can connect. */
 function unreliableFindings(observed: ClusterObservation): readonly Finding[] {
-  const { looks = [], nodes } = observed;
-  const connected = looks.filter((probe) => !isCutOff(probe));
+  const { endpointProbes = [], nodes } = observed;
+  const connected = endpointProbes.filter((probe) => !isCutOff(probe));
   // if all API servers are ready and some connections work, timeouts only mean that they are slow
   const areAllReady = nodes.every(({ isWorker, health }) => isWorker || health['kube-apiserver']?.ok);
   const failed = connected
@@ -84,9 +87,9 @@ function unreliableFindings(observed: ClusterObservation): readonly Finding[] {
 
 /** All connections fail from some nodes. */
 function cutOffFindings(observed: ClusterObservation): readonly Finding[] {
-  const { looks = [] } = observed;
+  const { endpointProbes = [] } = observed;
   // `from` is undefined for the probe from this machine.
-  const cutOff = looks.filter((probe) => isCutOff(probe) && probe.from !== undefined);
+  const cutOff = endpointProbes.filter((probe) => isCutOff(probe) && probe.from !== undefined);
   const byResponse = groupByKey(cutOff.map((probe) => [failureOf(probe.failed, observed).hasResponded, probe]));
 
   return [...byResponse.values()].map((same) => {
@@ -109,7 +112,7 @@ function failureOf(failed: EndpointProbe['failed'], observed: ClusterObservation
 }
 
 /** The nodes that have the virtual IP, and whether there are too few or too many. */
-function checkVirtualIp({ cluster, nodes, members, looks, balancerError = '' }: ClusterObservation) {
+function checkVirtualIp({ cluster, nodes, members, endpointProbes, balancerError = '' }: ClusterObservation) {
   const holder = cluster && holderOf(cluster);
   const address = cluster?.endpoint?.host;
   const withKnownAddresses = nodes.filter(({ node, machine }) => members.includes(node) && machine.has('address'));
@@ -118,7 +121,7 @@ function checkVirtualIp({ cluster, nodes, members, looks, balancerError = '' }: 
   const holders = withKnownAddresses
     .filter(({ machine }) => addressesOf(machine).some((each) => sameAddress(each.address, address)))
     .map(({ node }) => node);
-  const isMissing = !holders.length && withKnownAddresses.length === members.length && isEndpointDown(looks);
+  const isMissing = !holders.length && withKnownAddresses.length === members.length && isEndpointDown(endpointProbes);
 
   const findings: Finding[] = [];
   if (isMissing) findings.push(finding('error', 'no-virtual-ip', { address, holder, why: balancerError }));

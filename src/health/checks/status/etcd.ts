@@ -1,3 +1,5 @@
+/** The summary and the findings of `status` about the etcd cluster: its quorum, its members and the size of its databases. */
+
 import { argValue } from '../../../render/manifests/flag-use.ts';
 import { DEFAULT_QUOTA } from '../../../rules/etcd.ts';
 import { oneLine } from '../../../util/text.ts';

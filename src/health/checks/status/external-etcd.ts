@@ -1,3 +1,8 @@
+/**
+ * The findings of `status` about an etcd that bootstrap does not manage. It has no client for that etcd, so it relies on the connections
+ * of the nodes and on the health of the API servers.
+ */
+
 import { formatHostPort } from '../../../kubernetes/values/addresses.ts';
 import { placesIn } from '../../../render/machine/node-ports.ts';
 import { type Finding, finding } from '../../causes/table.ts';

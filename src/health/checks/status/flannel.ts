@@ -1,3 +1,5 @@
+/** The findings of `status` about what flannel sets up on a node: its devices, files and routes. */
+
 import { nameOf } from '../../../kubernetes/api/manifest.ts';
 import type { Node } from '../../../kubernetes/api/objects.ts';
 import { contains, familyOf, parseCidr } from '../../../kubernetes/values/addresses.ts';

@@ -1,3 +1,5 @@
+/** Adds findings that explain the failed connections which other checks of `status` have found. */
+
 import { allNodes } from '../../../config/cluster.ts';
 import {
   cidrsIn,

@@ -1,8 +1,23 @@
+/**
+ * Collects the findings of `status` about one node: its revision, files, etcd data and Node object, and the results of the checks for its
+ * processes, machine and backups.
+ */
+
 import { basename } from 'node:path/posix';
+import { bypassesProxy } from '../../../kubernetes/values/no-proxy.ts';
 import { releaseOf, skewOf } from '../../../kubernetes/versions/version.ts';
 import { begunRestore } from '../../../machines/node-facts.ts';
 import type { NodeFile, NodeFiles } from '../../../node-files/node-files.ts';
-import { ETCD_PART, ETCD_PKI, KUBERNETES, MANIFESTS, PKI, POD_COMPONENTS } from '../../../render/layout.ts';
+import { serverIn } from '../../../render/credentials/kubeconfig.ts';
+import {
+  ETCD_PART,
+  ETCD_PKI,
+  KUBELET_KUBECONFIG,
+  KUBERNETES,
+  MANIFESTS,
+  PKI,
+  POD_COMPONENTS,
+} from '../../../render/layout.ts';
 import { suggest } from '../../../util/advice.ts';
 import { below } from '../../../util/json.ts';
 import { groupByKey, listed, oneLine } from '../../../util/text.ts';
@@ -16,7 +31,6 @@ import { isReached, type NodeState, type ReachedNode } from '../../state/node-st
 import { type Drift, isOnNode } from '../drift.ts';
 import { reportFindings } from '../work/kubelet.ts';
 import { backupFindings } from './backups.ts';
-import { httpProxyFindings, proxiedApiHost } from './http-proxy.ts';
 import { machineFindings } from './machines.ts';
 import type { ClusterObservation } from './observe.ts';
 import { processFindings } from './processes.ts';
@@ -243,4 +257,23 @@ export function olderKubeletNotes({
   const versions = [...groupByKey(older)].map(([version, names]) => `${version} on ${listed(names, 5)}`).join('; ');
   const advice = cluster?.packages ? `${suggest('bootstrap apply')} upgrades it` : 'Upgrade it there';
   return [{ topic: 'version', text: `the kubelet is older than the control plane: ${versions}. ${advice}` }];
+}
+
+/** The host of the API, if the running kubelet connects to it through an HTTP proxy. */
+export function proxiedApiHost({ machine }: NodeState, desired: NodeFiles | undefined): string | undefined {
+  const [record] = machine.get('kubelet-http-proxy') ?? [];
+  if (!record) return undefined;
+
+  const [noProxy = ''] = record;
+  const kubeconfig = desired?.files.find(({ path }) => path === KUBELET_KUBECONFIG);
+  const server = serverIn(kubeconfig?.content.toString() ?? '');
+  return server && !bypassesProxy(server.host, noProxy) ? server.host : undefined;
+}
+
+/** A proxy may be able to reach the API, so it is only suspected if a healthy kubelet does not report. */
+export function httpProxyFindings(seen: NodeState, desired: NodeFiles | undefined): readonly Finding[] {
+  if (!seen.health.kubelet?.ok || seen.heartbeat?.kind !== 'silent' || seen.object === 'missing') return [];
+
+  const host = proxiedApiHost(seen, desired);
+  return host === undefined ? [] : [finding('error', 'kubelet-http-proxy', { host })];
 }

@@ -1,3 +1,8 @@
+/**
+ * Defines `ClusterObservation`, and reads its parts about nodes and etcd. `workflows/status` assembles the observation, and
+ * `status-of.ts` judges it.
+ */
+
 import type { Cluster } from '../../../config/cluster.ts';
 import { formerRevisions } from '../../../machines/node-facts.ts';
 import { externalEtcdPaths } from '../../../render/credentials/external-etcd.ts';
@@ -30,6 +35,7 @@ export interface ClusterObservation extends ClusterSummary {
   /** Names of all control-plane nodes in the cluster file, even if not selected. */
   readonly members: readonly string[];
   readonly etcd: EtcdObservation;
+  /** Which etcd members have damaged data. */
   readonly data?: DataVerdict;
   /** Too few voting members have their data to form a quorum. */
   readonly needsRecovery?: boolean;
@@ -42,7 +48,7 @@ export interface ClusterObservation extends ClusterSummary {
   /** The API endpoints that clients use; undefined if no API server responds. */
   readonly endpoints?: EndpointReport | undefined;
   /** The results of connecting to the API endpoint like clients. */
-  readonly looks?: readonly EndpointProbe[];
+  readonly endpointProbes?: readonly EndpointProbe[];
   /** Whether pods can use the cluster; undefined if no API server responds. */
   readonly podNetwork?: PodNetwork | undefined;
   /** The results of checks in the API. */
@@ -70,6 +76,7 @@ export type EtcdObservation =
   | { readonly kind: 'none' }
   /** The members could not be queried through the API. `ready` has the names of the control-plane nodes whose etcd pod is ready. */
   | { readonly kind: 'pods'; readonly ready: readonly string[]; readonly why: string }
+  /** No member has responded. `slow` has the errors of those that have timed out, by node. */
   | { readonly kind: 'silent'; readonly why: string; readonly slow?: ReadonlyMap<string, string> }
   /** Through the API, a member that does not respond may be healthy: the port-forward also needs its kubelet. */
   | { readonly kind: 'seen'; readonly view: EtcdView; readonly isThroughApi?: true };

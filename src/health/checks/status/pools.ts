@@ -1,3 +1,8 @@
+/**
+ * The state of the Nodes that the cluster file does not list. Most belong to a pool: workers that boot from the same user-data, and that
+ * are replaced instead of changed when their settings are outdated.
+ */
+
 import { nameOf } from '../../../kubernetes/api/manifest.ts';
 import { conditionOf, isReady, type Node } from '../../../kubernetes/api/objects.ts';
 import { releaseOf } from '../../../kubernetes/versions/version.ts';

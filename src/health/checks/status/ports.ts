@@ -1,3 +1,5 @@
+/** Finds ports between nodes that a firewall blocks, and the node that is most likely responsible. */
+
 import { allNodes, type Cluster } from '../../../config/cluster.ts';
 import type { HostPort } from '../../../kubernetes/values/addresses.ts';
 import { portsOf } from '../../../render/machine/node-ports.ts';
@@ -15,7 +17,7 @@ interface Blocked {
   readonly port: number;
 }
 
-/** Whether the connection from this node to a port has failed in this way. */
+/** Whether the connection from this node to a port has timed out (`silent`), or was refused. */
 export const failsWith = ({ machine }: NodeState, failure: 'silent' | 'refused', { host, port }: HostPort): boolean =>
   machine.get(failure)?.some((fields) => fields[0] === host && fields[1] === String(port)) === true;
 

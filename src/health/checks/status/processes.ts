@@ -1,3 +1,5 @@
+/** Turns the verdicts of `components.ts` into findings, and adds those about load balancer pods, frozen containers and stale mounts. */
+
 import { isTurnedOff } from '../../../machines/node-facts.ts';
 import { MANIFESTS } from '../../../render/layout.ts';
 import { nameOnNode } from '../../../render/static-pods/static-pod.ts';
@@ -125,8 +127,8 @@ function balancerFindings(seen: NodeState): readonly Finding[] {
 function balancerFinding(pod: string, seen: ReachedNode): Finding | undefined {
   const { node, runtime, logs, startErrors, containers, contact } = seen;
   const manifest = seen.manifests.find(({ path }) => path === `${MANIFESTS}/${pod}.yaml`);
-  const wanted = { name: nameOnNode(pod, node), digest: manifest?.digest, containers: manifest?.containers ?? [] };
-  const { state, restarts } = judgePod(wanted, { runtime, now: contact.facts.clock });
+  const desired = { name: nameOnNode(pod, node), digest: manifest?.digest, containers: manifest?.containers ?? [] };
+  const { state, restarts } = judgePod(desired, { runtime, now: contact.facts.clock });
   // If the runtime was not queried, the running processes show whether the pod runs.
   const lacksProcess = !runtime && containers.running.size > 0 && !containers.running.has(pod);
   if (state === 'running' || (state === 'unknown' && !lacksProcess)) return undefined;

@@ -1,3 +1,5 @@
+/** Detects machines that have the same host name, and so overwrite each other's Node object. */
+
 import type { ReadingApi } from '../../../clients/api-client.ts';
 import { ignoreProbeError } from '../../../clients/probe-error.ts';
 import { nameOf } from '../../../kubernetes/api/manifest.ts';
@@ -12,7 +14,7 @@ import { readPreviousNode } from '../../state/node-objects.ts';
  * minutes. So only Nodes with a recent status are examined.
  */
 const RECENT_MS = 30_000;
-/** How far back their versions are read. */
+/** How far back the earlier versions of such a Node are read. */
 const HISTORY_MS = 40_000;
 const MAX_VERSIONS = 20;
 
@@ -54,7 +56,10 @@ async function readVersions(api: Pick<ReadingApi, 'list'>, node: Node): Promise<
   return versions;
 }
 
-/** A reboot changes the boot ID too, but an ID never returns, and no machine reboots three times in a minute. Pure. */
+/**
+ * Whether the boot IDs in successive versions of a Node come from several machines. A reboot changes the ID too, but an old ID never
+ * returns, and no machine reboots three times in a minute. Pure.
+ */
 export function isShared(bootIds: readonly string[]): boolean {
   const changes = bootIds.filter(Boolean).filter((id, i, all) => id !== all[i - 1]);
   return new Set(changes).size < changes.length || changes.length > 3;

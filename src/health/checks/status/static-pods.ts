@@ -1,3 +1,8 @@
+/**
+ * The findings of `status` about the user's static pods, and about mirror pods: the copies of static pods that kubelets create in the
+ * API.
+ */
+
 import { listPodsOn, type ReadingApi } from '../../../clients/api-client.ts';
 import { ignoreProbeError } from '../../../clients/probe-error.ts';
 import { nameOf } from '../../../kubernetes/api/manifest.ts';
@@ -51,11 +56,11 @@ export async function rejectedMirrorFinding(
 
 /** The pods of the cluster file that their kubelets were given, but do not run, or that have no mirror pod. */
 export async function staticPodFindings(
-  wanted: DesiredPods,
+  desired: DesiredPods,
   seen: ObservedPods,
   api: ReadingApi | undefined,
 ): Promise<readonly Finding[]> {
-  const { rows, problems } = comparePods(wanted, seen);
+  const { rows, problems } = comparePods(desired, seen);
   const findings: Finding[] = [];
   for (const row of rows.filter(({ declared }) => declared && !declared.isStopped)) {
     const { node, pod } = row;
@@ -97,14 +102,14 @@ export async function staticPodFindingsThroughApi(
     return started
       .filter((each) => each.node === node)
       .flatMap(({ podName: pod }) => {
-        const message = mirrorTrouble(mirrors.get(nameOnNode(pod, node)));
+        const message = mirrorProblemText(mirrors.get(nameOnNode(pod, node)));
         return message ? [finding('warning', 'static-pod-down', { pod, message, hint }, { node })] : [];
       });
   });
   return found.flat();
 }
 
-function mirrorTrouble(pod: Pod | undefined): string | undefined {
+function mirrorProblemText(pod: Pod | undefined): string | undefined {
   if (!pod)
     return 'has no mirror pod: it does not run, or the API server rejects that pod, as PodSecurity does outside of kube-system';
 

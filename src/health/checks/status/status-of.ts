@@ -1,3 +1,5 @@
+/** The decision step of `status`: it runs the checks of this folder on a `ClusterObservation`, and diagnoses their findings. */
+
 import { endOfLifeNote } from '../../../kubernetes/versions/end-of-life.ts';
 import { type NodeFiles, nodeFilesDigest } from '../../../node-files/node-files.ts';
 import { keepingFirstFlags } from '../../../render/etcd/initial-cluster.ts';
@@ -39,10 +41,10 @@ export function statusOf(
   now: number,
   isRetry = false,
 ): Status {
-  const wanted = desiredFilesByNode(observed, fileSets);
+  const desired = desiredFilesByNode(observed, fileSets);
   const pairs = observed.nodes.map((seen) => ({
     seen,
-    status: nodeStatus(seen, observed, wanted.get(seen.node), now),
+    status: nodeStatus(seen, observed, desired.get(seen.node), now),
   }));
   const nodes = pairs.map(({ status }) => status);
   const etcd = etcdStatus(observed);
@@ -58,7 +60,7 @@ export function statusOf(
     ...loginFindings(observed),
     ...(etcd && applied ? etcdFindings(etcd, observed) : []),
     ...pairs
-      .flatMap(({ status, seen }) => nodeFindings(status, seen, observed, wanted.get(seen.node)))
+      .flatMap(({ status, seen }) => nodeFindings(status, seen, observed, desired.get(seen.node)))
       .filter(({ cause }) => applied || cause !== 'never-applied'),
     ...portFindings(observed),
     ...(applied ? externalEtcdFindings(observed, certificates) : []),
@@ -81,7 +83,7 @@ export function statusOf(
     externalEtcd:
       observed.etcd.kind === 'external' ? { endpoints: observed.etcd.endpoints.map(({ url }) => url) } : undefined,
     endpoints: observed.endpoints,
-    looks: observed.looks ?? [],
+    endpointProbes: observed.endpointProbes ?? [],
     certificates,
     podNetwork: podNetwork?.nodes ?? [],
     schedulable: podNetwork?.schedulable,
@@ -222,7 +224,7 @@ function nothingApplied(nodes: readonly NodeState[]): Finding {
 function nodeStatus(
   observed: NodeState,
   { etcd, data }: ClusterObservation,
-  wanted: NodeFiles | undefined,
+  desired: NodeFiles | undefined,
   now: number,
 ): NodeStatus {
   const { node, isWorker, contact, drift, strays, kubeletVersion } = observed;
@@ -235,7 +237,7 @@ function nodeStatus(
     isThroughApi: contact.kind === 'api',
     unreachable: contact.kind === 'unreachable' ? oneLine(contact.why) : undefined,
     components: componentsOf(observed, etcd, now, data),
-    revision: revisionStatus(observed, wanted),
+    revision: revisionStatus(observed, desired),
     drift: drift.map(({ path, detail, what }) => ({ path: oneLine(path), detail: oneLine(detail || what) })),
     strays: strays.map((path) => oneLine(path)),
     clock: clockSkew(observed),
@@ -266,13 +268,13 @@ function revisionStatus({ contact, contents }: NodeState, fileSet: NodeFiles | u
 
   const { current, revisions, transaction, lock, reverted } = contact.facts;
   const revision = revisions.find(({ number }) => number === current);
-  const isWanted = fileSet && (revision?.digest === nodeFilesDigest(fileSet) || isRecorded(fileSet, contact.facts));
+  const isDesired = fileSet && (revision?.digest === nodeFilesDigest(fileSet) || isRecorded(fileSet, contact.facts));
   return {
     current,
     // revisions from Ignition or a tar file have no time, so that equal input gives equal bytes (src/output/user-data/formats/payload.ts)
     at: revision && revision.at !== '-' ? oneLine(revision.at, 40) : undefined,
     by: revision && oneLine(revision.by, 80),
-    wanted: current === undefined ? undefined : isWanted,
+    wanted: current === undefined ? undefined : isDesired,
     unfinished: transaction && { to: transaction.to, state: transaction.state, live: (lock?.secondsLeft ?? 0) > 0 },
     reverted: reverted && { revision: reverted.revision, at: oneLine(reverted.at, 40), why: oneLine(reverted.why) },
   };
@@ -282,10 +284,10 @@ function revisionStatus({ contact, contents }: NodeState, fileSet: NodeFiles | u
 function runsAsDesired({ files }: NodeFiles, seen: ReadonlyMap<string, Buffer>): boolean | undefined {
   if (!seen.size) return undefined;
 
-  const wanted = new Map(files.map(({ path, content }) => [path, content]));
+  const desired = new Map(files.map(({ path, content }) => [path, content]));
   return (
     files.filter(isOfControlPlane).every(({ path }) => seen.has(path)) &&
-    [...seen].every(([path, content]) => wanted.get(path)?.equals(content))
+    [...seen].every(([path, content]) => desired.get(path)?.equals(content))
   );
 }
 

@@ -1,3 +1,5 @@
+/** The types of the result of `status`. `status-of.ts` computes it, and `src/cli` prints it. */
+
 import type { LifeState } from '../../../pki/checks/life.ts';
 import type { Phase, Subject } from '../../../pki/rotation/phases.ts';
 import type { ExternalRenewal } from '../../../render/credentials/external-etcd.ts';
@@ -8,7 +10,7 @@ import type { EndpointReport } from '../../endpoints/report.ts';
 import type { EtcdMemberView } from '../../etcd/quorum.ts';
 import type { NodeComponent } from '../../state/node-state.ts';
 import type { NodeNetwork } from '../network/probe.ts';
-import type { ComponentVerdict } from './components.ts';
+import type { ComponentVerdict } from './component-verdict.ts';
 import type { UnlistedNodes } from './pools.ts';
 
 /** The cluster according to its directory. A type, not an interface, so that it can be printed as data. */
@@ -40,7 +42,7 @@ export interface Status {
   /** Old endpoints that clients may still use; undefined if no API server responds. */
   readonly endpoints: EndpointReport | undefined;
   /** The results of connecting to the API endpoint; empty if there is none. */
-  readonly looks: readonly EndpointProbe[];
+  readonly endpointProbes: readonly EndpointProbe[];
   /** The first to expire on top. */
   readonly certificates: readonly CertificateStatus[];
   /** What pods can use, by node; nodes without these checks are left out. */
@@ -73,10 +75,13 @@ export interface NodeStatus {
   readonly role: 'control-plane' | 'worker';
   /** Only the API was used, without connecting to the node. */
   readonly isThroughApi: boolean;
+  /** Why the node is unreachable; undefined if it is not. */
   readonly unreachable: string | undefined;
   readonly components: readonly ComponentStatus[];
   readonly revision: RevisionStatus;
+  /** Files that differ from the current revision. */
   readonly drift: readonly { readonly path: string; readonly detail: string }[];
+  /** Paths of manifests that the kubelet runs, but that bootstrap has not installed. */
   readonly strays: readonly string[];
   readonly clock: ClockSkew | undefined;
   readonly disk: { readonly freeBytes: number; readonly writable: boolean } | undefined;
@@ -109,6 +114,7 @@ export interface RevisionStatus {
   readonly by: string | undefined;
   /** Whether it matches the cluster file; undefined if unknown. */
   readonly wanted: boolean | undefined;
+  /** An installation of the revision `to` that has begun. It is `live` while a command holds the node's lock. */
   readonly unfinished: { readonly to: number; readonly state: string; readonly live: boolean } | undefined;
   readonly reverted: { readonly revision: number; readonly at: string; readonly why: string } | undefined;
 }
@@ -128,6 +134,7 @@ export interface EtcdStatus {
   readonly healthyVoters: number;
   /** Voting members on unreachable nodes. */
   readonly unknownVoters: number;
+  /** The number of healthy voting members that a quorum needs. */
   readonly needed: number;
   /**
    * How many more members may fail before etcd loses its quorum; negative if it already has. Undefined if a positive number would

@@ -1,3 +1,8 @@
+/**
+ * Reads the settings of the controller managers and schedulers that decide whether they can do their work: leader election, user, and
+ * disabled controllers.
+ */
+
 import { readManifest } from '../../../kubernetes/api/manifest.ts';
 import { lastFlag } from '../../../kubernetes/flags/command-line.ts';
 import { lacksDefaultProfile, listDisabledControllers } from '../../../kubernetes/rules/disabled-work.ts';

@@ -1,3 +1,5 @@
+/** Checks that the scheduler and the controllers make progress. A process can be healthy and lead, but still process nothing. */
+
 import { type ApiClient, type ApiRequest, bodyOf, isSuccess } from '../../../clients/api-client.ts';
 import { fullName } from '../../../kubernetes/api/manifest.ts';
 import type { ApiObject, ApiPath, List, Pod } from '../../../kubernetes/api/objects.ts';

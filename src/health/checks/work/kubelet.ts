@@ -1,3 +1,5 @@
+/** Checks that a kubelet does its work: it keeps running, and reports a ready Node to the API. */
+
 import { conditionOf, isReady, type Node } from '../../../kubernetes/api/objects.ts';
 import type { KubeletProcess } from '../../../machines/node-facts.ts';
 import { count, oneLine } from '../../../util/text.ts';

@@ -1,3 +1,5 @@
+/** Checks that RBAC grants the components and the admin the permissions that they need. */
+
 import { type ApiClient, bodyOf, isSuccess } from '../../../clients/api-client.ts';
 import { ignoreProbeError } from '../../../clients/probe-error.ts';
 import type { Cluster } from '../../../config/cluster.ts';

@@ -1,3 +1,5 @@
+/** Reads how far the rollout of kube-proxy, flannel or CoreDNS has come, and what it waits for. */
+
 import type { ReadingApi } from '../../../clients/api-client.ts';
 import { nameOf } from '../../../kubernetes/api/manifest.ts';
 import type { Node, Pod } from '../../../kubernetes/api/objects.ts';

@@ -1,3 +1,8 @@
+/**
+ * Whether the components do their work, according to what they leave behind: Leases, conditions, generations, events and logs. `status`,
+ * rollouts and the end of a command use these checks. They change nothing, and their requests do not grow with the number of pods.
+ */
+
 import { type ApiClient, bodyOf, isSuccess } from '../../../clients/api-client.ts';
 import { ignoreProbeError } from '../../../clients/probe-error.ts';
 import { requireFact, toFact } from '../../../util/fact.ts';
@@ -15,11 +20,6 @@ import { exitText, hasJustExited, keepsExiting, reportFindings } from './kubelet
 import { checkLeaders, electionError } from './leaders.ts';
 import { authorizerOf, checkAdminRights, checkDefaultBindings, checkRights } from './rights.ts';
 import { checkWorkloads, type WorkloadInput } from './workloads.ts';
-
-/**
- * Whether the components do their work, according to what they leave behind: Leases, conditions, generations, events and logs. `status`,
- * rollouts and the end of a command use these checks. They change nothing, and their requests do not grow with the number of pods.
- */
 
 export interface WorkInput extends WorkloadInput {
   readonly api: ApiClient;

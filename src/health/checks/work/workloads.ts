@@ -1,3 +1,5 @@
+/** Checks the DaemonSets and the Deployment of the cluster's network and DNS. */
+
 import type { ReadingApi } from '../../../clients/api-client.ts';
 import { ignoreProbeError } from '../../../clients/probe-error.ts';
 import type { Cluster } from '../../../config/cluster.ts';

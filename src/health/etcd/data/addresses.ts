@@ -1,3 +1,5 @@
+/** Detects a "move": etcd members whose address in the cluster file differs from the peer address that is stored in their data. */
+
 import type { EtcdMember } from '../../../clients/etcd-client.ts';
 import type { NodeFacts } from '../../../machines/node-facts.ts';
 import { REVISIONS } from '../../../machines/revisions.ts';

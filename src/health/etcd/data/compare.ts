@@ -1,3 +1,5 @@
+/** Compares copies of the etcd data, from members or snapshots, by their hashes at a common revision. */
+
 import { groupByKey } from '../../../util/text.ts';
 import type { SnapshotContents } from './contents.ts';
 

@@ -1,3 +1,5 @@
+/** Reads the keys and revisions in an etcd database or snapshot, without running etcd. `bbolt.ts` reads the file format. */
+
 import { crc32 } from 'node:zlib';
 import type { SnapshotFile } from '../../../machines/agent.ts';
 import { DamagedDatabase, lastEntry, type ReadPart, readBuckets } from './bbolt.ts';

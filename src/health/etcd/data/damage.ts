@@ -1,3 +1,5 @@
+/** Recognizes signs of damaged etcd data in what a node reports. `verdict.ts` decides which members are damaged. */
+
 import { oneLine } from '../../../util/text.ts';
 import { lastMessage } from '../../pods/problems.ts';
 

@@ -1,3 +1,5 @@
+/** Reads the damage reports and the databases of the etcd members from their nodes, for the decision in `verdict.ts`. */
+
 import { readSnapshot } from '../../../clients/etcd-client.ts';
 import type { Take } from '../../../pki/age/stream.ts';
 import { BootstrapError, errorTextOn } from '../../../util/errors.ts';

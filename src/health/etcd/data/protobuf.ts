@@ -1,3 +1,5 @@
+/** A minimal protobuf reader without a schema, for the values in an etcd database. */
+
 type Field = readonly [number: number, value: number | Buffer];
 type Fields = ReadonlyMap<number, number | Buffer>;
 

@@ -1,3 +1,5 @@
+/** Decodes a few kinds of Kubernetes objects from etcd data, so that rules can be checked against that data without an API server. */
+
 import type { ApiClient } from '../../../clients/api-client.ts';
 import { PATHS } from '../../../kubernetes/api/objects.ts';
 import { isMap, type JsonMap, mapOf, parseJson } from '../../../util/json.ts';

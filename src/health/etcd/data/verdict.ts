@@ -1,3 +1,5 @@
+/** Decides which etcd members have damaged data, and whether the other members can rebuild them. */
+
 import { listed } from '../../../util/text.ts';
 import { type EtcdMemberView, quorumOf } from '../quorum.ts';
 import { areComparable, type Copy, differ, findMinority, type IntactData, isIntact } from './compare.ts';

@@ -1,3 +1,5 @@
+/** Decides whether enough voting etcd members still have their data to form a quorum. */
+
 import { ignoreBootstrapError } from '../../../util/errors.ts';
 import type { ManagedNode } from '../../connect/managed-node.ts';
 import { type EtcdMemberView, quorumOf } from '../quorum.ts';

@@ -29,7 +29,7 @@ interface ComparedFirewall extends FirewallChanges {
 export async function compareFirewalls(input: TaskInput): Promise<readonly ComparedFirewall[]> {
   const { cluster } = input.config;
   const look = async (machine: ManagedNode) =>
-    machine.firewallSources ? [{ machine, report: await machine.firewallSources.look() }] : [];
+    machine.firewallSources ? [{ machine, report: await machine.firewallSources.inspect() }] : [];
   const reports = (await mapConcurrent(input.machines, look, MACHINES_AT_ONCE)).flat();
 
   const needsNodes =

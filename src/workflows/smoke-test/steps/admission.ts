@@ -1,3 +1,5 @@
+/** The steps of the smoke test about admission: whether the API server accepts new pods, and can reach its webhooks. */
+
 import { type ApiClient, isSuccess, messageOf } from '../../../clients/api-client.ts';
 import { ignoreProbeError } from '../../../clients/probe-error.ts';
 import type { Cluster } from '../../../config/cluster.ts';

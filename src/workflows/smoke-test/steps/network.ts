@@ -1,3 +1,5 @@
+/** The steps of the smoke test about the network: DNS, Services and connections between pods. */
+
 import type { ApiClient } from '../../../clients/api-client.ts';
 import type { Cluster } from '../../../config/cluster.ts';
 import { readNetworkInput } from '../../../health/checks/network/findings.ts';

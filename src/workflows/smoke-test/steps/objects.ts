@@ -1,3 +1,5 @@
+/** Builds and deletes the API objects that the smoke test creates. */
+
 import type { ApiClient } from '../../../clients/api-client.ts';
 import { nameOf } from '../../../kubernetes/api/manifest.ts';
 import { type Node, type NodeTaint, PATHS, type Pod } from '../../../kubernetes/api/objects.ts';

@@ -1,3 +1,5 @@
+/** The steps of the smoke test that follow the test pod from its creation to its start. */
+
 import { errorOf, newestWarning } from '../../../health/checks/network/pods.ts';
 import type { NodeBaseline } from '../../../health/checks/smoke-test-record.ts';
 import { mirrorPodOf } from '../../../health/pods/mirror-pod.ts';

@@ -1,3 +1,5 @@
+/** Creates the test workload on a node, and checks each step from its admission to a running pod. */
+
 import { randomBytes } from 'node:crypto';
 import { type ApiClient, isSuccess, messageOf } from '../../../clients/api-client.ts';
 import { ignoreProbeError } from '../../../clients/probe-error.ts';

@@ -29,7 +29,7 @@ import {
 } from '../../../support/status-fixtures.ts';
 
 const problemsOf = (observed: ClusterObservation, fileSets = BUNDLES) => statusOf(observed, fileSets, NOW).problems;
-const told = ({ severity, node, component, message }: DiagnosedProblem) =>
+const problemLine = ({ severity, node, component, message }: DiagnosedProblem) =>
   `${severity} ${[node, component].filter(Boolean).join(' ')}: ${message}`;
 
 test('a healthy cluster has no problems', () => {
@@ -417,14 +417,14 @@ describe('errors in status', () => {
     );
     const causes = problems
       .filter(({ causedBy }) => !causedBy)
-      .map((each) => `${told(each)}${withIt && `; with it: ${withIt}`}`);
+      .map((each) => `${problemLine(each)}${withIt && `; with it: ${withIt}`}`);
     expect(printed(causes)).toEqual([typeof expected === 'string' ? expected : expect.stringMatching(expected)]);
     expect(problems[0]?.hint).not.toBe('');
   });
 });
 
 describe('harmless states in status', () => {
-  const none = (observed: ClusterObservation) => expect(problemsOf(observed).map(told)).toEqual([]);
+  const none = (observed: ClusterObservation) => expect(problemsOf(observed).map(problemLine)).toEqual([]);
 
   test('a held lock with a revision in progress is not a problem', () => {
     const lock = { token: 't', who: 'bootstrap apply by bob@desk', since: '2026-11-23T11:59:00Z', secondsLeft: 60 };
@@ -495,7 +495,7 @@ function nodeFactsAt(clock: number) {
 
 test('changes of the cluster file that are not applied are a warning for each node', () => {
   const changed = NAMES.map((name) => bundleOf(name, 'b'));
-  expect(problemsOf(wellCluster(), changed).map(told)).toEqual(
+  expect(problemsOf(wellCluster(), changed).map(problemLine)).toEqual(
     NAMES.map((name) => `warning ${name}: the cluster file has changes that are not applied`),
   );
 });
@@ -505,7 +505,7 @@ test('a lost quorum is the cause if its members only lack a leader', () => {
   const observed = wellCluster({
     etcd: etcdOf(NAMES.map((name) => member(name, down))),
   });
-  expect(problemsOf(observed).map(told)).toEqual([
+  expect(problemsOf(observed).map(problemLine)).toEqual([
     'error etcd: quorum lost: 0 of 3 members healthy, 2 needed: the API serves neither reads nor writes',
     'error cp1 etcd: its member is unhealthy',
     'error cp2 etcd: its member is unhealthy',
@@ -518,7 +518,7 @@ test('a quorum is not reported as lost while a member can read through it', () =
   const observed = wellCluster({
     etcd: etcdOf([member('cp1', { leader: false }), member('cp2', away), member('cp3', away)]),
   });
-  expect(problemsOf(observed).map(told)[0]).toBe(
+  expect(problemsOf(observed).map(problemLine)[0]).toBe(
     'error etcd: cp1 has a quorum, but 2 of 3 members cannot be found at their addresses in the cluster file',
   );
 });
@@ -562,7 +562,7 @@ test('before the first apply, status reports one problem with the command to run
     etcd: { kind: 'silent', why: 'connection refused' },
   });
   const status = statusOf(observed, BUNDLES, NOW);
-  expect(status.problems.map(told)).toEqual(['error : nothing has been applied to cp1, cp2 and cp3 yet']);
+  expect(status.problems.map(problemLine)).toEqual(['error : nothing has been applied to cp1, cp2 and cp3 yet']);
   expect(status.problems[0]?.hint).toContain('`bootstrap apply`');
 });
 
@@ -594,7 +594,9 @@ test('without a response of the API, the health endpoint of an API server is use
       }),
     ),
   });
-  expect(problemsOf(observed).map(told)).toEqual(NAMES.map((name) => `error ${name} kube-apiserver: not ready: etcd`));
+  expect(problemsOf(observed).map(problemLine)).toEqual(
+    NAMES.map((name) => `error ${name} kube-apiserver: not ready: etcd`),
+  );
 });
 
 test('certificates are sorted by expiry date, and shared CAs are listed once', () => {
