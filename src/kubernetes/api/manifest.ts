@@ -1,5 +1,6 @@
 import { newCache } from '../../util/cache.ts';
 import { isMap, type Json, type JsonMap, listAt, sameJson, textAt } from '../../util/json.ts';
+import { problemText } from '../problem.ts';
 import { firstDocument } from '../yaml/data.ts';
 
 /** The kubelet's limit is ten times as high (pkg/kubelet/config/file.go), but no real manifest is that long. */
@@ -16,7 +17,7 @@ export function parseManifest(content: string | Buffer): JsonMap | string {
   return cached(text, () => {
     // true = duplicate keys are allowed
     const read = firstDocument(text, true);
-    if ('problem' in read) return read.problem;
+    if ('problem' in read) return problemText(read.problem);
     return isMap(read.data) ? read.data : 'is not a map';
   });
 }

@@ -1,16 +1,25 @@
 import { isIP } from 'node:net';
 import { didYouMean, oneOf, quote } from '../../util/text.ts';
 import type { ValueProblem } from '../problem.ts';
+import { asProblem, type Problem, withHint } from '../problem.ts';
 import { isAddress, parseCidr, parseEtcdUrl } from '../values/addresses.ts';
 import { parseDuration } from '../values/duration.ts';
 import { parseCsvRecord, parseGoBool, parseGoFloat, parseGoInt, parseStringMap } from '../values/go-values.ts';
 import { isQuantity } from '../values/quantity.ts';
 
-/**
- * Returns why a program rejects a flag value, as the words that follow the value in a message: `is not an integer`. Returns [part,
- * problem] if only a part of the value is invalid, and false or undefined if the value is valid.
- */
-type Check = (value: string) => ValueProblem | readonly [part: string, problem: string];
+/** Checks the value of a flag against its type, as the program does when it parses its command line. Used by `flags.ts`. */
+
+/** Why a program rejects a value. The message follows the quoted value: `is not an integer`. */
+export interface TypeProblem extends Problem {
+  /** The invalid item of a list, which is then quoted instead of the entire value. */
+  readonly item?: string;
+  /** The program accepts the value, but it is probably a mistake. */
+  readonly isHarmless?: boolean;
+}
+
+type Check = (value: string) => ValueProblem | TypeProblem;
+
+const inItem = (item: string, problem: Problem | string): TypeProblem => ({ ...asProblem(problem), item });
 
 const integer =
   (low: bigint, high: bigint): Check =>
@@ -25,22 +34,20 @@ const unsigned = (bits: bigint) => integer(0n, 2n ** bits - 1n);
 
 const bool: Check = (value) => {
   if (parseGoBool(value) !== undefined) return undefined;
-  if (/^(yes|on|y)$/i.test(value)) return 'is not a boolean; write true';
-  if (/^(no|off|n)$/i.test(value)) return 'is not a boolean; write false';
-  return 'is not a boolean; write true or false';
+  if (/^(yes|on|y)$/i.test(value)) return withHint('is not a boolean', 'write true');
+  if (/^(no|off|n)$/i.test(value)) return withHint('is not a boolean', 'write false');
+  return withHint('is not a boolean', 'write true or false');
 };
-
-/** Programs accept a negative duration, but it is probably a mistake. */
-export const NEGATIVE = 'is negative';
 
 const duration: Check = (value) => {
   const milliseconds = parseDuration(value);
-  if (milliseconds !== undefined) return milliseconds < 0 && NEGATIVE;
-  if (/^\d+$/.test(value)) return `is not a duration: the unit is missing; write ${value}s, ${value}m or ${value}h`;
+  if (milliseconds !== undefined) return milliseconds < 0 && { message: 'is negative', isHarmless: true };
+  if (/^\d+$/.test(value))
+    return withHint('is not a duration: the unit is missing', `write ${value}s, ${value}m or ${value}h`);
 
   const days = /^(\d{1,5})d$/.exec(value)?.[1];
-  if (days) return `is not a duration: Go does not support days; write ${Number(days) * 24}h`;
-  return 'is not a duration; write it like 1h30m, 45s or 500ms';
+  if (days) return withHint('is not a duration: Go does not support days', `write ${Number(days) * 24}h`);
+  return withHint('is not a duration', 'write it like 1h30m, 45s or 500ms');
 };
 
 const float: Check = (value) => parseGoFloat(value) === undefined && 'is not a number';
@@ -66,7 +73,7 @@ const portRange: Check = (value) => {
   if (value.trim() === '') return undefined;
 
   const [, first, sign, second] = /^\s*(\d{1,5})(?:([-+])(\d{1,5}))?\s*$/.exec(value) ?? [];
-  if (first === undefined) return 'is not a port range; write it like 30000-32767';
+  if (first === undefined) return withHint('is not a port range', 'write it like 30000-32767');
 
   const low = Number(first);
   const high = sign === '+' ? low + Number(second) : Number(second ?? first);
@@ -77,19 +84,19 @@ const portRange: Check = (value) => {
 /** cliflag.NamedCertKey: `certificate,key` or `certificate,key:name,name`. */
 const namedCertKey: Check = (value) =>
   !/^\s*[^,:\s][^,:]*,\s*[^,:\s][^,:]*(?::|$)/.test(value) &&
-  'is not a certificate and a key; write it like /path/tls.crt,/path/tls.key:name.example.com';
+  withHint('is not a certificate and a key', 'write it like /path/tls.crt,/path/tls.key:name.example.com');
 
 const version: Check = (value) =>
   parseGoBool(value) !== false &&
   !/^v\d+\.\d+\.\d+/.test(value) &&
-  'makes the program print its version and exit; remove the flag';
+  withHint('makes the program print its version and exit', 'remove the flag');
 
 const reservedMemory: Check = (value) => {
   const isValid = value.split(';').every((node) => {
     const [, limits = ''] = /^\d+:(.*)$/.exec(node) ?? [];
     return limits.split(',').every((limit) => isQuantity(/=(.*)$/.exec(limit)?.[1]));
   });
-  return !isValid && 'is not a list of reserved memory; write it like 0:memory=1Gi;1:memory=2Gi';
+  return !isValid && withHint('is not a list of reserved memory', 'write it like 0:memory=1Gi;1:memory=2Gi');
 };
 
 /** etcd's types.NewURLs, which also allows '' and `*`. */
@@ -106,7 +113,10 @@ function urlProblem(text: string): ValueProblem {
   const [, host = '', port, rest = ''] =
     /^https?:\/\/(?:[^@/]*@)?(\[[^\]]*\]|[^:/?#[\]]*):(\d{1,5})(.*)$/i.exec(url) ?? [];
   if (port === undefined)
-    return `contains ${quote(url)}, which is not a URL with scheme, host and port; write it like https://10.0.0.11:2379`;
+    return withHint(
+      `contains ${quote(url)}, which is not a URL with scheme, host and port`,
+      'write it like https://10.0.0.11:2379',
+    );
   if (Number(port) > 65535) return `contains ${quote(url)}, whose port is above 65535`;
   if (rest.startsWith('/')) return `contains ${quote(url)}, which has a path`;
   return (
@@ -121,15 +131,18 @@ const bindUrls: Check = (value) => {
     return host !== undefined && host !== 'localhost' && !isAddress(host);
   });
   if (withHostName === undefined) return urls(value);
-  return urls(value) || [withHostName, 'has no IP address; etcd listens only on IP addresses, not on host names'];
+  return (
+    urls(value) ||
+    inItem(withHostName, withHint('has no IP address', 'etcd listens only on IP addresses, not on host names'))
+  );
 };
 
 /** A comma-separated list, or '', in which the first invalid item is reported. */
 const items =
-  (isValid: (item: string) => boolean, problem: string): Check =>
+  (isValid: (item: string) => boolean, problem: Problem | string): Check =>
   (value) => {
     const part = value === '' ? undefined : value.split(',').find((item) => !isValid(item));
-    return part !== undefined && [part, problem];
+    return part !== undefined && inItem(part, problem);
   };
 
 /** The cipher suites of Go's crypto/tls, and two short names that Kubernetes and etcd still accept. */
@@ -151,10 +164,10 @@ const listOf =
   (value) => {
     const part = value === '' ? undefined : split(value)?.find((item) => !words.includes(item));
     if (part === undefined) return csv(value);
-    if (words.includes(part.trim())) return [part, 'has blanks; remove them'];
+    if (words.includes(part.trim())) return inItem(part, withHint('has blanks', 'remove them'));
 
     const hint = didYouMean(part.trim(), words) ?? `use ${oneOf(words)}`;
-    return [part, `is unknown; ${hint}`];
+    return inItem(part, withHint('is unknown', hint));
   };
 
 const anything: Check = () => undefined;
@@ -179,9 +192,9 @@ const CHECKS: Readonly<Record<string, Check>> = {
   ips: items(isAddress, 'is not an IP address'),
   subnets: items(
     (subnet) => !('error' in parseCidr(subnet.trim())),
-    'is not a subnet; write it like 10.96.0.0/12, or two of them for dual stack',
+    withHint('is not a subnet', 'write it like 10.96.0.0/12, or two of them for dual stack'),
   ),
-  quantity: (value) => !isQuantity(value) && 'is not a quantity; write it like 512Ki, 100Mi or 1500',
+  quantity: (value) => !isQuantity(value) && withHint('is not a quantity', 'write it like 512Ki, 100Mi or 1500'),
   string: anything,
   stringArray: anything,
   stringSlice: csv,
@@ -198,7 +211,7 @@ const CHECKS: Readonly<Record<string, Check>> = {
   portRange,
   int32Slice: (value) => value.split(',').some((part) => signed(32n)(part.trim())) && 'is not a list of integers',
   namedCertKey,
-  Level: (value) => !/^\d{1,9}$/.test(value) && 'is not a log level; write a number from 0 to 10',
+  Level: (value) => !/^\d{1,9}$/.test(value) && withHint('is not a log level', 'write a number from 0 to 10'),
   'pattern=N,...': (value) =>
     value.split(',').some((text) => text && !/^[^=]+=\d{1,9}$/.test(text)) && 'is not a list of pattern=level',
   version,
@@ -234,5 +247,5 @@ export function checkType(type: string, value: string): ReturnType<Check> {
   const words = all?.split(',');
   if (!words) return CHECKS[type]?.(value);
   if (isList) return listOf(words)(value);
-  return !words.includes(value) && `is not allowed; write ${oneOf(words.filter(Boolean))}`;
+  return !words.includes(value) && withHint('is not allowed', `write ${oneOf(words.filter(Boolean))}`);
 }

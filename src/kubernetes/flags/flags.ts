@@ -1,11 +1,11 @@
 import { type Diagnostic, error, warning } from '../../util/errors.ts';
 import { quote } from '../../util/text.ts';
 import type { Component } from '../component.ts';
-import { readProblem, type ValueProblem } from '../problem.ts';
+import { asProblem, prefixed, type ValueProblem } from '../problem.ts';
 import { parseCsvRecord, parseGoInt } from '../values/go-values.ts';
 import { absence, type Histories, type Program, programText } from '../versions/history.ts';
 import type { FlagFacts, FlagTable } from './flag-table.ts';
-import { checkType, NEGATIVE, REPEATABLE } from './flag-types.ts';
+import { checkType, REPEATABLE, type TypeProblem } from './flag-types.ts';
 
 /** Deprecated flags without an alternative: without --config, kube-scheduler has no other way to configure its API server. */
 const STILL_NEEDED: ReadonlySet<string> = new Set(['kube-scheduler kubeconfig']);
@@ -36,10 +36,10 @@ function checkValue(program: Component, facts: FlagFacts, value: string): Diagno
   const found = checkType(facts.takes, value) || portProblem(program, facts, value);
   if (!found) return undefined;
 
-  const [part, problem] = typeof found === 'string' ? [value, found] : found;
-  const shown = SECRET.test(facts.name) ? 'the value' : quote(part);
-  const { message, hint } = readProblem(`${shown} ${problem}`);
-  const report = problem === NEGATIVE ? warning : error;
+  const { item = value, isHarmless, ...problem }: TypeProblem = asProblem(found);
+  const shown = SECRET.test(facts.name) ? 'the value' : quote(item);
+  const { message, hint } = prefixed(shown, problem);
+  const report = isHarmless ? warning : error;
   return report(`--${facts.name}: ${message}`, hint);
 }
 

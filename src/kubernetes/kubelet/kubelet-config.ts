@@ -3,7 +3,7 @@ import { isList, isMap, type Json, type JsonMap, mapOf } from '../../util/json.t
 import { didYouMean, oneOf, quote } from '../../util/text.ts';
 import { CIPHER_SUITES } from '../flags/flag-types.ts';
 import { checkGates, type GateData } from '../flags/gates.ts';
-import { readProblem, type ValueProblem } from '../problem.ts';
+import { type Problem, prefixed, type ValueProblem, withHint } from '../problem.ts';
 import { isAddress } from '../values/addresses.ts';
 import { canonicalDuration, parseDuration } from '../values/duration.ts';
 import { parseGoFloat } from '../values/go-values.ts';
@@ -138,15 +138,15 @@ function checkEntry(
 
 /** cmd/kubelet/app/server.go, parseResourceList */
 function checkPages(pageSize: string, amount: Json | undefined): ValueProblem {
-  if (sign(pageSize) <= 0) return 'has no valid page size; write the key like hugepages-2Mi';
+  if (sign(pageSize) <= 0) return withHint('has no valid page size', 'write the key like hugepages-2Mi');
   return thousandthsOf(amount) % thousandthsOf(pageSize) !== 0 && `is not a multiple of the page size ${pageSize}`;
 }
 
 const at = (path: Path, finding: Diagnostic): FieldDiagnostic => ({ ...finding, path });
 
-function invalidValue(path: Path, value: Json | undefined, problem: string): FieldDiagnostic {
+function invalidValue(path: Path, value: Json | undefined, problem: Problem | string): FieldDiagnostic {
   const isSecret = SECRET.test(path.join('.'));
-  const { message, hint } = readProblem(`${isSecret ? 'the value' : showJson(value)} ${problem}`);
+  const { message, hint } = prefixed(isSecret ? 'the value' : showJson(value), problem);
   return at(path, error(message, isSecret ? undefined : hint));
 }
 
@@ -215,22 +215,25 @@ const isDuration = (value: Json | undefined) => typeof value === 'string' && par
 
 /** Types of scalars, and why a value does not have them. Other types are not checked. */
 const SCALARS: Readonly<Record<string, (value: Json | undefined) => ValueProblem>> = {
-  boolean: (value) =>
-    typeof value !== 'boolean' &&
-    `is not true or false${/^(true|false)$/.test(String(value)) ? `; write ${value} without quotes` : ''}`,
-  integer: (value) => !Number.isInteger(value) && `is not a whole number${withoutQuotes(value)}`,
-  number: (value) => typeof value !== 'number' && `is not a number${withoutQuotes(value)}`,
-  'duration-string': (value) => !isDuration(value) && 'is not a duration; write it like "1m30s" or "45s"',
-  'duration|int': (value) => !isDuration(value) && !Number.isInteger(value) && 'is not a duration; write it like "5s"',
-  quantity: (value) => !isQuantity(value) && 'is not a quantity; write it like 100Mi',
-  string: (value) =>
-    typeof value !== 'string' &&
-    `is not a string${['number', 'boolean'].includes(typeof value) ? `; write "${value}" in quotes` : ''}`,
+  boolean: (value) => {
+    const hint = /^(true|false)$/.test(String(value)) ? `write ${value} without quotes` : undefined;
+    return typeof value !== 'boolean' && withHint('is not true or false', hint);
+  },
+  integer: (value) => !Number.isInteger(value) && withHint('is not a whole number', hintForQuotedNumber(value)),
+  number: (value) => typeof value !== 'number' && withHint('is not a number', hintForQuotedNumber(value)),
+  'duration-string': (value) => !isDuration(value) && withHint('is not a duration', 'write it like "1m30s" or "45s"'),
+  'duration|int': (value) =>
+    !isDuration(value) && !Number.isInteger(value) && withHint('is not a duration', 'write it like "5s"'),
+  quantity: (value) => !isQuantity(value) && withHint('is not a quantity', 'write it like 100Mi'),
+  string: (value) => {
+    const hint = ['number', 'boolean'].includes(typeof value) ? `write "${value}" in quotes` : undefined;
+    return typeof value !== 'string' && withHint('is not a string', hint);
+  },
   bytes: (value) => !(typeof value === 'string' && isBase64(value)) && 'is not base64-encoded',
 };
 
-const withoutQuotes = (value: Json | undefined) =>
-  typeof value === 'string' && /^-?\d+(\.\d+)?$/.test(value) ? `; write ${value} without quotes` : '';
+const hintForQuotedNumber = (value: Json | undefined) =>
+  typeof value === 'string' && /^-?\d+(\.\d+)?$/.test(value) ? `write ${value} without quotes` : undefined;
 
 /** In the form that Go accepts (encoding/base64, StdEncoding). */
 export const isBase64 = (text: string) =>
@@ -249,7 +252,7 @@ function checkWord(allowed: readonly string[], word: string): ValueProblem {
 
   const named = allowed.filter(Boolean);
   const hint = didYouMean(word, named) ?? `write ${oneOf(named)}`;
-  return `is not allowed; ${hint}`;
+  return withHint('is not allowed', hint);
 }
 
 function checkRange(limits: string, value: Json | undefined): ValueProblem {
@@ -282,7 +285,7 @@ const FORMS: Readonly<Record<string, readonly [is: string, like: string, accepts
 
 function checkForm(form: string, value: string): ValueProblem {
   const [is, like, accepts] = FORMS[form] ?? [];
-  return accepts && !accepts(value) && `is not ${is}; write it like ${like}`;
+  return accepts && !accepts(value) && withHint(`is not ${is}`, `write it like ${like}`);
 }
 
 /** The number in a percentage; NaN for negative values and values without `%`. */

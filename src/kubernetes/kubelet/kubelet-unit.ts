@@ -1,5 +1,6 @@
 import { posix } from 'node:path';
 import { flagsIn, valuesByName } from '../flags/command-line.ts';
+import { withHint } from '../problem.ts';
 
 /** Where systemd looks for units, in the order of precedence (systemd.unit(5)). */
 const UNIT_DIRS = ['/etc', '/run', '/usr/local/lib', '/usr/lib', '/lib'].map((dir) => `${dir}/systemd/system`);
@@ -60,7 +61,10 @@ export function findIgnoredArgs(text: string, command: string) {
     const match = ARGS_ASSIGNMENT.exec(line);
     if (!match?.[1] || command.includes(match[1])) return [];
 
-    const problem = `${match[1]} has no effect, because bootstrap's kubelet unit does not use it; move the flags to spec.kubelet.extraArgs`;
+    const problem = withHint(
+      `${match[1]} has no effect, because bootstrap's kubelet unit does not use it`,
+      'move the flags to spec.kubelet.extraArgs',
+    );
     return { line: i + 1, column: match.index + 1, problem };
   });
 }

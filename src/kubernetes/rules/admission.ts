@@ -2,6 +2,7 @@ import { dirname, resolve } from 'node:path/posix';
 import { below, entryOf, isMap, type Json, listAt, numberAt, textAt } from '../../util/json.ts';
 import { quote } from '../../util/text.ts';
 import type { ValueProblem } from '../problem.ts';
+import { withHint } from '../problem.ts';
 import { isDnsLabel, isLabelValue, isObjectName, isQualifiedName } from '../values/names.ts';
 import { checkData, checkFile, form, isSet, type Reading, readDocument, text, unique } from './documents.ts';
 import { checkKubeconfig, missing } from './kubeconfig.ts';
@@ -13,7 +14,10 @@ const staticManifestsDir = text((path, settings) => {
   if (!settings.gate('ManifestBasedAdmissionControlConfig'))
     return 'needs the feature gate ManifestBasedAdmissionControlConfig';
   if (!path.startsWith('/')) return `${quote(path)} is not an absolute path`;
-  return settings.isUnmounted?.(path) && `${path} is not in the container; mount it with spec.apiServer.extraVolumes`;
+  return (
+    settings.isUnmounted?.(path) &&
+    withHint(`${path} is not in the container`, 'mount it with spec.apiServer.extraVolumes')
+  );
 });
 
 const lacksDirectory = (config: Json) => !isSet(config, 'staticManifestsDir') && 'needs staticManifestsDir';
@@ -38,7 +42,9 @@ const VALIDATING_WEBHOOK: Reading = {
   checks: {
     ...WEBHOOK.checks,
     staticOrder: text((order, _, config) =>
-      order === 'StaticFirst' ? lacksDirectory(config) : 'is only supported for mutating webhooks; remove it',
+      order === 'StaticFirst'
+        ? lacksDirectory(config)
+        : withHint('is only supported for mutating webhooks', 'remove it'),
     ),
   },
 };
@@ -50,7 +56,8 @@ const QUOTA: Reading = {
 
 const version = form(
   (value) => /^(?:latest|v1\.(?:0|[1-9]\d*))$/.test(value),
-  'a version; write latest, or a minor version such as v1.36',
+  'a version',
+  'write latest, or a minor version such as v1.36',
 );
 
 const nameOf =
@@ -87,10 +94,10 @@ const EVENT_LIMITS: Reading = {
 const toleration = (value: Json | undefined): ValueProblem => {
   const [key = '', operator, taintValue = ''] = ['key', 'operator', 'value'].map((name) => textAt(value, name));
   if (key && !isQualifiedName(key)) return `has the invalid key ${quote(key)}`;
-  if (!key && operator !== 'Exists') return 'has no key; write operator: Exists for all taints';
+  if (!key && operator !== 'Exists') return withHint('has no key', 'write operator: Exists for all taints');
   if (isSet(value, 'tolerationSeconds') && textAt(value, 'effect') !== 'NoExecute')
     return 'has tolerationSeconds without effect: NoExecute';
-  if (operator === 'Exists') return taintValue !== '' && 'has a value for operator: Exists; remove it';
+  if (operator === 'Exists') return taintValue !== '' && withHint('has a value for operator: Exists', 'remove it');
   return !isLabelValue(taintValue) && `has the invalid value ${quote(taintValue)}`;
 };
 
@@ -166,7 +173,7 @@ const unconfiguredPlugins: FieldCheck = (plugins, settings) => {
     .filter(
       (name) => entryOf(PLUGINS, name)?.needsConfiguration && isEnabled(name, settings) && !configured.includes(name),
     )
-    .map((name) => `${name} is enabled, but not configured; add it, or disable it`);
+    .map((name) => withHint(`${name} is enabled, but not configured`, 'add it, or disable it'));
 };
 
 /** Checks the configuration of a plugin, inline or in a file. Relative paths start at `directory`. */

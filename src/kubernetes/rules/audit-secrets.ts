@@ -1,5 +1,6 @@
 import { type Json, listAt, textAt } from '../../util/json.ts';
 import { listed } from '../../util/text.ts';
+import { withHint } from '../problem.ts';
 import { type Violation, violation } from './rule.ts';
 
 /** Resources that contain credentials, with the verbs whose request or response has them. */
@@ -53,9 +54,9 @@ export function loggedCredentials(value: Json | undefined): readonly Violation[]
     if (!logged.length) return [];
 
     const resources = logged.map(({ group, resource }) => `{group: "${group}", resources: [${resource}]}`);
-    const what = listed(logged.map(({ content }) => content));
-    const fix = `put this rule before it: {level: Metadata, resources: [${resources.join(', ')}]}`;
-    const found = violation([i], `writes ${what} into the audit log; ${fix}`);
+    const contents = listed(logged.map(({ content }) => content));
+    const hint = `put this rule before it: {level: Metadata, resources: [${resources.join(', ')}]}`;
+    const found = violation([i], withHint(`writes ${contents} into the audit log`, hint));
     const namesSecrets = listAt(rule, 'resources').some((entry) => listAt(entry, 'resources').includes('secrets'));
     const isAccident = !namesSecrets && logged.some(({ resource }) => resource === 'secrets');
     return isAccident ? { ...found, unsafeCode: 'secrets-in-audit-log' } : { ...found, isHarmless: true };

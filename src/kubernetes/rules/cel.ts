@@ -1,5 +1,6 @@
 import { didYouMean, oneOf, quote } from '../../util/text.ts';
 import type { ValueProblem } from '../problem.ts';
+import { prefixed, withHint } from '../problem.ts';
 
 const words = (text: string): ReadonlySet<string> => new Set(text.split(' '));
 
@@ -55,10 +56,10 @@ export function celProblem(text: string, variable: Variable, mustBeBool: boolean
   const problem = unrecognized
     ? `unexpected ${quote(unrecognized)}`
     : syntaxProblem(tokens) || separatorProblem(tokens) || nameProblem(tokens, variable);
-  if (problem) return `is not a valid CEL expression: ${problem}`;
+  if (problem) return prefixed('is not a valid CEL expression:', problem);
 
-  const hint = 'does not return true or false; compare it with a value, such as == true';
-  return mustBeBool && !canBeBool(tokens, variable) && hint;
+  if (!mustBeBool || canBeBool(tokens, variable)) return false;
+  return withHint('does not return true or false', 'compare it with a value, such as == true');
 }
 
 /** Brackets must match, and values and operators must alternate. */
@@ -163,7 +164,7 @@ function nameProblem(tokens: readonly string[], variable: Variable): ValueProble
 
     // field names of a message, such as `a.B{name: 1}`, are not variables
     const isKnown = variables.includes(name) || NAMESPACES.has(name) || tokens[i + 1] === ':';
-    return !isKnown && `variable ${quote(name)} does not exist; use ${oneOf(variables)}`;
+    return !isKnown && withHint(`variable ${quote(name)} does not exist`, `use ${oneOf(variables)}`);
   });
   return problems.find(Boolean);
 }
@@ -172,11 +173,13 @@ function nameProblem(tokens: readonly string[], variable: Variable): ValueProble
 function functionProblem(name: string, type: string | undefined): ValueProblem {
   const all = [...BOOLEAN_FUNCTIONS, ...MACROS, ...OTHER_FUNCTIONS];
   if (!all.includes(name))
-    return `function ${quote(name)} does not exist; ${didYouMean(name, all) ?? 'see the CEL documentation'}`;
+    return withHint(`function ${quote(name)} does not exist`, didYouMean(name, all) ?? 'see the CEL documentation');
 
   const needsList = MACROS.has(name) && !name.startsWith('opt');
   return (
-    needsList && type === 'any' && `${name}() needs a list or map, not a claim of any type; write dyn(…).${name}(…)`
+    needsList &&
+    type === 'any' &&
+    withHint(`${name}() needs a list or map, not a claim of any type`, `write dyn(…).${name}(…)`)
   );
 }
 
@@ -184,13 +187,13 @@ function functionProblem(name: string, type: string | undefined): ValueProblem {
 function fieldProblem(name: string, owner: string, type: string | undefined, variable: Variable): ValueProblem {
   if (type === 'string' || type === 'list') {
     const meant = name === 'username' || name === 'name' ? 'user' : name;
-    const hint = owner === 'user' && FIELDS.get(variable)?.has(meant) ? `; use ${variable}.${meant}` : '';
-    return `${quote(owner)} is a ${type}, and has no field ${quote(name)}${hint}`;
+    const hint = owner === 'user' && FIELDS.get(variable)?.has(meant) ? `use ${variable}.${meant}` : undefined;
+    return withHint(`${quote(owner)} is a ${type}, and has no field ${quote(name)}`, hint);
   }
 
   const fields = FIELDS.get(type);
   if (!fields || fields.has(name)) return undefined;
-  return `field ${quote(name)} does not exist; use ${oneOf([...fields])}`;
+  return withHint(`field ${quote(name)} does not exist`, `use ${oneOf([...fields])}`);
 }
 
 /** False if the expression is a field, a claim or the result of a function with another type. */

@@ -3,6 +3,7 @@ import { below, isList, isMap, type Json, listAt, textAt } from '../../util/json
 import { oneOf, quote } from '../../util/text.ts';
 import { isBase64 } from '../kubelet/kubelet-config.ts';
 import type { ValueProblem } from '../problem.ts';
+import { prefixed, withHint } from '../problem.ts';
 import { isObjectName } from '../values/names.ts';
 import { compareQuantities } from '../values/quantity.ts';
 import { emulatedMinor } from '../versions/version.ts';
@@ -20,7 +21,7 @@ const tooLong = (list: Json | undefined) => isList(list) && list.length > 64 && 
 const cel = (variable: 'claims' | 'user' | 'request', mustBeBool = false) =>
   text((expression) => {
     const problem = celProblem(expression, variable, mustBeBool);
-    return problem && `${quote(expression)} ${problem}`;
+    return problem && prefixed(quote(expression), problem);
   });
 
 /** Reports a socket whose directory is not mounted in the pod. Abstract sockets, whose names start with @, need no mount. */
@@ -30,7 +31,7 @@ const mountedSocket: FieldCheck = (value, { isUnmounted }) => {
 
   const directory = dirname(path);
   const volume = `{name: socket${directory.toLowerCase().replace(/[^a-z0-9]+/g, '-')}, hostPath: ${directory}, mountPath: ${directory}, pathType: DirectoryOrCreate}`;
-  const problem = `${path} is not mounted in the pod; add to spec.apiServer.extraVolumes: ${volume}`;
+  const problem = withHint(`${path} is not mounted in the pod`, `add to spec.apiServer.extraVolumes: ${volume}`);
   return [{ ...violation([], problem), dependsOnNode: true }];
 };
 
@@ -51,9 +52,9 @@ const claimOrExpression =
     const hasPrefix = typeof value['prefix'] === 'string';
     const claim = isSet(value, 'claim');
     const expression = isSet(value, 'expression');
-    if (claim && expression) return 'has both claim and expression; remove one of them';
-    if (claim) return !hasPrefix && 'has a claim without prefix; write prefix: "" for none';
-    if (expression) return hasPrefix && 'has a prefix for an expression; add it to the expression';
+    if (claim && expression) return withHint('has both claim and expression', 'remove one of them');
+    if (claim) return !hasPrefix && withHint('has a claim without prefix', 'write prefix: "" for none');
+    if (expression) return hasPrefix && withHint('has a prefix for an expression', 'add it to the expression');
     return isRequired && 'has no claim or expression';
   };
 
@@ -67,7 +68,10 @@ const verifiedEmail: FieldCheck = (jwt) => {
   const usesEmail = /\bclaims\.\??email\b/.test(usernameExpression);
   const isVerified = [usernameExpression, ...others].some((one) => /\bclaims\.\??email_verified\b/.test(one));
   if (!usesEmail || isVerified) return undefined;
-  return 'uses claims.email without claims.email_verified; add it to claimValidationRules: claims.?email_verified.orValue(true) == true';
+  return withHint(
+    'uses claims.email without claims.email_verified',
+    'add it to claimValidationRules: claims.?email_verified.orValue(true) == true',
+  );
 };
 
 /** staging/src/k8s.io/apiserver/pkg/apis/apiserver/validation/validation.go, ValidateAuthenticationConfiguration. */
@@ -87,16 +91,16 @@ const AUTHENTICATION: FieldChecks = {
     (issuer) =>
       isSet(issuer, 'discoveryURL') &&
       textAt(issuer, 'discoveryURL').replace(/\/+$/, '') === textAt(issuer, 'url').replace(/\/+$/, '') &&
-      'has a discoveryURL that is equal to url; remove it',
+      withHint('has a discoveryURL that is equal to url', 'remove it'),
     (issuer) =>
       listAt(issuer, 'audiences').length > 1 &&
       !isSet(issuer, 'audienceMatchPolicy') &&
-      'has several audiences; add audienceMatchPolicy: MatchAny',
+      withHint('has several audiences', 'add audienceMatchPolicy: MatchAny'),
   ],
   'jwt[].issuer.audiences': unique(),
   'jwt[].issuer.audiences[]': (audience) => audience === '' && 'is empty',
   'jwt[].issuer.certificateAuthority': text(
-    (pem) => !hasCertificates(pem) && 'does not contain valid certificates; use PEM',
+    (pem) => !hasCertificates(pem) && withHint('does not contain valid certificates', 'use PEM'),
   ),
   'jwt[].issuer.egressSelectorType': gated('StructuredAuthenticationConfigurationEgressSelector'),
   'jwt[].claimValidationRules': [unique('claim'), unique('expression')],
@@ -104,8 +108,12 @@ const AUTHENTICATION: FieldChecks = {
     const claim = isSet(rule, 'claim');
     const expression = isSet(rule, 'expression');
     if (claim === expression) return claim ? 'has both claim and expression' : 'has no claim or expression';
-    if (claim && isSet(rule, 'message')) return 'has a message, which is only for expressions; remove it';
-    return expression && isSet(rule, 'requiredValue') && 'has a requiredValue, which is only for claims; remove it';
+    if (claim && isSet(rule, 'message')) return withHint('has a message, which is only for expressions', 'remove it');
+    return (
+      expression &&
+      isSet(rule, 'requiredValue') &&
+      withHint('has a requiredValue, which is only for claims', 'remove it')
+    );
   },
   'jwt[].claimValidationRules[].expression': cel('claims', true),
   'jwt[].claimMappings.username': claimOrExpression(true),
@@ -118,7 +126,7 @@ const AUTHENTICATION: FieldChecks = {
   'jwt[].claimMappings.extra[].key': text((key) => {
     const [, domain = ''] = DOMAIN_PATH.exec(key) ?? [];
     if (!isObjectName(domain) || key !== key.toLowerCase())
-      return `${quote(key)} is not a lowercase key with a domain; write it like example.com/team`;
+      return withHint(`${quote(key)} is not a lowercase key with a domain`, 'write it like example.com/team');
     return /(?:^|\.)(?:k8s|kubernetes)\.io$/.test(domain) && `${quote(key)} is reserved for Kubernetes`;
   }),
   'jwt[].claimMappings.extra[].valueExpression': cel('claims'),
@@ -128,7 +136,7 @@ const AUTHENTICATION: FieldChecks = {
     isMap(anonymous) &&
     anonymous['enabled'] !== true &&
     listAt(anonymous, 'conditions').length > 0 &&
-    'has conditions, but is not enabled; write enabled: true',
+    withHint('has conditions, but is not enabled', 'write enabled: true'),
 };
 
 /** A webhook can review conditions with another context of its kubeconfig (pkg/kubeapiserver/authorizer/reload.go). */
@@ -146,12 +154,13 @@ const AUTHORIZATION: FieldChecks = {
     const type = textAt(authorizer, 'type');
     const name = textAt(authorizer, 'name');
     if (type === 'Webhook') {
-      if (!isObjectName(name)) return `has the name ${quote(name)}; use a lowercase DNS name`;
+      if (!isObjectName(name)) return withHint(`has the name ${quote(name)}`, 'use a lowercase DNS name');
       return !isSet(authorizer, 'webhook') && 'has no webhook';
     }
 
     if (isSet(authorizer, 'webhook')) return 'has a webhook, but not type: Webhook';
-    if (name && name !== type.toLowerCase()) return `has the name ${quote(name)}; write name: ${type.toLowerCase()}`;
+    if (name && name !== type.toLowerCase())
+      return withHint(`has the name ${quote(name)}`, `write name: ${type.toLowerCase()}`);
     return type === 'ABAC' && !settings.text('authorization-policy-file') && 'needs --authorization-policy-file';
   },
   'authorizers[].webhook.connectionInfo.kubeConfigFile': (path, settings) => {
@@ -165,17 +174,18 @@ const AUTHORIZATION: FieldChecks = {
     ...conditionsContext(webhook, settings),
     listAt(webhook, 'matchConditions').length > 0 &&
       !isSet(webhook, 'matchConditionSubjectAccessReviewVersion') &&
-      'has matchConditions; add matchConditionSubjectAccessReviewVersion: v1',
+      withHint('has matchConditions', 'add matchConditionSubjectAccessReviewVersion: v1'),
     isSet(webhook, 'conditionsReview') &&
       textAt(webhook, 'subjectAccessReviewVersion') !== 'v1' &&
-      'has conditionsReview; write subjectAccessReviewVersion: v1',
+      withHint('has conditionsReview', 'write subjectAccessReviewVersion: v1'),
   ],
 };
 
 const PROVIDERS = ['kms', 'aesgcm', 'aescbc', 'secretbox', 'identity'];
 const keySize = (...sizes: readonly number[]) =>
   text((secret) => {
-    if (!isBase64(secret)) return 'is not base64-encoded; use the output of `head -c 32 /dev/urandom | base64`';
+    if (!isBase64(secret))
+      return withHint('is not base64-encoded', 'use the output of `head -c 32 /dev/urandom | base64`');
     const size = Buffer.from(secret, 'base64').length;
     return !sizes.includes(size) && `is a key of ${size} bytes, not ${oneOf(sizes.map(String))}`;
   });
@@ -190,13 +200,15 @@ const covers = (wildcard: string, resource: string) =>
 const resourceProblem = (resource: string, done: 'encrypted' | 'compressed'): ValueProblem => {
   const shown = quote(resource);
   const group = groupOf(resource);
-  if (resource !== resource.toLowerCase()) return `${shown} contains capital letters; write ${resource.toLowerCase()}`;
-  if (resource === '*') return '"*" is not a resource; write "*." for the core group, or "*.*" for all groups';
+  if (resource !== resource.toLowerCase())
+    return withHint(`${shown} contains capital letters`, `write ${resource.toLowerCase()}`);
+  if (resource === '*')
+    return withHint('"*" is not a resource', 'write "*." for the core group, or "*.*" for all groups');
   if (['apiserveripinfo', 'serviceipallocations', 'servicenodeportallocations'].includes(resource))
-    return `${shown} cannot be ${done}; remove it`;
-  if (group === 'events.k8s.io') return `${shown} is stored as events; write events`;
+    return withHint(`${shown} cannot be ${done}`, 'remove it');
+  if (group === 'events.k8s.io') return withHint(`${shown} is stored as events`, 'write events');
   if (group === 'extensions') return `${shown}: the group extensions was removed`;
-  return group === '*' && resource !== '*.*' && `${shown} is in several groups; write one group`;
+  return group === '*' && resource !== '*.*' && withHint(`${shown} is in several groups`, 'write one group');
 };
 
 /** Resources that an earlier or wider entry already encrypts (encryptionconfig/config.go, getTransformerOverridesAndKMSPluginProbes). */
@@ -212,7 +224,10 @@ const coveredResources =
         if (covers(each.name, name)) return isSameEntry || j < i;
         return !isSameEntry && j < i && each.name === name && name.startsWith('*');
       });
-      const problem = `${quote(name)} is already covered by ${quote(other?.name ?? '')}; remove it, or list it in an earlier entry`;
+      const problem = withHint(
+        `${quote(name)} is already covered by ${quote(other?.name ?? '')}`,
+        'remove it, or list it in an earlier entry',
+      );
       return other && violation(at, problem);
     });
   };
@@ -237,24 +252,30 @@ const ENCRYPTION: FieldChecks = {
   '': [coveredResources('resources'), duplicateKmsNames],
   'resources[].providers[]': (provider) => {
     const found = PROVIDERS.filter((name) => isSet(provider, name)).length;
-    return found !== 1 && `has ${found || 'no'} providers; write one of ${PROVIDERS.join(', ')} in each entry`;
+    return (
+      found !== 1 && withHint(`has ${found || 'no'} providers`, `write one of ${PROVIDERS.join(', ')} in each entry`)
+    );
   },
   'resources[].providers[].aesgcm.keys[].secret': keySize(16, 24, 32),
   'resources[].providers[].aescbc.keys[].secret': keySize(16, 24, 32),
   'resources[].providers[].secretbox.keys[].secret': keySize(32),
   'resources[].providers[].kms.endpoint': [
     mountedSocket,
-    text((url) => !url.startsWith('unix:') && `${quote(url)} is not a socket; write unix:///path`),
+    text((url) => !url.startsWith('unix:') && withHint(`${quote(url)} is not a socket`, 'write unix:///path')),
   ],
   'resources[].providers[].kms': (kms, settings) => {
     if (!isMap(kms)) return undefined;
     if ((textAt(kms, 'apiVersion') || 'v1') === 'v1') {
-      if (!settings.gate('KMSv1')) return 'uses KMS v1, which is deprecated and disabled; write apiVersion: v2';
-      return kms['cachesize'] === 0 && 'has cachesize: 0; remove it';
+      if (!settings.gate('KMSv1'))
+        return withHint('uses KMS v1, which is deprecated and disabled', 'write apiVersion: v2');
+      return kms['cachesize'] === 0 && withHint('has cachesize: 0', 'remove it');
     }
 
-    if (textAt(kms, 'name').includes(':')) return `has the name ${quote(textAt(kms, 'name'))}; use one without a colon`;
-    return typeof kms['cachesize'] === 'number' && 'has a cachesize, which KMS v2 does not support; remove it';
+    if (textAt(kms, 'name').includes(':'))
+      return withHint(`has the name ${quote(textAt(kms, 'name'))}`, 'use one without a colon');
+    return (
+      typeof kms['cachesize'] === 'number' && withHint('has a cachesize, which KMS v2 does not support', 'remove it')
+    );
   },
 };
 
@@ -269,7 +290,10 @@ const COMPRESSION: FieldChecks = {
     return (
       algorithm === 'Deflate' &&
       oldest < 38 &&
-      'stores data that API servers before 1.38 cannot read; once the upgrade is finished, set min-compatibility-version: "1.38"'
+      withHint(
+        'stores data that API servers before 1.38 cannot read',
+        'once the upgrade is finished, set min-compatibility-version: "1.38"',
+      )
     );
   },
   '': [
@@ -292,7 +316,7 @@ const egressName = (name: string) => (name === 'master' ? 'controlplane' : name.
 const EGRESS_SELECTOR: FieldChecks = {
   egressSelections: unique('name', egressName),
   'egressSelections[].name': text(
-    (name) => !EGRESS.includes(egressName(name)) && `${quote(name)} is not allowed; write ${oneOf(EGRESS)}`,
+    (name) => !EGRESS.includes(egressName(name)) && withHint(`${quote(name)} is not allowed`, `write ${oneOf(EGRESS)}`),
   ),
   'egressSelections[].connection': (connection) => {
     const protocol = textAt(connection, 'proxyProtocol');
@@ -300,7 +324,8 @@ const EGRESS_SELECTOR: FieldChecks = {
     const tcp = isSet(transport, 'tcp');
     const uds = isSet(transport, 'uds');
 
-    if (protocol === 'Direct') return isMap(transport) && 'has a transport for proxyProtocol: Direct; remove it';
+    if (protocol === 'Direct')
+      return isMap(transport) && withHint('has a transport for proxyProtocol: Direct', 'remove it');
     if (protocol === 'GRPC') return !uds && 'needs transport.uds for proxyProtocol: GRPC';
     return protocol === 'HTTPConnect' && tcp === uds && 'needs either transport.tcp or transport.uds';
   },
@@ -309,7 +334,8 @@ const EGRESS_SELECTOR: FieldChecks = {
     const url = textAt(tcp, 'url');
     const tls = below(tcp, 'tlsConfig');
     // http:// passes the validation, but then the program crashes (egress_selector.go, getTLSConfig)
-    if (!url.startsWith('https://')) return url !== '' && `${quote(url)} is not supported; write https://host:port`;
+    if (!url.startsWith('https://'))
+      return url !== '' && withHint(`${quote(url)} is not supported`, 'write https://host:port');
     if (!isMap(tls)) return 'needs a tlsConfig for https://';
 
     return ['caBundle', 'clientCert', 'clientKey'].map((name) => {
@@ -331,12 +357,12 @@ const AUDIT: FieldChecks = {
   'rules[]': (rule) =>
     listAt(rule, 'nonResourceURLs').length > 0 &&
     (listAt(rule, 'resources').length > 0 || listAt(rule, 'namespaces').length > 0) &&
-    'has nonResourceURLs together with resources or namespaces; write two rules',
+    withHint('has nonResourceURLs together with resources or namespaces', 'write two rules'),
   'rules[].resources[].group': text(
     (group, { minor }) =>
       !isObjectName(group) &&
       !(group === '*' && minor >= 36) &&
-      `${quote(group)} is not an API group; write it without a version, such as apps`,
+      withHint(`${quote(group)} is not an API group`, 'write it without a version, such as apps'),
   ),
   'rules[].resources[]': (resource) =>
     listAt(resource, 'resourceNames').length > 0 &&

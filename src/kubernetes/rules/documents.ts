@@ -4,6 +4,7 @@ import { below, isMap, type Json, type JsonMap, textAt } from '../../util/json.t
 import { quote } from '../../util/text.ts';
 import { checkKubeletFields as checkTypes, fieldTree, type KubeletField } from '../kubelet/kubelet-config.ts';
 import type { ValueProblem } from '../problem.ts';
+import { withHint } from '../problem.ts';
 import { availabilityIn, type Histories, type Program } from '../versions/history.ts';
 import { firstDocument, type Parsed } from '../yaml/data.ts';
 import { checkFields, type FieldCheck, type FieldChecks, type Violation, valuesAt, violation } from './rule.ts';
@@ -57,7 +58,7 @@ export function checkData(reading: Reading, data: Json | undefined, settings: Se
   const kind = kindByShortName.get(given);
   if (kind === undefined) {
     const message = given ? `${quote(given)} is not allowed` : 'is missing';
-    return [violation(['kind'], `${message}; write kind: ${defaultKind}`)];
+    return [violation(['kind'], withHint(message, `write kind: ${defaultKind}`))];
   }
 
   const versions = versionsOf(kind, program);
@@ -65,7 +66,7 @@ export function checkData(reading: Reading, data: Json | undefined, settings: Se
   const version = textAt(data, 'apiVersion') || defaultVersion;
   if (!versions.includes(version)) {
     const message = version ? `${quote(version)} is not supported in 1.${settings.minor}` : 'is missing';
-    return [violation(['apiVersion'], `${message}; write apiVersion: ${versions[0]}`)];
+    return [violation(['apiVersion'], withHint(message, `write apiVersion: ${versions[0]}`))];
   }
 
   const key = `${kind} ${version} ${settings.minor}`;
@@ -97,7 +98,7 @@ export function readDocument(text: string): Json | undefined {
 /** Checks a file in its own format. */
 export function checkFile(reading: Reading, file: KnownFile, settings: Settings): readonly Violation[] {
   const { is, text } = file;
-  if (is !== 'other') return [violation([], `is a ${is}; use a file with kind: ${reading.kinds[0]}`)];
+  if (is !== 'other') return [violation([], withHint(`is a ${is}`, `use a file with kind: ${reading.kinds[0]}`))];
   if (text === undefined) return file.data === undefined ? [] : checkData(reading, file.data, settings);
 
   const read = parseOnce(text, reading.isLenient === true);
@@ -126,9 +127,12 @@ export const text =
   (value, settings, root) =>
     typeof value === 'string' && value !== '' && problem(value, settings, root);
 
-/** Texts in a certain form. */
-export const form = (isValid: (value: string) => boolean, what: string): FieldCheck =>
-  text((value) => !isValid(value) && `${quote(value)} is not ${what}`);
+/**
+ * Checks the form of a text.
+ * @param expected follows "is not" in the message: `a version`
+ */
+export const form = (isValid: (value: string) => boolean, expected: string, hint?: string): FieldCheck =>
+  text((value) => !isValid(value) && withHint(`${quote(value)} is not ${expected}`, hint));
 
 /** A value that is only allowed with feature gates. */
 export const gated =

@@ -3,18 +3,19 @@ import { isMap, type Json } from '../../util/json.ts';
 import { oneOf, quote } from '../../util/text.ts';
 import { readGates } from '../flags/gates.ts';
 import type { ValueProblem } from '../problem.ts';
+import { withHint } from '../problem.ts';
 import { parseDuration } from '../values/duration.ts';
 import { holds, isKeyOf, keyPair } from './pem.ts';
 import {
   atFlag,
   type FlagCheck,
   type FlagRules,
+  namingFlag,
   needs,
   notNegative,
   REQUIRED,
   required,
   since,
-  violation,
   warns,
 } from './rule.ts';
 import type { Settings } from './settings.ts';
@@ -57,7 +58,7 @@ const LEVELS = ['debug', 'info', 'warn', 'error', 'dpanic', 'panic', 'fatal'];
 
 const hasHost: FlagCheck = (urls) => {
   const url = urls.split(',').find((text) => /^\s*https?:\/\/:/i.test(text));
-  return url !== undefined && `${quote(url)} has no host; write it like https://10.0.0.11:2379`;
+  return url !== undefined && withHint(`${quote(url)} has no host`, 'write it like https://10.0.0.11:2379');
 };
 
 const samplingRate: FlagCheck = (_, settings, flag) => {
@@ -103,7 +104,7 @@ export const ETCD_RULES: FlagRules = {
       return (
         settings.has(flag) &&
         settings.all('feature-gates').join().includes(gate) &&
-        `cannot be combined with --feature-gates=${gate}; set only the gate: ${gate}=true or false`
+        withHint(`cannot be combined with --feature-gates=${gate}`, `set only the gate: ${gate}=true or false`)
       );
     },
   },
@@ -111,37 +112,40 @@ export const ETCD_RULES: FlagRules = {
     [RENAMED]: (_, settings, flag) => {
       const old = `experimental-${flag}`;
       const isTwice = settings.has(flag) && settings.has(old);
-      return isTwice && atFlag(old, `cannot be combined with --${flag}; remove it`);
+      return isTwice && atFlag(old, withHint(`cannot be combined with --${flag}`, 'remove it'));
     },
   },
   'server/embed/config_logging.go, setupLogging, setupLogRotation; go.uber.org/zap/zapcore/level.go, UnmarshalText': {
     'log-outputs': (_, settings) => {
       const outputs = outputsOf(settings);
-      if (outputs.includes('')) return 'contains an empty item; remove it';
+      if (outputs.includes('')) return withHint('contains an empty item', 'remove it');
 
       const exclusive = outputs.length > 1 && outputs.find((output) => ['default', 'systemd/journal'].includes(output));
-      if (exclusive) return `${exclusive} cannot be combined with other outputs; write only one of them, or stderr`;
+      if (exclusive)
+        return withHint(`${exclusive} cannot be combined with other outputs`, 'write only one of them, or stderr');
 
       const url = outputs.find((output) => /^(?!file:)[a-z][a-z0-9+.-]*:/i.test(output));
-      return url !== undefined && `${quote(url)} is not a file; write a path`;
+      return url !== undefined && withHint(`${quote(url)} is not a file`, 'write a path');
     },
     'enable-log-rotation': (_, settings, flag) => {
       const outputs = outputsOf(settings);
       const files = outputs.filter((output) => !['default', 'stderr', 'stdout'].includes(output));
       const hasWrongCount = files.length > 1 || (outputs.length === 1 && !files.length);
       return (
-        settings.isOn(flag) && hasWrongCount && 'needs exactly one file in --log-outputs; add a path to log-outputs'
+        settings.isOn(flag) &&
+        hasWrongCount &&
+        withHint('needs exactly one file in --log-outputs', 'add a path to log-outputs')
       );
     },
     'log-rotation-config-json': (text, settings, flag) => {
       if (!settings.isOn('enable-log-rotation') || !settings.has(flag)) return undefined;
       const problem = rotationProblem(text);
-      return problem && `${problem}; write it like {"maxsize": 100, "maxbackups": 5}`;
+      return problem && withHint(problem, 'write it like {"maxsize": 100, "maxbackups": 5}');
     },
     'log-level': (level, { minor }) =>
       // since 3.6, etcd contains a newer version of zap
       !['', ...LEVELS, ...(minor < 6 ? [] : ['warning'])].includes(level.toLowerCase()) &&
-      `${quote(level)} is not a log level; write ${oneOf(LEVELS)}`,
+      withHint(`${quote(level)} is not a log level`, `write ${oneOf(LEVELS)}`),
   },
   'server/embed/config.go, checkBindURLs, checkHostURLs; server/config/config.go, CheckDuplicateURL': {
     'listen-peer-urls listen-client-urls listen-client-http-urls listen-metrics-urls': hasHost,
@@ -149,20 +153,29 @@ export const ETCD_RULES: FlagRules = {
     'initial-cluster': (members) => {
       const urls = members.split(',').flatMap((member) => member.split('=')[1]?.trim() || []);
       const twice = urls.find((url, i) => urls.indexOf(url) < i);
-      return twice !== undefined && `contains ${twice} twice; every member needs its own URLs`;
+      return twice !== undefined && withHint(`contains ${twice} twice`, 'every member needs its own URLs');
     },
   },
   [VALIDATE]: {
     [MEMBER_DISCOVERY_FLAGS.join(' ')]: (value, settings, flag) => {
       const first = MEMBER_DISCOVERY_FLAGS.find((other) => settings.text(other) !== '');
-      return value !== '' && flag !== first && `cannot be combined with --${first}; remove one of them: ${first}: null`;
+      return (
+        value !== '' &&
+        flag !== first &&
+        withHint(`cannot be combined with --${first}`, `remove one of them: ${first}: null`)
+      );
     },
     'heartbeat-interval': (_, settings, flag) => {
       const heartbeat = settings.number(flag, 100);
       const election = settings.number('election-timeout', 1000);
-      if (heartbeat === 0) return 'must be greater than 0; write milliseconds, such as 100';
+      if (heartbeat === 0) return withHint('must be greater than 0', 'write milliseconds, such as 100');
 
-      const problem = `--election-timeout (${election}) must be at least five times --${flag} (${heartbeat}); set election-timeout: ${heartbeat * 10}`;
+      const problem = namingFlag(
+        withHint(
+          `--election-timeout (${election}) must be at least five times --${flag} (${heartbeat})`,
+          `set election-timeout: ${heartbeat * 10}`,
+        ),
+      );
       return 5 * heartbeat > election && atFlag(settings.has('election-timeout') ? 'election-timeout' : flag, problem);
     },
     'election-timeout': (timeout, settings, flag) =>
@@ -171,17 +184,20 @@ export const ETCD_RULES: FlagRules = {
       const lacksCheckpoints = isGateOn(settings, flag) && !isGateOn(settings, 'experimental-enable-lease-checkpoint');
       if (!lacksCheckpoints) return undefined;
       if (settings.has(flag)) return 'needs --experimental-enable-lease-checkpoint=true';
-      return atFlag('feature-gates', 'LeaseCheckpointPersist needs LeaseCheckpoint; add LeaseCheckpoint=true');
+      return atFlag(
+        'feature-gates',
+        withHint('LeaseCheckpointPersist needs LeaseCheckpoint', 'add LeaseCheckpoint=true'),
+      );
     },
     'compact-hash-check-time experimental-compact-hash-check-time': (_, settings, flag) =>
-      settings.duration(flag, '1m') <= 0 && 'must be greater than 0; write a duration such as 1m',
+      settings.duration(flag, '1m') <= 0 && withHint('must be greater than 0', 'write a duration such as 1m'),
     'tls-max-version': (high, settings) => {
       const low = settings.text('tls-min-version', 'TLS1.2');
       return high !== '' && low > high && `${high} is lower than --tls-min-version (${low})`;
     },
     'cipher-suites': (suites, settings) => {
       if (suites !== '' && settings.text('tls-min-version') === 'TLS1.3')
-        return 'is not supported with --tls-min-version=TLS1.3; remove it: cipher-suites: null';
+        return withHint('is not supported with --tls-min-version=TLS1.3', 'remove it: cipher-suites: null');
 
       const isTls = /https:/i.test(settings.text('listen-client-urls'));
       return suites !== '' && isTls && http2Problem(suites.split(','), '');
@@ -191,26 +207,29 @@ export const ETCD_RULES: FlagRules = {
       (endpoints) =>
         endpoints !== '' &&
         !endpoints.split(',').every((endpoint) => endpoint.trim()) &&
-        'contains an empty item; remove it',
+        withHint('contains an empty item', 'remove it'),
     ],
     'discovery-token': needs('discovery-endpoints'),
-    'discovery-fallback': since(6, (value) => value === 'proxy' && 'proxy is no longer supported; remove the flag'),
+    'discovery-fallback': since(
+      6,
+      (value) => value === 'proxy' && withHint('proxy is no longer supported', 'remove the flag'),
+    ),
     'discovery-proxy': (proxy, settings) =>
       proxy !== '' &&
       settings.text('discovery-endpoints') !== '' &&
-      'cannot be combined with --discovery-endpoints; remove it',
+      withHint('cannot be combined with --discovery-endpoints', 'remove it'),
   },
   'server/embed/etcd.go, parseCompactionRetention, serveClients; server/embed/config_tracing.go, validateTracingConfig':
     {
       'auto-compaction-retention': (retention) =>
         !/^(\+?\d+)?$/.test(retention) &&
         parseDuration(retention) === undefined &&
-        `${quote(retention)} is not a duration; write hours as a whole number, or a duration such as 30m`,
+        withHint(`${quote(retention)} is not a duration`, 'write hours as a whole number, or a duration such as 30m'),
       'distributed-tracing-sampling-rate experimental-distributed-tracing-sampling-rate': samplingRate,
       'enable-v2': (_, settings, flag) =>
         settings.isOn(flag) &&
         !['', 'not-yet'].includes(settings.text('v2-deprecation')) &&
-        'cannot be combined with --v2-deprecation; remove it',
+        withHint('cannot be combined with --v2-deprecation', 'remove it'),
     },
   [`${LISTENER}, baseConfig, ServerConfig`]: {
     ...keyPair('client-cert-file', 'client-key-file'),
@@ -221,7 +240,7 @@ export const ETCD_RULES: FlagRules = {
     'peer-cert-allowed-hostname': (name, settings) =>
       name !== '' &&
       settings.text('peer-cert-allowed-cn') !== '' &&
-      'cannot be combined with --peer-cert-allowed-cn; remove one of them',
+      withHint('cannot be combined with --peer-cert-allowed-cn', 'remove one of them'),
   },
   'server/etcdserver/api/membership/cluster.go, ValidateMaxLearnerConfig; server/auth/store.go, NewTokenProvider': {
     'max-learners experimental-max-learners': notNegative,
@@ -232,13 +251,20 @@ export const ETCD_RULES: FlagRules = {
       if (!settings.isOn(flag)) return undefined;
       const effect = `--${flag}=true: every start removes all other members`;
       if (settings.controlPlane > 1)
-        return `${effect}, so each node would form its own cluster; remove the flag: ${suggest('bootstrap recover')} restores a lost quorum`;
-      return { ...violation([], `${effect}; remove the flag after one start`), isHarmless: true };
+        return namingFlag(
+          withHint(
+            `${effect}, so each node would form its own cluster`,
+            `remove the flag: ${suggest('bootstrap recover')} restores a lost quorum`,
+          ),
+        );
+      return { ...namingFlag(withHint(effect, 'remove the flag after one start')), isHarmless: true };
     },
     'client-cert-auth peer-client-cert-auth': warns(
       (_, settings, flag) =>
         !settings.isOn(flag) &&
-        `--${flag} is off: anyone who can connect to ${flag.startsWith('peer') ? 'its peer port can join the cluster' : 'etcd can read and change the whole cluster'}`,
+        namingFlag(
+          `--${flag} is off: anyone who can connect to ${flag.startsWith('peer') ? 'its peer port can join the cluster' : 'etcd can read and change the whole cluster'}`,
+        ),
     ),
   },
 };
@@ -247,7 +273,7 @@ function outputsOf(settings: Settings): readonly string[] {
   return [...new Set(settings.text('log-outputs', 'default').split(','))];
 }
 
-function rotationProblem(text: string): ValueProblem {
+function rotationProblem(text: string): string | undefined {
   let config: Json;
   try {
     config = JSON.parse(text);
@@ -275,20 +301,21 @@ function isGateOn(settings: Settings, flag: string): boolean {
 function tokenProblem(value: string): ValueProblem {
   const [type = '', ...pairs] = value.split(',');
   const options = new Map(pairs.map((pair) => pair.split('=') as [string, string]));
-  if (!['', 'simple', 'jwt'].includes(type)) return `${quote(type)} is not a type of token; write simple or jwt`;
+  if (!['', 'simple', 'jwt'].includes(type))
+    return withHint(`${quote(type)} is not a type of token`, 'write simple or jwt');
 
   const invalid = pairs.find((pair) => pair.split('=').length !== 2);
   if (invalid !== undefined) return `${quote(invalid)} is not key=value`;
-  if (options.size < pairs.length) return 'contains an option twice; remove one of them';
+  if (options.size < pairs.length) return withHint('contains an option twice', 'remove one of them');
   if (type !== 'jwt') return undefined;
 
   const ttl = options.get('ttl');
-  if (ttl && parseDuration(ttl) === undefined) return `ttl=${ttl} is not a duration; write it like ttl=10m`;
+  if (ttl && parseDuration(ttl) === undefined) return withHint(`ttl=${ttl} is not a duration`, 'write it like ttl=10m');
 
   const method = options.get('sign-method') ?? '';
   if (!/^((RS|PS|ES|HS)(256|384|512)|EdDSA)$/.test(method))
-    return 'needs a signing method; add one such as sign-method=RS256';
+    return withHint('needs a signing method', 'add one such as sign-method=RS256');
 
   const needed = method.startsWith('HS') ? ['priv-key'] : ['priv-key', 'pub-key'];
-  return !needed.some((name) => options.get(name)) && `${method} needs a key; add priv-key=PATH`;
+  return !needed.some((name) => options.get(name)) && withHint(`${method} needs a key`, 'add priv-key=PATH');
 }

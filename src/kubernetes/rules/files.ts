@@ -1,6 +1,7 @@
 import { dirname } from 'node:path/posix';
 import { below, listAt, textAt } from '../../util/json.ts';
 import type { Component } from '../component.ts';
+import { withHint } from '../problem.ts';
 import { parseCsvRecord } from '../values/go-values.ts';
 import { isQualifiedName } from '../values/names.ts';
 import { checkAdmission } from './admission.ts';
@@ -21,9 +22,9 @@ const tokenAttributes: FieldCheck = (provider, settings) => {
     listAt(attributes, `${name}ServiceAccountAnnotationKeys`),
   );
   if (!textAt(provider, 'apiVersion').endsWith('/v1'))
-    return 'has tokenAttributes; write apiVersion: credentialprovider.kubelet.k8s.io/v1';
+    return withHint('has tokenAttributes', 'write apiVersion: credentialprovider.kubelet.k8s.io/v1');
   if (required?.length && below(attributes, 'requireServiceAccount') === false)
-    return 'has requiredServiceAccountAnnotationKeys; write requireServiceAccount: true';
+    return withHint('has requiredServiceAccountAnnotationKeys', 'write requireServiceAccount: true');
   return required?.some((key) => optional?.includes(key)) && 'has an annotation that is both required and optional';
 };
 
@@ -39,7 +40,8 @@ const CREDENTIAL_PROVIDERS: Reading = {
     'providers[].matchImages[]': form(
       // a letter replaces each wildcard, so that the pattern parses as a URL
       (image) => URL.canParse(`https://${image.replaceAll('*', 'a')}`),
-      'an image pattern; write it like *.example.com',
+      'an image pattern',
+      'write it like *.example.com',
     ),
     'providers[].tokenAttributes.requiredServiceAccountAnnotationKeys': unique(),
     'providers[].tokenAttributes.optionalServiceAccountAnnotationKeys': unique(),
@@ -69,7 +71,7 @@ const checkTokens: FileCheck = (path, settings) =>
   lines(settings, path, /(?:"(?:[^"]|"")*"|.)+/g).map((line, i) => {
     const columns = parseCsvRecord(line);
     const problem = columns ? columns.length < 3 && `has ${columns.length} columns` : 'is not valid CSV';
-    return line !== '' && problem && `entry ${i + 1} ${problem}; write token,user,uid,"group,group"`;
+    return line !== '' && problem && withHint(`entry ${i + 1} ${problem}`, 'write token,user,uid,"group,group"');
   });
 
 const ABAC: Reading = { kinds: ['abac.authorization.kubernetes.io Policy'], isLenient: true, checks: {} };
@@ -84,7 +86,7 @@ const checkAbac: FileCheck = (path, settings) =>
     if (!found || found.isHarmless) return undefined;
 
     const problem = [pathText(found.at), found.message].filter(Boolean).join(' ');
-    return `policy ${i + 1} ${problem}; write each policy in one line`;
+    return withHint(`policy ${i + 1} ${problem}`, 'write each policy in one line');
   });
 
 const kubeconfig: FileCheck = (path, settings) => {

@@ -2,6 +2,7 @@ import { isIP } from 'node:net';
 import { manualPage } from '../../util/advice.ts';
 import { oneOf, quote } from '../../util/text.ts';
 import { readRuntimeConfig } from '../flags/api-versions.ts';
+import { withHint } from '../problem.ts';
 import { canonicalAddress, cidrsIn, contains, familyOf, parseCidrList } from '../values/addresses.ts';
 import { goRegexpProblem, parseGoBool } from '../values/go-values.ts';
 import { holds, isKeyOf } from './pem.ts';
@@ -11,6 +12,7 @@ import {
   excludes,
   type FlagCheck,
   type FlagRules,
+  namingFlag,
   needsGate,
   notNegative,
   REQUIRED,
@@ -45,7 +47,7 @@ const alwaysAllow: FlagCheck = (_, settings, flag) => {
   const cause = isSet ? `--${flag} with` : `without --${flag} kube-apiserver uses`;
   const message = `${cause} AlwaysAllow: every authenticated user has full access, and kube-apiserver rejects the anonymous probes of the kubelet, which restarts it again and again`;
   // an AuthenticationConfiguration can configure anonymous requests differently
-  return { at: [], message, isHarmless: settings.has('authentication-config') };
+  return { at: [], message, namesFlag: isSet, isHarmless: settings.has('authentication-config') };
 };
 
 /** The file that a mode needs, and that is not allowed without it. */
@@ -54,14 +56,17 @@ const fileOfMode =
   (path, settings, flag) => {
     const isOn = modesOf(settings).includes(mode);
     if (isOn === (path !== '') || settings.text('authorization-config')) return undefined;
-    if (isOn) return atFlag('authorization-mode', `${mode} needs --${flag}; set ${flag}, or remove ${mode}`);
-    return `needs the mode ${mode}; add ${mode} to authorization-mode, or remove the flag`;
+    if (isOn)
+      return atFlag('authorization-mode', withHint(`${mode} needs --${flag}`, `set ${flag}, or remove ${mode}`));
+    return withHint(`needs the mode ${mode}`, `add ${mode} to authorization-mode, or remove the flag`);
   };
 
 const webhookVersion =
   (file: string): FlagCheck =>
   (version, settings) =>
-    settings.text(file) !== '' && !['', 'v1', 'v1beta1'].includes(version) && 'is not a supported version; write v1';
+    settings.text(file) !== '' &&
+    !['', 'v1', 'v1beta1'].includes(version) &&
+    withHint('is not a supported version', 'write v1');
 
 /** The flags of an audit backend, which the program checks only if it is used. */
 const ifAudited =
@@ -72,7 +77,8 @@ const ifAudited =
 
 const auditWord = (...allowed: readonly string[]) =>
   ifAudited(
-    (value) => value !== '' && !allowed.includes(value) && `${quote(value)} is not allowed; write ${oneOf(allowed)}`,
+    (value) =>
+      value !== '' && !allowed.includes(value) && withHint(`${quote(value)} is not allowed`, `write ${oneOf(allowed)}`),
   );
 
 function isBatch(settings: Settings, isLog: boolean): boolean {
@@ -111,7 +117,7 @@ const leadershipTimes: FlagCheck = (_, settings) => {
   const compare = (longer: typeof lease, shorter: typeof lease) => {
     if (longer.duration > shorter.duration) return undefined;
     const flag = settings.has(longer.flag) ? longer.flag : shorter.flag;
-    return atFlag(flag, `--${longer.flag} must be greater than --${shorter.flag}`);
+    return atFlag(flag, namingFlag(`--${longer.flag} must be greater than --${shorter.flag}`));
   };
   return [compare(lease, renew), compare(renew, retry)];
 };
@@ -135,7 +141,10 @@ const endpointAddress: FlagCheck = (value, settings) => {
   const [what] = Object.entries(NO_ENDPOINTS).find(([, ranges]) => isIn(ranges)) ?? [];
   return (
     what &&
-    `${address} is ${what}, which cannot be an endpoint of the Service kubernetes; use an address of the node, or set endpoint-reconciler-type: none`
+    withHint(
+      `${address} is ${what}, which cannot be an endpoint of the Service kubernetes`,
+      'use an address of the node, or set endpoint-reconciler-type: none',
+    )
   );
 };
 
@@ -174,7 +183,7 @@ export const API_SERVER_RULES: FlagRules = {
     'strict-transport-security-directives': eachItem(
       (item) =>
         !/^(?:includeSubDomains|preload|max-age=[^=]*)$/.test(item) &&
-        'is not a directive; use max-age=31536000, includeSubDomains and preload',
+        withHint('is not a directive', 'use max-age=31536000, includeSubDomains and preload'),
     ),
     'cors-allowed-origins': eachItem((item) => {
       const problem = goRegexpProblem(item);
@@ -183,39 +192,47 @@ export const API_SERVER_RULES: FlagRules = {
       const isAnchored = /\^|\/\//.test(item) && /[$:]/.test(item);
       return (
         !isAnchored &&
-        String.raw`does not match the beginning and the end of the host; write it like //example\.com(:|$)`
+        withHint('does not match the beginning and the end of the host', String.raw`write it like //example\.com(:|$)`)
       );
     }),
     'emulation-forward-compatible runtime-config-emulation-forward-compatible': (_, settings, flag) =>
       settings.isOn(flag) &&
       emulatedBy(settings) === settings.minor &&
-      'needs an older version in --emulated-version; remove it',
+      withHint('needs an older version in --emulated-version', 'remove it'),
   },
   [`${SERVER}/feature.go, ApplyTo`]: {
     'max-requests-inflight': (_, settings, flag) =>
       settings.isOn('enable-priority-and-fairness', true) &&
       settings.number(flag, 400) + settings.number('max-mutating-requests-inflight', 200) === 0 &&
-      'is 0, like --max-mutating-requests-inflight, so no request would be allowed; set one of them to a greater number',
+      withHint(
+        'is 0, like --max-mutating-requests-inflight, so no request would be allowed',
+        'set one of them to a greater number',
+      ),
   },
   [`${SERVER}/etcd.go, Validate; cmd/kube-apiserver/app/options/completion.go, Complete`]: {
     'etcd-servers-overrides': eachItem(
       (item) =>
         !/^[^#/]*\/[^#/]*#[^#;]+(?:;[^#;]+)*$/.test(item) &&
-        'is not a resource with servers; write it like /events#https://10.0.0.11:2379;https://10.0.0.12:2379',
+        withHint(
+          'is not a resource with servers',
+          'write it like /events#https://10.0.0.11:2379;https://10.0.0.12:2379',
+        ),
     ),
     'encryption-provider-config-automatic-reload': (_, settings, flag) =>
       settings.isOn(flag) &&
       !settings.text('encryption-provider-config') &&
-      'needs --encryption-provider-config; remove it, or set spec.encryption',
+      withHint('needs --encryption-provider-config', 'remove it, or set spec.encryption'),
     'watch-cache-max-events': (value, settings, flag) => {
       const events = settings.number(flag, 0);
-      return events !== 0 && events < 100 && `${value} is not allowed; use 0 for the default, or at least 100`;
+      return (
+        events !== 0 && events < 100 && withHint(`${value} is not allowed`, 'use 0 for the default, or at least 100')
+      );
     },
     'watch-cache-sizes': eachItem(
       (item, settings) =>
         settings.isOn('watch-cache', true) &&
         !/^[^#]*#\+?\d+$/.test(item) &&
-        'is not a resource with a size; write it like pods#1000 or deployments.apps#100',
+        withHint('is not a resource with a size', 'write it like pods#1000 or deployments.apps#100'),
     ),
   },
   [AUTHENTICATION]: {
@@ -226,7 +243,12 @@ export const API_SERVER_RULES: FlagRules = {
       // the hint does not suggest just removing the flags, which would lock out all users of this issuer
       return atFlag(
         oidcFlags[0],
-        `--${flag} and --${oidcFlags.join(', --')} cannot be combined; keep the flags with authentication-config: null, or move the issuer to spec.access.oidc, or to \`jwt:\` in your own file: ${manualPage('docs/guides/hardening.md')}`,
+        namingFlag(
+          withHint(
+            `--${flag} and --${oidcFlags.join(', --')} cannot be combined`,
+            `keep the flags with authentication-config: null, or move the issuer to spec.access.oidc, or to \`jwt:\` in your own file: ${manualPage('docs/guides/hardening.md')}`,
+          ),
+        ),
       );
     },
     [OIDC]: (_, settings, flag) =>
@@ -238,9 +260,9 @@ export const API_SERVER_RULES: FlagRules = {
     'service-account-issuer': (_, settings, flag) => {
       const issuers = settings.all(flag);
       return issuers.map((issuer, i) => {
-        if (!issuer) return issuers.some(Boolean) && 'one of the issuers is empty; remove it';
+        if (!issuer) return issuers.some(Boolean) && withHint('one of the issuers is empty', 'remove it');
         if (issuer.includes(':') && !URL.canParse(issuer)) return `${quote(issuer)} is not a valid URL`;
-        return issuers.indexOf(issuer) < i && `${quote(issuer)} is listed twice; remove one`;
+        return issuers.indexOf(issuer) < i && withHint(`${quote(issuer)} is listed twice`, 'remove one');
       });
     },
     'oidc-issuer-url service-account-issuer service-account-jwks-uri': (_, settings, flag) =>
@@ -255,7 +277,10 @@ export const API_SERVER_RULES: FlagRules = {
         proxyCa !== '' &&
         proxyCa === clientCa &&
         !settings.list('requestheader-allowed-names').length &&
-        'is the CA of --client-ca-file, so that every client could act as any user; use the front-proxy CA, or set requestheader-allowed-names'
+        withHint(
+          'is the CA of --client-ca-file, so that every client could act as any user',
+          'use the front-proxy CA, or set requestheader-allowed-names',
+        )
       );
     }),
   },
@@ -266,11 +291,11 @@ export const API_SERVER_RULES: FlagRules = {
       return (
         url !== '' &&
         settings.all('service-account-issuer').includes(url) &&
-        `${quote(url)} is the issuer of service accounts; use the URL of your identity provider`
+        withHint(`${quote(url)} is the issuer of service accounts`, 'use the URL of your identity provider')
       );
     },
     'oidc-username-claim': (claim, settings, flag) =>
-      settings.has(flag) && !claim && 'is empty; remove it, or write a claim such as email',
+      settings.has(flag) && !claim && withHint('is empty', 'remove it, or write a claim such as email'),
   },
   'pkg/controlplane/apiserver/options/options.go, completeServiceAccountOptions': {
     'service-account-max-token-expiration': (_, settings, flag) => {
@@ -278,7 +303,7 @@ export const API_SERVER_RULES: FlagRules = {
       return (
         seconds !== 0 &&
         (seconds < 3600 || seconds > 2 ** 32) &&
-        'is too short or too long; use 1h or more, at most 2^32 seconds'
+        withHint('is too short or too long', 'use 1h or more, at most 2^32 seconds')
       );
     },
     'service-account-signing-key-file': holds('private key'),
@@ -295,7 +320,9 @@ export const API_SERVER_RULES: FlagRules = {
     'authorization-mode': [
       alwaysAllow,
       (_, settings) =>
-        modesOf(settings).map((mode, i, modes) => modes.indexOf(mode) < i && `${mode} is listed twice; remove one`),
+        modesOf(settings).map(
+          (mode, i, modes) => modes.indexOf(mode) < i && withHint(`${mode} is listed twice`, 'remove one'),
+        ),
     ],
     'authorization-config': excludes(
       'authorization-mode',
@@ -331,7 +358,7 @@ export const API_SERVER_RULES: FlagRules = {
     'disable-admission-plugins': eachItem(
       (name, settings) =>
         settings.list('enable-admission-plugins').includes(name) &&
-        'is also enabled; set enable-admission-plugins without it',
+        withHint('is also enabled', 'set enable-admission-plugins without it'),
     ),
     'admission-control': excludes('enable-admission-plugins', 'disable-admission-plugins'),
   },
@@ -341,7 +368,10 @@ export const API_SERVER_RULES: FlagRules = {
       (plugin, settings) =>
         ['EventRateLimit', 'ImagePolicyWebhook'].includes(plugin) &&
         !settings.text('admission-control-config-file') &&
-        `needs a configuration from --admission-control-config-file; remove it, or set the flag: ${manualPage('docs/guides/hardening.md')}`,
+        withHint(
+          'needs a configuration from --admission-control-config-file',
+          `remove it, or set the flag: ${manualPage('docs/guides/hardening.md')}`,
+        ),
     ),
   },
   [CONTROL_PLANE]: {
@@ -359,7 +389,10 @@ export const API_SERVER_RULES: FlagRules = {
         decidingKey !== undefined &&
         config.get(decidingKey) === 'false' &&
         settings.isOn('enable-priority-and-fairness', true) &&
-        `${decidingKey}=false disables an API that --enable-priority-and-fairness needs; remove it, or add ${keys[0]}=true`
+        withHint(
+          `${decidingKey}=false disables an API that --enable-priority-and-fairness needs`,
+          `remove it, or add ${keys[0]}=true`,
+        )
       );
     },
   },
@@ -370,7 +403,7 @@ export const API_SERVER_RULES: FlagRules = {
       const key = ['v1', 'api/ga', 'api/all'].find((name) => config.has(name)) ?? '';
       return (
         parseGoBool(config.get(key) ?? '') === false &&
-        `${key}=false disables v1, without which kube-apiserver does not start; remove it, or add v1=true`
+        withHint(`${key}=false disables v1, without which kube-apiserver does not start`, 'remove it, or add v1=true')
       );
     },
   },
@@ -383,7 +416,8 @@ export const API_SERVER_RULES: FlagRules = {
       return ranges.map(({ text, family, bits }) => {
         const least = family === 4 ? 12 : 108;
         return (
-          bits < least && `${text} is too large: the API server supports at most 20 host bits; use /${least} or smaller`
+          bits < least &&
+          withHint(`${text} is too large: the API server supports at most 20 host bits`, `use /${least} or smaller`)
         );
       });
     },
@@ -398,13 +432,15 @@ export const API_SERVER_RULES: FlagRules = {
     },
     'apiserver-count': within(1),
     'disable-pod-subresources': eachItem(
-      (name) => !POD_SUBRESOURCES.includes(name) && `cannot be disabled; use ${oneOf(POD_SUBRESOURCES)}`,
+      (name) => !POD_SUBRESOURCES.includes(name) && withHint('cannot be disabled', `use ${oneOf(POD_SUBRESOURCES)}`),
     ),
   },
   'pkg/controlplane/instance.go, New': { 'advertise-address': since(37, endpointAddress) },
   'pkg/kubelet/client/kubelet_client.go, NewNodeConnectionInfoGetter': {
     'kubelet-preferred-address-types': warns(
-      eachItem((type) => !ADDRESS_TYPES.includes(type) && `is not a type of address; use ${oneOf(ADDRESS_TYPES)}`),
+      eachItem(
+        (type) => !ADDRESS_TYPES.includes(type) && withHint('is not a type of address', `use ${oneOf(ADDRESS_TYPES)}`),
+      ),
     ),
   },
 };

@@ -1,4 +1,5 @@
 import { listed, quote } from '../../util/text.ts';
+import { type Problem, withHint } from '../problem.ts';
 import { type Cidr, type Family, parseCidr } from '../values/addresses.ts';
 import { isObjectName } from '../values/names.ts';
 import { isControllerEnabled, listDisabledControllers } from './disabled-work.ts';
@@ -32,7 +33,10 @@ export const CONTROLLER_MANAGER_RULES: FlagRules = {
       const disabled = listDisabledControllers(controllersOf(settings));
       return (
         disabled.length > 0 &&
-        `turns off ${listed(disabled)}, so workloads get no pods or no endpoints; start the list with *, and do not exclude them`
+        withHint(
+          `turns off ${listed(disabled)}, so workloads get no pods or no endpoints`,
+          'start the list with *, and do not exclude them',
+        )
       );
     }),
   },
@@ -51,7 +55,8 @@ export const CONTROLLER_MANAGER_RULES: FlagRules = {
     'attach-detach-reconcile-sync-period': (_, settings, flag) =>
       settings.duration(flag, '1m') < 1000 && 'must be at least 1s',
     'service-cluster-ip-range': (ranges) =>
-      ranges.split(',').length > 2 && 'contains more than two networks; write at most one of each IP family',
+      ranges.split(',').length > 2 &&
+      withHint('contains more than two networks', 'write at most one of each IP family'),
   },
   [`${OPTIONS}/options.go, Validate; staging/src/k8s.io/controller-manager/options/generic.go, Validate`]: {
     'leader-elect-recovery-deadline': (_, settings, flag) => {
@@ -61,7 +66,7 @@ export const CONTROLLER_MANAGER_RULES: FlagRules = {
       if (!settings.gate('LeaderElectionRecovery')) return withoutGate('LeaderElectionRecovery');
       return (
         settings.gate('CoordinatedLeaderElection') &&
-        'cannot be combined with the feature gate CoordinatedLeaderElection; remove one of them'
+        withHint('cannot be combined with the feature gate CoordinatedLeaderElection', 'remove one of them')
       );
     },
   },
@@ -69,13 +74,18 @@ export const CONTROLLER_MANAGER_RULES: FlagRules = {
     'enable-leader-migration': (_, settings, flag) =>
       settings.minor >= 36 &&
       settings.isOn(flag) &&
-      'makes this version exit once it gets the migration lock ("informer name is already registered"); remove it',
+      withHint(
+        'makes this version exit once it gets the migration lock ("informer name is already registered")',
+        'remove it',
+      ),
   },
   [`${OPTIONS}/serviceservingsigner.go, Validate`]: {
     'service-serving-signer-cert': needs('service-serving-signer-key', 'service-serving-trust-bundle'),
     'service-serving-signer-key service-serving-trust-bundle': needs('service-serving-signer-cert'),
     'cluster-domain': (domain, settings, flag) =>
-      settings.has(flag) && !isObjectName(domain) && `${quote(domain)} is not a DNS name; write it like cluster.local`,
+      settings.has(flag) &&
+      !isObjectName(domain) &&
+      withHint(`${quote(domain)} is not a DNS name`, 'write it like cluster.local'),
   },
   'staging/src/k8s.io/client-go/kubernetes/clientset.go, NewForConfigAndClient': {
     'kube-api-burst': clientBurst(20, 30),
@@ -88,7 +98,10 @@ export const CONTROLLER_MANAGER_RULES: FlagRules = {
         const isSet = (flag: string) => settings.text(flag) !== '';
         const common = ['cluster-signing-cert-file', 'cluster-signing-key-file'].find(isSet);
         const perSigner = SIGNERS.flat().find(isSet);
-        const problem = `cannot be combined with --${common}; remove one of them: either one CA signs everything, or each signer has its own`;
+        const problem = withHint(
+          `cannot be combined with --${common}`,
+          'remove one of them: either one CA signs everything, or each signer has its own',
+        );
         return common !== undefined && perSigner !== undefined && atFlag(perSigner, problem);
       },
     },
@@ -100,7 +113,7 @@ export const CONTROLLER_MANAGER_RULES: FlagRules = {
     'legacy-service-account-token-clean-up-period': (_, settings, flag) =>
       settings.duration(flag, '8760h') <= 0 &&
       isEnabled(settings, 'legacy-service-account-token-cleaner', 'legacy-service-account-token-cleaner-controller') &&
-      'must be greater than 0; write a duration such as 8760h',
+      withHint('must be greater than 0', 'write a duration such as 8760h'),
   },
   [`${APP}/core.go, newNodeIpamController, setNodeCIDRMaskSizes`]: {
     'cluster-cidr': (_, settings) =>
@@ -119,23 +132,26 @@ const isEnabled = (settings: Settings, ...names: readonly string[]): boolean =>
 const MASK_FLAG = 'node-cidr-mask-size';
 const DEFAULT_MASKS = { 4: 24, 6: 64 } as const;
 
-const wrong = (flag: string, problem: string) => [atFlag(flag, problem)];
+const wrong = (flag: string, problem: Problem) => [atFlag(flag, problem)];
 
 /** The range of each node must fit into the pod network of its IP family. */
 function nodeRangeViolations(settings: Settings): readonly Violation[] {
   if (!settings.text('cluster-cidr'))
-    return wrong('allocate-node-cidrs', 'needs --cluster-cidr; set spec.networking.podSubnet');
+    return wrong('allocate-node-cidrs', withHint('needs --cluster-cidr', 'set spec.networking.podSubnet'));
 
   const [pods, services] = ['cluster-cidr', 'service-cluster-ip-range'].map((flag) => networks(settings.text(flag)));
   if (!pods || !services) return [];
 
   const repeatsFamily = (ranges: readonly Cidr[]) => new Set(ranges.map(({ family }) => family)).size < ranges.length;
-  const twice = 'contains two networks of one IP family; write at most one of each IP family';
+  const twice = withHint('contains two networks of one IP family', 'write at most one of each IP family');
   if (repeatsFamily(pods)) return wrong('cluster-cidr', twice);
   if (repeatsFamily(services)) return wrong('service-cluster-ip-range', twice);
 
   if (settings.number(MASK_FLAG, 0) && pods.length === 2)
-    return wrong(MASK_FLAG, `cannot be used with two pod subnets; use ${MASK_FLAG}-ipv4 and ${MASK_FLAG}-ipv6`);
+    return wrong(
+      MASK_FLAG,
+      withHint('cannot be used with two pod subnets', `use ${MASK_FLAG}-ipv4 and ${MASK_FLAG}-ipv6`),
+    );
   return [...maskViolations(settings, pods, 4), ...maskViolations(settings, pods, 6)];
 }
 
@@ -143,23 +159,31 @@ function maskViolations(settings: Settings, pods: readonly Cidr[], family: Famil
   const familyFlag = `${MASK_FLAG}-ipv${family}`;
   const familyMask = settings.number(familyFlag, 0);
   const commonMask = settings.number(MASK_FLAG, 0);
-  if (familyMask && commonMask) return wrong(familyFlag, `cannot be combined with --${MASK_FLAG}; remove one of them`);
+  if (familyMask && commonMask)
+    return wrong(familyFlag, withHint(`cannot be combined with --${MASK_FLAG}`, 'remove one of them'));
 
   const cidr = pods.find((pod) => pod.family === family);
-  if (!cidr) return familyMask ? wrong(familyFlag, `the pod subnet has no IPv${family} network; remove it`) : [];
+  if (!cidr)
+    return familyMask ? wrong(familyFlag, withHint(`the pod subnet has no IPv${family} network`, 'remove it')) : [];
 
   const mask = familyMask || commonMask || DEFAULT_MASKS[family];
   const responsibleFlag = [familyFlag, MASK_FLAG].find((flag) => settings.number(flag, 0)) ?? 'cluster-cidr';
   if (cidr.bits > mask)
     return wrong(
       responsibleFlag,
-      `${cidr.text} is smaller than the /${mask} range that each node needs; set ${familyFlag} to more than ${cidr.bits}`,
+      withHint(
+        `${cidr.text} is smaller than the /${mask} range that each node needs`,
+        `set ${familyFlag} to more than ${cidr.bits}`,
+      ),
     );
   // pkg/controller/nodeipam/ipam/cidrset/cidr_set.go, NewCIDRSet: one bit for each node
   if (family === 6 && mask - cidr.bits > 16)
     return wrong(
       responsibleFlag,
-      `a node's /${mask} range can be at most 16 bits longer than ${cidr.text}; use a pod subnet of /${mask - 16} or longer, or set ${familyFlag} to ${cidr.bits + 16} or less`,
+      withHint(
+        `a node's /${mask} range can be at most 16 bits longer than ${cidr.text}`,
+        `use a pod subnet of /${mask - 16} or longer, or set ${familyFlag} to ${cidr.bits + 16} or less`,
+      ),
     );
   return [];
 }

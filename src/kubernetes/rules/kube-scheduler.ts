@@ -1,3 +1,4 @@
+import { withHint } from '../problem.ts';
 import { lacksDefaultProfile } from './disabled-work.ts';
 import { type FlagRules, REQUIRED, required, warns } from './rule.ts';
 import { clientBurst } from './shared.ts';
@@ -11,7 +12,10 @@ export const SCHEDULER_RULES: FlagRules = {
     config: warns(
       (path, settings) =>
         lacksDefaultProfile(settings.file(path)?.data) &&
-        `${path} has no profile named default-scheduler, so ordinary pods stay Pending; add {schedulerName: default-scheduler} to its profiles`,
+        withHint(
+          `${path} has no profile named default-scheduler, so ordinary pods stay Pending`,
+          'add {schedulerName: default-scheduler} to its profiles',
+        ),
     ),
   },
   'cmd/kube-scheduler/app/options/options.go, ApplyDeprecated': {

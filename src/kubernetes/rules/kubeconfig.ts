@@ -3,6 +3,7 @@ import { dirname, resolve } from 'node:path/posix';
 import { below, type Json, listAt, textAt } from '../../util/json.ts';
 import { quote } from '../../util/text.ts';
 import type { ValueProblem } from '../problem.ts';
+import { withHint } from '../problem.ts';
 import { checkFile, type Reading } from './documents.ts';
 import { nested, type Path, type Problems, type Violation, violation } from './rule.ts';
 import type { Settings } from './settings.ts';
@@ -10,7 +11,10 @@ import { findUrlMistake } from './urls.ts';
 
 /** Reports a file that does not exist, as far as this is known. */
 export const missing = (path: string, settings: Settings, at: Path = []): Violation | false =>
-  settings.isMissing(path) && { ...violation(at, `${path} does not exist; add it to spec.files`), dependsOnNode: true };
+  settings.isMissing(path) && {
+    ...violation(at, withHint(`${path} does not exist`, 'add it to spec.files')),
+    dependsOnNode: true,
+  };
 
 /**
  * A kubeconfig at an absolute path (client-go/tools/clientcmd, ClientConfig). Findings are at their place in the kubeconfig.
@@ -90,15 +94,17 @@ function clusterProblems(cluster: Json | undefined): Problems {
   const hasCaData = has('certificate-authority-data');
   return [
     !/^(?:$|https?:|socks5:)/.test(textAt(cluster, 'proxy-url')) &&
-      'has a proxy-url that is not supported; use http, https or socks5',
+      withHint('has a proxy-url that is not supported', 'use http, https or socks5'),
     !has('server') && 'has no server',
     ...nested(['server'], [findUrlMistake(textAt(cluster, 'server'))]),
     !isEmptyOrCertificates(cluster, 'certificate-authority-data') &&
-      'has certificate-authority-data without valid certificates; use PEM in base64',
+      withHint('has certificate-authority-data without valid certificates', 'use PEM in base64'),
     below(cluster, 'insecure-skip-tls-verify') === true &&
       (hasCaFile || hasCaData) &&
-      'has insecure-skip-tls-verify together with a certificate authority; remove one of them',
-    hasCaFile && hasCaData && 'has both certificate-authority and certificate-authority-data; remove one of them',
+      withHint('has insecure-skip-tls-verify together with a certificate authority', 'remove one of them'),
+    hasCaFile &&
+      hasCaData &&
+      withHint('has both certificate-authority and certificate-authority-data', 'remove one of them'),
   ];
 }
 
@@ -108,14 +114,17 @@ function userProblems(user: Json | undefined): readonly ValueProblem[] {
 
   return [
     ...['client-certificate', 'client-key'].map(
-      (name) => has(name) && has(`${name}-data`) && `has both ${name} and ${name}-data; remove one of them`,
+      (name) => has(name) && has(`${name}-data`) && withHint(`has both ${name} and ${name}-data`, 'remove one of them'),
     ),
     hasFileOrData('client-certificate') &&
       !hasFileOrData('client-key') &&
-      'has a client certificate without its key; add client-key',
-    /^(?:gcp|azure)$/.test(textAt(user, 'auth-provider', 'name')) && 'has an auth-provider that was removed; use exec',
+      withHint('has a client certificate without its key', 'add client-key'),
+    /^(?:gcp|azure)$/.test(textAt(user, 'auth-provider', 'name')) &&
+      withHint('has an auth-provider that was removed', 'use exec'),
     !isEmptyOrCertificates(user, 'client-certificate-data') && 'has client-certificate-data without valid certificates',
-    has('token') && (has('username') || has('password')) && 'has both a token and a password; remove one of them',
+    has('token') &&
+      (has('username') || has('password')) &&
+      withHint('has both a token and a password', 'remove one of them'),
     !has('as') && (has('as-uid') || listAt(user, 'as-groups').length > 0) && 'has as-groups or as-uid without as',
     ...execProblems(below(user, 'exec')),
   ];
@@ -130,7 +139,7 @@ function execProblems(exec: Json | undefined): readonly ValueProblem[] {
   const isValidMode = ['Never', 'IfAvailable', 'Always'].includes(mode) || (isOld && mode === '');
   return [
     !textAt(exec, 'command') && 'has exec without command',
-    !version && 'has exec without apiVersion; write client.authentication.k8s.io/v1',
-    !isValidMode && 'has exec without a valid interactiveMode; write interactiveMode: Never',
+    !version && withHint('has exec without apiVersion', 'write client.authentication.k8s.io/v1'),
+    !isValidMode && withHint('has exec without a valid interactiveMode', 'write interactiveMode: Never'),
   ];
 }

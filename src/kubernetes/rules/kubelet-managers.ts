@@ -1,6 +1,7 @@
 import { entryOf, isMap, type Json, type JsonMap, listAt, textAt, textsAt } from '../../util/json.ts';
 import { didYouMean, oneOf, quote } from '../../util/text.ts';
 import type { ValueProblem } from '../problem.ts';
+import { withHint } from '../problem.ts';
 import { parseGoBool } from '../values/go-values.ts';
 import { isExtendedResource } from '../values/names.ts';
 import { compareQuantities, sumOfQuantities } from '../values/quantity.ts';
@@ -51,7 +52,7 @@ const TOPOLOGY_OPTIONS: Readonly<Record<string, TopologyOption>> = {
   'numa-allocation-strategy': {
     ...ALPHA_IN_38,
     check: (value) =>
-      !NUMA_STRATEGIES.includes(value) && `${quote(value)} is not allowed; use ${oneOf(NUMA_STRATEGIES)}`,
+      !NUMA_STRATEGIES.includes(value) && withHint(`${quote(value)} is not allowed`, `use ${oneOf(NUMA_STRATEGIES)}`),
   },
   'numa-score-weights': { ...ALPHA_IN_38, check: weightsProblem },
 };
@@ -62,7 +63,7 @@ export const MANAGERS: FieldRules = {
     cpuManagerPolicy: (policy, _, config) =>
       policy === 'static' &&
       !reservesCpus(config) &&
-      'static needs reserved CPUs; set kubeReserved: {cpu: 500m}, or reservedSystemCPUs',
+      withHint('static needs reserved CPUs', 'set kubeReserved: {cpu: 500m}, or reservedSystemCPUs'),
     cpuManagerPolicyOptions: cpuOptionViolations,
   },
   'pkg/kubelet/cm/topologymanager/policy_options.go, NewPolicyOptions': {
@@ -80,7 +81,8 @@ function reservesCpus(config: JsonMap): boolean {
 }
 
 const unknownOption = (names: readonly string[], name: string): ValueProblem =>
-  !names.includes(name) && `${quote(name)} is not an option; ${didYouMean(name, names) ?? `use ${oneOf(names)}`}`;
+  !names.includes(name) &&
+  withHint(`${quote(name)} is not an option`, didYouMean(name, names) ?? `use ${oneOf(names)}`);
 
 function cpuOptionViolations(
   value: Json | undefined,
@@ -102,7 +104,7 @@ function cpuOptionViolations(
     const problems = [
       unknownOption(Object.keys(CPU_OPTIONS), name) || isBoolean(optionValue),
       settings.minor < stable && !settings.gate(gate) && `needs the feature gate ${gate}`,
-      conflict && `cannot be combined with ${conflict[1]}; remove one of them`,
+      conflict && withHint(`cannot be combined with ${conflict[1]}`, 'remove one of them'),
       alignsBySocket &&
         textAt(config, 'topologyManagerPolicy') === 'single-numa-node' &&
         'cannot be combined with topologyManagerPolicy: single-numa-node',
@@ -137,7 +139,10 @@ function weightsProblem(value: string): ValueProblem {
     const [, resource = '', weight] = /^\s*([^=\s]+)\s*=\s*\+?(\d+)\s*$/.exec(pair) ?? [];
     const isResource = /^(?:cpu$|memory$|hugepages-)/.test(resource) || isExtendedResource(resource);
     if (!isResource || Number(weight) > 100)
-      return `${quote(pair)} is not a resource with a weight from 0 to 100; write it like cpu=3,example.com/gpu=6`;
+      return withHint(
+        `${quote(pair)} is not a resource with a weight from 0 to 100`,
+        'write it like cpu=3,example.com/gpu=6',
+      );
     if (seen.has(resource)) return `${quote(resource)} is listed twice`;
     seen.add(resource);
   }
@@ -160,8 +165,8 @@ function reservationViolations(config: JsonMap): readonly Violation[] {
   const all = reservationsIn(config);
   return all.flatMap(({ path, node, resource, amount }, i) => {
     if (!/^(memory$|hugepages-)/.test(resource))
-      return violation(path, `${quote(resource)} cannot be reserved; use memory`);
-    if (compareQuantities(amount, 0) === 0) return violation(path, 'must not be 0; remove it');
+      return violation(path, withHint(`${quote(resource)} cannot be reserved`, 'use memory'));
+    if (compareQuantities(amount, 0) === 0) return violation(path, withHint('must not be 0', 'remove it'));
 
     const isRepeated = all.slice(0, i).some((other) => other.node === node && other.resource === resource);
     return isRepeated ? violation(path, `is already reserved for NUMA node ${node}`) : [];
@@ -207,7 +212,7 @@ function hugePageViolation({ minor }: Settings, config: JsonMap): Violation | un
 
     const path = limits[0]?.path ?? ['memoryManagerPolicy'];
     if (minor < 38)
-      return limits[0] && violation(path, 'cannot be reserved with memoryManagerPolicy: Static; remove it');
+      return limits[0] && violation(path, withHint('cannot be reserved with memoryManagerPolicy: Static', 'remove it'));
     return violation(
       path,
       `reservedMemory has ${reserved} of ${resource}, but kubeReserved and systemReserved reserve ${needed}`,

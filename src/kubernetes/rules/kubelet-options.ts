@@ -1,6 +1,7 @@
 import { quote } from '../../util/text.ts';
 import { mayKubeletSetLabel } from '../kubelet/node-labels.ts';
 import type { ValueProblem } from '../problem.ts';
+import { withHint } from '../problem.ts';
 import { familyOf, isAddress, isWildcard } from '../values/addresses.ts';
 import { isLabelValue, isQualifiedName } from '../values/names.ts';
 import { eachItem, type FlagRules, notNegative, REQUIRED, required } from './rule.ts';
@@ -9,7 +10,9 @@ import { clientBurst } from './shared.ts';
 
 /** Rejects a flag that is empty or 0. Only in the kubelet's configuration file do these values mean the default. */
 const notEmpty = (value: string, settings: Settings, flag: string) =>
-  settings.has(flag) && /^(|0[a-z\u00b5]*)$/.test(value) && 'must not be empty or 0; remove it to use the default';
+  settings.has(flag) &&
+  /^(|0[a-z\u00b5]*)$/.test(value) &&
+  withHint('must not be empty or 0', 'remove it to use the default');
 
 const CREDENTIALS = ['image-credential-provider-config', 'image-credential-provider-bin-dir'] as const;
 
@@ -32,7 +35,8 @@ export const KUBELET_FLAGS: FlagRules = {
     'exit-on-lock-contention': (_, settings, flag) =>
       settings.isOn(flag) && !settings.text('lock-file') && 'needs --lock-file',
     'config-dir': (path, settings) =>
-      settings.isMissing(path.replace(/\/+$/, '')) && 'this directory does not exist; add its files to spec.files',
+      settings.isMissing(path.replace(/\/+$/, '')) &&
+      withHint('this directory does not exist', 'add its files to spec.files'),
   },
   'pkg/kubelet/container/container_gc.go, NewContainerGC': { 'minimum-container-ttl-duration': notNegative },
   'pkg/credentialprovider/plugin/plugin.go, RegisterCredentialProviderPlugins': {
@@ -54,7 +58,7 @@ export const KUBELET_FLAGS: FlagRules = {
         .map((text) => text.trim())
         .filter(isAddress);
       if (addresses.length > new Set(addresses.map(familyOf)).size)
-        return 'has several addresses of one family; use one IPv4 and one IPv6 address, or only one';
+        return withHint('has several addresses of one family', 'use one IPv4 and one IPv6 address, or only one');
       return addresses.length > 1 && addresses.some(isWildcard) && '0.0.0.0 and :: must be the only address';
     },
   },
@@ -68,7 +72,10 @@ function labelProblem(label: string): ValueProblem {
   const [key = '', ...rest] = label.split('=').map((part) => part.trim());
   const value = rest.join('=');
   if (!mayKubeletSetLabel(key))
-    return `the kubelet does not start, because it must not set ${quote(key)} itself; move the label to spec.nodes[].labels`;
+    return withHint(
+      `the kubelet does not start, because it must not set ${quote(key)} itself`,
+      'move the label to spec.nodes[].labels',
+    );
   if (!isQualifiedName(key)) return `${quote(key)} is not a label key`;
   return !isLabelValue(value) && `${quote(value)} is not a label value`;
 }

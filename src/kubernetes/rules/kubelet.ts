@@ -2,6 +2,7 @@ import { below, isList, type Json, type JsonMap, listAt, sameJson, textAt, texts
 import { quote } from '../../util/text.ts';
 import { normalizeSysctl } from '../kubelet/admission.ts';
 import type { ValueProblem } from '../problem.ts';
+import { withHint } from '../problem.ts';
 import { parseDuration } from '../values/duration.ts';
 import { isLabelValue, isQualifiedName } from '../values/names.ts';
 import { isWholeQuantity } from '../values/quantity.ts';
@@ -20,7 +21,7 @@ const gated =
   (value, settings) => {
     const hasGate = settings.minor >= since && settings.minor < before;
     if (!hasGate || isUnsetOrEqual(value, unless) || settings.gate(gate)) return undefined;
-    return `needs the feature gate ${gate}; set featureGates: {${gate}: true}, or remove it`;
+    return withHint(`needs the feature gate ${gate}`, `set featureGates: {${gate}: true}, or remove it`);
   };
 
 /** Values of a field that 1.38 has added behind a feature gate. */
@@ -80,7 +81,7 @@ export const KUBELET_FIELDS: FieldRules = {
         isList(list) &&
         list.length > 0 &&
         ['shutdownGracePeriod', 'shutdownGracePeriodCriticalPods'].some((field) => durationAt(config, field) > 0) &&
-        'cannot be combined with shutdownGracePeriod; remove one of them',
+        withHint('cannot be combined with shutdownGracePeriod', 'remove one of them'),
     ],
     'memorySwap.swapBehavior': [gated('NodeSwap', ''), gatedWords('WorkloadControlledSwap', 'WorkloadControlledSwap')],
     'crashLoopBackOff.maxContainerRestartPeriod': gated('KubeletCrashLoopBackOffMax', null),
@@ -102,7 +103,7 @@ export const KUBELET_FIELDS: FieldRules = {
         (algorithm, _, config) =>
           algorithm.startsWith('ML-DSA') &&
           textAt(config, 'tlsMinVersion') !== 'VersionTLS13' &&
-          `${algorithm} needs TLS 1.3; set tlsMinVersion: VersionTLS13`,
+          withHint(`${algorithm} needs TLS 1.3`, 'set tlsMinVersion: VersionTLS13'),
       ),
     ),
     topologyManagerPolicyOptions: gated('TopologyManagerPolicyOptions', {}),
@@ -121,8 +122,8 @@ export const KUBELET_FIELDS: FieldRules = {
     maxParallelImagePulls: (pulls, _, config) =>
       Number(pulls ?? 1) > 1 &&
       isOn(config, 'serializeImagePulls', false) &&
-      'must be 1 with serializeImagePulls: true; remove one of them',
-    runOnce: (runOnce) => runOnce === true && 'is no longer supported; remove it',
+      withHint('must be 1 with serializeImagePulls: true', 'remove one of them'),
+    runOnce: (runOnce) => runOnce === true && withHint('is no longer supported', 'remove it'),
     enforceNodeAllocatable: enforcementProblems,
     reservedSystemCPUs: [
       text((cpus) => {
@@ -130,11 +131,11 @@ export const KUBELET_FIELDS: FieldRules = {
           const [, first, last = first] = /^\+?(\d+)(?:-\+?(\d+))?$/.exec(range) ?? [];
           return first !== undefined && Number(first) <= Number(last);
         });
-        return !isValid && `${quote(cpus)} is not a list of CPUs; write it like 0-1,8`;
+        return !isValid && withHint(`${quote(cpus)} is not a list of CPUs`, 'write it like 0-1,8');
       }),
       text((_, __, config) => {
         const other = ['systemReservedCgroup', 'kubeReservedCgroup'].find((field) => textAt(config, field));
-        return other && `cannot be combined with ${other}; remove one of them`;
+        return other && withHint(`cannot be combined with ${other}`, 'remove one of them');
       }),
     ],
     memoryThrottlingFactor: [
@@ -146,14 +147,14 @@ export const KUBELET_FIELDS: FieldRules = {
     podLogsDir: text(
       (dir) =>
         !/^(\/|(\/(?!\.{0,2}(\/|$))[^/\u0080-\uffff]+)*)$/.test(dir) &&
-        `${quote(dir)} is not a normalized ASCII path; write it like /var/log/pods`,
+        withHint(`${quote(dir)} is not a normalized ASCII path`, 'write it like /var/log/pods'),
     ),
   },
   'pkg/util/taints/taints.go, CheckTaintValidation': {
     'registerWithTaints[].key': (key) =>
       !isQualifiedName(String(key ?? '')) && `${quote(String(key ?? ''))} is not a taint key`,
     'registerWithTaints[].value': text((value) => !isLabelValue(value) && `${quote(value)} is not a taint value`),
-    'registerWithTaints[].timeAdded': (time) => Boolean(time) && 'cannot be set; remove it',
+    'registerWithTaints[].timeAdded': (time) => Boolean(time) && withHint('cannot be set', 'remove it'),
   },
   'pkg/kubelet/images/pullmanager/image_pull_policies.go, getAllowlistImagePattern': {
     preloadedImagesVerificationAllowlist: allowlistViolations,
@@ -167,7 +168,7 @@ export const KUBELET_FIELDS: FieldRules = {
       isList(patterns) &&
       patterns.length > 0 &&
       (textAt(config, 'logging', 'format') || 'text') !== 'text' &&
-      'only works with the log format text; remove it',
+      withHint('only works with the log format text', 'remove it'),
     'logging.vmodule[].filePattern': (pattern) =>
       !/^[^=,]+$/.test(String(pattern ?? '')) && 'must be a file name without "=" and ","',
     'tracing.endpoint': text(endpointProblem),
@@ -175,19 +176,20 @@ export const KUBELET_FIELDS: FieldRules = {
   [`${VALIDATION}; pkg/kubelet/cm/container_manager_linux.go, NewContainerManager, setupNode`]: {
     systemCgroups: text((group, _, config) => {
       if (group === '/') return 'must not be the root cgroup';
-      return !textAt(config, 'cgroupRoot') && 'needs cgroupRoot; set cgroupRoot: /';
+      return !textAt(config, 'cgroupRoot') && withHint('needs cgroupRoot', 'set cgroupRoot: /');
     }),
     // an existing cgroup can also be written as an absolute path
     cgroupRoot: text(
       (root, _, config) =>
         !root.startsWith('/') &&
         isOn(config, 'cgroupsPerQOS', true) &&
-        `${quote(root)} is not an absolute path; write /${root}, and create this cgroup`,
+        withHint(`${quote(root)} is not an absolute path`, `write /${root}, and create this cgroup`),
     ),
   },
   'pkg/kubelet/logs/container_log_manager.go, parseMaxSize': {
     containerLogMaxSize: text(
-      (size) => !isWholeQuantity(size) && `${quote(size)} is not a whole number of bytes; write it like 10Mi`,
+      (size) =>
+        !isWholeQuantity(size) && withHint(`${quote(size)} is not a whole number of bytes`, 'write it like 10Mi'),
     ),
   },
   'cmd/kubelet/app/server.go, InitializeTLS; pkg/kubelet/server/server.go': { '': tlsViolations },
@@ -198,7 +200,7 @@ export const KUBELET_FIELDS: FieldRules = {
         ([signal, threshold]) =>
           !['0%', '100%'].includes(threshold) &&
           below(config, 'evictionSoftGracePeriod', signal) === undefined &&
-          violation([signal], `needs a grace period; set evictionSoftGracePeriod: {${signal}: 1m30s}`),
+          violation([signal], withHint('needs a grace period', `set evictionSoftGracePeriod: {${signal}: 1m30s}`)),
       ),
   },
   'cmd/kubelet/app/server.go, getCgroupDriverFromCRI; cmd/kubelet/app/auth.go, BuildAuth': {
@@ -246,7 +248,9 @@ function enforcementProblems(value: Json | undefined, _: Settings, config: JsonM
   const isLimited = levels.some((level) => level !== 'none');
   return [
     isLimited && levels.includes('none') && 'cannot combine "none" with other values',
-    isLimited && !isOn(config, 'cgroupsPerQOS', true) && 'needs cgroupsPerQOS: true; set enforceNodeAllocatable: []',
+    isLimited &&
+      !isOn(config, 'cgroupsPerQOS', true) &&
+      withHint('needs cgroupsPerQOS: true', 'set enforceNodeAllocatable: []'),
     ...levels.map((level, i) => {
       const reserved = /^(system|kube)-reserved/.exec(level)?.[1];
       if (levels.indexOf(level) < i) return `contains ${quote(level)} twice`;
@@ -307,7 +311,10 @@ function allowlistViolations(list: Json | undefined, settings: Settings, config:
     const isValid = pattern.endsWith('/*')
       ? /^[^\s*][^*]*\/\*$/.test(pattern) && pattern !== '/*'
       : IMAGE.test(pattern) && (settings.minor >= 36 || COMPLETE.test(pattern));
-    const problem = `${quote(pattern)} is not an image name or prefix; write it like registry.example.com/app without a tag, or registry.example.com/*`;
+    const problem = withHint(
+      `${quote(pattern)} is not an image name or prefix`,
+      'write it like registry.example.com/app without a tag, or registry.example.com/*',
+    );
     return !isValid && violation([i], problem);
   });
 }
@@ -321,11 +328,11 @@ const NAMESPACED =
 function sysctlProblem(item: Json | undefined): ValueProblem {
   const name = String(item);
   if (!SYSCTL.test(name))
-    return `${quote(name)} is not a sysctl name or prefix; write it like net.core.somaxconn or net.*`;
+    return withHint(`${quote(name)} is not a sysctl name or prefix`, 'write it like net.core.somaxconn or net.*');
 
   return (
     !NAMESPACED.test(normalizeSysctl(name).replace(/\*.*$/, '')) &&
-    `${quote(name)} applies to the whole machine, not to single pods; remove it`
+    withHint(`${quote(name)} applies to the whole machine, not to single pods`, 'remove it')
   );
 }
 
@@ -335,7 +342,7 @@ function defaultSysctlViolations(sysctls: Json | undefined): Problems {
     const isName = SYSCTL.test(name) && !name.includes('*');
     const problem = isName
       ? sysctlProblem(name) || (isRepeated && `${quote(name)} is listed twice, with dots and with slashes`)
-      : `${quote(name)} is not a sysctl name; write it like net.core.somaxconn`;
+      : withHint(`${quote(name)} is not a sysctl name`, 'write it like net.core.somaxconn');
     return problem && violation([name], problem);
   });
 }

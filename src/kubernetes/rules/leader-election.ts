@@ -1,5 +1,6 @@
 import { below, textAt } from '../../util/json.ts';
 import type { ValueProblem } from '../problem.ts';
+import { withHint } from '../problem.ts';
 import { parseDuration } from '../values/duration.ts';
 import { atFlag, type FlagRules } from './rule.ts';
 import type { Settings } from './settings.ts';
@@ -21,7 +22,7 @@ function timesProblem(settings: Settings): ValueProblem {
     return settings.duration(flag, parseDuration(inFile) ? inFile : otherwise) / 1000;
   });
 
-  if (retry <= 0) return 'the retry period must be greater than 0; write a duration such as 2s';
+  if (retry <= 0) return withHint('the retry period must be greater than 0', 'write a duration such as 2s');
   // the retry period varies by up to 20 %
   if (renew <= 1.2 * retry)
     return `the renew deadline (${renew}s) must be longer than 1.2 times the retry period (${retry}s)`;
@@ -29,7 +30,10 @@ function timesProblem(settings: Settings): ValueProblem {
 }
 
 function warnOfSeveralLeaders({ controlPlane, has }: Settings) {
-  const problem = `leader election is off, so the instances on the ${controlPlane} control-plane nodes act at the same time, and conflict; turn it on`;
+  const problem = withHint(
+    `leader election is off, so the instances on the ${controlPlane} control-plane nodes act at the same time, and conflict`,
+    'turn it on',
+  );
   if (controlPlane <= 1) return undefined;
   return { ...atFlag(has('leader-elect') ? 'leader-elect' : 'config', problem), isHarmless: true };
 }
@@ -40,7 +44,7 @@ function checkLeaderElection(_: string, settings: Settings) {
 
   const lock = settings.text('leader-elect-resource-lock') || textAt(configOf(settings), 'resourceLock') || 'leases';
   const problem =
-    lock === 'leases' ? timesProblem(settings) : `the resource lock ${lock} is not supported; write leases`;
+    lock === 'leases' ? timesProblem(settings) : withHint(`the resource lock ${lock} is not supported`, 'write leases');
   if (!problem) return undefined;
 
   const flag = [...FLAGS, 'config'].find((name) => settings.has(name)) ?? 'leader-elect';

@@ -1,5 +1,6 @@
 import { createPrivateKey, createPublicKey, X509Certificate } from 'node:crypto';
 import type { ValueProblem } from '../problem.ts';
+import { withHint } from '../problem.ts';
 import { type FlagCheck, needs } from './rule.ts';
 import type { KnownFile, Settings } from './settings.ts';
 
@@ -27,7 +28,9 @@ export function contentProblem(settings: Settings, path: string, content: Conten
 
   const { is, text } = file;
   if (is === 'other')
-    return text !== undefined && !isParsed(text, content) && `${path} contains no valid ${content}; use PEM`;
+    return (
+      text !== undefined && !isParsed(text, content) && withHint(`${path} contains no valid ${content}`, 'use PEM')
+    );
   // certificates and private keys also provide a public key
   return is !== content && content !== 'public key' && `${path} contains a ${is}, not a ${content}`;
 }
@@ -38,7 +41,7 @@ export function keyPairProblem(settings: Settings, certificate: string, key: str
   if (problem) return problem;
 
   if (mayBePair(settings.file(certificate), settings.file(key))) return false;
-  return `${key} is not the private key of ${certificate}; use files that belong together`;
+  return withHint(`${key} is not the private key of ${certificate}`, 'use files that belong together');
 }
 
 function mayBePair(certificate: KnownFile | undefined, key: KnownFile | undefined): boolean {

@@ -2,7 +2,7 @@ import type { Diagnostic } from '../../util/errors.ts';
 import { below, isMap, type Json, type JsonMap, listAt } from '../../util/json.ts';
 import { quote } from '../../util/text.ts';
 import type { UnsafeCode } from '../../util/unsafe-setting.ts';
-import { readProblem, type ValueProblem } from '../problem.ts';
+import { asProblem, type Problem, prefixed, type ValueProblem, withHint } from '../problem.ts';
 import type { Settings } from './settings.ts';
 
 /**
@@ -14,8 +14,8 @@ export type FlagRules = Readonly<Record<string, Readonly<Record<string, FlagChec
 /** Like `FlagRules`, for the fields of KubeletConfiguration, which also contains the values of flags. */
 export type FieldRules = Readonly<Record<string, FieldChecks>>;
 
-/** A problem with details. A check can return just a text if it reports an error at the checked value. */
-export interface Violation extends Pick<Diagnostic, 'message' | 'hint' | 'dependsOnNode'> {
+/** A problem with details. A check can return a plain `ValueProblem` if it reports an error at the checked value. */
+export interface Violation extends Problem, Pick<Diagnostic, 'dependsOnNode'> {
   /** Below the checked value: `['rules', 0, 'level']`. */
   readonly at: Path;
   /** The program starts anyway. */
@@ -24,6 +24,8 @@ export interface Violation extends Pick<Diagnostic, 'message' | 'hint' | 'depend
   readonly unsafeCode?: UnsafeCode;
   /** The flag where it is reported, if it is not the checked one. */
   readonly flag?: string;
+  /** The message begins with a flag. See `namingFlag`. */
+  readonly namesFlag?: boolean;
   /** The file that it is about, by its path in the container. */
   readonly file?: string;
   /** The field of that file. */
@@ -55,7 +57,7 @@ export interface RuleDiagnostic extends Diagnostic, Pick<Violation, 'unsafeCode'
   readonly inFile?: Path;
 }
 
-const diagnosticOf = ({ at, isHarmless, ...violation }: Violation): Diagnostic => ({
+const diagnosticOf = ({ at, isHarmless, namesFlag, ...violation }: Violation): Diagnostic => ({
   ...violation,
   severity: isHarmless || violation.unsafeCode || violation.dependsOnNode ? 'warning' : 'error',
 });
@@ -71,11 +73,11 @@ export function checkFlagRules(tables: readonly FlagRules[], settings: Settings)
 function checkFlag(name: string, checks: readonly FlagCheck[], settings: Settings): readonly RuleDiagnostic[] {
   const problems = checks.flatMap((check) => check(settings.text(name), settings, name));
   return violationsOf(problems).map((violation) => {
-    const { flag = name, message } = violation;
+    const { flag = name, message, namesFlag } = violation;
     return {
       ...diagnosticOf(violation),
       flag,
-      message: message.startsWith('--') ? message : `--${flag}: ${message}`,
+      message: namesFlag ? message : `--${flag}: ${message}`,
     };
   });
 }
@@ -116,13 +118,17 @@ export function checkFields(checks: FieldChecks, root: JsonMap, settings: Settin
 const violationsOf = (found: Problems): readonly Violation[] =>
   found.flatMap((problem) => {
     if (!problem) return [];
-    return typeof problem === 'string' ? violation([], problem) : problem;
+    // a Violation keeps its own path
+    return { at: [], ...asProblem(problem) };
   });
 
-export const violation = (at: Path, problem: string): Violation => ({ at, ...readProblem(problem) });
+export const violation = (at: Path, problem: Problem | string): Violation => ({ at, ...asProblem(problem) });
 
 /** A problem that is reported at this flag instead of the checked one. */
-export const atFlag = (flag: string, problem: string): Violation => ({ ...violation([], problem), flag });
+export const atFlag = (flag: string, problem: Problem | string): Violation => ({ ...violation([], problem), flag });
+
+/** A problem whose message begins with a flag. All other messages get the prefix `--name: `. */
+export const namingFlag = (problem: Problem | string): Violation => ({ ...violation([], problem), namesFlag: true });
 
 /** Puts `at` in front of the path of each problem. */
 export const nested = (at: Path, problems: Problems): readonly Violation[] =>
@@ -149,12 +155,13 @@ export const eachItem =
     const items = settings.list(flag);
     return items.map((item) => {
       const found = problem(item, settings, items);
-      return found && `${quote(item)} ${found}`;
+      return found && prefixed(quote(item), found);
     });
   };
 
 /** Numbers and durations that cannot be negative. */
-export const notNegative: FlagCheck = (value) => /^-.*[1-9]/.test(value) && `${value} is negative; use 0 or more`;
+export const notNegative: FlagCheck = (value) =>
+  /^-.*[1-9]/.test(value) && withHint(`${value} is negative`, 'use 0 or more');
 
 /** A range for a number that is set. */
 export const within =
@@ -162,14 +169,14 @@ export const within =
   (value, settings, flag) => {
     const number = settings.number(flag, low);
     const limit = high === Infinity ? `at least ${low}` : `from ${low} to ${high}`;
-    return (number < low || number > high) && `${value} is not allowed; use a number ${limit}`;
+    return (number < low || number > high) && withHint(`${value} is not allowed`, `use a number ${limit}`);
   };
 
 /** Reports a missing flag without which the program does not start, or does not work. */
 export const required =
-  (why: string, isNeeded: (settings: Settings) => boolean = () => true): FlagCheck =>
+  (consequence: string, isNeeded: (settings: Settings) => boolean = () => true): FlagCheck =>
   (_, settings, flag) =>
-    !settings.all(flag).some(Boolean) && isNeeded(settings) && `--${flag} is missing: ${why}`;
+    !settings.all(flag).some(Boolean) && isNeeded(settings) && namingFlag(`--${flag} is missing: ${consequence}`);
 
 /** The source of the `required` rules, as a key of `FlagRules`: they were found by experiment. */
 export const REQUIRED = 'started without the flag: Kubernetes 1.36.2, etcd 3.6.8';
@@ -188,7 +195,7 @@ export const excludes =
       (other) =>
         value !== '' &&
         settings.has(other) &&
-        `--${flag} and --${other} cannot be combined; remove one of them: ${other}: null`,
+        namingFlag(withHint(`--${flag} and --${other} cannot be combined`, `remove one of them: ${other}: null`)),
     );
 
 /** The feature gate without which the flag is rejected, unless its value is the default. */
@@ -198,4 +205,4 @@ export const needsGate =
     !['', '0', 'false'].includes(value) && !settings.gate(gate) && withoutGate(gate);
 
 export const withoutGate = (gate: string) =>
-  `needs the feature gate ${gate}; set feature-gates: ${gate}=true, or remove it`;
+  withHint(`needs the feature gate ${gate}`, `set feature-gates: ${gate}=true, or remove it`);

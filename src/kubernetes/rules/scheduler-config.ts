@@ -1,6 +1,7 @@
 import { below, entryOf, isList, isMap, type Json, listAt, numberAt, sameJson, textAt } from '../../util/json.ts';
 import { didYouMean, quote } from '../../util/text.ts';
 import type { ValueProblem } from '../problem.ts';
+import { prefixed, withHint } from '../problem.ts';
 import { isExtendedResource, isLabelValue, isQualifiedName } from '../values/names.ts';
 import { checkData, form, gated, isSet, type Reading, unique } from './documents.ts';
 import { checkKubeconfig, missing } from './kubeconfig.ts';
@@ -76,20 +77,19 @@ function checkEnabled(plugins: Json, point: string, minor: number): Problems {
   return namesIn(plugins, point, 'enabled').map((name, i, names) => {
     const isRepeated = names.indexOf(name) < i;
     const problem = pluginProblem(name, point, minor) || (isRepeated && 'is listed twice');
-    return problem && violation([point, 'enabled', i, 'name'], `${quote(name)} ${problem}`);
+    return problem && violation([point, 'enabled', i, 'name'], prefixed(quote(name), problem));
   });
 }
 
 function pluginProblem(name: string, point: string, minor: number): ValueProblem {
-  if (REMOVED.includes(name)) return 'was removed; use NodeVolumeLimits';
+  if (REMOVED.includes(name)) return withHint('was removed', 'use NodeVolumeLimits');
 
   const known = Object.keys(PLUGINS).filter((each) => (SINCE.get(each) ?? 0) <= minor);
-  if (!known.includes(name))
-    return ['is not a plugin of the scheduler', didYouMean(name, known)].filter(Boolean).join('; ');
+  if (!known.includes(name)) return withHint('is not a plugin of the scheduler', didYouMean(name, known));
 
   const points = pointsOf(name, minor);
   const isSupported = point === 'multiPoint' || points.includes(point);
-  return !isSupported && `does not support this extension point; it supports ${points.join(', ')}`;
+  return !isSupported && withHint('does not support this extension point', `it supports ${points.join(', ')}`);
 }
 
 /** @param name the default plugin of this extension point */
@@ -98,7 +98,11 @@ function checkRequiredPoint(plugins: Json, point: string, name: string) {
     namesIn(plugins, where, 'disabled').some((each) => each === '*' || each === name);
   const isEnabledAgain = namesIn(plugins, 'multiPoint', 'enabled').includes(name);
   const isOff = isDisabledAt(point) || (isDisabledAt('multiPoint') && !isEnabledAgain);
-  return isOff && !namesIn(plugins, point, 'enabled').length && violation([point], `has no plugin; enable ${name}`);
+  return (
+    isOff &&
+    !namesIn(plugins, point, 'enabled').length &&
+    violation([point], withHint('has no plugin', `enable ${name}`))
+  );
 }
 
 /** The plugins that sort the queue. */
@@ -119,7 +123,7 @@ const ARGS: Readonly<Record<string, FieldChecks>> = {
     '': (args) =>
       below(args, 'minCandidateNodesPercentage') === 0 &&
       below(args, 'minCandidateNodesAbsolute') === 0 &&
-      'has 0 for both minCandidateNodesPercentage and minCandidateNodesAbsolute; set one of them',
+      withHint('has 0 for both minCandidateNodesPercentage and minCandidateNodesAbsolute', 'set one of them'),
   },
   DynamicResourcesArgs: {
     filterTimeout: gated('DRASchedulerFilterTimeout'),
@@ -143,17 +147,17 @@ const ARGS: Readonly<Record<string, FieldChecks>> = {
       const isRatio = textAt(strategy, 'type') === 'RequestedToCapacityRatio';
       if (!isMap(strategy) || isRatio === isMap(strategy['requestedToCapacityRatio'])) return undefined;
       if (isRatio) return 'has no requestedToCapacityRatio';
-      return minor >= 36 && 'has requestedToCapacityRatio for another type; remove it';
+      return minor >= 36 && withHint('has requestedToCapacityRatio for another type', 'remove it');
     },
   },
   PodTopologySpreadArgs: {
     'defaultConstraints[].topologyKey': labelName,
     'defaultConstraints[].labelSelector': (selector) =>
-      isMap(selector) && 'is not allowed, because it follows from each pod; remove it',
+      isMap(selector) && withHint('is not allowed, because it follows from each pod', 'remove it'),
     '': (args) =>
       listAt(args, 'defaultConstraints').length > 0 &&
       textAt(args, 'defaultingType') !== 'List' &&
-      'has defaultConstraints; add defaultingType: List',
+      withHint('has defaultConstraints', 'add defaultingType: List'),
     'defaultConstraints[]': (constraint, _, args) => {
       const all = listAt(args, 'defaultConstraints');
       const index = all.indexOf(constraint ?? null);
@@ -184,14 +188,15 @@ function nodeRequirement(value: Json | undefined): ValueProblem {
     case 'NotIn':
       return !(values.length && values.every(isLabelValue)) && `needs valid label values for operator: ${operator}`;
     default:
-      return `has the invalid operator ${quote(operator)}; write In, NotIn, Exists, DoesNotExist, Gt or Lt`;
+      return withHint(`has the invalid operator ${quote(operator)}`, 'write In, NotIn, Exists, DoesNotExist, Gt or Lt');
   }
 }
 
 const pluginArgs: FieldCheck = (config, settings) => {
   const name = textAt(config, 'name');
   const args = below(config, 'args');
-  if (REMOVED.includes(name)) return violation(['name'], `${quote(name)} was removed; use NodeVolumeLimits`);
+  if (REMOVED.includes(name))
+    return violation(['name'], withHint(`${quote(name)} was removed`, 'use NodeVolumeLimits'));
 
   const checks = ARGS[`${name}Args`];
   // DynamicResources has no arguments before 1.34
@@ -206,7 +211,9 @@ export const SCHEDULER: Reading = {
     clientConnection: (connection, settings) => {
       const path = textAt(connection, 'kubeconfig');
       if (path) return nested(['kubeconfig'], checkKubeconfig(path, settings));
-      return !settings.text('master') && 'has no kubeconfig; write kubeconfig: /etc/kubernetes/scheduler.conf';
+      return (
+        !settings.text('master') && withHint('has no kubeconfig', 'write kubeconfig: /etc/kubernetes/scheduler.conf')
+      );
     },
     profiles: unique('schedulerName'),
     'profiles[].schedulerName': (name, _, root) => {
@@ -217,7 +224,7 @@ export const SCHEDULER: Reading = {
     // the same plugin sorts the queue for all profiles (validation.go, validateCommonQueueSort)
     'profiles[]': (profile, _, root) =>
       !sameJson(queueSort(profile), queueSort(below(root, 'profiles', 0))) &&
-      violation(['plugins', 'queueSort'], 'is different from the first profile; use the same plugins'),
+      violation(['plugins', 'queueSort'], withHint('is different from the first profile', 'use the same plugins')),
     'profiles[].plugins': pluginViolations,
     'profiles[].pluginConfig': unique('name'),
     'profiles[].pluginConfig[]': pluginArgs,
@@ -232,13 +239,13 @@ export const SCHEDULER: Reading = {
     'extenders[]': (extender) =>
       isSet(extender, 'prioritizeVerb') &&
       numberAt(extender, 'weight') <= 0 &&
-      'has a prioritizeVerb; add a weight of at least 1',
+      withHint('has a prioritizeVerb', 'add a weight of at least 1'),
     extenders: (extenders) =>
       isList(extenders) &&
       extenders.filter((extender) => isSet(extender, 'bindVerb')).length > 1 &&
-      'has two entries with bindVerb; only one extender can bind pods',
+      withHint('has two entries with bindVerb', 'only one extender can bind pods'),
     'extenders[].managedResources[].name': [
-      form(isExtendedResource, 'an extended resource; write it with its domain, such as example.com/gpu'),
+      form(isExtendedResource, 'an extended resource', 'write it with its domain, such as example.com/gpu'),
       (name, _, root) =>
         valuesAt(root, 'extenders[].managedResources[].name').filter(([, other]) => other === name).length > 1 &&
         `${quote(String(name))} is listed twice`,

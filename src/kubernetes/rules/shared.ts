@@ -1,5 +1,6 @@
 import { quote } from '../../util/text.ts';
 import type { ValueProblem } from '../problem.ts';
+import { withHint } from '../problem.ts';
 import { parseStringMap } from '../values/go-values.ts';
 import { emulatedMinor } from '../versions/version.ts';
 import { isKeyOf, keyPairProblem } from './pem.ts';
@@ -14,7 +15,7 @@ export const http2Problem = (suites: readonly string[], minVersion: string): Val
   suites.length > 0 &&
   minVersion !== 'VersionTLS13' &&
   !suites.some((suite) => HTTP2_CIPHERS.includes(suite)) &&
-  `HTTP/2 needs another cipher suite; add ${HTTP2_CIPHERS.join(' or ')}`;
+  withHint('HTTP/2 needs another cipher suite', `add ${HTTP2_CIPHERS.join(' or ')}`);
 
 /** The curves of Go 1.26 (crypto/tls, CurveID). */
 const CURVES = ['23', '24', '25', '29', '4587', '4588', '4589'];
@@ -33,12 +34,12 @@ const minorVersionUpTo =
     // emulation exists since 1.31, and goes back three minor versions
     const low = Math.max(31, settings.minor - 3);
     const hint = high > low ? `write 1.${high}, or an older version down to 1.${low}` : `write 1.${high}`;
-    if (values.length > 1) return `is set more than once; ${hint}`;
+    if (values.length > 1) return withHint('is set more than once', hint);
 
     return values.map((value) => {
       const minor = emulatedMinor(value);
-      if (minor === undefined) return `${quote(value)} is not a minor version; ${hint}`;
-      return (minor < low || minor > high) && `${quote(value)} is not supported; ${hint}`;
+      if (minor === undefined) return withHint(`${quote(value)} is not a minor version`, hint);
+      return (minor < low || minor > high) && withHint(`${quote(value)} is not supported`, hint);
     });
   };
 
@@ -47,13 +48,13 @@ export const emulatedBy = (settings: Settings) => emulatedMinor(settings.list('e
 export const previousMinor = (value: string, { minor }: Settings): ValueProblem =>
   value !== '' &&
   value !== `1.${minor - 1}` &&
-  `${quote(value)} is not the previous minor version; write "1.${minor - 1}"`;
+  withHint(`${quote(value)} is not the previous minor version`, `write "1.${minor - 1}"`);
 
 /** staging/src/k8s.io/component-base/tracing/api/v1/config.go, validateEndpoint. */
 export const endpointProblem = (endpoint: string): ValueProblem =>
   endpoint.includes('//') &&
   !/^(?:dns|unix|unix-abstract):/i.test(endpoint) &&
-  `${quote(endpoint)} is not supported; write it like localhost:4317`;
+  withHint(`${quote(endpoint)} is not supported`, 'write it like localhost:4317');
 
 const METRIC_LABEL = /^[a-zA-Z_:][a-zA-Z0-9_:]*,[a-zA-Z_][a-zA-Z0-9_]*$/;
 
@@ -66,8 +67,8 @@ export const SHARED: FlagRules = {
       const gates = settings.all(flag).flatMap((value) => value.split(',').filter((gate) => gate.trim()));
       const components = new Set(gates.map((gate) => (gate.includes(':') ? gate.replace(/:.*$/s, '').trim() : '')));
       const other = [...components].find((component) => component && component !== 'kube');
-      if (other !== undefined) return `${quote(other)} is not a component; write gates without a component`;
-      return components.size > 1 && 'contains gates with and without "kube:"; write all of them without it';
+      if (other !== undefined) return withHint(`${quote(other)} is not a component`, 'write gates without a component');
+      return components.size > 1 && withHint('contains gates with and without "kube:"', 'write all of them without it');
     },
   },
   'staging/src/k8s.io/apiserver/pkg/server/options/serving.go, ApplyTo; golang.org/x/net/http2, ConfigureServer': {
@@ -89,16 +90,16 @@ export const SHARED: FlagRules = {
       if (wrong === undefined) return undefined;
 
       const is = CURVES.includes(wrong) ? 'is listed twice' : 'is not a supported curve';
-      return `${wrong} ${is}; use numbers of Go's CurveID: ${CURVES.join(', ')}`;
+      return withHint(`${wrong} ${is}`, `use numbers of Go's CurveID: ${CURVES.join(', ')}`);
     }),
   },
   'staging/src/k8s.io/component-base/logs/api/v1/options.go, Validate': {
     'log-flush-frequency': (_, settings, flag) =>
-      settings.duration(flag, '5s') <= 0 && 'must be greater than 0; write a duration such as 5s',
+      settings.duration(flag, '5s') <= 0 && withHint('must be greater than 0', 'write a duration such as 5s'),
     vmodule: (_, settings, flag) =>
       settings.text('logging-format', 'text') !== 'text' &&
       settings.list(flag).some((pattern) => pattern !== '') &&
-      'only works with --logging-format=text; remove one of the two flags',
+      withHint('only works with --logging-format=text', 'remove one of the two flags'),
     'logging-format': (value, settings) =>
       value !== '' && value !== 'text' && !settings.gate('LoggingBetaOptions') && withoutGate('LoggingBetaOptions'),
     'log-text-split-stream log-json-split-stream': needsGate('LoggingAlphaOptions'),
@@ -109,7 +110,10 @@ export const SHARED: FlagRules = {
     'allow-metric-labels': (_, settings, flag) => {
       const labels = settings.all(flag).flatMap((value) => [...(parseStringMap(value)?.keys() ?? [])]);
       const label = labels.find((name) => !METRIC_LABEL.test(name));
-      return label !== undefined && `${quote(label)} is not a metric and a label; write it like 'metric,label=value'`;
+      return (
+        label !== undefined &&
+        withHint(`${quote(label)} is not a metric and a label`, `write it like 'metric,label=value'`)
+      );
     },
     'disabled-metrics': since(
       36,
@@ -119,12 +123,14 @@ export const SHARED: FlagRules = {
   },
   'staging/src/k8s.io/apiserver/pkg/server/options/authentication.go, RequestHeaderAuthenticationOptions': {
     'requestheader-username-headers requestheader-group-headers requestheader-extra-headers-prefix requestheader-allowed-names requestheader-uid-headers':
-      eachItem((item) => !item.trim() && 'is empty; remove the empty item'),
+      eachItem((item) => !item.trim() && withHint('is empty', 'remove the empty item')),
     'requestheader-uid-headers': [
       needsGate('RemoteRequestHeaderUID'),
       (_, settings, flag) => {
         const headers = settings.list(flag).map((header) => header.toLowerCase());
-        return headers.length > 0 && !headers.includes('x-remote-uid') && 'does not contain X-Remote-Uid; add it';
+        return (
+          headers.length > 0 && !headers.includes('x-remote-uid') && withHint('does not contain X-Remote-Uid', 'add it')
+        );
       },
     ],
   },
@@ -136,4 +142,4 @@ export const clientBurst =
   (_, settings, flag) =>
     settings.number('kube-api-qps', defaultQps) > 0 &&
     settings.number(flag, defaultBurst) <= 0 &&
-    'must be greater than 0; write a number such as 30, or set kube-api-qps: -1';
+    withHint('must be greater than 0', 'write a number such as 30, or set kube-api-qps: -1');

@@ -1,9 +1,10 @@
 import { isMap, isScalar, isSeq, LineCounter, Scalar, type YAMLMap, YAMLParseError } from 'yaml';
-import { errorText } from '../../util/errors.ts';
 import { type Json, mapOf } from '../../util/json.ts';
 import { bytesInWords, quote } from '../../util/text.ts';
+import { type Problem, prefixed, withHint } from '../problem.ts';
 import { parseGoInt } from '../values/go-values.ts';
 import { MAX_NESTING, parseKubernetesYaml, TOO_DEEP, type YamlNode } from './parser.ts';
+import { YamlSyntaxError } from './scanner.ts';
 
 /** What aliases can add to a file. Go allows about as many values in a document (decode.go, allowedAliasRatio). */
 const MAX_ALIASED_VALUES = 1_200_000;
@@ -135,7 +136,7 @@ export function lineCounterOf(text: string): LineCounter {
   return lines;
 }
 
-export type Parsed = { readonly data: Json } | { readonly problem: string };
+export type Parsed = { readonly data: Json } | { readonly problem: Problem };
 
 /**
  * Reads the first document of a file, like the components of Kubernetes.
@@ -144,20 +145,23 @@ export type Parsed = { readonly data: Json } | { readonly problem: string };
  */
 export function firstDocument(content: string, isLenient: boolean): Parsed {
   const text = content.replace(/\r\n?/g, '\n').replace(/^\ufeff/, '');
-  const problem = (message: string, offset: number): Parsed => {
+  const invalid = ({ message, hint }: Problem, offset: number): Parsed => {
     const { line, col } = lineCounterOf(text).linePos(offset);
-    return { problem: `is not valid YAML: ${message} at line ${line}, column ${col}` };
+    const position = `at line ${line}, column ${col}`;
+    // the position ends the printed line
+    const problem = hint ? withHint(message, `${hint} ${position}`) : `${message} ${position}`;
+    return { problem: prefixed('is not valid YAML:', problem) };
   };
 
   try {
     const document = dataDocuments(text).next().value;
-    if (!document) return { problem: 'is empty' };
+    if (!document) return { problem: { message: 'is empty' } };
 
     const [duplicate] = isLenient ? [] : document.duplicates;
-    if (duplicate) return problem(`the key ${quote(duplicate.key)} is not unique`, duplicate.offset);
+    if (duplicate) return invalid({ message: `the key ${quote(duplicate.key)} is not unique` }, duplicate.offset);
     return { data: document.data };
   } catch (error) {
     if (!(error instanceof YAMLParseError)) throw error;
-    return problem(errorText(error), error.pos[0]);
+    return invalid(error instanceof YamlSyntaxError ? error.problem : { message: error.message }, error.pos[0]);
   }
 }

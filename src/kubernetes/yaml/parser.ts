@@ -1,4 +1,5 @@
 import { isScalar, Pair, Scalar, YAMLMap, YAMLSeq } from 'yaml';
+import { withHint } from '../problem.ts';
 import { parseYamlScalar } from '../values/go-values.ts';
 import { Scanner } from './scanner.ts';
 
@@ -153,7 +154,7 @@ class Parser {
     // no line exceeds an infinite indentation, so the key cannot continue on the next line
     const key = scanner.sees(KEY) ? this.#inline(Number.POSITIVE_INFINITY) : undefined;
     if (!key || !scanner.take(COLON))
-      throw scanner.error('expected a key with a colon; check the indentation', start, 'MISSING_CHAR');
+      throw scanner.error(withHint('expected a key with a colon', 'check the indentation'), start, 'MISSING_CHAR');
     return [key, this.#block({ indent, isMap: true })];
   }
 
@@ -179,8 +180,8 @@ class Parser {
     const scanner = this.#scanner;
     if (scanner.indentation !== undefined) return scanner.error('the indentation does not match the lines above');
     if (scanner.char !== ':') return scanner.error(`unexpected ${JSON.stringify(scanner.char)} after a value`);
-    const message = 'a colon follows this value; check the indentation, or write the value in quotes';
-    return scanner.error(message, last.range?.[0], 'MULTILINE_IMPLICIT_KEY');
+    const problem = withHint('a colon follows this value', 'check the indentation, or write the value in quotes');
+    return scanner.error(problem, last.range?.[0], 'MULTILINE_IMPLICIT_KEY');
   }
 
   /**
@@ -195,7 +196,8 @@ class Parser {
     if (char === '"' || char === "'") return this.#scalar(Scalar.QUOTE_DOUBLE, () => scanner.quoted());
     if (char === '*') return this.#alias();
     if (scanner.isAtDocumentEnd || scanner.sees(AFTER_VALUE)) return empty(scanner.offset);
-    if (scanner.sees(NOT_PLAIN)) throw scanner.error(`a value cannot start with ${char}; write it in quotes`);
+    if (scanner.sees(NOT_PLAIN))
+      throw scanner.error(withHint(`a value cannot start with ${char}`, 'write it in quotes'));
     return this.#withProperty(() => this.#inline(indent)) ?? this.#scalar(Scalar.PLAIN, () => scanner.plain(indent));
   }
 

@@ -1,4 +1,5 @@
 import { type ErrorCode, YAMLParseError } from 'yaml';
+import { asProblem, type Problem, problemText, withHint } from '../problem.ts';
 
 /** kubectl also splits a file at `---#`. */
 const DOCUMENT_MARKER = /(?<=^|\n)(?:---(?=[ \t\n#])|\.\.\.(?=[ \t\n]))/y;
@@ -33,6 +34,16 @@ const ESCAPES: Readonly<Record<string, string>> = {
   P: '\u2029',
 };
 const ESCAPED_AS_ITSELF = /["'\\/ \t]/y;
+
+/** An error like those of the `yaml` library, which also has its message and its hint as separate values. */
+export class YamlSyntaxError extends YAMLParseError {
+  readonly problem: Problem;
+
+  constructor(offset: number, code: ErrorCode, problem: Problem) {
+    super([offset, offset + 1], code, problemText(problem));
+    this.problem = problem;
+  }
+}
 
 /** A position in YAML text, which reads white space and scalars by the rules of go.yaml.in/yaml/v2 (scannerc.go). */
 export class Scanner {
@@ -87,8 +98,8 @@ export class Scanner {
     while (this.char === '#' && this.take(COMMENT));
   }
 
-  error(message: string, offset = this.offset, code: ErrorCode = 'UNEXPECTED_TOKEN'): YAMLParseError {
-    return new YAMLParseError([offset, offset + 1], code, message);
+  error(problem: Problem | string, offset = this.offset, code: ErrorCode = 'UNEXPECTED_TOKEN'): YAMLParseError {
+    return new YamlSyntaxError(offset, code, asProblem(problem));
   }
 
   /** @param parent the indentation that further lines must exceed; undefined in brackets, where any is allowed */
@@ -154,7 +165,10 @@ export class Scanner {
     if (named !== undefined) this.offset++;
     const char = named ?? this.take(ESCAPED_AS_ITSELF);
     if (char) return char;
-    throw this.error(`\\${this.char} is not a valid escape sequence; write \\\\ for a backslash`, this.offset - 1);
+    throw this.error(
+      withHint(`\\${this.char} is not a valid escape sequence`, 'write \\\\ for a backslash'),
+      this.offset - 1,
+    );
   }
 
   /**

@@ -1,6 +1,7 @@
 import { closeSync, existsSync, openSync, readFileSync, realpathSync, rmSync } from 'node:fs';
 import { dirname } from 'node:path';
 import { type Document, isMap as isMapNode, isSeq, parseAllDocuments, parseDocument } from 'yaml';
+import { problemText } from '../../kubernetes/problem.ts';
 import { firstDocument } from '../../kubernetes/yaml/data.ts';
 import { makeDirectory, writeFileAtomic } from '../../util/atomic-file.ts';
 import { BootstrapError, systemErrorCode } from '../../util/errors.ts';
@@ -60,9 +61,13 @@ function parsed(file: string, text: string): JsonMap {
   // the appended separator gives an empty file a document, whose data is null (`true` allows duplicate keys)
   const read = firstDocument(`${text}\n---\n`, true);
   if ('data' in read && (read.data === null || isMap(read.data))) return read.data ?? {};
-  throw new BootstrapError('refused', `${file} ${'problem' in read ? read.problem : 'is not a kubeconfig'}`, {
-    hint: 'it was not changed. Correct it, or write a separate file with --out',
-  });
+  throw new BootstrapError(
+    'refused',
+    `${file} ${'problem' in read ? problemText(read.problem) : 'is not a kubeconfig'}`,
+    {
+      hint: 'it was not changed. Correct it, or write a separate file with --out',
+    },
+  );
 }
 
 const KINDS = ['cluster', 'context', 'user'] as const;

@@ -3,10 +3,12 @@ import { PATHS } from '../../kubernetes/api/objects.ts';
 import type { Component } from '../../kubernetes/component.ts';
 import { lastFlag } from '../../kubernetes/flags/command-line.ts';
 import type { ValueProblem } from '../../kubernetes/problem.ts';
+import { type Problem, withHint } from '../../kubernetes/problem.ts';
 import {
   breaksCluster,
   type FlagCheck,
   type FlagRules,
+  namingFlag,
   type Violation,
   violation,
   warns,
@@ -32,7 +34,7 @@ import { probesOf } from './probes.ts';
 const JOURNAL = '/run/systemd/journal/socket';
 
 /** A problem that may or may not be an error, depending on the machine. */
-const nodeDependent = (problem: string): Violation => ({ ...violation([], problem), dependsOnNode: true });
+const nodeDependent = (problem: Problem): Violation => ({ ...violation([], problem), dependsOnNode: true });
 
 const canonical = (address: string) => canonicalAddress(address.trim()) ?? address.trim();
 
@@ -76,22 +78,33 @@ function apiServerChecks({ cluster, node }: NodeInput, flags: readonly FlagUse[]
     'allow-privileged': breaksCluster('privileged-pods', (_, settings, flag) => {
       const users = privilegedWorkloads(cluster);
       return (
-        !settings.isOn(flag, true) && users.length > 0 && `--${flag}=false: the pods of ${listed(users)} are rejected`
+        !settings.isOn(flag, true) &&
+        users.length > 0 &&
+        namingFlag(`--${flag}=false: the pods of ${listed(users)} are rejected`)
       );
     }),
 
     'service-cluster-ip-range': (value) =>
       !sameNetworks(value, serviceSubnets) &&
-      `the certificate of kube-apiserver and the kubelet's clusterDNS follow spec.networking.serviceSubnet (${serviceSubnets.join(',')}), not this flag; set spec.networking.serviceSubnet`,
+      withHint(
+        `the certificate of kube-apiserver and the kubelet's clusterDNS follow spec.networking.serviceSubnet (${serviceSubnets.join(',')}), not this flag`,
+        'set spec.networking.serviceSubnet',
+      ),
 
     // the address to which requests of pods to the API are forwarded; it may be translated by NAT
     'advertise-address': (value, _, flag) => {
       const names = [...node.addresses, ...node.apiServer.certSANs, cluster.endpoint?.host ?? ''].map(canonical);
       if (names.includes(canonical(value))) return undefined;
       if (lastFlag(flags, flag)?.by === 'patch')
-        return `${value} is not in the certificate of kube-apiserver, because patches do not change the certificate; set the flag in spec.apiServer.extraArgs`;
+        return withHint(
+          `${value} is not in the certificate of kube-apiserver, because patches do not change the certificate`,
+          'set the flag in spec.apiServer.extraArgs',
+        );
 
-      const problem = `pods reach the API at ${value}, which is not an address of the node (${node.addresses.join(', ')}); make sure that they can connect to it, or set spec.nodes[].addresses and remove the flag`;
+      const problem = withHint(
+        `pods reach the API at ${value}, which is not an address of the node (${node.addresses.join(', ')})`,
+        'make sure that they can connect to it, or set spec.nodes[].addresses and remove the flag',
+      );
       return { ...violation([], problem), isHarmless: true };
     },
   };
@@ -119,7 +132,7 @@ function missingAuthorizers(types: readonly string[]): readonly Violation[] {
   return NEEDED_AUTHORIZERS.filter(([type]) => !isListed(type)).map(([type, unsafeCode, effect]) => ({
     ...violation(
       [],
-      `without the authorizer ${type}, ${effect}; add ${type}, unless you grant this access in another way`,
+      withHint(`without the authorizer ${type}, ${effect}`, `add ${type}, unless you grant this access in another way`),
     ),
     unsafeCode,
   }));
@@ -137,7 +150,10 @@ function controllerManagerChecks(input: NodeInput): FlagChecks {
 function networkCheck(wanted: readonly string[], field: string): FlagCheck {
   return (value) => {
     if (!wanted.length || sameNetworks(value, wanted)) return undefined;
-    return `${value} does not match spec.networking.${field} (${wanted.join(',')}); set spec.networking.${field} and remove the flag`;
+    return withHint(
+      `${value} does not match spec.networking.${field} (${wanted.join(',')})`,
+      `set spec.networking.${field} and remove the flag`,
+    );
   };
 }
 
@@ -147,7 +163,10 @@ function bindAddressCheck({ node }: NodeInput): FlagCheck {
     const address = canonical(value);
     if (isWildcard(address) || isLoopback(address) || node.addresses.map(canonical).includes(address)) return undefined;
 
-    const problem = `${address} is not an address of ${node.name} (${node.addresses.join(', ')}); write 0.0.0.0 for all addresses, or add it to spec.nodes[].addresses`;
+    const problem = withHint(
+      `${address} is not an address of ${node.name} (${node.addresses.join(', ')})`,
+      'write 0.0.0.0 for all addresses, or add it to spec.nodes[].addresses',
+    );
     return nodeDependent(problem);
   };
 }
@@ -158,18 +177,23 @@ function etcdChecks({ cluster, node }: NodeInput, flags: readonly FlagUse[]): Fl
     'initial-cluster-state': (state) =>
       state === 'existing' &&
       nodeDependent(
-        'with existing, no member can create the cluster; remove it: members that join a cluster get this flag automatically',
+        withHint(
+          'with existing, no member can create the cluster',
+          'remove it: members that join a cluster get this flag automatically',
+        ),
       ),
 
     // containers have no journal socket, and may only lock little memory
     'log-outputs': (value) =>
       value === 'systemd/journal' &&
       !node.etcd.extraVolumes.some(({ mountPath }) => isWithin(JOURNAL, mountPath)) &&
-      nodeDependent(`etcd does not start without ${JOURNAL}; write stderr, or mount its directory`),
+      nodeDependent(withHint(`etcd does not start without ${JOURNAL}`, 'write stderr, or mount its directory')),
     'memory-mlock': (_, settings, flag) =>
       settings.isOn(flag) &&
       !node.patches.some(({ target }) => target === 'etcd') &&
-      nodeDependent('etcd does not start without the capability IPC_LOCK; remove it, or add it with a patch'),
+      nodeDependent(
+        withHint('etcd does not start without the capability IPC_LOCK', 'remove it, or add it with a patch'),
+      ),
 
     'peer-cert-allowed-cn': breaksCluster('etcd-peer-names', (_, settings, flag) => {
       const names = cluster.controlPlaneNodes.map(({ name }) => name);
@@ -177,7 +201,10 @@ function etcdChecks({ cluster, node }: NodeInput, flags: readonly FlagUse[]): Fl
       return (
         rejected.length > 0 &&
         !isSetByUser(flags, 'peer-cert-file') &&
-        `lacks the names in the certificates of the other members, so etcd gets no quorum; remove it, or write ${names.join()}`
+        withHint(
+          'lacks the names in the certificates of the other members, so etcd gets no quorum',
+          `remove it, or write ${names.join()}`,
+        )
       );
     }),
 
@@ -187,7 +214,10 @@ function etcdChecks({ cluster, node }: NodeInput, flags: readonly FlagUse[]): Fl
     'data-dir': warns(
       (path) =>
         path !== node.etcd.dataDir &&
-        `the data volume is set by spec.etcd.local.dataDir (${node.etcd.dataDir}), not this flag; set spec.etcd.local.dataDir`,
+        withHint(
+          `the data volume is set by spec.etcd.local.dataDir (${node.etcd.dataDir}), not this flag`,
+          'set spec.etcd.local.dataDir',
+        ),
     ),
   };
 }
@@ -196,23 +226,34 @@ function kubeletChecks({ cluster, node }: NodeInput): FlagChecks {
   return {
     config: (path) =>
       path !== KUBELET_CONFIG &&
-      `the rendered configuration is ${KUBELET_CONFIG}; set spec.kubelet.config, or patch kubeletconfiguration`,
+      withHint(
+        `the rendered configuration is ${KUBELET_CONFIG}`,
+        'set spec.kubelet.config, or patch kubeletconfiguration',
+      ),
 
     kubeconfig: (path) => {
       if (!hasApi(cluster))
-        return 'all nodes have "role: worker", so the kubelet runs without an API server; remove the flag, or add control-plane nodes';
+        return withHint(
+          'all nodes have "role: worker", so the kubelet runs without an API server',
+          'remove the flag, or add control-plane nodes',
+        );
       return path !== KUBELET_KUBECONFIG && `the rendered kubeconfig is ${KUBELET_KUBECONFIG}`;
     },
 
     'manifest-url manifest-url-header http-check-frequency': (_, __, flag) =>
       podUrl(cluster, node) &&
-      `--${flag} cannot be set, because ${node.name} gets pods by URL from spec.serve; remove it, or set "via: file" for the pods of this node`,
+      namingFlag(
+        withHint(
+          `--${flag} cannot be set, because ${node.name} gets pods by URL from spec.serve`,
+          'remove it, or set "via: file" for the pods of this node',
+        ),
+      ),
 
     'hostname-override': (name) => {
       const problem = hasApi(cluster)
         ? `the kubelet authenticates as system:node:${node.name} and cannot register as ${quote(name)}`
         : `everything else uses the node name ${node.name}`;
-      return name.toLowerCase() !== node.name && `${problem}; set the name in spec.nodes[].name`;
+      return name.toLowerCase() !== node.name && withHint(problem, 'set the name in spec.nodes[].name');
     },
 
     'node-ip': warns((value) => {
@@ -220,7 +261,8 @@ function kubeletChecks({ cluster, node }: NodeInput): FlagChecks {
       // 0.0.0.0 and :: only choose the address family
       const other = value.split(',').find((text) => !addresses.includes(canonical(text)) && !/^[0:.]+$/.test(text));
       return (
-        other && `${other} is not an address of the node (${node.addresses.join(', ')}); set spec.nodes[].addresses`
+        other &&
+        withHint(`${other} is not an address of the node (${node.addresses.join(', ')})`, 'set spec.nodes[].addresses')
       );
     }),
   };
@@ -248,11 +290,16 @@ function memberProblem(name: string, settings: Settings): ValueProblem {
   const peerUrls = members
     .filter((member) => member.startsWith(`${name}=`))
     .map((member) => member.slice(name.length + 1));
-  if (!peerUrls.length) return `--initial-cluster has no member ${quote(name)}, so etcd does not start`;
+  if (!peerUrls.length) return namingFlag(`--initial-cluster has no member ${quote(name)}, so etcd does not start`);
 
   const keysOf = (urls: readonly string[]) => urls.map(urlKey).sort().join();
   if (keysOf(peerUrls) === keysOf(settings.text('initial-advertise-peer-urls').split(','))) return undefined;
-  return `--initial-cluster has ${quote(name)} with different URLs than --initial-advertise-peer-urls, so etcd does not start; every member needs a unique name`;
+  return namingFlag(
+    withHint(
+      `--initial-cluster has ${quote(name)} with different URLs than --initial-advertise-peer-urls, so etcd does not start`,
+      'every member needs a unique name',
+    ),
+  );
 }
 
 function urlKey(text: string): string {
@@ -270,7 +317,12 @@ export const anonymousProbes = (pod: DraftPod): FlagRules => ({
       if (pod.component !== 'kube-apiserver') return undefined;
 
       if (settings.has(flag) && anonymousIn(settings) !== undefined)
-        return `--${flag} and "anonymous" in the file of --authentication-config cannot be used together; remove one of them`;
+        return namingFlag(
+          withHint(
+            `--${flag} and "anonymous" in the file of --authentication-config cannot be used together`,
+            'remove one of them',
+          ),
+        );
 
       const probes = probesOf(pod).filter((probe) => probe.kind === 'httpGet' && !probe.hasHeaders);
       const paths = [...new Set(probes.map((probe) => probe.path))];
@@ -279,7 +331,10 @@ export const anonymousProbes = (pod: DraftPod): FlagRules => ({
 
       const { authenticationConfigVersion } = minorFacts(settings.minor);
       const conditions = [...paths, CLUSTER_INFO_PATH].map((path) => `{path: ${path}}`).join(', ');
-      const problem = `the kubelet's probes of ${refused.join(' and ')} would be rejected, so the kubelet would restart kube-apiserver repeatedly; allow only these paths and the one for \`kubeadm join\`, with --authentication-config and an AuthenticationConfiguration (${authenticationConfigVersion}): anonymous: {enabled: true, conditions: [${conditions}]}`;
+      const problem = withHint(
+        `the kubelet's probes of ${refused.join(' and ')} would be rejected, so the kubelet would restart kube-apiserver repeatedly`,
+        `allow only these paths and the one for \`kubeadm join\`, with --authentication-config and an AuthenticationConfiguration (${authenticationConfigVersion}): anonymous: {enabled: true, conditions: [${conditions}]}`,
+      );
       return { ...violation([], problem), flag: settings.has(flag) ? flag : 'authentication-config' };
     },
   },

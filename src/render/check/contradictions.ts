@@ -1,7 +1,7 @@
 import { allNodes, type Cluster } from '../../config/cluster.ts';
 import { asStrings, asText, at, entriesOf, locate } from '../../config/tree.ts';
 import { lastFlag, valuesByName } from '../../kubernetes/flags/command-line.ts';
-import { readProblem, warningFrom } from '../../kubernetes/problem.ts';
+import { type Problem, warningFrom, withHint } from '../../kubernetes/problem.ts';
 import {
   type Cidr,
   canonicalHost,
@@ -13,6 +13,7 @@ import {
 import { parseDuration } from '../../kubernetes/values/duration.ts';
 import { parseGoBool } from '../../kubernetes/values/go-values.ts';
 import type { Diagnostic } from '../../util/errors.ts';
+import { warningAt } from '../../util/errors.ts';
 import { below, type JsonMap, jsonText, listAt, numberAt, textAt } from '../../util/json.ts';
 import { asUnsafe } from '../../util/unsafe-setting.ts';
 import type { DraftPod, NodeInput } from '../context.ts';
@@ -28,7 +29,7 @@ interface Kubelet {
   /** The kubelet's configuration, with the values of its flags merged in. */
   readonly config: JsonMap;
   /** A warning at the flag, patch or setting that sets this field. */
-  readonly warn: (field: string, problem: string) => Diagnostic;
+  readonly warn: (field: string, problem: Problem) => Diagnostic;
 }
 
 /**
@@ -69,8 +70,7 @@ function* distinctKubelets(drafts: readonly NodeDraft[]): Generator<Kubelet> {
 
     yield {
       config: input.catalogue.withKubeletFlags(kubelet.config, valuesByName(kubelet.flags)),
-      warn: (field, problem) =>
-        placedAtField(input, kubelet, { ...readProblem(problem), severity: 'warning', path: [field] }),
+      warn: (field, problem) => placedAtField(input, kubelet, { ...problem, severity: 'warning', path: [field] }),
     };
   }
 }
@@ -96,7 +96,10 @@ function* checkHeartbeat(managerFlags: readonly FlagUse[], { config, warn }: Kub
   const grace = (parseDuration(flag?.value ?? '') ?? DEFAULT_GRACE_PERIOD_MS) / 1000;
   if (grace > heartbeat) return;
 
-  const problem = `kubelets send a heartbeat only every ${heartbeat}s, but --node-monitor-grace-period is ${grace}s, so healthy Nodes and their pods become NotReady; raise the grace period to ${heartbeat * 4}s, or lower spec.kubelet.config.nodeLeaseDurationSeconds`;
+  const problem = withHint(
+    `kubelets send a heartbeat only every ${heartbeat}s, but --node-monitor-grace-period is ${grace}s, so healthy Nodes and their pods become NotReady`,
+    `raise the grace period to ${heartbeat * 4}s, or lower spec.kubelet.config.nodeLeaseDurationSeconds`,
+  );
   yield flag?.at ? warningFrom(flag.at, problem) : warn('nodeLeaseDurationSeconds', problem);
 }
 
@@ -112,14 +115,20 @@ function* checkDns(cluster: Cluster, { config, warn }: Kubelet): Generator<Diagn
   if (!servers.some((server) => sameAddress(server, address) || isCache(server)))
     yield warn(
       'clusterDNS',
-      `lacks ${address}, the address of CoreDNS in spec.networking.serviceSubnet, so pods may not resolve Services; remove it, or set spec.dns.disabled if you run your own DNS`,
+      withHint(
+        `lacks ${address}, the address of CoreDNS in spec.networking.serviceSubnet, so pods may not resolve Services`,
+        'remove it, or set spec.dns.disabled if you run your own DNS',
+      ),
     );
 
   const { dnsDomain } = cluster.networking;
   if (textAt(config, 'clusterDomain').toLowerCase().replace(/\.$/, '') !== dnsDomain)
     yield warn(
       'clusterDomain',
-      `CoreDNS serves the domain ${dnsDomain}, so pods cannot resolve the short names of Services; remove it, and set spec.networking.dnsDomain`,
+      withHint(
+        `CoreDNS serves the domain ${dnsDomain}, so pods cannot resolve the short names of Services`,
+        'remove it, and set spec.networking.dnsDomain',
+      ),
     );
 }
 
@@ -128,7 +137,10 @@ function* checkKubeletAccess(apiServer: readonly FlagUse[], { config }: Kubelet)
   const hasSignedCertificate = below(config, 'tlsCertFile') || below(config, 'serverTLSBootstrap');
   if (!flag?.at || !flag.value || hasSignedCertificate) return;
 
-  const problem = `--${flag.name}: kubelets serve self-signed certificates, so \`kubectl logs\` and \`kubectl exec\` fail; remove the flag, and set spec.kubelet.serverCertificates: true`;
+  const problem = withHint(
+    `--${flag.name}: kubelets serve self-signed certificates, so \`kubectl logs\` and \`kubectl exec\` fail`,
+    'remove the flag, and set spec.kubelet.serverCertificates: true',
+  );
   yield warningFrom(flag.at, problem);
 }
 
@@ -138,7 +150,10 @@ function* checkPodRanges(cluster: Cluster, managerFlags: readonly FlagUse[], kub
 
   const allocates = lastFlag(managerFlags, 'allocate-node-cidrs');
   if (allocates?.at && parseGoBool(allocates.value ?? '') === false) {
-    const problem = `--${allocates.name}: flannel does not start on a Node without a pod range; remove the flag, or change spec.networking.plugin`;
+    const problem = withHint(
+      `--${allocates.name}: flannel does not start on a Node without a pod range`,
+      'remove the flag, or change spec.networking.plugin',
+    );
     yield asUnsafe(
       'pod-ranges',
       'kube-controller-manager --allocate-node-cidrs=false',
@@ -158,9 +173,10 @@ function* checkPodRanges(cluster: Cluster, managerFlags: readonly FlagUse[], kub
     yield asUnsafe(
       'pod-ranges',
       'spec.networking.podSubnet',
-      warningFrom(
+      warningAt(
         flag?.at ?? locate(cluster.spec, ['networking', 'podSubnet']),
-        `${subnet.text} has a /${mask} range for only ${rangeCount} nodes, so the others cannot run pods; use a larger spec.networking.podSubnet, or raise node-cidr-mask-size in spec.controllerManager.extraArgs`,
+        `${subnet.text} has a /${mask} range for only ${rangeCount} nodes, so the others cannot run pods`,
+        'use a larger spec.networking.podSubnet, or raise node-cidr-mask-size in spec.controllerManager.extraArgs',
       ),
     );
 
@@ -169,7 +185,10 @@ function* checkPodRanges(cluster: Cluster, managerFlags: readonly FlagUse[], kub
   const maxPods = numberAt(kubelet.config, 'maxPods') || DEFAULT_MAX_PODS;
   if (maxPods <= addresses) return;
 
-  const problem = `a node accepts ${maxPods} pods, but its /${mask} range has only ${addresses} addresses, so further pods do not start; lower spec.kubelet.config.maxPods`;
+  const problem = withHint(
+    `a node accepts ${maxPods} pods, but its /${mask} range has only ${addresses} addresses, so further pods do not start`,
+    'lower spec.kubelet.config.maxPods',
+  );
   yield flag?.at ? warningFrom(flag.at, problem) : kubelet.warn('maxPods', problem);
 }
 
@@ -181,9 +200,10 @@ function* checkNodePortRange({ cluster, node }: NodeInput, { flags }: DraftPod):
   const included = ports.filter((port) => port >= Number(first) && port <= Number(last));
   if (!flag?.at || !included.length) return;
 
-  yield warningFrom(
+  yield warningAt(
     flag.at,
-    `--${flag.name} includes ports of the cluster's components (${included.join(', ')}), so a Service can take their traffic; start the range above ${Math.max(...included)}`,
+    `--${flag.name} includes ports of the cluster's components (${included.join(', ')}), so a Service can take their traffic`,
+    `start the range above ${Math.max(...included)}`,
   );
 }
 
@@ -194,13 +214,13 @@ function* checkKubeProxy(cluster: Cluster): Generator<Diagnostic> {
   const config = at(cluster.spec, ['proxy', 'config']);
   if (!config) return;
 
-  const warn = (field: string, problem: string) => warningFrom(locate(config, [field]), problem);
+  const warn = (field: string, problem: Problem) => warningFrom(locate(config, [field]), problem);
   const text = (field: string) => asText(at(config, [field])) ?? '';
 
   if (cluster.proxy.disabled) {
     // `mode` still has an effect, because flannel's configuration depends on it
     if (entriesOf(config).some(([field]) => field !== 'mode'))
-      yield warningFrom(config, 'has no effect with spec.proxy.disabled; remove it');
+      yield warningAt(config, 'has no effect with spec.proxy.disabled', 'remove it');
     return;
   }
 
@@ -210,7 +230,10 @@ function* checkKubeProxy(cluster: Cluster): Generator<Diagnostic> {
   if (ranges.length && !nodes.some(({ addresses }) => addresses.some(isServed)))
     yield warn(
       'nodePortAddresses',
-      'matches no address in spec.nodes, so NodePorts do not respond at these addresses; add the network of the nodes, or write [primary]',
+      withHint(
+        'matches no address in spec.nodes, so NodePorts do not respond at these addresses',
+        'add the network of the nodes, or write [primary]',
+      ),
     );
 
   const clusterCidrs = cidrsIn(text('clusterCIDR'));
@@ -220,17 +243,26 @@ function* checkKubeProxy(cluster: Cluster): Generator<Diagnostic> {
   if (clusterCidrs.length && outside)
     yield warn(
       'clusterCIDR',
-      `does not contain ${outside.text}, so kube-proxy treats the traffic of pods as external; remove it, and set spec.networking.podSubnet`,
+      withHint(
+        `does not contain ${outside.text}, so kube-proxy treats the traffic of pods as external`,
+        'remove it, and set spec.networking.podSubnet',
+      ),
     );
 
   if (text('hostnameOverride'))
-    yield warn('hostnameOverride', 'has no effect, because each kube-proxy uses spec.nodes[].name; remove it');
+    yield warn(
+      'hostnameOverride',
+      withHint('has no effect, because each kube-proxy uses spec.nodes[].name', 'remove it'),
+    );
 
   for (const field of ['bindAddress', 'healthzBindAddress', 'metricsBindAddress']) {
     const endpoint = parseEndpoint(text(field), PORTS.proxyHealth);
     const host = canonicalHost('error' in endpoint ? text(field) : endpoint.host);
     const owner = nodes.length > 1 && nodes.find((node) => hasHost(node, host));
     if (owner)
-      yield warn(field, `${host} belongs to the node ${owner.name}, but all nodes get this setting; use 0.0.0.0`);
+      yield warn(
+        field,
+        withHint(`${host} belongs to the node ${owner.name}, but all nodes get this setting`, 'use 0.0.0.0'),
+      );
   }
 }

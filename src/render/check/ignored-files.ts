@@ -1,7 +1,7 @@
 import { dirname } from 'node:path/posix';
 import { lastFlag } from '../../kubernetes/flags/command-line.ts';
 import { execStartOf, findIgnoredArgs, unitFilesIn } from '../../kubernetes/kubelet/kubelet-unit.ts';
-import { type ValueProblem, warningFrom } from '../../kubernetes/problem.ts';
+import { type ValueProblem, warningFrom, withHint } from '../../kubernetes/problem.ts';
 import type { Diagnostic } from '../../util/errors.ts';
 import type { NodeInput } from '../context.ts';
 import type { DraftKubelet } from '../draft-node.ts';
@@ -34,15 +34,21 @@ function replacedCommand(path: string, texts: ReadonlyMap<string, string>): Valu
 
   const ownCommand = execStartOf(new Map([[path, texts.get(path) ?? '']]));
   if (!ownCommand.includes(' --')) return undefined;
-  return `the flags in ExecStart have no effect, because ${KUBELET_DROP_IN} replaces it; move them to spec.kubelet.extraArgs`;
+  return withHint(
+    `the flags in ExecStart have no effect, because ${KUBELET_DROP_IN} replaces it`,
+    'move them to spec.kubelet.extraArgs',
+  );
 }
 
 function unreadConfiguration(path: string, { flags }: DraftKubelet): ValueProblem {
   if (isWithin(path, `${KUBERNETES}/patches`))
-    return `${path} has no effect, because only kubeadm reads patches on the node; move it to spec.patches`;
+    return withHint(`${path} has no effect, because only kubeadm reads patches on the node`, 'move it to spec.patches');
   if (path === '/var/lib/kubelet/instance-config.yaml')
-    return `${path} has no effect, because only kubeadm reads it; set spec.kubelet.criSocket`;
+    return withHint(`${path} has no effect, because only kubeadm reads it`, 'set spec.kubelet.criSocket');
   if (path.includes('/kubelet.conf.d/') && !lastFlag(flags, 'config-dir')?.value)
-    return `${path} has no effect without the kubelet's flag --config-dir=${dirname(path)}; move its settings to spec.kubelet.config`;
+    return withHint(
+      `${path} has no effect without the kubelet's flag --config-dir=${dirname(path)}`,
+      'move its settings to spec.kubelet.config',
+    );
   return undefined;
 }

@@ -1,8 +1,8 @@
 import { dirname } from 'node:path/posix';
 import type { ClusterNode } from '../../config/cluster.ts';
 import { locate, type Tree } from '../../config/tree.ts';
-import { warningFrom } from '../../kubernetes/problem.ts';
 import type { Diagnostic, Located } from '../../util/errors.ts';
+import { warningAt } from '../../util/errors.ts';
 import { type Json, type JsonMap, jsonText, listAt, textAt } from '../../util/json.ts';
 import { listed } from '../../util/text.ts';
 import type { DraftPod, NodeInput } from '../context.ts';
@@ -13,7 +13,7 @@ import type { StaticPod } from '../static-pods/static-pod.ts';
 import { isWithin, normalPath } from '../view/common.ts';
 import { containerMounts, mountFor, onHost } from './mounts.ts';
 
-const OWN_FILE_ADVICE = 'install your own file with spec.files';
+const OWN_FILE_HINT = 'install your own file with spec.files';
 const certsAndKeys = (names: string) =>
   names.split(' ').flatMap((name) => [`${PKI}/${name}.crt`, `${PKI}/${name}.key`]);
 
@@ -36,13 +36,13 @@ const KUBEADM_FILES: ReadonlyMap<string, string> = new Map([
   ],
   [JOIN_KUBECONFIG, `use ${KUBERNETES}/kubelet.conf`],
   [JOIN_CA, `use ${PKI}/ca-bundle.crt`],
-  [`${ETCD_PKI}/ca.key`, OWN_FILE_ADVICE],
-  [`${PKI}/front-proxy-ca.key`, OWN_FILE_ADVICE],
-  ['/var/lib/kubelet/kubeadm-flags.env', OWN_FILE_ADVICE],
+  [`${ETCD_PKI}/ca.key`, OWN_FILE_HINT],
+  [`${PKI}/front-proxy-ca.key`, OWN_FILE_HINT],
+  ['/var/lib/kubelet/kubeadm-flags.env', OWN_FILE_HINT],
   ['/var/lib/kubelet/instance-config.yaml', 'use /var/lib/kubelet/config.yaml'],
   ...CONTROL_PLANE_FILES.map(
     (path) =>
-      [path, `limit the pod to nodes that have it, with "nodes" in spec.staticPods, or ${OWN_FILE_ADVICE}`] as const,
+      [path, `limit the pod to nodes that have it, with "nodes" in spec.staticPods, or ${OWN_FILE_HINT}`] as const,
   ),
 ]);
 
@@ -95,9 +95,9 @@ function* checkStaticPod(
 }
 
 function* checkInstalled(node: ClusterNode, installed: readonly string[], path: string, place: Located) {
-  const advice = KUBEADM_FILES.get(path);
-  if (advice && !installed.some((file) => isWithin(file, path)))
-    yield warningFrom(place, `bootstrap does not install ${path} on ${node.role} nodes; ${advice}`);
+  const hint = KUBEADM_FILES.get(path);
+  if (hint && !installed.some((file) => isWithin(file, path)))
+    yield warningAt(place, `bootstrap does not install ${path} on ${node.role} nodes`, hint);
 }
 
 /** The paths on the host that a container mounts, or names in its command or environment, each with the name of its volume. */
@@ -130,8 +130,9 @@ function* checkReferences(pod: JsonMap, container: Json, { path, data }: Process
 
   // suggest mounting the directory of each file, except for the PKI directory, which also contains the keys of the control plane
   const needed = new Set(missing.map((file) => (dirname(file) === PKI ? file : dirname(file))));
-  yield warningFrom(
+  yield warningAt(
     place,
-    `${path} refers to certificate files that the container cannot read; also mount ${listed([...needed])} at the same path`,
+    `${path} refers to certificate files that the container cannot read`,
+    `also mount ${listed([...needed])} at the same path`,
   );
 }

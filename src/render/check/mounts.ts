@@ -3,7 +3,7 @@ import { locate } from '../../config/tree.ts';
 import { containerOf } from '../../kubernetes/api/manifest.ts';
 import { valuesByName } from '../../kubernetes/flags/command-line.ts';
 import { fileFlag, pathsInFlag, readsFileOnlyAtStart } from '../../kubernetes/flags/file-flags.ts';
-import { errorFrom, warningFrom } from '../../kubernetes/problem.ts';
+import { errorFrom, withHint } from '../../kubernetes/problem.ts';
 import { type Diagnostic, errorAt, type Located, warningAt } from '../../util/errors.ts';
 import { below, type Json, listAt, textAt } from '../../util/json.ts';
 import { quote } from '../../util/text.ts';
@@ -107,10 +107,10 @@ function checkMount(
   const isReloaded =
     flag.access === 'read' && !readsFileOnlyAtStart(component, use.name, input.cluster.version.minor, values);
   if (isReloaded && mount.mountPath === path && flag.is !== 'directory') {
-    const problem = `${component} reloads ${path} when it changes, but would not see a new file, because the volume "${mount.name}" mounts only this file`;
+    const message = `${component} reloads ${path} when it changes, but would not see a new file, because the volume "${mount.name}" mounts only this file`;
     const hint =
       separateDirectoryHint(use, dirname(path)) ?? `mount its directory: hostPath and mountPath ${dirname(path)}`;
-    return warningFrom(placeOfVolume(input, pod, mount.name), `${problem}; ${hint}`);
+    return warningAt(placeOfVolume(input, pod, mount.name), message, hint);
   }
 
   if (flag.access !== 'write' || !mount.readOnly) return undefined;
@@ -222,7 +222,10 @@ function checkVolumes(input: NodeInput, pod: DraftPod, mounts: readonly Mount[])
     if (other) {
       const added = userVolumes.has(name) ? name : other.name;
       const existing = userVolumes.has(name) ? other.name : name;
-      const problem = `${component}: the volumes "${other.name}" and "${name}" are both mounted at ${mountPath}; to replace the other volume, use its name ("${existing}") for yours`;
+      const problem = withHint(
+        `${component}: the volumes "${other.name}" and "${name}" are both mounted at ${mountPath}`,
+        `to replace the other volume, use its name ("${existing}") for yours`,
+      );
       diagnostics.push(errorFrom(placeOfVolume(input, pod, added), problem));
     }
 

@@ -2,7 +2,6 @@ import type { NodeFile } from '../../config/cluster.ts';
 import { locate } from '../../config/tree.ts';
 import { lastFlag } from '../../kubernetes/flags/command-line.ts';
 import { mayKubeletSetLabel } from '../../kubernetes/kubelet/node-labels.ts';
-import { errorFrom } from '../../kubernetes/problem.ts';
 import { parseEtcdUrl } from '../../kubernetes/values/addresses.ts';
 import { isQualifiedName } from '../../kubernetes/values/names.ts';
 import { etcdViolations } from '../../kubernetes/versions/etcd-releases.ts';
@@ -206,10 +205,8 @@ export function checkDataDir({ cluster, node }: NodeInput): readonly Diagnostic[
   const reason = whyNotForEtcd(path);
   if (!reason) return [];
 
-  const problem = `${JSON.stringify(node.etcd.dataDir)} cannot be the data directory: ${reason}`;
-  return [
-    errorFrom(locate(node.blocks, ['etcd', 'dataDir']), `${problem}; use a separate directory such as /var/lib/etcd`),
-  ];
+  const message = `${JSON.stringify(node.etcd.dataDir)} cannot be the data directory: ${reason}`;
+  return [errorAt(locate(node.blocks, ['etcd', 'dataDir']), message, 'use a separate directory such as /var/lib/etcd')];
 }
 
 function whyNotForEtcd(path: string): string | undefined {

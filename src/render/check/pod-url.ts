@@ -1,5 +1,5 @@
 import { at, locate } from '../../config/tree.ts';
-import { errorFrom } from '../../kubernetes/problem.ts';
+import { errorFrom, withHint } from '../../kubernetes/problem.ts';
 import { type Diagnostic, errorAt, type Located } from '../../util/errors.ts';
 import { sameJson } from '../../util/json.ts';
 import type { NodeInput } from '../context.ts';
@@ -46,7 +46,10 @@ function checkTrust(input: NodeInput, { dropIn }: DraftKubelet): readonly Diagno
   );
   if (isTrusted) return [];
 
-  const problem = `does not set SSL_CERT_DIR with ${POD_SERVER_CA}, so the kubelet would not trust the static pod server; copy the lines about it from the built-in template`;
+  const problem = withHint(
+    `does not set SSL_CERT_DIR with ${POD_SERVER_CA}, so the kubelet would not trust the static pod server`,
+    'copy the lines about it from the built-in template',
+  );
   return [errorFrom(startOfTemplate(input, 'kubelet/20-bootstrap.conf'), problem)];
 }
 

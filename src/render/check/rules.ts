@@ -141,8 +141,8 @@ const FIXED: FieldRules = {
   },
 };
 
-function mustStay(wanted: string, why: string): FieldCheck {
-  return (value) => value !== wanted && `must stay ${JSON.stringify(wanted)}: ${why}`;
+function mustStay(wanted: string, reason: string): FieldCheck {
+  return (value) => value !== wanted && `must stay ${JSON.stringify(wanted)}: ${reason}`;
 }
 
 function checkProcess(

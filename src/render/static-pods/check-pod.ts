@@ -1,5 +1,5 @@
 import { asList, asNumber, at, locate, type Tree } from '../../config/tree.ts';
-import { errorFrom, type ValueProblem, warningFrom } from '../../kubernetes/problem.ts';
+import { asProblem, type ValueProblem, warningFrom, withHint } from '../../kubernetes/problem.ts';
 import { isDnsLabel, isObjectName } from '../../kubernetes/values/names.ts';
 import { type Diagnostic, errorAt, uniqueDiagnostics, warningAt } from '../../util/errors.ts';
 import { didYouMean, quote } from '../../util/text.ts';
@@ -220,23 +220,24 @@ const MIRROR = 'kubernetes.io/config.mirror';
 
 /** Pods that the kubelet accepts, but that never become Ready, are not updated or have no mirror pod. */
 function checkLifetime(tree: Tree, { via, standsAlone, byMirror }: Where): readonly Diagnostic[] {
-  const errors = reportIfSet(tree, unsuitableFields(tree, standsAlone), errorFrom);
+  const errors = reportIfSet(tree, unsuitableFields(tree, standsAlone), errorAt);
   if (standsAlone) return errors;
 
   // without a mirror pod `apply` fails on control-plane nodes; elsewhere only kubectl does not show the pod
-  const ofMirror = reportIfSet(tree, mirrorPodProblems(tree), byMirror ? errorFrom : warningFrom);
+  const ofMirror = reportIfSet(tree, mirrorPodProblems(tree), byMirror ? errorAt : warningAt);
   return [...errors, ...ofMirror, ...checkToleration(tree, via)];
 }
 
 /** By the path of a field: the problem that the pod has if it sets this field. */
 type ProblemsByField = Readonly<Record<string, ValueProblem>>;
 
-function reportIfSet(tree: Tree, problems: ProblemsByField, make: typeof errorFrom): readonly Diagnostic[] {
+function reportIfSet(tree: Tree, problems: ProblemsByField, report: typeof errorAt): readonly Diagnostic[] {
   return Object.entries(problems).flatMap(([path, problem]) => {
     const steps = path.split('.');
     if (!problem || !isSetIn(tree, ...steps)) return [];
-    // a problem has its own hint after a semicolon, or gets the default one
-    return make(locateKey(tree, ...steps), problem.includes('; ') ? problem : `${problem}; remove it`);
+
+    const { message, hint = 'remove it' } = asProblem(problem);
+    return report(locateKey(tree, ...steps), message, hint);
   });
 }
 
@@ -276,15 +277,21 @@ function mirrorPodProblems(tree: Tree): ProblemsByField {
     'spec.readinessGates': 'no controller sets these conditions, so the pod never becomes Ready',
     'spec.priorityClassName':
       hasOwnClass &&
-      `a new cluster has no PriorityClass ${quote(priorityClass)}, so its API server rejects the mirror pod; remove it, or write ${suggestion}`,
+      withHint(
+        `a new cluster has no PriorityClass ${quote(priorityClass)}, so its API server rejects the mirror pod`,
+        `remove it, or write ${suggestion}`,
+      ),
     'spec.priority':
       hasOwnClass &&
       priority !== 0 &&
-      `the API server rejects the mirror pod: a priority needs a PriorityClass; write ${suggestion}`,
+      withHint('the API server rejects the mirror pod: a priority needs a PriorityClass', `write ${suggestion}`),
     'metadata.namespace':
       !NAMESPACES.includes(namespace) &&
       isDnsLabel(namespace) &&
-      `the API server rejects the mirror pod until the namespace ${quote(namespace)} exists; use one of ${NAMESPACES.join(', ')}`,
+      withHint(
+        `the API server rejects the mirror pod until the namespace ${quote(namespace)} exists`,
+        `use one of ${NAMESPACES.join(', ')}`,
+      ),
   };
 }
 
@@ -296,8 +303,10 @@ function checkToleration(tree: Tree, via: Via): readonly Diagnostic[] {
   const tolerations = asList(at(tree, ['spec', 'tolerations']));
   if (via !== 'http' || tolerations.some(toleratesNoExecute)) return [];
 
-  const problem =
-    'the kubelet adds no toleration to pods from a URL: while the node is not ready, the API server deletes the mirror pod; add {operator: Exists, effect: NoExecute}';
+  const problem = withHint(
+    'the kubelet adds no toleration to pods from a URL: while the node is not ready, the API server deletes the mirror pod',
+    'add {operator: Exists, effect: NoExecute}',
+  );
   return [warningFrom(locateKey(tree, 'spec', 'tolerations'), problem)];
 }
 

@@ -1,6 +1,6 @@
 import type { NodeFile, StaticPodSource } from '../../config/cluster.ts';
 import { asBoolean, asText, at, setAt, type Tree, toJson } from '../../config/tree.ts';
-import { warningFrom } from '../../kubernetes/problem.ts';
+import { warningFrom, withHint } from '../../kubernetes/problem.ts';
 import { type Diagnostic, errorAt, warningAt } from '../../util/errors.ts';
 import type { JsonMap } from '../../util/json.ts';
 import { asUnsafe } from '../../util/unsafe-setting.ts';
@@ -76,7 +76,10 @@ function startFilesOf(pod: StaticPod, files: readonly NodeFile[]): ReadonlySet<s
 /** If a file is mounted directly and then replaced, the container keeps seeing the old one. */
 function checkFileMounts(pod: StaticPod, rendered: readonly string[]): readonly Diagnostic[] {
   const problem = (path: string) =>
-    `the container will not see a new ${path}, because only this file is mounted; mount its directory instead`;
+    withHint(
+      `the container will not see a new ${path}, because only this file is mounted`,
+      'mount its directory instead',
+    );
   return mountsOf(pod)
     .filter(({ path }) => rendered.includes(path))
     .map(({ path, at }) => warningFrom(at, problem(path)));

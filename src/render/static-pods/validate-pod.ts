@@ -1,6 +1,6 @@
 import { asList, itemsOf, type Tree } from '../../config/tree.ts';
 import type { PodField } from '../../kubernetes/api/pod-fields.ts';
-import { errorFrom } from '../../kubernetes/problem.ts';
+import { errorFrom, prefixed } from '../../kubernetes/problem.ts';
 import type { Diagnostic } from '../../util/errors.ts';
 import { quote } from '../../util/text.ts';
 import { eachField } from './field-problems.ts';
@@ -38,7 +38,7 @@ function checkValues(id: string, tree: Tree, { type }: PodField, minor: number):
     if ((typeof value !== 'string' && typeof value !== 'number') || (value === '' && type === 'string')) return [];
 
     const problem = rule(value, minor);
-    return problem ? errorFrom(item, `${typeof value === 'string' ? quote(value) : value} ${problem}`) : [];
+    return problem ? errorFrom(item, prefixed(typeof value === 'string' ? quote(value) : String(value), problem)) : [];
   });
 }
 
@@ -51,6 +51,6 @@ function checkEntries(id: string, tree: Tree, minor: number): readonly Diagnosti
   if (!rule) return [];
   return keysIn(tree).flatMap((key) => {
     const problem = rule(key, minor);
-    return problem ? errorFrom(locateKey(tree, key), `${quote(key)} ${problem}`) : [];
+    return problem ? errorFrom(locateKey(tree, key), prefixed(quote(key), problem)) : [];
   });
 }

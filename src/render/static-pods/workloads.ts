@@ -1,5 +1,5 @@
 import { asList, at, fromJson, locate, type MapTree, type Segment, type Tree } from '../../config/tree.ts';
-import { errorFrom, type ValueProblem } from '../../kubernetes/problem.ts';
+import { errorFrom, type ValueProblem, withHint } from '../../kubernetes/problem.ts';
 import { type Diagnostic, warningAt } from '../../util/errors.ts';
 import { isTrueIn, keysIn, numberIn, textIn } from './parts.ts';
 
@@ -69,19 +69,24 @@ export function impossibleSettings(tree: Tree): readonly Diagnostic[] {
   const claims = asList(at(tree, ['spec', 'volumeClaimTemplates'])).map((claim) => textIn(claim, 'metadata', 'name'));
   const mustBeOne = (field: string): ValueProblem => {
     const count = numberIn(tree, 'spec', field) ?? 1;
-    return count !== 1 && `a static pod runs once on each of its nodes, not ${count} times; remove spec.${field}`;
+    return (
+      count !== 1 && withHint(`a static pod runs once on each of its nodes, not ${count} times`, `remove spec.${field}`)
+    );
   };
 
   const problems: Readonly<Record<string, ValueProblem>> = {
     replicas:
       numberIn(tree, 'spec', 'replicas') === 0 &&
-      'it has no replicas, but a static pod always runs; remove spec.replicas, or do not add this workload',
+      withHint('it has no replicas, but a static pod always runs', 'remove spec.replicas, or do not add this workload'),
     volumeClaimTemplates:
       claims.length > 0 &&
-      `static pods cannot use volume claims (${claims.join(', ')}), which are API objects; use a hostPath volume with that name in the template instead`,
+      withHint(
+        `static pods cannot use volume claims (${claims.join(', ')}), which are API objects`,
+        'use a hostPath volume with that name in the template instead',
+      ),
     completions: mustBeOne('completions'),
     parallelism: mustBeOne('parallelism'),
-    suspend: isTrueIn(tree, 'spec', 'suspend') && 'a static pod cannot be suspended; do not add it yet',
+    suspend: isTrueIn(tree, 'spec', 'suspend') && withHint('a static pod cannot be suspended', 'do not add it yet'),
   };
 
   return Object.entries(problems).flatMap(([field, problem]) =>

@@ -2,6 +2,7 @@ import { beforeAll, describe, expect, it } from 'vitest';
 import { type Catalogue, loadCatalogue } from '../../../src/kubernetes/catalogue.ts';
 import { COMPONENTS, type Component } from '../../../src/kubernetes/component.ts';
 import { checkType, isKnownType } from '../../../src/kubernetes/flags/flag-types.ts';
+import { asProblem } from '../../../src/kubernetes/problem.ts';
 import { ETCD_MINORS } from '../../../src/kubernetes/versions/etcd-releases.ts';
 import { KNOWN_MINORS } from '../../../src/kubernetes/versions/version.ts';
 import { etcdCheckFlags, KUBEADM_DEFAULTS } from '../../support/kubeadm-defaults.ts';
@@ -334,7 +335,8 @@ describe('the value of a flag', () => {
     expect(strict).toEqual(expect.arrayContaining(['int', 'bool', 'duration']));
     for (const value of ['', ',', '=', ':', ';', '"', '%', '\n', '\u0000', '1'.repeat(400), '-', '[', 'https://[']) {
       for (const type of types) {
-        const reason = [checkType(type, value)].flat().at(-1);
+        const problem = checkType(type, value);
+        const reason = problem && asProblem(problem).message;
         if (reason || strict.includes(type))
           expect(reason, `${type} ${JSON.stringify(value)}`).toMatch(/^(?!.*undefined)[a-z]+ ./s);
       }

@@ -1,9 +1,11 @@
 import { expect, it } from 'vitest';
+import { asProblem, problemText } from '../../../src/kubernetes/problem.ts';
 import { celProblem } from '../../../src/kubernetes/rules/cel.ts';
 
 const check = (expression: string) => {
   const variable = (['request', 'user'] as const).find((name) => expression.includes(`${name}.`)) ?? 'claims';
-  return celProblem(expression, variable, true) || undefined;
+  const problem = celProblem(expression, variable, true);
+  return problem ? problemText(asProblem(problem)) : undefined;
 };
 
 it.each([

@@ -1,5 +1,6 @@
 import { spawnSync } from 'node:child_process';
 import { describe, expect, test } from 'vitest';
+import { problemText } from '../../../src/kubernetes/problem.ts';
 import { firstDocument } from '../../../src/kubernetes/yaml/data.ts';
 import { readAddon } from '../../../src/render/cluster/addons.ts';
 import { readPods } from '../../../src/render/static-pods/read-pods.ts';
@@ -50,7 +51,8 @@ describe('YAML for Kubernetes', () => {
     ['a: &a [*a]', 'no anchor before this alias (write a text that starts with "*" in quotes) at line 1, column 8'],
     ['a: 1\na: 2', 'the key "a" is not unique at line 2, column 1'],
   ])('is rejected with the place of the error: %j', (text, problem) => {
-    expect(firstDocument(text, false)).toEqual({ problem: `is not valid YAML: ${problem}` });
+    const read = firstDocument(text, false);
+    expect('problem' in read && problemText(read.problem)).toBe(`is not valid YAML: ${problem}`);
   });
 
   test('is not read after the first document by components', () => {

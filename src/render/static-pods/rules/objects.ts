@@ -2,9 +2,10 @@
  * Rules for fields of a pod that depend on each other. The comments name the functions of Kubernetes'
  * pkg/apis/core/validation/validation.go, as of 1.33 to 1.38. Kubernetes fills in defaults first (pkg/apis/core/v1/defaults.go).
  */
+
 import { asList, asStrings, at, entriesOf, type Tree, toJson } from '../../../config/tree.ts';
 import { fieldsOf } from '../../../kubernetes/api/pod-fields.ts';
-import { errorFrom, type ValueProblem } from '../../../kubernetes/problem.ts';
+import { errorFrom, prefixed, type ValueProblem, withHint } from '../../../kubernetes/problem.ts';
 import { isLabelValue, isQualifiedName } from '../../../kubernetes/values/names.ts';
 import { canonicalQuantity } from '../../../kubernetes/values/quantity.ts';
 import type { Diagnostic } from '../../../util/errors.ts';
@@ -32,7 +33,7 @@ const listIn = (object: Tree, ...path: readonly string[]) => asList(at(object, p
 
 function atMostOne(object: Tree, fields: readonly string[]): readonly Diagnostic[] {
   const [first, second = ''] = keysIn(object).filter((key) => fields.includes(key));
-  return report(object, second, second && `cannot be set together with ${first}; remove one of them`);
+  return report(object, second, second && withHint(`cannot be set together with ${first}`, 'remove one of them'));
 }
 
 function exactlyOne(object: Tree, fields: readonly string[]): readonly Diagnostic[] {
@@ -60,9 +61,9 @@ const podSpec: ObjectRule = (spec, { minor }) => {
     ...(resources ? checkPodResources(resources, spec, minor) : []),
     ...podNetwork(spec),
     ...report(spec, 'containers', hasOnlyInit && 'a pod needs a container'),
-    ...unsupported.flatMap((field) => report(spec, field, 'cannot be set in a static pod; remove it')),
+    ...unsupported.flatMap((field) => report(spec, field, withHint('cannot be set in a static pod', 'remove it'))),
     ...needHostUsers.flatMap((field) => report(spec, field, 'cannot be true with hostUsers: false')),
-    ...report(spec, 'shareProcessNamespace', sharesTwice && 'cannot be true with hostPID; remove it'),
+    ...report(spec, 'shareProcessNamespace', sharesTwice && withHint('cannot be true with hostPID', 'remove it')),
     ...report(spec, 'hostnameOverride', overridesTwice && `cannot be set together with ${setsHostname}`),
     ...report(spec, 'dnsPolicy', lacksServer && 'None needs an address in dnsConfig.nameservers'),
     ...report(spec, 'dnsConfig.nameservers', servers > 3 && 'must not have more than 3 addresses'),
@@ -82,7 +83,7 @@ function podNetwork(spec: Tree): readonly Diagnostic[] {
   const paths = handlers.flatMap((handler) => ['httpGet', 'tcpSocket', 'grpc'].map((kind) => `${handler}.${kind}`));
   const problem = 'cannot be set with podNetwork: Isolated';
   return [...listIn(spec, 'containers'), ...listIn(spec, 'initContainers')].flatMap((each) => [
-    ...paths.flatMap((path) => report(each, path, has(each, ...path.split('.')) && `${problem}; use exec`)),
+    ...paths.flatMap((path) => report(each, path, has(each, ...path.split('.')) && withHint(problem, 'use exec'))),
     ...listIn(each, 'ports').flatMap((port) => report(port, 'hostPort', !!numberIn(port, 'hostPort') && problem)),
   ]);
 }
@@ -95,7 +96,7 @@ function mainContainer(container: Tree, spec: Tree, minor: number): readonly Dia
     ...report(container, 'restartPolicy', has(container, 'restartPolicy') && ignoresGates(minor) && NEEDS_GATES),
     ...remapped
       .filter((port) => numberIn(port, 'hostPort') !== numberIn(port, 'containerPort'))
-      .flatMap((port) => report(port, 'hostPort', 'must equal containerPort with hostNetwork; remove it')),
+      .flatMap((port) => report(port, 'hostPort', withHint('must equal containerPort with hostNetwork', 'remove it'))),
   ];
 }
 
@@ -123,12 +124,17 @@ const container: ObjectRule = (tree, { pod, minor }) => {
   );
   const hasGracePeriod = has(tree, 'readinessProbe', 'terminationGracePeriodSeconds');
   const mounts = isTrueIn(tree, 'securityContext', 'privileged') ? [] : listIn(tree, 'volumeMounts');
-  const noClaim = 'needs a PersistentVolumeClaim, which a static pod cannot use; mount the device with hostPath';
+  const noClaim = withHint(
+    'needs a PersistentVolumeClaim, which a static pod cannot use',
+    'mount the device with hostPath',
+  );
 
   return [
     ...(resources ? checkResources(resources, minor) : []),
     ...cgroups(tree, pod),
-    ...counted.flatMap((probe) => report(tree, `${probe}.successThreshold`, 'must be 1 in this probe; remove it')),
+    ...counted.flatMap((probe) =>
+      report(tree, `${probe}.successThreshold`, withHint('must be 1 in this probe', 'remove it')),
+    ),
     ...report(tree, 'readinessProbe.terminationGracePeriodSeconds', hasGracePeriod && 'cannot be set in this probe'),
     ...report(tree, 'volumeDevices', isSetIn(tree, 'volumeDevices') && noClaim),
     ...mounts
@@ -160,7 +166,7 @@ const httpGet: ObjectRule = (action) => {
   if (textIn(action, 'protocol') !== 'HTTP2') return [];
   return [
     ...report(action, 'protocol', textIn(action, 'scheme') === 'HTTPS' && 'HTTP2 needs scheme: HTTP'),
-    ...report(action, 'host', isSetIn(action, 'host') && 'cannot be set with protocol: HTTP2; remove it'),
+    ...report(action, 'host', isSetIn(action, 'host') && withHint('cannot be set with protocol: HTTP2', 'remove it')),
   ];
 };
 
@@ -191,7 +197,7 @@ function fieldReference(source: Tree, fields: readonly string[]): readonly Diagn
   if (!path || fields.includes(path) || isQualifiedName(map === 'annotations' ? key.toLowerCase() : key)) return [];
 
   const hint = didYouMean(path, fields) ?? `use ${fields.join(', ')} or metadata.labels['KEY']`;
-  return report(source, 'fieldRef.fieldPath', `${quote(path)} is not available here; ${hint}`);
+  return report(source, 'fieldRef.fieldPath', withHint(`${quote(path)} is not available here`, hint));
 }
 
 /** validateEnvVarValueFrom, validateFileKeyRefVolumes */
@@ -235,7 +241,11 @@ const mount: ObjectRule = (tree, { pod }) => {
   return [
     ...report(tree, 'bindMountOptions', new Set(options).size < options.length && 'has an option twice'),
     ...report(tree, 'bindMountOptions', options.length > 0 && isImage && 'cannot be set for an image volume'),
-    ...report(tree, 'subPathExpr', hasTwoPaths && 'cannot be set together with subPath; remove one of them'),
+    ...report(
+      tree,
+      'subPathExpr',
+      hasTwoPaths && withHint('cannot be set together with subPath', 'remove one of them'),
+    ),
     ...report(
       tree,
       'recursiveReadOnly',
@@ -284,7 +294,9 @@ const SYSCTLS_OF_HOST = {
 const sysctl: ObjectRule = (tree, { pod }) =>
   Object.entries(SYSCTLS_OF_HOST)
     .filter(([field, names]) => isTrueIn(pod, 'spec', field) && names.test(textIn(tree, 'name')))
-    .flatMap(([field]) => report(tree, 'name', `a pod with ${field} cannot set this sysctl; set it on the node`));
+    .flatMap(([field]) =>
+      report(tree, 'name', withHint(`a pod with ${field} cannot set this sysctl`, 'set it on the node')),
+    );
 
 /** ValidateTolerations */
 const toleration: ObjectRule = (tree, { minor }) => {
@@ -296,8 +308,12 @@ const toleration: ObjectRule = (tree, { minor }) => {
     ...report(tree, '', !isSetIn(tree, 'key') && operator !== 'Exists' && 'needs a key, or operator: Exists'),
     ...report(tree, 'tolerationSeconds', isTimed && 'needs effect: NoExecute'),
     ...report(tree, 'operator', ['Lt', 'Gt'].includes(operator) && ignoresGates(minor) && NEEDS_GATES),
-    ...report(tree, 'value', operator === 'Exists' && value && 'cannot be set with operator: Exists; remove it'),
-    ...report(tree, 'value', valueProblem && `${quote(value)} ${valueProblem}`),
+    ...report(
+      tree,
+      'value',
+      operator === 'Exists' && value && withHint('cannot be set with operator: Exists', 'remove it'),
+    ),
+    ...report(tree, 'value', valueProblem && prefixed(quote(value), valueProblem)),
   ];
 };
 
@@ -329,7 +345,10 @@ const SECCOMP =
 /** ValidateAppArmorPodAnnotations, ValidateSeccompPodAnnotations */
 function annotationProblem(key: string, value: string, pod: Tree): ValueProblem {
   const isProfile = /^(?:runtime\/default$|unconfined$|localhost\/)/.test(value);
-  const notProfile = `${quote(value)} is not a profile; write runtime/default, unconfined or localhost/NAME`;
+  const notProfile = withHint(
+    `${quote(value)} is not a profile`,
+    'write runtime/default, unconfined or localhost/NAME',
+  );
   if (SECCOMP.test(key)) return !isProfile && value !== 'docker/default' && notProfile;
   if (!key.startsWith(APPARMOR)) return false;
 

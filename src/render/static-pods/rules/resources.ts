@@ -1,8 +1,9 @@
 import { asList, at, entriesOf, type Tree, toJson } from '../../../config/tree.ts';
-import { errorFrom, type ValueProblem, warningFrom } from '../../../kubernetes/problem.ts';
+import { errorFrom, type ValueProblem, warningFrom, withHint } from '../../../kubernetes/problem.ts';
 import { isQualifiedName } from '../../../kubernetes/values/names.ts';
 import { isOnlyUnit, isQuantity, thousandthsOf } from '../../../kubernetes/values/quantity.ts';
 import type { Diagnostic } from '../../../util/errors.ts';
+import { errorAt, warningAt } from '../../../util/errors.ts';
 import { didYouMean } from '../../../util/text.ts';
 import { keysIn, locateKey } from '../parts.ts';
 
@@ -24,7 +25,7 @@ export function checkResources(resources: Tree, minor: number): readonly Diagnos
 
   const names = [...keysIn(resources, 'requests'), ...keysIn(resources, 'limits')];
   if (names.some(isHugePages) && !names.includes('cpu') && !names.includes('memory'))
-    diagnostics.push(errorFrom(resources, 'huge pages also need a request or limit of cpu or memory'));
+    diagnostics.push(errorAt(resources, 'huge pages also need a request or limit of cpu or memory'));
   return diagnostics;
 }
 
@@ -46,7 +47,7 @@ export function checkPodResources(resources: Tree, spec: Tree, minor: number): r
 
 /** validatePodResourceName, and validatePodResourceConsistency without init containers */
 function podAmountProblem(spec: Tree, list: string, name: string, value: Tree): ValueProblem {
-  if (name !== 'cpu' && name !== 'memory') return 'cannot be set for a whole pod; move it to a container';
+  if (name !== 'cpu' && name !== 'memory') return withHint('cannot be set for a whole pod', 'move it to a container');
 
   const amount = toJson(value);
   if (!isQuantity(amount)) return false;
@@ -59,7 +60,9 @@ function podAmountProblem(spec: Tree, list: string, name: string, value: Tree): 
 
   const needed = list === 'requests' ? ofContainers.reduce((sum, each) => sum + each, 0) : Math.max(...ofContainers);
   return (
-    needed > 0 && needed > thousandthsOf(amount) && `${amount} is less than the ${list} of the containers; raise it`
+    needed > 0 &&
+    needed > thousandthsOf(amount) &&
+    withHint(`${amount} is less than the ${list} of the containers`, 'raise it')
   );
 }
 
@@ -68,7 +71,7 @@ function checkLimitOnly(resources: Tree, list: string, name: string, value: Tree
   const amount = String(toJson(value)).trim();
   const isOutOfRange = name === 'pids' && (thousandthsOf(amount) < 128_000 || thousandthsOf(amount) > 16_384_000);
   const problem =
-    (list === 'requests' && 'can only be a limit; move it to limits') ||
+    (list === 'requests' && withHint('can only be a limit', 'move it to limits')) ||
     amountProblem(name, amount) ||
     (isQuantity(amount) && isOutOfRange && `${amount} is not between 128 and 16384`);
   return problem ? errorFrom(locateKey(resources, list, name), problem) : undefined;
@@ -76,7 +79,7 @@ function checkLimitOnly(resources: Tree, list: string, name: string, value: Tree
 
 function checkAmount(resources: Tree, list: string, name: string, value: Tree): Diagnostic | undefined {
   const amount = String(toJson(value)).trim();
-  if (isOnlyUnit(amount)) return warningFrom(value, `${amount} has no number, so it counts as 0; add one`);
+  if (isOnlyUnit(amount)) return warningAt(value, `${amount} has no number, so it counts as 0`, 'add one');
   // a wrong type is reported when the manifest is read
   if (value.kind !== 'scalar' || !isQuantity(amount)) return undefined;
 
@@ -86,8 +89,8 @@ function checkAmount(resources: Tree, list: string, name: string, value: Tree): 
     (list === 'requests' && requestProblem(name, amount, at(resources, ['limits', name])));
   if (problem) return errorFrom(locateKey(resources, list, name), problem);
 
-  const doubt = fractionProblem(name, amount);
-  return doubt ? warningFrom(value, doubt) : undefined;
+  const warning = fractionProblem(name, amount);
+  return warning ? warningFrom(value, warning) : undefined;
 }
 
 /** validateContainerResourceName */
@@ -96,7 +99,7 @@ function nameProblem(name: string): ValueProblem {
   if (isKnown && isQualifiedName(name) && !(isExtended(name) && name.startsWith('requests.'))) return false;
 
   const all = `use ${STANDARD.join(', ')}, hugepages-SIZE, or a name with a domain, such as nvidia.com/gpu`;
-  return `is not a resource; ${didYouMean(name, STANDARD) ?? all}`;
+  return withHint('is not a resource', didYouMean(name, STANDARD) ?? all);
 }
 
 /** ValidateResourceQuantityValue, validateResourceQuantityHugePageValue */
@@ -113,13 +116,15 @@ function amountProblem(name: string, amount: string): ValueProblem {
 
 function requestProblem(name: string, request: string, limitTree: Tree | undefined): ValueProblem {
   const mustEqual = isExtended(name) || isHugePages(name);
-  if (!limitTree) return mustEqual && `needs a limit; set limits.${name} to ${request}`;
+  if (!limitTree) return mustEqual && withHint('needs a limit', `set limits.${name} to ${request}`);
 
   const limit = toJson(limitTree);
   if (!isQuantity(limit)) return false;
   const excess = thousandthsOf(request) - thousandthsOf(limit);
   if (mustEqual) return excess !== 0 && `${request} must equal the limit of ${limit}`;
-  return excess > 0 && `${request} is more than the limit of ${limit}; lower the request, or raise the limit`;
+  return (
+    excess > 0 && withHint(`${request} is more than the limit of ${limit}`, 'lower the request, or raise the limit')
+  );
 }
 
 /** The API server warns about fractions of bytes (pkg/api/pod/warnings.go). `1000m` is a whole byte, but the same mistake. */
@@ -130,6 +135,11 @@ function fractionProblem(name: string, amount: string): ValueProblem {
   if (thousandths >= MEGABYTE_IN_THOUSANDTHS) return false;
 
   if (amount.endsWith('m'))
-    return `${amount} is ${thousandths / 1000} bytes, because "m" means thousandths; write ${amount.slice(0, -1)}Mi`;
-  return thousandths % 1000 !== 0 && `${amount} is not a whole number of bytes; write an amount such as 512Mi`;
+    return withHint(
+      `${amount} is ${thousandths / 1000} bytes, because "m" means thousandths`,
+      `write ${amount.slice(0, -1)}Mi`,
+    );
+  return (
+    thousandths % 1000 !== 0 && withHint(`${amount} is not a whole number of bytes`, 'write an amount such as 512Mi')
+  );
 }

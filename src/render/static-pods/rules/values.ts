@@ -2,7 +2,9 @@
  * Rules for single values of a pod. The comments name the functions of Kubernetes' pkg/apis/core/validation/validation.go, as of 1.33
  * to 1.38.
  */
+
 import type { ValueProblem } from '../../../kubernetes/problem.ts';
+import { type Problem, withHint } from '../../../kubernetes/problem.ts';
 import { isAddress } from '../../../kubernetes/values/addresses.ts';
 import { isDnsLabel, isLabelValue, isObjectName, isQualifiedName } from '../../../kubernetes/values/names.ts';
 import { thousandthsOf } from '../../../kubernetes/values/quantity.ts';
@@ -19,26 +21,30 @@ export const NEEDS_GATES = 'a static pod can have this only since Kubernetes 1.3
 type ValueRule = (value: string | number, minor: number) => ValueProblem;
 
 const text =
-  (accepts: (value: string) => boolean, problem: string): ValueRule =>
+  (accepts: (value: string) => boolean, problem: Problem | string): ValueRule =>
   (value) =>
     !accepts(String(value)) && problem;
 
 const between =
-  (least: number, most: number, problem = `is not between ${least} and ${most}`): ValueRule =>
+  (least: number, most: number, problem: Problem | string = `is not between ${least} and ${most}`): ValueRule =>
   (value) =>
     typeof value === 'number' && (value < least || value > most) && problem;
 
-const notNegative = between(0, Number.POSITIVE_INFINITY, 'is negative; use 0 or more');
-const positive = between(1, Number.POSITIVE_INFINITY, 'is too small; use 1 or more');
+const notNegative = between(0, Number.POSITIVE_INFINITY, withHint('is negative', 'use 0 or more'));
+const positive = between(1, Number.POSITIVE_INFINITY, withHint('is too small', 'use 1 or more'));
 const userOrGroup = between(0, 2 ** 31 - 1);
 const port = between(1, 65535, 'is not a port: 1 to 65535');
-const fileMode = between(0, 0o777, 'is not a file mode; write it in octal with a leading zero, such as 0644');
+const fileMode = between(
+  0,
+  0o777,
+  withHint('is not a file mode', 'write it in octal with a leading zero, such as 0644'),
+);
 
 const dnsLabel: ValueRule = (value) => {
   if (isDnsLabel(String(value))) return false;
   const better = String(value).toLowerCase().replace(/[_. ]/g, '-');
   const problem = 'is not a valid name: use at most 63 lower-case letters, digits and "-", with no "-" at either end';
-  return isDnsLabel(better) ? `${problem}; write "${better}"` : problem;
+  return isDnsLabel(better) ? withHint(problem, `write "${better}"`) : problem;
 };
 
 const dnsName = text(isObjectName, 'is not a valid DNS name: use lower-case letters, digits, "-" and "."');
@@ -54,8 +60,9 @@ const portName = text(
 
 const portOrName: ValueRule = (value, minor) => {
   if (typeof value === 'number') return port(value, minor);
-  if (/^\d+$/.test(value)) return 'counts as the name of a port; write the number without quotes';
-  if (value.includes('$')) return 'is not a port, and variables are not expanded here; write a number or a port name';
+  if (/^\d+$/.test(value)) return withHint('counts as the name of a port', 'write the number without quotes');
+  if (value.includes('$'))
+    return withHint('is not a port, and variables are not expanded here', 'write a number or a port name');
   return portName(value, minor);
 };
 
@@ -111,10 +118,13 @@ export const VALUE_RULES: Readonly<Record<string, ValueRule>> = {
   'ContainerPort.hostPort': (value, minor) => value !== 0 && port(value, minor),
   // ValidateEnv, validateObjectFieldSelector, validateContainerResourceFieldSelector, validateFileKeySelector
   'EnvVar.name': variableName,
-  'ObjectFieldSelector.apiVersion': text((version) => version === 'v1', 'is not the version of a pod; write v1'),
+  'ObjectFieldSelector.apiVersion': text(
+    (version) => version === 'v1',
+    withHint('is not the version of a pod', 'write v1'),
+  ),
   'ResourceFieldSelector.resource': text(
     (name) => /^(?:limits|requests)\.(?:cpu$|memory$|ephemeral-storage$|hugepages-)/.test(name),
-    'is not a request or limit; write one such as limits.memory or requests.cpu',
+    withHint('is not a request or limit', 'write one such as limits.memory or requests.cpu'),
   ),
   'FileKeySelector.path': noParent,
   // validateProbe, validateHandler
@@ -133,7 +143,11 @@ export const VALUE_RULES: Readonly<Record<string, ValueRule>> = {
   'Volume.name': dnsLabel,
   'HostPathVolumeSource.path': noParent,
   'EmptyDirVolumeSource.sizeLimit': (size) => thousandthsOf(size) < 0 && 'is negative',
-  'EmptyDirVolumeSource.mode': between(0, 0o1777, 'is not a mode; write it in octal with a leading zero, such as 0750'),
+  'EmptyDirVolumeSource.mode': between(
+    0,
+    0o1777,
+    withHint('is not a mode', 'write it in octal with a leading zero, such as 0750'),
+  ),
   'NFSVolumeSource.path': text((path) => path.startsWith('/'), 'must be an absolute path'),
   'DownwardAPIVolumeSource.defaultMode': fileMode,
   'ProjectedVolumeSource.defaultMode': fileMode,
