@@ -31,7 +31,8 @@ export interface FieldChange {
   readonly refused?: {
     /** Condition; undefined = every change is rejected. */
     readonly when?: string;
-    readonly why: string;
+    /** What would happen if the change were applied. */
+    readonly message: string;
     /** What to do instead: one action, or several steps in order. */
     readonly instead: readonly [string, ...string[]];
   };
@@ -113,7 +114,7 @@ export const FIELDS = {
     only: 'the components whose image or flags change',
     refused: {
       when: 'you skip a minor version or return to an older one. The change is also rejected if the new version does not support the running kubelets',
-      why: 'Kubernetes does not support such an upgrade, downgrade or version skew',
+      message: 'Kubernetes does not support such an upgrade, downgrade or version skew',
       instead: ['upgrade one minor version at a time, always to the latest patch release'],
     },
     default: [
@@ -126,7 +127,7 @@ export const FIELDS = {
     note: 'a finished upgrade cannot be rolled back. If the new Kubernetes version uses a newer etcd minor version, finishing the upgrade also upgrades etcd',
     refused: {
       when: 'you add `spec.upgrade` when the API servers already run the new minor version and do not emulate the old one',
-      why: 'kube-apiserver may have stored data that the previous version cannot read',
+      message: 'kube-apiserver may have stored data that the previous version cannot read',
       instead: [`remove \`spec.upgrade\`. ${suggest('bootstrap upgrade --to')} sets the field when needed`],
     },
   },
@@ -161,7 +162,7 @@ export const FIELDS = {
   'spec.nodes[].name': {
     restarts: [],
     refused: {
-      why: 'the Node object, certificates and pods use this name',
+      message: 'the Node object, certificates and pods use this name',
       instead: ['keep the node name. The host name of the machine can differ from the node name'],
     },
   },
@@ -174,7 +175,7 @@ export const FIELDS = {
     only: 'on the node that you change',
     refused: {
       when: 'a control-plane node becomes a worker',
-      why: 'the control plane components would keep running on the node',
+      message: 'the control plane components would keep running on the node',
       instead: [
         `remove the node from the cluster file and run ${suggest('bootstrap apply')}`,
         `run ${suggest('bootstrap reset --node NAME')}`,
@@ -203,7 +204,7 @@ export const FIELDS = {
     restarts: [],
     refused: {
       when: 'the new SSH settings of a node point to the machine of a different node',
-      why: 'bootstrap would install the configuration of a node on the wrong machine',
+      message: 'bootstrap would install the configuration of a node on the wrong machine',
       instead: ['correct the SSH settings so that each node points to its own machine'],
     },
     certificates: 'keys',
@@ -215,7 +216,7 @@ export const FIELDS = {
     note: 'the load balancer restarts if its configuration changes. Changing `type` restarts kube-apiserver, because the default `shutdownDelay` depends on the type. Changing `type` to or from `local` also restarts kube-proxy on all nodes and the kubelet on workers. Before a new load balancer can take over the virtual IP, the old one must release that address',
     refused: {
       when: 'the control-plane nodes would stop serving the API at the current virtual IP and port',
-      why: 'clients would keep using the old address and port, and would lose access to the API',
+      message: 'clients would keep using the old address and port, and would lose access to the API',
       instead: [
         `keep the current \`loadBalancer.type\` and \`controlPlaneEndpoint\`. To move the virtual IP to a different load balancer, prepare that load balancer first. Then delete kube-vip.yaml (for kube-vip) or keepalived.yaml (for keepalived) from /etc/kubernetes/manifests on one control-plane node. The missing file tells bootstrap that the new load balancer is ready. Finally, run ${suggest('bootstrap apply')}`,
       ],
@@ -227,7 +228,8 @@ export const FIELDS = {
     note: `you can add a range for a second IP family. If you resize an existing range, Services still get their addresses from the original range. If you enlarge a range, ${suggest('bootstrap plan')} and ${suggest('bootstrap apply')} print a warning until you add a ServiceCIDR object with the larger range`,
     refused: {
       when: 'you change the start address of the first CIDR in this field',
-      why: 'the `kubernetes` Service would keep its cluster IP, but the API server certificates would no longer include that IP',
+      message:
+        'the `kubernetes` Service would keep its cluster IP, but the API server certificates would no longer include that IP',
       instead: [
         'keep the current range. If you need more Service IPs, add a ServiceCIDR object: https://kubernetes.io/docs/tasks/network/extend-service-ip-ranges/',
       ],
@@ -239,7 +241,7 @@ export const FIELDS = {
     note: 'if you installed the network plugin yourself, also update its own pod subnet setting. If you add an IP family, only nodes that register after the change get a pod CIDR of that family',
     refused: {
       when: 'the pod CIDR of a node is outside the new subnet',
-      why: 'the node would keep its pod CIDR, and kube-controller-manager would fail to start',
+      message: 'the node would keep its pod CIDR, and kube-controller-manager would fail to start',
       instead: [
         'use a subnet that contains the pod CIDRs of all nodes. If the network plugin allocates pod addresses itself, remove the field',
       ],
@@ -293,14 +295,15 @@ export const FIELDS = {
     note: 'a change restarts flannel on one node at a time. Until all nodes use the new port, pods on different nodes cannot connect to each other',
     refused: {
       when: 'you remove the field while flannel uses a port other than 8472',
-      why: 'each node would keep the old port until its next reboot, and only then switch to port 8472',
+      message: 'each node would keep the old port until its next reboot, and only then switch to port 8472',
       instead: [`set the port to 8472 and run ${suggest('bootstrap apply')}. Then you can remove the field`],
     },
   },
   'spec.networking.dnsDomain': {
     restarts: [],
     refused: {
-      why: 'running pods would still look up names in the old domain. The old domain is also part of the issuer URL in existing service account tokens',
+      message:
+        'running pods would still look up names in the old domain. The old domain is also part of the issuer URL in existing service account tokens',
       instead: [
         `make CoreDNS serve both the old and the new domain. To do so, add the new domain to the \`kubernetes\` line in the ConfigMap kube-system/coredns. ${suggest('bootstrap apply')} does not overwrite your edit`,
         `set \`spec.kubelet.config.clusterDomain\` to the new domain and run ${suggest('bootstrap apply')}. New pods then search the new domain first`,
@@ -326,7 +329,8 @@ export const FIELDS = {
     note: KEEPS_PODS,
     refused: {
       when: 'you change one of these directory settings on a node that runs pods: `root`, `state`, or the `root_path` of the overlayfs snapshotter',
-      why: 'containerd would lose track of the running containers. The old containers would keep running while the kubelet starts new copies',
+      message:
+        'containerd would lose track of the running containers. The old containers would keep running while the kubelet starts new copies',
       instead: [
         'drain one node, and run `systemctl stop kubelet && crictl rmp --all --force` on that node',
         `apply the change only to that node, with ${suggest('bootstrap apply --node NAME')}. Then repeat both steps for each remaining node`,
@@ -349,7 +353,7 @@ export const FIELDS = {
     note: 'the pods of flannel, kube-router and kube-rbac-proxy are replaced if their references change',
     refused: {
       when: 'the tag of an image other than `pause` changes to another version, but its digest stays the same',
-      why: 'the digest selects the image, so the current version would keep running',
+      message: 'the digest selects the image, so the current version would keep running',
       instead: [`run ${suggest('bootstrap images pin')} instead of editing a tag`],
     },
     certificates: 'none',
@@ -367,7 +371,7 @@ export const FIELDS = {
     restarts: ['kube-apiserver', 'kube-controller-manager', 'kube-scheduler', 'kubelet'],
     refused: {
       when: 'the port changes on all API servers at the same time',
-      why: 'the load balancer and the workers would be unable to connect to any API server',
+      message: 'the load balancer and the workers would be unable to connect to any API server',
       instead: [
         `change the port of one control-plane node (\`spec.nodes[].apiServer.bindPort\`) and run ${suggest('bootstrap apply')}`,
         'configure the load balancer with the new port of that node. Then repeat both steps for each remaining control-plane node',
@@ -392,7 +396,7 @@ export const FIELDS = {
     restarts: ['kube-apiserver'],
     refused: {
       when: 'you remove the flag',
-      why: 'kube-apiserver would be unable to read the encrypted resources in etcd',
+      message: 'kube-apiserver would be unable to read the encrypted resources in etcd',
       instead: [
         'keep the flag. To stop encrypting new data, make `identity: {}` the first provider in the EncryptionConfiguration file',
       ],
@@ -400,13 +404,13 @@ export const FIELDS = {
   },
   'spec.apiServer.extraArgs.etcd-prefix': {
     restarts: [],
-    refused: { why: 'kube-apiserver would not find the stored objects', instead: ['keep the current prefix'] },
+    refused: { message: 'kube-apiserver would not find the stored objects', instead: ['keep the current prefix'] },
   },
   'spec.apiServer.extraArgs.service-account-issuer': {
     restarts: ['kube-apiserver'],
     refused: {
       when: 'kube-apiserver would no longer accept the issuer of the existing service account tokens',
-      why: LOSES_ACCESS,
+      message: LOSES_ACCESS,
       instead: [
         `set the flag to a list: first the old issuer, then the new issuer. Then run ${suggest('bootstrap apply')}`,
         `move the new issuer to the start of the list and run ${suggest('bootstrap apply')}. New tokens then use the new issuer. kube-apiserver still accepts tokens from both issuers`,
@@ -418,7 +422,7 @@ export const FIELDS = {
     restarts: ['kube-apiserver'],
     refused: {
       when: 'kube-apiserver would no longer accept any audience of the existing service account tokens',
-      why: LOSES_ACCESS,
+      message: LOSES_ACCESS,
       instead: [
         'list a current audience too. Without the flag, that is the value of service-account-issuer: by default, https://kubernetes.default.svc.cluster.local',
         `wait one day, so that all pods have new tokens. Then you can remove the old audience. To skip these steps and restart all pods yourself, run ${suggest('bootstrap apply --skip-work-checks')}`,
@@ -433,7 +437,7 @@ export const FIELDS = {
     restarts: ['kube-apiserver'],
     refused: {
       when: 'kube-apiserver would no longer accept the key that signed the existing service account tokens',
-      why: LOSES_ACCESS,
+      message: LOSES_ACCESS,
       instead: [`run ${suggest('bootstrap certs rotate-sa-key')} to replace the key`],
     },
   },
@@ -446,7 +450,7 @@ export const FIELDS = {
   'spec.etcd.local.dataDir': {
     restarts: [],
     refused: {
-      why: 'etcd would start without its data',
+      message: 'etcd would start without its data',
       instead: [
         `keep the path. To move to a new disk, copy the data to the disk, mount the disk at the same path and run ${suggest('bootstrap apply')}`,
       ],
@@ -458,7 +462,7 @@ export const FIELDS = {
     restarts: ['etcd', 'kube-apiserver'],
     refused: {
       when: 'you skip a minor version or return to an older one. Even an upgrade to the next minor version is rejected if etcd runs a patch release that is too old',
-      why: 'the etcd members would fail to start, or would be incompatible with each other',
+      message: 'the etcd members would fail to start, or would be incompatible with each other',
       instead: [
         'first upgrade all etcd members to the latest patch release of their current minor version. Then upgrade to the next minor version',
       ],
@@ -473,14 +477,14 @@ export const FIELDS = {
     note: 'you can raise the quota while etcd has a NOSPACE alarm. bootstrap then clears the alarm',
     refused: {
       when: 'the new quota is smaller than the etcd database',
-      why: 'the cluster would accept no writes',
+      message: 'the cluster would accept no writes',
       instead: [`choose a larger quota, or shrink the database first with ${suggest('bootstrap etcd defrag')}`],
     },
   },
   'spec.etcd.local.extraArgs.wal-dir': {
     restarts: [],
     refused: {
-      why: 'etcd would start without its write-ahead log',
+      message: 'etcd would start without its write-ahead log',
       instead: [
         'keep the path. To move the write-ahead log to a new disk, copy the log to that disk. Then mount the disk at the same path',
       ],
@@ -507,7 +511,8 @@ export const FIELDS = {
     restarts: ['kube-apiserver'],
     refused: {
       when: 'you replace all endpoints at the same time. A switch between external etcd and etcd on the control-plane nodes is also rejected',
-      why: 'kube-apiserver might connect to an etcd cluster that does not contain the data of this Kubernetes cluster',
+      message:
+        'kube-apiserver might connect to an etcd cluster that does not contain the data of this Kubernetes cluster',
       instead: [
         `keep at least one of the current endpoints in the list, and run ${suggest('bootstrap apply')}. You can replace that endpoint afterwards. The new endpoints must belong to the same etcd cluster, because bootstrap cannot move data between etcd clusters`,
       ],
@@ -518,7 +523,8 @@ export const FIELDS = {
     restarts: ['kube-apiserver'],
     only: 'if encryption is turned on or off, or the socket of the KMS plugin moves',
     refused: {
-      why: 'some API servers would be unable to decrypt existing data, or to decrypt data written by other API servers during the change',
+      message:
+        'some API servers would be unable to decrypt existing data, or to decrypt data written by other API servers during the change',
       instead: [
         `change \`spec.encryption\` in the cluster file, but do not run ${suggest('bootstrap apply')}`,
         'if you change `encryption.kms.endpoint`, also change `encryption.kms.name`',
@@ -551,7 +557,7 @@ export const FIELDS = {
     restarts: ['kubelet'],
     refused: {
       when: 'the control plane components of the node still run in the old container runtime',
-      why: 'every container would run in both the old and the new runtime',
+      message: 'every container would run in both the old and the new runtime',
       instead: [
         'on one control-plane node, run `systemctl stop kubelet` and stop the containers of the old runtime',
         `apply the change only to that node, with ${suggest('bootstrap apply --node NAME')}. Then repeat both steps for each remaining node`,

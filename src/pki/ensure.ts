@@ -250,8 +250,8 @@ function addLeaves({ keys, certificates, changes }: NewFiles, made: Made): void 
 
     if (change === 'created') changes.push(created(path, existingKey));
     else {
-      const texts = reasons.map(({ text }) => text);
-      changes.push({ kind: change, path: `pki/${path}`, reasons: texts, ...(existingKey && { keptKey: true }) });
+      const messages = reasons.map(({ message }) => message);
+      changes.push({ kind: change, path: `pki/${path}`, reasons: messages, ...(existingKey && { keptKey: true }) });
     }
   }
 }
@@ -289,7 +289,7 @@ function leafWarnings({ leaf, reasons }: LeafVerdict, store: PkiStore): readonly
   const hint = `the key of its CA is not here: create a signing request with ${suggest('bootstrap certs csr')}`;
   // `certs import` has reported what the CA added to the subject, and a new request would not change it
   const fixable = reasons.filter(({ kind }) => kind !== 'subject');
-  return fixable.map(({ text }) => warning(`${store.shown(`${leaf.entry.path}.crt`)}: ${text}`, hint));
+  return fixable.map(({ message }) => warning(`${store.shown(`${leaf.entry.path}.crt`)}: ${message}`, hint));
 }
 
 /** Warns if the service account key does not have the configured algorithm: it is never replaced automatically. */

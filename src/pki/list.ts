@@ -52,14 +52,14 @@ interface Listing extends PkiListOptions {
   readonly issuerOf: IssuerOf;
 }
 
-function authorityRow({ certificate, ...ca }: ListedAuthority, listing: Listing): ListedCertificate {
+function authorityRow({ certificate, damage, ...ca }: ListedAuthority, listing: Listing): ListedCertificate {
   const { inventory, within } = listing;
   const row = { ...ca, name: ca.authority, kind: 'authority', node: undefined } as const;
-  if (typeof certificate === 'string') return { ...row, rejections: [], ...unreadableCondition(certificate) };
+  if (!certificate) return { ...row, rejections: [], ...unreadableCondition(damage) };
 
   const issues = inventory.leaves.filter(({ authority }) => authority === ca.authority);
   const objections = ca.roles.includes('issues') ? judgeCertificate(certificate, { issues }) : [];
-  const rejections = objections.map(({ text }) => text);
+  const rejections = objections.map(({ message }) => message);
 
   const endingWithin = within ?? caRenewalWindow(certificate, inventory.certValidity);
   return {
@@ -76,14 +76,14 @@ function leafRow(entry: LeafEntry, listing: Listing): ListedCertificate {
   const { authority, path } = entry;
 
   const issuer = cas.find((each) => each.authority === authority && each.roles.includes('issues'));
-  const ca = typeof issuer?.certificate === 'object' ? issuer.certificate : undefined;
+  const ca = issuer?.certificate;
   const isRotating = issuer?.age !== undefined;
 
   const keyFile = store.read(`${path}.key`);
   const isLocked = keyFile?.isLocked ?? false;
   const key = keyFile && !isLocked ? new SecretPem(keyFile.text) : undefined;
   const leaf = storedLeaf(entry, store, key);
-  const { certificate, damage = MISSING } = leaf;
+  const { certificate, damage } = leaf;
 
   const row = {
     name: leafName(entry),
@@ -101,13 +101,13 @@ function leafRow(entry: LeafEntry, listing: Listing): ListedCertificate {
     // the field `time` reports the validity period
     .filter(({ kind }) => kind !== 'life')
     // the usual text would not distinguish the old and the new CA, which have the same name
-    .map(({ kind, text }) =>
-      kind === 'issuer' && isRotating ? `was issued by the ${issuerOf(certificate).issuer}` : text,
+    .map(({ kind, message }) =>
+      kind === 'issuer' && isRotating ? `was issued by the ${issuerOf(certificate).issuer}` : message,
     );
 
   const objections = ca ? judgeCertificate(certificate, { issuer: ca, usages: entry.usages }) : [];
   // during a rotation, the old CA is still trusted
-  const rejections = objections.filter(({ kind }) => kind !== 'issuer' || !isRotating).map(({ text }) => text);
+  const rejections = objections.filter(({ kind }) => kind !== 'issuer' || !isRotating).map(({ message }) => message);
 
   const endingWithin = within ?? renewalWindow(certValidity);
   return { rejections, ...row, ...conditionOf(certificate, problems, endingWithin, listing, entry.isExtendable) };
@@ -132,8 +132,10 @@ function conditionOf(
   return { state: isMisfit ? 'misfit' : time, time, problems, facts: factsOf(certificate, issuerOf(certificate)) };
 }
 
-function unreadableCondition(reason: string): Condition {
-  return { state: reason === MISSING ? 'missing' : 'misfit', time: undefined, problems: [reason], facts: undefined };
+/** @param damage undefined if the file does not exist */
+function unreadableCondition(damage: string | undefined): Condition {
+  const state = damage === undefined ? 'missing' : 'misfit';
+  return { state, time: undefined, problems: [damage ?? MISSING], facts: undefined };
 }
 
 const MISSING = 'is missing';
@@ -217,8 +219,10 @@ export interface ListedPki {
 
 /** A CA certificate and its roles. */
 interface ListedAuthority extends Pick<ListedCertificate, 'authority' | 'age' | 'roles' | 'path' | 'hasKey'> {
-  /** A string is the reason why there is none, as a continuation of the file name. */
-  readonly certificate: Certificate | string;
+  /** Undefined if the file is missing or damaged. */
+  readonly certificate: Certificate | undefined;
+  /** What is wrong with a damaged file, as a phrase that follows its name. */
+  readonly damage?: string | undefined;
 }
 
 /**
@@ -236,17 +240,18 @@ function listAuthorities(entry: AuthorityEntry, store: PkiStore): readonly Liste
   const damaged: ListedAuthority[] = [];
   const read = (path: string, ...roles: readonly AuthorityRole[]): readonly Certificate[] => {
     const text = store.read(path)?.text;
-    const report = ({ message }: Pick<PemError, 'message'>) =>
+    const report = (error?: PemError) =>
       damaged.push({
         authority,
         age: undefined,
         roles,
         path: `pki/${path}`,
-        certificate: message,
+        certificate: undefined,
+        damage: error?.message,
         hasKey: hasKey(file),
       });
     if (text !== undefined) return unlessDamaged(() => readCertificates(text), report) ?? [];
-    if (path === file) report({ message: MISSING });
+    if (path === file) report();
     return [];
   };
 
@@ -347,8 +352,7 @@ type IssuerOf = (certificate: Certificate) => IssuerFacts;
 
 function issuerNames(cas: readonly ListedAuthority[]): IssuerOf {
   return (certificate) => {
-    const find = (test: (ca: Certificate) => boolean) =>
-      cas.find(({ certificate: ca }) => typeof ca === 'object' && test(ca));
+    const find = (test: (ca: Certificate) => boolean) => cas.find(({ certificate: ca }) => ca && test(ca));
 
     const found = find((ca) => isIssuedBy(certificate, ca));
     if (found) return { issuer: authorityLabel(found), issuedBy: { ca: found.authority, age: found.age } };

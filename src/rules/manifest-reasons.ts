@@ -1,4 +1,4 @@
-import { reasonWithoutSecrets } from '../config/edit/hide-secrets.ts';
+import { isSecretFlag, lineWithoutSecrets } from '../config/edit/hide-secrets.ts';
 import { readManifest, sameManifest } from '../kubernetes/api/manifest.ts';
 import { flagsIn, valuesByName, wordsOf } from '../kubernetes/flags/command-line.ts';
 import type { NodeFile } from '../node-files/node-files.ts';
@@ -66,7 +66,7 @@ export function explainManifest(manifest: ChangedFile, changed: readonly Changed
   if (!after) return unexplained;
 
   const inputs = (each: JsonMap) => below(each, 'metadata', 'annotations', INPUTS_DIGEST);
-  const why = fieldReasons(before, after).map(reasonWithoutSecrets);
+  const why = fieldReasons(before, after).map(lineWithoutSecrets);
   if (!sameJson(inputs(before), inputs(after))) why.push(...inputReasons(pod, changed));
   return why.length ? { pod, kind: 'restart', why } : unexplained;
 }
@@ -166,6 +166,8 @@ function fieldReasons(before: JsonMap, after: JsonMap): readonly string[] {
   const isVariable = (name: string) => /(^| )env /.test(name);
   const isShown = (name: string) => !isVariable(name) && /(^| )(--.*|image)$/.test(name);
   const shown = changed.filter(isShown).map((name) => {
+    if (isSecretFlag(name)) return `${name} changes`;
+
     const oldValue = old.get(name);
     const newValue = now.get(name);
     if (oldValue === undefined) return `${name}=${newValue} is new`;

@@ -132,7 +132,7 @@ function defaultOf(path: string, { description = '' }: Field): string {
 function effect(change: FieldChange): string {
   const { refused } = change;
   if (!refused) return allowedEffect(change);
-  if (refused.when === undefined) return `\`apply\` **rejects** every change. ${sentence(refused.why)}`;
+  if (refused.when === undefined) return `\`apply\` **rejects** every change. ${sentence(refused.message)}`;
   return `${allowedEffect(change)} A change is **rejected** if ${refused.when}.`.trim();
 }
 

@@ -1,5 +1,5 @@
 import { allNodes, type Cluster } from '../../config/cluster.ts';
-import { reasonWithoutSecrets } from '../../config/edit/hide-secrets.ts';
+import { lineWithoutSecrets } from '../../config/edit/hide-secrets.ts';
 import { changeClass, fieldChange, insteadLines } from '../../config/field-changes.ts';
 import type { FieldChange } from '../../config/fields.ts';
 import { isTemplateValue, withCompleteLists } from '../../config/merge/layers.ts';
@@ -234,7 +234,7 @@ async function explainRendered(workspace: Workspace, options: CommonOptions, wha
     throw new BootstrapError('usage', what, hint ? { hint } : {});
   }
   const hide = (value: string) =>
-    isHidden({ kind: 'setting', name: flag, value }) ? HIDDEN : reasonWithoutSecrets(value);
+    isHidden({ kind: 'setting', name: flag, value }) ? HIDDEN : lineWithoutSecrets(value);
   return flagExplanation(node.name, { ...found, values: found.values.map(hide) });
 }
 
@@ -314,7 +314,9 @@ function changeSentences(change: FieldChange): readonly string[] {
   if (!isAlwaysRejected) sentences.push(restartSentence(change));
   if (note !== undefined) sentences.push(note);
   if (refused)
-    sentences.push(isAlwaysRejected ? `rejected: ${refused.why}` : `rejected if ${refused.when}: ${refused.why}`);
+    sentences.push(
+      isAlwaysRejected ? `rejected: ${refused.message}` : `rejected if ${refused.when}: ${refused.message}`,
+    );
 
   const instead = insteadLines(refused?.instead ?? []);
   if (instead.length === 1) sentences.push(`instead: ${instead[0]}`);

@@ -19,7 +19,10 @@ const BEFORE_SECRET = [
 ];
 const SECRET = new RegExp(String.raw`(?<![\w.-])(${BEFORE_SECRET.join('|')})(?!(?:true|false|[|>]-?)"?$)(\S.*)`, 'gim');
 
-const SECRET_FLAG = new RegExp(`(?<![\\w.-])--${NAME}(?=[=:])`, 'i');
+const SECRET_FLAG = new RegExp(`(?<![\\w.-])--${NAME}$`, 'i');
+
+/** @param name with its dashes, and optionally the name of its container: `app: --token` */
+export const isSecretFlag = (name: string): boolean => SECRET_FLAG.test(name);
 
 /** @param placeholderOf gets the secret */
 function replaceSecrets(text: string, placeholderOf: (secret: string) => string): string {
@@ -75,9 +78,5 @@ export function textsWithoutSecrets(before: string, after: string): readonly [st
   return [lines.join('\n'), next];
 }
 
-/** The reason for a restart, which may quote the old and the new value of a flag. */
-export function reasonWithoutSecrets(reason: string): string {
-  const flag = SECRET_FLAG.exec(reason);
-  if (flag) return `${reason.slice(0, flag.index)}${flag[0]} changes`;
-  return hideSecrets(settingWithoutSecrets(reason), 'asValues');
-}
+/** Like `settingWithoutSecrets`, but also hides the values that are known to be secrets of this cluster. */
+export const lineWithoutSecrets = (line: string): string => hideSecrets(settingWithoutSecrets(line), 'asValues');

@@ -79,9 +79,9 @@ function changedFields(map: MapTree, fields: ConfigFields, outcome: Conversion, 
     const path = childPath(parent, key);
     if (path === 'apiVersion' || path === 'kind' || sameJson(toJson(value), entryOf(fields.rendered, path))) continue;
 
-    const why = fields.types.has(path) ? FIXED.get(path) : unknownField(key, parent, fields);
-    if (why !== undefined) {
-      outcome.notCarried.push({ at: placeOfField(map, key, value), why });
+    const message = fields.types.has(path) ? FIXED.get(path) : unknownField(key, parent, fields);
+    if (message !== undefined) {
+      outcome.notCarried.push({ at: placeOfField(map, key, value), message });
       continue;
     }
 

@@ -84,11 +84,11 @@ function controlPlaneDocuments({ init, joins }: KubeadmDocuments, outcome: Conve
     // some users keep the `init` and `join` configuration of a machine in one file
     const earlier = found.find((other) => isSameNode(join, other));
     if (!controlPlane || isNull(controlPlane)) {
-      const why = 'describes a worker (it has no controlPlane); only control-plane nodes are carried over';
-      outcome.notCarried.push({ at: join.at, why });
+      const message = 'describes a worker (it has no controlPlane); only control-plane nodes are carried over';
+      outcome.notCarried.push({ at: join.at, message });
     } else if (earlier) {
-      const why = `describes the same node as the ${earlier.kind} above, which is used`;
-      outcome.notCarried.push({ at: join.at, why });
+      const message = `describes the same node as the ${earlier.kind} above, which is used`;
+      outcome.notCarried.push({ at: join.at, message });
     } else found.push(join);
   }
   return found;
@@ -126,7 +126,7 @@ function settleComponentConfigs(
     (node) => asText(at(node?.tree, ['nodeRegistration', 'criSocket'])) || [],
   );
   if (socket && nodeSockets.some((each) => each !== asText(socket)))
-    outcome.notCarried.push({ at: withoutValue(socket), why: 'nodeRegistration.criSocket overrides it' });
+    outcome.notCarried.push({ at: withoutValue(socket), message: 'nodeRegistration.criSocket overrides it' });
 
   const proxyFields = proxy && proxyConfig(proxy, context, outcome);
   const placed: PlacedValue[] = [];
@@ -186,8 +186,8 @@ function settleVersion(values: FieldValues, defaultVersion: string, outcome: Con
   }
 
   if (alias === undefined) return { path, tree: textTree(field.tree, version.text) };
-  const why = `"${alias}" is an alias that kubeadm looks up on the internet; ${version.text} is used instead`;
-  outcome.notCarried.push({ at: field.at, why });
+  const message = `"${alias}" is an alias that kubeadm looks up on the internet; ${version.text} is used instead`;
+  outcome.notCarried.push({ at: field.at, message });
   return { path, tree: textTree(field.tree, version.text) };
 }
 
@@ -213,7 +213,7 @@ function override(
   const place: Located = { path: '', origin: { kind: 'option', text: `${option} ${given}` } };
   const configured = values.get(field);
   if (configured && asText(configured.tree) !== given)
-    outcome.notCarried.push({ at: configured.at, why: `${option} ${given} is used instead` });
+    outcome.notCarried.push({ at: configured.at, message: `${option} ${given} is used instead` });
   values.set(field, { tree: textTree(place, given), at: place, to });
 }
 
@@ -237,15 +237,15 @@ function settleAlgorithm(values: FieldValues, outcome: Conversion): readonly Pla
   const configured = take(values, 'encryptionAlgorithm');
   const gate = take(values, 'featureGates.PublicKeysECDSA');
   if (configured && gate)
-    outcome.notCarried.push({ at: configured.at, why: 'the feature gate PublicKeysECDSA overrides it' });
+    outcome.notCarried.push({ at: configured.at, message: 'the feature gate PublicKeysECDSA overrides it' });
 
   const path = 'spec.pki.algorithm';
   const kubeadmDefault = fromJson('RSA-2048', path, { kind: 'default', rule: "kubeadm's default" });
   const tree = gate ? algorithmOfGate(gate.tree, gate.at) : (configured?.tree ?? kubeadmDefault);
 
-  const why = "kubeadm's default; the default of bootstrap is ECDSA-P256, which is faster";
+  const message = "kubeadm's default; the default of bootstrap is ECDSA-P256, which is faster";
   return [
-    { path, tree, ...(tree === kubeadmDefault && { comment: why }) },
+    { path, tree, ...(tree === kubeadmDefault && { comment: message }) },
     {
       path: 'spec.pki.serviceAccountAlgorithm',
       tree,

@@ -10,7 +10,7 @@ interface CarriedField {
 }
 
 /** A field is either carried over to a place in the cluster file, or has a reason why not. */
-export type Field = CarriedField | (Pick<CarriedField, 'same'> & { readonly why: string });
+export type Field = CarriedField | (Pick<CarriedField, 'same'> & { readonly message: string });
 
 /** The fields of a kubeadm document, by their paths. One table serves all API versions, and lists the fields of all of them. */
 type Fields = Readonly<Record<string, Field>>;
@@ -39,28 +39,28 @@ const CLUSTER: Fields = {
   ...atSamePath('etcd.local.dataDir etcd.local.imageRepository'),
   ...atSamePath('etcd.local.imageTag', { as: 'tag' }),
   ...atSamePath('etcd.external.endpoints etcd.external.caFile etcd.external.certFile etcd.external.keyFile'),
-  'etcd.external.httpEndpoints': { why: 'only the etcd health checks of kubeadm use them' },
+  'etcd.external.httpEndpoints': { message: 'only the etcd health checks of kubeadm use them' },
   encryptionAlgorithm: { to: 'spec.pki.algorithm' },
   certificateValidityPeriod: { to: 'spec.pki.certValidity' },
   caCertificateValidityPeriod: { to: 'spec.pki.caValidity' },
   'featureGates.PublicKeysECDSA': { to: 'spec.pki.algorithm' },
   'featureGates.RootlessControlPlane': {
-    why: 'the control plane runs as root; use spec.patches to change this',
+    message: 'the control plane runs as root; use spec.patches to change this',
     same: false,
   },
   'featureGates.NodeLocalCRISocket': {
-    why: 'the kubelet configuration on the node always contains the socket of the container runtime',
+    message: 'the kubelet configuration on the node always contains the socket of the container runtime',
     same: true,
   },
   certificatesDir: {
-    why: 'on the nodes, certificates are always under /etc/kubernetes/pki',
+    message: 'on the nodes, certificates are always under /etc/kubernetes/pki',
     same: '/etc/kubernetes/pki',
   },
-  'dns.type': { why: 'only CoreDNS is supported', same: 'CoreDNS' },
+  'dns.type': { message: 'only CoreDNS is supported', same: 'CoreDNS' },
   ...atSamePath('dns.imageRepository'),
   ...atSamePath('dns.imageTag', { as: 'tag' }),
   ...atSamePath('dns.disabled proxy.disabled', { same: false }),
-  useHyperKubeImage: { why: 'this image no longer exists; each component has its own', same: false },
+  useHyperKubeImage: { message: 'this image no longer exists; each component has its own', same: false },
 };
 
 /** Fields that InitConfiguration and JoinConfiguration share. */
@@ -74,21 +74,22 @@ const NODE: Fields = {
   'nodeRegistration.taints': { to: 'spec.nodes[].taints' },
   'nodeRegistration.kubeletExtraArgs': { to: 'spec.nodes[].kubelet.extraArgs', as: 'args' },
   'nodeRegistration.ignorePreflightErrors': {
-    why: `bootstrap has its own preflight checks, which ${suggest('bootstrap apply --force')} ignores`,
+    message: `bootstrap has its own preflight checks, which ${suggest('bootstrap apply --force')} ignores`,
   },
-  'nodeRegistration.imagePullPolicy': { why: NO_PULL, same: 'IfNotPresent' },
-  'nodeRegistration.imagePullSerial': { why: NO_PULL, same: true },
-  'timeouts.kubeletHealthCheck': { why: NO_WAIT, same: '4m' },
-  'timeouts.kubernetesAPICall': { why: NO_WAIT, same: '1m' },
-  'timeouts.etcdAPICall': { why: NO_WAIT, same: '2m' },
-  'timeouts.tlsBootstrap': { why: NO_WAIT, same: '5m' },
-  'timeouts.discovery': { why: NO_WAIT, same: '5m' },
-  'timeouts.upgradeManifests': { why: NO_WAIT, same: '5m' },
-  dryRun: { why: `use ${suggest('bootstrap apply --dry-run')}`, same: false },
+  'nodeRegistration.imagePullPolicy': { message: NO_PULL, same: 'IfNotPresent' },
+  'nodeRegistration.imagePullSerial': { message: NO_PULL, same: true },
+  'timeouts.kubeletHealthCheck': { message: NO_WAIT, same: '4m' },
+  'timeouts.kubernetesAPICall': { message: NO_WAIT, same: '1m' },
+  'timeouts.etcdAPICall': { message: NO_WAIT, same: '2m' },
+  'timeouts.tlsBootstrap': { message: NO_WAIT, same: '5m' },
+  'timeouts.discovery': { message: NO_WAIT, same: '5m' },
+  'timeouts.upgradeManifests': { message: NO_WAIT, same: '5m' },
+  dryRun: { message: `use ${suggest('bootstrap apply --dry-run')}`, same: false },
   // has no single target: PHASES in nodes.ts maps each phase to fields
   skipPhases: { to: '' },
   'patches.directory': {
-    why: 'copy the patches into spec.patches (write a strategic merge patch that changes a list, such as containers, as a JSON patch with `type: json`)',
+    message:
+      'copy the patches into spec.patches (write a strategic merge patch that changes a list, such as containers, as a JSON patch with `type: json`)',
   },
 };
 
@@ -97,24 +98,24 @@ const INIT: Fields = {
   'timeouts.controlPlaneComponentHealthCheck': { to: 'spec.timeouts.controlPlaneComponentHealthCheck' },
   'localAPIEndpoint.advertiseAddress': { to: 'spec.nodes[].addresses' },
   'localAPIEndpoint.bindPort': { to: 'spec.nodes[].apiServer.bindPort', same: 6443 },
-  bootstrapTokens: { why: `create tokens on the running cluster with ${suggest('bootstrap token create')}` },
-  certificateKey: { why: NO_UPLOAD },
+  bootstrapTokens: { message: `create tokens on the running cluster with ${suggest('bootstrap token create')}` },
+  certificateKey: { message: NO_UPLOAD },
 };
 
 const JOIN: Fields = {
   ...NODE,
   'timeouts.controlPlaneComponentHealthCheck': {
-    why: 'it applies to the whole cluster; the value in the InitConfiguration is used',
+    message: 'it applies to the whole cluster; the value in the InitConfiguration is used',
     same: '4m',
   },
   'controlPlane.localAPIEndpoint.advertiseAddress': { to: 'spec.nodes[].addresses' },
   'controlPlane.localAPIEndpoint.bindPort': { to: 'spec.nodes[].apiServer.bindPort', same: 6443 },
-  'controlPlane.certificateKey': { why: NO_UPLOAD },
+  'controlPlane.certificateKey': { message: NO_UPLOAD },
   caCertPath: {
-    why: 'the cluster CA is always in /etc/kubernetes/pki/ca.crt',
+    message: 'the cluster CA is always in /etc/kubernetes/pki/ca.crt',
     same: '/etc/kubernetes/pki/ca.crt',
   },
-  discovery: { why: 'bootstrap installs all files that kubeadm would download from a running control-plane node' },
+  discovery: { message: 'bootstrap installs all files that kubeadm would download from a running control-plane node' },
 };
 
 /** The kinds with fields that are carried over. Source: types.go of kubeadm v1beta2 (1.26), v1beta3 and v1beta4 (1.36). */

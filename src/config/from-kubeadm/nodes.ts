@@ -53,7 +53,7 @@ export function readNode(document: KubeadmDocument, outcome: Conversion): NodeDo
 
   for (const phase of asList(values.get('skipPhases')?.tree)) {
     const effect = PHASES.get(asText(phase) ?? '');
-    if (!effect) outcome.notCarried.push({ at: phase, why: "bootstrap has none of kubeadm's phases" });
+    if (!effect) outcome.notCarried.push({ at: phase, message: "bootstrap has none of kubeadm's phases" });
     for (const [to, value] of Object.entries(effect ?? {}))
       values.set(to, { tree: fromJson(value, phase.path, phase.origin), at: phase, to });
   }
@@ -158,12 +158,12 @@ function describedNode(
 ): NodeFields | undefined {
   const given = values.get(ADDRESS);
   if (extra && given && !sameAddress(address, extra.addresses[0]))
-    outcome.notCarried.push({ at: given.at, why: `${optionText(extra)} is used instead` });
+    outcome.notCarried.push({ at: given.at, message: `${optionText(extra)} is used instead` });
 
   const missing = [NAME, ADDRESS].filter((field) => !extra && !values.has(field));
   if (missing.length === 2 && document.kind === 'JoinConfiguration') {
-    const why = 'has no node name or address; pass --node NAME=ADDRESS for each additional control-plane node';
-    outcome.notCarried.push({ at: document.at, why });
+    const message = 'has no node name or address; pass --node NAME=ADDRESS for each additional control-plane node';
+    outcome.notCarried.push({ at: document.at, message });
     return undefined;
   }
   if (missing.length && outcome.setBy('spec.nodes') === undefined) {

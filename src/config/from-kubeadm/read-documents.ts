@@ -37,11 +37,11 @@ export function sortDocuments(trees: readonly Tree[]) {
 
     const kind = asText(at(tree, ['kind'])) ?? '';
     const place = { path: kind, origin: tree.origin };
-    const why = UNSUPPORTED_KINDS.get(kind);
+    const message = UNSUPPORTED_KINDS.get(kind);
     const problem = kindProblem(tree);
     if (problem) diagnostics.push(problem);
     else if (documents.has(kind)) diagnostics.push(errorAt(place, `is a second ${kind}`));
-    else if (why !== undefined) notCarried.push({ at: place, why });
+    else if (message !== undefined) notCarried.push({ at: place, message });
     else if (kind === 'JoinConfiguration') joins.push({ kind, tree, at: place });
     else documents.set(kind, tree);
   }

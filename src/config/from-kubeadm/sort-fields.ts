@@ -30,7 +30,7 @@ export type FieldValues = Map<string, FieldValue>;
 /** A field of the kubeadm configuration that was not carried over. */
 export interface NotCarried {
   readonly at: Located;
-  readonly why: string;
+  readonly message: string;
 }
 
 /** What the conversion reports; filled while it runs. */
@@ -59,8 +59,8 @@ export function sortFields({ kind, tree }: KubeadmDocument, outcome: Conversion)
       sortKnownField(field, path, value, at);
     } else if (!namesBelow(fields.keys(), path).size) {
       const hint = didYouMean(key, namesBelow(fields.keys(), parent));
-      const why = [`is not a field of ${kind}`, hint].filter(Boolean).join('; ');
-      outcome.notCarried.push({ at, why });
+      const message = [`is not a field of ${kind}`, hint].filter(Boolean).join('; ');
+      outcome.notCarried.push({ at, message });
     } else if (value.kind === 'map') {
       for (const [name, inner] of value.entries) sortEntry(value, path, name, inner);
     } else if (!isNull(value)) {
@@ -71,9 +71,9 @@ export function sortFields({ kind, tree }: KubeadmDocument, outcome: Conversion)
   function sortKnownField(field: Field, path: string, value: Tree, at: Located): void {
     if (isDefault(value, field)) return;
 
-    const why = whyNotCarried(field, outcome);
-    if (why !== undefined) {
-      outcome.notCarried.push({ at, why });
+    const message = whyNotCarried(field, outcome);
+    if (message !== undefined) {
+      outcome.notCarried.push({ at, message });
     } else if ('to' in field) {
       const carried = { tree: converted(value, field.as, outcome), at, to: field.to };
       values.set(path.replace(/^controlPlane\./, ''), carried);
@@ -85,7 +85,7 @@ export function sortFields({ kind, tree }: KubeadmDocument, outcome: Conversion)
 }
 
 function whyNotCarried(field: Field, { setBy }: Conversion): string | undefined {
-  if ('why' in field) return field.why;
+  if ('message' in field) return field.message;
   // a setting of a node can also be set for all nodes
   const option = setBy(field.to) ?? setBy(field.to.replace('nodes[].', ''));
   return option && `${option} is used instead`;
@@ -115,8 +115,8 @@ function withoutDigest(value: Tree, { notCarried }: Conversion): Tree {
   const [tag, digest] = asText(value)?.split('@') ?? [];
   if (!tag || !digest) return value;
 
-  const why = `only the tag is used; digests belong in spec.images, which ${suggest('bootstrap images pin')} fills`;
-  notCarried.push({ at: withoutValue(value), why });
+  const message = `only the tag is used; digests belong in spec.images, which ${suggest('bootstrap images pin')} fills`;
+  notCarried.push({ at: withoutValue(value), message });
   return textTree(value, tag);
 }
 

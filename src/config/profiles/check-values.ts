@@ -41,6 +41,12 @@ interface Checking {
   readonly otherValues: readonly Tree[];
 }
 
+interface ValueError {
+  readonly diagnostic: Diagnostic;
+  /** The schema requires the value, but it is not set. */
+  readonly isMissing: boolean;
+}
+
 /** ajv keeps up to one error for each pair of a value and a keyword. With more pairs, it stops at the first error. */
 const MOST_PAIRS = 500_000;
 const MOST_ERRORS = 100;
@@ -60,21 +66,25 @@ export function checkValues(schema: ValuesSchema, checking: Checking): readonly 
   const { validate, running, warnings } = compileSchema(schema, pairs <= MOST_PAIRS);
   const others = { declarations: checking.otherSchemas.map(declarationOf), values: checking.otherValues };
 
-  const check = (values: Tree | undefined): readonly Diagnostic[] => {
+  const check = (values: Tree | undefined): readonly ValueError[] => {
     if (values?.kind !== 'map' || validate(toData(values, declarationOf(schema), others))) return [];
     const errors = (validate.errors ?? []).filter(isReported).slice(0, MOST_ERRORS);
-    return errors.map((error) => explain(error, values, schema, checking));
+    return errors.map((error) => ({
+      diagnostic: explain(error, values, schema, checking),
+      isMissing: error.keyword === 'required',
+    }));
   };
 
   const found = withTimeLimit(1000 + owners.length, () => {
-    const all = [...check(child(spec, 'values'))];
+    const all = check(child(spec, 'values')).map(({ diagnostic }) => diagnostic);
     for (const owner of owners) {
       if (all.length >= MOST_ERRORS) break;
       // the errors of spec.values would be repeated for each node
       const merged = layersOf(owner).reduce<Tree | undefined>(mergeTrees, undefined);
       const isNew = (diagnostic: Diagnostic) =>
         !all.some(({ message, at }) => message === diagnostic.message && nameOf(at) === nameOf(diagnostic.at));
-      all.push(...check(merged).filter((diagnostic) => isNew(diagnostic) || isSetBy(owner, diagnostic)));
+      const ofOwner = check(merged).filter((error) => isNew(error.diagnostic) || isSetBy(owner, error));
+      all.push(...ofOwner.map(({ diagnostic }) => diagnostic));
     }
     return all;
   });
@@ -92,8 +102,8 @@ export function checkValues(schema: ValuesSchema, checking: Checking): readonly 
 
 const nameOf = (place: Located | undefined) => place?.path.replace(/^.*?\.values\b/, '');
 
-const isSetBy = (owner: Tree, { at: place, message }: Diagnostic): boolean =>
-  !message.startsWith('is missing') && place?.path.startsWith(`${owner.path}.`) === true;
+const isSetBy = (owner: Tree, { diagnostic, isMissing }: ValueError): boolean =>
+  !isMissing && diagnostic.at?.path.startsWith(`${owner.path}.`) === true;
 
 /** Returns undefined after the time limit. Only `vm` can interrupt a regular expression. */
 function withTimeLimit<T>(timeout: number, work: () => T): T | undefined {

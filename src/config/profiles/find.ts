@@ -138,7 +138,7 @@ function findByPath({ name: given, at, from }: ProfileRequest, search: ProfileSe
 
   // checked first, so that no error reveals which files exist in other places
   const forbidden = trusted ? undefined : whyNotProfile(path, dir, dirname(clusterFile));
-  if (forbidden) throw placedError(at, `${subject} ${forbidden.why}`, forbidden.hint);
+  if (forbidden) throw placedError(at, `${subject} ${forbidden.message}`, forbidden.hint);
 
   const name = basename(path).replace(EXTENSION, '');
   if (!EXTENSION.test(path) || !NAME.test(name)) {

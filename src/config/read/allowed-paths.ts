@@ -18,10 +18,15 @@ export const GENERATED_DIRS: readonly string[] = ['nodes', 'pki', 'serve', 'user
  * @param base the directory of the cluster file, if it is a different one
  */
 export function whyNotRead(path: string, dir: string, base = dir): string | undefined {
+  if (isOutside(path, dir, base)) return OUTSIDE;
+  return isSecret(realPath(path), realPath(dir)) ? OWN_SECRET : undefined;
+}
+
+/** Whether a file is not in the cluster directory, the directory of the cluster file, or `common/files/`. */
+export function isOutside(path: string, dir: string, base: string): boolean {
   const common = commonDir(dir);
   const isCommon = common !== undefined && pathBelow(common, path)?.startsWith(`files${sep}`);
-  if (!isCommon && pathBelow(dir, path) === undefined && pathBelow(base, path) === undefined) return OUTSIDE;
-  return isSecret(realPath(path), realPath(dir)) ? OWN_SECRET : undefined;
+  return !isCommon && pathBelow(dir, path) === undefined && pathBelow(base, path) === undefined;
 }
 
 /**
@@ -32,13 +37,13 @@ export function whyNotProfile(path: string, dir: string, base: string) {
   const workTrees = [dir, base].flatMap((each) => workTreeRoot(realPath(each)) ?? []);
   const roots = [dir, base, commonDir(dir) ?? [], workTrees].flat();
   if (roots.every((root) => pathBelow(root, path) === undefined)) {
-    if (workTrees.length) return { why: 'is outside of the git work tree of the cluster', hint: TRUST_HINT };
+    if (workTrees.length) return { message: 'is outside of the git work tree of the cluster', hint: TRUST_HINT };
     const hint = `run \`git init\` in a folder that contains both, or ${TRUST_HINT}`;
-    return { why: `${OUTSIDE}, which is not in a git work tree`, hint };
+    return { message: `${OUTSIDE}, which is not in a git work tree`, hint };
   }
 
-  if (path.toLowerCase().split(sep).includes('.git')) return { why: 'is in .git', hint: TRUST_HINT };
-  return isSecret(path, realPath(dir)) ? { why: OWN_SECRET, hint: TRUST_HINT } : undefined;
+  if (path.toLowerCase().split(sep).includes('.git')) return { message: 'is in .git', hint: TRUST_HINT };
+  return isSecret(path, realPath(dir)) ? { message: OWN_SECRET, hint: TRUST_HINT } : undefined;
 }
 
 /**

@@ -3,7 +3,7 @@ import { resolve } from 'node:path';
 import { type Diagnostic, placedError } from '../../util/errors.ts';
 import type { SourceFile, SourceTemplate } from '../cluster.ts';
 import { asText, fromJson, type Tree } from '../tree.ts';
-import { OUTSIDE, TRUST_HINT, whyNotRead } from './allowed-paths.ts';
+import { isOutside, OUTSIDE, TRUST_HINT, whyNotRead } from './allowed-paths.ts';
 import { stateOfCopy } from './decrypted-copy.ts';
 import { checkSize, decodeText, readBytes, readTextFile, textOf } from './read-file.ts';
 import type { YamlSource } from './read-yaml.ts';
@@ -61,11 +61,13 @@ export function referencedPath(name: Tree, { base, dir = base, trusted }: Source
   const path = resolve(base, text);
   if (trusted) return path;
 
-  const why = text.startsWith('~/') ? OUTSIDE : whyNotRead(path, dir, base);
-  if (why === undefined) return path;
+  const subject = JSON.stringify(text);
+  if (text.startsWith('~/') || isOutside(path, dir, base))
+    throw placedError(name, `${subject} ${OUTSIDE}`, `copy it to the directory of the cluster file, or ${TRUST_HINT}`);
 
-  const hint = why === OUTSIDE ? `copy it to the directory of the cluster file, or ${TRUST_HINT}` : TRUST_HINT;
-  throw placedError(name, `${JSON.stringify(text)} ${why}`, hint);
+  const problem = whyNotRead(path, dir, base);
+  if (problem) throw placedError(name, `${subject} ${problem}`, TRUST_HINT);
+  return path;
 }
 
 function findFile(name: Tree, sources: Sources): string {

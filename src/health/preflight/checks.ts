@@ -95,7 +95,7 @@ export function upgradeProblems(cluster: Cluster, reports: readonly MachineRepor
     checkCgroupVersion({ ...machine, say });
     if (!cluster.packages) checkKubeletVersion({ ...machine, say });
     const runtime = unsupportedRuntime(machine);
-    if (runtime) unsupported.push({ ...about, ...runtime });
+    if (runtime) unsupported.push({ ...about, what: runtime.message, hint: runtime.hint });
   }
   return { failing, unsupported };
 }

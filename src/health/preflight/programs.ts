@@ -13,7 +13,7 @@ export function checkPrograms(context: CheckContext): void {
   checkContainerdFile(context);
 
   const unsupported = unsupportedRuntime(context);
-  if (unsupported) context.warn(unsupported.what, unsupported.hint);
+  if (unsupported) context.warn(unsupported.message, unsupported.hint);
   checkRuntimeSocket(context);
 
   if (context.cluster.packages) return;

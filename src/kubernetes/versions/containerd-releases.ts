@@ -19,7 +19,7 @@ export function unsupportedContainerd(version: string, kubernetes: Minor, hasBun
   if (!release) return undefined;
   if (!supportedWith(kubernetes.minor).length)
     return {
-      what: `it is not known whether containerd ${version} supports Kubernetes 1.${kubernetes.minor}`,
+      message: `it is not known whether containerd ${version} supports Kubernetes 1.${kubernetes.minor}`,
       hint: 'see containerd.io/releases, or update bootstrap',
     };
 
@@ -31,7 +31,7 @@ export function unsupportedContainerd(version: string, kubernetes: Minor, hasBun
   const losesImages = hasBundle && isOlder(release, FIRST_WITH_PINNING);
   const effect = losesImages ? ', and lets the kubelet delete the images of the bundle' : '';
   return {
-    what: `containerd ${version} is not supported with Kubernetes 1.${kubernetes.minor}${effect}`,
+    message: `containerd ${version} is not supported with Kubernetes 1.${kubernetes.minor}${effect}`,
     hint: `install ${needed} or later. \`apply\` does that with spec.packages.containerd: on Debian and Ubuntu, set aptRepository: https://download.docker.com/linux; if that is already set, or on Red Hat, set version`,
   };
 }

@@ -334,5 +334,5 @@ function oldContainerdWarnings(
   // `false`: a cluster with an offline bundle does not get here
   const problem = unsupportedContainerd(containerdVersion || DEBIAN_CONTAINERD, version, false);
   if (!problem) return [];
-  return [warning(containerdVersion ? problem.what : `Debian's ${problem.what}`, problem.hint)];
+  return [warning(containerdVersion ? problem.message : `Debian's ${problem.message}`, problem.hint)];
 }

@@ -38,8 +38,8 @@ export function blockers(stored: ParsedPki, now: Date, store: PkiStore): readonl
 export function lifeProblems(certificate: Certificate, file: string, now: Date, isOwn = false): readonly Diagnostic[] {
   const state = lifeState(certificate, now.getTime());
   if (state === 'expired') {
-    const text = `${file}: the CA expired on ${day(certificate.notAfter)}`;
-    return [error(text, isOwn && isSelfIssued(certificate) ? EXPIRED_CA_ADVICE : RENEWED_CA_ADVICE)];
+    const message = `${file}: the CA expired on ${day(certificate.notAfter)}`;
+    return [error(message, isOwn && isSelfIssued(certificate) ? EXPIRED_CA_ADVICE : RENEWED_CA_ADVICE)];
   }
 
   if (state !== 'not-yet-valid') return [];
@@ -83,7 +83,7 @@ export function assessLeaf(
 /** Undefined if the certificate works, despite these mismatches. */
 function whyUnusable({ certificate, key }: StoredLeaf, reasons: readonly Mismatch[]): string | undefined {
   if (certificate && key && !reasons.some(preventsRendering)) return undefined;
-  return reasons.map(({ text }) => text).join('; ') || 'is missing';
+  return reasons.map(({ message }) => message).join('; ') || 'is missing';
 }
 
 function reusableKey(key: SecretPem | undefined, { algorithm }: CertificateRequirements): SecretPem | undefined {
@@ -102,9 +102,9 @@ export function leafMismatches(
   issuer: Certificate | undefined,
   demands: CertificateRequirements,
 ): readonly Mismatch[] {
-  if (damage !== undefined) return [{ kind: 'unreadable', text: damage, harmful: true }];
+  if (damage !== undefined) return [{ kind: 'unreadable', message: damage, harmful: true }];
   if (!certificate) return [];
-  if (!key && !isLocked) return [{ kind: 'key', text: 'has no key file', harmful: true }];
+  if (!key && !isLocked) return [{ kind: 'key', message: 'has no key file', harmful: true }];
 
   const found = issuer ? findMismatches(certificate, entry, issuer, demands) : [];
   if (found.some(({ kind }) => kind === 'issuer' || kind === 'unreadable')) return found;

@@ -13,7 +13,7 @@ import { day, days, expiresWithCa, lifeState, renewalWindow } from './life.ts';
 export interface Mismatch {
   readonly kind: Objection['kind'] | 'subject' | 'names' | 'algorithm' | 'key' | 'life' | 'unreadable';
   /** A continuation of the certificate's name: `lacks the DNS name api.example.com`. */
-  readonly text: string;
+  readonly message: string;
   /** The certificate does not work like this; otherwise it should only be reissued. */
   readonly harmful: boolean;
 }
@@ -40,8 +40,8 @@ export function findMismatches(
   demands: CertificateRequirements,
 ): readonly Mismatch[] {
   try {
-    const objections = judgeCertificate(leaf, { issuer, usages: entry.usages }).map(({ kind, text }) =>
-      harmful(kind, text),
+    const objections = judgeCertificate(leaf, { issuer, usages: entry.usages }).map(({ kind, message }) =>
+      harmful(kind, message),
     );
     if (objections.some(({ kind }) => kind === 'issuer')) return objections;
 
@@ -163,10 +163,10 @@ function subjectMismatch(
   const hasIdentity = isUser && (wanted.organization === undefined || groups.includes(wanted.organization));
   if (hasIdentity && !otherGroups.length) return undefined;
 
-  const text = `has the subject ${subject} instead of ${nameText(wanted)}`;
+  const message = `has the subject ${subject} instead of ${nameText(wanted)}`;
   const gainsRights = otherGroups.some((group) => RESERVED_GROUP.test(group));
   const isWrongClient = !hasIdentity && usages.includes('clientAuth');
-  return gainsRights || isWrongClient ? harmful('subject', text) : harmless('subject', text);
+  return gainsRights || isWrongClient ? harmful('subject', message) : harmless('subject', message);
 }
 
 function nameMismatches({ names }: Content, entry: LeafEntry): readonly Mismatch[] {
@@ -247,10 +247,10 @@ function lifeMismatch(leaf: Certificate, issuer: Certificate, demands: Certifica
   }
 }
 
-function harmful(kind: Mismatch['kind'], text: string): Mismatch {
-  return { kind, text, harmful: true };
+function harmful(kind: Mismatch['kind'], message: string): Mismatch {
+  return { kind, message, harmful: true };
 }
 
-function harmless(kind: Mismatch['kind'], text: string): Mismatch {
-  return { kind, text, harmful: false };
+function harmless(kind: Mismatch['kind'], message: string): Mismatch {
+  return { kind, message, harmful: false };
 }

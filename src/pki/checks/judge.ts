@@ -18,7 +18,7 @@ import { PemError, unlessDamaged } from '../x509/pem-blocks.ts';
 export interface Objection {
   readonly kind: 'issuer' | 'usage' | 'unsupported';
   /** A continuation of the certificate's name: `has a negative serial number, …`. */
-  readonly text: string;
+  readonly message: string;
 }
 
 type Purpose =
@@ -36,7 +36,7 @@ type Purpose =
 export function judgeCertificate(certificate: Certificate, purpose: Purpose): readonly Objection[] {
   try {
     if ('issues' in purpose) {
-      if (!isAuthority(certificate)) return [{ kind: 'usage', text: 'is not a CA certificate' }];
+      if (!isAuthority(certificate)) return [{ kind: 'usage', message: 'is not a CA certificate' }];
       const usages = [...new Set(purpose.issues.flatMap((leaf) => leaf.usages))];
       const excluded = findExcludedName(certificate, purpose.issues);
       return [...checkEncoding(certificate), ...checkUsages(certificate, usages), ...asUnsupported(excluded)];
@@ -44,7 +44,7 @@ export function judgeCertificate(certificate: Certificate, purpose: Purpose): re
 
     const wrongIssuer = checkIssuer(certificate, purpose.issuer);
     // with a wrong signature, nothing else in it can be trusted
-    if (wrongIssuer) return [{ kind: 'issuer', text: wrongIssuer }];
+    if (wrongIssuer) return [{ kind: 'issuer', message: wrongIssuer }];
 
     const excluded = findExcludedName(purpose.issuer, [alternativeNames(certificate)]);
     return [
@@ -64,18 +64,18 @@ export function judgeCertificate(certificate: Certificate, purpose: Purpose): re
  * (RFC 5280 section 6.1).
  * @param known certificates that can be its issuers
  * @param servers the serving certificates that the CA issues
- * @returns the exceeded limits; each `text` is a sentence without its subject, which is `issuer`
+ * @returns the exceeded limits; each `message` is a sentence without its subject, which is `issuer`
  */
 export function judgeIssuers(ca: Certificate, known: readonly Certificate[], servers: readonly LeafEntry[]) {
-  const found: { readonly issuer: Certificate; readonly text: string }[] = [];
+  const found: { readonly issuer: Certificate; readonly message: string }[] = [];
   const chain = [ca];
   let last = ca;
   while (!isSelfIssued(last)) {
     const issuer = known.find((each) => isIssuedBy(last, each) && !chain.some((other) => hasSameKey(each, other)));
     if (!issuer) break;
 
-    const texts = unlessDamaged(() => [...exceededLimits(issuer, chain.length, servers)]);
-    for (const text of texts ?? ['has an invalid extension']) found.push({ issuer, text });
+    const messages = unlessDamaged(() => [...exceededLimits(issuer, chain.length, servers)]);
+    for (const message of messages ?? ['has an invalid extension']) found.push({ issuer, message });
     chain.push(issuer);
     last = issuer;
   }
@@ -93,7 +93,7 @@ function* exceededLimits(issuer: Certificate, depth: number, servers: readonly L
   if (excluded) yield excluded;
   if (limitsSubjects(issuer)) yield 'has a name constraint for subjects';
 
-  for (const { text } of checkUsages(issuer, ['serverAuth'])) yield text;
+  for (const { message } of checkUsages(issuer, ['serverAuth'])) yield message;
   for (const id of issuer.criticalExtensions)
     if (!MAY_BE_CRITICAL.test(id)) yield `has the critical extension ${formatOid(id)}`;
 }
@@ -108,7 +108,8 @@ function pathLengthOf({ extensions }: Certificate): number {
   return limit ? Number.parseInt(hexOf(limit), 16) : Infinity;
 }
 
-const asUnsupported = (text: string | undefined): readonly Objection[] => (text ? [{ kind: 'unsupported', text }] : []);
+const asUnsupported = (message: string | undefined): readonly Objection[] =>
+  message ? [{ kind: 'unsupported', message }] : [];
 
 const hexOf = (element: Buffer | undefined): string => (element ? derContent(element).toString('hex') : '');
 
@@ -196,5 +197,5 @@ function checkUsages({ extensions }: Certificate, needed: readonly ExtendedUsage
   if (!allowed.length || allowed.includes(ANY_USAGE)) return [];
 
   const missing = needed.filter((usage) => !allowed.includes(USAGES[usage]));
-  return missing.length ? [{ kind: 'usage', text: `is not valid for ${listed(missing)}` }] : [];
+  return missing.length ? [{ kind: 'usage', message: `is not valid for ${listed(missing)}` }] : [];
 }

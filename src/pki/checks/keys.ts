@@ -12,8 +12,8 @@ export interface KeyFault {
   /** Its name for messages. */
   readonly file: string;
   /** A phrase that follows the name. */
-  readonly problem: string;
-  readonly advice: string;
+  readonly message: string;
+  readonly hint: string;
 }
 
 /**
@@ -37,12 +37,12 @@ function checkKey(store: PkiStore, subject: Rotated) {
   } = probeFile(store, key.old);
   const expected = probeFile(store, certificate.old).fingerprints;
   const isMismatch = fingerprint !== undefined && expected.length > 0 && !expected.includes(fingerprint);
-  const problem = isMismatch ? `does not match ${store.shown(certificate.old)}` : damage;
-  if (problem === undefined) return [];
+  const message = isMismatch ? `does not match ${store.shown(certificate.old)}` : damage;
+  if (message === undefined) return [];
 
   const ifLost =
     subject === 'service-account'
       ? 'Control-plane nodes have it in /etc/kubernetes/pki'
       : `If it is lost, remove the file, and run ${suggest(`bootstrap certs rotate-ca ${subject} --lost-key --apply`)}`;
-  return [{ subject, path: key.old, problem, advice: `restore it with git, or from a backup of pki/. ${ifLost}` }];
+  return [{ subject, path: key.old, message, hint: `restore it with git, or from a backup of pki/. ${ifLost}` }];
 }

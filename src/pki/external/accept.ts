@@ -197,8 +197,8 @@ function acceptLeaves(
       continue;
     }
 
-    for (const { kind, text, harmful } of mismatches) {
-      const message = `${file.name}: the certificate for ${entry.path} ${text}`;
+    for (const { kind, message, harmful } of mismatches) {
+      const message = `${file.name}: the certificate for ${entry.path} ${message}`;
       if (harmful) diagnostics.push(error(message, HINTS[kind]));
       else warnings.push(warning(message));
     }

@@ -45,7 +45,7 @@ export async function makeRequests(inventory: PkiInventory, store: PkiStore, opt
     const issuer = externalIssuer(stored, leaf);
     if (!issuer) return [];
 
-    const reasons = mismatches(leaf, issuer, inventory, options).map(({ text }) => text);
+    const reasons = mismatches(leaf, issuer, inventory, options).map(({ message }) => message);
     if (!reasons.length && named && certificate) reasons.push(`expires on ${day(certificate.notAfter)}`);
     return reasons.length ? [{ entry, issuer, reasons }] : [];
   });
@@ -101,8 +101,8 @@ function mismatches(
   issuer: Certificate,
   { algorithm, certValidity }: PkiInventory,
   { now, renewBefore }: Pick<RequestOptions, 'now' | 'renewBefore'>,
-): readonly Pick<Mismatch, 'text' | 'harmful'>[] {
-  if (!leaf.certificate && leaf.damage === undefined) return [{ text: 'is missing', harmful: true }];
+): readonly Pick<Mismatch, 'message' | 'harmful'>[] {
+  if (!leaf.certificate && leaf.damage === undefined) return [{ message: 'is missing', harmful: true }];
   return leafMismatches(leaf, issuer, { algorithm, certValidity, now, renewBefore });
 }
 

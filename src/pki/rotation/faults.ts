@@ -5,7 +5,7 @@ import { BootstrapError, type Diagnostic, error } from '../../util/errors.ts';
 import { shellQuoted } from '../../util/posix-quote.ts';
 import type { PkiStore } from '../store.ts';
 import { CHAIN } from '../trust/chain.ts';
-import { inspectFiles, keepsKey, MISSING, type RotationFiles } from './files.ts';
+import { inspectFiles, keepsKey, type RotationFiles } from './files.ts';
 import { removalAdvice } from './finished-elsewhere.ts';
 import {
   beginRollback,
@@ -54,9 +54,9 @@ function neededCertificates({ journal, paths }: RotationFiles, phase: Phase): re
 
 /** A public key can be derived from its private key. */
 function neededPublicKeys(files: RotationFiles, phase: Phase): readonly string[] {
-  const { paths, problems } = files;
+  const { paths, problems, missing } = files;
   const needed: string[] = [];
-  if (problems.get(paths.trusted) !== MISSING || !canDeriveAccepted(files, phase)) needed.push(paths.trusted);
+  if (!missing.has(paths.trusted) || !canDeriveAccepted(files, phase)) needed.push(paths.trusted);
   if (phase !== 'prepare' && problems.has(paths.key.new)) needed.push(paths.certificate.new);
   return needed;
 }
@@ -143,10 +143,10 @@ export function rejectUndecryptable(store: PkiStore, journal: Journal): void {
 export function listFaults(store: PkiStore, journal: Journal) {
   return inspectAll(store, journal).flatMap((files) => {
     const needed = faultsAhead(files);
-    // an interrupted end has replaced some old files
-    const isWrong = (problem: string) => problem !== MISSING && !journal.isFinishing;
-    const faults = [...files.problems].filter(([path, problem]) => needed.includes(path) || isWrong(problem));
-    return faults.map(([path, problem]) => ({ subject: files.subject, path, problem, advice: adviceFor(files, path) }));
+    // a rotation that was interrupted while finishing has already replaced some old files
+    const isDamaged = (path: string) => !files.missing.has(path) && !journal.isFinishing;
+    const faults = [...files.problems].filter(([path]) => needed.includes(path) || isDamaged(path));
+    return faults.map(([path, message]) => ({ subject: files.subject, path, message, hint: hintFor(files, path) }));
   });
 }
 
@@ -157,8 +157,8 @@ interface Fault {
 
 export function describeFault(files: RotationFiles, path: string): Fault {
   const problem = files.problems.get(path);
-  const diagnostic = error(`${shownOnDisk(files.store, path)}: ${problem}`, adviceFor(files, path));
-  return { diagnostic, isMissing: problem === MISSING };
+  const diagnostic = error(`${shownOnDisk(files.store, path)}: ${problem}`, hintFor(files, path));
+  return { diagnostic, isMissing: files.missing.has(path) };
 }
 
 /** A missing key has the same exit status as outside of a rotation. */
@@ -172,23 +172,23 @@ export function faultError(faults: readonly Fault[]): BootstrapError {
   });
 }
 
-function adviceFor(files: RotationFiles, path: string): string {
+function hintFor(files: RotationFiles, path: string): string {
   const { store, journal, paths, problems } = files;
   const phase = currentRecord(journal).phase;
 
   const partner = path.startsWith(NEW) ? path.slice(NEW.length + 1) : `${NEW}/${path}`;
   const [inPartner = ''] = problems.has(partner) ? probeFile(store, partner).fingerprints : [];
-  if (wantedIn(files, path).includes(inPartner))
+  if (expectedIn(files, path).includes(inPartner))
     return `its content is in ${shownOnDisk(store, partner)}: exchange the two files`;
 
-  if (isOfIntactPair(files, path)) return adviceForPair(files, path);
+  if (isOfIntactPair(files, path)) return hintForPair(files, path);
 
-  const ways = [restoreAdvice(files, path)];
-  if (path === 'sa.pub' && canDeriveAccepted(files, phase)) ways.push('Or remove it: it is derived from the keys');
+  const sentences = [restoreHint(files, path)];
+  if (path === 'sa.pub' && canDeriveAccepted(files, phase)) sentences.push('Or remove it: it is derived from the keys');
   if (path === 'sa.key' && !files.keys.old.fingerprint)
-    ways.push(`Or keep only its public key in ${store.shown(paths.trusted)}, and add the others again afterwards`);
+    sentences.push(`Or keep only its public key in ${store.shown(paths.trusted)}, and add the others again afterwards`);
 
-  return [...ways, ...adviceIfLost(files, path)].join('.\n  ');
+  return [...sentences, ...hintsIfLost(files, path)].join('.\n  ');
 }
 
 /** Whether a file is a key that matches the certificate or public key next to it, or is that certificate. */
@@ -199,30 +199,31 @@ function isOfIntactPair({ store, paths }: RotationFiles, path: string): boolean 
 }
 
 /** Such a key may be the one that the cluster uses now, so nothing must overwrite it. */
-function adviceForPair(files: RotationFiles, path: string): string {
+function hintForPair(files: RotationFiles, path: string): string {
   const { store, journal, paths } = files;
   const side = sideOfFile(path);
-  const ways = [
+  const sentences = [
     `${shownOnDisk(store, paths.key[side])} matches ${store.shown(paths.certificate[side])}: do not overwrite them`,
   ];
   const resume = `${commandOf(journal.subjects)}${isRollback(journal) ? ' --rollback' : ''} ${resumeOption(journal)}`;
-  if (!faultsAhead(files).includes(path)) return `${ways[0]}. ${suggest(resume)} finishes the rotation`;
+  if (!faultsAhead(files).includes(path)) return `${sentences[0]}. ${suggest(resume)} finishes the rotation`;
 
-  if (side === 'old') ways.push(`If they are from a copy that has finished this rotation, ${removalAdvice(store)}`);
-  ways.push('If they do not belong here, move both out of pki/, and run the same command again');
-  return ways.join('.\n  ');
+  if (side === 'old')
+    sentences.push(`If they are from a copy that has finished this rotation, ${removalAdvice(store)}`);
+  sentences.push('If they do not belong here, move both out of pki/, and run the same command again');
+  return sentences.join('.\n  ');
 }
 
 /** How the rotation can end without a file; empty if it cannot. */
-function adviceIfLost(files: RotationFiles, path: string): readonly string[] {
-  const { store, journal, problems } = files;
+function hintsIfLost(files: RotationFiles, path: string): readonly string[] {
+  const { store, journal, missing } = files;
   const command = (...options: readonly string[]) =>
     suggest([commandOf(journal.subjects), ...options, resumeOption(journal)].join(' '));
   const direction = isRollback(journal) ? ['--rollback'] : [];
 
   // no command can decrypt a damaged key, and `--lost-key` does not delete a valid one
-  const isInTheWay = problems.get(path) !== MISSING && path.endsWith('.key');
-  const ifLost = `If it is lost, ${isInTheWay ? 'move the file out of pki/, and ' : ''}run`;
+  const mustBeMoved = !missing.has(path) && path.endsWith('.key');
+  const ifLost = `If it is lost, ${mustBeMoved ? 'move the file out of pki/, and ' : ''}run`;
   if (!faultsAhead(files).includes(path)) return [`${ifLost} ${command(...direction)}, which finishes without it`];
   if (isDispensable(files, path)) return [`${ifLost} ${command(...direction, '--lost-key')}`];
 
@@ -231,14 +232,14 @@ function adviceIfLost(files: RotationFiles, path: string): readonly string[] {
 }
 
 /** The fingerprints that belong into a file. */
-function wantedIn({ paths, keys }: RotationFiles, path: string): readonly string[] {
-  const wanted = paths.chains.includes(path) ? keys.lists[path] : [keys[sideOfFile(path)].fingerprint];
-  return (wanted ?? []).filter(Boolean);
+function expectedIn({ paths, keys }: RotationFiles, path: string): readonly string[] {
+  const expected = paths.chains.includes(path) ? keys.lists[path] : [keys[sideOfFile(path)].fingerprint];
+  return (expected ?? []).filter(Boolean);
 }
 
 const sideOfFile = (path: string): Side => (path.startsWith(NEW) ? 'new' : 'old');
 
-function restoreAdvice(files: RotationFiles, path: string): string {
+function restoreHint(files: RotationFiles, path: string): string {
   const { store, journal, subject, paths } = files;
   const command = copyCommand(files, path);
   if (command) return `${suggest(command)} restores it`;
@@ -268,17 +269,17 @@ function copyCommand(files: RotationFiles, path: string): string | undefined {
   const { store, journal, paths, keys } = files;
   const target = store.shown(path);
   const prefix = existsSync(dirname(target)) ? '' : `mkdir -p ${shellQuoted(dirname(target))} && `;
-  const wanted = [...wantedIn(files, path)];
-  if (path === paths.trusted && currentRecord(journal).phase === 'distrust') wanted.push(keys.new.fingerprint);
+  const expected = [...expectedIn(files, path)];
+  if (path === paths.trusted && currentRecord(journal).phase === 'distrust') expected.push(keys.new.fingerprint);
 
   const sources = path.endsWith('.key') ? [paths.key.old] : [paths.trusted, CHAIN];
   for (const { file, text } of sources.flatMap((source) => readRendered(store, source) ?? [])) {
     const blocks = fingerprintsIn(text);
-    const numbers = wanted.map((each) => blocks.indexOf(each) + 1).filter(Boolean);
+    const numbers = expected.map((each) => blocks.indexOf(each) + 1).filter(Boolean);
     if (!numbers.length) continue;
 
-    const isWholeFile = path === paths.trusted || path.endsWith('.key') || numbers.length === blocks.length;
-    if (isWholeFile) return `${prefix}cp ${shellQuoted(file)} ${shellQuoted(target)}`;
+    const copiesEntireFile = path === paths.trusted || path.endsWith('.key') || numbers.length === blocks.length;
+    if (copiesEntireFile) return `${prefix}cp ${shellQuoted(file)} ${shellQuoted(target)}`;
     const selection = numbers.map((n) => `n==${n}`).join('||');
     return `${prefix}awk '/-BEGIN/{n++} ${selection}' ${shellQuoted(file)} >${shellQuoted(target)}`;
   }

@@ -45,13 +45,15 @@ export interface RotationFiles {
   readonly keys: RotatedKeys;
   /** Path → what is wrong with the file, as a phrase that follows its name. */
   readonly problems: ReadonlyMap<string, string>;
+  /** The paths in `problems` that do not exist. The others are damaged, or contain the wrong key. */
+  readonly missing: ReadonlySet<string>;
   /** Undefined if the file has a problem. */
   read(path: string): StoredFile | undefined;
 }
 
 const SIDES: readonly Side[] = ['old', 'new'];
 
-export const MISSING = 'is missing';
+const MISSING = 'is missing';
 
 /** Compares the files with the journal. Of a key that is encrypted and was not decrypted, only the existence is checked. */
 export function inspectFiles(store: PkiStore, journal: Journal, subject: Rotated): RotationFiles {
@@ -66,8 +68,9 @@ export function inspectFiles(store: PkiStore, journal: Journal, subject: Rotated
   const source = { store, journal, subject, paths, probe };
   const keys = expectedKeys(source);
   const problems = findProblems(source, keys);
+  const missing = new Set(problems.keys().filter((path) => probe(path).state === 'missing'));
   const read = (path: string) => (problems.has(path) ? undefined : store.read(path));
-  return { store, journal, subject, paths, keys, problems, read };
+  return { store, journal, subject, paths, keys, problems, missing, read };
 }
 
 interface Source extends Pick<RotationFiles, 'store' | 'journal' | 'subject' | 'paths'> {
@@ -180,7 +183,7 @@ function wasGenerated({ store, journal, paths }: Source): boolean {
 }
 
 function findProblems(source: Source, keys: RotatedKeys): ReadonlyMap<string, string> {
-  const { subject, paths } = source;
+  const { subject, paths, probe } = source;
   const problems = new Map<string, string>();
   const report = (path: string, problem: string | undefined) => problem && problems.set(path, problem);
 
@@ -189,9 +192,9 @@ function findProblems(source: Source, keys: RotatedKeys): ReadonlyMap<string, st
     if (paths.certificate[side] !== paths.trusted)
       report(paths.certificate[side], checkOwnFile(source, keys, side, 'certificate'));
   }
-  // the new public key is only a copy, which earlier versions did not write
+  // the new public key is optional, because it can be derived from the private key
   const isDerivable = subject === 'service-account' && !problems.has(paths.key.new);
-  if (isDerivable && problems.get(paths.certificate.new) === MISSING) problems.delete(paths.certificate.new);
+  if (isDerivable && probe(paths.certificate.new).state === 'missing') problems.delete(paths.certificate.new);
 
   report(paths.trusted, checkTrusted(source, keys));
   for (const path of paths.chains) report(path, checkChain(source, keys, path));

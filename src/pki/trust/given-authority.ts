@@ -27,8 +27,8 @@ export function checkGivenAuthority(
   const objections = judgeCertificate(certificate, { issues: leaves.filter(({ authority }) => authority === name) });
   return [
     ...lifeProblems(certificate, file, now),
-    ...objections.map(({ text }) =>
-      error(`${file}: ${text}`, 'Kubernetes would reject its certificates: use another CA'),
+    ...objections.map(({ message }) =>
+      error(`${file}: ${message}`, 'Kubernetes would reject its certificates: use another CA'),
     ),
   ];
 }

@@ -15,9 +15,9 @@ export function warnAboutIssuers({ leaves }: PkiInventory, store: PkiReading): r
   const authorities = ['ca.crt', `${NEW}/ca.crt`].flatMap((file) => read(file).slice(0, 1));
 
   return uniqueCertificates(authorities).flatMap((ca) =>
-    judgeIssuers(ca, known, servers).map(({ issuer, text }) =>
+    judgeIssuers(ca, known, servers).map(({ issuer, message }) =>
       warning(
-        `${subjectText(issuer)}, an issuer of the cluster CA ${subjectText(ca)}, ${text}. kubectl works, but clients that use OpenSSL, such as Python's, can reject the API server`,
+        `${subjectText(issuer)}, an issuer of the cluster CA ${subjectText(ca)}, ${message}. kubectl works, but clients that use OpenSSL, such as Python's, can reject the API server`,
         `use a CA from an issuer without this limit (${manualPage('docs/guides/company-ca.md')})`,
       ),
     ),

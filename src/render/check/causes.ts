@@ -9,6 +9,9 @@ import type { NodeInput } from '../context.ts';
 import type { PatchedPod } from '../manifests/draft-pods.ts';
 import { placeOfField } from '../template/fill.ts';
 import { type Template, templatePlace } from '../template/template.ts';
+import type { SettingPlace } from './place.ts';
+
+/** Reports the cause of a problem instead of its consequences: a template of the user, or a patch that replaces a list. */
 
 /**
  * Checks report a wrong value at the field that could set it. If no one has set that field and a template of the user causes the
@@ -64,10 +67,11 @@ function fieldsSetByUser(cluster: Cluster): ReadonlySet<string> {
   return fields;
 }
 
-/** Moves a diagnostic into the template: to its field, or else to the first line with a name that the message quotes. */
+/** Moves a diagnostic into the template: to its field, or otherwise to the first line with its volume or flag. */
 function inTemplate(diagnostic: Diagnostic, template: Template): Diagnostic {
   const { file, text = '' } = template;
-  const path = diagnostic.at?.path ?? '';
+  const place: SettingPlace | undefined = diagnostic.at;
+  const path = place?.path ?? '';
 
   const [, field] = /\.config\.(.+)$/.exec(path) ?? [];
   if (field)
@@ -76,8 +80,8 @@ function inTemplate(diagnostic: Diagnostic, template: Template): Diagnostic {
   const [resources] = /resources\..+$/.exec(path) ?? [];
   if (resources) return { ...diagnostic, at: placeOfField(template, parsePath(`spec.containers[0].${resources}`)) };
 
-  const word = /"([^"]+)"/.exec(diagnostic.message)?.[1];
-  const index = word ? text.split('\n').findIndex((line) => line.includes(word)) : 0;
+  const searchText = place?.searchText;
+  const index = searchText ? text.split('\n').findIndex((line) => line.includes(searchText)) : 0;
   return { ...diagnostic, at: templatePlace(file, Math.max(index, 0) + 1, 1) };
 }
 

@@ -101,7 +101,7 @@ function findingsOf(
 function placeOfDefault(input: NodeInput, component: PodComponent | 'kubelet', use: FlagUse) {
   const placed = placeOfFlag(input, component, use);
   if (placed.path === '' || placed.path.startsWith('spec.values')) return placed;
-  return component === 'etcd' ? locate(input.node.blocks, ['etcd', 'imageTag']) : placed;
+  return component === 'etcd' ? { ...placed, ...locate(input.node.blocks, ['etcd', 'imageTag']) } : placed;
 }
 
 /** etcd's flags depend on the version of its image on this node. */

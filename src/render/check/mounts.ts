@@ -4,7 +4,7 @@ import { containerOf } from '../../kubernetes/api/manifest.ts';
 import { valuesByName } from '../../kubernetes/flags/command-line.ts';
 import { fileFlag, pathsInFlag, readsFileOnlyAtStart } from '../../kubernetes/flags/file-flags.ts';
 import { errorFrom, withHint } from '../../kubernetes/problem.ts';
-import { type Diagnostic, errorAt, type Located, warningAt } from '../../util/errors.ts';
+import { type Diagnostic, errorAt, warningAt } from '../../util/errors.ts';
 import { below, type Json, listAt, textAt } from '../../util/json.ts';
 import { quote } from '../../util/text.ts';
 import { asUnsafe } from '../../util/unsafe-setting.ts';
@@ -13,7 +13,7 @@ import { BLOCK_OF, KUBERNETES, PKI, SSL_CERTS } from '../layout.ts';
 import type { FlagUse } from '../manifests/flag-use.ts';
 import { isWithin, normalPath } from '../view/common.ts';
 import { isSystemDirectory } from './node.ts';
-import { placeOfFlag, settingPath } from './place.ts';
+import { placeOfFlag, type SettingPlace, settingPath } from './place.ts';
 
 export type Mount = ReturnType<typeof mountsOf>[number];
 
@@ -161,11 +161,10 @@ function notInstalled(pod: DraftPod, { use, source }: FlagFile): Diagnostic {
 const filesEntryFor = (path: string): string => `{path: ${path}, source: ${basename(path)}}`;
 
 /** The place of the user's volume of that name, or of the list to which it can be added. */
-export function placeOfVolume({ node }: NodeInput, { component }: DraftPod, name: string): Located {
+export function placeOfVolume({ node }: NodeInput, { component }: DraftPod, name: string): SettingPlace {
   const block = BLOCK_OF[component];
-  return (
-    node[block].extraVolumes.find((volume) => volume.name === name)?.at ?? locate(node.blocks, [block, 'extraVolumes'])
-  );
+  const volume = node[block].extraVolumes.find((each) => each.name === name);
+  return volume?.at ?? { ...locate(node.blocks, [block, 'extraVolumes']), searchText: name };
 }
 
 function notMounted(input: NodeInput, { component }: DraftPod, use: FlagUse, path: string): Diagnostic {

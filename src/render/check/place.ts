@@ -13,6 +13,14 @@ import { templatePlace } from '../template/template.ts';
 import { locateSources, locateUnset } from '../view/common.ts';
 import { flagSources } from '../view/control-plane.ts';
 
+/** Finds the place at which a problem of a rendered file is reported: the setting, patch or template line that causes it. */
+
+/** The place of a setting that could fix a problem, although the user may not have set it. */
+export interface SettingPlace extends Located {
+  /** The volume or flag that has the problem. If a template causes it, `blameTemplates` reports the first line with this text. */
+  readonly searchText?: string;
+}
+
 /**
  * Where a flag's value is set: by the user or a patch; otherwise the first field from which the template computes it; otherwise the
  * version, which determines the default. Defaults in a template of the user refer to that template.
@@ -22,7 +30,7 @@ export function placeOfFlag(
   component: PodComponent | 'kubelet',
   use: FlagUse | undefined,
   flag = use?.name ?? '',
-): Located {
+): SettingPlace {
   if (use?.at) return use.at;
 
   const removed = use ? undefined : removedAt(input, component, flag);
@@ -38,11 +46,12 @@ export function placeOfFlag(
   if (template && !template.builtin && isDecidedByTemplate) return templatePlace(template.file, line?.line ?? 1, 1);
 
   const paths = (line?.uses ?? []).flatMap((viewField) => entryOf(sources, viewField) ?? []);
-  return (
-    locateSources(input.cluster, input.node, paths)[0] ??
-    locateUnset(input.cluster, input.node, paths) ??
-    locate(input.cluster.spec, ['kubernetesVersion'])
-  );
+  const source = locateSources(input.cluster, input.node, paths)[0] ?? locateUnset(input.cluster, input.node, paths);
+  if (source) return source;
+
+  const version = locate(input.cluster.spec, ['kubernetesVersion']);
+  // a template can set a flag in a form that `template.flags` does not list, such as an item of a list in brackets
+  return use && !line ? { ...version, searchText: `--${flag}` } : version;
 }
 
 /** Where a missing default was removed: a user's flag without a value, or a patch. */

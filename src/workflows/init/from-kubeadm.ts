@@ -61,5 +61,5 @@ export function convertedFile(sourceName: string, { text, tree, diagnostics }: K
   return { kind: 'generated', text, sourceName, tree, sourceErrors: diagnostics };
 }
 
-export const notCarriedText = ({ at: { path: field, origin }, why }: NotCarried): string =>
-  `not converted: ${describeOrigin(origin)}: ${field}: ${why}`;
+export const notCarriedText = ({ at: { path: field, origin }, message }: NotCarried): string =>
+  `not converted: ${describeOrigin(origin)}: ${field}: ${message}`;

@@ -66,7 +66,7 @@ export function manifestDifferences(
   isManaged = false,
 ): Differences {
   const pod = toJson(found);
-  if (!isMap(pod)) return { settings: [], left: [{ at: found, why: 'is not a Pod' }] };
+  if (!isMap(pod)) return { settings: [], left: [{ at: found, message: 'is not a Pod' }] };
 
   const container = containerOf(pod, component);
   const index = listAt(pod, 'spec', 'containers').indexOf(container ?? null);
@@ -100,7 +100,10 @@ export function manifestDifferences(
       .map((key) => locate(found, ['spec', key])),
     ...sidecars.map((i) => locate(found, ['spec', 'containers', i])),
   ];
-  return { settings, left: others.map((at) => ({ at, why: 'was set by hand; to keep it, add it to spec.patches' })) };
+  return {
+    settings,
+    left: others.map((at) => ({ at, message: 'was set by hand; to keep it, add it to spec.patches' })),
+  };
 }
 
 /** @returns `value`: null for a removed default; `position`: the index in the command, or -1 if the flag is not there */

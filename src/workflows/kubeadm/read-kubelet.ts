@@ -141,14 +141,14 @@ function criSocketOf(kubelet: StartedKubelet): readonly FoundSetting[] {
 function flagsNotCarried(kubelet: StartedKubelet, configured: readonly string[]): readonly NotCarried[] {
   const { flags } = kubelet;
   const left: NotCarried[] = [];
-  for (const [name, [why, usual]] of NOT_CARRIED) {
-    if (flags.has(name) && flags.get(name)?.at(-1) !== usual) left.push({ at: flagPlace(kubelet, name), why });
+  for (const [name, [message, usual]] of NOT_CARRIED) {
+    if (flags.has(name) && flags.get(name)?.at(-1) !== usual) left.push({ at: flagPlace(kubelet, name), message });
   }
 
   for (const [name, values] of valuesByName(kubeletFlags(configured))) {
     if (sameJson(values, flags.get(name))) continue;
-    const why = 'the running kubelet does not have this value; to use it, add it to extraArgs';
-    left.push({ at: flagPlace(kubelet, name), why });
+    const message = 'the running kubelet does not have this value; to use it, add it to extraArgs';
+    left.push({ at: flagPlace(kubelet, name), message });
   }
   return left;
 }
@@ -159,7 +159,10 @@ function commandNotCarried(kubelet: StartedKubelet): readonly NotCarried[] {
   const left: NotCarried[] = [];
   const [program = PROGRAM] = kubelet.command;
   if (![PROGRAM, '/bin/kubelet', 'kubelet'].includes(program))
-    left.push({ at: placeOf(kubelet, 'ExecStart', EXEC_START), why: `bootstrap starts ${PROGRAM}, not ${program}` });
+    left.push({
+      at: placeOf(kubelet, 'ExecStart', EXEC_START),
+      message: `bootstrap starts ${PROGRAM}, not ${program}`,
+    });
 
   // systemd reads drop-ins in the order of their names, so an ExecStart in a later one would replace ours
   const laterDropIns = unitFilesIn(kubelet.files).filter(
@@ -169,7 +172,7 @@ function commandNotCarried(kubelet: StartedKubelet): readonly NotCarried[] {
   if (override.origin.kind === 'file')
     left.push({
       at: override,
-      why: `it overrides ${KUBELET_DROP_IN}; remove it from this file before the first apply`,
+      message: `it overrides ${KUBELET_DROP_IN}; remove it from this file before the first apply`,
     });
   return left;
 }

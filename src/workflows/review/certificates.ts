@@ -134,7 +134,7 @@ function differences(
   };
 
   const mismatches = contentMismatches(issuedContent(old, before.algorithm), entry, after.algorithm);
-  return [...new Set(mismatches.map(({ kind, text }) => texts[kind] ?? text))];
+  return [...new Set(mismatches.map(({ kind, message }) => texts[kind] ?? message))];
 }
 
 const namesOf = ({ dnsNames, addresses }: LeafEntry) => [...dnsNames, ...addresses];

@@ -19,7 +19,7 @@ function convert(text: string, options: Partial<KubeadmInput> = {}) {
     metadata?: Record<string, unknown>;
     spec: Record<string, Record<string, unknown>>;
   };
-  const left = conversion.notCarried.map(({ at, why }) => `${describeOrigin(at.origin)}: ${at.path}: ${why}`);
+  const left = conversion.notCarried.map(({ at, message }) => `${describeOrigin(at.origin)}: ${at.path}: ${message}`);
   return { ...conversion, ...file, left };
 }
 

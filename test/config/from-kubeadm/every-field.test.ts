@@ -71,7 +71,7 @@ describe.each<Version>(['v1beta2', 'v1beta3', 'v1beta4'])('the fields of kubeadm
       );
       const unknown = conversion
         .flatMap(({ notCarried }) => notCarried)
-        .filter(({ why }) => /is not (a field|one) of/.test(why));
+        .filter(({ message }) => /is not (a field|one) of/.test(message));
       // timeAdded of a taint is set by the control plane, never by a user
       expect(unknown.map(({ at }) => at.path)).toEqual(unknown.map(() => 'nodeRegistration.taints[0].timeAdded'));
       expect(fieldPaths(version, kind).length).toBeGreaterThan(15);

@@ -22,7 +22,7 @@ function convert(fields: string, registration = '') {
     text: HEAD.replace('REGISTRATION', registration) + fields,
   });
   const { kubelet } = (parse(conversion.text) as { spec: { kubelet?: { config?: unknown; criSocket?: string } } }).spec;
-  return { kubelet, left: conversion.notCarried.map(({ at, why }) => `${at.path}: ${why}`) };
+  return { kubelet, left: conversion.notCarried.map(({ at, message }) => `${at.path}: ${message}`) };
 }
 
 /** The output of `kubeadm config print init-defaults --component-configs KubeletConfiguration` of 1.36.2 for this cluster. */

@@ -23,7 +23,7 @@ function convert(text: string, options: Partial<KubeadmInput> = {}) {
   return {
     ...conversion,
     spec: (parse(conversion.text) as { spec: Spec }).spec,
-    left: conversion.notCarried.map(({ at, why }) => `${at.path}: ${why}`),
+    left: conversion.notCarried.map(({ at, message }) => `${at.path}: ${message}`),
   };
 }
 

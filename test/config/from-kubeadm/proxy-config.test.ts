@@ -20,7 +20,7 @@ kind: KubeProxyConfiguration
 function convert(config: string): { readonly proxy: unknown; readonly left: readonly string[] } {
   const { text, notCarried } = convertChecked({ file: 'kubeadm.yaml', text: CLUSTER + config });
   const { spec } = parse(text) as { readonly spec: Readonly<Record<string, unknown>> };
-  return { proxy: spec['proxy'], left: notCarried.map(({ at, why }) => `${at.path}: ${why}`) };
+  return { proxy: spec['proxy'], left: notCarried.map(({ at, message }) => `${at.path}: ${message}`) };
 }
 
 function diagnostics(config: string): readonly string[] {

@@ -33,12 +33,12 @@ test.each([
 });
 
 test('a containerd that cannot pin images is reported, because the images of an offline bundle could be deleted', () => {
-  expect(check('1.6.20~ds1', 'v1.36.6', true)?.what).toContain('delete the images of the bundle');
-  expect(check('1.6.22', 'v1.36.6', true)?.what).not.toContain('bundle');
+  expect(check('1.6.20~ds1', 'v1.36.6', true)?.message).toContain('delete the images of the bundle');
+  expect(check('1.6.22', 'v1.36.6', true)?.message).not.toContain('bundle');
 });
 
 test('for a Kubernetes version without a row in the table, support is unknown', () => {
-  expect(unsupportedContainerd('2.3.4', { minor: 99 }, false)?.what).toContain('it is not known whether');
+  expect(unsupportedContainerd('2.3.4', { minor: 99 }, false)?.message).toContain('it is not known whether');
 });
 
 test('nodes prefer the default version, then newer ones, then older ones that are supported', () => {

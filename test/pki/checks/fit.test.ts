@@ -45,7 +45,7 @@ const said = (
   other: Partial<CertificateRequirements> = {},
 ) =>
   findMismatches(certificate, { ...entry, ...changes }, signer.certificate, { ...demands, ...other }).map(
-    ({ text }) => text,
+    ({ message }) => message,
   );
 
 async function newSigner(key: SecretPem, name = 'etcd-ca'): Promise<Signer> {
@@ -113,7 +113,7 @@ describe('certificate mismatches', () => {
     for (const name of ['etcd-ca', 'ETCD-CA', 'other']) {
       const other = await newSigner(await generateKey('ECDSA-P256'), name);
       expect(findMismatches(leaf, entry, other.certificate, demands)).toMatchObject([
-        { kind: 'issuer', text: expect.stringContaining(`was not issued by CN=${name}, but by`), harmful: true },
+        { kind: 'issuer', message: expect.stringContaining(`was not issued by CN=${name}, but by`), harmful: true },
       ]);
     }
   });
@@ -125,8 +125,8 @@ describe('certificate mismatches', () => {
   });
 
   test('a key that does not match is reported', async () => {
-    expect(keyMismatch(leaf, await generateKey('ECDSA-P256'))?.text).toBe('does not match its key file');
-    expect(keyMismatch(leaf, await generateKey('RSA-2048'))?.text).toBe('does not match its key file');
+    expect(keyMismatch(leaf, await generateKey('ECDSA-P256'))?.message).toBe('does not match its key file');
+    expect(keyMismatch(leaf, await generateKey('RSA-2048'))?.message).toBe('does not match its key file');
   });
 
   test('a damaged key is reported even if it still contains the right public key', async () => {
@@ -141,7 +141,7 @@ describe('certificate mismatches', () => {
     for (const at of [5, 45]) {
       const damaged = Buffer.from(der);
       damaged[at] = (damaged[at] ?? 0) ^ 1;
-      expect(keyMismatch(own, pemOf(damaged))?.text).toBe('has a key file that contains an invalid private key');
+      expect(keyMismatch(own, pemOf(damaged))?.message).toBe('has a key file that contains an invalid private key');
     }
   });
 });

@@ -229,7 +229,7 @@ interface CertificateProblem extends Fix {
 }
 
 function keyFindings({ workspace: { dir } }: Overview): readonly CertificateProblem[] {
-  return findKeyFaults(openPlainStore(dir)).map(({ subject, file, problem, advice }) => ({
+  return findKeyFaults(openPlainStore(dir)).map(({ subject, file, message: problem, hint: advice }) => ({
     node: undefined,
     name: subject === 'service-account' ? 'service-account key' : `${subject} CA`,
     state: 'misfit',

@@ -86,7 +86,7 @@ function initData(result: InitResult, unused: UnusedInventory): Data {
     clusterFile: { path: workspace.show(workspace.clusterFile), created: draft.file.kind === 'generated' },
   };
   if (running) data['carried'] = running.map(({ path, tree }) => ({ to: path, ...placeData(tree) }));
-  if (notCarried) data['notCarried'] = notCarried.map(({ at, why }) => ({ ...placeData(at), why }));
+  if (notCarried) data['notCarried'] = notCarried.map(({ at, message }) => ({ ...placeData(at), why: message }));
   const warnings = [...rendered.warnings, ...warnOfDualStack(result)];
   return { ...data, ...renderedData({ ...rendered, warnings }) };
 }

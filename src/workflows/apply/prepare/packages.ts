@@ -114,7 +114,7 @@ export function listContainerdWarnings(
   const nodesByVersion = groupByKey(versions.map(([node, version]) => [version, node]));
   return [...nodesByVersion].flatMap(([version, nodes]) => {
     const found = unsupportedContainerd(version, cluster.version, cluster.bundle !== undefined);
-    return found ? [`${listed(nodes)}: ${found.what}: ${found.hint}`] : [];
+    return found ? [`${listed(nodes)}: ${found.message}: ${found.hint}`] : [];
   });
 }
 

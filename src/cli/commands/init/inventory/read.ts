@@ -66,7 +66,10 @@ export async function readInventory(file: string): Promise<Machines> {
   return {
     machines: [...nodes.filter(({ role }) => !role), ...nodes.filter(({ role }) => role)],
     endpoint,
-    notCarried: unusedEntries.map(({ path, why }) => ({ at: { path, origin: { kind: 'option', text: option } }, why })),
+    notCarried: unusedEntries.map(({ path, why }) => ({
+      at: { path, origin: { kind: 'option', text: option } },
+      message: why,
+    })),
   };
 }
 
