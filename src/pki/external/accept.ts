@@ -197,8 +197,8 @@ function acceptLeaves(
       continue;
     }
 
-    for (const { kind, message, harmful } of mismatches) {
-      const message = `${file.name}: the certificate for ${entry.path} ${message}`;
+    for (const { kind, message: mismatch, harmful } of mismatches) {
+      const message = `${file.name}: the certificate for ${entry.path} ${mismatch}`;
       if (harmful) diagnostics.push(error(message, HINTS[kind]));
       else warnings.push(warning(message));
     }
