@@ -1,101 +1,49 @@
-import { resolve } from 'node:path';
 import { cidrsIn, contains, parseEndpoint } from '../kubernetes/values/addresses.ts';
 import { parseDuration } from '../kubernetes/values/duration.ts';
 import { containerdChoices, minimumContainerd } from '../kubernetes/versions/containerd-releases.ts';
 import { type KubernetesVersion, parseVersion } from '../kubernetes/versions/version.ts';
-import type { Json } from '../util/json.ts';
 import { HOUR_MS } from '../util/time-units.ts';
-import {
-  type Cluster,
-  type ClusterEtcd,
-  type ClusterNode,
-  type ComponentSettings,
-  controlPlaneTrees,
-  type DnsSettings,
-  type EncryptionSettings,
-  type EtcdBackup,
-  type ExtraArg,
-  type ExtraEnv,
-  type ExtraVolume,
-  isWorker,
-  type KeyAlgorithm,
-  type LoadBalancerSettings,
-  type NodeFile,
-  type NodeSettings,
-  type PackageOrigin,
-  type PackageSettings,
-  type Patch,
-  type ProxySettings,
-  type RuleException,
-  type S3Settings,
-  type ServeSettings,
-  type SshSettings,
-  type StaticPodSource,
-  type Taint,
+import { blocksOf, buildNode, settingsOf } from './build-node.ts';
+import type {
+  Cluster,
+  ClusterEtcd,
+  ClusterNode,
+  DnsSettings,
+  EncryptionSettings,
+  EtcdBackup,
+  KeyAlgorithm,
+  LoadBalancerSettings,
+  PackageOrigin,
+  PackageSettings,
+  ProxySettings,
+  RuleException,
+  S3Settings,
+  ServeSettings,
 } from './cluster.ts';
-import { groupOf } from './merge/node-groups.ts';
-import { sysctlText } from './read/numbers.ts';
-import { parseJumpHost } from './schema/formats.ts';
+import { controlPlaneTrees } from './node-entries.ts';
+import type { SpecContents } from './read/spec-contents.ts';
 import { findSecrets, schemasOf } from './secrets.ts';
 import { buildAccess } from './sections/access.ts';
 import { hostCACertDirs } from './sections/ca-directories.ts';
 import { buildCharts } from './sections/charts.ts';
 import { buildImagePins } from './sections/images.ts';
 import { buildRegistries } from './sections/registries.ts';
-import { buildUserData, type MergedFile, type UploadBucket } from './sections/user-data.ts';
+import { buildUserData, type UploadBucket } from './sections/user-data.ts';
 import {
   asBoolean,
+  asChecked,
   asList,
   asNumber,
-  asObject,
   asStrings,
   asText,
   at,
-  entriesOf,
   fromJson,
   type MapTree,
-  mergeTrees,
-  setAt,
   type Tree,
-  toJson,
 } from './tree.ts';
 
 /** Default port of `bootstrap serve`. */
 const SERVE_PORT = 8443;
-
-interface ForNodes {
-  /** The names of the nodes to which it applies; undefined = all. */
-  readonly nodes: readonly string[] | undefined;
-}
-
-interface StaticPodEntry extends ForNodes {
-  readonly source: StaticPodSource;
-  /** true: stopped on all nodes; or only on the listed ones. */
-  readonly stopped: boolean | readonly string[];
-}
-
-/** The contents of `patches`, `files` and `staticPods` after their sources were read. */
-export interface SpecContents {
-  readonly patches: readonly (Patch & ForNodes)[];
-  readonly files: readonly (NodeFile & ForNodes)[];
-  readonly staticPods: readonly StaticPodEntry[];
-  readonly sources: Cluster['sources'];
-  /** Checked contents of ssh configuration files by absolute path. ssh uses them instead of the files. */
-  readonly sshConfigs: ReadonlyMap<string, string>;
-  readonly packages: {
-    /** The text of the repository's key; '' if none is configured. */
-    readonly key: string;
-    /** Absolute paths of the `source`s that are files. */
-    readonly files: ReadonlyMap<string, string>;
-  };
-  /** The CA files and the user's settings for containerd, by their names in the cluster file. */
-  readonly cas: ReadonlyMap<string, string>;
-  readonly containerdConfigs: ReadonlyMap<string, string>;
-  /** The files of all `userData.merge` lists. */
-  readonly merged: readonly MergedFile[];
-  /** Absolute path of the offline bundle. */
-  readonly bundle: string | undefined;
-}
 
 /**
  * Builds the Cluster from a spec that has passed all checks and has its defaults.
@@ -196,11 +144,6 @@ export function buildCluster(
     hostCACertDirs: hostCACertDirs(spec, contents),
     spec,
   };
-}
-
-/** The value of a part that the schema has checked, with the type that the schema describes. */
-function asChecked<T>(tree: Tree | undefined): T {
-  return asObject(tree) as T;
 }
 
 function sourceTemplates({ files, patches, staticPods }: SpecContents): Cluster['sourceTemplates'] {
@@ -313,81 +256,9 @@ function buildServe(serve: Tree | undefined): ServeSettings | undefined {
   return { endpoint, pollSeconds: frequencyMs / 1000 };
 }
 
-function buildNode(node: Tree, index: number, spec: MapTree, contents: SpecContents, base: string): ClusterNode {
-  const name = asText(at(node, ['name'])) ?? '';
-  const [first = '', ...others] = asStrings(at(node, ['addresses']));
-  const blocks = blocksOf(spec, node);
-  const group = groupOf(spec, node);
-  const appliesToNode = ({ nodes }: ForNodes) => nodes?.includes(name) ?? true;
-
-  return {
-    name,
-    role: isWorker(node) ? 'worker' : 'control-plane',
-    group: asText(at(node, ['group'])),
-    index,
-    hostname: asText(at(node, ['hostname'])),
-    providerID: asText(at(node, ['providerID'])),
-    addresses: [first, ...others],
-    transport: asText(at(node, ['transport']) ?? at(spec, ['transport'])) === 'local' ? 'local' : 'ssh',
-    ssh: sshSettings(mergeTrees(at(spec, ['ssh']), at(node, ['ssh'])), first, base, contents.sshConfigs),
-    labels: asChecked<Record<string, string>>(at(node, ['labels'])),
-    taints: asList(at(node, ['taints'])).map(asChecked<Taint>),
-    ...settingsOf(blocks),
-    nodeSubnets: nodeSubnetsOf(spec, group),
-    sysctls: Object.fromEntries(entriesOf(at(group, ['sysctls'])).map(([key, value]) => [key, sysctlText(value)])),
-    kernelModules: asStrings(at(group, ['kernelModules'])),
-    containerdConfigs: [spec, group].flatMap(
-      (owner) => contents.containerdConfigs.get(asText(at(owner, ['containerd', 'config'])) ?? '') ?? [],
-    ),
-    values: [group, node].flatMap((owner) => at(owner, ['values']) ?? []),
-    patches: contents.patches.filter(appliesToNode),
-    files: contents.files.filter(appliesToNode),
-    staticPods: contents.staticPods.filter(appliesToNode).map(({ source, stopped }) => ({
-      source,
-      isStopped: typeof stopped === 'boolean' ? stopped : stopped.includes(name),
-    })),
-    blocks,
-  };
-}
-
 function firewallSources(tree: Tree | undefined): Pick<Cluster['networking'], 'firewallSources'> {
   if (!tree) return {};
   return { firewallSources: tree.kind === 'list' ? asStrings(tree) : 'interface' };
-}
-
-/** A Node's first address must be of the family of the first service subnet. */
-function nodeSubnetsOf(spec: MapTree, group: Tree | undefined): readonly string[] {
-  const [services] = cidrsIn(asText(at(spec, ['networking', 'serviceSubnet'])) ?? '');
-  const subnets = cidrsIn(asText(at(group, ['nodeSubnet'])) ?? '');
-  const ordered = subnets[0]?.family === services?.family ? subnets : subnets.toReversed();
-  return ordered.map(({ text }) => text);
-}
-
-function sshSettings(
-  ssh: Tree | undefined,
-  address: string,
-  base: string,
-  configs: SpecContents['sshConfigs'],
-): SshSettings {
-  const file = (key: string) => {
-    const path = asText(at(ssh, [key]));
-    // only the transport expands `~`: the home directory may belong to a different user
-    return path === undefined || path.startsWith('~/') ? path : resolve(base, path);
-  };
-
-  const configFile = file('configFile');
-  const config = configs.get(configFile ?? '');
-  const jumpHost = parseJumpHost(asText(at(ssh, ['jumpHost'])) ?? '');
-
-  return {
-    host: (asText(at(ssh, ['host'])) ?? address).replace(/^\[(.*)\]$/, '$1'),
-    port: asNumber(at(ssh, ['port'])),
-    user: asText(at(ssh, ['user'])),
-    identityFile: file('identityFile'),
-    ...(jumpHost && { jumpHost }),
-    configFile,
-    ...(config !== undefined && { config }),
-  };
 }
 
 /** How long this type of load balancer can still send connections to an API server whose /readyz fails. */
@@ -401,101 +272,4 @@ function shutdownDelay(spec: MapTree): string {
   if (at(spec, ['loadBalancer', 'bgp'])) return '15s';
   // HAProxy checks every second. kube-proxy takes as long to remove the endpoint from the Service `kubernetes`.
   return '3s';
-}
-
-function settingsOf(blocks: MapTree): NodeSettings {
-  const [apiServer, etcd, kubelet] = ['apiServer', 'etcd', 'kubelet'].map((key) => at(blocks, [key]));
-  const etcdText = (key: string) => asText(at(etcd, [key])) ?? '';
-
-  return {
-    apiServer: {
-      ...component(apiServer),
-      bindPort: asNumber(at(apiServer, ['bindPort'])) ?? 6443,
-      certSANs: sans(at(apiServer, ['certSANs'])),
-    },
-    controllerManager: component(at(blocks, ['controllerManager'])),
-    scheduler: component(at(blocks, ['scheduler'])),
-    etcd: {
-      ...component(etcd),
-      dataDir: etcdText('dataDir'),
-      imageRepository: etcdText('imageRepository'),
-      imageTag: etcdText('imageTag'),
-      serverCertSANs: sans(at(etcd, ['serverCertSANs'])),
-      peerCertSANs: sans(at(etcd, ['peerCertSANs'])),
-    },
-    kubelet: {
-      config: asObject(at(kubelet, ['config'])),
-      extraArgs: extraArgs(at(kubelet, ['extraArgs'])),
-      criSocket: (asText(at(kubelet, ['criSocket'])) ?? '').replace(/^\//, 'unix:///'),
-      installUnit: asBoolean(at(kubelet, ['installUnit'])),
-      serverCertificates: asBoolean(at(kubelet, ['serverCertificates'])),
-    },
-  };
-}
-
-function component(block: Tree | undefined): ComponentSettings {
-  const resources = at(block, ['resources']);
-  return {
-    extraArgs: extraArgs(at(block, ['extraArgs'])),
-    extraEnvs: asList(at(block, ['extraEnvs'])).map(asChecked<ExtraEnv>),
-    extraVolumes: asList(at(block, ['extraVolumes'])).map(extraVolume),
-    resources: resources && quantities(resources),
-  };
-}
-
-/** Lower-case, like kubeadm's certificates: DNS names are case-insensitive. */
-function sans(tree: Tree | undefined): readonly string[] {
-  return asStrings(tree).map((name) => name.toLowerCase());
-}
-
-/** Converts quantities written as numbers (`cpu: 1`) to the strings that Kubernetes stores. */
-function quantities(tree: Tree): Json {
-  if (tree.kind === 'map') return Object.fromEntries([...tree.entries].map(([key, value]) => [key, quantities(value)]));
-  return tree.kind === 'scalar' && typeof tree.value === 'number' ? tree.source : toJson(tree);
-}
-
-/** Numbers and booleans keep their spelling: `1.10` stays `1.10`. */
-function extraArgs(tree: Tree | undefined): readonly ExtraArg[] {
-  if (tree?.kind !== 'map') return [];
-  return [...tree.entries].map(([name, value]) => ({
-    name,
-    values: argValues(value),
-    ...(value.kind === 'list' && value.form === 'replace' && { isComplete: true }),
-    at: { path: value.path, origin: value.origin },
-  }));
-}
-
-function argValues(value: Tree): readonly string[] | null {
-  if (value.kind === 'list') return value.items.map((item) => (item.kind === 'scalar' ? item.source : ''));
-  return value.kind === 'scalar' && value.value !== null ? [value.source] : null;
-}
-
-function extraVolume(tree: Tree): ExtraVolume {
-  const volume = asChecked<Pick<ExtraVolume, 'name' | 'hostPath' | 'mountPath'>>(tree);
-  return { readOnly: false, pathType: '', ...volume, at: { path: tree.path, origin: tree.origin } };
-}
-
-/** The component blocks that a node can override: their paths in the spec and in the node's entry. */
-const BLOCKS = [
-  ['apiServer', ['apiServer']],
-  ['controllerManager', ['controllerManager']],
-  ['scheduler', ['scheduler']],
-  ['etcd', ['etcd', 'local']],
-  ['kubelet', ['kubelet']],
-] as const;
-
-/** The component blocks of one node: the cluster-wide ones, overridden by the node's own, and by the settings for a cloud. */
-function blocksOf(spec: MapTree, node: Tree): MapTree {
-  const entries = new Map<string, Tree>();
-  for (const [name, path] of BLOCKS) {
-    const empty = fromJson({}, ['spec', ...path].join('.'), spec.origin);
-    entries.set(name, mergeTrees(at(spec, path), at(node, path)) ?? empty);
-  }
-
-  let blocks: Tree = { kind: 'map', path: node.path, origin: node.origin, entries };
-  const provider = at(spec, ['cloudProvider']);
-  const id = at(node, ['providerID']);
-  if (provider) blocks = setAt(blocks, ['kubelet', 'extraArgs', 'cloud-provider'], provider);
-  if (id) blocks = setAt(blocks, ['kubelet', 'config', 'providerID'], id);
-  return blocks as MapTree;
 }

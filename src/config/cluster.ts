@@ -12,8 +12,7 @@ import type { Chart } from './sections/charts.ts';
 import type { ImagePins } from './sections/images.ts';
 import type { Registries } from './sections/registries.ts';
 import type { ClusterUserData } from './sections/user-data.ts';
-import type { ScalarTree } from './tree.ts';
-import { asList, asText, at, type MapTree, type Segment, type Tree } from './tree.ts';
+import type { MapTree, ScalarTree, Segment, Tree } from './tree.ts';
 
 /** A profile as a part of a cluster. */
 interface ProfileLayer extends ProfileFile {
@@ -536,15 +535,6 @@ export function runsHaproxy(
 ): boolean {
   if (loadBalancer.type === 'haproxy-keepalived') return role === 'control-plane';
   return loadBalancer.type === 'local' && nodes.length > 0;
-}
-
-/** `role: node` is an older name for `role: worker`. */
-export function isWorker(node: Tree): boolean {
-  return ['worker', 'node'].includes(asText(at(node, ['role'])) ?? '');
-}
-
-export function controlPlaneTrees(spec: Tree): readonly Tree[] {
-  return asList(at(spec, ['nodes'])).filter((node) => !isWorker(node));
 }
 
 /** The worker that stands for a pool has an address for documentation (src/output/user-data/worker-group.ts). */

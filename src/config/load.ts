@@ -1,10 +1,11 @@
 import { dirname } from 'node:path';
+import { suggest } from '../util/advice.ts';
 import { once } from '../util/cache.ts';
 import { BootstrapError, type Diagnostic, errorAt, type Origin, uniqueDiagnostics } from '../util/errors.ts';
 import { noteSecrets } from '../util/known-secrets.ts';
 import { count, listed } from '../util/text.ts';
 import { API_VERSION, apiVersionOf, OLD_API_VERSION } from './api-version.ts';
-import { buildCluster, type SpecContents } from './build-cluster.ts';
+import { buildCluster } from './build-cluster.ts';
 import { checkApiVersion } from './checks/api-version.ts';
 import { checkNetworking } from './checks/networking.ts';
 import { checkNodes } from './checks/nodes.ts';
@@ -32,14 +33,13 @@ import type { ProfileFolder, ProfileRequest, ProfileSearch } from './profiles/fi
 import { withValueDefaults } from './profiles/values-schema.ts';
 import { checkDeclaredValues, type FilledProfiles, type FillProfile, fillProfiles } from './profiles/with-values.ts';
 import { readContents } from './read/contents.ts';
-import { wrongFileKind } from './read/mistaken-file.ts';
 import { checkNumbers, withFileModes } from './read/numbers.ts';
 import { checkNewClusterFile, readTextFile } from './read/read-file.ts';
 import { readYaml } from './read/read-yaml.ts';
 import type { GivenSources, SourceFinder } from './read/sources.ts';
+import type { SpecContents } from './read/spec-contents.ts';
 import { checkTags } from './read/template-tags.ts';
-import { validateDocument } from './schema/validate-document.ts';
-import { withoutInvalid } from './schema/without-invalid.ts';
+import { validateDocument, withoutInvalid } from './schema/validate-document.ts';
 import { secretsInText } from './secrecy/secrecy.ts';
 import { findSecrets, schemasOf, secretsInFile, secretsInPatch, textsOf } from './secrets.ts';
 import { checkCertificateLinks } from './sections/ca-directories.ts';
@@ -47,6 +47,7 @@ import { checkCharts, withHelmValues } from './sections/charts.ts';
 import { checkRegistries } from './sections/registries.ts';
 import {
   asList,
+  asText,
   at,
   fromJson,
   locate,
@@ -306,4 +307,20 @@ function mergedSpec(profiles: FilledProfiles, document: Tree, protections?: Tree
   const merged = protections ? withProtections(stated, withNulls, protections) : stated;
   const complete = profiles.schemas.length ? setAt(merged, ['values'], profiles.values) : merged;
   return withGroups(withHelmValues(withFileModes(complete) as MapTree));
+}
+
+/** Reports a document of another program in place of a cluster file. */
+function wrongFileKind(documents: readonly Tree[]): Diagnostic | undefined {
+  const document = documents.find((each) => at(each, ['kind']));
+  const [apiVersion, kind] = ['apiVersion', 'kind'].map((field) => asText(at(document, [field])));
+  if (!apiVersion || !kind || apiVersion.startsWith('bootstrap/')) return undefined;
+
+  const hint = apiVersion.startsWith('kubeadm.')
+    ? `${suggest('bootstrap init --from-kubeadm FILE')} converts it`
+    : undefined;
+  return errorAt(
+    document,
+    `is ${/^[AEIO]/.test(kind) ? 'an' : 'a'} ${kind} of ${apiVersion}, not a cluster file`,
+    hint,
+  );
 }

@@ -214,3 +214,8 @@ export function asStrings(tree: Tree | undefined): readonly string[] {
 export function asObject(tree: Tree | undefined): { readonly [key: string]: Json } {
   return tree?.kind === 'map' ? (toJson(tree) as { readonly [key: string]: Json }) : {};
 }
+
+/** The value of a part that the schema has checked, with the type that the schema describes. */
+export function asChecked<T>(tree: Tree | undefined): T {
+  return asObject(tree) as T;
+}

@@ -1,6 +1,6 @@
 import type { NodeFile, NodeFiles } from '../node-files/node-files.ts';
+import { availablePki } from '../pki/available.ts';
 import { pkiInventory } from '../pki/inventory.ts';
-import { availablePki } from '../pki/list.ts';
 import type { KeyPair, Pki } from '../pki/pki.ts';
 import {
   changesSigner,

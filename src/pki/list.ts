@@ -1,21 +1,19 @@
-import { type Pem, SecretPem, SecretText } from '../util/secret.ts';
+import { SecretPem } from '../util/secret.ts';
 import { leafMismatches } from './checks/assess.ts';
 import { judgeCertificate } from './checks/judge.ts';
 import { caRenewalWindow, type LifeState, lifeState, renewalWindow } from './checks/life.ts';
 import { type AuthorityEntry, type LeafEntry, leafName, leafNode, type PkiInventory } from './inventory.ts';
-import { type AuthorityName, makePki, type Pki } from './pki.ts';
+import type { AuthorityName } from './pki.ts';
 import { NEW } from './rotation/journal.ts';
 import { readJournal } from './rotation/overlay.ts';
 import type { PkiStore } from './store.ts';
-import { readToken, SERVICE_ACCOUNT, storedLeaf } from './stored.ts';
+import { SERVICE_ACCOUNT, storedLeaf } from './stored.ts';
 import { CHAIN, findIssuers } from './trust/chain.ts';
 import {
   type Certificate,
-  certificatesIn,
   hasCertificate,
   isIssuedBy,
   isSelfIssued,
-  joinPem,
   readCertificates,
   uniqueCertificates,
 } from './x509/certificate.ts';
@@ -309,42 +307,6 @@ function listAuthorities(entry: AuthorityEntry, store: PkiStore): readonly Liste
     }),
   );
   return [...damaged, ...listed, ...chain];
-}
-
-/** The existing parts of the PKI, only for inspecting control-plane nodes: missing files are empty, and nothing is verified. */
-export function availablePki(inventory: PkiInventory, store: PkiStore): Pki {
-  // a checkout can have CRLF, which rendered files never have
-  const readPublic = (path: string) => (store.read(path)?.text ?? '').replaceAll('\r\n', '\n') as Pem;
-  const readSecret = (path: string) => {
-    const file = store.read(path);
-    return file && !file.isLocked ? file.text : '';
-  };
-
-  const authorities = inventory.authorities.map(({ name, path }) => {
-    const certificate = readPublic(`${path}.crt`);
-    const key = store.read(`${path}.key`) && new SecretPem(readSecret(`${path}.key`));
-    const bundle = readPublic(`${path}-bundle.crt`) || certificate;
-    const issuers = name === 'kubernetes' ? findIssuers(certificatesIn(bundle), certificatesIn(readPublic(CHAIN))) : [];
-    const chain = joinPem(issuers);
-    return [name, { certificate, key, bundle, ...(chain && { chain }) }] as const;
-  });
-
-  const leaves = inventory.leaves.map((entry) => {
-    const pair = { certificate: readPublic(`${entry.path}.crt`), key: new SecretPem(readSecret(`${entry.path}.key`)) };
-    return { entry, pair };
-  });
-
-  return makePki({
-    authorities: new Map(authorities),
-    serviceAccount: {
-      key: new SecretPem(readSecret(SERVICE_ACCOUNT.key)),
-      publicKeys: readPublic(SERVICE_ACCOUNT.publicKeys),
-    },
-    leaves,
-    tokens: new Map(
-      inventory.tokens.map(({ node, path }) => [node, readToken(readSecret(path)) ?? new SecretText('')]),
-    ),
-  });
 }
 
 /** Finds the issuer of a certificate by its key, because CAs can have the same name. */

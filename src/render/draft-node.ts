@@ -3,7 +3,6 @@ import { argsWithProtections, configWithProtections } from '../config/merge/prot
 import type { Diagnostic } from '../util/errors.ts';
 import { below, type JsonMap } from '../util/json.ts';
 import { type Policy, policiesOf, policyTemplates } from './api-server/policies.ts';
-import { checkCombinations } from './check/cannot-work.ts';
 import { blameTemplates, explainListPatches, withoutConsequences } from './check/causes.ts';
 import { checkContradictions } from './check/contradictions.ts';
 import { checkFlags } from './check/flags.ts';
@@ -12,6 +11,7 @@ import { checkKubeadmFiles } from './check/kubeadm-files.ts';
 import { checkKubeletDropIns } from './check/kubelet-drop-ins.ts';
 import { checkDelivered } from './check/mounts.ts';
 import {
+  checkCombinations,
   checkDataDir,
   checkEtcdImage,
   checkFiles,

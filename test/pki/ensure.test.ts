@@ -2,9 +2,9 @@ import { chmodSync, mkdirSync, readFileSync, renameSync, rmSync, symlinkSync, wr
 import { join } from 'node:path';
 import { inspect } from 'node:util';
 import { beforeEach, describe, expect, test } from 'vitest';
+import { availablePki } from '../../src/pki/available.ts';
 import type { Renewal } from '../../src/pki/checks/assess.ts';
 import { pkiInventory } from '../../src/pki/inventory.ts';
-import { availablePki } from '../../src/pki/list.ts';
 import { inMemory, openPkiStore } from '../../src/pki/store.ts';
 import { readCertificate } from '../../src/pki/x509/certificate.ts';
 import { BootstrapError, describeDiagnostic } from '../../src/util/errors.ts';

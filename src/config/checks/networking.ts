@@ -13,7 +13,8 @@ import { suggest } from '../../util/advice.ts';
 import { type Diagnostic, errorAt, warningAt } from '../../util/errors.ts';
 import { listed } from '../../util/text.ts';
 import { asUnsafe } from '../../util/unsafe-setting.ts';
-import { controlPlaneTrees, isPoolPlaceholder, isWorker } from '../cluster.ts';
+import { isPoolPlaceholder } from '../cluster.ts';
+import { controlPlaneTrees, isWorker } from '../node-entries.ts';
 import { asBoolean, asList, asStrings, asText, at, entriesOf, type MapTree, type Tree } from '../tree.ts';
 
 /** Service and pod networks: large enough, apart from each other and the nodes, with matching IP families. */

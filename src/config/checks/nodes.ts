@@ -1,6 +1,6 @@
 import { canonicalHost, type Family, familyOf, isAddress, unusableAddress } from '../../kubernetes/values/addresses.ts';
 import { type Diagnostic, errorAt, warningAt } from '../../util/errors.ts';
-import { controlPlaneTrees } from '../cluster.ts';
+import { controlPlaneTrees } from '../node-entries.ts';
 import { asList, asStrings, asText, at, locate, type MapTree, type Tree } from '../tree.ts';
 
 /**

@@ -13,7 +13,7 @@ import { manualPage, suggest } from '../../util/advice.ts';
 import { type Diagnostic, describeOrigin, errorAt, warningAt } from '../../util/errors.ts';
 import { didYouMean } from '../../util/text.ts';
 import { DAY_MS, HOUR_MS } from '../../util/time-units.ts';
-import { controlPlaneTrees, isWorker } from '../cluster.ts';
+import { controlPlaneTrees, isWorker } from '../node-entries.ts';
 import { checkAccess } from '../sections/access.ts';
 import { checkUserData } from '../sections/user-data.ts';
 import {

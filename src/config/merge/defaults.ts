@@ -1,6 +1,6 @@
 import type { Json } from '../../util/json.ts';
-import { isWorker } from '../cluster.ts';
 import { FIELD_ENTRIES } from '../fields.ts';
+import { isWorker } from '../node-entries.ts';
 import {
   asList,
   asText,

@@ -2,7 +2,7 @@ import { isEmbedded, readAsset } from '../../util/assets.ts';
 import { BootstrapError, type Diagnostic, diagnosticsOf, errorAt, placedError } from '../../util/errors.ts';
 import { count } from '../../util/text.ts';
 import { API_VERSION } from '../api-version.ts';
-import { controlPlaneTrees } from '../cluster.ts';
+import { controlPlaneTrees } from '../node-entries.ts';
 import {
   findProfile,
   type ProfileFile,

@@ -1,6 +1,7 @@
 import { isMap, type Json, sameJson } from '../../util/json.ts';
 import { API_VERSION } from '../api-version.ts';
-import { type AddedProtection, type Cluster, controlPlaneTrees, isWorker } from '../cluster.ts';
+import type { AddedProtection, Cluster } from '../cluster.ts';
+import { controlPlaneTrees, isWorker } from '../node-entries.ts';
 import {
   asList,
   asStrings,

@@ -1,11 +1,11 @@
 import { jsonText } from '../../util/json.ts';
-import type { SpecContents } from '../build-cluster.ts';
 import type { SourceFile } from '../cluster.ts';
 import { credentialPaths } from '../secrecy/credential-paths.ts';
 import { looksRandom } from '../secrecy/formats.ts';
 import { isSecret } from '../secrecy/secrecy.ts';
 import { asBoolean, at, type Tree, toJson } from '../tree.ts';
 import { decodeText } from './read-file.ts';
+import type { SpecContents } from './spec-contents.ts';
 
 /** Marks the secret ones among the user's files and their sources. That needs all of them, because one can name another as a credential. */
 

@@ -5,7 +5,19 @@ import { didYouMean } from '../../util/text.ts';
 import { mayBeSecret, show, withoutLogin } from '../edit/masked.ts';
 import { NO_SPACE, withSpace } from '../read/read-yaml.ts';
 import { CLIENT_SECRET_HINT } from '../sections/access.ts';
-import { at, entriesOf, isNull, itemsOf, locate, pruneNulls, type Segment, type Tree, toJson } from '../tree.ts';
+import {
+  at,
+  child,
+  entriesOf,
+  isNull,
+  itemsOf,
+  locate,
+  mapValues,
+  pruneNulls,
+  type Segment,
+  type Tree,
+  toJson,
+} from '../tree.ts';
 import { FORMATS } from './formats.ts';
 import {
   CLUSTER_SCHEMA,
@@ -15,6 +27,7 @@ import {
   resolveReference,
   type SchemaNode,
   schemaAt,
+  schemaChild,
 } from './schema.ts';
 
 interface Validator {
@@ -210,4 +223,27 @@ export function segmentsOf(instancePath: string, tree: Tree): readonly Segment[]
     here = at(here, [segment]);
   }
   return out;
+}
+
+/**
+ * Removes the values that have an error from a cluster file, and then every map or list that lacks something that the schema requires.
+ * The rest matches the schema, so the code that checks it further can rely on its types.
+ */
+export function withoutInvalid(document: Tree, diagnostics: readonly Diagnostic[]): Tree {
+  const invalid = new Set(diagnostics.map((diagnostic) => diagnostic.at?.path));
+
+  const prune = (tree: Tree, schema: SchemaNode): Tree =>
+    mapValues(tree, (value, segment) => {
+      if (invalid.has(value.path)) return undefined;
+
+      const valueSchema = schemaChild(schema, segment) ?? {};
+      const rest = prune(value, valueSchema);
+      return isComplete(rest, valueSchema) ? rest : undefined;
+    });
+  return prune(document, CLUSTER_SCHEMA);
+}
+
+function isComplete(tree: Tree, { required = [], minItems = 0 }: SchemaNode): boolean {
+  if (tree.kind === 'list') return tree.items.length >= minItems;
+  return tree.kind === 'scalar' || required.every((name) => child(tree, name));
 }

@@ -1,5 +1,5 @@
 import { type Diagnostic, type Located, warningAt } from '../../util/errors.ts';
-import type { SpecContents } from '../build-cluster.ts';
+import type { SpecContents } from '../read/spec-contents.ts';
 import { asList, asStrings, at, itemsOf, type MapTree, type Tree, toJson } from '../tree.ts';
 
 /** Debian's CA certificate directories that kubeadm mounts. */

@@ -1,9 +1,16 @@
 import { existsSync, readdirSync, statSync } from 'node:fs';
 import { dirname, join } from 'node:path';
 import { suggest } from '../../util/advice.ts';
-import { makeDirectory, removeFiles, writeFilesAtomic } from '../../util/atomic-file.ts';
+import {
+  type AtomicFile,
+  makeDirectory,
+  notWrittenCorrectly,
+  removeFiles,
+  writeFilesAtomic,
+} from '../../util/atomic-file.ts';
 import { BootstrapError } from '../../util/errors.ts';
-import { SecretText } from '../../util/secret.ts';
+import { shellQuoted } from '../../util/posix-quote.ts';
+import { SecretPem, SecretText } from '../../util/secret.ts';
 import { hasConflictMarkers, listed } from '../../util/text.ts';
 import {
   AGE_SUFFIX,
@@ -14,10 +21,19 @@ import {
   readRecipients,
   readStored,
 } from '../store.ts';
-import { RESOLVE_CONFLICT } from '../x509/pem-blocks.ts';
-import { checkRecipients, encryptIdentities, type Identity, newIdentity, open, openedText } from './age.ts';
-import { rejectDifferentCopies } from './different-copies.ts';
-import { encryptFiles } from './encrypt-files.ts';
+import { certificatesIn } from '../x509/certificate.ts';
+import { matchesCertificate } from '../x509/keys.ts';
+import { RESOLVE_CONFLICT, unlessDamaged } from '../x509/pem-blocks.ts';
+import {
+  checkRecipients,
+  encryptIdentities,
+  encryptTexts,
+  type Identity,
+  newIdentity,
+  open,
+  openedText,
+  recipientsOf,
+} from './age.ts';
 import {
   allOf,
   forgetIdentities,
@@ -283,3 +299,68 @@ async function openAll(root: string, files: readonly string[], unlocking: Unlock
     hint: canOpenOthers ? `restore it with git, or from a backup of pki/. If it is intact, ${addYou}` : addYou,
   });
 }
+
+/**
+ * An interrupted run, or `git restore` after `pki decrypt`, can leave an encrypted and an unencrypted copy of a key.
+ * @param plain absolute paths
+ * @throws BootstrapError `refused` if they are not the same key
+ */
+function rejectDifferentCopies(plain: readonly string[], { show }: { show(path: string): string }): void {
+  const different = plain.filter(
+    (file) => readAsItIs(file + AGE_SUFFIX) && decryptedTextOf(file) !== readAsItIs(file)?.text,
+  );
+  const [first] = different;
+  if (first === undefined) return;
+
+  const unused = different.flatMap(unusedCopyOf).map((file) => shellQuoted(show(file)));
+  throw new BootstrapError('refused', `${show(first)} and ${show(first + AGE_SUFFIX)} are different keys`, {
+    hint: unused.length
+      ? `\`rm ${unused.join(' ')}\` removes the keys that do not match their certificates`
+      : 'move the wrong one out of pki/, and keep it until you are sure that no node uses it',
+  });
+}
+
+const decryptedTextOf = (file: string): string | undefined => openedText(readAsItIs(file + AGE_SUFFIX)?.text ?? '');
+
+/** The copy of a leaf's key that does not match its certificate, if the other one does. Keys of CAs cannot be issued again. */
+function unusedCopyOf(file: string): readonly string[] {
+  const [certificate] = certificatesIn(readAsItIs(file.replace(/\.key$/, '.crt'))?.text ?? '');
+  if (!certificate || certificate.x509.ca) return [];
+
+  const matches = (text = '') => unlessDamaged(() => matchesCertificate(certificate, new SecretPem(text)));
+  if (matches(decryptedTextOf(file))) return [file];
+  return matches(readAsItIs(file)?.text) ? [file + AGE_SUFFIX] : [];
+}
+
+/**
+ * Encrypts secret files for these recipients. No file is replaced or removed before all new ones were decrypted and read back.
+ * @param files paths without `.age`
+ * @param earlierCopy an earlier text of an encrypted file. It is used again if it is still right: each encryption gives other bytes,
+ * which git would show as a change
+ */
+async function encryptFiles(
+  files: readonly string[],
+  recipients: readonly string[],
+  identities: readonly Identity[],
+  earlierCopy?: (path: string) => string | undefined,
+): Promise<void> {
+  const encrypt = async (file: string): Promise<AtomicFile> => {
+    const path = file + AGE_SUFFIX;
+    const text = readStored(file)?.text ?? '';
+    const isRight = async (copy: string) =>
+      isSameSet(recipientsOf(copy), recipients) && (await open(copy, identities)) === text;
+
+    const earlier = earlierCopy?.(path);
+    if (earlier && (await isRight(earlier))) return { path, content: earlier, mode: 0o600 };
+
+    const [content = ''] = await encryptTexts([text], recipients);
+    if (!(await isRight(content))) throw notWrittenCorrectly(path);
+    return { path, content, mode: 0o600 };
+  };
+
+  await writeFilesAtomic(await Promise.all(files.map(encrypt)), { readBack: true });
+  await removeFiles(files);
+}
+
+const isSameSet = (a: readonly string[], b: readonly string[]): boolean =>
+  a.every((each) => b.includes(each)) && b.every((each) => a.includes(each));

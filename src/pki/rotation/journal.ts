@@ -260,3 +260,9 @@ export function currentPhaseText(journal: Journal): string {
     ? 'only the old one is trusted again'
     : phaseText(phase, journal.subjects);
 }
+
+/** Writes the journal, which activates the files of the next phase. */
+export async function writeJournal(store: PkiStore, journal: Journal): Promise<Journal> {
+  await store.write([{ path: JOURNAL, content: `${JSON.stringify(journal, undefined, 2)}\n` }]);
+  return journal;
+}

@@ -3,22 +3,15 @@ import { BootstrapError } from '../../util/errors.ts';
 import { SecretPem } from '../../util/secret.ts';
 import type { Sources } from '../ensure.ts';
 import { AUTHORITY_PATHS, type PkiInventory } from '../inventory.ts';
-import { settle } from '../secrets/encryption.ts';
 import type { PkiFile, PkiStore } from '../store.ts';
-import { CHAIN } from '../trust/chain.ts';
 import type { GivenAuthority } from '../trust/given-authority.ts';
-import { recordRetired } from '../trust/retired.ts';
-import { joinPem, readCertificate, readCertificates } from '../x509/certificate.ts';
+import { joinPem, readCertificate } from '../x509/certificate.ts';
 import { matchesCertificate, privateKey, publicPem } from '../x509/keys.ts';
 import { unlessDamaged } from '../x509/pem-blocks.ts';
 import { issueAuthority } from '../x509/x509.ts';
-import { signerIn } from './faults.ts';
-import { inspectFiles, type RotationFiles, withFingerprints } from './files.ts';
-import { currentRecord, isOnlyPrepared, isRollback, JOURNAL, type Journal, NEW } from './journal.ts';
-import { probeFile } from './key-file.ts';
+import { NEW } from './journal.ts';
 import { isPrepared } from './new-authority.ts';
-import { acceptedKeys, trustedBundle, untrustedIssuers } from './overlay.ts';
-import { rotatedIn, type Subject } from './phases.ts';
+import type { Subject } from './phases.ts';
 
 /**
  * Writes the new keys, then the new CA certificates to `pki/rotation/new/`, where they are not used yet. Reuses files of an
@@ -122,101 +115,4 @@ function hasKeyPair(store: PkiStore, path: string): boolean {
   if (!key || !certificate) return false;
 
   return unlessDamaged(() => matchesCertificate(readCertificate(certificate.text), new SecretPem(key.text))) ?? false;
-}
-
-/** Writes the journal, which activates the files of the next phase. */
-export async function writeJournal(store: PkiStore, journal: Journal): Promise<Journal> {
-  await store.write([{ path: JOURNAL, content: `${JSON.stringify(journal, undefined, 2)}\n` }]);
-  return journal;
-}
-
-/**
- * Ends a rotation. If it was completed, the new keys and certificates replace the old ones; if it was rolled back, the old ones stay.
- * Until the journal is removed, the store returns the files of the last phase, so an interrupted run does no harm and can be
- * resumed with the same call.
- * @param store without the overlay of a rotation
- * @param keepsNewFiles `pki/rotation/` stays
- */
-export async function finishRotation(
-  store: PkiStore,
-  journal: Journal,
-  { keepsNewFiles = false, report }: Finish = {},
-): Promise<void> {
-  if (journal.encryption) await settle(store, journal);
-
-  const subjects = rotatedIn(journal.subjects);
-  if (currentRecord(journal).phase === 'distrust' && subjects.length) {
-    // from here on, a bundle or chain that is missing has been removed on purpose
-    const finishing = await writeJournal(store, { ...withFingerprints(store, journal), isFinishing: true });
-    for (const subject of subjects) {
-      await recordRetired(inspectFiles(store, finishing, subject));
-      await replace(inspectFiles(store, finishing, subject));
-    }
-  }
-
-  if (isRollback(journal)) {
-    for (const subject of isOnlyPrepared(journal) ? [] : subjects) {
-      await recordRetired(inspectFiles(store, journal, subject));
-      await untrustNew(inspectFiles(store, journal, subject));
-    }
-    // before the journal: the next rotation would take over keys that are left
-    if (!keepsNewFiles) await store.removeTree('rotation');
-  }
-
-  await report?.();
-  await store.remove([JOURNAL]);
-  if (!keepsNewFiles) await store.removeTree('rotation');
-}
-
-interface Finish {
-  readonly keepsNewFiles?: boolean;
-  /** Runs when the keys were deleted, but a second run would still finish this rotation. */
-  report?(): Promise<void>;
-}
-
-/** The bundle or `sa.pub` has the new key only if the user has restored it from a node. */
-async function untrustNew(files: RotationFiles): Promise<void> {
-  const { store, subject, paths, keys } = files;
-  if (!probeFile(store, paths.trusted).fingerprints.includes(keys.new.fingerprint)) return;
-
-  const content = subject === 'service-account' ? acceptedKeys(files, 'prepare') : trustedBundle(files, 'prepare');
-  await store.write([{ path: paths.trusted, content }]);
-}
-
-/** Replaces the old files of a CA or key by the new ones, in an order that allows repeating this after an interruption. */
-async function replace(files: RotationFiles): Promise<void> {
-  const { store, subject, paths } = files;
-  const key = files.read(paths.key[signerIn(files, 'distrust')]);
-  if (subject === 'service-account') {
-    const accepted = acceptedKeys(files, 'distrust');
-    // sa.pub is written first: for earlier versions, the old sa.key shows which public key to remove from it
-    if (key) await store.write([{ path: paths.trusted, content: accepted }, secret(paths.key.old, key.text)]);
-    return;
-  }
-
-  const certificate = files.read(paths.certificate.new);
-  if (!certificate) return;
-
-  const bundle = trustedBundle(files, 'distrust');
-  if (subject === 'kubernetes') {
-    // the chain is written before the bundle, which may have the only copy of the root
-    const chain = untrustedIssuers(files, 'distrust');
-    if (chain) await store.write([{ path: CHAIN, content: chain }]);
-    else await store.remove([CHAIN]);
-  }
-
-  // the bundle is written before the CA certificate: for earlier versions, the old certificate shows which CA to remove from it
-  if (readCertificates(bundle).length > 1) await store.write([{ path: paths.trusted, content: bundle }]);
-  else await store.remove([paths.trusted]);
-
-  // for an external CA, the old key is removed first: next to the new certificate, it would count as the key of the new CA
-  if (!key) await store.remove([paths.key.old]);
-  await store.write([
-    ...(key ? [secret(paths.key.old, key.text)] : []),
-    { path: paths.certificate.old, content: certificate.text },
-  ]);
-}
-
-function secret(path: string, text: string): PkiFile {
-  return { path, content: new SecretPem(text) };
 }

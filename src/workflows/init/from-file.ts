@@ -1,9 +1,9 @@
 import { existsSync, lstatSync } from 'node:fs';
 import { isDeepStrictEqual } from 'node:util';
 import { parse } from 'yaml';
-import { controlPlaneTrees, isWorker } from '../../config/cluster.ts';
 import { clusterFileError } from '../../config/load.ts';
 import { applySet, parsePath } from '../../config/merge/set-option.ts';
+import { controlPlaneTrees, isWorker } from '../../config/node-entries.ts';
 import { profilesForFile } from '../../config/profiles/find.ts';
 import { readTextFile } from '../../config/read/read-file.ts';
 import { readYaml } from '../../config/read/read-yaml.ts';

@@ -1,5 +1,5 @@
-import { controlPlaneTrees } from '../../config/cluster.ts';
 import { POD_SUBNETS, SERVICE_SUBNETS } from '../../config/merge/default-values.ts';
+import { controlPlaneTrees } from '../../config/node-entries.ts';
 import { asList, asStrings, asText, at, type Tree } from '../../config/tree.ts';
 import {
   type Cidr,

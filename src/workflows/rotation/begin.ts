@@ -9,6 +9,7 @@ import { pkiInventory } from '../../pki/inventory.ts';
 import { GENERATIONS, generationsText } from '../../pki/records/generation.ts';
 import { findLostKeys, lacksNewFiles, rejectFaults } from '../../pki/rotation/faults.ts';
 import { inspectFiles, keepsKey, withFingerprints } from '../../pki/rotation/files.ts';
+import { finishRotation } from '../../pki/rotation/finish.ts';
 import {
   beginJournal,
   canRollBack,
@@ -17,6 +18,7 @@ import {
   isRollback,
   type Journal,
   resumeOption,
+  writeJournal,
 } from '../../pki/rotation/journal.ts';
 import { shownOnDisk } from '../../pki/rotation/key-file.ts';
 import {
@@ -28,7 +30,7 @@ import {
 import { isPrepared, rejectSameTrust, warnAboutNewAuthority } from '../../pki/rotation/new-authority.ts';
 import { knownCertificates, readJournal } from '../../pki/rotation/overlay.ts';
 import { commandOf, rotatedIn, type Subject, subjectsText } from '../../pki/rotation/phases.ts';
-import { finishRotation, prepareGiven, prepareNew, writeJournal } from '../../pki/rotation/prepare.ts';
+import { prepareGiven, prepareNew } from '../../pki/rotation/prepare.ts';
 import { restoreJournal } from '../../pki/rotation/restore.ts';
 import { keyFile, keyNameOf } from '../../pki/secrets/encryption.ts';
 import { isEncrypted } from '../../pki/store.ts';

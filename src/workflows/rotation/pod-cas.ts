@@ -1,7 +1,6 @@
 import type { ManagedNode } from '../../health/connect/managed-node.ts';
 import { nameOf } from '../../kubernetes/api/manifest.ts';
-import { currentRecord, type Journal, markTime } from '../../pki/rotation/journal.ts';
-import { writeJournal } from '../../pki/rotation/prepare.ts';
+import { currentRecord, type Journal, markTime, writeJournal } from '../../pki/rotation/journal.ts';
 import type { CaPair } from '../../pki/trust/trust-bundles.ts';
 import { readyApi } from '../../session/connections.ts';
 import { MACHINES_AT_ONCE, mapConcurrent } from '../../util/concurrency.ts';

@@ -1,5 +1,6 @@
 import { type RenderedDirectory, renderIfPossible } from '../../directory/cluster-directory.ts';
 import { explainPhase } from '../../directory/phase-changes.ts';
+import { finishRotation } from '../../pki/rotation/finish.ts';
 import {
   beginRollback,
   currentPhaseText,
@@ -13,8 +14,8 @@ import {
   markWorkersDone,
   nextAction,
   nextPhase,
+  writeJournal,
 } from '../../pki/rotation/journal.ts';
-import { finishRotation, writeJournal } from '../../pki/rotation/prepare.ts';
 import { rollBackEncryption, takeUp } from '../../pki/secrets/encryption.ts';
 import { describeManifests } from '../../rules/manifest-reasons.ts';
 import type { Run } from '../../session/run.ts';

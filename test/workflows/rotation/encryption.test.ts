@@ -1,8 +1,7 @@
 import { expect, onTestFinished, test } from 'vitest';
 import { openApi } from '../../../src/clients/api-client.ts';
 import type { EncryptionSettings } from '../../../src/config/cluster.ts';
-import { beginJournal, enterPhase } from '../../../src/pki/rotation/journal.ts';
-import { writeJournal } from '../../../src/pki/rotation/prepare.ts';
+import { beginJournal, enterPhase, writeJournal } from '../../../src/pki/rotation/journal.ts';
 import {
   decryptOnlyEncryptions,
   ensureEncryption,

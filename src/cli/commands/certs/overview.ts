@@ -12,9 +12,10 @@ import {
 } from '../../../health/certificates/inventory.ts';
 import { type LiveView, liveView } from '../../../health/certificates/live.ts';
 import { CERTIFICATE } from '../../../output/serve/published.ts';
+import { availablePki } from '../../../pki/available.ts';
 import { day, renewalWindow } from '../../../pki/checks/life.ts';
 import { type LeafEntry, leafName, leafNode } from '../../../pki/inventory.ts';
-import { availablePki, type ListedCertificate, type ListedPki, listPki } from '../../../pki/list.ts';
+import { type ListedCertificate, type ListedPki, listPki } from '../../../pki/list.ts';
 import { openPkiStore, openPlainStore, readStored, withoutKeys } from '../../../pki/store.ts';
 import { warnAboutIssuers } from '../../../pki/trust/issuer-limits.ts';
 import { warnAboutOtherTrust } from '../../../pki/trust/other-trust.ts';

@@ -1,5 +1,5 @@
+import { finishRotation } from '../../../pki/rotation/finish.ts';
 import { isOnlyPrepared, isRollback, type Journal } from '../../../pki/rotation/journal.ts';
-import { finishRotation } from '../../../pki/rotation/prepare.ts';
 import { BootstrapError } from '../../../util/errors.ts';
 import { beginRotation, discardIfRejected, warnAboutNewAuthorities } from '../begin.ts';
 import { ALREADY_FINISHED, repairDirectory, takeEarlierEnd } from '../command.ts';

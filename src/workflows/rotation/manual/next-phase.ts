@@ -14,10 +14,10 @@ import {
   markWorkersDone,
   nextPhase,
   removesTrust,
+  writeJournal,
 } from '../../../pki/rotation/journal.ts';
 import { readJournal, withRotation } from '../../../pki/rotation/overlay.ts';
 import { commandOf, hasReached } from '../../../pki/rotation/phases.ts';
-import { writeJournal } from '../../../pki/rotation/prepare.ts';
 import type { PkiStore } from '../../../pki/store.ts';
 import { manifestPath } from '../../../render/draft-node.ts';
 import { missingPins } from '../../../render/own-images.ts';
