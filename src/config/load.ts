@@ -206,11 +206,11 @@ const encryptedPatches = ({ patches, sources }: SpecContents) =>
 
 /** Any random word of a secret file counts. A pod or a patch has other words too, such as the digests of images. */
 function secretsInContents({ files, sources }: SpecContents): readonly string[] {
-  const whole = [
+  const secretFiles = [
     ...files.filter(({ looksSecret, isLocked, template }) => looksSecret && !isLocked && !template),
     ...sources.filter(({ state }) => state === 'decrypted' || state === 'copy'),
   ];
-  const contents = new Set(whole.map(({ content }) => content));
+  const contents = new Set(secretFiles.map(({ content }) => content));
   const others = sources.filter(
     ({ state, isSecret, content }) => state === 'plain' && isSecret && !contents.has(content),
   );

@@ -130,9 +130,11 @@ export function withHiddenSecrets(tree: Tree, { layers }: Pick<Cluster, 'layers'
 
   return mapScalars(maskSecrets(tree), (scalar, path) => {
     const text = String(scalar.value);
-    const isWhole = paths.has(scalar.path) || (belowValues(path) && copies.has(text));
+    const isEntirelySecret = paths.has(scalar.path) || (belowValues(path) && copies.has(text));
     const isFreeForm = path.some((segment) => [...FREE_FORM, 'content', 'containers'].includes(String(segment)));
-    const shown = isWhole ? HIDDEN : hideSecrets(settingWithoutSecrets(text), isFreeForm ? 'asValues' : 'everywhere');
+    const shown = isEntirelySecret
+      ? HIDDEN
+      : hideSecrets(settingWithoutSecrets(text), isFreeForm ? 'asValues' : 'everywhere');
     return shown === text ? scalar : fromJson(shown, scalar.path, scalar.origin);
   });
 }

@@ -293,10 +293,10 @@ function leafWarnings({ leaf, reasons }: LeafVerdict, store: PkiStore): readonly
 }
 
 /** Warns if the service account key does not have the configured algorithm: it is never replaced automatically. */
-function serviceAccountAdvice(key: SecretPem, { serviceAccountAlgorithm: wanted }: PkiInventory, store: PkiStore) {
+function serviceAccountAdvice(key: SecretPem, { serviceAccountAlgorithm: desired }: PkiInventory, store: PkiStore) {
   const algorithm = keyAlgorithm(privateKey(key));
-  if (algorithm === wanted) return [];
-  const text = `${store.shown(SERVICE_ACCOUNT.key)}: is still ${algorithm}, but spec.pki.serviceAccountAlgorithm is ${wanted}`;
+  if (algorithm === desired) return [];
+  const text = `${store.shown(SERVICE_ACCOUNT.key)}: is still ${algorithm}, but spec.pki.serviceAccountAlgorithm is ${desired}`;
   return [warning(text, `set it to ${algorithm}, or rotate the key`)];
 }
 

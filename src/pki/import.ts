@@ -33,7 +33,7 @@ export interface ImportedPki {
 
 /** An existing PKI with the layout of kubeadm's `/etc/kubernetes/pki`. */
 export interface PkiSource {
-  /** The name of the whole source for messages. */
+  /** The name of the entire source for messages. */
   readonly name: string;
   /** The name of one of its files for messages, by its path in the source: `etcd/ca.crt`. */
   shown(file: string): string;

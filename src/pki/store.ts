@@ -44,7 +44,7 @@ export const recipientsIn = (text: string): readonly string[] =>
  */
 export function readRecipients(root: string): readonly string[] | undefined {
   const file = join(root, RECIPIENTS);
-  const text = readAsItIs(file)?.text;
+  const text = readRawFile(file)?.text;
   if (text === undefined) return undefined;
 
   const found = recipientsIn(text);
@@ -178,10 +178,10 @@ export function openPlainStore(directory: string): PkiStore {
  * @throws BootstrapError if it exists but cannot be read
  */
 export function readStored(file: string): StoredFile | undefined {
-  const plain = readAsItIs(file);
+  const plain = readRawFile(file);
   if (plain) return plain;
 
-  const encrypted = readAsItIs(file + AGE_SUFFIX);
+  const encrypted = readRawFile(file + AGE_SUFFIX);
   if (!encrypted) return undefined;
 
   const text = openedText(encrypted.text);
@@ -219,7 +219,7 @@ export function withoutKeys(store: PkiStore): PkiStore {
  * Reads a file without decrypting it.
  * @throws BootstrapError if it exists but cannot be read
  */
-export function readAsItIs(file: string): StoredFile | undefined {
+export function readRawFile(file: string): StoredFile | undefined {
   try {
     // lstat is much faster than a failed open; new clusters have no files yet
     if (!lstatSync(file, { throwIfNoEntry: false })) return undefined;

@@ -79,7 +79,7 @@ export interface DraftPod {
 }
 
 /**
- * Whether this file of the node gets a protection. A renewal brings none back: it must restart nothing, and evict no pod.
+ * Whether this file of the node gets a protection. A renewal restores none: it must restart nothing, and evict no pod.
  * @param setting the flag or field that lists the protections; without it, a file has the defaults
  */
 export const getsProtection =

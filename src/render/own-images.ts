@@ -19,7 +19,7 @@ export interface OwnImage extends ImageParts {
 }
 
 /**
- * The reference with which nodes run one of our images: its pin in `spec.images`, or else its tag.
+ * The reference with which nodes run one of our images: its pin in `spec.images`, or otherwise its tag.
  * @param node for etcd, whose image can differ between nodes
  */
 export function imageOf(cluster: Cluster, name: OwnImageName, node?: ClusterNode): string {

@@ -24,7 +24,7 @@ const MANY = THREE.replace('[10.0.0.11]}', '[10.0.0.11], hostname: machine, labe
 const EXTERNAL =
   'etcd: {external: {endpoints: ["https://10.0.1.1:2379"], caFile: /etc/e/ca, certFile: /etc/e/c, keyFile: /etc/e/k}}';
 
-/** Each profile in a cluster file that says something itself. */
+/** Each profile in a cluster file that has settings of its own. */
 const PROFILES: Readonly<Record<string, string>> = {
   single: ONE,
   ha: `${MANY}\nnetworking: {podSubnet: 10.244.0.0/16}`,
@@ -83,7 +83,7 @@ async function flagsOf(cluster: Cluster): Promise<ReadonlyMap<string, string>> {
   return found;
 }
 
-/** What stands at a place in the file that it names. */
+/** The text at a place in the file that it names. */
 function written({ path, origin }: Located, spec: string): Json | undefined {
   if (!('place' in origin)) return undefined;
   const text = origin.kind === 'profile' ? readFileSync(join(root, origin.place.file), 'utf8') : spec;

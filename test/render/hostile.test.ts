@@ -42,7 +42,7 @@ const text = fc.oneof(
 const cluster = clusterOf(specOf(3));
 const context: RenderContext = await contextFor(cluster);
 
-/** The cluster with a string from `next` in every place that holds one; what decides about whole blocks stays. */
+/** The cluster with a string from `next` in every place that holds one; values that select entire blocks are unchanged. */
 function withStrings(next: () => string): Cluster {
   const at = { path: '', origin: { kind: 'default', rule: '' } } as const;
   // the schema allows no such characters in these fields, and the template of the kubelet's unit rejects them
@@ -170,7 +170,7 @@ describe('hostile strings in every field', () => {
 
   const hasKubectl = needTool('kubectl');
 
-  /** `kubectl label --local` reads YAML with the parser that the kubelet has, and does not look at the types of fields. */
+  /** `kubectl label --local` reads YAML with the parser that the kubelet has, and does not check the types of fields. */
   const kubectl = (input: string) =>
     JSON.parse(
       execFileSync('kubectl', ['label', '--local', '-f', '-', 'a=b', '-o', 'json'], { input, encoding: 'utf8' }),

@@ -255,7 +255,7 @@ describe.skipIf(!hasAnalyze)('systemd', () => {
 
   const manager = ['/lib/systemd/systemd', '/usr/lib/systemd/systemd'].find(existsSync);
 
-  /** The command lines that a manager in test mode has read; it refuses to run as root. Undefined where it does not run here. */
+  /** The command lines that a manager in test mode has read; it does not run as root. Undefined where it does not run here. */
   function dumpedCommand(): string | undefined {
     if (!manager) return undefined;
     writeFileSync(join(dir, 'default.target'), '[Unit]\nDefaultDependencies=no\nWants=kubelet.service\n');

@@ -8,7 +8,7 @@ import { file, diagnosticsOf as problemsInFile, THREE } from '../support/spec.ts
 test.each([
   ['1.2.3', 'NodeRestriction', 'NodeRestriction,DenyServiceExternalIPs'],
   ['1.2.10', 'AlwaysAdmit,NodeRestriction', 'NodeRestriction'],
-])('the remedy for check %s has the whole new value', (id, current, advised) => {
+])('the remedy for check %s has the complete new value', (id, current, advised) => {
   const check = CIS_CHECKS.find((each) => each.id === id);
   expect(check && remedyFor(check, [current])).toBe(
     `set spec.apiServer.extraArgs.enable-admission-plugins to ${advised}`,
@@ -42,6 +42,6 @@ test.each([
   ['encryption: true', 'the fields of this map are provider'],
   ['nodeGroups: {gpu: {taints: ["gpu=yes:NoExecute"]}}', 'are key, value, effect'],
   ['values: {version: 1.10}', 'templates insert 1.1'],
-])('the message for `%s` says what to write', (line, advice) => {
+])('the message for `%s` shows what to write', (line, advice) => {
   expect(problemsInFile(file(`${THREE}\n${line}`)).join('\n')).toContain(advice);
 });

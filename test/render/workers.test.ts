@@ -236,7 +236,7 @@ ExecStart=/usr/bin/kubelet \\
       expect.stringContaining('AlwaysAllow: every client of the kubelet can run commands'),
     ]);
     expect(await said({ kubelet: { extraArgs: { 'enable-server': true } } })).toHaveLength(3);
-    // its health it always tells, on loopback
+    // it always serves its health endpoint, on loopback
     expect(await diagnosticsOf(alone({}, { staticPods: [{ manifest: ports(10248) }] }))).toEqual([
       expect.stringContaining('port 10248 is already used by kubelet (healthzPort)'),
     ]);

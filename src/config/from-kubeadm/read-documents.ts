@@ -7,7 +7,7 @@ import type { NotCarried } from './sort-fields.ts';
 export interface KubeadmDocument {
   readonly kind: Kind;
   readonly tree: MapTree;
-  /** The whole document, for messages. */
+  /** The entire document, for messages. */
   readonly at: Located;
 }
 

@@ -134,7 +134,7 @@ function* compareLayers(base: Tree | undefined, over: Tree | undefined): Generat
 }
 
 function* reportDropped(base: Tree, over: Tree): Generator<Diagnostic> {
-  // in these maps, null is the explicit way to remove something
+  // in these maps, null is an explicit removal
   if (isNull(over) && /\.(?:extraArgs|config|values)[.[]/.test(over.path)) return;
 
   const kept = new Set(asList(over).flatMap(identitiesOf));
@@ -152,7 +152,7 @@ function* reportDropped(base: Tree, over: Tree): Generator<Diagnostic> {
 
 const textOf = (item: Tree, fields: readonly string[]) => fields.map((key) => asText(at(item, [key]))).find(Boolean);
 
-/** Keys that identify a list entry across layers: its name, path or else its content, once for each node that it is limited to. */
+/** Keys that identify a list entry across layers: its name, path or otherwise its content, once for each node that it is limited to. */
 function identitiesOf(item: Tree): readonly string[] {
   const content = (tree: Tree): unknown => {
     if (tree.kind === 'scalar') return tree.value;

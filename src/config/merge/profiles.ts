@@ -171,8 +171,8 @@ function* checkNodeCount(spec: MapTree, { name, requires }: Profile): Generator<
   const nodes = controlPlaneTrees(spec).length;
   if (nodes === 0) return;
 
-  const wrongCount = (wanted: string) => {
-    const message = `has ${count(nodes, 'node')}, not ${wanted}, as profile "${name}" requires`;
+  const wrongCount = (required: string) => {
+    const message = `has ${count(nodes, 'node')}, not ${required}, as profile "${name}" requires`;
     const hint = name === 'single' ? GROWTH_HINT : 'change the number of control-plane nodes, or use another profile';
     return errorAt(locate(spec, ['nodes']), message, hint);
   };

@@ -183,8 +183,8 @@ export const TYPE_WORDS: Readonly<Record<string, string>> = {
   null: 'null',
 };
 
-function wrongType(where: Located, wanted: unknown, value: Tree | undefined, schema: SchemaNode = {}): Diagnostic {
-  const types = [wanted].flat().map((type) => TYPE_WORDS[String(type)] ?? String(type));
+function wrongType(where: Located, expected: unknown, value: Tree | undefined, schema: SchemaNode = {}): Diagnostic {
+  const types = [expected].flat().map((type) => TYPE_WORDS[String(type)] ?? String(type));
   const message = `must be ${types.join(' or ')}, not ${show(value)}`;
 
   if (types.includes('a map') && value?.kind === 'scalar' && !mayBeSecret(where)) {
@@ -192,16 +192,16 @@ function wrongType(where: Located, wanted: unknown, value: Tree | undefined, sch
     if (spaced) return errorAt(where, NO_SPACE, `write ${spaced}`);
   }
 
-  return errorAt(where, message, typeHint(where, wanted, value) ?? shapeHint(schema));
+  return errorAt(where, message, typeHint(where, expected, value) ?? shapeHint(schema));
 }
 
 /** How to write flags, environment variables and texts. */
-function typeHint(where: Located, wanted: unknown, value: Tree | undefined): string | undefined {
+function typeHint(where: Located, expected: unknown, value: Tree | undefined): string | undefined {
   if (where.path.endsWith('.extraArgs') && value?.kind === 'list')
     return 'write `name: value` pairs, as in kubeadm v1beta3';
   if (/\.extraArgs[.[]/.test(where.path)) return 'write it as on the command line: "key=value,key=value"';
 
-  const needsText = [wanted].flat().join() === 'string';
+  const needsText = [expected].flat().join() === 'string';
   if (!needsText || value?.kind !== 'scalar' || value.value === null) return undefined;
   return mayBeSecret(where) ? 'write it in quotes' : `write it in quotes: ${JSON.stringify(value.source)}`;
 }

@@ -9,7 +9,7 @@ import { settingsIn } from './settings-in-text.ts';
 /** Decides what is secret, for modes, git, API objects and all output (docs/reference/templates.md#secrets). */
 
 /**
- * - `certain`: the user has said so, or it is a private key.
+ * - `certain`: the user has marked it, or it is a private key.
  * - `likely`: its name, its format or its use shows it.
  * - `possible`: nothing shows it, and nothing rules it out. It is neither shown nor copied to the API, but modes and git ignore this.
  */
@@ -48,7 +48,7 @@ interface TemplateValue {
 
 interface File {
   readonly kind: 'file';
-  /** On the node, or else in the cluster directory. */
+  /** On the node, or otherwise in the cluster directory. */
   readonly path: string;
   readonly content: Buffer | string;
   /** The field `sensitive`. */
@@ -152,7 +152,7 @@ const isGenerated = (name: string, value: string): boolean =>
 /** `webhook-cert`, `cert-manager/ca` with its namespace, or the key `DB_PASSWORD`. */
 const isObjectName = (value: string): boolean => /^[a-z][\w./-]*$/i.test(value) && !looksRandom(value);
 
-/** What stands in the place of a secret, or says how to get one. */
+/** A placeholder for a secret, or a reference to one. */
 const PLACEHOLDERS = [
   // switches, and the words of nsswitch.conf, PAM and sudoers
   /^(?:true|false|yes|no|on|off|null|nil|none|~|all|auto|default|(?:en|dis)abled?|optional|required|files|compat|sss|systemd|ldap|nis|winbind|altfiles|cache)$/i,

@@ -8,7 +8,7 @@ import type { Setting, Variable } from './secrecy.ts';
 /** In quotes, or up to a separator. */
 const VALUE = String.raw`(?:"(?<double>(?:[^"\\]|\\.){0,4000})"|'(?<single>[^']{0,4000})'|(?<bare>(?![={[])(?:[^\s"',;\]}]|[,;\]}](?=[\w!#%&*+/=?@^~-])){1,4000})|(?<none>))`;
 
-/** The values are only looked at, because they can contain further settings: `Environment="TOKEN=…"`. */
+/** The values are only inspected, because they can contain further settings: `Environment="TOKEN=…"`. */
 const FORMS = [
   // `name: value`, `"name": ["value"]`, `--name=value`
   String.raw`(?<![\w.$-])-{0,2}(?<name>[A-Za-z_][\w.-]{0,100})["']?[ \t]{0,40}(?<sign>[=:])(?!\/\/)[ \t]*(?:\[ ?(?!(?:another )?secret\]|hidden\]))?`,
@@ -43,7 +43,7 @@ interface Parent {
   readonly hasStem: boolean;
 }
 
-/** A command can continue in the next line, and a JSON string can hold a whole file. */
+/** A command can continue in the next line, and a JSON string can hold an entire file. */
 function linesOf(text: string): readonly string[] {
   const unquoted = (line: string) => line.replace(/\\+(["n])/g, (_, character) => (character === 'n' ? '\n' : '"'));
   return text

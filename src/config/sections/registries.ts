@@ -51,7 +51,7 @@ export function buildRegistries(spec: Tree, cas: ReadonlyMap<string, string>): R
 export const urlOf = ({ hosts }: Registries, place: string): string =>
   `${hosts.get(registryOf(place))?.isPlain ? 'http' : 'https'}://${place}`;
 
-/** The hosts to which the settings of each entry apply: its mirrors, or else the registry. A login never goes to both. */
+/** The hosts to which the settings of each entry apply: its mirrors, or otherwise the registry. A login never goes to both. */
 function targetsOf(spec: Tree) {
   return entriesOf(at(spec, ['registries'])).flatMap(([name, entry]) => {
     const mirrors = asStrings(at(entry, ['mirrors']));

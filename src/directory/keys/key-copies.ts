@@ -3,7 +3,7 @@ import { existsSync, readdirSync } from 'node:fs';
 import { join, relative, resolve } from 'node:path';
 import { GENERATED_DIRS } from '../../config/read/allowed-paths.ts';
 import { AUTHORITY_PATHS } from '../../pki/inventory.ts';
-import { openPlainStore, readAsItIs } from '../../pki/store.ts';
+import { openPlainStore, readRawFile } from '../../pki/store.ts';
 import { makeDirectory, writeFileAtomic } from '../../util/atomic-file.ts';
 import { parseJson } from '../../util/json.ts';
 import { holdsKey } from '../../util/secret.ts';
@@ -20,7 +20,7 @@ export function findKeyCopies(dir: string): readonly string[] {
 
   const isCopy = (file: string) => {
     try {
-      const text = readAsItIs(file)?.text ?? '';
+      const text = readRawFile(file)?.text ?? '';
       const clusterPems = publicFiles.flatMap((path) => store.read(path)?.text ?? []);
       return holdsKey(text) && clusterPems.map(publicKeyOf).includes(publicKeyOf(text));
     } catch {
@@ -58,7 +58,7 @@ const RECORD = join(USER_DATA, '.rendered-copies.json');
 
 /** The directories of `render --out` that still exist, as absolute paths. */
 export function listRenderedCopies(dir: string): readonly string[] {
-  const record = parseJson(readAsItIs(join(dir, RECORD))?.text ?? '');
+  const record = parseJson(readRawFile(join(dir, RECORD))?.text ?? '');
   const paths = Array.isArray(record) ? record.filter((each) => typeof each === 'string') : [];
   return paths.map((path) => resolve(dir, path)).filter((path) => existsSync(path));
 }

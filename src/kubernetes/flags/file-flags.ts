@@ -45,7 +45,7 @@ const ROWS: Readonly<Record<Component, readonly Row[]>> = {
     ['authorization-policy-file authorization-webhook-config-file egress-selector-config-file tracing-config-file'],
     ['etcd-cafile oidc-ca-file peer-ca-file token-auth-file service-account-key-file service-account-signing-key-file'],
     ['storage-compression-config'],
-    // counts as read once: the API server reloads it, but ignores the whole new file if `anonymous` differs
+    // counts as read once: the API server reloads it, but ignores the entire new file if `anonymous` differs
     ['authentication-config'],
     ['authorization-config etcd-certfile etcd-keyfile', RELOADED],
     ['kubelet-client-certificate kubelet-client-key proxy-client-cert-file proxy-client-key-file', RELOADED],

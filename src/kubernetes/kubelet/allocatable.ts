@@ -29,7 +29,7 @@ export const EVICTION_DEFAULTS: JsonMap = {
 const EVICTION_SIGNALS = { memory: 'memory.available', 'ephemeral-storage': 'nodefs.available' };
 const DEFAULT_MAX_PODS = 110;
 
-/** Reads a map from a flag, such as `cpu=1,memory=1Gi` or `memory.available<5%`, or else from the field of the configuration. */
+/** Reads a map from a flag, such as `cpu=1,memory=1Gi` or `memory.available<5%`, or otherwise from the field of the configuration. */
 export function readMap({ config, flag }: KubeletSettings, field: string, flagName: string): Json | undefined {
   const pairs = flag(flagName)
     ?.split(',')
@@ -55,15 +55,15 @@ const SIGNAL_STATS = {
   'imagefs.inodesFree': [['runtime', 'imageFs'], 'inodesFree', 'inodes'],
 } as const;
 
-/** The signals for which a kubelet with the new settings would evict pods at once, although it does not now. */
-export function listCrossedThresholds(summary: Json | undefined, now: KubeletSettings, wanted: KubeletSettings) {
+/** The signals for which a kubelet with the new settings would evict pods immediately, although it does not now. */
+export function listCrossedThresholds(summary: Json | undefined, now: KubeletSettings, desired: KubeletSettings) {
   return Object.entries(SIGNAL_STATS).flatMap(([signal, [path, freeField, totalField]]) => {
     const amount = (field: string) => Number(below(summary, 'node', ...path, field)) * 1000;
     const free = amount(freeField);
     const total = amount(totalField) + (signal === 'memory.available' ? free : 0);
     const isCrossed = (settings: KubeletSettings) =>
       total > 0 && free < computeEvictionThreshold(settings, signal, total);
-    return isCrossed(wanted) && !isCrossed(now) ? [signal] : [];
+    return isCrossed(desired) && !isCrossed(now) ? [signal] : [];
   });
 }
 

@@ -111,12 +111,12 @@ export function readSetting(setup: KubeletSetup, setting: StateSetting): string 
  */
 export function listStateChanges(
   now: KubeletSetup,
-  wanted: KubeletSetup,
+  desired: KubeletSetup,
   recordedPolicy: (file: string) => string = () => '',
 ): readonly StateSetting[] {
-  if (!now.kubelet || !wanted.kubelet) return [];
-  const before = { ...now, kubeletFlags: now.kubeletFlags ?? wanted.kubeletFlags };
-  const after = { ...wanted, kubeletFlags: wanted.kubeletFlags ?? now.kubeletFlags };
+  if (!now.kubelet || !desired.kubelet) return [];
+  const before = { ...now, kubeletFlags: now.kubeletFlags ?? desired.kubeletFlags };
+  const after = { ...desired, kubeletFlags: desired.kubeletFlags ?? now.kubeletFlags };
 
   const changedManagers = MANAGERS.filter((manager) => {
     const policy = recordedPolicy(manager.file).toLowerCase() || readSetting(before, manager);

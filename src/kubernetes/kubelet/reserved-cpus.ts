@@ -33,13 +33,13 @@ function hasOption(settings: KubeletSettings, name: string): boolean {
 }
 
 /** The old and the new number of reserved CPUs, if this change can contradict the state file. */
-export function findReservationChange(now: KubeletSettings, wanted: KubeletSettings) {
+export function findReservationChange(now: KubeletSettings, desired: KubeletSettings) {
   const from = countChosenCpus(now);
-  const to = countChosenCpus(wanted);
+  const to = countChosenCpus(desired);
   if (!from || !to || from === to) return undefined;
 
   // only with this option, the state file leaves the reserved CPUs out
-  const isStrict = hasOption(wanted, 'strict-cpu-reservation');
+  const isStrict = hasOption(desired, 'strict-cpu-reservation');
   return isStrict || to > from ? { from, to, isStrict } : undefined;
 }
 
@@ -65,11 +65,11 @@ function predictReservedCpus(settings: KubeletSettings, count: number, layout: C
  */
 export function rejectsCpuState(
   now: KubeletSettings,
-  wanted: KubeletSettings,
+  desired: KubeletSettings,
   state: Json | undefined,
   layout: CpuLayout | undefined,
 ): boolean {
-  const change = findReservationChange(now, wanted);
+  const change = findReservationChange(now, desired);
   const sharedCpus = textAt(state, 'defaultCpuSet');
   if (!change || !sharedCpus) return false;
   if (change.isStrict) return true;
@@ -78,6 +78,6 @@ export function rejectsCpuState(
   const assigned = Object.values(isMap(pods) ? pods : {})
     .flatMap((containers) => Object.values(textsAt(containers)))
     .flatMap(parseCpuList);
-  const reserved = predictReservedCpus(wanted, change.to, layout);
+  const reserved = predictReservedCpus(desired, change.to, layout);
   return assigned.some((cpu) => !reserved || reserved.includes(cpu));
 }

@@ -58,7 +58,7 @@ const claimOrExpression =
     return isRequired && 'has no claim or expression';
   };
 
-/** `claims.email` needs `claims.email_verified`, so that nobody can use the address of another person. */
+/** `claims.email` needs `claims.email_verified`, so that no user can use the address of another person. */
 const verifiedEmail: FieldCheck = (jwt) => {
   const usernameExpression = textAt(jwt, 'claimMappings', 'username', 'expression');
   const others = ['claimMappings.extra[].valueExpression', 'claimValidationRules[].expression'].flatMap((path) =>

@@ -23,9 +23,9 @@ function nanosecondsIn(text: string): bigint | undefined {
   if (!DURATION.test(text)) return undefined;
 
   let total = 0n;
-  for (const [, whole = '', fraction = '', unit = ''] of text.matchAll(PART)) {
+  for (const [, integer = '', fraction = '', unit = ''] of text.matchAll(PART)) {
     const factor = NANOSECONDS[unit] ?? 0n;
-    total += BigInt(whole) * factor + (BigInt(fraction) * factor) / 10n ** BigInt(fraction.length);
+    total += BigInt(integer) * factor + (BigInt(fraction) * factor) / 10n ** BigInt(fraction.length);
   }
 
   if (total > MAX_NANOSECONDS) return undefined;

@@ -31,8 +31,8 @@ function parse(value: unknown): Quantity | undefined {
   const found = typeof text === 'string' && text.length <= MAX_LENGTH ? QUANTITY.exec(text) : null;
   if (!found) return undefined;
 
-  const [, sign, whole = '', fraction = '', suffix = '', exponent] = found;
-  const digits = BigInt(whole + fraction);
+  const [, sign, integer = '', fraction = '', suffix = '', exponent] = found;
+  const digits = BigInt(integer + fraction);
   const toBillionths = 9 - fraction.length;
   const signed = (size: bigint) => (sign === '-' ? -size : size);
 

@@ -41,7 +41,7 @@ export function etcdNeededBefore(next: Release): Release | undefined {
 
 /**
  * The tags that all members must run in between, in order, when upgrading from one version to another: the newest patch of each
- * minor version on the way, and of the current one if a member is too old for the next.
+ * minor version in between, and of the current one if a member is too old for the next.
  */
 export function etcdStopsBetween(from: Release, to: Release): readonly string[] {
   return ETCD_MINORS.map(newestEtcdTag).filter((tag) => {

@@ -3,7 +3,7 @@ import { join } from 'node:path';
 import { isObjectName } from '../../kubernetes/values/names.ts';
 import { openedText } from '../../pki/age/age.ts';
 import type { KeyPair } from '../../pki/pki.ts';
-import { AGE_SUFFIX, filesToWrite, readAsItIs, readStored } from '../../pki/store.ts';
+import { AGE_SUFFIX, filesToWrite, readRawFile, readStored } from '../../pki/store.ts';
 import type { ServedNode } from '../../render/layout.ts';
 import { podNameOf } from '../../render/static-pods/static-pod.ts';
 import {
@@ -261,7 +261,7 @@ const listFiles = (dir: string, folders = [LISTS, ENCRYPTED_LISTS]): readonly st
 /** Leaves out the files that are already stored encrypted. */
 function changedSecrets(files: readonly { path: string; content: Secret }[], { recipients }: WantedServed) {
   const changed = files.filter(({ path, content }) => {
-    const encrypted = recipients && readAsItIs(path + AGE_SUFFIX)?.text;
+    const encrypted = recipients && readRawFile(path + AGE_SUFFIX)?.text;
     return encrypted === undefined || openedText(encrypted) !== content.reveal();
   });
   return filesToWrite(changed, recipients);

@@ -40,9 +40,9 @@ const cacheKey = (root: string, { identity = '' }: Unlocking): string => `${root
  * @throws BootstrapError if the user has none
  */
 export async function loadIdentities(root: string, unlocking: Unlocking): Promise<UserIdentities> {
-  const mine = unlocking.cache.get(cacheKey(root, unlocking)) ?? (await identitiesFor(root, unlocking));
-  rememberIdentities(root, unlocking, mine);
-  return mine;
+  const userIdentities = unlocking.cache.get(cacheKey(root, unlocking)) ?? (await identitiesFor(root, unlocking));
+  rememberIdentities(root, unlocking, userIdentities);
+  return userIdentities;
 }
 
 /** The user's identities for files outside of `pki/`, such as snapshots and addons. */
@@ -50,8 +50,8 @@ export function identitySource(root: string, unlocking: Unlocking): IdentitySour
   return async () => allOf(await loadIdentities(root, unlocking));
 }
 
-export function rememberIdentities(root: string, unlocking: Unlocking, mine: UserIdentities): void {
-  unlocking.cache.set(cacheKey(root, unlocking), mine);
+export function rememberIdentities(root: string, unlocking: Unlocking, userIdentities: UserIdentities): void {
+  unlocking.cache.set(cacheKey(root, unlocking), userIdentities);
 }
 
 export const forgetIdentities = ({ cache }: Unlocking): void => cache.clear();

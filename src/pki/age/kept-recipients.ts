@@ -1,7 +1,7 @@
 import { createHmac } from 'node:crypto';
 import { join } from 'node:path';
 import { removeFiles, writeFileAtomic } from '../../util/atomic-file.ts';
-import { RECIPIENTS, readAsItIs, readStored, recipientsIn } from '../store.ts';
+import { RECIPIENTS, readRawFile, readStored, recipientsIn } from '../store.ts';
 import type { Identity } from './age.ts';
 
 /** Relative to `pki/`: the list of recipients while the keys are decrypted. */
@@ -31,7 +31,7 @@ export async function keepRecipients(
   verified: readonly string[],
   identities: readonly Identity[],
 ): Promise<void> {
-  const list = readAsItIs(join(root, RECIPIENTS))?.text ?? verified.join('\n');
+  const list = readRawFile(join(root, RECIPIENTS))?.text ?? verified.join('\n');
   const isOwn = (name: string) => identities.some(({ recipient }) => recipient === name);
   const recipients = recipientsIn(list);
   if (recipients.length < 2 && recipients.every(isOwn)) return forgetKeptRecipients(root);
@@ -47,7 +47,7 @@ export async function keepRecipients(
  * @returns in `list`, the text with only the verified recipients and the user's comments; undefined if no recipient is verified
  */
 export function readKeptRecipients(root: string, identities: readonly Identity[]) {
-  const text = readAsItIs(join(root, KEPT_RECIPIENTS))?.text ?? '';
+  const text = readRawFile(join(root, KEPT_RECIPIENTS))?.text ?? '';
   const lines = text.split('\n').map((line) => line.trim());
   const recipients = lines.filter((line) => /^age1[0-9a-z]+$/.test(line));
 

@@ -17,7 +17,7 @@ import {
   filesToWrite,
   openPlainStore,
   RECIPIENTS,
-  readAsItIs,
+  readRawFile,
   readRecipients,
   readStored,
 } from '../store.ts';
@@ -96,7 +96,7 @@ export async function unlockKeys(root: string, unlocking: Unlocking): Promise<vo
 
 /** Git would stage new keys of such a clone in plain text, and `pki encrypt` would take the ciphertext for keys. */
 function rejectLockedClone(root: string, { show }: Unlocking): void {
-  if (!readAsItIs(join(root, 'sa.key'))?.text.startsWith('\0GITCRYPT\0')) return;
+  if (!readRawFile(join(root, 'sa.key'))?.text.startsWith('\0GITCRYPT\0')) return;
   throw new BootstrapError('failed', `the keys in ${show(root)} are encrypted by git-crypt`, {
     hint: 'run `git-crypt unlock` first',
   });
@@ -134,8 +134,10 @@ export async function encryptKeys(
 
   const identityFile = join(root, OWN_IDENTITY);
   const needsIdentity = options.identity === undefined && !existsSync(identityFile) && !encrypted.length;
-  const mine = needsIdentity ? { identities: [await newIdentity()], others: [] } : await loadIdentities(root, options);
-  const { identities } = mine;
+  const userIdentities = needsIdentity
+    ? { identities: [await newIdentity()], others: [] }
+    : await loadIdentities(root, options);
+  const { identities } = userIdentities;
   await openAll(root, encrypted, options);
 
   rejectDifferentCopies(plain, options);
@@ -150,7 +152,7 @@ export async function encryptKeys(
     });
   }
 
-  const kept = readKeptRecipients(root, allOf(mine));
+  const kept = readKeptRecipients(root, allOf(userIdentities));
   const approvedRecipients = [...options.recipients, ...kept.verified];
   if (plain.length)
     rejectUnknownRecipients(root, encrypted, identities, { ...options, recipients: approvedRecipients });
@@ -159,12 +161,12 @@ export async function encryptKeys(
     const passphrase = await options.askNewPassphrase();
     await writeIdentities(identityFile, identities, passphrase);
   }
-  rememberIdentities(root, options, mine);
+  rememberIdentities(root, options, userIdentities);
 
   // from here on, new secrets are written encrypted, and all other commands reject unencrypted ones
   const recipients = await writeRecipients(root, options.recipients, identities, { initial: kept.list });
   const earlier = plain.length ? await earlierCopies?.(plain.map((file) => file + AGE_SUFFIX)) : undefined;
-  await encryptFiles(plain, recipients, identities, (file) => readAsItIs(file)?.text ?? earlier?.get(file));
+  await encryptFiles(plain, recipients, identities, (file) => readRawFile(file)?.text ?? earlier?.get(file));
   await forgetKeptRecipients(root);
 
   const unverified = kept.unverified.filter((recipient) => !recipients.includes(recipient));
@@ -180,14 +182,14 @@ export async function rekeyKeys(root: string, options: EncryptionOptions): Promi
   const { plain, encrypted } = secretsIn(root);
 
   await checkRecipients(options.recipients);
-  const mine = await loadIdentities(root, options);
-  const { identities, others, file } = mine;
+  const userIdentities = await loadIdentities(root, options);
+  const { identities, others, file } = userIdentities;
   await openAll(root, encrypted, options);
 
   rejectDifferentCopies(plain, options);
   // an identity from the passphrase-protected file is replaced below, so it is removed from the recipients
-  const givenUp = file === undefined ? [] : identities;
-  rejectUnknownRecipients(root, encrypted, identities, options, givenUp);
+  const retired = file === undefined ? [] : identities;
+  rejectUnknownRecipients(root, encrypted, identities, options, retired);
 
   const before = [...new Set(encrypted.flatMap(listedRecipients))];
   const files = [...new Set([...plain, ...encrypted.map(plainPathOf)])];
@@ -203,7 +205,7 @@ export async function rekeyKeys(root: string, options: EncryptionOptions): Promi
     nextIdentities = [fresh];
   }
 
-  const recipients = await writeRecipients(root, options.recipients, nextIdentities, { givenUp });
+  const recipients = await writeRecipients(root, options.recipients, nextIdentities, { retired });
   await encryptFiles(files, recipients, nextIdentities);
   return { files, recipients, before };
 }
@@ -273,7 +275,7 @@ function rejectUnencrypted([first, ...more]: readonly string[], { show }: Unlock
 async function openAll(root: string, files: readonly string[], unlocking: Unlocking): Promise<void> {
   const { show } = unlocking;
   const locked = files
-    .map((file) => ({ file, text: readAsItIs(file)?.text ?? '' }))
+    .map((file) => ({ file, text: readRawFile(file)?.text ?? '' }))
     .filter(({ text }) => openedText(text) === undefined);
   if (!locked.length) return;
 
@@ -283,8 +285,8 @@ async function openAll(root: string, files: readonly string[], unlocking: Unlock
       hint: RESOLVE_CONFLICT,
     });
 
-  const mine = await loadIdentities(root, unlocking);
-  const opened = await Promise.all(locked.map(({ text }) => open(text, allOf(mine))));
+  const userIdentities = await loadIdentities(root, unlocking);
+  const opened = await Promise.all(locked.map(({ text }) => open(text, allOf(userIdentities))));
   const undecryptable = locked.filter((_, i) => opened[i] === undefined);
   const [first] = undecryptable;
   if (!first) return;
@@ -292,7 +294,7 @@ async function openAll(root: string, files: readonly string[], unlocking: Unlock
   // `serve` retries this, possibly with a changed identity file
   forgetIdentities(unlocking);
   const more = undecryptable.length > 1 ? ` and ${undecryptable.length - 1} more are` : ' is';
-  const [yours] = [...mine.others, ...mine.identities];
+  const [yours] = [...userIdentities.others, ...userIdentities.identities];
   const addYou = `another recipient can add you with ${suggest(recipientCommand(yours ? [yours.recipient] : []))}`;
   const canOpenOthers = undecryptable.length < files.length;
   throw new BootstrapError('failed', `${show(first.file)}${more} not encrypted for your identity, or damaged`, {
@@ -307,7 +309,7 @@ async function openAll(root: string, files: readonly string[], unlocking: Unlock
  */
 function rejectDifferentCopies(plain: readonly string[], { show }: { show(path: string): string }): void {
   const different = plain.filter(
-    (file) => readAsItIs(file + AGE_SUFFIX) && decryptedTextOf(file) !== readAsItIs(file)?.text,
+    (file) => readRawFile(file + AGE_SUFFIX) && decryptedTextOf(file) !== readRawFile(file)?.text,
   );
   const [first] = different;
   if (first === undefined) return;
@@ -320,16 +322,16 @@ function rejectDifferentCopies(plain: readonly string[], { show }: { show(path: 
   });
 }
 
-const decryptedTextOf = (file: string): string | undefined => openedText(readAsItIs(file + AGE_SUFFIX)?.text ?? '');
+const decryptedTextOf = (file: string): string | undefined => openedText(readRawFile(file + AGE_SUFFIX)?.text ?? '');
 
 /** The copy of a leaf's key that does not match its certificate, if the other one does. Keys of CAs cannot be issued again. */
 function unusedCopyOf(file: string): readonly string[] {
-  const [certificate] = certificatesIn(readAsItIs(file.replace(/\.key$/, '.crt'))?.text ?? '');
+  const [certificate] = certificatesIn(readRawFile(file.replace(/\.key$/, '.crt'))?.text ?? '');
   if (!certificate || certificate.x509.ca) return [];
 
   const matches = (text = '') => unlessDamaged(() => matchesCertificate(certificate, new SecretPem(text)));
   if (matches(decryptedTextOf(file))) return [file];
-  return matches(readAsItIs(file)?.text) ? [file + AGE_SUFFIX] : [];
+  return matches(readRawFile(file)?.text) ? [file + AGE_SUFFIX] : [];
 }
 
 /**

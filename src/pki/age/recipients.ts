@@ -2,7 +2,7 @@ import { join } from 'node:path';
 import { suggest } from '../../util/advice.ts';
 import { writeFileAtomic } from '../../util/atomic-file.ts';
 import { BootstrapError } from '../../util/errors.ts';
-import { AGE_SUFFIX, RECIPIENTS, readAsItIs, readRecipients, recipientsIn } from '../store.ts';
+import { AGE_SUFFIX, RECIPIENTS, readRawFile, readRecipients, recipientsIn } from '../store.ts';
 import { checkRecipients, type Identity, recipientsOf } from './age.ts';
 import type { Unlocking } from './identities.ts';
 import type { EncryptionOptions } from './keys.ts';
@@ -22,7 +22,7 @@ export const recipientCommand = (recipients: readonly string[], verb = 'rekey'):
   [`bootstrap pki ${verb}`, ...recipients.map((recipient) => `--recipient ${recipient}`)].join(' ');
 
 /** The recipients in the header of an encrypted file. They are authentic only if the file was decrypted successfully. */
-export const listedRecipients = (file: string): readonly string[] => recipientsOf(readAsItIs(file)?.text ?? '');
+export const listedRecipients = (file: string): readonly string[] => recipientsOf(readRawFile(file)?.text ?? '');
 
 export const commonRecipients = (files: readonly string[]): readonly string[] =>
   files.map(listedRecipients).reduce((common, inHeader) => common.filter((recipient) => inHeader.includes(recipient)));
@@ -56,15 +56,15 @@ export function rejectChangedRecipients(
 
 /**
  * Rejects recipients in `recipients.txt` that the user did not pass to this command, unless all encrypted keys already list them.
- * @param mine the caller's identities. They count only for keys that list no recipients, because others may know an old identity
- * @param givenUp recipients that are being removed from the list
+ * @param userIdentities the caller's identities. They count only for keys that list no recipients, because others may know an old identity
+ * @param retired recipients that are being removed from the list
  */
 export function rejectUnknownRecipients(
   root: string,
   encrypted: readonly string[],
-  mine: readonly Identity[],
+  userIdentities: readonly Identity[],
   { recipients, show }: EncryptionOptions,
-  givenUp: readonly Identity[] = [],
+  retired: readonly Identity[] = [],
 ): void {
   const has = (identities: readonly Identity[], name: string) => identities.some(({ recipient }) => recipient === name);
 
@@ -73,8 +73,8 @@ export function rejectUnknownRecipients(
   const isEncryptedHere = encrypted.includes(join(root, `sa.key${AGE_SUFFIX}`));
   const recipientsPerKey = isEncryptedHere ? encrypted.map(listedRecipients) : [[]];
   const isInAllKeys = (name: string) =>
-    recipientsPerKey.every((inHeader) => (inHeader.length ? inHeader.includes(name) : has(mine, name)));
-  const isKnown = (name: string) => recipients.includes(name) || has(givenUp, name) || isInAllKeys(name);
+    recipientsPerKey.every((inHeader) => (inHeader.length ? inHeader.includes(name) : has(userIdentities, name)));
+  const isKnown = (name: string) => recipients.includes(name) || has(retired, name) || isInAllKeys(name);
   const unknown = (readRecipients(root) ?? []).filter((name) => !isKnown(name));
   if (!unknown.length) return;
 
@@ -90,17 +90,17 @@ export function rejectUnknownRecipients(
 export async function writeRecipients(
   root: string,
   others: readonly string[],
-  mine: readonly Identity[],
-  { givenUp = [], initial = HEAD }: { readonly givenUp?: readonly Identity[]; readonly initial?: string | undefined },
+  userIdentities: readonly Identity[],
+  { retired = [], initial = HEAD }: { readonly retired?: readonly Identity[]; readonly initial?: string | undefined },
 ): Promise<readonly string[]> {
   const path = join(root, RECIPIENTS);
-  const before = readAsItIs(path)?.text;
-  const isGivenUp = (line: string) => givenUp.some(({ recipient }) => recipient === line.trim());
+  const before = readRawFile(path)?.text;
+  const isGivenUp = (line: string) => retired.some(({ recipient }) => recipient === line.trim());
   const keptLines = (before ?? initial).split('\n').filter((line) => !isGivenUp(line));
 
   const isNamed = (recipient: string) => keptLines.some((line) => line.trim() === recipient);
-  const [first] = mine;
-  const caller = first && !mine.some(({ recipient }) => isNamed(recipient)) ? [first.recipient] : [];
+  const [first] = userIdentities;
+  const caller = first && !userIdentities.some(({ recipient }) => isNamed(recipient)) ? [first.recipient] : [];
   const added = [...new Set([...caller, ...others])].filter(
     (recipient) => !isNamed(recipient) && !isGivenUp(recipient),
   );

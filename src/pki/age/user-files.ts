@@ -38,10 +38,10 @@ export function encryptedAddonFiles(dir: string): readonly string[] {
 export async function openUserFiles(paths: readonly string[], identities: IdentitySource) {
   const failures = new Map<string, BootstrapError>();
   // if the user has no identity or gives a wrong passphrase, all files fail without another prompt
-  let mine: ReturnType<IdentitySource> | undefined;
+  let userIdentities: ReturnType<IdentitySource> | undefined;
   const once = () => {
-    mine ??= identities();
-    return mine;
+    userIdentities ??= identities();
+    return userIdentities;
   };
 
   for (const path of paths) {

@@ -54,13 +54,13 @@ export function lifeProblems(certificate: Certificate, file: string, now: Date, 
 export function assessLeaf(
   leaf: StoredLeaf,
   issuer: CertifiedAuthority,
-  demands: CertificateRequirements,
+  requirements: CertificateRequirements,
   store: PkiStore,
   renewal: Renewal | undefined,
 ): LeafVerdict | Diagnostic {
   const { entry, certificate, key, damage } = leaf;
-  const reasons = leafMismatches(leaf, issuer.certificate, demands);
-  const isDue = renewal !== undefined && isSelected(renewal, leaf, issuer.certificate, demands.now);
+  const reasons = leafMismatches(leaf, issuer.certificate, requirements);
+  const isDue = renewal !== undefined && isSelected(renewal, leaf, issuer.certificate, requirements.now);
   const keep: LeafVerdict = { leaf, change: undefined, key, reasons, isDue };
 
   if (!issuer.key) {
@@ -74,8 +74,8 @@ export function assessLeaf(
   }
 
   const isMissing = certificate === undefined && damage === undefined;
-  if (isMissing) return { ...keep, change: 'created', key: reusableKey(key, demands) };
-  if (isDue) return { ...keep, change: 'renewed', key: renewal.keepKeys ? reusableKey(key, demands) : undefined };
+  if (isMissing) return { ...keep, change: 'created', key: reusableKey(key, requirements) };
+  if (isDue) return { ...keep, change: 'renewed', key: renewal.keepKeys ? reusableKey(key, requirements) : undefined };
   if (!key || reasons.length) return { ...keep, change: 'reissued', key: undefined };
   return keep;
 }
@@ -100,13 +100,13 @@ export const preventsRendering = ({ kind, harmful }: Mismatch): boolean => harmf
 export function leafMismatches(
   { entry, certificate, key, isLocked, damage }: StoredLeaf,
   issuer: Certificate | undefined,
-  demands: CertificateRequirements,
+  requirements: CertificateRequirements,
 ): readonly Mismatch[] {
   if (damage !== undefined) return [{ kind: 'unreadable', message: damage, harmful: true }];
   if (!certificate) return [];
   if (!key && !isLocked) return [{ kind: 'key', message: 'has no key file', harmful: true }];
 
-  const found = issuer ? findMismatches(certificate, entry, issuer, demands) : [];
+  const found = issuer ? findMismatches(certificate, entry, issuer, requirements) : [];
   if (found.some(({ kind }) => kind === 'issuer' || kind === 'unreadable')) return found;
 
   const misfit = key && keyMismatch(certificate, key);

@@ -37,7 +37,7 @@ export function findMismatches(
   leaf: Certificate,
   entry: LeafEntry,
   issuer: Certificate,
-  demands: CertificateRequirements,
+  requirements: CertificateRequirements,
 ): readonly Mismatch[] {
   try {
     const objections = judgeCertificate(leaf, { issuer, usages: entry.usages }).map(({ kind, message }) =>
@@ -46,10 +46,10 @@ export function findMismatches(
     if (objections.some(({ kind }) => kind === 'issuer')) return objections;
 
     const found: (Mismatch | undefined)[] = [
-      ...contentMismatches(contentOf(leaf), entry, demands.algorithm),
+      ...contentMismatches(contentOf(leaf), entry, requirements.algorithm),
       ...objections,
       ...extensionMismatches(leaf, issuer),
-      lifeMismatch(leaf, issuer, demands),
+      lifeMismatch(leaf, issuer, requirements),
     ];
     return found.filter((misfit) => misfit !== undefined);
   } catch (error) {
@@ -126,10 +126,10 @@ function extensionMismatches(leaf: Certificate, issuer: Certificate): readonly M
 }
 
 /** Whether a DER name consists of exactly these attributes. */
-export function isNamed(name: Buffer, wanted: DistinguishedName): boolean {
+export function isNamed(name: Buffer, required: DistinguishedName): boolean {
   const expected = [
-    ...(wanted.organization === undefined ? [] : [`${ORGANIZATION}=${wanted.organization}`]),
-    `${COMMON_NAME}=${wanted.commonName}`,
+    ...(required.organization === undefined ? [] : [`${ORGANIZATION}=${required.organization}`]),
+    `${COMMON_NAME}=${required.commonName}`,
   ];
 
   // RDNSequence: a SEQUENCE of SETs of SEQUENCEs of type and value
@@ -156,14 +156,14 @@ const RESERVED_GROUP = /^(system|kubeadm|bootstrap):/;
 /** Kubernetes reads the user from the last CN and the groups from O. It ignores other attributes, and the subject of a server. */
 function subjectMismatch(
   { subject, commonName, groups }: Content,
-  { subject: wanted, usages }: LeafEntry,
+  { subject: required, usages }: LeafEntry,
 ): Mismatch | undefined {
-  const otherGroups = groups.filter((group) => group !== wanted.organization);
-  const isUser = commonName === wanted.commonName;
-  const hasIdentity = isUser && (wanted.organization === undefined || groups.includes(wanted.organization));
+  const otherGroups = groups.filter((group) => group !== required.organization);
+  const isUser = commonName === required.commonName;
+  const hasIdentity = isUser && (required.organization === undefined || groups.includes(required.organization));
   if (hasIdentity && !otherGroups.length) return undefined;
 
-  const message = `has the subject ${subject} instead of ${nameText(wanted)}`;
+  const message = `has the subject ${subject} instead of ${nameText(required)}`;
   const gainsRights = otherGroups.some((group) => RESERVED_GROUP.test(group));
   const isWrongClient = !hasIdentity && usages.includes('clientAuth');
   return gainsRights || isWrongClient ? harmful('subject', message) : harmless('subject', message);
@@ -195,13 +195,13 @@ const requiredNames = ({ dnsNames, addresses }: RequiredNames): readonly AltName
 ];
 
 function differingNames(names: readonly AltName[], entry: RequiredNames) {
-  const wanted = new Map(requiredNames(entry));
+  const required = new Map(requiredNames(entry));
   const extra: string[] = [];
   for (const [name, description] of names) {
-    const isWanted = wanted.delete(name);
-    if (!isWanted) extra.push(description);
+    const isRequired = required.delete(name);
+    if (!isRequired) extra.push(description);
   }
-  return { missing: [...wanted.values()], extra };
+  return { missing: [...required.values()], extra };
 }
 
 /** An entry of a subjectAltName, in the form of the keys in `requiredNames`. The first byte is its type. */
@@ -221,8 +221,8 @@ function describeName(name: Buffer): string {
   return `the address ${groups.join(':')}`;
 }
 
-function algorithmMismatch({ algorithm: actual }: Content, wanted: KeyAlgorithm): Mismatch | undefined {
-  return actual === wanted ? undefined : harmless('algorithm', `has a key of type ${actual} instead of ${wanted}`);
+function algorithmMismatch({ algorithm: actual }: Content, required: KeyAlgorithm): Mismatch | undefined {
+  return actual === required ? undefined : harmless('algorithm', `has a key of type ${actual} instead of ${required}`);
 }
 
 function extendableMismatch({ isExtendable }: Content, entry: LeafEntry): Mismatch | undefined {
@@ -230,10 +230,14 @@ function extendableMismatch({ isExtendable }: Content, entry: LeafEntry): Mismat
   return harmless('usage', `was issued ${isExtendable ? 'with' : 'without'} spec.pki.extendOnNodes`);
 }
 
-function lifeMismatch(leaf: Certificate, issuer: Certificate, demands: CertificateRequirements): Mismatch | undefined {
+function lifeMismatch(
+  leaf: Certificate,
+  issuer: Certificate,
+  requirements: CertificateRequirements,
+): Mismatch | undefined {
   const { notBefore, notAfter } = leaf;
-  const now = demands.now.getTime();
-  switch (lifeState(leaf, now, demands.renewBefore ?? renewalWindow(demands.certValidity))) {
+  const now = requirements.now.getTime();
+  switch (lifeState(leaf, now, requirements.renewBefore ?? renewalWindow(requirements.certValidity))) {
     case 'ok':
       return undefined;
     case 'not-yet-valid':

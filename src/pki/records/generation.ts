@@ -41,7 +41,7 @@ export function readGenerations(text: string): readonly Generation[] {
 const oneField = (text: string): string => text.replace(/[\t\n]+/g, ' ');
 
 /** The history, with a new generation if `trust`, the current state of the keys, differs from the state of the last one. */
-export function withPresent(
+export function withCurrentState(
   generations: readonly Generation[],
   trust: Trust,
   origin: Omit<Generation, 'id'>,
@@ -72,7 +72,7 @@ export async function noteGeneration(
   origin: Omit<Generation, 'id'>,
 ): Promise<readonly Generation[]> {
   const known = readGenerations(store.read(GENERATIONS)?.text ?? '');
-  const generations = withPresent(known, trust, origin);
+  const generations = withCurrentState(known, trust, origin);
   if (generations !== known) await store.write([{ path: GENERATIONS, content: generationsText(generations) }]);
   return generations;
 }
@@ -85,19 +85,19 @@ export async function addGeneration(store: PkiStore, trust: Trust, origin: Omit<
 }
 
 /** The relation of two histories of a cluster; `unrelated` if they have diverged. */
-type Standing =
+type Relation =
   | { readonly kind: 'same' | 'ahead' | 'unrelated' }
   /** `by`: the generations that only the other history has. */
   | { readonly kind: 'behind'; readonly by: readonly Generation[] };
 
 /** @param other not empty */
-export function compareGenerations(own: readonly Generation[], other: readonly Generation[]): Standing {
-  const mine = own.at(-1);
-  const theirs = other.at(-1);
-  if (mine?.id === theirs?.id) return { kind: 'same' };
-  if (own.some(({ id }) => id === theirs?.id)) return { kind: 'ahead' };
+export function compareGenerations(own: readonly Generation[], other: readonly Generation[]): Relation {
+  const ownLast = own.at(-1);
+  const otherLast = other.at(-1);
+  if (ownLast?.id === otherLast?.id) return { kind: 'same' };
+  if (own.some(({ id }) => id === otherLast?.id)) return { kind: 'ahead' };
 
-  const lastSharedIndex = other.findIndex(({ id }) => id === mine?.id);
+  const lastSharedIndex = other.findIndex(({ id }) => id === ownLast?.id);
   return lastSharedIndex < 0 ? { kind: 'unrelated' } : { kind: 'behind', by: other.slice(lastSharedIndex + 1) };
 }
 

@@ -130,7 +130,7 @@ export function rejectFaults(store: PkiStore, journal: Journal, isRollingBack: b
   if (faults.length) throw faultError(faults);
 }
 
-/** @throws BootstrapError with the encrypted keys that are cut off: no command can open the directory with them */
+/** @throws BootstrapError with the encrypted keys that are truncated: no command can open the directory with them */
 export function rejectUndecryptable(store: PkiStore, journal: Journal): void {
   const faults = inspectAll(store, journal).flatMap((files) => {
     const damaged = [...files.problems.keys()].filter((path) => store.read(path)?.isLocked);

@@ -86,7 +86,7 @@ function expectedKeys(source: Source): RotatedKeys {
   const recorded = withKeyInUse(source, inJournal);
   if (subject === 'service-account') return recorded;
 
-  // until a node has the new CA, `--new-ca` may replace it, also in a version that does not update the fingerprints
+  // until a node has the new CA, `--new-ca` may replace it. Its files are written before the journal gets their fingerprints
   const [certificate = recorded.new.fingerprint] = probe(paths.certificate.new).fingerprints;
   const key = probe(paths.key.new);
   const isPair = key.state === 'missing' || key.state === 'locked' || key.fingerprints.includes(certificate);
@@ -108,7 +108,7 @@ function withKeyInUse(source: Source, recorded: RotatedKeys): RotatedKeys {
   return { ...derived, old: { ...derived.old, fingerprint: inUse }, new: recorded.new };
 }
 
-/** What the files show: at the start of a rotation, and for a journal of an earlier version. */
+/** Reads the fingerprints from the files, for a journal that has none: it is new, or was rebuilt or converted. */
 function deriveKeys(source: Source): RotatedKeys {
   const { paths, probe } = source;
   const lists = [paths.trusted, ...paths.chains].filter((path) => probe(path).state !== 'missing');
@@ -162,7 +162,7 @@ function deriveAuthorities(source: Source): Omit<RotatedKeys, 'lists'> {
   };
 }
 
-/** The new key as `nodes/` shows it: the last trusted one. '' if the nodes trust nothing new. */
+/** The fingerprint of the new key according to `nodes/`: the last trusted key there. '' if the nodes trust nothing new. */
 function lastRendered({ store, paths, probe }: Source): string {
   const own = [paths.trusted, paths.certificate.old, paths.key.old].flatMap((path) => probe(path).fingerprints);
   const last = fingerprintsIn(readRendered(store, paths.trusted)?.text ?? '').at(-1) ?? '';
@@ -259,5 +259,5 @@ export function readPrivateKey({ paths, read }: RotationFiles, side: Side): Secr
   return file && new SecretPem(file.text);
 }
 
-/** Whether the new CA has the key of the old one. Earlier versions started such rotations. */
+/** Whether the new CA has the key of the old one. Such a rotation cannot be started, but a stored one can be finished. */
 export const keepsKey = ({ keys }: RotationFiles): boolean => keys.old.fingerprint === keys.new.fingerprint;

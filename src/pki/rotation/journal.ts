@@ -51,7 +51,7 @@ export interface Journal {
   readonly settings?: string;
   /** An earlier run without SSH could connect to the API. So if it does not respond now, it is down. */
   readonly hasSeenApi?: true;
-  /** Earlier versions did not record them. */
+  /** The fingerprints of the old and new keys. A subject that is not listed gets them from its files: see `inspectFiles`. */
   readonly keys?: Readonly<Partial<Record<Rotated, RotatedKeys>>>;
   /** The journal was lost, and the records were rebuilt from the generations. */
   readonly isRebuilt?: true;
@@ -103,8 +103,8 @@ export function changesSigner(journal: Journal): boolean {
  * @throws BootstrapError if it is not a valid journal
  */
 export function parseJournal(text: string, file: string): Journal {
-  const damaged = (why: string) =>
-    new BootstrapError('failed', `${file}: ${why}`, {
+  const damaged = (problem: string) =>
+    new BootstrapError('failed', `${file}: ${problem}`, {
       hint: 'restore it with git, or from a backup of pki/. Otherwise remove it, and repeat the command of the rotation, which continues from the last phase in pki/generations',
     });
 
@@ -118,9 +118,7 @@ function isJournal(value: unknown): value is Journal {
   const { version, subjects, direction, encryption, keys = {}, records } = Object(value) as Partial<Journal>;
   if (version !== 1 || !Array.isArray(subjects) || !Array.isArray(records)) return false;
 
-  const phases: unknown[] = [...phasesOf(subjects)];
-  // journals of earlier versions have this phase too: see earlier-journal.ts
-  if (subjects.includes('kubernetes')) phases.push('sign');
+  const phases: readonly unknown[] = storedPhasesOf(subjects);
 
   return (
     (direction === 'forward' || direction === 'back') &&
@@ -132,6 +130,11 @@ function isJournal(value: unknown): value is Journal {
     keys !== null &&
     Object.values(keys).every(isRotatedKeys)
   );
+}
+
+/** The phases that a stored journal can name. `convertJournal` removes the phase `sign` of the cluster CA, which no longer exists. */
+function storedPhasesOf(subjects: readonly Subject[]): readonly Phase[] {
+  return subjects.includes('kubernetes') ? [...phasesOf(subjects), 'sign'] : phasesOf(subjects);
 }
 
 function isRotatedKeys(value: unknown): boolean {
@@ -246,9 +249,9 @@ export function removesTrust(journal: Journal, phase: Phase): boolean {
 }
 
 /** During a rotation, the files of a CA are not in their usual places. */
-export function rejectDuringRotation(store: PkiStore, what: 'exported' | 'imported'): void {
+export function rejectDuringRotation(store: PkiStore, action: 'exported' | 'imported'): void {
   if (!store.read(JOURNAL)) return;
-  throw new BootstrapError('refused', `a rotation is in progress: CAs cannot be ${what} until it is complete`, {
+  throw new BootstrapError('refused', `a rotation is in progress: CAs cannot be ${action} until it is complete`, {
     hint: `${suggest('bootstrap certs rotate-ca --status')} shows its progress`,
   });
 }

@@ -88,15 +88,16 @@ export function formatRecordedPhase({ subjects, phase, direction }: RecordedPhas
 }
 
 /** The reverse of {@link formatRecordedPhase}; undefined for a generation that records another change. */
-export function parseRecordedPhase(what: string): RecordedPhase | undefined {
-  const [, rollback, names = '', name] = /^(rollback of the )?rotation of (.+), phase (\w+)$/.exec(what) ?? [];
+export function parseRecordedPhase(description: string): RecordedPhase | undefined {
+  const [, rollback, names = '', name] = /^(rollback of the )?rotation of (.+), phase (\w+)$/.exec(description) ?? [];
   const named = names.split(/,? /).flatMap((word) => SUBJECTS.filter((subject) => subject === word));
   const kind = kindOf(named);
   const subjects = kind === 'cas' ? named : [kind];
   if (!subjects.length || names !== subjectsText(subjects)) return undefined;
 
-  // earlier versions rotated CAs with a separate phase `sign`
-  const phase = phasesOf(subjects).find((each) => each === (name === 'sign' && kind === 'cas' ? 'issue' : name));
+  // a stored generation can name a phase `sign` for CAs, which is now part of `issue`
+  const currentName = name === 'sign' && kind === 'cas' ? 'issue' : name;
+  const phase = phasesOf(subjects).find((each) => each === currentName);
   return phase && { subjects, phase, direction: rollback ? 'back' : 'forward' };
 }
 

@@ -6,7 +6,7 @@ import {
   readGenerations,
   type Trust,
   tokenKeysIn,
-  withPresent,
+  withCurrentState,
 } from '../records/generation.ts';
 import type { PkiFile, PkiStore } from '../store.ts';
 import { findIssuers } from '../trust/chain.ts';
@@ -78,7 +78,7 @@ export function restoreJournal(store: PkiStore, own: Trust, onNodes: TrustOnNode
       by: 'a lost copy',
       what: formatRecordedPhase({ subjects, phase: each, direction: 'forward' }),
     };
-    generations = withPresent(generations, stateIn(each, own, pairs), origin);
+    generations = withCurrentState(generations, stateIn(each, own, pairs), origin);
   }
 
   // this copy has a journal and all new keys, so it only needs to catch up with the nodes

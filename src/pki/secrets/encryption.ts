@@ -35,7 +35,7 @@ export interface Encryption {
   readonly providers: ProviderLists;
   /** Key name → key, for all keys in `providers`. */
   readonly keys: ReadonlyMap<string, SecretText>;
-  /** No stored resource uses these any more: API servers work without them. */
+  /** No stored resource uses these now: API servers work without them. */
   readonly retired: ReadonlySet<Provider>;
   /** All resources that were ever encrypted, with their API group. Paths in etcd do not show the group of built-in resources. */
   readonly resources: readonly string[];

@@ -10,7 +10,7 @@ import { certificatesIn, hasCertificate, shareAuthority, subjectText } from '../
 import { CHAIN, findIssuers } from './chain.ts';
 
 /**
- * Warns about each bundle that trusts more than the cluster's own CA, such as a company's root, and says how to remove that.
+ * Warns about each bundle that trusts more than the cluster's own CA, such as a company's root, and explains how to remove that.
  * @param store without the overlay of a rotation
  */
 export function warnAboutOtherTrust(store: PkiReading): readonly Diagnostic[] {

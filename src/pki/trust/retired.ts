@@ -19,7 +19,7 @@ import {
 } from '../x509/certificate.ts';
 import { certificatesOf } from './trust-bundles.ts';
 
-/** A snapshot of etcd or of a machine brings back the CAs of its time. Only a record tells them from CAs that a user has added. */
+/** A snapshot of etcd or of a machine restores the CAs of its time. Only a record distinguishes them from CAs that a user has added. */
 
 /** In `pki/`. Each line has a CA's purpose, public key in base64 and subject. It has no certificate that could be trusted by mistake. */
 const RETIRED = 'retired-cas';

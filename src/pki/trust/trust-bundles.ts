@@ -25,9 +25,9 @@ export function trustsOnlyOld(bundle: string, { old, fresh }: CaPair): boolean {
 }
 
 /** Whether a bundle trusts all of these CAs; with `exactly`, also whether it trusts no others. */
-export function trustsAll(bundle: string, wanted: Pem, how: 'at-least' | 'exactly'): boolean {
+export function trustsAll(bundle: string, desired: Pem, how: 'at-least' | 'exactly'): boolean {
   const trusted = certificatesOf(bundle);
-  const expected = certificatesOf(wanted);
+  const expected = certificatesOf(desired);
   if (!expected.every((ca) => includesCa(trusted, ca))) return false;
   return how === 'at-least' || trusted.every((ca) => includesCa(expected, ca));
 }

@@ -3,7 +3,7 @@ declare module 'node-forge/lib/asn1.js' {
   export default asn1;
 }
 
-/** `@types/node-forge` has types only for the whole package, and not for all functions. */
+/** `@types/node-forge` has types only for the entire package, and not for all functions. */
 declare module 'node-forge/lib/x509.js' {
   type Asn1 = import('node-forge').asn1.Asn1;
   interface NameAttribute {

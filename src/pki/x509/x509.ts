@@ -217,13 +217,13 @@ function signedPem(forge: Forge, label: string, content: Asn1, signer: KeyObject
   const der = Buffer.from(asn1.toDer(content).getBytes(), 'latin1');
   const signature = ownSign?.(der) ?? sign(signingDigest(signer), der, signer);
 
-  const whole = sequence(forge, [
+  const signed = sequence(forge, [
     content,
     signatureAlgorithm(forge, signer),
     // the first byte of a BIT STRING is the number of unused bits
     primitive(forge, asn1.Type.BITSTRING, `\0${signature.toString('latin1')}`),
   ]);
-  return pemOf(label, Buffer.from(asn1.toDer(whole).getBytes(), 'latin1')) as Pem;
+  return pemOf(label, Buffer.from(asn1.toDer(signed).getBytes(), 'latin1')) as Pem;
 }
 
 function signingDigest(signer: KeyObject): keyof typeof ECDSA_WITH {

@@ -49,15 +49,15 @@ export type ProxyConfig = Json | undefined;
 
 /**
  * Runs all checks of the benchmark that apply to a node, with its desired files or with those read from the node.
- * @param wanted the desired files, which also determine the role of the node
+ * @param desired the desired files, which also determine the role of the node
  */
 export function auditNodeFiles(
   fileSet: NodeFiles,
   proxy: ProxyConfig,
-  wanted: NodeFiles = fileSet,
+  desired: NodeFiles = fileSet,
 ): readonly Audited[] {
   const subject: Subject = { fileSet, pods: podsIn(fileSet), kubelet: kubeletIn(fileSet), proxy };
-  const isControlPlane = wanted.files.some(({ path }) => COMPONENT_MANIFESTS.includes(path));
+  const isControlPlane = desired.files.some(({ path }) => COMPONENT_MANIFESTS.includes(path));
   const checks = CIS_CHECKS.filter(({ on }) => isControlPlane || ['node', 'kubelet', 'kube-proxy'].includes(on));
   return checks.map((check) => ({ check, ...verdictOn(check, subject) }));
 }
@@ -284,7 +284,7 @@ function auditAnonymousAccess(anonymous: Json | undefined): Observation | undefi
 
 const COVERS_SECRETS = ['secrets', '*.', '*.*'];
 
-function auditFirstProvider(wanted: string, document: Json | undefined, file: string): Observation {
+function auditFirstProvider(expected: string, document: Json | undefined, file: string): Observation {
   const entries = listAt(document, 'resources');
   // the first entry that covers a resource applies
   const entry = entries.find((each) => listAt(each, 'resources').some((name) => COVERS_SECRETS.includes(String(name))));
@@ -292,7 +292,7 @@ function auditFirstProvider(wanted: string, document: Json | undefined, file: st
   const first = isMap(provider) ? (Object.keys(provider)[0] ?? '') : '';
 
   if (entries.length && !first) return { found: `${file} does not cover Secrets`, isRight: false };
-  if (first) return { found: `${file} encrypts Secrets with ${first}`, isRight: wanted.split(',').includes(first) };
+  if (first) return { found: `${file} encrypts Secrets with ${first}`, isRight: expected.split(',').includes(first) };
   return { found: file ? `${file} was not read, because it contains keys` : 'nothing is encrypted', isRight: false };
 }
 

@@ -14,7 +14,7 @@ import type { SettingPlace } from './place.ts';
 /** Reports the cause of a problem instead of its consequences: a template of the user, or a patch that replaces a list. */
 
 /**
- * Checks report a wrong value at the field that could set it. If no one has set that field and a template of the user causes the
+ * Checks report a wrong value at the field that could set it. If that field is not set and a template of the user causes the
  * problem, this moves the report to the template.
  * @param check returns the problems of the node with other templates
  */

@@ -147,11 +147,11 @@ function controllerManagerChecks(input: NodeInput): FlagChecks {
   };
 }
 
-function networkCheck(wanted: readonly string[], field: string): FlagCheck {
+function networkCheck(expected: readonly string[], field: string): FlagCheck {
   return (value) => {
-    if (!wanted.length || sameNetworks(value, wanted)) return undefined;
+    if (!expected.length || sameNetworks(value, expected)) return undefined;
     return withHint(
-      `${value} does not match spec.networking.${field} (${wanted.join(',')})`,
+      `${value} does not match spec.networking.${field} (${expected.join(',')})`,
       `set spec.networking.${field} and remove the flag`,
     );
   };
@@ -269,14 +269,14 @@ function kubeletChecks({ cluster, node }: NodeInput): FlagChecks {
 }
 
 /** Compares networks regardless of their notation. An invalid value counts as equal, because the catalogue reports it already. */
-function sameNetworks(value: string, wanted: readonly string[]): boolean {
+function sameNetworks(value: string, expected: readonly string[]): boolean {
   const key = (text: string) => {
     const cidr = parseCidr(text.trim());
     return 'error' in cidr ? undefined : `${cidr.family} ${cidr.first}/${cidr.bits}`;
   };
 
   const given = value.split(',').map(key);
-  return given.includes(undefined) || given.join() === wanted.map(key).join();
+  return given.includes(undefined) || given.join() === expected.map(key).join();
 }
 
 /** etcd does not start if --initial-cluster does not contain its own name. */
@@ -326,13 +326,13 @@ export const anonymousProbes = (pod: DraftPod): FlagRules => ({
 
       const probes = probesOf(pod).filter((probe) => probe.kind === 'httpGet' && !probe.hasHeaders);
       const paths = [...new Set(probes.map((probe) => probe.path))];
-      const refused = paths.filter((path) => !allowsAnonymous(settings, path));
-      if (!refused.length) return undefined;
+      const rejected = paths.filter((path) => !allowsAnonymous(settings, path));
+      if (!rejected.length) return undefined;
 
       const { authenticationConfigVersion } = minorFacts(settings.minor);
       const conditions = [...paths, CLUSTER_INFO_PATH].map((path) => `{path: ${path}}`).join(', ');
       const problem = withHint(
-        `the kubelet's probes of ${refused.join(' and ')} would be rejected, so the kubelet would restart kube-apiserver repeatedly`,
+        `the kubelet's probes of ${rejected.join(' and ')} would be rejected, so the kubelet would restart kube-apiserver repeatedly`,
         `allow only these paths and the one for \`kubeadm join\`, with --authentication-config and an AuthenticationConfiguration (${authenticationConfigVersion}): anonymous: {enabled: true, conditions: [${conditions}]}`,
       );
       return { ...violation([], problem), flag: settings.has(flag) ? flag : 'authentication-config' };

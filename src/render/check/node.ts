@@ -234,8 +234,9 @@ function checkPinnedImage({ cluster, node }: NodeInput, { component, data }: Dra
   if (!patch || component === 'etcd') return [];
 
   const image = textAt(containerOf(data, component), 'image');
-  const [pinned, wanted] = [releaseOfImage(image), releaseOf(cluster.version.text)];
-  if (!pinned || !wanted || !isOlder(pinned, wanted)) return [];
+  const pinned = releaseOfImage(image);
+  const desired = releaseOf(cluster.version.text);
+  if (!pinned || !desired || !isOlder(pinned, desired)) return [];
 
   const message = `keeps ${component} on an older release than spec.kubernetesVersion, ${cluster.version.text}`;
   const hint = `update ${image} in the patch; to hold it back on purpose, use a digest without a tag`;

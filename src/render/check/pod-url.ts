@@ -17,7 +17,7 @@ export function checkPodUrl(input: NodeInput, kubelet: DraftKubelet): readonly D
   if (!url) return [];
 
   const { authorization, ...fields } = url;
-  const wanted = catalogue.canonicalKubeletConfig({
+  const expected = catalogue.canonicalKubeletConfig({
     ...fields,
     staticPodURLHeader: { Authorization: [authorization] },
   }) as typeof config;
@@ -28,7 +28,7 @@ export function checkPodUrl(input: NodeInput, kubelet: DraftKubelet): readonly D
     return patchOfField(node, kubelet, [field])?.at ?? written;
   };
 
-  const overridden = Object.keys(wanted).filter((field) => !sameJson(config[field], wanted[field]));
+  const overridden = Object.keys(expected).filter((field) => !sameJson(config[field], expected[field]));
   const errors = overridden.map((field) => {
     const problem = `${field} cannot be set, because ${node.name} gets pods by URL from spec.serve`;
     const isFrequency = field === 'httpCheckFrequency';

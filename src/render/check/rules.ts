@@ -141,8 +141,8 @@ const FIXED: FieldRules = {
   },
 };
 
-function mustStay(wanted: string, reason: string): FieldCheck {
-  return (value) => value !== wanted && `must stay ${JSON.stringify(wanted)}: ${reason}`;
+function mustStay(required: string, reason: string): FieldCheck {
+  return (value) => value !== required && `must stay ${JSON.stringify(required)}: ${reason}`;
 }
 
 function checkProcess(
@@ -179,9 +179,9 @@ const ONLY_ON_CONTROL_PLANE =
 
 /** Whether a flag of a worker names a file or directory that the user has given only to control-plane nodes. */
 function isOnlyOnControlPlane({ cluster, node }: NodeInput, value: string | undefined, files: KnownFiles): boolean {
-  const wanted = value?.replace(/\/+$/, '');
-  if (node.role === 'control-plane' || !wanted || files(wanted)) return false;
-  return cluster.controlPlaneNodes.some((each) => each.files.some(({ path }) => isWithin(path, wanted)));
+  const namedPath = value?.replace(/\/+$/, '');
+  if (node.role === 'control-plane' || !namedPath || files(namedPath)) return false;
+  return cluster.controlPlaneNodes.some((each) => each.files.some(({ path }) => isWithin(path, namedPath)));
 }
 
 /** What the rules may know about a process. */

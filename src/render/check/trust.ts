@@ -23,7 +23,7 @@ import { mountsOf, onHost } from './mounts.ts';
 import { patchOfField, placedAtField, placeOfFlag } from './place.ts';
 import { findHiddenName, readSni, SNI_ADVICE, SNI_FLAG } from './sni.ts';
 
-/** A setting with which a component trusts or presents something else than the files that a rotation updates. */
+/** A setting with which a component trusts or presents something other than the files that a rotation updates. */
 export interface TrustBypass {
   /** The rotation that it affects; undefined if it affects none. */
   readonly subject: Rotated | undefined;

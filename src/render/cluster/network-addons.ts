@@ -37,7 +37,7 @@ export function* checkNetworkAddons(
 
   const ciliumConfigMap = objects.find(({ kind, name }) => kind === 'ConfigMap' && name === 'cilium-config');
   const ciliumChart = charts.find((each) => each.isCilium || chartName(each) === 'cilium');
-  /** Reads a setting from the values of the chart, or else from the ConfigMap. */
+  /** Reads a setting from the values of the chart, or otherwise from the ConfigMap. */
   const ciliumSetting = (configKey: string, ...valuePath: readonly string[]): Json | undefined =>
     ciliumChart ? below(ciliumChart.values, ...valuePath) : below(ciliumConfigMap?.data, 'data', configKey);
 

@@ -96,7 +96,7 @@ export function extensionFiles(
   });
   // these times do not depend on the clock, which may be corrected only after the boot
   const times = ['OnActiveSec=0', `OnUnitInactiveSec=${seconds(interval)}`, 'OnClockChange=yes', 'AccuracySec=1s'];
-  // unlike `systemctl enable`, a drop-in needs no link, so each way of delivering files can install it
+  // unlike `systemctl enable`, a drop-in needs no link, so each method of delivering files can install it
   const wants = 'Wants=bootstrap-extend.timer bootstrap-extend.service';
 
   const unit = (path: string, ...lines: readonly string[]) =>

@@ -31,8 +31,8 @@ export function checkSchema(input: NodeInput, { component, data }: DraftPod): re
   const found = containers.findIndex((container) => below(container, 'name') === component);
   const index = Math.max(found, 0);
 
-  const mustStay = (path: string, value: unknown, wanted: string | boolean, why = '') => {
-    if (value !== wanted) problems.push(problem(path, ` must stay ${JSON.stringify(wanted)}${why}`));
+  const mustStay = (path: string, value: unknown, expected: string | boolean, why = '') => {
+    if (value !== expected) problems.push(problem(path, ` must stay ${JSON.stringify(expected)}${why}`));
   };
   mustStay('metadata.name', below(data, 'metadata', 'name'), component);
   mustStay('metadata.namespace', below(data, 'metadata', 'namespace'), 'kube-system');

@@ -54,7 +54,7 @@ export function processOf(text: string, component: PodComponent): Process | stri
 }
 
 /**
- * Seconds for which the API server with this manifest still serves requests after it was told to stop, so that load
+ * Seconds for which the API server with this manifest still serves requests after the signal to stop, so that load
  * balancers stop using it first; 0 without an API server.
  */
 export function shutdownDelay(manifests: readonly ManifestText[]): number {

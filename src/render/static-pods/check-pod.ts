@@ -194,13 +194,13 @@ const PRIORITY_CLASSES: ReadonlyMap<string, number> = new Map([
  */
 function checkPriority({ tree }: StaticPod): readonly Diagnostic[] {
   const name = textIn(tree, 'spec', 'priorityClassName');
-  const wanted = PRIORITY_CLASSES.get(name);
+  const expected = PRIORITY_CLASSES.get(name);
   const given = asNumber(at(tree, ['spec', 'priority']));
-  if (wanted === undefined || given === wanted) return [];
+  if (expected === undefined || given === expected) return [];
 
   if (given !== undefined) {
     const message = `is not the priority of ${name}, so the API server rejects the mirror pod`;
-    return [warningAt(locateKey(tree, 'spec', 'priority'), message, `write priority: ${wanted}`)];
+    return [warningAt(locateKey(tree, 'spec', 'priority'), message, `write priority: ${expected}`)];
   }
 
   const message = 'the kubelet ignores the class of a static pod, and stops this pod among the first at shutdown';
@@ -208,7 +208,7 @@ function checkPriority({ tree }: StaticPod): readonly Diagnostic[] {
     warningAt(
       locateKey(tree, 'spec', 'priorityClassName'),
       message,
-      `add priority: ${wanted}, which restarts the pod if it is running`,
+      `add priority: ${expected}, which restarts the pod if it is running`,
     ),
   ];
 }

@@ -35,7 +35,7 @@ export function draftStaticPods(input: NodeInput, rendered: readonly string[], b
   // pods by URL, and pods on workers, are checked on the node itself
   const isCheckedByMirror = (via: Via) => node.role === 'control-plane' && via === 'file';
   const validated = pods.map((placed) => ({ placed, found: validateCached(placed.pod, where.minor) }));
-  // a cluster runs with these errors, so it must stay manageable, and stopping a pod is a way out
+  // a cluster runs with these errors, so it must stay manageable, and stopping a pod avoids them
   const ofValues = validated.flatMap(({ placed, found }) => (placed.isStopped ? asWarnings(found) : found));
   const ofUser = [...ofValues, ...checkBalancerNames(node, balancers, pods)];
   const diagnostics = [

@@ -146,18 +146,18 @@ function scalarProblems(value: Tree, type: string): readonly Diagnostic[] {
   return [errorAt(value, message, didYouMean(value.source, words))];
 }
 
-function wrongType(value: Tree, wanted: string, hint?: string): Diagnostic {
+function wrongType(value: Tree, expected: string, hint?: string): Diagnostic {
   if (isEnvValue(value) && value.kind === 'scalar' && value.value !== null)
-    return errorAt(value, `must be ${wanted}, not ${show(value)}`, 'write it in quotes');
-  return errorAt(value, `must be ${wanted}, not ${show(value)}`, hintFor(value, wanted) ?? hint);
+    return errorAt(value, `must be ${expected}, not ${show(value)}`, 'write it in quotes');
+  return errorAt(value, `must be ${expected}, not ${show(value)}`, hintFor(value, expected) ?? hint);
 }
 
-function hintFor(value: Tree, wanted: string): string | undefined {
+function hintFor(value: Tree, expected: string): string | undefined {
   if (value.kind !== 'scalar' || value.value === null) return undefined;
-  if (wanted === TEXT) return `write it in quotes: ${JSON.stringify(value.source)}`;
-  if (wanted === BOOLEAN && /^(?:y|yes|on|true)$/i.test(value.source)) return 'write true, without quotes';
-  if (wanted === BOOLEAN && /^(?:n|no|off|false)$/i.test(value.source)) return 'write false, without quotes';
-  if (wanted === INTEGER && /^\d+$/.test(value.source)) {
+  if (expected === TEXT) return `write it in quotes: ${JSON.stringify(value.source)}`;
+  if (expected === BOOLEAN && /^(?:y|yes|on|true)$/i.test(value.source)) return 'write true, without quotes';
+  if (expected === BOOLEAN && /^(?:n|no|off|false)$/i.test(value.source)) return 'write false, without quotes';
+  if (expected === INTEGER && /^\d+$/.test(value.source)) {
     return typeof value.value === 'string' ? 'write it without quotes' : 'it is too large';
   }
   return undefined;

@@ -53,18 +53,18 @@ export function checkPodNames(
     pod,
   }));
 
-  return userPods.flatMap((mine, i) => {
+  return userPods.flatMap((userPod, i) => {
     const earlier = [...controlPlanePods, ...userPods.slice(0, i)];
-    const other = earlier.find(({ key }) => key === mine.key);
+    const other = earlier.find(({ key }) => key === userPod.key);
     if (!other) return [];
 
-    const condition = mine.isStopped || other.isStopped ? 'when both are started, ' : '';
+    const condition = userPod.isStopped || other.isStopped ? 'when both are started, ' : '';
     const consequence =
-      other.via === mine.via
+      other.via === userPod.via
         ? 'the kubelet would run only one of them, and could switch between them'
         : 'with one from a file and one by URL, the kubelet would run both, and they would conflict';
-    const message = `${node} has two pods with the name ${mine.key}: this and ${other.who}; ${condition}${consequence}`;
-    return errorAt(locate(mine.pod.tree, ['metadata', 'name']), message, 'use a different name or node');
+    const message = `${node} has two pods with the name ${userPod.key}: this and ${other.who}; ${condition}${consequence}`;
+    return errorAt(locate(userPod.pod.tree, ['metadata', 'name']), message, 'use a different name or node');
   });
 }
 

@@ -45,7 +45,7 @@ export function readPodTrees(trees: readonly Tree[]): ReadPods {
 
 /** @param known the type that the enclosing list implies: items of a PodList may omit apiVersion and kind */
 function readObject(tree: Tree, known: { readonly apiVersion?: string; readonly kind?: string }): ReadPods {
-  if (tree.kind !== 'map') return refused(errorAt(tree, `must be an object such as a Pod, not ${show(tree)}`));
+  if (tree.kind !== 'map') return rejected(errorAt(tree, `must be an object such as a Pod, not ${show(tree)}`));
 
   const inherited = Object.entries(known).map(([key, value]) => scalar(tree, key, value));
   const object = { ...tree, entries: new Map([...inherited, ...tree.entries]) };
@@ -53,7 +53,9 @@ function readObject(tree: Tree, known: { readonly apiVersion?: string; readonly 
   const kind = textIn(object, 'kind');
   if (!apiVersion || !kind) return { pods: [], diagnostics: missingTypeErrors(object) };
   if (known.kind && kind !== known.kind) {
-    return refused(errorAt(locate(object, ['kind']), `a ${known.kind}List cannot contain a ${kind}`, 'use kind: List'));
+    return rejected(
+      errorAt(locate(object, ['kind']), `a ${known.kind}List cannot contain a ${kind}`, 'use kind: List'),
+    );
   }
 
   const isAnyList = kind === 'List';
@@ -64,9 +66,9 @@ function readObject(tree: Tree, known: { readonly apiVersion?: string; readonly 
     return readList(object, isAnyList ? {} : { apiVersion: itemVersion, kind: itemKind });
   }
 
-  const wanted = versionOf(kind);
-  if (!wanted) return refused(unknownKind(object, kind));
-  if (apiVersion !== wanted) return wrongVersion(object, kind, wanted);
+  const expected = versionOf(kind);
+  if (!expected) return rejected(unknownKind(object, kind));
+  if (apiVersion !== expected) return wrongVersion(object, kind, expected);
 
   return readPodOrWorkload(object, kind);
 }
@@ -126,7 +128,7 @@ function readWorkload(object: MapTree, kind: string, workload: Splittable): Read
     const hasTemplate = at(tree, workload.template) !== undefined;
     return hasTemplate
       ? { pods: [], diagnostics: [] }
-      : refused(errorAt(locate(tree, workload.template), 'is missing'));
+      : rejected(errorAt(locate(tree, workload.template), 'is missing'));
   }
 
   const found = readPod(pod, locate(tree, [...workload.template, 'spec']));
@@ -143,14 +145,14 @@ function versionOf(kind: string): string | undefined {
   return kind === 'Pod' ? 'v1' : WORKLOADS.get(kind)?.apiVersion;
 }
 
-function wrongVersion(object: Tree, kind: string, wanted: string): ReadPods {
+function wrongVersion(object: Tree, kind: string, expected: string): ReadPods {
   const place = locate(object, ['apiVersion']);
-  return refused(
-    errorAt(place, `${kind} belongs to ${wanted}, not to ${show(at(object, ['apiVersion']))}`, `use ${wanted}`),
+  return rejected(
+    errorAt(place, `${kind} belongs to ${expected}, not to ${show(at(object, ['apiVersion']))}`, `use ${expected}`),
   );
 }
 
-function refused(diagnostic: Diagnostic): ReadPods {
+function rejected(diagnostic: Diagnostic): ReadPods {
   return { pods: [], diagnostics: [diagnostic] };
 }
 

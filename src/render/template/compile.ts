@@ -6,7 +6,7 @@ import { BLOCK_HELPERS } from './blocks.ts';
 import { FUNCTIONS } from './functions.ts';
 import { type Context, EMITTERS, INSERTING_HELPERS } from './helpers.ts';
 import { findExcess, LIMITS, newTally, type Tally, type TemplateProblem } from './limits.ts';
-import { lintTemplate, lintWholeValues } from './lint.ts';
+import { lintCompleteValues, lintTemplate } from './lint.ts';
 import { keepsIndentation, markLines, rewrite, trimClosingTag } from './rewrite.ts';
 import { type Call, callsIn, isPartial, nameOf } from './syntax-tree.ts';
 import { type Partials, type TemplateKind, type TemplateText, templatePlace } from './template.ts';
@@ -48,7 +48,7 @@ function parseFile({ file, text }: TemplateText, kind: TemplateKind, tally: Tall
  */
 export function parseTemplate(file: string, source: string, kind: TemplateKind) {
   const ast = parseFile({ file, text: source }, kind, newTally());
-  const problems = kind === 'yaml' ? lintWholeValues(ast, source) : [];
+  const problems = kind === 'yaml' ? lintCompleteValues(ast, source) : [];
   if (problems.length) throw invalid(file, problems);
 
   const flags = flagLines([{ name: '', ast, text: source }]);

@@ -83,9 +83,9 @@ export function fillTemplate(template: Fillable, view: object, scope: Scope | Ea
     const { text, lines, files } = readLineMarks(marked.replace(OPEN_LINE_MARKS, ''), fileOf);
     const quoted = insertValues(template, text, state);
     // the warnings are collected after `insertValues`, because quoting adds some
-    const warnings = [...state.warnings.values()].map(([argument, problem, isWrong]) => {
-      const warning = warningAt(placeOf(argument), `${subjectOf(argument)} ${problem}`);
-      return isWrong
+    const warnings = [...state.warnings.values()].map(({ argument, message, isUnsafe }) => {
+      const warning = warningAt(placeOf(argument), `${subjectOf(argument)} ${message}`);
+      return isUnsafe
         ? asUnsafe('template-result', `${basename(fileOf(argument.source))}: ${argument.of ?? 'text'}`, warning)
         : warning;
     });

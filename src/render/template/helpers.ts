@@ -20,7 +20,7 @@ export const SLOT = '\0';
 export const lineMark = (source: number, line: number): string => `\udfff${source}:${line};`;
 export const LINE_MARKS = /\udfff(\d+):(\d+);/gu;
 
-/** Marks the end of a partial that stands for whole lines, but lacks the last line break. The number is its index in `openLines`. */
+/** Marks the end of a partial that stands for complete lines, but lacks the last line break. The number is its index in `openLines`. */
 export const openLineMark = (index: number): string => `\udffe${index};`;
 export const OPEN_LINE_MARKS = /\udffe(\d+);/gu;
 
@@ -71,9 +71,16 @@ export class SpelledNumber {
   }
 }
 
+interface FillWarning {
+  readonly argument: Argument;
+  /** Follows the name of the argument. */
+  readonly message: string;
+  readonly isUnsafe: boolean;
+}
+
 /** What the helpers record while a template is filled once. */
 export interface FillState {
-  /** Rejects values that only get a warning in copies of built-in templates, where earlier releases accepted them. */
+  /** Whether `discourage` rejects a value. In a copy of a built-in template it only warns, because clusters already run with such copies. */
   readonly isStrict: boolean;
   /** The variables of the template: `@root`. */
   readonly root: object;
@@ -82,7 +89,7 @@ export interface FillState {
   /** The value for each {@link SLOT}. */
   readonly insertions: Argument[];
   /** One for each line of the template. */
-  readonly warnings: Map<string, readonly [argument: Argument, problem: string, isWrong: boolean]>;
+  readonly warnings: Map<string, FillWarning>;
   /** The tag for each {@link openLineMark}. */
   readonly openLines: Argument[];
   steps: number;
@@ -92,13 +99,13 @@ export interface FillState {
   size: number;
 }
 
-/** @param isWrong the result cannot be intended, so it needs an exception */
-export function warn(state: FillState, argument: Argument, problem: string, isWrong = false): void {
-  state.warnings.set(`${argument.source}:${argument.line}`, [argument, problem, isWrong]);
+/** @param isUnsafe the result cannot be intended, so it is rejected unless `spec.exceptions` allows it */
+export function warn(state: FillState, argument: Argument, problem: string, isUnsafe = false): void {
+  state.warnings.set(`${argument.source}:${argument.line}`, { argument, message: problem, isUnsafe });
 }
 
 /**
- * Reports a value that earlier releases accepted.
+ * Reports a value that can be inserted, but is probably a mistake.
  * @throws FillError in a strict template
  */
 export function discourage(state: FillState, argument: Argument, problem: string): void {

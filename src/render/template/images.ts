@@ -44,11 +44,11 @@ export function checkImages(filled: Filled, { version }: Cluster, view: object =
   };
 
   return used.flatMap(({ image, name, tag, line }, i) => {
-    const wanted = desiredFor(name, i === 0);
-    if (!wanted || releaseOf(tag) === releaseOf(wanted.tag)) return [];
-    if (wanted.tag === version.text && isOfOtherProject(image)) return [];
+    const expected = desiredFor(name, i === 0);
+    if (!expected || releaseOf(tag) === releaseOf(expected.tag)) return [];
+    if (expected.tag === version.text && isOfOtherProject(image)) return [];
 
-    const message = `the image ${image} does not have the cluster's version, ${wanted.tag}`;
-    return warningAt(placeOfResultLine(filled, line), message, `write ${wanted.form}, which follows upgrades`);
+    const message = `the image ${image} does not have the cluster's version, ${expected.tag}`;
+    return warningAt(placeOfResultLine(filled, line), message, `write ${expected.form}, which follows upgrades`);
   });
 }

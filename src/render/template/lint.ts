@@ -3,7 +3,7 @@ import { BLOCKS } from './blocks.ts';
 import { FUNCTIONS } from './functions.ts';
 import { EMITTERS, FLAG_NAME } from './helpers.ts';
 import { LIMITS, type TemplateProblem } from './limits.ts';
-import { isWholeValue } from './quote-yaml.ts';
+import { isCompleteValue } from './quote-yaml.ts';
 import { argumentsIn, type Call, callsIn, isCall, isPartial, isPath, type Node, nameOf } from './syntax-tree.ts';
 import type { TemplateKind } from './template.ts';
 
@@ -26,7 +26,7 @@ export function lintTemplate(ast: hbs.AST.Program, kind: TemplateKind): Problems
 }
 
 /** Ensures that each tag of a built-in YAML template is a complete value. Their results are not checked. */
-export function lintWholeValues(ast: hbs.AST.Program, source: string): Problems {
+export function lintCompleteValues(ast: hbs.AST.Program, source: string): Problems {
   const lines = source.split('\n');
   return callsIn(ast).flatMap((node) => {
     if (node.type !== 'MustacheStatement') return [];
@@ -36,7 +36,7 @@ export function lintWholeValues(ast: hbs.AST.Program, source: string): Problems 
     const line = lines[start.line - 1] ?? '';
     const before = line.slice(0, start.column).replace(/\{\{yaml [^{}]*\}\}/, 'key');
     const isInPlace = name === 'yaml' || /^ *(?:- +)+$/.test(before);
-    if (isInPlace && isWholeValue(before, line.slice(end.column))) return [];
+    if (isInPlace && isCompleteValue(before, line.slice(end.column))) return [];
 
     const message = `{{${name}}} must be a complete value after "key: " or "- ", with nothing else in it`;
     return [problemAtNode(node, message, suggestInsertion('yaml', valueIn(node)))];

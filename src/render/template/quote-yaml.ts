@@ -14,7 +14,7 @@ import {
 import { lineOfText, type Quote, withLine } from './quote.ts';
 
 /** Whether a value between these parts of its line is complete: after `- ` or `key: `, or as a key. */
-export function isWholeValue(before: string, after: string): boolean {
+export function isCompleteValue(before: string, after: string): boolean {
   const isKey = /^ *(?:- )*$/.test(before) && /^:(?: |$)/.test(after);
   return isKey || (/^ *(?:- +)*(?:(?:[\w./\0-]+|"[\w./ -]+"): +)?$/.test(before) && !after.trim());
 }
@@ -48,11 +48,11 @@ function checkInText(state: FillState, argument: Argument, place: YamlPlace, lin
   const { value } = argument;
   const hasQuotes = typeof value === 'string' || (typeof value === 'object' && !(value instanceof SpelledNumber));
   // the line can continue with another value
-  const isWhole = isWholeValue(line, `${after}${SLOT}`.split('\n', 1).join());
+  const isComplete = isCompleteValue(line, `${after}${SLOT}`.split('\n', 1).join());
 
   const problem = 'is inside a longer text, where its quotes would be kept';
-  if (place === 'scalar' && (hasQuotes || !isWhole)) throw new FillError(argument, problem, 'misplaced');
-  if (!isWhole) throw new FillError(argument, `${problem}; ${OUTSIDE_OF_BLOCK}`);
+  if (place === 'scalar' && (hasQuotes || !isComplete)) throw new FillError(argument, problem, 'misplaced');
+  if (!isComplete) throw new FillError(argument, `${problem}; ${OUTSIDE_OF_BLOCK}`);
 
   const looksLikeYaml = /[:-] $/.test(line) || after.startsWith(':');
   if (hasQuotes && !looksLikeYaml) discourage(state, argument, `${problem}; ${OUTSIDE_OF_BLOCK}`);

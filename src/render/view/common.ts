@@ -179,7 +179,7 @@ export function etcdCertDirs(cluster: Cluster): readonly HostDir[] {
   return outermost.map((path, i) => ({ name: `etcd-certs-${i}`, path }));
 }
 
-/** Whether `path` is `dir` or lies below it. */
+/** Whether `path` is `dir` or is below it. */
 export function isWithin(path: string, dir: string): boolean {
   return path.startsWith(dir) && (dir === '/' || path.length === dir.length || path[dir.length] === '/');
 }

@@ -124,7 +124,7 @@ test('a file that is just too large is reported with its exact size', () => {
   expect(() => decoded(Buffer.alloc(2 ** 20 + 1), 'a')).toThrow('is 1048577 bytes, larger than 1 MiB');
 });
 
-test('`explain` says that a virtual IP address cannot simply be changed', () => {
+test('`explain` reports that a virtual IP address cannot simply be changed', () => {
   const { stdout } = bootstrap(clusterDir(withOne('')), 'explain', 'spec.controlPlaneEndpoint');
   expect(stdout.replace(/\s+/g, ' ')).toMatch(/kube-vip or keepalived holds the virtual IP, a new address is rejected/);
 });

@@ -5,12 +5,12 @@ import {
   type Generation,
   generationsText,
   readGenerations,
-  withPresent,
+  withCurrentState,
 } from '../../../src/pki/records/generation.ts';
 
 const origin = { since: '2030-01-01T00:00:00Z', by: 'ann@desk', what: 'a change' };
 const history = (...states: readonly string[]): readonly Generation[] =>
-  states.reduce<readonly Generation[]>((all, state) => withPresent(all, new Set([state]), origin), []);
+  states.reduce<readonly Generation[]>((all, state) => withCurrentState(all, new Set([state]), origin), []);
 
 describe('generations', () => {
   test('are added only if the trusted keys change', () => {
@@ -41,7 +41,7 @@ describe('generations', () => {
   });
 
   test('can be parsed again with any content', () => {
-    const odd = withPresent([], new Set(['a']), { ...origin, what: 'a\ttab\nand a line' });
+    const odd = withCurrentState([], new Set(['a']), { ...origin, what: 'a\ttab\nand a line' });
     expect(readGenerations(generationsText(odd))).toEqual([{ ...odd[0], what: 'a tab and a line' }]);
     expect(readGenerations('no generation\n\n')).toEqual([]);
   });

@@ -16,7 +16,7 @@ import {
 const CONFIG = '/etc/kubernetes/pki/encryption/config.yaml';
 const KMS = { name: 'vault', endpoint: 'unix:///run/kms/vault.sock' };
 
-/** @param later what the cluster file says by now */
+/** @param later the cluster file after an edit */
 async function rendered(encryption: object, later: object = { encryption }) {
   const cluster = clusterOf(specOf(3, { encryption }));
   const store = inMemory(openPkiStore('/nonexistent'));

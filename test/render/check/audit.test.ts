@@ -237,7 +237,7 @@ files: [{path: /etc/own/ca.crt, mode: "0666", content: ${JSON.stringify(ofCluste
     expect(found.every(({ check }) => check.id.startsWith('4.'))).toBe(true);
     expect(idsOf(found, 'fail')).toEqual([]);
     const alone = await audited('nodes: [{name: w1, role: worker, addresses: [10.0.0.21]}]');
-    // nobody can ask it anything
+    // no client can connect to it
     expect(idsOf(alone, 'fail')).toEqual(['4.1.1']);
   });
 });

@@ -6,7 +6,7 @@ import { clusterObjects } from '../../../src/render/cluster/cluster-objects.ts';
 import { emitYaml } from '../../../src/util/yaml-emit.ts';
 import { clusterOf, contextFor, fakePki, specOf } from '../../support/render-fixtures.ts';
 
-/** What goes into the API, byte for byte, so that every change of it is seen in review. UPDATE_GOLDEN=1 writes it anew. */
+/** What goes into the API, byte for byte, so that every change of it is seen in review. UPDATE_GOLDEN=1 rewrites it. */
 const CLUSTERS = {
   single: {},
   '1.33': { kubernetesVersion: 'v1.33.5' },

@@ -97,7 +97,7 @@ describe('the objects of a cluster', () => {
       const dns = name.endsWith('/coredns') ? { dns: { imageTag: 'v1.14.2' } } : {};
       const ours = (await objectsOf(specOf(1, { ...kubeadms, ...dns }))).get(name);
       if (!ours) throw new Error(`there is no ${name}`);
-      // with the hash, kubeadm would take the configuration for its own and write it anew
+      // with the hash, kubeadm would take the configuration for its own and rewrite it
       const { annotations = {}, ...metadata } = theirs['metadata'] as { readonly annotations?: JsonMap };
       const kept = withEntries(annotations, { 'kubeadm.kubernetes.io/component-config.hash': undefined });
       const wanted = withEntries(theirs, { metadata: { ...metadata, annotations: kept } as JsonMap });

@@ -117,7 +117,7 @@ describe('spec.monitoring', () => {
     expect([...new Set(images.filter((image) => image.includes('rbac')))]).toEqual(expected);
   });
 
-  it('has the Services that the files in docs/monitoring look for', async () => {
+  it('has the Services that the files in docs/monitoring select', async () => {
     const { services } = await objectsOf({});
     const jobs = listAt(documents('scrape.yaml')[0], 'scrape_configs');
     expect(jobs.flatMap((job) => listAt(job, 'dns_sd_configs', 0, 'names')).sort()).toEqual(

@@ -31,7 +31,7 @@ ExecStart=/bin/sh \\
 });
 
 test('a backup schedule must be a systemd calendar expression, and backups of an external etcd are rejected', () => {
-  // as systemd-analyze calendar of 252 takes and refuses them
+  // as systemd-analyze calendar of 252 accepts and rejects them
   for (const schedule of [
     ...['daily', 'Quarterly', 'daily UTC', 'Mon..Fri 02:30 Europe/Berlin', 'Sat', 'Mon,Thu *-*-* 3:05:00'],
     ...['*:0/15', '*-*-01..10 5:00', '*-*-*', '*-02~03', '2027-1/3-1 00:00', '5,17:30 UTC'],

@@ -100,7 +100,7 @@ test('an API server that shuts down serves requests until no load balancer uses 
   expect(await shutdown(SPECS.local)).toEqual(['3s', 33]);
   expect(await shutdown(kubeVip({}))).toEqual(['3s', 33]);
   expect(await shutdown(kubeVip({ bgp }))).toEqual(['15s', 45]);
-  // nobody could go elsewhere
+  // clients have no other API server
   expect(await shutdown(specOf(1))).toEqual([undefined]);
   // the user's own flag, for which the pod gets its time, too
   const own = (value: string | null) => specOf(3, { apiServer: { extraArgs: { 'shutdown-delay-duration': value } } });

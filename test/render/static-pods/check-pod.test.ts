@@ -13,7 +13,7 @@ const volume = (source: object, spec: object = {}) =>
     ...spec,
   });
 
-function expectTold(object: object, wanted: string | readonly string[], where = {}): void {
+function expectReported(object: object, wanted: string | readonly string[], where = {}): void {
   const parts = typeof wanted === 'string' ? [wanted] : wanted;
   expect(told(object, where)).toEqual(parts.map((part) => expect.stringContaining(part)));
 }
@@ -50,7 +50,7 @@ describe('pod names', () => {
       'warning metadata.namespace: the API server rejects',
     ],
     ['a built-in namespace is accepted', manifest({}, { namespace: 'kube-system' }), []],
-  ])('%s', (_, object, wanted) => expectTold(object, wanted));
+  ])('%s', (_, object, wanted) => expectReported(object, wanted));
 
   it('a pod is in the namespace default if its manifest sets none', () => {
     expect(podOf(manifest()).namespace).toBe('default');
@@ -86,7 +86,7 @@ describe('metadata', () => {
       manifest({}, { annotations }),
       'error metadata.annotations: the kubelet never starts',
     ],
-  ])('%s', (_, object, wanted) => expectTold(object, wanted));
+  ])('%s', (_, object, wanted) => expectReported(object, wanted));
 });
 
 describe('references to API objects', () => {
@@ -149,10 +149,10 @@ describe('references to API objects', () => {
       'projected.sources[0].serviceAccountToken: a static pod cannot use a ServiceAccount',
     ],
     ['a downward API volume is accepted', volume({ projected: { sources: [{ downwardAPI: downwardApi }] } }), []],
-  ])('%s', (_, object, wanted) => expectTold(object, wanted));
+  ])('%s', (_, object, wanted) => expectReported(object, wanted));
 
   it('are rejected by the API server before 1.34', () => {
-    expectTold(manifest({ serviceAccountName: 'x' }), 'the API server rejects the mirror pod', { minor: 33 });
+    expectReported(manifest({ serviceAccountName: 'x' }), 'the API server rejects the mirror pod', { minor: 33 });
   });
 });
 
@@ -165,8 +165,10 @@ describe('a pod from a URL', () => {
     ['for everything', [{ operator: 'Exists' }], false],
   ])('gets a warning unless it tolerates NoExecute permanently (toleration: %s)', (_, tolerations, isMissing) => {
     const object = manifest({ tolerations });
-    expectTold(object, isMissing ? 'warning spec.tolerations: the kubelet adds no toleration' : [], { via: 'http' });
-    expectTold(object, []);
+    expectReported(object, isMissing ? 'warning spec.tolerations: the kubelet adds no toleration' : [], {
+      via: 'http',
+    });
+    expectReported(object, []);
   });
 });
 
@@ -204,7 +206,7 @@ describe('host paths and host ports', () => {
       ports({ containerPort: 53, hostPort: 53 }, { containerPort: 53, hostPort: 53, protocol: 'UDP' }),
       [],
     ],
-  ])('%s', (_, object, wanted) => expectTold(object, wanted));
+  ])('%s', (_, object, wanted) => expectReported(object, wanted));
 });
 
 describe('a pod that apply waits for', () => {
@@ -238,7 +240,7 @@ describe('a pod that apply waits for', () => {
       manifest({ priority: 5 }),
       'warning spec.priority: the API server rejects the mirror pod',
     ],
-  ])('%s', (_, object, wanted) => expectTold(object, wanted));
+  ])('%s', (_, object, wanted) => expectReported(object, wanted));
 });
 
 describe('containers and volumes', () => {
@@ -271,12 +273,12 @@ describe('containers and volumes', () => {
       one({ volumeMounts: [mount] }, { volumes: [{ name: 'v' }, { name: 'v' }] }),
       'two volumes are called "v"',
     ],
-  ])('%s', (_, object, wanted) => expectTold(object, wanted));
+  ])('%s', (_, object, wanted) => expectReported(object, wanted));
 });
 
 it('fields that the kubelet of an older version ignores are errors', () => {
   const object = manifest({ hostnameOverride: 'a' });
   const message = 'error spec.hostnameOverride: exists since 1.34; the kubelet of 1.33 ignores it';
-  expectTold(object, message, { minor: 33 });
-  expectTold(object, [], { minor: 34 });
+  expectReported(object, message, { minor: 33 });
+  expectReported(object, [], { minor: 34 });
 });

@@ -30,7 +30,7 @@ const named = (name: string, more: object = {}) => manifest({}, { name, ...more 
 const manifestsOf = ({ fileSets }: Output) =>
   fileSets.map(({ files }) => files.flatMap(({ effect }) => (effect.kind === 'manifest' ? [effect.pod] : [])));
 
-/** What is said of a pod as the only one on cp1. */
+/** The diagnostics for a pod that is the only one on cp1. */
 const told = async (pod: object, more: object = {}) =>
   (await diagnosticsOf(controlPlane([{ manifest: pod, nodes: ['cp1'] }], more))).map((line) =>
     line.replace(/cluster\.yaml:\d+:\d+: spec\.staticPods\[0\]\.manifest\./, ''),

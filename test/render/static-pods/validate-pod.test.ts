@@ -38,7 +38,7 @@ test('a unit without a number gets a warning', () => {
   expect(told(pod)).toEqual([expect.stringMatching(/^warning .*counts as 0/)]);
 });
 
-test('since 1.35, the request of a whole pod must not exceed its limit', () => {
+test('since 1.35, the request of an entire pod must not exceed its limit', () => {
   const requesting = (cpu: number) => manifest({ resources: { requests: { cpu }, limits: { cpu: 1 } } });
   expect(told(requesting(2), { minor: 35 })).toEqual([expect.stringMatching(/^error .*more than the limit of 1/)]);
   expect(told(requesting(1), { minor: 35 })).toEqual([]);
@@ -50,7 +50,7 @@ test.each([
   [{ requests: { cpu: '250m' } }, ['less than the requests of the containers']],
   [{ limits: { cpu: '150m' } }, ['less than the limits of the containers']],
   [{ limits: { 'nvidia.com/gpu': 1 } }, ['cannot be set for a whole pod']],
-])('the resources %j of a whole pod are compared with its containers', (resources, errors) => {
+])('the resources %j of an entire pod are compared with its containers', (resources, errors) => {
   const containers = [
     container({ name: 'a', resources: { requests: { cpu: 0.1 } } }),
     container({ name: 'b', resources: { limits: { cpu: 0.2 } } }),

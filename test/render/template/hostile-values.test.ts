@@ -13,7 +13,7 @@ import { orError, templateFor } from './fill.ts';
 
 // @module-tag slow: 10 s
 
-/** Ways to insert `values.x` with the helper `H`, and how often the value is then in the text, with `+=` in between. */
+/** Forms that insert `values.x` with the helper `H`, and how often the value is then in the text, with `+=` in between. */
 const CONSTRUCTS: readonly (readonly [template: string, times?: number])[] = [
   ['{{H (default values.missing values.x)}}'],
   ['{{H (or false (and true values.x))}}'],

@@ -66,7 +66,7 @@ function podAmountProblem(spec: Tree, list: string, name: string, value: Tree): 
   );
 }
 
-/** A limit without a request, which 1.38 added: `swap`, or `pids` for a whole pod (IsLimitOnlyResource, validatePIDResourceValue). */
+/** A limit without a request, which 1.38 added: `swap`, or `pids` for an entire pod (IsLimitOnlyResource, validatePIDResourceValue). */
 function checkLimitOnly(resources: Tree, list: string, name: string, value: Tree): Diagnostic | undefined {
   const amount = String(toJson(value)).trim();
   const isOutOfRange = name === 'pids' && (thousandthsOf(amount) < 128_000 || thousandthsOf(amount) > 16_384_000);
