@@ -42,6 +42,8 @@ import {
   type Tree,
 } from './tree.ts';
 
+/** The last step of `load.ts`: converts the checked `spec` tree to the typed `Cluster`. `build-node.ts` does the same for each node. */
+
 /** Default port of `bootstrap serve`. */
 const SERVE_PORT = 8443;
 

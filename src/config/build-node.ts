@@ -34,6 +34,11 @@ import {
   toJson,
 } from './tree.ts';
 
+/**
+ * Converts an entry of `spec.nodes` to a `ClusterNode`, for `build-cluster.ts`. A "block" is the map with the settings of one component,
+ * such as `spec.apiServer`, which a node can override.
+ */
+
 export function buildNode(node: Tree, index: number, spec: MapTree, contents: SpecContents, base: string): ClusterNode {
   const name = asText(at(node, ['name'])) ?? '';
   const [first = '', ...others] = asStrings(at(node, ['addresses']));

@@ -14,6 +14,11 @@ import type { Registries } from './sections/registries.ts';
 import type { ClusterUserData } from './sections/user-data.ts';
 import type { MapTree, ScalarTree, Segment, Tree } from './tree.ts';
 
+/**
+ * The typed model of a cluster file, which all other folders work with, and simple queries on it. `load.ts` builds it. "The user's" pods
+ * and files are those that the cluster file adds to the ones that bootstrap generates.
+ */
+
 /** A profile as a part of a cluster. */
 interface ProfileLayer extends ProfileFile {
   readonly extends: readonly ProfileRequest[];

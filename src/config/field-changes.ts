@@ -2,6 +2,8 @@ import { entryOf } from '../util/json.ts';
 import { FIELD_ENTRIES, type FIELDS, type Field, type FieldChange } from './fields.ts';
 import type { Segment } from './tree.ts';
 
+/** Looks up in the table of `fields.ts` what a change of a field restarts, and whether it is rejected. */
+
 type Fields = typeof FIELDS;
 
 /** The fields that declare the effect of a change. */

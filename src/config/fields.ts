@@ -13,6 +13,11 @@ import {
   ifSet,
 } from './merge/default-values.ts';
 
+/**
+ * One table with what the schema does not describe about each field of the cluster file: its default, and the effect of changing it on a
+ * running cluster. The defaults, `bootstrap explain` and docs/reference/fields.md all come from it.
+ */
+
 /** What a change can restart. `static pods` are the user's own; the `load balancer` runs on the cluster's machines. */
 export type RestartedProcess = Component | 'containerd' | 'static pods' | 'load balancer' | 'CoreDNS' | 'kube-proxy';
 

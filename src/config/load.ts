@@ -59,6 +59,10 @@ import {
   toJson,
 } from './tree.ts';
 
+/**
+ * The entry point of this folder: reads the cluster file, merges it with its profiles and defaults, checks it, and builds the `Cluster`.
+ */
+
 export interface LoadOptions {
   /** The cluster file, and its name in messages. */
   readonly file: string;
@@ -148,8 +152,8 @@ export function inspectCluster(options: LoadOptions): InspectedCluster {
     finder: options.findTemplates?.(profiles),
   });
 
-  const ofPatches = encryptedPatches(contents).flatMap(({ patch }) => secretsInPatch(patch));
-  noteSecrets(ofPatches.flatMap(textsOf), secretsInContents(contents));
+  const secretsOfPatches = encryptedPatches(contents).flatMap(({ patch }) => secretsInPatch(patch));
+  noteSecrets(secretsOfPatches.flatMap(textsOf), secretsInContents(contents));
 
   // the schema reports values of the wrong type; the other checks ignore them
   const diagnostics = [
@@ -192,7 +196,7 @@ export function inspectCluster(options: LoadOptions): InspectedCluster {
   };
   const cluster = hasValidNode ? buildCluster(head, validSpec, contents, dirname(options.file)) : undefined;
   return {
-    cluster: cluster && { ...cluster, secrets: [...cluster.secrets, ...ofPatches] },
+    cluster: cluster && { ...cluster, secrets: [...cluster.secrets, ...secretsOfPatches] },
     diagnostics: uniqueDiagnostics(diagnostics.map((diagnostic) => withPlaceInFile(diagnostic, spec))),
     document,
     omitted,

@@ -1,6 +1,11 @@
 import type { Located, Origin } from '../util/errors.ts';
 import type { Json } from '../util/json.ts';
 
+/**
+ * The form of the cluster file while it is merged and checked: like JSON, but each value knows where it was written, so errors can name
+ * the line.
+ */
+
 /** A value parsed from YAML. Every part has its path in the document and its origin. */
 export type Tree = ScalarTree | MapTree | ListTree;
 

@@ -1,5 +1,7 @@
 import { addressText, type Family } from './values/addresses.ts';
 
+/** Encodes a DNS query and decodes its response. The caller sends them. */
+
 /** Types of records that contain an address (RFC 1035, RFC 3596). */
 const ADDRESS_TYPE = { 4: 1, 6: 28 } as const;
 

@@ -6,6 +6,8 @@ import { readToken, SERVICE_ACCOUNT } from './stored.ts';
 import { CHAIN, findIssuers } from './trust/chain.ts';
 import { certificatesIn, joinPem } from './x509/certificate.ts';
 
+/** A `Pki` for commands that must work although `pki/` is incomplete or encrypted. */
+
 /** The existing parts of the PKI, only for inspecting control-plane nodes: missing files are empty, and nothing is verified. */
 export function availablePki(inventory: PkiInventory, store: PkiStore): Pki {
   // a checkout can have CRLF, which rendered files never have

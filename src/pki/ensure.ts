@@ -15,6 +15,8 @@ import { findExcludedName } from './x509/name-constraints.ts';
 import { issueReproducibly } from './x509/reproducible.ts';
 import { BACKDATED_MS, type Issuing, issueAuthority, issueLeaf, type Signer } from './x509/x509.ts';
 
+/** Brings `pki/` in line with the inventory (`inventory.ts`), and returns the `Pki` that is rendered. */
+
 export interface EnsureOptions extends Sources {
   /** Certificates with less time left than this are renewed, in milliseconds. Default: `renewalWindow`. */
   readonly renewBefore?: number | undefined;

@@ -24,6 +24,8 @@ import {
 } from './x509/certificate.ts';
 import { canonicalPem, unlessDamaged } from './x509/pem-blocks.ts';
 
+/** Takes over the CAs and the service-account key of an existing cluster or directory into `pki/`. */
+
 export interface ImportedPki {
   /** The written paths, relative to the cluster directory, with slashes; empty if everything was already imported. */
   readonly written: readonly string[];

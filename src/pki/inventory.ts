@@ -8,6 +8,11 @@ import { HOUR_MS } from '../util/time-units.ts';
 import type { AuthorityName, NodeLeaf } from './pki.ts';
 import { type Endpoints, keptEndpoints } from './records/endpoints.ts';
 
+/**
+ * Derives from the cluster file which CAs and certificates must exist. It reads and issues nothing: `ensure.ts` does. A "leaf" is a
+ * certificate that is not a CA.
+ */
+
 export interface DistinguishedName {
   readonly commonName: string;
   readonly organization?: string;

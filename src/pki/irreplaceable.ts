@@ -16,12 +16,17 @@ import { isEncrypted, type PkiStore } from './store.ts';
 import { SERVICE_ACCOUNT } from './stored.ts';
 import { CHAIN } from './trust/chain.ts';
 
+/**
+ * Detects lost keys. A run generates what `pki/` lacks, but a new CA or encryption key would break a running cluster. This file collects
+ * the evidence and the hints; `directory/keys/guard-pki.ts` decides whether a command may continue.
+ */
+
 /** A file that `pki/` has had, or may have had, and that no command must generate again. */
 export interface MissingFile {
   readonly subject: Subject;
   /** Its name for messages. */
   readonly file: string;
-  /** A clause that shows that it has existed. */
+  /** A clause for the message that explains how it is known to have existed: `pki/generations exists`. */
   readonly evidence: string;
   /** How to get it back. */
   readonly restore: string;
@@ -73,8 +78,8 @@ export const isIrreplaceable = (path: string): boolean =>
   IRREPLACEABLE.some(({ pattern }) => pattern.test(path.replace(/\.age$/, '')));
 
 /**
- * Once a directory is in use, an absent key counts as lost, unless its records show that it has never existed. So the loss of a record
- * does not hide that of a key. No key is decrypted.
+ * Once a directory is in use, an absent key counts as lost, unless its records show that it has never existed. So a lost record
+ * cannot hide a lost key. No key is decrypted.
  */
 export function findMissingFiles(search: Search): readonly MissingFile[] {
   const { store, cluster } = search;

@@ -21,6 +21,8 @@ import { type CertificateFacts, factsOf, type IssuerFacts } from './x509/facts.t
 import { keyAlgorithm, privateKey, publicKeys } from './x509/keys.ts';
 import { type PemError, unlessDamaged } from './x509/pem-blocks.ts';
 
+/** Describes each certificate in `pki/` with its state, for the commands that list and check certificates. */
+
 export interface PkiListOptions {
   readonly now: Date;
   /** Certificates that expire within this time are `ending`, in milliseconds. Default: those that `render` would renew. */

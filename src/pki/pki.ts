@@ -7,6 +7,11 @@ import type { Encryption } from './secrets/encryption.ts';
 import type { StoredAuthority } from './stored.ts';
 import type { Certificate } from './x509/certificate.ts';
 
+/**
+ * The types of a cluster's complete keys and certificates in memory. `ensure.ts` builds them, and `src/render` puts them into the files
+ * of nodes.
+ */
+
 export type AuthorityName = 'kubernetes' | 'etcd' | 'front-proxy';
 
 /** A CA: the certificate that issues, and all certificates that are trusted. */

@@ -10,6 +10,8 @@ import { Secret } from '../util/secret.ts';
 import { encryptTexts, openedText } from './age/age.ts';
 import { withRotation } from './rotation/overlay.ts';
 
+/** File access to `pki/` of the cluster directory. It encrypts and decrypts secret files, so other code sees only their plain text. */
+
 /** A file to write under `pki/`. A secret one gets mode 0600 and is encrypted if `pki/` is, others get 0644. */
 export interface PkiFile {
   /** Relative to `pki/`: `nodes/cp1/apiserver.crt`. */

@@ -27,6 +27,8 @@ import {
 } from './x509/keys.ts';
 import { canonicalPem, MERGE_CONFLICT, PemError, RESOLVE_CONFLICT, unlessDamaged } from './x509/pem-blocks.ts';
 
+/** Parses the CAs, keys and certificates in `pki/`, and reports damaged files and keys that do not match. */
+
 /** The parsed files under `pki/`, with all checks that do not depend on the time. */
 export interface ParsedPki {
   readonly authorities: ReadonlyMap<AuthorityName, StoredAuthority>;

@@ -6,6 +6,8 @@ import type { PodComponent } from './layout.ts';
 import type { FlagUse } from './manifests/flag-use.ts';
 import type { TemplateSet } from './template/template.ts';
 
+/** The inputs that the rendering functions pass to each other, including how strict the current command is about errors. */
+
 /**
  * Data for rendering besides the cluster and its PKI; the same for every node. If the draft of a node depends on a new field, add it to
  * `draftOnce`.
@@ -79,8 +81,9 @@ export interface DraftPod {
 }
 
 /**
- * Whether this file of the node gets a protection. A renewal restores none: it must restart nothing, and evict no pod.
- * @param setting the flag or field that lists the protections; without it, a file has the defaults
+ * Returns a test for whether this file of the node gets a protection: a safe default that is added to a list
+ * of the user (`config/merge/protected-flags.ts`). A renewal must restart nothing and evict no pod, so it adds none that the previously rendered file lacks.
+ * The test gets the flag or field with the list, and the name of the entry. A file without that setting has the defaults.
  */
 export const getsProtection =
   ({ readRendered, node }: NodeInput, path: string) =>

@@ -12,12 +12,12 @@ import { checkKubeletDropIns } from './check/kubelet-drop-ins.ts';
 import { checkDelivered } from './check/mounts.ts';
 import {
   checkCombinations,
+  checkConnections,
   checkDataDir,
   checkEtcdImage,
   checkFiles,
   checkLabels,
   checkPorts,
-  checkReach,
   checkRuntimeSettings,
   checkWorker,
 } from './check/node.ts';
@@ -57,6 +57,11 @@ import { fillAndParse } from './template/parse.ts';
 import { templateOf } from './template/template.ts';
 import { hasApi } from './view/common.ts';
 import { kubeletConfigView, kubeletDropInView } from './view/kubelet.ts';
+
+/**
+ * The first step of rendering a node. Its "draft" needs no keys, so a cluster file can be checked before any exist. `file-set.ts`
+ * completes it.
+ */
 
 /** Everything about one node that does not depend on the content of its certificates. */
 export interface NodeDraft {
@@ -146,7 +151,7 @@ function draftParts(
   const ofSettings = [
     ...pods.flatMap((pod) => pod.blaming((each) => checkPodRules(input, each, known))),
     ...(kubelet ? [...checkKubeletRules(input, kubelet, known), ...checkIgnoredFiles(input, kubelet)] : []),
-    ...checkReach(input, pods),
+    ...checkConnections(input, pods),
     ...checkCombinations(input, pods),
     ...(kubelet ? checkKubeletDropIns(input, kubelet, known) : []),
     ...checkPorts([...listeners, ...staticPodListeners(staticPods)]),

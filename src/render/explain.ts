@@ -13,6 +13,8 @@ import { placeOfValue } from './template/scope.ts';
 import { locateSources } from './view/common.ts';
 import { flagSources } from './view/control-plane.ts';
 
+/** Finds out for `bootstrap explain` which template, setting or patch gives a flag or a kubelet field its value. */
+
 /** A line of a template, and the fields of the cluster file on which it depends. */
 interface TemplateLine {
   readonly file: string;

@@ -49,6 +49,11 @@ import { manifestFile, stoppedFile } from './static-pods/static-pod.ts';
 import { isWithin } from './view/common.ts';
 import { podUrl } from './view/kubelet.ts';
 
+/**
+ * The second step of rendering a node: completes its draft (`draft-node.ts`), and records for each file what a change of it restarts.
+ * "Start files" are those that a process reads only at startup.
+ */
+
 type PlainFile = Omit<NodeFile, 'effect'> & Partial<Pick<NodeFile, 'effect'>>;
 
 /** The result of rendering a node's draft. */
@@ -99,14 +104,15 @@ export function checkExtension(draft: NodeDraft): readonly Diagnostic[] {
 
   const { byPod, ofKubelet } = startFilesOf(draft);
   // a bind mount of a single file never shows the file that has replaced it
-  const mounted = draft.pods.map(
+  const mountsByPod = draft.pods.map(
     (pod) => [pod.component, new Set(mountsOf(pod).map((each) => each.hostPath))] as const,
   );
-  const ofServing = reloadsServingCertificate(draft) ? [] : [certificatePath('kubelet-server')];
-  const readers = [...byPod, ['kubelet', new Set([...ofKubelet, ...ofServing])] as const];
+  const servingCertificate = reloadsServingCertificate(draft) ? [] : [certificatePath('kubelet-server')];
+  const readers = [...byPod, ['kubelet', new Set([...ofKubelet, ...servingCertificate])] as const];
   return paths.flatMap((path) => {
-    const readsOnce = readers.filter(([, files]) => isStartFile(files, path));
-    const [process] = [...readsOnce, ...mounted.filter(([, files]) => files.has(path))].map(([name]) => name);
+    const readingOnce = readers.find(([, files]) => isStartFile(files, path));
+    const mountingFile = mountsByPod.find(([, files]) => files.has(path));
+    const [process] = readingOnce ?? mountingFile ?? [];
     if (process === undefined) return [];
 
     const message = `${process} reads ${path} only at startup, and nodes restart nothing when they extend a certificate`;
@@ -127,8 +133,14 @@ export function nodeOutput(draft: NodeDraft, pki: Pki, knownDigest: KnownInputs 
   const { byPod, ofKubelet: startFilesOfKubelet } = startFilesOf(draft);
   const startFilesByPod = new Map([...byPod, ...running.map((pod) => [pod.podName, pod.starts] as const)]);
 
-  const userManifest = ({ data, isSecret: sensitive = false }: (typeof userPods)[number], path: string, pod?: string) =>
-    markUserFile(cluster, { ...manifest(path, emitYaml(data), pod), sensitive }, podHasSecret(cluster, data));
+  const userManifest = (
+    { data, isSecret: sensitive = false }: (typeof userPods)[number],
+    path: string,
+    pod?: string,
+  ) => {
+    const file = { ...manifest(path, emitYaml(data), pod), sensitive };
+    return markUserFile(cluster, file, podHasSecret(cluster, data));
+  };
 
   const pods = [...draft.pods, ...draft.balancer.pods.map(({ name, data }) => ({ component: name, data }))];
   const manifests = [
@@ -149,8 +161,10 @@ export function nodeOutput(draft: NodeDraft, pki: Pki, knownDigest: KnownInputs 
     ...stopped.map((each) => userManifest(each, stoppedFile(each.pod))),
   ];
 
-  const ofUser = new Set(node.files.map(({ path }) => path));
-  const all = [...withEffects, ...manifests].map((file) => (ofUser.has(file.path) ? file : markSecrets(cluster, file)));
+  const userPaths = new Set(node.files.map(({ path }) => path));
+  const all = [...withEffects, ...manifests].map((file) =>
+    userPaths.has(file.path) ? file : markSecrets(cluster, file),
+  );
   const served = userPods.filter(({ via, isStopped }) => via === 'http' && !isStopped);
   return {
     fileSet: keepOpen(makeNodeFiles(node.name, directories(draft), all), openFiles),

@@ -14,6 +14,8 @@ import { imageOf, pinnedEtcdutl } from './own-images.ts';
 import { podNameOf } from './static-pods/static-pod.ts';
 import { hasApi } from './view/common.ts';
 
+/** Lists the container images that the nodes of a cluster need. */
+
 /** An image that nodes pull. */
 export interface UsedImage {
   readonly image: string;

@@ -22,6 +22,8 @@ import { pinnedEtcdutl } from './own-images.ts';
 import { machinesPlace } from './view/common.ts';
 import { bearer, podUrl } from './view/kubelet.ts';
 
+/** Lists the configuration files of a node's draft. Their content is a function of the `Pki`, because some contain keys or tokens. */
+
 /** A file of a node, before its certificates and keys exist. */
 export interface DraftFile extends Omit<NodeFile, 'content' | 'effect'> {
   /** Undefined if the file is not needed, such as the key of an external CA. */

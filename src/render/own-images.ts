@@ -9,6 +9,11 @@ import { suggest } from '../util/advice.ts';
 import { type Diagnostic, errorAt } from '../util/errors.ts';
 import { listed } from '../util/text.ts';
 
+/**
+ * "Our" images are those of the components that bootstrap deploys, unlike the user's pods and addons. A "pin" in `spec.images` fixes one
+ * to a digest.
+ */
+
 const KUBERNETES_REGISTRY = 'registry.k8s.io';
 
 /** One of our images, as the versions and repositories in the cluster file select it, without `spec.images`. */

@@ -12,6 +12,11 @@ import { checkExtension, type KnownInputs, nodeOutput } from './file-set.ts';
 import type { ServedNode } from './layout.ts';
 import { hasApi } from './view/common.ts';
 
+/**
+ * The entry point of this folder: turns a `Cluster` and its `Pki` into the files of each node. `draft-node.ts` first fills and checks
+ * everything that needs no keys; `file-set.ts` then adds the certificates.
+ */
+
 export interface Rendered {
   /** One for each node: control-plane nodes first, then workers, in the order of the cluster file. */
   readonly fileSets: readonly NodeFiles[];

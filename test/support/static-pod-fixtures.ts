@@ -1,12 +1,12 @@
 import { stringify } from 'yaml';
-import { checkPod, type Where } from '../../src/render/static-pods/check-pod.ts';
+import { checkPod, type PodTarget } from '../../src/render/static-pods/check-pod.ts';
 import { readPods } from '../../src/render/static-pods/read-pods.ts';
 import type { StaticPod } from '../../src/render/static-pods/static-pod.ts';
 import { validatePod } from '../../src/render/static-pods/validate-pod.ts';
 import { type Diagnostic, describeDiagnostic } from '../../src/util/errors.ts';
 import { emitYaml } from '../../src/util/yaml-emit.ts';
 
-export const WHERE: Where = { via: 'file', node: 'node01', minor: 36 };
+export const WHERE: PodTarget = { via: 'file', node: 'node01', minor: 36 };
 
 /** `error pod.yaml:1:2: path: message; hint`, without the place where `short`. */
 export function lines(diagnostics: readonly Diagnostic[]): readonly string[] {
@@ -48,7 +48,7 @@ export function podOf(object: object): StaticPod {
 }
 
 /** All that is said of an object on its way to one node, in short. */
-export function told(object: object, where: Partial<Where> = {}): readonly string[] {
+export function told(object: object, where: Partial<PodTarget> = {}): readonly string[] {
   const { pods, diagnostics } = read(stringify(object));
   return short([...diagnostics, ...pods.flatMap((pod) => checkAll(pod, { ...WHERE, ...where }))]);
 }

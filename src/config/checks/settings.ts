@@ -30,6 +30,8 @@ import {
 } from '../tree.ts';
 import { checkSchedule } from './schedule.ts';
 
+/** Checks of the merged `spec` that involve several fields, except those of nodes and networks. `load.ts` runs them. */
+
 const MAX_CA_DAYS = 36_525;
 const MAX_SHUTDOWN_DELAY_MS = 600_000;
 

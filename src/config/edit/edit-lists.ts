@@ -17,6 +17,11 @@ import type { Cluster } from '../cluster.ts';
 import type { ImagePins } from '../sections/images.ts';
 import { at, itemsOf, LIST_FORMS, type Segment, type Tree } from '../tree.ts';
 
+/**
+ * Edits the text of the user's cluster file, for commands that add or remove nodes, pods and images. Comments and formatting are
+ * preserved.
+ */
+
 /** The exact text of a cluster file on disk, including byte-order mark and line endings, and its name in messages. */
 export interface ClusterFileText {
   readonly shown: string;

@@ -8,6 +8,8 @@ import { GO_RUNTIME, mayNameSecret } from '../secrecy/names.ts';
 import { isHidden, isSecret } from '../secrecy/secrecy.ts';
 import { asText, at, fromJson, type MapTree, mapValues, type ScalarTree, type Tree, toJson } from '../tree.ts';
 
+/** Hides secrets in values of the cluster file and in manifests before a message or a diff shows them. */
+
 /** Whether an entry of `files` has secret content in the cluster file itself. */
 function hasSecretContent(file: Tree): boolean {
   const [path = '', content = ''] = ['path', 'content'].map((field) => asText(at(file, [field])));

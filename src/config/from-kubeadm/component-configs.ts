@@ -10,6 +10,8 @@ import { wordAsText } from '../read/read-yaml.ts';
 import { childPath, isNull, type MapTree, namesBelow, type Tree, toJson } from '../tree.ts';
 import { type Conversion, placeOfField } from './sort-fields.ts';
 
+/** Converts the KubeletConfiguration and the KubeProxyConfiguration of a kubeadm configuration to settings of the cluster file. */
+
 /** Values in the rest of the configuration that kubeadm copies into the configurations of the kubelet and kube-proxy. */
 interface KubeadmValues {
   readonly serviceSubnet: string;

@@ -14,6 +14,10 @@ import { type KubeadmOptions, type PlacedValue, resolveDocuments } from './docum
 import { type KubeadmDocuments, sortDocuments } from './read-documents.ts';
 import { type Conversion, type NotCarried, withoutValue } from './sort-fields.ts';
 
+/**
+ * The entry point of this folder, for `bootstrap init --from-kubeadm`. A field is "carried over" if the new cluster file gets its value.
+ */
+
 /** The kubeadm configuration: one or more YAML documents, and its file name for messages. */
 export interface KubeadmInput extends Source, KubeadmOptions {
   /** More files with documents of the same configuration. */

@@ -7,6 +7,11 @@ import { type ExtraNode, placeNodes, readNode } from './nodes.ts';
 import type { KubeadmDocument, KubeadmDocuments } from './read-documents.ts';
 import { type Conversion, type FieldValues, sortFields, textTree, withoutValue } from './sort-fields.ts';
 
+/**
+ * Combines the documents of a kubeadm configuration and the command-line options into the values of a cluster file. Used by
+ * `convert.ts`.
+ */
+
 /** Command-line options that complete or override a kubeadm configuration. */
 export interface KubeadmOptions {
   /** `--node`: completes nodes of the configuration (matched by name, address or order) or adds new ones. */

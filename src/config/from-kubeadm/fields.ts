@@ -1,5 +1,10 @@
 import { suggest } from '../../util/advice.ts';
 
+/**
+ * For each field of a kubeadm configuration: where it goes in the cluster file, or the reason why it is not carried over.
+ * `sort-fields.ts` applies this table.
+ */
+
 interface CarriedField {
   /** The path in the cluster file. `spec.nodes[]` is the entry of the node that the document describes. */
   readonly to: string;

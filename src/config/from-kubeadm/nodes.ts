@@ -6,6 +6,8 @@ import type { PlacedValue } from './documents.ts';
 import type { KubeadmDocument } from './read-documents.ts';
 import { type Conversion, type FieldValues, sortFields, textTree, withoutValue } from './sort-fields.ts';
 
+/** Converts the nodes of a kubeadm configuration, which has one document for each, to `spec.nodes` of the cluster file. */
+
 /** A node from the command line: `--node cp1=10.0.0.11`. */
 export interface ExtraNode {
   readonly name: string;

@@ -4,6 +4,8 @@ import { asText, at, isNull, type MapTree, type Tree } from '../tree.ts';
 import { type Kind, KUBEADM_FIELDS, UNSUPPORTED_KINDS } from './fields.ts';
 import type { NotCarried } from './sort-fields.ts';
 
+/** The first step of converting a kubeadm configuration: finds out what each of its YAML documents is. */
+
 export interface KubeadmDocument {
   readonly kind: Kind;
   readonly tree: MapTree;

@@ -16,6 +16,8 @@ import {
 import { type Field, KUBEADM_FIELDS } from './fields.ts';
 import type { KubeadmDocument } from './read-documents.ts';
 
+/** Sorts the fields of one kubeadm document by the table in `fields.ts`: each is carried over to the cluster file, skipped or reported. */
+
 /** A value and its path in the cluster file. */
 interface FieldValue {
   readonly tree: Tree;

@@ -4,6 +4,8 @@ import { parseVersion } from '../../kubernetes/versions/version.ts';
 import type { Json } from '../../util/json.ts';
 import { asText, at, type Tree } from '../tree.ts';
 
+/** The defaults in `fields.ts` that are computed from other fields of the cluster file. */
+
 /** The official package repository of Kubernetes, and Docker's for distributions without a recent containerd. */
 export const PUBLIC_PACKAGES = {
   repository: 'https://pkgs.k8s.io/core:/stable:',

@@ -14,6 +14,8 @@ import {
   type Tree,
 } from '../tree.ts';
 
+/** Adds the defaults that `fields.ts` declares to the merged cluster file. */
+
 export const CONTROL_PLANE_TAINT = [{ key: 'node-role.kubernetes.io/control-plane', effect: 'NoSchedule' as const }];
 
 /** Fills in every default; its origin is the rule that it follows. */

@@ -18,6 +18,11 @@ import {
 import { groupOf } from './node-groups.ts';
 
 /**
+ * A layer is a profile or the cluster file; later layers override earlier ones. This file handles how their lists combine, and reports
+ * overrides that are probably mistakes.
+ */
+
+/**
  * Converts `{append: […]}` and `{replace: […]}` in a cluster file or profile to lists. `spec.values` can contain any map, so there
  * `mergeTrees` converts them if they override a list.
  */

@@ -20,6 +20,11 @@ import { asList, asText, at, fromJson, locate, type MapTree, type Tree, toJson }
 import { withListForms } from './layers.ts';
 import { PROTECTIONS_PROFILE } from './protections.ts';
 
+/**
+ * A profile is a reusable part of a cluster file, which can extend other profiles. This file reads the profiles of a cluster, and orders
+ * them for merging.
+ */
+
 interface ProfileRequires {
   readonly nodes?: { readonly min?: number; readonly max?: number; readonly odd?: boolean };
   readonly endpoint?: boolean;

@@ -21,6 +21,8 @@ import {
 } from '../tree.ts';
 import { isTemplateValue, withListForms } from './layers.ts';
 
+/** The option `--set path=value`, which overrides one value of the cluster file from the command line. */
+
 /**
  * Parses a path in the notation of messages: `spec.nodes[0].labels["a.b/c"]`.
  * @throws BootstrapError `usage`

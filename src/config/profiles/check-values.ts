@@ -30,6 +30,11 @@ import {
   type ValuesSchema,
 } from './values-schema.ts';
 
+/**
+ * Validates `spec.values`, the user's variables for templates, against the `values.schema.json` of a profile, and rewords the errors of
+ * ajv. The build loads this module only when it is used.
+ */
+
 /** The values of a cluster, and what its other profiles say about them. */
 interface Checking {
   /** Merged, with the defaults of the schemas in `values`. */
@@ -58,6 +63,7 @@ const MOST_ERRORS = 100;
 export function checkValues(schema: ValuesSchema, checking: Checking): readonly Diagnostic[] {
   const { spec } = checking;
   const groups = entriesOf(child(spec, 'nodeGroups')).map(([, group]) => group);
+  // the groups and nodes that override values
   const owners = [...groups, ...asList(child(spec, 'nodes'))].filter((owner) => child(owner, 'values')?.kind === 'map');
   const layersOf = (owner: Tree) => [spec, groupOf(spec, owner), owner].flatMap((each) => child(each, 'values') ?? []);
 
@@ -100,6 +106,7 @@ export function checkValues(schema: ValuesSchema, checking: Checking): readonly 
   );
 }
 
+/** The path below `values`, which is the same for the spec, a group and a node. */
 const nameOf = (place: Located | undefined) => place?.path.replace(/^.*?\.values\b/, '');
 
 const isSetBy = (owner: Tree, { diagnostic, isMissing }: ValueError): boolean =>

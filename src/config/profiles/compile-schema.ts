@@ -7,6 +7,8 @@ import { asText, child, entriesOf, itemsOf, locate, mapValues, type Tree, toJson
 import { Ajv, Ajv2020 } from './ajv-library.ts';
 import type { ValuesSchema } from './values-schema.ts';
 
+/** Compiles the `values.schema.json` of a profile with ajv, for `check-values.ts`. */
+
 export interface CompiledSchema {
   readonly validate: ValidateFunction;
   /** The pattern that is being tested, for the error after a timeout. */

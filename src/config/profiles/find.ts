@@ -15,6 +15,8 @@ import {
 import { readTextFile } from '../read/read-file.ts';
 import type { Tree } from '../tree.ts';
 
+/** Finds the files of a profile, by its name in the profile folders or by its path, and checks that the cluster file may use them. */
+
 /** Folders with profiles, in search order; the last one has the built-in profiles. `shown` is the name of the folder in messages. */
 export interface ProfileFolder {
   readonly path: string;

@@ -22,6 +22,8 @@ import {
 } from './values-schema.ts';
 import { fillProfiles } from './with-values.ts';
 
+/** Lists the variables in `spec.values` that profiles offer to the user. */
+
 export type DeclaredValue = {
   /** Below `spec.values`: `audit.maxAge`, `servers[].name`. */
   readonly name: string;

@@ -19,6 +19,11 @@ import {
 } from '../tree.ts';
 import type { ProfileText } from './find.ts';
 
+/**
+ * Reads the `values.schema.json` in which a profile declares its variables for `spec.values`, and looks up what it declares for one
+ * value.
+ */
+
 /** `values.schema.json` of a profile. Its references are local, and not recursive. */
 export interface ValuesSchema extends ProfileText {
   readonly profile: string;

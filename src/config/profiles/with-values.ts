@@ -19,6 +19,11 @@ import { checkValues } from './check-values.ts';
 import type { ProfileText } from './find.ts';
 import { type ValuesSchema, withValueDefaults } from './values-schema.ts';
 
+/**
+ * A profile can compute a part of its settings from `spec.values`, with a template `cluster.yaml.hbs`. This file fills these templates
+ * before the profiles are merged.
+ */
+
 /** What `cluster.yaml.hbs` can use. No template can change these, so the results do not depend on each other. */
 export interface ProfileView {
   readonly values: Tree;

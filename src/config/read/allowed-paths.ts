@@ -2,6 +2,11 @@ import { existsSync, lstatSync, realpathSync, statSync } from 'node:fs';
 import { basename, dirname, join, relative, sep } from 'node:path';
 import { workTreeRoot } from '../../util/git.ts';
 
+/**
+ * Limits the files that a cluster file or profile can refer to. It may come from a shared repository, and must not be able to copy the
+ * user's other files, or the cluster's keys, to a node. `--trust-cluster-file` lifts the limits.
+ */
+
 /** The hint for settings that a shared cluster file must not decide on its own. */
 export const TRUST_HINT = 'allow it with --trust-cluster-file, if you trust everyone who can edit the cluster file';
 

@@ -19,6 +19,8 @@ import type { SpecContents } from './spec-contents.ts';
 import { sshLineProblem } from './ssh-config.ts';
 import { checkTagsInFile, hasOwnTags, USE_TEMPLATE, unfilledTags } from './template-tags.ts';
 
+/** Reads the other files that the cluster file refers to, so that rendering needs no file access. Used by `load.ts`. */
+
 /** Policies and configuration files of Kubernetes, which are converted to UTF-8. All other files keep their encoding. */
 const POLICY = /^\/etc\/kubernetes\/.*\.(?:ya?ml|json|conf)$/;
 

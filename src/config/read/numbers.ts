@@ -2,6 +2,8 @@ import { type Diagnostic, errorAt, warningAt } from '../../util/errors.ts';
 import { isTemplateValue } from '../merge/layers.ts';
 import { asText, at, itemsOf, mapValues, type Tree, toJson } from '../tree.ts';
 
+/** Numbers in the cluster file whose meaning depends on their spelling, such as `0644` or `1.10`. */
+
 /** `0400`: decimal in YAML 1.2, but octal for Kubernetes and the kernel. */
 const isOctal = (tree: Tree): boolean =>
   tree.kind === 'scalar' && typeof tree.value === 'number' && /^0[0-7]+$/.test(tree.source);

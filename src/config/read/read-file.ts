@@ -6,6 +6,8 @@ import { BootstrapError, systemErrorCode, systemErrorReason } from '../../util/e
 import { type OpenFile, openFile } from '../../util/open-file.ts';
 import { bytesInWords } from '../../util/text.ts';
 
+/** Reads the user's input files, with a size limit and in the encodings that editors write. */
+
 const MAX_BYTES = 1024 * 1024;
 
 /**

@@ -35,6 +35,8 @@ import { asUnsafe } from '../../util/unsafe-setting.ts';
 import { fieldPaths } from '../schema/schema.ts';
 import { childPath, copyToPath, type MapTree, type ScalarTree, type Tree } from '../tree.ts';
 
+/** Parses the user's YAML into a `Tree`, and explains syntax errors without quoting possible secrets. */
+
 /** Enough for thousands of nodes; an anchor bomb exceeds it within its first few levels. */
 const MAX_VALUES = 200_000;
 const MAX_DEPTH = 64;

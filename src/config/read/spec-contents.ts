@@ -1,6 +1,8 @@
 import type { Cluster, NodeFile, Patch, StaticPodSource } from '../cluster.ts';
 import type { MergedFile } from '../sections/user-data.ts';
 
+/** What `contents.ts` has read from the files that the cluster file refers to. `build-cluster.ts` distributes it to the nodes. */
+
 export interface ForNodes {
   /** The names of the nodes to which it applies; undefined = all. */
   readonly nodes: readonly string[] | undefined;

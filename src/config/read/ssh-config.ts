@@ -1,6 +1,11 @@
 import { FORMATS } from '../schema/formats.ts';
 
 /**
+ * Checks an ssh_config that the cluster file names. Some of its options run programs on this machine, which needs
+ * `--trust-cluster-file`.
+ */
+
+/**
  * Keywords of ssh_config(5) that do not run programs, load libraries, include files, open ports or forward anything of this
  * machine to the remote host.
  */

@@ -1,6 +1,8 @@
 import { type Diagnostic, type Located, warningAt } from '../../util/errors.ts';
 import { asText, at, itemsOf, type Tree } from '../tree.ts';
 
+/** Warns about `{{…}}` tags in places where nothing fills them, and distinguishes bootstrap's templates from those for other programs. */
+
 /** The variables of our templates. */
 const OWN_VARIABLES = String.raw`values\.|node(?:Name|Address)|isControlPlane|clusterName|imageRepository|(?:kubernetes|emulated)Version`;
 

@@ -1,6 +1,8 @@
 import { LIST_FORMS } from '../tree.ts';
 import { CLUSTER_SCHEMA, type SchemaNode } from './schema.ts';
 
+/** Derives a schema for editors from `cluster.schema.json`, so that they can complete and check the user's cluster file. */
+
 /** The name of the schema file, which is stored next to the cluster file. */
 export const SCHEMA_FILE = 'cluster.schema.json';
 

@@ -14,6 +14,11 @@ import { parseVersion } from '../../kubernetes/versions/version.ts';
 import { suggest } from '../../util/advice.ts';
 import { quote } from '../../util/text.ts';
 
+/**
+ * The checks behind the keyword `format` in `cluster.schema.json`, such as paths, addresses and durations. Each returns the message for
+ * an invalid text.
+ */
+
 /** Checks a value; returns what is wrong with `text`, or undefined. */
 type FormatCheck = (text: string) => string | undefined;
 

@@ -3,6 +3,8 @@ import { groupByKey } from '../../util/text.ts';
 import schema from '../cluster.schema.json' with { type: 'json' };
 import { childPath, fromJson, type Segment, type Tree } from '../tree.ts';
 
+/** Navigates `cluster.schema.json`, for code that needs to know which fields exist and what they accept. */
+
 /** The parts of JSON Schema that this program reads directly. */
 export interface SchemaNode {
   readonly $ref?: string;

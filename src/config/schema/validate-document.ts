@@ -30,6 +30,8 @@ import {
   schemaChild,
 } from './schema.ts';
 
+/** Validates a cluster file or profile against the schema, and rewords the errors of ajv as diagnostics with a place and a hint. */
+
 interface Validator {
   (data: unknown): boolean;
   errors?: readonly SchemaError[] | null;

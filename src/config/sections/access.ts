@@ -3,6 +3,8 @@ import { type Diagnostic, errorAt, warningAt } from '../../util/errors.ts';
 import { oneOf } from '../../util/text.ts';
 import { asList, asStrings, asText, at, entriesOf, type Tree } from '../tree.ts';
 
+/** Checks and builds `spec.access`: the OIDC issuers with which users log in, and the cluster's administrators. */
+
 /** `spec.access`. */
 export interface Access {
   readonly oidc: readonly Issuer[];

@@ -2,6 +2,8 @@ import { type Diagnostic, type Located, warningAt } from '../../util/errors.ts';
 import type { SpecContents } from '../read/spec-contents.ts';
 import { asList, asStrings, at, itemsOf, type MapTree, type Tree, toJson } from '../tree.ts';
 
+/** The host directories with public CA certificates that the control-plane pods mount. */
+
 /** Debian's CA certificate directories that kubeadm mounts. */
 export const USR_CA_CERT_DIRS: readonly string[] = ['/usr/share/ca-certificates', '/usr/local/share/ca-certificates'];
 

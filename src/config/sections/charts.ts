@@ -22,6 +22,8 @@ import {
   type Tree,
 } from '../tree.ts';
 
+/** Checks and builds `spec.charts`, the Helm charts that `apply` installs. */
+
 /** An entry of `spec.charts`, or Cilium as the network plugin. */
 export interface Chart {
   /** Decides the order: charts and the files in `addons/` are sorted together by name. */

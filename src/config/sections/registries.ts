@@ -8,6 +8,8 @@ import { groupByKey, listed } from '../../util/text.ts';
 import { asBoolean, asList, asStrings, asText, at, entriesOf, type Tree } from '../tree.ts';
 import { checkImagePins } from './images.ts';
 
+/** Checks and builds the settings with which containerd pulls images: mirrors, CAs and logins of registries. */
+
 /** `spec.registries` and `spec.registryMirrors`. */
 export interface Registries {
   /** Registry → the mirrors that containerd tries first, in their order: `host[:port]` and the path of the API, if it is not `/v2`. */

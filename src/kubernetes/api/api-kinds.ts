@@ -1,3 +1,5 @@
+/** The kinds of the API objects that bootstrap generates, and the order in which they are applied. */
+
 /** A kind of API object that `bootstrap` can apply. */
 export interface ApiKind {
   readonly apiVersion: string;

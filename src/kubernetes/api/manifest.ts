@@ -3,6 +3,8 @@ import { isMap, type Json, type JsonMap, listAt, sameJson, textAt } from '../../
 import { problemText } from '../problem.ts';
 import { firstDocument } from '../yaml/data.ts';
 
+/** Reads pod manifests and the names of objects and images, as the kubelet does. */
+
 /** The kubelet's limit is ten times as high (pkg/kubelet/config/file.go), but no real manifest is that long. */
 const MAX_LENGTH = 1 << 20;
 

@@ -1,6 +1,8 @@
 import type * as models from '@kubernetes/client-node';
 import type { Json, JsonMap } from '../../util/json.ts';
 
+/** Types of the Kubernetes API objects that bootstrap reads, with only the fields that it uses, and their URL paths. */
+
 /**
  * A model of `@kubernetes/client-node` as the API server sends it: times are strings, and reserved words such as `default` have no
  * underscore. All fields are optional, because Go omits empty values and sends even required lists as null. The `$…` and

@@ -5,6 +5,8 @@ import { parseGoBool } from '../values/go-values.ts';
 import { absence, availabilityIn, availableIn, type Histories, type Program } from '../versions/history.ts';
 import { minorText } from '../versions/version.ts';
 
+/** The flag `--runtime-config` of kube-apiserver, which enables and disables API versions. */
+
 /** Keys of --runtime-config that select several versions. */
 const MATCHERS = ['api/all', 'api/ga', 'api/beta', 'api/alpha'];
 

@@ -1,6 +1,8 @@
 import { type Json, listAt } from '../../util/json.ts';
 import { groupByKey } from '../../util/text.ts';
 
+/** Splits the command line of a component into its flags. */
+
 export interface Flag {
   /** Without dashes. */
   readonly name: string;

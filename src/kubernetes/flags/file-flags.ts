@@ -1,6 +1,11 @@
 import type { Component } from '../component.ts';
 import { parseGoBool } from '../values/go-values.ts';
 
+/**
+ * Which flags name files, and whether the process reloads them. This decides what a pod must mount, and whether a changed file restarts
+ * it.
+ */
+
 /** A flag with a path in its value. */
 export interface FileFlag {
   /**

@@ -1,6 +1,8 @@
 import type { Component } from '../component.ts';
 import { absence, availableIn, type Histories, type Program } from '../versions/history.ts';
 
+/** Builds the list of flags that one version of a component has, from the files in `data/`. */
+
 /** A flag in one minor version. */
 export interface FlagFacts {
   readonly name: string;

@@ -7,6 +7,8 @@ import { absence, type Histories, type Program, programText } from '../versions/
 import type { FlagFacts, FlagTable } from './flag-table.ts';
 import { checkType, REPEATABLE, type TypeProblem } from './flag-types.ts';
 
+/** Checks that a component has a flag, and that its value has the right type. Rules that involve several flags are in `rules/`. */
+
 /** Deprecated flags without an alternative: without --config, kube-scheduler has no other way to configure its API server. */
 const STILL_NEEDED: ReadonlySet<string> = new Set(['kube-scheduler kubeconfig']);
 

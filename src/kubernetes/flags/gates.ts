@@ -11,6 +11,8 @@ import {
 } from '../versions/history.ts';
 import { minorText } from '../versions/version.ts';
 
+/** Feature gates: whether a version has a gate, whether it can be changed, and whether it is enabled. */
+
 /** Stage and default of each gate (`beta on`, `GA on locked`), the programs that lack it, and the gates that it depends on. */
 export interface GateData {
   readonly featureGates: Histories;

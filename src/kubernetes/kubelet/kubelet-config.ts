@@ -10,6 +10,11 @@ import { parseGoFloat } from '../values/go-values.ts';
 import { canonicalQuantity, compareQuantities, isQuantity, thousandthsOf } from '../values/quantity.ts';
 import { availabilityIn, type Histories, type Program } from '../versions/history.ts';
 
+/**
+ * Checks the names and types of fields against the tables in `data/`. It is written for KubeletConfiguration; `rules/documents.ts` also
+ * uses it for the configuration files of other components.
+ */
+
 /** A finding about a field, with its path in the configuration: `['evictionHard', 'memory.available']`. */
 export interface FieldDiagnostic extends Diagnostic {
   readonly path: readonly (string | number)[];
@@ -52,7 +57,7 @@ export function checkKubeletFields(parent: KubeletField, minor: number, path: Pa
   const found = Object.entries(value).flatMap(([name, inner]) => {
     const here = [...path, name];
     const field = parent.children.get(name);
-    if (!field || field.comesWith)
+    if (!field || field.addedIn)
       return [{ ...at(here, reportUnknownField(parent, minor, name, field)), isUnknown: true }];
     // null means the default, as for all Go fields
     if (inner === null || (field.isRequired && isUnset(inner))) return [];
@@ -77,7 +82,7 @@ function reportUnknownField(
 ): Diagnostic {
   const message = `${parent.kind} of 1.${minor} has no field ${JSON.stringify(name)}`;
   // a field of a later version is only a warning: it is not misspelled, and this kubelet ignores it
-  if (field) return warning(`${message} yet: it was added in ${field.comesWith}`);
+  if (field) return warning(`${message} yet: it was added in ${field.addedIn}`);
   return error(message, didYouMean(name, parent.children.keys()));
 }
 
@@ -174,7 +179,7 @@ export interface KubeletField {
   /** Written as `!` before the limits. */
   readonly isRequired: boolean;
   /** The first minor version with this field, if it is newer than the current one. */
-  readonly comesWith?: string;
+  readonly addedIn?: string;
   readonly children: Map<string, KubeletField>;
 }
 
@@ -204,7 +209,7 @@ export function fieldTree(
       type: availability.kind === 'there' ? availability.is : '',
       limits: limit.replace(/^!/, ''),
       isRequired: availability.kind === 'there' && limit.startsWith('!'),
-      ...(availability.kind === 'later' && { comesWith: availability.from }),
+      ...(availability.kind === 'later' && { addedIn: availability.from }),
       children: new Map(),
     });
   }

@@ -2,6 +2,8 @@ import { posix } from 'node:path';
 import { flagsIn, valuesByName } from '../flags/command-line.ts';
 import { withHint } from '../problem.ts';
 
+/** Works out from the files of kubelet.service with which command systemd starts the kubelet. */
+
 /** Where systemd looks for units, in the order of precedence (systemd.unit(5)). */
 const UNIT_DIRS = ['/etc', '/run', '/usr/local/lib', '/usr/lib', '/lib'].map((dir) => `${dir}/systemd/system`);
 

@@ -9,6 +9,8 @@ import { checkKubeconfig, missing } from './kubeconfig.ts';
 import { type FieldCheck, nested, type Problems } from './rule.ts';
 import type { Settings } from './settings.ts';
 
+/** Rules for the AdmissionConfiguration of kube-apiserver, and for the configuration of each admission plugin in it. */
+
 /** The manifests in this directory are not checked. */
 const staticManifestsDir = text((path, settings) => {
   if (!settings.gate('ManifestBasedAdmissionControlConfig'))

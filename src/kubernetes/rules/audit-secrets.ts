@@ -3,6 +3,8 @@ import { listed } from '../../util/text.ts';
 import { withHint } from '../problem.ts';
 import { type Violation, violation } from './rule.ts';
 
+/** Finds rules of an audit policy that would log Secrets or tokens, by simulating the requests that contain them. */
+
 /** Resources that contain credentials, with the verbs whose request or response has them. */
 const CONFIDENTIAL = [
   {

@@ -2,6 +2,11 @@ import { didYouMean, oneOf, quote } from '../../util/text.ts';
 import type { ValueProblem } from '../problem.ts';
 import { prefixed, withHint } from '../problem.ts';
 
+/**
+ * A partial checker for the Common Expression Language (CEL), which the authentication and authorization configurations of
+ * kube-apiserver use. It works on a list of tokens, and builds no syntax tree.
+ */
+
 const words = (text: string): ReadonlySet<string> => new Set(text.split(' '));
 
 /**

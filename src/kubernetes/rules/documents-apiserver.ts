@@ -16,6 +16,8 @@ import type { Settings } from './settings.ts';
 import { emulatedBy, endpointProblem } from './shared.ts';
 import { findUrlMistake } from './urls.ts';
 
+/** Rules for the configuration files of kube-apiserver. Each key of a table is the path of a field, with `[]` for every item of a list. */
+
 const DOMAIN_PATH = /^([^/]+)\/([A-Za-z0-9/\-._~%!$&'()*+,;=:]+)$/;
 const tooLong = (list: Json | undefined) => isList(list) && list.length > 64 && 'has more than 64 entries';
 const cel = (variable: 'claims' | 'user' | 'request', mustBeBool = false) =>

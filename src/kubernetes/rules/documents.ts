@@ -10,6 +10,11 @@ import { firstDocument, type Parsed } from '../yaml/data.ts';
 import { checkFields, type FieldCheck, type FieldChecks, type Violation, valuesAt, violation } from './rule.ts';
 import type { KnownFile, Settings } from './settings.ts';
 
+/**
+ * Checks a "document": a configuration file that a flag names, such as an audit policy. Also has the building blocks for the rules of
+ * its fields.
+ */
+
 /** How a program reads a document. */
 export interface Reading {
   /** Kinds that it accepts, as in data/documents.json. Equal names in different groups are written with the group. */

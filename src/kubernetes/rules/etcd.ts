@@ -21,6 +21,8 @@ import {
 import type { Settings } from './settings.ts';
 import { http2Problem } from './shared.ts';
 
+/** The flag values with which etcd does not start, or does harm. `rule.ts` describes the form of the table. */
+
 const VALIDATE = 'server/embed/config.go, Validate';
 const LISTENER = 'client/pkg/transport/listener.go';
 

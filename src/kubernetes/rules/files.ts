@@ -12,6 +12,8 @@ import { type FieldCheck, type FlagCheck, type FlagRules, nested, type Path, typ
 import { SCHEDULER } from './scheduler-config.ts';
 import type { Settings } from './settings.ts';
 
+/** Connects each flag that names a configuration file to the rules for the content of that file. */
+
 const tokenAttributes: FieldCheck = (provider, settings) => {
   const attributes = below(provider, 'tokenAttributes');
   if (!attributes) return undefined;

@@ -25,6 +25,8 @@ import type { Settings } from './settings.ts';
 import { emulatedBy } from './shared.ts';
 import { findUrlMistake } from './urls.ts';
 
+/** The flag values with which kube-apiserver does not start, or does not work. `rule.ts` describes the form of the table. */
+
 const SERVER = 'staging/src/k8s.io/apiserver/pkg/server/options';
 const AUTHENTICATION = 'pkg/kubeapiserver/options/authentication.go, Validate';
 const CONTROL_PLANE = 'pkg/controlplane/apiserver/options/validation.go, Validate';

@@ -19,6 +19,8 @@ import {
 import type { Settings } from './settings.ts';
 import { clientBurst } from './shared.ts';
 
+/** The flag values with which kube-controller-manager does not start, or does not work. `rule.ts` describes the form of the table. */
+
 const OPTIONS = 'cmd/kube-controller-manager/app/options';
 const APP = 'cmd/kube-controller-manager/app';
 
@@ -132,23 +134,23 @@ const isEnabled = (settings: Settings, ...names: readonly string[]): boolean =>
 const MASK_FLAG = 'node-cidr-mask-size';
 const DEFAULT_MASKS = { 4: 24, 6: 64 } as const;
 
-const wrong = (flag: string, problem: Problem) => [atFlag(flag, problem)];
+const reportAt = (flag: string, problem: Problem) => [atFlag(flag, problem)];
 
 /** The range of each node must fit into the pod network of its IP family. */
 function nodeRangeViolations(settings: Settings): readonly Violation[] {
   if (!settings.text('cluster-cidr'))
-    return wrong('allocate-node-cidrs', withHint('needs --cluster-cidr', 'set spec.networking.podSubnet'));
+    return reportAt('allocate-node-cidrs', withHint('needs --cluster-cidr', 'set spec.networking.podSubnet'));
 
   const [pods, services] = ['cluster-cidr', 'service-cluster-ip-range'].map((flag) => networks(settings.text(flag)));
   if (!pods || !services) return [];
 
   const repeatsFamily = (ranges: readonly Cidr[]) => new Set(ranges.map(({ family }) => family)).size < ranges.length;
   const twice = withHint('contains two networks of one IP family', 'write at most one of each IP family');
-  if (repeatsFamily(pods)) return wrong('cluster-cidr', twice);
-  if (repeatsFamily(services)) return wrong('service-cluster-ip-range', twice);
+  if (repeatsFamily(pods)) return reportAt('cluster-cidr', twice);
+  if (repeatsFamily(services)) return reportAt('service-cluster-ip-range', twice);
 
   if (settings.number(MASK_FLAG, 0) && pods.length === 2)
-    return wrong(
+    return reportAt(
       MASK_FLAG,
       withHint('cannot be used with two pod subnets', `use ${MASK_FLAG}-ipv4 and ${MASK_FLAG}-ipv6`),
     );
@@ -160,16 +162,16 @@ function maskViolations(settings: Settings, pods: readonly Cidr[], family: Famil
   const familyMask = settings.number(familyFlag, 0);
   const commonMask = settings.number(MASK_FLAG, 0);
   if (familyMask && commonMask)
-    return wrong(familyFlag, withHint(`cannot be combined with --${MASK_FLAG}`, 'remove one of them'));
+    return reportAt(familyFlag, withHint(`cannot be combined with --${MASK_FLAG}`, 'remove one of them'));
 
   const cidr = pods.find((pod) => pod.family === family);
   if (!cidr)
-    return familyMask ? wrong(familyFlag, withHint(`the pod subnet has no IPv${family} network`, 'remove it')) : [];
+    return familyMask ? reportAt(familyFlag, withHint(`the pod subnet has no IPv${family} network`, 'remove it')) : [];
 
   const mask = familyMask || commonMask || DEFAULT_MASKS[family];
   const responsibleFlag = [familyFlag, MASK_FLAG].find((flag) => settings.number(flag, 0)) ?? 'cluster-cidr';
   if (cidr.bits > mask)
-    return wrong(
+    return reportAt(
       responsibleFlag,
       withHint(
         `${cidr.text} is smaller than the /${mask} range that each node needs`,
@@ -178,7 +180,7 @@ function maskViolations(settings: Settings, pods: readonly Cidr[], family: Famil
     );
   // pkg/controller/nodeipam/ipam/cidrset/cidr_set.go, NewCIDRSet: one bit for each node
   if (family === 6 && mask - cidr.bits > 16)
-    return wrong(
+    return reportAt(
       responsibleFlag,
       withHint(
         `a node's /${mask} range can be at most 16 bits longer than ${cidr.text}`,

@@ -9,6 +9,8 @@ import { nested, type Path, type Problems, type Violation, violation } from './r
 import type { Settings } from './settings.ts';
 import { findUrlMistake } from './urls.ts';
 
+/** Rules for a kubeconfig that a component loads: its own, or the one of a webhook. */
+
 /** Reports a file that does not exist, as far as this is known. */
 export const missing = (path: string, settings: Settings, at: Path = []): Violation | false =>
   settings.isMissing(path) && {

@@ -8,6 +8,11 @@ import { compareQuantities, sumOfQuantities } from '../values/quantity.ts';
 import { type FieldRules, nested, type Violation, violation } from './rule.ts';
 import type { Settings } from './settings.ts';
 
+/**
+ * Rules for the fields of KubeletConfiguration that configure the CPU, memory and topology managers. `rule.ts` describes the form of the
+ * table.
+ */
+
 /** Options of the static CPU manager policy, and the first minor versions in which they are beta and stable. */
 const CPU_OPTIONS: Readonly<Record<string, readonly [beta: number, stable: number]>> = {
   'full-pcpus-only': [23, 33],

@@ -8,6 +8,8 @@ import { eachItem, type FlagRules, notNegative, REQUIRED, required } from './rul
 import type { Settings } from './settings.ts';
 import { clientBurst } from './shared.ts';
 
+/** The flag values with which the kubelet does not start. `rule.ts` describes the form of the table. */
+
 /** Rejects a flag that is empty or 0. Only in the kubelet's configuration file do these values mean the default. */
 const notEmpty = (value: string, settings: Settings, flag: string) =>
   settings.has(flag) &&

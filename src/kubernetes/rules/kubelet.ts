@@ -13,14 +13,23 @@ import { type FieldCheck, type FieldRules, type Problems, since, violation, warn
 import type { Settings } from './settings.ts';
 import { endpointProblem, http2Problem, previousMinor } from './shared.ts';
 
+/**
+ * The values in KubeletConfiguration with which the kubelet does not start. The outer keys cite the source of a rule; the inner keys are
+ * paths of fields, or '' for the entire configuration.
+ */
+
 const VALIDATION = 'pkg/kubelet/apis/config/validation/validation.go, ValidateKubeletConfiguration';
 
-/** A field that needs a feature gate, unless it is unset or has the value `unless`. `since` and `before` limit the minor versions. */
+/**
+ * A field that needs a feature gate, unless it is unset or has its default value.
+ * @param sinceMinor the first minor version with this rule
+ * @param beforeMinor the first one without it
+ */
 const gated =
-  (gate: string, unless: Json, since = 0, before = Infinity): FieldCheck =>
+  (gate: string, defaultValue: Json, sinceMinor = 0, beforeMinor = Infinity): FieldCheck =>
   (value, settings) => {
-    const hasGate = settings.minor >= since && settings.minor < before;
-    if (!hasGate || isUnsetOrEqual(value, unless) || settings.gate(gate)) return undefined;
+    const hasGate = settings.minor >= sinceMinor && settings.minor < beforeMinor;
+    if (!hasGate || isUnsetOrEqual(value, defaultValue) || settings.gate(gate)) return undefined;
     return withHint(`needs the feature gate ${gate}`, `set featureGates: {${gate}: true}, or remove it`);
   };
 

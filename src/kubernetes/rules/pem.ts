@@ -4,6 +4,8 @@ import { withHint } from '../problem.ts';
 import { type FlagCheck, needs } from './rule.ts';
 import type { KnownFile, Settings } from './settings.ts';
 
+/** Checks that the files in flags contain the expected certificates and keys. The rule tables of all components use it. */
+
 type Content = 'certificate' | 'private key' | 'public key';
 
 const PARSERS: Readonly<Record<Content, (pem: string) => unknown>> = {

@@ -6,6 +6,11 @@ import { asProblem, type Problem, prefixed, type ValueProblem, withHint } from '
 import type { Settings } from './settings.ts';
 
 /**
+ * The types and building blocks of the rule tables in this folder. A rule repeats a check that a component makes when it starts, so that
+ * a wrong setting is found before a node gets it. `render/check/rules.ts` applies the tables of `index.ts` to each node.
+ */
+
+/**
  * Rules that a program checks at startup, beyond the types of single values. The outer key only documents the source of a rule: a file and
  * function of the program. The inner key is a flag name, or several names separated by spaces.
  */

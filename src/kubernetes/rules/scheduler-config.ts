@@ -7,6 +7,8 @@ import { checkData, form, gated, isSet, type Reading, unique } from './documents
 import { checkKubeconfig, missing } from './kubeconfig.ts';
 import { type FieldCheck, type FieldChecks, nested, type Problems, valuesAt, violation } from './rule.ts';
 
+/** Rules for the KubeSchedulerConfiguration in `--config` of kube-scheduler: its profiles, plugins and extenders. */
+
 const FILTER = 'preFilter filter';
 const SCORE = 'preScore score';
 

@@ -2,6 +2,8 @@ import type { Json, JsonMap } from '../../util/json.ts';
 import { parseDuration } from '../values/duration.ts';
 import { parseCsvRecord, parseGoBool, parseGoFloat } from '../values/go-values.ts';
 
+/** What a rule can ask about the process that it checks: flags, feature gates and files. `render/check/rules.ts` supplies the answers. */
+
 /** A file on the node, as far as it is known before keys and certificates exist. */
 export interface KnownFile {
   readonly is: 'certificate' | 'private key' | 'public key' | 'directory' | 'other';

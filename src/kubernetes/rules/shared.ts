@@ -7,6 +7,8 @@ import { isKeyOf, keyPairProblem } from './pem.ts';
 import { eachItem, excludes, type FlagCheck, type FlagRules, needs, needsGate, since, withoutGate } from './rule.ts';
 import type { Settings } from './settings.ts';
 
+/** Rules for the flags that several components get from the same Kubernetes libraries: TLS, logging, metrics and version emulation. */
+
 /** Without one of these, HTTP/2 cannot be used with TLS 1.2 (RFC 9113, section 9.2.2). */
 const HTTP2_CIPHERS = ['TLS_ECDHE_RSA_WITH_AES_128_GCM_SHA256', 'TLS_ECDHE_ECDSA_WITH_AES_128_GCM_SHA256'];
 

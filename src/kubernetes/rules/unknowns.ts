@@ -1,6 +1,8 @@
 import type { Component } from '../component.ts';
 import { type FlagRules, valuesAt } from './rule.ts';
 
+/** Lists the services that a component's settings depend on, so that the user knows what an offline check has not covered. */
+
 /** A service or program that a component depends on. Its name is at `path` in the flag's file, or is the flag's value if `path` is ''. */
 type Row = readonly [flag: string, path: string, what: string];
 

@@ -3,6 +3,8 @@ import ipaddr from 'ipaddr.js';
 import { quote } from '../../util/text.ts';
 import { isDnsName } from './names.ts';
 
+/** Parses and compares IP addresses, networks and `host:port` endpoints by the rules of Go, in which the components are written. */
+
 /** An IP address that Go's net.ParseIP accepts: no zone, no leading zeros (`010.0.0.1`). */
 export function isAddress(text: string): boolean {
   return isIPv4(text) || (/:.*:/.test(text) && isIPv6(text) && !text.includes('%'));

@@ -1,5 +1,7 @@
 import { isList, isMap, type Json, type JsonMap, textAt } from '../../util/json.ts';
 
+/** Parses the references of container images, and finds them in API objects. */
+
 const HOST = String.raw`(?:[a-z0-9-]+(?:\.[a-z0-9-]+)+|localhost)(?::\d{1,5})?`;
 const PART = '[a-z0-9]+(?:[._-]+[a-z0-9]+)*';
 const TAG = String.raw`:\w[\w.-]{0,127}`;

@@ -1,6 +1,8 @@
 import { VERSIONS } from './default-versions.ts';
 import { isOlder, type KubernetesVersion, minorsBetween, minorText, type Release, releaseOf } from './version.ts';
 
+/** Which containerd versions work with a Kubernetes version, and which upgrades containerd supports. */
+
 /** Older versions ignore the label that keeps the kubelet from deleting an image. */
 const FIRST_WITH_PINNING: Release = { major: 1, minor: 6, patch: 22 };
 

@@ -2,6 +2,8 @@ import { type Diagnostic, error, warning } from '../../util/errors.ts';
 import { VERSIONS } from './default-versions.ts';
 import { isOlder, minorsBetween, minorText, type Release, releaseOf } from './version.ts';
 
+/** Which etcd versions have known problems, and through which versions an upgrade must go. */
+
 export type EtcdMinor = keyof typeof VERSIONS.etcd;
 export const ETCD_MINORS = Object.keys(VERSIONS.etcd) as readonly EtcdMinor[];
 

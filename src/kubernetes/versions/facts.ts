@@ -3,6 +3,8 @@ import { VERSIONS } from './default-versions.ts';
 import { ETCD_MINORS, type EtcdMinor, etcdMinorOfTag, newestEtcdTag } from './etcd-releases.ts';
 import type { Release } from './version.ts';
 
+/** What the rendered files must do differently for each Kubernetes minor version. */
+
 /** Differences between Kubernetes minor versions that affect a control-plane node; throws an internal error for unknown ones. */
 export function minorFacts(minor: number) {
   const versions = VERSIONS.kubernetes[`1.${minor}`];

@@ -3,6 +3,8 @@ import { didYouMean } from '../../util/text.ts';
 import type { Component } from '../component.ts';
 import { minorText } from './version.ts';
 
+/** Looks up a flag, feature gate or field in the tables of `data/`, which record in which minor versions it exists. */
+
 /** A program in one minor version: `kubelet 1.36`, `etcd 3.6`. */
 export interface Program {
   readonly name: Component;

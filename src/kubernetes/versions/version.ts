@@ -1,6 +1,8 @@
 import parse from 'semver/functions/parse.js';
 import { VERSIONS } from './default-versions.ts';
 
+/** Parses and compares version numbers, and knows which Kubernetes versions bootstrap supports. */
+
 /** A supported Kubernetes version: major 1, minor in `KNOWN_MINORS`. */
 export interface KubernetesVersion {
   /** With the leading v, as in image tags: `v1.36.2`, `v1.37.0-rc.1`. */

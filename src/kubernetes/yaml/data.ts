@@ -6,6 +6,8 @@ import { parseGoInt } from '../values/go-values.ts';
 import { MAX_NESTING, parseKubernetesYaml, TOO_DEEP, type YamlNode } from './parser.ts';
 import { YamlSyntaxError } from './scanner.ts';
 
+/** Converts the nodes of `parser.ts` to JSON, with the same result as a Kubernetes component that reads the file. */
+
 /** What aliases can add to a file. Go allows about as many values in a document (decode.go, allowedAliasRatio). */
 const MAX_ALIASED_VALUES = 1_200_000;
 const MAX_ALIASED_TEXT = 32 << 20;

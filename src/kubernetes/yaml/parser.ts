@@ -3,6 +3,8 @@ import { withHint } from '../problem.ts';
 import { parseYamlScalar } from '../values/go-values.ts';
 import { Scanner } from './scanner.ts';
 
+/** The structure of YAML as Kubernetes reads it: documents, maps, lists and anchors. `scanner.ts` reads the scalars. */
+
 /** A value in the classes of the `yaml` library. An alias is the same object as its anchor. */
 export type YamlNode = Scalar | YAMLMap<YamlNode, YamlNode> | YAMLSeq<YamlNode>;
 

@@ -7,6 +7,8 @@ import { AGE_SUFFIX, isEncrypted, readRecipients } from '../store.ts';
 import { type Identity, readIdentities } from './age.ts';
 import type { IdentitySource } from './stream.ts';
 
+/** Loads the user's age identities. An identity is the private key that decrypts the files in `pki/`; its public key is a "recipient". */
+
 /** How the user can decrypt keys. */
 export interface Unlocking {
   /** The value of BOOTSTRAP_AGE_IDENTITY: an age identity, or the path of a file with identities. */

@@ -4,6 +4,8 @@ import { removeFiles, writeFileAtomic } from '../../util/atomic-file.ts';
 import { RECIPIENTS, readRawFile, readStored, recipientsIn } from '../store.ts';
 import type { Identity } from './age.ts';
 
+/** Remembers who could decrypt the keys before `pki decrypt`, so that the next `pki encrypt` does not lock them out. */
+
 /** Relative to `pki/`: the list of recipients while the keys are decrypted. */
 export const KEPT_RECIPIENTS = 'recipients.kept.txt';
 

@@ -53,6 +53,11 @@ import {
   writeRecipients,
 } from './recipients.ts';
 
+/**
+ * Encrypts the private keys in `pki/` with age (age-encryption.org), so that the directory can be committed and shared. Files are
+ * encrypted for "recipients" (public keys), and decrypted with an "identity" (a private key).
+ */
+
 /** Options for encrypting or re-encrypting all keys. */
 export interface EncryptionOptions extends Unlocking {
   /** Additional recipients: `age1…`. */

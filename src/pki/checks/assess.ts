@@ -10,6 +10,8 @@ import { unlessDamaged } from '../x509/pem-blocks.ts';
 import { type CertificateRequirements, findMismatches, keyMismatch, type Mismatch } from './fit.ts';
 import { day, EXPIRED_CA_ADVICE, expiresWithCa, lifeState, RENEWED_CA_ADVICE } from './life.ts';
 
+/** Decides for `ensure.ts` whether a stored certificate is kept or issued again. A "leaf" is a certificate that is not a CA. */
+
 /** What to do with a leaf certificate. */
 export interface LeafVerdict {
   readonly leaf: StoredLeaf;

@@ -9,6 +9,8 @@ import { PemError } from '../x509/pem-blocks.ts';
 import { judgeCertificate, type Objection } from './judge.ts';
 import { day, days, expiresWithCa, lifeState, renewalWindow } from './life.ts';
 
+/** Compares a certificate with its entry in the inventory (`inventory.ts`): subject, names, type of key and validity. */
+
 /** A difference between a certificate and the requirements of the cluster. */
 export interface Mismatch {
   readonly kind: Objection['kind'] | 'subject' | 'names' | 'algorithm' | 'key' | 'life' | 'unreadable';

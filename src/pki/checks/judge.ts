@@ -14,6 +14,8 @@ import { derContent, derElements } from '../x509/der.ts';
 import { findExcludedHost, findExcludedName, limitsSubjects } from '../x509/name-constraints.ts';
 import { PemError, unlessDamaged } from '../x509/pem-blocks.ts';
 
+/** Finds certificates that TLS clients would reject, whatever the cluster file requires. This matters for those of an external CA. */
+
 /** Why Kubernetes rejects a certificate. */
 export interface Objection {
   readonly kind: 'issuer' | 'usage' | 'unsupported';

@@ -2,6 +2,8 @@ import { suggest } from '../../util/advice.ts';
 import { count, timeInWords } from '../../util/text.ts';
 import { DAY_MS, MINUTE_MS } from '../../util/time-units.ts';
 
+/** When a certificate counts as expiring, so that it is renewed or reported. */
+
 /** The validity period of a certificate. */
 export interface Life {
   /** Milliseconds since 1970. */

@@ -12,6 +12,11 @@ import { unlessDamaged } from '../x509/pem-blocks.ts';
 import { expiresWithCa, type Life, lifeState } from './life.ts';
 
 /**
+ * Compares the certificate on a node with the one in the cluster directory, so that an outdated copy of the directory never undoes a
+ * renewal.
+ */
+
+/**
  * - `replace`: the directory's certificate may be installed.
  * - `keep`: the installed certificate is newer, and matches the cluster file.
  * - `reissue`: the installed certificate is newer, but has other names or another type of key, or both have expired. Only a new one is a step forward.

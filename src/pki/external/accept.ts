@@ -22,6 +22,10 @@ import { PemError, pemBlocks, unlessDamaged } from '../x509/pem-blocks.ts';
 import { acceptRenewedAuthorities, type RenewedAuthority } from './renewed-authorities.ts';
 import { pendingKey } from './requests.ts';
 
+/**
+ * The second half of working with an external CA, whose key is not in `pki/`: `certs import` checks and stores what that CA has issued.
+ */
+
 /** A file to import. */
 export interface GivenFile {
   /** For messages. */

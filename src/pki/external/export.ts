@@ -9,6 +9,8 @@ import { filesToWrite, type PkiStore, readRecipients, readStored } from '../stor
 import { failWith, readStoredPki } from '../stored.ts';
 import type { Certificate } from '../x509/certificate.ts';
 
+/** Copies CAs with their keys out of `pki/`, so that they can be kept offline or used by another cluster. */
+
 /** A CA whose certificate and key were copied. */
 export interface ExportedAuthority {
   readonly entry: AuthorityEntry;

@@ -15,6 +15,8 @@ import {
 } from '../x509/certificate.ts';
 import { derContent } from '../x509/der.ts';
 
+/** The part of `certs import` that handles CA certificates: a CA that was renewed with the same key, and its issuers. */
+
 /** A CA certificate to import, with the name of its file. */
 export interface GivenCertificate {
   readonly file: string;

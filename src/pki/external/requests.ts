@@ -10,6 +10,8 @@ import type { Certificate } from '../x509/certificate.ts';
 import { publicPem } from '../x509/keys.ts';
 import { requestLeaf } from '../x509/x509.ts';
 
+/** The first half of working with an external CA, whose key is not in `pki/`: `certs csr` writes signing requests for it. */
+
 export interface RequestOptions {
   readonly now: Date;
   readonly generateKey: (algorithm: KeyAlgorithm) => Promise<SecretPem>;

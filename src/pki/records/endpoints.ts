@@ -2,6 +2,8 @@ import { canonicalHost, formatHostPort, type HostPort, parseEndpoint } from '../
 import { BootstrapError } from '../../util/errors.ts';
 import type { PkiStore } from '../store.ts';
 
+/** The record in `pki/` of the API's previous addresses. They stay in the API servers' certificates until no client uses them. */
+
 /**
  * The current and previous API endpoints. Clients that still use a previous one must be able to connect.
  */

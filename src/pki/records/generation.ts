@@ -8,6 +8,11 @@ import { readCertificates } from '../x509/certificate.ts';
 import { publicKeyInfoOf, publicKeys, publicPem } from '../x509/keys.ts';
 
 /**
+ * The history in `pki/generations`. Several users can have copies of the cluster directory; comparing its history with the one on the
+ * nodes keeps an outdated copy from installing old keys.
+ */
+
+/**
  * A version of the keys that a cluster trusts and of its list of control-plane nodes. Each change adds a generation to the history, which
  * shows whether a copy of the cluster directory is out of date.
  */

@@ -4,6 +4,8 @@ import { groupByKey } from '../../util/text.ts';
 import { type Life, type LifeState, lifeState } from '../checks/life.ts';
 import type { PkiStore } from '../store.ts';
 
+/** The record in `pki/` of certificates that were renewed, but that their nodes may not have received yet. */
+
 /** Relative to `pki/`, so that every copy of the cluster directory that has the renewed certificates has this record too. */
 export const UNDELIVERED = 'undelivered.json';
 

@@ -1,5 +1,7 @@
 import { currentRecord, isOnlyPrepared, isRollback, type Journal } from './journal.ts';
 
+/** The only place that knows the formats of earlier journals. `readJournal` converts them, so all other code sees the current format. */
+
 /**
  * Converts the journal of a release up to 0.6.0, which recorded no `keys`. Those are read from the files, as at the
  * start of a rotation.

@@ -21,7 +21,10 @@ import {
 import { fingerprintsIn, PKI_ON_NODES, probeFile, readRendered, shownOnDisk } from './key-file.ts';
 import { commandOf, hasReached, type Phase, phasesOf, rotatedIn } from './phases.ts';
 
-/** Which missing or damaged files a step of a rotation needs, and how to get them back. */
+/**
+ * A "fault" is a missing or damaged file that a rotation needs. `files.ts` finds all files with problems; this file decides which of
+ * them block the remaining phases, and tells the user how to restore them or to continue without them.
+ */
 
 /** The side whose private key signs in a phase. */
 export function signerIn(files: RotationFiles, phase: Phase): Side {

@@ -9,6 +9,11 @@ import { currentRecord, isOnlyPrepared, type Journal, NEW, type RotatedKeys, typ
 import { fingerprintsIn, type Probe, probeFile, readRendered } from './key-file.ts';
 import { type Rotated, rotatedIn } from './phases.ts';
 
+/**
+ * During a rotation, `pki/` has the old and the new files of a CA or key. `inspectFiles` compares them with the fingerprints in the
+ * journal, so that no step uses a missing, damaged or exchanged file.
+ */
+
 /** The files of a rotated CA or key, relative to `pki/`. */
 export interface RotationPaths {
   readonly key: Readonly<Record<Side, string>>;

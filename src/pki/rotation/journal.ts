@@ -5,6 +5,11 @@ import type { ResourceEncryption } from '../secrets/encryption.ts';
 import type { PkiStore } from '../store.ts';
 import { isRemoval, type Phase, phasesOf, phaseText, type Rotated, SUBJECTS, type Subject } from './phases.ts';
 
+/**
+ * The journal records how far a rotation has come, so that any later run can resume it or roll it back. `phases.ts` describes the
+ * phases. Except for `writeJournal`, the functions return a changed copy and write nothing.
+ */
+
 /** The progress of a phase, with times in ISO 8601. */
 interface PhaseRecord {
   readonly phase: Phase;

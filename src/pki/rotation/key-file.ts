@@ -8,6 +8,8 @@ import { readCertificate, readCertificates } from '../x509/certificate.ts';
 import { keyFingerprint, publicKeyOf, publicKeys } from '../x509/keys.ts';
 import { MERGE_CONFLICT, type PemBlock, PemError, pemBlocks, unlessDamaged } from '../x509/pem-blocks.ts';
 
+/** Identifies the keys in a file of `pki/` by their fingerprints, and finds the file's rendered copy in `nodes/`. */
+
 /** Which keys a file contains. */
 export interface Probe {
   /** `locked`: it is encrypted, and was not decrypted. */

@@ -20,6 +20,8 @@ import { inspectFiles } from './files.ts';
 import { type Journal, NEW } from './journal.ts';
 import { trustedBundle } from './overlay.ts';
 
+/** Reads and checks a CA that the user supplies for a rotation, instead of a generated one. */
+
 /** A file that the user has named. */
 export interface NamedText {
   readonly name: string;

@@ -14,6 +14,11 @@ import { fingerprintsIn } from './key-file.ts';
 import { CAS, hasReached, type Phase, type Rotated, rotatedIn } from './phases.ts';
 
 /**
+ * The "overlay" is a view of `pki/` during a rotation. On disk, the old files stay in place until the end, and the new ones are in
+ * `rotation/new/`. The overlay returns under the usual paths what the current phase needs, so rendering knows nothing about rotations.
+ */
+
+/**
  * The current rotation, if any.
  * @throws BootstrapError if its journal is invalid
  */

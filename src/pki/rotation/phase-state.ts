@@ -26,7 +26,10 @@ import { probeFile, readRendered } from './key-file.ts';
 import { knownCertificates, readJournal } from './overlay.ts';
 import { CAS, hasReached, type Phase, phasesOf, type Rotated, rotatedIn } from './phases.ts';
 
-/** The states from which generations are hashed. A state that matches a generation proves that exactly these keys were in use. */
+/**
+ * A generation (`records/generation.ts`) stores only a hash of its state: the lines that list the keys in use. To find out which keys
+ * those were after files were lost, this file builds the possible states, for comparison with the hash. A match proves the state.
+ */
 
 /** The old and the new key of a rotated CA or service account key pair. */
 export interface KeyChange {
@@ -49,9 +52,9 @@ export function changeOf(files: RotationFiles, phase: Phase): KeyChange {
 }
 
 /** The keys that the cluster would trust and sign with in this phase. */
-export function stateIn(phase: Phase, own: Trust, pairs: readonly KeyChange[]): Trust {
-  const unchanged = [...own].filter((line) => !pairs.some((pair) => isChangedByRotation(line, pair)));
-  return new Set([...unchanged, ...pairs.flatMap((pair) => linesIn(phase, own, pair))]);
+export function stateIn(phase: Phase, own: Trust, changes: readonly KeyChange[]): Trust {
+  const unchanged = [...own].filter((line) => !changes.some((change) => isChangedByRotation(line, change)));
+  return new Set([...unchanged, ...changes.flatMap((change) => linesIn(phase, own, change))]);
 }
 
 function isChangedByRotation(line: string, { name, old, fresh, issuers }: KeyChange): boolean {
@@ -88,8 +91,9 @@ export function possibleStates(store: PkiStore, cluster: Cluster | undefined): r
     ...CAS.map((name) => authorityLines(store, name)),
     tokenLines(store),
     encryptionLines(store, cluster),
-    rosters(store, cluster),
+    nodeLines(store, cluster),
   ];
+  // every combination of one alternative from each part
   const states = parts.reduce((all, part) => all.flatMap((lines) => part.map((more) => [...lines, ...more])));
   return states.map((lines) => new Set(lines));
 }
@@ -157,7 +161,7 @@ function encryptionLines(store: PkiStore, cluster: Cluster | undefined): Alterna
 }
 
 /** The control-plane nodes that have certificates, those of the cluster file, and those before a node was added or removed. */
-function rosters(store: PkiStore, cluster: Cluster | undefined): Alternatives {
+function nodeLines(store: PkiStore, cluster: Cluster | undefined): Alternatives {
   const names = existsSync(store.shown('nodes')) ? readdirSync(store.shown('nodes')) : [];
   const all = names.filter((name) => existsSync(store.shown(`nodes/${name}/apiserver.crt`))).map(rosterEntry);
   if (!cluster) return [all];

@@ -1,6 +1,11 @@
 import { listed } from '../../util/text.ts';
 import type { AuthorityName } from '../pki.ts';
 
+/**
+ * A rotation replaces a CA or key without downtime, in phases that each reach all nodes before the next begins: first the new one is
+ * trusted, then it is used, and then the old one is no longer trusted. This file names the phases; `journal.ts` records the progress.
+ */
+
 /** What a rotation replaces: CAs, the key that signs service account tokens, or the encryption of resources in etcd. */
 export type Subject = AuthorityName | 'service-account' | 'encryption';
 

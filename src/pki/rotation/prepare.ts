@@ -13,6 +13,8 @@ import { NEW } from './journal.ts';
 import { isPrepared } from './new-authority.ts';
 import type { Subject } from './phases.ts';
 
+/** The first phase of a rotation: generates or stores the new keys and CA certificates. `finish.ts` puts them in place of the old ones. */
+
 /**
  * Writes the new keys, then the new CA certificates to `pki/rotation/new/`, where they are not used yet. Reuses files of an
  * interrupted run.

@@ -19,6 +19,8 @@ import { knownCertificates, publicTokenKey, readJournal } from './overlay.ts';
 import { type KeyChange, stateIn } from './phase-state.ts';
 import { formatRecordedPhase, hasReached, type Phase, phasesOf, type Rotated } from './phases.ts';
 
+/** Recovers from the loss of the cluster directory in the middle of a rotation, with an older copy and what the nodes trust. */
+
 /** The state of a rotation on the control-plane nodes. */
 export interface TrustOnNodes {
   readonly generations: readonly Generation[];
@@ -26,7 +28,7 @@ export interface TrustOnNodes {
   readonly bundles: ReadonlyMap<Rotated, string>;
 }
 
-interface RotatedKeys extends KeyChange {
+interface KeyChangeOnNodes extends KeyChange {
   /** Which of the two the node trusts. */
   readonly trusted: Readonly<Record<'old' | 'fresh', boolean>>;
   /** The new certificate or public key, if this copy does not have it. */
@@ -37,7 +39,7 @@ interface Restored {
   readonly journal: Journal;
   /** New certificates and public keys for the rotation. */
   readonly files: readonly PkiFile[];
-  /** Those of the nodes, with the phases that they have not recorded. */
+  /** The generations of the nodes, followed by one for each phase that they have reached but not recorded. */
   readonly generations: readonly Generation[];
 }
 
@@ -50,35 +52,36 @@ interface Restored {
  */
 export function restoreJournal(store: PkiStore, own: Trust, onNodes: TrustOnNodes, now: Date): Restored | string {
   const ownJournal = readJournal(store);
-  const pairs = [...onNodes.bundles].flatMap(([name, bundle]) => {
+  const changes = [...onNodes.bundles].flatMap(([name, bundle]) => {
     const files = inspectFiles(store, ownJournal ?? beginJournal([name], now), name);
-    return rotatedKeysOf(files, own, bundle) ?? [];
+    return findKeyChange(files, own, bundle) ?? [];
   });
-  const subjects = pairs.map(({ name }) => name);
+  const subjects = changes.map(({ name }) => name);
   if (!subjects.length) return 'the nodes trust no CA or key that this copy does not have';
 
-  const isRecorded = (each: Phase) => endsWithState(onNodes.generations, stateIn(each, own, pairs));
+  const isRecorded = (each: Phase) => endsWithState(onNodes.generations, stateIn(each, own, changes));
   const recorded = onNodes.generations.length ? phasesOf(subjects).find(isRecorded) : 'prepare';
   if (!recorded)
     return 'more than a rotation of CAs or keys has changed since this copy was made, for example the control-plane nodes';
 
-  const files = pairs.flatMap(({ missing }) => missing ?? []);
-  const phase = recorded === 'prepare' ? phaseInFiles(pairs, files.length ? undefined : ownJournal) : recorded;
+  const files = changes.flatMap(({ missing }) => missing ?? []);
+  const phase = recorded === 'prepare' ? phaseInFiles(changes, files.length ? undefined : ownJournal) : recorded;
   if (phase === 'distrust' && files.length)
     return 'the nodes no longer trust the CA or key of this copy, and it lacks the new one';
 
-  const past = phasesOf(subjects).filter((each) => each !== 'prepare' && hasReached(phase, each));
+  const reached = phasesOf(subjects).filter((each) => each !== 'prepare' && hasReached(phase, each));
   let generations = onNodes.generations.length
     ? onNodes.generations
     : readGenerations(store.read(GENERATIONS)?.text ?? '');
-  const unrecorded = past.slice(past.findIndex((each) => endsWithState(generations, stateIn(each, own, pairs))) + 1);
+  const lastRecorded = reached.findIndex((each) => endsWithState(generations, stateIn(each, own, changes)));
+  const unrecorded = reached.slice(lastRecorded + 1);
   for (const each of unrecorded) {
     const origin = {
       since: now.toISOString(),
       by: 'a lost copy',
       what: formatRecordedPhase({ subjects, phase: each, direction: 'forward' }),
     };
-    generations = withCurrentState(generations, stateIn(each, own, pairs), origin);
+    generations = withCurrentState(generations, stateIn(each, own, changes), origin);
   }
 
   // this copy has a journal and all new keys, so it only needs to catch up with the nodes
@@ -87,7 +90,7 @@ export function restoreJournal(store: PkiStore, own: Trust, onNodes: TrustOnNode
 
   // otherwise record the phases that the nodes have reached, and roll back from there
   let journal = beginJournal(subjects, now);
-  for (const each of past) {
+  for (const each of reached) {
     const rendered = lastRotationIn(onNodes.generations).find((one) => one.phase === each);
     journal = enterPhase(journal, each, rendered?.since ?? now);
     journal = markTime(journal, 'placed', now);
@@ -101,15 +104,15 @@ export function restoreJournal(store: PkiStore, own: Trust, onNodes: TrustOnNode
  * rollback assumes that the new one does.
  * @param journal of a copy that has all new keys
  */
-function phaseInFiles(pairs: readonly RotatedKeys[], journal: Journal | undefined): Phase {
-  if (!pairs.some(({ trusted }) => trusted.fresh)) return 'prepare';
-  if (pairs.some(({ trusted }) => !trusted.old)) return 'distrust';
+function phaseInFiles(changes: readonly KeyChangeOnNodes[], journal: Journal | undefined): Phase {
+  if (!changes.some(({ trusted }) => trusted.fresh)) return 'prepare';
+  if (changes.some(({ trusted }) => !trusted.old)) return 'distrust';
   if (journal && isOnlyPrepared(journal)) return 'trust';
-  return pairs[0]?.name === 'service-account' ? 'sign' : 'issue';
+  return changes[0]?.name === 'service-account' ? 'sign' : 'issue';
 }
 
 /** Undefined if this CA or key is not being rotated. */
-function rotatedKeysOf(files: RotationFiles, own: Trust, bundle: string): RotatedKeys | undefined {
+function findKeyChange(files: RotationFiles, own: Trust, bundle: string): KeyChangeOnNodes | undefined {
   const { subject: name, paths } = files;
   const isServiceAccount = name === 'service-account';
 

@@ -12,6 +12,11 @@ import { inMemory, type PkiFile, type PkiStore } from '../store.ts';
 import { MERGE_CONFLICT, RESOLVE_CONFLICT } from '../x509/pem-blocks.ts';
 
 /**
+ * The keys with which API servers encrypt resources in etcd (`spec.encryption`): which one writes, and which others are still needed to
+ * read.
+ */
+
+/**
  * Identifies a provider of an EncryptionConfiguration: `secretbox:3f2a91bc` (with the name of its key),
  * `kms:vault:unix:///run/kms/vault.sock`, or `identity` for unencrypted storage. Never secret.
  */

@@ -5,6 +5,8 @@ import { type Diagnostic, errorAt, placedError } from '../../util/errors.ts';
 import { SecretText } from '../../util/secret.ts';
 import type { PkiStore } from '../store.ts';
 
+/** The registry passwords that the cluster file refers to by name. They are in `pki/`, so that they are encrypted with the keys. */
+
 /** A password may have several lines, like the JSON key of a Google service account. */
 const USER_AND_PASSWORD = /^[^\s:]+:.*\S/s;
 

@@ -7,6 +7,8 @@ import type { PkiInventory } from '../inventory.ts';
 import type { AuthorityName } from '../pki.ts';
 import { type Certificate, isSelfIssued, issuerText } from '../x509/certificate.ts';
 
+/** Checks a CA that the user supplies, before the cluster depends on it. */
+
 /** A CA that the user has created. */
 export interface GivenAuthority {
   readonly name: AuthorityName;

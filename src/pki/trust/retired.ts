@@ -19,7 +19,10 @@ import {
 } from '../x509/certificate.ts';
 import { certificatesOf } from './trust-bundles.ts';
 
-/** A snapshot of etcd or of a machine restores the CAs of its time. Only a record distinguishes them from CAs that a user has added. */
+/**
+ * The record of the CAs that rotations have removed. Restoring a snapshot of etcd or of a machine can make the cluster trust them again,
+ * and only this record distinguishes them from CAs that a user has added on purpose.
+ */
 
 /** In `pki/`. Each line has a CA's purpose, public key in base64 and subject. It has no certificate that could be trusted by mistake. */
 const RETIRED = 'retired-cas';
@@ -113,7 +116,8 @@ export function readClusterTrust(plainStore: PkiStore): ClusterTrust {
     });
     // a phase can add several generations, and the last one belongs to an unfinished rotation
     const removals = phases.filter(({ removes }, i) => removes && !(phases[i + 1]?.removes ?? rotated));
-    return { trusted, retired, unrecordedUntil: removals.length > retired.length ? (removals.at(-1)?.at ?? 0) : 0 };
+    const isRecordComplete = removals.length <= retired.length;
+    return { trusted, retired, unrecordedUntil: isRecordComplete ? 0 : (removals.at(-1)?.at ?? 0) };
   };
   return new Map(CAS.map((name) => [name, trustOf(name)] as const).filter(([, { trusted }]) => trusted.length));
 }

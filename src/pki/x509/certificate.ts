@@ -6,6 +6,8 @@ import { sha256 } from '../../util/sha256.ts';
 import { type CertificateFields, certificateFields, derContent, derElements } from './der.ts';
 import { PemError, pemBlocks, pemOf, unlessDamaged } from './pem-blocks.ts';
 
+/** Parses X.509 certificates, and answers simple questions about them, such as who has issued one. */
+
 /** A parsed certificate. */
 export interface Certificate extends CertificateFields {
   /** Only its PEM block, with a final newline. */

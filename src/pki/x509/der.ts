@@ -1,5 +1,7 @@
 import { PemError } from './pem-blocks.ts';
 
+/** A minimal reader for DER, the binary encoding of certificates, in which each element has a tag, a length and a content. */
+
 /**
  * Fields of a certificate that Node's X509Certificate does not return: names, which Go compares byte by byte, and extensions such as
  * key usage and key identifiers. For writing certificates, see node-forge.

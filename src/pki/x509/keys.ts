@@ -6,6 +6,8 @@ import { sha256 } from '../../util/sha256.ts';
 import type { Certificate } from './certificate.ts';
 import { encryptedKeyError, type PemBlock, PemError, pemBlocks } from './pem-blocks.ts';
 
+/** Generates, parses and compares private and public keys, with node:crypto. */
+
 /** The curves that Go's TLS supports, by OpenSSL's names, with the digest for their signatures. */
 const CURVES: Readonly<Record<string, { readonly name: string; readonly digest: 'sha256' | 'sha384' | 'sha512' }>> = {
   prime256v1: { name: 'ECDSA-P256', digest: 'sha256' },

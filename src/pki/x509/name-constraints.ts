@@ -4,6 +4,8 @@ import type { LeafEntry } from '../inventory.ts';
 import type { Certificate } from './certificate.ts';
 import { derContent, derElements } from './der.ts';
 
+/** Name constraints (RFC 5280 section 4.2.1.10) limit the names for which a CA may issue certificates. A company's CA often has them. */
+
 /** The extension nameConstraints (2.5.29.30, RFC 5280 section 4.2.1.10), by its OID in DER without tag and length. */
 const NAME_CONSTRAINTS = '551d1e';
 

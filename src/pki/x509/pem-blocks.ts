@@ -1,5 +1,7 @@
 import { hasConflictMarkers } from '../../util/text.ts';
 
+/** Splits PEM files into their blocks. `PemError` is the error for every damaged certificate or key file. */
+
 /** What is wrong with a PEM file, as a phrase that follows the file name: `is truncated`. Never contains any content of the file. */
 export class PemError extends Error {
   override readonly name = 'PemError';

@@ -10,6 +10,8 @@ import { derContent, derElements } from './der.ts';
 import { generateKey, ownPublicKeyInfo, privateKey, signatureDigest } from './keys.ts';
 import { pemOf } from './pem-blocks.ts';
 
+/** Issues certificates and signing requests. node-forge only encodes them; node:crypto signs. */
+
 type Asn1 = asn1.Asn1;
 type Forge = typeof import('./forge-library.ts');
 

@@ -9,6 +9,8 @@ import { argValue } from '../manifests/flag-use.ts';
 import { fillAndParse } from '../template/parse.ts';
 import type { TemplateName } from '../template/template.ts';
 
+/** Renders the configuration files of kube-apiserver from `templates/policy`, such as the audit policy. */
+
 /** A policy file of kube-apiserver on the node. */
 export interface Policy {
   readonly path: string;

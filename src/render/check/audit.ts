@@ -15,6 +15,8 @@ import { readSystemdWord } from '../machine/systemd-word.ts';
 import { mountsOf, onHost } from './mounts.ts';
 import { settingPath } from './place.ts';
 
+/** Evaluates the checks of the CIS Kubernetes Benchmark (`kubernetes/cis-checks.ts`) on the files of one node. */
+
 /**
  * `fail`: an automated check of the benchmark fails. `warn`: a manual check whose recommendation is not followed. `review`: must
  * be checked manually. `none`: not applicable.

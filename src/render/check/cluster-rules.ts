@@ -31,6 +31,8 @@ import { hasApi, isWithin } from '../view/common.ts';
 import { podUrl } from '../view/kubelet.ts';
 import { probesOf } from './probes.ts';
 
+/** Flag rules like those in `kubernetes/rules`, but they also need the cluster file. `rules.ts` applies both. */
+
 const JOURNAL = '/run/systemd/journal/socket';
 
 /** A problem that may or may not be an error, depending on the machine. */

@@ -25,6 +25,8 @@ import { clusterDNS } from '../view/kubelet.ts';
 import { hasHost } from './other-nodes.ts';
 import { placedAtField } from './place.ts';
 
+/** Checks across components and nodes. `draftCluster` runs them once, after each node was checked separately. */
+
 interface Kubelet {
   /** The kubelet's configuration, with the values of its flags merged in. */
   readonly config: JsonMap;

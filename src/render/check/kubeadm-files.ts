@@ -13,6 +13,8 @@ import type { StaticPod } from '../static-pods/static-pod.ts';
 import { isWithin, normalPath } from '../view/common.ts';
 import { containerMounts, mountFor, onHost } from './mounts.ts';
 
+/** Checks pods that were written for a kubeadm cluster against the files that bootstrap installs. */
+
 const OWN_FILE_HINT = 'install your own file with spec.files';
 const certsAndKeys = (names: string) =>
   names.split(' ').flatMap((name) => [`${PKI}/${name}.crt`, `${PKI}/${name}.key`]);

@@ -15,6 +15,8 @@ import { isWithin, normalPath } from '../view/common.ts';
 import { isSystemDirectory } from './node.ts';
 import { placeOfFlag, type SettingPlace, settingPath } from './place.ts';
 
+/** Checks that the files which the flags of a control-plane pod name are mounted in its container, and installed on the node. */
+
 export type Mount = ReturnType<typeof mountsOf>[number];
 
 /** The volume mounts of the component's container. */

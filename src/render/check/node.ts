@@ -19,6 +19,8 @@ import { usesContainerd } from '../machine/machine-options.ts';
 import { advertiseAddress, etcdClientURL, hasApi, isWithin, localEndpoint, normalPath } from '../view/common.ts';
 import { placeOfFlag } from './place.ts';
 
+/** Checks that concern a node rather than one of its processes: its files, ports, labels and directories. `draft-node.ts` runs them. */
+
 /** Directories in which the user's files would do harm. */
 const RESERVED = [
   { directory: MANIFESTS, reason: `the kubelet runs every file in ${MANIFESTS} as a pod` },
@@ -52,7 +54,7 @@ export function checkFiles(files: readonly NodeFile[], rendered: readonly string
 }
 
 /** Checks that the processes of a node connect to the addresses on which the others listen. */
-export function checkReach(input: NodeInput, pods: readonly DraftPod[]): readonly Diagnostic[] {
+export function checkConnections(input: NodeInput, pods: readonly DraftPod[]): readonly Diagnostic[] {
   const apiServer = pods.find((pod) => pod.component === 'kube-apiserver');
   return [...(apiServer ? checkApiServer(input, apiServer) : []), ...checkEtcd(input, pods)];
 }

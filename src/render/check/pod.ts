@@ -13,6 +13,8 @@ import { isWithin, normalPath } from '../view/common.ts';
 import { type FlagFile, flagFiles, type Mount, mountsOf, placeOfVolume } from './mounts.ts';
 import { placeOfFlag, settingPath } from './place.ts';
 
+/** Checks of a control-plane pod after the user's settings and patches were merged into it. `manifests/draft-pods.ts` runs them. */
+
 /** If a variable is set twice, only the last value applies, so the others are mistakes. */
 export function checkEnvs({ node }: NodeInput, component: PodComponent): readonly Diagnostic[] {
   const block = BLOCK_OF[component];
@@ -48,22 +50,22 @@ export function checkRequests({ node }: NodeInput, { component, data }: DraftPod
 const PROGRAMS = '/usr/local/bin';
 
 /** Volumes that hide the program, or files that are mounted by default. */
-export function checkCover(input: NodeInput, pod: DraftPod): readonly Diagnostic[] {
+export function checkHidingVolumes(input: NodeInput, pod: DraftPod): readonly Diagnostic[] {
   const mounts = mountsOf(pod);
   return mounts.flatMap(({ name, mountPath, hostPath }) => {
     const path = normalPath(mountPath);
     const at = placeOfVolume(input, pod, name);
-    const what = `${pod.component}: the volume "${name}" at ${mountPath}`;
+    const subject = `${pod.component}: the volume "${name}" at ${mountPath}`;
 
     if (isWithin(`${PROGRAMS}/${pod.component}`, path))
-      return errorAt(at, `${what} hides the program ${PROGRAMS}/${pod.component} of the image`);
+      return errorAt(at, `${subject} hides the program ${PROGRAMS}/${pod.component} of the image`);
 
     // a different host directory that is mounted above a PKI directory would get the mount point of that directory
     const inner = [PKI, ETCD_PKI].filter((dir) => dir !== path && isWithin(dir, path) && hostPath !== path);
     const hidden = inner.find((dir) => mounts.some((mount) => mount.mountPath === dir)) ?? inner[0];
     if (!hidden || path === PKI) return [];
 
-    const message = `${what} is ${hostPath ?? 'not a directory of the host'}, but ${hidden} is mounted inside of it: the runtime would create directories there`;
+    const message = `${subject} is ${hostPath ?? 'not a directory of the host'}, but ${hidden} is mounted inside of it: the runtime would create directories there`;
     return warningAt(at, message, `use a path next to ${KUBERNETES} or below it, not above`);
   });
 }

@@ -8,6 +8,10 @@ import type { DraftPod, NodeInput } from '../context.ts';
 import { BLOCK_OF } from '../layout.ts';
 import { accepts, type Listener, podListeners } from '../machine/listeners.ts';
 
+/**
+ * Checks that the kubelet's health probes of a control-plane pod still reach its process after the user has changed ports or addresses.
+ */
+
 const PROBES = ['startupProbe', 'livenessProbe', 'readinessProbe'] as const;
 const NETWORK_ACTIONS = ['httpGet', 'tcpSocket'] as const;
 

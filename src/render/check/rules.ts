@@ -30,6 +30,8 @@ import { allowsAnonymous, anonymousProbes, CLUSTER_INFO_PATH, clusterRules } fro
 import { type Mount, mountFor, mountsOf, onHost } from './mounts.ts';
 import { placedAtField, placeOfFlag } from './place.ts';
 
+/** Applies the rule tables of `kubernetes/rules` to the processes of a node, and gives each finding its place in the user's files. */
+
 /** The files of a node that flags can refer to: path on the host → what is known about it. */
 export type KnownFiles = (path: string) => KnownFile | undefined;
 
@@ -91,8 +93,8 @@ export const findUnknowns = (
 export function checkKubeletRules(input: NodeInput, kubelet: DraftKubelet, files: KnownFiles): readonly Diagnostic[] {
   const { cluster, node } = input;
   // the general rules are skipped for settings that have passed them before; the cluster rules depend on the node and always run
-  const passedKeys = withoutFindings.get(cluster) ?? new Set<string>();
-  withoutFindings.set(cluster, passedKeys);
+  const passedKeys = passedSettings.get(cluster) ?? new Set<string>();
+  passedSettings.set(cluster, passedKeys);
   const ofNode = checkProcess(input, kubelet, files, [clusterRules(input, 'kubelet', kubelet.flags)]);
 
   const sharedFlags = kubelet.flags.filter(({ name, at }) => at || !PER_NODE.has(name));
@@ -110,7 +112,7 @@ export function checkKubeletRules(input: NodeInput, kubelet: DraftKubelet, files
 }
 
 /** The keys of kubelet settings that had no findings, so that thousands of workers with the same settings are checked once. */
-const withoutFindings = new WeakMap<Cluster, Set<string>>();
+const passedSettings = new WeakMap<Cluster, Set<string>>();
 
 /** Left out of that key unless the user sets them: the template gives them a different, valid value on each node. */
 const PER_NODE: ReadonlySet<string> = new Set(['node-ip', 'hostname-override']);

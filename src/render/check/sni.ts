@@ -3,6 +3,11 @@ import { canonicalHost, isAddress } from '../../kubernetes/values/addresses.ts';
 import { alternativeNames, type Certificate, certificatesAnywhere, commonNameOf } from '../../pki/x509/certificate.ts';
 import { unlessDamaged } from '../../pki/x509/pem-blocks.ts';
 
+/**
+ * Detects a certificate of the user for Server Name Indication (SNI) that kube-apiserver would also present to the cluster's own
+ * clients.
+ */
+
 export const SNI_FLAG = 'tls-sni-cert-key';
 
 /** One value of kube-apiserver's `--tls-sni-cert-key`: `CERT,KEY` or `CERT,KEY:NAME,NAME`. */

@@ -8,6 +8,8 @@ import { isMap, type Json, type JsonMap, listAt, textAt } from '../../util/json.
 import { listed } from '../../util/text.ts';
 import type { ClusterObject } from './object.ts';
 
+/** Parses the user's manifests in `addons/`, which `apply` sends to the API. */
+
 /** A file in `addons/` with API objects, as for kubectl. */
 export interface Addon {
   /** Path below `addons/`. */

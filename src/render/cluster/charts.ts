@@ -6,6 +6,8 @@ import { isMap, type JsonMap, mapOf } from '../../util/json.ts';
 import { machinesPlace } from '../view/common.ts';
 import type { Addon, AddonObject } from './addons.ts';
 
+/** Computes the values with which Helm installs each chart of the cluster file. */
+
 /** A chart with its values, and with its archive in the cluster directory. */
 export interface LoadedChart extends Chart {
   /** Absolute path. The file may not be downloaded yet. */

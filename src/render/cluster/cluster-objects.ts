@@ -32,6 +32,8 @@ import {
   workerKubeletView,
 } from './views.ts';
 
+/** Renders the objects that `apply` sends to the API from `templates/cluster`, as opposed to the files that it installs on nodes. */
+
 /**
  * The API objects that a cluster needs: the same that kubeadm of this version creates, so that `kubeadm join` works. Pure.
  * @param keepsSecrets the ConfigMaps for kubeadm get the secret settings too

@@ -7,6 +7,8 @@ import { imageOf } from '../own-images.ts';
 import { etcdProbe, loopback, securePort } from '../view/common.ts';
 import type { ClusterObject } from './object.ts';
 
+/** The variables and conditions for the API objects that expose the metrics of the control plane (`spec.monitoring`). */
+
 const PREFIX = 'bootstrap-metrics';
 
 /** The view for all objects, also unused ones. A Service has one port for all nodes: that of the first control-plane node. */

@@ -8,6 +8,8 @@ import type { Addon } from './addons.ts';
 import type { LoadedChart } from './charts.ts';
 import { type ClusterObject, objectName } from './object.ts';
 
+/** Checks that the network plugin, kube-proxy and the user's addons work together. */
+
 /** Network plugins by the names of their workloads and charts. */
 const PLUGINS: ReadonlyMap<string, string> = new Map([
   ['antrea', 'Antrea'],

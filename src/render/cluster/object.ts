@@ -4,6 +4,8 @@ import { locate } from '../../config/tree.ts';
 import { apiKind } from '../../kubernetes/api/api-kinds.ts';
 import type { JsonMap } from '../../util/json.ts';
 
+/** The types of what `apply` sends to the API: objects, and "marks", the labels and taints of a Node. */
+
 /** A resource of the API. */
 export interface ApiResource {
   /** Plural name in URLs. */

@@ -11,6 +11,8 @@ import { imageOf } from '../own-images.ts';
 import { apiServerUrl, machinesPlace } from '../view/common.ts';
 import { clusterDNS } from '../view/kubelet.ts';
 
+/** A "view" is the set of variables with which a template is filled. These are the views of the API objects in `templates/cluster`. */
+
 export function corefileView({ networking: { dnsDomain } }: Cluster) {
   return { dnsDomain };
 }

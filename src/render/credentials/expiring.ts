@@ -23,6 +23,8 @@ import {
   longestPerKey,
 } from './external-etcd.ts';
 
+/** Warnings about the expiry of certificates that bootstrap does not renew itself. */
+
 /** A certificate that expires soon, and that `certs renew` cannot extend. */
 export interface Expiring {
   /** For a sentence: `the etcd CA`. */

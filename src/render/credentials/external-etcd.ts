@@ -11,6 +11,11 @@ import { suggest } from '../../util/advice.ts';
 import { PKI } from '../layout.ts';
 import { normalPath } from '../view/common.ts';
 
+/**
+ * The certificates with which API servers connect to an external etcd. The user supplies them, so bootstrap can only report when they
+ * expire.
+ */
+
 /** `caFile` or `certFile` of `spec.etcd.external`. */
 export interface ExternalEtcdFile {
   readonly role: 'ca' | 'client';

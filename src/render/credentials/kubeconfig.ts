@@ -17,6 +17,8 @@ import { argValue } from '../manifests/flag-use.ts';
 import { fillAndParse } from '../template/parse.ts';
 import { apiPlace, hasApi, localEndpoint, machinesPlace } from '../view/common.ts';
 
+/** Renders the kubeconfigs of a node's processes and of users. */
+
 /** The data of a kubeconfig; authority, certificate and key are paths, or contents in base64. */
 interface KubeconfigView {
   readonly authority: string;

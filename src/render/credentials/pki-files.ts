@@ -19,6 +19,8 @@ import { hasApi } from '../view/common.ts';
 import { podUrl } from '../view/kubelet.ts';
 import { authorityOf, keyPairOf } from './kubeconfig.ts';
 
+/** Which certificates and keys of the `Pki` a node gets, and at which paths. */
+
 /** The trusted cluster CAs and their issuers. It exists only for an intermediate CA. */
 export const SERVER_TRUST_FILE = `${PKI}/${CHAIN}`;
 

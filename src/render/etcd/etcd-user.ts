@@ -6,6 +6,8 @@ import { below } from '../../util/json.ts';
 import type { DraftPod } from '../context.ts';
 import { ETCD_USER_FILE } from '../layout.ts';
 
+/** Decides whether etcd runs as a user other than root, and who must then own its files. */
+
 /**
  * The UID of the user `etcd`: the one in Flatcar (baselayout/passwd), outside of the ranges from which packages allocate UIDs. A
  * number, because pods do not support names, and files may need the owner before the user exists.

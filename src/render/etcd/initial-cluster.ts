@@ -6,6 +6,8 @@ import { manifestPath } from '../draft-node.ts';
 import { changeContainer } from '../manifests/overlay.ts';
 import { restampPod, unstampedPod } from '../manifests/stamp.ts';
 
+/** Adjusts the `--initial-cluster…` flags in a node's rendered etcd manifest to the state of its member. */
+
 /**
  * Flags that tell an etcd member how to create or join a cluster. A member with data ignores them, so each node keeps the values
  * from the time when its member was added.

@@ -8,6 +8,8 @@ import { imageOf } from '../own-images.ts';
 import { fillAndParse } from '../template/parse.ts';
 import { advertiseAddress, securePort } from '../view/common.ts';
 
+/** Renders kube-vip, which holds the virtual IP address of the API (`spec.loadBalancer.type: kube-vip`). */
+
 export const KUBE_VIP_MANIFEST = `${MANIFESTS}/kube-vip.yaml`;
 
 /** The API endpoint and credentials of kube-vip. */

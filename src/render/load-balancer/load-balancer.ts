@@ -11,6 +11,8 @@ import { templateOf } from '../template/template.ts';
 import { advertiseAddress, loopback, machinesPlace, securePort } from '../view/common.ts';
 import { KUBE_VIP_START_FILES, kubeVipPod } from './kube-vip.ts';
 
+/** Renders the load balancer for the API that runs on the cluster's own machines: HAProxy, keepalived or kube-vip. */
+
 /** A static pod that forwards connections to the API servers. */
 interface BalancerPod {
   readonly name: string;

@@ -12,6 +12,8 @@ import { type DraftFile, draftFile } from '../node-files.ts';
 import { templateOf } from '../template/template.ts';
 import { hasOwnPause, managesContainerd, sandboxImage, usesContainerd } from './machine-options.ts';
 
+/** Renders the configuration files of containerd. */
+
 /** The plugin's name in containerd 1. start.sh translates it for containerd 2. */
 const CRI = 'io.containerd.grpc.v1.cri';
 

@@ -10,6 +10,10 @@ import { PORTS } from '../layout.ts';
 import type { FlagUse } from '../manifests/flag-use.ts';
 import type { StaticPod } from '../static-pods/static-pod.ts';
 
+/**
+ * Derives from flags and configurations on which addresses and ports a node's processes listen, for the checks of conflicts and probes.
+ */
+
 /** A port on which a process of the node listens. */
 export interface Listener {
   /** `etcd (--listen-peer-urls)`. */

@@ -6,6 +6,8 @@ import { argValue } from '../manifests/flag-use.ts';
 import { imageOf } from '../own-images.ts';
 import { firewalldArguments } from './firewall.ts';
 
+/** What a machine's operating system and container runtime must provide for the node's settings. */
+
 const FALSE = /^(false|f|0)$/i;
 
 /** Whether the node's kubelet does not start if swap is enabled. */

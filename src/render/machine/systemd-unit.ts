@@ -5,6 +5,8 @@ import { placeOfLine } from '../template/fill.ts';
 import type { Template } from '../template/template.ts';
 import { readSystemdWord, systemdWord } from './systemd-word.ts';
 
+/** Parses the filled template of the kubelet's systemd drop-in, merges the user's flags into its command, and writes it again. */
+
 /** A parsed unit or drop-in: its lines, and the command of its last `ExecStart=`. */
 export interface Unit {
   /** The lines before the command, and after it. */

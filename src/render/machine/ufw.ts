@@ -3,6 +3,8 @@ import { familyOf, outermost } from '../../kubernetes/values/addresses.ts';
 import { admittedSources, apiPorts, inboundTraffic, restrictedPorts } from './firewall.ts';
 import { portsOf } from './node-ports.ts';
 
+/** The commands for ufw, Ubuntu's firewall, that open the ports in `firewall.ts`. */
+
 /** Open ports are not enough: ufw also drops packets that are forwarded for pods (flannel#2055). */
 export const ufwPodCommands = (podSubnets: readonly string[]): readonly string[] =>
   podSubnets.flatMap((subnet) => [

@@ -4,7 +4,7 @@ import { BootstrapError, type Diagnostic, warningAt } from '../../util/errors.ts
 import type { JsonMap } from '../../util/json.ts';
 import { checkFlags } from '../check/flags.ts';
 import { checkMounts } from '../check/mounts.ts';
-import { blamePatches, checkCover, checkEnvs, checkRequests, checkSources } from '../check/pod.ts';
+import { blamePatches, checkEnvs, checkHidingVolumes, checkRequests, checkSources } from '../check/pod.ts';
 import { checkProbePorts } from '../check/probes.ts';
 import { type DraftPod, getsProtection, inSettings, type NodeInput } from '../context.ts';
 import { BLOCK_OF, MANIFESTS, POD_COMPONENTS, type PodComponent } from '../layout.ts';
@@ -14,6 +14,11 @@ import { podFlags } from './flag-use.ts';
 import { overlayPod } from './overlay.ts';
 import { applyPatches } from './patch.ts';
 import { checkSchema, checkValues } from './pod-schema.ts';
+
+/**
+ * Builds each control-plane pod: fills its template, merges the user's settings into it (`overlay.ts`), applies `spec.patches`, and
+ * checks the result.
+ */
 
 export interface Checked<T> {
   readonly value: T;
@@ -97,7 +102,7 @@ function checkPod(input: NodeInput, pod: DraftPod): readonly Diagnostic[] {
   return inSettings(input, [
     ...checkFlags(input, pod.component, pod.flags, input.node[BLOCK_OF[pod.component]].extraArgs),
     ...checkMounts(input, pod),
-    ...checkCover(input, pod),
+    ...checkHidingVolumes(input, pod),
     ...checkSources(input, pod),
     ...checkProbePorts(input, pod),
     ...ofRequests,

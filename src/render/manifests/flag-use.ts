@@ -4,6 +4,8 @@ import { type Flag, flagsIn, flagText, wordsOf } from '../../kubernetes/flags/co
 import type { Located } from '../../util/errors.ts';
 import type { Json, JsonMap } from '../../util/json.ts';
 
+/** Merges the user's `extraArgs` into a command, and tracks whether the template, the user or a patch has set each flag. */
+
 /** A flag of a process, and who has set it. */
 export interface FlagUse extends Flag {
   readonly by: 'template' | 'user' | 'patch';

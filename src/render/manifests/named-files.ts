@@ -1,6 +1,8 @@
 import { readManifest } from '../../kubernetes/api/manifest.ts';
 import { isList, isMap, type Json, listAt, textAt } from '../../util/json.ts';
 
+/** Finds the files that a configuration file refers to, such as the certificates in a kubeconfig. A process reads those too. */
+
 /** Returns the parsed content of a file of the node; undefined if it is not rendered or refers to no other files. */
 export type ReadData = (path: string) => Json | undefined;
 

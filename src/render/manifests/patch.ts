@@ -4,6 +4,8 @@ import type { Segment } from '../../config/tree.ts';
 import { type Diagnostic, errorAt, type Located } from '../../util/errors.ts';
 import { below, isList, isMap, type Json, type JsonMap, mapOf, sameJson, textAt } from '../../util/json.ts';
 
+/** Applies `spec.patches` to the control-plane manifests and to the kubelet's configuration. */
+
 interface Patched {
   readonly data: JsonMap;
   /** The patches that were applied, in order. */

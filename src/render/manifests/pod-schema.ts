@@ -14,6 +14,11 @@ import { templateOf } from '../template/template.ts';
 import { flagSources } from '../view/control-plane.ts';
 import type { FieldDiagnostic } from './patch.ts';
 
+/**
+ * Checks that a control-plane pod is still valid after the user's templates, settings and patches, with the checks for the user's own
+ * static pods.
+ */
+
 /** Checks that a pod is a valid static pod with its own name, in the network of its node. */
 export function checkSchema(input: NodeInput, { component, data }: DraftPod): readonly FieldDiagnostic[] {
   const problem = (path: string, message: string, hint?: string) => ({

@@ -7,6 +7,11 @@ import { listAt, textAt } from '../../util/json.ts';
 import { type Mount, mountsOf, onHost } from '../check/mounts.ts';
 import { PORTS, type PodComponent } from '../layout.ts';
 
+/**
+ * Reads facts about a control-plane process from its manifest, such as flags, addresses and directories. It also works for manifests
+ * that bootstrap has not rendered.
+ */
+
 /** A static pod manifest: a rendered one, or one from a node, from any source. */
 export interface ManifestText {
   readonly path: string;

@@ -3,6 +3,11 @@ import { below, isList, isMap, type Json, type JsonMap, mapOf, textAt, withEntri
 import { sha256 } from '../../util/sha256.ts';
 import { isWithin } from '../view/common.ts';
 
+/**
+ * The kubelet restarts a static pod only if its manifest changes. So a pod is "stamped" with annotations that contain digests, including
+ * one of the files that it reads at startup.
+ */
+
 /** Digest of the files that the pod's process reads only at startup. */
 export const INPUTS_DIGEST = 'bootstrap/inputs-digest';
 /** Digest of the manifest, which identifies its pod. */

@@ -10,7 +10,7 @@ import { containersOf, duplicates, isSetIn, keysIn, locateKey, numberIn, textIn,
 import type { StaticPod, Via } from './static-pod.ts';
 
 /** The node on which a pod is to run. */
-export interface Where {
+export interface PodTarget {
   readonly via: Via;
   readonly node: string;
   /** Minor version of its kubelet. */
@@ -26,14 +26,14 @@ export interface Where {
  * names, ports and mounts that conflict, and pods that `apply` would wait for in vain. Field names and types are checked
  * when the manifest is read, and all other values by `validatePod`.
  */
-export function checkPod(pod: StaticPod, where: Where): readonly Diagnostic[] {
+export function checkPod(pod: StaticPod, target: PodTarget): readonly Diagnostic[] {
   return uniqueDiagnostics([
-    ...checkNames(pod, where),
-    ...checkFields(pod.tree, where),
+    ...checkNames(pod, target),
+    ...checkFields(pod.tree, target),
     ...checkContainers(pod),
     ...checkHostPaths(pod),
     ...checkPriority(pod),
-    ...checkLifetime(pod.tree, where),
+    ...checkLifetime(pod.tree, target),
   ]);
 }
 
@@ -42,7 +42,7 @@ const NAME_MAX = 255;
 const LOG_DIRECTORY_OVERHEAD = 3 + 32;
 
 /** Checks name and namespace as Kubernetes does (pkg/apis/core/validation). Both become part of the manifest's file name. */
-function checkNames({ name, namespace, tree }: StaticPod, { node }: Where): readonly Diagnostic[] {
+function checkNames({ name, namespace, tree }: StaticPod, { node }: PodTarget): readonly Diagnostic[] {
   const nameAt = locate(tree, ['metadata', 'name']);
   if (!isDnsLabel(namespace)) {
     const message = `${quote(namespace)} is not a valid namespace name: use at most 63 lower-case letters, digits and "-"`;
@@ -104,7 +104,7 @@ const REFERENCES: Readonly<Record<string, readonly [object: string, instead: str
  * PreventStaticPodAPIReferences). Before, containers that need such an object never start, and the API server rejects the
  * mirror pod (plugin/pkg/admission/noderestriction, admitPodCreate).
  */
-function checkFields(tree: Tree, { minor }: Where): readonly Diagnostic[] {
+function checkFields(tree: Tree, { minor }: PodTarget): readonly Diagnostic[] {
   const diagnostics: Diagnostic[] = [];
   eachField(tree, 'Pod', (value, { name, addedIn }, type, parent) => {
     const place = locateKey(parent, name);
@@ -219,7 +219,7 @@ const NAMESPACES = ['default', 'kube-system', 'kube-public', 'kube-node-lease'];
 const MIRROR = 'kubernetes.io/config.mirror';
 
 /** Pods that the kubelet accepts, but that never become Ready, are not updated or have no mirror pod. */
-function checkLifetime(tree: Tree, { via, standsAlone, byMirror }: Where): readonly Diagnostic[] {
+function checkLifetime(tree: Tree, { via, standsAlone, byMirror }: PodTarget): readonly Diagnostic[] {
   const errors = reportIfSet(tree, unsuitableFields(tree, standsAlone), errorAt);
   if (standsAlone) return errors;
 

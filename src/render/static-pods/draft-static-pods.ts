@@ -14,6 +14,8 @@ import { ignoresGates } from './rules/values.ts';
 import { type DraftStaticPod, podNameOf, type StaticPod, type Via } from './static-pod.ts';
 import { validatePod } from './validate-pod.ts';
 
+/** Reads and checks the pods of `spec.staticPods` for one node, as a part of its draft (`draft-node.ts`). */
+
 /** All nodes share the same source objects, so each is only parsed once. */
 const cache = new WeakMap<StaticPodSource, ReadPods>();
 

@@ -6,6 +6,8 @@ import { isOnlyUnit, isQuantity } from '../../kubernetes/values/quantity.ts';
 import { type Diagnostic, errorAt } from '../../util/errors.ts';
 import { didYouMean } from '../../util/text.ts';
 
+/** Compares the fields of a pod manifest with the Pod schema of Kubernetes. `validate-pod.ts` checks their values. */
+
 /** Types whose fields are often set on the wrong level, and where they belong. */
 const HOMES: Readonly<Record<string, string>> = {
   ObjectMeta: 'metadata',

@@ -5,6 +5,8 @@ import { isWithin, normalPath } from '../view/common.ts';
 import { podsOfSource } from './draft-static-pods.ts';
 import { manifestFile, nameOnNode, parsePodName, podNameOf } from './static-pod.ts';
 
+/** Finds the user's static pods that may need a restart after a rendered file, such as a certificate, has changed. */
+
 /** A pod of `spec.staticPods` on one node that mounts rendered files. Its manifest does not change with them. */
 export interface MountingPod {
   readonly node: string;

@@ -2,6 +2,8 @@ import { asBoolean, asList, asNumber, asText, at, locate, type Segment, type Tre
 import { type Diagnostic, errorAt, type Located } from '../../util/errors.ts';
 import { quote } from '../../util/text.ts';
 
+/** Accessors for a pod manifest in the form of a `Tree`, which the checks in this folder share. */
+
 const CONTAINER_LISTS = ['initContainers', 'containers', 'ephemeralContainers'] as const;
 
 export function containersOf(pod: Tree) {

@@ -6,6 +6,8 @@ import { POD_COMPONENTS } from '../layout.ts';
 import type { Listener } from '../machine/listeners.ts';
 import type { DraftStaticPod, StaticPod } from './static-pod.ts';
 
+/** Conflicts between the user's static pods and the other pods of their node. */
+
 /** `the pod default/web (web.yaml:4)`. */
 function described({ namespace, name, tree }: StaticPod): string {
   const { origin } = locate(tree, ['metadata', 'name']);

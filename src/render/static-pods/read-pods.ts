@@ -9,6 +9,8 @@ import { hostPathsOf, hostPortsOf, isSetIn, textIn } from './parts.ts';
 import { asKubernetesReads, type StaticPod } from './static-pod.ts';
 import { impossibleSettings, lossOf, podOfTemplate, type Splittable, WORKLOADS } from './workloads.ts';
 
+/** Extracts the pods from the manifests that `spec.staticPods` names. */
+
 export interface ReadPods {
   /** Only usable if there are no errors; otherwise only for finding further errors. */
   readonly pods: readonly StaticPod[];

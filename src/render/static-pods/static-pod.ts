@@ -3,6 +3,8 @@ import type { JsonMap } from '../../util/json.ts';
 import { MANIFESTS, STOPPED_PODS } from '../layout.ts';
 import type { hostPathsOf, hostPortsOf } from './parts.ts';
 
+/** The type of a pod in `spec.staticPods`, and how its name maps to its file on the node. */
+
 /** How the kubelet gets a pod: as a file in its manifests directory, or from a URL that it polls. */
 export type Via = 'file' | 'http';
 

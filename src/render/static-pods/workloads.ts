@@ -3,6 +3,10 @@ import { errorFrom, type ValueProblem, withHint } from '../../kubernetes/problem
 import { type Diagnostic, warningAt } from '../../util/errors.ts';
 import { isTrueIn, keysIn, numberIn, textIn } from './parts.ts';
 
+/**
+ * `spec.staticPods` also accepts workloads such as a Deployment. This file extracts their pod, and reports what a static pod cannot do.
+ */
+
 /** How a workload with a pod template is converted to static pods. */
 export interface Splittable {
   readonly apiVersion: string;

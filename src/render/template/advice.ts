@@ -3,6 +3,8 @@ import { EMITTERS } from './helpers.ts';
 import { COMMENT_TAG, problemAt, TAGS, type TemplateProblem } from './limits.ts';
 import type { TemplateKind } from './template.ts';
 
+/** Messages and hints for mistakes in the syntax of a template. `hints.ts` has those for its values. */
+
 export const OUTSIDE_OF_BLOCK =
   'the text below | or > cannot contain values, so pass the value in an environment variable, or move the text to its own template in spec.files';
 

@@ -12,6 +12,11 @@ import { type Call, callsIn, isPartial, nameOf } from './syntax-tree.ts';
 import { type Partials, type TemplateKind, type TemplateText, templatePlace } from './template.ts';
 import { flagLines, usedNames } from './uses.ts';
 
+/**
+ * Turns the text of a template into a function: parses it, checks it (`limits.ts`, `lint.ts`), and rewrites it (`rewrite.ts`). `fill.ts`
+ * runs the result.
+ */
+
 const MOST_ERRORS = 50;
 
 /**

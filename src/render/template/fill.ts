@@ -29,6 +29,12 @@ import {
   templatePlace,
 } from './template.ts';
 
+/**
+ * Fills a compiled template in two passes. Handlebars first produces the text with a placeholder (`SLOT`) for each value, and with marks
+ * for the template's line numbers. Then each value is quoted for the text around it. The marks let errors in the result name the
+ * template's line.
+ */
+
 /** A template that Handlebars has compiled. */
 export interface Fillable {
   readonly name: string;
@@ -103,7 +109,7 @@ export function fillTemplate(template: Fillable, view: object, scope: Scope | Ea
   }
 }
 
-/** The line break is not added: a template may rely on the result, and a changed file restarts processes. */
+/** Warns if a partial without a final line break runs into the next line. The line break is not added: a template may rely on the result, and a changed file restarts processes. */
 function warnOfJoinedLines(marked: string, state: FillState, sources: readonly TemplateText[]): void {
   const text = marked.replace(LINE_MARKS, '');
   for (const { 0: mark, 1: number, index } of text.matchAll(OPEN_LINE_MARKS)) {

@@ -18,6 +18,8 @@ import {
 } from './helpers.ts';
 import { contextsOf, keyName, readName } from './names.ts';
 
+/** The helpers that compute a value inside a tag, such as `(default values.level 2)`. */
+
 /** The text of a single value, so that 80 equals "80"; null if there is none. */
 function scalarOf(state: FillState, argument: Argument): string | null {
   const { value } = argument;

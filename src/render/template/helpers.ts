@@ -2,6 +2,11 @@ import { bytesInWords } from '../../util/text.ts';
 import { LIMITS } from './limits.ts';
 import type { TemplateKind } from './template.ts';
 
+/**
+ * The Handlebars helpers that insert values, and the state that all helpers share. They do not output a value, but record it and output
+ * a `SLOT`; `fill.ts` replaces that once the surrounding text is known.
+ */
+
 /** Helpers that quote a value for the format. `text` inserts one too, but only where no quotes are needed. */
 export const EMITTERS: Readonly<Record<TemplateKind, readonly string[]>> = {
   yaml: ['yaml', 'flag'],

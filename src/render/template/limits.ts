@@ -1,3 +1,5 @@
+/** Limits the size and complexity of the user's templates, so that a mistake causes an error instead of exhausting time or memory. */
+
 /** Limits of one template with its partials. The built-in ones need less than a twentieth of each; docs/reference/templates.md lists them. */
 export const LIMITS = {
   characters: 1024 * 1024,

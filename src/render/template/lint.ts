@@ -7,6 +7,8 @@ import { isCompleteValue } from './quote-yaml.ts';
 import { argumentsIn, type Call, callsIn, isCall, isPartial, isPath, type Node, nameOf } from './syntax-tree.ts';
 import type { TemplateKind } from './template.ts';
 
+/** Checks the syntax tree of a template before it is compiled. */
+
 type Problems = readonly TemplateProblem[];
 
 /**

@@ -3,6 +3,8 @@ import { type Diagnostic, warningAt } from '../../util/errors.ts';
 import { sha256 } from '../../util/sha256.ts';
 import { templatePlace } from './template.ts';
 
+/** A user's copy of a template records the digest of its original, so that a later change of the original can be reported. */
+
 const ORIGIN = /^\{\{! origin: (built-in|common|profile \S+) ([0-9a-f]+) \}\}\r?(?:\n|$)/m;
 
 const TEMPLATE_COMMENT = /^\{\{!.*?(?:\}\}\n?|$(?!.))/gms;

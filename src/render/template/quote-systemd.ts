@@ -2,6 +2,8 @@ import { hexEscape, PLAIN, systemdWord } from '../machine/systemd-word.ts';
 import { type Argument, discourage, FillError, type FillState, joinItems, SLOT, textsOf } from './helpers.ts';
 import { lineOfText, type Quote } from './quote.ts';
 
+/** Quotes the values of a filled template (`fill.ts`) for systemd, whose settings have different rules for quotes, `%` and `$`. */
+
 // Each setting has its own parser in systemd (src/core/load-fragment.c). These are the groups with the same rules for quoting.
 const COMMAND = /^Exec(?:Condition|Start|StartPre|StartPost|Reload|Stop|StopPost|StopPre)$/;
 /** The rest of the line, with specifiers but without quotes. */

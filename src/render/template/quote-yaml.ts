@@ -13,6 +13,8 @@ import {
 } from './helpers.ts';
 import { lineOfText, type Quote, withLine } from './quote.ts';
 
+/** Quotes the values of a filled template (`fill.ts`) for YAML and JSON, so that no value can change the structure of the document. */
+
 /** Whether a value between these parts of its line is complete: after `- ` or `key: `, or as a key. */
 export function isCompleteValue(before: string, after: string): boolean {
   const isKey = /^ *(?:- )*$/.test(before) && /^:(?: |$)/.test(after);

@@ -10,6 +10,11 @@ import {
 } from './helpers.ts';
 
 /**
+ * Quotes the values of a filled template (`fill.ts`) for formats that have no general quoting, and has what `quote-yaml.ts` and
+ * `quote-systemd.ts` share. A "slot" is the placeholder for one value.
+ */
+
+/**
  * Returns the text for the next slot.
  * @param before the text since the previous slot
  * @param after the text up to the next one
@@ -45,7 +50,9 @@ export function lineOfText(state: FillState, argument: Argument): string {
   return text;
 }
 
+/** Files that are only displayed, such as `/etc/motd`. */
 const PLAIN_TEXT = /(?:^|\/)(?:motd|issue)(?:\.d\/[^/]*|\.net|\.tail)?$|\.(?:txt|md)$/;
+/** Paths with an extension, and well-known configuration files and directories without one, such as `crontab` or `sudoers`. */
 const WITH_EXTENSION_OR_SYNTAX =
   /[^/]\.\w+$|\.d\/|\/\.?\w*(?:tab|rc|conf|config|file|env|_keys|hosts)$|\/(?:cron[^/]*|default|sysconfig|s?bin|ssh|security)\/|\/(?:environment|sudoers|passwd|shadow|group|exports|aliases|modules|hostname|interfaces)$/;
 

@@ -14,6 +14,8 @@ import {
   statementsIn,
 } from './syntax-tree.ts';
 
+/** Changes the Handlebars syntax tree of a template before `compile.ts` compiles it. */
+
 /**
  * Rewrites the syntax tree for our helpers:
  * - Each call gets the names of its arguments in the option `of`, for error messages: a helper otherwise gets only their values.

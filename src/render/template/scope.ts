@@ -6,6 +6,8 @@ import { apiEndpoint, apiPlace, hasApi, securePort } from '../view/common.ts';
 import { SpelledNumber } from './helpers.ts';
 import { keyName, readName } from './names.ts';
 
+/** The variables that every template of the user gets in addition to its view: `values`, and facts about the cluster and the node. */
+
 /** What a template is filled for. API objects and kubeconfigs belong to no node. */
 export interface Scope {
   readonly cluster: Cluster;

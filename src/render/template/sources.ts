@@ -17,6 +17,11 @@ import { checkImages } from './images.ts';
 import { NODE_NAMES } from './scope.ts';
 import { type Filled, type Partials, placeOfResultLine, type TemplateKind, templatePlace } from './template.ts';
 
+/**
+ * Entries of `spec.files`, `spec.staticPods` and `spec.patches` can have a `source` that is a template. This file fills them before the
+ * nodes are rendered.
+ */
+
 const UNIT = /\/systemd\/.*\.(?:service|socket|timer|(?:auto)?mount|path|slice|scope|swap|target|conf)$/;
 
 /** @param path of a file on the node; undefined for pods and patches */

@@ -1,6 +1,8 @@
 import { EMPTY_LIST } from './helpers.ts';
 import { keyName } from './names.ts';
 
+/** Types and accessors for the syntax tree of Handlebars, whose own types are incomplete. */
+
 export type Node = hbs.AST.Node;
 
 /** A tag, a block or a subexpression. A partial has `name` instead of `path`. */

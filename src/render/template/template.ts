@@ -1,6 +1,11 @@
 import { BootstrapError, type Diagnostic, type Located } from '../../util/errors.ts';
 import type { Scope } from './scope.ts';
 
+/**
+ * The types of this folder, which fills Handlebars templates safely. `compile.ts` checks and rewrites a template; `fill.ts` runs it with
+ * a "view", its variables, and quotes each value for the format of the file.
+ */
+
 /** All templates. Users can replace each of them with a template of the same name. */
 export const TEMPLATE_NAMES = [
   'cluster/Corefile',

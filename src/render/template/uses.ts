@@ -13,6 +13,8 @@ import {
 } from './syntax-tree.ts';
 import type { FlagLine } from './template.ts';
 
+/** Finds the variables and flags in a template without filling it, so that findings can be traced to its lines and to settings. */
+
 /** What the names at a place in a template begin with; '' for the variables of the template. */
 interface Prefixes {
   /** For each enclosing `each` and `with`, outermost first. */

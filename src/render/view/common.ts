@@ -16,6 +16,11 @@ import { sha256 } from '../../util/sha256.ts';
 import { PKI, PORTS, SSL_CERTS } from '../layout.ts';
 import { argValue, portArg } from '../manifests/flag-use.ts';
 
+/**
+ * A "view" is the set of variables with which a template is filled. This file computes the values that several views share, such as the
+ * addresses of the API.
+ */
+
 /** The input of all views. */
 export interface ViewInput {
   readonly cluster: Cluster;

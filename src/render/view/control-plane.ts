@@ -48,6 +48,8 @@ import {
 } from './common.ts';
 import { KUBELET_DROP_IN_SOURCES } from './kubelet.ts';
 
+/** The variables ("views") for the templates in `templates/manifests`, one for each control-plane component. */
+
 function apiServerView({ cluster, node }: ViewInput) {
   const { extraArgs } = node.apiServer;
   const port = securePort(node);

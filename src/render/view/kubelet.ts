@@ -6,6 +6,8 @@ import { RESOLV_CONF } from '../layout.ts';
 import { argValue } from '../manifests/flag-use.ts';
 import { hasApi, type ViewInput, type ViewSources } from './common.ts';
 
+/** The variables ("views") for the templates in `templates/kubelet`. */
+
 export function kubeletConfigView({ cluster, node }: Pick<ViewInput, 'cluster' | 'node'>, dropIn: string) {
   const isJoinedWorker = node.role === 'worker' && hasApi(cluster);
   return {

@@ -7,6 +7,10 @@ import { errorAt, warningAt } from '../../../util/errors.ts';
 import { didYouMean } from '../../../util/text.ts';
 import { keysIn, locateKey } from '../parts.ts';
 
+/**
+ * Rules for the requests and limits of a pod. The comments name the functions of Kubernetes' pkg/apis/core/validation that they repeat.
+ */
+
 const STANDARD = ['cpu', 'memory', 'ephemeral-storage'];
 const MEGABYTE_IN_THOUSANDTHS = 1e9;
 const HUGE_PAGES = 'hugepages-';
