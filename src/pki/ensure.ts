@@ -15,6 +15,8 @@ import { findExcludedName } from './x509/name-constraints.ts';
 import { issueReproducibly } from './x509/reproducible.ts';
 import { BACKDATED_MS, type Issuing, issueAuthority, issueLeaf, type Signer } from './x509/x509.ts';
 
+/** Brings `pki/` in line with the inventory (`inventory.ts`), and returns the `Pki` that is rendered. */
+
 export interface EnsureOptions extends Sources {
   /** Certificates with less time left than this are renewed, in milliseconds. Default: `renewalWindow`. */
   readonly renewBefore?: number | undefined;
@@ -250,8 +252,8 @@ function addLeaves({ keys, certificates, changes }: NewFiles, made: Made): void 
 
     if (change === 'created') changes.push(created(path, existingKey));
     else {
-      const texts = reasons.map(({ text }) => text);
-      changes.push({ kind: change, path: `pki/${path}`, reasons: texts, ...(existingKey && { keptKey: true }) });
+      const messages = reasons.map(({ message }) => message);
+      changes.push({ kind: change, path: `pki/${path}`, reasons: messages, ...(existingKey && { keptKey: true }) });
     }
   }
 }
@@ -289,14 +291,14 @@ function leafWarnings({ leaf, reasons }: LeafVerdict, store: PkiStore): readonly
   const hint = `the key of its CA is not here: create a signing request with ${suggest('bootstrap certs csr')}`;
   // `certs import` has reported what the CA added to the subject, and a new request would not change it
   const fixable = reasons.filter(({ kind }) => kind !== 'subject');
-  return fixable.map(({ text }) => warning(`${store.shown(`${leaf.entry.path}.crt`)}: ${text}`, hint));
+  return fixable.map(({ message }) => warning(`${store.shown(`${leaf.entry.path}.crt`)}: ${message}`, hint));
 }
 
 /** Warns if the service account key does not have the configured algorithm: it is never replaced automatically. */
-function serviceAccountAdvice(key: SecretPem, { serviceAccountAlgorithm: wanted }: PkiInventory, store: PkiStore) {
+function serviceAccountAdvice(key: SecretPem, { serviceAccountAlgorithm: desired }: PkiInventory, store: PkiStore) {
   const algorithm = keyAlgorithm(privateKey(key));
-  if (algorithm === wanted) return [];
-  const text = `${store.shown(SERVICE_ACCOUNT.key)}: is still ${algorithm}, but spec.pki.serviceAccountAlgorithm is ${wanted}`;
+  if (algorithm === desired) return [];
+  const text = `${store.shown(SERVICE_ACCOUNT.key)}: is still ${algorithm}, but spec.pki.serviceAccountAlgorithm is ${desired}`;
   return [warning(text, `set it to ${algorithm}, or rotate the key`)];
 }
 

@@ -24,6 +24,8 @@ import {
 } from './x509/certificate.ts';
 import { canonicalPem, unlessDamaged } from './x509/pem-blocks.ts';
 
+/** Takes over the CAs and the service-account key of an existing cluster or directory into `pki/`. */
+
 export interface ImportedPki {
   /** The written paths, relative to the cluster directory, with slashes; empty if everything was already imported. */
   readonly written: readonly string[];
@@ -33,7 +35,7 @@ export interface ImportedPki {
 
 /** An existing PKI with the layout of kubeadm's `/etc/kubernetes/pki`. */
 export interface PkiSource {
-  /** The name of the whole source for messages. */
+  /** The name of the entire source for messages. */
   readonly name: string;
   /** The name of one of its files for messages, by its path in the source: `etcd/ca.crt`. */
   shown(file: string): string;

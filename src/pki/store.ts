@@ -10,6 +10,8 @@ import { Secret } from '../util/secret.ts';
 import { encryptTexts, openedText } from './age/age.ts';
 import { withRotation } from './rotation/overlay.ts';
 
+/** File access to `pki/` of the cluster directory. It encrypts and decrypts secret files, so other code sees only their plain text. */
+
 /** A file to write under `pki/`. A secret one gets mode 0600 and is encrypted if `pki/` is, others get 0644. */
 export interface PkiFile {
   /** Relative to `pki/`: `nodes/cp1/apiserver.crt`. */
@@ -44,7 +46,7 @@ export const recipientsIn = (text: string): readonly string[] =>
  */
 export function readRecipients(root: string): readonly string[] | undefined {
   const file = join(root, RECIPIENTS);
-  const text = readAsItIs(file)?.text;
+  const text = readRawFile(file)?.text;
   if (text === undefined) return undefined;
 
   const found = recipientsIn(text);
@@ -178,10 +180,10 @@ export function openPlainStore(directory: string): PkiStore {
  * @throws BootstrapError if it exists but cannot be read
  */
 export function readStored(file: string): StoredFile | undefined {
-  const plain = readAsItIs(file);
+  const plain = readRawFile(file);
   if (plain) return plain;
 
-  const encrypted = readAsItIs(file + AGE_SUFFIX);
+  const encrypted = readRawFile(file + AGE_SUFFIX);
   if (!encrypted) return undefined;
 
   const text = openedText(encrypted.text);
@@ -219,7 +221,7 @@ export function withoutKeys(store: PkiStore): PkiStore {
  * Reads a file without decrypting it.
  * @throws BootstrapError if it exists but cannot be read
  */
-export function readAsItIs(file: string): StoredFile | undefined {
+export function readRawFile(file: string): StoredFile | undefined {
   try {
     // lstat is much faster than a failed open; new clusters have no files yet
     if (!lstatSync(file, { throwIfNoEntry: false })) return undefined;

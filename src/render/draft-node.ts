@@ -3,7 +3,6 @@ import { argsWithProtections, configWithProtections } from '../config/merge/prot
 import type { Diagnostic } from '../util/errors.ts';
 import { below, type JsonMap } from '../util/json.ts';
 import { type Policy, policiesOf, policyTemplates } from './api-server/policies.ts';
-import { checkCombinations } from './check/cannot-work.ts';
 import { blameTemplates, explainListPatches, withoutConsequences } from './check/causes.ts';
 import { checkContradictions } from './check/contradictions.ts';
 import { checkFlags } from './check/flags.ts';
@@ -12,12 +11,13 @@ import { checkKubeadmFiles } from './check/kubeadm-files.ts';
 import { checkKubeletDropIns } from './check/kubelet-drop-ins.ts';
 import { checkDelivered } from './check/mounts.ts';
 import {
+  checkCombinations,
+  checkConnections,
   checkDataDir,
   checkEtcdImage,
   checkFiles,
   checkLabels,
   checkPorts,
-  checkReach,
   checkRuntimeSettings,
   checkWorker,
 } from './check/node.ts';
@@ -57,6 +57,11 @@ import { fillAndParse } from './template/parse.ts';
 import { templateOf } from './template/template.ts';
 import { hasApi } from './view/common.ts';
 import { kubeletConfigView, kubeletDropInView } from './view/kubelet.ts';
+
+/**
+ * The first step of rendering a node. Its "draft" needs no keys, so a cluster file can be checked before any exist. `file-set.ts`
+ * completes it.
+ */
 
 /** Everything about one node that does not depend on the content of its certificates. */
 export interface NodeDraft {
@@ -146,7 +151,7 @@ function draftParts(
   const ofSettings = [
     ...pods.flatMap((pod) => pod.blaming((each) => checkPodRules(input, each, known))),
     ...(kubelet ? [...checkKubeletRules(input, kubelet, known), ...checkIgnoredFiles(input, kubelet)] : []),
-    ...checkReach(input, pods),
+    ...checkConnections(input, pods),
     ...checkCombinations(input, pods),
     ...(kubelet ? checkKubeletDropIns(input, kubelet, known) : []),
     ...checkPorts([...listeners, ...staticPodListeners(staticPods)]),

@@ -1,6 +1,6 @@
 import type { Json } from '../../util/json.ts';
-import { isWorker } from '../cluster.ts';
 import { FIELD_ENTRIES } from '../fields.ts';
+import { isWorker } from '../node-entries.ts';
 import {
   asList,
   asText,
@@ -13,6 +13,8 @@ import {
   setAt,
   type Tree,
 } from '../tree.ts';
+
+/** Adds the defaults that `fields.ts` declares to the merged cluster file. */
 
 export const CONTROL_PLANE_TAINT = [{ key: 'node-role.kubernetes.io/control-plane', effect: 'NoSchedule' as const }];
 

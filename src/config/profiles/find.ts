@@ -15,6 +15,8 @@ import {
 import { readTextFile } from '../read/read-file.ts';
 import type { Tree } from '../tree.ts';
 
+/** Finds the files of a profile, by its name in the profile folders or by its path, and checks that the cluster file may use them. */
+
 /** Folders with profiles, in search order; the last one has the built-in profiles. `shown` is the name of the folder in messages. */
 export interface ProfileFolder {
   readonly path: string;
@@ -138,7 +140,7 @@ function findByPath({ name: given, at, from }: ProfileRequest, search: ProfileSe
 
   // checked first, so that no error reveals which files exist in other places
   const forbidden = trusted ? undefined : whyNotProfile(path, dir, dirname(clusterFile));
-  if (forbidden) throw placedError(at, `${subject} ${forbidden.why}`, forbidden.hint);
+  if (forbidden) throw placedError(at, `${subject} ${forbidden.message}`, forbidden.hint);
 
   const name = basename(path).replace(EXTENSION, '');
   if (!EXTENSION.test(path) || !NAME.test(name)) {

@@ -5,7 +5,19 @@ import { didYouMean } from '../../util/text.ts';
 import { mayBeSecret, show, withoutLogin } from '../edit/masked.ts';
 import { NO_SPACE, withSpace } from '../read/read-yaml.ts';
 import { CLIENT_SECRET_HINT } from '../sections/access.ts';
-import { at, entriesOf, isNull, itemsOf, locate, pruneNulls, type Segment, type Tree, toJson } from '../tree.ts';
+import {
+  at,
+  child,
+  entriesOf,
+  isNull,
+  itemsOf,
+  locate,
+  mapValues,
+  pruneNulls,
+  type Segment,
+  type Tree,
+  toJson,
+} from '../tree.ts';
 import { FORMATS } from './formats.ts';
 import {
   CLUSTER_SCHEMA,
@@ -15,7 +27,10 @@ import {
   resolveReference,
   type SchemaNode,
   schemaAt,
+  schemaChild,
 } from './schema.ts';
+
+/** Validates a cluster file or profile against the schema, and rewords the errors of ajv as diagnostics with a place and a hint. */
 
 interface Validator {
   (data: unknown): boolean;
@@ -170,8 +185,8 @@ export const TYPE_WORDS: Readonly<Record<string, string>> = {
   null: 'null',
 };
 
-function wrongType(where: Located, wanted: unknown, value: Tree | undefined, schema: SchemaNode = {}): Diagnostic {
-  const types = [wanted].flat().map((type) => TYPE_WORDS[String(type)] ?? String(type));
+function wrongType(where: Located, expected: unknown, value: Tree | undefined, schema: SchemaNode = {}): Diagnostic {
+  const types = [expected].flat().map((type) => TYPE_WORDS[String(type)] ?? String(type));
   const message = `must be ${types.join(' or ')}, not ${show(value)}`;
 
   if (types.includes('a map') && value?.kind === 'scalar' && !mayBeSecret(where)) {
@@ -179,16 +194,16 @@ function wrongType(where: Located, wanted: unknown, value: Tree | undefined, sch
     if (spaced) return errorAt(where, NO_SPACE, `write ${spaced}`);
   }
 
-  return errorAt(where, message, typeHint(where, wanted, value) ?? shapeHint(schema));
+  return errorAt(where, message, typeHint(where, expected, value) ?? shapeHint(schema));
 }
 
 /** How to write flags, environment variables and texts. */
-function typeHint(where: Located, wanted: unknown, value: Tree | undefined): string | undefined {
+function typeHint(where: Located, expected: unknown, value: Tree | undefined): string | undefined {
   if (where.path.endsWith('.extraArgs') && value?.kind === 'list')
     return 'write `name: value` pairs, as in kubeadm v1beta3';
   if (/\.extraArgs[.[]/.test(where.path)) return 'write it as on the command line: "key=value,key=value"';
 
-  const needsText = [wanted].flat().join() === 'string';
+  const needsText = [expected].flat().join() === 'string';
   if (!needsText || value?.kind !== 'scalar' || value.value === null) return undefined;
   return mayBeSecret(where) ? 'write it in quotes' : `write it in quotes: ${JSON.stringify(value.source)}`;
 }
@@ -210,4 +225,27 @@ export function segmentsOf(instancePath: string, tree: Tree): readonly Segment[]
     here = at(here, [segment]);
   }
   return out;
+}
+
+/**
+ * Removes the values that have an error from a cluster file, and then every map or list that lacks something that the schema requires.
+ * The rest matches the schema, so the code that checks it further can rely on its types.
+ */
+export function withoutInvalid(document: Tree, diagnostics: readonly Diagnostic[]): Tree {
+  const invalid = new Set(diagnostics.map((diagnostic) => diagnostic.at?.path));
+
+  const prune = (tree: Tree, schema: SchemaNode): Tree =>
+    mapValues(tree, (value, segment) => {
+      if (invalid.has(value.path)) return undefined;
+
+      const valueSchema = schemaChild(schema, segment) ?? {};
+      const rest = prune(value, valueSchema);
+      return isComplete(rest, valueSchema) ? rest : undefined;
+    });
+  return prune(document, CLUSTER_SCHEMA);
+}
+
+function isComplete(tree: Tree, { required = [], minItems = 0 }: SchemaNode): boolean {
+  if (tree.kind === 'list') return tree.items.length >= minItems;
+  return tree.kind === 'scalar' || required.every((name) => child(tree, name));
 }

@@ -3,12 +3,17 @@ import { isList, isMap, type Json, type JsonMap, mapOf } from '../../util/json.t
 import { didYouMean, oneOf, quote } from '../../util/text.ts';
 import { CIPHER_SUITES } from '../flags/flag-types.ts';
 import { checkGates, type GateData } from '../flags/gates.ts';
-import { readProblem, type ValueProblem } from '../problem.ts';
+import { type Problem, prefixed, type ValueProblem, withHint } from '../problem.ts';
 import { isAddress } from '../values/addresses.ts';
 import { canonicalDuration, parseDuration } from '../values/duration.ts';
 import { parseGoFloat } from '../values/go-values.ts';
 import { canonicalQuantity, compareQuantities, isQuantity, thousandthsOf } from '../values/quantity.ts';
 import { availabilityIn, type Histories, type Program } from '../versions/history.ts';
+
+/**
+ * Checks the names and types of fields against the tables in `data/`. It is written for KubeletConfiguration; `rules/documents.ts` also
+ * uses it for the configuration files of other components.
+ */
 
 /** A finding about a field, with its path in the configuration: `['evictionHard', 'memory.available']`. */
 export interface FieldDiagnostic extends Diagnostic {
@@ -52,7 +57,7 @@ export function checkKubeletFields(parent: KubeletField, minor: number, path: Pa
   const found = Object.entries(value).flatMap(([name, inner]) => {
     const here = [...path, name];
     const field = parent.children.get(name);
-    if (!field || field.comesWith)
+    if (!field || field.addedIn)
       return [{ ...at(here, reportUnknownField(parent, minor, name, field)), isUnknown: true }];
     // null means the default, as for all Go fields
     if (inner === null || (field.isRequired && isUnset(inner))) return [];
@@ -77,7 +82,7 @@ function reportUnknownField(
 ): Diagnostic {
   const message = `${parent.kind} of 1.${minor} has no field ${JSON.stringify(name)}`;
   // a field of a later version is only a warning: it is not misspelled, and this kubelet ignores it
-  if (field) return warning(`${message} yet: it was added in ${field.comesWith}`);
+  if (field) return warning(`${message} yet: it was added in ${field.addedIn}`);
   return error(message, didYouMean(name, parent.children.keys()));
 }
 
@@ -138,15 +143,15 @@ function checkEntry(
 
 /** cmd/kubelet/app/server.go, parseResourceList */
 function checkPages(pageSize: string, amount: Json | undefined): ValueProblem {
-  if (sign(pageSize) <= 0) return 'has no valid page size; write the key like hugepages-2Mi';
+  if (sign(pageSize) <= 0) return withHint('has no valid page size', 'write the key like hugepages-2Mi');
   return thousandthsOf(amount) % thousandthsOf(pageSize) !== 0 && `is not a multiple of the page size ${pageSize}`;
 }
 
 const at = (path: Path, finding: Diagnostic): FieldDiagnostic => ({ ...finding, path });
 
-function invalidValue(path: Path, value: Json | undefined, problem: string): FieldDiagnostic {
+function invalidValue(path: Path, value: Json | undefined, problem: Problem | string): FieldDiagnostic {
   const isSecret = SECRET.test(path.join('.'));
-  const { message, hint } = readProblem(`${isSecret ? 'the value' : showJson(value)} ${problem}`);
+  const { message, hint } = prefixed(isSecret ? 'the value' : showJson(value), problem);
   return at(path, error(message, isSecret ? undefined : hint));
 }
 
@@ -174,7 +179,7 @@ export interface KubeletField {
   /** Written as `!` before the limits. */
   readonly isRequired: boolean;
   /** The first minor version with this field, if it is newer than the current one. */
-  readonly comesWith?: string;
+  readonly addedIn?: string;
   readonly children: Map<string, KubeletField>;
 }
 
@@ -204,7 +209,7 @@ export function fieldTree(
       type: availability.kind === 'there' ? availability.is : '',
       limits: limit.replace(/^!/, ''),
       isRequired: availability.kind === 'there' && limit.startsWith('!'),
-      ...(availability.kind === 'later' && { comesWith: availability.from }),
+      ...(availability.kind === 'later' && { addedIn: availability.from }),
       children: new Map(),
     });
   }
@@ -215,22 +220,25 @@ const isDuration = (value: Json | undefined) => typeof value === 'string' && par
 
 /** Types of scalars, and why a value does not have them. Other types are not checked. */
 const SCALARS: Readonly<Record<string, (value: Json | undefined) => ValueProblem>> = {
-  boolean: (value) =>
-    typeof value !== 'boolean' &&
-    `is not true or false${/^(true|false)$/.test(String(value)) ? `; write ${value} without quotes` : ''}`,
-  integer: (value) => !Number.isInteger(value) && `is not a whole number${withoutQuotes(value)}`,
-  number: (value) => typeof value !== 'number' && `is not a number${withoutQuotes(value)}`,
-  'duration-string': (value) => !isDuration(value) && 'is not a duration; write it like "1m30s" or "45s"',
-  'duration|int': (value) => !isDuration(value) && !Number.isInteger(value) && 'is not a duration; write it like "5s"',
-  quantity: (value) => !isQuantity(value) && 'is not a quantity; write it like 100Mi',
-  string: (value) =>
-    typeof value !== 'string' &&
-    `is not a string${['number', 'boolean'].includes(typeof value) ? `; write "${value}" in quotes` : ''}`,
+  boolean: (value) => {
+    const hint = /^(true|false)$/.test(String(value)) ? `write ${value} without quotes` : undefined;
+    return typeof value !== 'boolean' && withHint('is not true or false', hint);
+  },
+  integer: (value) => !Number.isInteger(value) && withHint('is not a whole number', hintForQuotedNumber(value)),
+  number: (value) => typeof value !== 'number' && withHint('is not a number', hintForQuotedNumber(value)),
+  'duration-string': (value) => !isDuration(value) && withHint('is not a duration', 'write it like "1m30s" or "45s"'),
+  'duration|int': (value) =>
+    !isDuration(value) && !Number.isInteger(value) && withHint('is not a duration', 'write it like "5s"'),
+  quantity: (value) => !isQuantity(value) && withHint('is not a quantity', 'write it like 100Mi'),
+  string: (value) => {
+    const hint = ['number', 'boolean'].includes(typeof value) ? `write "${value}" in quotes` : undefined;
+    return typeof value !== 'string' && withHint('is not a string', hint);
+  },
   bytes: (value) => !(typeof value === 'string' && isBase64(value)) && 'is not base64-encoded',
 };
 
-const withoutQuotes = (value: Json | undefined) =>
-  typeof value === 'string' && /^-?\d+(\.\d+)?$/.test(value) ? `; write ${value} without quotes` : '';
+const hintForQuotedNumber = (value: Json | undefined) =>
+  typeof value === 'string' && /^-?\d+(\.\d+)?$/.test(value) ? `write ${value} without quotes` : undefined;
 
 /** In the form that Go accepts (encoding/base64, StdEncoding). */
 export const isBase64 = (text: string) =>
@@ -249,7 +257,7 @@ function checkWord(allowed: readonly string[], word: string): ValueProblem {
 
   const named = allowed.filter(Boolean);
   const hint = didYouMean(word, named) ?? `write ${oneOf(named)}`;
-  return `is not allowed; ${hint}`;
+  return withHint('is not allowed', hint);
 }
 
 function checkRange(limits: string, value: Json | undefined): ValueProblem {
@@ -282,7 +290,7 @@ const FORMS: Readonly<Record<string, readonly [is: string, like: string, accepts
 
 function checkForm(form: string, value: string): ValueProblem {
   const [is, like, accepts] = FORMS[form] ?? [];
-  return accepts && !accepts(value) && `is not ${is}; write it like ${like}`;
+  return accepts && !accepts(value) && withHint(`is not ${is}`, `write it like ${like}`);
 }
 
 /** The number in a percentage; NaN for negative values and values without `%`. */

@@ -1,6 +1,8 @@
 import { VERSIONS } from './default-versions.ts';
 import { isOlder, type KubernetesVersion, minorsBetween, minorText, type Release, releaseOf } from './version.ts';
 
+/** Which containerd versions work with a Kubernetes version, and which upgrades containerd supports. */
+
 /** Older versions ignore the label that keeps the kubelet from deleting an image. */
 const FIRST_WITH_PINNING: Release = { major: 1, minor: 6, patch: 22 };
 
@@ -19,7 +21,7 @@ export function unsupportedContainerd(version: string, kubernetes: Minor, hasBun
   if (!release) return undefined;
   if (!supportedWith(kubernetes.minor).length)
     return {
-      what: `it is not known whether containerd ${version} supports Kubernetes 1.${kubernetes.minor}`,
+      message: `it is not known whether containerd ${version} supports Kubernetes 1.${kubernetes.minor}`,
       hint: 'see containerd.io/releases, or update bootstrap',
     };
 
@@ -31,7 +33,7 @@ export function unsupportedContainerd(version: string, kubernetes: Minor, hasBun
   const losesImages = hasBundle && isOlder(release, FIRST_WITH_PINNING);
   const effect = losesImages ? ', and lets the kubelet delete the images of the bundle' : '';
   return {
-    what: `containerd ${version} is not supported with Kubernetes 1.${kubernetes.minor}${effect}`,
+    message: `containerd ${version} is not supported with Kubernetes 1.${kubernetes.minor}${effect}`,
     hint: `install ${needed} or later. \`apply\` does that with spec.packages.containerd: on Debian and Ubuntu, set aptRepository: https://download.docker.com/linux; if that is already set, or on Red Hat, set version`,
   };
 }

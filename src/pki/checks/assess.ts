@@ -10,6 +10,8 @@ import { unlessDamaged } from '../x509/pem-blocks.ts';
 import { type CertificateRequirements, findMismatches, keyMismatch, type Mismatch } from './fit.ts';
 import { day, EXPIRED_CA_ADVICE, expiresWithCa, lifeState, RENEWED_CA_ADVICE } from './life.ts';
 
+/** Decides for `ensure.ts` whether a stored certificate is kept or issued again. A "leaf" is a certificate that is not a CA. */
+
 /** What to do with a leaf certificate. */
 export interface LeafVerdict {
   readonly leaf: StoredLeaf;
@@ -38,8 +40,8 @@ export function blockers(stored: ParsedPki, now: Date, store: PkiStore): readonl
 export function lifeProblems(certificate: Certificate, file: string, now: Date, isOwn = false): readonly Diagnostic[] {
   const state = lifeState(certificate, now.getTime());
   if (state === 'expired') {
-    const text = `${file}: the CA expired on ${day(certificate.notAfter)}`;
-    return [error(text, isOwn && isSelfIssued(certificate) ? EXPIRED_CA_ADVICE : RENEWED_CA_ADVICE)];
+    const message = `${file}: the CA expired on ${day(certificate.notAfter)}`;
+    return [error(message, isOwn && isSelfIssued(certificate) ? EXPIRED_CA_ADVICE : RENEWED_CA_ADVICE)];
   }
 
   if (state !== 'not-yet-valid') return [];
@@ -54,13 +56,13 @@ export function lifeProblems(certificate: Certificate, file: string, now: Date, 
 export function assessLeaf(
   leaf: StoredLeaf,
   issuer: CertifiedAuthority,
-  demands: CertificateRequirements,
+  requirements: CertificateRequirements,
   store: PkiStore,
   renewal: Renewal | undefined,
 ): LeafVerdict | Diagnostic {
   const { entry, certificate, key, damage } = leaf;
-  const reasons = leafMismatches(leaf, issuer.certificate, demands);
-  const isDue = renewal !== undefined && isSelected(renewal, leaf, issuer.certificate, demands.now);
+  const reasons = leafMismatches(leaf, issuer.certificate, requirements);
+  const isDue = renewal !== undefined && isSelected(renewal, leaf, issuer.certificate, requirements.now);
   const keep: LeafVerdict = { leaf, change: undefined, key, reasons, isDue };
 
   if (!issuer.key) {
@@ -74,8 +76,8 @@ export function assessLeaf(
   }
 
   const isMissing = certificate === undefined && damage === undefined;
-  if (isMissing) return { ...keep, change: 'created', key: reusableKey(key, demands) };
-  if (isDue) return { ...keep, change: 'renewed', key: renewal.keepKeys ? reusableKey(key, demands) : undefined };
+  if (isMissing) return { ...keep, change: 'created', key: reusableKey(key, requirements) };
+  if (isDue) return { ...keep, change: 'renewed', key: renewal.keepKeys ? reusableKey(key, requirements) : undefined };
   if (!key || reasons.length) return { ...keep, change: 'reissued', key: undefined };
   return keep;
 }
@@ -83,7 +85,7 @@ export function assessLeaf(
 /** Undefined if the certificate works, despite these mismatches. */
 function whyUnusable({ certificate, key }: StoredLeaf, reasons: readonly Mismatch[]): string | undefined {
   if (certificate && key && !reasons.some(preventsRendering)) return undefined;
-  return reasons.map(({ text }) => text).join('; ') || 'is missing';
+  return reasons.map(({ message }) => message).join('; ') || 'is missing';
 }
 
 function reusableKey(key: SecretPem | undefined, { algorithm }: CertificateRequirements): SecretPem | undefined {
@@ -100,13 +102,13 @@ export const preventsRendering = ({ kind, harmful }: Mismatch): boolean => harmf
 export function leafMismatches(
   { entry, certificate, key, isLocked, damage }: StoredLeaf,
   issuer: Certificate | undefined,
-  demands: CertificateRequirements,
+  requirements: CertificateRequirements,
 ): readonly Mismatch[] {
-  if (damage !== undefined) return [{ kind: 'unreadable', text: damage, harmful: true }];
+  if (damage !== undefined) return [{ kind: 'unreadable', message: damage, harmful: true }];
   if (!certificate) return [];
-  if (!key && !isLocked) return [{ kind: 'key', text: 'has no key file', harmful: true }];
+  if (!key && !isLocked) return [{ kind: 'key', message: 'has no key file', harmful: true }];
 
-  const found = issuer ? findMismatches(certificate, entry, issuer, demands) : [];
+  const found = issuer ? findMismatches(certificate, entry, issuer, requirements) : [];
   if (found.some(({ kind }) => kind === 'issuer' || kind === 'unreadable')) return found;
 
   const misfit = key && keyMismatch(certificate, key);

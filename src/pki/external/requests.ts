@@ -10,6 +10,8 @@ import type { Certificate } from '../x509/certificate.ts';
 import { publicPem } from '../x509/keys.ts';
 import { requestLeaf } from '../x509/x509.ts';
 
+/** The first half of working with an external CA, whose key is not in `pki/`: `certs csr` writes signing requests for it. */
+
 export interface RequestOptions {
   readonly now: Date;
   readonly generateKey: (algorithm: KeyAlgorithm) => Promise<SecretPem>;
@@ -45,7 +47,7 @@ export async function makeRequests(inventory: PkiInventory, store: PkiStore, opt
     const issuer = externalIssuer(stored, leaf);
     if (!issuer) return [];
 
-    const reasons = mismatches(leaf, issuer, inventory, options).map(({ text }) => text);
+    const reasons = mismatches(leaf, issuer, inventory, options).map(({ message }) => message);
     if (!reasons.length && named && certificate) reasons.push(`expires on ${day(certificate.notAfter)}`);
     return reasons.length ? [{ entry, issuer, reasons }] : [];
   });
@@ -101,8 +103,8 @@ function mismatches(
   issuer: Certificate,
   { algorithm, certValidity }: PkiInventory,
   { now, renewBefore }: Pick<RequestOptions, 'now' | 'renewBefore'>,
-): readonly Pick<Mismatch, 'text' | 'harmful'>[] {
-  if (!leaf.certificate && leaf.damage === undefined) return [{ text: 'is missing', harmful: true }];
+): readonly Pick<Mismatch, 'message' | 'harmful'>[] {
+  if (!leaf.certificate && leaf.damage === undefined) return [{ message: 'is missing', harmful: true }];
   return leafMismatches(leaf, issuer, { algorithm, certValidity, now, renewBefore });
 }
 

@@ -1,6 +1,11 @@
 import { listed } from '../../util/text.ts';
 import type { AuthorityName } from '../pki.ts';
 
+/**
+ * A rotation replaces a CA or key without downtime, in phases that each reach all nodes before the next begins: first the new one is
+ * trusted, then it is used, and then the old one is no longer trusted. This file names the phases; `journal.ts` records the progress.
+ */
+
 /** What a rotation replaces: CAs, the key that signs service account tokens, or the encryption of resources in etcd. */
 export type Subject = AuthorityName | 'service-account' | 'encryption';
 
@@ -88,15 +93,16 @@ export function formatRecordedPhase({ subjects, phase, direction }: RecordedPhas
 }
 
 /** The reverse of {@link formatRecordedPhase}; undefined for a generation that records another change. */
-export function parseRecordedPhase(what: string): RecordedPhase | undefined {
-  const [, rollback, names = '', name] = /^(rollback of the )?rotation of (.+), phase (\w+)$/.exec(what) ?? [];
+export function parseRecordedPhase(description: string): RecordedPhase | undefined {
+  const [, rollback, names = '', name] = /^(rollback of the )?rotation of (.+), phase (\w+)$/.exec(description) ?? [];
   const named = names.split(/,? /).flatMap((word) => SUBJECTS.filter((subject) => subject === word));
   const kind = kindOf(named);
   const subjects = kind === 'cas' ? named : [kind];
   if (!subjects.length || names !== subjectsText(subjects)) return undefined;
 
-  // earlier versions rotated CAs with a separate phase `sign`
-  const phase = phasesOf(subjects).find((each) => each === (name === 'sign' && kind === 'cas' ? 'issue' : name));
+  // a stored generation can name a phase `sign` for CAs, which is now part of `issue`
+  const currentName = name === 'sign' && kind === 'cas' ? 'issue' : name;
+  const phase = phasesOf(subjects).find((each) => each === currentName);
   return phase && { subjects, phase, direction: rollback ? 'back' : 'forward' };
 }
 

@@ -12,6 +12,11 @@ import { inMemory, type PkiFile, type PkiStore } from '../store.ts';
 import { MERGE_CONFLICT, RESOLVE_CONFLICT } from '../x509/pem-blocks.ts';
 
 /**
+ * The keys with which API servers encrypt resources in etcd (`spec.encryption`): which one writes, and which others are still needed to
+ * read.
+ */
+
+/**
  * Identifies a provider of an EncryptionConfiguration: `secretbox:3f2a91bc` (with the name of its key),
  * `kms:vault:unix:///run/kms/vault.sock`, or `identity` for unencrypted storage. Never secret.
  */
@@ -35,7 +40,7 @@ export interface Encryption {
   readonly providers: ProviderLists;
   /** Key name → key, for all keys in `providers`. */
   readonly keys: ReadonlyMap<string, SecretText>;
-  /** No stored resource uses these any more: API servers work without them. */
+  /** No stored resource uses these now: API servers work without them. */
   readonly retired: ReadonlySet<Provider>;
   /** All resources that were ever encrypted, with their API group. Paths in etcd do not show the group of built-in resources. */
   readonly resources: readonly string[];

@@ -1,5 +1,5 @@
 import { at, locate } from '../../config/tree.ts';
-import { errorFrom } from '../../kubernetes/problem.ts';
+import { errorFrom, withHint } from '../../kubernetes/problem.ts';
 import { type Diagnostic, errorAt, type Located } from '../../util/errors.ts';
 import { sameJson } from '../../util/json.ts';
 import type { NodeInput } from '../context.ts';
@@ -17,7 +17,7 @@ export function checkPodUrl(input: NodeInput, kubelet: DraftKubelet): readonly D
   if (!url) return [];
 
   const { authorization, ...fields } = url;
-  const wanted = catalogue.canonicalKubeletConfig({
+  const expected = catalogue.canonicalKubeletConfig({
     ...fields,
     staticPodURLHeader: { Authorization: [authorization] },
   }) as typeof config;
@@ -28,7 +28,7 @@ export function checkPodUrl(input: NodeInput, kubelet: DraftKubelet): readonly D
     return patchOfField(node, kubelet, [field])?.at ?? written;
   };
 
-  const overridden = Object.keys(wanted).filter((field) => !sameJson(config[field], wanted[field]));
+  const overridden = Object.keys(expected).filter((field) => !sameJson(config[field], expected[field]));
   const errors = overridden.map((field) => {
     const problem = `${field} cannot be set, because ${node.name} gets pods by URL from spec.serve`;
     const isFrequency = field === 'httpCheckFrequency';
@@ -46,7 +46,10 @@ function checkTrust(input: NodeInput, { dropIn }: DraftKubelet): readonly Diagno
   );
   if (isTrusted) return [];
 
-  const problem = `does not set SSL_CERT_DIR with ${POD_SERVER_CA}, so the kubelet would not trust the static pod server; copy the lines about it from the built-in template`;
+  const problem = withHint(
+    `does not set SSL_CERT_DIR with ${POD_SERVER_CA}, so the kubelet would not trust the static pod server`,
+    'copy the lines about it from the built-in template',
+  );
   return [errorFrom(startOfTemplate(input, 'kubelet/20-bootstrap.conf'), problem)];
 }
 

@@ -30,6 +30,8 @@ import { allowsAnonymous, anonymousProbes, CLUSTER_INFO_PATH, clusterRules } fro
 import { type Mount, mountFor, mountsOf, onHost } from './mounts.ts';
 import { placedAtField, placeOfFlag } from './place.ts';
 
+/** Applies the rule tables of `kubernetes/rules` to the processes of a node, and gives each finding its place in the user's files. */
+
 /** The files of a node that flags can refer to: path on the host → what is known about it. */
 export type KnownFiles = (path: string) => KnownFile | undefined;
 
@@ -91,8 +93,8 @@ export const findUnknowns = (
 export function checkKubeletRules(input: NodeInput, kubelet: DraftKubelet, files: KnownFiles): readonly Diagnostic[] {
   const { cluster, node } = input;
   // the general rules are skipped for settings that have passed them before; the cluster rules depend on the node and always run
-  const passedKeys = withoutFindings.get(cluster) ?? new Set<string>();
-  withoutFindings.set(cluster, passedKeys);
+  const passedKeys = passedSettings.get(cluster) ?? new Set<string>();
+  passedSettings.set(cluster, passedKeys);
   const ofNode = checkProcess(input, kubelet, files, [clusterRules(input, 'kubelet', kubelet.flags)]);
 
   const sharedFlags = kubelet.flags.filter(({ name, at }) => at || !PER_NODE.has(name));
@@ -110,7 +112,7 @@ export function checkKubeletRules(input: NodeInput, kubelet: DraftKubelet, files
 }
 
 /** The keys of kubelet settings that had no findings, so that thousands of workers with the same settings are checked once. */
-const withoutFindings = new WeakMap<Cluster, Set<string>>();
+const passedSettings = new WeakMap<Cluster, Set<string>>();
 
 /** Left out of that key unless the user sets them: the template gives them a different, valid value on each node. */
 const PER_NODE: ReadonlySet<string> = new Set(['node-ip', 'hostname-override']);
@@ -141,8 +143,8 @@ const FIXED: FieldRules = {
   },
 };
 
-function mustStay(wanted: string, why: string): FieldCheck {
-  return (value) => value !== wanted && `must stay ${JSON.stringify(wanted)}: ${why}`;
+function mustStay(required: string, reason: string): FieldCheck {
+  return (value) => value !== required && `must stay ${JSON.stringify(required)}: ${reason}`;
 }
 
 function checkProcess(
@@ -179,9 +181,9 @@ const ONLY_ON_CONTROL_PLANE =
 
 /** Whether a flag of a worker names a file or directory that the user has given only to control-plane nodes. */
 function isOnlyOnControlPlane({ cluster, node }: NodeInput, value: string | undefined, files: KnownFiles): boolean {
-  const wanted = value?.replace(/\/+$/, '');
-  if (node.role === 'control-plane' || !wanted || files(wanted)) return false;
-  return cluster.controlPlaneNodes.some((each) => each.files.some(({ path }) => isWithin(path, wanted)));
+  const namedPath = value?.replace(/\/+$/, '');
+  if (node.role === 'control-plane' || !namedPath || files(namedPath)) return false;
+  return cluster.controlPlaneNodes.some((each) => each.files.some(({ path }) => isWithin(path, namedPath)));
 }
 
 /** What the rules may know about a process. */

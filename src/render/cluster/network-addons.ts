@@ -8,6 +8,8 @@ import type { Addon } from './addons.ts';
 import type { LoadedChart } from './charts.ts';
 import { type ClusterObject, objectName } from './object.ts';
 
+/** Checks that the network plugin, kube-proxy and the user's addons work together. */
+
 /** Network plugins by the names of their workloads and charts. */
 const PLUGINS: ReadonlyMap<string, string> = new Map([
   ['antrea', 'Antrea'],
@@ -37,7 +39,7 @@ export function* checkNetworkAddons(
 
   const ciliumConfigMap = objects.find(({ kind, name }) => kind === 'ConfigMap' && name === 'cilium-config');
   const ciliumChart = charts.find((each) => each.isCilium || chartName(each) === 'cilium');
-  /** Reads a setting from the values of the chart, or else from the ConfigMap. */
+  /** Reads a setting from the values of the chart, or otherwise from the ConfigMap. */
   const ciliumSetting = (configKey: string, ...valuePath: readonly string[]): Json | undefined =>
     ciliumChart ? below(ciliumChart.values, ...valuePath) : below(ciliumConfigMap?.data, 'data', configKey);
 

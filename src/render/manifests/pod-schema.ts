@@ -14,6 +14,11 @@ import { templateOf } from '../template/template.ts';
 import { flagSources } from '../view/control-plane.ts';
 import type { FieldDiagnostic } from './patch.ts';
 
+/**
+ * Checks that a control-plane pod is still valid after the user's templates, settings and patches, with the checks for the user's own
+ * static pods.
+ */
+
 /** Checks that a pod is a valid static pod with its own name, in the network of its node. */
 export function checkSchema(input: NodeInput, { component, data }: DraftPod): readonly FieldDiagnostic[] {
   const problem = (path: string, message: string, hint?: string) => ({
@@ -31,8 +36,8 @@ export function checkSchema(input: NodeInput, { component, data }: DraftPod): re
   const found = containers.findIndex((container) => below(container, 'name') === component);
   const index = Math.max(found, 0);
 
-  const mustStay = (path: string, value: unknown, wanted: string | boolean, why = '') => {
-    if (value !== wanted) problems.push(problem(path, ` must stay ${JSON.stringify(wanted)}${why}`));
+  const mustStay = (path: string, value: unknown, expected: string | boolean, why = '') => {
+    if (value !== expected) problems.push(problem(path, ` must stay ${JSON.stringify(expected)}${why}`));
   };
   mustStay('metadata.name', below(data, 'metadata', 'name'), component);
   mustStay('metadata.namespace', below(data, 'metadata', 'namespace'), 'kube-system');

@@ -1,6 +1,6 @@
 import type { NodeFile, StaticPodSource } from '../../config/cluster.ts';
 import { asBoolean, asText, at, setAt, type Tree, toJson } from '../../config/tree.ts';
-import { warningFrom } from '../../kubernetes/problem.ts';
+import { warningFrom, withHint } from '../../kubernetes/problem.ts';
 import { type Diagnostic, errorAt, warningAt } from '../../util/errors.ts';
 import type { JsonMap } from '../../util/json.ts';
 import { asUnsafe } from '../../util/unsafe-setting.ts';
@@ -13,6 +13,8 @@ import { type ReadPods, readPods, readPodTrees } from './read-pods.ts';
 import { ignoresGates } from './rules/values.ts';
 import { type DraftStaticPod, podNameOf, type StaticPod, type Via } from './static-pod.ts';
 import { validatePod } from './validate-pod.ts';
+
+/** Reads and checks the pods of `spec.staticPods` for one node, as a part of its draft (`draft-node.ts`). */
 
 /** All nodes share the same source objects, so each is only parsed once. */
 const cache = new WeakMap<StaticPodSource, ReadPods>();
@@ -35,7 +37,7 @@ export function draftStaticPods(input: NodeInput, rendered: readonly string[], b
   // pods by URL, and pods on workers, are checked on the node itself
   const isCheckedByMirror = (via: Via) => node.role === 'control-plane' && via === 'file';
   const validated = pods.map((placed) => ({ placed, found: validateCached(placed.pod, where.minor) }));
-  // a cluster runs with these errors, so it must stay manageable, and stopping a pod is a way out
+  // a cluster runs with these errors, so it must stay manageable, and stopping a pod avoids them
   const ofValues = validated.flatMap(({ placed, found }) => (placed.isStopped ? asWarnings(found) : found));
   const ofUser = [...ofValues, ...checkBalancerNames(node, balancers, pods)];
   const diagnostics = [
@@ -76,7 +78,10 @@ function startFilesOf(pod: StaticPod, files: readonly NodeFile[]): ReadonlySet<s
 /** If a file is mounted directly and then replaced, the container keeps seeing the old one. */
 function checkFileMounts(pod: StaticPod, rendered: readonly string[]): readonly Diagnostic[] {
   const problem = (path: string) =>
-    `the container will not see a new ${path}, because only this file is mounted; mount its directory instead`;
+    withHint(
+      `the container will not see a new ${path}, because only this file is mounted`,
+      'mount its directory instead',
+    );
   return mountsOf(pod)
     .filter(({ path }) => rendered.includes(path))
     .map(({ path, at }) => warningFrom(at, problem(path)));

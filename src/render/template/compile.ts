@@ -6,11 +6,16 @@ import { BLOCK_HELPERS } from './blocks.ts';
 import { FUNCTIONS } from './functions.ts';
 import { type Context, EMITTERS, INSERTING_HELPERS } from './helpers.ts';
 import { findExcess, LIMITS, newTally, type Tally, type TemplateProblem } from './limits.ts';
-import { lintTemplate, lintWholeValues } from './lint.ts';
+import { lintCompleteValues, lintTemplate } from './lint.ts';
 import { keepsIndentation, markLines, rewrite, trimClosingTag } from './rewrite.ts';
 import { type Call, callsIn, isPartial, nameOf } from './syntax-tree.ts';
 import { type Partials, type TemplateKind, type TemplateText, templatePlace } from './template.ts';
 import { flagLines, usedNames } from './uses.ts';
+
+/**
+ * Turns the text of a template into a function: parses it, checks it (`limits.ts`, `lint.ts`), and rewrites it (`rewrite.ts`). `fill.ts`
+ * runs the result.
+ */
 
 const MOST_ERRORS = 50;
 
@@ -48,7 +53,7 @@ function parseFile({ file, text }: TemplateText, kind: TemplateKind, tally: Tall
  */
 export function parseTemplate(file: string, source: string, kind: TemplateKind) {
   const ast = parseFile({ file, text: source }, kind, newTally());
-  const problems = kind === 'yaml' ? lintWholeValues(ast, source) : [];
+  const problems = kind === 'yaml' ? lintCompleteValues(ast, source) : [];
   if (problems.length) throw invalid(file, problems);
 
   const flags = flagLines([{ name: '', ast, text: source }]);

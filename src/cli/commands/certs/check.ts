@@ -242,13 +242,13 @@ interface CertificateFinding extends Fix {
 }
 
 function keyFindings({ workspace: { dir } }: Overview): readonly CertificateFinding[] {
-  return findKeyFaults(openPlainStore(dir)).map(({ subject, file, problem, advice }) => ({
+  return findKeyFaults(openPlainStore(dir)).map(({ subject, file, message, hint }) => ({
     node: undefined,
     name: subject === 'service-account' ? 'service-account key' : `${subject} CA`,
     state: 'misfit',
     facts: undefined,
-    fault: { path: relative(dir, file), message: problem },
-    hint: advice,
+    fault: { path: relative(dir, file), message },
+    hint,
   }));
 }
 
