@@ -1,6 +1,11 @@
 import type { Located, Origin } from '../util/errors.ts';
 import type { Json } from '../util/json.ts';
 
+/**
+ * The form of the cluster file while it is merged and checked: like JSON, but each value knows where it was written, so errors can name
+ * the line.
+ */
+
 /** A value parsed from YAML. Every part has its path in the document and its origin. */
 export type Tree = ScalarTree | MapTree | ListTree;
 
@@ -213,4 +218,9 @@ export function asStrings(tree: Tree | undefined): readonly string[] {
 
 export function asObject(tree: Tree | undefined): { readonly [key: string]: Json } {
   return tree?.kind === 'map' ? (toJson(tree) as { readonly [key: string]: Json }) : {};
+}
+
+/** The value of a part that the schema has checked, with the type that the schema describes. */
+export function asChecked<T>(tree: Tree | undefined): T {
+  return asObject(tree) as T;
 }

@@ -13,7 +13,7 @@ import { manualPage, suggest } from '../../util/advice.ts';
 import { type Diagnostic, describeOrigin, errorAt, warningAt } from '../../util/errors.ts';
 import { didYouMean } from '../../util/text.ts';
 import { DAY_MS, HOUR_MS } from '../../util/time-units.ts';
-import { controlPlaneTrees, isWorker } from '../cluster.ts';
+import { controlPlaneTrees, isWorker } from '../node-entries.ts';
 import { checkAccess } from '../sections/access.ts';
 import { checkUserData } from '../sections/user-data.ts';
 import {
@@ -29,6 +29,8 @@ import {
   type Tree,
 } from '../tree.ts';
 import { checkSchedule } from './schedule.ts';
+
+/** Checks of the merged `spec` that involve several fields, except those of nodes and networks. `load.ts` runs them. */
 
 const MAX_CA_DAYS = 36_525;
 const MAX_SHUTDOWN_DELAY_MS = 600_000;

@@ -10,6 +10,8 @@ import { wordAsText } from '../read/read-yaml.ts';
 import { childPath, isNull, type MapTree, namesBelow, type Tree, toJson } from '../tree.ts';
 import { type Conversion, placeOfField } from './sort-fields.ts';
 
+/** Converts the KubeletConfiguration and the KubeProxyConfiguration of a kubeadm configuration to settings of the cluster file. */
+
 /** Values in the rest of the configuration that kubeadm copies into the configurations of the kubelet and kube-proxy. */
 interface KubeadmValues {
   readonly serviceSubnet: string;
@@ -79,9 +81,9 @@ function changedFields(map: MapTree, fields: ConfigFields, outcome: Conversion, 
     const path = childPath(parent, key);
     if (path === 'apiVersion' || path === 'kind' || sameJson(toJson(value), entryOf(fields.rendered, path))) continue;
 
-    const why = fields.types.has(path) ? FIXED.get(path) : unknownField(key, parent, fields);
-    if (why !== undefined) {
-      outcome.notCarried.push({ at: placeOfField(map, key, value), why });
+    const message = fields.types.has(path) ? FIXED.get(path) : unknownField(key, parent, fields);
+    if (message !== undefined) {
+      outcome.notCarried.push({ at: placeOfField(map, key, value), message });
       continue;
     }
 

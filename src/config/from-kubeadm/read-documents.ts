@@ -4,10 +4,12 @@ import { asText, at, isNull, type MapTree, type Tree } from '../tree.ts';
 import { type Kind, KUBEADM_FIELDS, UNSUPPORTED_KINDS } from './fields.ts';
 import type { NotCarried } from './sort-fields.ts';
 
+/** The first step of converting a kubeadm configuration: finds out what each of its YAML documents is. */
+
 export interface KubeadmDocument {
   readonly kind: Kind;
   readonly tree: MapTree;
-  /** The whole document, for messages. */
+  /** The entire document, for messages. */
   readonly at: Located;
 }
 
@@ -37,11 +39,11 @@ export function sortDocuments(trees: readonly Tree[]) {
 
     const kind = asText(at(tree, ['kind'])) ?? '';
     const place = { path: kind, origin: tree.origin };
-    const why = UNSUPPORTED_KINDS.get(kind);
+    const message = UNSUPPORTED_KINDS.get(kind);
     const problem = kindProblem(tree);
     if (problem) diagnostics.push(problem);
     else if (documents.has(kind)) diagnostics.push(errorAt(place, `is a second ${kind}`));
-    else if (why !== undefined) notCarried.push({ at: place, why });
+    else if (message !== undefined) notCarried.push({ at: place, message });
     else if (kind === 'JoinConfiguration') joins.push({ kind, tree, at: place });
     else documents.set(kind, tree);
   }

@@ -2,7 +2,7 @@ import { isEmbedded, readAsset } from '../../util/assets.ts';
 import { BootstrapError, type Diagnostic, diagnosticsOf, errorAt, placedError } from '../../util/errors.ts';
 import { count } from '../../util/text.ts';
 import { API_VERSION } from '../api-version.ts';
-import { controlPlaneTrees } from '../cluster.ts';
+import { controlPlaneTrees } from '../node-entries.ts';
 import {
   findProfile,
   type ProfileFile,
@@ -19,6 +19,11 @@ import { validateDocument } from '../schema/validate-document.ts';
 import { asList, asText, at, fromJson, locate, type MapTree, type Tree, toJson } from '../tree.ts';
 import { withListForms } from './layers.ts';
 import { PROTECTIONS_PROFILE } from './protections.ts';
+
+/**
+ * A profile is a reusable part of a cluster file, which can extend other profiles. This file reads the profiles of a cluster, and orders
+ * them for merging.
+ */
 
 interface ProfileRequires {
   readonly nodes?: { readonly min?: number; readonly max?: number; readonly odd?: boolean };
@@ -171,8 +176,8 @@ function* checkNodeCount(spec: MapTree, { name, requires }: Profile): Generator<
   const nodes = controlPlaneTrees(spec).length;
   if (nodes === 0) return;
 
-  const wrongCount = (wanted: string) => {
-    const message = `has ${count(nodes, 'node')}, not ${wanted}, as profile "${name}" requires`;
+  const wrongCount = (required: string) => {
+    const message = `has ${count(nodes, 'node')}, not ${required}, as profile "${name}" requires`;
     const hint = name === 'single' ? GROWTH_HINT : 'change the number of control-plane nodes, or use another profile';
     return errorAt(locate(spec, ['nodes']), message, hint);
   };

@@ -2,9 +2,9 @@ import { isUtf8 } from 'node:buffer';
 import { existsSync, statSync } from 'node:fs';
 import { resolve } from 'node:path';
 import { BootstrapError, type Diagnostic, errorAt, type Located, placedError } from '../../util/errors.ts';
-import type { SpecContents } from '../build-cluster.ts';
-import { controlPlaneTrees, type Patch, type PatchTarget, type StaticPodSource } from '../cluster.ts';
+import type { Patch, PatchTarget, StaticPodSource } from '../cluster.ts';
 import { groupOf } from '../merge/node-groups.ts';
+import { controlPlaneTrees } from '../node-entries.ts';
 import { secrecyOf } from '../secrecy/secrecy.ts';
 import { readCaFile, readContainerdConfig } from '../sections/registries.ts';
 import { mergeFields } from '../sections/user-data.ts';
@@ -15,8 +15,11 @@ import { readTextFile, textOf } from './read-file.ts';
 import { readYaml, type YamlSource } from './read-yaml.ts';
 import { markSecretContents, statedSensitive } from './secret-contents.ts';
 import { type Reading, readFileSource, readPlain, readTextSource, referencedPath, type Sources } from './sources.ts';
+import type { SpecContents } from './spec-contents.ts';
 import { sshLineProblem } from './ssh-config.ts';
 import { checkTagsInFile, hasOwnTags, USE_TEMPLATE, unfilledTags } from './template-tags.ts';
+
+/** Reads the other files that the cluster file refers to, so that rendering needs no file access. Used by `load.ts`. */
 
 /** Policies and configuration files of Kubernetes, which are converted to UTF-8. All other files keep their encoding. */
 const POLICY = /^\/etc\/kubernetes\/.*\.(?:ya?ml|json|conf)$/;

@@ -8,6 +8,8 @@ import { groupByKey, listed } from '../../util/text.ts';
 import { asBoolean, asList, asStrings, asText, at, entriesOf, type Tree } from '../tree.ts';
 import { checkImagePins } from './images.ts';
 
+/** Checks and builds the settings with which containerd pulls images: mirrors, CAs and logins of registries. */
+
 /** `spec.registries` and `spec.registryMirrors`. */
 export interface Registries {
   /** Registry → the mirrors that containerd tries first, in their order: `host[:port]` and the path of the API, if it is not `/v2`. */
@@ -51,7 +53,7 @@ export function buildRegistries(spec: Tree, cas: ReadonlyMap<string, string>): R
 export const urlOf = ({ hosts }: Registries, place: string): string =>
   `${hosts.get(registryOf(place))?.isPlain ? 'http' : 'https'}://${place}`;
 
-/** The hosts to which the settings of each entry apply: its mirrors, or else the registry. A login never goes to both. */
+/** The hosts to which the settings of each entry apply: its mirrors, or otherwise the registry. A login never goes to both. */
 function targetsOf(spec: Tree) {
   return entriesOf(at(spec, ['registries'])).flatMap(([name, entry]) => {
     const mirrors = asStrings(at(entry, ['mirrors']));

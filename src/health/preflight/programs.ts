@@ -51,8 +51,7 @@ export function unsupportedRuntime({ cluster, node, value }: Machine) {
   // if spec.packages sets a different version, that replaces the installed containerd
   const wanted = usesContainerd(node) ? (cluster.packages?.containerdVersion ?? '') : '';
   const effective = isVersion(containerd, wanted) ? containerd : wanted;
-  const unsupported = unsupportedContainerd(effective, cluster.version, cluster.bundle !== undefined);
-  return unsupported && { message: unsupported.what, hint: unsupported.hint };
+  return unsupportedContainerd(effective, cluster.version, cluster.bundle !== undefined);
 }
 
 export function checkKubeletVersion({ cluster, value, say }: VersionContext): void {

@@ -2,6 +2,8 @@ import { type Diagnostic, error, warning } from '../../util/errors.ts';
 import { VERSIONS } from './default-versions.ts';
 import { isOlder, minorsBetween, minorText, type Release, releaseOf } from './version.ts';
 
+/** Which etcd versions have known problems, and through which versions an upgrade must go. */
+
 export type EtcdMinor = keyof typeof VERSIONS.etcd;
 export const ETCD_MINORS = Object.keys(VERSIONS.etcd) as readonly EtcdMinor[];
 
@@ -41,7 +43,7 @@ export function etcdNeededBefore(next: Release): Release | undefined {
 
 /**
  * The tags that all members must run in between, in order, when upgrading from one version to another: the newest patch of each
- * minor version on the way, and of the current one if a member is too old for the next.
+ * minor version in between, and of the current one if a member is too old for the next.
  */
 export function etcdStopsBetween(from: Release, to: Release): readonly string[] {
   return ETCD_MINORS.map(newestEtcdTag).filter((tag) => {

@@ -7,6 +7,8 @@ import { AGE_SUFFIX, isEncrypted, readRecipients } from '../store.ts';
 import { type Identity, readIdentities } from './age.ts';
 import type { IdentitySource } from './stream.ts';
 
+/** Loads the user's age identities. An identity is the private key that decrypts the files in `pki/`; its public key is a "recipient". */
+
 /** How the user can decrypt keys. */
 export interface Unlocking {
   /** The value of BOOTSTRAP_AGE_IDENTITY: an age identity, or the path of a file with identities. */
@@ -40,9 +42,9 @@ const cacheKey = (root: string, { identity = '' }: Unlocking): string => `${root
  * @throws BootstrapError if the user has none
  */
 export async function loadIdentities(root: string, unlocking: Unlocking): Promise<UserIdentities> {
-  const mine = unlocking.cache.get(cacheKey(root, unlocking)) ?? (await identitiesFor(root, unlocking));
-  rememberIdentities(root, unlocking, mine);
-  return mine;
+  const userIdentities = unlocking.cache.get(cacheKey(root, unlocking)) ?? (await identitiesFor(root, unlocking));
+  rememberIdentities(root, unlocking, userIdentities);
+  return userIdentities;
 }
 
 /** The user's identities for files outside of `pki/`, such as snapshots and addons. */
@@ -50,8 +52,8 @@ export function identitySource(root: string, unlocking: Unlocking): IdentitySour
   return async () => allOf(await loadIdentities(root, unlocking));
 }
 
-export function rememberIdentities(root: string, unlocking: Unlocking, mine: UserIdentities): void {
-  unlocking.cache.set(cacheKey(root, unlocking), mine);
+export function rememberIdentities(root: string, unlocking: Unlocking, userIdentities: UserIdentities): void {
+  unlocking.cache.set(cacheKey(root, unlocking), userIdentities);
 }
 
 export const forgetIdentities = ({ cache }: Unlocking): void => cache.clear();

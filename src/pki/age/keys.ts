@@ -1,23 +1,39 @@
 import { existsSync, readdirSync, statSync } from 'node:fs';
 import { dirname, join } from 'node:path';
 import { suggest } from '../../util/advice.ts';
-import { makeDirectory, removeFiles, writeFilesAtomic } from '../../util/atomic-file.ts';
+import {
+  type AtomicFile,
+  makeDirectory,
+  notWrittenCorrectly,
+  removeFiles,
+  writeFilesAtomic,
+} from '../../util/atomic-file.ts';
 import { BootstrapError } from '../../util/errors.ts';
-import { SecretText } from '../../util/secret.ts';
+import { shellQuoted } from '../../util/posix-quote.ts';
+import { SecretPem, SecretText } from '../../util/secret.ts';
 import { hasConflictMarkers, listed } from '../../util/text.ts';
 import {
   AGE_SUFFIX,
   filesToWrite,
   openPlainStore,
   RECIPIENTS,
-  readAsItIs,
+  readRawFile,
   readRecipients,
   readStored,
 } from '../store.ts';
-import { RESOLVE_CONFLICT } from '../x509/pem-blocks.ts';
-import { checkRecipients, encryptIdentities, type Identity, newIdentity, open, openedText } from './age.ts';
-import { rejectDifferentCopies } from './different-copies.ts';
-import { encryptFiles } from './encrypt-files.ts';
+import { certificatesIn } from '../x509/certificate.ts';
+import { matchesCertificate } from '../x509/keys.ts';
+import { RESOLVE_CONFLICT, unlessDamaged } from '../x509/pem-blocks.ts';
+import {
+  checkRecipients,
+  encryptIdentities,
+  encryptTexts,
+  type Identity,
+  newIdentity,
+  open,
+  openedText,
+  recipientsOf,
+} from './age.ts';
 import {
   allOf,
   forgetIdentities,
@@ -36,6 +52,11 @@ import {
   withoutRecipients,
   writeRecipients,
 } from './recipients.ts';
+
+/**
+ * Encrypts the private keys in `pki/` with age (age-encryption.org), so that the directory can be committed and shared. Files are
+ * encrypted for "recipients" (public keys), and decrypted with an "identity" (a private key).
+ */
 
 /** Options for encrypting or re-encrypting all keys. */
 export interface EncryptionOptions extends Unlocking {
@@ -80,7 +101,7 @@ export async function unlockKeys(root: string, unlocking: Unlocking): Promise<vo
 
 /** Git would stage new keys of such a clone in plain text, and `pki encrypt` would take the ciphertext for keys. */
 function rejectLockedClone(root: string, { show }: Unlocking): void {
-  if (!readAsItIs(join(root, 'sa.key'))?.text.startsWith('\0GITCRYPT\0')) return;
+  if (!readRawFile(join(root, 'sa.key'))?.text.startsWith('\0GITCRYPT\0')) return;
   throw new BootstrapError('failed', `the keys in ${show(root)} are encrypted by git-crypt`, {
     hint: 'run `git-crypt unlock` first',
   });
@@ -118,8 +139,10 @@ export async function encryptKeys(
 
   const identityFile = join(root, OWN_IDENTITY);
   const needsIdentity = options.identity === undefined && !existsSync(identityFile) && !encrypted.length;
-  const mine = needsIdentity ? { identities: [await newIdentity()], others: [] } : await loadIdentities(root, options);
-  const { identities } = mine;
+  const userIdentities = needsIdentity
+    ? { identities: [await newIdentity()], others: [] }
+    : await loadIdentities(root, options);
+  const { identities } = userIdentities;
   await openAll(root, encrypted, options);
 
   rejectDifferentCopies(plain, options);
@@ -134,7 +157,7 @@ export async function encryptKeys(
     });
   }
 
-  const kept = readKeptRecipients(root, allOf(mine));
+  const kept = readKeptRecipients(root, allOf(userIdentities));
   const approvedRecipients = [...options.recipients, ...kept.verified];
   if (plain.length)
     rejectUnknownRecipients(root, encrypted, identities, { ...options, recipients: approvedRecipients });
@@ -143,12 +166,12 @@ export async function encryptKeys(
     const passphrase = await options.askNewPassphrase();
     await writeIdentities(identityFile, identities, passphrase);
   }
-  rememberIdentities(root, options, mine);
+  rememberIdentities(root, options, userIdentities);
 
   // from here on, new secrets are written encrypted, and all other commands reject unencrypted ones
   const recipients = await writeRecipients(root, options.recipients, identities, { initial: kept.list });
   const earlier = plain.length ? await earlierCopies?.(plain.map((file) => file + AGE_SUFFIX)) : undefined;
-  await encryptFiles(plain, recipients, identities, (file) => readAsItIs(file)?.text ?? earlier?.get(file));
+  await encryptFiles(plain, recipients, identities, (file) => readRawFile(file)?.text ?? earlier?.get(file));
   await forgetKeptRecipients(root);
 
   const unverified = kept.unverified.filter((recipient) => !recipients.includes(recipient));
@@ -164,14 +187,14 @@ export async function rekeyKeys(root: string, options: EncryptionOptions): Promi
   const { plain, encrypted } = secretsIn(root);
 
   await checkRecipients(options.recipients);
-  const mine = await loadIdentities(root, options);
-  const { identities, others, file } = mine;
+  const userIdentities = await loadIdentities(root, options);
+  const { identities, others, file } = userIdentities;
   await openAll(root, encrypted, options);
 
   rejectDifferentCopies(plain, options);
   // an identity from the passphrase-protected file is replaced below, so it is removed from the recipients
-  const givenUp = file === undefined ? [] : identities;
-  rejectUnknownRecipients(root, encrypted, identities, options, givenUp);
+  const retired = file === undefined ? [] : identities;
+  rejectUnknownRecipients(root, encrypted, identities, options, retired);
 
   const before = [...new Set(encrypted.flatMap(listedRecipients))];
   const files = [...new Set([...plain, ...encrypted.map(plainPathOf)])];
@@ -187,7 +210,7 @@ export async function rekeyKeys(root: string, options: EncryptionOptions): Promi
     nextIdentities = [fresh];
   }
 
-  const recipients = await writeRecipients(root, options.recipients, nextIdentities, { givenUp });
+  const recipients = await writeRecipients(root, options.recipients, nextIdentities, { retired });
   await encryptFiles(files, recipients, nextIdentities);
   return { files, recipients, before };
 }
@@ -257,7 +280,7 @@ function rejectUnencrypted([first, ...more]: readonly string[], { show }: Unlock
 async function openAll(root: string, files: readonly string[], unlocking: Unlocking): Promise<void> {
   const { show } = unlocking;
   const locked = files
-    .map((file) => ({ file, text: readAsItIs(file)?.text ?? '' }))
+    .map((file) => ({ file, text: readRawFile(file)?.text ?? '' }))
     .filter(({ text }) => openedText(text) === undefined);
   if (!locked.length) return;
 
@@ -267,8 +290,8 @@ async function openAll(root: string, files: readonly string[], unlocking: Unlock
       hint: RESOLVE_CONFLICT,
     });
 
-  const mine = await loadIdentities(root, unlocking);
-  const opened = await Promise.all(locked.map(({ text }) => open(text, allOf(mine))));
+  const userIdentities = await loadIdentities(root, unlocking);
+  const opened = await Promise.all(locked.map(({ text }) => open(text, allOf(userIdentities))));
   const undecryptable = locked.filter((_, i) => opened[i] === undefined);
   const [first] = undecryptable;
   if (!first) return;
@@ -276,10 +299,75 @@ async function openAll(root: string, files: readonly string[], unlocking: Unlock
   // `serve` retries this, possibly with a changed identity file
   forgetIdentities(unlocking);
   const more = undecryptable.length > 1 ? ` and ${undecryptable.length - 1} more are` : ' is';
-  const [yours] = [...mine.others, ...mine.identities];
+  const [yours] = [...userIdentities.others, ...userIdentities.identities];
   const addYou = `another recipient can add you with ${suggest(recipientCommand(yours ? [yours.recipient] : []))}`;
   const canOpenOthers = undecryptable.length < files.length;
   throw new BootstrapError('failed', `${show(first.file)}${more} not encrypted for your identity, or damaged`, {
     hint: canOpenOthers ? `restore it with git, or from a backup of pki/. If it is intact, ${addYou}` : addYou,
   });
 }
+
+/**
+ * An interrupted run, or `git restore` after `pki decrypt`, can leave an encrypted and an unencrypted copy of a key.
+ * @param plain absolute paths
+ * @throws BootstrapError `refused` if they are not the same key
+ */
+function rejectDifferentCopies(plain: readonly string[], { show }: { show(path: string): string }): void {
+  const different = plain.filter(
+    (file) => readRawFile(file + AGE_SUFFIX) && decryptedTextOf(file) !== readRawFile(file)?.text,
+  );
+  const [first] = different;
+  if (first === undefined) return;
+
+  const unused = different.flatMap(unusedCopyOf).map((file) => shellQuoted(show(file)));
+  throw new BootstrapError('refused', `${show(first)} and ${show(first + AGE_SUFFIX)} are different keys`, {
+    hint: unused.length
+      ? `\`rm ${unused.join(' ')}\` removes the keys that do not match their certificates`
+      : 'move the wrong one out of pki/, and keep it until you are sure that no node uses it',
+  });
+}
+
+const decryptedTextOf = (file: string): string | undefined => openedText(readRawFile(file + AGE_SUFFIX)?.text ?? '');
+
+/** The copy of a leaf's key that does not match its certificate, if the other one does. Keys of CAs cannot be issued again. */
+function unusedCopyOf(file: string): readonly string[] {
+  const [certificate] = certificatesIn(readRawFile(file.replace(/\.key$/, '.crt'))?.text ?? '');
+  if (!certificate || certificate.x509.ca) return [];
+
+  const matches = (text = '') => unlessDamaged(() => matchesCertificate(certificate, new SecretPem(text)));
+  if (matches(decryptedTextOf(file))) return [file];
+  return matches(readRawFile(file)?.text) ? [file + AGE_SUFFIX] : [];
+}
+
+/**
+ * Encrypts secret files for these recipients. No file is replaced or removed before all new ones were decrypted and read back.
+ * @param files paths without `.age`
+ * @param earlierCopy an earlier text of an encrypted file. It is used again if it is still right: each encryption gives other bytes,
+ * which git would show as a change
+ */
+async function encryptFiles(
+  files: readonly string[],
+  recipients: readonly string[],
+  identities: readonly Identity[],
+  earlierCopy?: (path: string) => string | undefined,
+): Promise<void> {
+  const encrypt = async (file: string): Promise<AtomicFile> => {
+    const path = file + AGE_SUFFIX;
+    const text = readStored(file)?.text ?? '';
+    const isRight = async (copy: string) =>
+      isSameSet(recipientsOf(copy), recipients) && (await open(copy, identities)) === text;
+
+    const earlier = earlierCopy?.(path);
+    if (earlier && (await isRight(earlier))) return { path, content: earlier, mode: 0o600 };
+
+    const [content = ''] = await encryptTexts([text], recipients);
+    if (!(await isRight(content))) throw notWrittenCorrectly(path);
+    return { path, content, mode: 0o600 };
+  };
+
+  await writeFilesAtomic(await Promise.all(files.map(encrypt)), { readBack: true });
+  await removeFiles(files);
+}
+
+const isSameSet = (a: readonly string[], b: readonly string[]): boolean =>
+  a.every((each) => b.includes(each)) && b.every((each) => a.includes(each));

@@ -22,6 +22,10 @@ import { PemError, pemBlocks, unlessDamaged } from '../x509/pem-blocks.ts';
 import { acceptRenewedAuthorities, type RenewedAuthority } from './renewed-authorities.ts';
 import { pendingKey } from './requests.ts';
 
+/**
+ * The second half of working with an external CA, whose key is not in `pki/`: `certs import` checks and stores what that CA has issued.
+ */
+
 /** A file to import. */
 export interface GivenFile {
   /** For messages. */
@@ -197,8 +201,8 @@ function acceptLeaves(
       continue;
     }
 
-    for (const { kind, text, harmful } of mismatches) {
-      const message = `${file.name}: the certificate for ${entry.path} ${text}`;
+    for (const { kind, message: mismatch, harmful } of mismatches) {
+      const message = `${file.name}: the certificate for ${entry.path} ${mismatch}`;
       if (harmful) diagnostics.push(error(message, HINTS[kind]));
       else warnings.push(warning(message));
     }

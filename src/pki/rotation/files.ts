@@ -9,6 +9,11 @@ import { currentRecord, isOnlyPrepared, type Journal, NEW, type RotatedKeys, typ
 import { fingerprintsIn, type Probe, probeFile, readRendered } from './key-file.ts';
 import { type Rotated, rotatedIn } from './phases.ts';
 
+/**
+ * During a rotation, `pki/` has the old and the new files of a CA or key. `inspectFiles` compares them with the fingerprints in the
+ * journal, so that no step uses a missing, damaged or exchanged file.
+ */
+
 /** The files of a rotated CA or key, relative to `pki/`. */
 export interface RotationPaths {
   readonly key: Readonly<Record<Side, string>>;
@@ -45,13 +50,15 @@ export interface RotationFiles {
   readonly keys: RotatedKeys;
   /** Path → what is wrong with the file, as a phrase that follows its name. */
   readonly problems: ReadonlyMap<string, string>;
+  /** The paths in `problems` that do not exist. The others are damaged, or contain the wrong key. */
+  readonly missing: ReadonlySet<string>;
   /** Undefined if the file has a problem. */
   read(path: string): StoredFile | undefined;
 }
 
 const SIDES: readonly Side[] = ['old', 'new'];
 
-export const MISSING = 'is missing';
+const MISSING = 'is missing';
 
 /** Compares the files with the journal. Of a key that is encrypted and was not decrypted, only the existence is checked. */
 export function inspectFiles(store: PkiStore, journal: Journal, subject: Rotated): RotationFiles {
@@ -66,8 +73,9 @@ export function inspectFiles(store: PkiStore, journal: Journal, subject: Rotated
   const source = { store, journal, subject, paths, probe };
   const keys = expectedKeys(source);
   const problems = findProblems(source, keys);
+  const missing = new Set(problems.keys().filter((path) => probe(path).state === 'missing'));
   const read = (path: string) => (problems.has(path) ? undefined : store.read(path));
-  return { store, journal, subject, paths, keys, problems, read };
+  return { store, journal, subject, paths, keys, problems, missing, read };
 }
 
 interface Source extends Pick<RotationFiles, 'store' | 'journal' | 'subject' | 'paths'> {
@@ -83,7 +91,7 @@ function expectedKeys(source: Source): RotatedKeys {
   const recorded = withKeyInUse(source, inJournal);
   if (subject === 'service-account') return recorded;
 
-  // until a node has the new CA, `--new-ca` may replace it, also in a version that does not update the fingerprints
+  // until a node has the new CA, `--new-ca` may replace it. Its files are written before the journal gets their fingerprints
   const [certificate = recorded.new.fingerprint] = probe(paths.certificate.new).fingerprints;
   const key = probe(paths.key.new);
   const isPair = key.state === 'missing' || key.state === 'locked' || key.fingerprints.includes(certificate);
@@ -105,7 +113,7 @@ function withKeyInUse(source: Source, recorded: RotatedKeys): RotatedKeys {
   return { ...derived, old: { ...derived.old, fingerprint: inUse }, new: recorded.new };
 }
 
-/** What the files show: at the start of a rotation, and for a journal of an earlier version. */
+/** Reads the fingerprints from the files, for a journal that has none: it is new, or was rebuilt or converted. */
 function deriveKeys(source: Source): RotatedKeys {
   const { paths, probe } = source;
   const lists = [paths.trusted, ...paths.chains].filter((path) => probe(path).state !== 'missing');
@@ -159,7 +167,7 @@ function deriveAuthorities(source: Source): Omit<RotatedKeys, 'lists'> {
   };
 }
 
-/** The new key as `nodes/` shows it: the last trusted one. '' if the nodes trust nothing new. */
+/** The fingerprint of the new key according to `nodes/`: the last trusted key there. '' if the nodes trust nothing new. */
 function lastRendered({ store, paths, probe }: Source): string {
   const own = [paths.trusted, paths.certificate.old, paths.key.old].flatMap((path) => probe(path).fingerprints);
   const last = fingerprintsIn(readRendered(store, paths.trusted)?.text ?? '').at(-1) ?? '';
@@ -180,7 +188,7 @@ function wasGenerated({ store, journal, paths }: Source): boolean {
 }
 
 function findProblems(source: Source, keys: RotatedKeys): ReadonlyMap<string, string> {
-  const { subject, paths } = source;
+  const { subject, paths, probe } = source;
   const problems = new Map<string, string>();
   const report = (path: string, problem: string | undefined) => problem && problems.set(path, problem);
 
@@ -189,9 +197,9 @@ function findProblems(source: Source, keys: RotatedKeys): ReadonlyMap<string, st
     if (paths.certificate[side] !== paths.trusted)
       report(paths.certificate[side], checkOwnFile(source, keys, side, 'certificate'));
   }
-  // the new public key is only a copy, which earlier versions did not write
+  // the new public key is optional, because it can be derived from the private key
   const isDerivable = subject === 'service-account' && !problems.has(paths.key.new);
-  if (isDerivable && problems.get(paths.certificate.new) === MISSING) problems.delete(paths.certificate.new);
+  if (isDerivable && probe(paths.certificate.new).state === 'missing') problems.delete(paths.certificate.new);
 
   report(paths.trusted, checkTrusted(source, keys));
   for (const path of paths.chains) report(path, checkChain(source, keys, path));
@@ -256,5 +264,5 @@ export function readPrivateKey({ paths, read }: RotationFiles, side: Side): Secr
   return file && new SecretPem(file.text);
 }
 
-/** Whether the new CA has the key of the old one. Earlier versions started such rotations. */
+/** Whether the new CA has the key of the old one. Such a rotation cannot be started, but a stored one can be finished. */
 export const keepsKey = ({ keys }: RotationFiles): boolean => keys.old.fingerprint === keys.new.fingerprint;

@@ -3,8 +3,8 @@ import { locate } from '../../config/tree.ts';
 import { containerOf } from '../../kubernetes/api/manifest.ts';
 import { valuesByName } from '../../kubernetes/flags/command-line.ts';
 import { fileFlag, pathsInFlag, readsFileOnlyAtStart } from '../../kubernetes/flags/file-flags.ts';
-import { errorFrom, warningFrom } from '../../kubernetes/problem.ts';
-import { type Diagnostic, errorAt, type Located, warningAt } from '../../util/errors.ts';
+import { errorFrom, withHint } from '../../kubernetes/problem.ts';
+import { type Diagnostic, errorAt, warningAt } from '../../util/errors.ts';
 import { below, type Json, listAt, textAt } from '../../util/json.ts';
 import { quote } from '../../util/text.ts';
 import { asUnsafe } from '../../util/unsafe-setting.ts';
@@ -13,7 +13,9 @@ import { BLOCK_OF, KUBERNETES, PKI, SSL_CERTS } from '../layout.ts';
 import type { FlagUse } from '../manifests/flag-use.ts';
 import { isWithin, normalPath } from '../view/common.ts';
 import { isSystemDirectory } from './node.ts';
-import { placeOfFlag, settingPath } from './place.ts';
+import { placeOfFlag, type SettingPlace, settingPath } from './place.ts';
+
+/** Checks that the files which the flags of a control-plane pod name are mounted in its container, and installed on the node. */
 
 export type Mount = ReturnType<typeof mountsOf>[number];
 
@@ -107,10 +109,10 @@ function checkMount(
   const isReloaded =
     flag.access === 'read' && !readsFileOnlyAtStart(component, use.name, input.cluster.version.minor, values);
   if (isReloaded && mount.mountPath === path && flag.is !== 'directory') {
-    const problem = `${component} reloads ${path} when it changes, but would not see a new file, because the volume "${mount.name}" mounts only this file`;
+    const message = `${component} reloads ${path} when it changes, but would not see a new file, because the volume "${mount.name}" mounts only this file`;
     const hint =
       separateDirectoryHint(use, dirname(path)) ?? `mount its directory: hostPath and mountPath ${dirname(path)}`;
-    return warningFrom(placeOfVolume(input, pod, mount.name), `${problem}; ${hint}`);
+    return warningAt(placeOfVolume(input, pod, mount.name), message, hint);
   }
 
   if (flag.access !== 'write' || !mount.readOnly) return undefined;
@@ -161,11 +163,10 @@ function notInstalled(pod: DraftPod, { use, source }: FlagFile): Diagnostic {
 const filesEntryFor = (path: string): string => `{path: ${path}, source: ${basename(path)}}`;
 
 /** The place of the user's volume of that name, or of the list to which it can be added. */
-export function placeOfVolume({ node }: NodeInput, { component }: DraftPod, name: string): Located {
+export function placeOfVolume({ node }: NodeInput, { component }: DraftPod, name: string): SettingPlace {
   const block = BLOCK_OF[component];
-  return (
-    node[block].extraVolumes.find((volume) => volume.name === name)?.at ?? locate(node.blocks, [block, 'extraVolumes'])
-  );
+  const volume = node[block].extraVolumes.find((each) => each.name === name);
+  return volume?.at ?? { ...locate(node.blocks, [block, 'extraVolumes']), searchText: name };
 }
 
 function notMounted(input: NodeInput, { component }: DraftPod, use: FlagUse, path: string): Diagnostic {
@@ -222,7 +223,10 @@ function checkVolumes(input: NodeInput, pod: DraftPod, mounts: readonly Mount[])
     if (other) {
       const added = userVolumes.has(name) ? name : other.name;
       const existing = userVolumes.has(name) ? other.name : name;
-      const problem = `${component}: the volumes "${other.name}" and "${name}" are both mounted at ${mountPath}; to replace the other volume, use its name ("${existing}") for yours`;
+      const problem = withHint(
+        `${component}: the volumes "${other.name}" and "${name}" are both mounted at ${mountPath}`,
+        `to replace the other volume, use its name ("${existing}") for yours`,
+      );
       diagnostics.push(errorFrom(placeOfVolume(input, pod, added), problem));
     }
 

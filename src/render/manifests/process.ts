@@ -7,6 +7,11 @@ import { listAt, textAt } from '../../util/json.ts';
 import { type Mount, mountsOf, onHost } from '../check/mounts.ts';
 import { PORTS, type PodComponent } from '../layout.ts';
 
+/**
+ * Reads facts about a control-plane process from its manifest, such as flags, addresses and directories. It also works for manifests
+ * that bootstrap has not rendered.
+ */
+
 /** A static pod manifest: a rendered one, or one from a node, from any source. */
 export interface ManifestText {
   readonly path: string;
@@ -54,7 +59,7 @@ export function processOf(text: string, component: PodComponent): Process | stri
 }
 
 /**
- * Seconds for which the API server with this manifest still serves requests after it was told to stop, so that load
+ * Seconds for which the API server with this manifest still serves requests after the signal to stop, so that load
  * balancers stop using it first; 0 without an API server.
  */
 export function shutdownDelay(manifests: readonly ManifestText[]): number {

@@ -1,5 +1,5 @@
 import { asList, asNumber, at, locate, type Tree } from '../../config/tree.ts';
-import { errorFrom, type ValueProblem, warningFrom } from '../../kubernetes/problem.ts';
+import { asProblem, type ValueProblem, warningFrom, withHint } from '../../kubernetes/problem.ts';
 import { isDnsLabel, isObjectName } from '../../kubernetes/values/names.ts';
 import { type Diagnostic, errorAt, uniqueDiagnostics, warningAt } from '../../util/errors.ts';
 import { didYouMean, quote } from '../../util/text.ts';
@@ -10,7 +10,7 @@ import { containersOf, duplicates, isSetIn, keysIn, locateKey, numberIn, textIn,
 import type { StaticPod, Via } from './static-pod.ts';
 
 /** The node on which a pod is to run. */
-export interface Where {
+export interface PodTarget {
   readonly via: Via;
   readonly node: string;
   /** Minor version of its kubelet. */
@@ -26,14 +26,14 @@ export interface Where {
  * names, ports and mounts that conflict, and pods that `apply` would wait for in vain. Field names and types are checked
  * when the manifest is read, and all other values by `validatePod`.
  */
-export function checkPod(pod: StaticPod, where: Where): readonly Diagnostic[] {
+export function checkPod(pod: StaticPod, target: PodTarget): readonly Diagnostic[] {
   return uniqueDiagnostics([
-    ...checkNames(pod, where),
-    ...checkFields(pod.tree, where),
+    ...checkNames(pod, target),
+    ...checkFields(pod.tree, target),
     ...checkContainers(pod),
     ...checkHostPaths(pod),
     ...checkPriority(pod),
-    ...checkLifetime(pod.tree, where),
+    ...checkLifetime(pod.tree, target),
   ]);
 }
 
@@ -42,7 +42,7 @@ const NAME_MAX = 255;
 const LOG_DIRECTORY_OVERHEAD = 3 + 32;
 
 /** Checks name and namespace as Kubernetes does (pkg/apis/core/validation). Both become part of the manifest's file name. */
-function checkNames({ name, namespace, tree }: StaticPod, { node }: Where): readonly Diagnostic[] {
+function checkNames({ name, namespace, tree }: StaticPod, { node }: PodTarget): readonly Diagnostic[] {
   const nameAt = locate(tree, ['metadata', 'name']);
   if (!isDnsLabel(namespace)) {
     const message = `${quote(namespace)} is not a valid namespace name: use at most 63 lower-case letters, digits and "-"`;
@@ -104,7 +104,7 @@ const REFERENCES: Readonly<Record<string, readonly [object: string, instead: str
  * PreventStaticPodAPIReferences). Before, containers that need such an object never start, and the API server rejects the
  * mirror pod (plugin/pkg/admission/noderestriction, admitPodCreate).
  */
-function checkFields(tree: Tree, { minor }: Where): readonly Diagnostic[] {
+function checkFields(tree: Tree, { minor }: PodTarget): readonly Diagnostic[] {
   const diagnostics: Diagnostic[] = [];
   eachField(tree, 'Pod', (value, { name, addedIn }, type, parent) => {
     const place = locateKey(parent, name);
@@ -194,13 +194,13 @@ const PRIORITY_CLASSES: ReadonlyMap<string, number> = new Map([
  */
 function checkPriority({ tree }: StaticPod): readonly Diagnostic[] {
   const name = textIn(tree, 'spec', 'priorityClassName');
-  const wanted = PRIORITY_CLASSES.get(name);
+  const expected = PRIORITY_CLASSES.get(name);
   const given = asNumber(at(tree, ['spec', 'priority']));
-  if (wanted === undefined || given === wanted) return [];
+  if (expected === undefined || given === expected) return [];
 
   if (given !== undefined) {
     const message = `is not the priority of ${name}, so the API server rejects the mirror pod`;
-    return [warningAt(locateKey(tree, 'spec', 'priority'), message, `write priority: ${wanted}`)];
+    return [warningAt(locateKey(tree, 'spec', 'priority'), message, `write priority: ${expected}`)];
   }
 
   const message = 'the kubelet ignores the class of a static pod, and stops this pod among the first at shutdown';
@@ -208,7 +208,7 @@ function checkPriority({ tree }: StaticPod): readonly Diagnostic[] {
     warningAt(
       locateKey(tree, 'spec', 'priorityClassName'),
       message,
-      `add priority: ${wanted}, which restarts the pod if it is running`,
+      `add priority: ${expected}, which restarts the pod if it is running`,
     ),
   ];
 }
@@ -219,24 +219,25 @@ const NAMESPACES = ['default', 'kube-system', 'kube-public', 'kube-node-lease'];
 const MIRROR = 'kubernetes.io/config.mirror';
 
 /** Pods that the kubelet accepts, but that never become Ready, are not updated or have no mirror pod. */
-function checkLifetime(tree: Tree, { via, standsAlone, byMirror }: Where): readonly Diagnostic[] {
-  const errors = reportIfSet(tree, unsuitableFields(tree, standsAlone), errorFrom);
+function checkLifetime(tree: Tree, { via, standsAlone, byMirror }: PodTarget): readonly Diagnostic[] {
+  const errors = reportIfSet(tree, unsuitableFields(tree, standsAlone), errorAt);
   if (standsAlone) return errors;
 
   // without a mirror pod `apply` fails on control-plane nodes; elsewhere only kubectl does not show the pod
-  const ofMirror = reportIfSet(tree, mirrorPodProblems(tree), byMirror ? errorFrom : warningFrom);
+  const ofMirror = reportIfSet(tree, mirrorPodProblems(tree), byMirror ? errorAt : warningAt);
   return [...errors, ...ofMirror, ...checkToleration(tree, via)];
 }
 
 /** By the path of a field: the problem that the pod has if it sets this field. */
 type ProblemsByField = Readonly<Record<string, ValueProblem>>;
 
-function reportIfSet(tree: Tree, problems: ProblemsByField, make: typeof errorFrom): readonly Diagnostic[] {
+function reportIfSet(tree: Tree, problems: ProblemsByField, report: typeof errorAt): readonly Diagnostic[] {
   return Object.entries(problems).flatMap(([path, problem]) => {
     const steps = path.split('.');
     if (!problem || !isSetIn(tree, ...steps)) return [];
-    // a problem has its own hint after a semicolon, or gets the default one
-    return make(locateKey(tree, ...steps), problem.includes('; ') ? problem : `${problem}; remove it`);
+
+    const { message, hint = 'remove it' } = asProblem(problem);
+    return report(locateKey(tree, ...steps), message, hint);
   });
 }
 
@@ -276,15 +277,21 @@ function mirrorPodProblems(tree: Tree): ProblemsByField {
     'spec.readinessGates': 'no controller sets these conditions, so the pod never becomes Ready',
     'spec.priorityClassName':
       hasOwnClass &&
-      `a new cluster has no PriorityClass ${quote(priorityClass)}, so its API server rejects the mirror pod; remove it, or write ${suggestion}`,
+      withHint(
+        `a new cluster has no PriorityClass ${quote(priorityClass)}, so its API server rejects the mirror pod`,
+        `remove it, or write ${suggestion}`,
+      ),
     'spec.priority':
       hasOwnClass &&
       priority !== 0 &&
-      `the API server rejects the mirror pod: a priority needs a PriorityClass; write ${suggestion}`,
+      withHint('the API server rejects the mirror pod: a priority needs a PriorityClass', `write ${suggestion}`),
     'metadata.namespace':
       !NAMESPACES.includes(namespace) &&
       isDnsLabel(namespace) &&
-      `the API server rejects the mirror pod until the namespace ${quote(namespace)} exists; use one of ${NAMESPACES.join(', ')}`,
+      withHint(
+        `the API server rejects the mirror pod until the namespace ${quote(namespace)} exists`,
+        `use one of ${NAMESPACES.join(', ')}`,
+      ),
   };
 }
 
@@ -296,8 +303,10 @@ function checkToleration(tree: Tree, via: Via): readonly Diagnostic[] {
   const tolerations = asList(at(tree, ['spec', 'tolerations']));
   if (via !== 'http' || tolerations.some(toleratesNoExecute)) return [];
 
-  const problem =
-    'the kubelet adds no toleration to pods from a URL: while the node is not ready, the API server deletes the mirror pod; add {operator: Exists, effect: NoExecute}';
+  const problem = withHint(
+    'the kubelet adds no toleration to pods from a URL: while the node is not ready, the API server deletes the mirror pod',
+    'add {operator: Exists, effect: NoExecute}',
+  );
   return [warningFrom(locateKey(tree, 'spec', 'tolerations'), problem)];
 }
 
