@@ -13,6 +13,13 @@ import type { ApplyContext } from './control-plane/observer.ts';
 import type { StepContext } from './step.ts';
 import type { StepOutcome } from './take-steps.ts';
 
+/**
+ * The common procedure for everything that stops or restarts something on a node: pass the gates, drain, act, wait
+ * until the node is ready, and then commit or recover. The "gates" are the checks that the cluster can do without the
+ * node (`control-plane/gates.ts`), and the user's `--gate` program. Operations that stop something need a `Permit`, so
+ * that no caller can forget this procedure.
+ */
+
 /** Unlocks the operations that stop or restart something. Only `disruptNode` and `withoutGates` hand it out. */
 const PERMIT = {
   use(guarded: Guarded<unknown>) {
@@ -41,7 +48,7 @@ export interface DisruptiveStep {
   /** Left out for workers. */
   readonly controlPlane?: ControlPlaneRole | undefined;
   /** An earlier run has made the change, so nothing stops: only the readiness checks are left. */
-  readonly isMade?: boolean;
+  readonly isAlreadyApplied?: boolean;
   /** @throws BootstrapError if the node has changed since the plan was made */
   readonly verify?: () => Promise<void>;
   /** Whether a repair is still needed after the gates, which can wait for hours. The cluster is checked again after it. */
@@ -129,10 +136,10 @@ type ActionContext = Pick<StepContext, 'onEvent' | 'signal'>;
  */
 export async function disruptNode(
   context: ActionContext & Pick<StepContext, 'gate'>,
-  { node, controlPlane, isMade = false, verify, isNeeded, drain, begin }: DisruptiveStep,
+  { node, controlPlane, isAlreadyApplied = false, verify, isNeeded, drain, begin }: DisruptiveStep,
 ): Promise<StepOutcome> {
-  if (!isMade) {
-    await askGateProgram(context, node);
+  if (!isAlreadyApplied) {
+    await runGateProgram(context, node);
     if (controlPlane) await awaitSafe(node, controlPlane);
   }
 
@@ -233,7 +240,7 @@ export async function runAction(
  * Runs the user's `--gate` program with the node's name as argument, without a timeout.
  * @throws BootstrapError `refused` if it exits with a status other than 0
  */
-export async function askGateProgram(
+export async function runGateProgram(
   { gate, signal }: { readonly gate?: string | undefined; readonly signal: AbortSignal },
   node: string,
 ): Promise<void> {

@@ -39,6 +39,10 @@ import type { JsonMap } from '../util/json.ts';
 import { didYouMean, listed, secondsText } from '../util/text.ts';
 import { type CheckResult, waitFor } from '../util/wait.ts';
 
+/**
+ * Cordons, drains, uncordons, taints and deletes Nodes through the API, like `kubectl drain` and its related commands.
+ */
+
 /** Marks a node that was cordoned temporarily: a later run uncordons it. */
 const TEMPORARY_CORDON = 'bootstrap/cordoned-for-a-while';
 
@@ -55,7 +59,7 @@ export interface DrainOptions {
   /** Also evicts pods without a controller or with data in an emptyDir. PodDisruptionBudgets still apply. */
   readonly force?: boolean;
   /** The node is only drained temporarily: `uncordonNode` uncordons it, unless another user had cordoned it. */
-  readonly forAWhile?: boolean;
+  readonly isTemporaryCordon?: boolean;
   /** Only the Node with this UID is drained: another one with its name counts as drained. */
   readonly uid?: string;
   /** No pod is evicted while a PodDisruptionBudget blocks one. The node is cordoned: operators react to that. */
@@ -81,7 +85,7 @@ export async function drainNode(
 ): Promise<readonly string[]> {
   const onPending = (pending: readonly string[]) =>
     waiting(`draining ${node} (${secondsText(seconds)} at most): ${pending.join('; ')}`);
-  const { seconds, force = false, forAWhile = false, uid, pauseMs = 2000 } = options;
+  const { seconds, force = false, isTemporaryCordon = false, uid, pauseMs = 2000 } = options;
 
   // `evictOnce` is repeated until the node is empty, and keeps its state in these variables
   const reportedLosses = new Set<string>();
@@ -105,7 +109,7 @@ export async function drainNode(
   /** @returns the pods that are still there */
   const evictAll = async (nodeObject: Node, evictable: readonly Pod[]) => {
     const checksBudgets = options.awaitsBudgets && !initialUids && !hasStoppedReporting(nodeObject);
-    const blocked = checksBudgets ? await blockedPods(api, evictable.filter(leavesFirst), signal) : [];
+    const blocked = checksBudgets ? await blockedPods(api, evictable.filter(isEvictedFirst), signal) : [];
     if (blocked.length) return blocked;
 
     // pods that tolerate the cordon are evicted only if they ran at the start, because their replacements may return to
@@ -122,7 +126,7 @@ export async function drainNode(
     if (!nodeObject.spec?.unschedulable) {
       await podsToEvict(); // only for its check, so that a rejected drain does not cordon the node
       const mark = { metadata: { annotations: { [TEMPORARY_CORDON]: 'true' } } };
-      await patchNode(api, node, 'cordon', { ...(forAWhile && mark), spec: { unschedulable: true } }, signal);
+      await patchNode(api, node, 'cordon', { ...(isTemporaryCordon && mark), spec: { unschedulable: true } }, signal);
     }
 
     const stillPresent = await evictAll(nodeObject, await podsToEvict());
@@ -132,9 +136,9 @@ export async function drainNode(
     podsOfUnreachableKubelet = isReporting ? [] : stillPresent.map(({ pod }) => pod);
     isBlockedByBudget = stillPresent.some(({ byBudget }) => byBudget);
     if (!isReporting || !stillPresent.length) return { kind: 'good' };
-    const isHopeless = stillPresent.some(({ isPermanent }) => isPermanent);
+    const cannotSucceed = stillPresent.some(({ isPermanent }) => isPermanent);
     return {
-      kind: isHopeless ? 'failed' : 'pending',
+      kind: cannotSucceed ? 'failed' : 'pending',
       pending: stillPresent.map(({ pod, why }) => `pod ${pod} ${why}`),
     };
   };
@@ -168,9 +172,10 @@ export async function removeNodeObject(api: ApiClient, node: string, signal?: Ab
  */
 export async function removeNodeWithUid(api: ApiClient, node: string, uid: string, signal: AbortSignal): Promise<void> {
   const body = { apiVersion: 'v1', kind: 'DeleteOptions', preconditions: { uid } };
-  const answer = await requestWithRetry(api, 'DELETE', PATHS.nodes.named(node), { body }, retryFor(30, signal));
-  const isAnotherNode = answer.status === 409;
-  if (!isSuccess(answer) && !isMissing(answer) && !isAnotherNode) throw rejection(answer, `delete the node ${node}`);
+  const response = await requestWithRetry(api, 'DELETE', PATHS.nodes.named(node), { body }, retryFor(30, signal));
+  const isAnotherNode = response.status === 409;
+  if (!isSuccess(response) && !isMissing(response) && !isAnotherNode)
+    throw rejection(response, `delete the node ${node}`);
 }
 
 /**
@@ -192,9 +197,9 @@ export async function setTaint(
     // all taints are one field, so the version prevents overwriting those that a controller has just set
     const metadata = { resourceVersion: node.metadata?.resourceVersion ?? '' };
     const body = { metadata, spec: { taints: isSet ? [...others, taint] : others } };
-    const answer = await patchObject(api, PATHS.nodes.named(name), body, retryFor(30, signal));
-    if (isSuccess(answer) || isMissing(answer)) return;
-    if (answer.status !== 409 || attempt === MAX_CONFLICTS) throw rejection(answer, `change the taints of ${name}`);
+    const response = await patchObject(api, PATHS.nodes.named(name), body, retryFor(30, signal));
+    if (isSuccess(response) || isMissing(response)) return;
+    if (response.status !== 409 || attempt === MAX_CONFLICTS) throw rejection(response, `change the taints of ${name}`);
   }
 }
 
@@ -306,15 +311,15 @@ const readNodeObject = (api: ApiClient, node: string, signal: AbortSignal) =>
 
 /** @param what the verb for an error */
 export async function patchNode(api: ApiClient, node: string, what: string, body: JsonMap, signal?: AbortSignal) {
-  const answer = await patchObject(api, PATHS.nodes.named(node.toLowerCase()), body, retryFor(30, signal));
-  if (!isSuccess(answer) && !isMissing(answer)) throw rejection(answer, `${what} the node ${node}`);
+  const response = await patchObject(api, PATHS.nodes.named(node.toLowerCase()), body, retryFor(30, signal));
+  if (!isSuccess(response) && !isMissing(response)) throw rejection(response, `${what} the node ${node}`);
 }
 
 export const isEvictable = (pod: Pod): boolean =>
   !isMirrorPod(pod) && !isFinished(pod) && controllerOf(pod)?.kind !== 'DaemonSet';
 
 /** The budget of Longhorn's instance manager is only deleted after the other pods have released their volumes. */
-const leavesFirst = (pod: Pod): boolean => pod.metadata?.labels?.['longhorn.io/component'] !== 'instance-manager';
+const isEvictedFirst = (pod: Pod): boolean => pod.metadata?.labels?.['longhorn.io/component'] !== 'instance-manager';
 
 function toleratesCordon(pod: Pod): boolean {
   return (pod.spec?.tolerations ?? []).some(({ key }) => !key || key === 'node.kubernetes.io/unschedulable');
@@ -358,14 +363,14 @@ async function evict(api: ApiClient, pod: Pod, signal: AbortSignal, isDryRun = f
     // a StatefulSet may have re-created a pod with this name on another node
     deleteOptions: { preconditions: { uid: uidOf(pod) }, ...(isDryRun && { dryRun: ['All'] }) },
   };
-  const answer = await api.request('POST', path, { body, signal });
-  if (isMissing(answer)) return undefined;
+  const response = await api.request('POST', path, { body, signal });
+  if (isMissing(response)) return undefined;
 
-  const status = bodyOf<ApiStatus>(answer);
-  if (isSuccess(answer)) {
+  const status = bodyOf<ApiStatus>(response);
+  if (isSuccess(response)) {
     // for a pod with two budgets, the API returns 201 and a Status with `Failure`
     if (status?.status !== 'Failure') return stillPresent;
-    return { ...stillPresent, why: `cannot be evicted: ${messageOf(answer)}`, byBudget: true, isPermanent: true };
+    return { ...stillPresent, why: `cannot be evicted: ${messageOf(response)}`, byBudget: true, isPermanent: true };
   }
 
   const causes = status?.details?.causes ?? [];
@@ -378,12 +383,12 @@ async function evict(api: ApiClient, pod: Pod, signal: AbortSignal, isDryRun = f
 
   // 409 is a conflict with a concurrent change, and 429 is rate limiting
   const isTemporary =
-    [409, 429].includes(answer.status) ||
-    answer.status >= 500 ||
+    [409, 429].includes(response.status) ||
+    response.status >= 500 ||
     causes.some((cause) => cause.reason === 'NamespaceTerminating');
   return {
     ...stillPresent,
-    why: `cannot be evicted (${reasonOf(answer)}): ${messageOf(answer)}`,
+    why: `cannot be evicted (${reasonOf(response)}): ${messageOf(response)}`,
     isPermanent: !isTemporary,
   };
 }

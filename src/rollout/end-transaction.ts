@@ -8,6 +8,11 @@ import { scaled } from '../util/timeouts.ts';
 import { type CheckResult, waitFor } from '../util/wait.ts';
 import type { RevisionStep, StepContext, StepWithPermit } from './step.ts';
 
+/**
+ * Ends the transaction on a node. Activating a revision (a stored set of the node's files) opens one, which a commit or
+ * a rollback ends. If neither happens within `confirmSeconds`, a timer on the node rolls the revision back.
+ */
+
 /** Seconds for which a commit or rollback is retried on an unreachable node. */
 const COMMIT_RETRY_SECONDS = scaled(60);
 

@@ -6,6 +6,11 @@ import { runtimeOf } from '../health/state/node-state.ts';
 import { isBlamed, type Pending, pendingText } from '../util/failed-check.ts';
 import { NO_START_ERRORS, readStartErrors } from './control-plane/observer.ts';
 
+/**
+ * Collects the logs and the container runtime's errors that explain why a node has not become ready, for the error
+ * message.
+ */
+
 /** Maximum length of a log line in messages: etcd logs complete traces in one line. */
 const MAX_LINE = 400;
 const LOG_LINES = 5;

@@ -5,6 +5,12 @@ import { admittedSources, ownAddresses, restrictedPorts } from '../render/machin
 import { namesTraffic, portsOpenToAll, UFW_MARK, ufwPortCommands } from '../render/machine/ufw.ts';
 import { advertiseAddress } from '../render/view/common.ts';
 
+/**
+ * Calculates the firewalld or ufw rules that a node must gain and lose for `spec.networking.firewallSources`, which
+ * limits who may connect to ports such as etcd's. "Our" rules are those in a form that bootstrap writes.
+ * `update-firewall.ts` makes the changes.
+ */
+
 /** Which firewalls of a node `apply` compares; undefined if none. */
 export function firewallQuestions(cluster: Cluster, node: ClusterNode): FirewallQuestions | undefined {
   const { firewallSources } = cluster.networking;
@@ -31,17 +37,17 @@ export interface SourceRule {
 interface RuleChange {
   readonly add: readonly SourceRule[];
   readonly remove: readonly SourceRule[];
-  /** The new record of the admitted sources; undefined if it is right. */
+  /** The new record of the admitted sources; undefined if the record on the node is up to date. */
   readonly record: readonly string[] | undefined;
 }
 
 /** How the firewall of a node must change for spec.networking.firewallSources. */
 export interface FirewallChanges {
-  /** Blocks nothing, so it comes before all changes of nodes. */
+  /** The rules that admit new sources. They block nothing, so they are changed before any node is. */
   readonly opening: RuleChange;
-  /** Must wait until nodes have left or moved. */
+  /** The rules that block other sources. They must wait until nodes have left or moved. */
   readonly closing: RuleChange;
-  /** Whether we decide which sources this firewall admits. */
+  /** Whether bootstrap decides which sources this firewall admits. */
   readonly isManaged: boolean;
   /** The user's own rules that open a restricted port to all sources. */
   readonly exposing: readonly string[];
@@ -67,16 +73,16 @@ export function firewallChanges(
   const found = report.rules.flatMap(({ text }) => readRule(text) ?? []);
   const own = found.filter(({ port, source }) => source !== 'any' || restrictedPorts(cluster, node).includes(port));
   const foreign = report.rules.map(({ text }) => text).filter((text) => !own.some((rule) => rule.text === text));
-  const wanted = wantedRules(cluster, node, report, { sources, own, foreign });
+  const desired = wantedRules(cluster, node, report, { sources, own, foreign });
 
   const complete = new Set(report.rules.filter(({ isPartial }) => !isPartial).map(({ text }) => text));
-  const missing = wanted.filter(({ text }) => !complete.has(text));
+  const missing = desired.filter(({ text }) => !complete.has(text));
   // at first boot, a node also admits the single addresses within its network
   const isRedundant = ({ port, source }: SourceRule) =>
-    report.firewall === 'firewalld' && wanted.some((rule) => rule.port === port) && isCovered(source, sources);
-  const outdated = own.filter((rule) => !wanted.some(({ text }) => text === rule.text) && !isRedundant(rule));
+    report.firewall === 'firewalld' && desired.some((rule) => rule.port === port) && isCovered(source, sources);
+  const outdated = own.filter((rule) => !desired.some(({ text }) => text === rule.text) && !isRedundant(rule));
 
-  const isManaged = wanted.length > 0;
+  const isManaged = desired.length > 0;
   const exposing = foreign.filter((text) => portsOpenToAll(text, restrictedPorts(cluster, node)).length);
   if (!isManaged) {
     // a firewall that was not checked keeps its rules
@@ -121,7 +127,7 @@ function wantedRules(
   const ports = restrictedPorts(cluster, node);
   if (firewall === 'firewalld')
     return ports.flatMap((port) => richRules(port, sources)).flatMap((text) => readRule(text) ?? []);
-  // a ufw without any rule of ours is the user's
+  // if ufw has none of our rules, the user manages it
   if (!own.length) return [];
 
   const isOurs = (port: string) =>

@@ -10,6 +10,11 @@ import type { FileChange } from './plan/types.ts';
 import { isRenewal } from './renewed-files.ts';
 import { isTrust } from './rotated-files.ts';
 
+/**
+ * Recognizes the file changes that only renew certificates. A rollback keeps those files, and they do not count as new
+ * settings.
+ */
+
 /** The fields of a certificate chain that a renewal does not change. */
 const identityOf = (chain: readonly CertificateFacts[]) =>
   chain.map(({ subject, sans, issuer, algorithm }) => ({ subject, sans, issuer, algorithm }));

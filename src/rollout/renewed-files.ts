@@ -14,6 +14,11 @@ import { unconfirmedIn } from './plan/has-changes.ts';
 import type { FileChange } from './plan/types.ts';
 
 /**
+ * Reads the files that a node has now, for commands that replace only its certificates and keys, and must keep all
+ * other settings.
+ */
+
+/**
  * The current files of a node, with the certificates and keys of its desired file set. All other files are kept, whichever release or
  * cluster file they are from, and so are manual changes.
  * @returns undefined if nothing was ever applied to the node
@@ -88,7 +93,7 @@ async function readFilesOf(node: ManagedNode, facts: NodeFacts, revision: NodeFi
   return current;
 }
 
-/** Whether a renewal may make this change. A manifest also changes if its pod must restart for a new certificate. */
+/** Whether this change can be part of a certificate renewal. A manifest also changes if its pod must restart for a new certificate. */
 export function isRenewal({ kind, path, effect, rewritten, diff }: FileChange): boolean {
   if (kind === 'remove') return false;
 

@@ -8,6 +8,11 @@ import { checkResult, waitFor } from '../util/wait.ts';
 import { keepStep, withRetries } from './end-transaction.ts';
 import type { NodeChecks, RevisionStep, StepContext, StepWithPermit } from './step.ts';
 
+/**
+ * Rolls back one node whose new revision has failed during its own step (`step.ts`), and describes the result. Nodes
+ * that have already confirmed the change are rolled back by `workflows/apply/rollback`.
+ */
+
 /** Timeout in seconds for a node to become healthy after a rollback. */
 export const ROLLBACK_TIMEOUT_SECONDS = scaled(120);
 
@@ -44,7 +49,7 @@ export async function rollBackNode(
 ): Promise<{ readonly lines: readonly string[]; readonly timedOut?: boolean; readonly hint?: string }> {
   const { onEvent, confirmSeconds } = context;
   const { name, agent } = step.node;
-  if (!step.hasBefore) {
+  if (!step.hasRollbackTarget) {
     const why = 'because it has no working revision, and so that you can find the cause';
     return { lines: [`${name} was not rolled back, ${why}`] };
   }
@@ -132,11 +137,11 @@ export async function reportRollback(
  * @returns false if the API still shows it as not ready
  */
 async function awaitReadyNode({ readNode, signal }: StepContext, name: string): Promise<boolean> {
-  const look = async () => {
+  const check = async () => {
     const node = await readNode?.(name);
     return checkResult(node && !isReady(node) ? ['its Node is not ready'] : []);
   };
-  const pending = await waitFor(look, { seconds: NODE_READY_TIMEOUT_SECONDS, signal }).catch(ignoreBootstrapError);
+  const pending = await waitFor(check, { seconds: NODE_READY_TIMEOUT_SECONDS, signal }).catch(ignoreBootstrapError);
   return pending?.length === 0;
 }
 

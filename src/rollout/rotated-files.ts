@@ -15,6 +15,11 @@ import { below, isMap, type Json, type JsonMap, listAt, sameJson, textAt, withEn
 import { emitYaml } from '../util/yaml-emit.ts';
 import { hasSameFiles } from './renewed-files.ts';
 
+/**
+ * Builds the files of a node for one phase of a rotation of CAs or keys, without applying any other change of the
+ * cluster file.
+ */
+
 /** Files that a rotation can add to a node or remove from it, and the parts of the pod that uses them. */
 interface OptionalFiles {
   readonly paths: readonly string[];
@@ -42,15 +47,15 @@ const OPTIONAL_FILES: Partial<Readonly<Record<Subject, OptionalFiles>>> = {
 /**
  * The files of a node in a phase of a rotation: its current files, with the certificates, keys and encryption of the desired file set.
  * Everything else is kept, whichever release or cluster file it is from.
- * @param own files of the user, which are kept
+ * @param userPaths files of the user, which are kept
  */
 export function rotatedFiles(
   current: NodeFiles,
   desired: NodeFiles,
   subjects: readonly Subject[],
-  own: ReadonlySet<string> = new Set(),
+  userPaths: ReadonlySet<string> = new Set(),
 ): NodeFiles {
-  let rotated = withCertificates(current, desired, own);
+  let rotated = withCertificates(current, desired, userPaths);
   for (const subject of subjects) {
     const optional = OPTIONAL_FILES[subject];
     if (optional) rotated = withOptional(rotated, desired, optional);

@@ -9,6 +9,11 @@ import type { OnEvent } from './events.ts';
 import { restartsRuntime, startingPods } from './plan/has-changes.ts';
 import type { RevisionStep } from './step.ts';
 
+/**
+ * Checks that the container runtime of a node can pull images and start pods, and interprets the errors of crictl and
+ * of registries.
+ */
+
 type NodeWithPlan = Pick<RevisionStep, 'node' | 'plan'>;
 
 /** Whether containerd gets new settings. The plan does not list those that an interrupted run has installed. */

@@ -24,6 +24,12 @@ import { changesRuntime, checkRuntime } from './runtime.ts';
 import type { PlannedNode } from './survey.ts';
 import type { StepOutcome } from './take-steps.ts';
 
+/**
+ * The update of one node, called a step. It stages a revision (copies the set of desired files to the node), activates
+ * it (installs the files and restarts what reads them), waits until the node is ready, and commits it or rolls it back.
+ * This file builds these actions for both control-plane nodes and workers; `disrupt-node.ts` runs them.
+ */
+
 /** Seconds to wait for an unreachable node, which may have lost power. */
 const RECONNECT_TIMEOUT_SECONDS = 20;
 
@@ -36,7 +42,7 @@ export interface RevisionStep {
   readonly plan: NodePlan;
   readonly revision: number;
   /** The node had a working configuration before, so a rollback is possible. */
-  readonly hasBefore: boolean;
+  readonly hasRollbackTarget: boolean;
   /** The kubelet was active before. */
   readonly wasActive: boolean;
   /** Its etcd member is not promoted yet, so the API server must wait. */
@@ -75,7 +81,7 @@ export interface NodeChecks {
   /** What could not be checked on this node and is assumed to work. */
   unchecked?(): readonly string[];
   /** Reasons for the failure other than the last lines of the logs; '' if there are none. */
-  complaints?(pending: readonly Pending[]): Promise<string>;
+  explainFailure?(pending: readonly Pending[]): Promise<string>;
   /**
    * Waits until a rollback is safe.
    * @returns why the node must keep its revision even though it fails; undefined if it may be rolled back
@@ -83,7 +89,7 @@ export interface NodeChecks {
    */
   mustKeep?(pending: readonly Pending[]): Promise<string | undefined>;
   /**
-   * Waits until the cluster can do without the node once more.
+   * Passes the gates again, before a rollback.
    * @throws BootstrapError `refused`
    */
   awaitSafe?(): Promise<void>;
@@ -145,7 +151,7 @@ export interface StepContext {
 export const buildDrainAction = ({ drains }: StepContext, { node, plan }: Pick<RevisionStep, 'node' | 'plan'>) =>
   drains && plan.staleState?.drains ? (permit: Permit) => drains.evict(node.name, permit) : undefined;
 
-/** A step that may begin. */
+/** A step that has passed the gates of `disruptNode`. */
 export type StepWithPermit = RevisionStep & { readonly permit: Permit };
 
 /** Activates a revision, and commits it once the node is ready. A failed revision is rolled back if there is a previous one. */
@@ -159,7 +165,7 @@ export function buildRevisionActions(given: StepContext, checks: NodeChecks, ste
     ...buildContainerdActions(context, checks, step),
     ...listRestartScopes(step).map((scope) => buildActivationAction(context, checks, step, scope)),
   ];
-  if (context.tests && step.hasBefore) actions.push(buildTestAction(context.tests, step.node));
+  if (context.tests && step.hasRollbackTarget) actions.push(buildTestAction(context.tests, step.node));
 
   const commit = async (): Promise<StepOutcome> => {
     const what = checks.unchecked?.() ?? [];
@@ -207,7 +213,7 @@ async function recoverStep(
   const pending = error instanceof NotReady ? error.pending : [errorCheck(node.name, error)];
   const what = `revision ${revision} does not work on ${node.name}: ${pendingLine(pending)}`;
   // first, because a rollback deletes the containers and their logs
-  const evidence = [await lastLogLines(node, pending), await checks.complaints?.(pending)].filter(Boolean);
+  const evidence = [await lastLogLines(node, pending), await checks.explainFailure?.(pending)].filter(Boolean);
   const rollback = await rollBackNode(context, checks, step, pending);
   await uncordonIfDrained(context, step);
 
@@ -258,7 +264,7 @@ export async function stageNodeRevision<N extends ManagedNode>(
   { onEvent }: Pick<StepContext, 'onEvent'>,
   { node, plan, facts }: PlannedNode<N>,
   deliver: (node: N) => Promise<number>,
-): Promise<Omit<RevisionStep, 'hasBefore'>> {
+): Promise<Omit<RevisionStep, 'hasRollbackTarget'>> {
   const revision = hasActivationStarted(plan) && plan.unfinished ? plan.unfinished.revision : await deliver(node);
   onEvent({ kind: 'staged', node: node.name, revision });
   return { node, plan, revision, wasActive: facts.kubelet.active === 'active' };
@@ -303,14 +309,15 @@ type RestartScope = 'pods' | 'kubelet' | 'all';
  */
 export function listRestartScopes({
   plan,
-  hasBefore,
-}: Pick<RevisionStep, 'plan' | 'hasBefore'>): readonly RestartScope[] {
+  hasRollbackTarget,
+}: Pick<RevisionStep, 'plan' | 'hasRollbackTarget'>): readonly RestartScope[] {
   // pods that only start may depend on pods that the restarted kubelet stops
-  const replacesPods = hasBefore && (hasActivationStarted(plan) || plan.pods.some(({ kind }) => kind !== 'start'));
+  const replacesPods =
+    hasRollbackTarget && (hasActivationStarted(plan) || plan.pods.some(({ kind }) => kind !== 'start'));
   const restartsKubelet = plan.kubelet === 'restart' || plan.kubelet === 'reload';
   // a revision that an earlier run has activated may still need the kubelet restart
   const mayRestartPodsAndKubelet = (restartsKubelet && plan.pods.length > 0) || plan.unfinished !== undefined;
-  return replacesPods && mayRestartPodsAndKubelet && !plan.givesUpIdentity ? ['pods', 'kubelet'] : ['all'];
+  return replacesPods && mayRestartPodsAndKubelet && !plan.discardsKubeletCertificate ? ['pods', 'kubelet'] : ['all'];
 }
 
 /** If the settings of containerd change: installs them before anything else, restarts it and checks it. */
@@ -373,7 +380,7 @@ export function buildActivationAction(
     before: () => checks.begin({ stops, changed, heartbeat: !postponesKubelet && plan.kubelet !== 'none' }),
     run: async () => {
       // `renewKubelet` below discards the kubelet's certificate and restarts it, so the activation need not
-      const kubelet = plan.givesUpIdentity && plan.kubelet === 'restart' ? 'none' : plan.kubelet;
+      const kubelet = plan.discardsKubeletCertificate && plan.kubelet === 'restart' ? 'none' : plan.kubelet;
       const delay = scope === 'kubelet' ? 0 : Math.max(0, ...plan.pods.map((pod) => pod.shutdownDelay ?? 0));
       if (delay) onEvent({ kind: 'readiness', node: name, pending: [shutdownDelayText(delay)] });
 
@@ -384,7 +391,7 @@ export function buildActivationAction(
         confirmSeconds,
         ...(await buildJournalOptions(step)),
       });
-      if (plan.givesUpIdentity) await permit.use(agent).renewKubelet();
+      if (plan.discardsKubeletCertificate) await permit.use(agent).renewKubelet();
       await afterActivation?.(name, permit);
 
       // the scope `pods` has already reported the files, so the scope `kubelet` is reported only if it restarts the kubelet

@@ -18,9 +18,11 @@ import type { ClusterView, Observer } from './control-plane/observer.ts';
 import { loadOwnKeys } from './evidence/cluster-change.ts';
 import { type Expired, expiredOn, NONE_EXPIRED } from './plan/expired.ts';
 import { stateFilesOf, withStaleState } from './plan/kubelet-state.ts';
-import { pathsToRead, planNode } from './plan/make-plan.ts';
 import type { NodeSituation, Situation } from './plan/order.ts';
+import { pathsToRead, planNode } from './plan/plan-node.ts';
 import type { NodePlan } from './plan/types.ts';
+
+/** Reads the current state of the nodes and of etcd. This "survey" is the input from which a rollout is planned. */
 
 /** The observed state of the reachable control-plane nodes and of the cluster. */
 export interface Survey {
@@ -54,9 +56,9 @@ export async function survey(
   state?: ClusterState,
 ): Promise<Survey> {
   const surveys = controlPlane.map(async (node) => {
-    const seen = await surveyNode(node, state);
-    observer.learn(node, manifestsToObserve(node, seen));
-    return [node.name, seen] as const;
+    const surveyed = await surveyNode(node, state);
+    observer.learn(node, manifestsToObserve(node, surveyed));
+    return [node.name, surveyed] as const;
   });
   const surveyedByName = new Map(await Promise.all(surveys));
 
@@ -67,8 +69,8 @@ export async function survey(
   const stuck = await findStuckMembers(hasOwnEtcd ? installed.filter(isEtcdSilent) : []);
 
   const situations = allNames.map((node): NodeSituation => {
-    const seen = surveyedByName.get(node);
-    return { node, facts: seen?.facts ?? FACTS_OF_UNREACHABLE_NODE, expired: seen?.expired ?? NONE_EXPIRED };
+    const surveyed = surveyedByName.get(node);
+    return { node, facts: surveyed?.facts ?? FACTS_OF_UNREACHABLE_NODE, expired: surveyed?.expired ?? NONE_EXPIRED };
   });
   const isOld = ([, { contents }]: readonly [string, SurveyedNode]) =>
     hasOldMember(findUntrustedOnNode({ contents, kubeletIdentity: '' }, trust));
@@ -146,16 +148,20 @@ export interface PlannedNode<N extends ManagedNode = ManagedNode> extends Survey
 /** Compares the current state of a node with the desired one, with the contents for the diffs. */
 export function planNodeChanges(
   { fileSet, mayHaveUnreadFiles }: ManagedNode,
-  seen: SurveyedNode,
+  surveyed: SurveyedNode,
   now: number,
 ): NodePlan {
-  const pathsToDiff = new Set(pathsToRead(fileSet, seen.facts));
-  const contents = new Map([...seen.contents].filter(([path]) => pathsToDiff.has(path)));
-  const plan = planNode({ ...seen, fileSet, contents, now });
+  const pathsToDiff = new Set(pathsToRead(fileSet, surveyed.facts));
+  const contents = new Map([...surveyed.contents].filter(([path]) => pathsToDiff.has(path)));
+  const plan = planNode({ ...surveyed, fileSet, contents, now });
 
   if (mayHaveUnreadFiles && !plan.recorded && plan.kubelet === 'none')
     return { ...plan, kubelet: 'restart', kubeletWhy: ['it may not have read the files that you copied'] };
-  return withStaleState(plan, fileSet, { ...seen, config: seen.running.kubelet, flags: seen.running.kubeletFlags });
+  return withStaleState(plan, fileSet, {
+    ...surveyed,
+    config: surveyed.running.kubelet,
+    flags: surveyed.running.kubeletFlags,
+  });
 }
 
 /**

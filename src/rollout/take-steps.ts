@@ -2,6 +2,8 @@ import { suggest } from '../util/advice.ts';
 import { BootstrapError, isTimeout } from '../util/errors.ts';
 import { mapInOrderOf } from '../util/order.ts';
 
+/** Runs the steps of several nodes, one at a time or in parallel, and combines their failures into one error. */
+
 export type StepOutcome =
   | { readonly kind: 'done' }
   | { readonly kind: 'failed'; readonly error: BootstrapError }
@@ -75,31 +77,31 @@ export async function takeSteps(
 
   if (internalErrors.length) throw internalErrors[0];
   const names = steps.map(({ node }) => node);
-  const untouched = queue.map(({ node }) => node);
-  throwUnlessAllDone(mapInOrderOf(names, outcomes), untouched, later);
+  const unchanged = queue.map(({ node }) => node);
+  throwUnlessAllDone(mapInOrderOf(names, outcomes), unchanged, later);
 }
 
 function throwUnlessAllDone(
   outcomes: ReadonlyMap<string, StepOutcome>,
-  untouched: readonly string[],
+  notStarted: readonly string[],
   later: readonly string[],
 ): void {
   const steps = [...outcomes].map(([node, outcome]) => ({ node, ...outcome }));
   const errors = steps.filter((step) => step.kind === 'failed').map(({ error }) => error);
-  if (errors.length) throw combineErrors(errors, [...untouched, ...later]);
+  if (errors.length) throw combineErrors(errors, [...notStarted, ...later]);
 
   const stopped = steps.filter((step) => step.kind === 'interrupted');
-  if (!stopped.length && !untouched.length) return;
+  if (!stopped.length && !notStarted.length) return;
 
   const placed = stopped.filter(({ isPlaced }) => isPlaced);
   const unchanged = stopped.filter(({ isPlaced }) => !isPlaced).map(({ node }) => node);
-  throw interrupted(placed, [...unchanged, ...untouched, ...later]);
+  throw interrupted(placed, [...unchanged, ...notStarted, ...later]);
 }
 
-function combineErrors(errors: readonly BootstrapError[], untouched: readonly string[]): BootstrapError {
+function combineErrors(errors: readonly BootstrapError[], unchanged: readonly string[]): BootstrapError {
   const [first] = errors;
   const codes = new Set(errors.map(({ code }) => code));
-  const message = [...errors.map((error) => error.message), ...untouchedLines(untouched)].join('\n');
+  const message = [...errors.map((error) => error.message), ...notChangedLines(unchanged)].join('\n');
   return new BootstrapError(codes.size === 1 && first ? first.code : 'failed', message, {
     ...(first?.hint !== undefined && { hint: first.hint }),
     timedOut: errors.some(isTimeout),
@@ -113,15 +115,15 @@ function combineErrors(errors: readonly BootstrapError[], untouched: readonly st
  */
 export function interrupted(
   placed: readonly { readonly node: string; readonly confirmSeconds: number }[],
-  untouched: readonly string[] = [],
+  unchanged: readonly string[] = [],
 ): BootstrapError {
   const seconds = Math.max(0, ...placed.map(({ confirmSeconds }) => confirmSeconds));
   const names = placed.map(({ node }) => node).join(', ');
   const what = placed.length ? `interrupted while the new revision was checked on ${names}` : 'interrupted';
   const later = seconds ? `; otherwise the new revision is automatically rolled back within ${seconds} s` : '';
   const hint = `run ${suggest('bootstrap apply')} to resume${later}`;
-  return new BootstrapError('failed', [what, ...untouchedLines(untouched)].join('\n'), { hint });
+  return new BootstrapError('failed', [what, ...notChangedLines(unchanged)].join('\n'), { hint });
 }
 
-const untouchedLines = (nodes: readonly string[]): readonly string[] =>
+const notChangedLines = (nodes: readonly string[]): readonly string[] =>
   nodes.length ? [`not changed: ${nodes.join(', ')}`] : [];

@@ -13,6 +13,11 @@ import type { Pem } from '../util/secret.ts';
 import { sha256 } from '../util/sha256.ts';
 import { isoSeconds } from '../util/text.ts';
 
+/**
+ * Creates, extends, lists and deletes bootstrap tokens: the Secrets in `kube-system` with which new workers join the
+ * cluster.
+ */
+
 /** Usages of a bootstrap token; kubeadm sets both. */
 const TOKEN_USAGES = ['signing', 'authentication'] as const;
 
@@ -78,15 +83,21 @@ export async function createToken(api: ObjectApi, options: TokenOptions): Promis
       ...Object.fromEntries(TOKEN_USAGES.map((usage) => [`usage-bootstrap-${usage}`, 'true'])),
     });
 
-    const answer = await requestWithRetry(api, 'POST', SECRETS, { body, query: { fieldManager: 'bootstrap' } }, RETRY);
+    const response = await requestWithRetry(
+      api,
+      'POST',
+      SECRETS,
+      { body, query: { fieldManager: 'bootstrap' } },
+      RETRY,
+    );
     const created = { id, token: `${id}.${secret}`, expires, isNew: true };
-    if (isSuccess(answer)) return created;
+    if (isSuccess(response)) return created;
 
-    const isIdTaken = answer.status === 409;
+    const isIdTaken = response.status === 409;
     if (isIdTaken && (await isAlreadyStored(api, id, body))) return created;
     if (isIdTaken && attempt < MAX_ATTEMPTS) continue;
     // without the kube-apiserver's message, which may quote the secret
-    throw new BootstrapError('failed', `the apiserver does not accept a bootstrap token (${reasonOf(answer)})`);
+    throw new BootstrapError('failed', `the apiserver does not accept a bootstrap token (${reasonOf(response)})`);
   }
 }
 
@@ -123,9 +134,12 @@ export async function extendToken(
 
   const expires = expiryOf(options);
   const data = { expiration: expires === undefined ? null : base64(expires) };
-  const answer = await patchObject(api, tokenPath(id), { data }, RETRY);
-  if (!isSuccess(answer))
-    throw new BootstrapError('failed', `the apiserver does not extend the bootstrap token ${id} (${reasonOf(answer)})`);
+  const response = await patchObject(api, tokenPath(id), { data }, RETRY);
+  if (!isSuccess(response))
+    throw new BootstrapError(
+      'failed',
+      `the apiserver does not extend the bootstrap token ${id} (${reasonOf(response)})`,
+    );
   return { ...found, expires };
 }
 
@@ -154,10 +168,10 @@ export function poolsWithValidToken(tokens: readonly ListedToken[], now: number)
 
 export async function listTokens(api: ObjectApi): Promise<readonly ListedToken[]> {
   const query = { fieldSelector: `type=${TYPE}` };
-  const answer = await requestWithRetry(api, 'GET', SECRETS, { query }, RETRY);
-  const items = bodyOf<List<Secret>>(answer)?.items;
-  if (!isSuccess(answer) || !items)
-    throw new BootstrapError('failed', `the apiserver does not list the bootstrap tokens (${reasonOf(answer)})`);
+  const response = await requestWithRetry(api, 'GET', SECRETS, { query }, RETRY);
+  const items = bodyOf<List<Secret>>(response)?.items;
+  if (!isSuccess(response) || !items)
+    throw new BootstrapError('failed', `the apiserver does not list the bootstrap tokens (${reasonOf(response)})`);
 
   const tokens = items.map((item): ListedToken => {
     const value = (key: string) => decodeBase64(item.data?.[key]);
@@ -184,10 +198,13 @@ export async function deleteToken(api: ObjectApi, text: string): Promise<string>
     throw new BootstrapError('usage', 'this is neither a bootstrap token nor the ID of one', { hint });
   }
 
-  const answer = await requestWithRetry(api, 'DELETE', tokenPath(id), {}, RETRY);
-  if (isMissing(answer)) throw new BootstrapError('failed', `bootstrap token ${id} does not exist`);
-  if (!isSuccess(answer))
-    throw new BootstrapError('failed', `the apiserver does not delete the bootstrap token ${id} (${reasonOf(answer)})`);
+  const response = await requestWithRetry(api, 'DELETE', tokenPath(id), {}, RETRY);
+  if (isMissing(response)) throw new BootstrapError('failed', `bootstrap token ${id} does not exist`);
+  if (!isSuccess(response))
+    throw new BootstrapError(
+      'failed',
+      `the apiserver does not delete the bootstrap token ${id} (${reasonOf(response)})`,
+    );
   return id;
 }
 
@@ -206,8 +223,8 @@ export function joinCommand(cluster: Cluster, token: string, hashes: readonly st
 
 /** Whether this token already exists: an earlier request may have succeeded although its response was lost. */
 async function isAlreadyStored(api: ObjectApi, id: string, secret: Secret): Promise<boolean> {
-  const answer = await requestWithRetry(api, 'GET', tokenPath(id), {}, RETRY);
-  return isSuccess(answer) && sameJson(bodyOf<Secret>(answer)?.data, secret.data);
+  const response = await requestWithRetry(api, 'GET', tokenPath(id), {}, RETRY);
+  return isSuccess(response) && sameJson(bodyOf<Secret>(response)?.data, secret.data);
 }
 
 function secretOf(id: string, data: Readonly<Record<string, string>>): Secret {

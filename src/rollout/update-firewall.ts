@@ -4,6 +4,8 @@ import { BootstrapError } from '../util/errors.ts';
 import { groupByKey, listed } from '../util/text.ts';
 import { type FirewallChanges, firewallChanges, isChange, type SourceRule } from './firewall-changes.ts';
 
+/** Changes the firewall of one node as `firewall-changes.ts` has calculated, and verifies the result. */
+
 export type FirewallStep = 'opening' | 'closing';
 
 /**
@@ -33,11 +35,11 @@ export async function updateFirewall(
   }
 
   // firewall-cmd reports success if it has changed any of several rules
-  const left = firewallChanges(cluster, node, await remote.look(), registered)[step];
-  if (!isChange(left)) return;
+  const remaining = firewallChanges(cluster, node, await remote.look(), registered)[step];
+  if (!isChange(remaining)) return;
   const hint =
     report.firewall === 'ufw' ? '`ufw show added` there lists its rules' : '`journalctl -u firewalld` there shows why';
-  throw new BootstrapError('failed', `${report.firewall} does not ${describeChange(left)}`, { node: name, hint });
+  throw new BootstrapError('failed', `${report.firewall} does not ${describeChange(remaining)}`, { node: name, hint });
 }
 
 /** `admit 10.0.0.0/16 to 2379/tcp and 2380/tcp`. */

@@ -3,6 +3,8 @@ import { CONTAINERD_DIR } from '../render/layout.ts';
 import { type Json, textAt } from '../util/json.ts';
 import type { Rejection } from './rejection.ts';
 
+/** The rule against moving containerd's directories while it runs containers. */
+
 /** The settings that tell containerd where its containers are, with their defaults. */
 const DIRECTORIES = [
   { key: 'root', path: ['root'], standard: '/var/lib/containerd' },
@@ -42,8 +44,11 @@ export interface RunningContainerd {
   readonly runsContainers: () => Promise<boolean>;
 }
 
-/** containerd would forget its containers. They would keep running next to new ones, also after a rollback. */
-export async function forgottenContainers(containerd: RunningContainerd): Promise<readonly Rejection[]> {
+/**
+ * Rejects new directories, with which containerd would lose track of its containers. They would keep running next to
+ * new ones, also after a rollback.
+ */
+export async function lostContainers(containerd: RunningContainerd): Promise<readonly Rejection[]> {
   const { node, contents, directoryIn, runsContainers } = containerd;
   const desired = containerdDirectories(contents);
   const moves = desired.flatMap(({ key, own: fromClusterFile }) => {

@@ -2,6 +2,8 @@ import type { NodeFiles } from '../node-files/node-files.ts';
 import { etcdSetting, type Process } from '../render/manifests/process.ts';
 import { runningWith } from './running.ts';
 
+/** Reads the name and the peer URLs of a node's etcd member from its rendered manifest. */
+
 export interface DesiredMember {
   readonly node: string;
   readonly name: string;

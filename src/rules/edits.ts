@@ -1,6 +1,11 @@
 import { allNodes, type Cluster, type ClusterNode } from '../config/cluster.ts';
 import { below } from '../util/json.ts';
 
+/**
+ * Predicates on two versions of a cluster file, for `concerns` in `rules.ts`. A review (`plan --base`) has no running
+ * cluster, so it uses them to list the rules that it cannot decide.
+ */
+
 /** Kinds of edits of the cluster file whose harm only the running cluster shows. */
 type Edit = (before: Cluster, after: Cluster) => boolean;
 

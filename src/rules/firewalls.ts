@@ -8,7 +8,7 @@ import { listed } from '../util/text.ts';
 import { poolOf } from './pools.ts';
 import type { Rejection } from './rejection.ts';
 
-/** Whether the firewalls of a running cluster and those of its new machines admit each other. */
+/** Rules for `spec.networking.firewallSources`: the firewalls of a running cluster and of its new machines must admit each other. */
 
 /** A Node, with the sources that its firewall admits. */
 interface Firewall {
@@ -40,7 +40,7 @@ export function registeredSources(node: Node): readonly string[] {
   return [...Map.groupBy(addresses, (address) => address.includes(':')).values()].flatMap((same) => same.slice(0, 1));
 }
 
-/** Rejects listed nodes that would join at an address that a running firewall blocks. */
+/** Rejects nodes of the cluster file that would join at an address that a running firewall blocks. */
 export async function blockedNodes(given: Firewalls & FirewallOptions): Promise<readonly Rejection[]> {
   const { cluster, objects } = given;
   const isRegistered = ({ name, addresses: [first] }: ClusterNode) =>
@@ -87,9 +87,10 @@ export function blockedByPools(given: PoolFirewalls): readonly Rejection[] {
   return blockedBy(given.cluster, firewalls, `the pool ${given.pool.name}`, networksOf(given));
 }
 
+/** The networks in which the workers of the pool can get their addresses; empty if they are unknown. */
 function networksOf({ cluster, pool }: PoolFirewalls): readonly string[] {
-  const { firewallSources: stated } = cluster.networking;
-  return pool.nodeSubnets.length || typeof stated !== 'object' ? pool.nodeSubnets : stated;
+  const { firewallSources: configured } = cluster.networking;
+  return pool.nodeSubnets.length || typeof configured !== 'object' ? pool.nodeSubnets : configured;
 }
 
 export const isObjectOf = (object: Node, name: string): boolean => nameOf(object) === name.toLowerCase();
@@ -100,14 +101,14 @@ function blockedBy(
   cluster: Cluster,
   firewalls: readonly Firewall[],
   who: string,
-  wanted: readonly string[],
+  newSources: readonly string[],
 ): readonly Rejection[] {
   const blocks = ({ sources }: Firewall, source: string) => !isCovered(source, sources);
-  const blocking = firewalls.filter((firewall) => wanted.some((source) => blocks(firewall, source)));
+  const blocking = firewalls.filter((firewall) => newSources.some((source) => blocks(firewall, source)));
   const [first] = blocking;
   if (!first) return [];
 
-  const blocked = wanted.filter((source) => blocking.some((firewall) => blocks(firewall, source)));
+  const blocked = newSources.filter((source) => blocking.some((firewall) => blocks(firewall, source)));
   const message = `the firewall of ${namesOf(blocking)} would block ${who} at ${listed(blocked)}; ${nameOf(first.node)} admits only ${listed(first.sources, 9)}`;
   return [
     { field: SOURCES_FIELD, message, hint: `use addresses in these networks. Or ${openingAdvice(cluster, blocking)}` },
@@ -147,16 +148,16 @@ function openingAdvice(cluster: Cluster, firewalls: readonly Firewall[]): string
   return steps.join('; then ');
 }
 
-/** New rules would cut off the running Nodes outside the list. The checks of the cluster file cover its own nodes. */
+/** Rejects a list of sources that excludes running Nodes. Those in the cluster file are skipped, because its validation covers them. */
 function excludedNodes({ cluster, hasStopped }: Firewalls, objects: readonly Node[]): readonly Rejection[] {
-  const { firewallSources: stated } = cluster.networking;
-  if (typeof stated !== 'object') return [];
+  const { firewallSources: configured } = cluster.networking;
+  if (typeof configured !== 'object') return [];
 
   const excluded = objects
     .filter((object) => !hasStopped(object) && !allNodes(cluster).some(({ name }) => isObjectOf(object, name)))
     .flatMap((object) =>
       registeredSources(object)
-        .filter((address) => !isCovered(address, stated))
+        .filter((address) => !isCovered(address, configured))
         .map((address) => `${nameOf(object)} (${address})`),
     );
   if (!excluded.length) return [];

@@ -4,6 +4,11 @@ import { KUBELET_CONFIG } from '../render/layout.ts';
 import type { Json, JsonMap } from '../util/json.ts';
 import type { Rejection } from './rejection.ts';
 
+/**
+ * Rules against kubelet settings that would evict or stop running pods: new eviction thresholds, and unchecked changes
+ * during a recovery.
+ */
+
 /** A node with the usage of its disks, in the form of the kubelet's summary. */
 export interface NodeWithDisks {
   readonly node: string;

@@ -1,10 +1,15 @@
 import type { Provider } from '../pki/secrets/encryption.ts';
 import { suggest } from '../util/advice.ts';
-import { encryptionFlag } from './etcd.ts';
+import { encryptionFlag } from './encryption.ts';
 import type { Rejection } from './rejection.ts';
 import { apiServerFlag } from './releases.ts';
 import type { Running } from './running.ts';
 import { asProcessChange, type FileComparison } from './without-apply.ts';
+
+/**
+ * Rules for machines that boot from user-data into a running cluster. The other machines keep their settings, so the
+ * new ones must be compatible with them.
+ */
 
 /** How machines from new user-data differ from those that run. */
 export interface NewMachines extends FileComparison {
@@ -14,7 +19,7 @@ export interface NewMachines extends FileComparison {
   readonly isRecorded?: boolean;
 }
 
-/** Only for a node without etcd peers. The rules for etcd cover the others. */
+/** Rejects a new address for the only control-plane node. With several etcd members, `movedMembers` covers that. */
 export function movedMachines({ nodes, members }: NewMachines): readonly Rejection[] {
   if (members.length > 1) return [];
 

@@ -5,8 +5,8 @@ import { suggest } from '../util/advice.ts';
 import { flowValue } from '../util/yaml-emit.ts';
 
 /**
- * The warnings of a plan for a cluster that has stated all its protections so far. There are none after `config migrate`, but after an
- * edit of only `apiVersion`.
+ * Warnings about the protections (the settings of profiles/protections.yaml) that a running cluster would get. That happens if the user
+ * edits only `apiVersion`, instead of running `config migrate`, which keeps the previous settings.
  */
 export function describeNewProtections(cluster: Cluster): readonly string[] {
   const added = cluster.addedProtections();

@@ -3,10 +3,18 @@ import { valuesByName } from '../kubernetes/flags/command-line.ts';
 import { parseCsvRecord } from '../kubernetes/values/go-values.ts';
 import { findHiddenName, SNI_ADVICE, SNI_FLAG } from '../render/check/sni.ts';
 import { suggest } from '../util/advice.ts';
-import { isTaken, type ProcessChange, type Rejection, type Rule } from './rejection.ts';
+import { isAlreadyInUse, type ProcessChange, type Rejection, type Rule } from './rejection.ts';
 import type { Running } from './running.ts';
 
-/** NodeRestriction allows a kubelet to register only with the name in its certificate, which it renews automatically. */
+/**
+ * Rules for what identifies a node and what its clients trust: its name, provider ID and container runtime, the
+ * issuers, keys and audiences of service account tokens, and the certificates that its API server serves.
+ */
+
+/**
+ * Rejects a new node name. NodeRestriction allows a kubelet to register only with the name in its certificate, which it
+ * renews automatically.
+ */
 export const nodeName: Rule<ProcessChange> = ({ controlPlane, running }) =>
   controlPlane.flatMap(({ now, wanted }): readonly Rejection[] => {
     const rename = otherNode(now, wanted);
@@ -17,7 +25,7 @@ export const nodeName: Rule<ProcessChange> = ({ controlPlane, running }) =>
   });
 
 /** The current and the desired name, if they differ. */
-export const otherNode = (now: Running, wanted: Running) => changed(now.nodeName, wanted.nodeName);
+export const otherNode = (now: Running, desired: Running) => changed(now.nodeName, desired.nodeName);
 
 const changed = (from: string | undefined, to: string | undefined) =>
   from === undefined || to === undefined || from === to ? undefined : { from, to };
@@ -26,10 +34,10 @@ const changed = (from: string | undefined, to: string | undefined) =>
 export function changedProviderId(
   name: string,
   current: string | undefined,
-  wanted: string | undefined,
+  desired: string | undefined,
 ): readonly Rejection[] {
-  if (!wanted || !current || wanted === current) return [];
-  const message = `the Node ${name} has the ID ${current}, which cannot be changed to ${wanted}`;
+  if (!desired || !current || desired === current) return [];
+  const message = `the Node ${name} has the ID ${current}, which cannot be changed to ${desired}`;
   const hint = `restore it. For a new machine, run ${suggest(`bootstrap nodes replace ${name} --provider-id ID`)}`;
   return [{ field: 'spec.nodes[].providerID', message, hint }];
 }
@@ -46,7 +54,7 @@ export const containerRuntime: Rule<ProcessChange> = ({ controlPlane, etcd, read
   });
 
 /** The current and the desired socket, if they differ. */
-export const otherRuntime = (now: Running, wanted: Running) => changed(socketOf(now), socketOf(wanted));
+export const otherRuntime = (now: Running, desired: Running) => changed(socketOf(now), socketOf(desired));
 
 function socketOf({ kubelet }: Running): string | undefined {
   const endpoint = kubelet?.['containerRuntimeEndpoint'];
@@ -58,7 +66,7 @@ function socketOf({ kubelet }: Running): string | undefined {
 export const serviceTokens: Rule<ProcessChange> = (change) =>
   change.controlPlane.flatMap(({ node, now, wanted }): readonly Rejection[] => {
     const isNewToCluster = (values: (running: Running) => readonly string[]) =>
-      !isTaken(change, (running) => values(running).join() === values(wanted).join());
+      !isAlreadyInUse(change, (running) => values(running).join() === values(wanted).join());
     const rejections: Rejection[] = [];
 
     // the first issuer signs, all are accepted
@@ -88,20 +96,24 @@ export const tokenAudiences: Rule<ProcessChange> = (change) =>
     const hasFlag = [now, wanted].some((each) => givenAudiences(each).length);
     const isAccepted = !before.length || !after.length || before.some((each) => after.includes(each));
     if (!hasFlag || isAccepted || change.acceptsNewTokens) return [];
-    if (isTaken(change, (running) => audiences(running).join() === after.join())) return [];
+    if (isAlreadyInUse(change, (running) => audiences(running).join() === after.join())) return [];
 
     // the values are left out, because they may come from secret values of a profile
     const message = `${node} would reject the tokens of all running pods, because none of its current audiences is left`;
     return [{ field: 'spec.apiServer.extraArgs.api-audiences', message }];
   });
 
-/** Workers cannot verify such a certificate, but notice that only when they reconnect: after the node has passed its checks. */
+/**
+ * Rejects an SNI certificate from an untrusted CA for a name that the cluster's clients use. Workers would notice that
+ * only when they reconnect: after the node has passed its checks.
+ */
 export const servedCertificate: Rule<ProcessChange> = (change) =>
   change.controlPlane.flatMap(({ node, wanted }) => {
     const hosts = [change.endpointHost ?? [], apiServerFlagValues(wanted, 'advertise-address')].flat();
     return wanted.untrustedSni.flatMap((sni): readonly Rejection[] => {
       const name = findHiddenName(sni, hosts);
-      if (!name || isTaken(change, (running) => apiServerFlagValues(running, SNI_FLAG).includes(sni.value))) return [];
+      if (!name || isAlreadyInUse(change, (running) => apiServerFlagValues(running, SNI_FLAG).includes(sni.value)))
+        return [];
 
       const message = `${node} would serve ${sni.path} for ${name}, but the cluster's own clients do not trust its CA`;
       return [{ field: `spec.apiServer.extraArgs.${SNI_FLAG}`, message, hint: SNI_ADVICE }];

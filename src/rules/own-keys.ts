@@ -7,10 +7,15 @@ import { suggest } from '../util/advice.ts';
 import { below, type Json, listAt, textAt } from '../util/json.ts';
 import { sha256 } from '../util/sha256.ts';
 import { groupByKey, listed } from '../util/text.ts';
-import { ownEncryption } from './etcd.ts';
-import type { AskingRule, ControlPlaneNodeChange, DataChange, Rejection } from './rejection.ts';
+import { ownEncryption } from './encryption.ts';
+import type { AsyncRule, ControlPlaneNodeChange, DataChange, Rejection } from './rejection.ts';
 import { runsApiServer } from './releases.ts';
 import type { Running } from './running.ts';
+
+/**
+ * The rule for an EncryptionConfiguration that the user has written ("own" keys), instead of `spec.encryption`: a
+ * change or a rollback must not remove a key that stored data may need.
+ */
 
 interface OwnKey {
   /** `aescbc:key1`, `kms:vault` or `identity`. */
@@ -82,10 +87,10 @@ interface LostKey {
 }
 
 /** The keys that an API server has now, and would not have afterwards. Empty if one of the files is unknown. */
-export function findLostKeys(now: Running, wanted: Running): readonly LostKey[] {
+export function findLostKeys(now: Running, desired: Running): readonly LostKey[] {
   const keysOf = (running: Running): OwnKeys | undefined => (ownEncryption(running) ? running.ownKeys : new Map());
   const before = keysOf(now);
-  const after = keysOf(wanted);
+  const after = keysOf(desired);
   if (!before || !after || !runsApiServer(now)) return [];
 
   // Secrets and ConfigMaps are always checked, because etcd cannot be searched for a wildcard
@@ -104,7 +109,7 @@ export function findLostKeys(now: Running, wanted: Running): readonly LostKey[] 
 type KeyChange = Pick<DataChange, 'controlPlane' | 'running' | 'readyApis' | 'isStored' | 'rollback'>;
 
 /** No API server may lose a key of the user's own file that data may have been written with. */
-export const ownKeys: AskingRule<KeyChange> = async (change) => {
+export const ownKeys: AsyncRule<KeyChange> = async (change) => {
   const rejections: Rejection[] = [];
   for (const node of change.controlPlane) {
     const needed: (readonly [Provider, string])[] = [];

@@ -6,11 +6,17 @@ import type { ProcessChange, Rejection } from './rejection.ts';
 import { releaseText } from './releases.ts';
 import type { Running } from './running.ts';
 
+/** The rule for pinned images (`spec.images`), which have both a tag and a digest. */
+
 /** The runtime ignores the tag of an image that has a digest, so an edited tag would only pretend to be another version. */
 function isEditedTag(before: string, after: string): boolean {
-  const [old, edited] = [splitReference(before), splitReference(after)];
-  const [from, to] = [releaseOf(old.tag), releaseOf(edited.tag)];
-  return Boolean(old.digest && old.digest === edited.digest && from && to && releaseText(from) !== releaseText(to));
+  const old = splitReference(before);
+  const edited = splitReference(after);
+  if (!old.digest || old.digest !== edited.digest) return false;
+
+  const from = releaseOf(old.tag);
+  const to = releaseOf(edited.tag);
+  return from !== undefined && to !== undefined && releaseText(from) !== releaseText(to);
 }
 
 /** The current and the desired images of a component or a workload. */

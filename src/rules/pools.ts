@@ -29,7 +29,7 @@ export const OUTDATED_REASONS = Object.keys(REASONS) as readonly OutdatedReason[
 export const reasonsText = (reasons: readonly OutdatedReason[]): string =>
   reasons.map((reason) => REASONS[reason]).join(', ');
 
-/** What new user-data of a pool would be generated from. `desiredPools` in src/operation computes it. */
+/** What new user-data of a pool would be generated from. `desiredPools` in src/directory/pools.ts computes it. */
 export interface DesiredPool {
   readonly name: string;
   /**
@@ -104,7 +104,7 @@ function differs(reason: OutdatedReason, recorded: string, node: Node, desired: 
 
   // digests of secrets can only be compared if they were made with the same key
   if (reason === 'secrets') return recorded.split('.')[0] === value.split('.')[0];
-  // The running version can only speak for a worker: if the kubelet comes from the machine's image, a new machine would have it too.
+  // a worker that already runs the desired kubelet is current despite its label, for example if the kubelet is from the machine's image
   if (reason === 'version') return comparesVersion(desired) && kubeletVersionOf(node) !== value;
   return true;
 }

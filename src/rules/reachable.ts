@@ -3,6 +3,11 @@ import { type Endpoints, parseEndpoints } from '../pki/records/endpoints.ts';
 import { factsIn, hostIn } from '../pki/x509/facts.ts';
 import { API_SERVER_CERTIFICATE, ENDPOINTS_FILE } from '../render/layout.ts';
 
+/**
+ * Reads the names and endpoints at which clients can reach the API server of a node, from its certificate and its
+ * record of endpoints.
+ */
+
 /** Endpoint information in the files of a control-plane node. */
 export interface Reachable {
   /** DNS names and addresses in the API server's certificate; empty without a certificate. */

@@ -4,7 +4,7 @@ import { suggest } from '../util/advice.ts';
 import { nothingChanged } from '../util/changed.ts';
 import { BootstrapError } from '../util/errors.ts';
 import {
-  type AskingRule,
+  type AsyncRule,
   type ControlPlaneNodeChange,
   leavesUnusedRevision,
   type ProcessChange,
@@ -12,17 +12,22 @@ import {
   type Rule,
 } from './rejection.ts';
 
+/**
+ * Turns the rejections that rules have found into errors and warnings. Also has the wrappers with which `rules.ts`
+ * exempts the rollback of an unconfirmed revision from a rule.
+ */
+
 /** Applies a rule only to some of the nodes that change. */
 function forNodes(isProtected: (node: ControlPlaneNodeChange) => boolean) {
-  return function restrict<Change extends ProcessChange>(rule: Rule<Change> | AskingRule<Change>) {
+  return function restrict<Change extends ProcessChange>(rule: Rule<Change> | AsyncRule<Change>) {
     return (change: Change) => rule({ ...change, controlPlane: change.controlPlane.filter(isProtected) });
   };
 }
 
-/** For settings that clients and other nodes rely on only after the revision was confirmed. */
+/** Skips nodes that roll back an unconfirmed revision. For settings that nothing relies on before they are confirmed. */
 export const onceConfirmed = forNodes(({ isRollback }) => !isRollback);
 
-/** For settings that stored data and tokens depend on as soon as the API server has served. */
+/** Skips such a rollback only if the API server has never served with that revision. For settings that stored data and tokens depend on. */
 export const onceServed = forNodes((node) => !leavesUnusedRevision(node));
 
 /** An error that keeps its rejections, for `-o json`. */

@@ -5,6 +5,11 @@ import type { Provider, ProviderLists } from '../pki/secrets/encryption.ts';
 import type { Problem } from '../util/problem.ts';
 import type { Running } from './running.ts';
 
+/**
+ * The input and the result of a rule. A rule gets a change, with the current (`now`) and the desired (`wanted`)
+ * settings of each node, and returns a `Rejection` for each harm that it finds. `rules.ts` lists all rules.
+ */
+
 /** A control-plane node that is updated, with its current and its desired configuration. */
 export interface ControlPlaneNodeChange {
   readonly node: string;
@@ -119,13 +124,13 @@ export type Rejection = Problem & {
 export type Rule<Change> = (change: Change) => readonly Rejection[];
 
 /** A rule that has to query the API or etcd. */
-export type AskingRule<Change> = (change: Change) => Promise<readonly Rejection[]>;
+export type AsyncRule<Change> = (change: Change) => Promise<readonly Rejection[]>;
 
 /**
  * Whether a control-plane node already runs with this cluster-wide setting, because an earlier change was interrupted. Then both
  * resuming and reverting are allowed.
  */
-export const isTaken = (
+export const isAlreadyInUse = (
   { running }: Pick<ProcessChange, 'running'>,
   hasSetting: (running: Running) => boolean,
 ): boolean => [...running.values()].some(hasSetting);

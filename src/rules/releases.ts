@@ -12,8 +12,13 @@ import { groupByKey, listed } from '../util/text.ts';
 import type { ProcessChange } from './rejection.ts';
 import type { Running } from './running.ts';
 
+/**
+ * Helpers for rules that compare versions: which release of a component a node runs, and which nodes change their minor
+ * version.
+ */
+
 /** The minor version whose APIs and storage format a kube-apiserver uses. Infinite if unknown. */
-export function behaviourOf(running: Pick<Running, 'processes'>): number {
+export function effectiveMinorOf(running: Pick<Running, 'processes'>): number {
   const emulated = emulatedMinor(apiServerFlag(running, 'emulated-version'));
   return Number(emulated ?? releaseIn(running, API_SERVER)?.minor ?? Number.POSITIVE_INFINITY);
 }
@@ -28,8 +33,8 @@ export function releasesOf(
 
   const releases = new Map<string, Release>();
   for (const node of change.running.keys()) {
-    const wanted = changing.find((each) => each.node === node)?.wanted;
-    const release = wanted ? releaseIn(wanted, component) : releaseOn(change, node, component);
+    const desired = changing.find((each) => each.node === node)?.wanted;
+    const release = desired ? releaseIn(desired, component) : releaseOn(change, node, component);
     if (release) releases.set(node, release);
   }
   return releases;
@@ -71,7 +76,7 @@ export function nodesNotAbove(change: ProcessChange, component: PodComponent, re
 }
 
 /** Groups nodes with the same version change. */
-export function sameSteps(steps: readonly MinorStep[]) {
+export function groupEqualSteps(steps: readonly MinorStep[]) {
   const groups = groupByKey(steps.map((step) => [`${releaseText(step.from)} ${releaseText(step.to)}`, step]));
   return [...groups.values()].flatMap((same) => {
     const [step] = same;

@@ -9,18 +9,23 @@ import { type JsonMap, sameJson } from '../util/json.ts';
 import { emitYaml } from '../util/yaml-emit.ts';
 
 /**
+ * Replaces the certificates and keys in the files of a node, and keeps all other settings. Renewals and rotations use
+ * it.
+ */
+
+/**
  * A file set with the certificates and keys of another one. Each manifest contains a digest of its "inputs", the files that its pod
  * reads only at startup. That digest is updated if an input is renewed, so that the pod restarts.
- * @param own files of the user, which are kept
+ * @param userPaths files of the user, which are kept
  */
 export function withCertificates(
   current: NodeFiles,
   desired: NodeFiles,
-  own: ReadonlySet<string> = new Set(),
+  userPaths: ReadonlySet<string> = new Set(),
 ): NodeFiles {
   const renewed = current.files.flatMap((file) => {
     const { path, mode, owner } = file;
-    if (!isOfPki(path) || own.has(path)) return [];
+    if (!isOfPki(path) || userPaths.has(path)) return [];
     const next = fileAt(desired, path) ?? fileAt(desired, originalOf(path));
     if (!next || stateOf(next).sha256 === stateOf(file).sha256) return [];
     return [{ ...next, path, mode, owner }];
@@ -36,7 +41,7 @@ export function withCertificates(
   return makeNodeFiles(current.node, current.directories, withUpdatedManifests);
 }
 
-/** Certificates, keys and admin.conf, and the endpoints, which are the reason for some names in the certificates. */
+/** Whether a renewal replaces this file: a certificate, a key, admin.conf, or the record of the endpoints that the certificates name. */
 export function isOfPki(path: string): boolean {
   const isInPkiDirectory = [PKI, ETCD_PART, HAPROXY_DIR, POD_SERVER_CA].some((dir) => isWithin(path, dir));
   return path === ADMIN_KUBECONFIG || path === ENDPOINTS_FILE || (isInPkiDirectory && /\.(crt|key|pub)$/.test(path));
@@ -72,9 +77,9 @@ export function asDesired(
 /** The digest of the files that the desired pod reads at startup; undefined unless the node has exactly these files. */
 function desiredInputsDigest(manifest: NodeFile, files: readonly NodeFile[], desired: NodeFiles): string | undefined {
   const inputs = desired.files.filter((file) => isReadAtStart(file, manifest));
-  const isThere = (input: NodeFile) =>
+  const isInstalled = (input: NodeFile) =>
     files.some((file) => file.path === input.path && stateOf(file).sha256 === stateOf(input).sha256);
-  return inputs.every(isThere) ? digestOf(inputs) : undefined;
+  return inputs.every(isInstalled) ? digestOf(inputs) : undefined;
 }
 
 const digestOf = (inputs: readonly NodeFile[]): string => inputsDigest(new Set(inputs.map(({ path }) => path)), inputs);
@@ -90,4 +95,4 @@ function withInputsDigest(manifest: NodeFile, digest: string): NodeFile {
 /** The pod without the digest of its manifest and with an empty digest of its inputs, for comparing its settings. */
 export const withoutDigests = (pod: JsonMap): JsonMap => unstampedPod(stampPod(pod, ''));
 
-export const fileAt = ({ files }: NodeFiles, wanted: string) => files.find(({ path }) => path === wanted);
+export const fileAt = ({ files }: NodeFiles, filePath: string) => files.find(({ path }) => path === filePath);

@@ -2,7 +2,8 @@ import type { Cluster } from '../config/cluster.ts';
 import { imagesIn, readManifest } from '../kubernetes/api/manifest.ts';
 import { suggest } from '../util/advice.ts';
 import { listed } from '../util/text.ts';
-import { forgottenContainers, type RunningContainerd } from './containerd.ts';
+import { apiPort, type Balancers, endpoints, heldAddress, missingBalancers } from './api-endpoint.ts';
+import { lostContainers, type RunningContainerd } from './containerd.ts';
 import { ALL, type DeliveryMethod } from './delivery-methods.ts';
 import {
   addsOwnBalancers,
@@ -12,12 +13,11 @@ import {
   changesThresholds,
   movesOnlyNode,
 } from './edits.ts';
+import { encryption, encryptionFlag } from './encryption.ts';
 import {
   dataDirectory,
   demotedNodes,
   earlierMembers,
-  encryption,
-  encryptionFlag,
   etcdMembership,
   etcdQuota,
   quotaRejections,
@@ -26,13 +26,8 @@ import {
 import { blockedNodes, blockedPool, type FirewallOptions, type Firewalls, type PoolFirewalls } from './firewalls.ts';
 import { crossedThresholds, type NodeWithDisks, type RecoveredKubelet, uncheckedCapacity } from './kubelet.ts';
 import {
-  apiPort,
-  type Balancers,
   domainRejections,
   earlierSubnets,
-  endpoints,
-  heldAddress,
-  missingBalancers,
   type Networking,
   type NetworkObjects,
   networkInRendered,
@@ -84,19 +79,25 @@ import {
   workerRuntime,
 } from './without-apply.ts';
 
+/**
+ * The table of all rules that reject harmful changes and settings, and the functions that run them. Each row names the
+ * delivery methods that it blocks, and has one check for each kind of "evidence" (facts about the change) that can show
+ * the harm.
+ */
+
 /** What a command can know about a change. It supplies the kinds that it has, and each rule uses those that it understands. */
 interface Evidence {
   /** How the processes of the control plane change. */
   readonly processes: ProcessChange;
-  /** The same, with their encryption keys. */
+  /** Like `processes`, with the encryption keys. */
   readonly keys: DataChange;
-  /** The same from mirror pods, which show neither keys nor other files. */
+  /** Like `processes`, but read from mirror pods, which show neither keys nor other files. */
   readonly mirrorPods: ProcessChange;
   /** The current and the desired files of the nodes, for a command that reads neither etcd nor the API objects. */
   readonly files: FileComparison;
-  /** The same, as far as it shows etcd's members. */
+  /** Like `files`, for the rules about etcd members. */
   readonly members: FileComparison;
-  /** The same, for the machines whose kubelets have run. */
+  /** Like `files`, for the rules about machines whose kubelets have run. */
   readonly machines: FileComparison;
   /** The networks that the API objects show. */
   readonly network: NetworkObjects;
@@ -104,6 +105,7 @@ interface Evidence {
   readonly workloads: readonly ImageChange[];
   /** The kubelet configuration that the API has for all nodes. */
   readonly sharedKubelet: Parameters<typeof kubeletState>[0];
+  /** Like `keys`, with access to etcd and the API. */
   readonly live: LiveChange;
   readonly balancers: Balancers;
   readonly firewalls: Firewalls & FirewallOptions;
@@ -134,9 +136,9 @@ interface Row extends Checks {
   readonly concerns?: (before: Cluster, after: Cluster) => boolean;
 }
 
-/** `apply` makes the change in steps, or checks first that it is safe. */
+/** For changes that only `apply` can make: it does so in steps, or checks first that they are safe. */
 const WITHOUT_APPLY: readonly DeliveryMethod[] = ['copy', 'user-data'];
-/** A new machine can boot with the change. */
+/** For changes that only harm running machines. A new machine can boot with them. */
 const ON_RUNNING_MACHINES: readonly DeliveryMethod[] = ['apply', 'copy'];
 
 const ofProcesses =
@@ -144,7 +146,7 @@ const ofProcesses =
   (comparison) =>
     rule(asProcessChange(comparison));
 
-/** All rules, by their codes: the ways that each one blocks, and for a change, its check for each kind of evidence. */
+/** All rules, by their codes: the delivery methods that each one blocks, and for a change, its check for each kind of evidence. */
 export const RULES = {
   ...SETTING_RULES,
   'version-skew': {
@@ -386,7 +388,7 @@ export const RULES = {
     prevents: 'New directories, with which containerd loses its containers',
     blocks: ON_RUNNING_MACHINES,
     machines: eachMachine(movedContainers),
-    containerd: forgottenContainers,
+    containerd: lostContainers,
   },
   'provider-id': {
     prevents: 'Another provider ID for an existing Node',
@@ -401,11 +403,14 @@ const ROWS = Object.entries<Row>(RULES) as readonly (readonly [Code, Row])[];
 
 export type RuleRejection = Rejection & { readonly code: Code; readonly blocks: readonly DeliveryMethod[] };
 
-/** The changes that this way cannot make, as far as the evidence shows them. */
-export const findRejections = (way: DeliveryMethod, evidence: GivenEvidence): Promise<readonly RuleRejection[]> =>
-  runRules([way], evidence);
+/** The changes that this delivery method must not make, as far as the evidence shows them. */
+export const findRejections = (method: DeliveryMethod, evidence: GivenEvidence): Promise<readonly RuleRejection[]> =>
+  runRules([method], evidence);
 
-async function runRules(ways: readonly DeliveryMethod[], evidence: GivenEvidence): Promise<readonly RuleRejection[]> {
+async function runRules(
+  methods: readonly DeliveryMethod[],
+  evidence: GivenEvidence,
+): Promise<readonly RuleRejection[]> {
   const check = async <Kind extends keyof Evidence>(checks: Checks, kind: Kind) => {
     const given = evidence[kind];
     return (given && checks[kind]?.(given)) ?? [];
@@ -413,7 +418,7 @@ async function runRules(ways: readonly DeliveryMethod[], evidence: GivenEvidence
 
   const kinds = Object.keys(evidence) as (keyof Evidence)[];
   const found = ROWS.map(async ([code, rule]) => {
-    if (!ways.some((way) => rule.blocks.includes(way))) return [];
+    if (!methods.some((method) => rule.blocks.includes(method))) return [];
     const rejections = (await Promise.all(kinds.map((kind) => check(rule, kind)))).flat();
     // several kinds of evidence can show the same harm
     const unique = new Map(rejections.map((each) => [each.field + each.message, each]));
@@ -442,8 +447,9 @@ export function evidenceOfRendered(
 }
 
 /**
- * For a preview, which does not see the machines.
- * @returns `rejected`: by `apply`. `undecided`: by `apply`, unless it finds what the rejection names. `needsApply`: only by the other ways
+ * Runs the rules for a preview, which cannot inspect the machines.
+ * @returns `rejected`: `apply` rejects these changes. `undecided`: it rejects them, except under the condition in their `unless`.
+ * `needsApply`: `apply` can make them, but copying files cannot
  */
 export async function previewRejections(evidence: GivenEvidence) {
   const found = await runRules(['apply', 'copy'], evidence);

@@ -7,6 +7,11 @@ import { listed } from '../util/text.ts';
 import type { NodeWithDisks } from './kubelet.ts';
 import type { Rejection } from './rejection.ts';
 
+/**
+ * Rules against kubelet settings with which the pods on a node could no longer run: too few resources, or forbidden
+ * sysctls.
+ */
+
 /** A node whose kubelet gets new settings, with the pods that must keep running and the static pods that start. */
 export interface PodsOnNode extends Omit<NodeWithDisks, 'disks'> {
   readonly nodeObject: Node;

@@ -27,6 +27,10 @@ import { below, type JsonMap, listAt, textAt } from '../util/json.ts';
 import type { OwnKeys } from './own-keys.ts';
 import { REACHABLE_PATHS, reachableBy } from './reachable.ts';
 
+/**
+ * Parses the files of a node into `Running`, the form in which the rules compare its current and its desired settings.
+ */
+
 /** What a control-plane node runs, or should run, according to its manifests and kubelet configuration. */
 export type Running = ReturnType<typeof runningBy> & {
   /** Added by `loadOwnKeys`; undefined if the API server has no such file, or if it cannot be read. */
@@ -64,8 +68,8 @@ export function runningBy(contents: ReadonlyMap<string, Buffer>, readOther = (pa
     return [[component, process] as const];
   });
 
-  const read = (wanted: string) => {
-    const file = files.find(({ path }) => path === wanted);
+  const read = (filePath: string) => {
+    const file = files.find(({ path }) => path === filePath);
     return file && readManifest(Buffer.from(file.text));
   };
   const user = below(read(KUBELET_KUBECONFIG), 'users', 0, 'name');

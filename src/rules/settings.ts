@@ -5,6 +5,8 @@ import { CONTAINERD_DIR } from '../render/layout.ts';
 import { findKeyFile, parseOwnKeys } from './own-keys.ts';
 import { RUNNING_PATHS, type Running, runningBy } from './running.ts';
 
+/** Reads the settings of a node from its files only, for the rules in `without-apply.ts`. */
+
 /** Returns the content of a node's file; undefined if it has no such file. */
 type FileReader = (path: string) => Buffer | undefined;
 

@@ -6,6 +6,8 @@ import { didYouMean, quote } from '../util/text.ts';
 import type { UnsafeCode, UnsafeSetting } from '../util/unsafe-setting.ts';
 import { SETTING_RULES, type SettingRule } from './setting-rules.ts';
 
+/** Applies `spec.exceptions`, with which the user accepts a setting that a rule in `setting-rules.ts` would reject. */
+
 type Accepting = Pick<Cluster, 'apiVersion' | 'exceptions'>;
 
 type Entry = Record<keyof UnsafeSetting, string>;

@@ -7,8 +7,13 @@ import { isOlder, type Release, releaseOf } from '../kubernetes/versions/version
 import type { PodComponent } from '../render/layout.ts';
 import { below } from '../util/json.ts';
 import { listed } from '../util/text.ts';
-import { API_SERVER, behaviourOf, releaseIn } from './releases.ts';
+import { API_SERVER, effectiveMinorOf, releaseIn } from './releases.ts';
 import type { Running } from './running.ts';
+
+/**
+ * The urgent upgrade notes of Kubernetes as a table, and the functions that select those that concern a cluster, for
+ * the plan of an upgrade.
+ */
 
 /** The desired settings of a node or a pool. */
 export type NodeSetup = KubeletSetup & Pick<Running, 'processes'>;
@@ -264,8 +269,8 @@ export function findUpgradeSpan(
     const to = releaseIn(wanted, API_SERVER);
     if (!now || !running || !to) return [];
 
-    const minor = behaviourOf(now);
-    const endsEmulation = minor < running.minor && minor < behaviourOf(wanted);
+    const minor = effectiveMinorOf(now);
+    const endsEmulation = minor < running.minor && minor < effectiveMinorOf(wanted);
     const known = releaseOf(emulated ?? '');
     const previous = known?.minor === minor ? known : { major: 1, minor, patch: 0 };
     const from = endsEmulation ? previous : running;

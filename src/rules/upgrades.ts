@@ -1,10 +1,15 @@
 import type { Cluster } from '../config/cluster.ts';
 import { suggest } from '../util/advice.ts';
 import { listed } from '../util/text.ts';
-import type { AskingRule, LiveChange, ProcessChange, Rejection, Rule } from './rejection.ts';
+import type { AsyncRule, LiveChange, ProcessChange, Rejection, Rule } from './rejection.ts';
 import { minorSteps } from './releases.ts';
 import type { EmulationEnd } from './versions.ts';
 import { targetMinor } from './versions.ts';
+
+/**
+ * Rules for the preconditions of a minor upgrade, such as an etcd without alarms. `versions.ts` checks the versions
+ * themselves.
+ */
 
 /** An alarm means that etcd rejects writes or has found corrupt data. It must be resolved before an upgrade. */
 export const noEtcdAlarms: Rule<LiveChange> = (change) => {
@@ -20,7 +25,7 @@ export const noEtcdAlarms: Rule<LiveChange> = (change) => {
 };
 
 /** Stored objects that the next minor version cannot read. */
-export const readableObjects: AskingRule<LiveChange> = async (change) => {
+export const readableObjects: AsyncRule<LiveChange> = async (change) => {
   const nextMinor = targetMinor(change);
   if (nextMinor === undefined) return [];
 

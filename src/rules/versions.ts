@@ -10,12 +10,13 @@ import {
 import type { PodComponent } from '../render/layout.ts';
 import { suggest } from '../util/advice.ts';
 import { listed } from '../util/text.ts';
-import { etcdVersions } from './etcd.ts';
+import { etcdVersions } from './etcd-versions.ts';
 import { replaceCommand } from './pools.ts';
 import { leavesUnusedRevision, type ProcessChange, type Rejection, type Rule } from './rejection.ts';
 import {
   API_SERVER,
-  behaviourOf,
+  effectiveMinorOf,
+  groupEqualSteps,
   type MinorStep,
   minorSteps,
   nodesNotAbove,
@@ -24,8 +25,12 @@ import {
   releasesOf,
   releaseText,
   runsApiServer,
-  sameSteps,
 } from './releases.ts';
+
+/**
+ * Rules for the version skew policy of Kubernetes. After `bootstrap upgrade`, kube-apiserver "emulates" the previous
+ * minor version (`--emulated-version`), which keeps a downgrade possible until the upgrade is finished.
+ */
 
 /** Versions that must not follow each other, or must not run at the same time. */
 export const versions: Rule<ProcessChange> = (change) => {
@@ -86,7 +91,7 @@ function kubernetesSkew(change: ProcessChange, steps: readonly MinorStep[]): rea
 }
 
 function skippedMinors(steps: readonly MinorStep[]): readonly Rejection[] {
-  return sameSteps(steps.filter(({ minors }) => minors > 1)).map(({ nodes, step: { from, to } }) => ({
+  return groupEqualSteps(steps.filter(({ minors }) => minors > 1)).map(({ nodes, step: { from, to } }) => ({
     field: FIELD,
     message: `${nodes}: ${API_SERVER} would be upgraded from ${releaseText(from)} to ${releaseText(to)}, but Kubernetes must be upgraded one minor version at a time`,
     hint: stepwiseUpgradeHint(from, to),
@@ -98,7 +103,7 @@ function unfinishedEmulation({ controlPlane }: ProcessChange): readonly Rejectio
   const nodes = controlPlane.filter(({ now, wanted }) => {
     const from = releaseIn(now, API_SERVER);
     const to = releaseIn(wanted, API_SERVER);
-    return from && to && minorsBetween(from, to) === 1 && behaviourOf(wanted) - behaviourOf(now) > 1;
+    return from && to && minorsBetween(from, to) === 1 && effectiveMinorOf(wanted) - effectiveMinorOf(now) > 1;
   });
   if (!nodes.length) return [];
 
@@ -132,10 +137,10 @@ function unsupportedDowngrades(change: ProcessChange, steps: readonly MinorStep[
   const undoesUnusedUpgrade = (to: Release) =>
     stepsFromUnusedRevisions.some((step) => step.minors < 0 && minorsBetween(step.to, to) >= 0);
   const unsupported = downgrades.filter(
-    ({ to }) => !stillRuns(to) && !undoesUnusedUpgrade(to) && !hasBehavedAs(change, to),
+    ({ to }) => !stillRuns(to) && !undoesUnusedUpgrade(to) && !storesOnlyDataOf(change, to),
   );
 
-  return sameSteps(unsupported).map(({ nodes, step: { from, to } }) => ({
+  return groupEqualSteps(unsupported).map(({ nodes, step: { from, to } }) => ({
     field: FIELD,
     message: `${nodes}: ${API_SERVER} would be downgraded from ${releaseText(from)} to ${releaseText(to)}, which may not understand the data of the newer version`,
     hint: `use any patch release of ${minorText(from)}; for a downgrade, restore an etcd snapshot from before the upgrade together with the old version. ${suggest('bootstrap upgrade')} keeps a downgrade possible`,
@@ -143,9 +148,9 @@ function unsupportedDowngrades(change: ProcessChange, steps: readonly MinorStep[
 }
 
 /** Whether every kube-apiserver has stored only what that minor version understands. */
-function hasBehavedAs({ running, unseen }: ProcessChange, { minor }: Release): boolean {
+function storesOnlyDataOf({ running, unseen }: ProcessChange, { minor }: Release): boolean {
   // a new machine, or one without a kube-apiserver manifest, has stored nothing
-  return !unseen.length && [...running.values()].filter(runsApiServer).every((each) => behaviourOf(each) <= minor);
+  return !unseen.length && [...running.values()].filter(runsApiServer).every((each) => effectiveMinorOf(each) <= minor);
 }
 
 /** Emulation cannot be turned on again: without it, kube-apiserver may have stored objects that the older version does not understand. */
@@ -154,12 +159,12 @@ function resumedEmulation({ controlPlane, running }: ProcessChange): readonly Re
     const { now, wanted } = node;
     if (!runsApiServer(now) || leavesUnusedRevision(node)) return false;
 
-    const minor = behaviourOf(wanted);
+    const minor = effectiveMinorOf(wanted);
     const willEmulate = minor < (releaseIn(wanted, API_SERVER)?.minor ?? 0);
     // while the cluster contains a kube-apiserver of the older version, everything stored must be readable for it anyway
     const releases = [...running.values()].map((each) => releaseIn(each, API_SERVER));
     const isMixed = releases.some((release) => release !== undefined && release.minor <= minor);
-    return willEmulate && minor < behaviourOf(now) && !isMixed;
+    return willEmulate && minor < effectiveMinorOf(now) && !isMixed;
   });
   if (!nodes.length) return [];
 
@@ -256,17 +261,17 @@ export function targetMinor({ controlPlane }: ProcessChange): number | undefined
     const from = releaseIn(now, API_SERVER)?.minor;
     const to = releaseIn(wanted, API_SERVER)?.minor;
     if (from === undefined || to === undefined) return [];
-    return to > from || behaviourOf(wanted) > behaviourOf(now) ? [to] : [];
+    return to > from || effectiveMinorOf(wanted) > effectiveMinorOf(now) ? [to] : [];
   });
   return targets.length ? Math.max(...targets) : undefined;
 }
 
-/** New machines can replace the nodes of a cluster, but not upgrade it. */
+/** Rejects a minor upgrade through user-data: new machines can replace the nodes of a cluster, but not upgrade it. */
 export const upgradeByNewMachines: Rule<ProcessChange> = (change) => {
   const minor = targetMinor(change);
   if (minor === undefined || versions(change).some(({ field }) => field === FIELD)) return [];
 
-  const keepsFormat = change.controlPlane.every(({ now, wanted }) => behaviourOf(wanted) <= behaviourOf(now));
+  const keepsFormat = change.controlPlane.every(({ now, wanted }) => effectiveMinorOf(wanted) <= effectiveMinorOf(now));
   const message = keepsFormat
     ? `new machines would run 1.${minor} without the checks of an upgrade, and could not be rolled back`
     : `the first new machine would upgrade the stored data to 1.${minor}, without checks or a rollback`;
@@ -284,9 +289,9 @@ export interface EmulationEnd {
 /** Undefined if the change does not end an emulation. */
 export function findEmulationEnd({ controlPlane, running }: ProcessChange): EmulationEnd | undefined {
   const apiServers = [...running].filter(([, each]) => runsApiServer(each));
-  const minor = Math.max(...apiServers.map(([, each]) => behaviourOf(each)));
+  const minor = Math.max(...apiServers.map(([, each]) => effectiveMinorOf(each)));
   const endsEmulation = controlPlane.some(
-    ({ wanted }) => releaseIn(wanted, API_SERVER)?.minor === minor + 1 && behaviourOf(wanted) === minor + 1,
+    ({ wanted }) => releaseIn(wanted, API_SERVER)?.minor === minor + 1 && effectiveMinorOf(wanted) === minor + 1,
   );
   if (!endsEmulation) return undefined;
 

@@ -14,6 +14,11 @@ import { changedProviderId, otherNode, otherRuntime } from './node.ts';
 import type { DataChange, ProcessChange, Rejection, Rule } from './rejection.ts';
 import type { NodeSettings } from './settings.ts';
 
+/**
+ * Rules for changes that reach the machines as copied files or as user-data. Nothing then adds etcd members or drains
+ * nodes, so changes that need this are rejected. Also converts a comparison of files into the input of the other rules.
+ */
+
 export interface ComparedNode {
   readonly node: string;
   /** Undefined if its files are unknown. */
@@ -79,7 +84,7 @@ export const eachMachine =
   (comparison) =>
     existingNodes(comparison).flatMap((node) => (node.isChosen ? rule(node, comparison) : []));
 
-/** The members matter only if one of them gets files. */
+/** Whether a chosen node gets an etcd manifest. Otherwise, the rules about members do not apply. */
 const deliversEtcd = ({ nodes }: FileComparison): boolean =>
   nodes.some(({ isChosen, wanted }) => isChosen && wanted.processes.has('etcd'));
 
@@ -93,7 +98,7 @@ const PEER_URLS = 'initial-advertise-peer-urls';
 const isSameNode = (one: string, other: string): boolean => one.toLowerCase() === other.toLowerCase();
 
 /** Whether `nodes replace --user-data` has added an etcd learner for this node. */
-const isPreparedToJoin = (wanted: NodeSettings): boolean => etcdFlag(wanted, 'initial-cluster-state') === 'existing';
+const isPreparedToJoin = (desired: NodeSettings): boolean => etcdFlag(desired, 'initial-cluster-state') === 'existing';
 
 const SECOND_CLUSTER = 'would not join the existing members: it would fail, or form a second, empty cluster';
 
@@ -102,15 +107,15 @@ export function newMembers(comparison: FileComparison): readonly Rejection[] {
   const { nodes, members, isInstalled } = comparison;
   if (!members.length || !deliversEtcd(comparison)) return [];
 
-  const founders = nodes.flatMap(({ now }) => etcdFlag(now, 'initial-cluster')?.split(',') ?? []);
+  const initialMembers = nodes.flatMap(({ now }) => etcdFlag(now, 'initial-cluster')?.split(',') ?? []);
   const added = nodes.filter(({ node, now, wanted, isChosen }) => {
     const getsEtcd = wanted.processes.has('etcd') && !now?.processes.has('etcd');
     if (!getsEtcd || isPreparedToJoin(wanted)) return false;
 
-    const isFounder = founders.some((entry) => entry.startsWith(`${etcdFlag(wanted, 'name')}=`));
+    const isInitialMember = initialMembers.some((entry) => entry.startsWith(`${etcdFlag(wanted, 'name')}=`));
     // the node is known to have no etcd: only an initial member during the first installation may start like that
-    if (isChosen && now) return isInstalled || !isFounder;
-    return !isFounder && !members.some((member) => isSameNode(member, node));
+    if (isChosen && now) return isInstalled || !isInitialMember;
+    return !isInitialMember && !members.some((member) => isSameNode(member, node));
   });
   if (!added.length) return [];
 
@@ -170,14 +175,14 @@ export function kubeletState({
   }));
 }
 
-/** The rule `nodeName` covers control-plane nodes. */
+/** Rejects a new name for a worker. The rule `nodeName` covers control-plane nodes. */
 export function workerName({ node, now, wanted }: ExistingNode): readonly Rejection[] {
   const name = otherNode(now, wanted);
   if (!name || now.processes.size) return [];
   return [{ field: 'spec.nodes[].name', message: `the machine of ${node} is already the node ${name.from}` }];
 }
 
-/** The rule `containerRuntime` covers control-plane nodes. A machine of another node has that node's runtime. */
+/** Rejects a new runtime for a worker, unless `workerName` already rejects the machine. `containerRuntime` covers control-plane nodes. */
 export function workerRuntime({ node, now, wanted }: ExistingNode): readonly Rejection[] {
   const runtime = otherRuntime(now, wanted);
   if (!runtime || now.processes.size || otherNode(now, wanted)) return [];
@@ -185,9 +190,10 @@ export function workerRuntime({ node, now, wanted }: ExistingNode): readonly Rej
   return [{ field: 'spec.kubelet.criSocket', message }];
 }
 
-/** Only an edit counts, so that an earlier mismatch does not prevent a renewal. */
+/** Rejects a new provider ID for an existing Node. Only an edit counts, so that an earlier mismatch does not prevent a renewal. */
 export function otherProviderId({ node, now, wanted }: ExistingNode, { nodeObjects }: FileComparison) {
-  const [installed, desired] = [now, wanted].map(({ kubelet }) => textAt(kubelet, 'providerID'));
+  const installed = textAt(now.kubelet, 'providerID');
+  const desired = textAt(wanted.kubelet, 'providerID');
   if (installed === desired) return [];
 
   const registered = nodeObjects?.find((each) => nameOf(each) === node.toLowerCase())?.spec?.providerID;

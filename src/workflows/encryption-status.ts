@@ -19,7 +19,7 @@ import type { PkiStore } from '../pki/store.ts';
 import { ENCRYPTION_PROVIDERS } from '../render/layout.ts';
 import { argValue } from '../render/manifests/flag-use.ts';
 import type { ClusterChange } from '../rollout/evidence/cluster-change.ts';
-import { ownEncryption } from '../rules/etcd.ts';
+import { ownEncryption } from '../rules/encryption.ts';
 import { runningWith } from '../rules/running.ts';
 import type { Connections } from '../session/connections.ts';
 import { suggest } from '../util/advice.ts';

@@ -2,7 +2,7 @@ import { join } from 'node:path';
 import { afterEach, describe, expect, test, vi } from 'vitest';
 import { openTransport } from '../../src/machines/open-transport.ts';
 import type { Transport } from '../../src/machines/transport.ts';
-import { askGateProgram } from '../../src/rollout/disrupt-node.ts';
+import { runGateProgram } from '../../src/rollout/disrupt-node.ts';
 import { emptyDir } from '../support/cli.ts';
 import { clusterOf, file } from '../support/spec.ts';
 import { processesWith, programs, ran, told, until } from '../support/transport-fixtures.ts';
@@ -41,7 +41,7 @@ describe('the local machine as a node', () => {
     vi.stubEnv('BOOTSTRAP_AGE_IDENTITY', 'AGE-SECRET-KEY-1');
     expect((await ran(thisMachine(), ['env']))[1]).not.toContain('AGE-SECRET-KEY-1');
     const gate = join(programs({ gate: 'test "$BOOTSTRAP_AGE_IDENTITY" = AGE-SECRET-KEY-1' }, []), 'gate');
-    await askGateProgram({ gate, signal: new AbortController().signal }, 'cp1');
+    await runGateProgram({ gate, signal: new AbortController().signal }, 'cp1');
   });
 
   test('terminates commands after their timeout or an interruption', async () => {

@@ -43,7 +43,7 @@ async function drainServer(pods: readonly JsonMap[], first: JsonMap = ready('Tru
   const server = { pods: new Map(pods.map((pod) => [nameOf(pod), pod])), changes: [], evictions: new Map() };
   const { changes, evictions }: Omit<DrainServer, 'api'> = server;
   let node = first;
-  const gone = { status: 404, body: { kind: 'Status', reason: 'NotFound' } };
+  const removed = { status: 404, body: { kind: 'Status', reason: 'NotFound' } };
   const answer = (method: string, url: URL, isDryRun: boolean): Answer => {
     const path = url.pathname;
     if (path === '/api/v1/pods') {
@@ -51,7 +51,7 @@ async function drainServer(pods: readonly JsonMap[], first: JsonMap = ready('Tru
       return { status: 200, body: { items: isItsNode ? [...server.pods.values()] : [] } };
     }
     const [, namespace, name] = /^\/api\/v1\/namespaces\/(.+)\/pods\/(.+)\/eviction$/.exec(path) ?? [];
-    if (namespace === undefined) return path === NODE || method === 'DELETE' ? { status: 200, body: node } : gone;
+    if (namespace === undefined) return path === NODE || method === 'DELETE' ? { status: 200, body: node } : removed;
     const refusal = evictions.get(`${namespace}/${name}`);
     if (!refusal && !isDryRun) server.pods.delete(`${namespace}/${name}`);
     return refusal ?? { status: 201, body: { kind: 'Status', status: 'Success' } };
@@ -135,13 +135,13 @@ test('a drain waits for a PodDisruptionBudget, and names it if it times out', as
     message: expect.stringMatching(`^w1 is not drained after \\d s: ${BLOCKED}$`),
     hint: expect.stringContaining('`bootstrap nodes uncordon w1`'),
   });
-  const said: string[] = [];
+  const messages: string[] = [];
   const waiting = (text: string) => {
-    said.push(text.replace('draining w1 (10 s at most): ', ''));
+    messages.push(text.replace('draining w1 (10 s at most): ', ''));
     evictions.clear();
   };
   await drainNode({ ...RUN, waiting }, api, 'w1', within(10));
-  expect(said).toEqual([BLOCKED, 'pod default/web has not terminated yet']);
+  expect(messages).toEqual([BLOCKED, 'pod default/web has not terminated yet']);
   expect([...pods]).toEqual([]);
 });
 
@@ -183,9 +183,9 @@ test('pods that would be lost are listed before any change, and evicted only wit
     message: ['draining w1 would lose pods or data:', ...losses.map((loss) => `  ${loss}`)].join('\n'),
   });
   expect(changes).toEqual([]);
-  const said: string[] = [];
-  await drainNode({ ...RUN, warn: (text) => said.push(text) }, api, 'w1', within(10, { force: true }));
-  expect(said).toEqual(losses.map((loss) => `--force: ${loss}`));
+  const messages: string[] = [];
+  await drainNode({ ...RUN, warn: (text) => messages.push(text) }, api, 'w1', within(10, { force: true }));
+  expect(messages).toEqual(losses.map((loss) => `--force: ${loss}`));
   expect([...pods]).toEqual([]);
 });
 
@@ -234,7 +234,7 @@ test.each([
   const { api, evictions } = await drainServer([pod('web', 'ReplicaSet')], { ...ready('True'), ...node });
   evictions.set('default/web', blocked);
 
-  const error = await drainNode(RUN, api, 'w1', within(0, { forAWhile: true })).catch((cause) =>
+  const error = await drainNode(RUN, api, 'w1', within(0, { isTemporaryCordon: true })).catch((cause) =>
     uncordonAfterFailure(api, 'w1', cause),
   );
 

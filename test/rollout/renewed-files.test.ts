@@ -34,10 +34,10 @@ function rendered(release: string, issue: string, more: readonly NodeFile[] = []
   ]);
 }
 
-const managed = (box: ReturnType<typeof Box>, wanted: NodeFiles) =>
+const managed = (box: ReturnType<typeof Box>, desired: NodeFiles) =>
   ({
     name: 'cp1',
-    fileSet: wanted,
+    fileSet: desired,
     agent: box.agent(),
     node: { files: [], etcd: { dataDir: '/var/lib/etcd' } },
   }) as unknown as ManagedNode;

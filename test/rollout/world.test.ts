@@ -22,11 +22,11 @@ async function prepared(nodes: number): Promise<World> {
 }
 
 async function mirrorPods(world: World, through = 'cp1'): Promise<ReadonlyMap<string, Json>> {
-  const answer = await world
+  const response = await world
     .api(through)
     .request('/api/v1/namespaces/kube-system/pods')
     .catch(() => undefined);
-  return new Map(listAt(answer?.body, 'items').map((pod) => [textAt(pod, 'metadata', 'name'), pod]));
+  return new Map(listAt(response?.body, 'items').map((pod) => [textAt(pod, 'metadata', 'name'), pod]));
 }
 
 const isReady = (pod: Json | undefined): boolean => textAt(pod, 'status', 'conditions', 0, 'status') === 'True';
@@ -195,19 +195,20 @@ describe.runIf(needTool('etcd') && needTool('sshd') && needTool('openssl'))(
 
       const units = join(node.root, 'etc/systemd/system');
       mkdirSync(join(node.root, 'var/lib/bootstrap'), { recursive: true });
-      const says = 'echo "$1" >>"$BOOTSTRAP_NODE_ROOT/said"; systemctl is-active kubelet >>"$BOOTSTRAP_NODE_ROOT/said"';
-      writeFileSync(join(node.root, 'var/lib/bootstrap/node.sh'), says);
+      const logState =
+        'echo "$1" >>"$BOOTSTRAP_NODE_ROOT/log"; systemctl is-active kubelet >>"$BOOTSTRAP_NODE_ROOT/log"';
+      writeFileSync(join(node.root, 'var/lib/bootstrap/node.sh'), logState);
       const service = (verb: string) =>
         `[Service]\nType=oneshot\nExecStart=/bin/sh /var/lib/bootstrap/node.sh ${verb}\n`;
       writeFileSync(join(units, 'later.service'), service('later'));
       writeFileSync(join(units, 'later.timer'), '[Timer]\nOnActiveSec=1\n');
       writeFileSync(join(units, 'early.service'), `[Unit]\nBefore=kubelet.service\n${service('early')}`);
       await node.ssh('systemctl daemon-reload && systemctl enable early.service && systemctl restart later.timer');
-      expect(node.read('/said')).toBeUndefined();
-      await eventually('the timer has run out', () => node.read('/said') === 'later\nactive\n');
+      expect(node.read('/timer-log')).toBeUndefined();
+      await eventually('the timer has run out', () => node.read('/timer-log') === 'later\nactive\n');
       await node.kill();
       await node.start();
-      expect(node.read('/said')).toBe('later\nactive\nearly\ninactive\n');
+      expect(node.read('/timer-log')).toBe('later\nactive\nearly\ninactive\n');
       expect(await node.ssh('systemctl is-active kubelet')).toBe('active\n');
     });
 

@@ -1,7 +1,7 @@
 import { expect, test } from 'vitest';
 import { readProviders, storedUnencrypted } from '../../src/pki/secrets/encryption.ts';
 import type { ClusterChange } from '../../src/rollout/evidence/cluster-change.ts';
-import { encryption } from '../../src/rules/etcd.ts';
+import { encryption } from '../../src/rules/encryption.ts';
 
 const WRITER = 'secretbox:3f2a91bc';
 const WRITES = `secrets ${WRITER} identity`;
@@ -9,14 +9,14 @@ const API = new Map([['kube-apiserver', {}]]);
 /** The rejected fields if all nodes with these providers get new ones. */
 async function refused(
   present: Readonly<Record<string, string>>,
-  wanted: string,
+  desired: string,
   {
     retired = [],
     stored = [WRITER],
   }: { readonly retired?: readonly string[]; readonly stored?: readonly string[] } = {},
 ): Promise<readonly string[]> {
   const change = {
-    encryption: new Map(Object.keys(present).map((node) => [node, readProviders(wanted)])),
+    encryption: new Map(Object.keys(present).map((node) => [node, readProviders(desired)])),
     running: new Map(
       Object.entries(present).map(([node, text]) => [node, { processes: API, encryption: readProviders(text) }]),
     ),
@@ -38,15 +38,15 @@ test('apply does not enable encryption, but restores the providers of a node tha
 
 test('a key can be removed from API servers only if etcd stores nothing encrypted with it, whatever is recorded', async () => {
   const both = `secrets aescbc:51e40c77 ${WRITER} identity`;
-  const [present, wanted] = [{ cp1: both, cp2: both }, 'secrets aescbc:51e40c77 identity'];
-  expect(await refused(present, wanted, { stored: [] })).toEqual([]);
+  const [present, desired] = [{ cp1: both, cp2: both }, 'secrets aescbc:51e40c77 identity'];
+  expect(await refused(present, desired, { stored: [] })).toEqual([]);
   // a restored snapshot or a node that was rolled back has brought it back
-  expect(await refused(present, wanted, { retired: [WRITER] })).toEqual([
+  expect(await refused(present, desired, { retired: [WRITER] })).toEqual([
     `cp1 could not read secrets that are stored already (${WRITER})`,
     `cp2 could not read secrets that are stored already (${WRITER})`,
   ]);
   // the node was restored from an old machine image and gets the current files
-  expect(await refused({ cp1: WRITES }, wanted, { retired: [WRITER], stored: [] })).toEqual([]);
+  expect(await refused({ cp1: WRITES }, desired, { retired: [WRITER], stored: [] })).toEqual([]);
 });
 
 test('apply does not disable encryption even if nothing is stored encrypted yet, because that may change before the nodes are updated', async () => {

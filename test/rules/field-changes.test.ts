@@ -30,8 +30,8 @@ const isBelow = (field: string, other: string) =>
   field.startsWith(other) && ['', '.', '['].includes(field.charAt(other.length));
 
 test('no effects are documented for fields that do not exist', () => {
-  const isThere = (field: string) => LEAVES.some((leaf) => isBelow(leaf, field) || isBelow(field, leaf));
-  expect(Object.keys(FIELD_CHANGES).filter((field) => !isThere(field))).toEqual([]);
+  const isInstalled = (field: string) => LEAVES.some((leaf) => isBelow(leaf, field) || isBelow(field, leaf));
+  expect(Object.keys(FIELD_CHANGES).filter((field) => !isInstalled(field))).toEqual([]);
 });
 
 test('there is a second sample value for each field', () => {
@@ -78,9 +78,9 @@ describe('the effects of changing a field', { tags: ['slow'] }, () => {
       return;
     }
     expect(refused).toEqual([]);
-    const [said, seen] = [new Set(change.restarts), restartsBetween(first, after)];
-    if (change.only) expect([...seen].filter((process) => !said.has(process))).toEqual([]);
-    else expect(seen).toEqual(said);
+    const [announced, observed] = [new Set(change.restarts), restartsBetween(first, after)];
+    if (change.only) expect([...observed].filter((process) => !announced.has(process))).toEqual([]);
+    else expect(observed).toEqual(announced);
   });
 
   test.each(DANGERS)('a change is rejected on a %s cluster if %s becomes %j', async (site, path, value, field) => {

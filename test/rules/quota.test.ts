@@ -1,7 +1,7 @@
 import { expect, test } from 'vitest';
 import { flagsIn } from '../../src/kubernetes/flags/command-line.ts';
 import type { ClusterChange } from '../../src/rollout/evidence/cluster-change.ts';
-import { relievesAlarm } from '../../src/rollout/evidence/quota.ts';
+import { resolvesNoSpaceAlarm } from '../../src/rollout/evidence/quota.ts';
 import { etcdQuota } from '../../src/rules/etcd.ts';
 import type { LiveChange } from '../../src/rules/rejection.ts';
 import type { Running } from '../../src/rules/running.ts';
@@ -33,6 +33,6 @@ test.each([
   [['NOSPACE'], 2, false],
   [['CORRUPT'], 4, false],
   [[], 4, false],
-])('with the alarms %j, a quota of %i instead of 2 GiB is the way out: %s', (alarms, to, expected) =>
-  expect(relievesAlarm(etcdWith(alarms), withQuota(undefined), withQuota(to))).toBe(expected),
+])('with the alarms %j, a quota of %i instead of 2 GiB ends the alarm: %s', (alarms, to, expected) =>
+  expect(resolvesNoSpaceAlarm(etcdWith(alarms), withQuota(undefined), withQuota(to))).toBe(expected),
 );

@@ -23,8 +23,8 @@ describe('a change', () => {
     states.next(changes.reduce<Json>((now, [path, value]) => changed(now, parsePath(path), value), states.document));
   const fields = async (change: ClusterChange) => [...new Set((await rejectionsOf(change)).map(({ field }) => field))];
   /** The first control-plane node already has the change, the others do not. */
-  const halfWay = (from: State, to: State, wanted: State): ClusterChange => {
-    const [was, is] = [changeBetween(from, wanted), changeBetween(to, wanted)];
+  const halfWay = (from: State, to: State, desired: State): ClusterChange => {
+    const [was, is] = [changeBetween(from, desired), changeBetween(to, desired)];
     const controlPlane = was.controlPlane.map((controlPlaneNode, i) =>
       i === 0 ? (is.controlPlane[0] ?? controlPlaneNode) : controlPlaneNode,
     );
@@ -180,38 +180,38 @@ describe('if a different load balancer takes over', () => {
     if (!before || !after) throw new Error('not made');
     return changeBetween(before, after);
   };
-  const said = async (change: ClusterChange) =>
+  const messagesOf = async (change: ClusterChange) =>
     (await rejectionsOf(change)).flatMap(({ field, message }) => (field === 'spec.loadBalancer' ? [message] : []));
 
   test('keepalived may replace kube-vip, because the old endpoint works with both', async () => {
-    expect(await said(between('kube-vip', 'haproxy-keepalived'))).toEqual([]);
+    expect(await messagesOf(between('kube-vip', 'haproxy-keepalived'))).toEqual([]);
   });
 
   test('the change is rejected while a machine is offline, because that machine could later take the address', async () => {
     const change = { ...between('kube-vip', 'haproxy-keepalived'), unseen: ['cp3'] };
-    expect(await said(change)).toEqual([expect.stringContaining('cp3 cannot be checked')]);
-    const ways = (await rejectionsOf(change)).map(({ hint }) => hint);
-    expect(ways).toContainEqual(expect.stringContaining('wipe its disk before it is connected to the network again'));
+    expect(await messagesOf(change)).toEqual([expect.stringContaining('cp3 cannot be checked')]);
+    const hints = (await rejectionsOf(change)).map(({ hint }) => hint);
+    expect(hints).toContainEqual(expect.stringContaining('wipe its disk before it is connected to the network again'));
   });
 
   test('removing HAProxy is rejected unless the user has prepared another listener for its port', async () => {
     const change = between('haproxy-keepalived', 'kube-vip');
-    expect(await said(change)).toEqual([expect.stringContaining('clients connect to the API at 10.0.0.10:8443')]);
+    expect(await messagesOf(change)).toEqual([expect.stringContaining('clients connect to the API at 10.0.0.10:8443')]);
     const controlPlane = change.controlPlane.map((each, i) =>
       i === 0 ? { ...each, now: { ...each.now, held: undefined } } : each,
     );
-    expect(await said({ ...change, controlPlane })).toEqual([]);
+    expect(await messagesOf({ ...change, controlPlane })).toEqual([]);
   });
 
   test('the change is rejected if a machine that gets no HAProxy would lose access to the API', async () => {
     const change = between('external', 'local');
-    expect(await said(change)).toEqual([]);
+    expect(await messagesOf(change)).toEqual([]);
     // it is in the cluster file, but is not updated, as with --node cp1
     const part = { ...change, served: ['cp1', 'cp2', 'cp3'] };
-    expect(await said(part)).toEqual([expect.stringContaining('w1 would lose access to the API')]);
+    expect(await messagesOf(part)).toEqual([expect.stringContaining('w1 would lose access to the API')]);
     const withPods = (from: keyof typeof HELD_BY, ...pods: readonly string[]) => {
       const state = known.get(from)?.first;
-      return said({ ...part, api: async () => state && apiOf(state, pods) });
+      return messagesOf({ ...part, api: async () => state && apiOf(state, pods) });
     };
     expect(await withPods('external', 'haproxy-w1')).toEqual([]);
     expect(await withPods('external', 'haproxy-w1', 'keepalived-w1')).toHaveLength(1);

@@ -82,7 +82,7 @@ const PLAN: Omit<NodePlan, 'node'> = {
   clashes: [],
   kubelet: 'none',
   kubeletWhy: [],
-  givesUpIdentity: false,
+  discardsKubeletCertificate: false,
   pods: [],
   unfinished: undefined,
 };
@@ -92,7 +92,7 @@ export const planNothing = (node: string): NodePlan => ({ ...PLAN, node, changes
 /** Three simulated control-plane nodes that record all calls and succeed, unless a test overrides a call. */
 export function fakeCluster(names: readonly string[] = ['cp1', 'cp2', 'cp3']) {
   const calls: string[] = [];
-  const told: ApplyEvent[] = [];
+  const events: ApplyEvent[] = [];
   const facts = new Map<string, Partial<NodeFacts>>();
   /** The last words of a crashed etcd, by node. */
   const etcdLogs = new Map<string, readonly string[]>();
@@ -220,25 +220,25 @@ export function fakeCluster(names: readonly string[] = ['cp1', 'cp2', 'cp3']) {
   };
   const context: ApplyContext = {
     observer,
-    onEvent: (event) => told.push(event),
+    onEvent: (event) => events.push(event),
     signal: interrupted.signal,
     readySeconds: 20,
     gateSeconds: 10,
     confirmSeconds: 600,
   };
   const fleet = { controlPlane, nodes: names };
-  const stepOf = (name: string, more: Partial<NodePlan> = {}, hasBefore = true): RevisionStep => {
+  const stepOf = (name: string, more: Partial<NodePlan> = {}, hasRollbackTarget = true): RevisionStep => {
     const node = controlPlane.find((each) => each.name === name);
     if (!node) throw new Error(name);
     const observed = observedDigest({ ...FACTS, ...facts.get(name) }, node.fileSet);
-    return { node, plan: { ...PLAN, node: name, observed, ...more }, revision: 2, hasBefore, wasActive: true };
+    return { node, plan: { ...PLAN, node: name, observed, ...more }, revision: 2, hasRollbackTarget, wasActive: true };
   };
   /** The calls that change a node. */
   const changes = () => calls.filter((call) => /^cp\d (?:activate|renew|commit|revert)/.test(call));
   return {
     calls,
     changes,
-    told,
+    events,
     etcdLogs,
     facts,
     instead,

@@ -2,8 +2,9 @@ import { createHash } from 'node:crypto';
 import type { FileFacts, NodeFacts } from '../../src/machines/node-facts.ts';
 import { type NodeFiles, nodeFilesDigest } from '../../src/node-files/node-files.ts';
 import { NONE_EXPIRED } from '../../src/rollout/plan/expired.ts';
-import { makePlan, type PlanInput, pathsToRead, planNode } from '../../src/rollout/plan/make-plan.ts';
+import { makePlan, type PlanInput } from '../../src/rollout/plan/make-plan.ts';
 import type { EtcdSeen, Situation } from '../../src/rollout/plan/order.ts';
+import { pathsToRead, planNode } from '../../src/rollout/plan/plan-node.ts';
 import type { NodePlan, Plan } from '../../src/rollout/plan/types.ts';
 
 export const MANIFESTS = '/etc/kubernetes/manifests';

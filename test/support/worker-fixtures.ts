@@ -279,10 +279,10 @@ export const running = (name: string, more: Partial<RuntimeContainer> = {}): Run
 
 /** A rollout on these workers that records its events and all changes in their order. */
 export function fakeRun(hosts: readonly ReturnType<typeof fakeHost>[]) {
-  const told: ApplyEvent[] = [];
+  const events: ApplyEvent[] = [];
   const controller = new AbortController();
   const context: WorkerContext = {
-    onEvent: (event) => told.push(event),
+    onEvent: (event) => events.push(event),
     signal: controller.signal,
     readySeconds: 60,
     bootSeconds: 120,
@@ -306,5 +306,5 @@ export function fakeRun(hosts: readonly ReturnType<typeof fakeHost>[]) {
     order.length = 0;
     return planned.plans;
   };
-  return { told, controller, context, order, plan };
+  return { events, controller, context, order, plan };
 }

@@ -2,7 +2,7 @@ import { newestVersion, releaseOf } from '../../kubernetes/versions/version.ts';
 import { REVISIONS } from '../../machines/revisions.ts';
 import type { NodeFiles } from '../../node-files/node-files.ts';
 import { MANIFESTS } from '../../render/layout.ts';
-import { API_SERVER, behaviourOf, releaseIn, releaseText } from '../../rules/releases.ts';
+import { API_SERVER, effectiveMinorOf, releaseIn, releaseText } from '../../rules/releases.ts';
 import { runningBy, runningWith } from '../../rules/running.ts';
 import { factsRequest, type ManagedNode, readReachable } from '../connect/managed-node.ts';
 import type { NodeState } from './node-state.ts';
@@ -20,9 +20,9 @@ export interface OpenUpgrade {
 /** The previous minor version, if the API server in these files emulates it and the desired one does not. */
 function emulatedUnlikeDesired(contents: ReadonlyMap<string, Buffer>, desired: NodeFiles): number | undefined {
   const running = runningBy(contents);
-  const minor = behaviourOf(running);
+  const minor = effectiveMinorOf(running);
   const isEmulating = releaseIn(running, API_SERVER)?.minor === minor + 1;
-  return isEmulating && behaviourOf(runningWith(desired)) === minor + 1 ? minor : undefined;
+  return isEmulating && effectiveMinorOf(runningWith(desired)) === minor + 1 ? minor : undefined;
 }
 
 /**

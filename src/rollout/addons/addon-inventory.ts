@@ -7,7 +7,12 @@ import { objectName } from '../../render/cluster/object.ts';
 import { mapConcurrent } from '../../util/concurrency.ts';
 import { ignoreBootstrapError } from '../../util/errors.ts';
 import { type DesiredAddons, lineOf } from './addon-run.ts';
-import { fileWith, rivalsOf } from './chart-definitions.ts';
+import { conflictingCharts, fileWith } from './chart-definitions.ts';
+
+/**
+ * The addon inventory is a ConfigMap in which `apply` records the objects and Helm releases that it has installed as
+ * addons.
+ */
 
 /**
  * Reads the inventory and updates it in memory: it drops manually uninstalled releases, stops awaiting workloads that have become
@@ -42,14 +47,18 @@ export async function currentInventory(api: ApiClient, desired: DesiredAddons) {
   return { inventory, isOutdated: serialize() !== stored };
 }
 
-/** Moves objects from a chart's `crds/` to the record of its release. Earlier versions listed them among the objects of files. */
+/**
+ * Moves objects from a chart's `crds/` to the record of its release. Inventories from earlier releases list them among
+ * the objects of files.
+ */
 function assignDefinitions({ objects, records }: AddonInventory, desired: DesiredAddons): void {
   for (const chart of desired.charts) {
     const record = records.get(releaseName(chart));
     if (!record || record.crds || chart.lacksHelm) continue;
 
     const own = chart.definitions.filter(
-      (each) => objects.has(lineOf(each)) && !fileWith(desired, each) && !rivalsOf(desired, chart, each).length,
+      (each) =>
+        objects.has(lineOf(each)) && !fileWith(desired, each) && !conflictingCharts(desired, chart, each).length,
     );
     for (const each of own) objects.delete(lineOf(each));
     records.set(releaseName(chart), { ...record, crds: own.map(objectName) });

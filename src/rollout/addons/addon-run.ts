@@ -21,7 +21,11 @@ import { applyOne, type KeptField } from '../objects/server-side-apply.ts';
 import type { ObjectChange } from '../plan/types.ts';
 import type { BrokenRelease } from './release-pods.ts';
 
-/** The steps that files in `addons/` and charts share. */
+/**
+ * The types and helpers that both kinds of addons share: files in `addons/`, and Helm charts. The "inventory" is the
+ * ConfigMap that records what was installed: one line for each object of a file, and a record for each release or file
+ * that is not ready yet.
+ */
 
 /** An API, and what the cluster records about its addons. */
 export interface InstalledAddons<Api = ApiClient> {
@@ -65,8 +69,8 @@ export interface AddonsRun extends AddonsContext {
   readonly seconds: number;
   readonly retry: RetryOptions;
   /**
-   * Set if the caller replaces and tests Cilium's agents, and then calls `finishCilium`. Until then, they keep running. A rollback ends
-   * the pause, so it may only go to `fallback`, which they have run.
+   * Set if the caller replaces and tests Cilium's agents itself, and then calls `finishCilium`. Until then, their DaemonSet is paused,
+   * and the old agents keep running. A rollback ends that pause, so its only safe target is `fallback`, the revision that they run.
    */
   readonly pausedCilium: Pick<AddonRecord, 'fallback'> | undefined;
   /**
@@ -153,8 +157,8 @@ export async function awaitReady(run: AddonsRun, addon: string, objects: readonl
   const { api, retry, seconds, signal } = run;
   const watch = watchObjects(api, objects.map(objectPath));
   const onPending = (now: readonly string[]) => run.onPending(addon, now);
-  const look = async () => checkResult(await unready(api, objects, retry));
-  const pending = await waitFor(look, { seconds, signal, watch, onPending });
+  const check = async () => checkResult(await unready(api, objects, retry));
+  const pending = await waitFor(check, { seconds, signal, watch, onPending });
   if (!pending.length) return;
 
   const problem = `${addon} was applied, but is not ready: ${listed(pending, 5)}`;

@@ -31,6 +31,12 @@ import { ownDefinitions } from './chart-definitions.ts';
 import { isUpgrade, needsHelm, releaseState, runsHelm } from './release-state.ts';
 
 /**
+ * Applies the user's addons: the manifests in `addons/`, and Helm charts (`apply-charts.ts`). `plan-addons.ts` makes
+ * the plan for it. The inventory (`addon-run.ts`) records what is created, so that a later run can wait for it or
+ * delete it.
+ */
+
+/**
  * Applies all CustomResourceDefinitions, then the files and charts in the order of their names, and waits until each is ready. Then
  * deletes what the plan lists.
  * @throws BootstrapError `failed` if the kube-apiserver rejects an object, or it is not ready in time
@@ -40,8 +46,11 @@ export async function applyAddons(run: AddonsRun): Promise<void> {
 
   const applied = new Set<string>();
   for (const each of inApplyOrder(run)) {
-    if (!isChart(each)) for (const key of await applyFile(run, each)) applied.add(key);
-    else if (!each.isCilium || !run.pausedCilium) await applyChart(run, each, 'always');
+    if (isChart(each)) {
+      if (!isPausedCilium(run, each)) await applyChart(run, each, 'always');
+    } else {
+      for (const key of await applyFile(run, each)) applied.add(key);
+    }
   }
 
   // stop early if nothing is to be deleted: `resolveObject` below would fail for any object whose API group is unavailable
@@ -57,6 +66,9 @@ export async function applyAddons(run: AddonsRun): Promise<void> {
   await uninstallCharts(run);
 }
 
+/** A paused Cilium is left to `applyCilium` and `finishCilium`. */
+const isPausedCilium = (run: AddonsRun, chart: RenderedChart) => chart.isCilium && run.pausedCilium !== undefined;
+
 const isChart = (addon: Addon | RenderedChart): addon is RenderedChart => 'release' in addon;
 
 /** Cilium first, then files and charts by their names. */
@@ -67,7 +79,7 @@ function inApplyOrder({ files, charts }: AddonsRun) {
 
 /**
  * Applies only Cilium, if it changes. A new release is not awaited, because its pods may need nodes that join later.
- * @param addsWorkers the same holds for an upgrade: the second node of a cluster gets the second replica of the operator
+ * @param addsWorkers if so, an upgrade is not awaited either: the second replica of the operator may need one of the new nodes
  */
 export async function applyCilium(run: AddonsRun, addsWorkers: boolean): Promise<void> {
   const cilium = run.charts.find(({ isCilium }) => isCilium);
@@ -197,9 +209,9 @@ async function deleteAddon(run: AddonsRun, object: ClusterObject, line: string):
   const name = objectName(object);
   await deleteObject(api, path, name, retry, { propagationPolicy: 'Background' });
 
-  const look = async () => checkResult((await readObject(api, path, name, retry)) ? ['its finalizers'] : []);
+  const check = async () => checkResult((await readObject(api, path, name, retry)) ? ['its finalizers'] : []);
   // its operator may have to clean up, so wait for this object before deleting the operator
-  const left = await waitFor(look, { seconds: DELETE_SECONDS, signal, watch: watchObjects(api, [path]) });
+  const left = await waitFor(check, { seconds: DELETE_SECONDS, signal, watch: watchObjects(api, [path]) });
   if (left.length) throw new BootstrapError('failed', `${name} is still being deleted: it waits for ${left.join()}`);
 
   run.inventory.objects.delete(line);

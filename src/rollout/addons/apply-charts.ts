@@ -26,9 +26,15 @@ import {
 } from './addon-run.ts';
 import { deleteUnfinishedRevisions, runRollback, runUninstall, runUpgrade } from './change-release.ts';
 import { compareRelease, dryRunRevision, releaseObjects } from './compare-release.ts';
-import { failedBefore, formerReleases, planRelease, RETRY_HINT, warnOfKept } from './plan-charts.ts';
+import { failedBefore, findUnlistedReleases, planRelease, RETRY_HINT, warnOfKept } from './plan-charts.ts';
 import { checkRelease, replaceFailingPods } from './release-pods.ts';
 import { type ChartState, needsHelm, type ReleaseState, releaseState, versionOf } from './release-state.ts';
+
+/**
+ * Installs, upgrades, rolls back and uninstalls Helm releases. `release-state.ts` finds the state of a release, and the
+ * table `STATES` lists the steps for each state. The "fallback" is the Helm revision to which a failed upgrade is
+ * rolled back.
+ */
 
 interface ReleaseRun {
   readonly run: AddonsRun;
@@ -133,9 +139,10 @@ function updateRecord({ run, chart: { namespace, release, isInstalledOnce }, nam
   });
 }
 
-/** Removes what a record keeps for a rollback. */
+/** The fields of a record that only a rollback needs, unset. */
 const NO_ROLLBACK: AddonRecord = { fallback: undefined, adopted: undefined, adoptedFromFiles: undefined };
 
+/** Records in the inventory that the release works, so that nothing is awaited or rolled back later. */
 function recordReady(chartRun: ReleaseRun): Promise<void> {
   const { publicDigest: digest, version, isStored } = chartRun.chart;
   return updateRecord(chartRun, { ...(isStored && { digest }), version, awaited: undefined, ...NO_ROLLBACK });
@@ -173,7 +180,10 @@ export async function finishCilium(run: AddonsRun, chart: RenderedChart): Promis
   await recordReady({ run, chart, name });
 }
 
-/** A rollout on many nodes can outlast the timeout, and none ends while a node is down. Neither counts against it, but a failing pod does. */
+/**
+ * Waits for a DaemonSet. A timeout is only a warning if its rollout still progresses, or only waits for nodes that are
+ * down. A failing pod is an error.
+ */
 async function awaitDaemonSet(run: AddonsRun, name: string, daemonSet: ObjectRef): Promise<void> {
   const { api } = run;
   const countNodesDown = async () => (await listNodes(api)).filter((node) => !isReady(node)).length;
@@ -203,6 +213,7 @@ function removeUnfinished({ run, chart }: ChartRun): Promise<void> {
 
 const workloadsIn = (objects: readonly ClusterObject[]) => objects.filter(workloadKind).map(withoutData);
 
+/** Adds the inventory lines of these objects to a list, without duplicates. */
 const addLines = (lines: readonly string[] | undefined, added: readonly { readonly object: ObjectRef }[]) =>
   added.length ? [...new Set([...(lines ?? []), ...added.map(({ object }) => lineOf(object))])] : lines;
 
@@ -328,7 +339,7 @@ export async function rollBackChart(run: AddonsRun, chart: RenderedChart, to: No
 
 /** Uninstalls the releases whose deletion the user has confirmed, in the reverse order of their installation. */
 export async function uninstallCharts(run: AddonsRun): Promise<void> {
-  for (const { name, removed, blocker, ...release } of (await formerReleases(run)).toReversed()) {
+  for (const { name, removed, blocker, ...release } of (await findUnlistedReleases(run)).toReversed()) {
     if (blocker || !isPlanned(run, 'delete', name)) continue;
     if (!(await hasHelm())) {
       run.onHelmMissing(name);

@@ -16,7 +16,7 @@ import { type ClusterObject, objectName, objectPath } from '../../render/cluster
 import { mapConcurrent } from '../../util/concurrency.ts';
 import { applyOne } from '../objects/server-side-apply.ts';
 import { type AddonsRun, addToInventory, keyOf, refIn, releaseAnnotations } from './addon-run.ts';
-import { leftAlone, losesFields, WOULD_LOSE_FIELDS } from './chart-definitions.ts';
+import { losesFields, unchangedObjectsWarning, WOULD_LOSE_FIELDS } from './chart-definitions.ts';
 import {
   type compareRelease,
   type NextRevision,
@@ -31,7 +31,10 @@ import { isPending, wasInstalled } from './release-state.ts';
 
 /** The Helm commands that change a cluster. Each runs behind a guard, so that none deletes a protected object. */
 
-/** @param spared other objects that Helm must not delete */
+/**
+ * Builds the guard for the proxy through which Helm connects to the API (src/clients/helm-proxy.ts).
+ * @param spared other objects that Helm must not delete
+ */
 function guardFor(run: AddonsRun, release: string, spared: readonly ClusterObject[]): HelmGuard {
   const protection = openProtection(run.api);
   const keys = new Set(spared.map(keyOf));
@@ -155,7 +158,7 @@ export async function runRollback(
     losesFields((await readLiveObject(api, each)) ?? {}, each.data) ? [each] : [],
   );
   const frozen = lossy.flat();
-  if (frozen.length) run.warn(leftAlone(chart, frozen.map(objectName), WOULD_LOSE_FIELDS));
+  if (frozen.length) run.warn(unchangedObjectsWarning(chart, frozen.map(objectName), WOULD_LOSE_FIELDS));
   const hidden = [...returning, ...frozen].map(objectPath);
 
   const record = run.inventory.records.get(releaseName(chart));

@@ -12,16 +12,18 @@ import { type AddonsContext, type DesiredAddons, isInInventory, keyOf, owningRel
 
 /** Decides who owns each CustomResourceDefinition: replacing one with another copy removes fields from its stored objects. */
 
+/** The same object in another list of objects, if it is there. */
 const copyIn = (objects: readonly AddonObject[], object: AddonObject) =>
   objects.find((each) => each.name === object.name && keyOf(each) === keyOf(object));
 
+/** The file in `addons/` that contains this object. */
 export const fileWith = ({ files }: DesiredAddons, object: AddonObject): Addon | undefined =>
   files.find(({ objects }) => copyIn(objects, object));
 
 const isSame = (a: JsonMap, b: JsonMap): boolean => sameJson(a['spec'], b['spec']);
 
 /** The other charts whose copy of an object conflicts with this chart's: it differs, or both charts have it among their templates. */
-export function rivalsOf(
+export function conflictingCharts(
   { charts }: DesiredAddons,
   chart: RenderedChart,
   object: AddonObject,
@@ -55,11 +57,15 @@ function rejectConflicts(chart: RenderedChart, conflicts: readonly Conflict[]): 
  * Checks objects that the chart does not own yet.
  * @throws BootstrapError `refused` if another chart has a conflicting copy of one
  */
-export function rejectRivals(desired: DesiredAddons, chart: RenderedChart, objects: readonly AddonObject[]): void {
+export function rejectConflictingCopies(
+  desired: DesiredAddons,
+  chart: RenderedChart,
+  objects: readonly AddonObject[],
+): void {
   const conflicts = objects
     .filter((object) => !fileWith(desired, object))
     .flatMap((object) =>
-      rivalsOf(desired, chart, object).map((other): Conflict => [releaseName(other), objectName(object)]),
+      conflictingCharts(desired, chart, object).map((other): Conflict => [releaseName(other), objectName(object)]),
     );
   rejectConflicts(chart, conflicts);
 }
@@ -94,14 +100,14 @@ export async function ownDefinitions(context: AddonsContext, chart: RenderedChar
 
     const inRelease = isDefinition(object) && charts.some((other) => copyIn(other.objects, object));
     const isOwner = !inRelease && isRecordedFor(context, releaseName(chart), object);
-    const [rival] = isOwner ? [] : rivalsOf(context, chart, object);
+    const [rival] = isOwner ? [] : conflictingCharts(context, chart, object);
     if (rival) return { kind: 'conflict', owner: releaseName(rival) };
 
     const live = await readLive(object);
     if (!live) return { kind: 'apply' };
     if (inRelease) return { kind: 'shared' };
     if (!isOwner) return judgeTakeover(context, object, live);
-    return judgeOwned(object, live, isUpgrade);
+    return judgeOwnedDefinition(object, live, isUpgrade);
   }
 
   const verdicts = await mapConcurrent(chart.definitions, async (object) => ({ object, ...(await judge(object)) }));
@@ -112,12 +118,12 @@ export async function ownDefinitions(context: AddonsContext, chart: RenderedChar
 
   const left = verdicts.filter((each) => each.kind === 'left');
   const leftByReason = groupByKey(left.map(({ why, object }) => [why, objectName(object)]));
-  for (const [why, objects] of leftByReason) context.warn(leftAlone(chart, objects, why));
+  for (const [why, objects] of leftByReason) context.warn(unchangedObjectsWarning(chart, objects, why));
 
   return verdicts.filter(({ kind }) => kind === 'apply').map(({ object }) => object);
 }
 
-function judgeOwned(object: AddonObject, live: ApiObject, isUpgrade: boolean): Verdict {
+function judgeOwnedDefinition(object: AddonObject, live: ApiObject, isUpgrade: boolean): Verdict {
   return isUpgrade ? { kind: 'apply' } : applyUnlessLossy(object, live);
 }
 
@@ -140,7 +146,7 @@ const applyUnlessLossy = (object: AddonObject, live: ApiObject): Verdict =>
 const isRecordedFor = ({ inventory }: AddonsContext, release: string, object: AddonObject): boolean =>
   inventory.records.get(release)?.crds?.includes(objectName(object)) === true;
 
-export const leftAlone = (chart: LoadedChart, objects: readonly string[], why: string): string =>
+export const unchangedObjectsWarning = (chart: LoadedChart, objects: readonly string[], why: string): string =>
   `${releaseName(chart)} does not change ${listed(objects, 2)}: ${why}`;
 
 /** Whether an object without an owner comes from a previous file or chart of this cluster. */

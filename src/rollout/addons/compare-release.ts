@@ -14,10 +14,20 @@ import { changeOf, creationOf, deletionOf, differingFields } from '../objects/di
 import { openDiscovery, resolveObject } from '../objects/discovery.ts';
 import type { ObjectChange } from '../plan/types.ts';
 import { type AddonsContext, isInInventory, keyOf, owningRelease, owningReleaseRef } from './addon-run.ts';
-import { leftAlone, losesFields, rejectRivals, WOULD_LOSE_FIELDS } from './chart-definitions.ts';
+import {
+  losesFields,
+  rejectConflictingCopies,
+  unchangedObjectsWarning,
+  WOULD_LOSE_FIELDS,
+} from './chart-definitions.ts';
 import { openProtection } from './protected-objects.ts';
 import { describeUnreadSettings } from './release-pods.ts';
 import { descriptionOf, type ReleaseState, versionChange, versionOf } from './release-state.ts';
+
+/**
+ * Compares the installed revision of a Helm release with the next one: which objects are created, changed or deleted,
+ * and which move between the release and a file or another chart. Both the plan and the upgrade use it.
+ */
 
 interface UpgradeOptions {
   /** Without it, this is a dry run. */
@@ -85,6 +95,7 @@ export async function renderedRevision(
   return { objects: all.filter((each) => !isHook(each)), hooks: all.filter((each) => runsAt(eventsOf(each), base)) };
 }
 
+/** Whether a hook with these events runs: an upgrade has a `base` revision, and a first installation has none. */
 const runsAt = (events: readonly string[], base: HelmRelease | undefined): boolean =>
   events.some((event) => event.endsWith(base ? 'upgrade' : 'install'));
 
@@ -107,7 +118,7 @@ export async function compareRelease(
   const current = await releaseObjects(api, chart.namespace, base?.manifest);
   const before = new Map(current.map((each) => [keyOf(each), each]));
   const newDefinitions = next.objects.filter((each) => isDefinition(each) && !before.has(keyOf(each)));
-  rejectRivals(context, chart, newDefinitions);
+  rejectConflictingCopies(context, chart, newDefinitions);
 
   const isDowngrade = base !== undefined && versionChange(versionOf(base), chart.version) === 'downgrade';
   const adopted: Adopted[] = [];
@@ -148,7 +159,7 @@ export async function compareRelease(
   });
   await rejectForeignObjects(context, chart, adopted);
 
-  if (frozen.length) context.warn(leftAlone(chart, frozen.map(objectName), WOULD_LOSE_FIELDS));
+  if (frozen.length) context.warn(unchangedObjectsWarning(chart, frozen.map(objectName), WOULD_LOSE_FIELDS));
   for (const warning of describeUnreadSettings(next.objects, before)) context.warn(...warning);
   for (const object of next.objects) before.delete(keyOf(object));
   const removed = await removalsFrom(context, releaseName(chart), [...before.values()]);
@@ -193,8 +204,8 @@ async function patchedFields(api: ObjectApi, object: ClusterObject, live: ApiObj
   // custom resources do not support strategic merge patches, so a merge patch is the fallback
   for (const type of ['strategic-merge', 'merge']) {
     const request = { body: object.data, query: { dryRun: 'All' }, contentType: `application/${type}-patch+json` };
-    const answer = await api.request('PATCH', objectPath(object), request);
-    if (isSuccess(answer)) return differingFields(live, bodyOf(answer) ?? live);
+    const response = await api.request('PATCH', objectPath(object), request);
+    if (isSuccess(response)) return differingFields(live, bodyOf(response) ?? live);
   }
   return [];
 }
@@ -234,6 +245,7 @@ export type Removal = { readonly object: ClusterObject } & (
   | { readonly fate: 'left' }
 );
 
+/** Decides what happens to each of these objects, which the release no longer contains. */
 export async function removalsFrom(
   context: AddonsContext,
   release: string,

@@ -31,9 +31,9 @@ import {
 import { ownDefinitions } from './chart-definitions.ts';
 import { releaseObjects } from './compare-release.ts';
 import {
+  findExistingFailure,
   notCompared,
   planByDigest,
-  planCorrection,
   planRelease,
   planReleaseObjects,
   planUninstalls,
@@ -41,6 +41,12 @@ import {
 import { keptObjectWarning, openProtection } from './protected-objects.ts';
 import type { BrokenRelease } from './release-pods.ts';
 import { isUpgrade, needsHelm, releaseState, runsHelm } from './release-state.ts';
+
+/**
+ * Plans the changes of the files in `addons/` and of the Helm charts, without changing the cluster. `apply-addons.ts`
+ * carries them out. "Pruning" deletes the objects that bootstrap has created from a file (they are in the inventory),
+ * and that no file contains now.
+ */
 
 /**
  * Rejects objects that bootstrap manages itself, or that a file and a chart both contain: they would overwrite each other's fields.
@@ -122,7 +128,7 @@ export async function planAddons(
     if (chart.lacksHelm) continue;
 
     changes.push(...(await planReleaseObjects(planning, chart, found, createsBefore)));
-    const failure = await planCorrection(planning, chart, found);
+    const failure = await findExistingFailure(planning, chart, found);
     if (failure) broken.set(releaseName(chart), failure);
   }
 

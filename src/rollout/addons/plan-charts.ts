@@ -26,6 +26,11 @@ import { keptObjectWarning } from './protected-objects.ts';
 import { checkRelease } from './release-pods.ts';
 import { isPending, type ReleaseState, versionChange, versionOf } from './release-state.ts';
 
+/**
+ * The parts of the addon plan (`plan-addons.ts`) that concern Helm releases: installations, upgrades and
+ * uninstallations.
+ */
+
 export const RETRY_HINT = `fix its version or values, or run ${suggest('bootstrap apply --retry')}, if necessary with a longer --timeout`;
 
 export const notCompared = ({ message }: BootstrapError): string => `not compared: ${oneLine(message)}`;
@@ -127,7 +132,11 @@ export async function planReleaseObjects(
  * Finds out whether a release fails before its upgrade, and warns about that. This is not checked later, because other steps of the
  * run can disturb its pods. After an interrupted upgrade, the pods show nothing about the deployed revision.
  */
-export async function planCorrection({ api, warn }: AddonsContext, chart: LoadedChart, { state, base }: ReleaseState) {
+export async function findExistingFailure(
+  { api, warn }: AddonsContext,
+  chart: LoadedChart,
+  { state, base }: ReleaseState,
+) {
   if (state !== 'changed') return undefined;
   const broken = await checkRelease(api, await releaseObjects(api, chart.namespace, base?.manifest));
   if (!broken) return undefined;
@@ -153,7 +162,7 @@ export function warnOfKept({ warn }: AddonsContext, release: string, removed: re
 }
 
 /** Installed releases that the cluster file does not list. `blocker`: why one is not uninstalled, and what the user can do. */
-export async function formerReleases(context: AddonsContext) {
+export async function findUnlistedReleases(context: AddonsContext) {
   const { api, inventory, charts } = context;
   const former = [...inventory.records].filter(
     ([name, { isInstalledOnce }]) => !isInstalledOnce && !charts.map(releaseName).includes(name),
@@ -189,7 +198,7 @@ function blockerIn(removed: readonly Removal[], helmArguments: string): string |
 
 /** Plans `uninstallCharts`, and warns about the releases that are kept. */
 export async function planUninstalls(context: AddonsContext): Promise<readonly ObjectChange[]> {
-  return (await formerReleases(context)).flatMap(({ name, removed, blocker }) => {
+  return (await findUnlistedReleases(context)).flatMap(({ name, removed, blocker }) => {
     if (!blocker && context.prunes(name)) {
       warnOfKept(context, name, removed);
       return [deletionOf(name), ...removed.flatMap(removalChange)];

@@ -10,6 +10,11 @@ import { ignoreBootstrapError } from '../../util/errors.ts';
 import { openDiscovery, resolveObject } from '../objects/discovery.ts';
 import { keyOf } from './addon-run.ts';
 
+/**
+ * Objects that contain data, such as volume claims, are "protected": they are kept when their addon no longer contains
+ * them.
+ */
+
 /** @returns the name of the object if it is protected, or of a protected object that it owns; undefined if it may be deleted */
 export type Protection = (object: ObjectRef) => Promise<string | undefined>;
 

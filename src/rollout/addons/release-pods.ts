@@ -93,7 +93,7 @@ const contentOf = ({ data }: ClusterObject): Json => ({
 
 /** Cilium's agents read their ConfigMap through the API. */
 const CILIUM_CONFIG = { configMap: { name: CILIUM.config } };
-const isAgents = (workload: ClusterObject): boolean => keyOf(workload) === keyOf(CILIUM);
+const isCiliumAgents = (workload: ClusterObject): boolean => keyOf(workload) === keyOf(CILIUM);
 
 /** Whether a part of a pod's spec refers to data that differs between two versions of a ConfigMap or Secret. */
 function usesChange(value: Json | undefined, old: ClusterObject, next: ClusterObject): boolean {
@@ -123,7 +123,7 @@ export function describeUnreadSettings(objects: readonly ClusterObject[], before
   return existing.filter(keepsPods).flatMap((workload): readonly [what: string, hint: string][] => {
     const changed = objects.filter((each) => {
       const old = REFERENCES.has(each.kind) && each.namespace === workload.namespace && before.get(keyOf(each));
-      return old && usesChange([templateOf(workload) ?? {}, isAgents(workload) ? CILIUM_CONFIG : {}], old, each);
+      return old && usesChange([templateOf(workload) ?? {}, isCiliumAgents(workload) ? CILIUM_CONFIG : {}], old, each);
     });
     if (!changed.length) return [];
 

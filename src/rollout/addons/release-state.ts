@@ -7,6 +7,11 @@ import { type LoadedChart, releaseName, valuesForHelm } from '../../render/clust
 import { sameJson } from '../../util/json.ts';
 import type { InstalledAddons } from './addon-run.ts';
 
+/**
+ * Finds the state of a Helm release from Helm's stored revisions and from bootstrap's own record of it in the addon
+ * inventory. The state decides what the plan shows, and which steps `apply-charts.ts` takes.
+ */
+
 export type ChartState =
   /** The release matches the cluster file, or was left to another tool. */
   | 'ready'

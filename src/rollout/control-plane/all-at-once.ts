@@ -11,13 +11,18 @@ import { interrupted } from '../take-steps.ts';
 import type { ApplyContext } from './observer.ts';
 import { controlPlaneChecks } from './steps.ts';
 
+/**
+ * The rollout for all modes except `rolling` (`Mode` in `../plan/types.ts`): a first boot, a cold start, or the renewal
+ * of expired certificates.
+ */
+
 /** Why the gates are skipped and all nodes change at the same time: the cluster is new, or its control plane is already down. */
 export const exceptionOf = (mode: Mode) => (mode === 'first-boot' ? 'new' : 'dead');
 
 /** Seconds that the pods of a new cluster usually need at most. Asking the container runtime earlier would only delay them. */
 const FIRST_START_SECONDS = 30;
 
-const NOT_UP = {
+const NOT_STARTED = {
   failure: 'the control plane did not start',
   hint: `nothing was rolled back, so that you can find the cause; fix it and run ${suggest('bootstrap apply')} again`,
 };
@@ -77,7 +82,7 @@ export async function startAllAtOnce(context: ApplyContext, steps: readonly Revi
 
   const reports = await Promise.all(failed.map(({ step, pending }) => describeFailure(step, pending, isAnyNodeLost)));
   const timedOut = failed.some(({ pending }) => anyTimedOut(pending));
-  const { failure, hint } = isRenewal ? NOT_HEALTHY : NOT_UP;
+  const { failure, hint } = isRenewal ? NOT_HEALTHY : NOT_STARTED;
   throw new BootstrapError('failed', [failure, ...reports].join('\n'), { hint, timedOut });
 }
 
@@ -110,8 +115,8 @@ function startupChecks(
     },
 
     isReady: async () => {
-      const seen = await retryable(node.name, standardChecks.isReady, ['unreachable', 'failed']);
-      return seen.kind === 'pending' && givesUp() ? { ...seen, kind: 'failed' } : seen;
+      const result = await retryable(node.name, standardChecks.isReady, ['unreachable', 'failed']);
+      return result.kind === 'pending' && givesUp() ? { ...result, kind: 'failed' } : result;
     },
   };
 }

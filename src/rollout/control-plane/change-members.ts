@@ -8,6 +8,11 @@ import { waitAtGate } from './gates.ts';
 import { movedMember, type PendingMember } from './members.ts';
 import type { ApplyContext, Observer } from './observer.ts';
 
+/**
+ * Adds, promotes, moves and removes etcd members in a running cluster. `members.ts` decides which of these changes are
+ * needed.
+ */
+
 /** Adds the etcd member of a node as a learner. A learner does not count for the quorum. */
 export async function addMember(context: ApplyContext, { node, peerUrls }: PendingMember): Promise<void> {
   const { observer, onEvent } = context;
@@ -67,12 +72,12 @@ export async function promoteRunningLearner(context: ApplyContext, joining: Pend
   const { observer, onEvent, signal, readySeconds } = context;
   const { node } = joining;
 
-  const look = async () => {
+  const check = async () => {
     if (!(await promoteWhenReady(context, joining))) return checkResult(['its etcd learner to catch up']);
     return checkResult((await observer.cluster()).readyApis.has(node) ? [] : ['its apiserver']);
   };
   const onPending = (pending: readonly string[]) => onEvent({ kind: 'readiness', node, pending });
-  const [awaited] = await waitFor(look, { seconds: readySeconds, signal, onPending });
+  const [awaited] = await waitFor(check, { seconds: readySeconds, signal, onPending });
   if (awaited === undefined) return;
 
   throw new BootstrapError('failed', `timed out waiting for ${awaited}`, {
@@ -116,8 +121,8 @@ export async function removeEtcdMember(context: ApplyContext, member: EtcdMember
   const { observer, onEvent } = context;
   const node = name || peerUrls.join();
 
-  const look = async () => checkResult((await observer.cluster()).etcd.mayNotRemove(id));
-  const pending = await waitAtGate(context, node, look);
+  const check = async () => checkResult((await observer.cluster()).etcd.mayNotRemove(id));
+  const pending = await waitAtGate(context, node, check);
   if (pending.length)
     throw new BootstrapError(
       'refused',

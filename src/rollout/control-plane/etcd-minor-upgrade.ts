@@ -1,10 +1,15 @@
 import { minorsBetween, type Release, releaseOf } from '../../kubernetes/versions/version.ts';
-import { mayStart } from '../../rules/etcd.ts';
+import { mayStart } from '../../rules/etcd-versions.ts';
 import { releaseIn } from '../../rules/releases.ts';
 import type { Running } from '../../rules/running.ts';
 import type { PlannedNode, Survey } from '../survey.ts';
 import type { ClusterView } from './observer.ts';
 import { readRollbackTarget } from './rollback-guards.ts';
+
+/**
+ * Decides whether a node can still be rolled back during a minor upgrade of etcd: a member older than the cluster
+ * version does not start.
+ */
 
 /** A step that upgrades etcd to a newer minor version. */
 export interface EtcdMinorUpgrade {
@@ -17,17 +22,17 @@ export interface EtcdMinorUpgrade {
 /**
  * Finds the nodes whose etcd is upgraded to a newer minor version, compared with the revision that a rollback would restore.
  * @param nodes in the order of the rollout
- * @param wanted the desired configuration of a node
+ * @param desired the desired configuration of a node
  */
 export async function etcdMinorUpgrades(
   { running }: Survey,
   nodes: readonly PlannedNode[],
-  wanted: (node: PlannedNode) => Running,
+  desired: (node: PlannedNode) => Running,
 ): Promise<ReadonlyMap<string, EtcdMinorUpgrade>> {
   const minorUpgrades = await Promise.all(
     nodes.map(async (planned, i) => {
       const from = releaseIn(await readRollbackTarget(planned), 'etcd');
-      const to = releaseIn(wanted(planned), 'etcd');
+      const to = releaseIn(desired(planned), 'etcd');
       if (!from || !to || minorsBetween(from, to) < 1) return [];
 
       const done = new Set(nodes.slice(0, i + 1).map(({ node }) => node.name));

@@ -16,6 +16,11 @@ import type { PendingMember } from './members.ts';
 import type { ApplyContext, ClusterView } from './observer.ts';
 import { checkReadiness } from './readiness.ts';
 
+/**
+ * The "gates": the checks that must pass before a control-plane node is stopped or restarted. `../disrupt-node.ts` runs
+ * them.
+ */
+
 /** Seconds to wait for the rest of the cluster to become healthy before a node is changed. */
 export const GATE_SECONDS = scaled(60);
 /** Milliseconds after an automatic rollback during which a node's pods may still be restarting. */
@@ -26,7 +31,7 @@ const RECENTLY_MS = 120_000;
  */
 const ELECTION_MS = 10_000;
 
-/** What the checks before a control-plane node must know about the cluster. */
+/** What the gates must know about the cluster, and about the change of the node. */
 export interface Gates {
   /** All reachable control-plane nodes, including those that are not updated. */
   readonly controlPlane: readonly ManagedNode[];
@@ -40,7 +45,7 @@ export interface Gates {
   readonly isStuck?: boolean | undefined;
   /** The change raises the quota, so it need not wait for the end of the alarm NOSPACE. */
   readonly raisesQuota?: boolean | undefined;
-  /** Another API server must be ready, even if that of the node is not: it may be slow, and still serve. */
+  /** Another API server must be ready, even if the node's own is not: that one may only be slow, and still serve clients. */
   readonly needsOtherApi?: boolean | undefined;
   /** Set if the node's member has not joined etcd yet. */
   readonly joining?: PendingMember | undefined;
@@ -56,10 +61,12 @@ export async function passGates(context: ApplyContext, node: string, gates: Gate
   const others = controlPlane.filter(({ name }) => name !== node);
   let leaderlessSince: number | undefined;
 
-  const look = async () => {
-    const [{ readyApis, etcd }, unrest] = await Promise.all([
+  const check = async () => {
+    const [{ readyApis, etcd }, unfinishedChanges] = await Promise.all([
       observer.cluster(),
-      Promise.all(others.map((other) => unrestOn(context, other, startedTogether?.has(other.name) === true))),
+      Promise.all(
+        others.map((other) => unfinishedChangesOn(context, other, startedTogether?.has(other.name) === true)),
+      ),
     ]);
 
     // during an election, healthy members seem to have no quorum
@@ -72,14 +79,15 @@ export async function passGates(context: ApplyContext, node: string, gates: Gate
       ...(mayElect ? ['etcd has no leader, and may be about to elect one'] : []),
       ...quorumChecks(risksToQuorum(etcd, node, gates), etcd.slow),
       ...risksToApi(readyApis, node, gates),
-      ...unrest.flat(),
+      ...unfinishedChanges.flat(),
     ]);
   };
 
-  const pending = await waitAtGate(context, node, look);
+  const pending = await waitAtGate(context, node, check);
   if (pending.length) throw unsafe(node, pending);
 }
 
+/** Why etcd cannot lose this node's member now, or cannot add it if it joins. Empty if that is safe. */
 export function risksToQuorum(etcd: ClusterView['etcd'], node: string, gates: Gates): readonly string[] {
   const { joining, isStuck, keepsMembers, raisesQuota } = gates;
   if (joining) return etcd.mayNotAdd(joining.peerUrls);
@@ -87,6 +95,7 @@ export function risksToQuorum(etcd: ClusterView['etcd'], node: string, gates: Ga
   return etcd.mayNotLose(node, keepsMembers, raisesQuota);
 }
 
+/** Why the cluster cannot lose this node's API server now. Empty if that is safe. */
 export function risksToApi(
   readyApis: ReadonlySet<string>,
   node: string,
@@ -114,8 +123,8 @@ export const quorumChecks = (reasons: readonly string[], slow: readonly string[]
 export const waitAtGate = <T extends Pending = string>(
   { onEvent, signal, gateSeconds }: ApplyContext,
   node: string,
-  look: () => Promise<CheckResult<T>>,
-) => waitFor(look, { seconds: gateSeconds, signal, onPending: (pending) => onEvent({ kind: 'gate', node, pending }) });
+  check: () => Promise<CheckResult<T>>,
+) => waitFor(check, { seconds: gateSeconds, signal, onPending: (pending) => onEvent({ kind: 'gate', node, pending }) });
 
 /** The error for a node that cannot be updated safely now. */
 export function unsafe(node: string, pending: readonly Pending[]): BootstrapError {
@@ -128,7 +137,11 @@ export function unsafe(node: string, pending: readonly Pending[]): BootstrapErro
  * Unfinished changes on another node: a revision that is not confirmed yet, or a recent rollback.
  * @param isOurs the node is in `Gates.startedTogether`, so its unconfirmed revision is expected
  */
-async function unrestOn({ observer }: ApplyContext, node: ManagedNode, isOurs: boolean): Promise<readonly Pending[]> {
+async function unfinishedChangesOn(
+  { observer }: ApplyContext,
+  node: ManagedNode,
+  isOurs: boolean,
+): Promise<readonly Pending[]> {
   try {
     const facts = await node.agent.facts(factsRequest(node));
     const { reverted, clock } = facts;
@@ -138,10 +151,10 @@ async function unrestOn({ observer }: ApplyContext, node: ManagedNode, isOurs: b
     // shortly after a rollback, the pods that it replaces may still run and look healthy, so the node gets a full readiness check
     if (!reverted || clock - Date.parse(reverted.at) > RECENTLY_MS) return [];
 
-    const seen = checkReadiness(await observer.readiness(await observer.asFound(node)));
-    if (seen.kind === 'good') return [];
-    const message = `${node.name} has just rolled back revision ${reverted.revision}: ${pendingLine(seen.pending)}`;
-    return [{ code: 'unsafe', message, timedOut: anyTimedOut(seen.pending) }];
+    const readiness = checkReadiness(await observer.readiness(await observer.asFound(node)));
+    if (readiness.kind === 'good') return [];
+    const message = `${node.name} has just rolled back revision ${reverted.revision}: ${pendingLine(readiness.pending)}`;
+    return [{ code: 'unsafe', message, timedOut: anyTimedOut(readiness.pending) }];
   } catch (error) {
     if (!(error instanceof BootstrapError)) throw error;
     return [prefixed(`${node.name} cannot be checked`, errorCheck(node.name, error))];

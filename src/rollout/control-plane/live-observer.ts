@@ -40,6 +40,12 @@ import {
 import { type CheckFailure, checkReadiness, type ReadinessInput } from './readiness.ts';
 
 /**
+ * Implements `Observer` (`observer.ts`) with connections to the control-plane nodes. Most of this file gathers the
+ * facts that `readiness.ts` judges: first quick checks (health endpoints, mirror pods), then slow ones (kubelet,
+ * crashes, served certificates).
+ */
+
+/**
  * Milliseconds for which the results of the slow checks are reused while the quick ones still fail. Slow checks start processes on the
  * node, and running them often would delay the pods that are starting there.
  */
@@ -169,6 +175,7 @@ export function liveObserver(
 const readFiles = async ({ agent }: ManagedNode, paths: readonly string[]): Promise<readonly ManifestText[]> =>
   fileTexts(paths, await agent.read(paths));
 
+/** Gathers the input of `checkReadiness` for one poll. While the quick checks fail, the slow ones run only every `RECHECK_MS`. */
 async function readinessOf(
   node: ManagedNode,
   nodeClient: NodeClient,
@@ -306,13 +313,14 @@ const restartsIn = (runs: readonly PodRun[]): ReadonlyMap<string, number> =>
 function crashesIn(runs: readonly PodRun[], before: ReadonlyMap<string, number>): ReadonlyMap<string, number> {
   const crashes = new Map<string, number>();
   for (const { pod, uid, restarts } of runs) {
-    const had = before.get(uid) ?? 0;
+    const baseline = before.get(uid) ?? 0;
     // a pod that was re-created from the same manifest starts counting from zero
-    crashes.set(pod, Math.max(crashes.get(pod) ?? 0, restarts < had ? restarts : restarts - had));
+    crashes.set(pod, Math.max(crashes.get(pod) ?? 0, restarts < baseline ? restarts : restarts - baseline));
   }
   return crashes;
 }
 
+/** Checks the kubelet's health. After a restart, it must also renew its Lease, and stay healthy for `MIN_READY_MS`. */
 async function observeKubelet(
   node: ManagedNode,
   servers: readonly NodeClient[],
@@ -352,10 +360,10 @@ function checkEtcd({ members, disagreements, slowNodes }: EtcdView, node: string
 async function checkCertificates({ fileSet }: ManagedNode, nodeClient: NodeClient): Promise<readonly FailedCheck[]> {
   const served = await servedToClients(fileSet, nodeClient);
   return served.flatMap(({ server, path = '', certificate }) => {
-    const [wanted] = certificatesIn(String(fileSet.files.find((file) => file.path === path)?.content ?? ''));
-    if (!wanted) return [];
+    const [desired] = certificatesIn(String(fileSet.files.find((file) => file.path === path)?.content ?? ''));
+    if (!desired) return [];
     if (typeof certificate === 'string') return blame(server, { code: 'certificate', message: 'shows no certificate' });
-    if (isSameOrExtended(certificate, wanted)) return [];
+    if (isSameOrExtended(certificate, desired)) return [];
     return blame(server, { code: 'certificate', message: `serves another certificate than ${posix.basename(path)}` });
   });
 }

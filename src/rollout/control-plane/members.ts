@@ -12,6 +12,11 @@ import type { MemberChange } from '../plan/types.ts';
 import type { Survey } from '../survey.ts';
 import type { RolloutRequest } from './plan.ts';
 
+/**
+ * Decides which etcd members must join, leave or get a new address, so that they match the cluster file. Everything
+ * here is pure; `change-members.ts` makes the changes.
+ */
+
 type DesiredNode = Pick<ManagedNode, 'name' | 'fileSet'>;
 
 /** The parts of a `Survey` that decide about members. */
@@ -58,22 +63,22 @@ export const NO_MEMBER_CHANGES: MemberChanges = { dead: [], joining: [], leaving
  */
 export function memberChanges(
   { controlPlane, nodes, chosen, replaced }: MemberRequest,
-  { nodes: seen, view }: MemberSurvey,
+  { nodes: surveyed, view }: MemberSurvey,
 ): MemberChanges {
   const { etcd } = view;
   if (etcd.leader === undefined) return NO_MEMBER_CHANGES;
 
-  const wanted = controlPlane.flatMap((node) => {
-    const [own] = desiredMembers(node);
-    const member = own && etcd.members.find((each) => isOf(own, each));
-    const hasData = Boolean(seen.get(node.name)?.facts.etcdData.length);
-    return own ? [{ ...own, member, hasData }] : [];
+  const desired = controlPlane.flatMap((node) => {
+    const [desiredMember] = desiredMembers(node);
+    const member = desiredMember && etcd.members.find((each) => isOf(desiredMember, each));
+    const hasData = Boolean(surveyed.get(node.name)?.facts.etcdData.length);
+    return desiredMember ? [{ ...desiredMember, member, hasData }] : [];
   });
 
-  const removed = outsiders(controlPlane, { nodes: seen, view }, replaced);
-  if (removed.length) throw takenOut(removed);
+  const removed = outsiders(controlPlane, { nodes: surveyed, view }, replaced);
+  if (removed.length) throw removedMembersError(removed);
 
-  const joins = wanted.flatMap(({ member, hasData, ...own }): readonly PendingMember[] => {
+  const joins = desired.flatMap(({ member, hasData, ...own }): readonly PendingMember[] => {
     if (!chosen.has(own.node)) return [];
     const isPresent = hasData || etcd.answering.has(own.node);
     // an empty name means that the member was added but has never started. A learner that has started is kept only with its data:
@@ -86,22 +91,24 @@ export function memberChanges(
 
   // members are removed only if all nodes are connected and chosen: otherwise, an unmatched member may belong to an unreachable node
   const coversAllNodes = controlPlane.length === nodes.length && nodes.every((node) => chosen.has(node));
-  const gone = coversAllNodes ? etcd.members.filter((member) => !wanted.some((own) => isOf(own, member))) : [];
+  const unmatched = coversAllNodes
+    ? etcd.members.filter((member) => !desired.some((desiredMember) => isOf(desiredMember, member)))
+    : [];
   const isHealthy = ({ healthy, learner }: EtcdMemberView) => healthy && !learner;
 
   return {
-    dead: [...joins.flatMap(({ replaces }) => replaces ?? []), ...gone.filter((member) => !isHealthy(member))],
+    dead: [...joins.flatMap(({ replaces }) => replaces ?? []), ...unmatched.filter((member) => !isHealthy(member))],
     // members that were already added come first, because they must be in the `--initial-cluster` of the others
     joining: [...joins].sort((a, b) => Number(b.member !== undefined) - Number(a.member !== undefined)),
-    leaving: gone.filter(isHealthy),
+    leaving: unmatched.filter(isHealthy),
     misplaced: controlPlane
-      .filter((node) => chosen.has(node.name) && isMisplaced(node, seen, etcd))
+      .filter((node) => chosen.has(node.name) && isMisplaced(node, surveyed, etcd))
       .map(({ name }) => name),
   };
 }
 
 /**
- * Nodes with etcd data whose member the quorum does not list.
+ * The nodes that have etcd data, although etcd no longer lists their member.
  * @param replaced a node whose learner was added for a new machine. Until that has started, the data is from the old member
  */
 export function outsiders(
@@ -111,43 +118,48 @@ export function outsiders(
 ): readonly string[] {
   if (etcd.leader === undefined) return [];
 
-  const isListed = (own: DesiredMember) =>
-    etcd.members.some((member) => isOf(own, member) && (member.name !== '' || own.node !== replaced));
+  const isListed = (desiredMember: DesiredMember) =>
+    etcd.members.some(
+      (member) => isOf(desiredMember, member) && (member.name !== '' || desiredMember.node !== replaced),
+    );
   return controlPlane
     .flatMap(desiredMembers)
-    .filter((own) => nodes.get(own.node)?.facts.etcdData.length && !isListed(own))
+    .filter((desiredMember) => nodes.get(desiredMember.node)?.facts.etcdData.length && !isListed(desiredMember))
     .map(({ node }) => node);
 }
 
 function isMisplaced(
   node: DesiredNode,
-  seen: MemberSurvey['nodes'],
+  surveyed: MemberSurvey['nodes'],
   { members }: MemberSurvey['view']['etcd'],
 ): boolean {
   const moved = movedMember(node, members);
   // only if the member already runs with the desired address; otherwise, the step that changes its manifest also updates etcd
-  const now = seen.get(node.name)?.running.processes.get('etcd');
-  return moved !== undefined && now !== undefined && samePlaces(peerUrlsOf(now), moved.to);
+  const now = surveyed.get(node.name)?.running.processes.get('etcd');
+  return moved !== undefined && now !== undefined && sameUrls(peerUrlsOf(now), moved.to);
 }
 
 /** The member of a node and its desired peer URLs, if etcd lists other ones. */
 export function movedMember(node: DesiredNode, members: readonly EtcdMemberView[]) {
-  const [own] = desiredMembers(node);
-  const member = own && members.find(({ name }) => name === own.name);
+  const [desiredMember] = desiredMembers(node);
+  const member = desiredMember && members.find(({ name }) => name === desiredMember.name);
   // a single member has no peers
-  return member && members.length > 1 && !isAt(member, own.peerUrls) ? { member, to: own.peerUrls } : undefined;
+  return member && members.length > 1 && !isAt(member, desiredMember.peerUrls)
+    ? { member, to: desiredMember.peerUrls }
+    : undefined;
 }
 
-const samePlaces = (one: readonly string[], other: readonly string[]) =>
+const sameUrls = (one: readonly string[], other: readonly string[]) =>
   one.toSorted().join() === other.toSorted().join();
 
 /** Whether these are the member's peer URLs in etcd. */
-export const isAt = ({ peerUrls }: EtcdMemberView, urls: readonly string[]): boolean => samePlaces(peerUrls, urls);
+export const isAt = ({ peerUrls }: EtcdMemberView, urls: readonly string[]): boolean => sameUrls(peerUrls, urls);
 
+/** Whether an existing member is this desired one: it has the same name, or one of its peer URLs. */
 export const isOf = ({ name, peerUrls }: DesiredMember, member: EtcdMemberView): boolean =>
   member.name === name || member.peerUrls.some((url) => peerUrls.includes(url));
 
-function takenOut(nodes: readonly string[]): BootstrapError {
+function removedMembersError(nodes: readonly string[]): BootstrapError {
   const [has, is, its] = nodes.length === 1 ? ['has', 'is', 'its'] : ['have', 'are', 'their'];
   const message = `${listed(nodes)} ${has} etcd data, but ${is} no longer a member: a removed member cannot return with ${its} old data`;
   const command = nodes.length === 1 ? `nodes replace ${nodes.join()}` : 'recover';
@@ -159,7 +171,7 @@ function takenOut(nodes: readonly string[]): BootstrapError {
  * Sets startup flags such as `--initial-cluster`. Members with data keep their original flags, since a change would restart them
  * needlessly. New members get the list of members at the time when they join.
  */
-export function withFirstFlags(
+export function withInitialClusterFlags(
   controlPlane: readonly ManagedNode[],
   { dead, joining: joins }: MemberChanges,
   { nodes, view }: Pick<Survey, 'nodes' | 'view'>,

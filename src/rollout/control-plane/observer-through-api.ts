@@ -9,6 +9,11 @@ import type { NodeFiles } from '../../node-files/node-files.ts';
 import type { Pki } from '../../pki/pki.ts';
 import { clusterView, moveLeaderFrom, type Observer } from './observer.ts';
 
+/**
+ * Observes etcd and the API servers through the Kubernetes API, for commands that have no SSH access to the
+ * control-plane nodes.
+ */
+
 interface ApiAccess {
   readonly api: ApiClient;
   readonly cluster: Cluster;
@@ -25,8 +30,7 @@ export function observerThroughApi(access: ApiAccess): Pick<Observer, 'cluster' 
     cluster: async () => {
       await using etcd = await forwardToEtcd(api, rendered, signal);
       const [reports, readyApis] = await Promise.all([etcd.reports(), findReadyApis(access)]);
-      const view = clusterView(etcdView(reports), readyApis, nodes, cluster.etcd.kind === 'local');
-      return view;
+      return clusterView(etcdView(reports), readyApis, nodes, cluster.etcd.kind === 'local');
     },
 
     moveLeader: async (node) => {
@@ -46,8 +50,8 @@ async function findReadyApis({ api, rendered, signal }: ApiAccess): Promise<Read
 
   const responding = reportedReady.map(async ({ node }) => {
     const path = `${PATHS.nodes.named(node.toLowerCase())}/proxy/healthz`;
-    const answer = await api.request('GET', path, { seconds: 5, signal }).catch(ignoreProbeError);
-    return answer && isSuccess(answer) ? [node] : [];
+    const response = await api.request('GET', path, { seconds: 5, signal }).catch(ignoreProbeError);
+    return response && isSuccess(response) ? [node] : [];
   });
   return new Set((await Promise.all(responding)).flat());
 }

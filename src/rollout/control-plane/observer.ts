@@ -20,6 +20,11 @@ import type { Watch } from '../../util/wait.ts';
 import type { StepContext, StepExpectations } from '../step.ts';
 import type { ReadinessInput } from './readiness.ts';
 
+/**
+ * The interface through which a rollout observes the control plane, and the helpers that its implementations share:
+ * `live-observer.ts` over SSH, and `observer-through-api.ts` without.
+ */
+
 /** The current state of the control plane. */
 export interface ClusterView {
   /** Nodes with a ready kube-apiserver. */

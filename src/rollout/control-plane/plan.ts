@@ -12,12 +12,23 @@ import { upgradeFindings } from '../evidence/upgrade.ts';
 import { nodeChanges } from '../plan/has-changes.ts';
 import { withDrainsForMovedPods } from '../plan/kubelet-state.ts';
 import { makePlan } from '../plan/make-plan.ts';
-import { hasOnlyBegun, type Situation } from '../plan/order.ts';
+import { isFirstBootInProgress, type Situation } from '../plan/order.ts';
 import type { Plan } from '../plan/types.ts';
 import { findBlockers, type PlannedNode, planNodeChanges, type Survey, type Surveyed, survey } from '../survey.ts';
-import { type MemberChanges, memberChanges, memberSteps, NO_MEMBER_CHANGES, withFirstFlags } from './members.ts';
+import {
+  type MemberChanges,
+  memberChanges,
+  memberSteps,
+  NO_MEMBER_CHANGES,
+  withInitialClusterFlags,
+} from './members.ts';
 import type { Observer } from './observer.ts';
 import { lacksDataForQuorum } from './quorum-data.ts';
+
+/**
+ * Plans the update of the control-plane nodes: reads them, rejects harmful changes, and compares their files and etcd
+ * members with the desired ones. `roll-out.ts` carries out the result.
+ */
 
 /** The input of a plan, except for what is read from the nodes. */
 export interface RolloutRequest
@@ -88,30 +99,34 @@ export async function planFromNodes(
   state?: ClusterState,
 ): Promise<Planned> {
   const { chosen, cluster, now, isOutdated = false, keepsMembers = false } = request;
-  const found = await survey(request, observer, state);
-  if (!isOutdated) await rejectMovedCluster(request, found);
+  const surveyResult = await survey(request, observer, state);
+  if (!isOutdated) await rejectMovedCluster(request, surveyResult);
 
-  const situation = { ...found.situation, needsRecovery: await lacksDataForQuorum(request, found) };
-  const isMembershipFixed = isOutdated || keepsMembers || !request.hasOwnEtcd || hasOnlyBegun(situation.nodes);
-  const members = isMembershipFixed ? NO_MEMBER_CHANGES : memberChanges(request, found);
-  const controlPlane = keepsMembers ? request.controlPlane : withFirstFlags(request.controlPlane, members, found);
+  const situation = { ...surveyResult.situation, needsRecovery: await lacksDataForQuorum(request, surveyResult) };
+  const isMembershipFixed = isOutdated || keepsMembers || !request.hasOwnEtcd || isFirstBootInProgress(situation.nodes);
+  const members = isMembershipFixed ? NO_MEMBER_CHANGES : memberChanges(request, surveyResult);
+  const controlPlane = keepsMembers
+    ? request.controlPlane
+    : withInitialClusterFlags(request.controlPlane, members, surveyResult);
 
-  const change = await clusterChange({ ...request, controlPlane }, found, observer);
+  const change = await clusterChange({ ...request, controlPlane }, surveyResult, observer);
   const emulationEnd = findEmulationEnd(change);
   if (emulationEnd) request.onEmulationEnd?.(emulationEnd);
   if (!isOutdated) rejectAll(await rejectionsOf(change));
 
-  const plannedAlone = controlPlane
+  const plannedSeparately = controlPlane
     .filter(({ name }) => chosen.has(name))
     .map((node): PlannedNode => {
-      const seen = found.nodes.get(node.name);
-      if (!seen) throw new Error(`${node.name} was not read`);
-      return { ...seen, node, plan: planNodeChanges(node, seen, now()) };
+      const surveyed = surveyResult.nodes.get(node.name);
+      if (!surveyed) throw new Error(`${node.name} was not read`);
+      return { ...surveyed, node, plan: planNodeChanges(node, surveyed, now()) };
     });
-  const chosenNodes = withDrainsForMovedPods(plannedAlone);
+  const chosenNodes = withDrainsForMovedPods(plannedSeparately);
 
   // a client for each ready API server: a view with only one ready node makes `request.api` choose that node
-  const apis = [...found.view.readyApis].map((node) => request.api({ ...found.view, readyApis: new Set([node]) }));
+  const apis = [...surveyResult.view.readyApis].map((node) =>
+    request.api({ ...surveyResult.view, readyApis: new Set([node]) }),
+  );
   const { warnings, unknown: unchecked } = await upgradeFindings(change, await Promise.all(apis));
   const unknown = [...unknownVersions(change), ...unchecked];
 
@@ -126,14 +141,14 @@ export async function planFromNodes(
     order: request.rollback?.order,
     createsNewEtcd: request.createsNewEtcd === true,
     joining: new Set(members.joining.map(({ node }) => node)),
-    members: memberSteps(members, found.view.etcd.members),
+    members: memberSteps(members, surveyResult.view.etcd.members),
   });
   const plan: Plan = emulationEnd ? { ...basePlan, emulationEnd } : basePlan;
 
   const nodes = plan.nodes.flatMap((nodePlan) => chosenNodes.filter((each) => each.plan === nodePlan));
   return {
     plan,
-    survey: found,
+    survey: surveyResult,
     change,
     controlPlane,
     nodes,
@@ -158,7 +173,8 @@ function warnOfOldMembers({ etcd }: Situation): readonly string[] {
 }
 
 /**
- * Before a first boot, this takes three seconds or more if no machine has the address of the endpoint yet.
+ * Before a first boot, checks that no API server of this cluster runs already. That takes three seconds or more if no machine has
+ * the address of the endpoint yet.
  * @throws BootstrapError `refused` if the plan creates a cluster that already runs on other machines
  */
 export async function rejectSecondCluster(request: RolloutRequest, planned: Planned): Promise<void> {

@@ -4,6 +4,11 @@ import { dataForQuorum, readMembership } from '../../health/etcd/data/voters.ts'
 import type { Survey, Surveyed } from '../survey.ts';
 
 /**
+ * Finds out whether enough control-plane nodes still have etcd data for a quorum. Otherwise the cluster needs
+ * `recover`.
+ */
+
+/**
  * Finds the nodes with usable etcd data, and whether they are enough for a quorum. An unreachable node is assumed to have data.
  * @throws BootstrapError if a node cannot be read
  */

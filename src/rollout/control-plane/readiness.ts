@@ -6,6 +6,8 @@ import { blame, type FailedCheck, isBlamed, type Pending, pendingText } from '..
 import { count } from '../../util/text.ts';
 import type { CheckResult } from '../../util/wait.ts';
 
+/** Judges whether a control-plane node is ready after its update. It is pure: `live-observer.ts` gathers the input. */
+
 /** The result of a check: undefined if it passed, otherwise what is wrong. */
 export type CheckFailure = Pending | undefined;
 

@@ -3,6 +3,12 @@ import type { Replacement } from '../../pki/records/replacement.ts';
 import type { DesiredMember } from '../../rules/desired-members.ts';
 import { isAt, isOf } from './members.ts';
 
+/**
+ * Decides the next change of etcd while a control-plane machine is replaced without SSH. `nodes replace --user-data`
+ * prepares: it removes the old member and adds a learner. After the new machine has booted, `apply --objects` promotes
+ * that learner.
+ */
+
 /** What the decisions about replacing a machine without SSH are based on. */
 export interface ReplacementFacts {
   /** The member that the new machine will run. */
@@ -61,6 +67,7 @@ export function nextPreparationStep(facts: ReplacementFacts): PreparationStep {
     return { kind: 'prepared', hasStarted };
   }
 
+  // a voting member that differs from the recorded old one is that of the new machine
   const isNew = facts.recorded?.node === facts.own.node && facts.recorded.oldMemberId !== member.id;
   const isRunning = member.healthy || !facts.disconnected.includes(member.id);
   if (isNew && isRunning && !facts.hasOutdatedPods) return { kind: 'joined' };

@@ -5,6 +5,11 @@ import { judgeRollback } from '../evidence/rollback.ts';
 import { hasActivationStarted } from '../step.ts';
 import { currentRevisionFiles, type PlannedNode } from '../survey.ts';
 
+/**
+ * Finds the "guards" of a rollback: the conditions that the node itself checks before it returns to its previous
+ * revision, for example that no data is encrypted with a key that this revision lacks.
+ */
+
 /** What a node runs after the rollback of its step. A revision that was never confirmed is rolled back to the current revision. */
 export async function readRollbackTarget(planned: PlannedNode): Promise<Running> {
   const fileSet = hasActivationStarted(planned.plan) ? await currentRevisionFiles(planned) : undefined;

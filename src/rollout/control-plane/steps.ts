@@ -6,7 +6,7 @@ import type { FailedCheck } from '../../util/failed-check.ts';
 import { type CheckResult, checkResult } from '../../util/wait.ts';
 import { type DisruptiveStep, disruptNode, type StepActions } from '../disrupt-node.ts';
 import { keepStep } from '../end-transaction.ts';
-import { STOPS_BEFORE } from '../plan/make-plan.ts';
+import { STOPS_BEFORE } from '../plan/plan-node.ts';
 import type { FileChange } from '../plan/types.ts';
 import {
   buildDrainAction,
@@ -25,6 +25,11 @@ import { type Gates, passGates } from './gates.ts';
 import type { PendingMember } from './members.ts';
 import type { ApplyContext, Observer } from './observer.ts';
 import { checkReadiness } from './readiness.ts';
+
+/**
+ * Builds the steps of a rolling update of the control plane. It adds the gates and the handling of etcd members to the
+ * step of any node (`../step.ts`).
+ */
 
 export interface ControlPlaneStep extends RevisionStep {
   /** Undefined if the minor version of etcd does not change. */
@@ -69,13 +74,13 @@ export function rollingSteps(
   steps: readonly ControlPlaneStep[],
 ): readonly NodeStep[] {
   return steps.map((step, i) => {
-    const { node, plan, hasBefore, minorUpgrade, joining, isStuck, raisesQuota } = step;
+    const { node, plan, hasRollbackTarget, minorUpgrade, joining, isStuck, raisesQuota } = step;
     // an earlier run may have started several nodes together, because there was no quorum to lose
     const begun = steps.slice(i + 1).filter((each) => hasActivationStarted(each.plan));
     const startedTogether = new Set(begun.map((each) => each.node.name));
     const gates = { controlPlane, nodes, keepsMembers, raisesQuota, startedTogether };
     // an earlier run has already installed the files, but has not confirmed the revision
-    const isMade = plan.unfinished?.state === 'placed' && plan.changes.every(awaitsPromotion);
+    const isAlreadyApplied = plan.unfinished?.state === 'placed' && plan.changes.every(awaitsPromotion);
     const etcdChange = plan.pods.find(({ pod }) => pod === 'etcd');
 
     const begin = async (permit: Permit): Promise<StepActions> => {
@@ -86,13 +91,13 @@ export function rollingSteps(
       const awaitSafe = () => passGates(context, node.name, { ...gates, keepsMembers: true });
       const beforeRollback = async () => {
         // a revision from an earlier run may have run for hours, and other nodes may depend on this node now
-        if (isMade) await awaitSafe();
+        if (isAlreadyApplied) await awaitSafe();
         await moveBack?.();
       };
       const checks = memberChecks(context, { ...step, permit }, beforeRollback);
 
       // no automatic rollback to a revision that can no longer start
-      const confirmSeconds = hasBefore && !minorUpgrade?.isLast ? context.confirmSeconds : 0;
+      const confirmSeconds = hasRollbackTarget && !minorUpgrade?.isLast ? context.confirmSeconds : 0;
       return buildRevisionActions(
         { ...context, confirmSeconds },
         { ...checks, awaitSafe },
@@ -109,7 +114,7 @@ export function rollingSteps(
         isStuck,
         stopsEtcd: !joining && etcdChange !== undefined && etcdChange.kind !== 'start',
       },
-      isMade,
+      isAlreadyApplied,
       drain: buildDrainAction(context, step),
       verify: async () => rejectStaleNodePlan(step, await node.agent.facts(factsRequest(node))),
       begin,
@@ -144,8 +149,8 @@ function memberChecks(
         learner = undefined;
       }
 
-      const seen = ignoreComponents(await standardChecks.isReady(), step.failing ?? []);
-      return learner && seen.kind === 'pending' ? { ...seen, pending: withJoiningFirst(seen.pending) } : seen;
+      const result = ignoreComponents(await standardChecks.isReady(), step.failing ?? []);
+      return learner && result.kind === 'pending' ? { ...result, pending: withJoiningFirst(result.pending) } : result;
     },
 
     mustKeep: async (pending) => {
@@ -161,9 +166,9 @@ function memberChecks(
   };
 }
 
-function ignoreComponents(seen: CheckResult<FailedCheck>, components: readonly string[]): CheckResult<FailedCheck> {
-  if (seen.kind === 'good' || !components.length) return seen;
-  return checkResult(seen.pending.filter(({ component = '' }) => !components.includes(component)));
+function ignoreComponents(result: CheckResult<FailedCheck>, components: readonly string[]): CheckResult<FailedCheck> {
+  if (result.kind === 'good' || !components.length) return result;
+  return checkResult(result.pending.filter(({ component = '' }) => !components.includes(component)));
 }
 
 /**

@@ -5,6 +5,11 @@ import { BootstrapError } from '../../util/errors.ts';
 import { surveyQuorumData } from '../control-plane/quorum-data.ts';
 import type { Survey, Surveyed } from '../survey.ts';
 
+/**
+ * Detects that the control-plane machines have moved to new addresses, and rejects a move after which etcd has no
+ * quorum.
+ */
+
 type Nodes = Pick<Surveyed, 'controlPlane' | 'nodes'>;
 
 /** Observes whether the etcd members have new addresses. */

@@ -15,6 +15,11 @@ import { unconfirmedIn } from '../plan/has-changes.ts';
 import { isFirstBootUnfinished } from '../plan/order.ts';
 import type { Survey } from '../survey.ts';
 
+/**
+ * Builds the `ClusterChange`: the current and the desired settings of each control-plane node, which the rules in
+ * `src/rules` judge.
+ */
+
 /** A change with everything that `apply` observes, and with access to the API. */
 export interface ClusterChange extends DataChange {
   readonly etcd: ClusterView['etcd'];

@@ -1,11 +1,16 @@
 import { unreadableObjects } from '../../health/checks/upgrade-findings.ts';
 import { listNodes } from '../../health/state/node-objects.ts';
 import { apiAddress, type NetworkObjects, readSubnets } from '../../rules/network.ts';
-import { isTaken, type LiveChange } from '../../rules/rejection.ts';
+import { isAlreadyInUse, type LiveChange } from '../../rules/rejection.ts';
 import { findRejections, type GivenEvidence, type RuleRejection } from '../../rules/rules.ts';
 import { ignoreBootstrapError } from '../../util/errors.ts';
 import type { ClusterChange } from './cluster-change.ts';
 import { type ObjectReader, readBalancers, readNetwork } from './network-objects.ts';
+
+/**
+ * Passes a change of the control plane to the rules in `src/rules`. They have no API client, so the facts that they
+ * need (their "evidence") are read here.
+ */
 
 /** Gives the rules what `apply` observes of the control plane, etcd and the API. Rollbacks pass the same rules. */
 export async function rejectionsOf(change: ClusterChange): Promise<readonly RuleRejection[]> {
@@ -25,7 +30,10 @@ export async function rejectionsOf(change: ClusterChange): Promise<readonly Rule
   return findRejections('apply', { processes: change, keys: change, live, ...ofObjects });
 }
 
-/** @param api undefined if it is down */
+/**
+ * The evidence for the rules about networks and load balancers.
+ * @param api undefined if it is down
+ */
 export async function evidenceOfObjects(change: ClusterChange, api: ObjectReader | undefined): Promise<GivenEvidence> {
   const { networking, controlPlane, served } = change;
   if (!networking) return {};
@@ -36,11 +44,11 @@ export async function evidenceOfObjects(change: ClusterChange, api: ObjectReader
     readNetwork(api, networking),
     getsBalancers ? readBalancers(api, served) : undefined,
   ]);
-  const isDomainTaken = isTaken(change, ({ kubelet }) => kubelet?.['clusterDomain'] === networking.dnsDomain);
+  const isDomainTaken = isAlreadyInUse(change, ({ kubelet }) => kubelet?.['clusterDomain'] === networking.dnsDomain);
   return { network: isDomainTaken ? { ...network, dnsDomain: undefined } : network, balancers };
 }
 
-/** A cluster that is down starts with its old addresses. */
+/** Without an API, the address of the Service `kubernetes` is derived from the current flags of the API servers. */
 function networkInFlags({ running }: ClusterChange, desired: NetworkObjects['desired']): NetworkObjects {
   const addresses = [...running.values()].map((each) => apiAddress(readSubnets(each).serviceSubnets));
   if (addresses.includes(apiAddress(desired.serviceSubnets))) return { desired };

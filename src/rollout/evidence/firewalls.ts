@@ -13,6 +13,11 @@ import { MACHINES_AT_ONCE, mapConcurrent } from '../../util/concurrency.ts';
 import { scaled } from '../../util/timeouts.ts';
 
 /**
+ * Reads through the API which sources the firewalls of the nodes admit, for `src/rules/firewalls.ts`. Each node records
+ * them in a file, which its kubelet serves among the logs.
+ */
+
+/**
  * What the rules need to know about the firewalls of a running cluster.
  * @throws ProbeError if the API does not respond
  */
@@ -38,21 +43,23 @@ export async function poolRejections(api: ReadingApi, cluster: Cluster, pool: Cl
 
 const SECONDS = 5;
 
-/** Nodes without a record have no firewall that we have restricted. */
+/** Reads the record of each node. A node without one has no firewall that bootstrap has restricted. */
 async function readFirewalls(api: ReadingApi, cluster: Cluster, objects: readonly Node[]) {
-  // without the field, only its removal can have left rules, and the control plane shows that
-  const isAsked = (object: Node) =>
+  // without `firewallSources`, rules can only be left from before its removal, so querying the control-plane nodes is enough
+  const shouldQuery = (object: Node) =>
     cluster.networking.firewallSources !== undefined ||
     cluster.controlPlaneNodes.some(({ name }) => isObjectOf(object, name));
 
   const read = async (node: Node) => {
     const path = `${PATHS.nodes.named(nameOf(node))}/proxy/logs/${SOURCES_RECORD}`;
     // for any other type, the kubelet responds with 406
-    const answer = await api.request('GET', path, { accept: '*/*', seconds: scaled(SECONDS) }).catch(ignoreProbeError);
-    const sources = answer?.status === 200 ? outermost(answer.text.split(/\s+/)) : [];
-    return { node, sources, isUnknown: !answer || answer.status >= 500 };
+    const response = await api
+      .request('GET', path, { accept: '*/*', seconds: scaled(SECONDS) })
+      .catch(ignoreProbeError);
+    const sources = response?.status === 200 ? outermost(response.text.split(/\s+/)) : [];
+    return { node, sources, isUnknown: !response || response.status >= 500 };
   };
-  const running = objects.filter((object) => isAsked(object) && !hasStoppedReporting(object));
+  const running = objects.filter((object) => shouldQuery(object) && !hasStoppedReporting(object));
   const all = await mapConcurrent(running, read, MACHINES_AT_ONCE);
   return { firewalls: all.filter(({ sources }) => sources.length), unknown: all.filter(({ isUnknown }) => isUnknown) };
 }

@@ -6,17 +6,16 @@ import { nameOf, readManifest } from '../../kubernetes/api/manifest.ts';
 import { type ApiPath, type ConfigMap, PATHS } from '../../kubernetes/api/objects.ts';
 import { serverIn } from '../../render/credentials/kubeconfig.ts';
 import { PORTS } from '../../render/layout.ts';
-import {
-  type Balancers,
-  isWithin,
-  type Networking,
-  type NetworkObjects,
-  PLUGINS,
-  usesDefaultPort,
-} from '../../rules/network.ts';
+import type { Balancers } from '../../rules/api-endpoint.ts';
+import { isWithin, type Networking, type NetworkObjects, PLUGINS, usesDefaultPort } from '../../rules/network.ts';
 import { suggest } from '../../util/advice.ts';
 import { below, type JsonMap } from '../../util/json.ts';
 import { listed } from '../../util/text.ts';
+
+/**
+ * Reads the subnets, the DNS domain, the network plugin and the load balancers of a running cluster from its API
+ * objects, for the rules in `src/rules`. Also warns of configured ranges that are not in effect.
+ */
 
 /** The part of the API client that etcd data can also provide. */
 export type ObjectReader = Pick<ApiClient, 'what' | 'request' | 'list'>;
@@ -63,8 +62,8 @@ async function findPlugin(api: ObjectApi, { plugin }: Networking): Promise<Netwo
 
 async function readFlannelConfig(api: ObjectApi): Promise<string | undefined> {
   const path = PATHS.configMaps.named('kube-flannel', 'kube-flannel-cfg');
-  const answer = await requestWithRetry(api, 'GET', path, {}, retryFor(10));
-  const config = isSuccess(answer) ? bodyOf<ConfigMap>(answer) : undefined;
+  const response = await requestWithRetry(api, 'GET', path, {}, retryFor(10));
+  const config = isSuccess(response) ? bodyOf<ConfigMap>(response) : undefined;
 
   // `apply` does not overwrite a port that the user has edited into the ConfigMap
   const managers = config?.metadata?.managedFields ?? [];
@@ -84,11 +83,11 @@ export async function serviceRangeWarnings(api: Pick<ApiClient, 'list'>, { servi
   const ranges = serviceCidrs.flatMap(({ spec }) => spec?.cidrs ?? []);
 
   return defaultRanges.flatMap((range, i) => {
-    const wanted = serviceSubnets[i] ?? '';
+    const desired = serviceSubnets[i] ?? '';
     const start = `spec.networking.serviceSubnet: the ServiceCIDR \`kubernetes\` cannot change, and Services still get addresses in ${range}`;
-    if (!isWithin(range, wanted)) return [`${start}. Restore that range in the cluster file`];
-    if (ranges.some((each) => isWithin(wanted, each))) return [];
-    return [`${start} only. To use all of ${wanted}, add a ServiceCIDR object with that range`];
+    if (!isWithin(range, desired)) return [`${start}. Restore that range in the cluster file`];
+    if (ranges.some((each) => isWithin(desired, each))) return [];
+    return [`${start} only. To use all of ${desired}, add a ServiceCIDR object with that range`];
   });
 }
 

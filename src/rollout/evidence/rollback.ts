@@ -7,6 +7,11 @@ import type { Running } from '../../rules/running.ts';
 import type { ClusterChange } from './cluster-change.ts';
 import { rejectionsOf } from './evidence.ts';
 
+/**
+ * Checks whether the rollback of one control-plane node would do harm. A rollback is a change too, so it must pass the
+ * rules in `src/rules`. The result is given to the node, which enforces it (templates/node/parts/guards.sh).
+ */
+
 /** The return of one control-plane node from an unconfirmed revision. */
 interface NodeRollback {
   readonly node: string;

@@ -17,8 +17,8 @@ export async function upgradeFindings(
   const unknown: string[] = [];
 
   // each kube-apiserver only counts the requests it has received itself. A string is the reason why a query has failed
-  const answers = await Promise.all(clients.map((client) => removedApis(client, nextMinor)));
-  const failure = answers.find((answer) => typeof answer === 'string');
+  const responses = await Promise.all(clients.map((client) => removedApis(client, nextMinor)));
+  const failure = responses.find((response) => typeof response === 'string');
   if (failure !== undefined) unknown.push(`whether clients use APIs that 1.${nextMinor} no longer has: ${failure}`);
 
   const [client] = clients;
@@ -30,7 +30,7 @@ export async function upgradeFindings(
       warnings.push(`the webhook ${name} does not respond: without it, pods and nodes cannot be changed`);
   }
 
-  const requested = [...new Set(answers.filter((answer) => typeof answer !== 'string').flat())];
+  const requested = [...new Set(responses.filter((response) => typeof response !== 'string').flat())];
   if (requested.length) {
     const why = `1.${nextMinor} no longer has it, and it was requested since an API server started`;
     unknown.push(`whether clients still need ${listed(requested)}: ${why}`);

@@ -15,6 +15,11 @@ import { markNode } from './mark-nodes.ts';
 import { applyOne, type KeptField, SUBJECTS_FIELD } from './server-side-apply.ts';
 import { subjectChanges } from './subjects.ts';
 
+/**
+ * Applies the API objects that bootstrap manages itself, such as kube-proxy and RBAC rules. `diff-objects.ts` previews
+ * the same changes.
+ */
+
 interface ObjectOutcome {
   /** E.g. `ConfigMap kube-system/kubeadm-config`, `Node cp1`. */
   readonly object: string;
@@ -42,7 +47,7 @@ export const REGISTER_SECONDS = scaled(120);
  * @returns also fields that other managers own and that were not changed, and nodes that did not register in time
  * @throws BootstrapError if the kube-apiserver does not respond in time or rejects an object
  */
-export async function applyObjects(api: ObjectApi, wanted: ClusterObjects, options: ApplyObjectsOptions = {}) {
+export async function applyObjects(api: ObjectApi, desired: ClusterObjects, options: ApplyObjectsOptions = {}) {
   const retry = options.retry ?? retryFor(60, options.signal);
   const registerRetry = options.registerRetry ?? retryFor(REGISTER_SECONDS, options.signal);
   const outcomes: ObjectOutcome[] = [];
@@ -52,7 +57,7 @@ export async function applyObjects(api: ObjectApi, wanted: ClusterObjects, optio
     options.onProgress?.(outcome);
   };
 
-  for (const group of groupByRank(wanted.objects, applyRank)) {
+  for (const group of groupByRank(desired.objects, applyRank)) {
     await mapConcurrent(group, async (object) => {
       const before = await readObject(api, objectPath(object), objectName(object), retry);
       const applied = await applyOne(api, object, retry);
@@ -62,7 +67,7 @@ export async function applyObjects(api: ObjectApi, wanted: ClusterObjects, optio
     });
   }
 
-  await mapConcurrent(wanted.unused ?? [], async (object) => {
+  await mapConcurrent(desired.unused ?? [], async (object) => {
     const path = objectPath(object);
     const name = objectName(object);
     if (!(await readObject(api, path, name, retry))) return;
@@ -71,7 +76,7 @@ export async function applyObjects(api: ObjectApi, wanted: ClusterObjects, optio
   });
 
   // each round sets the labels and taints of the nodes that have registered by then, so a late node delays no other
-  const unmarked = new Set(wanted.nodes);
+  const unmarked = new Set(desired.nodes);
   const markRegistered = async () => {
     await mapConcurrent([...unmarked], async (marks) => {
       const outcome = await markNode(api, marks, retry);
@@ -83,7 +88,7 @@ export async function applyObjects(api: ObjectApi, wanted: ClusterObjects, optio
   };
 
   const { seconds, signal = new AbortController().signal } = registerRetry;
-  const paths = wanted.nodes.map(({ node }) => PATHS.nodes.named(node));
+  const paths = desired.nodes.map(({ node }) => PATHS.nodes.named(node));
   const watch = watchObjects(api, paths);
   const unregistered = await waitFor(markRegistered, { seconds, signal, watch, onPending: options.onWaiting });
   return { outcomes, kept, unregistered };
@@ -98,10 +103,10 @@ function outcomeOf(before: JsonMap | undefined, after: JsonMap): ObjectOutcome['
  * Applies or deletes only those of bootstrap's own bindings that grant access to subjects which are not desired.
  * @returns the changes, with these subjects
  */
-export async function removeOtherSubjects(api: ObjectApi, wanted: ClusterObjects, retry: RetryOptions) {
+export async function removeOtherSubjects(api: ObjectApi, desired: ClusterObjects, retry: RetryOptions) {
   const selectObjects = (isSelected: (object: ClusterObject) => unknown): ClusterObjects => ({
-    objects: wanted.objects.filter(isSelected),
-    unused: wanted.unused?.filter(isSelected) ?? [],
+    objects: desired.objects.filter(isSelected),
+    unused: desired.unused?.filter(isSelected) ?? [],
     nodes: [],
   });
 

@@ -20,6 +20,8 @@ import { compareMarks } from './mark-nodes.ts';
 import { applyOne, type KeptField } from './server-side-apply.ts';
 import { subjectChanges } from './subjects.ts';
 
+/** Compares desired API objects with the live ones, and describes the differences as the rows of a plan. */
+
 /**
  * Called with every object that the user has no permission to read. Passing it selects read-only mode: only GET requests are
  * sent, and the result of the apply is calculated locally.
@@ -52,20 +54,20 @@ export const changeOf = (target: Target, fields: readonly string[]): readonly Ob
  */
 export async function diffObjects(
   api: ObjectApi,
-  wanted: ClusterObjects,
+  desired: ClusterObjects,
   { retry = retryFor(10), onHidden }: { readonly retry?: RetryOptions; readonly onHidden?: OnHidden } = {},
 ) {
-  const objects = await mapConcurrent(wanted.objects, (object) => diffObject(api, object, retry, onHidden));
-  const deletions = await mapConcurrent(wanted.unused ?? [], async (object): Promise<readonly ObjectChange[]> => {
+  const objects = await mapConcurrent(desired.objects, (object) => diffObject(api, object, retry, onHidden));
+  const deletions = await mapConcurrent(desired.unused ?? [], async (object): Promise<readonly ObjectChange[]> => {
     const live = await readLive(api, object, retry, onHidden);
     if (!live || live === 'hidden') return [];
     return [{ ...deletionOf(object), ...subjectChanges(object, live, undefined) }];
   });
 
-  const registered = wanted.nodes.length ? await listNodes(retryingApi(api, retry)) : [];
+  const registered = desired.nodes.length ? await listNodes(retryingApi(api, retry)) : [];
   const unregistered: string[] = [];
   const nodeChanges: ObjectChange[] = [];
-  for (const marks of wanted.nodes) {
+  for (const marks of desired.nodes) {
     const node = registered.find((each) => nameOf(each) === marks.node);
     if (!node) {
       unregistered.push(marks.node);
@@ -128,11 +130,11 @@ export async function readLive(
   if (!onHidden) return readObject(api, objectPath(object), objectName(object), retry);
   if (object.kind === 'Secret') return 'hidden';
 
-  const answer = await requestWithRetry(api, 'GET', objectPath(object), {}, retry);
-  if (answer.status === 403) return 'hidden';
-  if (isMissing(answer)) return undefined;
-  if (isSuccess(answer) && isMap(answer.body)) return answer.body;
-  throw rejection(answer, `return ${objectName(object)}`);
+  const response = await requestWithRetry(api, 'GET', objectPath(object), {}, retry);
+  if (response.status === 403) return 'hidden';
+  if (isMissing(response)) return undefined;
+  if (isSuccess(response) && isMap(response.body)) return response.body;
+  throw rejection(response, `return ${objectName(object)}`);
 }
 
 /** Fields that the kube-apiserver sets. */

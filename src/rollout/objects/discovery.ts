@@ -6,15 +6,17 @@ import type { ApiResource, ClusterObject } from '../../render/cluster/object.ts'
 import { mapConcurrent, pause } from '../../util/concurrency.ts';
 import type { JsonMap } from '../../util/json.ts';
 
+/** Uses API discovery to find the resource and the path of any kind, including custom resources. */
+
 type FindResource = (of: Pick<AddonObject, 'apiVersion' | 'kind'>) => Promise<ApiResource | undefined>;
 
 /** Reads a discovery document; undefined if it does not exist. */
 async function readDocument<T extends JsonMap>(api: ObjectApi, path: string): Promise<T | undefined> {
-  const answer = await requestWithRetry(api, 'GET', path, {}, retryFor(10));
+  const response = await requestWithRetry(api, 'GET', path, {}, retryFor(10));
   // a plain-text response for an unknown group or version
-  if (answer.status === 404) return undefined;
-  if (isSuccess(answer)) return bodyOf<T>(answer);
-  throw rejection(answer, `return ${path}`);
+  if (response.status === 404) return undefined;
+  if (isSuccess(response)) return bodyOf<T>(response);
+  throw rejection(response, `return ${path}`);
 }
 
 const resourcesAt = async (api: ObjectApi, path: string) =>

@@ -5,6 +5,11 @@ import type { ClusterObject } from '../../render/cluster/object.ts';
 import { below, isList, isMap, type Json, type JsonMap, sameJson } from '../../util/json.ts';
 import { isOverwritten } from './server-side-apply.ts';
 
+/**
+ * Predicts the result of a server-side apply from `metadata.managedFields`, for read-only users, who may not send a dry
+ * run.
+ */
+
 /** The owners of a field and of all fields below it, from `metadata.managedFields` (kubernetes.io, "Field management"). */
 interface Owners {
   /** Fields that bootstrap has applied; undefined if none. */
@@ -12,14 +17,14 @@ interface Owners {
   readonly others: readonly { readonly manager: string; readonly fields: JsonMap }[];
 }
 
-/** An atomic field, such as the rules of a Role, can only be applied as a whole, so everything below it counts as bootstrap's. */
+/** An atomic field, such as the rules of a Role, is always replaced completely, so everything below it counts as bootstrap's. */
 const OWNERS_IN_ATOMIC_FIELD: Owners = { own: {}, others: [] };
 
 /**
  * Finds the fields that a server-side apply would change, only by reading. Fields of other managers are kept. Fields that only
  * bootstrap owns and that are no longer desired are removed.
  */
-export function fieldsToChange(live: ApiObject, wanted: ClusterObject): readonly string[] {
+export function fieldsToChange(live: ApiObject, desired: ClusterObject): readonly string[] {
   const entries = live.metadata?.managedFields ?? [];
   const own = entries.filter(({ manager, operation }) => manager === 'bootstrap' && operation === 'Apply');
   const owners: Owners = {
@@ -29,7 +34,7 @@ export function fieldsToChange(live: ApiObject, wanted: ClusterObject): readonly
       .map((entry) => ({ manager: entry.manager ?? '', fields: mapAt(entry, 'fieldsV1') ?? {} })),
   };
 
-  const found = [...differences(live, wanted.data, owners, { object: wanted, keys: [] })];
+  const found = [...differences(live, desired.data, owners, { object: desired, keys: [] })];
   return found.map((keys) => keys.reduce<string>(childPath, '')).sort();
 }
 
@@ -44,31 +49,31 @@ type Differences = Generator<Place['keys']>;
 
 const placeBelow = ({ object, keys }: Place, key: Segment): Place => ({ object, keys: [...keys, key] });
 
-function* differences(live: Json | undefined, wanted: Json, owners: Owners, place: Place): Differences {
+function* differences(live: Json | undefined, desired: Json, owners: Owners, place: Place): Differences {
   const path = place.keys.map((key) => (typeof key === 'number' ? `[${key}]` : `.${key}`)).join('');
-  if (isStoredAs(live, wanted, path)) return;
+  if (isStoredAs(live, desired, path)) return;
 
   const hasOtherOwner = owners.others.some(({ manager }) => !isOverwritten(place.object, { field: path, manager }));
   const isKeptForOtherManager = hasOtherOwner && live !== undefined;
   if (isKeptForOtherManager && isAtomic(live, owners)) return;
 
-  if (isMap(live) && isMap(wanted)) yield* mapDifferences(live, wanted, owners, place);
-  else if (isList(live) && isList(wanted)) yield* listDifferences(live, wanted, owners, place);
+  if (isMap(live) && isMap(desired)) yield* mapDifferences(live, desired, owners, place);
+  else if (isList(live) && isList(desired)) yield* listDifferences(live, desired, owners, place);
   else if (!isKeptForOtherManager) yield place.keys;
 }
 
-function* mapDifferences(live: JsonMap, wanted: JsonMap, owners: Owners, place: Place): Differences {
-  const isWhole = isAtomic(live, owners);
+function* mapDifferences(live: JsonMap, desired: JsonMap, owners: Owners, place: Place): Differences {
+  const isAtomicField = isAtomic(live, owners);
   // managedFields lists the key `x` as `f:x`
-  const ownersOfKey = (key: string) => (isWhole ? OWNERS_IN_ATOMIC_FIELD : ownersOf(owners, `f:${key}`));
+  const ownersOfKey = (key: string) => (isAtomicField ? OWNERS_IN_ATOMIC_FIELD : ownersOf(owners, `f:${key}`));
 
-  for (const [key, value] of Object.entries(wanted))
+  for (const [key, value] of Object.entries(desired))
     yield* differences(live[key], value, ownersOfKey(key), placeBelow(place, key));
 
   // if `{}` is desired, the live keys are defaults that the kube-apiserver has filled in
-  if (isWhole && !Object.keys(wanted).length) return;
+  if (isAtomicField && !Object.keys(desired).length) return;
 
-  const dropped = Object.keys(live).filter((key) => !(key in wanted));
+  const dropped = Object.keys(live).filter((key) => !(key in desired));
   for (const key of dropped) {
     const { own, others } = ownersOfKey(key);
     const isOnlyOurs = own !== undefined && !others.length;
@@ -76,8 +81,8 @@ function* mapDifferences(live: JsonMap, wanted: JsonMap, owners: Owners, place: 
   }
 }
 
-function* listDifferences(live: readonly Json[], wanted: readonly Json[], owners: Owners, place: Place): Differences {
-  const isWhole = isAtomic(live, owners);
+function* listDifferences(live: readonly Json[], desired: readonly Json[], owners: Owners, place: Place): Differences {
+  const isAtomicField = isAtomic(live, owners);
   const itemKeys = itemKeysOf(owners);
   // all items of a list are identified by the same fields, such as `name`
   const idFields = itemKeys[0] ? Object.keys(parseItemKey(itemKeys[0])) : [];
@@ -85,21 +90,22 @@ function* listDifferences(live: readonly Json[], wanted: readonly Json[], owners
 
   const ownersOfItem = (item: Json): Owners => {
     const key = itemKeys.find((each) => idOf(parseItemKey(each)) === idOf(item));
-    return isWhole ? OWNERS_IN_ATOMIC_FIELD : ownersOf(owners, key ?? '');
+    return isAtomicField ? OWNERS_IN_ATOMIC_FIELD : ownersOf(owners, key ?? '');
   };
 
   // items that only other managers have added are kept
-  const wantedIds = new Set(wanted.map(idOf));
-  const ours = live.filter((item) => isWhole || wantedIds.has(idOf(item)) || !ownersOfItem(item).others.length);
-  if (ours.length !== wanted.length) {
+  const wantedIds = new Set(desired.map(idOf));
+  const ours = live.filter((item) => isAtomicField || wantedIds.has(idOf(item)) || !ownersOfItem(item).others.length);
+  if (ours.length !== desired.length) {
     yield place.keys;
     return;
   }
 
-  for (const [i, item] of wanted.entries()) yield* differences(ours[i], item, ownersOfItem(item), placeBelow(place, i));
+  for (const [i, item] of desired.entries())
+    yield* differences(ours[i], item, ownersOfItem(item), placeBelow(place, i));
 }
 
-/** Whether a field can only be applied as a whole: its managers list nothing below it. */
+/** Whether a field is always replaced completely: its managers list nothing below it. */
 function isAtomic(live: Json, owners: Owners): boolean {
   if (fieldSetsOf(owners).some((fields) => !Object.keys(fields).length)) return true;
   return isList(live) && !itemKeysOf(owners).length;

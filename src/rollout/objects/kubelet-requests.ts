@@ -10,6 +10,8 @@ import { PemError } from '../../pki/x509/pem-blocks.ts';
 import { readSigningRequest } from '../../pki/x509/signing-request.ts';
 import { withEntries } from '../../util/json.ts';
 
+/** Checks and approves the CertificateSigningRequests with which kubelets request their serving certificates. */
+
 const SIGNER = 'kubernetes.io/kubelet-serving';
 
 /** A pending request for a kubelet serving certificate. Kubernetes never approves them itself (pkg/controller/certificates/approver). */
@@ -126,8 +128,8 @@ export async function approve(
   });
 
   const path = `${PATHS.csrs.named(nameOf(object))}/approval`;
-  const answer = await api.request('PUT', path, { ...options, body });
+  const response = await api.request('PUT', path, { ...options, body });
   // 409 and 404 are harmless: the request was changed or deleted in the meantime
-  if (isSuccess(answer) || answer.status === 409 || isMissing(answer)) return;
-  throw rejection(answer, `accept the approval of the certificate request of ${user}`);
+  if (isSuccess(response) || response.status === 409 || isMissing(response)) return;
+  throw rejection(response, `accept the approval of the certificate request of ${user}`);
 }

@@ -9,6 +9,11 @@ import { type JsonMap, listAt, parseJson } from '../../util/json.ts';
 import { secondsText } from '../../util/text.ts';
 import type { ObjectChange } from '../plan/types.ts';
 
+/**
+ * Compares and updates the labels and taints of Nodes, which are called "marks" here. `once` marks are set only when a
+ * control-plane node joins; `always` marks come from the cluster file, and are compared in every run.
+ */
+
 /** The error for control-plane nodes that did not register in time. */
 export function notRegistered(nodes: readonly string[], seconds: number): BootstrapError {
   const subject = nodes.length === 1 ? `the node ${nodes[0]} has` : `the nodes ${nodes.join(', ')} have`;
@@ -127,12 +132,12 @@ function earlierMarks(node: Node, { previous }: NodeMarks, list: keyof Marks) {
 function diffLabels(node: Node, marks: NodeMarks) {
   const { once, always } = marks;
   const current = node.metadata?.labels ?? {};
-  const wanted = isSetUp(node) ? always.labels : { ...once.labels, ...always.labels };
+  const desired = isSetUp(node) ? always.labels : { ...once.labels, ...always.labels };
   const earlier = earlierMarks(node, marks, 'labels');
 
-  const added = Object.entries(wanted).filter(([key, value]) => current[key] !== value);
+  const added = Object.entries(desired).filter(([key, value]) => current[key] !== value);
   const removed = Object.entries(current).filter(([key, value]) => {
-    if (Object.hasOwn(wanted, key)) return wanted[key] !== value;
+    if (Object.hasOwn(desired, key)) return desired[key] !== value;
     return !Object.hasOwn(once.labels, key) && earlier.includes(labelText([key, value]));
   });
 
@@ -144,12 +149,12 @@ function diffLabels(node: Node, marks: NodeMarks) {
 function diffTaints(node: Node, marks: NodeMarks, skipped: readonly AnyTaint[]) {
   const { once, always } = marks;
   const current = node.spec?.taints ?? [];
-  const wanted = isSetUp(node) ? always.taints : [...once.taints, ...always.taints];
+  const desired = isSetUp(node) ? always.taints : [...once.taints, ...always.taints];
   const earlier = earlierMarks(node, marks, 'taints');
 
-  const added = wanted.filter((taint) => !includesTaint(current, taint) && !skipped.includes(taint));
+  const added = desired.filter((taint) => !includesTaint(current, taint) && !skipped.includes(taint));
   const removed = current.filter((taint) => {
-    if (includesKeyAndEffect(wanted, taint)) return includesKeyAndEffect(added, taint);
+    if (includesKeyAndEffect(desired, taint)) return includesKeyAndEffect(added, taint);
     return !includesKeyAndEffect(once.taints, taint) && earlier.includes(taintText(taint));
   });
 
@@ -202,8 +207,8 @@ export async function markNode(api: ObjectApi, marks: NodeMarks, retry: RetryOpt
     const { change, patch } = compareMarks(before, marks, permit !== undefined);
     if (!patch) return 'unchanged';
 
-    const answer = await patchObject(api, PATHS.nodes.named(marks.node), patch, retry);
-    if (isSuccess(answer)) return change ? 'changed' : 'unchanged';
-    if (answer.status !== 409 || retry.now() >= deadline) throw rejection(answer, `change the node ${marks.node}`);
+    const response = await patchObject(api, PATHS.nodes.named(marks.node), patch, retry);
+    if (isSuccess(response)) return change ? 'changed' : 'unchanged';
+    if (response.status !== 409 || retry.now() >= deadline) throw rejection(response, `change the node ${marks.node}`);
   }
 }

@@ -9,6 +9,8 @@ import { mapConcurrent } from '../../util/concurrency.ts';
 import { isoSeconds } from '../../util/text.ts';
 import { checkResult, type WaitOptions, waitFor } from '../../util/wait.ts';
 
+/** Restarts Deployments, DaemonSets and StatefulSets, for example so that their pods read a new CA. */
+
 /** The annotation that `kubectl rollout restart` sets. */
 const RESTARTED_AT = 'kubectl.kubernetes.io/restartedAt';
 
@@ -58,10 +60,10 @@ async function restart(api: ObjectApi, workload: Workload, since: number, retry:
   if (restartedAt >= since) return 'restarted';
 
   const metadata = { annotations: { [RESTARTED_AT]: isoSeconds(Date.now()) } };
-  const answer = await patchObject(api, pathOf(workload), { spec: { template: { metadata } } }, retry);
-  if (isSuccess(answer)) return 'restarted';
-  if (isMissing(answer)) return 'gone';
-  return `${workloadLabel(workload)} cannot be restarted (${reasonOf(answer)}): ${messageOf(answer)}`;
+  const response = await patchObject(api, pathOf(workload), { spec: { template: { metadata } } }, retry);
+  if (isSuccess(response)) return 'restarted';
+  if (isMissing(response)) return 'gone';
+  return `${workloadLabel(workload)} cannot be restarted (${reasonOf(response)}): ${messageOf(response)}`;
 }
 
 async function waitForRollouts(api: ObjectApi, workloads: readonly Workload[], options: WaitOptions) {

@@ -7,6 +7,11 @@ import { suggest } from '../../util/advice.ts';
 import { BootstrapError } from '../../util/errors.ts';
 import { isList, isMap, type Json, type JsonMap, parseJson, sameJson, withEntries } from '../../util/json.ts';
 
+/**
+ * Applies one API object by server-side apply, and resolves conflicts with other field managers, such as a user's
+ * `kubectl edit`.
+ */
+
 /** A field that another manager has set to a different value, and that is therefore not changed. */
 export interface KeptField {
   /** E.g. `ConfigMap kube-system/coredns`. */
@@ -42,7 +47,7 @@ export const isOverwritten = (object: ClusterObject, { field, manager }: Conflic
   (object.hasExactSubjects === true && field === SUBJECTS_FIELD) ||
   (manager === 'kubeadm' && INHERITED.get(objectName(object))?.test(field) === true);
 
-/** Each attempt leaves out all conflicting fields. More than three are needed only if the object changes at the same time. */
+/** Each attempt leaves out all conflicting fields. More than three attempts are needed only if the object changes at the same time. */
 const MAX_ATTEMPTS = 5;
 
 interface ApplyOneOptions {
@@ -73,11 +78,11 @@ export async function applyOne(
   for (let attempt = 1; ; attempt++) {
     const query = { fieldManager: 'bootstrap', ...(dryRun && { dryRun: 'All' }), ...(force && { force: true }) };
     const request = { body, query, contentType: 'application/apply-patch+yaml' };
-    const answer = await requestWithRetry(api, 'PATCH', objectPath(object), request, retry, isTemporary);
-    if (isSuccess(answer) && isMap(answer.body)) return { object: answer.body, kept };
+    const response = await requestWithRetry(api, 'PATCH', objectPath(object), request, retry, isTemporary);
+    if (isSuccess(response) && isMap(response.body)) return { object: response.body, kept };
 
     // leave out the fields of other managers first, and force only once all remaining conflicts may be overwritten
-    const conflicts = conflictsIn(answer);
+    const conflicts = conflictsIn(response);
     const conflictsToKeep = conflicts.filter((conflict) => !mayOverwrite(conflict));
     const rejectedBody = body;
     for (const conflict of conflictsToKeep) {
@@ -87,32 +92,32 @@ export async function applyOne(
     force = conflicts.length > 0 && !conflictsToKeep.length;
 
     const canRetry = force || body !== rejectedBody;
-    if (!canRetry || attempt === MAX_ATTEMPTS) throw applyError(name, object, answer);
+    if (!canRetry || attempt === MAX_ATTEMPTS) throw applyError(name, object, response);
   }
 }
 
 /** A namespace that is still being created, or a concurrent change. */
-const isTemporary = (answer: ApiAnswer): boolean =>
-  isMissing(answer) || (answer.status === 409 && !conflictsIn(answer).length);
+const isTemporary = (response: ApiAnswer): boolean =>
+  isMissing(response) || (response.status === 409 && !conflictsIn(response).length);
 
 /** Reads the conflicts of a server-side apply from `details.causes` of a 409 response. */
-function conflictsIn(answer: ApiAnswer): readonly Conflict[] {
-  if (answer.status !== 409) return [];
-  return (bodyOf<ApiStatus>(answer)?.details?.causes ?? [])
+function conflictsIn(response: ApiAnswer): readonly Conflict[] {
+  if (response.status !== 409) return [];
+  return (bodyOf<ApiStatus>(response)?.details?.causes ?? [])
     .filter(({ reason }) => reason === 'FieldManagerConflict')
     .map(({ field = '', message = '' }) => ({ field, manager: CONFLICT.exec(message)?.[1] ?? 'unknown' }));
 }
 
 const CONFLICT = /conflict with "((?:[^"\\]|\\.)*)"/;
 
-function applyError(name: string, { kind }: ClusterObject, answer: ApiAnswer): BootstrapError {
+function applyError(name: string, { kind }: ClusterObject, response: ApiAnswer): BootstrapError {
   // the API's message may quote values, which must not be printed for a Secret
-  const apiMessage = kind === 'Secret' ? '' : messageOf(answer);
-  const isImmutable = answer.status === 422 && /immutable|cannot change roleRef/.test(apiMessage);
+  const apiMessage = kind === 'Secret' ? '' : messageOf(response);
+  const isImmutable = response.status === 422 && /immutable|cannot change roleRef/.test(apiMessage);
   const hint = isProtectedKind({ kind })
     ? 'this field is immutable: restore its value. Deleting the object would delete its data'
     : `this field is immutable: delete the object and run ${suggest('bootstrap apply')} again`;
-  const message = `the apiserver does not accept ${name} (${reasonOf(answer)})${apiMessage && `: ${apiMessage}`}`;
+  const message = `the apiserver does not accept ${name} (${reasonOf(response)})${apiMessage && `: ${apiMessage}`}`;
   return new BootstrapError('failed', message, isImmutable ? { hint } : {});
 }
 
@@ -165,8 +170,8 @@ function matches(item: Json, index: number, selector: string): boolean {
   if (!pairs.length) return false;
 
   return pairs.every(([, key = '', text = '']) => {
-    const wanted = parseJson(text);
-    if (key === '') return sameJson(item, wanted);
-    return isMap(item) && sameJson(item[key], wanted);
+    const desired = parseJson(text);
+    if (key === '') return sameJson(item, desired);
+    return isMap(item) && sameJson(item[key], desired);
   });
 }

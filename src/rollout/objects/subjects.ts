@@ -2,6 +2,11 @@ import { type ClusterObject, isBinding } from '../../render/cluster/object.ts';
 import { type JsonMap, listAt, textAt } from '../../util/json.ts';
 import type { ObjectChange } from '../plan/types.ts';
 
+/**
+ * Lists the users, groups and service accounts that a change of a RoleBinding or ClusterRoleBinding adds or removes,
+ * for the plan.
+ */
+
 /** Such as `User ann`, `ServiceAccount monitoring/prometheus`. */
 function subjectsOf(binding: JsonMap | undefined): readonly string[] {
   return listAt(binding, 'subjects').map((subject) => {

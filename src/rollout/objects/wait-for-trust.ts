@@ -12,6 +12,11 @@ import type { Pem } from '../../util/secret.ts';
 import { count, listed } from '../../util/text.ts';
 import type { WaitOptions } from '../../util/wait.ts';
 
+/**
+ * Kubernetes publishes the trusted CAs in ConfigMaps: in `kube-root-ca.crt` for pods, and in one more for aggregated
+ * API servers. After a rotation or a restore, these functions wait until those have the desired CAs.
+ */
+
 export const ROOT_CA = 'kube-root-ca.crt';
 
 /** Kubernetes creates no ConfigMaps in a namespace that is being deleted. */
@@ -26,13 +31,13 @@ export const isActiveNamespace = ({ status }: Namespace): boolean => status?.pha
  */
 export function waitForRootCas(
   api: ApiClient,
-  wanted: Pem,
+  desired: Pem,
   options: WaitOptions,
   isAllowed: (ca: Certificate) => boolean = () => false,
 ): Promise<readonly Pending[]> {
-  const isRight = (bundle: string) =>
-    trustsAll(bundle, wanted, 'at-least') &&
-    certificatesOf(bundle).every((ca) => isAllowed(ca) || trustsAll(wanted, ca.pem, 'at-least'));
+  const isUpToDate = (bundle: string) =>
+    trustsAll(bundle, desired, 'at-least') &&
+    certificatesOf(bundle).every((ca) => isAllowed(ca) || trustsAll(desired, ca.pem, 'at-least'));
   const path = PATHS.configMaps.all;
   const fieldSelector = `metadata.name=${ROOT_CA}`;
 
@@ -42,7 +47,7 @@ export function waitForRootCas(
       api.list(path, { ...call, query: { fieldSelector } }),
     ]);
 
-    const upToDate = configMaps.filter((one) => isRight(one.data?.['ca.crt'] ?? ''));
+    const upToDate = configMaps.filter((one) => isUpToDate(one.data?.['ca.crt'] ?? ''));
     const upToDateNamespaces = new Set(upToDate.map((one) => one.metadata?.namespace));
     const outdated = namespaces
       .filter((one) => isActiveNamespace(one) && !upToDateNamespaces.has(nameOf(one)))
@@ -60,18 +65,18 @@ type DesiredAuthentication = Readonly<Record<'client-ca-file' | 'requestheader-c
 /** Waits until the ConfigMap for aggregated API servers contains these CAs. Like `waitForRootCas`. */
 export function waitForAuthentication(
   api: ApiClient,
-  wanted: DesiredAuthentication,
+  desired: DesiredAuthentication,
   options: WaitOptions,
 ): Promise<readonly Pending[]> {
   return poll({ ...options, watch: watchObjects(api, [AUTHENTICATION_PATH]) }, async (call) =>
-    unsettledAuthentication(await api.get(AUTHENTICATION_PATH, call), wanted),
+    unsettledAuthentication(await api.get(AUTHENTICATION_PATH, call), desired),
   );
 }
 
-function unsettledAuthentication(configMap: ConfigMap | undefined, wanted: DesiredAuthentication): readonly string[] {
+function unsettledAuthentication(configMap: ConfigMap | undefined, desired: DesiredAuthentication): readonly string[] {
   if (!configMap) return [`${AUTHENTICATION} does not exist`];
 
-  return Object.entries(wanted).flatMap(([field, ca]) => {
+  return Object.entries(desired).flatMap(([field, ca]) => {
     const bundle = configMap.data?.[field] ?? '';
     if (ca === undefined || trustsAll(bundle, ca, 'at-least')) return [];
     return [`${field} of ${AUTHENTICATION} lacks a trusted CA`];
@@ -100,9 +105,9 @@ export function removeFromAuthentication(
     // with the version, the patch cannot drop a CA that an API server has just added
     const metadata = { resourceVersion: configMap?.metadata?.resourceVersion ?? '' };
     const patch = { metadata, data: Object.fromEntries(changed) };
-    const answer = await patchObject(api, AUTHENTICATION_PATH, patch, retryFor(0, options.signal));
+    const response = await patchObject(api, AUTHENTICATION_PATH, patch, retryFor(0, options.signal));
     // the next round verifies the result
-    const why = isSuccess(answer) ? 'an API server adds it again' : reasonOf(answer);
+    const why = isSuccess(response) ? 'an API server adds it again' : reasonOf(response);
     return changed.map(([field]) => `${field} of ${AUTHENTICATION} still contains a removed CA: ${why}`);
   });
 }

@@ -11,6 +11,11 @@ import { listed } from '../../util/text.ts';
 import type { NodePlan } from './types.ts';
 
 /**
+ * Finds the expired certificates on a node, and builds the errors about them. They affect the mode of the rollout
+ * (`mode.ts`).
+ */
+
+/**
  * Expired certificates on a node, by the node's own clock. Only certificates of the cluster's own CAs count, and only if the CA
  * is still valid.
  */
@@ -85,9 +90,9 @@ export function expiredOn({ fileSet, facts, contents, kubeletIdentity }: Expired
  * @param installed the trust bundle on the node, which may have a removed CA with another name
  */
 export function isFromOtherCa(fileSet: NodeFiles, text: Buffer | string | undefined, installed?: Buffer): boolean {
-  const wanted = fileSet.files.find(({ path }) => path === KUBELET_CLIENT_CERTIFICATE);
+  const desired = fileSet.files.find(({ path }) => path === KUBELET_CLIENT_CERTIFICATE);
   const [own] = certificatesIn(text?.toString() ?? '');
-  const [delivered] = certificatesIn(wanted?.content.toString() ?? '');
+  const [delivered] = certificatesIn(desired?.content.toString() ?? '');
   if (!own || !delivered) return false;
 
   const authorities = authoritiesIn(certificateFiles(fileSet));
@@ -119,7 +124,7 @@ interface ExpiredNode {
 }
 
 /** What a plan changes other than files that are reloaded automatically. Each entry starts with the node's name. */
-export function changesBesidesRenewal({ node, changes, pods, kubelet }: NodePlan): readonly string[] {
+export function changesOtherThanRenewal({ node, changes, pods, kubelet }: NodePlan): readonly string[] {
   const needingRestart = changes.filter(({ rewritten, effect }) => rewritten && effect.kind !== 'none');
   const files = needingRestart.map(({ path }) => path);
   const manifests = new Set(needingRestart.flatMap(({ effect }) => (effect.kind === 'manifest' ? [effect.pod] : [])));
@@ -129,7 +134,7 @@ export function changesBesidesRenewal({ node, changes, pods, kubelet }: NodePlan
 }
 
 /** With expired certificates, an etcd pod that restarts cannot connect to the other members, so the quorum may be lost. */
-export function renewCertificatesFirst(nodes: readonly ExpiredNode[], otherChanges: readonly string[]): BootstrapError {
+export function renewFirstError(nodes: readonly ExpiredNode[], otherChanges: readonly string[]): BootstrapError {
   return new BootstrapError(
     'refused',
     `${expiredText(nodes)}, but other files would change too: ${listed(otherChanges, 4)}`,
@@ -139,7 +144,7 @@ export function renewCertificatesFirst(nodes: readonly ExpiredNode[], otherChang
   );
 }
 
-export function stillExpired(nodes: readonly ExpiredNode[]): BootstrapError {
+export function stillExpiredError(nodes: readonly ExpiredNode[]): BootstrapError {
   const lines = nodes
     .filter(({ expired }) => expired.wanted.length)
     .map(({ node, expired }) => `${node} (${listed(expired.wanted.map(certificateName), 4)})`);

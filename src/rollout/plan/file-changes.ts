@@ -13,6 +13,11 @@ import { sha256 } from '../../util/sha256.ts';
 import { emitYaml } from '../../util/yaml-emit.ts';
 import type { FileChange, FileState } from './types.ts';
 
+/**
+ * Compares the files on a node with the desired ones, and decides how much of each change a plan may show without
+ * revealing a secret.
+ */
+
 export interface FileChangesInput {
   readonly fileSet: NodeFiles;
   readonly facts: PlanFacts;
@@ -46,8 +51,8 @@ function planDataOwnerChange({ shutOut }: PlanFacts, written: readonly FileChang
 
 /** Files of the current revision that still exist but are no longer desired. */
 export function leftovers(fileSet: NodeFiles, facts: PlanFacts): readonly IndexEntry[] {
-  const wanted = new Set(fileSet.files.map((file) => file.path));
-  return facts.index.filter(({ path }) => !wanted.has(path) && facts.files.has(path));
+  const desired = new Set(fileSet.files.map((file) => file.path));
+  return facts.index.filter(({ path }) => !desired.has(path) && facts.files.has(path));
 }
 
 /** The facts of a node with these files. The state of its kubelet and other files in the manifests directory are unknown. */
@@ -71,11 +76,11 @@ export function factsOfFiles(files: readonly NodeFile[], { isKnown }: { isKnown:
 
 function planWrite(input: FileChangesInput, file: NodeFile, installed: FileFacts | undefined): FileChange | undefined {
   const after = stateOf(file);
-  const before = installed && seenState(installed);
+  const before = installed && installedStateOf(installed);
   if (before && installed.type === 'file' && sameState(before, after)) return undefined;
 
   const rewritten = before?.sha256 !== after.sha256;
-  const old = rewritten ? inOurForm(input, file) : file.content;
+  const old = rewritten ? normalizeForeignManifest(input, file) : file.content;
   const oldContent = before ? (old ?? 'unknown') : undefined;
   const recorded = input.facts.index.find(({ path }) => path === file.path);
   const hasOtherSecrets = hasUnknownSecrets(file.content, file.secrets) || hasUnknownSecrets(old, recorded?.secrets);
@@ -93,7 +98,10 @@ function planWrite(input: FileChangesInput, file: NodeFile, installed: FileFacts
 }
 
 /** Formats a manifest of another tool like bootstrap's own, so that the diff shows only differences in content. */
-function inOurForm({ facts, contents }: FileChangesInput, { path, effect }: NodeFile): Buffer | undefined {
+function normalizeForeignManifest(
+  { facts, contents }: FileChangesInput,
+  { path, effect }: NodeFile,
+): Buffer | undefined {
   const found = contents.get(path);
   const isForeignManifest = effect.kind === 'manifest' && !facts.index.some((entry) => entry.path === path);
   const pod = found && isForeignManifest ? readManifest(found) : undefined;
@@ -115,25 +123,26 @@ function planRemoval(input: FileChangesInput, entry: IndexEntry): FileChange {
   const installed = input.facts.files.get(path);
   const old = input.contents.get(path);
   const effect = effectOfRemoved(entry);
-  // revisions of earlier releases record no secrets, so files that were not read count as secret
+  // a revision may have no record of its secrets, so a file that was not read counts as secret
   const isSecret = old === undefined || hasUnknownSecrets(old, entry.secrets);
   return {
     kind: 'remove',
     path,
     effect,
     rewritten: true,
-    before: installed && seenState(installed),
+    before: installed && installedStateOf(installed),
     after: undefined,
     ...describeContent(input, isSecret || losesSecret({ path, effect }, old), old, undefined),
   };
 }
 
 /**
- * Whether a file that is secret becomes a public one, or is removed. No record tells that of a file that another tool has written:
- * kubeadm's controller-manager.conf contains a private key. In manifests, a diff hides the single secrets.
+ * Whether the diff could reveal a secret that only the old content has. The contents decide, because a file that another tool has
+ * written has no record of its secrets: kubeadm's controller-manager.conf contains a private key. In manifests, the diff hides each secret itself.
  */
 function losesSecret({ path, effect }: Pick<NodeFile, 'path' | 'effect'>, before = NOTHING, after = NOTHING): boolean {
-  const [old, next] = [before, after].map((content) => secrecyOf({ kind: 'file', path, content }));
+  const old = secrecyOf({ kind: 'file', path, content: before });
+  const next = secrecyOf({ kind: 'file', path, content: after });
   if (holdsKey(before.toString('latin1')) || next === 'certain') return true;
   return old !== 'none' && next === 'none' && effect.kind !== 'manifest';
 }
@@ -170,7 +179,7 @@ function describeContent(
   return { sensitive: false, diff: areTexts ? unifiedDiff(oldText, newText) : undefined };
 }
 
-/** Also indented, or in a JSON string. */
+/** A PEM certificate, which may be indented, or inside a JSON string. */
 const CERTIFICATE = /-----BEGIN CERTIFICATE-----[A-Za-z0-9+/=\s\\]+-----END CERTIFICATE-----/g;
 
 const textAroundCertificates = (content = NOTHING): string =>
@@ -187,7 +196,7 @@ function shownText(content: Buffer): string | undefined {
   return shortened.includes('-----BEGIN ') ? undefined : withoutDigests(shortened);
 }
 
-const seenState = ({ sha256, mode, owner }: FileFacts): FileState => ({ sha256, mode, owner });
+const installedStateOf = ({ sha256, mode, owner }: FileFacts): FileState => ({ sha256, mode, owner });
 
 const sameState = (a: FileState, b: FileState): boolean =>
   a.sha256 === b.sha256 && a.mode === b.mode && a.owner === b.owner;

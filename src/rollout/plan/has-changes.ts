@@ -2,6 +2,8 @@ import type { NodeFacts } from '../../machines/node-facts.ts';
 import { inOrderOf } from '../../util/order.ts';
 import type { NodePlan, Plan } from './types.ts';
 
+/** Small questions about a plan: whether it changes anything, and what it starts or restarts. */
+
 /** Whether `apply` would do anything on this node. */
 export const nodeChanges = ({ changes, recorded, kubelet, unfinished }: NodePlan): boolean =>
   changes.length > 0 || !recorded || kubelet !== 'none' || unfinished !== undefined;

@@ -19,6 +19,11 @@ import { type JsonMap, parseJson, textAt } from '../../util/json.ts';
 import { listed } from '../../util/text.ts';
 import type { NodePlan } from './types.ts';
 
+/**
+ * Adds drains to the plan of a node whose kubelet gets settings that invalidate the state on its disk, such as a new
+ * CPU manager policy.
+ */
+
 const inRootDir = (setup: KubeletSetup, name: string): string => posix.join(readSetting(setup, ROOT_DIR), name);
 
 export function stateFilesOf(fileSet: NodeFiles): readonly string[] {

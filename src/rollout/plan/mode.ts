@@ -4,10 +4,15 @@ import { BY as BY_USER_DATA } from '../../output/user-data/seal.ts';
 import { suggest } from '../../util/advice.ts';
 import { BootstrapError } from '../../util/errors.ts';
 import { slowHint } from '../../util/timeouts.ts';
-import { changesBesidesRenewal, renewCertificatesFirst, stillExpired } from './expired.ts';
+import { changesOtherThanRenewal, renewFirstError, stillExpiredError } from './expired.ts';
 import type { PlanInput } from './make-plan.ts';
-import { type EtcdSeen, hasOnlyBegun, type NodeSituation, type Situation } from './order.ts';
+import { type EtcdSeen, isFirstBootInProgress, type NodeSituation, type Situation } from './order.ts';
 import type { Mode, NodePlan } from './types.ts';
+
+/**
+ * Chooses the `Mode` (`types.ts`) of a rollout from the state of etcd: one node at a time, or all together. It rejects
+ * the states in which either could lose data.
+ */
 
 /** A cluster whose etcd members run on its control-plane nodes. */
 interface WithLocalEtcd extends Situation {
@@ -54,14 +59,14 @@ function modeWithExternalEtcd({ nodes, readyApis }: Situation): Mode {
 
 function modeWithExpiredMembers(cluster: WithLocalEtcd, plans: readonly NodePlan[]): Mode {
   const expired = cluster.nodes.filter(hasExpiredMember);
-  if (expired.some(wouldStayExpired)) throw stillExpired(expired);
+  if (expired.some(wouldStayExpired)) throw stillExpiredError(expired);
 
-  const otherChanges = plans.flatMap(changesBesidesRenewal);
+  const otherChanges = plans.flatMap(changesOtherThanRenewal);
   if (!otherChanges.length) return 'renewal';
 
   // etcd must restart to read its CA, and until all members have, none accepts a connection from another
   if (expired.every(hasExpiredEtcdCa)) return 'cold-start';
-  if (!areAllMembersDead(cluster)) throw renewCertificatesFirst(expired, otherChanges);
+  if (!areAllMembersDead(cluster)) throw renewFirstError(expired, otherChanges);
   return modeByResponses(cluster, plans);
 }
 
@@ -125,13 +130,13 @@ function wasFirstBootInterrupted(cluster: WithLocalEtcd): boolean {
   if (nodes.some(hasRevision) || etcd.healthy.size) return false;
 
   // running members that bootstrap has not started belong to an existing cluster, and may be electing a leader
-  return hasOnlyBegun(nodes) || areAllMembersDead(cluster);
+  return isFirstBootInProgress(nodes) || areAllMembersDead(cluster);
 }
 
 /** If the members with valid certificates have a quorum, the others are repaired one at a time like any unhealthy node. */
 function quorumNeedsExpiredMembers({ nodes, etcd }: WithLocalEtcd): boolean {
-  const sound = nodes.filter((each) => etcd.healthy.has(each.node) && !hasExpiredMember(each));
-  return nodes.some(hasExpiredMember) && sound.length < quorumOf(nodes.length);
+  const healthy = nodes.filter((each) => etcd.healthy.has(each.node) && !hasExpiredMember(each));
+  return nodes.some(hasExpiredMember) && healthy.length < quorumOf(nodes.length);
 }
 
 /** Stuck members cannot return one at a time, because none of them accepts a connection from a restarted one. */
@@ -148,7 +153,7 @@ function isAllInPlace(nodes: readonly NodeSituation[], plans: readonly NodePlan[
 
   const hasDesiredFiles = ({ node, facts }: NodeSituation) =>
     plans.some((plan) => plan.node === node && plan.digest === facts.transaction?.digest);
-  return unconfirmed.every(hasDesiredFiles) && !plans.flatMap(changesBesidesRenewal).length;
+  return unconfirmed.every(hasDesiredFiles) && !plans.flatMap(changesOtherThanRenewal).length;
 }
 
 /** Whether `apply` has confirmed the current revision, which requires a healthy etcd member. Revisions from user-data are not checked. */
@@ -173,7 +178,7 @@ function rejectEmptyMembers(
   joining: PlanInput['joining'],
 ): void {
   // an unfinished first boot may not have started all initial members yet: the others wait for them
-  if (hasOnlyBegun(nodes)) return;
+  if (isFirstBootInProgress(nodes)) return;
 
   const emptied = namesOf(nodes.filter((each) => !hasData(each) && !joining?.has(each.node)));
   if (!emptied.length) return;

@@ -5,6 +5,11 @@ import type { Expired } from './expired.ts';
 import { unconfirmedIn } from './has-changes.ts';
 import type { Mode, NodePlan, Plan } from './types.ts';
 
+/**
+ * Orders the control-plane nodes for a rollout, and predicts the etcd quorum during it. `Situation` is the observed
+ * state that this and `mode.ts` decide from.
+ */
+
 /** The facts of a control-plane node that determine the order and mode of a rollout. */
 export interface NodeSituation {
   readonly node: string;
@@ -32,10 +37,10 @@ export interface Situation {
 
 /** Whether a first boot was started but not finished: no revision was ever confirmed, and etcd and kube-apiserver do not respond. */
 export const isFirstBootUnfinished = ({ nodes, etcd, readyApis }: Situation): boolean =>
-  hasOnlyBegun(nodes) && !etcd?.healthy.size && !readyApis.size;
+  isFirstBootInProgress(nodes) && !etcd?.healthy.size && !readyApis.size;
 
 /** Whether only a first boot was started. Other initial members may already wait for those that were not started yet. */
-export const hasOnlyBegun = (nodes: Situation['nodes']): boolean =>
+export const isFirstBootInProgress = (nodes: Situation['nodes']): boolean =>
   nodes.every(({ facts }) => facts.current === undefined) && nodes.some(({ facts }) => facts.transaction);
 
 /** Why a node is unhealthy; undefined if it is healthy. */
@@ -90,7 +95,7 @@ export function orderNodes(
  * @param plans of the nodes that are updated, in this order
  * @param joining nodes whose member joins before the others are updated
  */
-export function quorumAlong(
+export function predictQuorum(
   mode: Mode,
   { nodes, etcd }: Situation,
   plans: readonly Pick<NodePlan, 'node' | 'pods'>[],

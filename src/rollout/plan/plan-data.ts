@@ -11,6 +11,11 @@ import { isoTime } from '../../util/text.ts';
 import { nodeChanges, planChanges } from './has-changes.ts';
 import type { CertificatesChange, FileChange, FileState, NodePlan, ObjectChange, Plan } from './types.ts';
 
+/**
+ * Converts a `Plan` into the JSON of `-o json` and of plan files. Scripts rely on its keys, some of which differ from
+ * the field names.
+ */
+
 type Data = { readonly [key: string]: Json };
 
 /** A plan as data, for scripts and the plan file. Its keys are stable. It contains no secrets. */

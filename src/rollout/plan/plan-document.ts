@@ -9,6 +9,10 @@ import { listed } from '../../util/text.ts';
 import { planData } from './plan-data.ts';
 import type { Plan } from './types.ts';
 
+/**
+ * Writes and reads the plan file of `plan --out`, and finds out whether a saved plan is still valid when it is applied.
+ */
+
 /** Increase it here and in `plan.schema.json` when older versions can no longer read the plan file. */
 const PLAN_FORMAT = 2;
 
@@ -68,23 +72,26 @@ export async function readPlanDocument(text: string, shown = 'the plan file'): P
  * @param clusterDigest of the current cluster file, see `PlanOrigin`
  */
 export function changesSincePlan(document: PlanDocument, plan: Plan, clusterDigest: string): readonly string[] {
-  const now = JSON.parse(planDocument(plan, { clusterDigest, at: '', by: '' })) as PlanDocument;
-  if (now.cluster !== document.cluster) return [`the plan is for cluster "${document.cluster}", not "${now.cluster}"`];
+  const current = JSON.parse(planDocument(plan, { clusterDigest, at: '', by: '' })) as PlanDocument;
+  if (current.cluster !== document.cluster)
+    return [`the plan is for cluster "${document.cluster}", not "${current.cluster}"`];
 
   const differences: string[] = [];
-  if (now.mode !== document.mode) differences.push(`the update was ${document.mode}, and is now ${now.mode}`);
-  differences.push(...compareNodes(document, now), ...compareObjects(document.objects, now.objects));
+  if (current.mode !== document.mode) differences.push(`the update was ${document.mode}, and is now ${current.mode}`);
+  differences.push(...compareNodes(document, current), ...compareObjects(document.objects, current.objects));
 
-  const packages = differing(packagesIn(document), packagesIn(now));
+  const packages = differing(packagesIn(document), packagesIn(current));
   if (packages.length) differences.push(`package changes differ on ${listed(packages, 6)}`);
 
-  const newRepairs = now.repairs.filter((repair) => !document.repairs.some((each) => isDeepStrictEqual(each, repair)));
+  const newRepairs = current.repairs.filter(
+    (repair) => !document.repairs.some((each) => isDeepStrictEqual(each, repair)),
+  );
   for (const node of new Set(newRepairs.map((repair) => repair.node)))
     differences.push(`${node}: needs a repair that is not in the plan`);
 
   // a plan lists the changed fields of objects without their values, so only the digest shows that the values may differ
   const hasOtherValues =
-    !differences.length && now.objects?.length !== 0 && now.clusterDigest !== document.clusterDigest;
+    !differences.length && current.objects?.length !== 0 && current.clusterDigest !== document.clusterDigest;
   return hasOtherValues ? ['the cluster file, an addon or a chart has changed'] : differences;
 }
 
@@ -92,13 +99,13 @@ export function changesSincePlan(document: PlanDocument, plan: Plan, clusterDige
 export const repairsNoLongerDue = ({ repairs }: PlanDocument, plan: Plan) =>
   repairs.filter((repair) => !planData(plan).repairs.some((each) => isDeepStrictEqual(each, repair)));
 
-function compareNodes(then: PlanDocument, now: PlanDocument): readonly string[] {
-  const planned = new Map(then.nodes.map((node) => [node.node, node]));
-  const names = new Set(now.nodes.map(({ node }) => node));
+function compareNodes(saved: PlanDocument, current: PlanDocument): readonly string[] {
+  const planned = new Map(saved.nodes.map((node) => [node.node, node]));
+  const names = new Set(current.nodes.map(({ node }) => node));
   const lines = [...planned.keys()].filter((name) => !names.has(name)).map((name) => `${name}: is no longer updated`);
 
-  const source = now.clusterDigest === then.clusterDigest ? 'the PKI, or this program' : 'the cluster file';
-  for (const node of now.nodes) {
+  const source = current.clusterDigest === saved.clusterDigest ? 'the PKI, or this program' : 'the cluster file';
+  for (const node of current.nodes) {
     const before = planned.get(node.node);
     if (before) lines.push(...compareNode(before, node, source));
     else lines.push(`${node.node}: was not updated by the plan`);
@@ -106,21 +113,23 @@ function compareNodes(then: PlanDocument, now: PlanDocument): readonly string[] 
   return lines;
 }
 
-function compareNode(then: DocumentNode, now: DocumentNode, source: string): readonly string[] {
-  const changed = differing(filesIn(then), filesIn(now));
+function compareNode(saved: DocumentNode, current: DocumentNode, source: string): readonly string[] {
+  const changed = differing(filesIn(saved), filesIn(current));
   const paths = changed.length ? `: ${listed(changed, 6)}` : '';
 
   const lines: string[] = [];
-  if (then.observed !== now.observed) lines.push(`${now.node}: its files or its revision have changed${paths}`);
-  if (then.digest !== now.digest) lines.push(`${now.node}: the desired files have changed, with ${source}${paths}`);
+  if (saved.observed !== current.observed)
+    lines.push(`${current.node}: its files or its revision have changed${paths}`);
+  if (saved.digest !== current.digest)
+    lines.push(`${current.node}: the desired files have changed, with ${source}${paths}`);
   return lines;
 }
 
-function compareObjects(then: PlanDocument['objects'], now: PlanDocument['objects']): readonly string[] {
-  if (!then && !now) return [];
-  if (!then || !now) return [now ? 'the API responds now' : 'the API does not respond now'];
+function compareObjects(saved: PlanDocument['objects'], current: PlanDocument['objects']): readonly string[] {
+  if (!saved && !current) return [];
+  if (!saved || !current) return [current ? 'the API responds now' : 'the API does not respond now'];
 
-  const names = differing(objectsIn(then), objectsIn(now));
+  const names = differing(objectsIn(saved), objectsIn(current));
   return names.length ? [`API objects have changed: ${listed(names, 6)}`] : [];
 }
 
@@ -135,9 +144,9 @@ const objectsIn = (objects: NonNullable<PlanDocument['objects']>): Entries =>
 const packagesIn = ({ packages }: PlanDocument): Entries => packages.map((each) => [each.node, each]);
 
 /** Names that only one of the plans has, or whose content differs. */
-function differing(then: Entries, now: Entries): readonly string[] {
-  const before = new Map(then);
-  const after = new Map(now);
+function differing(saved: Entries, current: Entries): readonly string[] {
+  const before = new Map(saved);
+  const after = new Map(current);
   const names = new Set([...before.keys(), ...after.keys()]);
   return [...names].sort().filter((name) => !isDeepStrictEqual(before.get(name), after.get(name)));
 }

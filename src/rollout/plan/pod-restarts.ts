@@ -9,7 +9,7 @@ import type { NodePlan } from './types.ts';
 export const onlyRenews = ({ changes }: NodePlan): boolean => changes.length > 0 && changes.every(isRenewal);
 
 /** Whether the node only gets files of its current revision back, and no pod stops for that. */
-export const onlyRestores = ({ recorded, pods }: NodePlan): boolean =>
+export const onlyRestoresRevision = ({ recorded, pods }: NodePlan): boolean =>
   recorded && pods.every(({ kind }) => kind === 'start');
 
 /** The paths that container runtimes read for each pull: the mirrors, CAs and addresses of the registry. */
@@ -25,7 +25,7 @@ const listPullSettings = (image: string): readonly string[] => [
  * Whether new files of a running node may let its pods start, without a restart of the container runtime.
  * @param image the image that cannot be pulled; undefined for any other cause
  */
-export function mayCure({ changes, currentRevision }: NodePlan, image: string | undefined): boolean {
+export function mayFixPodStarts({ changes, currentRevision }: NodePlan, image: string | undefined): boolean {
   if (currentRevision === undefined) return false;
 
   const places = image ? listPullSettings(image) : [SYSCTLS_FILE, MODULES_FILE];

@@ -12,6 +12,11 @@ import type { Json } from '../../util/json.ts';
 import type { Expired } from './expired.ts';
 
 /**
+ * The types of a plan: what `apply` would change on each node and in the API. A "revision" is a numbered set of files
+ * that a node stores.
+ */
+
+/**
  * How the nodes are updated.
  * - `first-boot`: etcd has never run in this cluster. All nodes together.
  * - `cold-start`: etcd has data, but no member responds, so there is no quorum to lose; or all have a removed CA. All nodes together.
@@ -58,7 +63,7 @@ export interface Plan {
   readonly problems: readonly DiagnosedProblem[];
   /** Other changes, described by the tasks of `apply`. */
   readonly parts: readonly PlanPart[];
-  /** What stays as it is, although the cluster file differs. */
+  /** What is not changed, although the cluster file differs. */
   readonly notes?: readonly string[];
   /** Compared with the desired state. The plan changes none of their workers. */
   readonly pools?: readonly PoolStatus[];
@@ -126,7 +131,7 @@ export interface NodePlan {
   /** Only if the first revision takes over a running kubelet. */
   readonly kubeletCommand?: { readonly before: readonly string[]; readonly after: readonly string[] };
   /** The kubelet discards the client certificate that it has renewed itself, and uses the one from the revision. */
-  readonly givesUpIdentity: boolean;
+  readonly discardsKubeletCertificate: boolean;
   /** Set if the kubelet gets settings that the state of its pods depends on. */
   readonly staleState?: {
     /** State files that it would reject. */

@@ -22,6 +22,11 @@ import type { CheckFailure } from '../control-plane/readiness.ts';
 import type { NodeChecks, StepExpectations } from '../step.ts';
 import type { WorkerContext } from './roll-out.ts';
 
+/**
+ * The readiness checks of a worker after its update. They query the kubelet and the container runtime on the node,
+ * because its static pods must also be checked without an API.
+ */
+
 export interface WorkerPodsInput {
   /** Why the kubelet is not healthy, if it is not. */
   readonly kubelet: CheckFailure;
@@ -41,15 +46,15 @@ export interface WorkerPodsInput {
  * @returns `pending`: the failed checks. `signature` changes whenever a container is
  *   restarted. `unchecked`: what could not be checked and is assumed to work
  */
-export function checkWorkerPods(seen: WorkerPodsInput) {
-  const { kubelet, pods, stops, runtime } = seen;
+export function checkWorkerPods(input: WorkerPodsInput) {
+  const { kubelet, pods, stops, runtime } = input;
   // only pods from manifest files count, because the kubelet may also get the same pod from a URL
-  const judged = pods.map((pod) => ({ pod, verdict: judgePod(pod, { ...seen, via: 'file' }) }));
+  const judged = pods.map((pod) => ({ pod, verdict: judgePod(pod, { ...input, via: 'file' }) }));
 
   const unready = judged.flatMap(({ pod, verdict }) =>
     explainUnreadyPod(pod, verdict, runtime).flatMap((check) => blame(pod.component, check)),
   );
-  const lingering = listLingeringPods(seen).flatMap((name) =>
+  const lingering = listLingeringPods(input).flatMap((name) =>
     blame(name, { code: 'lingering', message: 'the pod still runs, although its manifest was removed' }),
   );
 

@@ -13,6 +13,8 @@ import { hasActivationStarted } from '../step.ts';
 import { findBlockers, type PlannedNode, planNodeChanges, surveyNode } from '../survey.ts';
 import { runOrSkip, type SkipNode } from '../take-steps.ts';
 
+/** Plans the update of the workers, and finds what prevents it ("blockers"). `roll-out.ts` carries out the plans. */
+
 /** What `apply` would do on one worker. */
 export interface WorkerPlan extends PlannedNode<WorkerNode> {
   /** Changes that its running kubelet does not support. */
@@ -46,8 +48,7 @@ export async function planWorkers(nodes: readonly WorkerNode[], options: WorkerP
   const { found, unreachable } = await readReachable(nodes, (node) =>
     runOrSkip(node.name, skip, async () => {
       const planned = await planWorker(node, options);
-      // with `skip`, blockers are thrown here to skip only this worker; otherwise they are returned for all workers
-      // below
+      // with `skip`, blockers are thrown, which skips only this worker. Otherwise they are collected below
       const reasons = skip ? blockersOf(planned) : [];
       if (reasons.length) throw new BootstrapError('refused', reasons.join('; '), { node: node.name });
       return planned;
@@ -68,13 +69,13 @@ export async function planWorkers(nodes: readonly WorkerNode[], options: WorkerP
  */
 export async function planWorker(node: WorkerNode, options: WorkerPlanOptions): Promise<WorkerPlan> {
   const { now, alone = false } = options;
-  const seen = await surveyNode(node, options.state);
-  const { facts, running } = seen;
-  const plan = planNodeChanges(node, seen, now());
+  const surveyed = await surveyNode(node, options.state);
+  const { facts, running } = surveyed;
+  const plan = planNodeChanges(node, surveyed, now());
 
   const isKubeletActive = facts.kubelet.active === 'active';
   const blockers = isKubeletActive ? kubeletBlockers(running, runningWith(node.fileSet), plan, alone) : [];
-  return { ...seen, node, plan, kubeletBlockers: blockers };
+  return { ...surveyed, node, plan, kubeletBlockers: blockers };
 }
 
 function blockersOnNode({ node, facts, kubeletBlockers: ofKubelet }: WorkerPlan, now: number): readonly string[] {
@@ -99,24 +100,24 @@ const KUBELET_SETTINGS: readonly string[] = [KUBELET_CONFIG, KUBELET_KUBECONFIG]
  * Changes that a running kubelet does not support.
  * @param alone the control-plane nodes are not checked, so the cluster's settings are unknown
  */
-function kubeletBlockers(now: Running, wanted: Running, { changes }: NodePlan, alone: boolean): readonly string[] {
+function kubeletBlockers(now: Running, desired: Running, { changes }: NodePlan, alone: boolean): readonly string[] {
   const changesSettings = changes.some(
     ({ path, before, after, rewritten }) => KUBELET_SETTINGS.includes(path) && before && after && rewritten,
   );
   if (!changesSettings) return [];
 
   const blockers: string[] = [];
-  const rename = otherNode(now, wanted);
+  const rename = otherNode(now, desired);
   if (rename) blockers.push(`this machine is the node ${rename.from}: correct its \`ssh\` settings, or keep the name`);
 
-  const runtime = otherRuntime(now, wanted);
+  const runtime = otherRuntime(now, desired);
   if (runtime)
     blockers.push(
       `its pods run in ${runtime.from}: drain it, run \`systemctl stop kubelet\`, stop its containers, then apply`,
     );
 
   const changesDns = ['clusterDNS', 'clusterDomain'].some(
-    (field) => now.kubelet?.[field] !== undefined && !sameJson(now.kubelet[field], wanted.kubelet?.[field]),
+    (field) => now.kubelet?.[field] !== undefined && !sameJson(now.kubelet[field], desired.kubelet?.[field]),
   );
   if (alone && changesDns)
     blockers.push('its DNS settings would change: leave --node out, so that the control-plane nodes are checked too');

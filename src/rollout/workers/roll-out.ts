@@ -28,6 +28,11 @@ import { runOrSkip, type StepOutcome, takeSteps } from '../take-steps.ts';
 import { createWorkerChecks } from './check-pods.ts';
 import { atOnce, type MaxUnavailable, planWorker, type WorkerPlan, type WorkerPlanOptions } from './plan.ts';
 
+/**
+ * Updates the workers according to their plans (`plan.ts`). Each is locked, and then takes the step of any node
+ * (`../step.ts`).
+ */
+
 /** What all steps on workers of one run share. */
 export interface WorkerContext extends WorkerPlanOptions, StepContext {
   /** `readySeconds` for a node without any revision, which must still pull all images. */
@@ -106,22 +111,22 @@ async function updateLockedWorker(context: WorkerContext, planned: WorkerPlan): 
 async function stageRevision(context: WorkerContext, due: WorkerPlan, permit: Permit): Promise<StepActions> {
   const { node, plan } = due;
   const staged = await stageNodeRevision(context, due, context.deliver);
-  const hasBefore = await replacesExistingFiles(staged, 'file');
-  const readySeconds = hasBefore ? context.readySeconds : context.bootSeconds;
-  const confirmSeconds = hasBefore ? context.confirmSeconds : 0;
+  const hasRollbackTarget = await replacesExistingFiles(staged, 'file');
+  const readySeconds = hasRollbackTarget ? context.readySeconds : context.bootSeconds;
+  const confirmSeconds = hasRollbackTarget ? context.confirmSeconds : 0;
 
   // with a short timeout, the settling time must leave the pods enough time to start
   const settleMs = Math.min(context.settleMs ?? MIN_READY_MS, (readySeconds * 1000) / 4);
   const { wasActive } = staged;
   const { readLease } = context;
   const checks = createWorkerChecks(node, { settleMs, isPlaced: hasActivationStarted(plan), wasActive, readLease });
-  const complaints = (pending: readonly Pending[]) => whyNotRunning(node, pending);
-  const nodeChecks = { ...checks, complaints, watch: context.watch?.(node.name) };
+  const explainFailure = (pending: readonly Pending[]) => whyNotRunning(node, pending);
+  const nodeChecks = { ...checks, explainFailure, watch: context.watch?.(node.name) };
 
   await context.tests?.recordPods(node.name);
   return buildRevisionActions({ ...context, readySeconds, confirmSeconds }, nodeChecks, {
     ...staged,
-    hasBefore,
+    hasRollbackTarget,
     permit,
   });
 }
@@ -170,12 +175,12 @@ async function settleUnwantedRevision(context: WorkerContext, planned: WorkerPla
  * @throws BootstrapError `refused` if the node cannot connect to the new endpoint
  */
 async function rejectLossOfAccess({ node, plan }: WorkerPlan): Promise<void> {
-  const wanted = node.fileSet.files.find(({ path }) => path === KUBELET_KUBECONFIG);
-  if (!wanted || !plan.changes.some(({ path, before }) => path === KUBELET_KUBECONFIG && before)) return;
+  const desired = node.fileSet.files.find(({ path }) => path === KUBELET_KUBECONFIG);
+  if (!desired || !plan.changes.some(({ path, before }) => path === KUBELET_KUBECONFIG && before)) return;
 
   const installed = await node.agent.read([KUBELET_KUBECONFIG]);
   const currentEndpoint = serverIn(installed.get(KUBELET_KUBECONFIG)?.toString() ?? '');
-  const nextEndpoint = serverIn(wanted.content.toString());
+  const nextEndpoint = serverIn(desired.content.toString());
   if (!currentEndpoint || !nextEndpoint || sameEndpoint(currentEndpoint, nextEndpoint)) return;
   // the revision also installs the node's own HAProxy; the readiness checks verify the connection through it
   if (nextEndpoint.port === PORTS.ownBalancer) return;

@@ -28,6 +28,11 @@ import { computePlanDigest, type PlanWithTasks, planTasks } from './plan.ts';
 import { type ApplyRequest, type ApplyResult, runTasks } from './run-tasks.ts';
 import type { PhaseListBuilder } from './task.ts';
 
+/**
+ * The entry points of `apply` and `plan`. They connect to the cluster, complete the desired state with what only the
+ * nodes know, and pass the tasks (`phases.ts`) to `run-tasks.ts` or `plan.ts`.
+ */
+
 export interface PlanClusterRequest extends PlanRequest, NodeSelection {
   readonly tasks: PhaseListBuilder;
   /** The certificates are rendered in memory, and taken from the nodes if those are newer. */

@@ -3,6 +3,11 @@ import { nothingChanged } from '../../util/changed.ts';
 import { BootstrapError } from '../../util/errors.ts';
 import type { PlanContribution } from './task.ts';
 
+/**
+ * A "blocker" is a problem that a task reports while planning. `plan` only shows it; `apply` stops before it changes
+ * anything.
+ */
+
 /** @throws BootstrapError `refused` with everything that prevents the change */
 export function rejectBlockedPlan(tasks: readonly PlanContribution[]): void {
   const blocking = tasks.filter((task) => task.blockers?.length);

@@ -5,6 +5,8 @@ import type { UnfinishedRollout, WorkloadPlan } from './objects/workloads/plan.t
 import type { RepairLog } from './repair/run.ts';
 import { createRollbackState, type RollbackState } from './rollback/state.ts';
 
+/** The mutable state that the tasks of one run pass to each other, as `context.change`. */
+
 /** The rollout of a workload that bootstrap manages, such as kube-proxy. Its new pod is first tested on a few nodes, the canaries. */
 export interface WorkloadChange extends WorkloadPlan, UnfinishedRollout {
   /** The nodes on which it worked before. */

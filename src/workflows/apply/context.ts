@@ -9,6 +9,8 @@ import type { ChangeProgress } from './change.ts';
 import type { RepairResult } from './repair/results.ts';
 import type { Phase } from './task.ts';
 
+/** What a planned task (`task.ts`) gets when it runs. `input.ts` has what it gets while it plans. */
+
 /** What the tasks have done and found out. */
 export interface TaskResults {
   /** Revisions that have become current. */

@@ -17,6 +17,11 @@ import type { BootstrapError } from '../../util/errors.ts';
 import type { DesiredState } from '../desired/endpoints.ts';
 import type { ApiReaders, ClusterReaders } from './readers.ts';
 
+/**
+ * What a task (`task.ts`) gets while it plans. `context.ts` has what it gets when it runs. "Chosen" nodes are those
+ * that the command updates: all, or those of `--node`.
+ */
+
 export interface PlanRequest {
   readonly workspace: Workspace;
   readonly config: CheckedCluster;

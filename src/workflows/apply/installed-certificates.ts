@@ -6,6 +6,11 @@ import { fileAt, isOfPki } from '../../rules/renewal.ts';
 import type { DesiredState } from '../desired/endpoints.ts';
 
 /**
+ * Finds the nodes that a run has given their renewed certificates, so that the cluster directory no longer lists them
+ * as undelivered.
+ */
+
+/**
  * The nodes that lacked their renewed certificates before this successful run, and have them now.
  * @param revisions the committed revisions, by node
  */

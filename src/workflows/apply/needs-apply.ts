@@ -14,6 +14,11 @@ import { findUpgradeSpan } from '../../rules/upgrade-notes.ts';
 import type { ReaderContext } from '../../session/reader.ts';
 import { type Json, textAt } from '../../util/json.ts';
 
+/**
+ * Helpers of `plan-through-api.ts`. They run the rules on what the API shows, mainly to find the changes that need
+ * `apply`, because copying files cannot make them.
+ */
+
 interface NodeInApi {
   readonly wanted: NodeFiles;
   /** Its current files, as far as they are known. */
@@ -50,8 +55,8 @@ export async function compareKubeletConfig(
   return findRejections('copy', { sharedKubelet });
 }
 
-const compareNodes = (seen: readonly NodeInApi[], chosen: ReadonlySet<string>) =>
-  seen.map(({ wanted, files }) => ({
+const compareNodes = (nodes: readonly NodeInApi[], chosen: ReadonlySet<string>) =>
+  nodes.map(({ wanted, files }) => ({
     node: wanted.node,
     now: readSettings(readerOf({ files })),
     wanted: readSettings(readerOf(wanted)),
@@ -59,15 +64,15 @@ const compareNodes = (seen: readonly NodeInApi[], chosen: ReadonlySet<string>) =
   }));
 
 /** The warnings about new kubelet settings that harm some nodes. */
-export const listRestartRisks = (seen: readonly NodeInApi[], chosen: ReadonlySet<string>): readonly string[] =>
-  describeRestartRisks(compareNodes(seen, chosen));
+export const listRestartRisks = (nodes: readonly NodeInApi[], chosen: ReadonlySet<string>): readonly string[] =>
+  describeRestartRisks(compareNodes(nodes, chosen));
 
-export const findUpgradeIn = (seen: readonly NodeInApi[], chosen: ReadonlySet<string>) =>
-  findUpgradeSpan(compareNodes(seen, chosen).filter(({ isChosen }) => isChosen));
+export const findUpgradeIn = (nodes: readonly NodeInApi[], chosen: ReadonlySet<string>) =>
+  findUpgradeSpan(compareNodes(nodes, chosen).filter(({ isChosen }) => isChosen));
 
 /** Judges the changes of etcd's members and of the machines. See {@link previewRejections}. */
-export function previewMachineChanges(seen: readonly NodeInApi[], chosen: ReadonlySet<string>, view: ApiView) {
+export function previewMachineChanges(nodes: readonly NodeInApi[], chosen: ReadonlySet<string>, view: ApiView) {
   const nodeObjects = [...view.nodes.values()];
-  const comparison = { nodes: compareNodes(seen, chosen), members: etcdNodesIn(view), isInstalled: true, nodeObjects };
+  const comparison = { nodes: compareNodes(nodes, chosen), members: etcdNodesIn(view), isInstalled: true, nodeObjects };
   return previewRejections({ members: comparison, machines: comparison });
 }

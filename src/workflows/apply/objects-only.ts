@@ -24,6 +24,8 @@ import { addApiReaders } from './readers.ts';
 import { type ApplyRequest, runChangeTasks, runPreparationTasks } from './run-tasks.ts';
 import type { PhaseListBuilder } from './task.ts';
 
+/** `apply --objects`: runs only the tasks of `apply` that need no SSH, through a direct connection to the API. */
+
 export interface ApplyObjectsRequest extends Pick<ApplyRequest, 'workspace' | 'config' | 'confirm'> {
   /** Only the tasks that need no connection to a machine are run. */
   readonly tasks: PhaseListBuilder;

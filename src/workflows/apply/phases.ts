@@ -24,6 +24,11 @@ import { definePhase, type PhaseListBuilder } from './task.ts';
 import { VERIFY_PHASE } from './verify/phase.ts';
 import { WORKERS_PHASE } from './workers/phase.ts';
 
+/**
+ * The phases of `apply`, and its variants. Each phase has a folder, whose `phase.ts` lists its tasks. Start here to
+ * follow a run.
+ */
+
 /** What `apply` does, in this order. */
 export const APPLY: PhaseListBuilder = ({ loadBalancer }) => [
   CHECK_PHASE,

@@ -20,7 +20,7 @@ import { etcdDataDir } from '../../render/manifests/process.ts';
 import { INPUTS_DIGEST } from '../../render/manifests/stamp.ts';
 import { renderCluster } from '../../render/render.ts';
 import { factsOfFiles } from '../../rollout/plan/file-changes.ts';
-import { planNode } from '../../rollout/plan/make-plan.ts';
+import { planNode } from '../../rollout/plan/plan-node.ts';
 import type { FileChange, NodePlan, Plan } from '../../rollout/plan/types.ts';
 import { type ManifestChange, OTHER_INPUTS } from '../../rules/manifest-reasons.ts';
 import { describeUndecided, rejectAll, summarizeRejections } from '../../rules/reject-changes.ts';
@@ -47,6 +47,11 @@ import {
 import { APPLY, buildApiOnlyPhases, selectTasksForOutdatedDirectory } from './phases.ts';
 import { planApiTasks } from './plan.ts';
 import { addApiReaders } from './readers.ts';
+
+/**
+ * `plan --kubeconfig`: plans without SSH and with read-only access. The current files of the nodes are inferred from
+ * their mirror pods and from the last rendered files in `nodes/`. The plan lists what could not be checked.
+ */
 
 type ApiPlanRequest = ReaderInput & { readonly chosen: ReadonlySet<string> };
 
@@ -155,9 +160,9 @@ function listUnchecked(cluster: Cluster, context: ReaderContext, { knowsFormer }
 
 /** Control-plane nodes that bootstrap has set up and that are no longer in the cluster file. */
 function findRemovedControlPlaneNodes(cluster: Cluster, { view }: ReaderContext): ReadonlySet<string> {
-  const wanted = new Set(allNodes(cluster).map(({ name }) => name.toLowerCase()));
+  const desired = new Set(allNodes(cluster).map(({ name }) => name.toLowerCase()));
   const ours = [...view.pods.values()].filter((pod) => pod.metadata?.annotations?.[INPUTS_DIGEST]);
-  return new Set(ours.map(nodeNameOf).filter((name) => name && !wanted.has(name)));
+  return new Set(ours.map(nodeNameOf).filter((name) => name && !desired.has(name)));
 }
 
 const UNCHECKED_FILES_TEXT = 'files that no control-plane pod shows, such as kubelet configurations';

@@ -20,6 +20,8 @@ import { addClusterReaders } from './readers.ts';
 import type { AnyTask, NodeUpdateTask, Phase, PlanContribution, PlannedNodeUpdate } from './task.ts';
 import { isApiTask, type PlannedTask } from './task.ts';
 
+/** Builds the plan of a command by letting each of its tasks (`task.ts`) plan itself. `run-tasks.ts` carries it out. */
+
 export type TaskInPhase<Context = TaskContext> = PlannedTask<Context> & { readonly phase: Phase['name'] };
 
 /** A plan, and the tasks that carry it out. */

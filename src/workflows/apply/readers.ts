@@ -18,6 +18,9 @@ import type { HealthAtPlanTime } from './repair/problems.ts';
 import { checkHealthForPlan, selectProblemsToReport } from './repair/problems.ts';
 import type { Repair } from './repair/table.ts';
 import { chooseRepairsForPlan } from './repair/tasks.ts';
+
+/** `input.read`: the facts that several tasks need for their plans, each read from the cluster at most once. */
+
 /** What several tasks need for their plans. Each function reads the cluster when it is first called, and only once for each plan. */
 export interface ApiReaders {
   /** Undefined if the run uses SSH, and no control-plane node is chosen: then no API objects change. */

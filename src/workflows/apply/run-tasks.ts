@@ -23,6 +23,8 @@ import { listRestartedComponents } from './repair/results.ts';
 import { handleApplyFailure } from './rollback/run.ts';
 import type { Phase, PlannedTask } from './task.ts';
 
+/** Runs the tasks (`task.ts`) of `apply`, and of the other commands that change a cluster through tasks. */
+
 /** A change to carry out, with the callbacks that show and confirm its plan. */
 export interface ApplyRequest extends PlanRequest {
   readonly times: RolloutTimes;

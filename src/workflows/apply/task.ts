@@ -7,6 +7,12 @@ import type { ApiTaskContext, TaskContext } from './context.ts';
 import type { ApiTaskInput, NodePlanningInput, NodePlans, TaskInput } from './input.ts';
 
 /**
+ * Commands that change a cluster are lists of phases, and a phase is a list of tasks. A task works in two stages: first
+ * it reads the cluster and returns a `PlannedTask`, which adds to the plan. After the user has confirmed that plan, its
+ * `run` makes the change.
+ */
+
+/**
  * One step of a command. It finds out what has to be done, and changes nothing itself.
  * @returns undefined if there is nothing to do
  */

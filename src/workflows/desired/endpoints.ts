@@ -30,6 +30,11 @@ import { BootstrapError } from '../../util/errors.ts';
 import { valueIfKnown } from '../../util/fact.ts';
 import type { MissingServingCertificates } from './kubelet-certificates.ts';
 
+/**
+ * Completes the rendered files with what only the running cluster knows, before a plan is made. Above all, clients may
+ * still use a previous API endpoint, whose name must then stay in the certificates of the API servers.
+ */
+
 interface ResolveEndpointsInput extends ConnectedCluster {
   readonly chosen: ReadonlySet<string>;
   /** The previous endpoint to remove, as `host` or `host:port`. */

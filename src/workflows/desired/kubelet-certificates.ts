@@ -24,6 +24,11 @@ import { inOrderOf } from '../../util/order.ts';
 import { withSlowHint } from '../../util/timeouts.ts';
 import type { DesiredState } from './endpoints.ts';
 
+/**
+ * Finds the kubelets that have no serving certificate from the cluster CA, and postpones the API servers' verification
+ * of them until all do.
+ */
+
 /** By node: why a kube-apiserver that verifies kubelet certificates could not connect to its kubelet. */
 export type MissingServingCertificates = ReadonlyMap<string, string>;
 

@@ -262,7 +262,7 @@ async function buildDrainingStep(
   rejectUnsettled(name, before);
 
   const evict = async (permit: Permit) => {
-    await drainNode(run, await readyApi(connections), name, { permit, seconds, force, forAWhile: true });
+    await drainNode(run, await readyApi(connections), name, { permit, seconds, force, isTemporaryCordon: true });
     run.note('is drained', name);
     await update.tests?.recordNode(node);
   };

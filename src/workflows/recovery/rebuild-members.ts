@@ -6,7 +6,7 @@ import { CORRUPT, type Damage, type DamagedMembers } from '../../health/etcd/dat
 import { hasRestored } from '../../machines/node-facts.ts';
 import type { Permit } from '../../machines/permit.ts';
 import { outsiders } from '../../rollout/control-plane/members.ts';
-import { askGateProgram, disruptNode, only } from '../../rollout/disrupt-node.ts';
+import { disruptNode, only, runGateProgram } from '../../rollout/disrupt-node.ts';
 import { rejectIfRestoring } from '../../rollout/plan/mode.ts';
 import type { Connections } from '../../session/connections.ts';
 import type { RolloutTimes, Run } from '../../session/run.ts';
@@ -54,7 +54,7 @@ export async function discardDamaged(run: Run, request: RebuildRequest): Promise
   await request.confirmDiscard(planned.damaged, planned.waiting);
   if (dryRun) return new Map();
   for (const name of [...planned.damaged.keys(), ...planned.waiting])
-    await askGateProgram({ gate: times.gate, signal: run.signal }, name);
+    await runGateProgram({ gate: times.gate, signal: run.signal }, name);
 
   // the prompt and the gate may have waited for hours
   const current = await planRebuild(session, request.only);

@@ -8,7 +8,7 @@ import { keepingFirstFlags } from '../../render/etcd/initial-cluster.ts';
 import { memberChanges, memberSteps, movedMember } from '../../rollout/control-plane/members.ts';
 import { factsOfFiles } from '../../rollout/plan/file-changes.ts';
 import { withStaleState } from '../../rollout/plan/kubelet-state.ts';
-import { pathsToRead, planNode } from '../../rollout/plan/make-plan.ts';
+import { pathsToRead, planNode } from '../../rollout/plan/plan-node.ts';
 import type { FileChange, MemberChange, NodePlan } from '../../rollout/plan/types.ts';
 import { type DesiredMember, desiredMembers } from '../../rules/desired-members.ts';
 import { readerOf } from '../../rules/settings.ts';

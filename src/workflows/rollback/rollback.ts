@@ -1,18 +1,21 @@
+import { existsSync, mkdirSync, readFileSync } from 'node:fs';
+import { dirname, join } from 'node:path';
 import type { NodeSelection } from '../../directory/select-nodes.ts';
+import type { Workspace } from '../../directory/workspace.ts';
 import type { ManagedNode, WorkerNode } from '../../health/connect/managed-node.ts';
 import { CONFIG_MAP_PATH } from '../../health/state/bootstrap-config-map.ts';
-import type { NodeFacts } from '../../machines/node-facts.ts';
-import { newestRevision } from '../../machines/node-facts.ts';
+import { type NodeFacts, newestRevision } from '../../machines/node-facts.ts';
 import { rejectMovedCluster } from '../../rollout/evidence/addresses.ts';
 import type { Plan } from '../../rollout/plan/types.ts';
 import { describeKeptFiles } from '../../rollout/roll-back-node.ts';
 import { survey } from '../../rollout/survey.ts';
 import { historyIn } from '../../session/history.ts';
 import type { Run } from '../../session/run.ts';
-import type { ConnectedCluster } from '../../session/session.ts';
-import { NO_LOCKS, openChange } from '../../session/session.ts';
+import { type ConnectedCluster, NO_LOCKS, openChange } from '../../session/session.ts';
 import { suggest } from '../../util/advice.ts';
+import { removeFiles, writeFileAtomic } from '../../util/atomic-file.ts';
 import { BootstrapError, ignoreBootstrapError } from '../../util/errors.ts';
+import { below, isMap, parseJson } from '../../util/json.ts';
 import { mapInOrderOf } from '../../util/order.ts';
 import { listed } from '../../util/text.ts';
 import { withSlowHint } from '../../util/timeouts.ts';
@@ -22,12 +25,15 @@ import { planTasks } from '../apply/plan.ts';
 import { checkThatPodsCanStart } from '../apply/prepare/pod-starts.ts';
 import { earlierNode, type RollbackTarget, rollbackTasks } from '../apply/rollback/earlier-revisions.ts';
 import { type ApplyRequest, type ApplyResult, runTasks } from '../apply/run-tasks.ts';
-import type { Task } from '../apply/task.ts';
-import { definePhase } from '../apply/task.ts';
+import { definePhase, type Task } from '../apply/task.ts';
 import { verifyClusterHealthy } from '../apply/verify/result.ts';
 import { testAfterChange } from '../apply/verify/tests.ts';
 import { withRevisions } from '../read-history.ts';
-import { forgetTargets, readTargets, saveTargets } from './rollback-targets.ts';
+
+/**
+ * `bootstrap rollback`: chooses a stored revision for each node, and installs it with the tasks of
+ * `../apply/rollback/earlier-revisions.ts`.
+ */
 
 export interface RollbackRequest extends Omit<ApplyRequest, 'check' | 'onConfirmed' | 'show'>, NodeSelection {
   /** The revision to roll every node back to. Default: on each node, the one before its current revision. */
@@ -178,3 +184,27 @@ function defaultTarget({ revisions, current, transaction }: NodeFacts): number |
   const older = revisions.filter(({ number }) => number < current);
   return older.findLast(({ digest, takenBack }) => digest !== currentDigest && !takenBack)?.number;
 }
+
+/** The file that records the target revisions during a rollback, so that a resumed run does not step back a second time. */
+const targetsFile = ({ dir }: Workspace) => join(dir, 'nodes', '.rollback.json');
+
+/** The targets of an interrupted rollback by node name; empty if there was none. */
+function readTargets(workspace: Workspace): ReadonlyMap<string, RollbackTarget> {
+  if (!existsSync(targetsFile(workspace))) return new Map();
+  const saved = parseJson(readFileSync(targetsFile(workspace), 'utf8'));
+  if (!isMap(saved)) return new Map();
+
+  return new Map(
+    Object.entries(saved).map(([node, target]) => [
+      node,
+      { revision: Number(below(target, 'revision')), newest: Number(below(target, 'newest')) },
+    ]),
+  );
+}
+
+async function saveTargets(workspace: Workspace, targets: ReadonlyMap<string, RollbackTarget>): Promise<void> {
+  mkdirSync(dirname(targetsFile(workspace)), { recursive: true, mode: 0o700 });
+  await writeFileAtomic(targetsFile(workspace), `${JSON.stringify(Object.fromEntries(targets))}\n`, 0o644);
+}
+
+const forgetTargets = (workspace: Workspace): Promise<void> => removeFiles([targetsFile(workspace)]);

@@ -1,6 +1,6 @@
 import { describe, expect, test } from 'vitest';
 import { type Endpoints, movedTo, withoutFormer } from '../../../src/pki/records/endpoints.ts';
-import { endpoints } from '../../../src/rules/network.ts';
+import { endpoints } from '../../../src/rules/api-endpoint.ts';
 import type { Running } from '../../../src/rules/running.ts';
 
 const at = (host: string) => ({ host, port: 6443 });

@@ -5,7 +5,7 @@ import { type NodeFiles, nodeFilesDigest } from '../../../src/node-files/node-fi
 import { revisionIndex } from '../../../src/node-files/revision-index.ts';
 import { withoutSecretFiles } from '../../../src/output/user-data/seal.ts';
 import { nodeChanges } from '../../../src/rollout/plan/has-changes.ts';
-import { planNode } from '../../../src/rollout/plan/make-plan.ts';
+import { planNode } from '../../../src/rollout/plan/plan-node.ts';
 import { showUnit } from '../../recorded/recorded.ts';
 import { fakeContainerd } from '../../support/containerd.ts';
 import { apply, facts, file, MANIFESTS, makeBox, manifest, nodeFiles, put, sample } from '../../support/node-box.ts';

@@ -9,7 +9,7 @@ import {
   memberSteps,
   movedMember,
   outsiders,
-  withFirstFlags,
+  withInitialClusterFlags,
 } from '../../../src/rollout/control-plane/members.ts';
 import type { Survey } from '../../../src/rollout/survey.ts';
 import { desiredMembers } from '../../../src/rules/desired-members.ts';
@@ -74,7 +74,7 @@ function seen({ members, up, data }: Model) {
   } as unknown as Pick<Survey, 'nodes' | 'view'>;
 }
 
-const wanted = (names: readonly string[]) => ({
+const desired = (names: readonly string[]) => ({
   controlPlane: names.map((name) => ({ name, fileSet: bundleOf(name) }) as ManagedNode),
   nodes: names,
   chosen: new Set(names),
@@ -90,7 +90,7 @@ test('for any sequence of cluster files and any minority of lost disks, there is
       const lost = before.slice(0, seed % Math.ceil(before.length / 2));
       const data = new Set(before.filter((name) => !lost.includes(name)));
       const found = seen({ members: before, up: new Set(before), data });
-      const changes = memberChanges(wanted(after), found);
+      const changes = memberChanges(desired(after), found);
       const steps = memberSteps(changes, found.view.etcd.members);
       const members = new Set(before);
       for (const { kind, name, voters, needed, up } of steps) {
@@ -101,7 +101,7 @@ test('for any sequence of cluster files and any minority of lost disks, there is
       }
       expect([...members].sort()).toEqual([...after].sort());
       // etcd does not start if this list differs from its members at that time
-      const flags = withFirstFlags(wanted(after).controlPlane, changes, found);
+      const flags = withInitialClusterFlags(desired(after).controlPlane, changes, found);
       const there = new Set(before.filter((name) => !changes.dead.some((member) => member.name === name)));
       for (const { node } of changes.joining) {
         there.add(node);
@@ -118,20 +118,20 @@ test('for any sequence of cluster files and any minority of lost disks, there is
 test('a removed member does not return with its old data, and the membership does not change without a quorum', () => {
   const all = new Set(MACHINES);
   const three = { members: ['cp1', 'cp2', 'cp3'], up: all, data: new Set(['cp1', 'cp2', 'cp3', 'cp4']) };
-  expect(() => memberChanges(wanted(['cp1', 'cp2', 'cp4']), seen(three))).toThrow(
+  expect(() => memberChanges(desired(['cp1', 'cp2', 'cp4']), seen(three))).toThrow(
     /^cp4 has etcd data, but is no longer a member/,
   );
   const lost = { ...three, data: new Set(['cp1']) };
-  expect(memberChanges(wanted(['cp1', 'cp2', 'cp3']), seen(lost))).toEqual({
+  expect(memberChanges(desired(['cp1', 'cp2', 'cp3']), seen(lost))).toEqual({
     dead: [],
     joining: [],
     leaving: [],
     misplaced: [],
   });
-  expect(outsiders(wanted(['cp4']).controlPlane, seen({ ...three, up: new Set() }))).toEqual([]);
+  expect(outsiders(desired(['cp4']).controlPlane, seen({ ...three, up: new Set() }))).toEqual([]);
   const refusal = (...names: readonly string[]) => {
     try {
-      return memberChanges(wanted(names), seen({ ...three, data: all }));
+      return memberChanges(desired(names), seen({ ...three, data: all }));
     } catch (error) {
       return error instanceof BootstrapError && `${error.message} | ${error.hint}`;
     }
@@ -150,15 +150,15 @@ test('a member that runs at a different address than the others expect is report
     member.name === 'cp2' ? { ...member, peerUrls: ['https://10.0.0.99:2380'] } : member,
   );
   const after = { ...found, view: { ...found.view, etcd: { ...found.view.etcd, members: moved } } };
-  const changes = memberChanges(wanted(names), after);
+  const changes = memberChanges(desired(names), after);
   expect(changes).toMatchObject({ misplaced: ['cp2'], dead: [], joining: [], leaving: [] });
   expect(memberSteps(changes, moved)).toMatchObject([{ kind: 'moves', name: 'cp2', voters: 3, up: 3 }]);
-  expect(memberChanges(wanted(names), found).misplaced).toEqual([]);
+  expect(memberChanges(desired(names), found).misplaced).toEqual([]);
   const elsewhere = new Map(found.nodes).set('cp2', {
     ...found.nodes.get('cp2'),
     running: runningWith(bundleOf('cp9')),
   } as never);
-  expect(memberChanges(wanted(names), { ...after, nodes: elsewhere }).misplaced).toEqual([]);
+  expect(memberChanges(desired(names), { ...after, nodes: elsewhere }).misplaced).toEqual([]);
 });
 
 describe('with three members and a fourth machine', () => {
@@ -178,64 +178,64 @@ describe('with three members and a fourth machine', () => {
   const UNSTARTED = changed(running(FOUR, THREE), 'cp4', { name: '', learner: true, voter: false });
   const ADDED = 'joins cp4 4/4: it was already added';
 
-  test.each<[string, ReturnType<typeof wanted>, Found, readonly string[]]>([
-    ['a learner goes on joining', wanted(FOUR), LEARNER, [ADDED]],
-    ['so does one that has not started', wanted(FOUR), UNSTARTED, [ADDED]],
+  test.each<[string, ReturnType<typeof desired>, Found, readonly string[]]>([
+    ['a learner goes on joining', desired(FOUR), LEARNER, [ADDED]],
+    ['so does one that has not started', desired(FOUR), UNSTARTED, [ADDED]],
     [
       'and one that was added as a voter',
-      wanted(FOUR),
+      desired(FOUR),
       changed(running(FOUR, THREE), 'cp4', { name: '' }),
       ['joins cp4 4/5: it was already added'],
     ],
     [
       'it joins before the others',
-      wanted(['cp5', ...FOUR, 'cp6']),
+      desired(['cp5', ...FOUR, 'cp6']),
       UNSTARTED,
       [ADDED, 'joins cp5 5/5: it is not a member yet', 'joins cp6 6/6: it is not a member yet'],
     ],
     [
       'a learner that is not wanted is removed at once',
-      wanted(THREE),
+      desired(THREE),
       LEARNER,
       ['leaves cp4 3/3: it is not in the cluster file, and does not respond'],
     ],
     [
       'a healthy voter leaves last',
-      wanted(['cp1', 'cp2', 'cp4']),
+      desired(['cp1', 'cp2', 'cp4']),
       running(THREE),
       ['joins cp4 4/4: it is not a member yet', 'leaves cp3 3/3: it is not in the cluster file'],
     ],
     [
       'a member without data is replaced',
-      wanted(THREE),
+      desired(THREE),
       running(THREE, ['cp1', 'cp2']),
       ['leaves cp3 2/2: its data is lost', 'joins cp3 3/3: it is not a member yet'],
     ],
     [
       'so is a learner that has lost its data',
-      wanted(FOUR),
+      desired(FOUR),
       changed(running(FOUR, THREE), 'cp4', { learner: true, voter: false }),
       ['leaves cp4 3/3: its data is lost', 'joins cp4 4/4: it is not a member yet'],
     ],
-    ['one that is only down is not', wanted(THREE), running(THREE, ['cp1', 'cp2'], THREE), []],
+    ['one that is only down is not', desired(THREE), running(THREE, ['cp1', 'cp2'], THREE), []],
     [
       'nor one that responds',
-      wanted(THREE),
+      desired(THREE),
       withEtcd(running(THREE, ['cp1', 'cp2']), { answering: new Set(THREE) }),
       [],
     ],
-    ['a node that is not chosen does not join', { ...wanted(FOUR), chosen: new Set(THREE) }, running(THREE), []],
-    ['no member leaves while a node is not chosen', { ...wanted(THREE), chosen: new Set(['cp1']) }, running(FOUR), []],
-    ['or unreachable', { ...wanted(THREE), controlPlane: wanted(['cp1', 'cp2']).controlPlane }, running(THREE), []],
+    ['a node that is not chosen does not join', { ...desired(FOUR), chosen: new Set(THREE) }, running(THREE), []],
+    ['no member leaves while a node is not chosen', { ...desired(THREE), chosen: new Set(['cp1']) }, running(FOUR), []],
+    ['or unreachable', { ...desired(THREE), controlPlane: desired(['cp1', 'cp2']).controlPlane }, running(THREE), []],
     [
       'a member is recognized by one of its addresses',
-      wanted(FOUR),
+      desired(FOUR),
       changed(UNSTARTED, '', { peerUrls: ['https://x:2380', urlOf('cp4')] }),
       [ADDED],
     ],
     [
       'nothing is concluded about a node that was not read',
-      wanted(THREE),
+      desired(THREE),
       { ...changed(running(THREE), 'cp2', { peerUrls: ['https://x:2380'] }), nodes: new Map() },
       [],
     ],
@@ -246,7 +246,7 @@ describe('with three members and a fourth machine', () => {
 
   test('a new member lists those that were already added once, and one that has started keeps its flags', () => {
     const clusters = (names: readonly string[], found: Found) =>
-      withFirstFlags(wanted(names).controlPlane, memberChanges(wanted(names), found), {
+      withInitialClusterFlags(desired(names).controlPlane, memberChanges(desired(names), found), {
         ...found,
         nodes: new Map(),
       }).map(({ fileSet }) => {
@@ -285,7 +285,10 @@ test('the learner for a new machine does not hide the data of the old one', () =
     const members = view.etcd.members.map((each) =>
       each.id === '3' ? { ...each, name, learner: true, voter: false } : each,
     );
-    return memberChanges({ ...wanted(names), replaced }, { nodes, view: { ...view, etcd: { ...view.etcd, members } } });
+    return memberChanges(
+      { ...desired(names), replaced },
+      { nodes, view: { ...view, etcd: { ...view.etcd, members } } },
+    );
   };
   expect(() => changes('', 'cp3')).toThrow('cp3 has etcd data, but is no longer a member');
   expect(changes('cp3', 'cp3').joining).toHaveLength(1);

@@ -177,35 +177,35 @@ describe('the checks of a running node', () => {
       etcd: async () => unreachableMember('cp1', 'x'),
     } as unknown as NodeClient;
     const observer = liveObserver(new Map([['cp1', nodeClient]]), ['cp1']);
-    const look = async () => {
+    const poll = async () => {
       const seen = checkReadiness(await observer.readiness(controlPlaneNode));
       return seen.kind === 'good' ? [] : seen.pending.map(pendingText);
     };
-    return { state, observer, controlPlaneNode, look };
+    return { state, observer, controlPlaneNode, poll };
   }
 
   test('require a heartbeat from a kubelet that was restarted', async () => {
-    const { state, observer, controlPlaneNode, look } = node();
+    const { state, observer, controlPlaneNode, poll } = node();
     await observer.begin(controlPlaneNode, { stops: [], changed: [], heartbeat: true });
-    expect(await look()).toEqual(['kubelet: has not renewed its Lease since its restart']);
-    expect(await look()).toEqual(['kubelet: has not renewed its Lease since its restart']);
+    expect(await poll()).toEqual(['kubelet: has not renewed its Lease since its restart']);
+    expect(await poll()).toEqual(['kubelet: has not renewed its Lease since its restart']);
     state.lease = '2030-01-01T00:00:10Z';
-    expect(await look()).toEqual(['kubelet: is healthy; that must last 5 s']);
+    expect(await poll()).toEqual(['kubelet: is healthy; that must last 5 s']);
     state.lease = '2030-01-01T00:00:20Z';
-    expect(await look()).toEqual([]);
+    expect(await poll()).toEqual([]);
     await observer.begin(controlPlaneNode, { stops: [], changed: [], heartbeat: false });
-    expect(await look()).toEqual([]);
+    expect(await poll()).toEqual([]);
   });
 
   test('accept the first heartbeat of a restarted kubelet once it has been healthy for five seconds in a row', async () => {
     vi.useFakeTimers({ toFake: ['performance'] });
     onTestFinished(() => void vi.useRealTimers());
-    const { state, observer, controlPlaneNode, look } = node();
+    const { state, observer, controlPlaneNode, poll } = node();
     await observer.begin(controlPlaneNode, { stops: [], changed: [], heartbeat: true });
     const checkIn = (seconds: number, kubelet: string) => {
       vi.advanceTimersByTime(seconds * 1000);
       state.kubelet = kubelet;
-      return look();
+      return poll();
     };
     expect(await checkIn(0, 'connection refused')).toEqual(['kubelet: connection refused']);
     state.lease = '2030-01-01T00:00:01Z';
@@ -216,16 +216,16 @@ describe('the checks of a running node', () => {
   });
 
   test('fail for a kubelet that is active in systemd, but does not pass its own health check', async () => {
-    const { state, observer, controlPlaneNode, look } = node();
+    const { state, observer, controlPlaneNode, poll } = node();
     await observer.begin(controlPlaneNode, { stops: [], changed: [], heartbeat: false });
     state.kubelet = 'connection refused';
-    expect(await look()).toEqual(['kubelet: connection refused']);
+    expect(await poll()).toEqual(['kubelet: connection refused']);
     state.kubelet = 'ok';
-    expect(await look()).toEqual([]);
+    expect(await poll()).toEqual([]);
   });
 
   test('do not wait for the status of a new mirror pod if the container runtime runs only that pod', async () => {
-    const { state, look } = node();
+    const { state, poll } = node();
     const container = {
       name: 'kube-apiserver',
       id: 'c',
@@ -241,12 +241,12 @@ describe('the checks of a running node', () => {
     state.ready = 'False';
     for (const pods of [[], [old], [fresh, old], [exited]]) {
       state.pods = pods;
-      expect(await look()).toEqual(['kube-apiserver: the pod is not ready yet']);
+      expect(await poll()).toEqual(['kube-apiserver: the pod is not ready yet']);
     }
     state.pods = [fresh];
-    expect(await look()).toEqual([]);
+    expect(await poll()).toEqual([]);
     state.apiServer = 'connection refused';
-    expect(await look()).toEqual(['kube-apiserver: connection refused']);
+    expect(await poll()).toEqual(['kube-apiserver: connection refused']);
   });
 
   test.each([
@@ -257,16 +257,16 @@ describe('the checks of a running node', () => {
   ])('ask the container runtime for a reason, unless a new cluster is still starting: %j', async (row) => {
     vi.useFakeTimers({ toFake: ['performance'] });
     onTestFinished(() => void vi.useRealTimers());
-    const { state, observer, controlPlaneNode, look } = node();
+    const { state, observer, controlPlaneNode, poll } = node();
     vi.spyOn(controlPlaneNode.agent, 'runtimePods').mockResolvedValue({ source: 'cgroup', pods: [], problem: 'EOF' });
     const firstBoot = row.isFirstBoot ? { isFirstBoot: true, startSeconds: 30 } : {};
     await observer.begin(controlPlaneNode, { stops: [], changed: [], heartbeat: false, ...firstBoot });
     state.apiServer = 'connection refused';
-    await look();
+    await poll();
 
     state.runs = [{ pod: 'kube-apiserver-cp1', uid: 'u', restarts: row.restarts }];
     vi.advanceTimersByTime(row.seconds * 1000);
-    const pending = await look();
+    const pending = await poll();
 
     expect(pending).toContain('kube-apiserver: connection refused');
     expect(pending.includes('container runtime: does not respond: EOF')).toBe(row.isReported);

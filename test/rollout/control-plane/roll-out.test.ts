@@ -60,13 +60,13 @@ const failure = (work: Promise<void>): Promise<string> =>
 async function inNoTime(begin: () => Promise<void>): Promise<string> {
   vi.useFakeTimers({ toFake: ['setTimeout', 'clearTimeout', 'performance'] });
   onTestFinished(() => void vi.useRealTimers());
-  let said: string | undefined;
+  let message: string | undefined;
   const ended = failure(begin()).then((text) => {
-    said = text;
+    message = text;
   });
-  while (said === undefined) await vi.advanceTimersByTimeAsync(1000);
+  while (message === undefined) await vi.advanceTimersByTimeAsync(1000);
   await ended;
-  return said;
+  return message;
 }
 
 test('control-plane nodes that were down during planning are restarted together only if they are still down', async () => {
@@ -123,8 +123,8 @@ test('restored missing files are not removed again if the node does not work imm
   instead.set('cp1 proofs', async () => ({ ...GOOD, apiServer: 'connection refused' }));
   const request = { ...rolloutRequest, chosen: new Set(['cp1']) };
   const planned = await planAll(request, observer);
-  const said = await failure(rollOutPlan({ ...context, readySeconds: 0.1 }, request, planned));
-  expect(said).toContain('cp1 was not rolled back, because it has no working revision');
+  const message = await failure(rollOutPlan({ ...context, readySeconds: 0.1 }, request, planned));
+  expect(message).toContain('cp1 was not rolled back, because it has no working revision');
   expect(changes()).toEqual(['cp1 activate 2 0']);
 });
 
@@ -197,7 +197,7 @@ test.each(['rolling', 'cold-start'] as const)(
   'a rollback to the desired revision is reported, and the node must be healthy afterwards (%s)',
   async (mode) => {
     const takenBack = async (etcd: string | undefined) => {
-      const { rolloutRequest, observer, context, facts, instead, changes, told, controlPlane, see, dead } = site();
+      const { rolloutRequest, observer, context, facts, instead, changes, events, controlPlane, see, dead } = site();
       if (mode === 'cold-start') see(dead);
       for (const { name, fileSet } of controlPlane) {
         const { files, index } = nodeWith(fileSet, 1).facts;
@@ -209,16 +209,16 @@ test.each(['rolling', 'cold-start'] as const)(
       instead.set('cp2 proofs', async () => ({ ...GOOD, etcd }));
       const planned = await planAll(rolloutRequest, observer);
       expect(planned.plan.mode).toBe(mode);
-      const said = await inNoTime(() => rollOutPlan(context, rolloutRequest, planned));
+      const message = await inNoTime(() => rollOutPlan(context, rolloutRequest, planned));
       expect(changes()).toEqual(['cp2 revert']);
-      return { said, told };
+      return { message, events };
     };
-    const well = await takenBack(undefined);
-    expect(well.said).toBe('done');
-    expect(well.told.at(-1)).toMatchObject({ kind: 'committed', node: 'cp2', revision: 1 });
-    const unwell = await takenBack('it has no leader');
-    expect(unwell.said).toMatch(/^failed: cp2 was rolled back, but did not become healthy within 120 s/);
-    expect(unwell.told.some(({ kind }) => kind === 'committed')).toBe(false);
+    const healthy = await takenBack(undefined);
+    expect(healthy.message).toBe('done');
+    expect(healthy.events.at(-1)).toMatchObject({ kind: 'committed', node: 'cp2', revision: 1 });
+    const unhealthy = await takenBack('it has no leader');
+    expect(unhealthy.message).toMatch(/^failed: cp2 was rolled back, but did not become healthy within 120 s/);
+    expect(unhealthy.events.some(({ kind }) => kind === 'committed')).toBe(false);
   },
 );
 
@@ -240,7 +240,7 @@ test('an etcd member that was rolled back is checked after the others were repai
 });
 
 test('if several etcd members are rolled back one at a time, the first one may become healthy only after the second', async () => {
-  const { rolloutRequest, observer, context, facts, instead, changes, controlPlane, told } = site();
+  const { rolloutRequest, observer, context, facts, instead, changes, controlPlane, events } = site();
   const isBack = () => changes().includes('cp2 revert');
   for (const { name, fileSet } of controlPlane) {
     const { files, index } = nodeWith(fileSet, 1).facts;
@@ -250,7 +250,7 @@ test('if several etcd members are rolled back one at a time, the first one may b
   }
   const planned = await planAll(rolloutRequest, observer);
   expect(await inNoTime(() => rollOutPlan(context, rolloutRequest, planned))).toBe('done');
-  expect(told.flatMap((event) => (event.kind === 'committed' ? [event.node] : []))).toEqual(NAMES);
+  expect(events.flatMap((event) => (event.kind === 'committed' ? [event.node] : []))).toEqual(NAMES);
 });
 
 test('an active revision is finished with its existing number', async () => {

@@ -109,7 +109,7 @@ describe('control-plane nodes are updated one at a time', () => {
     expect(await outcome(rollOut(context, fleet, [stepOf('cp1')]))).toBe('done');
   });
 
-  test('if a node is lost permanently, the user is told what happens to it, and no other node changes', async () => {
+  test('if a node is lost permanently, the error reports what happens to it, and no other node changes', async () => {
     const { context, fleet, stepOf, instead, changes } = fakeCluster();
     // a check that is running when the node loses power takes longer than the node is waited for
     instead.set('cp1 proofs', () => pause(60_000, undefined));
@@ -119,23 +119,23 @@ describe('control-plane nodes are updated one at a time', () => {
     });
     const began = performance.now();
     const patient = { ...context, readySeconds: 300 };
-    const said = textOf(await outcome(rollOut(patient, fleet, [stepOf('cp1'), stepOf('cp2')])));
+    const message = textOf(await outcome(rollOut(patient, fleet, [stepOf('cp1'), stepOf('cp2')])));
     expect((performance.now() - began) / 1000).toBeLessThan(22);
-    expect(said).toBe(
+    expect(message).toBe(
       'unreachable: cp1 became unreachable while revision 2 was installed: no response for 20 s: the connection broke\nnot changed: cp2\n' +
         'once it is reachable, `bootstrap apply` resumes; otherwise cp1 automatically rolls back within 600 s',
     );
     expect(changes().filter((call) => call.startsWith('cp2'))).toEqual([]);
   });
 
-  test('if a working revision cannot be committed, the error says so and what will happen', async () => {
+  test('if a working revision cannot be committed, the error reports that, and what will happen', async () => {
     const { context, fleet, stepOf, instead, changes } = fakeCluster();
     instead.set('cp1 commit', failing(1000, lost('cp1')));
-    const said = textOf(await outcome(rollOut(context, fleet, [stepOf('cp1'), stepOf('cp2')])));
-    expect(said).toMatch(
+    const message = textOf(await outcome(rollOut(context, fleet, [stepOf('cp1'), stepOf('cp2')])));
+    expect(message).toMatch(
       /^unreachable: revision 2 works on cp1, but could not be confirmed there: the connection broke/,
     );
-    expect(said).toContain('otherwise cp1 automatically rolls back within 600 s');
+    expect(message).toContain('otherwise cp1 automatically rolls back within 600 s');
     expect(changes()).not.toContain('cp1 revert');
     expect(changes().some((call) => call.startsWith('cp2'))).toBe(false);
   });
@@ -146,8 +146,8 @@ describe('control-plane nodes are updated one at a time', () => {
       'cp1 commit',
       failing(1000, new BootstrapError('locked', 'the lock of this node was lost', { node: 'cp1' })),
     );
-    const said = textOf(await outcome(rollOut(context, fleet, [stepOf('cp1'), stepOf('cp2')])));
-    expect(said).toMatch(
+    const message = textOf(await outcome(rollOut(context, fleet, [stepOf('cp1'), stepOf('cp2')])));
+    expect(message).toMatch(
       /^locked: revision 2 works on cp1, but could not be confirmed there: the lock of this node was lost/,
     );
     expect(changes()).toEqual(['cp1 activate 2 600', 'cp1 commit 2']);
@@ -155,9 +155,12 @@ describe('control-plane nodes are updated one at a time', () => {
 
   test('if the kubelet cannot be restarted, the revision is rolled back', async () => {
     const { context, fleet, stepOf, instead, changes } = fakeCluster();
-    instead.set('cp1 activate', failing(1, new BootstrapError('failed', 'the kubelet was not told', { node: 'cp1' })));
+    instead.set(
+      'cp1 activate',
+      failing(1, new BootstrapError('failed', 'the kubelet was not restarted', { node: 'cp1' })),
+    );
     expect(textOf(await outcome(rollOut(context, fleet, [stepOf('cp1')])))).toContain(
-      'failed: revision 2 does not work on cp1: the kubelet was not told\ncp1 was rolled back, and is healthy',
+      'failed: revision 2 does not work on cp1: the kubelet was not restarted\ncp1 was rolled back, and is healthy',
     );
     expect(changes()).toEqual(['cp1 activate 2 600', 'cp1 revert']);
   });
@@ -238,27 +241,27 @@ describe('control-plane nodes are updated one at a time', () => {
     instead.set('cp1 proofs', async () => CRASHING);
     const etcd = { ...view.etcd, mayNotLose: () => ['etcd member cp2 is not healthy'] };
     const needed = { ...observer, cluster: async () => ({ ...view, etcd }) };
-    const said = textOf(await outcome(rollOut({ ...context, observer: needed }, fleet, [stepOf('cp1', PLACED)])));
-    expect(said).toContain('cp1 could not be rolled back: cp1 was not changed, because that would endanger');
+    const message = textOf(await outcome(rollOut({ ...context, observer: needed }, fleet, [stepOf('cp1', PLACED)])));
+    expect(message).toContain('cp1 could not be rolled back: cp1 was not changed, because that would endanger');
     expect(changes()).not.toContain('cp1 revert');
   });
 
   test('a node without a previous revision is never emptied again, neither by bootstrap nor automatically', async () => {
     const { context, fleet, stepOf, instead, changes } = fakeCluster();
     instead.set('cp3 proofs', async () => CRASHING);
-    const said = textOf(await outcome(rollOut(context, fleet, [stepOf('cp3', {}, false)])));
-    expect(said).toContain('cp3 was not rolled back, because it has no working revision');
+    const message = textOf(await outcome(rollOut(context, fleet, [stepOf('cp3', {}, false)])));
+    expect(message).toContain('cp3 was not rolled back, because it has no working revision');
     expect(changes()).toEqual(['cp3 activate 2 0']);
   });
 
   test('a node whose older etcd could no longer start keeps the new revision and gets no automatic rollback', async () => {
-    const { context, fleet, stepOf, instead, changes, told } = fakeCluster();
+    const { context, fleet, stepOf, instead, changes, events } = fakeCluster();
     instead.set('cp3 proofs', async () => CRASHING);
     const minorUpgrade = { from: { major: 3, minor: 6, patch: 16 }, isLast: true };
-    const said = textOf(await outcome(rollOut(context, fleet, [{ ...stepOf('cp3'), minorUpgrade }])));
-    expect(said).toContain('cp3 was not rolled back: all other members are newer than etcd 3.6');
+    const message = textOf(await outcome(rollOut(context, fleet, [{ ...stepOf('cp3'), minorUpgrade }])));
+    expect(message).toContain('cp3 was not rolled back: all other members are newer than etcd 3.6');
     expect(changes()).toEqual(['cp3 activate 2 0', 'cp3 activate 2 0', 'cp3 commit 2 unproven']);
-    expect(told.some(({ kind }) => kind === 'kept')).toBe(true);
+    expect(events.some(({ kind }) => kind === 'kept')).toBe(true);
   });
 
   test('a node whose older etcd can still join members of that version is rolled back', async () => {
@@ -278,8 +281,8 @@ describe('control-plane nodes are updated one at a time', () => {
   test('an interruption between two control-plane nodes reports which ones were not changed', async () => {
     const { context, fleet, stepOf, interrupted, instead } = fakeCluster();
     instead.set('cp1 commit', async () => interrupted.abort());
-    const said = textOf(await outcome(rollOut(context, fleet, [stepOf('cp1'), stepOf('cp2'), stepOf('cp3')])));
-    expect(said).toBe('failed: interrupted\nnot changed: cp2, cp3\nrun `bootstrap apply` to resume');
+    const message = textOf(await outcome(rollOut(context, fleet, [stepOf('cp1'), stepOf('cp2'), stepOf('cp3')])));
+    expect(message).toBe('failed: interrupted\nnot changed: cp2, cp3\nrun `bootstrap apply` to resume');
   });
 
   test('the readiness checks know which pods must disappear and whether the kubelet restarts', async () => {
@@ -298,19 +301,21 @@ describe('the etcd quorum', () => {
   async function stepOnFirst(cluster: ReturnType<typeof seeing>, nodes = NODES, keepsMembers = false) {
     const { context, fleet, stepOf, observer, changes } = fakeCluster(nodes);
     const seen = { ...context, observer: { ...observer, cluster } };
-    const said = await outcome(rollOut(seen, { ...fleet, keepsMembers }, [stepOf('cp1')]));
-    return { said: textOf(said), changes: changes() };
+    const message = await outcome(rollOut(seen, { ...fleet, keepsMembers }, [stepOf('cp1')]));
+    return { message: textOf(message), changes: changes() };
   }
 
   test('is not lost if only two of three members run: the third one is repaired first', async () => {
     const left = ['cp1', 'cp3'];
     const etcd = (name: string) => (left.includes(name) ? member(name, 'cp3', left) : dead(name));
-    const { said, changes } = await stepOnFirst(seeing(NODES, etcd));
-    expect(said).toMatch(/^refused: cp1 was not changed, because that would endanger the cluster now: without etcd/);
-    expect(said).toContain('cp2 is not an etcd member yet: first `bootstrap apply --node cp2`, or remove it from the');
+    const { message, changes } = await stepOnFirst(seeing(NODES, etcd));
+    expect(message).toMatch(/^refused: cp1 was not changed, because that would endanger the cluster now: without etcd/);
+    expect(message).toContain(
+      'cp2 is not an etcd member yet: first `bootstrap apply --node cp2`, or remove it from the',
+    );
     expect(changes).toEqual([]);
     // that is impossible before the unconfirmed revision on cp1 is rolled back
-    expect((await stepOnFirst(seeing(NODES, etcd), NODES, true)).said).toBe('done');
+    expect((await stepOnFirst(seeing(NODES, etcd), NODES, true)).message).toBe('done');
   });
 
   test.each([
@@ -323,23 +328,23 @@ describe('the etcd quorum', () => {
     [NODES, ['cp1']],
   ])('is interrupted for a moment if that is unavoidable: nodes %j, members %j', async (nodes, all) => {
     const etcd = (name: string) => (all.includes(name) ? member(name, 'cp1', all) : dead(name));
-    expect((await stepOnFirst(seeing(nodes, etcd), nodes)).said).toBe('done');
+    expect((await stepOnFirst(seeing(nodes, etcd), nodes)).message).toBe('done');
   });
 
   test('is ignored with an external etcd', async () => {
     const etcd = (name: string) => unreachableMember(name, 'has no etcd manifest');
-    expect((await stepOnFirst(seeing(NODES, etcd, false))).said).toBe('done');
+    expect((await stepOnFirst(seeing(NODES, etcd, false))).message).toBe('done');
   });
 
   test('is also protected during an election', async () => {
-    let looks = 0;
+    let polls = 0;
     const etcd = (name: string) => {
       if (name === 'cp3') return dead(name);
-      looks += 1;
-      return member(name, looks > 4 ? 'cp2' : '', NODES);
+      polls += 1;
+      return member(name, polls > 4 ? 'cp2' : '', NODES);
     };
-    const { said, changes } = await stepOnFirst(seeing(NODES, etcd));
-    expect(said).toContain('etcd member cp3 is not healthy: connection refused');
+    const { message, changes } = await stepOnFirst(seeing(NODES, etcd));
+    expect(message).toContain('etcd member cp3 is not healthy: connection refused');
     expect(changes).toEqual([]);
   });
 
@@ -374,9 +379,9 @@ describe('all control-plane nodes are updated together', () => {
       instead.set(`${name} proofs`, async () => ({ ...GOOD, etcd: 'it has no leader' }));
     const began = performance.now();
     const steps = ['cp1', 'cp2', 'cp3'].map((name) => stepOf(name, {}, false));
-    const said = textOf(await outcome(startAllAtOnce(context, steps, 'cold-start')));
+    const message = textOf(await outcome(startAllAtOnce(context, steps, 'cold-start')));
     expect(performance.now() - began).toBeLessThan(5000);
-    expect(said).toContain(
+    expect(message).toContain(
       'failed: the control plane did not start\ncp1: etcd: it has no leader\n' +
         'cp2: no space left; nothing was changed\ncp3: etcd: it has no leader',
     );
@@ -405,10 +410,10 @@ describe('all control-plane nodes are updated together', () => {
     const node = { ...first.node, fileSet: { ...first.node.fileSet, files } };
     const steps = [{ ...first, node }, stepOf('cp2', {}, false)];
 
-    const said = textOf(await outcome(startAllAtOnce(context, steps, 'first-boot')));
+    const message = textOf(await outcome(startAllAtOnce(context, steps, 'first-boot')));
 
-    expect(said).toContain('the control plane did not start');
-    expect(said.match(/container runtime:? does not respond: EOF/g) ?? [], said).toHaveLength(mentions);
+    expect(message).toContain('the control plane did not start');
+    expect(message.match(/container runtime:? does not respond: EOF/g) ?? [], message).toHaveLength(mentions);
   });
 
   test('working nodes are committed even if another one is down by then', async () => {
@@ -426,8 +431,12 @@ describe('control-plane nodes with expired certificates', () => {
   const restarted = { kubelet: 'restart', kubeletWhy: ['its client certificate has expired'] } as const;
 
   test('get new certificates together and without a rollback; a kubelet discards its certificate and must send heartbeats', async () => {
-    const { context, stepOf, changes, began, told } = fakeCluster();
-    const steps = [stepOf('cp1'), stepOf('cp2', { ...restarted, givesUpIdentity: true }), stepOf('cp3', restarted)];
+    const { context, stepOf, changes, began, events } = fakeCluster();
+    const steps = [
+      stepOf('cp1'),
+      stepOf('cp2', { ...restarted, discardsKubeletCertificate: true }),
+      stepOf('cp3', restarted),
+    ];
     expect(await outcome(startAllAtOnce(context, steps, 'renewal'))).toBe('done');
     expect(changes().slice().sort()).toEqual(
       ['cp1', 'cp2', 'cp3']
@@ -441,19 +450,21 @@ describe('control-plane nodes with expired certificates', () => {
       ['cp2', true],
       ['cp3', true],
     ]);
-    expect(told.flatMap((event) => (event.kind === 'activated' ? [[event.node, event.kubelet]] : [])).sort()).toEqual([
-      ['cp1', 'none'],
-      ['cp2', 'restart'],
-      ['cp3', 'restart'],
-    ]);
+    expect(events.flatMap((event) => (event.kind === 'activated' ? [[event.node, event.kubelet]] : [])).sort()).toEqual(
+      [
+        ['cp1', 'none'],
+        ['cp2', 'restart'],
+        ['cp3', 'restart'],
+      ],
+    );
   });
 
   test('are not rolled back to expired certificates: healthy nodes are committed, the others are reported', async () => {
     const { context, stepOf, instead, changes } = fakeCluster();
     instead.set('cp3 proofs', async () => ({ ...GOOD, apiServer: 'no answer' }));
     const steps = ['cp1', 'cp2', 'cp3'].map((name) => stepOf(name));
-    const said = textOf(await outcome(startAllAtOnce(context, steps, 'renewal')));
-    expect(said).toBe(
+    const message = textOf(await outcome(startAllAtOnce(context, steps, 'renewal')));
+    expect(message).toBe(
       'failed: the new files are installed, but the control plane is not healthy\ncp3: kube-apiserver: no answer\n' +
         'nothing was rolled back; `bootstrap status` shows the problem, `bootstrap apply` resumes',
     );

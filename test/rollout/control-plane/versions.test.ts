@@ -16,7 +16,7 @@ const manifest = (tag: string): Buffer =>
   );
 
 /** Three control-plane nodes with one API server each, and the desired version. */
-function site(now: string, wanted: string) {
+function site(now: string, desired: string) {
   const cluster = fakeCluster(NAMES);
   const controlPlane = cluster.controlPlane.map((controlPlaneNode) => ({
     ...controlPlaneNode,
@@ -27,7 +27,7 @@ function site(now: string, wanted: string) {
       [
         {
           path: API_SERVER,
-          content: manifest(wanted),
+          content: manifest(desired),
           mode: 0o600,
           owner: 'root:root',
           sensitive: false,

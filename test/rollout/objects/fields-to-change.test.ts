@@ -6,8 +6,8 @@ import type { JsonMap } from '../../../src/util/json.ts';
 /** An entry of managedFields as kube-apiserver 1.36.2 writes it. */
 const entry = (manager: string, fieldsV1: JsonMap, operation = 'Apply'): JsonMap => ({ manager, operation, fieldsV1 });
 
-function fields(kind: string, wanted: JsonMap, live: JsonMap, managedFields: readonly JsonMap[]): readonly string[] {
-  const object: ClusterObject = { apiVersion: 'v1', kind, namespace: 'kube-system', name: 'x', data: wanted };
+function fields(kind: string, desired: JsonMap, live: JsonMap, managedFields: readonly JsonMap[]): readonly string[] {
+  const object: ClusterObject = { apiVersion: 'v1', kind, namespace: 'kube-system', name: 'x', data: desired };
   return fieldsToChange({ ...live, metadata: { managedFields } }, object);
 }
 
@@ -76,8 +76,8 @@ test.each([
   ['false where the API leaves it out', { hostNetwork: false }, {}, []],
   ['false where it does not', { automountServiceAccountToken: false }, {}, ['spec.automountServiceAccountToken']],
   ['a default that is no more written', {}, { dnsPolicy: 'ClusterFirst' }, []],
-])('%s is reported as in a server-side apply', (_, wanted, live, differing) => {
-  expect(fields('Deployment', { spec: wanted as JsonMap }, { spec: live as JsonMap }, [POD])).toEqual(differing);
+])('%s is reported as in a server-side apply', (_, desired, live, differing) => {
+  expect(fields('Deployment', { spec: desired as JsonMap }, { spec: live as JsonMap }, [POD])).toEqual(differing);
 });
 
 test('an atomic field of another manager is kept', () => {

@@ -67,10 +67,10 @@ function request({
   };
 }
 
-const look = (...requests: readonly JsonMap[]) =>
+const listRequests = (...requests: readonly JsonMap[]) =>
   kubeletRequests({ list: listing((path) => (path.endsWith('/nodes') ? NODES : requests)) }, INVENTORY);
-const problem = async (asked: JsonMap) => {
-  const found = await look(asked);
+const problem = async (requested: JsonMap) => {
+  const found = await listRequests(requested);
   expect(found).toHaveLength(1);
   return found[0]?.problem;
 };
@@ -126,14 +126,14 @@ describe.runIf(needTool('openssl'))('a serving certificate request of a kubelet'
     ['as a node that is not there', { spec: { username: 'system:node:w9' } }, 'w9 is not a node of this cluster'],
     ['as a user with a node’s name', { spec: { groups: ['system:authenticated'] } }, 'is not a node of this cluster'],
     ['with something that is no request', { spec: { request: 'eA==' } }, 'it contains no signing request'],
-  ])('is rejected if it is requested %s', async (_, asked, said) => {
-    expect(await problem(request(asked))).toContain(said);
+  ])('is rejected if it is requested %s', async (_, requested, message) => {
+    expect(await problem(request(requested))).toContain(message);
   });
 
   test('only the latest pending request of each kubelet is considered, and requests for other signers are ignored', async () => {
     const decided = { more: { status: { conditions: [{ type: 'Denied' }] } } };
     const client = { spec: { signerName: 'kubernetes.io/kube-apiserver-client-kubelet' } };
-    const found = await look(
+    const found = await listRequests(
       request({ created: '2' }),
       request({ created: '1' }),
       request({ ...decided, created: '3' }),

@@ -324,17 +324,17 @@ describe('labeling and tainting control-plane nodes', () => {
     server.put('/api/v1/nodes/cp5', { metadata: { name: 'cp5' } });
     const marks = await wanted({ controlPlaneEndpoint: 'lb.example.com', nodes }, true);
     const marked: string[] = [];
-    const asked: (readonly string[])[] = [];
+    const requested: (readonly string[])[] = [];
     const { unregistered } = await applyObjects(server.api, marks, {
       registerRetry: retryFor(2),
       onProgress: ({ object }) => marked.push(object),
       onWaiting: (missing) => {
-        if (!asked.length) server.put('/api/v1/nodes/cp2', { metadata: { name: 'cp2' } });
-        asked.push(missing);
+        if (!requested.length) server.put('/api/v1/nodes/cp2', { metadata: { name: 'cp2' } });
+        requested.push(missing);
       },
     });
     expect(marked).toEqual(['Node cp5', 'Node cp2']);
-    expect(asked[0]).toEqual(['cp1', 'cp2', 'cp3', 'cp4']);
+    expect(requested[0]).toEqual(['cp1', 'cp2', 'cp3', 'cp4']);
     expect(unregistered).toEqual(['cp1', 'cp3', 'cp4']);
     expect((await diffObjects(server.api, marks)).unregistered.sort()).toEqual(unregistered);
   });

@@ -62,8 +62,8 @@ describe('restarted workloads', () => {
   test('are reported if they do not become ready, and skipped if they were deleted', async () => {
     const server = await objectsServer();
     server.put(PATH, daemonSet(1));
-    const gone: Workload = { kind: 'Deployment', namespace: 'default', name: 'gone' };
-    expect(await restartWorkloads(server.api, [gone, proxy], options(undefined, 0))).toEqual({
+    const removed: Workload = { kind: 'Deployment', namespace: 'default', name: 'gone' };
+    expect(await restartWorkloads(server.api, [removed, proxy], options(undefined, 0))).toEqual({
       restarted: [proxy],
       unready: ['DaemonSet kube-system/kube-proxy has 1 of 2 new pods'],
     });

@@ -2,7 +2,7 @@ import { createHash } from 'node:crypto';
 import { beforeAll, describe, expect, test } from 'vitest';
 import { makeNodeFiles, type NodeFile, type NodeFiles } from '../../../src/node-files/node-files.ts';
 import { type ExpiredInput, expiredOn } from '../../../src/rollout/plan/expired.ts';
-import { pathsToRead } from '../../../src/rollout/plan/make-plan.ts';
+import { pathsToRead } from '../../../src/rollout/plan/plan-node.ts';
 import { type TestAuthority, testAuthority } from '../../support/probe-pki.ts';
 
 const PKI = '/etc/kubernetes/pki';

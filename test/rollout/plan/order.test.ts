@@ -8,7 +8,7 @@ import {
   type EtcdSeen,
   type NodeSituation,
   orderNodes,
-  quorumAlong,
+  predictQuorum,
   type Situation,
 } from '../../../src/rollout/plan/order.ts';
 import type { NodePlan, PodChange } from '../../../src/rollout/plan/types.ts';
@@ -139,7 +139,7 @@ describe('the rollout mode', () => {
 });
 
 describe('the rollout mode with expired certificates', () => {
-  const gone = { expired: 'etcd' } as const;
+  const removed = { expired: 'etcd' } as const;
   const silent: EtcdSeen = { ...membersSeen([]), dead: new Set() };
   const files = (effect: FileEffect, rewritten = true): NodePlan => ({
     ...planNothing('cp2'),
@@ -148,16 +148,16 @@ describe('the rollout mode with expired certificates', () => {
   const leaf = files({ kind: 'none' });
 
   test('is a renewal of all control-plane nodes if the members with valid certificates have no known quorum', () => {
-    expect(modeOf(situation(three(gone, gone, gone), silent), leaf)).toBe('renewal');
-    expect(modeOf(situation(three(gone, gone, gone), membersSeen([])), leaf)).toBe('renewal');
-    expect(modeOf(situation(three({}, gone, gone), silent), leaf)).toBe('renewal');
-    expect(modeOf(situation(three({}, gone, gone), membersSeen(['cp1'], [])), leaf)).toBe('renewal');
+    expect(modeOf(situation(three(removed, removed, removed), silent), leaf)).toBe('renewal');
+    expect(modeOf(situation(three(removed, removed, removed), membersSeen([])), leaf)).toBe('renewal');
+    expect(modeOf(situation(three({}, removed, removed), silent), leaf)).toBe('renewal');
+    expect(modeOf(situation(three({}, removed, removed), membersSeen(['cp1'], [])), leaf)).toBe('renewal');
   });
 
   test('is rolling if enough healthy members have valid certificates', () => {
-    expect(modeOf(situation(three({}, {}, gone), membersSeen(['cp1', 'cp2'])), leaf)).toBe('rolling');
+    expect(modeOf(situation(three({}, {}, removed), membersSeen(['cp1', 'cp2'])), leaf)).toBe('rolling');
     expect(
-      modeOf(situation(three({}, {}, gone), membersSeen(['cp1', 'cp2'])), files({ kind: 'manifest', pod: 'etcd' })),
+      modeOf(situation(three({}, {}, removed), membersSeen(['cp1', 'cp2'])), files({ kind: 'manifest', pod: 'etcd' })),
     ).toBe('rolling');
   });
 
@@ -180,27 +180,29 @@ describe('the rollout mode with expired certificates', () => {
       { kind: 'kubelet' },
       { kind: 'kubelet-unit' },
     ] as const) {
-      const error = refusal(situation(three(gone, gone, gone), silent), leaf, files(effect));
+      const error = refusal(situation(three(removed, removed, removed), silent), leaf, files(effect));
       expect(error.code).toBe('refused');
       expect(error.message).toBe(
         'certificates of cp1, cp2, cp3 have expired (etcd/server), but other files would change too: cp2: /etc/kubernetes/manifests/etcd.yaml',
       );
       expect(error.hint).toContain('renew them first');
-      expect(modeOf(situation(three(gone, gone, gone), silent), files(effect, false))).toBe('renewal');
-      expect(modeOf(situation(three(gone, gone, gone), membersSeen([])), files(effect))).toBe('cold-start');
+      expect(modeOf(situation(three(removed, removed, removed), silent), files(effect, false))).toBe('renewal');
+      expect(modeOf(situation(three(removed, removed, removed), membersSeen([])), files(effect))).toBe('cold-start');
     }
     const restart: PodChange = { pod: 'etcd', kind: 'restart', why: [] };
-    expect(refusal(situation(three(gone, gone, gone), silent), { ...leaf, pods: [restart] }).code).toBe('refused');
+    expect(refusal(situation(three(removed, removed, removed), silent), { ...leaf, pods: [restart] }).code).toBe(
+      'refused',
+    );
     const kubelet = { ...leaf, kubelet: 'restart', kubeletWhy: ['its client certificate has expired'] } as const;
-    expect(modeOf(situation(three(gone, gone, gone), silent), kubelet)).toBe('renewal');
+    expect(modeOf(situation(three(removed, removed, removed), silent), kubelet)).toBe('renewal');
   });
 
   test('restarts all members together if the etcd CA has expired, because they read it only at startup', () => {
     const restart = files({ kind: 'manifest', pod: 'etcd' });
-    const of = (name: 'etcd' | 'kubernetes'): NodeOptions => ({ ...gone, authorities: [name] });
+    const of = (name: 'etcd' | 'kubernetes'): NodeOptions => ({ ...removed, authorities: [name] });
     expect(modeOf(situation(three({}, of('etcd'), of('etcd')), silent), restart)).toBe('cold-start');
     expect(modeOf(situation(three({}, {}, of('etcd')), membersSeen(['cp1', 'cp2'])), restart)).toBe('rolling');
-    expect(refusal(situation(three(gone, gone, of('kubernetes')), silent), restart).code).toBe('refused');
+    expect(refusal(situation(three(removed, removed, of('kubernetes')), silent), restart).code).toBe('refused');
   });
 
   test('remains a renewal if that was interrupted after all files were installed and before the members have connected', () => {
@@ -219,12 +221,12 @@ describe('the rollout mode with expired certificates', () => {
   });
 
   test('a renewal is rejected if the desired certificates have expired too', () => {
-    const error = refusal(situation(three(gone, { ...gone, wanted: true }, gone), silent), leaf);
+    const error = refusal(situation(three(removed, { ...removed, wanted: true }, removed), silent), leaf);
     expect(error.message).toContain('so have those in the cluster directory: cp2 (etcd/server)');
   });
 
   test('a renewal is rejected if a member has lost its data, because its kubelet would start an empty member', () => {
-    expect(refusal(situation(three(gone, gone, { ...gone, data: false }), silent), leaf).message).toContain(
+    expect(refusal(situation(three(removed, removed, { ...removed, data: false }), silent), leaf).message).toContain(
       'cp3 has no etcd data',
     );
   });
@@ -287,21 +289,21 @@ describe('the quorum', () => {
 
   test('loses one member at a time', () => {
     const numbers = { members: 3, needed: 2, before: 3 };
-    expect(quorumAlong('rolling', situation(three(), membersSeen(NAMES)), plans(...NAMES))).toEqual({
+    expect(predictQuorum('rolling', situation(three(), membersSeen(NAMES)), plans(...NAMES))).toEqual({
       ...numbers,
       during: 2,
     });
     const none = NAMES.map((name) => ({ node: name, pods: [] }));
-    expect(quorumAlong('rolling', situation(three(), membersSeen(NAMES)), none)).toEqual({ ...numbers, during: 3 });
+    expect(predictQuorum('rolling', situation(three(), membersSeen(NAMES)), none)).toEqual({ ...numbers, during: 3 });
   });
 
   test('ignores a member that is already down, and counts it once it was repaired', () => {
     const seen = situation(three(), membersSeen(['cp1', 'cp2']));
-    expect(quorumAlong('rolling', seen, plans('cp3', 'cp2', 'cp1')).during).toBe(2);
-    expect(quorumAlong('rolling', seen, plans('cp2', 'cp1')).during).toBe(1);
+    expect(predictQuorum('rolling', seen, plans('cp3', 'cp2', 'cp1')).during).toBe(2);
+    expect(predictQuorum('rolling', seen, plans('cp2', 'cp1')).during).toBe(1);
   });
 
   test('is ignored with an external etcd', () => {
-    expect(quorumAlong('rolling', situation(three(), undefined), plans('cp1')).members).toBe(0);
+    expect(predictQuorum('rolling', situation(three(), undefined), plans('cp1')).members).toBe(0);
   });
 });

@@ -44,7 +44,7 @@ describe('a node without any revision', () => {
     ]);
   });
 
-  test('gets existing files replaced, and the plan says so', () => {
+  test('gets existing files replaced, and the plan shows that', () => {
     const taken = edited(bareNode(), CONFIG, 'kind: Other\n');
     const { changes } = planned(fileSet, taken);
     expect(changes.find(({ path }) => path === CONFIG)).toMatchObject({ kind: 'change', rewritten: true });
@@ -117,8 +117,8 @@ describe('each file of a node', () => {
 
   test('is the only file in the plan if its desired content has changed', () => {
     for (const { path } of fileSet.files) {
-      const wanted = replaced(fileSet, path, { content: Buffer.from('something else\n') });
-      const plan = planned(wanted, nodeWith(fileSet));
+      const desired = replaced(fileSet, path, { content: Buffer.from('something else\n') });
+      const plan = planned(desired, nodeWith(fileSet));
       expect(paths(plan), path).toEqual([`change ${path}`]);
       expect(plan.drift).toEqual([]);
     }
@@ -189,8 +189,8 @@ describe('pods', () => {
   test('restart if two texts differ only in YAML 1.1, which Go uses', () => {
     const text = contentOf(fileSet, APISERVER);
     const [a, b] = [`${text}x: yes\n`, `${text}x: "yes"\n`];
-    const wanted = replaced(fileSet, APISERVER, { content: Buffer.from(a) });
-    expect(planned(wanted, edited(nodeWith(wanted), APISERVER, b)).pods).toHaveLength(1);
+    const desired = replaced(fileSet, APISERVER, { content: Buffer.from(a) });
+    expect(planned(desired, edited(nodeWith(desired), APISERVER, b)).pods).toHaveLength(1);
   });
 
   test('stop if their manifest is removed, start if it was unreadable, and restart if it moves', () => {

@@ -48,7 +48,7 @@ describe('a plan', () => {
   });
 
   test('shows no secrets from deleted files', () => {
-    const gone = fileSet.files.filter(({ sensitive }) => sensitive);
+    const removed = fileSet.files.filter(({ sensitive }) => sensitive);
     const less = makeNodeFiles(
       fileSet.node,
       [],
@@ -56,7 +56,7 @@ describe('a plan', () => {
     );
     const old = secret();
     const text = shown(planOf([less], [nodeWith(withSecrets(fileSet, old))]));
-    expect(text).toContain(`- ${gone[0]?.path}`);
+    expect(text).toContain(`- ${removed[0]?.path}`);
     expect(text).not.toContain(old);
   });
 

@@ -17,9 +17,9 @@ const withPod = await bundlesOf(pod());
 const changed = await bundlesOf(pod({ hostNetwork: true }));
 const other = await bundlesOf({ ...pod(), name: 'other' });
 
-const podsOf = (wanted: readonly NodeFiles[], there: readonly NodeFiles[]) =>
+const podsOf = (desired: readonly NodeFiles[], there: readonly NodeFiles[]) =>
   planOf(
-    wanted,
+    desired,
     there.map((fileSet) => nodeWith(fileSet)),
   ).nodes.flatMap(({ node, pods }) => pods.map(({ pod, kind, why }) => `${node} ${pod} ${kind}: ${why.join('; ')}`));
 
@@ -67,14 +67,14 @@ describe("a user's static pod in a plan", () => {
 
   test('is checked by the mirror pod in its own namespace', () => {
     const [, fileSet] = withPod;
-    const wanted = fileSet ? desiredPods(fileSet) : [];
-    expect(wanted.map(({ component, name }) => `${component} ${name}`)).toEqual([
+    const desired = fileSet ? desiredPods(fileSet) : [];
+    expect(desired.map(({ component, name }) => `${component} ${name}`)).toEqual([
       'default/static-web default/static-web-cp2',
       'etcd etcd-cp2',
       'kube-apiserver kube-apiserver-cp2',
       'kube-controller-manager kube-controller-manager-cp2',
       'kube-scheduler kube-scheduler-cp2',
     ]);
-    for (const { digest } of wanted) expect(digest).toMatch(/^[0-9a-f]{64}$/);
+    for (const { digest } of desired) expect(digest).toMatch(/^[0-9a-f]{64}$/);
   });
 });

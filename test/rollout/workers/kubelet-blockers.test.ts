@@ -19,8 +19,8 @@ function bundleWith({ node = 'w1', socket = '/var/run/containerd/containerd.sock
   return makeNodeFiles('w1', [], [kubeletFile(config), kubeconfig]);
 }
 
-async function blockers(wanted: Kubelet, alone = false): Promise<readonly string[]> {
-  const host = fakeHost('w1', bundleWith(wanted), bundleWith({}));
+async function blockers(desired: Kubelet, alone = false): Promise<readonly string[]> {
+  const host = fakeHost('w1', bundleWith(desired), bundleWith({}));
   const now = () => Date.UTC(2026, 6, 28, 12);
   return (await planWorkers([host.node], { now, alone })).blockers;
 }

@@ -59,14 +59,14 @@ async function carriedOut(all: ReturnType<typeof hosts>, run = fakeRun(all)) {
 describe('workers', () => {
   test('one worker is updated first, then four in parallel', async () => {
     const all = hosts(6);
-    const { result, order, told } = await carriedOut(all);
+    const { result, order, events } = await carriedOut(all);
     expect(result).toBe('done');
     expect(order.slice(0, 2)).toEqual(['node01 activate 2 none 600', 'node01 commit 2']);
     expect(order.slice(2, 6)).toEqual(
       ['node02', 'node03', 'node04', 'node05'].map((name) => `${name} activate 2 none 600`),
     );
     expect(all.map(({ host }) => host.revision())).toEqual([2, 2, 2, 2, 2, 2]);
-    expect(told[0]).toEqual({ kind: 'worker-order', nodes: all.map(({ node }) => node.name), atOnce: 4 });
+    expect(events[0]).toEqual({ kind: 'worker-order', nodes: all.map(({ node }) => node.name), atOnce: 4 });
     for (const { calls } of all) {
       expect(calls.indexOf('lock')).toBeLessThan(calls.indexOf('stage'));
       expect(calls.at(-1)).toBe('unlock');
@@ -103,14 +103,14 @@ describe('workers', () => {
     host.calls.length = 0;
     expect(await outcome(rollOutWorkers(run.context, plans))).toBe('done');
     expect(host.calls).toEqual([]);
-    expect(run.told).toEqual([]);
+    expect(run.events).toEqual([]);
   });
 
   test('are not changed after the first one has failed, which is rolled back and reported with the last log lines of its pod', async () => {
     const all = hosts(3);
     const [first] = all;
     if (first) breaks(first);
-    const { result, order, told } = await carriedOut(all);
+    const { result, order, events } = await carriedOut(all);
     expect(printed(result)).toBe(
       [
         'failed: revision 2 does not work on node01: default/web: crashes (4 restarts)',
@@ -122,7 +122,7 @@ describe('workers', () => {
       ].join('\n'),
     );
     expect(order).toEqual(['node01 activate 2 none 600', 'node01 revert']);
-    expect(told.at(-1)).toEqual({ kind: 'rolled-back', node: 'node01', healthy: true });
+    expect(events.at(-1)).toEqual({ kind: 'rolled-back', node: 'node01', healthy: true });
   });
 
   test.each([
@@ -140,10 +140,10 @@ describe('workers', () => {
       return { status: { conditions: [{ type: 'Ready', status }] } };
     };
 
-    const { result, told } = await carriedOut(all, { ...run, context: { ...run.context, readNode } });
+    const { result, events } = await carriedOut(all, { ...run, context: { ...run.context, readNode } });
     expect(result).toContain(`node01 ${text}`);
     expect(status).toBe(healthy ? 'True' : 'Unknown');
-    expect(told.at(-1)).toEqual({ kind: 'rolled-back', node: 'node01', healthy });
+    expect(events.at(-1)).toEqual({ kind: 'rolled-back', node: 'node01', healthy });
   });
 
   test('if a worker fails, the updates in progress are finished and no others are started', async () => {
@@ -226,16 +226,16 @@ describe('a step on a worker', () => {
       'E0731 10:00:00.000001       1 pod_workers.go:1324] "Error syncing pod, skipping" err="failed to \\"StartContainer\\" for \\"web\\" with ErrImagePull: \\"rpc error: code = NotFound desc = failed to pull and unpack image \\\\\\"web:2\\\\\\": failed to resolve reference \\\\\\"web:2\\\\\\": web:2: not found\\"" pod="default/web-node01" podUID="u2"',
       'I0731 10:00:01.000001       1 kubelet.go:2405] "SyncLoop ADD" source="file" pods=["default/web-node01"]',
     ].join('\n');
-    const said = await take(it);
-    expect(said).toContain('default/web: its container web does not exist yet');
-    expect(said).toContain('\ndefault/web: ErrImagePull: web:2: not found\n');
-    expect(said).not.toContain('last lines of default/web');
+    const message = await take(it);
+    expect(message).toContain('default/web: its container web does not exist yet');
+    expect(message).toContain('\ndefault/web: ErrImagePull: web:2: not found\n');
+    expect(message).not.toContain('last lines of default/web');
   });
 
   test('replaces pods before it restarts the kubelet, and checks both', async () => {
     const changed = [kubeletFile('kind: KubeletConfiguration\nmaxPods: 5\n'), webFile('web:2')];
-    const wanted = { ...bundleOf('node01'), files: changed.sort((a, b) => (a.path < b.path ? -1 : 1)) };
-    const it = only('node01', wanted, bundleOf('node01', webFile('web:1')));
+    const desired = { ...bundleOf('node01'), files: changed.sort((a, b) => (a.path < b.path ? -1 : 1)) };
+    const it = only('node01', desired, bundleOf('node01', webFile('web:1')));
     expect(await take(it)).toBe('done');
     expect(it.run.order).toEqual([
       'node01 activate 2 restart-later 600',
@@ -245,8 +245,8 @@ describe('a step on a worker', () => {
   });
 
   test('is rolled back if the kubelet is unhealthy with its new configuration', async () => {
-    const wanted = { ...bundleOf('node01'), files: [kubeletFile('kind: KubeletConfiguration\nmaxPods: x\n')] };
-    const it = only('node01', wanted, bundleOf('node01'));
+    const desired = { ...bundleOf('node01'), files: [kubeletFile('kind: KubeletConfiguration\nmaxPods: x\n')] };
+    const it = only('node01', desired, bundleOf('node01'));
     it.host.host.instead.set('kubelet', async () => (it.host.host.isUnconfirmed() ? 'activating' : undefined));
     expect(await take(it)).toMatch(
       /^failed: revision 2 does not work on node01: kubelet: its service is activating\n[\s\S]*node01 was rolled back, and is healthy/,
@@ -266,7 +266,7 @@ describe('a step on a worker', () => {
     it.host.host.leave(bundleOf('node01', webFile('web:9')), 'placing');
     expect(await take(it)).toBe('done');
     expect(it.run.order).toEqual(['node01 revert', 'node01 activate 2 none 600', 'node01 commit 2']);
-    expect(it.run.told).toContainEqual({
+    expect(it.run.events).toContainEqual({
       kind: 'rolling-back',
       node: 'node01',
       why: ['revision 2 was never confirmed and is no longer desired'],
@@ -278,16 +278,16 @@ describe('a step on a worker', () => {
       const it = only('node01', bundleOf('node01', webFile('web:1')), bundleOf('node01', webFile('web:1')));
       it.host.host.leave(bundleOf('node01', webFile('web:9')));
       it.host.host.pods.set('default/web', () => (isWell || it.host.host.isUnconfirmed() ? {} : 'gone'));
-      const said = await take(it);
+      const message = await take(it);
       expect(it.run.order).toEqual(['node01 revert']);
-      return { said, last: it.run.told.at(-1) };
+      return { message, last: it.run.events.at(-1) };
     };
     expect(await takenBack(true)).toMatchObject({
-      said: 'done',
+      message: 'done',
       last: { kind: 'committed', node: 'node01', revision: 1 },
     });
-    const { said, last } = await takenBack(false);
-    expect(said).toMatch(/^failed: node01 was rolled back, but did not become healthy within 120 s/);
+    const { message, last } = await takenBack(false);
+    expect(message).toMatch(/^failed: node01 was rolled back, but did not become healthy within 120 s/);
     expect(last).toEqual({ kind: 'rolled-back', node: 'node01', healthy: false });
   });
 
@@ -299,7 +299,7 @@ describe('a step on a worker', () => {
     host.host.leave(bundleOf('node01', webFile('web:9')));
     const readNode = async () => ({ status: { conditions: [{ type: 'Ready', status }] } });
     expect(await take({ host, run: { ...run, context: { ...run.context, readNode } } })).toBe('done');
-    expect(run.told).toContainEqual({ kind: 'rolled-back', node: 'node01', healthy });
+    expect(run.events).toContainEqual({ kind: 'rolled-back', node: 'node01', healthy });
   });
 
   test('reports which nodes roll back automatically if it is interrupted, and changes no others', async () => {
@@ -337,7 +337,7 @@ describe('a step on a worker', () => {
     const it = only('node01', bundleOf('node01', webFile('web:2')), bundleOf('node01', webFile('web:1')));
     it.host.host.source = 'none';
     expect(await take(it)).toBe('done');
-    expect(it.run.told).toContainEqual({
+    expect(it.run.events).toContainEqual({
       kind: 'unchecked',
       node: 'node01',
       what: ['default/web: it has written a log, but could not be checked (crictl is not installed on the node)'],

@@ -47,8 +47,12 @@ async function requestsCheck(existing: readonly string[]): Promise<boolean> {
   let mark = '';
   const request: ApiClient['request'] = async (method, path, { body } = {}) => {
     if (path === CONFIG_MAP_PATH) mark ||= textAt(body as JsonMap, 'metadata', 'annotations', 'bootstrap/pod-network');
-    const isThere = method !== 'GET' || existing.includes(path);
-    return { status: isThere ? 200 : 404, text: '', body: isThere ? {} : { kind: 'Status', reason: 'NotFound' } };
+    const isInstalled = method !== 'GET' || existing.includes(path);
+    return {
+      status: isInstalled ? 200 : 404,
+      text: '',
+      body: isInstalled ? {} : { kind: 'Status', reason: 'NotFound' },
+    };
   };
   const dir = clusterDir(unprotectedFile(THREE));
   await bootstrapHere(dir, 'init');

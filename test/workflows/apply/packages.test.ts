@@ -70,12 +70,12 @@ test('a kubelet is upgraded to another minor version only after its node was dra
     const task = await downloadAndInstallPackages(input);
     const run = { signal, who: 'me', note: () => {}, warn: () => {}, waiting: () => {} } as unknown as Run;
     const context = { run, signal, change: createChangeProgress(), times: { readySeconds: 0.1 } } as TaskContext;
-    return { task, said: await (await upgradeInstalledPackages(input))?.run?.(context).then(() => 'done', String) };
+    return { task, message: await (await upgradeInstalledPackages(input))?.run?.(context).then(() => 'done', String) };
   };
-  expect((await upgrade(interrupted.signal)).said).toContain('interrupted');
+  expect((await upgrade(interrupted.signal)).message).toContain('interrupted');
   expect(node.spec).toEqual({ unschedulable: true });
-  const { task, said } = await upgrade(new AbortController().signal);
+  const { task, message } = await upgrade(new AbortController().signal);
   expect(task?.warnings).toEqual([expect.stringContaining('just now pod shop/db-0 must not be evicted')]);
-  expect(said).toContain('w1 is not drained');
+  expect(message).toContain('w1 is not drained');
   expect(installed).toEqual([]);
 });

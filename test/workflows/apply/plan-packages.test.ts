@@ -12,18 +12,18 @@ const release = (text: string) => {
 };
 
 test('a kubelet has the version of the control plane, and is not upgraded while a downgrade is possible', () => {
-  const wanted = (now: string, version: string, from?: string) =>
+  const desired = (now: string, version: string, from?: string) =>
     chooseKubeletVersion(
       { version: release(version), upgradedFrom: from === undefined ? undefined : release(from) } as Cluster,
       now,
     );
-  expect(wanted('', 'v1.36.6')).toBe('1.36.6');
-  expect(wanted('1.33.13', 'v1.36.6')).toBe('1.36.6');
-  expect(wanted('1.33.13', 'v1.36.6', 'v1.35.10')).toBe('1.33.13');
+  expect(desired('', 'v1.36.6')).toBe('1.36.6');
+  expect(desired('1.33.13', 'v1.36.6')).toBe('1.36.6');
+  expect(desired('1.33.13', 'v1.36.6', 'v1.35.10')).toBe('1.33.13');
   // too old for the new version, newer than the old version, or newly installed
-  expect(wanted('1.33.13', 'v1.37.4', 'v1.36.6')).toBe('1.36.6');
-  expect(wanted('1.36.6', 'v1.36.6', 'v1.35.10')).toBe('1.35.10');
-  expect(wanted('', 'v1.36.6', 'v1.35.10')).toBe('1.35.10');
+  expect(desired('1.33.13', 'v1.37.4', 'v1.36.6')).toBe('1.36.6');
+  expect(desired('1.36.6', 'v1.36.6', 'v1.35.10')).toBe('1.35.10');
+  expect(desired('', 'v1.36.6', 'v1.35.10')).toBe('1.35.10');
 });
 
 test('a version may be incomplete', () => {

@@ -71,8 +71,8 @@ test.each([
 });
 
 /** The task for a change of kubelets whose pod sets this sysctl. */
-async function planWithSysctl(name: string, now: object, wanted: object, { onWorkers = false, force = false } = {}) {
-  const { nodes, cluster } = await planKubeletChange(now, wanted, 'applied');
+async function planWithSysctl(name: string, now: object, desired: object, { onWorkers = false, force = false } = {}) {
+  const { nodes, cluster } = await planKubeletChange(now, desired, 'applied');
   const pod = { ...POD, spec: { securityContext: { sysctls: [{ name, value: '1' }] } } };
   return rejectLossOfPods({
     changing: nodes,

@@ -18,7 +18,7 @@ const ACTS = / (?:restart|restart-runtime|start|renew-kubelet|note-repairs)\b/;
 function clusterWith(planned: readonly Finding[], gate?: string) {
   const fake = fakeCluster(NODES);
   const { controlPlane: machines, instead, calls } = fake;
-  const state = { found: planned, isSilent: true, said: [] as string[] };
+  const state = { found: planned, isSilent: true, notes: [] as string[] };
   for (const node of NODES)
     for (const verb of ['restart', 'restart-runtime', 'start', 'renew-kubelet'])
       instead.set(`${node} ${verb}`, async () => {
@@ -36,7 +36,7 @@ function clusterWith(planned: readonly Finding[], gate?: string) {
     connections: { controlPlane, nodeClients: new Map(CONTROL_PLANE.map((name) => [name, clientOf(name)])) },
     config: { cluster: { controlPlaneNodes: controlPlane } },
   } as unknown as TaskInput;
-  const say = (text: string) => void state.said.push(text);
+  const say = (text: string) => void state.notes.push(text);
   const times = { readySeconds: 0, gate };
   const run = { note: say, warn: say, waiting: () => {} };
   const context = {
@@ -48,9 +48,9 @@ function clusterWith(planned: readonly Finding[], gate?: string) {
     results: {},
     change: createChangeProgress(),
   } as unknown as TaskContext;
-  const look = async () => problemsIn(state.found);
+  const findProblems = async () => problemsIn(state.found);
   const apply = async () => {
-    await runRepairs({ input, context, look }, chooseRepairs(problemsIn(planned), NODES));
+    await runRepairs({ input, context, findProblems }, chooseRepairs(problemsIn(planned), NODES));
     return { acts: acts(), result: describeRepairResults(context.results.repairs) };
   };
   const acts = () => calls.filter((call) => ACTS.test(call)).map((call) => call.trim());
@@ -76,7 +76,7 @@ describe('a repair', () => {
     const recovered = clusterWith(found);
     recovered.state.found = [];
     expect(await recovered.apply()).toEqual({ acts: [], result: [expect.stringMatching(/ on cp1 needed no restart/)] });
-    expect(recovered.state.said).toEqual([expect.stringMatching(/is not restarted: the problem is gone/)]);
+    expect(recovered.state.notes).toEqual([expect.stringMatching(/is not restarted: the problem is gone/)]);
   });
 
   test('is dropped if the cause disappears while the gates wait', async () => {
@@ -91,7 +91,7 @@ describe('a repair', () => {
     const { apply, state } = clusterWith([FOUND.hangs('cp1'), FOUND.frozen('cp2'), FOUND['runtime-hangs']('w1')]);
     state.isSilent = false;
     expect((await apply()).acts).toEqual([]);
-    expect(state.said).toEqual(Array(3).fill(expect.stringMatching(/was only slow/)));
+    expect(state.notes).toEqual(Array(3).fill(expect.stringMatching(/was only slow/)));
   });
 
   test('is not reported if the node has found the process working at the last moment', async () => {

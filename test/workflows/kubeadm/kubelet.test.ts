@@ -4,7 +4,7 @@ import { nodeSections } from '../../../src/cli/output/plan-nodes-text.ts';
 import { loadCatalogue } from '../../../src/kubernetes/catalogue.ts';
 import { openAgent } from '../../../src/machines/open-agent.ts';
 import { makeNodeFiles } from '../../../src/node-files/node-files.ts';
-import { planNode } from '../../../src/rollout/plan/make-plan.ts';
+import { planNode } from '../../../src/rollout/plan/plan-node.ts';
 import { kubeletDifferences, readKubelet } from '../../../src/workflows/kubeadm/read-kubelet.ts';
 import { makeBox, PACKAGE, program } from '../../support/node-box.ts';
 import { clusterOf, file } from '../../support/spec.ts';

@@ -4,7 +4,8 @@ import type { ClusterTrust } from '../../../pki/trust/retired.ts';
 import { KUBELET_CONFIG } from '../../../render/layout.ts';
 import { etcdMinorUpgrades } from '../../../rollout/control-plane/etcd-minor-upgrade.ts';
 import { risksToApi, risksToQuorum } from '../../../rollout/control-plane/gates.ts';
-import { hasWorkingFiles, inspectUnwanted } from '../../../rollout/control-plane/roll-out.ts';
+import { inspectUnwanted } from '../../../rollout/control-plane/roll-back-unconfirmed.ts';
+import { hasWorkingFiles } from '../../../rollout/control-plane/roll-out.ts';
 import { findRollbackGuards } from '../../../rollout/control-plane/rollback-guards.ts';
 import { resolutionOf } from '../../../rollout/control-plane/unwanted-revision.ts';
 import { clusterChange } from '../../../rollout/evidence/cluster-change.ts';
@@ -155,7 +156,7 @@ async function controlPlaneTurn(delivery: Delivery, found: Survey, due: readonly
   const lacksQuorum = isPartial && found.situation.etcd !== undefined;
   const readySeconds = mode === 'first-boot' ? times.bootSeconds : times.readySeconds;
   const shared = {
-    hasBefore: false,
+    hasRollbackTarget: false,
     confirmSeconds: 0,
     readySeconds,
     lacksQuorum,
@@ -246,7 +247,7 @@ async function rollingTurn(
   )
     return { kind: 'snapshot', node: source };
 
-  const hasBefore = await hasWorkingFiles(planned);
+  const hasRollbackTarget = await hasWorkingFiles(planned);
   const minorUpgrade = (await etcdMinorUpgrades(found, [planned], () => runningWith(node.fileSet))).get(node.name);
   const isLearner = etcd.members.some(({ learner }) => learner) && !facts.etcdData.length;
   const restartsNothing = !plan.pods.length && plan.kubelet !== 'start' && !plan.unfinished;
@@ -254,11 +255,11 @@ async function rollingTurn(
 
   const update: NodeUpdate = {
     ...planned,
-    hasBefore,
+    hasRollbackTarget,
     findGuards: () => findRollbackGuards(change, planned, [planned]),
-    readySeconds: hasBefore ? times.readySeconds : times.bootSeconds,
+    readySeconds: hasRollbackTarget ? times.readySeconds : times.bootSeconds,
     // the previous version of the last member would not start
-    confirmSeconds: hasBefore && !minorUpgrade?.isLast ? times.confirmSeconds : 0,
+    confirmSeconds: hasRollbackTarget && !minorUpgrade?.isLast ? times.confirmSeconds : 0,
     rollBackRisks: plan.unfinished?.state === 'placed' ? risksOfStopping(delivery, found, node.name) : [],
     checks: isLearner ? 'none' : restartsNothing ? 'as-before' : 'all',
     nextLeader: stopsLeader
@@ -290,9 +291,15 @@ async function workerTurn({ controlPlane, progress, times }: Delivery, due: read
   const updates = due
     .slice(0, isOneByOne ? 1 : Math.min(WORKERS_AT_ONCE, atOnce(done + waiting, undefined)))
     .map(async (planned) => {
-      const hasBefore = await replacesExistingFiles(planned, 'file');
-      const confirmSeconds = hasBefore ? times.confirmSeconds : 0;
-      return { ...planned, hasBefore, confirmSeconds, readySeconds: times.readySeconds, checks: 'all' } as const;
+      const hasRollbackTarget = await replacesExistingFiles(planned, 'file');
+      const confirmSeconds = hasRollbackTarget ? times.confirmSeconds : 0;
+      return {
+        ...planned,
+        hasRollbackTarget,
+        confirmSeconds,
+        readySeconds: times.readySeconds,
+        checks: 'all',
+      } as const;
     });
   return { kind: 'update', updates: await Promise.all(updates) };
 }

@@ -122,7 +122,7 @@ export const probeWords = ({ client, url, body = '' }: Probe): string => `${clie
 const responseCheck = (probe: Probe): string => `${probe.component} response ${probeWords(probe)}`;
 
 /** The update of a node to its desired files. */
-export interface Update extends Pick<RevisionStep, 'node' | 'plan' | 'hasBefore' | 'findGuards'> {
+export interface Update extends Pick<RevisionStep, 'node' | 'plan' | 'hasRollbackTarget' | 'findGuards'> {
   readonly report: NodeReport;
   readonly readySeconds: number;
   /** 0 if the node must not roll back. */
@@ -141,7 +141,7 @@ export async function updateSteps(packageDir: string, update: Update): Promise<S
   const revision = hasActivationStarted(plan) ? String(plan.unfinished?.revision) : '"$(newest)"';
   const endpoint = textAt(kubeletConfigIn(node.fileSet), 'containerRuntimeEndpoint');
   // `renew-kubelet` restarts the kubelet too
-  const kubelet = plan.givesUpIdentity && plan.kubelet === 'restart' ? 'none' : plan.kubelet;
+  const kubelet = plan.discardsKubeletCertificate && plan.kubelet === 'restart' ? 'none' : plan.kubelet;
   const options = { kubelet, confirmSeconds, ...(await buildJournalOptions(update)) };
   const activate = (more: Partial<ActivateOptions>) =>
     `${verb('activate')} ${revision} ${command(...activationOptions({ ...options, ...more }))} >/dev/null`;
@@ -164,7 +164,12 @@ export async function updateSteps(packageDir: string, update: Update): Promise<S
 
   return {
     stage: hasActivationStarted(plan) ? [] : [command('stage_revision', index, node.digest, thisUser())],
-    activate: [...runtime, ...pull, activate({ later }), ...(plan.givesUpIdentity ? [verb('renew-kubelet')] : [])],
+    activate: [
+      ...runtime,
+      ...pull,
+      activate({ later }),
+      ...(plan.discardsKubeletCertificate ? [verb('renew-kubelet')] : []),
+    ],
     await_health: update.checks === 'none' ? [] : [...podsFirst, awaitHealth(update.readySeconds, true)],
     commit: [`${verb('commit')} ${revision}`],
     roll_back: rollBackSteps(update, revision),
@@ -214,14 +219,14 @@ function healthChecks(update: Update, withKubelet: boolean) {
     plan.pods.some((each) => each.pod === pod && each.kind === 'restart') && !listReplacedPods(plan).includes(pod);
 
   // before the RBAC bindings exist, a kubelet denies the request, and caches that denial (see `mirrorPods`)
-  const kubeletPods = update.hasBefore ? kubeletPodsUrl(fileSet) : undefined;
+  const kubeletPods = update.hasRollbackTarget ? kubeletPodsUrl(fileSet) : undefined;
   const whenStarted = kubeletPods ? `started ${kubeletPods}` : 'started';
   const ofPods = started.flatMap(({ component, name: fullName, digest = '-' }) => {
     const { namespace, name } = parsePodName(fullName);
     // the mirror pods of these two kinds can show that they are ready a minute late
     const isChecked = COMPONENTS.includes(component) || component === 'kube-vip';
     // in a new cluster, other pods may wait for the pod network
-    if (!isChecked && !update.hasBefore) return [];
+    if (!isChecked && !update.hasRollbackTarget) return [];
     const url = hasApi && apiUrl(fileSet, PATHS.pods.named(namespace, name));
     const state = namespace === 'kube-system' ? 'ready' : 'optional';
     const mirror = url ? [`${component} mirror ${url} ${digest} ${isChecked ? whenStarted : state}`] : [];

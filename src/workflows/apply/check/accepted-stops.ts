@@ -1,5 +1,10 @@
 import { type ChangeProgress, defineTaskState } from '../change.ts';
 
+/**
+ * Passes the pod stops that the plan has announced (`pod-capacity.ts`) to the tests after the change, so that they
+ * cause no rollback.
+ */
+
 /** The nodes on which the user has accepted that running pods stop. */
 interface AcceptedStops<Names = ReadonlySet<string>> {
   /** Their pods no longer fit. */

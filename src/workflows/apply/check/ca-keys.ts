@@ -4,7 +4,9 @@ import type { NodePlan } from '../../../rollout/plan/types.ts';
 import { listed } from '../../../util/text.ts';
 import type { Task } from '../task.ts';
 
-/** Says that nodes get more keys than before. */
+/** Adds a note to the plan when `spec.pki.extendOnNodes` copies CA keys to the nodes. */
+
+/** The note for the nodes that get the timer which extends certificates, and the CA keys that it needs. */
 export function describeNewCaKeys({ etcd }: Cluster, plans: readonly NodePlan[]): readonly string[] {
   const nodes = plans
     .filter(({ changes }) => changes.some(({ kind, path }) => kind === 'create' && path === EXTENSION_TIMER))

@@ -15,6 +15,11 @@ import { defineTaskState } from '../change.ts';
 import type { TaskInput } from '../input.ts';
 import type { Task } from '../task.ts';
 
+/**
+ * Prevents a first `apply` from creating an empty cluster if the user should restore a lost one. The signs of an
+ * earlier cluster are its snapshots, and its "mark": an object that each cluster leaves in the backup bucket.
+ */
+
 /** `isUnread`: a new cluster is created, and its bucket could not be listed. */
 const bucketState = defineTaskState(() => ({ isUnread: false }));
 
@@ -37,7 +42,7 @@ async function createsCluster({ controlPlane, config, connections, surveyed }: T
 
 const lastResetOf = ({ workspace }: TaskInput) => readLastReset(openPlainStore(workspace.dir));
 
-/** Machines without data may be those of a lost cluster. Its backups count until the user removes it with `reset`. */
+/** Empty machines may be those of a lost cluster. Its backups block a first boot, unless the user has removed it with `reset`. */
 export const checkForEarlierCluster: Task = async (input) => {
   if (!(await createsCluster(input))) return undefined;
 
@@ -55,10 +60,10 @@ export const checkForEarlierCluster: Task = async (input) => {
   if (!lastReset && existsSync(join(input.workspace.dir, VERSION_FILE)))
     return stop(earlierCluster('this directory has changed an earlier one, whose backups may be in the bucket'));
 
-  // earlier releases left no mark, and some providers cannot report one
-  const doubt = `this creates a new, empty cluster. The bucket cannot be read: to get a lost cluster back, run ${suggest('bootstrap recover')} instead`;
+  // the warning is needed despite `checkMarkInBucket`: a cluster may have left no mark, and some providers cannot report one
+  const warning = `this creates a new, empty cluster. The bucket cannot be read: to get a lost cluster back, run ${suggest('bootstrap recover')} instead`;
   return {
-    warnings: lastReset ? [] : [doubt],
+    warnings: lastReset ? [] : [warning],
     run: async ({ change }) => {
       bucketState(change).isUnread = true;
     },
@@ -66,7 +71,8 @@ export const checkForEarlierCluster: Task = async (input) => {
 };
 
 /**
- * The recommended key cannot list the bucket, but it can find out whether an object exists. This must run just before the nodes record
+ * The fallback if the bucket cannot be listed, as with the recommended access key, which can only find out whether an object exists.
+ * This must run just before the nodes record
  * their instance, because it leaves the mark of the new cluster.
  */
 export const checkMarkInBucket: Task = (input) => ({

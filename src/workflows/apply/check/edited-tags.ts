@@ -8,6 +8,8 @@ import { ignoreBootstrapError } from '../../../util/errors.ts';
 import type { Json } from '../../../util/json.ts';
 import { defineApiTask } from '../task.ts';
 
+/** Runs the rule against edited tags of pinned images (`src/rules/pins.ts`) on the workloads that bootstrap manages. */
+
 /**
  * Pairs the images of kube-proxy, CoreDNS and our other workloads with those that run.
  * @param read returns the current object at a path of the API

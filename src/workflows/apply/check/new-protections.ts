@@ -5,6 +5,11 @@ import { describeNewProtections } from '../../../rules/new-protections.ts';
 import { BootstrapError, ignoreBootstrapError } from '../../../util/errors.ts';
 import { defineApiTask } from '../task.ts';
 
+/**
+ * Warns if a newer `apiVersion` of the cluster file turns on "protections" (the settings of profiles/protections.yaml)
+ * in a running cluster.
+ */
+
 /** The protections that the cluster gets from the built-in profile for the first time. */
 export async function findNewProtections(api: Pick<ApiClient, 'get'>, cluster: Cluster): Promise<readonly string[]> {
   if (!cluster.addedProtections().length) return [];

@@ -8,7 +8,7 @@ import type { Task } from '../task.ts';
 
 const MACHINE_ID = '/etc/machine-id';
 
-/** A new machine takes over the Node of the old one, but not the data of its local volumes. */
+/** Reports the data that is lost when a new machine replaces an old one: it takes over its Node, but not its local volumes. */
 export const findDataOnOldMachines: Task = async ({ api, machines, surveyed, force, signal }) => {
   const empty = machines.filter(({ name }) => surveyed.get(name)?.facts.revisions.length === 0);
   if (!api || !empty.length) return undefined;
@@ -26,7 +26,10 @@ export const findDataOnOldMachines: Task = async ({ api, machines, surveyed, for
   };
 };
 
-/** A machine that was reset, or that is taken over from kubeadm, has no revisions either. But it still has its volumes. */
+/**
+ * Whether another machine has registered this Node. The lack of revisions does not show that: a machine that was reset,
+ * or is taken over from kubeadm, has none either.
+ */
 async function isOtherMachine({ node, agent }: ManagedNode, object: Node): Promise<boolean> {
   const registered = nodeAddresses(object, 'InternalIP');
   // clones of one image can have the same ID

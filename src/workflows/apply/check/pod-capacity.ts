@@ -34,6 +34,11 @@ import {
 } from '../verify/test-plan.ts';
 import { acceptStops } from './accepted-stops.ts';
 
+/**
+ * Predicts whether new kubelet settings or static pods would stop the pods that run on a node, and rejects the change
+ * if so.
+ */
+
 /** The KubeletConfiguration fields that determine how much of a node pods can use. */
 const CAPACITY_FIELDS =
   /Reserved$|^(reservedSystemCPUs|evictionHard|mergeDefaultEvictionSettings|maxPods|podsPerCore)$/;
@@ -92,8 +97,8 @@ async function readEvictions(api: ApiClient, update: NodeToUpdate, signal: Abort
 
   const { node, running } = update;
   const path = `${PATHS.nodes.named(node.name.toLowerCase())}/proxy/stats/summary`;
-  const answer = await api.request('GET', path, { signal }).catch(ignoreBootstrapError);
-  const disks = [{ node: node.name, now: running, wanted: kubeletSetupIn(node.fileSet), disks: answer?.body }];
+  const response = await api.request('GET', path, { signal }).catch(ignoreBootstrapError);
+  const disks = [{ node: node.name, now: running, wanted: kubeletSetupIn(node.fileSet), disks: response?.body }];
   return (await findRejections('apply', { disks })).map(messageWithCode);
 }
 
@@ -159,5 +164,5 @@ export const rejectLossOfPods: Task = async (input) => {
   };
 };
 
-/** Only announces the pods that stop, because a recovery or an automatic rollback must not be rejected half way. */
+/** Only announces the pods that stop, because a recovery or an automatic rollback must not be rejected once it has begun. */
 export const announceLossOfPods: Task = (input) => rejectLossOfPods({ ...input, force: true });

@@ -7,12 +7,14 @@ import { isChange } from '../../../rollout/firewall-changes.ts';
 import type { TaskInput } from '../input.ts';
 import type { PlannedTask, Task } from '../task.ts';
 
+/** Runs the checks of `bootstrap preflight` as tasks of `apply`. */
+
 /**
  * Checks the machines that were never set up as nodes.
- * @param isAdvice failed checks are only warnings
- * @param asks false if questions are only warnings
+ * @param onlyWarns failed checks are only warnings
+ * @param asks false if findings with `isQuestion` are only warnings
  */
-export async function preflightTask(input: TaskInput, isAdvice: boolean, asks = true): Promise<PlannedTask> {
+export async function preflightTask(input: TaskInput, onlyWarns: boolean, asks = true): Promise<PlannedTask> {
   const { config, machines, newMachines, connections, signal } = input;
   const machinesToCheck = machines.filter(({ name }) => newMachines.has(name));
 
@@ -26,7 +28,7 @@ export async function preflightTask(input: TaskInput, isAdvice: boolean, asks = 
 
   const problems = await runPreflight(config.cluster, machinesToCheck, signal, peers);
   const failed = problems.filter(
-    ({ severity, isQuestion }) => severity === 'error' && !isAdvice && (asks || !isQuestion),
+    ({ severity, isQuestion }) => severity === 'error' && !onlyWarns && (asks || !isQuestion),
   );
   return {
     blockers: findingLines(failed),

@@ -13,6 +13,11 @@ import { forgetRolledBackChange, isChangeCorrected, rememberRolledBackChange } f
 import type { PhaseListBuilder, Task } from '../task.ts';
 import { definePhase } from '../task.ts';
 
+/**
+ * Keeps `apply` from repeating a change that has failed and was rolled back. `../rollback/memory.ts` records such a
+ * change.
+ */
+
 const INTERRUPTIONS: readonly RollbackCode[] = ['not-confirmed', 'node-stopped', 'etcd-data-missing', 'not-desired'];
 
 /** Whether the revision may work, although it was rolled back. */

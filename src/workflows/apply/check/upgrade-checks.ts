@@ -12,6 +12,11 @@ import type { PlannedTask, Task } from '../task.ts';
 import { listUpgradeNotes } from './upgrade-notes.ts';
 
 /**
+ * Before an upgrade of Kubernetes, checks that the machines support the new version, and adds its upgrade notes to the
+ * plan.
+ */
+
+/**
  * Checks in advance that the machines support a new minor version: their kubelets get it only after `upgrade --finish`, when the
  * upgrade can no longer be undone. Also names the upgrade notes of all versions up to the last one.
  * @param finalVersion the last version of an upgrade in several steps, if this is an earlier step

@@ -3,6 +3,11 @@ import { type ChangeProgress, defineTaskState } from '../change.ts';
 import type { ApiTaskContext } from '../context.ts';
 import { failLater } from '../fail-later.ts';
 
+/**
+ * Lets `apply --objects` continue with its other tasks if the new machine of a replaced node (`replacement.ts`) does
+ * not join.
+ */
+
 const replacementState = defineTaskState((): { failedNode?: string } => ({}));
 
 /** The node whose new machine has not joined in this run. */

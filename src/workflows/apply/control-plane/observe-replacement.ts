@@ -17,6 +17,11 @@ import type { ReplacementFacts } from '../../../rollout/control-plane/replacemen
 import { desiredMembers } from '../../../rules/desired-members.ts';
 import { scaled } from '../../../util/timeouts.ts';
 
+/**
+ * Reads the state of etcd and of the pods through the API while a control-plane machine is replaced without SSH.
+ * `src/rollout/control-plane/replacement.ts` decides the next step from it.
+ */
+
 /** A cluster in which the machine of `node` is replaced. */
 export interface ReplacementAccess {
   readonly node: string;
@@ -36,7 +41,7 @@ export interface ObservedReplacement extends ReplacementFacts {
 }
 
 /** A failed webhook is not retried: another API server would respond in the same way (k8s.io/apiserver, ErrCallingWebhook). */
-const isWebhookFailure = (answer: ApiAnswer): boolean => messageOf(answer).includes('failed calling webhook');
+const isWebhookFailure = (response: ApiAnswer): boolean => messageOf(response).includes('failed calling webhook');
 
 /** The endpoint may still lead to the API server of the old machine, which has no etcd. So reads are retried, and no connection is reused. */
 export function withNewConnections(api: ApiClient, signal: AbortSignal): ApiClient {

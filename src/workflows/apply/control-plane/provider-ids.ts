@@ -62,8 +62,8 @@ export const updateProviderIds: Task = async (input) => {
       for (const name of replaced) await removeNodeObject(client, name, signal);
       for (const { name, nodeName, wanted: providerID } of toPatch) {
         const path = PATHS.nodes.named(nodeName);
-        const answer = await patchObject(client, path, { spec: { providerID } }, retryFor(scaled(60), signal));
-        if (!isSuccess(answer)) throw rejection(answer, `set the provider ID of the node ${name}`);
+        const response = await patchObject(client, path, { spec: { providerID } }, retryFor(scaled(60), signal));
+        if (!isSuccess(response)) throw rejection(response, `set the provider ID of the node ${name}`);
         results.objects.push(`Node ${name}`);
       }
     },

@@ -28,6 +28,11 @@ import { alwaysRun, defineApiTask, type Task } from '../task.ts';
 import { deferFailure } from './failed-replacement.ts';
 import { observeReplacement, otherVoter, outdatedPods, unhealthyComponents } from './observe-replacement.ts';
 
+/**
+ * Finishes the replacement of a control-plane machine that `nodes replace --user-data` has prepared: promotes the etcd
+ * learner on the new machine, waits until it is healthy, and deletes the record of the replacement.
+ */
+
 /** Warns of control-plane nodes that are down. With SSH, the plan reports them instead. */
 export const warnOfDownNodes = defineApiTask(async (input) => {
   if (input.access !== 'api') return undefined;

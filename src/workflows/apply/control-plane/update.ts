@@ -13,6 +13,11 @@ import { stillStored } from '../../encryption-status.ts';
 import type { NodePlanningInput } from '../input.ts';
 import type { NodeUpdateTask } from '../task.ts';
 
+/**
+ * The task that plans and updates the control-plane nodes. It connects the tasks of `apply` to
+ * `src/rollout/control-plane`.
+ */
+
 /** Copies the rendered files to the node as its next revision. */
 export const stageDesiredFiles = ({ agent, fileSet, digest }: ManagedNode): Promise<number> =>
   agent.stage(fileSet, digest, thisUser());

@@ -13,7 +13,7 @@ import {
   writeInventory,
 } from '../../../rollout/addons/addon-run.ts';
 import { applyAddons } from '../../../rollout/addons/apply-addons.ts';
-import { rejectRivals } from '../../../rollout/addons/chart-definitions.ts';
+import { rejectConflictingCopies } from '../../../rollout/addons/chart-definitions.ts';
 import { planAddons, planAddonsAsReader, rejectSharedObjects } from '../../../rollout/addons/plan-addons.ts';
 import { keptWarning } from '../../../rollout/objects/apply-objects.ts';
 import { BootstrapError, describeDiagnostic } from '../../../util/errors.ts';
@@ -27,6 +27,11 @@ import { failLater } from '../fail-later.ts';
 import type { ApiTaskInput } from '../input.ts';
 import { openApiWithObjectLock, shouldApplyObjects } from '../objects/api-objects.ts';
 import { alwaysRun, defineApiTask } from '../task.ts';
+
+/**
+ * The tasks for the user's addons: the files in `addons/`, and Helm charts. `src/rollout/addons` plans and applies
+ * them.
+ */
 
 /** The releases that were skipped, because Helm is not installed. */
 const skippedCharts = defineTaskState(() => new Set<string>());
@@ -88,7 +93,8 @@ function checkChartsOffline(desired: DesiredAddons, { isNewCluster }: { isNewClu
   for (const chart of charts.filter(({ lacksHelm }) => !lacksHelm)) {
     if (chart.failure && isNewCluster && !chart.needsCluster) throw chart.failure;
     if (chart.failure) warn(chart.failure.message, 'it is tried again when the API server responds');
-    if (isNewCluster) rejectRivals(desired, chart, [...chart.definitions, ...chart.objects.filter(isDefinition)]);
+    if (isNewCluster)
+      rejectConflictingCopies(desired, chart, [...chart.definitions, ...chart.objects.filter(isDefinition)]);
   }
 }
 

@@ -17,6 +17,11 @@ import type { ApiTaskInput } from '../input.ts';
 import { defineApiTask } from '../task.ts';
 import { readNodes } from './node-marks.ts';
 
+/**
+ * Adds new NoExecute taints. They evict pods, so they are announced in the plan, and added separately from other taints
+ * (`node-marks.ts`).
+ */
+
 /** When these taints evict a pod: now, after its `tolerationSeconds`, or never. Static pods tolerate all. Pure. */
 export function predictEviction(pod: Pod, taints: readonly NodeTaint[]): 'now' | 'later' | undefined {
   if (isMirrorPod(pod) || isFinished(pod)) return undefined;

@@ -28,6 +28,11 @@ import type { ApiTaskInput, TaskInput } from '../input.ts';
 import { prePullStaticPodImages } from '../prepare/images.ts';
 import { alwaysRun, defineApiTask, definePhase, type PlannedTask, type Task } from '../task.ts';
 
+/**
+ * The tasks for the serving certificates of kubelets: approving their requests, and then letting the API servers verify
+ * them.
+ */
+
 /** Lets the API servers verify the certificates of kubelets, once all nodes have one. */
 export const enableKubeletTlsVerification: Task = (input) => {
   const { unverified } = input;

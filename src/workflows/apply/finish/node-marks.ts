@@ -20,6 +20,11 @@ import type { ApiTaskInput } from '../input.ts';
 import { applyAndReportObjects } from '../objects/api-objects.ts';
 import { alwaysRun, defineApiTask } from '../task.ts';
 
+/**
+ * The task that makes the labels and taints ("marks") of the Nodes match the cluster file.
+ * `src/rollout/objects/mark-nodes.ts` compares them.
+ */
+
 const hasLabelsOrTaints = ({ labels, taints }: Marks): boolean => Object.keys(labels).length + taints.length > 0;
 
 /** The desired labels and taints ("marks") of the chosen nodes, and the Node objects at the time of the plan. */

@@ -20,6 +20,11 @@ import { withResources } from '../../../util/resources.ts';
 import type { TaskInput } from '../input.ts';
 import type { Task } from '../task.ts';
 
+/**
+ * Finds and stops the machines of control-plane nodes that were removed or replaced. They are no longer in the cluster
+ * file, so they need their own connections, and their addresses may already belong to other machines.
+ */
+
 /** `removed`: the nodes that were just removed from the cluster file, with their SSH settings. */
 type Input = TaskInput & { readonly removed: readonly ClusterNode[] };
 
@@ -137,7 +142,10 @@ export const createAddressReleaseTask =
 
 export const releaseApiAddress = createAddressReleaseTask([]);
 
-/** Its address may now belong to a node of this cluster, or of another cluster with the same node names. */
+/**
+ * Whether the machine that responds is still the old node. Its address may now belong to a node of this cluster, or of
+ * another cluster with the same node names.
+ */
 async function isStillThatMachine(agent: NodeAgent, { config, rendered }: TaskInput, { name }: ClusterNode) {
   const files = await agent.read([KUBELET_DROP_IN]).catch(ignoreBootstrapError);
   const flags = flagsInDropIn(files?.get(KUBELET_DROP_IN));

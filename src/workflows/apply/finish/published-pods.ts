@@ -6,6 +6,8 @@ import { count, textsByName } from '../../../util/text.ts';
 import type { TaskInput } from '../input.ts';
 import { alwaysRun, type PlannedTask, type Task } from '../task.ts';
 
+/** The tasks that update the folder from which `bootstrap serve` serves static pods to kubelets (`staticPodURL`). */
+
 /** Publishes static pods for the kubelets that poll `bootstrap serve`. */
 export const publishStaticPods: Task = (input) => planStaticPodPublishing(input, input.chosen);
 

@@ -38,6 +38,8 @@ import {
   stopOldMachine,
 } from './old-machines.ts';
 
+/** The task that takes nodes out of the cluster after they were removed from the cluster file. */
+
 interface NodeRemovalOptions {
   /** Nodes that were just removed from the cluster file, with their SSH settings. */
   readonly removed: readonly ClusterNode[];

@@ -40,6 +40,11 @@ import { checkResult, waitFor } from '../../../util/wait.ts';
 import type { TaskInput } from '../input.ts';
 import type { Task } from '../task.ts';
 
+/**
+ * After an etcd snapshot is restored, the pod network on the nodes may no longer match the API objects. These functions
+ * reset and verify it. The annotation `restored` records that the reset is due, so that a later `apply` can finish it.
+ */
+
 /** Seconds for each of the waits. A restored Node is ready for 50 s, even if its machine is gone. */
 const WAIT_SECONDS = scaled(90);
 

@@ -18,6 +18,11 @@ import { scaled } from '../../../util/timeouts.ts';
 import { openApiWithObjectLock } from '../objects/api-objects.ts';
 import { defineApiTask } from '../task.ts';
 
+/**
+ * The task that removes retired CAs (those that a rotation has replaced) from the ConfigMap that aggregated API servers
+ * trust.
+ */
+
 const OBJECT = `ConfigMap kube-system/${AUTHENTICATION}`;
 
 /**

@@ -15,6 +15,8 @@ import { packFiles, unpackFiles } from '../../../util/tar.ts';
 import { CLUSTER_FILE, isOwn, ownFiles } from '../../backup/directory-files.ts';
 import { alwaysRun, type Task } from '../task.ts';
 
+/** Keeps a copy of the cluster file and of the files that it uses in a Secret, and restores them from there. */
+
 /** A Secret, because the cluster file can contain passwords. */
 const SECRET_REF = { apiVersion: 'v1', kind: 'Secret', namespace: 'kube-system', name: 'bootstrap-directory' } as const;
 const SECRET_PATH: ApiPath<ConfigMap> = objectPath(SECRET_REF);

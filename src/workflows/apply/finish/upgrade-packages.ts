@@ -15,7 +15,7 @@ import { buildTestAction, MIN_READY_MS, type NodeChecks, type NodeTests } from '
 import { takeSteps } from '../../../rollout/take-steps.ts';
 import { createWorkerChecks } from '../../../rollout/workers/check-pods.ts';
 import { atOnce } from '../../../rollout/workers/plan.ts';
-import { behaviourOf } from '../../../rules/releases.ts';
+import { effectiveMinorOf } from '../../../rules/releases.ts';
 import { type Connections, readyApi } from '../../../session/connections.ts';
 import type { Run } from '../../../session/run.ts';
 import { BootstrapError, errorTextOn } from '../../../util/errors.ts';
@@ -30,6 +30,8 @@ import type { PackageChange, PackageVersionChange } from '../prepare/package-cha
 import { planPackageTests } from '../verify/test-plan.ts';
 import { createNodeTests } from '../verify/tests.ts';
 
+/** Upgrades the kubelet and containerd on running nodes, with packages that `../prepare/packages.ts` has downloaded. */
+
 /**
  * Upgrades packages on machines that run pods: control-plane nodes one at a time, then one worker, then several in parallel. If a
  * node does not become ready, its previous version is reinstalled and the upgrade stops.
@@ -40,7 +42,7 @@ export async function upgradePackages(
   changes: readonly PackageChange[],
 ): Promise<void> {
   const { run, times } = context;
-  const fleet = {
+  const gates = {
     controlPlane: givenConnections.controlPlane,
     nodes: config.cluster.controlPlaneNodes.map(({ name }) => name),
   };
@@ -67,7 +69,7 @@ export async function upgradePackages(
     // only a kubelet upgrade can stop etcd: a new minor version restarts all static pods. Containers keep running while containerd
     // is replaced, so etcd's leadership is not transferred then, which could drop a write
     const stopsEtcd = change.programs.some(({ program }) => program === 'kubelet');
-    const role = isControlPlane ? { ...fleet, context, stopsEtcd } : undefined;
+    const role = isControlPlane ? { ...gates, context, stopsEtcd } : undefined;
     const begin = async (permit: Permit) => buildUpgradeActions(run, { ...upgrade, permit });
     const work = async () => {
       await tests.checkEarlierNodes(node.name);
@@ -111,7 +113,7 @@ export async function findBlockedKubeletUpgrades(
   const apis = pods.flatMap((pod) => {
     const process = processOf(jsonText(pod), 'kube-apiserver');
     if (typeof process === 'string') return [];
-    const minor = behaviourOf({ processes: new Map([['kube-apiserver', process]]) });
+    const minor = effectiveMinorOf({ processes: new Map([['kube-apiserver', process]]) });
     return [{ node: nodeNameOf(pod), minor }];
   });
 
@@ -146,7 +148,7 @@ function buildUpgradeActions(run: Run, upgrade: NodeUpgrade): StepActions {
 
   const draining: Action = {
     run: async () => {
-      await drainNode(run, await readyApi(connections), name, { permit, seconds, force, forAWhile: true });
+      await drainNode(run, await readyApi(connections), name, { permit, seconds, force, isTemporaryCordon: true });
       run.note('is drained', name);
     },
     isReady: async () => checkResult([]),

@@ -26,9 +26,13 @@ import type { ApiTaskInput } from '../input.ts';
 import { openApiWithObjectLock } from '../objects/api-objects.ts';
 import { alwaysRun, defineApiTask } from '../task.ts';
 
-/** Completes control-plane nodes whose user-data had no room for their timers (src/output/user-data/upkeep.ts). */
+/**
+ * Completes control-plane nodes whose user-data was too large to include their "upkeep": the timers and scripts for
+ * snapshots and certificates. Such a Node registers with a label. Without SSH, the files are sent as a signed script in
+ * its annotations, which a unit on the node runs before it removes the label (src/output/user-data/upkeep.ts).
+ */
 
-/** What a node reports, in base64, if it cannot install the files. */
+/** The annotation in which a node reports, in base64, why it cannot install the files. */
 const ERROR = 'bootstrap/upkeep-error';
 
 interface SentFiles {
@@ -57,6 +61,7 @@ const changeOf = (name: string): ObjectChange => ({
   removed: [`label ${UPKEEP_LABEL}=pending`],
 });
 
+/** Sends the missing files to the nodes with the label. Over SSH, the rollout has installed them, so only the label is removed. */
 export const sendUpkeep = defineApiTask(async (input) => {
   const objects = input.api && (await listNodes(input.api).catch(ignoreProbeError));
   const planned = waitingAmong(input, objects ?? []);
@@ -122,16 +127,16 @@ async function sendFiles(context: ApiTaskContext, input: ApiTaskInput, direct: A
 }
 
 async function patchNode({ signal }: ApiTaskContext, api: ApiClient, name: string, metadata: JsonMap): Promise<void> {
-  const answer = await patchObject(
+  const response = await patchObject(
     api,
     PATHS.nodes.named(name.toLowerCase()),
     { metadata },
     retryFor(scaled(60), signal),
   );
-  if (!isSuccess(answer)) throw rejection(answer, `change the node ${name}`);
+  if (!isSuccess(response)) throw rejection(response, `change the node ${name}`);
 }
 
-/** The last task, so that a node that fails blocks nothing else. */
+/** Waits until the nodes have installed the files. It is the last task, so that a node that fails blocks nothing else. */
 export const awaitUpkeep = defineApiTask((input) => {
   if (input.access !== 'api') return undefined;
 
@@ -151,10 +156,10 @@ export const awaitUpkeep = defineApiTask((input) => {
     };
 
     const seconds = Math.max(readySeconds, scaled(60));
-    const look = () => Promise.all(names.map(isPending)).then((all) => checkResult(all.flat()), pendingIfSilent);
+    const check = () => Promise.all(names.map(isPending)).then((all) => checkResult(all.flat()), pendingIfSilent);
     const onPending = (nodes: readonly string[], pending: readonly Pending[]) =>
       run.waiting(waitingText(pending, `waiting for the timers of ${listed(nodes)}`));
-    const late = await waitFor<Pending>(look, { seconds, signal, onPending });
+    const late = await waitFor<Pending>(check, { seconds, signal, onPending });
 
     const lines = [...errors].map(([name, error]) => `${name}: ${error}`);
     for (const each of late) lines.push(`${pendingText(each)}: no response within ${secondsText(seconds)}`);

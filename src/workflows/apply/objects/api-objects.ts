@@ -29,6 +29,11 @@ import type { ApiTaskInput } from '../input.ts';
 import { alwaysRun, defineApiTask, type PlannedTask, type Task } from '../task.ts';
 import { schedulePodNetworkCheck } from '../verify/pod-network.ts';
 
+/**
+ * The tasks that lock, compare and apply the API objects that bootstrap manages itself, such as kube-proxy and RBAC
+ * rules. CoreDNS has its own tasks (`coredns.ts`).
+ */
+
 export function buildDesiredObjects({ access, controlPlane, config, rendered }: ApiTaskInput) {
   if (access === 'ssh' && !controlPlane) return undefined;
   return objectsOf(config, rendered);
@@ -75,7 +80,7 @@ export async function openApiWithObjectLock(input: ApiTaskInput): Promise<Locked
 export const shouldApplyObjects = ({ objects, nodes }: Plan): boolean =>
   objects ? objects.length > 0 : nodes.some(nodeChanges);
 
-/** Everything that the cluster needs in the API. The plan includes the changes of `labelAndTaintControlPlane` and of CoreDNS. */
+/** Applies the desired objects except CoreDNS. Its plan also shows the changes of CoreDNS and of `labelAndTaintControlPlane`. */
 export const applyApiObjects = defineApiTask(async (input) => {
   const desired = input.read.desiredObjects();
   if (!desired) return undefined;
@@ -108,7 +113,7 @@ export const labelAndTaintControlPlane = defineApiTask(async (input) => {
   };
 });
 
-/** The API objects that publish the trusted CAs and keys. */
+/** Applies only the API objects that publish the trusted CAs and keys. */
 export const publishTrustedCasAndKeys: Task = async (input) => {
   const isClusterInfo = ({ kind, name }: ClusterObject) => kind === 'ConfigMap' && name === 'cluster-info';
   const objects = input.read.desiredObjects()?.objects.filter(isClusterInfo);
@@ -132,7 +137,7 @@ function planObjects(
       await rejectIfApiIsNewer(await openApiWithObjectLock(input), input, 'the API objects were not applied');
 
     // a new cluster gets the ConfigMap `kube-system/bootstrap` first, and the pending check of the pod network is recorded in it.
-    // That way the next run still does the check if any later step fails
+    // Then the next run still does the check if any later step fails
     const recordObjects = isNew ? objects.filter((each) => objectPath(each) === CONFIG_MAP_PATH) : [];
     if (isNew) {
       await applyObjectsWithLock(context, input, { objects: recordObjects, nodes: [] });

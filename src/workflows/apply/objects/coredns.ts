@@ -17,6 +17,11 @@ import type { ApiTaskInput } from '../input.ts';
 import { defineApiTask } from '../task.ts';
 import { openApiWithObjectLock, planApplyingObjects } from './api-objects.ts';
 
+/**
+ * The tasks that create and update CoreDNS. It is applied after the other API objects, because it depends on the pod
+ * network.
+ */
+
 /** Seconds after which CoreDNS is created or updated anyway. */
 const NETWORK_TIMEOUT_SECONDS = scaled(60);
 
@@ -89,8 +94,8 @@ async function awaitKubeProxyRollout(
   { run, signal, readySeconds }: ApiTaskContext,
 ): Promise<void> {
   const api = await openApiWithObjectLock(input);
-  const look = async () => rolloutOf('DaemonSet', await api.get(PROXY_DAEMON_SET, { signal }));
-  await waitFor<Pending>(() => look().catch(pendingIfSilent), {
+  const check = async () => rolloutOf('DaemonSet', await api.get(PROXY_DAEMON_SET, { signal }));
+  await waitFor<Pending>(() => check().catch(pendingIfSilent), {
     seconds: Math.min(NETWORK_TIMEOUT_SECONDS, readySeconds),
     signal,
     pauseMs: 500,

@@ -11,6 +11,8 @@ import { scaled } from '../../../util/timeouts.ts';
 import type { ApiTaskInput } from '../input.ts';
 import { defineApiTask, type Task } from '../task.ts';
 
+/** The tasks that check that the API responds at its endpoint or virtual IP address. */
+
 /** Timeout in seconds for a control-plane node to take over the virtual IP address. */
 const VIP_TIMEOUT_SECONDS = scaled(60);
 

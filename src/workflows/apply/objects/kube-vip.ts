@@ -11,6 +11,10 @@ import type { ApiTaskContext } from '../context.ts';
 import { defineApiTask, type Task } from '../task.ts';
 import { openApiWithObjectLock, planApplyingObjects } from './api-objects.ts';
 
+/**
+ * The tasks that grant and revoke the permissions of kube-vip, the static pod that holds the API's virtual IP address.
+ */
+
 /** kube-vip needs these objects before it can take the address of the API. */
 export const applyKubeVipObjects = defineApiTask((input) => {
   if (!hasKubeVip(input.config.cluster)) return undefined;

@@ -19,6 +19,11 @@ import { RESETTING, resetNetwork } from '../finish/restored-network.ts';
 import type { Task } from '../task.ts';
 
 /**
+ * The tasks that restart the built-in workloads if their pods trust an outdated cluster CA: after a restore, or after
+ * the CA has expired.
+ */
+
+/**
  * After the restore of a snapshot from before a CA rotation, pods can start with the old kube-root-ca.crt before it is replaced, and
  * most never read it again. This task detects that by the old CA in cluster-info, so it runs before cluster-info is updated.
  */

@@ -9,6 +9,8 @@ import type { ApiTaskContext } from '../context.ts';
 import type { ApiTaskInput } from '../input.ts';
 import { alwaysRun, defineApiTask, type PlannedTask, type Task } from '../task.ts';
 
+/** For `apply --frozen` in a pipeline: records the applied git commit in the API, and rejects an older one. */
+
 /** Hash and committer date in seconds, as in the output of `git log --format='%H %ct'`. */
 const GIT_LOG_LINE_PATTERN = /^([0-9a-f]{40,64}) (\d{1,12})$/;
 

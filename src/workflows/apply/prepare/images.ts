@@ -9,7 +9,7 @@ import { type OfflineBundle, openOfflineBundle } from '../../../offline/bundle.t
 import { workloads } from '../../../render/cluster/cluster-objects.ts';
 import { imagesByNode, usedImages } from '../../../render/images.ts';
 import { hasApi } from '../../../render/view/common.ts';
-import { mayCure, onlyRenews, onlyRestores } from '../../../rollout/plan/pod-restarts.ts';
+import { mayFixPodStarts, onlyRenews, onlyRestoresRevision } from '../../../rollout/plan/pod-restarts.ts';
 import type { NodePlan } from '../../../rollout/plan/types.ts';
 import { changesRuntime, needsCredentials, startingImages } from '../../../rollout/runtime.ts';
 import type { Run } from '../../../session/run.ts';
@@ -20,6 +20,8 @@ import { bytesInWords, count, textsByName } from '../../../util/text.ts';
 import type { NodeToUpdate, TaskInput } from '../input.ts';
 import type { PlannedTask, Task } from '../task.ts';
 import { isKubeletOrRuntimeMissing } from './package-changes.ts';
+
+/** The tasks that get container images onto the nodes in advance, from their registries or from an offline bundle. */
 
 /** The machines that run no pods yet. */
 async function listMachinesWithoutPods({ newMachines, read }: TaskInput): Promise<ReadonlySet<string>> {
@@ -134,7 +136,7 @@ async function planImagePulls(
       const lacking = withUnchangedRuntime.filter(
         ({ node: { name } }) => withoutPods.has(name) || withMissingImages.has(name),
       );
-      await pullImages(lacking, run.warn, (plan) => force || onlyRenews(plan) || onlyRestores(plan));
+      await pullImages(lacking, run.warn, (plan) => force || onlyRenews(plan) || onlyRestoresRevision(plan));
     },
   };
 }
@@ -215,7 +217,7 @@ export async function pullImages(
     return [...missing].flatMap(([image, why]) => {
       const text = `${name}: ${image} is missing and cannot be pulled: ${why}`;
       const isDenied = needsCredentials(why);
-      const isOnlyWarning = isDenied || toleratesMissingImage(machine.plan) || mayCure(machine.plan, image);
+      const isOnlyWarning = isDenied || toleratesMissingImage(machine.plan) || mayFixPodStarts(machine.plan, image);
       if (!isOnlyWarning) return [{ text, image }];
       warn(isDenied ? `${text}; the kubelet may have credentials for it` : text);
       return [];

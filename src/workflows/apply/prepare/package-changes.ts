@@ -12,6 +12,11 @@ import { mapConcurrent } from '../../../util/concurrency.ts';
 import type { TaskInput } from '../input.ts';
 
 /**
+ * Decides which versions of the kubelet and of containerd each machine must get (`spec.packages`). `packages.ts` has
+ * the tasks.
+ */
+
+/**
  * Compares the installed packages with the cluster file.
  * @returns also `runtimes`: the desired containerd version by node, '' if unknown. `reverted`: the nodes that have rolled back
  *   that version before
@@ -115,10 +120,10 @@ export function planPrograms(
   if (usesContainerd(node) && shouldInstallContainerd(cluster, settings, installed, { isBundled }))
     changes.push({ program: 'containerd', from: containerd, to: settings.containerdVersion });
 
-  const wanted = chooseKubeletVersion(cluster, kubelet);
+  const desired = chooseKubeletVersion(cluster, kubelet);
   // `stale`: the package is installed, but the old kubelet still runs
-  if (wanted !== kubelet || installed.stale.has('kubelet'))
-    changes.push({ program: 'kubelet', from: kubelet, to: wanted });
+  if (desired !== kubelet || installed.stale.has('kubelet'))
+    changes.push({ program: 'kubelet', from: kubelet, to: desired });
   return { programs: changes, drains: settings.drain && changes.some(isKubeletMinorChange) };
 }
 
@@ -128,13 +133,13 @@ export function planPrograms(
  */
 export function shouldInstallContainerd(
   { version }: Pick<Cluster, 'version'>,
-  { containerd: origin, containerdVersion: wanted }: PackageSettings,
+  { containerd: origin, containerdVersion: desired }: PackageSettings,
   { versions: { containerd: installedVersion }, containerdPackage }: InstalledPrograms,
   { isBundled }: { isBundled: boolean },
 ): boolean {
   if (!installedVersion) return true;
   // the package version may be more detailed than the program's
-  const hasDesiredVersion = isVersion(installedVersion, wanted) || isVersion(wanted, installedVersion);
+  const hasDesiredVersion = isVersion(installedVersion, desired) || isVersion(desired, installedVersion);
   if (!hasDesiredVersion) return true;
 
   if (origin.kind !== 'repository' || !containerdPackage) return false;
@@ -142,7 +147,7 @@ export function shouldInstallContainerd(
   if (hasOtherPackage) return true;
 
   // if no version is set and the node can choose one, containerd is replaced only if Kubernetes does not support it
-  const mayChooseVersion = !wanted && !isBundled && origin.fallback?.apt;
+  const mayChooseVersion = !desired && !isBundled && origin.fallback?.apt;
   if (!mayChooseVersion) return false;
 
   const { minor } = version;

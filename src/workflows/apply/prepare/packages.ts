@@ -21,6 +21,11 @@ import type { TaskInput } from '../input.ts';
 import type { PlannedTask, Task } from '../task.ts';
 import { isKubeletOrRuntimeMissing, type PackageChange } from './package-changes.ts';
 
+/**
+ * The tasks for `spec.packages`. All packages are downloaded before the first node changes. New machines install them
+ * immediately; running nodes are upgraded after the rollout (`../finish/upgrade-packages.ts`).
+ */
+
 /** Downloads kubelets and container runtimes (spec.packages), and installs them on machines that lack one of the two. */
 export const downloadAndInstallPackages: Task = (input) => planPackageDownloadAndInstall(input, () => true);
 

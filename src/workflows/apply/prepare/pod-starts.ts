@@ -5,7 +5,7 @@ import { imagesIn } from '../../../kubernetes/api/manifest.ts';
 import { POD_COMPONENTS } from '../../../render/layout.ts';
 import { nameOnNode, podNameOf } from '../../../render/static-pods/static-pod.ts';
 import { restartsRuntime } from '../../../rollout/plan/has-changes.ts';
-import { listReplacedPods, mayCure, onlyRenews } from '../../../rollout/plan/pod-restarts.ts';
+import { listReplacedPods, mayFixPodStarts, onlyRenews } from '../../../rollout/plan/pod-restarts.ts';
 import type { NodePlan } from '../../../rollout/plan/types.ts';
 import { findStartProblem } from '../../../rollout/runtime.ts';
 import { otherRuntime } from '../../../rules/node.ts';
@@ -82,8 +82,8 @@ async function findBlockers(
   if (problem?.isUnknown) run.note(`unknown whether pods can start: ${problem.message}`, node.name);
   if (!problem || problem.isUnknown) return [];
 
-  const mayBeCured = changing.some(({ plan }) => plan.node === node.name && mayCure(plan, problem.image));
-  if (!force && !mayBeCured) return [`${node.name}: ${listed(pods)} would stay down: ${problem.message}`];
+  const mayBeFixed = changing.some(({ plan }) => plan.node === node.name && mayFixPodStarts(plan, problem.image));
+  if (!force && !mayBeFixed) return [`${node.name}: ${listed(pods)} would stay down: ${problem.message}`];
 
   run.warn(`${node.name}: ${listed(pods)} may stay down: ${problem.message}`);
   return [];
@@ -150,7 +150,7 @@ export const checkThatPodsCanStart: Task = (input) => planChecks(input, onlyRene
 /** Renewals are exempt from the check. A rotation changes the same files but is not: it can wait, and needs pods to restart. */
 export const checkPodStartsForRotation: Task = (input) => planChecks(input, () => false);
 
-/** For a recovery, which must not stop half way. */
+/** Only warns, for a recovery, which must not be rejected once it has begun. */
 export const warnIfPodsCannotStart: Task = (input) => checkThatPodsCanStart({ ...input, force: true });
 
 /** Checks every connected node before kube-proxy or flannel change: Kubernetes also replaces their pods on unselected nodes. */

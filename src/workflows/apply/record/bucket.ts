@@ -22,14 +22,19 @@ import type { TaskContext } from '../context.ts';
 import type { TaskInput } from '../input.ts';
 import { alwaysRun, type PlannedTask, type Task } from '../task.ts';
 
+/**
+ * The tasks for the S3 bucket of the etcd backups: testing it, uploading the cluster directory, and recording the
+ * "instance", an ID that separates the backups of this cluster from those of an earlier one with the same name.
+ */
+
 /** `instance`: the one that the control-plane nodes have recorded. */
 const bucketState = defineTaskState((): { instance?: string; hasUploadedDirectory?: boolean } => ({}));
 
 /** Before nodes get new settings for the bucket, each one uploads a test file with them. */
 export const testBucket: Task = (input) => planBucketTest(input, input.force === true);
 
-/** @param isAdvice a failure is only a warning */
-export async function planBucketTest(input: TaskInput, isAdvice: boolean): Promise<PlannedTask | undefined> {
+/** @param onlyWarns a failure is only a warning */
+export async function planBucketTest(input: TaskInput, onlyWarns: boolean): Promise<PlannedTask | undefined> {
   const { config, rendered, changing, surveyed, controlPlane } = input;
   const s3 = s3Of(config.cluster);
   const keys = rendered.identities.bucket;
@@ -48,7 +53,7 @@ export async function planBucketTest(input: TaskInput, isAdvice: boolean): Promi
 
     const message = ['snapshots cannot be uploaded:', ...errors.map(errorText)].join('\n  ');
     const timedOut = errors.some(isTimeout);
-    if (isAdvice || !isNewSetting) return run.warn(message, withSlowHint(timedOut));
+    if (onlyWarns || !isNewSetting) return run.warn(message, withSlowHint(timedOut));
     const hint = `${nothingChanged()}. Correct spec.etcd.backup.s3 or ${suggest('bootstrap etcd login')}; --force skips this test`;
     throw new BootstrapError('refused', message, { hint, timedOut });
   };

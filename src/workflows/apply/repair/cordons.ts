@@ -12,6 +12,11 @@ import type { TaskInput } from '../input.ts';
 import type { Task } from '../task.ts';
 import { listNodesExpectedToRegister } from './follow-ups.ts';
 
+/**
+ * A deleted Node loses its cordon when its kubelet registers it again. This task finds such cordons in events and in
+ * the history, and restores them.
+ */
+
 /** The events with which a kubelet reports that its Node was cordoned or uncordoned. */
 const CORDON_EVENTS: Readonly<Record<string, boolean>> = { NodeNotSchedulable: true, NodeSchedulable: false };
 

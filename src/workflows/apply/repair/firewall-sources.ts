@@ -16,7 +16,10 @@ import { count, listed, textsByName } from '../../../util/text.ts';
 import type { TaskInput } from '../input.ts';
 import type { PlannedTask, Task } from '../task.ts';
 
-/** The tasks for spec.networking.firewallSources. */
+/**
+ * The tasks for `spec.networking.firewallSources`, which limits who may connect to ports such as etcd's. New sources
+ * are admitted before the nodes change ("opening"), and all others are blocked only afterwards ("closing").
+ */
 
 interface ComparedFirewall extends FirewallChanges {
   readonly machine: ManagedNode;
@@ -28,9 +31,9 @@ interface ComparedFirewall extends FirewallChanges {
 /** Compares the firewalls of the machines with the cluster file. */
 export async function compareFirewalls(input: TaskInput): Promise<readonly ComparedFirewall[]> {
   const { cluster } = input.config;
-  const look = async (machine: ManagedNode) =>
+  const readReport = async (machine: ManagedNode) =>
     machine.firewallSources ? [{ machine, report: await machine.firewallSources.look() }] : [];
-  const reports = (await mapConcurrent(input.machines, look, MACHINES_AT_ONCE)).flat();
+  const reports = (await mapConcurrent(input.machines, readReport, MACHINES_AT_ONCE)).flat();
 
   const needsNodes =
     cluster.networking.firewallSources === 'interface' && reports.some(({ report }) => report.firewall);

@@ -5,6 +5,8 @@ import { count, listed, textsByName } from '../../../util/text.ts';
 import type { TaskInput } from '../input.ts';
 import type { Task } from '../task.ts';
 
+/** The task that opens the cluster's ports in firewalld. `firewall-sources.ts` limits who may connect to them. */
+
 /** The machines whose firewalld lacks rules for this cluster (spec.packages.openFirewalld). */
 export async function findMissingFirewallRules({ machines, config: { cluster } }: TaskInput) {
   const compare = async ({ name, node, firewalld }: (typeof machines)[number]) => {

@@ -14,6 +14,8 @@ import { filterRepairsByOutcome } from './results.ts';
 import { createRepairContext, dropObsoleteRepairs, runRepairs } from './run.ts';
 import { chooseRepairs, getRepairId, getRepairStage, listStillSlowComponents, type Repair } from './table.ts';
 
+/** The repairs at the end of a run, which `../verify` calls while it waits for the cluster to become healthy. */
+
 /** The chosen nodes whose Node is missing, and registers during this run. */
 export async function listNodesExpectedToRegister(input: TaskInput): Promise<readonly string[]> {
   const problems = await input.read.problems();
@@ -101,8 +103,8 @@ async function restartCrashedPods(input: TaskInput, context: TaskContext, pods: 
   const hasCrashed = (pod: Pod) => !mirrorPodOf(pod).ready && mirrorPodOf(pod).restarts > 0;
   const found = await api.list(pods.path, { query: { labelSelector: pods.labelSelector } });
   for (const node of new Set(found.filter(hasCrashed).map(nodeNameOf))) {
-    const isMeant = (pod: Pod) => nodeNameOf(pod) === node && hasCrashed(pod);
-    await disruptNode(context, { node, begin: only((permit) => deletePods(permit, api, pods, isMeant)) });
+    const isSelected = (pod: Pod) => nodeNameOf(pod) === node && hasCrashed(pod);
+    await disruptNode(context, { node, begin: only((permit) => deletePods(permit, api, pods, isSelected)) });
   }
 }
 

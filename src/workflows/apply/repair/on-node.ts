@@ -17,6 +17,11 @@ import { openApiWithObjectLock } from '../objects/api-objects.ts';
 import { getRepairStage, getRepairTarget, getSystemdUnit, type NodeRepair, type Repair } from './table.ts';
 
 /**
+ * The operations of a repair on its node, and the checks before and after them. `run.ts` decides whether and when they
+ * run.
+ */
+
+/**
  * Does the repairs of a node, without any check.
  * @returns the pods that were not terminated after all, because they work again
  */
@@ -61,8 +66,8 @@ export async function isProcessResponsive(
     return (await readContainers(node)).frozen.has(subject);
   };
 
-  const look = async () => checkResult((await isSilent()) ? ['a response'] : []);
-  const pending = await waitFor(look, { ...options, pauseMs: 1000 });
+  const check = async () => checkResult((await isSilent()) ? ['a response'] : []);
+  const pending = await waitFor(check, { ...options, pauseMs: 1000 });
   return !pending.length;
 }
 

@@ -13,6 +13,11 @@ import { type HealthInput, observeHealth } from '../../status/observe-health.ts'
 import type { TaskContext } from '../context.ts';
 import type { TaskInput } from '../input.ts';
 
+/**
+ * Runs the health checks of `status` for `apply`, to find the problems that it must repair or report. A problem with
+ * `causedBy` is only the consequence of another one.
+ */
+
 /** Causes that the plan and its warnings already report. */
 const CAUSES_SHOWN_IN_PLAN: readonly CauseName[] = ['nothing-applied', 'never-applied', 'first-revision-failed'];
 
@@ -36,7 +41,7 @@ export interface HealthReport {
 
 async function readHealthReportFromState(
   input: TaskInput,
-  look: Pick<HealthInput, 'state' | 'api' | 'depth'>,
+  source: Pick<HealthInput, 'state' | 'api' | 'depth'>,
 ): Promise<HealthReport> {
   const { config, connections, machines, rendered } = input;
   const isKnown = (name: string) => connections.nodeClients.has(name) || connections.unreachable.has(name);
@@ -45,9 +50,9 @@ async function readHealthReportFromState(
     ...machines.map(({ name }) => name),
   ]);
 
-  const observed = await observeHealth({ ...input, ...look, chosen });
+  const observed = await observeHealth({ ...input, ...source, chosen });
   const { problems } = statusOf(observed, rendered.fileSets, Date.now(), input.retry);
-  return { problems, nodes: observed.nodes, unknown: look.state.listUnknown() };
+  return { problems, nodes: observed.nodes, unknown: source.state.listUnknown() };
 }
 
 /** Reads everything again, instead of using the state of the plan. */
@@ -90,7 +95,7 @@ export async function findNodeAndControlPlaneProblems(
   return (await runFullHealthCheck({ ...input, connections, machines: input.machines.filter(isSelected) })).problems;
 }
 
-/** Whether something is wrong that the quick checks do not see. */
+/** Whether there are signs of a problem that the quick checks would miss. */
 async function needsFullHealthCheck({ machines, surveyed, read }: TaskInput): Promise<boolean> {
   if ([...surveyed.values()].some(({ facts }) => facts.failedRepairs)) return true;
 
@@ -155,7 +160,7 @@ export async function failIfControlPlaneDown(input: TaskInput, { signal, times }
   const isComplete = nodeClients.size === cluster.controlPlaneNodes.length;
   if (!nodeClients.size || !isComplete) return;
 
-  const look = async () => {
+  const source = async () => {
     const { etcd, readyApis } = await observer.cluster();
     if (readyApis.size) return checkResult([]);
 
@@ -163,7 +168,7 @@ export async function failIfControlPlaneDown(input: TaskInput, { signal, times }
     return checkResult([lacksQuorum ? 'etcd has no quorum' : 'no API server is ready']);
   };
 
-  const [down] = await waitFor(look, {
+  const [down] = await waitFor(source, {
     seconds: Math.min(scaled(API_RECOVERY_TIMEOUT_SECONDS), times.readySeconds),
     signal,
   });

@@ -1,6 +1,8 @@
 import { groupByKey, listed } from '../../../util/text.ts';
 import { getRepairTarget, type Repair } from './table.ts';
 
+/** The outcomes of repairs, and their descriptions for the result of `apply`, the history and the JSON output. */
+
 /** `dropped`: its cause was gone, or the process responded. `skipped`: it was not safe, or had not helped on another node. */
 export type RepairOutcome = 'helped' | 'did-not-help' | 'dropped' | 'skipped';
 

@@ -31,6 +31,12 @@ import {
   type Repair,
 } from './table.ts';
 
+/**
+ * Carries out the repairs that `table.ts` has chosen. Each one is checked again before it starts, passes the gates if
+ * the control plane may still need the process, and is verified afterwards. The node records a repair that has not
+ * helped, so that later runs do not repeat it.
+ */
+
 /** Seconds for a restarted process to become healthy. */
 export const REPAIR_TIMEOUT_SECONDS = scaled(90);
 /** Seconds in which a process that did not respond can show that it was only busy. */
@@ -49,17 +55,17 @@ export interface RepairLog {
   readonly refusals: Map<string, BootstrapError>;
 }
 
-/** What a repair needs of the run. `look` observes the problems of these nodes and of the control plane. */
+/** What a repair needs from the run. `findProblems` checks the given nodes and the control plane. */
 interface RepairContext {
   readonly input: TaskInput;
   readonly context: TaskContext;
-  readonly look: (nodes: readonly string[]) => Promise<readonly DiagnosedProblem[]>;
+  readonly findProblems: (nodes: readonly string[]) => Promise<readonly DiagnosedProblem[]>;
 }
 
 export const createRepairContext = (input: TaskInput, context: TaskContext): RepairContext => ({
   input,
   context,
-  look: (nodes) => findNodeAndControlPlaneProblems(input, nodes),
+  findProblems: (nodes) => findNodeAndControlPlaneProblems(input, nodes),
 });
 
 function recordRepairOutcome(
@@ -108,16 +114,16 @@ const getMachineByName = ({ machines }: TaskInput, name: string): ManagedNode =>
  */
 export async function runRepairs(
   repairContext: RepairContext,
-  wanted: readonly Repair[],
+  requested: readonly Repair[],
   known?: readonly DiagnosedProblem[],
 ): Promise<void> {
-  if (!wanted.length) return;
+  if (!requested.length) return;
 
   const { input, context } = repairContext;
   const { gate, maxUnavailable } = context.times;
-  const problems = known ?? (await repairContext.look(wanted.map(({ node }) => node)));
+  const problems = known ?? (await repairContext.findProblems(requested.map(({ node }) => node)));
   const observedAt = performance.now();
-  const nodeRepairs = groupRepairsByNode(dropObsoleteRepairs(repairContext, wanted, problems));
+  const nodeRepairs = groupRepairsByNode(dropObsoleteRepairs(repairContext, requested, problems));
 
   const isControlPlane = ({ node }: NodeRepair) => input.connections.nodeClients.has(node);
   const stepOf = (each: NodeRepair, work: () => Promise<unknown>) => ({
@@ -233,7 +239,7 @@ async function startNodeRepair(
   let stillNeeded = planned;
   let problems = known;
   const checkAgain = async () => {
-    problems = await repairContext.look([node]);
+    problems = await repairContext.findProblems([node]);
     stillNeeded = buildNodeRepair(node, dropObsoleteRepairs(repairContext, stillNeeded.repairs, problems));
     return stillNeeded.repairs.length > 0;
   };
@@ -341,9 +347,9 @@ async function verifyRepairAttempt(
   let problems: readonly DiagnosedProblem[] = [];
 
   const check = async (): Promise<CheckResult<Pending>> => {
-    const seen = await isReady();
-    if (seen.kind !== 'good') return seen;
-    problems = await repairContext.look([node]);
+    const readiness = await isReady();
+    if (readiness.kind !== 'good') return readiness;
+    problems = await repairContext.findProblems([node]);
     const left = problems.filter((each) => repairs.some((repair) => needsSameRepair(each, repair)));
     return checkResult(left.map(({ message }) => message));
   };
@@ -352,7 +358,7 @@ async function verifyRepairAttempt(
   const pending = await runAction(context, node, { isReady: check, seconds });
   if (!pending.length) return;
 
-  problems = await repairContext.look([node]);
+  problems = await repairContext.findProblems([node]);
   // a process that was down may now fail because of something else: that is left to the last task
   const stillFails = (repair: Repair) =>
     problems.some((each) => needsSameRepair(each, repair) || (each.key === repair.problem.key && !each.causedBy));
@@ -394,19 +400,19 @@ async function recordFailedRepairs(
 export async function repairDuringNodeUpdate(
   repairContext: RepairContext,
   node: string,
-  wanted: readonly Repair[],
+  requested: readonly Repair[],
   permit: Permit,
 ) {
-  if (!wanted.length) return;
+  if (!requested.length) return;
 
   const machine = getMachineByName(repairContext.input, node);
   const containers = await readContainers(machine);
   const remains = (each: Repair) => REPAIR_DEFINITIONS[each.action].remains?.(each, containers) !== false;
   const { results } = repairContext.context.change.repairs;
-  const obsolete = wanted.filter((each) => !remains(each) && !results.has(getRepairId(each)));
+  const obsolete = requested.filter((each) => !remains(each) && !results.has(getRepairId(each)));
   recordRepairOutcome(repairContext, obsolete, 'dropped', 'the problem is gone');
 
-  const own = buildNodeRepair(node, wanted.filter(remains));
+  const own = buildNodeRepair(node, requested.filter(remains));
   if (own.repairs.length)
     recordPerformedRepairs(repairContext, own, await runRepairOperations(repairContext.input, machine, own, permit));
 }

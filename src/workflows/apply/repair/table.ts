@@ -4,6 +4,11 @@ import type { Containers } from '../../../health/pods/containers.ts';
 import type { NodePlan } from '../../../rollout/plan/types.ts';
 import { groupByKey } from '../../../util/text.ts';
 
+/**
+ * Chooses the repairs for the problems that the health checks have found, and defines what each kind of repair
+ * restarts. Everything here is pure; `run.ts` carries them out.
+ */
+
 /** What `apply` does on a node in addition to installing files. None of it deletes data. */
 export interface Repair extends RepairKind {
   readonly node: string;

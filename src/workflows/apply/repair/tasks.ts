@@ -17,6 +17,11 @@ import {
   type RepairStage,
 } from './table.ts';
 
+/**
+ * The tasks that schedule repairs within a run: container runtimes first, then failing processes before the rollout,
+ * and the restarts that can wait after it. `table.ts` chooses the repairs, and `run.ts` carries them out.
+ */
+
 export async function chooseRepairsForPlan(input: TaskInput) {
   return chooseRepairs(
     await input.read.problems(),

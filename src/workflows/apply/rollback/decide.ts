@@ -82,7 +82,7 @@ function isAllUndone({ nodes, hasWorkloads }: RollbackFacts): boolean {
 }
 
 /**
- * A failure without a node concerns the control plane as a whole. A partial rollback cannot be tested then: the test would pass as
+ * A failure without a node concerns the entire control plane. A partial rollback cannot be tested then: the test would pass as
  * soon as one rolled-back node leads or responds, although the others are still broken.
  */
 function doesControlPlaneFail({ failures }: RollbackFacts): boolean {

@@ -30,6 +30,11 @@ import { definePhase } from '../task.ts';
 import { drainForKubeletPolicyChange } from '../workers/drains.ts';
 import { createWorkerUpdateTask } from '../workers/update.ts';
 
+/**
+ * Returns nodes to revisions that are stored on them, for `bootstrap rollback` and for a failed `apply`. The stored
+ * files become the node's desired files, so that the rollback is an ordinary rollout, with its checks.
+ */
+
 /** Saved while a rollback runs. Without it, the same command would roll finished nodes back a second time. */
 export interface RollbackTarget {
   readonly revision: number;
@@ -49,10 +54,10 @@ export async function earlierNode<T extends ManagedNode>(
 ): Promise<{ readonly node: T; readonly target: RollbackTarget }> {
   const facts = await node.agent.facts(factsRequest(node));
   const revision = typeof to === 'number' ? to : to(facts);
-  const asked = typeof to === 'number' ? to : undefined;
+  const requested = typeof to === 'number' ? to : undefined;
   const stored = facts.revisions.find(({ number }) => number === revision);
   const fileSet = stored && revision !== undefined ? await revisionFiles(node.agent, revision) : undefined;
-  if (!stored || !fileSet || revision === undefined) throw noRevision(node.name, asked, facts, trust);
+  if (!stored || !fileSet || revision === undefined) throw noRevisionError(node.name, requested, facts, trust);
 
   const files = await node.agent.read(revisionTrustPaths([revision]));
   if (revisionsWithRemovedTrust(files, [revision], trust.trust).length)
@@ -61,15 +66,15 @@ export async function earlierNode<T extends ManagedNode>(
     revisionProviders(files, revision),
     identities.encryption?.providers ?? new Map(),
   );
-  if (unencryptedResources.length) throw notEncrypted(node.name, revision, unencryptedResources);
+  if (unencryptedResources.length) throw notEncryptedError(node.name, revision, unencryptedResources);
 
   const earlier = await keepRenewedCertificates({ ...node, fileSet, digest: stored.digest }, revision);
   return { node: earlier, target: { revision, newest: newestRevision(facts) } };
 }
 
 async function keepRenewedCertificates<T extends ManagedNode>(node: T, revision: number): Promise<T> {
-  const seen = await surveyNode(node);
-  const { changes, currentRevision, unfinished } = planNodeChanges(node, seen, Date.now());
+  const surveyed = await surveyNode(node);
+  const { changes, currentRevision, unfinished } = planNodeChanges(node, surveyed, Date.now());
   const renewed = findRenewedPaths(changes, 'before');
   const isResumed = revision === (unfinished?.revision ?? currentRevision);
 
@@ -77,7 +82,7 @@ async function keepRenewedCertificates<T extends ManagedNode>(node: T, revision:
   // an interrupted installation may have placed a certificate without its key, so the installed certificates are not safe to keep
   const mayLackKeys = unfinished?.state === 'placing';
   if (!isResumed && (undoesRenewal || mayLackKeys)) return node;
-  return keepFiles(node, seen, renewed);
+  return keepFiles(node, surveyed, renewed);
 }
 
 /** Makes the rollback of a node from `earlierNode` keep the user's EncryptionConfiguration, if that encrypts with a new key. */
@@ -85,10 +90,10 @@ export async function keepNewKeys<T extends ManagedNode>(node: T): Promise<T> {
   const earlier = runningWith(node.fileSet);
   if (!findKeyFile(earlier)) return node;
 
-  const seen = await surveyNode(node);
-  const earlierWithKeys = await loadOwnKeys(earlier, { ...node, revisions: seen.facts.revisions });
-  const path = findKeyFileToKeep(seen.running, earlierWithKeys);
-  return path ? keepFiles(node, seen, [path]) : node;
+  const surveyed = await surveyNode(node);
+  const earlierWithKeys = await loadOwnKeys(earlier, { ...node, revisions: surveyed.facts.revisions });
+  const path = findKeyFileToKeep(surveyed.running, earlierWithKeys);
+  return path ? keepFiles(node, surveyed, [path]) : node;
 }
 
 function keepFiles<T extends ManagedNode>(node: T, { facts, contents }: SurveyedNode, paths: readonly string[]): T {
@@ -128,10 +133,10 @@ export function rollbackTasks(
     ...(rollback.order ? nodePhases.toReversed() : nodePhases),
     definePhase('finish', [drainForKubeletPolicyChange]),
   ];
-  return phases.map((phase) => ({ ...phase, tasks: phase.tasks.map((task) => despiteBlockers(task)) }));
+  return phases.map((phase) => ({ ...phase, tasks: phase.tasks.map((task) => withoutBlockers(task)) }));
 }
 
-function despiteBlockers(task: Task | NodeUpdateTask): Task | NodeUpdateTask {
+function withoutBlockers(task: Task | NodeUpdateTask): Task | NodeUpdateTask {
   const clear = <T>(planned: T | undefined) => planned && { ...planned, blockers: [] };
   return typeof task === 'function'
     ? async (input) => clear(await task(input))
@@ -159,13 +164,13 @@ function removedTrustError(node: string, revision: number, { generations }: Dire
   return new BootstrapError('refused', message, { hint });
 }
 
-function notEncrypted(node: string, revision: number, resources: readonly string[]): BootstrapError {
+function notEncryptedError(node: string, revision: number, resources: readonly string[]): BootstrapError {
   const message = `${node} cannot be rolled back to revision ${revision}: its API server would store ${listed(resources)} unencrypted`;
   const hint = `restore the other settings of the cluster file and run ${suggest('bootstrap apply')}; use ${suggest('bootstrap encryption rotate')} to end the encryption`;
   return new BootstrapError('refused', message, { hint });
 }
 
-function noRevision(
+function noRevisionError(
   node: string,
   to: number | undefined,
   { revisions, current }: NodeFacts,

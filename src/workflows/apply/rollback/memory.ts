@@ -16,7 +16,7 @@ import { alwaysRun, type Task } from '../task.ts';
 
 /**
  * Nodes and workloads record what they have rolled back, so that `apply` does not repeat a failed change. The annotation
- * `rolled-back-change` describes that change as a whole. Once the user corrects any part of it, their records no longer block it.
+ * `rolled-back-change` describes the entire change. Once the user corrects any part of it, their records no longer block it.
  */
 
 /**

@@ -3,6 +3,8 @@ import { suggest } from '../../../util/advice.ts';
 import { describeCheck } from '../../smoke-test/await-verdict.ts';
 import type { CheckOutcome } from '../../smoke-test/verdict.ts';
 
+/** The messages and hints with which a failed `apply` reports its rollback. */
+
 export const FAILED_TEST_HINT = `${suggest('bootstrap status')} may show the cause. Later runs fail until the test passes, or until you run ${suggest('bootstrap apply --skip-work-checks')}`;
 
 const STOPPED_PODS_HINT = `correct cluster.yaml and run ${suggest('bootstrap apply')} again. If pods may stop, drain each node and update it with ${suggest('bootstrap apply --node NAME --retry --skip-work-checks')}`;

@@ -13,6 +13,11 @@ import { describeRegressions, describeRollbackEnd, type RollbackEnd } from './re
 import { restoreSettingsConfigMaps } from './settings.ts';
 import { undoChanges } from './undo.ts';
 
+/**
+ * The automatic rollback of a failed `apply`. It alternates between undoing changes (`undo.ts`) and testing again, as
+ * `decide.ts` directs.
+ */
+
 const FIX_CONFIG_HINT = `correct cluster.yaml and run ${suggest('bootstrap apply')} again`;
 
 /** The nodes that this run has changed and confirmed, the last one first. */

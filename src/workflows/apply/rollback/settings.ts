@@ -7,6 +7,10 @@ import type { TaskInput } from '../input.ts';
 import { applyAndReportObjects, openApiWithObjectLock } from '../objects/api-objects.ts';
 import { SETTINGS_CONFIG_MAPS } from '../verify/test-plan.ts';
 
+/**
+ * Saves and restores the ConfigMaps from which joining workers read their settings, so that a rollback includes them.
+ */
+
 /** The `SETTINGS_CONFIG_MAPS` that the plan changes, with their current data. */
 export async function readSettingsConfigMaps(input: TaskInput, plan: Plan): Promise<readonly ClusterObject[]> {
   const changed = SETTINGS_CONFIG_MAPS.filter((name) => plan.objects?.some(({ object }) => object === name));

@@ -14,6 +14,11 @@ import { rollBackWorkloads } from '../objects/workloads/roll-back.ts';
 import type { Task } from '../task.ts';
 import { earlierNode, keepNewKeys, rollbackTasks } from './earlier-revisions.ts';
 
+/**
+ * Undoes the changes of the nodes and workloads that `decide.ts` has chosen, during the automatic rollback of a failed
+ * `apply`.
+ */
+
 interface RollbackSummary {
   /** What has happened, or why it has not. */
   readonly lines: readonly string[];
@@ -92,17 +97,22 @@ async function rollBackNodes(
     run.onEvent({ kind: 'note', text: `${why}: rolling back ${listed(names, 5)}` });
     const desired = { rendered, endpoints, connections: { ...connections, controlPlane, workers } };
     // leave out nodes that an earlier attempt has already rolled back
-    const unnoted = changed.filter(({ node: { name } }) => currentRevisions.get(name) !== targetRevisions.get(name));
+    const unrecorded = changed.filter(({ node: { name } }) => currentRevisions.get(name) !== targetRevisions.get(name));
     // record the rollback before it starts, so that no later `apply` installs the change again if this run is interrupted
-    const noteRollbacks: Task = () => ({
+    const recordRollbacks: Task = () => ({
       run: () =>
-        mapConcurrent(unnoted, ({ node }) => node.agent.noteRollback(currentRevisions.get(node.name) ?? 0, why)),
+        mapConcurrent(unrecorded, ({ node }) => node.agent.noteRollback(currentRevisions.get(node.name) ?? 0, why)),
     });
 
     const revisionOf = (node: string) => targetRevisions.get(node) ?? 0;
     const options = { isSameRun: true, order: names, hasNewMembers: context.plan.members.length > 0 };
     const skipWorker = (node: string, error: unknown) => workerErrors.set(node, errorText(error));
-    const tasks = rollbackTasks(revisionOf, [announceLossOfPods, noteRollbacks, beforeFirstNode], options, skipWorker);
+    const tasks = rollbackTasks(
+      revisionOf,
+      [announceLossOfPods, recordRollbacks, beforeFirstNode],
+      options,
+      skipWorker,
+    );
     await runMore(desired, tasks, { chosen: new Set(names), command: 'rollback' });
     lines.push(...[...controlPlane, ...workers].flatMap(({ name, keptPaths }) => describeKeptFiles(name, keptPaths)));
   } catch (error) {

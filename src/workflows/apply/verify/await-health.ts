@@ -13,6 +13,9 @@ import {
   selectRootCauses,
 } from '../repair/problems.ts';
 import { REPAIR_TIMEOUT_SECONDS } from '../repair/run.ts';
+
+/** The waits of the final health check (`result.ts`): until the nodes work, and until repairs have taken effect. */
+
 /** What must be true at the end of a run. */
 export interface HealthGoal {
   /** The chosen nodes, and the components that elect a leader, must work, even if they did not before. */

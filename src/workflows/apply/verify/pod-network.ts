@@ -30,6 +30,8 @@ import type { TaskContext } from '../context.ts';
 import type { TaskInput } from '../input.ts';
 import { alwaysRun, type Task } from '../task.ts';
 
+/** The tasks that wait until pods can use the network: in a new cluster, and on nodes that have just joined. */
+
 /** Seconds after which errors that need a user's action stop the wait. Crashed containers get a few restarts. */
 const ERROR_GRACE_SECONDS = scaled(120);
 

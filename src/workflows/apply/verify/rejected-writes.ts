@@ -4,7 +4,8 @@ import type { TaskInput } from '../input.ts';
 import { alwaysRun, isApiTask, type PlannedTask, type Task } from '../task.ts';
 
 /**
- * Replaces a task that could not plan itself because the API rejects writes, with one that fails only when it runs. The nodes are
+ * The `onPlanError` of `apply`. A task cannot plan itself if the API rejects its dry run, for example because a webhook is down. Such a
+ * task is replaced with one that fails only when it runs. The nodes are
  * repaired before that, which may bring back the webhook that blocks the writes.
  * @throws BootstrapError `failed` if there is nothing to repair, or if settings change too; `error` if it has another cause
  */

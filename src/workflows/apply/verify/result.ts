@@ -1,5 +1,5 @@
 import type { DiagnosedProblem } from '../../../health/causes/diagnose.ts';
-import { relievesAlarm } from '../../../rollout/evidence/quota.ts';
+import { resolvesNoSpaceAlarm } from '../../../rollout/evidence/quota.ts';
 import { planChanges } from '../../../rollout/plan/has-changes.ts';
 import { runningWith } from '../../../rules/running.ts';
 import { refreshAll } from '../../../session/connections.ts';
@@ -21,11 +21,16 @@ import type { HealthGoal } from './await-health.ts';
 import { awaitHealth, awaitRepairsAndRunFollowUps } from './await-health.ts';
 import { planTestsForReconfiguredNodes } from './test-plan.ts';
 
+/**
+ * The final health check of a run. It decides which of the remaining problems are warnings, and which make the run
+ * fail.
+ */
+
 function willRaiseEtcdQuota({ controlPlane }: TaskInput): boolean {
   if (!controlPlane) return false;
 
   const { etcd } = controlPlane.survey.view;
-  return controlPlane.nodes.some(({ running, node }) => relievesAlarm(etcd, running, runningWith(node.fileSet)));
+  return controlPlane.nodes.some(({ running, node }) => resolvesNoSpaceAlarm(etcd, running, runningWith(node.fileSet)));
 }
 
 function isRepairedByPlan(input: TaskInput, problem: DiagnosedProblem): boolean {

@@ -20,7 +20,7 @@ import type { NodeToUpdate, TaskInput } from '../input.ts';
 import type { WorkloadPlan } from '../objects/workloads/plan.ts';
 import type { PackageChange } from '../prepare/package-changes.ts';
 
-/** Chooses where a change is tested. Everything here is pure. */
+/** Chooses the nodes on which the smoke test (`tests.ts`) checks a change, and which of its steps must wait. Everything here is pure. */
 
 /** Workers that join with a token, and kubeadm, read the settings of the nodes from these objects. */
 export const SETTINGS_CONFIG_MAPS = ['ConfigMap kube-system/kubelet-config', 'ConfigMap kube-system/kubeadm-config'];
@@ -37,9 +37,9 @@ export const revertsKubeletEdit = ({ plan }: NodeToUpdate): boolean =>
 
 export function listChangedKubeletFields({ node, running }: NodeToUpdate): readonly string[] {
   const now = running.kubelet;
-  const wanted = kubeletConfigIn(node.fileSet);
-  const fields = new Set([now, wanted].filter(isMap).flatMap((config) => Object.keys(config)));
-  return [...fields].filter((field) => !sameJson(below(now, field), below(wanted, field))).sort();
+  const desired = kubeletConfigIn(node.fileSet);
+  const fields = new Set([now, desired].filter(isMap).flatMap((config) => Object.keys(config)));
+  return [...fields].filter((field) => !sameJson(below(now, field), below(desired, field))).sort();
 }
 
 const hasKubeletFieldChange = (node: NodeToUpdate, fields: readonly string[]): boolean =>
@@ -74,7 +74,7 @@ function listRestarts({ node, plan }: NodeToUpdate): readonly string[] {
 /** A change of a node. Those of the same `kind` need only one smoke test. */
 export type PlannedTest = NodeChange & { readonly kind: string; readonly drains: boolean };
 
-/** The ways in which this change could stop pods without the plan having announced it. The test watches for these. */
+/** The kinds of pod stops that this change could cause, and that the plan has not announced. The test watches for these. */
 export function listUnannouncedStops(
   { machine: { name }, restarted, hasNewThresholds, drains }: PlannedTest,
   change: ChangeProgress,

@@ -35,6 +35,11 @@ import {
   undoesRecentChange,
 } from './test-plan.ts';
 
+/**
+ * The tasks that run the smoke test (`workflows/smoke-test`) before a change, after each node, and at the end. The
+ * first run is the baseline, with which the later ones are compared. `test-plan.ts` chooses the nodes.
+ */
+
 /** Tests each of these nodes before its change is confirmed. If `test` returns a failure, the step of the node rolls it back. */
 export function createNodeTests(change: ChangeProgress, nodes: readonly PlannedTest[]): NodeTests {
   const { rollback } = change;
@@ -95,14 +100,14 @@ async function runBaselineTest(
 
   // a new pod of the network on one node can break any other node
   const hasNetworkChanged = (await input.read.workloads()).some(({ unfinished }) => unfinished);
-  const untouched = hasNetworkChanged ? [] : input.changing.filter(({ plan }) => !plan.unfinished);
+  const unchanged = hasNetworkChanged ? [] : input.changing.filter(({ plan }) => !plan.unfinished);
 
   return beginTests(run, {
     ...input,
     ...request,
     problems,
     hasUnknown: unknown.length > 0,
-    untouched: untouched.map(({ node }) => node.name),
+    untouched: unchanged.map(({ node }) => node.name),
     unconfirmed: input.changing.filter(({ plan }) => hasActivationStarted(plan)).map(({ node }) => node.name),
     change: digestForTestRecord(input),
     readySeconds: times.readySeconds,

@@ -8,6 +8,10 @@ import { BootstrapError, errorText } from '../../../util/errors.ts';
 import type { TaskInput } from '../input.ts';
 import type { Task } from '../task.ts';
 
+/**
+ * The task that drains nodes for kubelet settings that need an empty node. Its hooks apply to control-plane nodes too.
+ */
+
 /** Uncordons a node, also after an interruption. A failure is only a warning, so that it does not hide the result of the change. */
 async function uncordonOrWarn(run: Run, connections: Connections, node: string): Promise<void> {
   try {
@@ -64,7 +68,7 @@ export const drainForKubeletPolicyChange: Task = async (input) => {
     onNodes: ({ run, times }): { drains: NodeDrainer } => ({
       drains: {
         evict: async (node, permit) => {
-          const options = { permit, seconds: times.readySeconds, force, forAWhile: true };
+          const options = { permit, seconds: times.readySeconds, force, isTemporaryCordon: true };
           await drainNode(run, await readyApi(connections), node, options);
           run.note('is drained', node);
         },

@@ -6,6 +6,8 @@ import { mapInOrderOf } from '../../../util/order.ts';
 import { isControlPlaneSelected, stageDesiredFiles } from '../control-plane/update.ts';
 import type { NodeUpdateTask } from '../task.ts';
 
+/** The task that plans and updates the workers. It connects the tasks of `apply` to `src/rollout/workers`. */
+
 /** Updates the workers. By default, their next revisions are made of the rendered files. */
 export function createWorkerUpdateTask({
   deliver,

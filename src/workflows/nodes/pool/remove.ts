@@ -66,7 +66,7 @@ async function drain({ run, api, seconds, force, gate }: PoolContext, { name, ui
       seconds,
       force,
       uid,
-      forAWhile: true,
+      isTemporaryCordon: true,
       awaitsBudgets: true,
     });
     if (left.length) run.note(`its kubelet does not respond, so these pods may still run: ${left.join(', ')}`, name);

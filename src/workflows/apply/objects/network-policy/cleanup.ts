@@ -4,6 +4,10 @@ import type { ClusterObject } from '../../../../render/cluster/object.ts';
 import { below, type JsonMap, listAt, textAt } from '../../../../util/json.ts';
 import { readScript } from '../../../../util/shell-script.ts';
 
+/**
+ * kube-router leaves its packet filter rules on the nodes when it exits. This builds the DaemonSet that removes them.
+ */
+
 const CONTAINER = 'remove-rules';
 
 /** Whether the DaemonSet of kube-router is the result of `buildCleanupDaemonSet`. */

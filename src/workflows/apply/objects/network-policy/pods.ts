@@ -9,6 +9,8 @@ import { listed } from '../../../../util/text.ts';
 import { checkResult, waitFor } from '../../../../util/wait.ts';
 import type { ApiTaskContext } from '../../context.ts';
 
+/** Waits for the pods of kube-router, or for those that remove its rules, for the tasks in `tasks.ts`. */
+
 /** The ready nodes that still lack a pod of the DaemonSet's current template for which `isDone` is true. Pure. */
 export function listPendingNodes(rollout: Rollout, isDone: (pod: Pod) => boolean): readonly string[] {
   const { live, current, outdated } = rollout;
@@ -33,11 +35,11 @@ export async function awaitKubeRouterPods(
   isDone: (pod: Pod) => boolean,
 ): Promise<{ readonly rollout: Rollout | undefined; readonly failures: readonly string[] }> {
   let rollout: Rollout | undefined;
-  const look = async () => {
+  const check = async () => {
     rollout = await readRollout(api, KUBE_ROUTER);
     return checkResult(rollout ? listPendingNodes(rollout, isDone) : []);
   };
-  const pending = await waitFor<Pending>(() => look().catch(pendingIfSilent), {
+  const pending = await waitFor<Pending>(() => check().catch(pendingIfSilent), {
     seconds: readySeconds,
     signal,
     onPending: (nodes, pending) => run.waiting(waitingText(pending, `waiting for ${listed(nodes)}`)),

@@ -1,22 +1,28 @@
 import type { ApiClient } from '../../../../clients/api-client.ts';
 import { deleteObject, retryFor } from '../../../../clients/api-retry.ts';
+import { ignoreProbeError } from '../../../../clients/probe-error.ts';
 import { KUBE_ROUTER, lacksImage } from '../../../../health/checks/network/pods.ts';
 import { targetOf } from '../../../../health/checks/work/rollout.ts';
 import { annotateRecord } from '../../../../health/state/bootstrap-config-map.ts';
-import { isServing, type Pod } from '../../../../kubernetes/api/objects.ts';
+import { nameOf } from '../../../../kubernetes/api/manifest.ts';
+import { isServing, namespaceOf, PATHS, type Pod } from '../../../../kubernetes/api/objects.ts';
 import { objectName, objectPath } from '../../../../render/cluster/object.ts';
-import { deletionOf } from '../../../../rollout/objects/diff-objects.ts';
+import { deletionOf, readLive } from '../../../../rollout/objects/diff-objects.ts';
 import { applyOne } from '../../../../rollout/objects/server-side-apply.ts';
+import type { PlanPart } from '../../../../rollout/plan/types.ts';
 import { BootstrapError } from '../../../../util/errors.ts';
+import type { JsonMap } from '../../../../util/json.ts';
 import { listed } from '../../../../util/text.ts';
 import { scaled } from '../../../../util/timeouts.ts';
 import type { ApiTaskContext } from '../../context.ts';
+import type { ApiTaskInput } from '../../input.ts';
 import { alwaysRun, defineApiTask } from '../../task.ts';
 import { openApiWithObjectLock } from '../api-objects.ts';
 import { writeRolloutAnnotation } from '../workloads/plan.ts';
 import { buildCleanupDaemonSet, isCleanupDaemonSet } from './cleanup.ts';
-import { describePolicies, readKubeRouter } from './plan.ts';
 import { awaitKubeRouterPods } from './pods.ts';
+
+/** The tasks that turn the enforcement of NetworkPolicies on and off. kube-router enforces them, as a DaemonSet. */
 
 /** When `spec.networking.networkPolicy` is turned on, waits until the nodes have their rules. `applyApiObjects` creates kube-router. */
 export const awaitPolicyEnforcement = defineApiTask(async (input) => {
@@ -114,4 +120,33 @@ async function awaitCleanup(api: ApiClient, context: ApiTaskContext): Promise<bo
       `${objectName(KUBE_ROUTER)} removes them when the nodes return; then run the same command again`,
     );
   return !down.length;
+}
+
+/** Reads the DaemonSet of kube-router. It is `unknown` if no API server responds, or if the user may not read the DaemonSet */
+async function readKubeRouter(input: ApiTaskInput): Promise<JsonMap | 'absent' | 'unknown'> {
+  if (!input.api) return 'unknown';
+
+  const onHidden = input.access === 'read-only' ? input.onHidden : undefined;
+  const live = await readLive(input.api, { ...KUBE_ROUTER, data: {} }, retryFor(10, input.signal), onHidden);
+  return live === 'hidden' ? 'unknown' : (live ?? 'absent');
+}
+
+/** The part of the plan for turning enforcement on or off. It lists every NetworkPolicy, because all begin or cease to apply. */
+async function describePolicies({ api, config, signal }: ApiTaskInput): Promise<PlanPart> {
+  const enforced = config.cluster.networking.networkPolicy;
+  const found = await api?.list(PATHS.networkPolicies.all, { metadataOnly: true, signal }).catch(ignoreProbeError);
+  const policies = found?.map((each) => `${namespaceOf(each)}/${nameOf(each)}`);
+  const change = `NetworkPolicies ${enforced ? 'begin' : 'cease'} to apply`;
+
+  return {
+    label: 'policies',
+    rows: [`${change}: ${describeNames(policies)}`],
+    summary: [change],
+    data: { networkPolicies: { enforced, policies: policies ?? null } },
+  };
+}
+
+function describeNames(policies: readonly string[] | undefined): string {
+  if (!policies) return 'they could not be read; `kubectl get networkpolicies --all-namespaces` lists them';
+  return policies.join(', ') || 'the cluster has none';
 }

@@ -27,7 +27,10 @@ import { shouldApplyObjects } from '../api-objects.ts';
 import { writeRolloutAnnotation } from './plan.ts';
 import { RESUME_HINT, replaceUntestedAgents } from './untested-agents.ts';
 
-/** Cilium's agents are replaced and tested like the pods of flannel. But Helm changes their objects, and rolls them back. */
+/**
+ * The tasks for Cilium. Its agents (the pods of its DaemonSet) are replaced and tested on canaries like the pods of
+ * flannel (`tasks.ts`), but Helm changes their objects, and rolls them back.
+ */
 
 async function upgradeCilium(input: ApiTaskInput, context: ApiTaskContext, addons: AddonsComparison): Promise<void> {
   const {
@@ -101,7 +104,7 @@ export function listNodesWithFailedAgent(rollout: Rollout): readonly string[] {
   return failed.map(targetOf).filter((node) => ready.has(node));
 }
 
-/** Helm keeps ten revisions, and the upgrade and its rollback add two. */
+/** How many of the newest revisions can be a rollback target: Helm keeps ten, and the upgrade and its rollback add two. */
 const LASTING_REVISIONS = 8;
 
 /** The revision that most of these agents have read, unless a rollback to it would delete objects of the installed one. */

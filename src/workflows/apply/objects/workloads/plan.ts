@@ -10,6 +10,11 @@ import { below, isMap, type JsonMap, jsonText, listAt, parseJson, textAt } from 
 import { sha256 } from '../../../../util/sha256.ts';
 import type { ApiTaskInput } from '../../input.ts';
 
+/**
+ * Finds the built-in workloads whose pods a run replaces, and records their unfinished rollouts in the API. `tasks.ts`
+ * rolls them out.
+ */
+
 /** A change of kube-proxy, flannel, Cilium or CoreDNS that replaces their pods. */
 export interface WorkloadPlan {
   readonly own: OwnWorkload;
@@ -31,7 +36,7 @@ export interface WorkloadPlan {
 export interface UnfinishedRollout extends Pick<WorkloadPlan, 'digest' | 'needsRestart' | 'splitsNetwork'> {
   /** The node that gets the first new pod. */
   readonly canary: string;
-  /** The nodes on which the workload did not work before. Earlier releases did not record them. */
+  /** The nodes on which the workload did not work before. Undefined for a Deployment, or if the stored record lacks them. */
   readonly deadNodes: readonly string[] | undefined;
   /** The objects that a rollback applies; for Cilium, the Helm revision. */
   readonly previous: readonly JsonMap[];

@@ -30,6 +30,12 @@ import {
 } from '../../../smoke-test/steps/steps.ts';
 import type { CheckOutcome } from '../../../smoke-test/verdict.ts';
 
+/**
+ * Replaces and watches the pods of a built-in workload for `tasks.ts`: first on a canary node, then on all. Each poll
+ * has an outcome: `passed`, `delayed` (keep waiting), `failed` (roll back, if it lasts) or `blocked` (the test cannot
+ * run). `own` is the workload.
+ */
+
 /** The input for replacing and watching the pods of a workload whose objects have changed. */
 export interface PodRolloutInput {
   readonly run: Run;
@@ -64,10 +70,10 @@ function listUpdatedNodes({ own, workingNodes }: PodRolloutInput, { nodes, curre
 }
 
 /** The names of the nodes with a new pod. If the API does not show them: all nodes that worked before. */
-export async function readUpdatedNodes(job: PodRolloutInput): Promise<Iterable<string>> {
-  if (job.own.kind !== 'DaemonSet') return [];
-  const rollout = await readRollout(job.api, job.own).catch(ignoreProbeError);
-  return rollout ? listUpdatedNodes(job, rollout).map(nameOf) : job.workingNodes;
+export async function readUpdatedNodes(input: PodRolloutInput): Promise<Iterable<string>> {
+  if (input.own.kind !== 'DaemonSet') return [];
+  const rollout = await readRollout(input.api, input.own).catch(ignoreProbeError);
+  return rollout ? listUpdatedNodes(input, rollout).map(nameOf) : input.workingNodes;
 }
 
 /** A failure for nodes that their new pod has cut off. They are returned in `peers`, because a rollback may not reach them. */
@@ -81,10 +87,10 @@ const describeLostNodes = (nodes: readonly string[], what: string): TestOutcome 
  * @returns the failed or delayed check that ends the wait; undefined if the rollout has passed
  */
 async function pollRolloutUntilVerdict(
-  job: PodRolloutInput,
+  input: PodRolloutInput,
   judge: (rollout: Rollout) => Promise<TestOutcome>,
 ): Promise<CheckWithVerdict | undefined> {
-  const { run, api, own, readySeconds } = job;
+  const { run, api, own, readySeconds } = input;
   let updatedPods = 0;
 
   const readOutcome = async (): Promise<TestOutcome> => {
@@ -94,7 +100,7 @@ async function pollRolloutUntilVerdict(
     if (!isObserved(rollout.live))
       return { ...delayedOutcome('its controller has not acted'), seconds: FAILURE_GRACE_SECONDS };
 
-    const lost = listUpdatedNodes(job, rollout).filter((node) => !isReady(node));
+    const lost = listUpdatedNodes(input, rollout).filter((node) => !isReady(node));
     return lost.length ? describeLostNodes(lost.map(nameOf), 'the Node is not ready') : judge(rollout);
   };
 
@@ -135,8 +141,8 @@ async function testNewPod({ api, own, run: { signal } }: PodRolloutInput, pod: P
  * Like `testNewPod`, but fails without a grace period from the second restart on; one crash may be an accident. Pods after the
  * canary keep the grace period, because a reboot of their node also restarts them.
  */
-async function testCanaryPod(job: PodRolloutInput, pod: Pod): Promise<TestOutcome> {
-  const outcome = await testNewPod(job, pod);
+async function testCanaryPod(input: PodRolloutInput, pod: Pod): Promise<TestOutcome> {
+  const outcome = await testNewPod(input, pod);
   return outcome.state === 'failed' && mirrorPodOf(pod).restarts > 1 ? { ...outcome, seconds: 0 } : outcome;
 }
 
@@ -147,44 +153,44 @@ async function testAdmission({ api, own, run: { signal } }: PodRolloutInput): Pr
 }
 
 /** Deletes an old pod, but only if its successor would be admitted. */
-async function replacePod(job: PodRolloutInput, pod: Pod): Promise<TestOutcome> {
-  const admission = await testAdmission(job);
+async function replacePod(input: PodRolloutInput, pod: Pod): Promise<TestOutcome> {
+  const admission = await testAdmission(input);
   if (admission.state !== 'passed') return admission;
 
-  if (!isTerminating(pod)) await job.api.delete(PATHS.pods.named(job.own.namespace, nameOf(pod)));
+  if (!isTerminating(pod)) await input.api.delete(PATHS.pods.named(input.own.namespace, nameOf(pod)));
   return delayedOutcome(`its old pod on ${targetOf(pod)} is terminating`);
 }
 
-async function replaceOrTestDaemonSetPod(job: PodRolloutInput, rollout: Rollout): Promise<TestOutcome> {
-  const { canary } = job;
+async function replaceOrTestDaemonSetPod(input: PodRolloutInput, rollout: Rollout): Promise<TestOutcome> {
+  const { canary } = input;
   if (!listReadyNodes(rollout).has(canary)) return blockedOutcome(`${canary} is no longer ready`);
 
   const old = rollout.outdated.find((pod) => targetOf(pod) === canary);
-  if (old) return replacePod(job, old);
+  if (old) return replacePod(input, old);
 
   const pods = rollout.current.filter((pod) => !isTerminating(pod) && targetOf(pod) === canary);
-  if (!pods.length) return explainMissingPod(job, `it has no new pod on ${canary}`);
+  if (!pods.length) return explainMissingPod(input, `it has no new pod on ${canary}`);
 
-  const outcomes = await Promise.all(pods.map((pod) => testCanaryPod(job, pod)));
+  const outcomes = await Promise.all(pods.map((pod) => testCanaryPod(input, pod)));
   const [first] = outcomes;
   // the old pod is deleted, so a new pod that does not start in time must count as a failure, which causes a rollback
   if (first?.state === 'delayed')
-    return { ...failedOutcome(first.text), seconds: Math.max(MIN_START_TIMEOUT_SECONDS, job.readySeconds) };
+    return { ...failedOutcome(first.text), seconds: Math.max(MIN_START_TIMEOUT_SECONDS, input.readySeconds) };
   return decisiveOutcome(outcomes);
 }
 
-async function testDeploymentPods(job: PodRolloutInput, rollout: Rollout): Promise<TestOutcome> {
+async function testDeploymentPods(input: PodRolloutInput, rollout: Rollout): Promise<TestOutcome> {
   const pods = rollout.current.filter((pod) => !isTerminating(pod));
-  if (!pods.length) return explainMissingPod(job, 'it has no new pod');
+  if (!pods.length) return explainMissingPod(input, 'it has no new pod');
 
   const ready = listReadyNodes(rollout);
   const testable = pods.filter((pod) => !targetOf(pod) || ready.has(targetOf(pod)));
-  return decisiveOutcome(await Promise.all(testable.map((pod) => testCanaryPod(job, pod))));
+  return decisiveOutcome(await Promise.all(testable.map((pod) => testCanaryPod(input, pod))));
 }
 
 /** Fails with `text`, unless admission control is the reason. */
-async function explainMissingPod(job: PodRolloutInput, text: string): Promise<TestOutcome> {
-  const admission = await testAdmission(job);
+async function explainMissingPod(input: PodRolloutInput, text: string): Promise<TestOutcome> {
+  const admission = await testAdmission(input);
   return admission.state === 'passed' ? failedOutcome(text) : admission;
 }
 
@@ -201,9 +207,9 @@ function decisiveOutcome(outcomes: readonly TestOutcome[]): TestOutcome {
  * Waits for the first new pod. For a DaemonSet, it first deletes the old pod on the canary node.
  * @returns undefined once a new pod works
  */
-export function awaitCanaryPod(job: PodRolloutInput) {
-  const judge = job.own.kind === 'DaemonSet' ? replaceOrTestDaemonSetPod : testDeploymentPods;
-  return pollRolloutUntilVerdict(job, (rollout) => judge(job, rollout));
+export function awaitCanaryPod(input: PodRolloutInput) {
+  const judge = input.own.kind === 'DaemonSet' ? replaceOrTestDaemonSetPod : testDeploymentPods;
+  return pollRolloutUntilVerdict(input, (rollout) => judge(input, rollout));
 }
 
 /**
@@ -211,13 +217,13 @@ export function awaitCanaryPod(job: PodRolloutInput) {
  * stays ready in the API, and so does the Node for almost a minute.
  * @returns undefined once all have reported
  */
-export async function awaitHeartbeats(job: PodRolloutInput, nodes: readonly string[]) {
-  if (job.own.kind !== 'DaemonSet' || !nodes.length) return undefined;
+export async function awaitHeartbeats(input: PodRolloutInput, nodes: readonly string[]) {
+  if (input.own.kind !== 'DaemonSet' || !nodes.length) return undefined;
 
   let firstRenewals: ReadonlyMap<string, string | undefined> | undefined;
-  return pollRolloutUntilVerdict(job, async (rollout) => {
-    const updated = new Set(listUpdatedNodes(job, rollout).map(nameOf));
-    const leases = (await listKubeletLeases(job.api)).filter(
+  return pollRolloutUntilVerdict(input, async (rollout) => {
+    const updated = new Set(listUpdatedNodes(input, rollout).map(nameOf));
+    const leases = (await listKubeletLeases(input.api)).filter(
       (each) => updated.has(nameOf(each)) && nodes.includes(nameOf(each)),
     );
     firstRenewals ??= new Map(leases.map((each) => [nameOf(each), each.spec?.renewTime]));
@@ -245,11 +251,11 @@ async function checkDeploymentRollout(rollout: Rollout): Promise<TestOutcome> {
  * blocks the rollout, each call replaces one of the remaining pods itself.
  */
 async function advanceDaemonSetRollout(
-  job: PodRolloutInput,
+  input: PodRolloutInput,
   rollout: Rollout,
   mayLeaveToKubernetes: () => boolean,
 ): Promise<TestOutcome> {
-  const { run, own, workingNodes } = job;
+  const { run, own, workingNodes } = input;
   const { live, outdated } = rollout;
   // once no old pod is left, the strategy `OnDelete` blocks nothing
   const state = rolloutOf(own.kind, outdated.length ? live : { ...live, spec: { ...live.spec, updateStrategy: {} } });
@@ -259,7 +265,7 @@ async function advanceDaemonSetRollout(
   const unready = rollout.current
     .filter((pod) => runningNodes.has(targetOf(pod)) && !isServing(pod))
     .slice(0, MAX_PODS);
-  const outcomes = await Promise.all(unready.map((pod) => testNewPod(job, pod)));
+  const outcomes = await Promise.all(unready.map((pod) => testNewPod(input, pod)));
   const failure = outcomes.find((each) => each.state === 'failed');
   if (failure) return failure;
 
@@ -275,25 +281,25 @@ async function advanceDaemonSetRollout(
   if (!blocking.length) return delayedOutcome(`it ${state.pending[0]}`);
 
   const [next] = listWaitingPods(rollout);
-  if (next) return replacePod(job, next);
+  if (next) return replacePod(input, next);
   run.warn(`${own.workload} was updated on all running nodes, but not on ${listed(blocking, 5)}`);
   return PASSED;
 }
 
 /** @returns undefined once all running nodes have the new pods, or will get them without help */
-export function awaitAllPods(job: PodRolloutInput) {
-  if (job.own.kind === 'Deployment') return pollRolloutUntilVerdict(job, checkDeploymentRollout);
+export function awaitAllPods(input: PodRolloutInput) {
+  if (input.own.kind === 'Deployment') return pollRolloutUntilVerdict(input, checkDeploymentRollout);
 
   const began = performance.now();
   let previouslyUpdated = 0;
-  return pollRolloutUntilVerdict(job, (rollout) => {
+  return pollRolloutUntilVerdict(input, (rollout) => {
     const updated = rollout.live.status?.updatedNumberScheduled ?? 0;
     const hasProgressed = updated > previouslyUpdated;
     previouslyUpdated = updated;
 
     // a change that splits the network is awaited to its end, because the final smoke test needs all nodes to be connected
     const mayLeaveToKubernetes = () =>
-      hasProgressed && !job.splitsNetwork && performance.now() - began > DAEMON_SET_ROLLOUT_WAIT_SECONDS * 1000;
-    return advanceDaemonSetRollout(job, rollout, mayLeaveToKubernetes);
+      hasProgressed && !input.splitsNetwork && performance.now() - began > DAEMON_SET_ROLLOUT_WAIT_SECONDS * 1000;
+    return advanceDaemonSetRollout(input, rollout, mayLeaveToKubernetes);
   });
 }

@@ -17,12 +17,16 @@ import { rollBackCilium } from './cilium.ts';
 import { type WorkloadPlan, writeRolloutAnnotation } from './plan.ts';
 import { awaitAllPods } from './pods.ts';
 
+/**
+ * Saves and restores the previous objects of a built-in workload, and restarts or resumes its rollout, for `tasks.ts`.
+ */
+
 /** Restarts the pods of a workload, like `kubectl rollout restart`. */
 export async function restartPods(api: ApiClient, own: OwnWorkload, signal: AbortSignal): Promise<void> {
   const annotations = { 'kubectl.kubernetes.io/restartedAt': isoSeconds(Date.now()) };
   const patch = { spec: { template: { metadata: { annotations } } } };
-  const answer = await patchObject(api, objectPath(own), patch, retryFor(scaled(60), signal));
-  if (!isSuccess(answer)) throw rejection(answer, `change ${objectName(own)}`);
+  const response = await patchObject(api, objectPath(own), patch, retryFor(scaled(60), signal));
+  if (!isSuccess(response)) throw rejection(response, `change ${objectName(own)}`);
 }
 
 /** Lets Kubernetes replace the remaining pods of a DaemonSet. */
@@ -33,8 +37,8 @@ export async function resumeRollout(api: ApiClient, { own, objects, chart }: Wor
   if (!chart) return;
 
   const patch = { spec: { updateStrategy: { type: 'RollingUpdate' } } };
-  const answer = await patchObject(api, objectPath(own), patch, retry);
-  if (!isSuccess(answer)) throw rejection(answer, `change ${objectName(own)}`);
+  const response = await patchObject(api, objectPath(own), patch, retry);
+  if (!isSuccess(response)) throw rejection(response, `change ${objectName(own)}`);
 }
 
 async function restoreObjects(

@@ -1,46 +1,30 @@
-import type { ApiClient } from '../../../../clients/api-client.ts';
 import { fixFor } from '../../../../health/causes/network.ts';
-import type { OwnWorkload } from '../../../../health/checks/network/pods.ts';
-import { listReadyNodes, type Rollout, readRollout, targetOf } from '../../../../health/checks/work/rollout.ts';
-import { rolloutOf } from '../../../../health/pods/workload-rollout.ts';
-import { nameOf } from '../../../../kubernetes/api/manifest.ts';
-import {
-  conditionOf,
-  isReady,
-  isServing,
-  type Node,
-  nodeNameOf,
-  type Pod,
-} from '../../../../kubernetes/api/objects.ts';
 import { RETRY_HINT } from '../../../../rollout/addons/plan-charts.ts';
 import type { PlanPart } from '../../../../rollout/plan/types.ts';
 import { suggest } from '../../../../util/advice.ts';
 import { BootstrapError } from '../../../../util/errors.ts';
-import { textAt } from '../../../../util/json.ts';
 import { groupByKey, listed } from '../../../../util/text.ts';
-import { MINUTE_MS } from '../../../../util/time-units.ts';
-import { scaled } from '../../../../util/timeouts.ts';
-import { checkResult, waitFor } from '../../../../util/wait.ts';
 import { type CheckWithVerdict, describeChecks } from '../../../smoke-test/await-verdict.ts';
-import type { WorkloadChange } from '../../change.ts';
-import { defineTaskState } from '../../change.ts';
+import { defineTaskState, type WorkloadChange } from '../../change.ts';
 import type { ApiTaskContext } from '../../context.ts';
 import { failLater } from '../../fail-later.ts';
 import type { ApiTaskInput } from '../../input.ts';
 import { defineApiTask } from '../../task.ts';
 import { openApiWithObjectLock } from '../api-objects.ts';
-import { awaitCiliumRelease, listNodesWithFailedAgent, readRevisionForRollback } from './cilium.ts';
+import { chooseCanaryAndRollbackTarget } from './choose-canary.ts';
+import { awaitCiliumRelease } from './cilium.ts';
 import { type WorkloadPlan, writeRolloutAnnotation } from './plan.ts';
 import { awaitAllPods, awaitCanaryPod, awaitHeartbeats, readUpdatedNodes } from './pods.ts';
-import { readObjectsForRollback, restartPods, resumeRollout, rollBackWorkloads } from './roll-back.ts';
+import { restartPods, resumeRollout, rollBackWorkloads } from './roll-back.ts';
+
+/**
+ * Rolls out changes of the built-in workloads: kube-proxy, flannel, Cilium and CoreDNS (`own`). Their previous objects
+ * are saved, and the first new pods are tested on a few nodes, the canaries. If those fail, the workload is rolled
+ * back. Otherwise, Kubernetes replaces the other pods.
+ */
 
 /** Why changes of workloads have not reached their pods. */
 const undeliveredChanges = defineTaskState((): string[] => []);
-
-/**
- * Changes of kube-proxy, flannel, Cilium and CoreDNS are tested with their first new pods, and rolled back if these fail. A node that gets
- * such a first pod is a canary.
- */
 
 /** Undefined if the changes of the objects already show the restart. */
 function describeRestart({ own, digest, unfinished, chart, needsRestart }: WorkloadPlan): string | undefined {
@@ -56,104 +40,6 @@ function describeRestarts(planned: readonly WorkloadPlan[]): PlanPart | undefine
   const restarts = shown.map(({ own }) => own.workload);
   const rows = shown.flatMap((each) => describeRestart(each) ?? []);
   return { label: 'restart', rows, summary: restarts.map((name) => `${name} restarts`), restarts, data: {} };
-}
-
-/** Seconds for the pod on a tested node to become ready again, after its kubelet has restarted. */
-const CANARY_TIMEOUT_SECONDS = scaled(30);
-
-const listNodesWithReadyPod = (rollout: Rollout): readonly string[] =>
-  [...rollout.current, ...rollout.outdated].filter(isServing).map(nodeNameOf);
-
-/**
- * The canary of a DaemonSet should be a node of the smoke test, and must have a working pod. So this waits for the old pods on
- * those test nodes that this run has just updated.
- * @returns the state of the workload; undefined if it does not exist
- */
-async function awaitPodOnTestNode(
-  api: ApiClient,
-  { signal, change }: ApiTaskContext,
-  own: OwnWorkload,
-  testNodes: readonly string[],
-) {
-  const updated = testNodes.filter((node) => change.revisions.has(node));
-
-  let rollout: Rollout | undefined;
-  const look = async () => {
-    rollout = await readRollout(api, own);
-    const isAwaited = rollout && own.kind === 'DaemonSet' && lacksPodOn(rollout, updated);
-    return checkResult(isAwaited ? [`${own.workload} on ${listed(testNodes)}`] : []);
-  };
-
-  await waitFor(look, { seconds: CANARY_TIMEOUT_SECONDS, signal });
-  return rollout;
-}
-
-/** Whether a DaemonSet works somewhere, but not yet on one of these nodes, although that node is ready. */
-function lacksPodOn(rollout: Rollout, nodes: readonly string[]): boolean {
-  const served = listNodesWithReadyPod(rollout);
-  const ready = listReadyNodes(rollout);
-  return served.length > 0 && nodes.some((node) => ready.has(node) && !served.includes(node));
-}
-
-/** A new pod that cuts its node off does so within this time, which includes pulling its image. */
-const CUT_OFF_WITHIN_MS = 15 * MINUTE_MS;
-
-function hasFailedLongAfter(node: Node | undefined, pod: Pod): boolean {
-  const since = Date.parse(textAt(conditionOf(node, 'Ready'), 'lastTransitionTime'));
-  return !isReady(node) && since - Date.parse(textAt(pod, 'metadata', 'creationTimestamp')) > CUT_OFF_WITHIN_MS;
-}
-
-/** The nodes that worked before an interrupted run gave them a new pod, which may have broken them. */
-function listNodesOfInterruptedRun(
-  { current, nodes }: Rollout,
-  { digest, unfinished }: WorkloadPlan,
-): readonly string[] {
-  if (unfinished?.digest !== digest || !unfinished.deadNodes) return [];
-
-  const { deadNodes } = unfinished;
-  const nodeOf = new Map(nodes.map((node) => [nameOf(node), node]));
-  const suspects = current.filter((pod) => !hasFailedLongAfter(nodeOf.get(targetOf(pod)), pod));
-  return suspects.map(targetOf).filter((node) => !deadNodes.includes(node));
-}
-
-/** @returns undefined if the workload has no pod that could break, or if its users replace its pods themselves */
-async function chooseCanaryAndRollbackTarget(
-  api: ApiClient,
-  context: ApiTaskContext,
-  planned: WorkloadPlan,
-): Promise<WorkloadChange | undefined> {
-  const { run, change } = context;
-  const { own, digest, unfinished, chart } = planned;
-  const testNodes = change.test?.listCanaries().map((node) => node.toLowerCase()) ?? [];
-  const rollout = await awaitPodOnTestNode(api, context, own, unfinished ? [] : testNodes);
-  if (!rollout) return undefined;
-
-  const { paused, updateStrategy } = rollout.live.spec ?? {};
-  const isManual = paused || updateStrategy?.type === 'OnDelete';
-  // an earlier run also sets `OnDelete` while its change is untested. Keep its rollback target, even if the change differs now
-  const resumed = unfinished?.digest === digest || isManual ? unfinished : undefined;
-  const state = rolloutOf(own.kind, rollout.live);
-  if (isManual && !resumed && !chart && state.kind !== 'good') {
-    run.warn(`${own.workload} keeps its pods, because it ${state.pending[0]}`);
-    return undefined;
-  }
-
-  const ready = listReadyNodes(rollout);
-  const workingNodes = new Set(
-    [resumed?.canary ?? '', ...listNodesWithReadyPod(rollout)].filter((node) => ready.has(node)),
-  );
-  const canary = [...testNodes, ...workingNodes].find((node) => workingNodes.has(node));
-  if (canary === undefined) return undefined;
-
-  for (const node of listNodesOfInterruptedRun(rollout, planned)) workingNodes.add(node);
-  const deadNodes =
-    own.kind === 'DaemonSet' ? rollout.nodes.map(nameOf).filter((node) => !workingNodes.has(node)) : undefined;
-
-  const readPrevious = () =>
-    chart ? readRevisionForRollback(api, chart, rollout, run.warn) : readObjectsForRollback(api, planned);
-  const previous = resumed?.previous ?? (await readPrevious());
-  const [failingNode] = chart ? listNodesWithFailedAgent(rollout) : [];
-  return { ...planned, canary, workingNodes, deadNodes, previous, failingNode };
 }
 
 /** Before the API objects change: keeps their previous versions, also for a run that resumes this one. */

@@ -15,6 +15,11 @@ import { listed } from '../../../../util/text.ts';
 import { scaled } from '../../../../util/timeouts.ts';
 import { checkResult, waitFor } from '../../../../util/wait.ts';
 
+/**
+ * Restarts the Cilium agents (the pods of its DaemonSet) that have read a configuration which was not tested, or was
+ * rolled back.
+ */
+
 export const RESUME_HINT = `${suggest('bootstrap status')} shows why. Once that is fixed, ${suggest('bootstrap apply')} restarts the others`;
 
 const MIN_START_SECONDS = scaled(90);
@@ -29,13 +34,13 @@ async function deleteAgents({ api, retry, onObject }: AddonsRun, agents: readonl
 
 /** @throws BootstrapError `failed` unless each of these deleted agents gets a ready successor */
 async function awaitSuccessors({ api, seconds, signal }: AddonsRun, deleted: readonly Pod[]): Promise<void> {
-  const look = async () => {
+  const check = async () => {
     const agents = (await listAgents(api, signal).catch(ignoreProbeError)) ?? [];
     const served = new Set(agents.filter(isServing).map(targetOf));
     return checkResult(deleted.map(targetOf).filter((node) => !served.has(node)));
   };
 
-  const nodes = await waitFor(look, { seconds: Math.max(MIN_START_SECONDS, seconds), signal });
+  const nodes = await waitFor(check, { seconds: Math.max(MIN_START_SECONDS, seconds), signal });
   if (!nodes.length) return;
   throw new BootstrapError('failed', `Cilium's agent on ${listed(nodes, 5)} is not ready after its restart`, {
     hint: RESUME_HINT,
@@ -49,9 +54,15 @@ async function awaitSuccessors({ api, seconds, signal }: AddonsRun, deleted: rea
  */
 export async function replaceUntestedAgents(run: AddonsRun, chart: LoadedChart): Promise<void> {
   const target = run.pausedCilium?.fallback?.revision;
-  const began = target && (await listRevisions(run.api, chart)).findLast(({ number }) => number > target)?.createdAt;
-  const rollout = began && (await readRollout(run.api, CILIUM));
-  if (!began || !rollout) return;
+  if (!target) return;
+
+  // the rollout began with the first Helm revision after the rollback target; the list has the newest first
+  const revisions = await listRevisions(run.api, chart);
+  const began = revisions.findLast(({ number }) => number > target)?.createdAt;
+  if (!began) return;
+
+  const rollout = await readRollout(run.api, CILIUM);
+  if (!rollout) return;
 
   const isOld = (pod: Pod) => textAt(pod, 'metadata', 'creationTimestamp') < began;
   const isManual = rollout.live.spec?.updateStrategy?.type === 'OnDelete';
@@ -60,11 +71,10 @@ export async function replaceUntestedAgents(run: AddonsRun, chart: LoadedChart):
 
   const ready = listReadyNodes(rollout);
   const failing = untested.filter((pod) => !isServing(pod));
-  for (const batch of [failing, ...untested.filter(isServing).map((pod) => [pod])]) {
+  const batches = [failing, ...untested.filter(isServing).map((pod) => [pod])];
+  for (const batch of batches) {
     await deleteAgents(run, batch);
-    await awaitSuccessors(
-      run,
-      batch.filter((pod) => ready.has(targetOf(pod))),
-    );
+    const onReadyNodes = batch.filter((pod) => ready.has(targetOf(pod)));
+    await awaitSuccessors(run, onReadyNodes);
   }
 }
