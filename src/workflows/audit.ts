@@ -1,3 +1,8 @@
+/**
+ * `bootstrap audit`: runs the security checks of the benchmark, either on the rendered files or on the files that the
+ * nodes have now.
+ */
+
 import type { RenderedDirectory } from '../directory/cluster-directory.ts';
 import { renderClusterDirectory } from '../directory/cluster-directory.ts';
 import { confinedStore, placeholderPki } from '../directory/keys/without-keys.ts';

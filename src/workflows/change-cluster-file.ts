@@ -1,3 +1,9 @@
+/**
+ * The shared steps of commands that edit the cluster file, such as `nodes add`, `pods add` and `upgrade`. The command
+ * describes its edit as a `Change`, `checkChange` validates the edited cluster in memory, and `applyChange` writes the
+ * file and applies it.
+ */
+
 import { existsSync, readdirSync, rmdirSync } from 'node:fs';
 import { dirname, join, resolve } from 'node:path';
 import type { Cluster } from '../config/cluster.ts';
@@ -30,7 +36,7 @@ export interface ChangeInput {
 
 export interface Change {
   /** What happens, without the file name: `default/static-web is stopped on cp1`. */
-  readonly said: string;
+  readonly summary: string;
   readonly data: { readonly [key: string]: Json };
   /** The new text of the cluster file. If it equals the old one, nothing is written. */
   readonly text: string;
@@ -160,7 +166,7 @@ export async function applyChange(run: Run, request: ApplyClusterRequest, change
   const onConfirmed = async () => {
     await change.write();
     isWritten = change.isEdit;
-    if (isWritten) run.note(`${change.current.shown}: ${change.said}`);
+    if (isWritten) run.note(`${change.current.shown}: ${change.summary}`);
   };
 
   const check: ApplyClusterRequest['check'] = (plan, rendered) => {

@@ -1,3 +1,9 @@
+/**
+ * Encryption at rest: finds out which provider has encrypted each object in etcd, and whether the API servers can
+ * decrypt all of them. A "provider" is an entry of kube-apiserver's EncryptionConfiguration: a key, a KMS plugin, or
+ * `identity` for unencrypted data.
+ */
+
 import type { HttpClient } from '../clients/https-client.ts';
 import type { Cluster } from '../config/cluster.ts';
 import { FORMATS } from '../config/schema/formats.ts';

@@ -1,3 +1,9 @@
+/**
+ * `config migrate`: converts a cluster file to the current `apiVersion`. That version has stricter defaults
+ * ("protections"), so the conversion writes out the previous values, and adds exceptions for settings that would now be
+ * rejected.
+ */
+
 import { join } from 'node:path';
 import { API_VERSION } from '../config/api-version.ts';
 import type { Cluster } from '../config/cluster.ts';

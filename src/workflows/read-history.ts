@@ -1,3 +1,8 @@
+/**
+ * Reads the history of a cluster's changes. The API stores an entry for each command, and each node stores its
+ * revisions: the sets of files that were installed on it.
+ */
+
 import { factsRequest, readReachable } from '../health/connect/managed-node.ts';
 import { firstAnswer } from '../health/connect/node-client.ts';
 import { CONFIG_MAP_PATH } from '../health/state/bootstrap-config-map.ts';

@@ -1,3 +1,8 @@
+/**
+ * Collects the logs and settings for a support bundle, which users attach to a problem report, and hides the secrets in
+ * them.
+ */
+
 import { existsSync, readdirSync, readFileSync } from 'node:fs';
 import { join } from 'node:path';
 import type { Cluster } from '../config/cluster.ts';

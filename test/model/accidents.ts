@@ -71,7 +71,7 @@ async function applyObjects(team: Team, copy: Copy): Promise<Ran | undefined> {
 interface Reversion {
   readonly node: string;
   readonly snapshot: Snapshot;
-  readonly repair: 'ssh' | 'recipe';
+  readonly repair: 'ssh' | 'script';
 }
 
 /** A machine returns to its snapshot. The user notices that, and delivers the files. */

@@ -146,7 +146,7 @@ async function take(step: Step, { team, copy, subjects, backups, snapshots }: Sc
       return run(team, copy, step.command, step);
     case 'ssh':
       return deliverOverSsh(team, copy, step.command, step.stopsAfter);
-    case 'recipe':
+    case 'script':
       return deliverFiles(team, copy, step.stopsAfter);
     case 'phase':
       return nextPhase(team, copy, { ...step, subjects });

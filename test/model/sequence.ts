@@ -7,7 +7,7 @@ type Action =
   | { readonly kind: 'pull' | 'push' | 'git restore' | 'back up' | 'restore backup' }
   | { readonly kind: 'local'; readonly command: string; readonly killAt: number | undefined }
   | { readonly kind: 'ssh'; readonly command: string; readonly stopsAfter: number | undefined }
-  | { readonly kind: 'recipe'; readonly stopsAfter: number | undefined }
+  | { readonly kind: 'script'; readonly stopsAfter: number | undefined }
   | { readonly kind: 'job'; readonly command: string; readonly thenRecipe: boolean }
   | {
       readonly kind: 'phase';
@@ -22,7 +22,7 @@ type Action =
   /** Without `place`, the clock of the workstations. */
   | { readonly kind: 'clock'; readonly hours: number; readonly place: number | undefined }
   | { readonly kind: 'correct clocks' | 'snapshot' | 'restore snapshot' }
-  | { readonly kind: 'revert'; readonly place: number; readonly repair: 'ssh' | 'recipe' };
+  | { readonly kind: 'revert'; readonly place: number; readonly repair: 'ssh' | 'script' };
 
 type Person = 'ann' | 'bob';
 
@@ -34,7 +34,7 @@ export type Step = Action & {
 
 export interface Sequence {
   readonly setup: Setup;
-  readonly installation: 'ssh' | 'recipe';
+  readonly installation: 'ssh' | 'script';
   /** What the team rotates. */
   readonly subjects: readonly Purpose[];
   readonly steps: readonly Step[];
@@ -80,8 +80,8 @@ export function sequenceOf(seed: number): Sequence {
     stopsAfter: chance(0.15) ? 0 : stopsAfter(),
   });
   const ssh = (command: string): Action => ({ kind: 'ssh', command, stopsAfter: stopsAfter() });
-  const recipe = (): Action => ({ kind: 'recipe', stopsAfter: stopsAfter() });
-  const delivery = () => (chance(0.5) ? recipe() : ssh('apply'));
+  const script = (): Action => ({ kind: 'script', stopsAfter: stopsAfter() });
+  const delivery = () => (chance(0.5) ? script() : ssh('apply'));
   const injury = (): Action => ({
     kind: 'injure',
     harm: any([...Object.keys(HARMS), 'delete'] as (keyof typeof HARMS)[]),
@@ -147,7 +147,7 @@ export function sequenceOf(seed: number): Sequence {
     steps.push(...any(weighted)().map((action) => ({ ...action, who, persists: chance(0.6) }) as const));
   }
 
-  const installation = any(['ssh', 'ssh', 'recipe'] as const);
+  const installation = any(['ssh', 'ssh', 'script'] as const);
   const finisher = any(['ann', 'ann', 'bob'] as const);
 
   // these are drawn last, so that a seed keeps the steps with which it has once found a fault
@@ -160,7 +160,7 @@ export function sequenceOf(seed: number): Sequence {
     chance(0.6)
       ? { kind: 'clock', hours: any([2, 2, -2]), place: undefined }
       : { kind: 'clock', hours: any([2, -2, 400 * 24, -400 * 24]), place: random() };
-  const revert = (): Action => ({ kind: 'revert', place: random(), repair: chance(0.5) ? 'ssh' : 'recipe' });
+  const revert = (): Action => ({ kind: 'revert', place: random(), repair: chance(0.5) ? 'ssh' : 'script' });
   const restore: Action = { kind: 'restore snapshot' };
 
   if (chance(0.5))

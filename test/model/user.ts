@@ -12,7 +12,7 @@ interface PhaseRequest {
   readonly subjects: readonly Purpose[];
   readonly rollsBack?: boolean;
   readonly killAt?: number | undefined;
-  /** The number of nodes that get the new phase. With 0, the user does not start the recipe. */
+  /** The number of nodes that get the new phase. With 0, the user does not start the delivery script. */
   readonly stopsAfter?: number | undefined;
 }
 

@@ -6,7 +6,7 @@ import { FIELD_ENTRIES, type FIELDS } from '../../src/config/fields.ts';
 type Field = keyof typeof FIELDS;
 
 /** Tests with a table of fields. Each changes them on a running cluster, and sees their effect or their rejection. */
-const TABLES = ['scenarios/changes/effects', 'scenarios/changes/living-cluster', 'integration/changes'];
+const TABLES = ['scenarios/changes/effects', 'scenarios/changes/running-cluster', 'integration/changes'];
 
 /** Other tests that do so, with words of their title. */
 const TESTS: readonly (readonly [file: string, title: string, ...fields: readonly Field[]])[] = [

@@ -59,7 +59,7 @@ const SPECS = {
   encrypted: { ...BASE, encryption: { provider: 'secretbox' } },
 };
 
-const ALL = ['apply', 'render', 'user-data', 'plan', 'replacement', 'recipe', 'review'] as const;
+const ALL = ['apply', 'render', 'user-data', 'plan', 'replacement', 'script', 'review'] as const;
 type Path = (typeof ALL)[number];
 const except = (...paths: readonly Path[]) => ALL.filter((path) => !paths.includes(path));
 /** `apply` makes the change. A replacement keeps the members that etcd lists. */
@@ -68,10 +68,10 @@ const NEEDS_ETCD = except('apply', 'replacement');
 const NEEDS_MACHINE = except('apply', 'replacement', 'user-data');
 
 const EXCEPTIONS: Readonly<Record<string, readonly Path[]>> = {
-  // the recipes change no API object
-  'spec.networking.vxlanPort': except('recipe'),
-  // in this test, the API does not respond to the recipe, so the endpoint has nothing to lose
-  'spec.apiServer.bindPort': except('recipe'),
+  // the delivery scripts change no API object
+  'spec.networking.vxlanPort': except('script'),
+  // in this test, the API does not respond to the delivery script, so the endpoint has nothing to lose
+  'spec.apiServer.bindPort': except('script'),
   // the API does not show the socket, and a new machine has no old containers
   'spec.kubelet.criSocket': except('replacement'),
   // to the others, the nodes have swapped their addresses
@@ -102,7 +102,7 @@ const ROWS: readonly Row[] = [
   ['encrypted', 'spec.encryption.resources', ['configmaps'], except('plan'), 'spec.encryption'],
   ['plain', 'spec.nodes[2].name', 'cp9', except('replacement'), 'spec.nodes[].name'],
   ['one', 'spec.nodes', [1, 2, 3].map(node), NEEDS_ETCD],
-  // only the API shows the recipe that the members still exist
+  // only the API shows the delivery script that the members still exist
   ['plain', 'spec.nodes', [node(1)], ['render', 'user-data', 'plan', 'review']],
   ['plain', 'spec.nodes[2].addresses', ['10.0.0.19'], NEEDS_ETCD, 'spec.nodes[].addresses'],
   ['one', 'spec.etcd.local.extraArgs.quota-backend-bytes', 1_000_000_000, NEEDS_ETCD],
@@ -225,7 +225,7 @@ const PATHS: Readonly<Record<Path, (before: State, after: State) => Promise<unkn
     const observed = { objects: viewOf(before), view: { members }, fileSet: after.fileSets[0] };
     return rejectHarmfulSettings(input as never, after as never, observed as never);
   },
-  async recipe(before, { workspace, fileSets }) {
+  async script(before, { workspace, fileSets }) {
     const kubeconfig = join(workspace.dir, 'super-admin.conf');
     const server = `server: https://127.0.0.1:${await freePorts(1)}`;
     writeFileSync(kubeconfig, readFileSync(kubeconfig, 'utf8').replace(/server: .*/, server));
@@ -271,12 +271,12 @@ test.for(ROWS)('on the cluster %s, %s = %j is reported by %j', { timeout: 120_00
   writeFileSync(join(dir, 'cluster.yaml'), JSON.stringify(changed(documentOf(site), parsePath(path), value)));
   const after = await render(dir);
 
-  const said = new Map<Path, string>();
+  const objections = new Map<Path, string>();
   for (const name of ALL) {
     const found = JSON.stringify((await PATHS[name](before, after).catch(refusalOf)) ?? []);
-    if (found !== '[]') said.set(name, found);
+    if (found !== '[]') objections.set(name, found);
   }
-  expect([...said.keys()], [...said.values()].join('\n')).toEqual(objecting);
+  expect([...objections.keys()], [...objections.values()].join('\n')).toEqual(objecting);
 
   // `user-data --compare` needs no previous files, and also rejects a new endpoint
   const first = decodeSettings(encodeSettings(before) ?? '');
@@ -296,7 +296,7 @@ test.for(ROWS)('on the cluster %s, %s = %j is reported by %j', { timeout: 120_00
 
   // without the machines, a new name looks like another change of the nodes
   const named = field === 'spec.ssh' || field === 'spec.nodes[].name' ? /spec\.(?:ssh|nodes)/ : field;
-  for (const text of said.values()) expect(text).toMatch(named);
+  for (const text of objections.values()) expect(text).toMatch(named);
 });
 
 test('the table has every field that can be rejected or needs an empty node', () => {
@@ -335,7 +335,7 @@ test('copied files cannot change the provider ID of a running machine', { timeou
   writeFileSync(join(dir, 'cluster.yaml'), JSON.stringify(edited));
   const after = await render(dir);
 
-  await expect(PATHS.recipe(before, after)).rejects.toThrow('cannot be changed to lab://two');
+  await expect(PATHS.script(before, after)).rejects.toThrow('cannot be changed to lab://two');
   expect(await PATHS.render(before, after)).toHaveLength(1);
   expect(await PATHS['user-data'](before, after)).toEqual([]);
 });

@@ -6,7 +6,7 @@ import { rolloutTimes } from '../../session/rollout-times.ts';
 import { BootstrapError } from '../../util/errors.ts';
 import { type ApplyClusterRequest, applyCluster } from '../../workflows/apply/apply.ts';
 import { addRolledBackChangeCheck } from '../../workflows/apply/check/rolled-back.ts';
-import { applyKeepingEmulation } from '../../workflows/upgrade/upgrade.ts';
+import { applyKeepingEmulation } from '../../workflows/upgrade/emulation.ts';
 import type { Io } from '../io.ts';
 import { awaitNewMachines, checkSshOptions, hasSshOptions } from '../new-machines.ts';
 import { appliedData, appliedText } from '../output/apply-text.ts';

@@ -91,7 +91,7 @@ export async function collectImages(options: OptionsOf<typeof IMAGES_COLLECT_OPT
   const images = [...running].filter((image) => !known.has(image) && isImageReference(image)).sort();
 
   return changeFile({ ...options, ...ONLY_EDITS }, 'images collect', ({ current }) => ({
-    said: images.length ? `${count(images.length, 'image')} added to spec.extraImages` : 'no image is missing',
+    summary: images.length ? `${count(images.length, 'image')} added to spec.extraImages` : 'no image is missing',
     data: { images },
     text: withImages(current, cluster.extraImages, images),
     nodes: undefined,
@@ -118,7 +118,7 @@ export function mirrorImages(options: OptionsOf<typeof IMAGES_MIRROR_OPTIONS>, r
     const images = count(copies.length, 'image');
     const text = withPins(current, cluster, pins);
     return {
-      said: options.dryRun ? `would copy ${images} to ${registry}` : `${images} copied to ${registry}`,
+      summary: options.dryRun ? `would copy ${images} to ${registry}` : `${images} copied to ${registry}`,
       data: { images: copies.map(({ from, to }) => ({ from, to })) },
       text: withSpec({ ...current, text }, { imageRepository: registry, thirdPartyImages, registryMirrors }),
       nodes: undefined,
@@ -146,7 +146,7 @@ export function pin(options: OptionsOf<typeof IMAGES_PIN_OPTIONS>): Promise<numb
     const counted = count(changed.length, 'image');
     const said = options.dryRun ? `would pin ${counted}` : `${counted} pinned in spec.images`;
     return {
-      said: changed.length ? said : `all ${count(images.length, 'image')} are already pinned`,
+      summary: changed.length ? said : `all ${count(images.length, 'image')} are already pinned`,
       data: { images },
       text: withPins(current, cluster, pins),
       nodes: undefined,

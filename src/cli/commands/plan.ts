@@ -20,7 +20,7 @@ import { APPLY, buildFrozenApplyPhases } from '../../workflows/apply/phases.ts';
 import { computePlanDigest } from '../../workflows/apply/plan.ts';
 import { planThroughApi } from '../../workflows/apply/plan-through-api.ts';
 import type { PhaseListBuilder } from '../../workflows/apply/task.ts';
-import { planKeepingEmulation } from '../../workflows/upgrade/upgrade.ts';
+import { planKeepingEmulation } from '../../workflows/upgrade/emulation.ts';
 import type { PLAN_OPTIONS } from '../definitions/change.ts';
 import type { Parsed } from '../option-table.ts';
 import { reportDiagnostics } from '../output/format.ts';

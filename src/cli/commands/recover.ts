@@ -48,7 +48,7 @@ export async function recover(options: RecoverOptions): Promise<number> {
     const change = await checkChange(workspace, { ...options, keepsPods: true }, (input) => moveNodes(input, address));
     await withLock(workspace.dir, COMMAND, io, change.write);
     if (change.isEdit) markChanged();
-    io.note(`${change.current.shown}: ${change.said}`);
+    io.note(`${change.current.shown}: ${change.summary}`);
   }
 
   const opened = await openCluster(options, 'keep-pods');

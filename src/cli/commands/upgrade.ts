@@ -65,7 +65,7 @@ async function upgradeToVersion(to: string, options: UpgradeOptions): Promise<nu
   if (versions.length > 1)
     io.note(`upgrading one minor version at a time: ${[cluster.version.text, ...versions].join(', ')}`);
 
-  const request = { workspace, cluster, way: versions, renewal, options };
+  const request = { workspace, cluster, upgradePath: versions, renewal, options };
   const takeStep = (step: UpgradeStep) =>
     changeFile(
       { ...options, renewal: step.renewal, tasks: step.tasks, isStep: !step.isLast },

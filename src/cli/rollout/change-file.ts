@@ -51,7 +51,7 @@ export async function changeFile(
 
   const { config, isEdit } = checked;
   const nodes = affectedNodes(checked);
-  const summary = `${checked.current.shown}: ${checked.said}`;
+  const summary = `${checked.current.shown}: ${checked.summary}`;
   const data = { ...checked.data, changed: isEdit, applied: false };
   const opened: OpenedCluster = { io, workspace, config, cluster: config.cluster };
   await awaitNewMachines(opened, options, withControlPlane(config.cluster, nodes));

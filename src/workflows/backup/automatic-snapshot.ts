@@ -1,3 +1,8 @@
+/**
+ * The etcd snapshots that commands take automatically before a risky change. They are stored in the cluster directory
+ * or on a node.
+ */
+
 import { existsSync, readdirSync } from 'node:fs';
 import { dirname, join } from 'node:path';
 import { etcdRead } from '../../clients/etcd-client.ts';
@@ -44,18 +49,18 @@ export function takeSnapshotInPipeline(run: Run, input: SnapshotInput): Promise<
   return takeFirstThatWorks(run, input, [...inDirectory, () => saveOnNode(run, input)]);
 }
 
-/** @param ways each returns where the snapshot is */
+/** @param attempts tried in order; each returns the location of its snapshot */
 async function takeFirstThatWorks(
   run: Run,
   { workspace, config }: SnapshotInput | ApiSnapshotInput,
-  ways: readonly (() => Promise<string>)[],
+  attempts: readonly (() => Promise<string>)[],
 ): Promise<void> {
   if (config.cluster.etcd.kind === 'external') return run.note('etcd is external: no snapshot is taken');
 
   const errors: BootstrapError[] = [];
-  for (const way of ways) {
+  for (const attempt of attempts) {
     try {
-      return run.note(`snapshot of etcd: ${await run.step('taking a snapshot of etcd', way)}`);
+      return run.note(`snapshot of etcd: ${await run.step('taking a snapshot of etcd', attempt)}`);
     } catch (error) {
       if (run.signal.aborted || !(error instanceof BootstrapError)) throw error;
       errors.push(error);
@@ -83,7 +88,7 @@ async function saveInDirectory(run: Run, input: SnapshotInput | ApiSnapshotInput
   return `${input.workspace.show(file)}, ${snapshotText(note)}`;
 }
 
-/** If the best member has no room for it, the next one is tried. */
+/** If the best member has no disk space for it, the next one is tried. */
 async function saveOnNode(run: Run, input: SnapshotInput): Promise<string> {
   const { connections, rendered } = input;
   const path = automaticSnapshotPath({

@@ -1,3 +1,8 @@
+/**
+ * Lists, downloads and prunes the backups in an S3 bucket: etcd snapshots, and encrypted copies of the cluster
+ * directory. One bucket can have the backups of several "instances" of a cluster, which instances.ts explains.
+ */
+
 import { statSync } from 'node:fs';
 import { basename, join } from 'node:path';
 import { type Bucket, BucketDenied, deleteS3Object, listObjects, readS3Object } from '../../clients/s3-client.ts';

@@ -1,3 +1,9 @@
+/**
+ * Checks an etcd snapshot file before it is used: that it is intact, belongs to this cluster directory, and can be
+ * decrypted. A "generation" is one version of the cluster's CAs, keys and control-plane nodes. Both the directory and
+ * the etcd data list them.
+ */
+
 import { createHash } from 'node:crypto';
 import type { RenderedCluster } from '../../directory/cluster-directory.ts';
 import { snapshotsIn } from '../../directory/snapshot-files.ts';

@@ -1,3 +1,8 @@
+/**
+ * Keeps the snapshots in a cluster directory in step with its keys, when those are encrypted with age, decrypted, or
+ * get new recipients.
+ */
+
 import { createHash } from 'node:crypto';
 import { existsSync } from 'node:fs';
 import { join } from 'node:path';

@@ -1,3 +1,5 @@
+/** Selects the files that belong in a backup of the cluster directory. directory.ts packs them into an archive. */
+
 import { existsSync, readdirSync, readFileSync, realpathSync, statSync } from 'node:fs';
 import { dirname, join, normalize, relative, resolve, sep } from 'node:path';
 import type { Cluster } from '../../config/cluster.ts';

@@ -1,3 +1,8 @@
+/**
+ * Packs the cluster directory into an encrypted archive for the backup bucket, and restores it from there. A snapshot
+ * can only be restored with the keys in that directory.
+ */
+
 import { existsSync, readFileSync } from 'node:fs';
 import { dirname, join, normalize } from 'node:path';
 import { buffer } from 'node:stream/consumers';
@@ -60,7 +65,7 @@ export function directoryFor({ address, backups }: Listing, snapshot: Backup | u
 /**
  * Restores a copy of the cluster directory from a bucket. The cluster file is written last, so an interrupted run resumes.
  * @returns the files that the copy lacks, as text
- * @throws BootstrapError `refused` if it is damaged, or other files are in the way
+ * @throws BootstrapError `refused` if it is damaged, or it conflicts with existing files
  */
 export async function downloadDirectory(
   run: Run,

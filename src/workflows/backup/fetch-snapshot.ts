@@ -1,3 +1,5 @@
+/** Copies etcd data from a bucket or a node to this machine, where it can be checked and restored. */
+
 import { createHash } from 'node:crypto';
 import { basename, join, resolve } from 'node:path';
 import type { ClusterDirectory } from '../../directory/cluster-directory.ts';

@@ -1,3 +1,8 @@
+/**
+ * Sets up the backups to an S3 bucket for control-plane nodes that were installed from user-data, and so are not
+ * reached over SSH.
+ */
+
 import { join } from 'node:path';
 import type { ObjectApi } from '../../clients/api-retry.ts';
 import { putS3Object } from '../../clients/s3-client.ts';
@@ -30,7 +35,7 @@ export async function instanceThroughApi(api: ObjectApi, isFirst: boolean): Prom
 }
 
 /**
- * Begins the backups in the bucket without SSH. This machine uploads the cluster directory, which is too large for the way through the API.
+ * Starts the backups to the bucket without SSH. This machine uploads the cluster directory, which is too large to send through the API.
  * @returns what a node needs for its own uploads; undefined without a bucket
  */
 export async function prepareUploads(run: Run, source: BackupSource, instance: Instance) {

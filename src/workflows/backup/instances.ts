@@ -1,3 +1,8 @@
+/**
+ * Tells apart the backups of clusters that were created from the same cluster directory, so that a recovery restores
+ * the right data.
+ */
+
 import { factsRequest, type ManagedNode, readReachable } from '../../health/connect/managed-node.ts';
 import type { NodeFacts } from '../../machines/node-facts.ts';
 import { groupByKey, isoSeconds } from '../../util/text.ts';

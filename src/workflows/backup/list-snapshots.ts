@@ -1,3 +1,5 @@
+/** Finds the etcd snapshots of a cluster in all places that can have them, for `etcd snapshots` and for recoveries. */
+
 import { statSync } from 'node:fs';
 import type { ClusterDirectory, RenderedCluster } from '../../directory/cluster-directory.ts';
 import { mayHaveMachines } from '../../directory/records/endpoints.ts';

@@ -1,3 +1,8 @@
+/**
+ * A cluster file can load profiles by path, from outside of its directory. A backup of the directory includes them,
+ * with rewritten paths, so that a recovery needs no git repository.
+ */
+
 import { basename, dirname, join, relative } from 'node:path';
 import type { Cluster } from '../../config/cluster.ts';
 import { withListForms } from '../../config/merge/layers.ts';
@@ -10,8 +15,6 @@ import { at } from '../../config/tree.ts';
 import { mayRead, templateFiles, templateFolders } from '../../directory/load/template-files.ts';
 import type { Workspace } from '../../directory/workspace.ts';
 import { unlessInvalid } from '../../util/errors.ts';
-
-/** A copy of the cluster directory contains the profiles that are loaded by path, so that a recovery needs no git repository. */
 
 type Layer = Cluster['layers'][number];
 

@@ -1,3 +1,8 @@
+/**
+ * Tests the backups in a bucket: downloads a snapshot and its copy of the cluster directory, and checks them as a
+ * recovery would.
+ */
+
 import { join } from 'node:path';
 import { type ClusterDirectory, type RenderedCluster, renderInMemory } from '../../directory/cluster-directory.ts';
 import { rejectLocked } from '../../directory/load/addons.ts';
@@ -6,7 +11,7 @@ import type { Run } from '../../session/run.ts';
 import { suggest } from '../../util/advice.ts';
 import { makeDirectory } from '../../util/atomic-file.ts';
 import { BootstrapError } from '../../util/errors.ts';
-import { makeRunDir, removeRunDir } from '../../util/run-program.ts';
+import { disposableRunDir } from '../../util/run-program.ts';
 import { listed } from '../../util/text.ts';
 import { encryptsItself } from '../encryption-status.ts';
 import { type Backup, downloadTo, type Listing, listBackups, noSnapshotAt, snapshotsAt } from './bucket.ts';
@@ -30,7 +35,7 @@ export interface Opener {
 }
 
 /**
- * Proves that a bucket alone can recover a cluster, in a temporary directory and without any machine.
+ * Verifies that a cluster can be recovered from only the bucket, in a temporary directory and without any machine.
  * @param own the cluster directory, if there is one: it only tells where the bucket is, and which cluster is meant
  * @returns one result for each instance of the cluster that the user could choose in a recovery
  * @throws BootstrapError with what is wrong
@@ -51,12 +56,8 @@ export async function proveBucket(
 
   const proven: ProvenBackup[] = [];
   for (const [snapshot] of groups) {
-    const temporary = makeRunDir(process.env['TMPDIR']);
-    try {
-      proven.push(await proveSnapshotWithDirectory(run, listing, snapshot, join(temporary, 'cluster'), open));
-    } finally {
-      removeRunDir(temporary);
-    }
+    using temporary = disposableRunDir(process.env['TMPDIR']);
+    proven.push(await proveSnapshotWithDirectory(run, listing, snapshot, join(temporary.path, 'cluster'), open));
   }
   return proven;
 }

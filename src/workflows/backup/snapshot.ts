@@ -1,3 +1,8 @@
+/**
+ * Takes an etcd snapshot, over SSH or through the API, verifies it, and stores it with a JSON file of metadata (its
+ * "note").
+ */
+
 import { createHash } from 'node:crypto';
 import { readFileSync } from 'node:fs';
 import { dirname, join } from 'node:path';
@@ -156,7 +161,7 @@ function throughApi(etcd: EtcdThroughApi): SnapshotAccess {
 }
 
 /**
- * @param why why it is not restored for a trial
+ * @param why the reason why it is not verified by restoring it
  * @throws BootstrapError if it is damaged
  */
 async function verifyByReading(node: string, snapshot: SnapshotFile, why: string): Promise<Verification> {

@@ -1,3 +1,8 @@
+/**
+ * Uploads an encrypted copy of the cluster directory to the backup bucket, next to the snapshots that need its keys. A
+ * control-plane node sends it, with the login that it has for its snapshots.
+ */
+
 import { randomUUID } from 'node:crypto';
 import { existsSync, readFileSync } from 'node:fs';
 import { join } from 'node:path';

@@ -1,3 +1,8 @@
+/**
+ * Access to the bucket of `spec.userData.s3`. `user-data` uploads encrypted files there, which new machines download by
+ * a signed URL, and which `apply` deletes later.
+ */
+
 import { buffer } from 'node:stream/consumers';
 import {
   type Bucket,
@@ -13,8 +18,6 @@ import { nodeOfSealed } from '../../output/user-data/seal.ts';
 import { BootstrapError } from '../../util/errors.ts';
 import { DAY_MS } from '../../util/time-units.ts';
 import { bucketFor, clusterIdOf } from './bucket.ts';
-
-/** The encrypted files that `user-data` uploads to the bucket of `spec.userData.s3`, and that `apply` deletes. */
 
 export const URL_LIFETIME_MS = DAY_MS;
 

@@ -1,3 +1,8 @@
+/**
+ * After a renewal without `--apply`, the cluster directory records which nodes still lack their new certificates.
+ * `certs check` removes a node from that record once it finds them there.
+ */
+
 import type { LiveView } from '../../health/certificates/live.ts';
 import { markDelivered, type Undelivered } from '../../pki/records/undelivered.ts';
 import { openPkiStore } from '../../pki/store.ts';

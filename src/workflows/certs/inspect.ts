@@ -1,3 +1,8 @@
+/**
+ * Reads the certificates that a running cluster really has: from the files of its nodes, and from the TLS handshakes of
+ * its servers.
+ */
+
 import { ignoreProbeError } from '../../clients/probe-error.ts';
 import { findRemovedInApi } from '../../health/certificates/held.ts';
 import { type CertificateInventory, seenExternalCertificates } from '../../health/certificates/inventory.ts';

@@ -1,3 +1,8 @@
+/**
+ * Loads a cluster for the `certs` commands. Unlike the usual loader, it tolerates errors that cannot affect
+ * certificates, so that a broken template does not prevent a renewal.
+ */
+
 import { effectOnCertificates } from '../../config/field-changes.ts';
 import { clusterFileError } from '../../config/load.ts';
 import { type KeyReader, unlockFor } from '../../directory/keys/unlock.ts';

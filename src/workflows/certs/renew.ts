@@ -1,3 +1,8 @@
+/**
+ * `certs renew --apply`: renews certificates, and installs them over SSH. Without `--apply`, the command uses
+ * ../render/renew.ts.
+ */
+
 import type { RenderDirectoryOptions, RenderedDirectory } from '../../directory/cluster-directory.ts';
 import type { NodeSelection } from '../../directory/select-nodes.ts';
 import { factsRequest, type ManagedNode } from '../../health/connect/managed-node.ts';

@@ -1,3 +1,8 @@
+/**
+ * Turns the arguments and options of `certs renew` into the set of certificates to renew. A "leaf" is a certificate
+ * that is not a CA.
+ */
+
 import type { Cluster } from '../../config/cluster.ts';
 import type { ClusterDirectory } from '../../directory/cluster-directory.ts';
 import { chosenNodes } from '../../directory/select-nodes.ts';

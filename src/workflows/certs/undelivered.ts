@@ -1,3 +1,5 @@
+/** Messages about certificates that were renewed in the cluster directory, but are not installed on their nodes yet. */
+
 import { day, leftInWords } from '../../pki/checks/life.ts';
 import { UNDELIVERED, type Undelivered } from '../../pki/records/undelivered.ts';
 import { manualPage, suggest } from '../../util/advice.ts';

@@ -1,3 +1,8 @@
+/**
+ * Maintenance of etcd: defragments the databases of its members without losing the quorum, and checks and clears its
+ * alarms.
+ */
+
 import { compact, defragment as defragmentMember, disarm, endpointStatus } from '../../clients/etcd-client.ts';
 import { healthFailure } from '../../health/components/component-health.ts';
 import {
@@ -49,7 +54,7 @@ export async function defragmentMembers(
   chosen: ReadonlySet<string>,
 ): Promise<readonly DefragResult[]> {
   const { signal } = run;
-  const members = (await etcd.look()).members;
+  const members = (await etcd.readView()).members;
 
   const healthyNode = members.find(({ healthy }) => healthy)?.endpointNode;
   // API servers normally compact the history, but they need a write for that, which the NOSPACE alarm rejects
@@ -90,7 +95,7 @@ export async function defragmentMembers(
  */
 async function pauseMember(
   { signal, onEvent, note, who }: Run,
-  { connections, look }: OpenedEtcd,
+  { connections, readView }: OpenedEtcd,
   node: string,
   shouldStopApiServer: boolean,
   work: () => Promise<void>,
@@ -98,7 +103,7 @@ async function pauseMember(
   const { controlPlane, observer } = connections;
   const times = { gateSeconds: GATE_SECONDS, readySeconds: START_SECONDS, confirmSeconds: 0 };
   const context: ApplyContext = { observer, signal, onEvent, ...times };
-  const passGate = () => passDefragGate(context, look, node);
+  const passGate = () => passDefragGate(context, readView, node);
 
   const disrupt = (run: (permit: Permit) => Promise<void>, isReady: Action['isReady']) =>
     disruptNode(context, {
@@ -149,9 +154,9 @@ function apiServerNotReady(node: string, { message, pending }: NotReady): Bootst
 }
 
 /** Runs the usual checks before a step, but ignores the NOSPACE alarm, which defragmenting can resolve. */
-async function passDefragGate(context: ApplyContext, look: () => Promise<EtcdView>, node: string): Promise<void> {
+async function passDefragGate(context: ApplyContext, readView: () => Promise<EtcdView>, node: string): Promise<void> {
   const safe = async () => {
-    const view = await look();
+    const view = await readView();
     const reasons = reasonsNotToStop(withoutNoSpace(view), node, { acceptOutage: true });
     return checkResult(quorumChecks(reasons, view.slowNodes));
   };
@@ -174,10 +179,10 @@ export type Alarm = {
  */
 export async function checkAlarms(
   run: Run,
-  { look, client }: OpenedEtcd,
+  { readView, client }: OpenedEtcd,
   shouldDisarm: boolean,
 ): Promise<readonly Alarm[]> {
-  const view = await look();
+  const view = await readView();
   const ofMembers = view.members.flatMap((member) =>
     member.alarms.map((alarm) => ({ member: member.name, memberId: member.id, alarm, cause: causeOf(member, alarm) })),
   );

@@ -1,3 +1,5 @@
+/** Opens the session of the `etcd` commands, with clients for the etcd members over SSH or through the API. */
+
 import type { HttpClient } from '../../clients/https-client.ts';
 import type { ClusterDirectory } from '../../directory/cluster-directory.ts';
 import { etcdReports, type MemberReport } from '../../health/etcd/etcd-report.ts';
@@ -23,7 +25,7 @@ export interface OpenedEtcd extends ConnectedCluster {
    * Queries the status of all members.
    * @throws BootstrapError `unreachable` if none responds
    */
-  readonly look: () => Promise<EtcdView>;
+  readonly readView: () => Promise<EtcdView>;
   readonly client: (node: string) => Promise<HttpClient>;
 }
 
@@ -62,17 +64,17 @@ export async function openEtcdSession(run: Run, request: ClusterDirectory & Etcd
 async function connectToMembers(
   { cluster, rendered, connections }: ConnectedCluster,
   resources: AsyncDisposableStack,
-): Promise<Pick<OpenedEtcd, 'look' | 'client'>> {
+): Promise<Pick<OpenedEtcd, 'readView' | 'client'>> {
   const { directApi, nodeClients, signal } = connections;
   if (directApi) {
     const etcd = resources.use(await forwardToEtcd(directApi, rendered, signal));
-    return { look: () => etcd.reports().then(viewOf), client: async (node) => etcd.client(node) };
+    return { readView: () => etcd.reports().then(viewOf), client: async (node) => etcd.client(node) };
   }
 
   await refreshAll(connections);
   const names = cluster.controlPlaneNodes.map(({ name }) => name);
   return {
-    look: () => etcdReports(names, nodeClients, 'certain').then(viewOf),
+    readView: () => etcdReports(names, nodeClients, 'certain').then(viewOf),
     client: (node) => clientOf(connections, node).etcdClient(),
   };
 }

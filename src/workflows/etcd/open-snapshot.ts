@@ -1,3 +1,8 @@
+/**
+ * "Opens" a snapshot: starts a temporary etcd and kube-apiserver on its data, on one control-plane node and next to the
+ * real ones. Its objects can then be read through the API, without a restore.
+ */
+
 import { randomBytes } from 'node:crypto';
 import { type ApiClient, openApi } from '../../clients/api-client.ts';
 import type { ClusterDirectory } from '../../directory/cluster-directory.ts';

@@ -1,3 +1,8 @@
+/**
+ * The first step of `init`: drafts the cluster file from its source (source.ts), and validates it. The `from-*.ts`
+ * files create the drafts.
+ */
+
 import { existsSync } from 'node:fs';
 import { resolve } from 'node:path';
 import { API_VERSION } from '../../config/api-version.ts';
@@ -105,7 +110,7 @@ async function* otherTexts(
   yield (await migrated(workspace, { draft: ofRunning, config })).draft.file.text;
 }
 
-/** States what the cluster does not have, so that its file can have the new version. */
+/** Converts the file to the current `apiVersion`, and explicitly turns off the protections that the cluster does not have. */
 async function migrated(workspace: Workspace, { draft, config }: LoadedDraft): Promise<LoadedDraft> {
   if (config.cluster.apiVersion === API_VERSION) return { draft, config };
 

@@ -1,3 +1,8 @@
+/**
+ * A draft is the cluster file of `init` while it exists only in memory. This file defines drafts, validates them, and
+ * saves them.
+ */
+
 import { existsSync } from 'node:fs';
 import { dirname } from 'node:path';
 import type { PlacedValue } from '../../config/from-kubeadm/documents.ts';

@@ -1,3 +1,8 @@
+/**
+ * Finds the Kubernetes version for `init` if it is given the keys of an existing cluster, and so must not assume the
+ * newest version.
+ */
+
 import { existsSync, readdirSync } from 'node:fs';
 import { dirname, join } from 'node:path';
 import { readManifest } from '../../kubernetes/api/manifest.ts';

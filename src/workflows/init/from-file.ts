@@ -1,3 +1,8 @@
+/**
+ * `init` in a directory that already has a cluster file. The file is kept, and the options must agree with it, so that
+ * `init` can be repeated.
+ */
+
 import { existsSync, lstatSync } from 'node:fs';
 import { isDeepStrictEqual } from 'node:util';
 import { parse } from 'yaml';

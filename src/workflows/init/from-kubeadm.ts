@@ -1,3 +1,5 @@
+/** Drafts the cluster file of `init` from a kubeadm configuration file. from-running-cluster.ts shares the helpers. */
+
 import { resolve } from 'node:path';
 import { convertKubeadm, type KubeadmConversion } from '../../config/from-kubeadm/convert.ts';
 import type { KubeadmOptions } from '../../config/from-kubeadm/documents.ts';

@@ -1,3 +1,5 @@
+/** Drafts the cluster file of `init` for callers of the library, which pass its content as an object. */
+
 import { Document } from 'yaml';
 import { checkNewClusterFile } from '../../config/read/read-file.ts';
 import { readYaml } from '../../config/read/read-yaml.ts';

@@ -1,3 +1,5 @@
+/** Drafts the cluster file of a new cluster from the options of `init`, or from the answers to its prompts. */
+
 import { Document, isCollection, isScalar } from 'yaml';
 import { API_VERSION, OLD_API_VERSION } from '../../config/api-version.ts';
 import { applySet, parsePath, withSets } from '../../config/merge/set-option.ts';
@@ -24,7 +26,7 @@ import type { ClusterDescription } from './source.ts';
 /**
  * Generates the cluster file of a new cluster.
  * @param runningVersion of a cluster that may already run. Such a cluster keeps the default ranges, because it cannot change them.
- * Its file has the old version, which turns nothing on
+ * Its file gets the old `apiVersion`, which enables no protections
  * @throws BootstrapError if it would be too large
  */
 export function draftFromOptions(

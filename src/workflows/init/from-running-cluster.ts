@@ -1,3 +1,8 @@
+/**
+ * `init --from-cluster`: drafts the cluster file of a cluster that kubeadm has created, or of one whose cluster
+ * directory was lost.
+ */
+
 import { applySet, withSets } from '../../config/merge/set-option.ts';
 import { readYaml } from '../../config/read/read-yaml.ts';
 import type { Workspace } from '../../directory/workspace.ts';

@@ -1,3 +1,8 @@
+/**
+ * What a new cluster gets from its profiles, and from its place in a "fleet": a repository with several clusters in
+ * `clusters/NAME`.
+ */
+
 import { basename, dirname } from 'node:path';
 import type { Cluster } from '../../config/cluster.ts';
 import { applySet } from '../../config/merge/set-option.ts';

@@ -1,3 +1,8 @@
+/**
+ * `bootstrap init`: creates a cluster directory in three steps: the cluster file, the certificates, and the files of
+ * the nodes.
+ */
+
 import { existsSync } from 'node:fs';
 import { resolve } from 'node:path';
 import type { DirectoryAccess, RenderedCluster } from '../../directory/cluster-directory.ts';

@@ -1,3 +1,8 @@
+/**
+ * Parses and validates the machines that the user passes to `init` and `nodes add`, before they become entries of the
+ * cluster file.
+ */
+
 import type { Taint } from '../../config/cluster.ts';
 import { FORMATS } from '../../config/schema/formats.ts';
 import { isAddress } from '../../kubernetes/values/addresses.ts';

@@ -1,3 +1,8 @@
+/**
+ * The settings with which a new cluster installs its packages from public repositories, unless a profile chooses other
+ * sources.
+ */
+
 import { PUBLIC_PACKAGES } from '../../config/merge/default-values.ts';
 import { at, type Tree } from '../../config/tree.ts';
 

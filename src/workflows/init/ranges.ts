@@ -1,3 +1,8 @@
+/**
+ * Chooses the pod and Service address ranges of a new cluster, because the defaults may overlap with the network of its
+ * nodes.
+ */
+
 import { controlPlaneTrees } from '../../config/cluster.ts';
 import { POD_SUBNETS, SERVICE_SUBNETS } from '../../config/merge/default-values.ts';
 import { asList, asStrings, asText, at, type Tree } from '../../config/tree.ts';

@@ -1,3 +1,8 @@
+/**
+ * Translates the options of `init` into fields of the cluster file, which are then loaded like `--set` arguments.
+ * Errors are translated back, so that they name the option that the user wrote.
+ */
+
 import { homedir } from 'node:os';
 import { dirname, resolve } from 'node:path';
 import { stringify } from 'yaml';

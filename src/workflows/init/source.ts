@@ -1,3 +1,8 @@
+/**
+ * The input of `init`: the possible sources of its cluster file. Each has a `from-*.ts` file that turns it into a
+ * draft.
+ */
+
 import type { LoadBalancerSettings } from '../../config/cluster.ts';
 import type { Run } from '../../session/run.ts';
 import type { NewNode } from './new-node.ts';

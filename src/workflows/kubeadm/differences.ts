@@ -1,3 +1,9 @@
+/**
+ * For the import of a kubeadm cluster: compares the manifests and kubelet configuration on a node with those that
+ * bootstrap would render, and turns each difference into a setting of the cluster file, so that manual edits are not
+ * lost.
+ */
+
 import type { ClusterNode, ExtraVolume } from '../../config/cluster.ts';
 import { KUBEADM_RESOLV_CONF } from '../../config/from-kubeadm/component-configs.ts';
 import type { PlacedValue } from '../../config/from-kubeadm/documents.ts';

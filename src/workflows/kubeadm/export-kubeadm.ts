@@ -1,3 +1,8 @@
+/**
+ * `bootstrap export kubeadm`: hands a running cluster over to kubeadm, by creating the files and API objects that
+ * kubeadm expects.
+ */
+
 import { patchObject, retryFor } from '../../clients/api-retry.ts';
 import { allNodes, type Cluster } from '../../config/cluster.ts';
 import { USR_CA_CERT_DIRS } from '../../config/sections/ca-directories.ts';

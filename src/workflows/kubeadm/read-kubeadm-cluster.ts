@@ -1,3 +1,7 @@
+/**
+ * Reads a running cluster for `init --from-cluster`. This file reads the API; read-kubeadm-nodes.ts reads the machines.
+ */
+
 import { existsSync } from 'node:fs';
 import { type ApiClient, openApi } from '../../clients/api-client.ts';
 import { ProbeError } from '../../clients/probe-error.ts';

@@ -1,3 +1,8 @@
+/**
+ * The part of `init --from-cluster` that needs SSH: the CAs and keys, and the settings that only the control-plane
+ * machines show.
+ */
+
 import type { ClusterNode } from '../../config/cluster.ts';
 import type { PlacedValue } from '../../config/from-kubeadm/documents.ts';
 import { readKubernetesYaml } from '../../config/read/read-yaml.ts';

@@ -1,3 +1,9 @@
+/**
+ * For the import of a kubeadm cluster: finds out how the kubelet of a node is started, and turns its flags into
+ * settings of the cluster file. A setting is "not carried" if the cluster file cannot express it; those are reported to
+ * the user.
+ */
+
 import { posix } from 'node:path';
 import type { ClusterNode } from '../../config/cluster.ts';
 import type { NotCarried } from '../../config/from-kubeadm/sort-fields.ts';

@@ -1,3 +1,8 @@
+/**
+ * The edits of the cluster file for `nodes add`, `nodes remove`, `nodes replace` and moves to new addresses. They
+ * change no machine: ../change-cluster-file.ts checks and applies the `Change` that they return.
+ */
+
 import { allNodes, type ClusterNode } from '../../config/cluster.ts';
 import { itemsInFile, type NewEntry, withEntry, withFields, withoutEntry } from '../../config/edit/edit-lists.ts';
 import { asText, at } from '../../config/tree.ts';
@@ -32,7 +37,7 @@ export function addNodes(input: ChangeInput, nodes: readonly NewNode[]): Change 
   const [first, second] = names;
   return {
     text,
-    said: `${names.join(', ')} ${second ? 'are' : 'is'} ${added.length ? 'added' : 'there already'}`,
+    summary: `${names.join(', ')} ${second ? 'are' : 'is'} ${added.length ? 'added' : 'there already'}`,
     data: { nodes: names },
     // undefined means all nodes: a new control-plane node affects the others too
     nodes: nodes.every(({ role }) => role === 'worker') ? names : undefined,
@@ -82,7 +87,7 @@ export function removeNodes(
   const [first, second] = removed;
   return {
     text,
-    said: `${removed.map(({ name }) => name).join(', ')} ${second ? 'are' : 'is'} removed`,
+    summary: `${removed.map(({ name }) => name).join(', ')} ${second ? 'are' : 'is'} removed`,
     data: { nodes: removed.map(({ name }) => name) },
     nodes: undefined,
     staysWanted: true,
@@ -119,13 +124,13 @@ export function replaceNode(
 
   const change: Change = {
     text,
-    said: `${name} is unchanged`,
+    summary: `${name} is unchanged`,
     data: { nodes: [name] },
     nodes: node.role === 'worker' ? [name] : undefined,
     staysWanted: true,
   };
   if (isMoved) return { ...change, ...describeMove(name, node, addresses) };
-  if (hasNewId) return { ...change, said: `${name} is ${providerID || 'now without a provider ID'}` };
+  if (hasNewId) return { ...change, summary: `${name} is ${providerID || 'now without a provider ID'}` };
   return change;
 }
 
@@ -133,7 +138,7 @@ function describeMove(name: string, node: ClusterNode, addresses: readonly strin
   const sshNote = node.ssh.host === node.addresses[0] ? '' : `; ssh still connects to ${node.ssh.host}`;
   const oldId = node.providerID ? ` --provider-id ${shellQuoted(node.providerID)}` : '';
   return {
-    said: `${name} is at ${addresses.join(', ')}${sshNote}`,
+    summary: `${name} is at ${addresses.join(', ')}${sshNote}`,
     undo: `bootstrap nodes replace ${shellQuoted(name)} --address ${node.addresses.join(',')}${oldId}`,
   };
 }
@@ -144,7 +149,7 @@ function describeMove(name: string, node: ClusterNode, addresses: readonly strin
  */
 export function moveNodes({ cluster, current }: ChangeInput, moves: readonly string[]): Change {
   let { text } = current;
-  const said: string[] = [];
+  const summaries: string[] = [];
   for (const move of moves) {
     const [, name, addresses = ''] = /^([^=]+)=(.+)$/.exec(move) ?? [];
     if (name === undefined) throw new BootstrapError('usage', `--address ${move}: write it like cp1=10.0.0.21`);
@@ -155,9 +160,9 @@ export function moveNodes({ cluster, current }: ChangeInput, moves: readonly str
 
     const change = replaceNode({ cluster, current: { ...current, text } }, name, addresses.split(','));
     text = change.text;
-    said.push(change.said);
+    summaries.push(change.summary);
   }
-  return { text, said: said.join('; '), data: {}, nodes: undefined };
+  return { text, summary: summaries.join('; '), data: {}, nodes: undefined };
 }
 
 /** The index of a node in the cluster file. */

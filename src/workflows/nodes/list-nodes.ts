@@ -1,3 +1,8 @@
+/**
+ * `nodes list`: merges the nodes of the cluster file, the Node objects and the etcd members into one list, which shows
+ * where they disagree.
+ */
+
 import { allNodes, type Cluster, type ClusterNode } from '../../config/cluster.ts';
 import type { PoolStatus, UnlistedNode, UnlistedNodes } from '../../health/checks/status/pools.ts';
 import type { EtcdView } from '../../health/etcd/quorum.ts';

@@ -1,3 +1,8 @@
+/**
+ * `nodes drain` and `nodes uncordon`, and the session for maintenance that they share with `nodes update` and
+ * `nodes reboot`.
+ */
+
 import type { ApiClient } from '../../clients/api-client.ts';
 import { ignoreProbeError } from '../../clients/probe-error.ts';
 import { allNodes, type Cluster } from '../../config/cluster.ts';

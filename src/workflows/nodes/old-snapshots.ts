@@ -1,3 +1,8 @@
+/**
+ * Decides which etcd snapshots a reset deletes from a machine that has left the cluster. The only copy of some data
+ * must never be deleted.
+ */
+
 import { basename } from 'node:path/posix';
 import type { Cluster } from '../../config/cluster.ts';
 import { type ManagedNode, readReachable } from '../../health/connect/managed-node.ts';
@@ -39,7 +44,7 @@ export async function findOldSnapshots(
  */
 export function sortSnapshots(node: string, own: readonly string[], others: readonly string[]): OldSnapshots {
   const isSuperseded = (path: string) => {
-    // what a remaining node has under the same path may be on a shared mount
+    // a file that a remaining node has under the same path may be the same file, on a shared mount
     if (others.includes(path)) return false;
 
     const origin = originOf(path);

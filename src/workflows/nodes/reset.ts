@@ -1,3 +1,8 @@
+/**
+ * `bootstrap reset`: removes Kubernetes from machines. It first inspects all of them, rejects those that a cluster
+ * still needs, and asks the user.
+ */
+
 import { allNodes, type Cluster, type ClusterNode } from '../../config/cluster.ts';
 import { withEntry } from '../../config/edit/edit-lists.ts';
 import type { ClusterDirectory } from '../../directory/cluster-directory.ts';
@@ -152,7 +157,7 @@ export async function reset(run: Run, request: ResetRequest): Promise<ResetResul
   };
   if (dryRun) return result;
   if (!toReset.length) {
-    if (isAll && !result.unreachable.size) await giveUpData(request);
+    if (isAll && !result.unreachable.size) await recordDataAsDiscarded(request);
     return result;
   }
 
@@ -189,7 +194,7 @@ async function resetMachines(
     run.step(`${step} ${listed(names)}`, () => mapConcurrent(machines, work, MACHINES_AT_ONCE));
   const remove = async () => {
     await onEach('stopping the static pods of', ({ agent, found }) =>
-      endPods(run, agent, found, resetsAllControlPlane),
+      stopPods(run, agent, found, resetsAllControlPlane),
     );
     await onEach('removing files from', async (machine) => {
       if (machine.found.snapshots.length) await machine.agent.deleteSnapshots(machine.found.snapshots);
@@ -213,7 +218,7 @@ async function resetMachines(
   await record(async () => {}, { lastEntry });
   try {
     await remove();
-    await giveUpData(request);
+    await recordDataAsDiscarded(request);
   } catch (error) {
     await lastEntry.markFailed(error);
     throw error;
@@ -232,7 +237,7 @@ async function deletesLastCopy(run: Run, machines: readonly MachineToReset[], { 
 }
 
 /** From now on, the backups of this cluster do not keep `apply` from creating an empty one. */
-async function giveUpData({ workspace, keepData }: ResetRequest): Promise<void> {
+async function recordDataAsDiscarded({ workspace, keepData }: ResetRequest): Promise<void> {
   if (!keepData) await recordReset(openPlainStore(workspace.dir), Date.now());
 }
 
@@ -380,7 +385,7 @@ function stillNeeded(name: string, needs: readonly string[]): BootstrapError {
  * Lets the kubelet stop the installed pods. Pods that take too long are stopped after the kubelet.
  * @param isEverywhere no API server of the cluster remains
  */
-async function endPods(
+async function stopPods(
   run: Run,
   agent: NodeAgent,
   { files, kubelet, hasCrictl }: FoundOnNode,
@@ -401,11 +406,11 @@ async function endPods(
   const awaited = desiredPods(fileSet).filter(({ component }) => !skipped.includes(component));
   if (!awaited.length || (await agent.kubelet()) !== 'active') return;
 
-  const look = async () => {
+  const checkStopped = async () => {
     const runtime = await agent.runtimePods();
     const left = awaited.filter(({ name }) => instancesOf(runtime, name).some(hasRunningContainer));
     return checkResult(left.map(({ component }) => component));
   };
   const onPending = (pending: readonly string[]) => run.waiting(`${agent.node}: stopping ${pending.join(', ')}`);
-  await waitFor(look, { seconds: STOP_SECONDS + delay, pauseMs: 500, signal: run.signal, onPending });
+  await waitFor(checkStopped, { seconds: STOP_SECONDS + delay, pauseMs: 500, signal: run.signal, onPending });
 }

@@ -1,3 +1,8 @@
+/**
+ * `nodes update` and `nodes reboot`: rolling updates of the operating system's packages, and rolling reboots, with a
+ * drain of each node.
+ */
+
 import { factsRequest, type ManagedNode } from '../../health/connect/managed-node.ts';
 import { desiredPods } from '../../health/pods/desired.ts';
 import { judgeNode } from '../../health/readiness/node.ts';

@@ -1,3 +1,8 @@
+/**
+ * The smoke tests of `nodes update` and `nodes reboot`. What works on a node is recorded on its Node object before the
+ * update. The node is tested against that record after its own update, and again at the end (its "last test").
+ */
+
 import type { ApiClient } from '../../clients/api-client.ts';
 import { readTestRecord } from '../../health/checks/smoke-test-record.ts';
 import { describeUntestedUpdate } from '../../health/checks/untested-updates.ts';

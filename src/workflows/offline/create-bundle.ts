@@ -1,3 +1,8 @@
+/**
+ * Creates the offline bundle: one archive with the images, the packages and this program, for machines without internet
+ * access.
+ */
+
 import {
   copyFileSync,
   cpSync,

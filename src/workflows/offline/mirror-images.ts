@@ -1,3 +1,9 @@
+/**
+ * Copies the images of a cluster to the user's own registry, and works out the settings with which the cluster pulls
+ * them from there. A "pin" is a digest in `spec.images`. An image is "guessed" if it was found as a text that only
+ * resembles an image reference.
+ */
+
 import type { Cluster } from '../../config/cluster.ts';
 import type { ImagePins } from '../../config/sections/images.ts';
 import { allAddons } from '../../directory/load/addons.ts';

@@ -1,3 +1,8 @@
+/**
+ * `images pin`: resolves the tags of the images that bootstrap installs to digests ("pins"), which are stored in
+ * `spec.images`.
+ */
+
 import type { Cluster } from '../../config/cluster.ts';
 import type { ImagePins, OwnImageName } from '../../config/sections/images.ts';
 import type { CheckedCluster } from '../../directory/load/load-cluster.ts';

@@ -1,3 +1,7 @@
+/**
+ * Runs skopeo, the external program that copies and inspects container images, and turns its failures into our errors.
+ */
+
 import type { Run } from '../../session/run.ts';
 import { suggest } from '../../util/advice.ts';
 import { BootstrapError } from '../../util/errors.ts';

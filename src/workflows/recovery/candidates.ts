@@ -1,3 +1,8 @@
+/**
+ * Collects the data that `recover` could restore ("candidates"): the databases of the members, and all snapshots.
+ * choose-data.ts picks one.
+ */
+
 import { open } from 'node:fs/promises';
 import { basename, resolve } from 'node:path';
 import { BucketDenied } from '../../clients/s3-client.ts';

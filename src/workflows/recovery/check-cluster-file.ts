@@ -1,3 +1,8 @@
+/**
+ * `recover` ends with an `apply`, which also installs pending edits of the cluster file. This file rejects harmful
+ * edits before that.
+ */
+
 import { nodeNames } from '../../config/cluster.ts';
 import type { ClusterDirectory } from '../../directory/cluster-directory.ts';
 import type { ManagedNode } from '../../health/connect/managed-node.ts';

@@ -1,3 +1,8 @@
+/**
+ * The checks before a "move": a recovery that gives control-plane nodes new addresses. It must not leave two clusters
+ * running.
+ */
+
 import { endpointStatus, openEtcd } from '../../clients/etcd-client.ts';
 import { addressesOf } from '../../health/checks/status/flannel.ts';
 import { readyz } from '../../health/components/component-health.ts';

@@ -1,3 +1,9 @@
+/**
+ * Decides which etcd data `recover` restores, in pure functions. candidates.ts reads the input. Revisions here are
+ * etcd's write counters, and an "instance" is one of the clusters that were created from this directory
+ * (../backup/instances.ts).
+ */
+
 import { type Copy, differ, findMinority, type IntactData, isIntact } from '../../health/etcd/data/compare.ts';
 import { beganEmpty, byInstance, type Instance } from '../backup/instances.ts';
 

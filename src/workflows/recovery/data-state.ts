@@ -1,3 +1,9 @@
+/**
+ * Decides whether the etcd members can continue with their data, or `recover` must restore some. observe-data.ts reads
+ * the input. A "holder" is a node with etcd data. Data is "disputed" if members disagree and no majority shows which is
+ * right, and "sound" if it is neither damaged nor disputed.
+ */
+
 import { type Move, needsRestore } from '../../health/etcd/data/addresses.ts';
 import type { DamagedMembers } from '../../health/etcd/data/damage.ts';
 import { canRebuild, type DataVerdict, haveQuorumWithout } from '../../health/etcd/data/verdict.ts';

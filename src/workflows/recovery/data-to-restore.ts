@@ -1,3 +1,8 @@
+/**
+ * The entry to the choice of data in `recover`: the snapshot of an interrupted restore, the one of `--from`, or the
+ * newest (select-data.ts).
+ */
+
 import { snapshotsIn } from '../../directory/snapshot-files.ts';
 import type { Workspace } from '../../directory/workspace.ts';
 import { refreshAll } from '../../session/connections.ts';

@@ -1,8 +1,8 @@
+/** Decides which steps `recover` takes in each state of the etcd data (data-state.ts), in pure functions. */
+
 import type { Damage } from '../../health/etcd/data/damage.ts';
 import { hasRestored } from '../../machines/node-facts.ts';
 import type { EtcdDataState } from './data-state.ts';
-
-/** Decides which steps `recover` takes in each state of the etcd data. */
 
 /** The members have enough undamaged data for a quorum. */
 export type Sufficient = Extract<EtcdDataState, { kind: 'none' }>;

@@ -1,3 +1,8 @@
+/**
+ * A step of `recover` for machines on which a snapshot cannot be restored in place, such as new ones: they first get an
+ * empty cluster.
+ */
+
 import { type ResourceEncryption, readAlso } from '../../pki/secrets/encryption.ts';
 import { openPkiStore } from '../../pki/store.ts';
 import type { Run } from '../../session/run.ts';

@@ -1,3 +1,5 @@
+/** The end of `recover`: an `apply` that brings the rest of the cluster in line with the recovered etcd. */
+
 import type { Run } from '../../session/run.ts';
 import { suggest } from '../../util/advice.ts';
 import { markChanged } from '../../util/changed.ts';

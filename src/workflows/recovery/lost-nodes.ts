@@ -1,3 +1,8 @@
+/**
+ * Finds the Nodes that have joined after a snapshot was taken. Restoring it deletes them, and their kubelets do not
+ * register again.
+ */
+
 import { keysBelow } from '../../clients/etcd-client.ts';
 import { type Cluster, nodeNames } from '../../config/cluster.ts';
 import type { Copy, IntactData } from '../../health/etcd/data/compare.ts';

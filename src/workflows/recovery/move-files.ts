@@ -1,3 +1,9 @@
+/**
+ * Installs the files for a "move", which gives the control-plane nodes new addresses. It is a restore that also
+ * replaces their files, and installs them after the data: with the old data, members could connect to the old
+ * addresses, or accept writes that the restore then discards.
+ */
+
 import { ETCD_MANIFEST, factsRequest, type ManagedNode } from '../../health/connect/managed-node.ts';
 import { findBegunMove, type Move, readAddresses } from '../../health/etcd/data/addresses.ts';
 import { formerRevisions, hasRestored, type NodeFacts } from '../../machines/node-facts.ts';
@@ -8,11 +14,6 @@ import { rollBackUnwanted } from '../../rollout/end-transaction.ts';
 import { unconfirmedIn } from '../../rollout/plan/has-changes.ts';
 import type { Survey } from '../../rollout/survey.ts';
 import { thisUser } from '../../util/lock.ts';
-
-/*
- * A move gives the control-plane nodes new addresses. It is a restore that also replaces their files, and installs them after the data:
- * with the old data, members could connect to the old addresses, or accept writes that the restore then discards.
- */
 
 const factsOf = (node: ManagedNode): Promise<NodeFacts> => node.agent.facts(factsRequest(node));
 

@@ -1,3 +1,7 @@
+/**
+ * Reads the state of the etcd members for `recover`, over SSH and without the API. data-state.ts draws the conclusions.
+ */
+
 import { basename } from 'node:path';
 import type { Cluster } from '../../config/cluster.ts';
 import type { Workspace } from '../../directory/workspace.ts';
@@ -68,12 +72,12 @@ const WAKE_SECONDS = scaled(30);
 
 /** Waits until one of these members serves reads. Without a quorum, the next check finds out why. */
 export async function awaitQuorum({ signal }: Run, connections: Connections, names: readonly string[]): Promise<void> {
-  const look = async () => {
+  const checkQuorum = async () => {
     await refreshAll(connections);
     const seen = await Promise.all(names.map((name) => connections.nodeClients.get(name)?.etcd('answers')));
     return checkResult(seen.some((each) => each?.serves) ? [] : ['etcd has no quorum yet']);
   };
-  await waitFor(look, { seconds: WAKE_SECONDS, pauseMs: 500, signal });
+  await waitFor(checkQuorum, { seconds: WAKE_SECONDS, pauseMs: 500, signal });
 }
 
 /**

@@ -1,3 +1,8 @@
+/**
+ * The first half of a restore (restore.ts): the checks, the confirmation and the copies, none of which stops the
+ * cluster.
+ */
+
 import { ETCD_MANIFEST, type ManagedNode } from '../../health/connect/managed-node.ts';
 import { type EtcdMemberView, quorumOf } from '../../health/etcd/quorum.ts';
 import { manifestsOf } from '../../health/pods/desired.ts';
@@ -19,7 +24,7 @@ import { revisionAfterRestore } from './choose-data.ts';
 import { readLostNodes } from './lost-nodes.ts';
 import type { RestorePoint, RestoreRequest } from './restore.ts';
 
-interface Preparing extends Pick<RestorePoint, 'living'> {
+interface Preparing extends Pick<RestorePoint, 'currentRevision'> {
   readonly snapshot: SnapshotFile;
   /** Whether a failure may delete the nodes' restore records. False if an earlier restore has begun, which must still be finished. */
   readonly canCancel: boolean;
@@ -34,7 +39,7 @@ export async function prepareRestore(
   run: Run,
   { workspace, config, file, nodes, movedFiles, acceptsUnknown, confirm }: RestoreRequest,
   opened: ConnectedCluster,
-  { snapshot, living, canCancel, records }: Preparing,
+  { snapshot, currentRevision, canCancel, records }: Preparing,
 ): Promise<readonly string[]> {
   const { rendered } = opened;
   const { controlPlane, observer } = opened.connections;
@@ -72,7 +77,12 @@ export async function prepareRestore(
   await rejectUnread(store, 'the snapshot', undecryptableWith(unread, installedProviders), installedProviders);
 
   const lostNodes = nodes ? [] : await readLostNodes(run, opened, contents, originOf(file, note)?.instance);
-  await confirm({ ...restorePointOf(workspace.dir, { file, snapshot, contents }), ...tried, living, lostNodes });
+  await confirm({
+    ...restorePointOf(workspace.dir, { file, snapshot, contents }),
+    ...tried,
+    currentRevision,
+    lostNodes,
+  });
 
   // adopt the snapshot's newer PKI generations: the restored API will have them, and this directory would then count as outdated
   if (
@@ -93,7 +103,7 @@ export async function prepareRestore(
     time: timeInName(now),
     initialCluster: restored.flatMap((own) => own.peerUrls.split(',').map((url) => `${own.member}=${url}`)).join(),
     clusterToken: `restored-${now}`,
-    bump: revisionAfterRestore(now, [tried.revision, living ?? 0]) - tried.revision,
+    bump: revisionAfterRestore(now, [tried.revision, currentRevision ?? 0]) - tried.revision,
   };
 
   try {
@@ -113,7 +123,7 @@ export async function prepareRestore(
   return lostNodes;
 }
 
-/** Describes the state in a snapshot. The cluster's current revision (`living`) is left undefined. */
+/** Describes the state in a snapshot. `currentRevision` is left undefined. */
 export function restorePointOf(
   dir: string,
   checked: Pick<CheckedSnapshot, 'file' | 'snapshot' | 'contents'>,
@@ -125,7 +135,7 @@ export function restorePointOf(
     time: contents.time ? isoSeconds(contents.time) : (noteOf(dir, file, snapshot.sha256)?.time ?? named),
     revision: contents.revision,
     keys: contents.values.size,
-    living: undefined,
+    currentRevision: undefined,
   };
 }
 

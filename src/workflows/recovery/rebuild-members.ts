@@ -1,3 +1,8 @@
+/**
+ * Replaces damaged etcd members while the others still have the data. No snapshot is needed: the new members copy the
+ * data from those.
+ */
+
 import { disarmWhere, type EtcdAlarm } from '../../clients/etcd-client.ts';
 import type { ClusterDirectory } from '../../directory/cluster-directory.ts';
 import { unhealthyComponents } from '../../health/components/failing-processes.ts';
@@ -158,8 +163,8 @@ async function startMembers(run: Run, connections: Connections, names: readonly 
 /** Waits for the API servers of these nodes, because the next plan would report starting ones as problems. */
 async function awaitApiServers({ signal }: Run, { nodeClients }: Connections, names: readonly string[]): Promise<void> {
   const clients = names.flatMap((name) => nodeClients.get(name) ?? []);
-  const look = async () => checkResult(await unhealthyComponents(clients, ['kube-apiserver']));
-  await waitFor(look, { seconds: STOP_SECONDS, pauseMs: 500, signal });
+  const check = async () => checkResult(await unhealthyComponents(clients, ['kube-apiserver']));
+  await waitFor(check, { seconds: STOP_SECONDS, pauseMs: 500, signal });
 }
 
 /**
@@ -202,8 +207,8 @@ const STOP_SECONDS = scaled(60);
 async function awaitStop({ signal }: Run, client: NodeClient | undefined): Promise<void> {
   if (!client) return;
 
-  const look = async () => checkResult((await client.etcd('answers')).status ? ['etcd still runs'] : []);
-  const [pending] = await waitFor(look, { seconds: STOP_SECONDS, pauseMs: 200, signal });
+  const check = async () => checkResult((await client.etcd('answers')).status ? ['etcd still runs'] : []);
+  const [pending] = await waitFor(check, { seconds: STOP_SECONDS, pauseMs: 200, signal });
 
   const hint = 'check that the kubelet is running there, then run the same command again';
   if (pending) throw new BootstrapError('failed', pending, { node: client.node, hint });

@@ -1,3 +1,5 @@
+/** The steps of `recover` if enough etcd members have intact data. Otherwise, it takes those of restore-steps.ts. */
+
 import { listed } from '../../util/text.ts';
 import { applyCluster } from '../apply/apply.ts';
 import type { ApplyResult } from '../apply/run-tasks.ts';

@@ -1,3 +1,8 @@
+/**
+ * `bootstrap recover`: observes etcd, then either rebuilds damaged members (rebuild-steps.ts) or restores data
+ * (restore-steps.ts), and ends with an `apply`.
+ */
+
 import type { Move } from '../../health/etcd/data/addresses.ts';
 import { refreshAll } from '../../session/connections.ts';
 import type { Run } from '../../session/run.ts';

@@ -1,3 +1,8 @@
+/**
+ * The steps of `recover` if too few etcd members have intact data for a quorum. Otherwise, it takes those of
+ * rebuild-steps.ts.
+ */
+
 import { recordMove } from '../../directory/records/copied.ts';
 import type { Damage } from '../../health/etcd/data/damage.ts';
 import { DATABASE } from '../../health/etcd/data/members.ts';

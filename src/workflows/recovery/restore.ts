@@ -1,3 +1,9 @@
+/**
+ * Restores a snapshot on the control-plane nodes, for `etcd restore` and `recover`. After prepare-restore.ts has copied
+ * it to them, this file stops the control plane, replaces the data, starts the control plane again, and checks the
+ * members.
+ */
+
 import { retryFor } from '../../clients/api-retry.ts';
 import { disarmWhere, endpointStatus, etcdMembers } from '../../clients/etcd-client.ts';
 import { allNodes, type Cluster } from '../../config/cluster.ts';
@@ -75,7 +81,7 @@ export interface RestorePoint {
   readonly revision: number;
   readonly keys: number;
   /** The current revision of the cluster; undefined if no member responds. */
-  readonly living: number | undefined;
+  readonly currentRevision: number | undefined;
   /** Damaged or disputed members still have a quorum. */
   readonly isServed?: boolean;
   /** The Nodes that only newer data has. */
@@ -149,7 +155,9 @@ export async function restore(run: Run, request: RestoreRequest): Promise<Restor
   );
   const wasInterrupted = restoreRecords.some((restore) => begunRestore({ restore }));
   const statusesBefore = await statusesOf(connections);
-  const living = statusesBefore.length ? Math.max(...statusesBefore.map(({ revision }) => revision)) : undefined;
+  const currentRevision = statusesBefore.length
+    ? Math.max(...statusesBefore.map(({ revision }) => revision))
+    : undefined;
   const resumed = request.isAnew ? undefined : findUnfinishedRestore(restoreRecords, snapshot.sha256);
 
   let lostNodes: readonly string[] = [];
@@ -161,7 +169,7 @@ export async function restore(run: Run, request: RestoreRequest): Promise<Restor
       run,
       request,
       { ...session, connections },
-      { snapshot, living, canCancel, records: generations.records },
+      { snapshot, currentRevision, canCancel, records: generations.records },
     );
   }
 
@@ -356,9 +364,14 @@ async function stopAll(run: Run, nodes: readonly ManagedNode[]): Promise<void> {
     nodes.map(({ agent }) => withoutGates('restore').use(agent).moveManifests('hide-everywhere', COMPONENT_MANIFESTS)),
   );
 
-  const look = async () => (await Promise.all(nodes.map(runningOn))).flat();
+  const listRunning = async () => (await Promise.all(nodes.map(runningOn))).flat();
   const delay = Math.max(...nodes.map(({ fileSet }) => shutdownDelay(manifestsOf(fileSet))));
-  await awaitRestoreStep(run, look, STOP_SECONDS + delay, 'check that the kubelet is running there: it must stop them');
+  await awaitRestoreStep(
+    run,
+    listRunning,
+    STOP_SECONDS + delay,
+    'check that the kubelet is running there: it must stop them',
+  );
 }
 
 async function runningComponents({ name, agent }: ManagedNode) {
@@ -393,25 +406,26 @@ async function start(run: Run, connections: Connections, components: readonly Po
 /** Starts the etcd member of a node, and waits briefly for its container to run. */
 async function startMember({ signal }: Run, node: ManagedNode): Promise<void> {
   await node.agent.moveManifests('show', [ETCD_MANIFEST]);
-  const look = async () => checkResult((await runningComponents(node)).running.includes('etcd') ? [] : ['etcd']);
-  await waitFor(look, { seconds: 5, pauseMs: 200, signal });
+  const checkRunning = async () =>
+    checkResult((await runningComponents(node)).running.includes('etcd') ? [] : ['etcd']);
+  await waitFor(checkRunning, { seconds: 5, pauseMs: 200, signal });
 }
 
 function awaitComponents(run: Run, { nodeClients }: Connections, components: readonly PodComponent[]): Promise<void> {
-  const look = () => unhealthyComponents([...nodeClients.values()], components);
-  return awaitRestoreStep(run, look, START_SECONDS, `${suggest('bootstrap status')} shows more`);
+  const listPending = () => unhealthyComponents([...nodeClients.values()], components);
+  return awaitRestoreStep(run, listPending, START_SECONDS, `${suggest('bootstrap status')} shows more`);
 }
 
-/** @param look returns what is still pending */
+/** @param listPending returns what is still pending */
 async function awaitRestoreStep(
   run: Run,
-  look: () => Promise<readonly Pending[]>,
+  listPending: () => Promise<readonly Pending[]>,
   seconds: number,
   hint: string,
 ): Promise<void> {
   const onPending = ([first = '']: readonly string[]) => run.waiting(`waits for ${first}`);
   const options = { seconds, pauseMs: 500, signal: run.signal, onPending };
-  const pending = await waitFor(async () => checkResult(await look()), options);
+  const pending = await waitFor(async () => checkResult(await listPending()), options);
   if (pending.length)
     throw new BootstrapError('failed', `the restore did not finish: ${pendingLine(pending)}`, {
       timedOut: anyTimedOut(pending),

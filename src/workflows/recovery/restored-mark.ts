@@ -1,3 +1,8 @@
+/**
+ * A marker file in the cluster directory, which tells a repeated `recover --from` that its snapshot is already
+ * restored.
+ */
+
 import { readFileSync, statSync } from 'node:fs';
 import { join } from 'node:path';
 import { SNAPSHOT_FOLDERS } from '../../directory/snapshot-files.ts';

@@ -1,3 +1,8 @@
+/**
+ * Keeps `recover` from installing an edit of the cluster file again that has failed on a node before, and was rolled
+ * back there.
+ */
+
 import { ETCD_MANIFEST } from '../../health/connect/managed-node.ts';
 import { keepingFirstFlags } from '../../render/etcd/initial-cluster.ts';
 import { hasSameSettings } from '../../rollout/renewals.ts';

@@ -1,3 +1,8 @@
+/**
+ * Fetches and checks the data that `recover` restores, and describes the alternatives to the user. It combines
+ * candidates.ts, which reads all data, with choose-data.ts, which compares it.
+ */
+
 import { resolve } from 'node:path';
 import type { RenderedCluster } from '../../directory/cluster-directory.ts';
 import { rejectLosses } from '../../directory/losses.ts';

@@ -1,3 +1,8 @@
+/**
+ * The request of `recover`, the connections that its steps share, and the runner of those steps. Unlike other sessions,
+ * this one can connect again, to see machines that have returned while a prompt was waiting.
+ */
+
 import type { Move } from '../../health/etcd/data/addresses.ts';
 import type { Run } from '../../session/run.ts';
 import { type ChangeSession, type OpenRequest, openChange } from '../../session/session.ts';

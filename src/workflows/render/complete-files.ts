@@ -1,3 +1,8 @@
+/**
+ * If the keys of a cluster directory are encrypted, its `nodes/` lacks the secret files. This file provides the
+ * complete set, for delivery.
+ */
+
 import { join } from 'node:path';
 import {
   type ClusterDirectory,

@@ -1,3 +1,8 @@
+/**
+ * Decides when errors make `render` fail. A user's edit must be valid, but a cluster that already runs must still get
+ * its certificates renewed.
+ */
+
 import { clusterFileError } from '../../config/load.ts';
 import { hasOpenWork, inputState } from '../../directory/records/open-work.ts';
 import type { Workspace } from '../../directory/workspace.ts';

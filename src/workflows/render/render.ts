@@ -1,4 +1,11 @@
-import type { DirectoryAccess, RenderedCluster } from '../../directory/cluster-directory.ts';
+/**
+ * `bootstrap render`: updates the certificates and the files in `nodes/` from the cluster file. It connects to no
+ * machine.
+ */
+
+import { join } from 'node:path';
+import { allNodes } from '../../config/cluster.ts';
+import type { ClusterDirectory, DirectoryAccess, RenderedCluster } from '../../directory/cluster-directory.ts';
 import { type RuleWarning, warnOfCopying, warnOfKubeletRestarts } from '../../directory/delivery-warnings.ts';
 import { checkKeyDirectory } from '../../directory/keys/key-directory.ts';
 import { storeCharts } from '../../directory/load/chart-archives.ts';
@@ -10,12 +17,15 @@ import type { Workspace } from '../../directory/workspace.ts';
 import { type CertificateOptions, ensureCertificates, planCertificates } from '../../directory/write/certificates.ts';
 import { renderFiles } from '../../directory/write/files.ts';
 import { planServeFolder, type ServePlan, warnIfUnpublished } from '../../directory/write/served-pods.ts';
+import { recordedDigests } from '../../output/files/nodes-directory.ts';
 import { suggest } from '../../util/advice.ts';
 import { BootstrapError, type Diagnostic, warning } from '../../util/errors.ts';
+import { withLf } from '../../util/line-ends.ts';
+import { sha256 } from '../../util/sha256.ts';
+import { listed } from '../../util/text.ts';
 import { forRenewal, loadForCertificates } from '../certs/load.ts';
 import { writeCompleteFiles } from './complete-files.ts';
 import { isRenewalDue, rejectionOfEdit, rejectionOfSettings } from './edited-input.ts';
-import { warnOfConvertedFiles } from './line-ends.ts';
 import { previewWithoutKeys } from './without-keys.ts';
 
 interface RenderRequest extends ClusterOptions, Pick<CertificateOptions, 'renewBefore' | 'onKey'> {
@@ -120,4 +130,18 @@ function warningsOf(
   if (published) warnings.push(...published.warnings.map((text) => warning(text)));
   else if (!result.config.context.onlyCertificates) warnings.push(...warnIfUnpublished(result, nodes));
   return warnings;
+}
+
+/** Plain sources are installed byte for byte, so the nodes would get the line ends of this checkout. Call it before `nodes/` is written. */
+function warnOfConvertedFiles({ workspace, config }: ClusterDirectory): readonly Diagnostic[] {
+  const recorded = recordedDigests(join(workspace.dir, 'nodes'));
+  const paths = allNodes(config.cluster).flatMap(({ name, files }) =>
+    files
+      .filter(({ path, content }) => content.includes('\r\n') && recorded[name + path] === sha256(withLf(content)))
+      .map(({ path }) => path),
+  );
+  if (!paths.length) return [];
+
+  const message = `${listed([...new Set(paths)], 5)} had LF line ends in the last render, and would now be installed with CRLF`;
+  return [warning(message, 'if git has converted them, add `* text=auto eol=lf` to .gitattributes, and clone again')];
 }

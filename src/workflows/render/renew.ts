@@ -1,3 +1,8 @@
+/**
+ * `certs renew` in the cluster directory only, and the summary of a renewal. ../certs/renew.ts also installs the
+ * certificates over SSH.
+ */
+
 import type { RenderedCluster, RenderedDirectory } from '../../directory/cluster-directory.ts';
 import { type RenderDirectoryOptions, renderClusterDirectory } from '../../directory/cluster-directory.ts';
 import { warnOfCopying, warnOfKubeletRestarts } from '../../directory/delivery-warnings.ts';

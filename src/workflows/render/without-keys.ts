@@ -1,3 +1,5 @@
+/** Shows what `render` would change to users who cannot read the private keys, such as reviewers and CI jobs. */
+
 import { join } from 'node:path';
 import type { RenderedCluster, RenderedDirectory } from '../../directory/cluster-directory.ts';
 import { confinedStore, PLACEHOLDER, placeholderPki, renderWithoutKeys } from '../../directory/keys/without-keys.ts';

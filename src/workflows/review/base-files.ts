@@ -1,3 +1,8 @@
+/**
+ * For `plan --base` (see review.ts): collects from the git revision the files that the cluster needs, so that copy.ts
+ * can write them.
+ */
+
 import { existsSync, lstatSync, readdirSync, readlinkSync } from 'node:fs';
 import { dirname, join, relative, resolve, sep } from 'node:path';
 import { commonDir } from '../../config/read/allowed-paths.ts';
@@ -62,7 +67,7 @@ export async function readBaseFiles(revision: Revision, workspace: Workspace): P
     differs: () => reading.differs,
     add: async (paths) => {
       await Promise.all(paths.map((path) => addPath(reading, path)));
-      await borrowIgnored(reading);
+      await addIgnoredFromWorkingTree(reading);
       await convertLineEnds(reading);
     },
     read: (path) => reading.contents.get(followLinks(reading.links, path)),
@@ -138,7 +143,7 @@ async function addPath(reading: Reading, wanted: string, linksFollowed = 0): Pro
 function addFile(reading: Reading, path: string, stored: Buffer): void {
   const current = readIfPossible(path);
   if (current && isFilterOutput(stored) && !isFilterOutput(current)) {
-    borrow(reading, path);
+    addFromWorkingTree(reading, path);
     return;
   }
 
@@ -187,17 +192,17 @@ function addAbsent(reading: Reading, path: string): void {
 }
 
 /** No revision has files that are ignored or outside of the repository. Any other file that it lacks is new. */
-async function borrowIgnored(reading: Reading): Promise<void> {
+async function addIgnoredFromWorkingTree(reading: Reading): Promise<void> {
   const absent = reading.absent.splice(0);
   const isInside = (path: string) => isBelow(reading.revision.root, path);
   const ignored = await ignoredAmong(absent.filter(isInside));
   for (const path of absent) {
-    if (ignored.has(path) || !isInside(path)) borrow(reading, path);
+    if (ignored.has(path) || !isInside(path)) addFromWorkingTree(reading, path);
     else reading.differs = true;
   }
 }
 
-function borrow({ contents, borrowed }: Reading, path: string): void {
+function addFromWorkingTree({ contents, borrowed }: Reading, path: string): void {
   const content = readIfPossible(path);
   if (content) contents.set(path, content);
   borrowed.add(path);

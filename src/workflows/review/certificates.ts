@@ -1,3 +1,8 @@
+/**
+ * For `plan --base` (see review.ts): compares the public files of `pki/`, and predicts which certificates `apply` would
+ * reissue.
+ */
+
 import { join } from 'node:path';
 import type { Cluster } from '../../config/cluster.ts';
 import { pathBelow } from '../../config/read/allowed-paths.ts';

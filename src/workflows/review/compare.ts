@@ -1,3 +1,8 @@
+/**
+ * The core of `plan --base` (see review.ts): compares the cluster of a git revision (`base`) with that of the working
+ * tree (`head`). The functions named `…Part` each report a change that no rendered file shows.
+ */
+
 import { allNodes, type Cluster } from '../../config/cluster.ts';
 import { at, toJson } from '../../config/tree.ts';
 import { type ReviewedCluster, readIfPossible } from '../../directory/load/for-review.ts';
@@ -25,10 +30,11 @@ import { reasonsText } from '../../rules/pools.ts';
 import { describeUndecided, summarizeRejections } from '../../rules/reject-changes.ts';
 import type { Rejection } from '../../rules/rejection.ts';
 import { evidenceOfFiles, evidenceOfRendered, previewRejections } from '../../rules/rules.ts';
+import { readerOf, readSettings } from '../../rules/settings.ts';
 import { isAccepted } from '../../rules/unsafe-settings.ts';
 import { findUpgradeSpan } from '../../rules/upgrade-notes.ts';
 import { type EmulationEnd, findEmulationEnd } from '../../rules/versions.ts';
-import { asProcessChange } from '../../rules/without-apply.ts';
+import { asProcessChange, type FileComparison } from '../../rules/without-apply.ts';
 import { NO_MACHINE_DATA } from '../../session/machine-losses.ts';
 import { sameJson } from '../../util/json.ts';
 import { count, listed, oneLine, textsByName } from '../../util/text.ts';
@@ -40,7 +46,7 @@ import type { BaseFiles } from './base-files.ts';
 import { comparePki, type Reissued, type Stores } from './certificates.ts';
 import { compareEncryptedPods } from './encrypted-pods.ts';
 import type { BaseCluster } from './load-base.ts';
-import { pairNodes, planMembers, planPackages, planPair, withRecreatedPods } from './nodes.ts';
+import { type NodePair, pairNodes, planMembers, planPackages, planPair, withRecreatedPods } from './nodes.ts';
 import {
   compareAddons,
   compareCharts,
@@ -51,7 +57,6 @@ import {
 } from './objects.ts';
 import type { OutdatedPool } from './pools.ts';
 import { rotationPart } from './rotation.ts';
-import { compareSettings } from './settings.ts';
 import { userDataPart } from './user-data.ts';
 
 export interface ComparisonInput {
@@ -279,4 +284,33 @@ function recipientsPart({ before, after }: Stores): readonly PlanPart[] {
   return [
     { label: 'keys', rows, summary: ['changes the recipients of the keys'], data: { recipients: { added, removed } } },
   ];
+}
+
+/**
+ * The input of the rules that need only files, assuming that the revision is applied.
+ * @param changing the nodes whose files change
+ */
+function compareSettings(
+  pairs: readonly NodePair[],
+  changing: ReadonlySet<string>,
+  { base, head, pki }: { readonly base: Cluster; readonly head: Cluster; readonly pki: Pki },
+): FileComparison {
+  const controlPlane = new Set(head.controlPlaneNodes.map(({ name }) => name));
+  const nodes = pairs
+    .filter(({ after: { node } }) => changing.size > 0 && (changing.has(node) || controlPlane.has(node)))
+    .map(({ before, after }) => ({
+      node: after.node,
+      now: readSettings(readerOf(before ?? { files: [] })),
+      wanted: readSettings(readerOf(after)),
+      isChosen: changing.has(after.node),
+    }));
+
+  return {
+    nodes,
+    members: base.etcd.kind === 'local' ? base.controlPlaneNodes.map(({ name }) => name) : [],
+    isInstalled: true,
+    endpointAnswers: async () => head.endpoint !== undefined,
+    endpointHost: head.endpoint?.host,
+    retired: pki.encryption?.retired ?? new Set(),
+  };
 }

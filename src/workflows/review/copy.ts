@@ -1,3 +1,9 @@
+/**
+ * For `plan --base` (see review.ts): the loader reads files from disk, so the git revision is copied to a temporary
+ * directory. This file keeps secrets out of that copy. It does not decide what a review prints: without-secrets.ts
+ * does.
+ */
+
 import { lstatSync, mkdirSync, symlinkSync, truncateSync, writeFileSync } from 'node:fs';
 import { basename, dirname, join, resolve } from 'node:path';
 import type { Cluster, ClusterNode } from '../../config/cluster.ts';
@@ -10,11 +16,6 @@ import { referencesIn } from '../../directory/own-files.ts';
 import type { Workspace } from '../../directory/workspace.ts';
 import { sha256 } from '../../util/sha256.ts';
 import { type BaseFiles, isBelow } from './base-files.ts';
-
-/**
- * The loader reads files, so a revision is copied to a temporary directory. This module keeps secret files off that disk.
- * It does not decide what a review prints: `without-secrets.ts` does.
- */
 
 interface CopyInput {
   /** Files keep their absolute paths below it, so that relative paths lead to the same files as in the working tree. */

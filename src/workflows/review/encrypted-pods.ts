@@ -1,3 +1,5 @@
+/** For `plan --base` (see review.ts): handles the user's static pods whose manifests are stored encrypted. */
+
 import { allNodes, type Cluster, type ClusterNode } from '../../config/cluster.ts';
 import { asText, at, type Tree } from '../../config/tree.ts';
 import type { PlanPart } from '../../rollout/plan/types.ts';

@@ -1,3 +1,5 @@
+/** For `plan --base` (see review.ts): loads the "base", which is the cluster as the git revision describes it. */
+
 import { basename, dirname, isAbsolute, join, resolve } from 'node:path';
 import type { Cluster } from '../../config/cluster.ts';
 import { realPath, whyNotRead } from '../../config/read/allowed-paths.ts';
@@ -10,7 +12,7 @@ import { loadUnchecked, type UncheckedCluster } from '../../directory/load/load-
 import { ENCRYPTABLE_FIELDS, referencesIn } from '../../directory/own-files.ts';
 import type { Workspace } from '../../directory/workspace.ts';
 import { BootstrapError, describeDiagnostic, diagnosticsOf, placedError } from '../../util/errors.ts';
-import { makeRunDir, removeRunDir } from '../../util/run-program.ts';
+import { disposableRunDir } from '../../util/run-program.ts';
 import { type BaseFiles, isBelow } from './base-files.ts';
 import { asSources, withWithheldFiles, writeCopy } from './copy.ts';
 import { findOutdatedPools, type OutdatedPool } from './pools.ts';
@@ -59,31 +61,32 @@ export async function loadBase(
   openWorkspace: OpenWorkspace,
   set: readonly string[] = [],
 ): Promise<BaseCluster | InvalidBase> {
-  const temp = makeRunDir(process.env['XDG_RUNTIME_DIR']);
+  using tempDir = disposableRunDir(process.env['XDG_RUNTIME_DIR']);
+  const temp = tempDir.path;
   try {
     const copy = { temp, root, workspace, files, head: head.cluster };
     const load = async () => {
       const withheld = writeCopy(copy);
-      const copySpace = openWorkspace({ dir: join(temp, workspace.dir), file: join(temp, workspace.clusterFile) });
+      const copyWorkspace = openWorkspace({ dir: join(temp, workspace.dir), file: join(temp, workspace.clusterFile) });
       const text = textOf(files.read(workspace.clusterFile) ?? Buffer.alloc(0), workspace.show(workspace.clusterFile));
-      const unchecked = await loadUnchecked(copySpace, { set }, { text, sources: asSources(withheld, copy) });
-      return { copySpace, withheld, unchecked };
+      const unchecked = await loadUnchecked(copyWorkspace, { set }, { text, sources: asSources(withheld, copy) });
+      return { copyWorkspace, withheld, unchecked };
     };
 
     // only the loaded cluster shows which other files it names
-    let { copySpace, withheld, unchecked } = await load();
+    let { copyWorkspace, withheld, unchecked } = await load();
     rejectAbsolutePaths(root, unchecked.cluster);
     const countFiles = () => files.contents.size + files.oversized.size;
     const known = countFiles();
-    const inCopy = namedFiles(copySpace, unchecked.cluster).filter((path) => isBelow(temp, path));
+    const inCopy = namedFiles(copyWorkspace, unchecked.cluster).filter((path) => isBelow(temp, path));
     await files.add(inCopy.map((path) => path.slice(temp.length)));
-    if (countFiles() > known) ({ copySpace, withheld, unchecked } = await load());
+    if (countFiles() > known) ({ copyWorkspace, withheld, unchecked } = await load());
 
-    const addons = listAddonFiles(copySpace).map(([name, { path }]) => [name, path.slice(temp.length)] as const);
+    const addons = listAddonFiles(copyWorkspace).map(([name, { path }]) => [name, path.slice(temp.length)] as const);
     const restored = { ...unchecked, cluster: withWithheldFiles(unchecked.cluster, withheld) };
     const config = await checkBase(workspace, withBundledPackages(restored, head.cluster));
     const pools = await findOutdatedPools(
-      { workspace: copySpace, config },
+      { workspace: copyWorkspace, config },
       { workspace, config: head },
       !withheld.length,
     );
@@ -96,8 +99,6 @@ export async function loadBase(
     return {
       errors: errors.map((each) => describeDiagnostic(each).replace(inCopy, (_, path) => workspace.show(path))),
     };
-  } finally {
-    removeRunDir(temp);
   }
 }
 

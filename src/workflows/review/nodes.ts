@@ -1,3 +1,8 @@
+/**
+ * For `plan --base` (see review.ts): matches the nodes of the git revision with those of the working tree, and plans
+ * each of them with the functions of `apply`.
+ */
+
 import { allNodes, type Cluster } from '../../config/cluster.ts';
 import { PLACEHOLDER } from '../../directory/keys/without-keys.ts';
 import { ETCD_MANIFEST } from '../../health/connect/managed-node.ts';

@@ -1,3 +1,8 @@
+/**
+ * For `plan --base` (see review.ts): compares what `apply` writes to the API: built-in objects, labels and taints,
+ * addons and Helm charts.
+ */
+
 import { dirname, resolve } from 'node:path';
 import { allNodes, type Cluster } from '../../config/cluster.ts';
 import { unifiedDiff } from '../../config/edit/unified-diff.ts';

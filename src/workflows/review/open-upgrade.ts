@@ -1,3 +1,8 @@
+/**
+ * For `plan --base` (see review.ts): searches the git history for an upgrade that is still "open", so that the nodes
+ * still emulate the previous minor version.
+ */
+
 import { dirname, relative } from 'node:path';
 import type { Cluster } from '../../config/cluster.ts';
 import type { ClusterDirectory } from '../../directory/cluster-directory.ts';

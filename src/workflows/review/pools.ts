@@ -1,3 +1,8 @@
+/**
+ * For `plan --base` (see review.ts): finds the pools whose workers a change makes outdated. A pool's workers boot from
+ * shared user-data.
+ */
+
 import type { Cluster } from '../../config/cluster.ts';
 import { asText, at } from '../../config/tree.ts';
 import type { ClusterDirectory } from '../../directory/cluster-directory.ts';

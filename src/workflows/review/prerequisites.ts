@@ -1,3 +1,8 @@
+/**
+ * For `plan --base` (see review.ts): `apply --frozen` never writes the cluster directory, so keys, certificates and
+ * charts must be committed. This file finds the missing ones, and the commands that create them.
+ */
+
 import { basename } from 'node:path';
 import { type Cluster, s3Of } from '../../config/cluster.ts';
 import { asText } from '../../config/tree.ts';

@@ -1,3 +1,8 @@
+/**
+ * `plan --base`: a "review" compares the cluster in the working tree (`head`) with the same cluster in a git revision
+ * (`base`). It needs neither keys nor access to the cluster, so it can run for a pull request.
+ */
+
 import { existsSync } from 'node:fs';
 import type { Cluster } from '../../config/cluster.ts';
 import type { ClusterDirectory } from '../../directory/cluster-directory.ts';
@@ -111,12 +116,12 @@ async function loadAppliedBase(revision: Revision, head: ClusterDirectory, files
 
   const previous = minors < 0 ? after.version.text : newestVersion(before.version.minor - 1);
   const from = found.state === 'open' ? found.from : previous;
-  const doubt = `whether the upgrade from ${from} is still unfinished on the nodes`;
+  const openQuestion = `whether the upgrade from ${from} is still unfinished on the nodes`;
   // an upgrade that was finished before it was committed looks the same in git
-  if (minors > 0) return { base, assumed: [`${doubt}: if so, apply rejects the next one`] };
+  if (minors > 0) return { base, assumed: [`${openQuestion}: if so, apply rejects the next one`] };
 
   const emulating = await loadBase(revision, head, files, open, [`spec.upgrade.from=${from}`]);
-  return 'errors' in emulating ? asWritten : { base: emulating, assumed: [`${doubt}: this plan assumes it`] };
+  return 'errors' in emulating ? asWritten : { base: emulating, assumed: [`${openQuestion}: this plan assumes it`] };
 }
 
 /** Like `applyKeepingEmulation`, a new minor version emulates the previous one unless the upgrade is finished. */

@@ -1,3 +1,8 @@
+/**
+ * Reads the files of a git commit with `git cat-file`, without a checkout, for `plan --base` (see review.ts). It
+ * follows submodules.
+ */
+
 import { dirname, join, relative, sep } from 'node:path';
 import { MAX_FILE_BYTES } from '../../directory/load/for-review.ts';
 import { suggest } from '../../util/advice.ts';

@@ -1,3 +1,8 @@
+/**
+ * For `plan --base` (see review.ts): either side may be in the middle of a rotation. This file selects the certificates
+ * of its phase, and reports how the rotation advances.
+ */
+
 import type { Pki } from '../../pki/pki.ts';
 import { signerIn } from '../../pki/rotation/faults.ts';
 import { inspectFiles, pathsOf } from '../../pki/rotation/files.ts';

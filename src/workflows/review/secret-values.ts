@@ -1,3 +1,8 @@
+/**
+ * For without-secrets.ts: finds the secret values in a cluster, replaces them by placeholders, and hides them in
+ * messages.
+ */
+
 import { isSecretValue } from '../../config/profiles/secret-values.ts';
 import { MIN_COPY_LENGTH, mapScalars } from '../../config/secrets.ts';
 import type { ScalarTree } from '../../config/tree.ts';

@@ -1,3 +1,5 @@
+/** For `plan --base` (see review.ts): reports changes that only affect the user-data of new machines. */
+
 import { dirname, resolve } from 'node:path';
 import type { Cluster } from '../../config/cluster.ts';
 import type { StatedUserData } from '../../config/sections/user-data.ts';

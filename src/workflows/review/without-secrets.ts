@@ -1,3 +1,5 @@
+/** Keeps secrets out of the output of `plan --base` (see review.ts), which is often posted on a pull request. */
+
 import type { ValuesEditor } from '../../directory/load/edit-values.ts';
 import type { Workspace } from '../../directory/workspace.ts';
 import type { FileChange, NodePlan } from '../../rollout/plan/types.ts';
@@ -37,12 +39,14 @@ export async function reviewWithoutSecrets(revision: Revision, workspace: Worksp
   }
 
   // `keep` accepts a placeholder that is not a valid value of its flag
-  const harmless = await run(secrets.replacer('base'), secrets.replacer('head'), 'keep');
-  const harmlessTexts = textsIn(harmless instanceof BootstrapError ? detailsOf(harmless) : harmless);
+  const withPlaceholders = await run(secrets.replacer('base'), secrets.replacer('head'), 'keep');
+  const harmlessTexts = textsIn(
+    withPlaceholders instanceof BootstrapError ? detailsOf(withPlaceholders) : withPlaceholders,
+  );
   const hideParts = messageHider(secrets.texts());
   const hide = (text: string) => (harmlessTexts.has(text) ? secrets.labelPlaceholders(text) : hideParts(text));
 
-  if (!(real instanceof BootstrapError)) return mapTexts(withContentsOf(harmless, real), hide);
+  if (!(real instanceof BootstrapError)) return mapTexts(withContentsOf(withPlaceholders, real), hide);
   const { message, hint, diagnostics } = mapTexts(detailsOf(real), hide);
   throw new BootstrapError(real.code, message, { diagnostics, ...(hint && { hint }) });
 }
@@ -56,11 +60,14 @@ const detailsOf = ({ message, hint, diagnostics }: BootstrapError) => ({ message
 
 const NO_CONTENTS = 'the changed lines: a secret value is used in a setting that does not accept a placeholder';
 
-/** Replaces all that a review quotes from rendered files and objects. What `harmless` lacks is not shown. */
-function withContentsOf(harmless: Review | BootstrapError, real: Review): Review {
+/** Replaces all that a review quotes from rendered files and objects. Anything that the review with placeholders lacks is not shown. */
+function withContentsOf(withPlaceholders: Review | BootstrapError, real: Review): Review {
   if (real.state !== 'compared') return real;
 
-  const shown = !(harmless instanceof BootstrapError) && harmless.state === 'compared' ? harmless.plan : undefined;
+  const shown =
+    !(withPlaceholders instanceof BootstrapError) && withPlaceholders.state === 'compared'
+      ? withPlaceholders.plan
+      : undefined;
   const nodes = new Map([...(shown?.nodes ?? []), ...(shown?.workers ?? [])].map((plan) => [plan.node, plan]));
   const diffs = new Map(shown?.objects.map(({ object, diff }) => [object, diff]));
   const replaceIn = (plan: NodePlan) => withNodeContentsOf(nodes.get(plan.node), plan);
@@ -74,12 +81,13 @@ function withContentsOf(harmless: Review | BootstrapError, real: Review): Review
   return { ...real, plan, unchecked: shown ? real.unchecked : [...real.unchecked, NO_CONTENTS] };
 }
 
-function withNodeContentsOf(harmless: NodePlan | undefined, real: NodePlan): NodePlan {
+function withNodeContentsOf(withPlaceholders: NodePlan | undefined, real: NodePlan): NodePlan {
   const replaceIn = (change: FileChange): FileChange => {
-    const shown = change.sensitive ? undefined : harmless?.changes.find(({ path }) => path === change.path);
+    const shown = change.sensitive ? undefined : withPlaceholders?.changes.find(({ path }) => path === change.path);
     return { ...change, sensitive: shown?.sensitive ?? true, diff: shown?.diff, certificates: shown?.certificates };
   };
-  const reasonsFor = (name: string) => harmless?.pods.find(({ pod }) => pod === name)?.why ?? ['its manifest changes'];
+  const reasonsFor = (name: string) =>
+    withPlaceholders?.pods.find(({ pod }) => pod === name)?.why ?? ['its manifest changes'];
 
   return {
     ...real,

@@ -1,3 +1,8 @@
+/**
+ * Installs the files of one rotation phase over SSH (see rotate.ts), with the tasks of `apply`. Also checks that it
+ * would change nothing else.
+ */
+
 import { allNodes, type ClusterNode } from '../../config/cluster.ts';
 import type { Journal } from '../../pki/rotation/journal.ts';
 import { nodeChanges, plansInFileOrder } from '../../rollout/plan/has-changes.ts';

@@ -1,3 +1,5 @@
+/** A step of rotations (see phases.ts) for clusters that have a backup bucket. */
+
 import { s3Of } from '../../config/cluster.ts';
 import { isRollback } from '../../pki/rotation/journal.ts';
 import { BootstrapError } from '../../util/errors.ts';

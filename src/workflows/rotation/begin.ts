@@ -1,3 +1,8 @@
+/**
+ * Begins a rotation in the cluster directory: generates the new keys, and writes the journal, the file in `pki/` that
+ * records its progress. Also repairs a lost journal. rotate.ts or manual/next-phase.ts then goes through the phases.
+ */
+
 import { randomBytes } from 'node:crypto';
 import { existsSync } from 'node:fs';
 import { isDeepStrictEqual } from 'node:util';

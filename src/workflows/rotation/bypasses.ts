@@ -1,3 +1,8 @@
+/**
+ * Rejects a rotation if the user's settings bypass it, for example a flag that points a component to a CA file of the
+ * user's own.
+ */
+
 import { findPoolBypasses } from '../../directory/pools.ts';
 import { AUTHORITY_PATHS } from '../../pki/inventory.ts';
 import { commandOf, subjectsText } from '../../pki/rotation/phases.ts';

@@ -1,3 +1,9 @@
+/**
+ * The checks and waits between the phases of a CA rotation, which phases.ts lists: `trust` adds the new CA, `issue`
+ * switches to its certificates, and `distrust` removes the old CA. A "survey" (survey.ts) finds the clients that the
+ * next phase would lock out.
+ */
+
 import type { ApiClient } from '../../clients/api-client.ts';
 import { allNodes, type Cluster } from '../../config/cluster.ts';
 import { parseDuration } from '../../kubernetes/values/duration.ts';
@@ -109,21 +115,21 @@ type Survey = (input: SurveyInput) => Promise<readonly RotationDiagnostic[]>;
 const POD_RELOAD_MS = 5 * 60_000;
 
 /**
- * Looks for clients that would lose access, waits until all processes have had time to reload their files, and looks again.
+ * Searches for clients that would lose access, waits until all processes have had time to reload their files, and searches again.
  * @throws BootstrapError `refused` with every client that would lose access in the next phase
  */
 async function checkClients(context: RotationContext, survey: Survey): Promise<void> {
   const { run, journal } = context;
   const podsUpdated = podsUpdatedAt(journal);
-  const look = () => surveyUntilStable(context, survey);
+  const findProblems = () => surveyUntilStable(context, survey);
 
   // report blockers before the wait, not after it
-  const acceptedLosses = await restartWorkloadsOrReject(context, look, podsUpdated);
+  const acceptedLosses = await restartWorkloadsOrReject(context, findProblems, podsUpdated);
 
   await waitUntil(run, lastPlaced(journal) + run.settings.settleMs, 'all processes reload their files (--settle)');
   if (acceptedLosses.some(({ code }) => code === 'pods'))
     await waitUntil(run, podsUpdated + POD_RELOAD_MS, 'pods reload the CA if they can');
-  rejectBlocking(context, await look());
+  rejectBlocking(context, await findProblems());
 }
 
 /** Objects that the control plane updates automatically after a CA change. */
@@ -140,7 +146,7 @@ async function surveyUntilStable(context: ContextWithApi, survey: Survey) {
   const { run } = context;
   let findings: readonly RotationDiagnostic[] = [];
 
-  const look = async () => {
+  const checkSettled = async () => {
     const input = await surveyInput(context);
     findings = input.kubernetes || input.frontProxy ? await survey(input) : [];
     const pending = findings.filter((finding) => isBlocking(finding) && TRANSIENT.has(finding.code));
@@ -149,7 +155,7 @@ async function surveyUntilStable(context: ContextWithApi, survey: Survey) {
 
   const onPending = ([first = '']: readonly string[]) =>
     run.waiting(`waiting up to ${TRANSIENT_SECONDS} s for the control plane to update it: ${first}`);
-  await waitFor(look, { seconds: TRANSIENT_SECONDS, pauseMs: 5000, signal: run.signal, onPending });
+  await waitFor(checkSettled, { seconds: TRANSIENT_SECONDS, pauseMs: 5000, signal: run.signal, onPending });
   run.waiting('');
   return adviseOnPools(context, findings);
 }

@@ -1,3 +1,8 @@
+/**
+ * The steps that all commands for rotations share, with and without SSH: loading, locking, the dry run, and cleaning up
+ * after killed runs.
+ */
+
 import { ignoreImportedKeys } from '../../directory/git/gitignore.ts';
 import { unlockFor } from '../../directory/keys/unlock.ts';
 import { loadChecked } from '../../directory/load/check-cluster.ts';
@@ -18,8 +23,6 @@ import { forgetPrinted } from './manual/next-phase.ts';
 import { newCaFiles } from './new-ca.ts';
 import { type PhasePreview, previewNextPhase } from './preview.ts';
 import { type RotationChoices, rotationSettings, type SubjectChooser } from './settings.ts';
-
-/** The steps that all commands for rotations share, with and without SSH. */
 
 interface RotationRequest extends Pick<RotationRun, 'workspace' | 'config' | 'store' | 'show'> {
   readonly options: RotationChoices;

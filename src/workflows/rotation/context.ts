@@ -1,3 +1,8 @@
+/**
+ * The values that the steps of a rotation receive (see phases.ts). The "journal" in them records the phase and progress
+ * of the rotation.
+ */
+
 import type { ApiClient } from '../../clients/api-client.ts';
 import type { Cluster } from '../../config/cluster.ts';
 import type { RenderedDirectory } from '../../directory/cluster-directory.ts';

@@ -1,3 +1,8 @@
+/**
+ * A "finding" is a client that the next phase of a rotation may lock out. This file defines findings, and turns them
+ * into restarts, warnings or an error. survey.ts and tokens.ts, among others, produce them.
+ */
+
 import type { ApiClient } from '../../clients/api-client.ts';
 import type { ClusterProblem } from '../../health/causes/problem.ts';
 import type { Workload } from '../../health/pods/workload-rollout.ts';
@@ -86,16 +91,16 @@ export function workloadsOf(findings: readonly RotationDiagnostic[]): readonly W
  */
 export async function restartWorkloadsOrReject(
   context: ContextWithApi,
-  look: () => Promise<readonly RotationDiagnostic[]>,
+  findProblems: () => Promise<readonly RotationDiagnostic[]>,
   since: number,
 ) {
   const { run } = context;
   const { settings, signal } = run;
 
-  let findings = await look();
+  let findings = await findProblems();
   if (since > Date.now() && findings.some(({ code }) => code === 'pods')) {
     await waitUntil(run, since, 'the kubelets add the new CA to the volumes of their pods');
-    findings = await look();
+    findings = await findProblems();
   }
 
   const workloads = workloadsOf(findings.filter(isBlocking));
@@ -110,7 +115,7 @@ export async function restartWorkloadsOrReject(
     });
     run.waiting('');
     for (const line of unready) run.warn(line);
-    findings = await look();
+    findings = await findProblems();
   }
 
   reportFindings(context, findings);

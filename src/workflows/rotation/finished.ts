@@ -1,3 +1,8 @@
+/**
+ * Remembers briefly that a rotation has ended, so that repeating a command that was killed at its very end does not
+ * begin another one.
+ */
+
 import { isDeepStrictEqual } from 'node:util';
 import type { Cluster } from '../../config/cluster.ts';
 import { isRollback, JOURNAL, type Journal, parseJournal } from '../../pki/rotation/journal.ts';

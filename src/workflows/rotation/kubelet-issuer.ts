@@ -1,3 +1,8 @@
+/**
+ * Before a rotation removes the old CA, no kubelet may still use a client certificate from it. Kubelets renew these
+ * themselves, and the API does not show them, so this file infers the issuer.
+ */
+
 import type { KubeletObservation } from '../../clients/kubelet-client.ts';
 import { type CaPair, certificatesOf } from '../../pki/trust/trust-bundles.ts';
 import { HOUR_MS, MINUTE_MS } from '../../util/time-units.ts';
@@ -27,7 +32,7 @@ const SHORT_LIVED_MS = 8 * HOUR_MS;
  * Which CA has issued the client certificate of a kubelet; `old` is the one that is being removed. A listed request is evidence. Without
  * one, the time of signing is estimated from the end of the certificate, which is all that a kubelet reports.
  * @param requested the last certificate that the cluster has signed for it, if the API still lists the request
- * @returns `unknown` if the estimate leaves a doubt, which callers must count as `old`
+ * @returns `unknown` if the estimate is inconclusive, which callers must count as `old`
  */
 export function issuerOfKubelet(
   { certificateEnds: ends, startedAt }: KubeletObservation,

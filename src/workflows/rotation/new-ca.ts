@@ -1,3 +1,5 @@
+/** Reads the user's own CAs for `certs rotate-ca`, which then rotates to them instead of generating new ones. */
+
 import { readFileSync } from 'node:fs';
 import type { Cluster } from '../../config/cluster.ts';
 import { decodeText } from '../../config/read/read-file.ts';

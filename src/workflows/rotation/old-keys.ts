@@ -1,3 +1,5 @@
+/** Finds leftover copies of the private keys that a rotation has replaced, so that the user can delete them. */
+
 import { readdirSync, readFileSync, statSync } from 'node:fs';
 import { join } from 'node:path';
 import type { ClusterDirectory } from '../../directory/cluster-directory.ts';

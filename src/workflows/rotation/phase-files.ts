@@ -1,3 +1,8 @@
+/**
+ * Keeps a rotation from installing unrelated changes: selects the files that a phase changes, and detects edits of the
+ * cluster file since its start.
+ */
+
 import type { Cluster } from '../../config/cluster.ts';
 import { mapValues, type Tree, toJson } from '../../config/tree.ts';
 import { type ManagedNode, readReachable } from '../../health/connect/managed-node.ts';

@@ -1,13 +1,20 @@
+/**
+ * The table of rotations: for CAs, the service-account key and the key for Secrets, the steps around each phase.
+ * rotate.ts runs them.
+ */
+
 import { isRollback, type Journal, removesTrust } from '../../pki/rotation/journal.ts';
 import { kindOf, type Phase, type RotationKind } from '../../pki/rotation/phases.ts';
 import { rejectIfUnhealthy } from './apply-phase.ts';
 import { uploadNewKeys } from './backup.ts';
 import { awaitOldCaUnpublished, awaitPublishedCas, checkBeforeDistrust, checkBeforeIssue } from './cas.ts';
-import { awaitConnectivity, awaitOldClientsRejected } from './connectivity.ts';
+import { awaitConnectivity } from './connectivity.ts';
 import type { RotationContext } from './context.ts';
-import { awaitKeysLoaded, findUnreadableData, reencrypt, retireOldKeys, verifyOldKeysUnused } from './encryption.ts';
+import { findUnreadableData } from './encryption.ts';
+import { awaitOldClientsRejected } from './old-clients.ts';
 import { awaitPodCas } from './pod-cas.ts';
 import { checkPodServer } from './pod-server.ts';
+import { awaitKeysLoaded, reencrypt, retireOldKeys, verifyOldKeysUnused } from './reencrypt.ts';
 import { checkOldTokens, pauseForOldTokens, verifyNewTokens, verifyOldTokensRejected } from './service-account.ts';
 import { renewServingCertificates } from './serving-certificates.ts';
 

@@ -1,3 +1,8 @@
+/**
+ * In a rotation of the cluster CA, pods get the new CA through their volume with kube-root-ca.crt, after a delay. This
+ * file finds out when they have it, because restarting a pod before then does not help.
+ */
+
 import type { ManagedNode } from '../../health/connect/managed-node.ts';
 import { nameOf } from '../../kubernetes/api/manifest.ts';
 import { currentRecord, type Journal, markTime } from '../../pki/rotation/journal.ts';
@@ -52,7 +57,7 @@ export async function awaitPodCas(context: RotationContext): Promise<Journal> {
 
   let pendingNodes = [...machines.values()].filter(({ nodeName }) => registered.includes(nodeName));
   let updatedAt = 0;
-  const look = async (): Promise<CheckResult> => {
+  const checkVolumes = async (): Promise<CheckResult> => {
     const results = await mapConcurrent(pendingNodes, (node) => casOn(node, pair), MACHINES_AT_ONCE);
     if (results.some(({ state }) => state === 'unknown')) return { kind: 'failed', pending: ['unknown'] };
 
@@ -65,7 +70,7 @@ export async function awaitPodCas(context: RotationContext): Promise<Journal> {
   const onPending = (nodes: readonly string[]) =>
     run.waiting(`waiting for the kubelets to add the new CA to the volumes of their pods: ${listed(nodes)}`);
   const seconds = (deadline - Date.now()) / 1000;
-  const pending = await waitFor(look, { seconds, pauseMs: 2000, signal: run.signal, onPending });
+  const pending = await waitFor(checkVolumes, { seconds, pauseMs: 2000, signal: run.signal, onPending });
   run.waiting('');
 
   // the time is rounded up, because the start times of containers have no fractions of seconds

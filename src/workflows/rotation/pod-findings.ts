@@ -1,3 +1,8 @@
+/**
+ * Finds the pods that may trust only the old cluster CA, and the workloads to restart for them. Part of the survey of a
+ * rotation (survey.ts).
+ */
+
 import type { Workload } from '../../health/pods/workload-rollout.ts';
 import { fullName, nameOf } from '../../kubernetes/api/manifest.ts';
 import { controllerOf, PATHS, type Pod, type ReplicaSet } from '../../kubernetes/api/objects.ts';

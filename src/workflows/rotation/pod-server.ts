@@ -1,3 +1,8 @@
+/**
+ * A check in CA rotations for nodes that fetch their static pods from `bootstrap serve` (staticPodURL): they must keep
+ * trusting that server.
+ */
+
 import { join } from 'node:path';
 import { openHttp, servedCertificate } from '../../clients/https-client.ts';
 import { ProbeError } from '../../clients/probe-error.ts';
@@ -36,12 +41,12 @@ const RELOAD_SECONDS = 3;
 export async function checkPodServer(context: RotationContext): Promise<void> {
   const { signal } = context.run;
   let findings: readonly RotationDiagnostic[] = [];
-  const look = async () => {
+  const checkServer = async () => {
     findings = await podServerFindings(context);
     return checkResult(findings.map(findingText));
   };
 
-  await waitFor(look, { seconds: RELOAD_SECONDS, signal });
+  await waitFor(checkServer, { seconds: RELOAD_SECONDS, signal });
   // these findings have no workloads, so this only reports or rejects them, and needs no time for restarts
   await restartWorkloadsOrReject(context, async () => findings, 0);
 }

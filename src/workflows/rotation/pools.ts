@@ -1,3 +1,8 @@
+/**
+ * The workers of a pool boot from shared user-data and have no SSH, so a rotation of the cluster CA cannot update them.
+ * This file finds those that the user must replace with `nodes replace --group`, and says when.
+ */
+
 import type { ApiClient } from '../../clients/api-client.ts';
 import { retryFor } from '../../clients/api-retry.ts';
 import { type Cluster, nodeNames } from '../../config/cluster.ts';
@@ -30,8 +35,6 @@ import { apiOf, type ContextWithApi, type PhaseContext } from './context.ts';
 import { listNodesForRotation, type RotationDiagnostic, sortFindings } from './findings.ts';
 import { nodeObject } from './survey.ts';
 
-/** The workers of a pool have no SSH, so a rotation of the cluster CA has them replaced with `nodes replace --group`. */
-
 interface Pool {
   readonly desired: DesiredPool;
   readonly workers: readonly Node[];
@@ -59,7 +62,7 @@ async function readPools(context: ContextWithApi): Promise<readonly Pool[]> {
   return [...desired.values()].map((each) => ({ desired: each, workers: pools.get(each.name) ?? [] }));
 }
 
-/** The workers whose labels do not show the CAs of this phase. A doubt counts against them. */
+/** The workers whose labels do not show the CAs of this phase. Workers with inconclusive labels are included. */
 function workersWithout({ desired, workers }: Pool, reason: OutdatedReason): readonly Node[] {
   return workers.filter((worker) => {
     const state = workerState(worker, desired);

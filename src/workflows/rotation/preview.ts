@@ -1,3 +1,5 @@
+/** The dry run of a rotation: simulates the next run on an in-memory copy of `pki/`. */
+
 import { renderClusterDirectory } from '../../directory/cluster-directory.ts';
 import { explainNextPhase, explainPhase, type PhaseEffects } from '../../directory/phase-changes.ts';
 import {

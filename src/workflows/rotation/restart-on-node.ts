@@ -1,3 +1,8 @@
+/**
+ * For the steps of a rotation that restart a kubelet or a static pod, so that it reads the files that a phase has
+ * already installed.
+ */
+
 import type { ManagedNode } from '../../health/connect/managed-node.ts';
 import { lockNodes } from '../../machines/node-locks.ts';
 import type { Permit } from '../../machines/permit.ts';

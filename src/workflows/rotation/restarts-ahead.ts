@@ -1,3 +1,8 @@
+/**
+ * Some clients read a CA or token only at startup, and must be restarted in the middle of a rotation. This file finds
+ * them before it begins, so that it does not stop there unexpectedly.
+ */
+
 import { ignoreProbeError } from '../../clients/probe-error.ts';
 import { allNodes } from '../../config/cluster.ts';
 import { fullName, nameOf } from '../../kubernetes/api/manifest.ts';

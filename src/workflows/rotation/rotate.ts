@@ -1,3 +1,9 @@
+/**
+ * The main loop of a rotation over SSH. A CA or key is replaced in phases, so that no connection breaks: trust the new
+ * one, use it, and stop trusting the old one. phases.ts has the steps of each phase, and the journal in `pki/` records
+ * the progress.
+ */
+
 import { type RenderedDirectory, renderIfPossible } from '../../directory/cluster-directory.ts';
 import { explainPhase } from '../../directory/phase-changes.ts';
 import {

@@ -1,3 +1,8 @@
+/**
+ * Lists the TLS servers of the control plane, each with a function that connects to it with a given client certificate.
+ * connectivity.ts and old-clients.ts test the phases of a CA rotation with them.
+ */
+
 import { endpointStatus, etcdMembers, openEtcd } from '../../clients/etcd-client.ts';
 import { openHttp } from '../../clients/https-client.ts';
 import type { NodeClient } from '../../health/connect/node-client.ts';

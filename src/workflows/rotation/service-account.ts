@@ -1,3 +1,8 @@
+/**
+ * The checks around the phases of `certs rotate-sa-key` (see phases.ts), which replaces the key that signs
+ * service-account tokens.
+ */
+
 import type { ApiClient } from '../../clients/api-client.ts';
 import { isTokenAccepted, mintToken, resignToken } from '../../clients/service-account-tokens.ts';
 import { inspectFiles, readPrivateKey } from '../../pki/rotation/files.ts';
@@ -51,8 +56,8 @@ export async function checkOldTokens(context: ContextWithApi): Promise<void> {
   if (!oldKey) throw new Error('a phase was rendered without one of its public keys');
 
   const api = await apiOf(context);
-  const look = () => surveyTokens({ api, now: Date.now(), signal: run.signal }, oldKey, since);
-  await restartWorkloadsOrReject(context, look, since);
+  const findOldTokens = () => surveyTokens({ api, now: Date.now(), signal: run.signal }, oldKey, since);
+  await restartWorkloadsOrReject(context, findOldTokens, since);
 }
 
 /** Verifies that every kube-apiserver accepts new tokens of all others. */

@@ -1,3 +1,8 @@
+/**
+ * A step in the rotation of the cluster CA: kubelets that request their serving certificates from the cluster must get
+ * new ones.
+ */
+
 import { poll } from '../../clients/api-retry.ts';
 import { servedCertificate } from '../../clients/https-client.ts';
 import { allNodes } from '../../config/cluster.ts';
@@ -117,15 +122,15 @@ function describeProblem(
 
 /**
  * Which CA has issued the certificate that a kubelet presents; `none` if no connection returns a certificate.
- * @param ways alternative connections to the kubelet, tried in order
+ * @param connectors alternative connections to the kubelet, tried in order
  */
 async function readServed(
   context: PhaseContext,
-  ways: readonly (() => Promise<Reach>)[],
+  connectors: readonly (() => Promise<Reach>)[],
 ): Promise<'old' | 'other' | 'none'> {
   const { signal } = context.run;
   const pair = caPair(context, 'kubernetes');
-  for (const connect of ways) {
+  for (const connect of connectors) {
     try {
       const leaf = await servedCertificate('the kubelet', { reach: await connect(), signal });
       return pair && comesFrom(leaf, pair.old) ? 'old' : 'other';

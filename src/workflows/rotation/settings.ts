@@ -1,3 +1,5 @@
+/** Validates the options of the rotation commands, and fills in their defaults. */
+
 import type { Cluster } from '../../config/cluster.ts';
 import type { ClusterOptions } from '../../directory/load/load-cluster.ts';
 import { reloadSeconds } from '../../kubernetes/flags/file-flags.ts';

@@ -1,3 +1,8 @@
+/**
+ * The user's static pods may mount a certificate or key that a rotation replaces, and read it only at startup. This
+ * file restarts them, or reports them as findings (findings.ts).
+ */
+
 import { poll } from '../../clients/api-retry.ts';
 import { ignoreProbeError } from '../../clients/probe-error.ts';
 import { allNodes } from '../../config/cluster.ts';

@@ -1,3 +1,9 @@
+/**
+ * A "survey" searches the API for clients that the next phase of a CA rotation would lock out, and returns them as
+ * findings (findings.ts). This file checks kubelets and signed requests; trust-findings.ts checks other objects, and
+ * pod-findings.ts pods.
+ */
+
 import { askKubelet, type KubeletObservation, REFUSED } from '../../clients/kubelet-client.ts';
 import { AUTHENTICATION } from '../../health/certificates/held.ts';
 import { fullName, nameOf } from '../../kubernetes/api/manifest.ts';
@@ -213,7 +219,7 @@ function workerBehindFinding(node: string): RotationDiagnostic {
   return kubeletFinding(node, 'is unreachable over SSH, and was not updated yet', hint);
 }
 
-/** User-data of earlier releases sets no labels, so these Nodes look as if they had joined with kubeadm. */
+/** User-data of earlier releases sets no labels, so these Nodes appear to have joined with kubeadm. */
 const replaceMachine = (node: string): string =>
   `. If it has booted from user-data of an earlier release instead, give new machines the output of ${suggest('bootstrap user-data --workers POOL')}, and run ${suggest(`bootstrap nodes replace ${node} --group POOL --with PROGRAM`)}`;
 

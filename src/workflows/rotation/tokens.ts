@@ -1,3 +1,8 @@
+/**
+ * Finds the Secrets and pods that would lose access if `certs rotate-sa-key` stopped accepting tokens of the old key
+ * now.
+ */
+
 import { keyIdOf, SecretToken, signedWith } from '../../clients/service-account-tokens.ts';
 import { fullName, nameOf } from '../../kubernetes/api/manifest.ts';
 import { type Secret as ApiSecret, decodeBase64, type Pod, type ReplicaSet } from '../../kubernetes/api/objects.ts';

@@ -1,3 +1,8 @@
+/**
+ * Finds the API objects that contain the old CA but not the new one, such as ConfigMaps and webhooks. Part of the
+ * survey of a rotation (survey.ts).
+ */
+
 import { AUTHENTICATION, AUTHENTICATION_PATH, bundlesInClusterInfo } from '../../health/certificates/held.ts';
 import { fullName, nameOf } from '../../kubernetes/api/manifest.ts';
 import {

@@ -1,3 +1,8 @@
+/**
+ * The advice about the kubeconfigs of people and tools outside of the cluster, which a rotation of the cluster CA
+ * cannot update.
+ */
+
 import { join } from 'node:path';
 import { inspectFiles } from '../../pki/rotation/files.ts';
 import { readJournal, untrustedIssuers } from '../../pki/rotation/overlay.ts';

@@ -1,3 +1,5 @@
+/** The two kinds of waiting in a rotation: until checks pass, and until a fixed time. */
+
 import { pause } from '../../util/concurrency.ts';
 import { BootstrapError } from '../../util/errors.ts';
 import { anyTimedOut, type Pending, pendingText } from '../../util/failed-check.ts';

@@ -1,3 +1,8 @@
+/**
+ * `pods add`: the edit of the cluster file that adds the user's manifest to `spec.staticPods`.
+ * ../change-cluster-file.ts applies it.
+ */
+
 import { existsSync, readFileSync } from 'node:fs';
 import { basename, dirname, join, relative, sep } from 'node:path';
 import { allNodes } from '../../config/cluster.ts';
@@ -47,41 +52,41 @@ export function addPods(input: ChangeInput, manifest: Manifest, options: AddOpti
   const { current } = input;
   const entries = podEntriesOf(input.workspace, input.cluster);
   const via = options.via ?? 'file';
-  const wanted = wantedNodes(input, options.node);
+  const requested = requestedNodes(input, options.node);
   const hasSeveral = pods.length > 1;
   const common = {
-    nodes: wanted,
+    nodes: requested,
     sources: new Map([[placed.path, { file: manifest.shown, text: manifest.text }]]),
-    data: { pods: names, source: placed.source, via, nodes: wanted ?? null },
-    undo: `bootstrap pods remove ${shellQuoted(hasSeveral ? placed.source : names.join())}${nodeOptions(wanted)}`,
+    data: { pods: names, source: placed.source, via, nodes: requested ?? null },
+    undo: `bootstrap pods remove ${shellQuoted(hasSeveral ? placed.source : names.join())}${nodeOptions(requested)}`,
   };
   const subject = `${names.join(', ')} ${hasSeveral ? 'are' : 'is'}`;
   const explained = (entry: number) => (error: unknown) => addDiagnostics(error, manifest, current, entry);
 
   const existingEntry = entries.find((each) => each.file === placed.path && each.rename === rename && each.via === via);
-  if (existingEntry && coversNodes(existingEntry, wanted))
-    return { ...common, text: current.text, said: `${subject} there already (${placeOf(existingEntry)})` };
+  if (existingEntry && coversNodes(existingEntry, requested))
+    return { ...common, text: current.text, summary: `${subject} there already (${placeOf(existingEntry)})` };
   if (existingEntry) {
     const { written = [], index } = existingEntry;
-    const nodes = wanted && [...written, ...wanted.filter((node) => !written.includes(node))];
+    const nodes = requested && [...written, ...requested.filter((node) => !written.includes(node))];
     return {
       ...common,
       text: withFields('staticPods', current, index, { nodes }),
-      said: `${subject} for ${nodes?.join(', ') ?? 'all nodes'} (${placeOf(existingEntry)})`,
+      summary: `${subject} for ${nodes?.join(', ') ?? 'all nodes'} (${placeOf(existingEntry)})`,
       explained: explained(index),
     };
   }
 
-  const entry = newEntry(placed.source, rename, wanted, via);
+  const entry = newEntry(placed.source, rename, requested, via);
   const isMissing = placed.isCopy && !existsSync(placed.path);
   const how = via === 'http' ? ' by URL' : '';
-  const where = wanted ? ` for ${wanted.join(', ')}` : '';
+  const where = requested ? ` for ${requested.join(', ')}` : '';
   return {
     ...common,
     text: withEntry('staticPods', current, entry),
     // the manifest may contain secrets
     ...(isMissing && { files: [{ path: placed.path, content: manifest.bytes, mode: 0o600 }] }),
-    said: `${subject} added${how}${where}\n  manifest: ${placed.source}`,
+    summary: `${subject} added${how}${where}\n  manifest: ${placed.source}`,
     explained: explained(entries.length),
   };
 }
@@ -107,22 +112,22 @@ function readManifestPods(manifest: Manifest, options: AddOptions) {
 const copyNameOf = (namespace: string, name: string): string =>
   isObjectName(namespace) && isObjectName(name) ? `${namespace}_${name}.yaml` : 'pod.yaml';
 
-/** @param wanted undefined = all nodes, including future ones */
-function coversNodes(entry: Entry, wanted: readonly string[] | undefined): boolean {
-  return wanted ? wanted.every((node) => entry.nodes.includes(node)) : entry.written === undefined;
+/** @param requested undefined = all nodes, including future ones */
+function coversNodes(entry: Entry, requested: readonly string[] | undefined): boolean {
+  return requested ? requested.every((node) => entry.nodes.includes(node)) : entry.written === undefined;
 }
 
 /** Leaves out the fields that have their default. */
 function newEntry(
   source: string,
   rename: string | undefined,
-  wanted: readonly string[] | undefined,
+  requested: readonly string[] | undefined,
   via: Entry['via'],
 ): NewEntry {
   return {
     source,
     ...(rename !== undefined && { name: rename }),
-    ...(wanted && { nodes: wanted }),
+    ...(requested && { nodes: requested }),
     ...(via === 'http' && { via }),
   };
 }
@@ -141,7 +146,7 @@ function placeManifest({ dir, clusterFile }: Workspace, { path }: Manifest, name
 }
 
 /** The nodes of `--node` without duplicates, in the order of the cluster file; undefined = all. */
-function wantedNodes({ cluster }: ChangeInput, names: readonly string[] | undefined): readonly string[] | undefined {
+function requestedNodes({ cluster }: ChangeInput, names: readonly string[] | undefined): readonly string[] | undefined {
   const all = allNodes(cluster).map(({ name }) => name);
   return names?.length ? all.filter((name) => names.includes(name)) : undefined;
 }

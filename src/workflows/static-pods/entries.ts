@@ -1,3 +1,8 @@
+/**
+ * For the `pods` commands: resolves the name that the user has typed to a static pod, and to its entries in
+ * `spec.staticPods`.
+ */
+
 import { dirname, resolve } from 'node:path';
 import { allNodes, type Cluster, type StaticPodSource } from '../../config/cluster.ts';
 import { itemsInFile } from '../../config/edit/edit-lists.ts';

@@ -1,3 +1,5 @@
+/** The `pods` commands that only read: the state of static pods on their nodes, and their logs. */
+
 import { allNodes, type Cluster } from '../../config/cluster.ts';
 import type { RenderedCluster } from '../../directory/cluster-directory.ts';
 import { desiredStaticPods, readPublished } from '../../directory/static-pods.ts';

@@ -1,3 +1,8 @@
+/**
+ * The edits of the cluster file that remove, stop or start one of the user's static pods. ../change-cluster-file.ts
+ * applies them.
+ */
+
 import { join } from 'node:path';
 import { type EntryFields, withFields, withoutEntry } from '../../config/edit/edit-lists.ts';
 import { nodeOptions } from '../../directory/select-nodes.ts';
@@ -33,7 +38,7 @@ export function removePod(
   const paths = deleted.flatMap((entry) => copyOf(workspace, entry) ?? []);
   return {
     text,
-    said: `${podName} is removed${nodes.length ? ` from ${nodes.join(', ')}` : ''}`,
+    summary: `${podName} is removed${nodes.length ? ` from ${nodes.join(', ')}` : ''}`,
     data: { pods, nodes: nodes.length ? nodes : null },
     nodes: affectedNodes(cluster, nodes.length ? nodes : entries.flatMap((entry) => entry.selected)),
     ...(paths.length && {
@@ -99,7 +104,7 @@ export function setStopped(
   const { done, again, opposite } = VERBS[verb];
   return {
     text,
-    said: `${podName} ${text === current.text ? again : done}${where}`,
+    summary: `${podName} ${text === current.text ? again : done}${where}`,
     data: { pods, stopped: verb === 'stop', nodes: nodes.length ? nodes : null },
     nodes: affectedNodes(cluster, nodes.length ? nodes : entries.flatMap((entry) => entry.selected)),
     undo: `bootstrap pods ${opposite} ${shellQuoted(podName)}${nodeOptions(nodes)}`,

@@ -1,3 +1,8 @@
+/**
+ * The advice after `apply --frozen` has started an upgrade. Such a pipeline cannot edit the cluster file, so the user
+ * finishes or undoes it in git.
+ */
+
 import type { Cluster } from '../../config/cluster.ts';
 import { asText, at } from '../../config/tree.ts';
 import { suggest } from '../../util/advice.ts';

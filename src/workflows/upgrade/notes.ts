@@ -1,3 +1,5 @@
+/** The notes about what a new Kubernetes version changes for this cluster, as far as its files show. */
+
 import type { ClusterDirectory } from '../../directory/cluster-directory.ts';
 import { confinedStore, placeholderPki } from '../../directory/keys/without-keys.ts';
 import { inventoryOf } from '../../directory/write/certificates.ts';

@@ -1,3 +1,8 @@
+/**
+ * If a cluster pins its images to digests (`spec.images`), an upgrade needs pins for each version that it installs.
+ * This file checks that.
+ */
+
 import type { Cluster } from '../../config/cluster.ts';
 import { loadChecked } from '../../directory/load/check-cluster.ts';
 import type { CheckedCluster, ClusterOptions } from '../../directory/load/load-cluster.ts';
@@ -24,19 +29,19 @@ export async function loadVersions(
 }
 
 /**
- * @param way the versions of an upgrade
+ * @param upgradePath the versions of an upgrade
  * @throws BootstrapError `cluster-file` with the pins that any step lacks
  */
 export async function rejectMissingPins(
   workspace: Workspace,
   options: ClusterOptions,
   cluster: Cluster,
-  way: readonly string[],
+  upgradePath: readonly string[],
 ): Promise<void> {
   if (!cluster.images.size) return;
 
-  const command = `bootstrap images pin --to ${way.at(-1)}`;
-  const versions = await loadVersions(workspace, options, way);
+  const command = `bootstrap images pin --to ${upgradePath.at(-1)}`;
+  const versions = await loadVersions(workspace, options, upgradePath);
   const diagnostics = uniqueDiagnostics(versions.flatMap((each) => missingPins(each.cluster, { command })));
   if (diagnostics.length)
     throw new BootstrapError('cluster-file', `the upgrade lacks pins, so ${nothingChanged()}`, { diagnostics });

@@ -1,3 +1,8 @@
+/**
+ * Rehearses an upgrade without changing the cluster: starts the new etcd and kube-apiserver on a copy of its data
+ * (../etcd/open-snapshot.ts), and checks that they can read all objects and accept the addons.
+ */
+
 import type { ApiClient } from '../../clients/api-client.ts';
 import { retryFor } from '../../clients/api-retry.ts';
 import type { ClusterDirectory, RenderedCluster } from '../../directory/cluster-directory.ts';

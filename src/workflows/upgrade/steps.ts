@@ -1,3 +1,8 @@
+/**
+ * Splits `upgrade --to` into steps of one minor version each. upgrade.ts has the edit of the cluster file for a single
+ * step.
+ */
+
 import type { Cluster } from '../../config/cluster.ts';
 import type { Workspace } from '../../directory/workspace.ts';
 import { releaseOf } from '../../kubernetes/versions/version.ts';
@@ -6,7 +11,8 @@ import { EXIT_STATUS } from '../../util/errors.ts';
 import { addRolledBackChangeCheck } from '../apply/check/rolled-back.ts';
 import type { PhaseListBuilder } from '../apply/task.ts';
 import { applyChange, type Change, type ChangeInput, type CheckOptions, checkChange } from '../change-cluster-file.ts';
-import { applyKeepingEmulation, renewalOnUpgrade, stepTasks, upgradeTo } from './upgrade.ts';
+import { applyKeepingEmulation } from './emulation.ts';
+import { renewalOnUpgrade, stepTasks, upgradeTo } from './upgrade.ts';
 
 /** How many minor versions a kubelet may be older than the API server (Kubernetes' version skew policy). */
 const MAX_KUBELET_SKEW = 3;
@@ -16,7 +22,7 @@ interface UpgradeRequest {
   /** The cluster before the upgrade. */
   readonly cluster: Cluster;
   /** The versions to install, in their order (`upgradePathTo`). */
-  readonly way: readonly string[];
+  readonly upgradePath: readonly string[];
   /** From `renewalOfFirstStep`. */
   readonly renewal: Renewal | undefined;
   readonly options: CheckOptions & { readonly retry?: boolean | undefined };
@@ -41,14 +47,14 @@ export async function upgradeCluster(
   request: UpgradeRequest,
   takeStep: (step: UpgradeStep) => Promise<number>,
 ): Promise<{ readonly status: number; readonly isComplete: boolean }> {
-  const { workspace, cluster, way, options } = request;
+  const { workspace, cluster, upgradePath, options } = request;
 
-  // before the first upgrade, check that the cluster file is valid for each version on the way
-  for (const version of way) await checkChange(workspace, options, (input) => upgradeTo(input, version, false));
+  // before the first upgrade, check that the cluster file is valid for each version of the upgrade path
+  for (const version of upgradePath) await checkChange(workspace, options, (input) => upgradeTo(input, version, false));
 
   let hasSkippedWorkers = false;
   // begin with the current version, because an earlier run may have been interrupted while applying it
-  for (const version of new Set([cluster.version.text, ...way])) {
+  for (const version of new Set([cluster.version.text, ...upgradePath])) {
     const status = await takeStep(stepTo(version, request));
     // unreachable workers are reported, but do not stop the upgrade
     if (status === EXIT_STATUS.unreachable) hasSkippedWorkers = true;
@@ -57,24 +63,24 @@ export async function upgradeCluster(
   return { status: hasSkippedWorkers ? EXIT_STATUS.unreachable : 0, isComplete: true };
 }
 
-/** For `--dry-run` and `--no-apply`, which go no further than the first version on the way. */
+/** For `--dry-run` and `--no-apply`, which go no further than the first version of the upgrade path. */
 export function firstStepOnly(request: UpgradeRequest): UpgradeStep {
-  const { cluster, way, renewal } = request;
-  const [version = cluster.version.text] = way;
-  const hasLaterVersions = way.length > 1;
+  const { cluster, upgradePath, renewal } = request;
+  const [version = cluster.version.text] = upgradePath;
+  const hasLaterVersions = upgradePath.length > 1;
 
   return {
     edit: (input) => upgradeTo(input, version, !hasLaterVersions),
     apply: applyChange,
-    tasks: stepTasks(way, hasLaterVersions),
+    tasks: stepTasks(upgradePath, hasLaterVersions),
     renewal,
     isLast: true,
   };
 }
 
 function stepTo(version: string, request: UpgradeRequest): UpgradeStep {
-  const { way, renewal, options } = request;
-  const isLast = version === way.at(-1);
+  const { upgradePath, renewal, options } = request;
+  const isLast = version === upgradePath.at(-1);
 
   return {
     // only the last step keeps a downgrade possible
@@ -84,16 +90,16 @@ function stepTo(version: string, request: UpgradeRequest): UpgradeStep {
       if (isLast && !change.isEdit) return applyKeepingEmulation(run, applyRequest, options);
       return applyChange(run, applyRequest, change);
     },
-    tasks: addRolledBackChangeCheck(stepTasks(way, kubeletsSkip(version, request)), options),
-    renewal: version === way[0] ? renewal : undefined,
+    tasks: addRolledBackChangeCheck(stepTasks(upgradePath, kubeletsSkip(version, request)), options),
+    renewal: version === upgradePath[0] ? renewal : undefined,
     isLast,
   };
 }
 
 /** Kubelets skip the versions in between and are updated once at the end, unless they would fall too far behind. */
-function kubeletsSkip(version: string, { cluster, way }: UpgradeRequest): boolean {
+function kubeletsSkip(version: string, { cluster, upgradePath }: UpgradeRequest): boolean {
   const start = cluster.version.text;
-  const target = way.at(-1);
+  const target = upgradePath.at(-1);
   const isInBetween = version !== start && version !== target;
   return isInBetween && minorOf(target) - minorOf(start) <= MAX_KUBELET_SKEW;
 }
@@ -104,7 +110,7 @@ const minorOf = (version = ''): number => releaseOf(version)?.minor ?? 0;
 export function renewalOfFirstStep(
   workspace: Workspace,
   cluster: Cluster,
-  way: readonly string[],
+  upgradePath: readonly string[],
 ): Renewal | undefined {
-  return way[0] === cluster.version.text ? undefined : renewalOnUpgrade(workspace, cluster);
+  return upgradePath[0] === cluster.version.text ? undefined : renewalOnUpgrade(workspace, cluster);
 }

@@ -1,7 +1,11 @@
+/**
+ * The edits of the cluster file for `upgrade --to`, `--finish` and `--undo`. After a minor upgrade, Kubernetes emulates
+ * the previous version (spec.upgrade.from), so it can be undone until `--finish` ends the emulation.
+ */
+
 import type { Cluster } from '../../config/cluster.ts';
 import { withSpec } from '../../config/edit/edit-lists.ts';
 import { at } from '../../config/tree.ts';
-import type { ClusterOptions } from '../../directory/load/load-cluster.ts';
 import type { Workspace } from '../../directory/workspace.ts';
 import { inventoryOf } from '../../directory/write/certificates.ts';
 import { type OpenUpgrade, readOpenUpgrade } from '../../health/state/open-upgrade.ts';
@@ -15,16 +19,14 @@ import { suggest } from '../../util/advice.ts';
 import { BootstrapError, describeOrigin } from '../../util/errors.ts';
 import { isoSeconds, listed } from '../../util/text.ts';
 import { DAY_MS } from '../../util/time-units.ts';
-import { type ApplyClusterRequest, applyCluster, type PlanClusterRequest, planCluster } from '../apply/apply.ts';
+import type { ApplyClusterRequest } from '../apply/apply.ts';
 import { checkUpgrade, createUpgradeCheck } from '../apply/check/upgrade-checks.ts';
-import { createControlPlaneTask, updateControlPlane } from '../apply/control-plane/update.ts';
 import { editTasks, removeTask, replaceTask } from '../apply/edit-tasks.ts';
 import { APPLY } from '../apply/phases.ts';
 import { downloadAndInstallPackages, upgradeInstalledPackages } from '../apply/prepare/packages.ts';
 import type { ApplyResult } from '../apply/run-tasks.ts';
-import { definePhase, type NodeUpdateTask, type PhaseListBuilder, type Task } from '../apply/task.ts';
-import { applyChange, type Change, type ChangeInput, type CheckedChange, checkChange } from '../change-cluster-file.ts';
-import { nextUpgradeSteps } from './next-steps.ts';
+import type { PhaseListBuilder } from '../apply/task.ts';
+import { applyChange, type Change, type ChangeInput, type CheckedChange } from '../change-cluster-file.ts';
 
 /** The newest known releases of the minor version in the cluster file and of the next one, if they are newer. */
 export function versionsAhead({ version, upgradedFrom }: Pick<Cluster, 'version' | 'upgradedFrom'>) {
@@ -40,13 +42,14 @@ export function versionsAhead({ version, upgradedFrom }: Pick<Cluster, 'version'
 
 /**
  * The versions of an upgrade in several steps: the newest patch release of each minor version in between.
- * @param wanted `v1.37.4`, or `1.37` for its newest patch release
+ * @param requested `v1.37.4`, or `1.37` for its newest patch release
  * @throws BootstrapError `usage` if it is not a valid version, or older than the current one
  */
-export function upgradePathTo({ version, upgradedFrom }: Cluster, wanted: string): readonly string[] {
-  const [, minor] = /^v?1\.(\d{1,4})$/.exec(wanted) ?? [];
+export function upgradePathTo({ version, upgradedFrom }: Cluster, requested: string): readonly string[] {
+  const [, minor] = /^v?1\.(\d{1,4})$/.exec(requested) ?? [];
   const newest = minor === undefined ? undefined : newestPatch(Number(minor));
-  const to = packageVersionProblem(wanted) ?? parseVersion(newest === undefined ? wanted : `v1.${minor}.${newest}`);
+  const to =
+    packageVersionProblem(requested) ?? parseVersion(newest === undefined ? requested : `v1.${minor}.${newest}`);
   if ('error' in to) throw new BootstrapError('usage', `--to: ${to.error}`, to.hint ? { hint: to.hint } : {});
 
   if (to.minor < version.minor) {
@@ -89,9 +92,9 @@ export function upgradeTo({ cluster, current }: ChangeInput, to: string, allowsD
   let from = upgradedFrom;
   if (isNewMinor) from = allowsDowngrade ? version : undefined;
 
-  const said = version.text === to ? `Kubernetes is at ${to}` : `Kubernetes goes from ${version.text} to ${to}`;
+  const summary = version.text === to ? `Kubernetes is at ${to}` : `Kubernetes goes from ${version.text} to ${to}`;
   return {
-    ...versionChange({ cluster, current }, { kubernetesVersion: to, from: from?.text }, said),
+    ...versionChange({ cluster, current }, { kubernetesVersion: to, from: from?.text }, summary),
     endsEmulation: !allowsDowngrade,
   };
 }
@@ -125,13 +128,13 @@ export function finishAtNextApply(input: ChangeInput): Change {
     });
   rejectUnsoaked(input.cluster, upgradedAt);
 
-  const said = `the upgrade from ${upgradedFrom.text} to ${version.text} is finished`;
+  const summary = `the upgrade from ${upgradedFrom.text} to ${version.text} is finished`;
   const fields = { kubernetesVersion: version.text, from: undefined, finished: version.text };
-  return { ...versionChange(input, fields, said), endsEmulation: true };
+  return { ...versionChange(input, fields, summary), endsEmulation: true };
 }
 
 /** @param since when the upgrade started; nothing is rejected if that is unknown */
-function rejectUnsoaked({ version, upgradeSoak }: Cluster, since: number | undefined): void {
+export function rejectUnsoaked({ version, upgradeSoak }: Cluster, since: number | undefined): void {
   if (!upgradeSoak || since === undefined || since + upgradeSoak <= Date.now()) return;
   const message = `the upgrade to ${version.text} cannot be finished before ${isoSeconds(since + upgradeSoak)} (spec.upgrade.soak)`;
   const hint = 'run the same command then, or set a shorter time in the cluster file';
@@ -147,8 +150,8 @@ export function undoUpgrade(input: ChangeInput, onNodes?: OpenUpgrade): Change {
   const { version, upgradedFrom } = input.cluster;
   const from = upgradedFrom?.text ?? onNodes?.from;
   if (!from) throw noUpgradeError();
-  const said = `Kubernetes goes back from ${version.text} to ${from}`;
-  return versionChange(input, { kubernetesVersion: from, from: undefined }, said);
+  const summary = `Kubernetes goes back from ${version.text} to ${from}`;
+  return versionChange(input, { kubernetesVersion: from, from: undefined }, summary);
 }
 
 /** Like `undoUpgrade`, without connecting to the nodes. */
@@ -194,10 +197,10 @@ interface VersionFields {
 }
 
 /** The edit that sets these fields in the cluster file. */
-function versionChange(
+export function versionChange(
   { cluster, current }: Pick<ChangeInput, 'cluster' | 'current'>,
   { kubernetesVersion, from, finished, since = from === undefined ? undefined : Date.now() }: VersionFields,
-  said: string,
+  summary: string,
 ): Change {
   const { upgradedFrom, version } = cluster;
   const given = versionOption(cluster);
@@ -213,31 +216,15 @@ function versionChange(
   };
   return {
     text: isSame ? current.text : withSpec(current, fields),
-    said,
+    summary,
     data: { kubernetesVersion, from: from ?? null },
     nodes: undefined,
   };
 }
 
-/** Adds the emulation that `upgrade --to` would have kept, if the user has changed the minor version in the cluster file directly. */
-function keepEmulation({ cluster, current }: ChangeInput, { from, since }: OpenUpgrade): Change {
-  const said = `a downgrade to ${from} stays possible until ${suggest('bootstrap upgrade --finish')}`;
-  return versionChange({ cluster, current }, { kubernetesVersion: cluster.version.text, from, since }, said);
-}
-
 /** The version or upgrade field, if it comes from a command-line option instead of the cluster file. */
 export const versionOption = ({ spec }: Pick<Cluster, 'spec'>) =>
   [at(spec, ['kubernetesVersion']), at(spec, ['upgrade'])].find((tree) => tree?.origin.kind === 'option');
-
-/**
- * The error if the emulation is missing in the cluster file, and must not be added now.
- * @param consequence what is not possible
- */
-function noDowngradeError({ from }: OpenUpgrade, consequence: string): BootstrapError {
-  const message = `with this cluster file, the upgrade from ${from} can no longer be undone, so ${consequence}`;
-  const hint = `first add \`upgrade: {from: ${from}}\` to spec in the cluster file; ${suggest('bootstrap upgrade --to')} does this automatically`;
-  return new BootstrapError('refused', message, { hint });
-}
 
 /** The tasks of `apply` without package updates: for the versions in between, and for `--undo`. */
 export const WITHOUT_PACKAGES = editTasks(
@@ -247,119 +234,10 @@ export const WITHOUT_PACKAGES = editTasks(
 );
 
 /** The tasks of each step of an upgrade: the first step already checks the machines for the last version. */
-export function stepTasks(way: readonly string[], keepsPackages: boolean): PhaseListBuilder {
-  const last = parseVersion(way.at(-1) ?? '');
+export function stepTasks(upgradePath: readonly string[], keepsPackages: boolean): PhaseListBuilder {
+  const last = parseVersion(upgradePath.at(-1) ?? '');
   const checks = 'error' in last ? checkUpgrade : createUpgradeCheck(last);
   return editTasks(keepsPackages ? WITHOUT_PACKAGES : APPLY, replaceTask(checkUpgrade, checks));
-}
-
-/** The plan would end the emulation of the previous minor version, which the cluster file does not ask for. */
-class EmulationEnds extends Error {
-  readonly end: OpenUpgrade;
-
-  constructor(end: OpenUpgrade) {
-    super(`the plan ends the emulation of ${end.from}`);
-    this.end = end;
-  }
-}
-
-const updateWithoutEmulationEnd = createControlPlaneTask({
-  onEmulationEnd: ({ from }) => {
-    throw new EmulationEnds({ from, since: Date.now() });
-  },
-});
-
-/** If the upgrade has started in an earlier run, only the revisions of the nodes have its time and the previous patch release. */
-const updateUnlessEmulationEnds: NodeUpdateTask = {
-  planNodes: (input) =>
-    updateWithoutEmulationEnd.planNodes(input).catch(async (error: unknown) => {
-      const end = emulationEndIn(error);
-      throw new EmulationEnds((await readOpenUpgrade(input.connections.controlPlane)) ?? end);
-    }),
-};
-
-/** For spec.upgrade.finished: the new version must have run on all control-plane nodes, and for long enough. */
-const rejectEarlyFinish: Task = async ({ config: { cluster }, controlPlane, connections }) => {
-  const mustSoak = controlPlane?.plan.emulationEnd && cluster.upgradeSoak > 0;
-  // spec.upgrade.since may be left from an earlier upgrade
-  const since = mustSoak ? (await readOpenUpgrade(connections.controlPlane))?.since : undefined;
-  return {
-    check: (plan) => {
-      rejectUntried(cluster, 'apply it without spec.upgrade.finished first')(plan);
-      rejectUnsoaked(cluster, since);
-    },
-  };
-};
-
-/** Protects against a manual edit of the version that would make a downgrade impossible: planning then throws `EmulationEnds`. */
-const guardEmulation =
-  (tasks: PhaseListBuilder): PhaseListBuilder =>
-  (cluster) => {
-    if (cluster.isUpgradeFinished) return [definePhase('check', [rejectEarlyFinish]), ...tasks(cluster)];
-    // a version from a command-line option cannot be kept in the cluster file
-    if (versionOption(cluster)) return tasks(cluster);
-    return editTasks(tasks, replaceTask(updateControlPlane, updateUnlessEmulationEnds))(cluster);
-  };
-
-/** Rethrows any error except `EmulationEnds`. After that one, no node has changed, and the caller can retry with the emulation. */
-function emulationEndIn(error: unknown): OpenUpgrade {
-  if (error instanceof EmulationEnds) return error.end;
-  throw error;
-}
-
-/**
- * Applies the cluster file, and keeps the downgrade to the previous minor version possible.
- * @param options with which the cluster file was read
- */
-export async function applyKeepingEmulation(
-  run: Run,
-  request: ApplyClusterRequest,
-  options: ClusterOptions,
-): Promise<ApplyResult> {
-  const { cluster } = request.config;
-  const noteNextSteps = (from: string | undefined) => {
-    if (request.frozen && from) run.note(nextUpgradeSteps(cluster, from));
-  };
-
-  try {
-    const applied = await applyCluster(run, { ...request, tasks: guardEmulation(request.tasks) });
-    noteNextSteps(cluster.upgradedFrom?.text);
-    return applied;
-  } catch (error) {
-    const end = emulationEndIn(error);
-    const change = await checkChange(request.workspace, options, (input) => keepEmulation(input, end));
-    const { config } = change;
-    if (!request.frozen) return applyChange(run, { ...request, config }, change);
-
-    // --frozen must not write the cluster file, so the edit applies only in memory
-    const applied = await applyCluster(run, { ...request, config });
-    noteNextSteps(end.from);
-    return applied;
-  }
-}
-
-/**
- * Plans what `applyKeepingEmulation` would do.
- * @param options `out` is the file to which the plan will be saved
- */
-export async function planKeepingEmulation(
-  run: Run,
-  request: PlanClusterRequest,
-  options: ClusterOptions & { readonly out?: string | undefined },
-): ReturnType<typeof planCluster> {
-  try {
-    return await planCluster(run, { ...request, tasks: guardEmulation(request.tasks) });
-  } catch (error) {
-    const end = emulationEndIn(error);
-    // `apply` would edit the cluster file first, but a saved plan is only valid for the current one
-    if (options.out !== undefined) throw noDowngradeError(end, 'this plan cannot be saved');
-
-    const { config, current, said } = await checkChange(request.workspace, options, (input) =>
-      keepEmulation(input, end),
-    );
-    run.note(request.frozen ? nextUpgradeSteps(request.config.cluster, end.from) : `${current.shown}: ${said}`);
-    return planCluster(run, { ...request, config });
-  }
 }
 
 /** Applies `--finish`. */
@@ -373,7 +251,7 @@ export const applyUndo: typeof applyChange = (run, request, change) =>
   applyChange(run, { ...request, command: UNDO }, change);
 
 /** Rejects the end of the emulation while the new minor version does not run on all control-plane nodes. */
-const rejectUntried =
+export const rejectUntried =
   ({ version }: Cluster, hint: string) =>
   ({ emulationEnd }: Plan): void => {
     if (!emulationEnd?.untried.length) return;

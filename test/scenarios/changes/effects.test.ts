@@ -11,10 +11,10 @@ import type { JsonMap } from '../../world/json.ts';
 import type { World } from '../../world/world.ts';
 
 /** Reads a part of the running cluster as text. */
-type Look = (world: World) => Promise<string>;
+type Probe = (world: World) => Promise<string>;
 
 const object =
-  (path: string): Look =>
+  (path: string): Probe =>
   async (world) =>
     (await world.api('cp1').request(`/api/v1/${path}`)).text;
 
@@ -22,7 +22,7 @@ const object =
 const pod = (component: string) => object(`namespaces/kube-system/pods/${component}-cp1`);
 
 const certificate =
-  (server: keyof NodePorts, part: (served: PeerCertificate) => unknown = (it) => it.subjectaltname): Look =>
+  (server: keyof NodePorts, part: (served: PeerCertificate) => unknown = (it) => it.subjectaltname): Probe =>
   (world) =>
     new Promise((resolve, reject) => {
       const socket = connect({ host: '127.0.0.1', port: world.ports('cp1')[server], rejectUnauthorized: false }, () => {
@@ -51,7 +51,7 @@ const CHANGED: JsonMap = {
 };
 
 /** For each changed field: text that the cluster shows only afterwards. */
-const EFFECTS: readonly (readonly [field: string, look: Look, text: string])[] = [
+const EFFECTS: readonly (readonly [field: string, probe: Probe, text: string])[] = [
   ['metadata.name', pod('kube-controller-manager'), '--cluster-name=other'],
   ['spec.nodes[].hostname', certificate('kubelet'), 'cp1.example.com'],
   ['spec.nodes[].providerID', object('nodes/cp1'), '"providerID":"fake://1"'],
@@ -73,7 +73,7 @@ describe.runIf(needTool('etcd') && needTool('sshd') && needTool('openssl'))(
   () => {
     const given = sharedWorld(1);
     const shown = async () => {
-      const texts = await Promise.all(EFFECTS.map(([, look]) => look(given())));
+      const texts = await Promise.all(EFFECTS.map(([, probe]) => probe(given())));
       return EFFECTS.filter(([, , text], i) => texts[i]?.includes(text)).map(([field]) => field);
     };
     let warnings = '';

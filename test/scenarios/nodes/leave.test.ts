@@ -58,14 +58,14 @@ w1  worker  10.250.0.101  -  v1.36.2  Ready
     test('can resume the removal of a node that is no longer in the cluster file', () => {
       const { host, port, user, identityFile } = given().node('w1').sshd;
       const ssh = Object.entries({ host, port, user, identityFile, configFile: `ssh_config-${port}` });
-      const way = [
+      const sshOptions = [
         '--address',
         '10.250.0.101',
         ...ssh.flatMap(([key, value]) => ['--set', `spec.ssh.${key}=${value}`]),
       ];
       expect(run(given().dir, ['reset', '--node', 'w1', '--yes'], { status: 64 }).stderr).toContain('--address 10.');
-      expect(ok('reset', '--node', 'w1', '--yes', ...way).stdout).toBe('nothing to remove on w1\n');
-      expect(ok('nodes', 'remove', 'w1', '--yes', ...way).stdout).toMatch(/^nothing to do/);
+      expect(ok('reset', '--node', 'w1', '--yes', ...sshOptions).stdout).toBe('nothing to remove on w1\n');
+      expect(ok('nodes', 'remove', 'w1', '--yes', ...sshOptions).stdout).toMatch(/^nothing to do/);
     });
 
     test('rejects other cluster directories', () => {

@@ -15,7 +15,7 @@ const hasTools = needTool('etcd') && needTool('sshd') && needTool('openssl');
 const NEXT = 'v1.37.4';
 const SINGLE = { profiles: [], nodes: { cp2: null, cp3: null } };
 
-const said = (world: World, command: string, status: number, env = {}) => {
+const outputOf = (world: World, command: string, status: number, env = {}) => {
   const { stdout, stderr } = run(world.dir, command.split(' '), { status, env });
   return `${stderr}${stdout}`.replace(/\s+/g, ' ');
 };
@@ -33,7 +33,7 @@ const stateOf = (world: World, names = world.names) => ({
 /** Runs a command that must stop before its first change. @returns its output */
 function refused(world: World, command: string, names = world.names) {
   const before = stateOf(world, names);
-  const output = said(world, command, 76);
+  const output = outputOf(world, command, 76);
   expect(output).toContain('--accept-losses');
   expect(stateOf(world, names)).toEqual(before);
   return output;
@@ -69,7 +69,7 @@ describe.runIf(hasTools && canMount())('a cluster of three nodes and a worker', 
     const world = given();
     await world.host('w1');
     world.clusterFile();
-    said(world, 'apply --yes', 0);
+    outputOf(world, 'apply --yes', 0);
     await mark(world, 'a');
   });
 
@@ -90,10 +90,10 @@ describe.runIf(hasTools && canMount())('a cluster of three nodes and a worker', 
   test('with a full disk, refuses to start a rotation, but renews the certificates', () => {
     const world = given();
     fillDisk(world);
-    said(world, 'apply --yes', 0);
+    outputOf(world, 'apply --yes', 0);
     expect(refused(world, 'certs rotate-ca etcd --apply --yes', ALL)).toContain('no snapshot');
-    said(world, 'certs rotate-ca etcd --apply --rollback --yes', 0);
-    said(world, 'certs renew --apply --yes', 0);
+    outputOf(world, 'certs rotate-ca etcd --apply --rollback --yes', 0);
+    outputOf(world, 'certs renew --apply --yes', 0);
   });
 
   test.for([
@@ -109,18 +109,18 @@ describe.runIf(hasTools && canMount())('a cluster of three nodes and a worker', 
       async () => void (await world.api().request(`/api/v1/persistentvolumes/${node}`, { method: 'DELETE' })),
     );
     const isEdited = command.startsWith('apply');
-    if (isEdited) said(world, 'nodes remove w1 --no-apply', 0);
+    if (isEdited) outputOf(world, 'nodes remove w1 --no-apply', 0);
     onTestFinished(() => void world.clusterFile());
 
     expect(refused(world, command, ALL)).toContain(`${node} has the only copy of the claim shop/db-${node}`);
     expect(await hasNode(world, node)).toBe(true);
-    if (isEdited) expect(said(world, 'plan', 2)).toContain('this change needs --accept-losses');
+    if (isEdited) expect(outputOf(world, 'plan', 2)).toContain('this change needs --accept-losses');
   });
 
   test('removes the worker with its volume once the loss is accepted', async () => {
     const world = given();
     await addLocalVolume(world, 'w1');
-    said(world, 'nodes remove w1 --yes --accept-losses', 0);
+    outputOf(world, 'nodes remove w1 --yes --accept-losses', 0);
     expect(await hasNode(world, 'w1')).toBe(false);
   });
 
@@ -128,19 +128,19 @@ describe.runIf(hasTools && canMount())('a cluster of three nodes and a worker', 
     const world = given();
     fillDisk(world);
     world.clusterFile(SINGLE);
-    said(world, 'nodes remove w1 --no-apply', 0);
-    said(world, 'render', 0);
-    const output = said(world, 'apply --yes --frozen', 0);
+    outputOf(world, 'nodes remove w1 --no-apply', 0);
+    outputOf(world, 'render', 0);
+    const output = outputOf(world, 'apply --yes --frozen', 0);
     const [source = ''] = /cp1:\/var\/lib\/bootstrap-snapshots\/\S+/.exec(output) ?? [];
-    expect(said(world, 'etcd snapshots', 0)).toContain(source);
+    expect(outputOf(world, 'etcd snapshots', 0)).toContain(source);
     expect(world.node('cp1').read(source.slice(4))).toContain('mark-a');
 
     // without their entries, the old machines are looked for with the SSH settings of cp1, which must keep running
     expect(output).toContain('the old machine of cp2 was not found');
     await mark(world, 'b');
 
-    said(world, 'reset --all --confirm kubernetes --accept-losses', 0);
-    expect(said(world, 'etcd snapshots', 0)).toContain(source);
+    outputOf(world, 'reset --all --confirm kubernetes --accept-losses', 0);
+    expect(outputOf(world, 'etcd snapshots', 0)).toContain(source);
   });
 });
 
@@ -150,17 +150,17 @@ describe.runIf(hasTools)('a control-plane machine that is removed', { timeout: T
   test('starts its kubelet at boot again if a recovery takes it back', async () => {
     const world = given();
     world.clusterFile({ profiles: [] });
-    said(world, 'apply --yes', 0);
-    said(world, 'nodes remove cp2 cp3 --yes', 0);
+    outputOf(world, 'apply --yes', 0);
+    outputOf(world, 'nodes remove cp2 cp3 --yes', 0);
     world.clusterFile({ profiles: [] });
-    said(world, 'recover --yes', 0);
+    outputOf(world, 'recover --yes', 0);
     for (const name of world.names)
       expect(await world.node(name).ssh('systemctl is-enabled kubelet || :')).toBe('enabled\n');
   });
 
   test('runs no pods and no kubelet, also after a reboot, and can be reset', async () => {
     const world = given();
-    said(world, 'nodes remove cp2 cp3 --yes', 0);
+    outputOf(world, 'nodes remove cp2 cp3 --yes', 0);
     const running = () => Object.values(alive(world, 'cp3').pods).filter(Boolean);
     expect(running()).toEqual([]);
 
@@ -172,7 +172,7 @@ describe.runIf(hasTools)('a control-plane machine that is removed', { timeout: T
     const { host, port, user, identityFile } = world.node('cp3').sshd;
     const ssh = Object.entries({ host, port, user, identityFile, configFile: `ssh_config-${port}` });
     const options = ssh.map(([field, value]) => `--set spec.ssh.${field}=${value}`).join(' ');
-    said(world, `reset --node cp3 --address 10.250.0.13 --yes ${options}`, 0);
+    outputOf(world, `reset --node cp3 --address 10.250.0.13 --yes ${options}`, 0);
     expect(existsSync(join(world.node('cp3').root, 'var/lib/etcd/member'))).toBe(false);
   });
 });
@@ -195,8 +195,8 @@ describe.runIf(hasTools && hasBucketTools() && canMount())('a node with a bucket
     const world = given();
     etcd = bucket.connect(world, 'losses', { isCreateOnly: false });
     world.clusterFile({ etcd });
-    said(world, 'render', 0);
-    said(world, 'apply --yes --frozen', 0);
+    outputOf(world, 'render', 0);
+    outputOf(world, 'apply --yes --frozen', 0);
     await backUp(world, 'a');
   });
 
@@ -209,10 +209,10 @@ describe.runIf(hasTools && hasBucketTools() && canMount())('a node with a bucket
 
   test('finishes an upgrade only with a snapshot', async () => {
     const world = given();
-    said(world, `upgrade --to ${NEXT} --yes`, 0);
+    outputOf(world, `upgrade --to ${NEXT} --yes`, 0);
     fillDisk(world);
     expect(refused(world, 'upgrade --finish --yes')).toContain('no snapshot');
-    expect(said(world, 'upgrade --finish --yes --accept-losses', 0)).toContain('warning: no snapshot');
+    expect(outputOf(world, 'upgrade --finish --yes --accept-losses', 0)).toContain('warning: no snapshot');
   });
 
   test('does not restore older data because the bucket cannot be read', async () => {
@@ -222,9 +222,9 @@ describe.runIf(hasTools && hasBucketTools() && canMount())('a node with a bucket
     rmSync(join(world.node('cp1').root, 'var/backups'), { recursive: true });
     await damage([world.node('cp1')]);
 
-    const [, advice = ''] = /`bootstrap (recover --from \S+)`/.exec(said(world, 'recover --yes', 76)) ?? [];
+    const [, advice = ''] = /`bootstrap (recover --from \S+)`/.exec(outputOf(world, 'recover --yes', 76)) ?? [];
     expect(advice).toContain('snapshots/automatic/');
-    said(world, 'recover --yes', 0, bucket.env());
+    outputOf(world, 'recover --yes', 0, bucket.env());
     expect(await marksOn(world)).toEqual(['a', 'b']);
   });
 
@@ -233,33 +233,33 @@ describe.runIf(hasTools && hasBucketTools() && canMount())('a node with a bucket
     await loseMachine(world);
     rmSync(join(world.dir, 'snapshots'), { recursive: true });
 
-    expect(said(world, 'apply --yes', 76, bucket.env())).toMatch(/such as s3:.*run `bootstrap recover`/);
+    expect(outputOf(world, 'apply --yes', 76, bucket.env())).toMatch(/such as s3:.*run `bootstrap recover`/);
     for (const command of ['apply --yes', 'apply --yes --frozen'])
       expect(refused(world, command)).toMatch(/has changed an earlier one.*run `bootstrap recover`/);
 
     // a reset that reaches no machine gives nothing up
     await world.node('cp1').kill();
-    said(world, 'reset --all --skip-unreachable --confirm kubernetes', 69);
+    outputOf(world, 'reset --all --skip-unreachable --confirm kubernetes', 69);
     await world.node('cp1').start();
     // a pipeline has only the mark in the bucket, and a cluster of an earlier release only this file
     rmSync(join(world.dir, '.bootstrap-version'));
     expect(refused(world, 'apply --yes')).toContain('has uploaded its backups');
 
-    said(world, 'recover --yes', 0, bucket.env());
+    outputOf(world, 'recover --yes', 0, bucket.env());
     expect(await marksOn(world)).toEqual(['a', 'b']);
   });
 
   test('is created again after `reset` without a flag, but not after the next loss', async () => {
     const world = given();
-    said(world, 'reset --all --confirm kubernetes', 0);
+    outputOf(world, 'reset --all --confirm kubernetes', 0);
     expect(readdirSync(join(world.dir, 'snapshots/automatic'))).not.toEqual([]);
-    said(world, 'apply --yes', 0);
+    outputOf(world, 'apply --yes', 0);
     expect(await marksOn(world)).toEqual([]);
 
     await backUp(world, 'c');
     await loseMachine(world);
     refused(world, 'apply --yes');
-    said(world, 'apply --yes --accept-losses', 0);
+    outputOf(world, 'apply --yes --accept-losses', 0);
     expect(await marksOn(world)).toEqual([]);
   });
 });

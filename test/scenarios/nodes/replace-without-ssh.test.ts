@@ -25,7 +25,7 @@ describe.runIf(needTool('etcd') && needTool('sshd') && needTool('openssl') && ne
   () => {
     const given = sharedWorld(3);
     const bootstrap = (command: string, status = 0, dir = given().dir) => run(dir, command.split(' '), { status });
-    const said = (command: string, status = 0, dir = given().dir) => {
+    const outputOf = (command: string, status = 0, dir = given().dir) => {
       const { stdout, stderr } = bootstrap(command, status, dir);
       return `${stderr}${stdout}`.replace(/\s+/g, ' ');
     };
@@ -59,12 +59,12 @@ describe.runIf(needTool('etcd') && needTool('sshd') && needTool('openssl') && ne
       for (const name of world.names) await createMachine(name);
       bootstrap('apply --objects --yes');
       await eventually('all pods are ready', async () => (await readyPods(world)).length === 12);
-      const text = said('status', 2);
+      const text = outputOf('status', 2);
       expect(text.match(/what to do|check that sshd/g)).toHaveLength(2);
       expect(run(world.dir, /`bootstrap (.*?)`/.exec(text)?.[1]?.split(' ') ?? []).stdout).toContain(
         '3 of 3 members healthy',
       );
-      expect(said('nodes replace cp2 --yes', 69)).toContain('add --user-data');
+      expect(outputOf('nodes replace cp2 --yes', 69)).toContain('add --user-data');
     });
 
     test('`etcd snapshot` saves a snapshot that etcdctl restores', () => {
@@ -81,27 +81,29 @@ describe.runIf(needTool('etcd') && needTool('sshd') && needTool('openssl') && ne
       const state = () => [memberList(), readFileSync(file, 'utf8'), isRecorded()];
       const before = state();
       const replace = 'nodes replace cp2 --user-data --provider-id test://new';
-      expect(said(`${replace} --dry-run`, 2)).toContain(
+      expect(outputOf(`${replace} --dry-run`, 2)).toContain(
         'drain cp2 - permanently remove its etcd member, which is healthy',
       );
-      expect(said(replace, 64)).toContain('must be confirmed');
-      expect(said(`${replace} --yes --gate false`, 76)).toContain('false exited');
-      expect(said(`${replace} --yes --set spec.apiServer.extraArgs.etcd-prefix=/other`, 76)).toContain('would break');
-      expect(said(`${replace} --yes --set spec.encryption.resources=[secrets,configmaps]`, 76)).toMatch(
+      expect(outputOf(replace, 64)).toContain('must be confirmed');
+      expect(outputOf(`${replace} --yes --gate false`, 76)).toContain('false exited');
+      expect(outputOf(`${replace} --yes --set spec.apiServer.extraArgs.etcd-prefix=/other`, 76)).toContain(
+        'would break',
+      );
+      expect(outputOf(`${replace} --yes --set spec.encryption.resources=[secrets,configmaps]`, 76)).toMatch(
         /differ from those that were last applied.*have stored no configmaps/,
       );
-      expect(said(`${replace} --yes --set spec.etcd.local.extraArgs.quota-backend-bytes=4096`, 76)).toContain(
+      expect(outputOf(`${replace} --yes --set spec.etcd.local.extraArgs.quota-backend-bytes=4096`, 76)).toContain(
         'would accept no writes',
       );
       writeFileSync(join(given().dir, 'large.sh'), `#!/bin/sh\n# ${randomBytes(6000).toString('base64')}\n`);
       expect(
-        said(`${replace} --yes --set spec.userData.provider=aws --set spec.userData.merge=[large.sh]`, 65),
+        outputOf(`${replace} --yes --set spec.userData.provider=aws --set spec.userData.merge=[large.sh]`, 65),
       ).toMatch(/nothing was changed: cp2: .* more than the limit of AWS.*spec.userData.s3/);
       const bucket = '--set spec.userData.s3.endpoint=https://127.0.0.1:1 --set spec.userData.s3.bucket=shop';
-      expect(said(`${replace} --yes ${bucket}`, 64)).toContain('AWS_ACCESS_KEY_ID');
+      expect(outputOf(`${replace} --yes ${bucket}`, 64)).toContain('AWS_ACCESS_KEY_ID');
       const folder = join(given().dir, 'snapshots/automatic');
       writeFileSync(folder, '');
-      expect(said(`${replace} --yes`, 76)).toContain('snapshots/automatic');
+      expect(outputOf(`${replace} --yes`, 76)).toContain('snapshots/automatic');
       rmSync(folder);
       expect(state()).toEqual(before);
     });
@@ -111,7 +113,7 @@ describe.runIf(needTool('etcd') && needTool('sshd') && needTool('openssl') && ne
         ...NO_SSH,
         nodes: { ...NO_SSH.nodes, cp2: { ssh: { port: 1 }, providerID: 'test://old' } },
       });
-      expect(said('nodes replace cp2 --user-data --dry-run', 2)).toMatch(/ - [^+]*providerID\W+test:..old/);
+      expect(outputOf('nodes replace cp2 --user-data --dry-run', 2)).toMatch(/ - [^+]*providerID\W+test:..old/);
       given().clusterFile(NO_SSH);
     });
 
@@ -134,7 +136,7 @@ describe.runIf(needTool('etcd') && needTool('sshd') && needTool('openssl') && ne
       given().clusterFile(ENCRYPTED);
       await whileCopyRuns('nodes reboot cp1', () => {
         given().clusterFile(NO_SSH);
-        expect(said('nodes replace cp2 --user-data --yes', 75)).toContain('nodes reboot');
+        expect(outputOf('nodes replace cp2 --user-data --yes', 75)).toContain('nodes reboot');
       });
     });
 
@@ -158,12 +160,12 @@ describe.runIf(needTool('etcd') && needTool('sshd') && needTool('openssl') && ne
       expect(causes('status --kubeconfig admin.conf')).toMatchObject([
         { node: 'cp2', hint: expect.stringContaining(advice) },
       ]);
-      expect(said('apply --objects --yes')).toMatch(
+      expect(outputOf('apply --objects --yes')).toMatch(
         new RegExp(`warning: the control-plane node cp2 is down.*${advice}`),
       );
       // as a cloud controller would
       await world.api('cp1').request('/api/v1/nodes/cp2', { method: 'DELETE' });
-      expect(said('apply --objects --yes --timeout 1s', 1)).toContain('the control-plane node cp2 is down');
+      expect(outputOf('apply --objects --yes --timeout 1s', 1)).toContain('the control-plane node cp2 is down');
       world.clusterFile(ENCRYPTED);
       expect(causes('status')).toMatchObject([
         { node: 'cp2', hint: expect.stringMatching(/findmnt.*`bootstrap nodes replace cp2`/) },
@@ -181,13 +183,15 @@ describe.runIf(needTool('etcd') && needTool('sshd') && needTool('openssl') && ne
       const { stderr } = await killed.ended;
       expect(members(), stderr).not.toContain('cp2');
       expect(readdirSync(join(dir, 'snapshots/automatic'))).toContainEqual(expect.stringMatching(/\.db$/));
-      expect(said('nodes replace cp3 --user-data --yes', 76)).toContain('the replacement of cp2 is not finished');
-      expect(said('nodes replace cp2 --user-data --yes --trust-cluster-file', 76, copy)).toContain('out of date');
+      expect(outputOf('nodes replace cp3 --user-data --yes', 76)).toContain('the replacement of cp2 is not finished');
+      expect(outputOf('nodes replace cp2 --user-data --yes --trust-cluster-file', 76, copy)).toContain('out of date');
       bootstrap('nodes replace cp2 --user-data --yes');
       const prepared = memberList();
-      expect(said('nodes replace cp2 --user-data --yes')).toContain('`bootstrap user-data --node cp2`');
-      expect(said('user-data --node cp2')).toContain('finish the replacement: bootstrap apply --objects');
-      expect(said('apply --objects --yes --timeout 1s', 1)).toContain('waiting for etcd to start on the new machine');
+      expect(outputOf('nodes replace cp2 --user-data --yes')).toContain('`bootstrap user-data --node cp2`');
+      expect(outputOf('user-data --node cp2')).toContain('finish the replacement: bootstrap apply --objects');
+      expect(outputOf('apply --objects --yes --timeout 1s', 1)).toContain(
+        'waiting for etcd to start on the new machine',
+      );
       expect([memberList(), members()]).toEqual([prepared, ['cp1', 'cp3', 'learner']]);
     });
 
@@ -195,16 +199,16 @@ describe.runIf(needTool('etcd') && needTool('sshd') && needTool('openssl') && ne
       const addons = join(given().dir, 'addons');
       mkdirSync(addons);
       writeFileSync(join(addons, 'shop.yaml'), 'apiVersion: v1\nkind: Namespace\nmetadata: {name: shop}\n');
-      expect(said('apply --objects --yes --timeout 1s', 1)).toContain('error: the new machine of cp2 is not ready');
+      expect(outputOf('apply --objects --yes --timeout 1s', 1)).toContain('error: the new machine of cp2 is not ready');
       expect(await given().api('cp1').request('/api/v1/namespaces/shop')).toMatchObject({ status: 200 });
     });
 
     test('a new machine that is lost before it votes is not promoted, and gets a new learner', async () => {
       await createMachine('cp2');
       await eventually('the learner has started', () => memberList().includes('cp2'));
-      expect(said('nodes replace cp2 --user-data --yes')).toContain('The new machine of cp2 is running');
+      expect(outputOf('nodes replace cp2 --user-data --yes')).toContain('The new machine of cp2 is running');
       await given().node('cp2').kill();
-      expect(said('apply --objects --yes --timeout 1s', 1)).toContain('to connect to the leader again');
+      expect(outputOf('apply --objects --yes --timeout 1s', 1)).toContain('to connect to the leader again');
       bootstrap('nodes replace cp2 --user-data --yes');
       expect(memberList()).toContain('unstarted');
     });
@@ -225,7 +229,7 @@ describe.runIf(needTool('etcd') && needTool('sshd') && needTool('openssl') && ne
       const userData = readFileSync(join(given().dir, file), 'utf8');
       expect(firstBoot(userData)).toBe('installed');
       await createMachine('cp2');
-      expect(said('apply --objects --yes')).toContain('the replacement is finished');
+      expect(outputOf('apply --objects --yes')).toContain('the replacement is finished');
       expect([members(), isRecorded()]).toEqual([given().names, false]);
       expect(await readyPods(given(), 'cp2')).toHaveLength(12);
       expect(firstBoot(userData)).toContain(
@@ -240,7 +244,7 @@ describe.runIf(needTool('etcd') && needTool('sshd') && needTool('openssl') && ne
       cpSync(current, `${given().dir}-etcd`, { recursive: true });
       rmSync(join(current, 'server.crt'));
       bootstrap('render');
-      expect(said('apply --objects --yes', 1)).toContain('its user-data was outdated: the certificate of etcd');
+      expect(outputOf('apply --objects --yes', 1)).toContain('its user-data was outdated: the certificate of etcd');
       cpSync(`${given().dir}-etcd`, current, { recursive: true });
     });
 
@@ -256,13 +260,13 @@ describe.runIf(needTool('etcd') && needTool('sshd') && needTool('openssl') && ne
 
     test('no rollback starts while another copy of the directory prepares a replacement', async () => {
       await whileCopyRuns('nodes replace cp2 --user-data', () => {
-        expect(said('rollback --node cp1 --to 1 --yes', 75)).toContain('nodes replace');
+        expect(outputOf('rollback --node cp1 --to 1 --yes', 75)).toContain('nodes replace');
       });
     });
 
     test('`nodes replace` over SSH adds the old machine again', () => {
       bootstrap('nodes replace cp3 --user-data --yes');
-      expect(said('apply --yes', 76)).toContain('`bootstrap nodes replace cp3`');
+      expect(outputOf('apply --yes', 76)).toContain('`bootstrap nodes replace cp3`');
       bootstrap('nodes replace cp3 --yes');
       expect([members(), isRecorded()]).toEqual([given().names, false]);
     });

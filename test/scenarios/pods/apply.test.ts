@@ -66,16 +66,16 @@ describe.runIf(needTool('etcd') && needTool('sshd') && needTool('openssl'))(
         env: { ...process.env, TERM: 'xterm' },
         stdio: ['pipe', 'pipe', 'ignore'],
       });
-      let said = '';
+      let output = '';
       child.stdout.setEncoding('utf8').on('data', (text: string) => {
-        const hadAsked = said.includes('Continue?');
-        said += text;
-        if (!hadAsked && said.includes('Continue?')) child.stdin.write('n');
+        const hadAsked = output.includes('Continue?');
+        output += text;
+        if (!hadAsked && output.includes('Continue?')) child.stdin.write('n');
       });
       await once(child, 'close');
-      expect(child.exitCode, said).toBe(130);
-      expect(said).toContain('default/static-web starts: its manifest is new');
-      expect(said).toContain('Nothing was changed.');
+      expect(child.exitCode, output).toBe(130);
+      expect(output).toContain('default/static-web starts: its manifest is new');
+      expect(output).toContain('Nothing was changed.');
       expect(snapshot(given().dir)).toEqual(files);
     });
 

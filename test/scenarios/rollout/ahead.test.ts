@@ -24,9 +24,9 @@ describe.runIf(needTool('etcd') && needTool('sshd') && needTool('openssl'))(
       takePort('cp1');
       const planned = run(world.dir, ['plan'], { status: 2 });
       const { stderr } = run(world.dir, ['apply', '--yes'], { status: 76 });
-      for (const said of [planned.stderr, stderr]) {
-        expect(said).toContain(`cp1: port ${world.ports('cp1').apiServer} is already in use: \`ss -ltnp\``);
-        expect(said).toMatch(/cp2: swap is enabled, .*: run `swapoff -a`.*, or `bootstrap preflight --fix`/);
+      for (const output of [planned.stderr, stderr]) {
+        expect(output).toContain(`cp1: port ${world.ports('cp1').apiServer} is already in use: \`ss -ltnp\``);
+        expect(output).toMatch(/cp2: swap is enabled, .*: run `swapoff -a`.*, or `bootstrap preflight --fix`/);
       }
       expect(stderr).toMatch(
         /error: these problems prevent the change, so nothing was changed:\n(?:.*\n)+.*`bootstrap apply --force`/,

@@ -31,10 +31,12 @@ test.runIf(needTool('etcd') && needTool('sshd') && needTool('openssl'))(
     const applied = (what: string) => {
       const left = world.names.filter((name) => !names.now.includes(name));
       world.clusterFile({ nodes: Object.fromEntries(left.map((name) => [name, null])) });
-      const said = (args: readonly string[]) => run(world.dir, args, { status: 0 }).stdout;
-      said(['apply', '--yes']);
-      expect(said(['plan']), what).toContain('nothing to do');
-      expect(said(['status']), what).toContain(names.now.length === 1 ? 'No problems found' : `${names.now.length} of`);
+      const outputOf = (args: readonly string[]) => run(world.dir, args, { status: 0 }).stdout;
+      outputOf(['apply', '--yes']);
+      expect(outputOf(['plan']), what).toContain('nothing to do');
+      expect(outputOf(['status']), what).toContain(
+        names.now.length === 1 ? 'No problems found' : `${names.now.length} of`,
+      );
     };
     applied('the first boot');
     const writer = world.writer();

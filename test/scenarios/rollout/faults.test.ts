@@ -43,14 +43,14 @@ async function killedAt(
 /** Nothing of ours is left on the nodes: no lock, no transaction, no half-written file. */
 async function isTidy(world: World): Promise<void> {
   for (const name of world.names) {
-    const said = await world
+    const output = await world
       .node(name)
       .ssh(
         'cd "$BOOTSTRAP_NODE_ROOT" && ls -d var/lib/bootstrap/lock var/lib/bootstrap/busy var/lib/bootstrap/lease ' +
           'var/lib/bootstrap/transaction var/lib/bootstrap/.* var/lib/bootstrap/revisions/.*  2>/dev/null | grep -v "/\\.\\.*$"; ' +
           'find etc var/lib/kubelet -name "*bootstrap-new*"; true',
       );
-    expect(said, name).toBe('');
+    expect(output, name).toBe('');
   }
 }
 
@@ -157,8 +157,8 @@ const lockHolders = (world: World): readonly string[] =>
 const manifests = (world: World) => world.names.map((name) => world.node(name).manifests());
 
 /** The nodes in the order in which they are worked on, as `apply` has said it. */
-function orderIn(said: string): readonly string[] {
-  return /One at a time: (.*)/.exec(said)?.[1]?.split(', ') ?? [];
+function orderIn(output: string): readonly string[] {
+  return /One at a time: (.*)/.exec(output)?.[1]?.split(', ') ?? [];
 }
 
 describe.runIf(HAS_TOOLS)('apply, if an error occurs', () => {

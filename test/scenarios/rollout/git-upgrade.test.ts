@@ -19,9 +19,9 @@ describe.runIf(needTool('etcd') && needTool('sshd') && needTool('openssl'))(
     const manifest = (name: string) => given().node('cp1').read(`/etc/kubernetes/manifests/${name}.yaml`);
     const command = (status: number, ...args: readonly string[]) => {
       const ran = run(given().dir, args, { status });
-      return { ...ran, said: `${ran.stdout}${ran.stderr}`.replace(/\s+/g, ' ') };
+      return { ...ran, output: `${ran.stdout}${ran.stderr}`.replace(/\s+/g, ' ') };
     };
-    const apply = (status = 0) => command(status, 'apply', '--frozen', '--yes').said;
+    const apply = (status = 0) => command(status, 'apply', '--frozen', '--yes').output;
 
     let original = '';
     /** Also restores the cluster file. */
@@ -38,10 +38,10 @@ describe.runIf(needTool('etcd') && needTool('sshd') && needTool('openssl'))(
 
     test('names the exact previous version and the next commits, in every run', () => {
       setProfile(NEW);
-      for (const said of [apply(), apply(), command(0, 'apply', '--frozen', '--dry-run').said]) {
-        expect(said).toContain(`a downgrade to ${OLD} stays possible`);
-        expect(said).toContain(`commit \`upgrade: {finished: ${NEW}}\` in the spec of corp.yaml`);
-        expect(said).toContain('To undo it, revert the commit');
+      for (const output of [apply(), apply(), command(0, 'apply', '--frozen', '--dry-run').output]) {
+        expect(output).toContain(`a downgrade to ${OLD} stays possible`);
+        expect(output).toContain(`commit \`upgrade: {finished: ${NEW}}\` in the spec of corp.yaml`);
+        expect(output).toContain('To undo it, revert the commit');
       }
       expect(manifest('kube-apiserver')).toContain('--emulated-version=1.36');
       expect(readFileSync(clusterFile(), 'utf8')).toBe(original);
@@ -57,7 +57,7 @@ describe.runIf(needTool('etcd') && needTool('sshd') && needTool('openssl'))(
     });
 
     test('is undone by the previous profile', () => {
-      expect(command(64, 'upgrade', '--undo', '--no-apply').said).toContain('revert the commit');
+      expect(command(64, 'upgrade', '--undo', '--no-apply').output).toContain('revert the commit');
       setProfile(OLD);
       expect(apply()).not.toContain('downgrade');
       expect(manifest('kube-apiserver')).toContain(`:${OLD}`);
@@ -67,15 +67,15 @@ describe.runIf(needTool('etcd') && needTool('sshd') && needTool('openssl'))(
     test('is undone by `upgrade --undo`', () => {
       setProfile(NEW);
       apply();
-      expect(command(0, 'upgrade', '--undo', '--yes').said).toContain(`goes back from ${NEW} to ${OLD}`);
+      expect(command(0, 'upgrade', '--undo', '--yes').output).toContain(`goes back from ${NEW} to ${OLD}`);
       expect(manifest('kube-apiserver')).toContain(`:${OLD}`);
-      expect(command(64, 'upgrade', '--finish', '--yes').said).toContain('no upgrade is in progress');
+      expect(command(64, 'upgrade', '--finish', '--yes').output).toContain('no upgrade is in progress');
     });
 
     test('is not finished before the nodes have run it for spec.upgrade.soak', () => {
       setProfile(NEW, { soak: '24h' });
       expect(apply()).toContain('To finish the upgrade after 24h');
-      expect(command(76, 'upgrade', '--finish', '--yes').said).toContain('cannot be finished before');
+      expect(command(76, 'upgrade', '--finish', '--yes').output).toContain('cannot be finished before');
       setProfile(NEW, { soak: '24h', finished: NEW, since: '2020-01-01T00:00:00Z' });
       expect(apply(76)).toContain('cannot be finished before');
       expect(manifest('kube-apiserver')).toContain('--emulated-version=1.36');
@@ -83,17 +83,17 @@ describe.runIf(needTool('etcd') && needTool('sshd') && needTool('openssl'))(
 
     test('can be finished by `upgrade --finish`', () => {
       setProfile(NEW, { soak: '1s' });
-      const { said } = command(2, 'upgrade', '--finish', '--check');
-      expect(said).toContain(`the upgrade from ${OLD} to ${NEW} is finished`);
-      expect(said).toContain(`upgrade: {finished: ${NEW}}`);
+      const { output } = command(2, 'upgrade', '--finish', '--check');
+      expect(output).toContain(`the upgrade from ${OLD} to ${NEW} is finished`);
+      expect(output).toContain(`upgrade: {finished: ${NEW}}`);
     });
 
     test('is finished by the field that `upgrade --finish --no-apply` names, and then the kubelets are next', () => {
-      expect(command(64, 'upgrade', '--finish', '--no-apply').said).toContain(`spec.upgrade.finished to ${NEW}`);
+      expect(command(64, 'upgrade', '--finish', '--no-apply').output).toContain(`spec.upgrade.finished to ${NEW}`);
       setProfile(NEW, { soak: '1s', finished: NEW });
-      const said = apply();
-      expect(said).toContain(`the upgrade to ${NEW} is finished`);
-      expect(said).toContain('1 kubelet with an older minor version: cp1');
+      const output = apply();
+      expect(output).toContain(`the upgrade to ${NEW} is finished`);
+      expect(output).toContain('1 kubelet with an older minor version: cp1');
       expect(manifest('kube-apiserver')).not.toContain('emulated');
       expect(manifest('etcd')).toContain(`etcd:${newestEtcdTag('3.7')}`);
       expect(apply()).not.toContain('upgrade');

@@ -25,7 +25,7 @@ describe.runIf(needTool('etcd') && needTool('sshd') && needTool('openssl'))(
       (await through.request(`/api/v1/nodes/${node}/proxy/healthz`)).text;
 
     /** Applies, and asks every apiserver for every kubelet meanwhile. @returns what they say that is about certificates */
-    async function applyWatched(): Promise<{ readonly said: string; readonly refused: readonly string[] }> {
+    async function applyWatched(): Promise<{ readonly output: string; readonly refused: readonly string[] }> {
       const { names, dir } = given();
       const applying = begin(dir, ['apply', '--yes']);
       const refused: string[] = [];
@@ -41,7 +41,7 @@ describe.runIf(needTool('etcd') && needTool('sshd') && needTool('openssl'))(
       }
       const { status, stdout, stderr } = await applying.ended;
       expect(status, `${stdout}${stderr}`).toBe(0);
-      return { said: stderr, refused };
+      return { output: stderr, refused };
     }
 
     test('are issued first, and not verified by API servers while a worker has none', async () => {
@@ -50,11 +50,11 @@ describe.runIf(needTool('etcd') && needTool('sshd') && needTool('openssl'))(
       await world.join('w7');
       await eventually('w7 is a node', async () => (await world.api('cp1').request('/api/v1/nodes/w7')).status === 200);
       world.clusterFile(ON);
-      const { said, refused } = await applyWatched();
+      const { output, refused } = await applyWatched();
       expect(refused).toEqual([]);
-      expect(said.replace(/\s+/g, ' ')).toMatch(/once all nodes have one .*; nodes without one: cp1, cp2, cp3, w7/);
-      expect(said).toMatch(/warning: kube-apiserver does not verify kubelet certificates yet.*; w7: its certificate/);
-      expect(said).toContain('serverTLSBootstrap: true');
+      expect(output.replace(/\s+/g, ' ')).toMatch(/once all nodes have one .*; nodes without one: cp1, cp2, cp3, w7/);
+      expect(output).toMatch(/warning: kube-apiserver does not verify kubelet certificates yet.*; w7: its certificate/);
+      expect(output).toContain('serverTLSBootstrap: true');
       expect(checking()).toEqual([]);
       const again = run(world.dir, ['plan'], { status: 0 });
       expect(again.stdout).toContain('nothing to do');

@@ -28,9 +28,9 @@ describe.runIf(needTool('etcd') && needTool('sshd') && needTool('openssl'))(
       const before = await servers();
       expect(before.kubelet).toBe(before.kubeProxy);
       given().clusterFile({ loadBalancer: { type: 'local' } });
-      const said = apply();
+      const output = apply();
       expect(await servers()).toEqual({ kubeProxy: OWN, kubelet: OWN });
-      expect(said.lastIndexOf('w1'), said).toBeLessThan(said.lastIndexOf('ConfigMap kube-system/kube-proxy'));
+      expect(output.lastIndexOf('w1'), output).toBeLessThan(output.lastIndexOf('ConfigMap kube-system/kube-proxy'));
       expect(run(given().dir, ['plan'], { status: 0 }).stdout).toContain('nothing to do');
     });
 

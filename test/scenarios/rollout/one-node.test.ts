@@ -95,11 +95,11 @@ describe.runIf(needTool('etcd') && needTool('sshd') && needTool('openssl'))(
       expect(refused(['apply', 'early.json'], 76)).toContain('cp1: its files or its revision have changed');
 
       expect(refused(['apply', 'none.json'], 64)).toContain('none.json: file not found');
-      const whole = readFileSync(out('early.json'), 'utf8');
+      const savedPlan = readFileSync(out('early.json'), 'utf8');
       for (const [broken, why] of [
-        [whole.slice(0, 300), 'is not JSON'],
+        [savedPlan.slice(0, 300), 'is not JSON'],
         ['{"kind":"Pod"}', 'is not a plan of bootstrap'],
-        [whole.replace(/"nodes": \[/, '"nodes": 1, "x": ['), 'is damaged at /nodes'],
+        [savedPlan.replace(/"nodes": \[/, '"nodes": 1, "x": ['), 'is damaged at /nodes'],
       ] as const) {
         writeFileSync(out('broken.json'), broken);
         expect(refused(['apply', 'broken.json'], 64)).toContain(why);
@@ -268,8 +268,8 @@ describe.runIf(needTool('etcd') && needTool('sshd') && needTool('openssl'))(
       const list = run(world.dir, ['token', 'list'], { status: 0 }).stdout;
       expect(list).toContain(id);
       expect(list).toContain('for w1');
-      const said = [list, world.node('cp1').sshd.log(), world.node('cp1').kubeletLog(), created.stderr].join('\n');
-      expect(said).not.toContain(secret);
+      const output = [list, world.node('cp1').sshd.log(), world.node('cp1').kubeletLog(), created.stderr].join('\n');
+      expect(output).not.toContain(secret);
       expect(run(world.dir, ['token', 'delete', token], { status: 0 }).stdout).toBe(
         `deleted the bootstrap token ${id}\n`,
       );

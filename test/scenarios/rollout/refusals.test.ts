@@ -173,25 +173,25 @@ describe.runIf(needTool('sshd'))('machines that bootstrap cannot change', { time
           env: { ...env, TERM: 'xterm', ...more },
           stdio: ['pipe', 'pipe', 'ignore'],
         });
-        let said = '';
+        let output = '';
         let hasAnswered = false;
         child.stdout.setEncoding('utf8').on('data', (text: string) => {
-          said += text;
-          if (hasAnswered || !said.includes('Continue?')) return;
+          output += text;
+          if (hasAnswered || !output.includes('Continue?')) return;
           hasAnswered = true;
           child.stdin.write('n');
         });
         await once(child, 'close');
-        return { said, status: child.exitCode };
+        return { output, status: child.exitCode };
       };
       const asked = await onTerminal('apply --force');
-      expect(asked.said).toContain('Nothing was changed.');
-      expect(asked.said).toContain('\u001b[32m+');
+      expect(asked.output).toContain('Nothing was changed.');
+      expect(asked.output).toContain('\u001b[32m+');
       expect(asked.status).toBe(130);
       const plain = await onTerminal('plan', { NO_COLOR: '1' });
       expect(plain.status).toBe(2);
-      expect(plain.said).not.toMatch(/\u001b\[\d+m/);
-      expect((await onTerminal('plan --no-color')).said).not.toMatch(/\u001b\[\d+m/);
+      expect(plain.output).not.toMatch(/\u001b\[\d+m/);
+      expect((await onTerminal('plan --no-color')).output).not.toMatch(/\u001b\[\d+m/);
       expect(existsSync(join(root('cp1'), 'etc/kubernetes'))).toBe(false);
     },
   );

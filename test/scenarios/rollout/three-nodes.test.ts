@@ -24,7 +24,7 @@ describe.runIf(needTool('etcd') && needTool('sshd') && needTool('openssl'))(
   { timeout: TIMEOUT_MS },
   () => {
     const given = sharedWorld(3);
-    const kept = <T>(look: (world: World, node: string) => T) => NODES.map((node) => look(given(), node));
+    const kept = <T>(inspect: (world: World, node: string) => T) => NODES.map((node) => inspect(given(), node));
 
     test('the complete plan of a new cluster is shown, and nothing changes', () => {
       const world = given();
@@ -59,7 +59,7 @@ describe.runIf(needTool('etcd') && needTool('sshd') && needTool('openssl'))(
       cpSync(world.dir, elsewhere, { recursive: true });
 
       const seen = new Set<string>();
-      const look = () => {
+      const inspect = () => {
         for (const found of [
           ...secretsInProcesses(lines),
           ...[...roots, world.dir].flatMap((dir) => openSecrets(dir, lines)),
@@ -68,7 +68,7 @@ describe.runIf(needTool('etcd') && needTool('sshd') && needTool('openssl'))(
       };
       const first = begin(world.dir, ['apply', '--yes']);
       while (first.isRunning() && !roots.every((root) => existsSync(join(root, LOCK)))) {
-        look();
+        inspect();
         await delay(10);
       }
       first.signal('SIGSTOP');
@@ -89,12 +89,12 @@ describe.runIf(needTool('etcd') && needTool('sshd') && needTool('openssl'))(
         first.signal('SIGCONT');
       }
       while (first.isRunning()) {
-        look();
+        inspect();
         await delay(100);
       }
       const ended = await first.ended;
       expect(ended.status, ended.stderr).toBe(0);
-      look();
+      inspect();
       expect([...seen]).toEqual([]);
       const logs = NODES.flatMap((node) => [
         world.node(node).sshd.log(),
@@ -312,10 +312,10 @@ describe.runIf(needTool('etcd') && needTool('sshd') && needTool('openssl'))(
       for (const node of NODES) expect(stdout).toContain(`\n  ${node}  /var/lib/etcd/${keeps(node)}`);
       api.reconnect();
       expect([await statusOf('before'), await statusOf('after')]).toEqual([200, 404]);
-      const said = run(world.dir, ['status'], { status: 2 }).stdout;
-      expect(said).toContain('3 of 3 members healthy');
+      const output = run(world.dir, ['status'], { status: 2 }).stdout;
+      expect(output).toContain('3 of 3 members healthy');
       // they have been taken back to what the cluster file does not say any more
-      expect(said).toMatch(/\n3 problems\nwarning +cp1, cp2 and cp3: .* not applied\n/);
+      expect(output).toMatch(/\n3 problems\nwarning +cp1, cp2 and cp3: .* not applied\n/);
     });
 
     test('have no quorum if the etcd manifest is deleted on two of them, and the command that status suggests restores it', async () => {
@@ -327,9 +327,9 @@ describe.runIf(needTool('etcd') && needTool('sshd') && needTool('openssl'))(
         renameSync(join(root, 'etc/kubernetes/manifests/etcd.yaml'), join(root, 'etcd.yaml'));
       }
       await eventually('both have ended', () => !lost.some((name) => world.node(name).pods()['etcd']?.running));
-      const said = run(world.dir, ['status'], { status: 2 }).stdout.replaceAll(/\s+/g, ' ');
-      expect(said).toMatch(/error cp1.*etcd\.yaml \(is missing\).* - etcd: quorum lost/);
-      expect(said).toContain('what to do: `bootstrap apply` restores the files');
+      const output = run(world.dir, ['status'], { status: 2 }).stdout.replaceAll(/\s+/g, ' ');
+      expect(output).toMatch(/error cp1.*etcd\.yaml \(is missing\).* - etcd: quorum lost/);
+      expect(output).toContain('what to do: `bootstrap apply` restores the files');
       run(world.dir, ['apply', '--yes'], { status: 0 });
       expect(run(world.dir, ['status'], { status: 0 }).stdout).toMatch(/\nNo problems found\.\n$/);
     });

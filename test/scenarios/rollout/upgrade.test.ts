@@ -59,13 +59,13 @@ describe.runIf(needTool('etcd') && needTool('sshd') && needTool('openssl'))(
     });
 
     test('completes even if it was interrupted after each message about a node, and run again', async () => {
-      const told = new Set<string>();
+      const seenLines = new Set<string>();
       const news = (text: string) =>
         text
           .split('\n')
           .slice(0, -1)
           .map((line) => line.replace(/\d+/g, '#'))
-          .filter((line) => line.startsWith('cp#  ') && !told.has(line));
+          .filter((line) => line.startsWith('cp#  ') && !seenLines.has(line));
       let kills = 0;
       for (;;) {
         const { signal, ended, isRunning, said } = begin(given().dir, ['upgrade', '--to', '1.37', '--yes']);
@@ -78,7 +78,7 @@ describe.runIf(needTool('etcd') && needTool('sshd') && needTool('openssl'))(
         }
         kills += 1;
         const [line = ''] = news(stderr);
-        told.add(line);
+        seenLines.add(line);
       }
       expect(kills).toBeGreaterThan(3);
       expect(manifest('kube-apiserver')).toMatch(EMULATING);

@@ -64,8 +64,8 @@ test.runIf(HAS_TOOLS)(
     const json = (...args: string[]) => JSON.parse(bootstrap(world.dir, ...args, '-o', 'json').stdout);
     const reasons = json('certs', 'rotate-ca', '--status').manifests.map(({ pod, why }: never) => ({ pod, why }));
     expect(reasons).toHaveLength(2);
-    for (const way of [[], ['--kubeconfig', 'admin.conf']])
-      expect(json('plan', ...way).nodes[0].pods).toMatchObject(reasons);
+    for (const accessOptions of [[], ['--kubeconfig', 'admin.conf']])
+      expect(json('plan', ...accessOptions).nodes[0].pods).toMatchObject(reasons);
     expect(next()).toMatchObject({
       status: 76,
       stderr: expect.stringContaining('etcd of cp1: does not trust both CAs'),

@@ -43,10 +43,10 @@ describe.runIf(HAS_TOOLS)('rotating the CA of a running etcd', { timeout: TIMEOU
     await run.kill();
     expect(now(world)?.phase, run.said()).toBe(phase);
     expect(await done(running(world.dir, 'certs', 'rotate-ca', '--status'))).toContain(`▸ ${phase}`);
-    const said = await done(rotate(world, COMMAND));
-    expect(said).toContain('The CA etcd is replaced. The old one is no longer trusted.');
-    expect(said.match(/user-data is now outdated.*user-data\/cp1\.yaml/g)).toHaveLength(1);
-    expect(said).toContain('all servers reject client certificates of the old CA');
+    const output = await done(rotate(world, COMMAND));
+    expect(output).toContain('The CA etcd is replaced. The old one is no longer trusted.');
+    expect(output.match(/user-data is now outdated.*user-data\/cp1\.yaml/g)).toHaveLength(1);
+    expect(output).toContain('all servers reject client certificates of the old CA');
     // from before the first change, whatever was killed
     const [file = ''] = readdirSync(join(world.dir, 'snapshots/automatic')).filter((name) => name.endsWith('.json'));
     const { proven, generation } = JSON.parse(readFileSync(join(world.dir, 'snapshots/automatic', file), 'utf8'));

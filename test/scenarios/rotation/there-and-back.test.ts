@@ -204,9 +204,9 @@ describe.runIf(HAS_TOOLS)('in a running cluster', { timeout: TIMEOUT_MS }, () =>
           }),
         ),
       );
-      const said = answers.map(({ body }) => JSON.stringify(body).includes('"authenticated":true'));
-      expect(new Set(said).size).toBe(1);
-      return said[0];
+      const output = answers.map(({ body }) => JSON.stringify(body).includes('"authenticated":true'));
+      expect(new Set(output).size).toBe(1);
+      return output[0];
     };
     const old = await mint();
     world.clusterFile({ ...CHECKED, pki: { serviceAccountAlgorithm: 'ECDSA-P256' } });
@@ -267,8 +267,8 @@ describe.runIf(HAS_TOOLS)('in a running cluster', { timeout: TIMEOUT_MS }, () =>
     expect(await poll(world, 'w1')).toBe(200);
 
     await world.node('w2').start();
-    const said = await done(rotate(world, KUBERNETES));
-    expect(said).toContain('is replaced. The old one is no longer trusted');
+    const output = await done(rotate(world, KUBERNETES));
+    expect(output).toContain('is replaced. The old one is no longer trusted');
     for (const name of ['cp1', ...WORKERS]) {
       expect(filesWith(join(world.node(name).root, 'etc'), old)).toEqual([]);
       expect(filesWith(join(world.node(name).root, 'var/lib/bootstrap'), old)).toEqual([]);
@@ -277,9 +277,9 @@ describe.runIf(HAS_TOOLS)('in a running cluster', { timeout: TIMEOUT_MS }, () =>
     for (const name of WORKERS) await comesBack(world, name);
     expect(await whoIs(world, 'cp1', { ...thief, ca: world.identity().ca })).toBe(401);
     expect(await whoIs(world, 'cp1', world.identity())).toBe('kubernetes-super-admin');
-    const told = await world.api().request('/api/v1/namespaces/default/configmaps/kube-root-ca.crt');
-    expect(textAt(told.body, 'data', 'ca.crt')).toBe(readFileSync(join(world.dir, 'pki/ca.crt'), 'utf8'));
-    const { validTo } = new X509Certificate(textAt(told.body, 'data', 'ca.crt'));
+    const published = await world.api().request('/api/v1/namespaces/default/configmaps/kube-root-ca.crt');
+    expect(textAt(published.body, 'data', 'ca.crt')).toBe(readFileSync(join(world.dir, 'pki/ca.crt'), 'utf8'));
+    const { validTo } = new X509Certificate(textAt(published.body, 'data', 'ca.crt'));
     expect(Math.round((Date.parse(validTo) - Date.now()) / 3_600_000)).toBe(48_000);
     expect([await poll(world, 'w1'), await poll(world, 'w1', thief)]).toEqual([200, 401]);
   });

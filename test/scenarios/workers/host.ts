@@ -58,8 +58,8 @@ export function sharedHost(name: string): () => Host {
       dir,
       node,
       clusterFile(spec = {}, others = []) {
-        const whole = { kubernetesVersion: 'v1.36.2', ...spec, nodes: [entry, ...others] };
-        const file = withoutProtections(whole);
+        const completeSpec = { kubernetesVersion: 'v1.36.2', ...spec, nodes: [entry, ...others] };
+        const file = withoutProtections(completeSpec);
         writeFileSync(join(dir, 'cluster.yaml'), stringify(file));
       },
     };

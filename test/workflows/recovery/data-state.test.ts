@@ -116,7 +116,7 @@ describe('the members', () => {
       like({ kind: 'quorum', holders: ['cp1', 'cp3'], nonVoters: ['cp3'], lost: ['cp2'] }),
     ],
     [
-      'are not said to recover when a learner returns',
+      'are not reported to recover when a learner returns',
       observed('responds', 'empty', 'learner away'),
       NO_DAMAGE,
       refusal(/^cp3 cannot be reached, but a recovery needs all .* without user-data/),

@@ -1,7 +1,8 @@
 import { setMaxListeners } from 'node:events';
 import { beforeAll, describe, expect, test, vi } from 'vitest';
 import type { Pki } from '../../../src/pki/pki.ts';
-import { checkConnectivity, checkOldClients, type OldAuthority } from '../../../src/workflows/rotation/connectivity.ts';
+import { checkConnectivity } from '../../../src/workflows/rotation/connectivity.ts';
+import { checkOldClients, type OldAuthority } from '../../../src/workflows/rotation/old-clients.ts';
 import type { ControlPlaneNodeClient } from '../../../src/workflows/rotation/servers.ts';
 import { madeAuthority } from './authorities.ts';
 import { type Authorities, authorities, LEASES, pkiOf, standIn } from './control-plane.ts';
@@ -106,11 +107,11 @@ describe('the connectivity check', () => {
   test('requires each Lease to be renewed since the files were installed', async () => {
     const { all, nodeClients } = await controlPlane(before, old, fresh);
     const seen = new Map<string, string>();
-    const look = () => checkConnectivity({ nodeClients, pki: before, since: NOW - 1000, readClock, signal }, seen);
-    expect((await look()).broken).toHaveLength(4);
+    const check = () => checkConnectivity({ nodeClients, pki: before, since: NOW - 1000, readClock, signal }, seen);
+    expect((await check()).broken).toHaveLength(4);
     // independent of the clocks: if a Lease is renewed during the wait, its holder is connected
     for (const { leases } of all) for (const path of leases.keys()) leases.set(path, `${RECENT.slice(0, -1)}1Z`);
-    expect((await look()).broken).toEqual([]);
+    expect((await check()).broken).toEqual([]);
   });
 });
 

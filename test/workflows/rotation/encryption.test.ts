@@ -17,12 +17,8 @@ import { openPlainStore } from '../../../src/pki/store.ts';
 import { keepReading, rejectUnread } from '../../../src/workflows/encryption-status.ts';
 import { beginRotation } from '../../../src/workflows/rotation/begin.ts';
 import type { RotationRun } from '../../../src/workflows/rotation/context.ts';
-import {
-  encryptionBetween,
-  encryptionMetrics,
-  trackKmsQueries,
-  usesConfig,
-} from '../../../src/workflows/rotation/encryption.ts';
+import { encryptionBetween } from '../../../src/workflows/rotation/encryption.ts';
+import { encryptionMetrics, trackKmsQueries, usesConfig } from '../../../src/workflows/rotation/encryption-metrics.ts';
 import { recordRollback } from '../../../src/workflows/rotation/rotate.ts';
 import { temporaryDirectory } from '../../support/pki-tools.ts';
 import { testAuthority } from '../../support/probe-pki.ts';

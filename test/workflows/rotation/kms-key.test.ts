@@ -6,7 +6,7 @@ import { openApi } from '../../../src/clients/api-client.ts';
 import { serverIn } from '../../../src/render/credentials/kubeconfig.ts';
 import { type Pem, SecretPem } from '../../../src/util/secret.ts';
 import { sha256 } from '../../../src/util/sha256.ts';
-import { encryptionMetrics, usesReportedKmsKey } from '../../../src/workflows/rotation/encryption.ts';
+import { encryptionMetrics, usesReportedKmsKey } from '../../../src/workflows/rotation/encryption-metrics.ts';
 import { realApi } from '../../support/real-api.ts';
 import { needTool } from '../../support/tools.ts';
 import { identityIn } from '../../world/identity.ts';

@@ -2,7 +2,7 @@ import { writeFileSync } from 'node:fs';
 import { expect, test } from 'vitest';
 import { beginJournal } from '../../../src/pki/rotation/journal.ts';
 import { openPlainStore } from '../../../src/pki/store.ts';
-import { issueTestClient, readRotatedAuthorities } from '../../../src/workflows/rotation/connectivity.ts';
+import { issueTestClient, readRotatedAuthorities } from '../../../src/workflows/rotation/old-clients.ts';
 import { companyPki } from '../../support/company-ca.ts';
 import { openssl, temporaryDirectory } from '../../support/pki-tools.ts';
 import { needTool } from '../../support/tools.ts';

@@ -54,16 +54,16 @@ const replicaSet: JsonMap = {
   },
 };
 
-const look = (...pods: readonly JsonMap[]) =>
+const findingsFor = (...pods: readonly JsonMap[]) =>
   sortFindings(podFindings(pods, [replicaSet], new Set(['apps/legacy']), LINE));
 
 describe('pods that may trust only the old CA', () => {
   test('are not reported while they terminate after a restart', () => {
-    expect(look(pod('web-1', BEFORE, { owner: ['ReplicaSet', 'web-7f'], deleted: true }))).toEqual([]);
+    expect(findingsFor(pod('web-1', BEFORE, { owner: ['ReplicaSet', 'web-7f'], deleted: true }))).toEqual([]);
   });
 
   test('are reported by their controller, with the command to restart them', () => {
-    const findings = look(
+    const findings = findingsFor(
       pod('web-2', BEFORE, { owner: ['ReplicaSet', 'web-7f'] }),
       pod('web-1', BEFORE, { owner: ['ReplicaSet', 'web-7f'] }),
       pod('agent-x', BEFORE, { owner: ['DaemonSet', 'agent'] }),
@@ -89,20 +89,20 @@ describe('pods that may trust only the old CA', () => {
   });
 
   test('are found by the start of their containers, whatever the age of the pod', () => {
-    expect(look(pod('restarted', AFTER))).toEqual([]);
-    expect(look(pod('ended', BEFORE, { phase: 'Succeeded' }))).toEqual([]);
-    expect(look(pod('sidecar', AFTER, { sidecar: BEFORE }))).toHaveLength(1);
+    expect(findingsFor(pod('restarted', AFTER))).toEqual([]);
+    expect(findingsFor(pod('ended', BEFORE, { phase: 'Succeeded' }))).toEqual([]);
+    expect(findingsFor(pod('sidecar', AFTER, { sidecar: BEFORE }))).toHaveLength(1);
   });
 
   test('are reported only if they mount a CA or a token', () => {
-    expect(look(pod('no-mount', BEFORE, { mounts: false }))).toEqual([]);
-    expect(look(pod('scratch', BEFORE, { volume: { name: 'v', emptyDir: {} } }))).toEqual([]);
+    expect(findingsFor(pod('no-mount', BEFORE, { mounts: false }))).toEqual([]);
+    expect(findingsFor(pod('scratch', BEFORE, { volume: { name: 'v', emptyDir: {} } }))).toEqual([]);
     const volumes: readonly JsonMap[] = [
       { name: 'v', configMap: { name: 'kube-root-ca.crt' } },
       { name: 'v', secret: { secretName: 'legacy' } },
       { name: 'v', projected: { sources: [{ secret: { name: 'legacy' } }] } },
     ];
-    for (const volume of volumes) expect(look(pod('x', BEFORE, { volume }))).toHaveLength(1);
-    expect(look(pod('x', BEFORE, { volume: { name: 'v', secret: { secretName: 'tls' } } }))).toEqual([]);
+    for (const volume of volumes) expect(findingsFor(pod('x', BEFORE, { volume }))).toHaveLength(1);
+    expect(findingsFor(pod('x', BEFORE, { volume: { name: 'v', secret: { secretName: 'tls' } } }))).toEqual([]);
   });
 });

@@ -84,12 +84,12 @@ beforeEach(() => {
 
 function started(subjects: readonly Subject[]) {
   const dir = temporaryDirectory();
-  const told: string[] = [];
+  const warnings: string[] = [];
   const { signal } = new AbortController();
   const run = {
     ...startRun('bootstrap certs rotate', {
       signal,
-      onEvent: (event) => void (event.kind === 'warning' && told.push(`${event.message}; ${event.hint}`)),
+      onEvent: (event) => void (event.kind === 'warning' && warnings.push(`${event.message}; ${event.hint}`)),
     }),
     config: {
       cluster: {
@@ -108,7 +108,7 @@ function started(subjects: readonly Subject[]) {
   } as unknown as RotationRun;
   const file = join(dir, 'pki/rotation.json');
   const now = () => (existsSync(file) ? (JSON.parse(readFileSync(file, 'utf8')) as Journal) : undefined);
-  return { run, told, now, from: beginJournal(subjects, new Date()) };
+  return { run, warnings, now, from: beginJournal(subjects, new Date()) };
 }
 
 describe('a rotation', () => {
@@ -128,12 +128,12 @@ describe('a rotation', () => {
   });
 
   test('reports an unreachable worker and how to update it later', async () => {
-    const { run, from, told } = started(['kubernetes']);
+    const { run, from, warnings } = started(['kubernetes']);
     seen.away.add('w2');
     await rotate(run, from);
     expect(seen.done).toContain('brought to w1');
-    expect(told[0]).toBe('w2 was not updated: no route; the same command updates it once it is reachable');
-    expect(printed(told.at(-1))).toContain('`bootstrap apply` updates it');
+    expect(warnings[0]).toBe('w2 was not updated: no route; the same command updates it once it is reachable');
+    expect(printed(warnings.at(-1))).toContain('`bootstrap apply` updates it');
   });
 
   test('updates the workers and finishes if it was interrupted before the last phase reached them', async () => {

@@ -39,17 +39,17 @@ test('every namespace must have the CAs, and pending ones are reported', async (
     namespaces: [object('a'), object('b'), going],
     configmaps: [rootCa('a', both), rootCa('b', old.certificate)],
   });
-  const told: string[] = [];
+  const reported: string[] = [];
   const late = await waitForRootCas(
     server.api,
     both,
     waiting((pending) => {
-      told.push(...pending);
+      reported.push(...pending);
       server.list({ configmaps: [rootCa('a', both), rootCa('b', both)] });
     }),
   );
   expect(late).toEqual([]);
-  expect(told).toEqual(['kube-root-ca.crt does not contain exactly the trusted CAs in 1 namespace: b']);
+  expect(reported).toEqual(['kube-root-ca.crt does not contain exactly the trusted CAs in 1 namespace: b']);
   // an additional CA is as wrong as a missing one
   expect(await waitForRootCas(server.api, fresh.certificate, waiting(undefined, 0))).toEqual([
     'kube-root-ca.crt does not contain exactly the trusted CAs in 2 namespaces: a and b',

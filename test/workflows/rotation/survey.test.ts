@@ -165,12 +165,14 @@ describe('the kubelet of a worker', () => {
     const start = TRUSTED + 1000;
     const since = TRUSTED + HOUR / 2;
     const until = (issued: number, duration = 8760 * HOUR) => metrics(start, issued - 5 * 60_000 + duration - NOW);
-    const look = async (text: string) => surveyBeforeDistrust(distrust(await worker(200, text)));
-    expect(await look(until(since + 1000))).toEqual([]);
-    expect((await look(until(since - 10 * 60_000)))[0]?.message).toContain('was issued by the old CA');
+    const findingsFor = async (text: string) => surveyBeforeDistrust(distrust(await worker(200, text)));
+    expect(await findingsFor(until(since + 1000))).toEqual([]);
+    expect((await findingsFor(until(since - 10 * 60_000)))[0]?.message).toContain('was issued by the old CA');
     // signed manually, for longer than kube-controller-manager ever does
-    expect((await look(until(since - 24 * HOUR, 87_600 * HOUR)))[0]?.severity).toBe('error');
-    expect((await look(`process_start_time_seconds ${start / 1000}\n`))[0]?.message).toContain('does not report');
+    expect((await findingsFor(until(since - 24 * HOUR, 87_600 * HOUR)))[0]?.severity).toBe('error');
+    expect((await findingsFor(`process_start_time_seconds ${start / 1000}\n`))[0]?.message).toContain(
+      'does not report',
+    );
   });
 
   test('has a certificate of the new CA if its signing request shows one', async () => {

@@ -17,9 +17,9 @@ export function etcdDefrag(options: OptionsOf<typeof ETCD_DEFRAG_OPTIONS>): Prom
 }
 
 function showFreeSpace(options: NodeOptions): Promise<number> {
-  return onEtcd(options, 'etcd defrag', { isChange: false }, async (_run, { look }, { io, cluster }) => {
+  return onEtcd(options, 'etcd defrag', { isChange: false }, async (_run, { readView }, { io, cluster }) => {
     const chosen = chosenNodes(cluster, options.node);
-    const members = (await look()).members
+    const members = (await readView()).members
       .filter(({ endpointNode = '' }) => chosen.has(endpointNode))
       .map(({ name, dbSize = 0, dbSizeInUse = 0 }) => ({ member: name, before: dbSize, after: dbSizeInUse }));
     io.result(members, () =>

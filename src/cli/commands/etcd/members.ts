@@ -6,8 +6,8 @@ import { table } from '../../output/format.ts';
 import { onEtcd } from './connect.ts';
 
 export function etcdMembers(options: CommonOptions): Promise<number> {
-  return onEtcd(options, 'etcd members', { isChange: false, fallsBackToApi: true }, async (_run, { look }, { io }) => {
-    const { members } = await look();
+  return onEtcd(options, 'etcd members', { isChange: false, fallsBackToApi: true }, async (_run, { readView }, { io }) => {
+    const { members } = await readView();
     io.result(members.map(memberData), () =>
       table(['MEMBER', 'ID', 'ROLE', 'STATE', 'LAG', 'DATABASE', 'IN USE', 'VERSION'], members.map(memberRow)),
     );

@@ -55,7 +55,7 @@ export async function etcdRestore(options: OptionsOf<typeof ETCD_RESTORE_OPTIONS
  * @param others a line for each snapshot or database that was not chosen
  */
 export function restoreSummary(
-  { time, revision, keys, living: currentRevision, isServed, lostNodes = [] }: RestorePoint,
+  { time, revision, keys, currentRevision, isServed, lostNodes = [] }: RestorePoint,
   nodes: readonly string[],
   others: readonly string[] = [],
 ): string {

@@ -194,7 +194,7 @@ export async function remove(given: RemoveOptions, ...names: readonly string[]):
 
   const { workspace, cluster } = await openCluster(options);
   targets = [await resetTarget(workspace, options, cluster, { name, address })];
-  const alreadyRemoved = { said: `${name} was removed earlier`, data: { nodes: [name] }, nodes: undefined };
+  const alreadyRemoved = { summary: `${name} was removed earlier`, data: { nodes: [name] }, nodes: undefined };
   return changeFile(
     options,
     'nodes remove',

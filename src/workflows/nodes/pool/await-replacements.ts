@@ -1,3 +1,9 @@
+/**
+ * The last steps for each batch of `nodes replace --group` (see replace.ts): waits for the new workers, and checks
+ * them. A "removal" is the record of an old machine that awaits its replacement; "arrivals" are the Nodes that have
+ * registered since.
+ */
+
 import { findSharedNodes } from '../../../health/checks/status/shared-nodes.ts';
 import { readNode } from '../../../health/state/node-objects.ts';
 import { forgetCommand, type Removal } from '../../../health/state/pool-record.ts';
@@ -44,8 +50,13 @@ export async function resumeRemovals(context: PoolContext): Promise<void> {
     const left = step === 'started' ? Math.min(seconds, seconds - (Date.now() - Date.parse(since)) / 1000) : 0;
     const text = `${program.shown} may have finished after the last run was killed; waiting up to ${secondsText(left)} for a new worker before it is repeated (--retry repeats it now)`;
     const onPending = () => left > 0 && run.note(text, name);
-    const look = async () => checkResult((await isMissing(removal)) ? [name] : []);
-    const pending = await waitFor(look, { seconds: left || 0, pauseMs: PAUSE_MS, signal: run.signal, onPending });
+    const checkArrivals = async () => checkResult((await isMissing(removal)) ? [name] : []);
+    const pending = await waitFor(checkArrivals, {
+      seconds: left || 0,
+      pauseMs: PAUSE_MS,
+      signal: run.signal,
+      onPending,
+    });
 
     if (pending.length) await runProgramFor(context, removal);
     else run.warn(`${program.shown} may not have finished for ${name}`, 'check that the old machine was deleted');
@@ -54,7 +65,7 @@ export async function resumeRemovals(context: PoolContext): Promise<void> {
 
 /**
  * Waits until each removed machine has stopped, has a current replacement that passes the smoke test, and its work runs again. Only then
- * are they forgotten.
+ * are the removals deleted from the pool record.
  * @throws BootstrapError `failed` at the first of these steps that fails
  */
 export async function awaitReplacements(context: PoolContext): Promise<readonly Replaced[]> {
@@ -111,7 +122,7 @@ async function awaitReady(context: PoolContext): Promise<Arrivals> {
   const { run, seconds } = context;
   let arrivals = findArrivals(context.record(), []);
 
-  const look = async () => {
+  const checkArrivals = async () => {
     arrivals = findArrivals(context.record(), await readWorkers(context));
     await removeReturned(context, arrivals.returned);
     await rejectWrongArrivals(context, arrivals);
@@ -124,9 +135,9 @@ async function awaitReady(context: PoolContext): Promise<Arrivals> {
     });
     return checkResult(pending);
   };
-  const pending = await waitFor(look, { seconds, pauseMs: PAUSE_MS, signal: run.signal });
+  const pending = await waitFor(checkArrivals, { seconds, pauseMs: PAUSE_MS, signal: run.signal });
   if (!pending.length) return arrivals;
-  if ((await countSurplus(context, arrivals)) && (await look()).kind === 'good') return arrivals;
+  if ((await countSurplus(context, arrivals)) && (await checkArrivals()).kind === 'good') return arrivals;
 
   const missing = arrivals.pairs.filter(({ replacement }) => !replacement).map(({ removal }) => removal.name);
   if (missing.length) throw notRegistered(context, missing);
@@ -264,7 +275,7 @@ async function failedReplacement(context: PoolContext, workers: readonly Worker[
   });
 }
 
-/** As `apply` does. Without their serving certificates, `kubectl logs` and the checks of a rotation fail on these nodes. */
+/** Approves the serving certificates of new kubelets, like `apply`. Without them, `kubectl logs` and the checks of a rotation fail on these nodes. */
 async function approveCertificates({ run, api, config, rendered }: PoolContext, nodes: ReadonlySet<string>) {
   const requests = await listPendingKubeletCsrs(api, config.cluster, rendered.identities);
   await approveRequests(

@@ -1,3 +1,8 @@
+/**
+ * Makes `nodes replace --group` wait until the pods that a drain has evicted run again elsewhere. work.ts defines how
+ * they are counted.
+ */
+
 import { BootstrapError } from '../../../util/errors.ts';
 import { secondsText } from '../../../util/text.ts';
 import { type CheckResult, waitFor } from '../../../util/wait.ts';
@@ -30,7 +35,7 @@ export async function awaitWork(context: PoolContext): Promise<void> {
 
   let missing: readonly string[] = [];
   let readySince: number | undefined;
-  const look = async (): Promise<CheckResult> => {
+  const checkWork = async (): Promise<CheckResult> => {
     const workers = await readWorkers(context);
     const { pairs } = findArrivals(context.record(), workers);
     const replacements = pairs.flatMap(({ replacement }) => replacement?.name ?? []);
@@ -44,7 +49,7 @@ export async function awaitWork(context: PoolContext): Promise<void> {
   const onPending = (pending: readonly string[]) =>
     pending.length && run.onEvent({ kind: 'progress', text: `waiting for pods: ${pending.join('; ')}` });
   await run.step('waiting for the evicted pods', () =>
-    waitFor(look, { seconds, pauseMs: 3000, signal: run.signal, onPending }),
+    waitFor(checkWork, { seconds, pauseMs: 3000, signal: run.signal, onPending }),
   );
   if (!missing.length) return;
 

@@ -1,3 +1,8 @@
+/**
+ * The checks of `nodes replace --group` (see replace.ts) before it removes a worker: can a new one join, and can the
+ * old one be drained?
+ */
+
 import { failureIn } from '../../../clients/probe-error.ts';
 import { rejectUnknownEndpoint } from '../../../health/connect/find-api.ts';
 import { apiAt } from '../../../health/endpoints/reach.ts';
@@ -105,7 +110,7 @@ function asRefusal(error: unknown): BootstrapError {
   throw error;
 }
 
-/** The program may create a token, so a missing one is only a reason to keep the last workers that are ready. */
+/** The program may create a token, so a missing token only prevents the replacement of the last ready workers. */
 export async function tokenError(
   { run, api, desired: { name } }: OpenedPool,
   workers: readonly Worker[],

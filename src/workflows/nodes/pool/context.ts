@@ -1,3 +1,5 @@
+/** The state and the helpers that all steps of `nodes replace --group` share. replace.ts gives an overview. */
+
 import type { ReadingApi } from '../../../clients/api-client.ts';
 import { retryFor, retryingApi } from '../../../clients/api-retry.ts';
 import type { RenderedCluster } from '../../../directory/cluster-directory.ts';

@@ -1,12 +1,16 @@
+/**
+ * The decisions of `nodes replace --group` (see replace.ts), as pure functions: which workers to replace, in which
+ * batches, and which new Node replaces which old one. A "removal" is the record of an old machine that awaits its
+ * replacement.
+ */
+
 import type { PoolRecord, Removal } from '../../../health/state/pool-record.ts';
 import { suggest } from '../../../util/advice.ts';
 import { BootstrapError } from '../../../util/errors.ts';
 import { compareTexts, didYouMean } from '../../../util/text.ts';
 import { isInPool, type Worker } from './workers.ts';
 
-/** The decisions of `nodes replace --group`. All of them are pure. */
-
-/** What has registered since machines were removed. */
+/** The Nodes that have registered since machines were removed. */
 export interface Arrivals {
   /** For each removal, in their order. */
   readonly pairs: readonly { readonly removal: Removal; readonly replacement: Worker | undefined }[];

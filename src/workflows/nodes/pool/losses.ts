@@ -1,3 +1,8 @@
+/**
+ * Keeps `nodes replace --group` (see replace.ts) from losing local volumes, and from evicting pods that no new worker
+ * could run.
+ */
+
 import { rejectLosses, rejectUnplannedLosses } from '../../../directory/losses.ts';
 import { fullName } from '../../../kubernetes/api/manifest.ts';
 import { selectsNode } from '../../../kubernetes/api/node-selector.ts';

@@ -1,3 +1,5 @@
+/** Finds out whether a machine that `nodes replace --group` (see replace.ts) has removed is really gone. */
+
 import { isMissing, isSuccess, listPodsOn } from '../../../clients/api-client.ts';
 import { deleteObject, rejection, requestWithRetry, retryFor } from '../../../clients/api-retry.ts';
 import { leasePath, listNodes, readLease, readNode } from '../../../health/state/node-objects.ts';
@@ -35,8 +37,9 @@ export function copyOf({ metadata, spec = {}, status }: Node): Node {
 
 /** A kubelet creates its Lease just after its Node. */
 export async function awaitLease(context: PoolContext, name: string): Promise<void> {
-  const look = async () => checkResult((await readLease(readingApi(context), name)) ? [] : [`the Lease of ${name}`]);
-  await waitFor(look, { seconds: scaled(3), signal: context.run.signal });
+  const checkLease = async () =>
+    checkResult((await readLease(readingApi(context), name)) ? [] : [`the Lease of ${name}`]);
+  await waitFor(checkLease, { seconds: scaled(3), signal: context.run.signal });
 }
 
 /** Deletes a Node and the pods of its DaemonSets, which a new machine with its name would inherit. Its Lease is kept. */
@@ -78,12 +81,12 @@ export async function testLease(
   const first = await readLease(readingApi(context), name);
   if (!first || !node || hasStoppedReporting(node)) return 'never';
 
-  const look = async () => {
+  const checkLease = async () => {
     const lease = await readLease(readingApi(context), name);
     const isRenewed = lease && lease.spec?.renewTime !== first.spec?.renewTime;
     return checkResult(isRenewed ? [] : [`the Lease of ${name}`]);
   };
-  const pending = await waitFor(look, { seconds: durationOf(first) / 2, signal: context.run.signal });
+  const pending = await waitFor(checkLease, { seconds: durationOf(first) / 2, signal: context.run.signal });
   return pending.length ? 'with-node' : 'always';
 }
 
@@ -91,7 +94,7 @@ const POLL_MS = 500;
 /** A cloud takes a while to stop a machine, and a new one may renew the Lease just before it registers. */
 const RENEWALS = 4;
 
-interface Patience {
+interface WaitLimits {
   /** How long the machine may keep running. */
   readonly seconds: number;
   /** False while a Node with its name may still turn out to be the old machine. */
@@ -99,7 +102,7 @@ interface Patience {
 }
 
 /** Whether the machine keeps renewing its Lease. False once the Lease has expired, or another machine has its name. */
-export async function keepsRenewing(context: PoolContext, removal: Removal, patience?: Patience): Promise<boolean> {
+export async function keepsRenewing(context: PoolContext, removal: Removal, patience?: WaitLimits): Promise<boolean> {
   const { seconds = 0, isSettled = () => true } = patience ?? {};
   const { signal } = context.run;
   const api = readingApi(context);

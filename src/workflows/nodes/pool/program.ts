@@ -1,3 +1,8 @@
+/**
+ * Finds and runs the user's program for `nodes replace --group`. bootstrap calls no cloud API: this program replaces
+ * each machine.
+ */
+
 import { accessSync, closeSync, constants, openSync, readSync, statSync } from 'node:fs';
 import { delimiter, resolve } from 'node:path';
 import type { Machine } from '../../../health/state/pool-record.ts';

@@ -1,3 +1,8 @@
+/**
+ * The destructive steps of `nodes replace --group` (see replace.ts): drains workers, deletes their Nodes, and runs the
+ * user's program.
+ */
+
 import { readNode } from '../../../health/state/node-objects.ts';
 import type { Removal } from '../../../health/state/pool-record.ts';
 import { uidOf } from '../../../kubernetes/api/objects.ts';
@@ -74,11 +79,11 @@ async function drain({ run, api, seconds, force, gate }: PoolContext, { name, ui
 
   await disruptNode({ ...run, gate }, { node: name, drain: evict, begin: only() }).catch((error: unknown) => {
     if (!(error instanceof NotDrained)) throw error;
-    const ways =
+    const remedies =
       error.code === 'refused'
         ? 'make the pods of that budget ready, add replicas or workers, or relax the budget (`kubectl get pdb -A`). If it waits for the other pods to leave, evict them with `kubectl drain`'
         : 'find out why these pods do not terminate, or allow more time with --timeout';
-    throw replaceHint(error, `${ways}; then run the same command again to resume`);
+    throw replaceHint(error, `${remedies}; then run the same command again to resume`);
   });
 }
 

@@ -1,3 +1,10 @@
+/**
+ * `nodes replace --group`: a rolling replacement of the workers of a pool. A pool is a group of machines that boot from
+ * the same user-data, and are neither listed in the cluster file nor reached over SSH. For each batch, it drains the
+ * old workers, runs the user's program that replaces their machines, and waits for the new Nodes. The progress is
+ * stored in the API (the "record"), so an interrupted run can be resumed.
+ */
+
 import { type ClusterDirectory, renderInMemory } from '../../../directory/cluster-directory.ts';
 import { type Checkout, readCheckout } from '../../../directory/git/checkout.ts';
 import { LossError } from '../../../directory/losses.ts';
@@ -111,11 +118,11 @@ export async function replaceWorkers(run: Run, request: ReplacePoolRequest): Pro
   if (blockers[0]) throw blockers[0];
   if (!force) await rejectLosses(pool, plan.targets);
   await request.confirm(plan);
-  return await pool.record(() => carryOut(contextOf(pool, { ...request, program }, plan), plan));
+  return await pool.record(() => replaceInBatches(contextOf(pool, { ...request, program }, plan), plan));
 }
 
 /**
- * What visibly cannot end well. A dry run reports these, and a real one stops at the first.
+ * Finds the problems that would make the replacement fail. A dry run reports these, and a real one stops at the first.
  * @throws BootstrapError `refused` if there can be no current worker at all
  */
 async function findBlockers(pool: OpenedPool, settings: PoolSettings, plan: ReplacementPlan) {
@@ -218,7 +225,7 @@ function contextOf(
   return { ...pool, seconds, force, skipWorkChecks, gate, program, ...state };
 }
 
-async function carryOut(context: PoolContext, plan: ReplacementPlan): Promise<ReplacementResult> {
+async function replaceInBatches(context: PoolContext, plan: ReplacementPlan): Promise<ReplacementResult> {
   const { run, api, desired } = context;
   const targets = plan.targets.map(({ worker }) => worker);
   const replaced: Replaced[] = [];
@@ -279,13 +286,18 @@ function batchOf(workers: readonly Worker[], { targets, limit }: ReplacementPlan
 async function awaitBatch(context: PoolContext, plan: ReplacementPlan, size: number): Promise<readonly Worker[]> {
   const { run, desired, seconds } = context;
   let batch = batchOf(plan.workers, plan, size);
-  const look = async () => {
+  const checkBatchAvailable = async () => {
     batch = batchOf(await readWorkers(context), plan, size);
     return checkResult(batch.kind === 'short' ? [unavailableText(batch.unavailable)] : []);
   };
   const onPending = ([text]: readonly string[]) =>
     run.onEvent({ kind: 'progress', text: `waiting before the next drain: ${text}` });
-  await waitFor(look, { seconds: Math.min(seconds, GATE_SECONDS), pauseMs: 3000, signal: run.signal, onPending });
+  await waitFor(checkBatchAvailable, {
+    seconds: Math.min(seconds, GATE_SECONDS),
+    pauseMs: 3000,
+    signal: run.signal,
+    onPending,
+  });
 
   if (batch.kind === 'short') throw shortError(desired.name, batch);
   return batch.workers;

@@ -1,3 +1,8 @@
+/**
+ * `nodes replace --group` deletes a Node before its machine is replaced. If the machine keeps running, this file
+ * creates its Node again.
+ */
+
 import { forgetCommand, type Removal } from '../../../health/state/pool-record.ts';
 import { isReady } from '../../../kubernetes/api/objects.ts';
 import { suggest } from '../../../util/advice.ts';

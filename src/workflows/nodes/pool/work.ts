@@ -1,3 +1,8 @@
+/**
+ * Records what runs on workers before `nodes replace --group` drains them, and checks later that it runs again. This
+ * "work" is a list of pod owners, such as Deployments. It runs again once each owner has as many ready pods as before.
+ */
+
 import { listPodsOn, type ReadingApi } from '../../../clients/api-client.ts';
 import type { PodOwner } from '../../../health/state/pool-record.ts';
 import { fullName } from '../../../kubernetes/api/manifest.ts';
@@ -19,8 +24,6 @@ import { mapConcurrent } from '../../../util/concurrency.ts';
 import { below, type JsonMap, jsonText, listAt, numberAt, textAt } from '../../../util/json.ts';
 import { sha256 } from '../../../util/sha256.ts';
 import { groupByKey, listed, oneLine } from '../../../util/text.ts';
-
-/** The work of a machine is the owners of its ready pods. It runs again if they have as many ready pods as before. */
 
 type Api = Pick<ReadingApi, 'get' | 'list'>;
 type OwnerName = Pick<PodOwner, 'kind' | 'namespace' | 'name' | 'uid'>;

@@ -1,3 +1,8 @@
+/**
+ * Classifies the Nodes for `nodes replace --group` (see replace.ts): whether each is in the pool, and whether its
+ * user-data is outdated.
+ */
+
 import { type Cluster, nodeNames } from '../../../config/cluster.ts';
 import type { Machine } from '../../../health/state/pool-record.ts';
 import { nameOf } from '../../../kubernetes/api/manifest.ts';

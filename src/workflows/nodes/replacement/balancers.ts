@@ -1,3 +1,8 @@
+/**
+ * A check of `nodes replace --user-data` (see prepare.ts) for clusters in which each worker has its own load balancer
+ * for the API.
+ */
+
 import { type ApiView, hasStoppedReporting } from '../../../health/state/through-api.ts';
 import { readManifest } from '../../../kubernetes/api/manifest.ts';
 import type { NodeFiles } from '../../../node-files/node-files.ts';

@@ -1,3 +1,8 @@
+/**
+ * The errors with which `nodes replace --user-data` (see prepare.ts) rejects a control-plane node that cannot be
+ * replaced safely.
+ */
+
 import type { Cluster } from '../../../config/cluster.ts';
 import { finishReplacementHint } from '../../../health/causes/machines.ts';
 import { type Blocked, MIN_NODES_TO_REPLACE } from '../../../rollout/control-plane/replacement.ts';

@@ -1,3 +1,7 @@
+/**
+ * Keeps `nodes replace --user-data` (see prepare.ts) from connecting to the API server of the node that it replaces.
+ */
+
 import { allNodes, type Cluster } from '../../../config/cluster.ts';
 import { sameAddress } from '../../../kubernetes/values/addresses.ts';
 

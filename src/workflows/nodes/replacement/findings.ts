@@ -1,3 +1,8 @@
+/**
+ * A check of `nodes replace`. An "exception" is an entry of `spec.exceptions` that accepts a setting which would
+ * otherwise be rejected.
+ */
+
 import { clusterFileError } from '../../../config/load.ts';
 import type { ClusterDirectory } from '../../../directory/cluster-directory.ts';
 import type { Plan } from '../../../rollout/plan/types.ts';

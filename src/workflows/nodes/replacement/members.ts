@@ -1,3 +1,5 @@
+/** The steps of `nodes replace --user-data` (see prepare.ts) that remove the old machine from etcd and from the API. */
+
 import { deleteObject, pendingIfSilent, retryFor } from '../../../clients/api-retry.ts';
 import { addLearner, moveLeader, removeMember } from '../../../clients/etcd-client.ts';
 import { nodeNameOf, PATHS } from '../../../kubernetes/api/objects.ts';

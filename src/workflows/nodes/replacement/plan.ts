@@ -1,3 +1,5 @@
+/** Plans `nodes replace --user-data` (see prepare.ts) from the current state of etcd and of the old machine. */
+
 import { hasStoppedReporting } from '../../../health/state/through-api.ts';
 import { type Blocked, nextPreparationStep, type PreparationStep } from '../../../rollout/control-plane/replacement.ts';
 import type { MachineData } from '../../../session/machine-losses.ts';

@@ -1,3 +1,9 @@
+/**
+ * `nodes replace --user-data`: replaces the machine of a control-plane node without SSH. This is the first half, which
+ * swaps its etcd member. The user then boots the new machine from user-data, and `apply --objects` finishes
+ * (../../apply/control-plane/replacement.ts).
+ */
+
 import type { ApiClient } from '../../../clients/api-client.ts';
 import type { Cluster } from '../../../config/cluster.ts';
 import { type RenderedCluster, renderInMemory } from '../../../directory/cluster-directory.ts';
@@ -6,6 +12,10 @@ import type { Workspace } from '../../../directory/workspace.ts';
 import { type EtcdThroughApi, forwardToEtcd } from '../../../health/etcd/etcd-through-api.ts';
 import { readOpenReplacement } from '../../../health/state/replacement.ts';
 import type { Permit } from '../../../machines/permit.ts';
+import { bucketOf } from '../../../output/user-data/user-data.ts';
+import { findForgottenMerges } from '../../../output/user-data/workflow/earlier-merges.ts';
+import { findOversizedReplacement } from '../../../output/user-data/workflow/room.ts';
+import { userDataSettings } from '../../../output/user-data/workflow/settings.ts';
 import { openPkiStore } from '../../../pki/store.ts';
 import { disruptNode, only } from '../../../rollout/disrupt-node.ts';
 import { drainNode, rejectLossesOn } from '../../../rollout/drain.ts';
@@ -13,10 +23,12 @@ import { machineLosses, readMachineData } from '../../../session/machine-losses.
 import { lockedApi, type ObjectLock } from '../../../session/object-lock.ts';
 import type { RolloutTimes, Run } from '../../../session/run.ts';
 import { beginApiChange, openApiChange, type RecordChange } from '../../../session/session.ts';
+import { nothingChanged } from '../../../util/changed.ts';
 import { BootstrapError, replaceHint } from '../../../util/errors.ts';
 import { scaled } from '../../../util/timeouts.ts';
 import { withNewConnections } from '../../apply/control-plane/observe-replacement.ts';
 import { takeSnapshot } from '../../backup/automatic-snapshot.ts';
+import { openUploads } from '../../backup/user-data-uploads.ts';
 import type { CheckedChange } from '../../change-cluster-file.ts';
 import { checkWorkerBalancers } from './balancers.ts';
 import { LOST_QUORUM_HINT, rejectUnsuitableNode } from './checks.ts';
@@ -33,7 +45,6 @@ import {
 } from './plan.ts';
 import { recordReplacement } from './record.ts';
 import { rejectHarmfulSettings } from './settings.ts';
-import { checkNewUserData } from './user-data.ts';
 
 export interface PrepareRequest {
   readonly workspace: Workspace;
@@ -169,4 +180,27 @@ async function replaceMember(
     await run.step('changing the etcd members', () => changeMembers(run, access, plan));
   });
   await disruptNode({ ...run, gate: times.gate }, { node, begin });
+}
+
+/**
+ * The user-data of the new machine is generated after the old member is removed, when the cluster tolerates no failure.
+ * @throws BootstrapError `cluster-file` if it would be too large with the settings of the cluster file; others if their bucket cannot be used
+ */
+async function checkNewUserData(run: Run, source: RenderedCluster, plan: ReplacementPlan): Promise<void> {
+  const { node } = plan.observed.own;
+  const nodes = new Set([node]);
+  const settings = userDataSettings(source.config.cluster, nodes);
+  run.onEvent({
+    kind: 'diagnostics',
+    diagnostics: findForgottenMerges(source.workspace, { nodes, settings, dropped: [] }),
+  });
+
+  const bucket = bucketOf(settings);
+  // only tests the access key
+  if (bucket) await openUploads(bucket, source.rendered, run.signal).list();
+
+  const oversized = await findOversizedReplacement(source, [node], settings);
+  if (!oversized) return;
+  const message = `the new machine could not be created, so ${nothingChanged()}: ${oversized.message}`;
+  throw new BootstrapError(oversized.code, message, { hint: oversized.hint ?? '' });
 }

@@ -1,3 +1,7 @@
+/**
+ * The step of `nodes replace --user-data` (see prepare.ts) that lets later commands know of the unfinished replacement.
+ */
+
 import { isDeepStrictEqual } from 'node:util';
 import { retryFor } from '../../../clients/api-retry.ts';
 import { type RenderedCluster, renderClusterDirectory } from '../../../directory/cluster-directory.ts';
@@ -32,7 +36,7 @@ export async function recordReplacement(
 
   await api.holdLock();
   await change.write();
-  if (change.isEdit) run.note(`${change.current.shown}: ${change.said}`);
+  if (change.isEdit) run.note(`${change.current.shown}: ${change.summary}`);
 
   if (!isDeepStrictEqual(replacement, recorded)) {
     // first delete the record of a replacement that another copy of the directory has finished: the new generation would reopen it

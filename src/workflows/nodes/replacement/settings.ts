@@ -1,3 +1,8 @@
+/**
+ * A check of `nodes replace --user-data` (see prepare.ts): the new machine must not bring settings that would break the
+ * running cluster.
+ */
+
 import type { RenderedCluster } from '../../../directory/cluster-directory.ts';
 import { rosterOf } from '../../../directory/write/certificates.ts';
 import { storedWith } from '../../../health/etcd/stored-encryption.ts';

@@ -1,3 +1,8 @@
+/**
+ * For a rotation without SSH (see next-phase.ts): checks through the API that the user has installed the files of the
+ * current phase.
+ */
+
 import { askKubelet, type KubeletObservation } from '../../../clients/kubelet-client.ts';
 import { keyIdOf, mintToken, signedWith } from '../../../clients/service-account-tokens.ts';
 import { allNodes } from '../../../config/cluster.ts';

@@ -1,3 +1,8 @@
+/**
+ * For a rotation without SSH (see next-phase.ts): connects to the servers, to see which certificates they present and
+ * which CAs they trust.
+ */
+
 import { openHttp, servedCertificate } from '../../../clients/https-client.ts';
 import { failureIn, ignoreProbeError, ProbeError } from '../../../clients/probe-error.ts';
 import { allNodes, type ClusterNode } from '../../../config/cluster.ts';
@@ -18,8 +23,8 @@ import { MACHINES_AT_ONCE, mapConcurrent } from '../../../util/concurrency.ts';
 import { BootstrapError, errorText } from '../../../util/errors.ts';
 import type { Pem } from '../../../util/secret.ts';
 import { listed } from '../../../util/text.ts';
-import { issueTestClient, type OldAuthority, readRotatedAuthorities, tryClient } from '../connectivity.ts';
 import type { PhaseContext, RotationRun } from '../context.ts';
+import { issueTestClient, type OldAuthority, readRotatedAuthorities, tryClient } from '../old-clients.ts';
 import { pollingNodes } from '../pod-server.ts';
 import { type Server, type ServerNode, serversOf, TEST_USER } from '../servers.ts';
 import { kubeletFinding } from '../survey.ts';

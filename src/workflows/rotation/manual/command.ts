@@ -1,3 +1,8 @@
+/**
+ * One run of a rotation command with `--next-phase`: connects the prompts and output of the caller with the steps in
+ * next-phase.ts.
+ */
+
 import { isOnlyPrepared, isRollback, type Journal } from '../../../pki/rotation/journal.ts';
 import { finishRotation } from '../../../pki/rotation/prepare.ts';
 import { BootstrapError } from '../../../util/errors.ts';

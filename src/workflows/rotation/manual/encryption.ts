@@ -1,3 +1,8 @@
+/**
+ * The rotation of the key for Secrets without SSH (see next-phase.ts). A mistake loses data, so only the API counts as
+ * evidence that the nodes have the keys of a phase, and no option skips that check.
+ */
+
 import { join } from 'node:path';
 import { type ApiClient, openApi } from '../../../clients/api-client.ts';
 import { forwardToPod } from '../../../clients/port-forward.ts';
@@ -23,16 +28,11 @@ import type { DirectContext, RotationRun } from '../context.ts';
 import {
   encryptionBetween,
   encryptionForWriting,
-  findPendingServers,
-  type KeyContext,
-  REPORTS_HASH_SINCE_MINOR,
   rejectOwnConfiguration,
   rejectUnknownResources,
-  retireOldKeys,
-  rewriteAll,
 } from '../encryption.ts';
-
-/** The rotation of the key for Secrets without SSH. A mistake loses data, so only the API counts as evidence, and no option replaces it. */
+import { REPORTS_HASH_SINCE_MINOR } from '../encryption-metrics.ts';
+import { findPendingServers, type KeyContext, retireOldKeys, rewriteAll } from '../reencrypt.ts';
 
 /** Like `prepareEncryption`, from the files in `nodes/`. The API servers are compared with them before a new key encrypts anything. */
 export async function prepareFromRendered({ workspace, config, store }: RotationRun): Promise<Journal['encryption']> {
@@ -89,33 +89,33 @@ export function mustRewrite(journal: Journal): boolean {
   return journal.encryption !== undefined && next !== undefined && removesTrust(journal, next);
 }
 
-/** The reasons to doubt that every API server uses the keys of the current phase. */
+/** Why an API server may not use the keys of the current phase. */
 export async function checkKeys(context: DirectContext): Promise<readonly string[]> {
   const { journal, api } = context;
   const { to } = journal.encryption ?? {};
   if (to && isOnlyPrepared(journal)) await rejectUnknownResources(api, [to]);
-  return withServers(context, findDoubts);
+  return withServers(context, findKeyProblems);
 }
 
 /**
  * Rewrites all objects, and then records that the other keys are no longer needed.
- * @returns the reasons to doubt that the API servers had the keys of this phase. If there are any, no key was retired
+ * @returns why an API server may not have had the keys of this phase. If there are any, no key was retired
  * @throws BootstrapError if an object may still need another key
  */
 export function rewriteAndRetire(context: DirectContext): Promise<readonly string[]> {
   return withServers(context, async (servers) => {
-    const before = await findDoubts(servers);
+    const before = await findKeyProblems(servers);
     if (before.length) return before;
 
     await rewriteAll(servers);
     // a node that has rolled back in the meantime writes with the other key again
-    const after = await findDoubts(servers);
+    const after = await findKeyProblems(servers);
     if (!after.length) await retireOldKeys(servers);
     return after;
   });
 }
 
-async function findDoubts(servers: KeyContext): Promise<readonly string[]> {
+async function findKeyProblems(servers: KeyContext): Promise<readonly string[]> {
   const { run, fileSets } = servers;
   const api = await servers.api();
   const query = { labelSelector: 'component=kube-apiserver' };

@@ -1,3 +1,9 @@
+/**
+ * A rotation without SSH, one phase per run. Each run checks that the user has "delivered" the current phase (installed
+ * its files from `nodes/`), enters the next one, and renders its files. The journal in `pki/` records the progress.
+ * ../rotate.ts is the variant with SSH.
+ */
+
 import { renderClusterDirectory, renderIfPossible } from '../../../directory/cluster-directory.ts';
 import { inventoryOf } from '../../../directory/write/certificates.ts';
 import { renewServedCertificate } from '../../../directory/write/served-pods.ts';

@@ -1,3 +1,8 @@
+/**
+ * The instructions that a rotation without SSH (see next-phase.ts) prints: the commands with which the user installs
+ * the current phase.
+ */
+
 import { join } from 'node:path';
 import { s3Of } from '../../../config/cluster.ts';
 import type { PhaseChanges } from '../../../directory/phase-changes.ts';

@@ -6,7 +6,7 @@ import { type Json, listAt, textAt } from '../../world/json.ts';
 import type { World } from '../../world/world.ts';
 
 /** What somebody has left in a cluster, to find it again. */
-export interface Keepsakes {
+export interface Canaries {
   /** What is not as it was; empty where all is. */
   lost(): Promise<readonly string[]>;
 }
@@ -18,7 +18,7 @@ const ACCOUNTS = '/api/v1/namespaces/default/serviceaccounts';
  * Leaves an object, and takes a client certificate, a token and another token whose service account is deleted then: the
  * data, the trust, and what was given up of it. The quorum is that of etcd, as each member tells it.
  */
-export async function keepsakes(world: World): Promise<Keepsakes> {
+export async function createCanaries(world: World): Promise<Canaries> {
   const identity = world.identity('admin.conf');
   const api = world.api(undefined, identity);
   const made = async (path: string, body: Json) => {
@@ -63,7 +63,7 @@ export async function keepsakes(world: World): Promise<Keepsakes> {
 
 /** What the members say of the cluster: its ID, and who is in it; they must agree, and have a leader. */
 async function etcdNow(world: World): Promise<string> {
-  const said = await Promise.all(
+  const results = await Promise.all(
     world.names.map(async (node) => {
       const pair = (end: string) => readPki(world, `nodes/${node}/etcd/healthcheck-client.${end}`);
       const member = apiClient('127.0.0.1', world.ports(node).etcdClient, {
@@ -79,7 +79,7 @@ async function etcdNow(world: World): Promise<string> {
       return `cluster ${textAt(status, 'header', 'cluster_id')} of ${ids.join(' ')}${textAt(status, 'leader') ? '' : ' without a leader'}`;
     }),
   );
-  return [...new Set(said)].join('; ');
+  return [...new Set(results)].join('; ');
 }
 
 const readPki = (world: World, path: string): string => readFileSync(join(world.dir, 'pki', path), 'utf8');

@@ -31,8 +31,8 @@ describe.runIf(needTool('etcd') && needTool('sshd') && needTool('openssl'))(
     const problems = () => list(2).replaceAll(/\n +/g, ' ');
     const pod = (name: string) => given().node('cp1').pods()[name];
     /** Waits for the world, which costs little, before it asks. */
-    const settled = async (what: string, look: () => boolean | Promise<boolean>, text: RegExp) => {
-      await eventually(what, look);
+    const settled = async (what: string, condition: () => boolean | Promise<boolean>, text: RegExp) => {
+      await eventually(what, condition);
       await eventually(what, () => text.test(list().replaceAll(/\n +/g, ' ')));
     };
     const isReady = async () => {
@@ -109,9 +109,9 @@ describe.runIf(needTool('etcd') && needTool('sshd') && needTool('openssl'))(
 
     test('shows that an older manifest runs, until the new one is applied', () => {
       say(web('nginx:1.29'));
-      const said = problems();
-      expect(said).toContain('has an older manifest; the current one is not applied yet');
-      expect(said).toContain('what to do: `bootstrap apply --node cp1`');
+      const output = problems();
+      expect(output).toContain('has an older manifest; the current one is not applied yet');
+      expect(output).toContain('what to do: `bootstrap apply --node cp1`');
       run(given().dir, ['apply', '--yes'], { status: 0 });
       expect(list()).not.toContain('not applied');
     });

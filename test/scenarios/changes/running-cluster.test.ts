@@ -11,7 +11,7 @@ import { SEED } from '../../support/random.ts';
 import { needTool } from '../../support/tools.ts';
 import { alive, marks, run, sharedWorld, TIMEOUT_MS } from '../../world/commands.ts';
 import { at, isMap, type Json, type JsonMap, textAt } from '../../world/json.ts';
-import { type Keepsakes, keepsakes } from './keepsakes.ts';
+import { type Canaries, createCanaries } from './canaries.ts';
 
 // @module-tag slow: 25 s
 const HAS_TOOLS = needTool('etcd') && needTool('sshd') && needTool('openssl');
@@ -117,7 +117,7 @@ const CHOSEN = CANDIDATES.toSorted(([a], [b]) => (rank(a) < rank(b) ? -1 : 1)).s
 
 describe.runIf(HAS_TOOLS)('a running cluster', { timeout: TIMEOUT_MS }, () => {
   const given = sharedWorld(3);
-  let kept: Keepsakes;
+  let kept: Canaries;
   const path = () => join(given().dir, 'cluster.yaml');
   const read = () => parse(readFileSync(path(), 'utf8')) as JsonMap;
   const write = (file: Json) => writeFileSync(path(), stringify(file));
@@ -126,7 +126,7 @@ describe.runIf(HAS_TOOLS)('a running cluster', { timeout: TIMEOUT_MS }, () => {
   beforeAll(async () => {
     const world = given();
     run(world.dir, ['apply', '--yes'], { status: 0 });
-    kept = await keepsakes(world);
+    kept = await createCanaries(world);
     const spec = { podCIDR: '10.244.1.0/24', podCIDRs: ['10.244.1.0/24'] };
     await world
       .api()
