@@ -1,3 +1,5 @@
+/** The steps in which something goes wrong, and the recovery from them. Part of the model test: see README.md. */
+
 import type { Ran } from '../support/cli.ts';
 import { AUTHENTICATION, blocksIn, publishCas } from './api.ts';
 import { deliverFiles, deliverOverSsh, rotationIn } from './deliveries.ts';

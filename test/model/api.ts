@@ -1,3 +1,5 @@
+/** The simulated Kubernetes API. Part of the model test: see README.md. */
+
 import type { HttpAnswer } from '../../src/clients/https-client.ts';
 import { type Cluster, PKI } from './machines.ts';
 

@@ -1,3 +1,5 @@
+/** The methods by which users install rendered files on the nodes. Part of the model test: see README.md. */
+
 import { parse } from 'yaml';
 import type { Ran } from '../support/cli.ts';
 import type { NodeReport } from '../support/delivery.ts';

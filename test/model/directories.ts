@@ -1,3 +1,5 @@
+/** The team's copies of the cluster directory. Part of the model test: see README.md. */
+
 import { existsSync, mkdirSync, readdirSync, readFileSync, rmSync, statSync, writeFileSync } from 'node:fs';
 import { dirname, join } from 'node:path';
 

@@ -1,3 +1,5 @@
+/** The team's git commands. Part of the model test: see README.md. */
+
 import { spawn } from 'node:child_process';
 import { createInterface } from 'node:readline';
 import { type Copy, readIn } from './directories.ts';

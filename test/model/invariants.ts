@@ -1,3 +1,5 @@
+/** The invariants that must hold after each change of a node. Part of the model test: see README.md. */
+
 import { createPrivateKey, createPublicKey, type KeyObject, X509Certificate } from 'node:crypto';
 import { blocksIn } from './api.ts';
 import { type Cluster, type Machine, PKI, timeOn } from './machines.ts';

@@ -1,3 +1,5 @@
+/** The simulated machines, each a map of files. Part of the model test: see README.md. */
+
 import { createHash } from 'node:crypto';
 import type { NodeAgent } from '../../src/machines/agent.ts';
 import type { NodeFacts } from '../../src/machines/node-facts.ts';

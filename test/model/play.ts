@@ -1,3 +1,5 @@
+/** Plays one sequence of steps against the real commands. Part of the model test: see README.md. */
+
 import { mkdtempSync, rmSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
@@ -199,10 +201,10 @@ async function take(step: Step, { team, copy, subjects, backups, snapshots }: Sc
 }
 
 /** A job has a fresh checkout, commits nothing, and follows no advice. */
-async function runJob(team: Team, { command, thenRecipe }: Extract<Step, { kind: 'job' }>): Promise<undefined> {
+async function runJob(team: Team, { command, thenRunsScript }: Extract<Step, { kind: 'job' }>): Promise<undefined> {
   const job = await clone(team, 'job');
-  const ran = await (thenRecipe ? run(team, job, command) : deliverOverSsh(team, job, command));
-  if (thenRecipe && !ran.status) await deliverFiles(team, job);
+  const ran = await (thenRunsScript ? run(team, job, command) : deliverOverSsh(team, job, command));
+  if (thenRunsScript && !ran.status) await deliverFiles(team, job);
   await judgeStaging(team, job);
 }
 

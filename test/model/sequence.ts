@@ -1,3 +1,5 @@
+/** Generates the random sequence of steps for a seed. Part of the model test: see README.md. */
+
 import { seededRandom } from '../support/random.ts';
 import { HARMS } from './directories.ts';
 import type { Purpose } from './invariants.ts';
@@ -8,7 +10,7 @@ type Action =
   | { readonly kind: 'local'; readonly command: string; readonly killAt: number | undefined }
   | { readonly kind: 'ssh'; readonly command: string; readonly stopsAfter: number | undefined }
   | { readonly kind: 'script'; readonly stopsAfter: number | undefined }
-  | { readonly kind: 'job'; readonly command: string; readonly thenRecipe: boolean }
+  | { readonly kind: 'job'; readonly command: string; readonly thenRunsScript: boolean }
   | {
       readonly kind: 'phase';
       readonly rollsBack: boolean;
@@ -96,14 +98,14 @@ export function sequenceOf(seed: number): Sequence {
     place: random(),
   });
   const job = (): Action => {
-    const [command, thenRecipe] = any([
+    const [command, thenRunsScript] = any([
       ['apply', false],
       ['apply --frozen', false],
       ['certs renew --apply', false],
       ['render', true],
       ['certs renew', true],
     ] as const);
-    return { kind: 'job', command, thenRecipe };
+    return { kind: 'job', command, thenRunsScript };
   };
 
   /** What one person does in one go, with its weight. */

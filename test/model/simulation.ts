@@ -1,3 +1,5 @@
+/** Runs the real commands against the simulated machines and API. Part of the model test: see README.md. */
+
 import { X509Certificate } from 'node:crypto';
 import fs from 'node:fs';
 import { syncBuiltinESMExports } from 'node:module';

@@ -1,3 +1,5 @@
+/** The simulated team, with its repository and its cluster. Part of the model test: see README.md. */
+
 import { mkdirSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { vi } from 'vitest';

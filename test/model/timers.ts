@@ -1,3 +1,5 @@
+/** The timers with which nodes extend their certificates. Part of the model test: see README.md. */
+
 import { X509Certificate } from 'node:crypto';
 import { existsSync, mkdirSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { dirname, join } from 'node:path';

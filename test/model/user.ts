@@ -1,3 +1,5 @@
+/** How the simulated user runs rotations, and follows the advice of messages. Part of the model test: see README.md. */
+
 import { rmSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import type { Ran } from '../support/cli.ts';

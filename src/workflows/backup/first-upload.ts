@@ -17,6 +17,7 @@ import { nodesBucket } from './bucket.ts';
 import { type Instance, newInstance } from './instances.ts';
 import { type BackupSource, copyDirectory, markObject, testObject, warnOfIncompleteCopy } from './upload-directory.ts';
 
+/** Records in the API which instance (see instances.ts) this cluster is. */
 export const storeInstance = (api: ObjectApi, instance: Instance) =>
   annotateRecord(api, 'instance', instance || 'none');
 
@@ -45,6 +46,7 @@ export async function prepareUploads(run: Run, source: BackupSource, instance: I
   const keys = rendered.identities.bucket;
   if (!s3) return undefined;
 
+  // variables for the script that sets up the backups on a node
   const settings: Record<string, string> = { INSTANCE: instance };
 
   // without the bucket, the nodes still get their timers, and then report this error

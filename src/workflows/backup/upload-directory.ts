@@ -72,7 +72,10 @@ export function markObject({ workspace, rendered }: BackupSource) {
   return { name, content: Buffer.from('A cluster keeps its backups here.\n') };
 }
 
-/** @returns `files`: each `path` is the suffix that is appended to `name` in the bucket. `copy`: what the nodes record */
+/**
+ * Packs the cluster directory for an upload.
+ * @returns `files`: each `path` is the suffix that is appended to `name` in the bucket. `copy`: what the nodes record
+ */
 export async function copyDirectory({ workspace, config, rendered }: BackupSource, instance: Instance, time: number) {
   const { archive, missing } = await packDirectory(
     workspace,

@@ -43,7 +43,7 @@ export async function loadClusterFile(workspace: Workspace, request: FileRequest
   const earlier = mayBeRunning && ['options', 'kubeadm'].includes(source.kind) ? earlierVersion(keys) : undefined;
 
   const first = await draftClusterFile(workspace, request, earlier?.text);
-  const draft = await unlessWritten(workspace, source, first, keys);
+  const draft = await keepEarlierConversion(workspace, source, first, keys);
 
   const isGenerated = draft.file.kind === 'generated';
   const isRunning = draft.origin.kind !== 'created' || (mayBeRunning && (isGenerated || pkiDir !== undefined));
@@ -56,7 +56,7 @@ export async function loadClusterFile(workspace: Workspace, request: FileRequest
   const noted = { ...found, draft: { ...draft, notes } };
   // the file that the API has stored belongs to the user, and is restored unchanged
   const isStored = source.kind === 'running cluster' && !draft.conversion;
-  return isStored ? noted : migrated(workspace, noted);
+  return isStored ? noted : migrateDraft(workspace, noted);
 }
 
 async function draftClusterFile(
@@ -79,7 +79,7 @@ async function draftClusterFile(
 }
 
 /** A second run of a conversion keeps the file of the first one. */
-function unlessWritten(
+function keepEarlierConversion(
   workspace: Workspace,
   source: ClusterSource,
   draft: Draft,
@@ -87,11 +87,11 @@ function unlessWritten(
 ): Draft | Promise<Draft> {
   const isConversion = source.kind === 'kubeadm' || source.kind === 'running cluster';
   if (!isConversion || !hasClusterFile(workspace)) return draft;
-  return keepExistingFile(workspace, draft, source, otherTexts(workspace, source, draft, keys));
+  return keepExistingFile(workspace, draft, source, earlierConversionTexts(workspace, source, draft, keys));
 }
 
 /** What an earlier run of the same conversion may have written. */
-async function* otherTexts(
+async function* earlierConversionTexts(
   workspace: Workspace,
   source: ClusterSource,
   draft: Draft,
@@ -107,11 +107,11 @@ async function* otherTexts(
   }
 
   const config = await loadDraft(workspace, ofRunning, true);
-  yield (await migrated(workspace, { draft: ofRunning, config })).draft.file.text;
+  yield (await migrateDraft(workspace, { draft: ofRunning, config })).draft.file.text;
 }
 
 /** Converts the file to the current `apiVersion`, and explicitly turns off the protections that the cluster does not have. */
-async function migrated(workspace: Workspace, { draft, config }: LoadedDraft): Promise<LoadedDraft> {
+async function migrateDraft(workspace: Workspace, { draft, config }: LoadedDraft): Promise<LoadedDraft> {
   if (config.cluster.apiVersion === API_VERSION) return { draft, config };
 
   const shown = workspace.show(workspace.clusterFile);
@@ -126,7 +126,7 @@ async function migrated(workspace: Workspace, { draft, config }: LoadedDraft): P
 
 const NO_EXTENSION = [['spec', 'pki', 'extendOnNodes'], false] as const;
 
-/** The nodes cannot extend certificates without the keys of all CAs. */
+/** Turns off the default of spec.pki.extendOnNodes: the nodes cannot extend certificates without the keys of all CAs. */
 function withoutExtension(workspace: Workspace, { draft, config }: LoadedDraft): Promise<LoadedDraft> | LoadedDraft {
   const isDefault = config.cluster.addedProtections().some(({ path }) => path.includes('extendOnNodes'));
   if (!isDefault) return { draft, config };

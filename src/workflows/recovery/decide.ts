@@ -4,7 +4,7 @@ import type { Damage } from '../../health/etcd/data/damage.ts';
 import { hasRestored } from '../../machines/node-facts.ts';
 import type { EtcdDataState } from './data-state.ts';
 
-/** The members have enough undamaged data for a quorum. */
+/** The members have enough undamaged data for a quorum: `none` of it must be restored. */
 export type Sufficient = Extract<EtcdDataState, { kind: 'none' }>;
 /** Data must be restored. */
 export type Lost = Exclude<EtcdDataState, Sufficient>;
@@ -31,6 +31,7 @@ interface RecoveryDecision {
   readonly hasBegun: boolean;
 }
 
+/** Decides whether this run resumes an earlier one, can still be stopped, or must reject the snapshot of `--from`. */
 export function decideRecovery(facts: RecoveryFacts): RecoveryDecision {
   const { state, from, wasRestored } = facts;
   if (needsData(state)) return { isResumed: false, hasBegun: true };

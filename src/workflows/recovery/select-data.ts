@@ -35,6 +35,7 @@ export interface Selected {
   readonly lostNodes: readonly string[];
 }
 
+/** The input for selecting data. `members` are the databases of the etcd members, which were already read. */
 export interface Selecting {
   readonly opened: ConnectedCluster;
   readonly members: readonly ReadCandidate[];
@@ -99,6 +100,7 @@ export async function selectNewest(run: Run, selecting: Selecting): Promise<Sele
   return { checked, source: best.source, others: otherLines(candidates, best.source), lostNodes };
 }
 
+/** Warns if the bucket cannot be read, or if one of its snapshots is preferred to the intact data of a member. */
 export function warnOfBucket(run: Run, best: Candidate, candidates: readonly Candidate[]): void {
   const denied = candidates.find(isDenied);
   if (denied) run.warn('the bucket cannot be read, and may have newer data', candidateLine(denied));

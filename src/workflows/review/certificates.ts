@@ -21,7 +21,7 @@ import { viewPhase, withSigners } from './rotation.ts';
 
 /** The public files of `pki/` in the revision and in the working tree. */
 export interface Stores {
-  /** If not, both sides use the local `pki/`, which may be empty. */
+  /** Whether the revision has a readable `pki/`. If not, both sides use the local `pki/`, which may be empty. */
   readonly isInGit: boolean;
   readonly before: PkiStore;
   readonly after: PkiStore;
@@ -89,7 +89,7 @@ export interface Reissued {
 }
 
 /**
- * The PKI of both sides, without keys. A certificate is a text that differs exactly if `apply` would replace it, so the rendered
+ * The PKI of both sides, without keys. Each certificate is a placeholder text that differs exactly if `apply` would replace it, so the rendered
  * digests show which pods restart.
  */
 export async function comparePki(base: Cluster, head: Cluster, stores: Stores) {

@@ -1,6 +1,6 @@
 /**
  * The core of `plan --base` (see review.ts): compares the cluster of a git revision (`base`) with that of the working
- * tree (`head`). The functions named `…Part` each report a change that no rendered file shows.
+ * tree (`head`). Each function named `…Part` returns one more section of the plan.
  */
 
 import { allNodes, type Cluster } from '../../config/cluster.ts';
@@ -93,6 +93,7 @@ export async function compareClusters(input: ComparisonInput): Promise<Compariso
   const headContext = { ...head.context, openFiles: openFilesIn(before.fileSets.flatMap(({ files }) => files)) };
   const after = { cluster: encrypted.head, ...renderCluster(encrypted.head, pki.after, headContext) };
   const { pairs, removed: unlisted } = pairNodes(before, after);
+  // files that git does not have may be secret, so they get no diff
   const borrowed = [...files.borrowed].flatMap((path) => files.read(path) ?? []);
   const isPrivate = ({ content }: NodeFile) => content.length > 0 && borrowed.some((each) => each.equals(content));
   const chosenPairs = pairs.filter(({ after }) => chosen.has(after.node));
@@ -103,7 +104,7 @@ export async function compareClusters(input: ComparisonInput): Promise<Compariso
 
   // API objects
   const rendered = objectChanges(objectTexts(base.config, pki.before) ?? new Map(), checkedObjects(head, pki.after));
-  const ofUser = [
+  const addonChanges = [
     ...compareAddons(workspace, base.addons, files),
     ...compareCharts(workspace, clusters.base, clusters.head, files),
   ];
@@ -111,7 +112,7 @@ export async function compareClusters(input: ComparisonInput): Promise<Compariso
   const objects = [
     ...describeRendered(rendered.filter(({ name }) => !kept.includes(name))),
     ...compareMarks(clusters.base, clusters.head, chosen),
-    ...ofUser.map((change) => ({ ...change, needsPrune: change.kind === 'delete' })),
+    ...addonChanges.map((change) => ({ ...change, needsPrune: change.kind === 'delete' })),
   ];
 
   // rules
@@ -125,7 +126,7 @@ export async function compareClusters(input: ComparisonInput): Promise<Compariso
   });
   // a rotation changes the encryption in phases, which are applied before their result is committed
   const isRotated = stores.after.read(JOURNAL) || stores.changed.some((path) => path.startsWith('encryption/'));
-  const doubtful = rejected.filter(({ field }) => isRotated && field === 'spec.encryption');
+  const possiblyRotated = rejected.filter(({ field }) => isRotated && field === 'spec.encryption');
 
   const controlPlane = new Set(clusters.head.controlPlaneNodes.map(({ name }) => name));
   // like `apply`, which plans the two kinds of nodes separately
@@ -152,7 +153,7 @@ export async function compareClusters(input: ComparisonInput): Promise<Compariso
     warnings: [
       ...warnOfNewVersion(clusters.base, clusters.head),
       ...describeUndecided([
-        ...doubtful.map((each) => ({ ...each, unless: 'a rotation has made this change' })),
+        ...possiblyRotated.map((each) => ({ ...each, unless: 'a rotation has made this change' })),
         ...undecided,
       ]),
       ...describeRestartRisks(settings.nodes),
@@ -172,30 +173,38 @@ export async function compareClusters(input: ComparisonInput): Promise<Compariso
     ],
   };
 
-  const logins = stores.changed.filter((path) => /\.login(?:\.age)?$/.test(path)).map((path) => `pki/${path}`);
-  const unchecked: string[] = [];
-  if (logins.length)
-    unchecked.push(`whether ${listed(logins)} has a new password; for a registry, containerd would restart`);
-  const sources = encryptedSources(clusters.head).filter(
-    (path) => !isSameContent(files.read(path), readIfPossible(path)),
-  );
-  if (sources.length)
-    unchecked.push(`the new content of ${listed(sources.map(workspace.show), 6)}, which is encrypted`);
-  const cilium = clusters.head.charts.find(({ isCilium }) => isCilium);
-  if (cilium && ofUser.some(({ kind, object }) => kind === 'change' && object === releaseName(cilium)))
-    unchecked.push("whether Cilium's agents restart on all nodes: they do if their configuration or version changes");
-  if (emulationEnd && clusters.head.upgradeSoak)
-    unchecked.push('whether spec.upgrade.soak has passed: until then, apply rejects this change');
+  const unchecked = listUnchecked(input, addonChanges, emulationEnd);
 
   return {
     plan,
     removed,
     packages,
     reissued: pki.reissued.filter(({ node }) => node === undefined || chosen.has(node)),
-    rejected: rejected.filter((each) => !doubtful.includes(each)),
+    rejected: rejected.filter((each) => !possiblyRotated.includes(each)),
     emulationEnd,
     unchecked,
   };
+}
+
+/** The effects of the change that cannot be predicted without keys or the running cluster, as text. */
+function listUnchecked(
+  { workspace, head: { cluster }, files, stores }: ComparisonInput,
+  addonChanges: readonly Pick<ReviewedObject, 'kind' | 'object'>[],
+  emulationEnd: EmulationEnd | undefined,
+): readonly string[] {
+  const logins = stores.changed.filter((path) => /\.login(?:\.age)?$/.test(path)).map((path) => `pki/${path}`);
+  const unchecked: string[] = [];
+  if (logins.length)
+    unchecked.push(`whether ${listed(logins)} has a new password; for a registry, containerd would restart`);
+  const sources = encryptedSources(cluster).filter((path) => !isSameContent(files.read(path), readIfPossible(path)));
+  if (sources.length)
+    unchecked.push(`the new content of ${listed(sources.map(workspace.show), 6)}, which is encrypted`);
+  const cilium = cluster.charts.find(({ isCilium }) => isCilium);
+  if (cilium && addonChanges.some(({ kind, object }) => kind === 'change' && object === releaseName(cilium)))
+    unchecked.push("whether Cilium's agents restart on all nodes: they do if their configuration or version changes");
+  if (emulationEnd && cluster.upgradeSoak)
+    unchecked.push('whether spec.upgrade.soak has passed: until then, apply rejects this change');
+  return unchecked;
 }
 
 const warnOfNewVersion = (base: Cluster, head: Cluster) =>
@@ -206,10 +215,12 @@ const isSameContent = (one: Buffer | undefined, other: Buffer | undefined) => on
 /** @throws BootstrapError if a template of API objects has an error */
 function checkedObjects(config: ReviewedCluster, pki: Pki): ReadonlyMap<string, string> {
   const texts = objectTexts(config, pki);
+  // rendering them again throws the error
   if (!texts) clusterObjects(config.cluster, pki, config.context);
   return texts ?? new Map();
 }
 
+/** Changes of the static pods that nodes fetch from `bootstrap serve`. */
 function servedPart(
   before: readonly ServedNode[],
   after: readonly ServedNode[],

@@ -18,6 +18,7 @@ export function compareEncryptedPods(base: Cluster, head: Cluster, chosen: Reado
   const entries = [base, head].flatMap(allNodes).flatMap(({ staticPods }) => staticPods);
   const names = new Set(entries.filter(({ source }) => source.encrypted).map(nameOf));
 
+  // by node: everything about the entries for this manifest that can be compared without decrypting it
   const stateOn = (cluster: Cluster, name: string) =>
     new Map(
       allNodes(cluster).map((node) => [

@@ -44,6 +44,7 @@ export interface Prerequisite {
   readonly commandWithoutOptions: string;
 }
 
+/** A prerequisite before its command line is built. */
 type Need = readonly [reason: string, subcommand: string, options?: string];
 
 /**
@@ -59,6 +60,7 @@ export async function findPrerequisites(
 ): Promise<readonly Prerequisite[]> {
   const { cluster } = head;
   const needs: Need[] = [];
+  // the first case that applies: a copy of another cluster's directory; keys in this checkout; a new cluster; keys kept elsewhere
   const copied = isReadable(store) && whyTakenForCopy(workspace.dir, cluster);
   if (copied) needs.push([`${copied}. This command says how to get new keys, or to confirm a move`, 'render']);
   else if (store.read('sa.key') && isReadable(store)) needs.push(...(await missingFromPki(cluster, store)));

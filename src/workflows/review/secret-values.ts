@@ -75,7 +75,10 @@ export function newSecretValues() {
   };
 }
 
-/** A message can quote a part of a value, such as its start or an item of a list. */
+/**
+ * A message can quote a part of a value, such as its start or an item of a list. Any `enough` consecutive characters of a
+ * secret are hidden. A shorter secret or item is hidden if it appears in full, and has at least `least` characters.
+ */
 const PART_LENGTH = { least: 4, enough: 8 } as const;
 
 /** Returns a function that hides these secrets and their parts in a message. */
@@ -90,6 +93,7 @@ export function messageHider(secrets: readonly string[]): (message: string) => s
   }
 
   return (message) => {
+    // matches may overlap, so they are first marked with NUL characters
     const characters = message.split('');
     for (let length: number = PART_LENGTH.least; length <= PART_LENGTH.enough; length++) {
       for (let start = 0; start + length <= message.length; start++)

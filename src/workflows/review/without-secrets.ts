@@ -40,11 +40,11 @@ export async function reviewWithoutSecrets(revision: Revision, workspace: Worksp
 
   // `keep` accepts a placeholder that is not a valid value of its flag
   const withPlaceholders = await run(secrets.replacer('base'), secrets.replacer('head'), 'keep');
-  const harmlessTexts = textsIn(
+  const secretFreeTexts = textsIn(
     withPlaceholders instanceof BootstrapError ? detailsOf(withPlaceholders) : withPlaceholders,
   );
   const hideParts = messageHider(secrets.texts());
-  const hide = (text: string) => (harmlessTexts.has(text) ? secrets.labelPlaceholders(text) : hideParts(text));
+  const hide = (text: string) => (secretFreeTexts.has(text) ? secrets.labelPlaceholders(text) : hideParts(text));
 
   if (!(real instanceof BootstrapError)) return mapTexts(withContentsOf(withPlaceholders, real), hide);
   const { message, hint, diagnostics } = mapTexts(detailsOf(real), hide);

@@ -189,6 +189,7 @@ function rejectRepeatedPlugin(encryption: NonNullable<Journal['encryption']>): v
   throw new BootstrapError('refused', message, { hint });
 }
 
+/** The providers of each resource in the rendered files of the current phase. */
 export const providersOf = ({ identities }: RotationContext['rendered']): ProviderLists =>
   identities.encryption?.providers ?? new Map();
 

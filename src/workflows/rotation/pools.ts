@@ -139,7 +139,7 @@ function readCaRotation({ workspace }: RenderedCluster): Journal | undefined {
   return journal?.subjects.includes('kubernetes') && !isOnlyPrepared(journal) ? journal : undefined;
 }
 
-/** The UIDs of the workers that have stopped the current phase of a rotation. */
+/** The UIDs of the workers that must be replaced before the rotation can leave its current phase. */
 export async function readAwaitedWorkers(opened: OpenedCluster): Promise<ReadonlySet<string>> {
   const journal = readCaRotation(opened);
   if (!journal) return new Set();

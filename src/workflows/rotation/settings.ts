@@ -28,7 +28,7 @@ export interface RotationChoices extends ClusterOptions, TimeOptions, NewCaOptio
   readonly lostKey?: boolean | undefined;
 }
 
-/** Selects the CAs or keys to rotate. */
+/** Selects the "subjects" of a rotation: the CAs or keys that it replaces. */
 export type SubjectChooser = (cluster: Cluster, journal: Journal | undefined) => readonly Subject[];
 
 /** @param which such as `etcd,front-proxy` or `all`; default: the CAs of the current rotation */

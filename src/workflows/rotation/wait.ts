@@ -32,7 +32,8 @@ export async function awaitPhaseChecks(
 const NOTED_WAIT_MS = 2000;
 
 /**
- * @param end milliseconds since 1970.
+ * Waits until a fixed time, and shows a countdown.
+ * @param end milliseconds since 1970
  * @param why the reason for the wait
  */
 export async function waitUntil(run: RotationRun, end: number, why: string): Promise<void> {

@@ -5,7 +5,7 @@ import { apiClient } from '../../world/api-client.ts';
 import { type Json, listAt, textAt } from '../../world/json.ts';
 import type { World } from '../../world/world.ts';
 
-/** What somebody has left in a cluster, to find it again. */
+/** An object and credentials that are created before a change, and must be unaffected by it. */
 export interface Canaries {
   /** What is not as it was; empty where all is. */
   lost(): Promise<readonly string[]>;

@@ -67,9 +67,9 @@ export async function startTeam(machines: number, first: Settings = {}) {
     const { applied, effects } = await observeApply(world, names);
 
     const result = { title, predicted: predictionOf(review), observed: effects, status: applied.status };
-    const said = { review: review.stderr, apply: applied.stderr };
-    if (LOG) appendFileSync(LOG, `${JSON.stringify({ ...result, other: other && predictionOf(other), said })}\n`);
-    return { ...result, said };
+    const stderrOf = { review: review.stderr, apply: applied.stderr };
+    if (LOG) appendFileSync(LOG, `${JSON.stringify({ ...result, other: other && predictionOf(other), stderrOf })}\n`);
+    return { ...result, stderrOf };
   }
 
   /** Expects the review to agree with `apply`, also after a `render` that had to run first. Settings that were not applied are reverted. */
@@ -93,12 +93,12 @@ export async function startTeam(machines: number, first: Settings = {}) {
     }
     // `apply` checks the keys first, so it only rejects the change itself after `render`
     const isRejectedLater = results[0]?.predicted.includes(REJECTED) && results[1]?.observed.includes(REJECTED);
-    const compared = results.slice(isRejectedLater ? 1 : 0).filter(({ said }) => !NOT_IN_GIT.test(said.apply));
+    const compared = results.slice(isRejectedLater ? 1 : 0).filter(({ stderrOf }) => !NOT_IN_GIT.test(stderrOf.apply));
     // only the nodes record that their certificates still have the name of the previous endpoint
     const returnsToEndpoint = title.includes('-spec.controlPlaneEndpoint');
     const known = (lines: Effects) => lines.filter((line) => !(returnsToEndpoint && line.includes('pki/apiserver.')));
-    for (const { title, predicted, observed, said } of compared)
-      expect.soft(known(predicted), `${title}\n${said.review}${said.apply}`).toEqual(known(observed));
+    for (const { title, predicted, observed, stderrOf } of compared)
+      expect.soft(known(predicted), `${title}\n${stderrOf.review}${stderrOf.apply}`).toEqual(known(observed));
     return { effects: results.at(-1)?.observed, isApplied };
   }
 

@@ -42,7 +42,7 @@ test.runIf(needTool('etcd') && needTool('sshd') && needTool('openssl'))(
     const writer = world.writer();
     const story: string[] = [];
     let mayFail = false;
-    // the balancer goes on sending clients to the apiserver of a node that has left, until it has looked twice
+    // the balancer keeps sending clients to the API server of a removed node, until it has checked it twice
     let left = 0;
     for (let step = 0; step < Number(STEPS); step += 1) {
       const one = any(names.now);

@@ -156,7 +156,7 @@ const lockHolders = (world: World): readonly string[] =>
 /** What the kubelets of all nodes would run. */
 const manifests = (world: World) => world.names.map((name) => world.node(name).manifests());
 
-/** The nodes in the order in which they are worked on, as `apply` has said it. */
+/** The nodes in the order in which `apply` reports that it updates them. */
 function orderIn(output: string): readonly string[] {
   return /One at a time: (.*)/.exec(output)?.[1]?.split(', ') ?? [];
 }

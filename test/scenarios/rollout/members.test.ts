@@ -68,7 +68,7 @@ describe.runIf(needTool('etcd') && needTool('sshd') && needTool('openssl'))(
       });
       run(given().dir, ['apply', '--yes'], { status: 0 });
       expect(run(given().dir, ['status'], { status: 0 }).stdout).toContain('No problems found');
-      // as if a further change had been broken off once etcd was told of it, and was taken back in the cluster file
+      // as if a further change had been interrupted after it reached etcd, and was reverted in the cluster file
       const [id = ''] = /^\w+(?=, started, cp2,)/m.exec(etcdctl('member', 'list')) ?? [];
       etcdctl('member', 'update', id, '--peer-urls=https://127.0.0.1:1');
       expect(run(given().dir, ['plan'], { status: 2 }).stdout).toContain(

@@ -37,7 +37,7 @@ describe.runIf(needTool('etcd') && needTool('sshd') && needTool('openssl'))(
       expect(rest.slice(0, 4)).toEqual(places.map((line) => `  ${line}`));
       expect(rest[4]).toMatch(/^ {2}this machine must be able to connect to one/);
       expect(stderr).toMatch(/^waiting for the API \(1 s left\): localhost:\d+: connection refused/m);
-      // nothing is waited for where it only looks, or where a question would come up that nobody can answer
+      // it does not wait if it only reads, or if it would need a prompt that no user can answer
       expect(run(world.dir, ['apply', '--objects', '--dry-run'], { status: 69 }).stderr).toMatch(
         /is ready\n {2}localhost/,
       );

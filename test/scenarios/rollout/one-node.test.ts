@@ -184,7 +184,7 @@ describe.runIf(needTool('etcd') && needTool('sshd') && needTool('openssl'))(
       );
       expect(alive(world, 'cp1').pods).toEqual(before);
       expect(world.node('cp1').read(stray)).toBe('to do: everything\n');
-      // it is said as long as it is there
+      // it is reported as long as it exists
       const again = apply();
       expect(again.stdout).toBe('nothing to do: 1 control-plane node matches the cluster file\n');
       expect(again.stderr).toBe(`warning: cp1: the kubelet runs ${stray}, which was not installed by bootstrap\n`);

@@ -47,7 +47,7 @@ describe.runIf(needTool('sshd'))('machines that bootstrap cannot change', { time
     writeFileSync(join(dir, 'cluster.yaml'), clusterFile(entries, 20_100, { nodes }));
   }
 
-  /** An ssh_config like that of a node, with this said before. */
+  /** An ssh_config like that of a node, which begins with these lines. */
   function sshConfig(name: string, ...lines: readonly string[]): string {
     const path = join(dir, `ssh_config-of-${name}`);
     writeFileSync(path, `${lines.join('\n')}\n${readFileSync(sshds.get(name)?.configFile ?? '', 'utf8')}`);

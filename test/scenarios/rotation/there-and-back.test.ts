@@ -235,7 +235,7 @@ describe.runIf(HAS_TOOLS)('in a running cluster', { timeout: TIMEOUT_MS }, () =>
     const ended = await done(rotate(world, ['rotate-sa-key'], '--tokens-last', '0s'));
     expect(ended).toContain('all API servers reject tokens of the old key');
     expect([await isGood(old), await isGood(fresh), await isGood(await mint())]).toEqual([false, true, true]);
-    // a copy from before is told of that by the API too, where no node is asked
+    // an older copy also learns that from the API, if no node is queried
     for (const command of [
       ['apply', '--objects', '--yes'],
       ['token', 'create'],

@@ -75,7 +75,7 @@ export async function awaitReplacements(context: PoolContext): Promise<readonly 
   );
   const replaced = pairs.flatMap(({ removal, replacement }) => (replacement ? { removal, replacement } : []));
   for (const { replacement } of replaced) await checkKubelet(context, replacement);
-  await mapConcurrent(replaced, ({ replacement }) => test(context, replacement), replaced.length);
+  await mapConcurrent(replaced, ({ replacement }) => runSmokeTest(context, replacement), replaced.length);
   await approveCertificates(context, new Set(replaced.map(({ replacement }) => replacement.name)));
 
   await recordLostLabels(context, replaced);
@@ -118,6 +118,7 @@ async function rejectSharedNode(context: PoolContext, worker: Worker): Promise<v
   throw await failedReplacement(context, [worker], 'shares its Node with another machine', advice);
 }
 
+/** Waits until each removed machine has a replacement that is ready. */
 async function awaitReady(context: PoolContext): Promise<Arrivals> {
   const { run, seconds } = context;
   let arrivals = findArrivals(context.record(), []);
@@ -137,7 +138,7 @@ async function awaitReady(context: PoolContext): Promise<Arrivals> {
   };
   const pending = await waitFor(checkArrivals, { seconds, pauseMs: PAUSE_MS, signal: run.signal });
   if (!pending.length) return arrivals;
-  if ((await countSurplus(context, arrivals)) && (await checkArrivals()).kind === 'good') return arrivals;
+  if ((await acceptSurplusWorkers(context, arrivals)) && (await checkArrivals()).kind === 'good') return arrivals;
 
   const missing = arrivals.pairs.filter(({ replacement }) => !replacement).map(({ removal }) => removal.name);
   if (missing.length) throw notRegistered(context, missing);
@@ -155,7 +156,7 @@ async function awaitReady(context: PoolContext): Promise<Arrivals> {
  * An autoscaler that has added workers earlier in this run may not replace a machine. The pool then still has enough of them.
  * @returns whether such workers now count as the replacements
  */
-async function countSurplus(context: PoolContext, { pairs }: Arrivals): Promise<boolean> {
+async function acceptSurplusWorkers(context: PoolContext, { pairs }: Arrivals): Promise<boolean> {
   const record = context.record();
   const missing = pairs.filter(({ replacement }) => !replacement).map(({ removal }) => removal.name);
   const isSurplus = ({ uid, state, isReady }: Worker) =>
@@ -232,21 +233,27 @@ async function checkKubelet(context: PoolContext, worker: Worker): Promise<void>
 /** Seconds for the smoke test, unless --timeout is shorter. The node may have to pull its image first. */
 const TEST_SECONDS = scaled(300);
 
-async function test(context: PoolContext, worker: Worker): Promise<void> {
+/**
+ * Tests a new worker. It is cordoned if it fails, and uncordoned once it passes.
+ * @throws BootstrapError `failed`
+ */
+async function runSmokeTest(context: PoolContext, worker: Worker): Promise<void> {
   const { run, api, config, skipWorkChecks } = context;
   const node = worker.name;
   const setCordon = async (isSet: boolean) => {
     const metadata = { uid: worker.uid, annotations: { [FAILED_TEST]: isSet ? 'true' : null } };
     await patchNode(api, node, isSet ? 'cordon' : 'uncordon', { metadata, spec: { unschedulable: isSet || null } });
   };
-  const accept = async () => worker.hasFailedTest && setCordon(false);
-  if (skipWorkChecks) return void (await accept());
+  const accept = async () => {
+    if (worker.hasFailedTest) await setCordon(false);
+  };
+  if (skipWorkChecks) return accept();
 
   const onPending = (pending: readonly string[]) => run.onEvent({ kind: 'readiness', node, pending });
   const options = { seconds: Math.min(context.seconds, TEST_SECONDS), signal: run.signal, onPending };
-  const open = await run.step(`testing ${node}`, () => testNodeThroughApi(api, config.cluster, node, options));
-  if (!open || open.state === 'blocked') await accept();
-  if (!open) return run.note('is ready, and its pods reach Services', node);
+  const unpassedStep = await run.step(`testing ${node}`, () => testNodeThroughApi(api, config.cluster, node, options));
+  if (!unpassedStep || unpassedStep.state === 'blocked') await accept();
+  if (!unpassedStep) return run.note('is ready, and its pods reach Services', node);
 
   const exists = (await readWorkers(context)).some(({ uid }) => uid === worker.uid);
   if (!exists)
@@ -254,17 +261,18 @@ async function test(context: PoolContext, worker: Worker): Promise<void> {
       hint: 'the same command waits for another one; with --retry, it runs the program again',
     });
 
-  if (open.state === 'blocked') return run.onEvent({ kind: 'unchecked', node, what: [describeStep(open)] });
+  if (unpassedStep.state === 'blocked')
+    return run.onEvent({ kind: 'unchecked', node, what: [describeStep(unpassedStep)] });
 
   await setCordon(true);
   const advice = `${node} is cordoned until it passes. ${showMore(node)}; --skip-work-checks skips the test`;
-  throw await failedReplacement(context, [worker], `fails the smoke test: ${describeStep(open)}`, advice);
+  throw await failedReplacement(context, [worker], `fails the smoke test: ${describeStep(unpassedStep)}`, advice);
 }
 
 const showMore = (node: string | undefined) =>
   `${suggest('bootstrap status')} and \`kubectl describe node ${node}\` show more`;
 
-/** Their removals stay open, so the next run checks them again. */
+/** Records these new workers as rejected, and returns the error. Their removals stay open, so the next run checks them again. */
 async function failedReplacement(context: PoolContext, workers: readonly Worker[], what: string, advice: string) {
   const record = context.record();
   await context.save({ ...record, rejected: [...record.rejected, ...workers.map(({ uid }) => uid)] });

@@ -45,6 +45,7 @@ export function findArrivals(
 
   const hasRemovedName = ({ name }: Worker) => removals.some((removal) => removal.name === name);
   const arrived = added.filter((worker) => isInPool(worker) || hasRemovedName(worker) || names.includes(worker.name));
+  // current workers are assigned first, and among equals the ready ones
   const rank = ({ state, isReady }: Worker) => Number(state !== 'current') * 2 + Number(!isReady);
   const unassigned = arrived.filter((worker) => !hasRemovedName(worker)).sort((a, b) => rank(a) - rank(b));
 
@@ -116,7 +117,10 @@ export interface PoolPlan {
   readonly done: readonly string[];
 }
 
-/** @throws BootstrapError `usage` for a name that is unknown, or not that of a worker of this pool */
+/**
+ * Chooses the workers to replace, and updates the record that an earlier run may have left.
+ * @throws BootstrapError `usage` for a name that is unknown, or is not a worker of this pool
+ */
 export function planPool(input: PlanInput): PoolPlan {
   const { workers, names } = input;
   for (const name of names) rejectInvalidName(input, name);
@@ -130,8 +134,12 @@ export function planPool(input: PlanInput): PoolPlan {
     return underTest.includes(worker) ? undefined : reasonToReplace({ ...input, record }, worker);
   };
 
-  const rank = ({ isReady, isCordoned, uid }: Worker) =>
-    [!isReady, record.rejected.includes(uid), isCordoned, true].indexOf(true);
+  // workers that are already unavailable, or have failed as replacements, are replaced first
+  const rank = ({ isReady, isCordoned, uid }: Worker) => {
+    if (!isReady) return 0;
+    if (record.rejected.includes(uid)) return 1;
+    return isCordoned ? 2 : 3;
+  };
   const targets = workers
     .toSorted((a, b) => rank(a) - rank(b) || compareTexts(a.name, b.name))
     .flatMap((worker) => {
@@ -207,14 +215,16 @@ function resume(input: PlanInput): PoolRecord {
   return { ...closed, desired, removals: closed.removals.map(repeat) };
 }
 
+/** Whether the program is running or has succeeded for this removal, so that a new machine may be starting. */
 const isCreating = ({ step }: Removal): boolean => step === 'started' || step === 'ran';
 
+/** Whether the new worker that an earlier run has got for this removal must itself be replaced. */
 function isReplacedAgain({ record, names, desired, retry }: PlanInput, removal: Removal, replacement: Worker): boolean {
-  // a name that the last run was given too means the machine of that time
+  // if the last run was given this name too, the user means the old machine, not its replacement
   if (names.includes(replacement.name) && !earlierNamed(record, replacement.name)) return true;
   if (record.rejected.includes(replacement.uid) && retry) return true;
 
-  // it shows an old template only if the program has created it, and the settings are still the same
+  // if the program has created an outdated worker although the settings are unchanged, it uses old user-data, and repeating it is useless
   const isExplained = !isCreating(removal) || record.desired !== desired;
   return replacement.state !== 'current' && isExplained;
 }

@@ -1,4 +1,10 @@
-/** Finds out whether a machine that `nodes replace --group` (see replace.ts) has removed is really gone. */
+/**
+ * Finds out whether a machine that `nodes replace --group` (see replace.ts) has removed is really gone.
+ *
+ * The Node of a machine is deleted before the program runs: a kubelet sets its labels only if it creates the Node, and
+ * the new machine may have the same name. But a running kubelet never registers again (kubernetes#71398). So the record
+ * keeps a copy of the Node, and the kubelet's Lease shows whether the machine still runs.
+ */
 
 import { isMissing, isSuccess, listPodsOn } from '../../../clients/api-client.ts';
 import { deleteObject, rejection, requestWithRetry, retryFor } from '../../../clients/api-retry.ts';
@@ -15,12 +21,6 @@ import { scaled } from '../../../util/timeouts.ts';
 import { checkResult, waitFor } from '../../../util/wait.ts';
 import { type PoolContext, readingApi, readWorkers } from './context.ts';
 import { isSameMachine } from './decide.ts';
-
-/**
- * The Node of a machine is deleted before the program runs: a kubelet sets its labels only if it creates the Node, and the new machine may
- * have the same name. But a running kubelet never registers again (kubernetes#71398). So the record keeps a copy of the Node, and the
- * kubelet's Lease shows whether the machine still runs.
- */
 
 const LEASE_NAMESPACE = 'kube-node-lease';
 /** The kubelet's default. It renews its Lease four times in this period. */
@@ -73,7 +73,10 @@ export async function releaseLease(context: PoolContext, name: string): Promise<
   await deleteObject(api, leasePath(name), `the Lease of ${name}`, retryFor(30, run.signal));
 }
 
-/** Checks that the kubelet renews its Lease without its Node. Otherwise an expired Lease would not show that the machine has stopped. */
+/**
+ * Checks that the kubelet renews its Lease without its Node. Otherwise an expired Lease would not show that the machine has stopped.
+ * @returns when the kubelet renews it: `always`, at most `with-node`, or `never` because it had already stopped reporting
+ */
 export async function testLease(
   context: PoolContext,
   { name, node }: Removal,
@@ -91,7 +94,7 @@ export async function testLease(
 }
 
 const POLL_MS = 500;
-/** A cloud takes a while to stop a machine, and a new one may renew the Lease just before it registers. */
+/** This many renewals show that the old machine still runs. A cloud takes a while to stop a machine, and a new one may renew the Lease just before it registers. */
 const RENEWALS = 4;
 
 interface WaitLimits {
@@ -102,8 +105,8 @@ interface WaitLimits {
 }
 
 /** Whether the machine keeps renewing its Lease. False once the Lease has expired, or another machine has its name. */
-export async function keepsRenewing(context: PoolContext, removal: Removal, patience?: WaitLimits): Promise<boolean> {
-  const { seconds = 0, isSettled = () => true } = patience ?? {};
+export async function keepsRenewing(context: PoolContext, removal: Removal, limits?: WaitLimits): Promise<boolean> {
+  const { seconds = 0, isSettled = () => true } = limits ?? {};
   const { signal } = context.run;
   const api = readingApi(context);
   const deadline = performance.now() + seconds * 1000;

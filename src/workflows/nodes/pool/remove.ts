@@ -19,7 +19,7 @@ import { runReplacementProgram } from './program.ts';
 import type { Worker } from './workers.ts';
 
 /**
- * Drains workers together, and removes each as soon as it is drained: a budget may block the others until its pods run on the new machine.
+ * Drains workers together, and removes each as soon as it is drained: a PodDisruptionBudget may block the others until its pods run on the new machine.
  * The program runs for one at a time, because tools such as Terraform lock their state. A failure stops the drains, but not a program.
  */
 export async function removeWorkers(context: PoolContext, batch: readonly Worker[]): Promise<void> {
@@ -31,12 +31,15 @@ export async function removeWorkers(context: PoolContext, batch: readonly Worker
 
   const replace = async (worker: Worker) => {
     await run.step(`draining ${worker.name}`, () => drain(draining, worker)).catch(stop);
-    await programs.use(async () => failed.signal.aborted || removeDrained(context, worker).catch(stop));
+    await programs.use(async () => {
+      if (!failed.signal.aborted) await removeDrained(context, worker).catch(stop);
+    });
   };
   await Promise.all(batch.map(replace));
   failed.signal.throwIfAborted();
 }
 
+/** Records the removal of a drained worker, deletes its Node, and runs the program. */
 async function removeDrained(context: PoolContext, worker: Worker): Promise<void> {
   const { name, uid, address, providerID } = worker;
   if (worker.isReady) await awaitLease(context, name);
@@ -53,6 +56,7 @@ async function removeDrained(context: PoolContext, worker: Worker): Promise<void
   const carried = { node: copyOf(node), labels: node.metadata?.labels ?? {}, lostClaims };
   const removal: Removal = { ...machine, ...carried, step: 'removed', since: new Date().toISOString() };
   const record = context.record();
+  // `known` lists the Nodes that cannot be replacements, because they existed before the first open removal
   const hasDiedSinceReturn = !worker.isReady && record.knownAtReturn.includes(uid) && record.rejected.includes(uid);
   const knownNow = hasDiedSinceReturn ? record.knownAtReturn : uids;
   const known = record.removals.length ? record.known : knownNow;
@@ -122,6 +126,7 @@ export async function runProgramFor(context: PoolContext, removal: Removal): Pro
 /** Milliseconds between two checks while the program runs. */
 const GUARD_PAUSE_MS = 2000;
 
+/** Until `signal` is aborted, shows the progress, and deletes the Nodes that old machines register again. */
 async function watchDuringProgram(context: PoolContext, node: string, signal: AbortSignal): Promise<void> {
   const check = async () => {
     context.run.onEvent({ kind: 'readiness', node, pending: [context.program.shown] });
@@ -129,8 +134,11 @@ async function watchDuringProgram(context: PoolContext, node: string, signal: Ab
     await removeReturned(watching, findArrivals(context.record(), await readWorkers(watching)).returned);
   };
 
-  for (await pause(GUARD_PAUSE_MS, signal); !signal.aborted; await pause(GUARD_PAUSE_MS, signal))
+  await pause(GUARD_PAUSE_MS, signal);
+  while (!signal.aborted) {
     await check().catch((error: unknown) => signal.aborted || ignoreBootstrapError(error));
+    await pause(GUARD_PAUSE_MS, signal);
+  }
 }
 
 /** Deletes the Nodes that old kubelets have registered again: a new machine with that name would inherit their labels. */

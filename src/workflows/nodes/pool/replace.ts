@@ -149,7 +149,7 @@ async function warnOfBlockers(
   force: boolean,
 ) {
   const batch = batchOf(plan.workers, plan, 1);
-  const errors = batch.kind === 'short' ? [...found, shortError(pool.desired.name, batch)] : found;
+  const errors = batch.kind === 'short' ? [...found, noSpareWorkerError(pool.desired.name, batch)] : found;
   for (const { message, hint } of errors) pool.run.warn(message, hint);
   await warnOfDrainBlockers(pool, plan.targets, force);
 }
@@ -185,9 +185,9 @@ async function makePlan(pool: OpenedPool, request: ReplacePoolRequest): Promise<
   const plan = planPool({ record, workers, names, awaited, desired, retry, now: Date.now() });
   const size = workers.filter((worker) => isInPool(worker) || names.includes(worker.name)).length;
   const targets = plan.targets.map(({ worker }) => worker);
-  // 0.7.0 has deleted Nodes without this check, and their machines may still exist
+  // release 0.7.0 deleted Nodes without checking their volumes (`lostClaims`), and those machines may still exist
   const unchecked = plan.record.removals.filter(({ lostClaims, step }) => !lostClaims && step !== 'ran');
-  // a stopped run of a newer checkout may have left no worker with its settings
+  // the record counts too: an interrupted run from a newer git checkout may have left no worker that shows its settings
   const awaitedLabels = record.removals.length ? labelsIn(record.desired) : [];
   const inPool = [...workers.filter(isInPool).map(({ labels }) => labels), ...awaitedLabels];
 
@@ -207,6 +207,7 @@ function labelsIn(text: string): readonly Worker['labels'][] {
   return isMap(labels) ? [labels as Worker['labels']] : [];
 }
 
+/** Adds the state of a confirmed run. `save` stores the pool record in the API, and `record` returns the last saved one. */
 function contextOf(
   pool: OpenedPool,
   settings: PoolSettings & Pick<PoolContext, 'program'>,
@@ -225,6 +226,7 @@ function contextOf(
   return { ...pool, seconds, force, skipWorkChecks, gate, program, ...state };
 }
 
+/** Taints all targets, finishes the removals of an earlier run, and then replaces the targets batch by batch. */
 async function replaceInBatches(context: PoolContext, plan: ReplacementPlan): Promise<ReplacementResult> {
   const { run, api, desired } = context;
   const targets = plan.targets.map(({ worker }) => worker);
@@ -299,14 +301,14 @@ async function awaitBatch(context: PoolContext, plan: ReplacementPlan, size: num
     onPending,
   });
 
-  if (batch.kind === 'short') throw shortError(desired.name, batch);
+  if (batch.kind === 'short') throw noSpareWorkerError(desired.name, batch);
   return batch.workers;
 }
 
 const unavailableText = (workers: readonly Worker[]): string =>
   listed(workers.map(({ name, isReady }) => `${name} is ${isReady ? 'cordoned' : 'not ready'}`));
 
-function shortError(pool: string, { unavailable }: Extract<Batch, { kind: 'short' }>): BootstrapError {
+function noSpareWorkerError(pool: string, { unavailable }: Extract<Batch, { kind: 'short' }>): BootstrapError {
   const names = unavailable.map(({ name }) => name).join(' ');
   const repair = unavailable.every(({ isReady }) => isReady)
     ? `run ${suggest(`bootstrap nodes uncordon ${names}`)}`
@@ -330,18 +332,21 @@ async function releaseWorkers(pool: OpenedPool, kept: readonly Worker[]): Promis
   });
 }
 
-/** @returns the error to report */
+/**
+ * Returns the workers that were not replaced to service.
+ * @returns the error to report
+ */
 async function afterFailure(context: PoolContext, error: unknown): Promise<unknown> {
   const { run, desired } = context;
   // both steps must also run after an interruption
-  const ending = withSignal(context);
-  await returnUnreplaced(ending).catch((cause: unknown) => {
+  const uninterruptible = withSignal(context);
+  await returnUnreplaced(uninterruptible).catch((cause: unknown) => {
     run.warn(
       `a machine of ${desired.name} may be running without its Node: ${errorText(cause)}`,
       'run the same command again',
     );
   });
-  await releaseWorkers(ending, []).catch((cause: unknown) => {
+  await releaseWorkers(uninterruptible, []).catch((cause: unknown) => {
     const what = `workers of ${desired.name} may still be cordoned, or have the taint ${replacementTaint(desired.name).key}`;
     run.warn(`${what}: ${errorText(cause)}`, 'the next run of this command removes both');
   });

@@ -1,6 +1,8 @@
 /**
  * `nodes replace --group` deletes a Node before its machine is replaced. If the machine keeps running, this file
  * creates its Node again.
+ *
+ * A machine that was not replaced gets its Node back, and does not count. The end of the run uncordons it.
  */
 
 import { forgetCommand, type Removal } from '../../../health/state/pool-record.ts';
@@ -12,8 +14,6 @@ import { listed, secondsText } from '../../../util/text.ts';
 import type { PoolContext } from './context.ts';
 import { withReturned } from './decide.ts';
 import { createNode, keepsRenewing, releaseLease, renewsWithNode } from './old-machine.ts';
-
-/** A machine that was not replaced gets its Node back, and does not count. The end of the run uncordons it. */
 
 /**
  * Watches the old machines while `arrive` waits for the new ones. A cloud may delete a machine minutes after the program has ended.
@@ -30,15 +30,15 @@ export async function whileOldMachinesStop<T>(context: PoolContext, arrive: () =
     isSettled = true;
     run.waiting(`waiting for the old machines to stop: ${listed(removals.map(({ name }) => name))}`);
   });
-  const patience = { seconds, isSettled: () => isSettled };
-  const watching = select(ofKind('always'), (removal) => keepsRenewing(context, removal, patience));
+  const limits = { seconds, isSettled: () => isSettled };
+  const watching = filterAsync(ofKind('always'), (removal) => keepsRenewing(context, removal, limits));
   await Promise.allSettled([arriving, watching]);
   if (run.signal.aborted) return arriving;
 
   const left = (deadline - performance.now()) / 1000;
-  const probed = await select(ofKind('with-node'), (removal) => renewsWithNode(context, removal, left));
+  const probed = await filterAsync(ofKind('with-node'), (removal) => renewsWithNode(context, removal, left));
   const running = [...(await watching), ...probed];
-  await settle(context, removals, running);
+  await restoreRunningNodes(context, removals, running);
   if (!running.length) return arriving;
 
   const names = listed(running.map(({ name }) => name));
@@ -51,7 +51,7 @@ export async function whileOldMachinesStop<T>(context: PoolContext, arrive: () =
   );
 }
 
-/** After a failure or an interruption: returns the machines whose program has failed, or has not started. */
+/** After a failure or an interruption: returns to service the machines whose program has failed, or has not started. */
 export async function returnUnreplaced(context: PoolContext): Promise<void> {
   const removals = context.record().removals.filter(({ node, step }) => node && ['removed', 'failed'].includes(step));
 
@@ -64,16 +64,20 @@ export async function returnUnreplaced(context: PoolContext): Promise<void> {
     context.run.note('checking whether its machine still runs', name);
     return renews === 'always' ? keepsRenewing(context, removal) : renewsWithNode(context, removal);
   };
-  await settle(context, removals, await select(removals, stillRuns));
+  await restoreRunningNodes(context, removals, await filterAsync(removals, stillRuns));
 }
 
-async function select(removals: readonly Removal[], test: (removal: Removal) => Promise<boolean> | boolean) {
+async function filterAsync(removals: readonly Removal[], test: (removal: Removal) => Promise<boolean> | boolean) {
   const results = await mapConcurrent(removals, async (removal) => test(removal), removals.length);
   return removals.filter((_, i) => results[i]);
 }
 
 /** Creates the Nodes of the running machines again, and drops the copies of the others. */
-async function settle(context: PoolContext, removals: readonly Removal[], running: readonly Removal[]): Promise<void> {
+async function restoreRunningNodes(
+  context: PoolContext,
+  removals: readonly Removal[],
+  running: readonly Removal[],
+): Promise<void> {
   const { run, desired } = context;
   for (const removal of removals) {
     const { name } = removal;

@@ -53,7 +53,7 @@ export const isInPool = ({ state }: Worker): boolean => state !== 'unlabelled' &
 /** Marks our cordon of a new worker, which is removed once that worker passes its test. */
 export const FAILED_TEST = 'bootstrap/failed-test';
 
-/** Pure. */
+/** Classifies all Nodes of the cluster, also those outside of the pool. Pure. */
 export function workersOf(nodes: readonly Node[], cluster: Cluster, desired: DesiredPool): readonly Worker[] {
   const listed = new Set(nodeNames(cluster).map((name) => name.toLowerCase()));
   const taint = replacementTaint(desired.name);

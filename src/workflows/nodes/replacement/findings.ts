@@ -17,6 +17,7 @@ export function rejectInstalledFindings({ workspace, config }: ClusterDirectory,
   const lines = changes.flatMap(({ kind, diff = '' }) => (kind === 'change' ? diff.split('\n') : []));
   const added = lines.filter((line) => line.startsWith('+'));
 
+  // `unsafe` marks the warnings about settings that need an exception
   const installed = config.warnings.filter(({ unsafe }) => {
     const flag = unsafe?.setting.match(/ (--.*)/)?.[1];
     return flag !== undefined && added.some((line) => line.includes(flag));

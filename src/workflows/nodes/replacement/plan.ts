@@ -27,7 +27,7 @@ export interface ReplacementPlan {
 export interface PlanWithChange extends ReplacementPlan {
   /** The edit of the cluster file that this plan was made for. */
   readonly change: CheckedChange;
-  /** It is lost with the old machine. */
+  /** The data that is lost with the old machine. */
   readonly data: MachineData;
 }
 
