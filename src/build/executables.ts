@@ -8,6 +8,8 @@ import { options } from './build.ts';
 import { LIBRARY_FILES } from './library.ts';
 import { signProgram, withoutSignature } from './mach-o.ts';
 
+/** For a release: builds the single executables, which contain Node.js and need no installation. */
+
 /** Platform → the npm package with its Node.js, and the package's checksum. Each is the newest release on npm. */
 const PACKAGES: Readonly<Record<string, { readonly node: string; readonly checksum: string }>> = {
   'linux-x64': {

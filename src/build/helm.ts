@@ -6,6 +6,8 @@ import { VERSIONS } from '../kubernetes/versions/default-versions.ts';
 import { sha256 } from '../util/sha256.ts';
 import { installedLayer } from './packages.ts';
 
+/** For a release: adds Helm to the container image. */
+
 export const HELM_VERSION = VERSIONS.helm;
 
 /**

@@ -3,6 +3,8 @@ import { gunzipSync, gzipSync } from 'node:zlib';
 import { sha256 } from '../util/sha256.ts';
 import { packFiles, unpackFiles } from '../util/tar.ts';
 
+/** For a release: builds the container image as an OCI archive. */
+
 const OCI = 'application/vnd.oci.image';
 
 /**

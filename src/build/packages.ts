@@ -2,6 +2,8 @@ import { dirname } from 'node:path';
 import { gzipSync } from 'node:zlib';
 import { packEntries, type TarEntry } from '../util/tar.ts';
 
+/** For a release: packs the installed files as a Debian package, and as a layer of the container image. */
+
 /** Path without a leading slash → content, or the target of a symbolic link. Programs are in `usr/bin`. */
 export type Installed = Readonly<Record<string, Buffer | string | { readonly link: string }>>;
 

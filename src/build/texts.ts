@@ -2,6 +2,8 @@ import { execFileSync } from 'node:child_process';
 import { readFileSync } from 'node:fs';
 import { join } from 'node:path';
 
+/** For a release: generates the manual pages and the bill of materials. */
+
 /** A manual page for each command, from its help text: `bootstrap-certs-renew.1`. */
 export async function manualPages(version: string, date: string): Promise<Readonly<Record<string, string>>> {
   // imported here, because the build generates this file

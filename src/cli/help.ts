@@ -3,6 +3,8 @@ import { pathOf } from './command-parts.ts';
 import type { OptionTable } from './option-table.ts';
 import { APPLYING, clusterOptions, DIRECTORY } from './shared-options.ts';
 
+/** The layout of `--help` and `help --all`. */
+
 const ROLLOUT_HEADING = 'Rollout:';
 const COMMON_HEADING = 'Cluster file and output:';
 

@@ -2,6 +2,8 @@ import { suggest } from '../util/advice.ts';
 import { shellQuoted } from '../util/posix-quote.ts';
 import { listed } from '../util/text.ts';
 
+/** Warns about options on the command line that have no effect. */
+
 /** An option as the user typed it. */
 export interface GivenOption {
   /** Its long name: `--timeout`. */

@@ -13,6 +13,8 @@ import { printable, withoutFences } from './output/format.ts';
 import { completeAdvice } from './output/suggestions.ts';
 import { requireCompleteOutput } from './streams.ts';
 
+/** The input and output of a command. Commands print through an `Io`, which applies the options for format, colour and verbosity. */
+
 const COLORS = ['bold', 'dim', 'red', 'green', 'yellow', 'cyan'] as const;
 
 export interface TextOptions {
@@ -172,17 +174,16 @@ export async function readStdin(limit = MAX_INPUT_BYTES): Promise<Buffer> {
 /**
  * Handles SIGINT, SIGTERM and SIGHUP.
  * @param end called with the exit status that shells use for the signal.
- * @returns a function that removes the handlers
+ * @returns removes the handlers when it is disposed
  */
-export function onSignal(end: (status: number) => void): () => void {
-  const handlers = (['SIGINT', 'SIGTERM', 'SIGHUP'] as const).map((signal) => {
+export function onSignal(end: (status: number) => void): Disposable {
+  const handlers = new DisposableStack();
+  for (const signal of ['SIGINT', 'SIGTERM', 'SIGHUP'] as const) {
     const handler = () => end(128 + constants.signals[signal]);
     process.on(signal, handler);
-    return () => process.removeListener(signal, handler);
-  });
-  return () => {
-    for (const remove of handlers) remove();
-  };
+    handlers.defer(() => process.removeListener(signal, handler));
+  }
+  return handlers;
 }
 
 /**

@@ -10,6 +10,8 @@ import { withRun } from './run.ts';
 import type { NEW_MACHINES } from './shared-options.ts';
 import type { OpenedCluster } from './workspace.ts';
 
+/** Handles the SSH options for machines that were just created, whose sshd may not run yet, and whose host keys are unknown. */
+
 /** Options for machines that were just created. */
 export type SshOptions = Parsed<typeof NEW_MACHINES>;
 

@@ -1,5 +1,10 @@
 import { InvalidArgumentError, Option } from 'commander';
 
+/**
+ * Commands declare their options as tables. This file derives both commander's options and the type of the parsed values from such a
+ * table.
+ */
+
 interface OptionDetails {
   readonly text: string;
   readonly choices?: readonly string[];

@@ -21,7 +21,7 @@ export async function withRun<T>(
 
   const controller = new AbortController();
   let signalStatus = 0;
-  const removeSignalHandlers = onSignal((received) => {
+  using _signalHandlers = onSignal((received) => {
     if (controller.signal.aborted) {
       closeAllNow();
       process.exit(received);
@@ -41,7 +41,5 @@ export async function withRun<T>(
 
     const { message, hint } = error instanceof BootstrapError ? error : new BootstrapError('failed', 'interrupted');
     throw new Interrupted(message, { status: signalStatus, ...(hint !== undefined && { hint }) });
-  } finally {
-    removeSignalHandlers();
   }
 }

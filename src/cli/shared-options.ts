@@ -1,6 +1,8 @@
 import { LOG_LEVELS } from '../util/log.ts';
 import { collect, collectList, type OptionTable } from './option-table.ts';
 
+/** The option tables that several commands in `definitions/` share. */
+
 export const GLOBAL = {
   '-q, --quiet': 'print only results, warnings and errors',
   '-v, --verbose': 'print more details, and the stack trace of internal errors',

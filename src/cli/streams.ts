@@ -1,6 +1,8 @@
 import { fstatSync, writeFileSync, writeSync } from 'node:fs';
 import { BootstrapError, EXIT_STATUS } from '../util/errors.ts';
 
+/** Decides what happens if stdout or stderr cannot be written, for example because a pipe was closed. */
+
 type StreamName = 'stdout' | 'stderr';
 
 /** Number of running operations that must be completed even if their output cannot be written. */

@@ -15,6 +15,8 @@ import { SecretText } from '../util/secret.ts';
 import type { Io } from './io.ts';
 import { declined, reportDiagnostics } from './output/format.ts';
 
+/** Decrypts the files of a cluster directory for a command: it adds the terminal's prompts to src/directory/keys/unlock.ts. */
+
 type Space = Pick<Workspace, 'dir' | 'show'>;
 
 /** Decrypts with prompts on this terminal. */

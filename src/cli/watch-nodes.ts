@@ -12,7 +12,7 @@ type WatchOptions = CommonOptions & { readonly apply?: boolean; readonly renewBe
 
 /**
  * Tracks what a command writes to `nodes/`, to report outdated user-data, undelivered certificates and unsaved settings once, at its end. Until then, the
- * command may write the files several times, undo that, or fail half way.
+ * command may write the files several times, undo that, or fail halfway.
  */
 export function watchNodes(command: string, options: WatchOptions) {
   // set once the command has rendered nodes/, even without changes

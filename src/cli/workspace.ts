@@ -12,6 +12,8 @@ import { type Io, onSignal, processIo } from './io.ts';
 import { withRun } from './run.ts';
 import { keyReaderOf, unlock } from './unlock.ts';
 
+/** The first steps of most commands: find the cluster directory, load the cluster, and lock the directory. */
+
 /** @throws BootstrapError `usage` if `--dir` is not a directory, or a profile does not exist */
 export function workspaceFor(options: WorkspaceOptions): Workspace {
   // no option affects the prompt for a passphrase
@@ -72,19 +74,15 @@ async function runAndRelease<T>(
   io: Io,
   work: () => Promise<T>,
 ): Promise<T> {
-  const removeSignalHandlers = onSignal((status) => {
+  using _lock = { [Symbol.dispose]: () => lock.release() };
+  using _signalHandlers = onSignal((status) => {
     lock.release();
     io.progress('');
     io.err(`interrupted; run ${suggest(command)} again to resume`);
     process.exit(status);
   });
 
-  try {
-    return await work();
-  } finally {
-    removeSignalHandlers();
-    lock.release();
-  }
+  return await work();
 }
 
 /** Shows the number of generated keys; RSA keys take a second or two each. */

@@ -16,6 +16,11 @@ import {
 } from './write/certificates.ts';
 import { type FileOptions, renderFiles } from './write/files.ts';
 
+/**
+ * The entry point for generating a cluster directory: `pki/`, `nodes/` and the kubeconfigs. Also defines the types in which workflows
+ * pass that directory around.
+ */
+
 export type RenderDirectoryOptions = CertificateOptions & FileOptions;
 
 /** The rendered files, or with `dryRun` what would be written. */

@@ -8,6 +8,8 @@ import { BootstrapError } from '../util/errors.ts';
 import { withHint } from './load/load-cluster.ts';
 import type { Workspace } from './workspace.ts';
 
+/** Reads and writes the text of the cluster file, for commands that edit it. `load/` turns that text into a `Cluster`. */
+
 /** The exact content of the cluster file. */
 export interface CurrentFile extends ClusterFileText {
   readonly bytes: Buffer;

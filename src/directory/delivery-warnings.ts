@@ -14,6 +14,11 @@ import {
   readInstalled,
 } from './records/installed-settings.ts';
 
+/**
+ * Some changes of a running cluster are only safe with `apply`. These functions warn about them when the user renders files to copy, or
+ * generates user-data.
+ */
+
 /** A warning of a change that a rule rejects if the cluster is running. */
 export type RuleWarning = Diagnostic & { readonly rejection: Rejection };
 

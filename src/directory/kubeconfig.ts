@@ -10,6 +10,8 @@ import { BootstrapError, describeDiagnostic } from '../util/errors.ts';
 import { type Json, listAt, textAt } from '../util/json.ts';
 import { SecretPem } from '../util/secret.ts';
 
+/** Reads a kubeconfig for the direct connections of `bootstrap` to the API. */
+
 const HINT = 'use the admin.conf of a control-plane node (/etc/kubernetes/admin.conf)';
 
 const entryOf = (config: Json | undefined, list: string, name: string): Json | undefined =>

@@ -3,6 +3,8 @@ import { BootstrapError } from '../util/errors.ts';
 import type { Problem } from '../util/problem.ts';
 import type { Workspace } from './workspace.ts';
 
+/** The common rule for commands that can destroy data: they list each loss first, and continue only with `--accept-losses`. */
+
 /** Data that a command would destroy, strand or put at risk, and that has no other copy. */
 export interface Loss extends Problem {
   /** Names the data. */

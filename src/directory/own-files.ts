@@ -6,6 +6,8 @@ import { BootstrapError } from '../util/errors.ts';
 import { fileError } from '../util/file-error.ts';
 import type { Workspace } from './workspace.ts';
 
+/** Names of files in the cluster directory, and helpers that list the user's files there without following links out of it. */
+
 /** The default folder of `bootstrap user-data` in the cluster directory. */
 export const USER_DATA = 'user-data';
 

@@ -22,6 +22,11 @@ import { type Pem, SecretPem } from '../util/secret.ts';
 import type { RenderedDirectory } from './cluster-directory.ts';
 import type { CheckedCluster } from './load/load-cluster.ts';
 
+/**
+ * Finds out which files of the nodes a phase of a CA or key rotation changes. It renders the cluster with the keys of two phases, and
+ * compares the results. The journal in `pki/` records the current phase.
+ */
+
 /** The current phase of a rotation. */
 interface PhaseContext {
   /** `store` is `pki/` without the overlay of the rotation. */

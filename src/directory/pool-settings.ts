@@ -140,9 +140,10 @@ function workerPins(cluster: Cluster): readonly string[] {
 /** A manifest as data, so that its comments do not count. Its environment variables can be passwords. */
 function podData({ from, encrypted }: StaticPodSource): object {
   const documents = from.kind === 'manifest' ? [from.tree] : readYaml({ file: from.file, text: from.text }).documents;
-  const whole = documents.map(toJson);
-  const masked = encrypted ? [] : whole.map(maskedJson);
-  return { masked, whole: sameJson(masked, whole) ? undefined : new Confidential(whole) };
+  const complete = documents.map(toJson);
+  const masked = encrypted ? [] : complete.map(maskedJson);
+  // both keys are part of the digest, so they must keep their names
+  return { masked, whole: sameJson(masked, complete) ? undefined : new Confidential(complete) };
 }
 
 function endpointSettings(input: PoolInput): object {

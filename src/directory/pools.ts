@@ -24,6 +24,11 @@ import { templateFinder } from './load/template-files.ts';
 import { Confidential, LOOKS_SECRET, poolSettings } from './pool-settings.ts';
 import type { Workspace } from './workspace.ts';
 
+/**
+ * A pool is a node group whose workers boot from the same user-data, and are not listed in the cluster file. Their labels record digests
+ * of their settings. This file calculates the desired values, with which src/rules/pools.ts finds outdated workers.
+ */
+
 /** The parts of the PKI that workers depend on. Missing certificates, keys and logins are not compared. */
 export type PoolPki = Pick<Pki, 'authorities' | 'serviceAccount' | 'logins'>;
 

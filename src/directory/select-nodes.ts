@@ -3,6 +3,8 @@ import { BootstrapError } from '../util/errors.ts';
 import { shellQuoted } from '../util/posix-quote.ts';
 import { didYouMean } from '../util/text.ts';
 
+/** Resolves the node names of the command line against the cluster file. */
+
 /**
  * The control-plane node or worker with this name.
  * @throws BootstrapError `usage` with the most similar name

@@ -2,6 +2,8 @@ import { existsSync, readdirSync } from 'node:fs';
 import { join } from 'node:path';
 import { isAgeFile } from '../pki/age/stream.ts';
 
+/** Where the cluster directory stores etcd snapshots. src/workflows/backup creates them. */
+
 /** Relative to the cluster directory. */
 export const FOLDER = 'snapshots';
 

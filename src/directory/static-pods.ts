@@ -4,9 +4,11 @@ import { manifestPod } from '../health/pods/manifest.ts';
 import { declaredPods, type ObservedPods } from '../health/pods/observe.ts';
 import type { DesiredPods } from '../health/pods/state.ts';
 import type { NodeFiles } from '../node-files/node-files.ts';
-import { INDEX, listFile, parseIndex } from '../output/serve/published.ts';
+import { INDEX, listFile, parseIndex } from '../output/serve/layout.ts';
 import { isMap, type Json, listAt } from '../util/json.ts';
 import type { RenderedCluster } from './cluster-directory.ts';
+
+/** The user's static pods as the cluster directory has them: the desired ones, and those that it publishes for `bootstrap serve`. */
 
 /** The user's pods on all nodes, and all manifests that each node should have. */
 export function desiredStaticPods({ config, rendered }: Pick<RenderedCluster, 'config' | 'rendered'>): DesiredPods {

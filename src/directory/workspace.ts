@@ -13,6 +13,11 @@ import { givenIdentity, hasNoKeysFor, type KeyReader, needsKeys, userIdentitiesF
 import type { ValuesEditor } from './load/edit-values.ts';
 import type { CheckedCluster } from './load/load-cluster.ts';
 
+/**
+ * A `Workspace` tells a command where the cluster directory, its cluster file and the profiles are. Opening it is the first step, before
+ * the cluster is loaded.
+ */
+
 /** Files of the package that the program needs. */
 const OWN_FILES = ['package.json', 'profiles', 'templates/node/node.sh'];
 

@@ -23,6 +23,8 @@ import { forgetSecrets, hideSecrets, withoutSecrets } from '../util/known-secret
 import { describeUrgent } from '../workflows/certs/undelivered.ts';
 import type { WithWarnings } from './api.ts';
 
+/** What surrounds each function of the library, as src/cli does for a command. */
+
 /** Secrets and decrypted files are known to the whole process, so calls run one at a time, as separate commands would. */
 let lastCall: Promise<unknown> = Promise.resolve();
 

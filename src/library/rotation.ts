@@ -14,6 +14,8 @@ import type * as Api from './api.ts';
 import { call, withHiddenSecrets } from './call.ts';
 import { checkOptions, checkValue, locationOf, PHASE } from './options.ts';
 
+/** Implements `enterNextPhase` of api.ts, with the same workflow as `--next-phase`. */
+
 type Outcome = Api.PhaseOutcome & Pick<Api.PhaseResult, 'phase' | 'unverified'>;
 
 export const enterNextPhase: typeof Api.enterNextPhase = async (cluster, subject, given = {}) => {

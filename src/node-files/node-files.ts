@@ -2,6 +2,8 @@ import { createHash } from 'node:crypto';
 import { sha256 } from '../util/sha256.ts';
 import { compareTexts } from '../util/text.ts';
 
+/** `NodeFiles` is the file set of one node: what src/render produces, and what every delivery method installs. */
+
 /** What to do on a node after the content of a file has changed. */
 export type FileEffect =
   /** Nothing: processes reload it automatically, or read it on each use. */

@@ -4,6 +4,11 @@ import { sha256 } from '../util/sha256.ts';
 import { compareTexts } from '../util/text.ts';
 import type { NodeDirectory, NodeFile, NodeFiles } from './node-files.ts';
 
+/**
+ * A revision is a file set that a node stores for rollbacks. Its index lists the files for templates/node/node.sh. This file writes and
+ * parses that index.
+ */
+
 /** The name of the node script in a revision, which the node uses for automatic actions. */
 export const SCRIPT_FILE = 'node.sh';
 

@@ -9,7 +9,10 @@ import { makeNodeFiles, type NodeFile, type NodeFiles } from './node-files.ts';
 /** {@link NodeFile.secrets} of a file that is secret as a whole. */
 export const WHOLE_FILE = 1_000_000;
 
-/** @param secrets as recorded for this content */
+/**
+ * Whether this content has secrets that the current run does not know, and so could not hide.
+ * @param secrets the number that was recorded for this content
+ */
 export const hasUnknownSecrets = (content: Buffer | undefined, secrets: number | undefined): boolean =>
   secrets !== undefined && countSecrets(content ?? '') < secrets;
 
@@ -26,7 +29,7 @@ export const PRIVATE_MODE = 0o600;
 export const openFilesIn = (files: readonly Pick<NodeFile, 'path' | 'mode'>[]): ReadonlySet<string> =>
   new Set(files.filter(({ mode }) => mode === OPEN_MODE).map(({ path }) => path));
 
-/** A program may depend on the mode that its file has. */
+/** Keeps the files at these paths readable by all users, unless the user has set their mode: a program may depend on it. */
 export function keepOpen(fileSet: NodeFiles, paths: ReadonlySet<string> | undefined): NodeFiles {
   const isKept = ({ path, hasAutomaticMode }: NodeFile) => hasAutomaticMode && paths?.has(path);
   if (!fileSet.files.some(isKept)) return fileSet;

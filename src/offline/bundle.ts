@@ -3,6 +3,8 @@ import { suggest } from '../util/advice.ts';
 import { BootstrapError, systemErrorReason } from '../util/errors.ts';
 import { below, isList, isMap, type Json, parseJson } from '../util/json.ts';
 
+/** Reads the offline bundle that `bootstrap bundle create` has written. */
+
 /** A file for clusters without internet: a tar with an OCI image layout, packages and this program (`bootstrap bundle create`). */
 export interface OfflineBundle {
   readonly file: string;

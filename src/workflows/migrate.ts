@@ -10,7 +10,7 @@ import { asRead, type CurrentFile, readCurrent, writeCurrent, writeEditorSchema 
 import { loadChecked } from '../directory/load/check-cluster.ts';
 import { type CheckedCluster, uncheckedSpec } from '../directory/load/load-cluster.ts';
 import type { Workspace } from '../directory/workspace.ts';
-import { replaceRecordedInput } from '../output/files/nodes-directory.ts';
+import { replaceRecordedInput } from '../output/files/rendered-index.ts';
 import { groupEntry } from '../output/user-data/worker-group.ts';
 import { exceptionsFor } from '../rules/unsafe-settings.ts';
 import { BootstrapError, type Diagnostic, ignoreBootstrapError } from '../util/errors.ts';

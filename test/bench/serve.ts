@@ -3,7 +3,8 @@ import { once } from 'node:events';
 import { existsSync, mkdirSync, mkdtempDisposableSync, readFileSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
-import { listFile, publishServed } from '../../src/output/serve/published.ts';
+import { listFile } from '../../src/output/serve/layout.ts';
+import { publishServed } from '../../src/output/serve/published.ts';
 import { loopbackPair, podsPath, tokenOf, wantedFor } from '../support/serve-fixtures.ts';
 
 /**

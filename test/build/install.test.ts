@@ -23,8 +23,8 @@ function install(source: string): void {
 function expectWorking(folder: string): void {
   const PATH = `${join(folder, 'bin')}:${process.env['PATH']}`;
   const options = { cwd: emptyDir(), env: { ...process.env, PATH }, encoding: 'utf8' } as const;
-  const said = execFileSync('bootstrap-kubernetes', ['init', ...HA_OPTIONS], options);
-  expect(said).toContain('  bootstrap-kubernetes render');
+  const printed = execFileSync('bootstrap-kubernetes', ['init', ...HA_OPTIONS], options);
+  expect(printed).toContain('  bootstrap-kubernetes render');
   expect(execFileSync('bootstrap', ['config', 'validate'], options)).toMatch(/^cluster.yaml is valid: 3 nodes/);
 
   const env = { ...withFault('throw new Error("injected")'), PATH };

@@ -32,8 +32,8 @@ interface Situation {
   readonly says: RegExp;
   /** A line for a shell that must stand there, in backticks or on lines of its own; several in their order. */
   readonly advises?: RegExp | readonly RegExp[];
-  /** What the user does by hand besides, as they are told. */
-  readonly byHand?: (dir: string, said: string) => unknown;
+  /** What the user also does manually, as the advice says. */
+  readonly byHand?: (dir: string, printed: string) => unknown;
   /** What must be so in the end; by default the first command works now, and says nothing of the matter any more. */
   readonly after?: (dir: string, last: Ran) => unknown;
 }
@@ -151,8 +151,8 @@ const SITUATIONS: Readonly<Record<string, Situation>> = {
     given: editCluster((text) => text.replace('kubernetesVersion: ', 'kubernetesVersion:')),
     typed: 'bootstrap config validate',
     says: /cluster\.yaml:8:3: a space is missing after the colon; write `kubernetesVersion: v/,
-    byHand: (dir, said) => {
-      const [line = ''] = linesIn(said);
+    byHand: (dir, printed) => {
+      const [line = ''] = linesIn(printed);
       edit(join(dir, CLUSTER), (text) => text.replace(/kubernetesVersion:v.*/, line));
     },
   },
@@ -214,13 +214,13 @@ const SITUATIONS: Readonly<Record<string, Situation>> = {
     given: (dir) => execFileSync('chmod', ['-R', 'go+r', 'pki'], { cwd: dir }),
     typed: 'bootstrap render',
     says: /^warning: \S+\/pki\/ca\.key and \d\d more keys and tokens: readable by other users \(mode 0644\); chmod -R go= \S+\n$/,
-    byHand: (dir, said) => carryOut(dir, /chmod .*/.exec(said)?.[0] ?? ''),
+    byHand: (dir, printed) => carryOut(dir, /chmod .*/.exec(printed)?.[0] ?? ''),
   },
   'a single key that other users can read': {
     given: (dir) => chmodSync(join(dir, 'pki/sa.key'), 0o640),
     typed: 'bootstrap render',
     says: /^warning: \S+\/pki\/sa\.key: readable by other users \(mode 0640\); chmod 600 \S+\n$/,
-    byHand: (dir, said) => carryOut(dir, /chmod .*/.exec(said)?.[0] ?? ''),
+    byHand: (dir, printed) => carryOut(dir, /chmod .*/.exec(printed)?.[0] ?? ''),
   },
   'pki/ was lost, but a copy exists': {
     given: (dir) => renameSync(join(dir, 'pki'), join(dir, 'DIR')),
@@ -341,8 +341,8 @@ const SITUATIONS: Readonly<Record<string, Situation>> = {
     given: editCluster((text) => text.replace(/kubernetesVersion: .*/, 'kubernetesVersion: 1.36')),
     typed: 'bootstrap config validate',
     says: /"1\.36" is not a full version: the patch number is missing; write v1\.36\.\d+, the newest known/,
-    byHand: (dir, said) => {
-      const [, version = ''] = /write (v\S+),/.exec(said) ?? [];
+    byHand: (dir, printed) => {
+      const [, version = ''] = /write (v\S+),/.exec(printed) ?? [];
       edit(join(dir, CLUSTER), (text) => text.replace('1.36', version));
     },
   },
@@ -361,8 +361,8 @@ const SITUATIONS: Readonly<Record<string, Situation>> = {
   'a profile was used for only one run': {
     typed: 'bootstrap render --profile ha,small',
     says: /--profile applies to this run only; to keep it, add `profiles: \[ha, small\]` to spec/,
-    byHand: (dir, said) => {
-      const line = linesIn(said).at(-1) ?? '';
+    byHand: (dir, printed) => {
+      const line = linesIn(printed).at(-1) ?? '';
       edit(join(dir, CLUSTER), (text) => text.replace(/profiles: .*/, line));
     },
     after: async (dir) => {
@@ -404,16 +404,16 @@ describe('suggested commands', () => {
     const dir = copy();
     await given?.(dir);
     const first = await carryOut(dir, typed);
-    const said = first.stderr || first.stdout;
-    expect(said).toMatch(says);
-    expect(first.status, said).not.toBe(70);
+    const printed = first.stderr || first.stdout;
+    expect(printed).toMatch(says);
+    expect(first.status, printed).not.toBe(70);
     let last = first;
     for (const wanted of [advises].flat()) {
-      const line = linesIn(said).find((each) => wanted.test(each));
-      expect(line, said).toBeDefined();
+      const line = linesIn(printed).find((each) => wanted.test(each));
+      expect(line, printed).toBeDefined();
       last = await carryOut(dir, line ?? '');
     }
-    await byHand?.(dir, said);
+    await byHand?.(dir, printed);
     if (after) {
       await after(dir, last);
     } else {

@@ -38,7 +38,7 @@ test('audit reports failed checks, the line that causes them and the solution, f
   expect(stdout).toContain('`bootstrap audit --profile ha,hardened`');
   expect(stdout.split('\n').filter((line) => line.length > 80)).toEqual([]);
 
-  // what is set for one node is told of that node
+  // what is set for one node is reported for that node
   const one = bootstrap(dir, 'audit', '--set', 'spec.nodes[1].apiServer.extraArgs.profiling=false');
   expect(one.stdout).toContain('fail    1.2.15  cp1 and cp3: kube-apiserver: profiling is off\n');
   // and so is another line that says the same

@@ -39,17 +39,17 @@ describe('config', () => {
       `${THREE}\napiServer: {extraArgs: {oidc-issuer-url: "https://idp.example.com", oidc-client-id: kubernetes}}`,
     );
     const dir = clusterDir(text);
-    const said = 'the OIDC issuer https://idp.example.com';
+    const warningText = 'the OIDC issuer https://idp.example.com';
     expect(bootstrap(dir, 'config', 'validate').stderr).toMatch(
       /^not checked: .*the OIDC issuer \S+ responds to requests\n$/,
     );
     const { valid, faults, notChecked } = JSON.parse(bootstrap(dir, 'config', 'validate', '-o', 'json').stdout);
     expect([valid, faults, notChecked.length]).toEqual([true, [], 1]);
     expect(notChecked[0]).toMatchObject({
-      message: expect.stringContaining(said),
+      message: expect.stringContaining(warningText),
       path: 'spec.apiServer.extraArgs.oidc-issuer-url',
     });
-    expect(bootstrap(dir, 'render').stderr).not.toContain(said);
+    expect(bootstrap(dir, 'render').stderr).not.toContain(warningText);
   });
 
   test.each([
@@ -148,16 +148,16 @@ describe('explain', () => {
 
   test('explains the effect of changing a field on a running cluster', () => {
     const dir = clusterDir(newFile(spec));
-    const said = (field: string) =>
+    const effectOf = (field: string) =>
       bootstrap(dir, 'explain', field).stdout.split('If you change it on a running cluster:\n')[1];
-    expect(said('spec.scheduler.extraArgs')).toBe('    kube-scheduler restarts, one node at a time\n');
-    expect(said('spec.nodes[0].etcd.local.dataDir')).toMatch(
+    expect(effectOf('spec.scheduler.extraArgs')).toBe('    kube-scheduler restarts, one node at a time\n');
+    expect(effectOf('spec.nodes[0].etcd.local.dataDir')).toMatch(
       /^ {4}rejected: etcd would start without its data\n {4}instead: keep the path\. [\s\S]+\n$/,
     );
-    expect(said('spec.nodes[0].role')).toMatch(
+    expect(effectOf('spec.nodes[0].role')).toMatch(
       /\n {4}rejected if a control-plane node becomes a worker.+[\s\S]+\n {4}instead:\n {6}1\. remove the node from the cluster file/,
     );
-    expect(said('spec.networking')).toBeUndefined();
+    expect(effectOf('spec.networking')).toBeUndefined();
     const { change } = JSON.parse(bootstrap(dir, 'explain', 'spec.networking.dnsDomain', '-o', 'json').stdout);
     expect(change).toMatchObject({
       class: 'migration',
@@ -303,8 +303,8 @@ describe('the command line', () => {
 
   test('help prints the help of a command, and fails for unknown ones', () => {
     const dir = emptyDir();
-    const said = bootstrapProcess(dir, 'config', 'show', '--help').stdout;
-    expect(bootstrap(dir, 'help', 'config', 'show').stdout).toBe(said);
+    const helpText = bootstrapProcess(dir, 'config', 'show', '--help').stdout;
+    expect(bootstrap(dir, 'help', 'config', 'show').stdout).toBe(helpText);
     const ran = bootstrap(dir, 'help', 'redner');
     expect([ran.status, ran.stdout, ran.stderr]).toEqual([
       64,

@@ -19,12 +19,12 @@ const ON = { pki: { extendOnNodes: true } };
 
 async function cluster(more: object = ON) {
   const made = await offlineCluster(more);
-  const said = made.run(0, 'init');
+  const printed = made.run(0, 'init');
   const set = (spec: object) => {
     const document = JSON.parse(made.read('cluster.yaml'));
     writeFileSync(join(made.dir, 'cluster.yaml'), JSON.stringify({ ...document, spec: { ...document.spec, ...spec } }));
   };
-  return { ...made, said, set };
+  return { ...made, printed, set };
 }
 
 /** Runs a command on a later day. */
@@ -35,8 +35,10 @@ async function later(days: number, dir: string, ...args: readonly string[]) {
 
 describe('spec.pki.extendOnNodes', { timeout: 180_000 }, () => {
   test('`init` gives the date and both ways to renew; without the field, nodes have no timer and no other keys', async () => {
-    const { dir, said, read } = await cluster({});
-    expect(said).toMatch(/Certificates expire on \S+: run `bootstrap certs renew --apply` .*spec\.pki\.extendOnNodes/);
+    const { dir, printed, read } = await cluster({});
+    expect(printed).toMatch(
+      /Certificates expire on \S+: run `bootstrap certs renew --apply` .*spec\.pki\.extendOnNodes/,
+    );
     expect(Object.keys(snapshot(join(dir, 'nodes/cp1'))).filter((path) => /extend|ca\.key/.test(path))).toEqual([
       'etc/kubernetes/pki/ca.key',
     ]);
@@ -139,8 +141,8 @@ describe('spec.pki.extendOnNodes', { timeout: 180_000 }, () => {
 
   test('is rejected if a kubelet would not reload its serving certificate; `init` says when those of workers expire', async () => {
     const kubelet = { serverCertificates: true };
-    const { said, run, set } = await cluster({ ...ON, kubelet });
-    expect(said).toMatch(/serving certificates of workers expire on \d{4}-.*certs renew/s);
+    const { printed, run, set } = await cluster({ ...ON, kubelet });
+    expect(printed).toMatch(/serving certificates of workers expire on \d{4}-.*certs renew/s);
     set({ kubelet: { ...kubelet, config: { featureGates: { ReloadKubeletServerCertificateFile: false } } } });
     expect(run(65, 'config', 'validate')).toContain(`kubelet reads ${PKI}/kubelet/server.crt only at startup`);
   });
@@ -316,7 +318,7 @@ describe.runIf(needTool('openssl') && process.platform === 'linux')(
     const extensionFiles = (box: Box) =>
       Object.keys(snapshot(box.at('/etc'))).filter((each) => /extend|(etcd\/|-)ca\.key/.test(each));
 
-    test('a revision with other certificates removes the timer and the keys, also if a recipe has installed them', async () => {
+    test('a revision with other certificates removes the timer and the keys, also if a delivery script has installed them', async () => {
       const { box } = await machine();
       const path = `${PKI}/apiserver.crt`;
       await apply(box.agent(), makeNodeFiles('cp1', [], [file(path, box.read(path))]));
@@ -327,7 +329,7 @@ describe.runIf(needTool('openssl') && process.platform === 'linux')(
       expect(extensionFiles(box)).toEqual([]);
     });
 
-    test('a reset removes the timer and the keys, also if a recipe has installed them', async () => {
+    test('a reset removes the timer and the keys, also if a delivery script has installed them', async () => {
       const { box } = await machine();
       const path = `${PKI}/apiserver.crt`;
       await apply(box.agent(), makeNodeFiles('cp1', [], [file(path, box.read(path))]));

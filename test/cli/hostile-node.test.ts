@@ -22,9 +22,9 @@ test('output of a node cannot control the terminal', () => {
   // fills the clipboard, and paints a green "ok"
   const ssh = "printf 'no \\033]52;c;ZXZpbA==\\007\\033[32mok\\033[0m\\n' >&2; exit 255";
   for (const words of [['plan'], ['status'], ['apply', '--yes'], ['certs', 'list', '--live'], ['plan', '-o', 'json']]) {
-    const said = saidBy(dir, { ssh }, ...words);
-    expect(said, words.join(' ')).toContain('cannot connect to 10.0.0.11: no');
-    expect(said, words.join(' ')).not.toMatch(/[\x00-\x08\x0b-\x1f\x7f-\x9f]/);
+    const printed = saidBy(dir, { ssh }, ...words);
+    expect(printed, words.join(' ')).toContain('cannot connect to 10.0.0.11: no');
+    expect(printed, words.join(' ')).not.toMatch(/[\x00-\x08\x0b-\x1f\x7f-\x9f]/);
   }
 });
 

@@ -360,7 +360,7 @@ describe('protection of the directory', () => {
       ['config', 'show'],
       ['explain', 'spec.pki.algorithm'],
     ];
-    const said = runs
+    const allOutput = runs
       .map((args) => bootstrap(dir, ...args))
       .map((ran) => ran.stdout + ran.stderr)
       .join('\n');
@@ -369,8 +369,8 @@ describe('protection of the directory', () => {
       .flatMap((text) => [...text.matchAll(/PRIVATE KEY-----\n([^-]+)\n-----END/g)].map((m) => m[1] ?? ''));
     expect(keys.length).toBeGreaterThan(60);
     const lines = keys.flatMap((key) => key.split('\n')).filter((line) => line.length > 30);
-    expect(lines.filter((line) => said.includes(line))).toEqual([]);
-    expect(said).not.toMatch(/client-key-data|PRIVATE KEY/);
+    expect(lines.filter((line) => allOutput.includes(line))).toEqual([]);
+    expect(allOutput).not.toMatch(/client-key-data|PRIVATE KEY/);
   });
 
   test('a second command is rejected with the name of the running command, until that command has finished', async () => {

@@ -28,28 +28,28 @@ function terminal({
     env: {},
     ...started,
   } as unknown as NodeJS.Process;
-  return { io: processIo(flags, place), said: () => written.splice(0).join('') };
+  return { io: processIo(flags, place), printed: () => written.splice(0).join('') };
 }
 
 test('control characters in texts are escaped on a terminal', () => {
-  const { io, said } = terminal();
+  const { io, printed } = terminal();
   for (const say of [io.out, io.err, io.note]) {
     say(`cp1: ${EVIL}\n\tnext`);
-    expect(said()).toBe(`cp1: ${HARMLESS}\n\tnext\n`);
+    expect(printed()).toBe(`cp1: ${HARMLESS}\n\tnext\n`);
   }
   io.progress(EVIL);
-  expect(said()).toBe(`\r\x1b[K${HARMLESS}`);
+  expect(printed()).toBe(`\r\x1b[K${HARMLESS}`);
   io.document(Buffer.from(EVIL));
-  expect(said()).toBe(HARMLESS);
+  expect(printed()).toBe(HARMLESS);
 });
 
 test('only colours of this program are printed', () => {
-  const { io, said } = terminal();
+  const { io, printed } = terminal();
   io.err(`${io.color.red('error:')} ${EVIL} ${io.color.bold(EVIL)}`);
-  expect(said()).toBe(`\x1b[31merror:\x1b[39m ${HARMLESS} \x1b[1m${HARMLESS}\x1b[22m\n`);
+  expect(printed()).toBe(`\x1b[31merror:\x1b[39m ${HARMLESS} \x1b[1m${HARMLESS}\x1b[22m\n`);
   const plain = terminal({ color: false });
   plain.io.err(plain.io.color.red(EVIL));
-  expect(plain.said()).toBe(`${HARMLESS}\n`);
+  expect(plain.printed()).toBe(`${HARMLESS}\n`);
 });
 
 test('suggested commands work as printed, even if the program is not on the PATH yet', () => {
@@ -63,13 +63,13 @@ test('suggested commands work as printed, even if the program is not on the PATH
   ].join('\n');
   const away = terminal({ started: { argv, env: { PATH: folder } } });
   away.io.result({}, () => text);
-  expect(away.said()).toBe(
+  expect(away.printed()).toBe(
     `${plainText(text).replaceAll(/bootstrap (?=plan|apply|status)/g, 'node dist/bootstrap.cjs ')}\n`,
   );
   symlinkSync(join(process.cwd(), 'dist/bootstrap.cjs'), join(folder, 'bootstrap'));
   const onPath = terminal({ started: { argv, env: { PATH: folder } } });
   onPath.io.note(text);
-  expect(onPath.said()).toBe(`${plainText(text)}\n`);
+  expect(onPath.printed()).toBe(`${plainText(text)}\n`);
 });
 
 test('suggested commands start with the name that the user typed', () => {
@@ -83,11 +83,11 @@ test('suggested commands start with the name that the user typed', () => {
   // a different program, such as that of the CSS framework
   writeFileSync(join(folder, 'bootstrap'), '');
   const suggested = (script: string, ...path: readonly string[]) => {
-    const { io, said } = terminal({
+    const { io, printed } = terminal({
       started: { argv: ['/usr/bin/node', script], env: { PATH: path.join(delimiter) } },
     });
     io.note(`run ${suggest('bootstrap plan')}`);
-    return said();
+    return printed();
   };
   expect(suggested(join(folder, 'bootstrap-kubernetes'), folder)).toBe('run `bootstrap-kubernetes plan`\n');
   expect(suggested(join(folder, 'kb'), folder)).toBe('run `kb plan`\n');
@@ -97,16 +97,16 @@ test('suggested commands start with the name that the user typed', () => {
 });
 
 test('data and documents are printed unchanged', () => {
-  const { io, said } = terminal({ isTTY: false });
+  const { io, printed } = terminal({ isTTY: false });
   io.out(JSON.stringify({ [EVIL]: EVIL }, null, 2));
-  expect(JSON.parse(said())).toEqual({ [EVIL]: EVIL });
+  expect(JSON.parse(printed())).toEqual({ [EVIL]: EVIL });
   io.document(Buffer.from(EVIL));
-  expect(said()).toBe(EVIL);
+  expect(printed()).toBe(EVIL);
 });
 
 test('a command in the text of a user is printed as it is, and only suggested ones select the cluster', () => {
-  const said: string[] = [];
-  const stream = { write: (text: string) => said.push(text) };
+  const printed: string[] = [];
+  const stream = { write: (text: string) => printed.push(text) };
   const proc = { stdout: stream, stderr: stream, env: {}, argv: [] } as never;
 
   processIo({ dir: 'prod' }, proc).note(
@@ -114,6 +114,8 @@ test('a command in the text of a user is printed as it is, and only suggested on
   );
   processIo({ dir: 'prod', output: 'json' }, proc).result({ hint: suggest('bootstrap plan') }, () => '');
 
-  expect(said[0]).toBe('+ # see `bootstrap plan` and docs/guides/certs.md; run `bootstrap plan --dir prod | less`\n');
-  expect(JSON.parse(said[1] ?? '')).toEqual({ hint: '`bootstrap plan`' });
+  expect(printed[0]).toBe(
+    '+ # see `bootstrap plan` and docs/guides/certs.md; run `bootstrap plan --dir prod | less`\n',
+  );
+  expect(JSON.parse(printed[1] ?? '')).toEqual({ hint: '`bootstrap plan`' });
 });

@@ -9,7 +9,7 @@ import { bootstrap, emptyDir } from '../support/cli.ts';
 import { checkCopy } from '../support/delivery.ts';
 import { withoutProtections } from '../support/without-protections.ts';
 
-test('render and the recipes warn of more reserved CPUs and fewer sysctls, but do not demand `apply`', async () => {
+test('render and the delivery scripts warn of more reserved CPUs and fewer sysctls, but do not demand `apply`', async () => {
   const dir = emptyDir();
   const write = (cpu: string, ...allowedUnsafeSysctls: readonly string[]) => {
     const kubelet = { config: { cpuManagerPolicy: 'static', kubeReserved: { cpu }, allowedUnsafeSysctls } };

@@ -39,9 +39,9 @@ test('the keys of a lost cluster directory are restored from the nodes, without 
   const before = pki();
   for (const name of ['pki', 'nodes', 'admin.conf', 'super-admin.conf']) rmSync(join(dir, name), { recursive: true });
 
-  const said = run(0, 'init', '--from-cluster', 'none.conf');
-  expect(said).toContain('was not compared with the last applied one: none.conf: cannot be read');
-  expect(said).toContain('bootstrap certs rotate-ca etcd,front-proxy --lost-key --apply');
+  const printed = run(0, 'init', '--from-cluster', 'none.conf');
+  expect(printed).toContain('was not compared with the last applied one: none.conf: cannot be read');
+  expect(printed).toContain('bootstrap certs rotate-ca etcd,front-proxy --lost-key --apply');
   const after = pki();
   const other = [...before].flatMap(([path, text]) => (after.get(path) === text ? [] : [path]));
   // these are on no node

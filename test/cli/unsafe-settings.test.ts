@@ -8,7 +8,7 @@ import { newClusterText, repository, THREE_NODES } from '../support/repository.t
 // @module-tag slow: 8 s
 
 const etcd = (extraArgs: object, more = {}) => ({ etcd: { local: { extraArgs, ...more } } });
-const said = (dir: string, status: number, command: string) => {
+const outputOf = (dir: string, status: number, command: string) => {
   const ran = bootstrap(dir, ...command.split(' '));
   expect(ran.status, ran.stderr).toBe(status);
   return ran.stderr;
@@ -36,7 +36,7 @@ describe('`init` writes nothing for', () => {
     ],
   ])('%s', ([, spec, advice]) => {
     const { root } = repository({ 'cluster.yaml': newClusterText(spec) });
-    expect(said(root, 65, 'init')).toContain(advice);
+    expect(outputOf(root, 65, 'init')).toContain(advice);
     expect(existsSync(join(root, 'pki'))).toBe(false);
   });
 });
@@ -47,7 +47,7 @@ test('a log of etcd on its own volume, and a single member that starts a new clu
     nodes: THREE_NODES.slice(0, 1),
     ...etcd({ 'wal-dir': '/wal', 'force-new-cluster': true }, { extraVolumes }),
   };
-  said(repository({ 'cluster.yaml': newClusterText(spec) }).root, 0, 'init');
+  outputOf(repository({ 'cluster.yaml': newClusterText(spec) }).root, 0, 'init');
 });
 
 describe('an audit policy that logs Secrets', () => {
@@ -71,23 +71,23 @@ describe('an audit policy that logs Secrets', () => {
   /** A cluster whose policy was edited. `accept` adds the exception that the error prints. */
   function editedTo(...rules: readonly object[]) {
     const repo = repository(files({ level: 'Metadata' }));
-    said(repo.root, 0, 'init');
+    outputOf(repo.root, 0, 'init');
     repo.commit({ 'policy.yaml': policy(...rules) });
-    const exceptions = exceptionsIn(said(repo.root, 65, 'render'));
+    const exceptions = exceptionsIn(outputOf(repo.root, 65, 'render'));
     return { ...repo, accept: () => repo.commit({ 'cluster.yaml': newClusterText({ ...SPEC, exceptions }) }) };
   }
 
   test('is rejected for a new cluster, unless a rule names Secrets', () => {
-    expect(said(repository(files(ALL)).root, 65, 'init')).toContain(LOGS);
+    expect(outputOf(repository(files(ALL)).root, 65, 'init')).toContain(LOGS);
     const onPurpose = { ...ALL, resources: [{ group: '', resources: ['secrets'] }] };
-    expect(said(repository(files(onPurpose)).root, 0, 'init')).toContain(LOGS);
+    expect(outputOf(repository(files(onPurpose)).root, 0, 'init')).toContain(LOGS);
   });
 
   test('stays in a cluster whose file accepts it, also with other changes', () => {
     const { root, accept } = editedTo(ALL);
     accept();
     for (const command of ['certs renew', 'user-data', 'render --set spec.scheduler.extraArgs.v=3', 'config validate'])
-      expect(said(root, 0, command)).not.toContain(LOGS);
+      expect(outputOf(root, 0, command)).not.toContain(LOGS);
   });
 
   test('is rejected as an edit, and a renewal does not install it', () => {
@@ -95,8 +95,9 @@ describe('an audit policy that logs Secrets', () => {
     const installed = () => snapshot(root)[`nodes/cp1${DIR}/policy.yaml`];
     const before = installed();
 
-    said(root, 0, 'certs renew');
-    for (const command of ['render', 'user-data', 'config validate']) expect(said(root, 65, command)).toContain(LOGS);
+    outputOf(root, 0, 'certs renew');
+    for (const command of ['render', 'user-data', 'config validate'])
+      expect(outputOf(root, 65, command)).toContain(LOGS);
     expect(installed()).toBe(before);
   });
 

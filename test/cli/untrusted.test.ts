@@ -75,14 +75,14 @@ test.runIf(needTool('script'))(
     const command = `stty cols 120; ${process.execPath} ${BOOTSTRAP} apply --yes --force`;
     const env = { ...process.env, TERM: 'xterm', BOOTSTRAP_NODE_ROOT: root };
     const child = spawn(SCRIPT, ['-qefc', command, '/dev/null'], { cwd: dir, env, stdio: ['pipe', 'pipe', 'ignore'] });
-    let said = '';
+    let printed = '';
     child.stdout.setEncoding('utf8').on('data', (text: string) => {
-      const wasAsked = said.includes(QUESTION);
-      said += text;
-      if (!wasAsked && said.includes(QUESTION)) child.stdin.write('n');
+      const wasAsked = printed.includes(QUESTION);
+      printed += text;
+      if (!wasAsked && printed.includes(QUESTION)) child.stdin.write('n');
     });
     await once(child, 'close');
-    expect(said).toContain(`${QUESTION}${hostname()}.`);
+    expect(printed).toContain(`${QUESTION}${hostname()}.`);
     expect([child.exitCode, existsSync(join(root, 'etc'))]).toEqual([130, false]);
   },
 );

@@ -32,13 +32,15 @@ test('proxy-url is rejected instead of ignored', () => {
 });
 
 test('a proxy in the environment is reported, unless it is not for this host', () => {
-  const said = (host: string, exceptions = '') =>
+  const warningFor = (host: string, exceptions = '') =>
     unusedProxy(host, { HTTPS_PROXY: 'http://proxy', NO_PROXY: exceptions });
-  expect(said('api.example.com')).toBe('HTTPS_PROXY is not supported: bootstrap connects to api.example.com directly');
-  expect(said('api.example.com', 'other.com, 10.0.0.0/8')).toBeDefined();
+  expect(warningFor('api.example.com')).toBe(
+    'HTTPS_PROXY is not supported: bootstrap connects to api.example.com directly',
+  );
+  expect(warningFor('api.example.com', 'other.com, 10.0.0.0/8')).toBeDefined();
   for (const exceptions of ['*', 'example.com', '.example.com', 'a,API.example.com'])
-    expect(said('api.example.com', exceptions), exceptions).toBeUndefined();
-  expect(said('10.1.2.3', 'a, 10.0.0.0/8')).toBeUndefined();
-  expect(said('127.0.0.1')).toBeUndefined();
+    expect(warningFor('api.example.com', exceptions), exceptions).toBeUndefined();
+  expect(warningFor('10.1.2.3', 'a, 10.0.0.0/8')).toBeUndefined();
+  expect(warningFor('127.0.0.1')).toBeUndefined();
   expect(unusedProxy('api.example.com', {})).toBeUndefined();
 });

@@ -10,6 +10,8 @@ import { listAt, parseJson, textAt } from '../../util/json.ts';
 import { expectAll, type Programs } from './programs.ts';
 import { type Table, tableOf } from './tables.ts';
 
+/** For `npm run minor-data`: gets the facts that only a running kube-apiserver reveals. */
+
 /**
  * Runs kube-apiserver on the loopback interface of the script's network namespace. Returns its metrics with the default gates, and each
  * API version that it can decode with the resources that it serves if all APIs and gates are enabled.

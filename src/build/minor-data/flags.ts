@@ -2,6 +2,8 @@ import { isKnownType } from '../../kubernetes/flags/flag-types.ts';
 import { expectAll, type Programs } from './programs.ts';
 import type { ProgramName, Table } from './tables.ts';
 
+/** For `npm run minor-data`: reads the flags of a Kubernetes program. */
+
 /** Types that the help prints under a different name (pflag, UnquoteUsage). */
 const TYPE_BY_HELP_WORD: Table = { '': 'bool', strings: 'stringSlice', float: 'float64' };
 

@@ -2,6 +2,8 @@ import { groupByKey } from '../../util/text.ts';
 import { expectAll, type Programs } from './programs.ts';
 import type { Table } from './tables.ts';
 
+/** For `npm run minor-data`: finds the feature gates of a Kubernetes version, and their dependencies. */
+
 /** The flag that sets these gates. */
 const gatesFlag = (gates: readonly (readonly [string, boolean])[]) =>
   `--feature-gates=${gates.map(([name, on]) => `${name}=${on}`).join()}`;

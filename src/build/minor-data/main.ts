@@ -10,6 +10,8 @@ import { expectAll, type Programs, programsIn } from './programs.ts';
 import { type Difference, differences, formatData, joinPatches, KINDS, PROGRAMS, parseData } from './tables.ts';
 import { toDecide } from './to-decide.ts';
 
+/** `npm run minor-data`: generates the data of a Kubernetes minor version, such as its flags and feature gates, by running its programs. */
+
 const USAGE = `usage: npm run minor-data -- DIR [--data DIR]
 
 Writes src/kubernetes/data/1.NN.json from the programs in DIR, and lists what is left to decide.

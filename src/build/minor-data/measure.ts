@@ -5,6 +5,8 @@ import { featureGates, gateNeeds, gatesOfSomePrograms } from './gates.ts';
 import { expectAll, type Programs } from './programs.ts';
 import { type MinorData, PROGRAMS, type ProgramName, type Table, tableOf } from './tables.ts';
 
+/** For `npm run minor-data`: runs all measurements on the programs of one Kubernetes version. */
+
 /** Since this minor version, the programs check dependencies between gates. */
 const FIRST_WITH_NEEDS = 35;
 

@@ -3,6 +3,8 @@ import { join } from 'node:path';
 import { goTypes } from './go-types.ts';
 import type { ProgramName } from './tables.ts';
 
+/** For `npm run minor-data`: runs the Kubernetes programs that are measured. */
+
 /** Arguments with which a program parses and prints its flags, but then exits in its validation. */
 const INVALID: Readonly<Record<ProgramName, readonly string[]>> = {
   'kube-apiserver': ['--secure-port=-1', '--cert-dir=.'],

@@ -1,5 +1,7 @@
 import { compareTexts } from '../../util/text.ts';
 
+/** Reads, writes and compares the files `src/kubernetes/data/1.NN.json`, which `npm run minor-data` generates. */
+
 /** Name → type or state. In lists of names, the text is empty. */
 export type Table = Readonly<Record<string, string>>;
 

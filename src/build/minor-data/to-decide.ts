@@ -7,6 +7,8 @@ import { availableIn, type Histories } from '../../kubernetes/versions/history.t
 import type { Programs } from './programs.ts';
 import { differences, type MinorData, PROGRAMS, type Table } from './tables.ts';
 
+/** For `npm run minor-data`: lists the changes in a Kubernetes version that need a maintainer's decision. */
+
 /** File → the decisions that a maintainer must make in it. */
 type Decisions = Readonly<Record<string, readonly string[]>>;
 

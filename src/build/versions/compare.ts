@@ -2,6 +2,8 @@ import type { DefaultVersions } from '../../kubernetes/versions/default-versions
 import { isNearOrPast } from '../../kubernetes/versions/end-of-life.ts';
 import { byVersion, containerdSupport, endsOfLife, kubeadmTags, newestHelm, type Upstream } from './upstream.ts';
 
+/** For `npm run versions`: finds the default versions that upstream has superseded. */
+
 /** One value of `versions.json`, and that of upstream. */
 export interface Row {
   readonly name: string;

@@ -3,6 +3,8 @@ import { join } from 'node:path';
 import type { DefaultVersions } from '../../kubernetes/versions/default-versions.ts';
 import { oneOf } from '../../util/text.ts';
 
+/** For `npm run versions`: keeps the version numbers in the manual and other files equal to those in `versions.json`. */
+
 export const VERSIONS_FILE = 'src/kubernetes/versions.json';
 
 /** A default version in files that cannot import it: the text that the pattern matches, and what it must be. */

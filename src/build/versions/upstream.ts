@@ -6,6 +6,8 @@ import { promisify } from 'node:util';
 import { parse } from 'yaml';
 import { type Json, listAt, textAt } from '../../util/json.ts';
 
+/** For `npm run versions`: reads releases and support dates from the upstream projects. */
+
 /** Reads what other projects publish. Errors name the address. */
 export interface Upstream {
   /** @param address without `https://` */

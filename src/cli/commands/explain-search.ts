@@ -9,6 +9,8 @@ import { COMPONENTS } from '../../kubernetes/component.ts';
 import { DEFAULT_VERSION, parseVersion } from '../../kubernetes/versions/version.ts';
 import { BLOCK_OF } from '../../render/layout.ts';
 
+/** The search of `explain WORD`. */
+
 export type Match = { readonly path: string; readonly set: boolean };
 
 /** The fields, values and flags whose names contain a word, then the fields whose descriptions do. Works without a cluster file. */

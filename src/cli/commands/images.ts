@@ -131,12 +131,12 @@ export function pin(options: OptionsOf<typeof IMAGES_PIN_OPTIONS>): Promise<numb
   const io = processIo(options);
   return changeFile({ ...options, ...ONLY_EDITS }, 'images pin', async ({ current, workspace, cluster }) => {
     const { version, upgradedFrom } = cluster;
-    const way = options.to === undefined ? [] : upgradePathTo(cluster, options.to);
+    const upgradePath = options.to === undefined ? [] : upgradePathTo(cluster, options.to);
     // `upgrade --undo` and `upgrade --finish` need images too
     const ofOpenUpgrade = upgradedFrom ? [upgradedFrom.text, version.text] : [];
     const versions = [
       await loadChecked(workspace, options, undefined, 'keep'),
-      ...(await loadVersions(workspace, options, [...ofOpenUpgrade, ...way])),
+      ...(await loadVersions(workspace, options, [...ofOpenUpgrade, ...upgradePath])),
     ];
 
     const request = { cluster, versions, update: options.update === true };
@@ -144,13 +144,13 @@ export function pin(options: OptionsOf<typeof IMAGES_PIN_OPTIONS>): Promise<numb
 
     const changed = images.filter((each) => each.changed);
     const counted = count(changed.length, 'image');
-    const said = options.dryRun ? `would pin ${counted}` : `${counted} pinned in spec.images`;
+    const summary = options.dryRun ? `would pin ${counted}` : `${counted} pinned in spec.images`;
     return {
-      said: changed.length ? said : `all ${count(images.length, 'image')} are already pinned`,
+      said: changed.length ? summary : `all ${count(images.length, 'image')} are already pinned`,
       data: { images },
       text: withPins(current, cluster, pins),
       nodes: undefined,
-      ...(way.length && { next: `bootstrap upgrade --to ${way.at(-1)}` }),
+      ...(upgradePath.length && { next: `bootstrap upgrade --to ${upgradePath.at(-1)}` }),
     };
   });
 }

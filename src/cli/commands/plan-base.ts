@@ -16,12 +16,18 @@ import { type Entry, openRevision, type Revision } from '../../workflows/review/
 import { reviewWithoutSecrets } from '../../workflows/review/without-secrets.ts';
 import type { CommonOptions } from '../command-parts.ts';
 import type { PLAN_OPTIONS } from '../definitions/change.ts';
-import { clusterTable, expandPattern, nameMatcher, warnOfSkippedClusters, worstStatus } from '../each-cluster.ts';
+import { expandPattern, nameMatcher, warnOfSkippedClusters } from '../dir-patterns.ts';
+import { clusterTable, worstStatus } from '../each-cluster.ts';
 import { type Io, onSignal, processIo } from '../io.ts';
 import type { Parsed } from '../option-table.ts';
 import { errorData, reportDiagnostics, reportError, withoutFences, wrap } from '../output/format.ts';
 import { hasChanges, reviewData, reviewSections, reviewSummary } from '../output/review-text.ts';
 import { workspaceFor } from '../workspace.ts';
+
+/**
+ * `plan --base` compares the cluster directory with a git revision, for example to review a pull request. src/workflows/review does the
+ * comparison.
+ */
 
 type BaseOptions = CommonOptions & Partial<Pick<Parsed<typeof PLAN_OPTIONS>, 'node' | 'prune' | 'bundle'>>;
 
@@ -178,7 +184,7 @@ async function reviewDirectory(revisionOf: RevisionOf, options: BaseOptions) {
 
 /** Ends the git processes afterwards, and removes the copy of the revision if the user interrupts. */
 async function withRevisions<T>(base: string, io: Io, work: (revisionOf: RevisionOf) => Promise<T>): Promise<T> {
-  const removeSignalHandlers = onSignal((status) => {
+  const signalHandlers = onSignal((status) => {
     removeRunDirsNow();
     terminateProgramsNow();
     io.progress('');
@@ -191,7 +197,7 @@ async function withRevisions<T>(base: string, io: Io, work: (revisionOf: Revisio
       revisions.getOrInsertComputed(workTreeRoot(dir) ?? dir, () => openRevision(base, dir, shownPath, process.cwd())),
     );
   } finally {
-    removeSignalHandlers();
+    signalHandlers[Symbol.dispose]();
     for (const opened of await Promise.allSettled(revisions.values()))
       if (opened.status === 'fulfilled') opened.value.close();
   }

@@ -17,6 +17,8 @@ import { printCompletely } from '../streams.ts';
 import { unlock } from '../unlock.ts';
 import { openForRenewal, workspaceFor } from '../workspace.ts';
 
+/** The command through which the delivery scripts get their decisions. src/output/script/workflow/decide.ts describes the exchange. */
+
 type CopyOptions = OptionsOf<typeof PLAN_OPTIONS>;
 
 const MAX_REPORT_BYTES = 256 * 1024 * 1024;

@@ -91,9 +91,9 @@ async function upgradeToVersion(to: string, options: UpgradeOptions): Promise<nu
 async function withUpgradeNotes(
   step: UpgradeStep,
   opened: OpenedCluster,
-  way: readonly string[],
+  upgradePath: readonly string[],
 ): Promise<UpgradeStep> {
-  const { warnings, notes } = await listNotesFromFiles(opened, way.at(-1) ?? '');
+  const { warnings, notes } = await listNotesFromFiles(opened, upgradePath.at(-1) ?? '');
   for (const text of warnings) opened.io.warn(text);
   for (const text of notes) opened.io.note(text);
 

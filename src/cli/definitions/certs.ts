@@ -2,6 +2,8 @@ import type { CliCommand } from '../command-parts.ts';
 import { collect, type OptionTable } from '../option-table.ts';
 import { NEW_KEYS, NEXT_PHASE, NODES, ROLLOUT, rotationOptions, THROUGH_API, YES } from '../shared-options.ts';
 
+/** The options and help texts of `certs` and its subcommands. Their code is in `../commands`, and is loaded only when a command runs. */
+
 export const CERTS_LIST_OPTIONS = {
   ...NODES,
   '--live': 'also check the files on the nodes and the certificates that running processes use',

@@ -2,6 +2,11 @@ import type { CliCommand } from '../command-parts.ts';
 import type { OptionTable } from '../option-table.ts';
 import { APPLYING, BUNDLE, DRY_RUN, FILE_CHANGE, NODES, RENEW, ROLLOUT, THROUGH_API } from '../shared-options.ts';
 
+/**
+ * The options and help texts of `plan`, `apply`, `upgrade`, `rollback` and `render`. Their code is in `../commands`, and is loaded only
+ * when a command runs.
+ */
+
 export const PLAN_OPTIONS = {
   ...NODES,
   ...BUNDLE,

@@ -4,6 +4,11 @@ import type { CliCommand } from '../command-parts.ts';
 import { collect, collectList, inGroup, type OptionTable } from '../option-table.ts';
 import { APPLYING, BUNDLE, NEW_MACHINES, NODES, nodeOption, RENEW, YES } from '../shared-options.ts';
 
+/**
+ * The options and help texts of `init`, `preflight`, `user-data`, `images` and `bundle`. Their code is in `../commands`, and is loaded
+ * only when a command runs.
+ */
+
 /** Options of `init` that take the nodes from an existing cluster. */
 const CONVERTING = ['fromKubeadm', 'config', 'fromCluster'];
 

@@ -2,6 +2,8 @@ import type { CliCommand } from '../command-parts.ts';
 import type { OptionTable } from '../option-table.ts';
 import { NEVER_ASKS, NEW_MACHINES, NODES, nodeOption, YES } from '../shared-options.ts';
 
+/** The options and help texts of `etcd` and its subcommands. Their code is in `../commands`, and is loaded only when a command runs. */
+
 export const ETCD_ALARMS_OPTIONS = {
   '--disarm': 'clear alarms whose cause is fixed',
   ...NEVER_ASKS,

@@ -3,6 +3,11 @@ import type { CliCommand } from '../command-parts.ts';
 import type { OptionTable } from '../option-table.ts';
 import { clusterOptions, DIRECTORY, DRY_RUN } from '../shared-options.ts';
 
+/**
+ * The options and help texts of `config`, `explain`, `profiles`, `templates`, `completion` and `version`. Their code is in `../commands`,
+ * and is loaded only when a command runs.
+ */
+
 // options that override the cluster file would change what is written
 const { '-p, --profile <name>': _, '--set <path=value>': __, ...FILE_OPTIONS } = clusterOptions('migrate');
 export const MIGRATE_OPTIONS = { ...DIRECTORY, ...FILE_OPTIONS, ...DRY_RUN } as const satisfies OptionTable;

@@ -2,6 +2,8 @@ import type { CliCommand } from '../command-parts.ts';
 import type { OptionTable } from '../option-table.ts';
 import { APPLYING, DRAIN, FILE_CHANGE, MAINTENANCE, NEVER_ASKS, NEW_MACHINES, THROUGH_API } from '../shared-options.ts';
 
+/** The options and help texts of `nodes` and `token`. Their code is in `../commands`, and is loaded only when a command runs. */
+
 export const NODES_ADD_OPTIONS = {
   ...FILE_CHANGE,
   '--role <role>': { text: 'role of the new nodes (default: control-plane)', choices: ['control-plane', 'worker'] },

@@ -2,6 +2,11 @@ import type { CliCommand } from '../command-parts.ts';
 import type { OptionTable } from '../option-table.ts';
 import { NODES, THROUGH_API } from '../shared-options.ts';
 
+/**
+ * The options and help texts of `status`, `support` and `history`. Their code is in `../commands`, and is loaded only when a command
+ * runs.
+ */
+
 export const STATUS_OPTIONS = {
   ...NODES,
   ...THROUGH_API,

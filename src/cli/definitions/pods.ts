@@ -2,6 +2,8 @@ import type { CliCommand } from '../command-parts.ts';
 import type { OptionTable } from '../option-table.ts';
 import { FILE_CHANGE, nodeOption } from '../shared-options.ts';
 
+/** The options and help texts of `pods` and `serve`. Their code is in `../commands`, and is loaded only when a command runs. */
+
 const NODE_HELP = 'only on this node (repeatable)';
 const NAME_HELP = 'pod name, as in `pods list`';
 const NAME_OR_SOURCE_HELP = `${NAME_HELP}, or the source of an entry in spec.staticPods`;

@@ -2,6 +2,10 @@ import type { CliCommand } from '../command-parts.ts';
 import { collect, type OptionTable } from '../option-table.ts';
 import { ACCEPT_LOSSES, APPLYING, CONTROL_PLANE_ROLLOUT, NEW_MACHINES, nodeOption, YES } from '../shared-options.ts';
 
+/**
+ * The options and help texts of `recover`, `reset` and `export`. Their code is in `../commands`, and is loaded only when a command runs.
+ */
+
 export const RECOVER_OPTIONS = {
   '--from <file>':
     'the snapshot or database to restore if etcd cannot continue: a file, NODE:PATH or s3://BUCKET/PREFIX, which also restores a lost cluster directory (default: the newest intact data)',

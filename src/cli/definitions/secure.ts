@@ -3,6 +3,11 @@ import type { CliCommand } from '../command-parts.ts';
 import { collect, type OptionTable } from '../option-table.ts';
 import { CONTROL_PLANE_ROLLOUT, DIRECTORY, NEW_KEYS, NEXT_PHASE, NODES, ROTATION_PREVIEWS } from '../shared-options.ts';
 
+/**
+ * The options and help texts of `audit`, `encryption`, `pki` and `kubeconfig`. Their code is in `../commands`, and is loaded only when a
+ * command runs.
+ */
+
 export const RECIPIENT = {
   '--recipient <age1…>': { text: 'another age recipient that can decrypt the keys (repeatable)', list: collect },
 } as const;

@@ -5,6 +5,10 @@ import { hasAsset } from '../../util/assets.ts';
 import { EXIT_STATUS } from '../../util/errors.ts';
 import { endOnClosedStreams } from '../streams.ts';
 
+/**
+ * The file that Node.js starts. It prints prebuilt texts such as the help itself, and loads the large `main.cjs` only for other commands.
+ */
+
 /** The version in `engines`, which npm does not enforce for users. An older one would crash halfway through a command. */
 const OLDEST_NODE = 26;
 

@@ -3,6 +3,8 @@ import { basename, delimiter, join, relative, resolve } from 'node:path';
 import { isSea } from 'node:sea';
 import { shellQuoted } from '../../util/posix-quote.ts';
 
+/** Finds out how to start this program again: it may be in PATH, in a checkout, or a single executable. */
+
 type ProcessInfo = Pick<NodeJS.Process, 'argv' | 'env'>;
 
 /** The words that start this program from any directory, for units and crontabs. */

@@ -15,6 +15,8 @@ import { machinesIn } from './format.ts';
 import { leftBehindLines } from './pool-text.ts';
 import { remainingProblems } from './problem-text.ts';
 
+/** Formats the result of `apply`, as text and for `-o json`. */
+
 /** The result of `apply` and of repairs, and the next steps for a new cluster. */
 export function appliedText(applied: ApplyResult, opened: OpenedCluster): string {
   return [

@@ -9,6 +9,8 @@ import type { AuditResult } from '../../workflows/audit.ts';
 import type { TextOptions } from '../io.ts';
 import { wrap } from './format.ts';
 
+/** Formats the result of `audit`: as text, JUnit XML and SARIF. */
+
 /** A finding with the setting that causes it, and how to fix it. */
 export interface AuditLine extends AuditResult {
   /** The setting that causes the result; '' if there is none. */

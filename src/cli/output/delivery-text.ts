@@ -6,6 +6,8 @@ import type { TextOptions } from '../io.ts';
 import { wrap } from './format.ts';
 import { manifestsData } from './render-text.ts';
 
+/** Formats what a phase of a rotation changes, and the steps with which the user delivers it without SSH. */
+
 /**
  * Which manifests a phase of a rotation changes and why, or why it changes none.
  * @param verb starts the first sentence

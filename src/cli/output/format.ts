@@ -18,6 +18,8 @@ import type { Io, TextOptions } from '../io.ts';
 import { isNews } from './repeats.ts';
 import { withClusterFlags } from './suggestions.ts';
 
+/** Formatting that all commands share: tables, wrapped text, diffs, warnings and errors. */
+
 /**
  * A table with aligned columns; the last column is not padded or limited.
  * @param paint colours a cell after it was padded; row 0 is the header

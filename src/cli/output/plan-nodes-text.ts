@@ -9,6 +9,8 @@ import { count, groupByKey, isoTime } from '../../util/text.ts';
 import type { TextOptions } from '../io.ts';
 import { MARK, paintedDiff, wrap } from './format.ts';
 
+/** The part of a plan's text that lists the changes on each node. plan-text.ts has the rest. */
+
 const PAINT = { create: 'green', change: 'yellow', remove: 'red' } as const;
 /** If a node has more new files, they are counted instead of listed. */
 const MAX_LISTED_FILES = 8;

@@ -10,6 +10,8 @@ import { nodeSections, PODS_DO } from './plan-nodes-text.ts';
 import { leftBehindLines, outdatedPoolsText, workersWithOldEndpoint } from './pool-text.ts';
 import { problemLines, remainingProblems } from './problem-text.ts';
 
+/** Formats a plan for `plan`, and for the confirmation before a change. plan-nodes-text.ts has the sections of the nodes. */
+
 export interface PlanTextOptions extends TextOptions {
   /** The command goes on to apply the plan. For a new cluster, it prints the number of API objects instead of their names. */
   readonly isApplying?: boolean;

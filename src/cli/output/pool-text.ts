@@ -3,6 +3,8 @@ import { listed } from '../../util/text.ts';
 import type { TextOptions } from '../io.ts';
 import { wrap } from './format.ts';
 
+/** Formats the state of pools: groups of workers that boot from shared user-data, and are replaced instead of updated. */
+
 /** A line for each pool, and then what to do about them. */
 export function poolLines(pools: readonly PoolStatus[], io: TextOptions): readonly string[] {
   return [...pools.map(poolText), ...pools.flatMap(poolAdvice)].flatMap((text) => wrap(text, io, 'pool  ', 2));

@@ -5,6 +5,8 @@ import { count, listed } from '../../util/text.ts';
 import type { TextOptions } from '../io.ts';
 import { wrap } from './format.ts';
 
+/** Formats the problems of a running cluster, for `status` and the commands that also report them. */
+
 interface ShownProblem extends Problem {
   /** Undefined if all problems are equally severe. */
   readonly severity?: Severity;

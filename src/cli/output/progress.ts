@@ -8,6 +8,8 @@ import { atMostEvery, type Io } from '../io.ts';
 import { reportDiagnostics } from './format.ts';
 import { isNews } from './repeats.ts';
 
+/** Shows the progress of a running workflow. */
+
 type RunEvent = Parameters<Run['onEvent']>[0];
 type NodeEvent = Extract<RunEvent, { node: string }>;
 type EventOf<Kind> = Extract<RunEvent, { kind: Kind }>;

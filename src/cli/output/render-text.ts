@@ -14,6 +14,8 @@ import type { Io, TextOptions } from '../io.ts';
 import { MARK, paintedDiff } from './format.ts';
 import { undeliveredData } from './undelivered-text.ts';
 
+/** Formats what a command has changed in the cluster directory, and how the user gets it to the nodes. */
+
 export function renderedData(rendered: RenderedDirectory): JsonMap {
   const { pki, imported, nodes, kubeconfigs, undelivered, warnings } = rendered;
   return {

@@ -14,6 +14,8 @@ import { machinesIn, paintedDiff, wrap } from './format.ts';
 import { nodeSections } from './plan-nodes-text.ts';
 import { memberLines, noDowngradeWarnings, objectLines, planSummary } from './plan-text.ts';
 
+/** Formats the result of `plan --base`, which compares a cluster directory with a git revision. */
+
 interface ReviewOptions extends TextOptions {
   readonly prunes: boolean;
 }

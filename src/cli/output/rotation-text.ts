@@ -15,6 +15,8 @@ import type { KeyCopies } from '../../workflows/rotation/old-keys.ts';
 import type { Outcome } from '../../workflows/rotation/rotate.ts';
 import type { TextOptions } from '../io.ts';
 
+/** Formats the progress and the result of a rotation of CAs or keys, as text and for `-o json`. */
+
 export function outcomeText({ journal, pause }: Outcome, io: TextOptions): string {
   if (pause !== undefined) return [pause, '', rotationText(journal, io)].join('\n');
   const what = subjectsText(journal.subjects);

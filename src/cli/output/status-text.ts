@@ -14,6 +14,8 @@ import { workersWithOldEndpoint } from './pool-text.ts';
 import { problemLines } from './problem-text.ts';
 import { withClusterFlags } from './suggestions.ts';
 
+/** Formats the result of `status` as text. */
+
 /**
  * The status as text: a table, a summary of shared components, then the problems and what to do. With `verbose` also etcd members,
  * all certificates and the details of all states in the table.

@@ -6,6 +6,11 @@ import { type ClusterSelection, clusterFlagsOf } from '../../util/shown-path.ts'
 import { startedAs } from '../entry/started-as.ts';
 import { outOption } from './user-data-advice.ts';
 
+/**
+ * Messages mark the commands that they suggest with `suggest` (src/util/advice.ts). Before they are printed, this file adds what only the
+ * CLI knows: the name of the program, and options such as `--dir`.
+ */
+
 /** Completes the commands and pages that a message suggests, so that the user can copy them. */
 export function completeAdvice(
   text: string,

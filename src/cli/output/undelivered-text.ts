@@ -3,6 +3,8 @@ import { DAY_MS } from '../../util/time-units.ts';
 import { describeUrgent, HOW_TO_DELIVER, isUrgent, undeliveredText } from '../../workflows/certs/undelivered.ts';
 import type { Io } from '../io.ts';
 
+/** Reports undelivered certificates: they were renewed in the cluster directory, but nodes may still use the previous ones. */
+
 export const undeliveredData = (undelivered: readonly Undelivered[]) =>
   undelivered.map(({ node, notAfter, state, certificates }) => ({
     node,

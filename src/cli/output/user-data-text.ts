@@ -10,6 +10,8 @@ import type { Data, TextOptions } from '../io.ts';
 import { rejectionsData, table, wrap } from './format.ts';
 import { undeliveredData } from './undelivered-text.ts';
 
+/** Formats the result of `user-data`, as text and for `-o json`. */
+
 /** A table of the files with their size and the limit of the provider. */
 export function userDataText(written: readonly Written[], settings: UserDataSettings): string {
   const { limit } = PROVIDERS[settings.provider];

@@ -18,7 +18,7 @@ export async function adviseKubelets({ io, workspace, config, cluster }: OpenedC
       `the versions of the kubelets are unknown: ${silent}; run ${suggest('bootstrap nodes list')} when the API is available`,
     );
 
-  // the result has already said how to replace the workers of pools
+  // the result already explains how to replace the workers of pools
   const behind = nodes.filter(({ api, unlisted }) => {
     const kubelet = releaseOf(api?.version ?? '');
     return !unlisted?.pool && kubelet && kubelet.minor < version.minor;

@@ -18,6 +18,8 @@ import { withRun } from '../run.ts';
 import { openCluster, workspaceFor } from '../workspace.ts';
 import { type ApplyOptions, confirm, rejectIfCannotAsk } from './rollout-request.ts';
 
+/** The command `apply --objects`, and its output. */
+
 /** `apply --objects`: connects only to the API, not to machines. */
 export async function objectsAlone(options: ApplyOptions, tasks: PhaseListBuilder, planFile?: string): Promise<number> {
   rejectCombination(options, planFile);

@@ -23,6 +23,8 @@ import { unlock } from '../unlock.ts';
 import { type OpenedCluster, withLock, workspaceFor } from '../workspace.ts';
 import { type ApplyOptions, rejectIfCannotAsk } from './rollout-request.ts';
 
+/** The steps that all commands share which edit the cluster file and then apply it, such as `nodes add` and `upgrade`. */
+
 /** Options of commands that change the cluster file and then apply it. */
 export type ChangeOptions = ApplyOptions & Parsed<typeof FILE_CHANGE>;
 

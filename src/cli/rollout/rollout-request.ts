@@ -21,6 +21,11 @@ import type { DRY_RUN, NODES, ROLLOUT } from '../shared-options.ts';
 import type { OpenedCluster } from '../workspace.ts';
 
 /**
+ * Connects the terminal to the workflows that change machines: it turns options into their request, shows their plans, and asks for
+ * confirmation.
+ */
+
+/**
  * The request for a workflow that changes machines: nodes, timeouts, and functions that show the plan and ask the user.
  * @throws BootstrapError `usage` if changing this machine needs confirmation and there is no terminal
  */

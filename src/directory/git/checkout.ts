@@ -5,6 +5,11 @@ import { sha256 } from '../../util/sha256.ts';
 import type { ClusterDirectory } from '../cluster-directory.ts';
 import { inputPaths, optionalInputPaths } from '../load/input-digest.ts';
 
+/**
+ * Identifies the git version of the user's files, so that a command can notice that it runs from an older checkout than an earlier
+ * command did.
+ */
+
 /** Which version of the user's files a command has run with. A type, so that it can be stored as JSON. */
 export type Checkout = {
   /** Seconds since 1970: the time of the commit, or of the last edit if the files are not committed. */
@@ -25,9 +30,9 @@ function submoduleOf(path: string, clusterDir: string): string | undefined {
 }
 
 /** Queries git about the cluster file, its profiles and templates, and the files that they refer to. */
-function gitOn({ workspace, config }: ClusterDirectory) {
+function gitForInputs({ workspace, config }: ClusterDirectory) {
   const paths = inputPaths(workspace, config.cluster);
-  const ask = async (...words: readonly string[]) => (await git(workspace.dir, words))?.toString().trim();
+  const query = async (...words: readonly string[]) => (await git(workspace.dir, words))?.toString().trim();
   // a deleted profile, template or addon is a change too
   const root = workTreeRoot(workspace.dir) ?? workspace.dir;
   const optional = [join(workspace.dir, 'addons'), ...optionalInputPaths(workspace, config.cluster)].filter(
@@ -36,10 +41,10 @@ function gitOn({ workspace, config }: ClusterDirectory) {
   const inRepository = [...paths, ...optional].map((path) =>
     relative(workspace.dir, submoduleOf(path, workspace.dir) ?? path),
   );
-  const askAboutFiles = (...words: readonly string[]) => ask(...words, '--', ...inRepository);
-  const filesIn = async (commit: string) =>
-    sha256((await askAboutFiles('ls-tree', '-r', commit)) ?? commit).slice(0, 10);
-  return { paths, ask, askAboutFiles, filesIn };
+  const queryInputs = (...words: readonly string[]) => query(...words, '--', ...inRepository);
+  const digestOfInputs = async (commit: string) =>
+    sha256((await queryInputs('ls-tree', '-r', commit)) ?? commit).slice(0, 10);
+  return { paths, query, queryInputs, digestOfInputs };
 }
 
 const LOG = ['log', '--no-show-signature', '--format=%H %ct %at'];
@@ -50,15 +55,15 @@ function parseCommit(line: string) {
 }
 
 export async function readCheckout(directory: ClusterDirectory): Promise<Checkout> {
-  const { paths, askAboutFiles, filesIn } = gitOn(directory);
+  const { paths, queryInputs, digestOfInputs } = gitForInputs(directory);
   const edited = Math.floor(Math.max(...paths.map((path) => statSync(path).mtimeMs)) / 1000);
-  const line = await askAboutFiles(...LOG, '-1');
+  const line = await queryInputs(...LOG, '-1');
   if (!line) return { time: edited, isModified: true };
 
   const head = parseCommit(line);
-  const isModified = (await askAboutFiles('--no-optional-locks', 'status', '--porcelain')) !== '';
+  const isModified = (await queryInputs('--no-optional-locks', 'status', '--porcelain')) !== '';
   const time = isModified ? Math.max(edited, head.time) : head.time;
-  return { ...head, time, isModified, files: await filesIn(head.commit) };
+  return { ...head, time, isModified, files: await digestOfInputs(head.commit) };
 }
 
 /** The most commits that are compared with a missing one. */
@@ -69,20 +74,20 @@ const MAX_CANDIDATES = 50;
  * @returns undefined if git cannot tell, as in a shallow clone
  */
 export async function containsCommit(directory: ClusterDirectory, other: Checkout): Promise<boolean | undefined> {
-  const { ask, askAboutFiles, filesIn } = gitOn(directory);
+  const { query, queryInputs, digestOfInputs } = gitForInputs(directory);
   if (other.commit === undefined || !/^[0-9a-f]{40,64}$/.test(other.commit)) return undefined;
-  if ((await ask('merge-base', '--is-ancestor', other.commit, 'HEAD')) !== undefined) return true;
+  if ((await query('merge-base', '--is-ancestor', other.commit, 'HEAD')) !== undefined) return true;
 
-  const log = await askAboutFiles(...LOG, `-${MAX_CANDIDATES}`);
+  const log = await queryInputs(...LOG, `-${MAX_CANDIDATES}`);
   const commits = (log ?? '').split('\n').filter(Boolean).map(parseCommit);
   // an even earlier commit with the same files would hide that the other one has reverted a change
   const lastBefore = commits.find(({ time }) => time < (other.authored ?? 0));
   for (const each of commits) {
     if (each.authored === other.authored && each.time > other.time) return true;
-    if ((await filesIn(each.commit)) === other.files) return true;
+    if ((await digestOfInputs(each.commit)) === other.files) return true;
     if (each === lastBefore) break;
   }
-  return (await ask('rev-parse', '--is-shallow-repository')) === 'false' && log ? false : undefined;
+  return (await query('rev-parse', '--is-shallow-repository')) === 'false' && log ? false : undefined;
 }
 
 /** Whether this checkout lacks the edits that another one had. If git cannot tell, the times decide. */

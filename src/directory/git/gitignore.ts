@@ -21,6 +21,11 @@ import {
   updateExcludeFile,
 } from './exclude.ts';
 
+/**
+ * Maintains the .gitignore files that keep unencrypted keys and other secrets out of git. exclude.ts repeats the rules where a checkout
+ * cannot remove them, and choices.ts finds out what the user wants to commit.
+ */
+
 const HOW_TO_COMMIT = '# these folders contain unencrypted keys; to commit one anyway, put ! before its line';
 
 /**
@@ -242,7 +247,7 @@ function linesAgainst(choices: Choices | undefined): readonly string[] {
 const linesOf = (text: string): readonly string[] => text.split(/\r?\n/).filter(Boolean);
 
 const withoutLines = (text: string, lines: readonly string[]): string =>
-  text.replace(/^(.+)(\r?\n|$)/gm, (whole, line: string) => (lines.includes(line) ? '' : whole));
+  text.replace(/^(.+)(\r?\n|$)/gm, (lineWithEnd, line: string) => (lines.includes(line) ? '' : lineWithEnd));
 
 const textOf = (path: string): string => (existsSync(path) ? readFileSync(path, 'utf8') : '');
 

@@ -25,7 +25,7 @@ interface OwnFile extends GitState {
   readonly isSecret: boolean;
 }
 
-/** Makes git ignore those that are not encrypted, unless it tracks them or the user has chosen to commit them. */
+/** Makes git ignore the secret files that are not encrypted, unless it tracks them or the user has chosen to commit them. */
 export async function ignorePlainSources(workspace: Workspace, cluster: Cluster): Promise<readonly Diagnostic[]> {
   const { dir } = workspace;
   const files = await listOwnFiles(workspace, cluster);

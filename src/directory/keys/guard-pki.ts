@@ -20,6 +20,11 @@ import { VERSION_FILE } from '../own-files.ts';
 import { mayHaveMachines } from '../records/endpoints.ts';
 import type { Workspace } from '../workspace.ts';
 
+/**
+ * A run normally generates whatever `pki/` lacks. For a running cluster, a new CA or key would be harmful, so these checks stop the
+ * command instead.
+ */
+
 /** What a command may do about absent keys. */
 export interface KeyOptions {
   /** Allow the creation of CAs: only `init` starts a cluster. */

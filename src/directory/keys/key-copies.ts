@@ -10,6 +10,8 @@ import { holdsKey } from '../../util/secret.ts';
 import { ignoreWholeFolder } from '../git/gitignore.ts';
 import { USER_DATA } from '../own-files.ts';
 
+/** Finds copies of the cluster's keys outside of `pki/`, so that the end of a rotation can report those that still have the old keys. */
+
 /** Limits the search, because the cluster directory may be the user's home. It is deep enough for `secrets/company/etcd/ca.key`. */
 const MAX_DEPTH = 3;
 

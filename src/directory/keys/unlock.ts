@@ -1,7 +1,7 @@
 import { existsSync, readFileSync, statSync } from 'node:fs';
 import { join, resolve } from 'node:path';
 import type { Cluster } from '../../config/cluster.ts';
-import { encryptedServedFiles } from '../../output/serve/published.ts';
+import { encryptedServedFiles } from '../../output/serve/layout.ts';
 import { forgetOpenedTexts } from '../../pki/age/age.ts';
 import type { Unlocking } from '../../pki/age/identities.ts';
 import { identitySource } from '../../pki/age/identities.ts';
@@ -21,6 +21,8 @@ import { usesStoredKey } from '../kubeconfig.ts';
 import { plainSnapshots } from '../snapshot-files.ts';
 import type { Workspace } from '../workspace.ts';
 import { lacksKeys } from './without-keys.ts';
+
+/** Decrypts the age-encrypted files of a cluster directory into memory ("unlocks" them), with the user's identity or passphrase. */
 
 /** What decrypting needs from the command line or the library: prompts and warnings. */
 export interface KeyReader {

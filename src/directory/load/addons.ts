@@ -39,6 +39,8 @@ import type { Workspace } from '../workspace.ts';
 import { readChartVersion, storedDigest } from './chart-archives.ts';
 import type { CheckedCluster } from './load-cluster.ts';
 
+/** Reads the user's addons (files with API objects) and the values of Helm charts. src/rollout/addons applies them. */
+
 /**
  * Reads `addons/` and `common/addons/`, and checks them together with the charts.
  * @returns undefined if there is no file

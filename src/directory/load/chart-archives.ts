@@ -23,6 +23,8 @@ import { disposableRunDir } from '../../util/run-program.ts';
 import { sha256 } from '../../util/sha256.ts';
 import { findFile, unpackFiles } from '../../util/tar.ts';
 
+/** Manages the archives of Helm charts in `charts/` of the cluster directory: downloads them, verifies their digests, and opens them. */
+
 /** The file next to a downloaded archive. Its first line is the `sourceLine`, its second the digest in the format of `sha256sum`. */
 const digestFile = (archive: string): string => `${archive}.sha256`;
 

@@ -13,6 +13,8 @@ import { checkArchives } from './chart-archives.ts';
 import { type CheckedCluster, type ClusterOptions, loadUnchecked, type NewClusterFile } from './load-cluster.ts';
 import { type BrokenPart, rejectBroken } from './templates.ts';
 
+/** The usual way for a command to load its cluster: it adds the checks that need rendering to those of load-cluster.ts. */
+
 /**
  * Loads the cluster and also runs the checks that need rendering: flags, patches, files, ports.
  * @param purpose with `validate`, files that the cluster file does not install count as missing. With `keep`, the command installs no

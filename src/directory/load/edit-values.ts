@@ -3,6 +3,8 @@ import type { ValuesSchema } from '../../config/profiles/values-schema.ts';
 import { schemasOf } from '../../config/secrets.ts';
 import { at, entriesOf, type MapTree, setAt, type Tree } from '../../config/tree.ts';
 
+/** A hook with which `plan --base` replaces secret `values` by placeholders while a cluster is loaded. */
+
 /** Gets each map of `values` after the schemas have checked it, and before any template is filled with it. */
 export interface ValuesEditor {
   edit(values: Tree, schemas: readonly ValuesSchema[]): Tree;

@@ -18,6 +18,8 @@ import type { Workspace } from '../workspace.ts';
 import { loadChecked } from './check-cluster.ts';
 import { type CheckedCluster, type ClusterOptions, loadUnchecked, type UncheckedCluster } from './load-cluster.ts';
 
+/** Loads a cluster for a review in a git clone, which may lack files: git ignores some, and stores others encrypted or as pointers. */
+
 /** A cluster as far as a clone of its repository has it. It must not be installed. */
 export interface ReviewedCluster extends CheckedCluster {
   /** The absolute paths of files that are ignored by git and missing, or encrypted by git-crypt. The cluster is loaded without them. */

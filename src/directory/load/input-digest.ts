@@ -12,6 +12,11 @@ import { filesIn, referencesIn } from '../own-files.ts';
 import type { Workspace } from '../workspace.ts';
 import { mayRead, templateFolders } from './template-files.ts';
 
+/**
+ * The input is everything that the user has written for a cluster. `nodes/` records its digest, so that later commands can tell whether
+ * it was edited since.
+ */
+
 const MAX_BYTES = 1024 * 1024;
 /** Leaves out hidden files, such as those of editors. */
 const NOT_HIDDEN = /(?:^|\/)[^./][^/]*$/;

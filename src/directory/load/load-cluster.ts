@@ -34,6 +34,11 @@ import { misnamedFiles, templateFinder, unusedFiles } from './template-files.ts'
 import { type BrokenPart, loadRendering } from './templates.ts';
 import { overridesWithoutEffect } from './value-users.ts';
 
+/**
+ * Loads the cluster of a directory. src/config parses and validates the cluster file; this file adds what else the directory provides:
+ * templates, encrypted sources, the offline bundle and addons. Most commands call it through check-cluster.ts.
+ */
+
 /** Command-line options that override the cluster file, or apply to `addons/`. */
 export interface ClusterOptions {
   readonly profile?: readonly string[] | undefined;
@@ -166,7 +171,7 @@ export async function loadUnchecked(
   };
 }
 
-/** The objects by which drafts are cached, and the digest of their input. */
+/** A draft is a rendering without keys (`draftCluster`). Drafts are cached by the identity of these objects; `input` is their digest. */
 type DraftSources = Pick<CheckedCluster, 'input' | 'cluster'> & Pick<RenderContext, 'templates'>;
 
 const lastLoaded = new WeakMap<Workspace, DraftSources>();

@@ -8,7 +8,10 @@ import { workTreeOf } from '../../util/git.ts';
 import { isExcluded } from '../git/exclude.ts';
 import type { Workspace } from '../workspace.ts';
 
-/** No field names an addon, so a comment in .gitignore tells a clone that it lacks one. */
+/**
+ * Detects addons that a clone lacks, because they contain unencrypted secrets and git ignores them. The cluster file does not list addons,
+ * so each ignored one is recorded as a comment in .gitignore.
+ */
 
 const NOTE = '# secret and not encrypted, so clones lack it: ';
 
@@ -38,14 +41,17 @@ export async function missingAddons({ dir, show }: Workspace): Promise<readonly 
   );
 }
 
-/** @param ignored the addons of `home` that git ignores for their secrets */
+/**
+ * Updates the comments in the .gitignore of `home`.
+ * @param ignored the addons of `home` that git ignores for their secrets
+ */
 export async function noteIgnoredAddons(home: string, ignored: readonly string[]): Promise<void> {
   const before = gitignoreOf(home);
-  const wanted = [...(await missingIn(home)), ...ignored].map((path) => NOTE + relative(home, path));
-  const kept = before.replace(/^(#.*?)\r?(?:\n|$)/gm, (whole, line) =>
-    line.startsWith(NOTE) && !wanted.includes(line) ? '' : whole,
+  const desired = [...(await missingIn(home)), ...ignored].map((path) => NOTE + relative(home, path));
+  const kept = before.replace(/^(#.*?)\r?(?:\n|$)/gm, (lineWithEnd, line) =>
+    line.startsWith(NOTE) && !desired.includes(line) ? '' : lineWithEnd,
   );
-  const added = wanted.filter((line) => !kept.split(/\r?\n/).includes(line));
+  const added = desired.filter((line) => !kept.split(/\r?\n/).includes(line));
 
   const after = added.length ? `${kept.replace(/[^\n]$/, '$&\n')}${added.join('\n')}\n` : kept;
   if (after !== before) await writeFileAtomic(join(home, '.gitignore'), after, 0o644);

@@ -7,7 +7,10 @@ import { BootstrapError, type Diagnostic, errorAt, warningAt } from '../../util/
 import { listed } from '../../util/text.ts';
 import type { Workspace } from '../workspace.ts';
 
-/** The encrypted sources of files, static pods, patches and containerd's settings. */
+/**
+ * A source is a file that the cluster file refers to, for a node's file, a static pod, a patch or containerd's settings. The user may
+ * encrypt it as `FILE.age`. This file decrypts such sources, and reports those that stay locked.
+ */
 
 /** Absolute paths with `.age`. */
 export const encryptedSources = ({ sources }: Cluster): readonly string[] => [
@@ -15,7 +18,7 @@ export const encryptedSources = ({ sources }: Cluster): readonly string[] => [
 ];
 
 /**
- * Decrypts them into memory, if the command may. The cluster must then be loaded again.
+ * Decrypts the encrypted sources into memory, if the command may. The cluster must then be loaded again.
  * @returns why files cannot be decrypted, by their paths; undefined if nothing was tried
  */
 export async function decryptSources(workspace: Workspace, cluster: Cluster | undefined) {

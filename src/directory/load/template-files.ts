@@ -15,6 +15,11 @@ import { didYouMean } from '../../util/text.ts';
 import { filesIn, referencesIn, rejectOutsidePaths } from '../own-files.ts';
 import type { Workspace } from '../workspace.ts';
 
+/**
+ * Finds the user's template files in the folders of the cluster, of `common/` and of its profiles, and warns about files there that have
+ * no effect.
+ */
+
 /** A folder with templates of the user. */
 interface TemplateFolder {
   /** The cluster directory, `common/`, or the folder of a profile that is loaded by path. Links must not lead out of it. */

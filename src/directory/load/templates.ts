@@ -18,6 +18,11 @@ import {
   templateFolders,
 } from './template-files.ts';
 
+/**
+ * Loads the templates and the Kubernetes data that rendering needs. A part that fails to load is returned as a `BrokenPart`, so that the
+ * caller decides whether it stops the command.
+ */
+
 /** A bundle, a template or a decrypted copy that cannot be used. The cluster is loaded without it. */
 export interface BrokenPart {
   readonly kind: 'bundle' | 'copy' | 'template' | 'common template';

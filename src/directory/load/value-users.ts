@@ -6,6 +6,8 @@ import { type Diagnostic, warningAt } from '../../util/errors.ts';
 import type { Workspace } from '../workspace.ts';
 import { templateFiles, templateFolders } from './template-files.ts';
 
+/** Finds the templates that use an entry of `values`, to explain that value and to warn about overrides without effect. */
+
 const contains = (outer: string, inner: string): boolean => `${inner}.`.startsWith(`${outer}.`);
 
 /**

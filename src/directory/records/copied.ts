@@ -23,9 +23,15 @@ import type { Certificates } from '../write/certificates.ts';
 import { mayHaveMachines } from './endpoints.ts';
 
 /**
- * Runs `issue`, unless the directory was copied for another cluster. That lasts until the keys are replaced, or the user confirms the
- * move; meanwhile, renewals, rotations and recoveries only get a warning. Except in a dry run, the caller must hold the lock of the
- * directory.
+ * Detects a cluster directory that was copied to create another cluster. Both clusters would share their CAs and keys, and trust each
+ * other's admins. `pki/` therefore records its `Owner`: the name and hosts of the cluster. `sharedKeys` in that record is empty unless
+ * the directory counts as a copy.
+ */
+
+/**
+ * Runs `issue`, which issues the certificates, unless the directory was copied for another cluster. It counts as a copy until its keys
+ * are replaced, or the user confirms the move. Renewals, rotations and recoveries still run in a copy, with a warning. Except in a dry
+ * run, the caller must hold the lock of the directory.
  * @throws BootstrapError `refused`
  */
 export async function withCopyCheck(
@@ -55,7 +61,7 @@ export async function withCopyCheck(
 /** @throws BootstrapError `refused` if the command would install the settings of a copy */
 export function rejectCopy(directory: ClusterDirectory, ignoresEndpoint = false): Owner {
   const { workspace, config } = directory;
-  const owner = ownerNow(workspace, config.cluster, ignoresEndpoint);
+  const owner = currentOwner(workspace, config.cluster, ignoresEndpoint);
   if (owner.sharedKeys.length && installsSettings(config.context))
     throw new BootstrapError('refused', describeCopy(config.cluster, owner), { hint: howToSeparate(directory) });
   return owner;
@@ -63,7 +69,7 @@ export function rejectCopy(directory: ClusterDirectory, ignoresEndpoint = false)
 
 /** Why `pki/` seems to belong to another cluster; undefined if it does not. No key is read. */
 export function whyTakenForCopy(dir: string, cluster: Cluster): string | undefined {
-  const owner = ownerNow({ dir }, cluster);
+  const owner = currentOwner({ dir }, cluster);
   return owner.sharedKeys.length ? describeCopy(cluster, owner) : undefined;
 }
 
@@ -85,7 +91,7 @@ export async function recordInstalled(workspace: Place): Promise<void> {
 /** Records that the cluster has moved to the hosts of its cluster file. The caller must hold the lock of the directory. */
 export async function recordMove({ workspace, config: { cluster } }: ClusterDirectory): Promise<void> {
   const store = openPlainStore(workspace.dir);
-  const owner = ownerNow(workspace, cluster);
+  const owner = currentOwner(workspace, cluster);
   // a copy that already runs next to its original has not moved
   const hasMoved = owner.sharedKeys.length > 0 && owner.hosts.length > 0;
   if (hasMoved) await writeOwner(store, { name: cluster.name, hosts: hostsOf(cluster), sharedKeys: [] });
@@ -104,11 +110,11 @@ const hostsOf = (cluster: Cluster): readonly string[] => [...new Set([endpointOf
  * A cluster has a name, an endpoint and machines. If two of them differ from what was last installed or handed out, it is taken for
  * another cluster.
  */
-function ownerNow(workspace: Place, cluster: Cluster, ignoresEndpoint = false): Owner {
+function currentOwner(workspace: Place, cluster: Cluster, ignoresEndpoint = false): Owner {
   const store = openPlainStore(workspace.dir);
-  const same = { name: cluster.name, hosts: [], sharedKeys: [] };
+  const notCopied = { name: cluster.name, hosts: [], sharedKeys: [] };
   // only a directory that has had a control plane has this CA
-  if (!hasApi(cluster) || !store.read(`${AUTHORITY_PATHS['front-proxy']}.crt`)) return same;
+  if (!hasApi(cluster) || !store.read(`${AUTHORITY_PATHS['front-proxy']}.crt`)) return notCopied;
 
   const recorded = readOwner(store) ?? { name: renderedName(workspace.dir), hosts: [], sharedKeys: [] };
   const { name } = recorded;
@@ -116,18 +122,19 @@ function ownerNow(workspace: Place, cluster: Cluster, ignoresEndpoint = false): 
   const hosts = installedHosts(store, recorded, isRenamed);
 
   // until files leave the directory, the user can correct its endpoint
-  const hasLeft = hosts.length > 0 && (recorded.hosts.length > 0 || name === '' || mayHaveMachines(workspace));
-  const hasNewEndpoint = hasLeft && !ignoresEndpoint && !hosts.includes(endpointOf(cluster));
+  const wasHandedOut = hosts.length > 0 && (recorded.hosts.length > 0 || name === '' || mayHaveMachines(workspace));
+  const hasNewEndpoint = wasHandedOut && !ignoresEndpoint && !hosts.includes(endpointOf(cluster));
   const hasNewMachines = !addressesOf(cluster).some((address) => hosts.includes(address));
-  if ([isRenamed, hasNewEndpoint, hasNewMachines].filter(Boolean).length < 2) {
+  const differences = [isRenamed, hasNewEndpoint, hasNewMachines].filter(Boolean).length;
+  if (differences < 2) {
     const isEdited = isRenamed || recorded.hosts.length > 0 || hostsOf(cluster).some((host) => !hosts.includes(host));
-    return hasLeft && isEdited ? { name, hosts, sharedKeys: [] } : same;
+    return wasHandedOut && isEdited ? { name, hosts, sharedKeys: [] } : notCopied;
   }
 
   const keys = keysIn(store);
   const sharedKeys = recorded.sharedKeys.length ? recorded.sharedKeys.filter((key) => keys.includes(key)) : keys;
   const isSeparate = !sharedKeys.length || isNameConfirmed(workspace, recorded, cluster);
-  return isSeparate ? { ...same, hosts: hostsOf(cluster) } : { name, hosts, sharedKeys };
+  return isSeparate ? { ...notCopied, hosts: hostsOf(cluster) } : { name, hosts, sharedKeys };
 }
 
 function installedHosts(store: PkiStore, { hosts, sharedKeys }: Owner, isRenamed: boolean): readonly string[] {

@@ -21,6 +21,11 @@ import { type Diagnostic, warningAt } from '../../util/errors.ts';
 import { ignoreSecretFiles } from '../git/gitignore.ts';
 import type { Workspace } from '../workspace.ts';
 
+/**
+ * Tracks changes of the API endpoint. Clients may still use a previous endpoint, so it stays in the API servers' certificates, unless it
+ * was never applied.
+ */
+
 /** This file contains an API endpoint that was rendered, but not applied yet. Without the file, clients may already use the endpoint. */
 const UNAPPLIED = '.bootstrap-unapplied';
 

@@ -3,7 +3,8 @@ import { join } from 'node:path';
 import { allNodes } from '../../config/cluster.ts';
 import type { NodeFiles } from '../../node-files/node-files.ts';
 import { isOmitted } from '../../node-files/secret-files.ts';
-import { INSTALLED, readerOfRendered, recordedObjects, wasRendered } from '../../output/files/nodes-directory.ts';
+import { INSTALLED, readerOfRendered, wasRendered } from '../../output/files/nodes-directory.ts';
+import { recordedObjects } from '../../output/files/rendered-index.ts';
 import { endsWithState, rosterEntry } from '../../pki/records/generation.ts';
 import { readStored } from '../../pki/store.ts';
 import { manifestPath } from '../../render/draft-node.ts';
@@ -22,6 +23,11 @@ import type { RenderedCluster } from '../cluster-directory.ts';
 import type { Workspace } from '../workspace.ts';
 import { mayHaveMachines } from './endpoints.ts';
 import { objectChanges, objectTexts } from './rendered-objects.ts';
+
+/**
+ * Remembers the settings that the nodes were last given, to detect changes that copied files or new machines cannot make on a running
+ * cluster. Usually `nodes/` itself shows them; a separate record keeps them when `nodes/` is rendered with such a change.
+ */
 
 /** What the machines of a cluster are taken to run, if they cannot be queried. */
 export interface InstalledSettings {
@@ -188,7 +194,7 @@ function isSameMachine(one: NodeSettings, other: NodeSettings): boolean {
  * @param objects the installed API objects
  */
 export function findBlockers(
-  way: Exclude<DeliveryMethod, 'apply'>,
+  method: Exclude<DeliveryMethod, 'apply'>,
   { config, rendered }: RenderedCluster,
   comparison: FileComparison,
   objects: InstalledSettings['objects'],
@@ -197,7 +203,7 @@ export function findBlockers(
   const previous = (name: string) =>
     desired && desired.get(name) !== objects.get(name) ? objects.get(name) : undefined;
   const network = networkInRendered(previous, config.cluster.networking);
-  return findRejections(way, { ...evidenceOfFiles(comparison), network });
+  return findRejections(method, { ...evidenceOfFiles(comparison), network });
 }
 
 /** The settings of the control plane as JSON. It may be committed, so it lacks all files with secrets. */

@@ -3,25 +3,31 @@ import { allNodes, type Cluster } from '../../config/cluster.ts';
 import { asList, asText, at, entriesOf, type Tree } from '../../config/tree.ts';
 import type { NodeFiles } from '../../node-files/node-files.ts';
 import { openFilesIn } from '../../node-files/secret-files.ts';
-import { recordedInput, recordedOpenFiles } from '../../output/files/nodes-directory.ts';
+import { recordedInput, recordedOpenFiles } from '../../output/files/rendered-index.ts';
 import type { CheckedCluster } from '../load/load-cluster.ts';
 
-/** The record in `nodes/` of the files with secrets that keep the mode 0644, because machines already have them. */
+/**
+ * A node's file with a secret normally gets the mode 0600. But if machines already have it with 0644, a program may depend on that mode,
+ * so it is kept. `nodes/` records the paths of the files that all users can read, which are called open files here.
+ */
 
-/** `nodes/` has no files of pools. */
+/** The `files` entries of all node groups. `nodes/` does not contain the files of pools, so they are taken from the cluster file. */
 const filesOfGroups = ({ spec }: Cluster): readonly Tree[] =>
   entriesOf(at(spec, ['nodeGroups'])).flatMap(([, group]) => asList(at(group, ['files'])));
 
 const pathOf = (file: Tree): string => asText(at(file, ['path'])) ?? '';
 
 /**
- * Among the open files, these show which secrets the release of the record knew: values and encrypted sources, or also those that
- * their names and formats show.
+ * Markers that are stored among the recorded paths. They show which secrets the release that wrote the record could detect: only secret
+ * values and encrypted sources (`KNOWS_VALUES`), or also secrets that are recognized by their name or format (`KNOWS_FORMATS`).
  */
 const KNOWS_VALUES = '/';
 const KNOWS_FORMATS = '//';
 
-/** @param input the digest of the current input */
+/**
+ * The paths of the files that keep the mode 0644 in this run.
+ * @param input the digest of the current input (`inputDigest`)
+ */
 export function readOpenFiles(dir: string, cluster: Cluster, input: string): ReadonlySet<string> {
   const root = join(dir, 'nodes');
   const { plain, kept } = recordedOpenFiles(root);
@@ -34,6 +40,7 @@ export function readOpenFiles(dir: string, cluster: Cluster, input: string): Rea
   const recorded = new Set([...plain, ...kept]);
   if (recorded.has(KNOWS_FORMATS)) return recorded;
 
+  // the record of an earlier release may lack files of pools, so derive the mode that that release gave them
   const wasPrivate = (file: Tree) => {
     const source = at(file, ['source']);
     const isEncrypted = cluster.sources.some((each) => each.at === source && each.state !== 'plain');
@@ -43,7 +50,10 @@ export function readOpenFiles(dir: string, cluster: Cluster, input: string): Rea
   return new Set([...recorded, ...open.map(pathOf)]);
 }
 
-/** @param fileSets of all nodes */
+/**
+ * The paths that `nodes/` records for the next run.
+ * @param fileSets of all nodes
+ */
 export function openFilesToRecord(
   { cluster, context }: CheckedCluster,
   fileSets: readonly NodeFiles[],

@@ -1,11 +1,16 @@
 import { existsSync } from 'node:fs';
 import { join } from 'node:path';
-import { recordedInput } from '../../output/files/nodes-directory.ts';
+import { recordedInput } from '../../output/files/rendered-index.ts';
 import { REPLACEMENT } from '../../pki/records/replacement.ts';
 import { JOURNAL } from '../../pki/rotation/journal.ts';
 import { loadUnchecked } from '../load/load-cluster.ts';
 import { rejectOutsidePaths } from '../own-files.ts';
 import type { Workspace } from '../workspace.ts';
+
+/**
+ * Open work is a rotation or a machine replacement that has begun, but not finished. Commands that continue it check whether the user has
+ * edited the cluster since.
+ */
 
 /** Whether a rotation or the replacement of a machine has begun. */
 export const hasOpenWork = ({ dir }: Workspace): boolean =>
@@ -20,6 +25,6 @@ export function inputState(workspace: Workspace, input: string): 'unchanged' | '
   return recorded === input ? 'unchanged' : 'edited';
 }
 
-/** Whether a command continues that work with an unedited cluster file, and so needs no exception. */
+/** Whether a command continues a rotation or replacement with an unedited cluster file, and so needs no entry in `spec.exceptions`. */
 export const continuesOpenWork = async (workspace: Workspace): Promise<boolean> =>
   hasOpenWork(workspace) && inputState(workspace, (await loadUnchecked(workspace, {})).input) !== 'edited';

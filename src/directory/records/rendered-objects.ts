@@ -10,6 +10,8 @@ import { sha256 } from '../../util/sha256.ts';
 import { emitYaml } from '../../util/yaml-emit.ts';
 import type { CheckedCluster } from '../load/load-cluster.ts';
 
+/** `nodes/` records the API objects of each run as text, so that the next run can show how they change without connecting to the API. */
+
 /** An API object that is rendered differently than in the last run. */
 export interface ObjectChange {
   readonly kind: 'create' | 'change' | 'remove';

@@ -54,6 +54,11 @@ import type { Workspace } from '../workspace.ts';
 import { trackNewKeys } from './new-keys.ts';
 import { trackRenewals } from './renewals.ts';
 
+/**
+ * The first step of `renderClusterDirectory`: brings `pki/` up to date with the cluster file. It plans first, so that errors are found
+ * before anything is written.
+ */
+
 export interface CertificateOptions extends KeyOptions {
   /** Milliseconds; default 30 days, or a third of the certificate's lifetime if that is shorter. */
   readonly renewBefore?: number | undefined;

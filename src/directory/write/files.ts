@@ -3,14 +3,8 @@ import { join } from 'node:path';
 import { allNodes, type Cluster } from '../../config/cluster.ts';
 import { makeNodeFiles, type NodeFiles } from '../../node-files/node-files.ts';
 import { hasUserSecrets, isOmitted } from '../../node-files/secret-files.ts';
-import {
-  type DirectoryPlan,
-  planDirectory,
-  recordedInput,
-  recordedObjects,
-  wasRendered,
-  writeDirectory,
-} from '../../output/files/nodes-directory.ts';
+import { type DirectoryPlan, planDirectory, wasRendered, writeDirectory } from '../../output/files/nodes-directory.ts';
+import { recordedInput, recordedObjects } from '../../output/files/rendered-index.ts';
 import { writeDeliveryFiles } from '../../output/script/files.ts';
 import { encryptedAddonFiles, removeLeftoverCopies } from '../../pki/age/user-files.ts';
 import type { Pki } from '../../pki/pki.ts';
@@ -38,6 +32,11 @@ import { type ObjectChange, objectChanges, objectTexts } from '../records/render
 import type { Workspace } from '../workspace.ts';
 import type { CertificateOptions, Certificates } from './certificates.ts';
 import { warnAboutMountedCertificates } from './mounted-certificates.ts';
+
+/**
+ * The second step of `renderClusterDirectory`: with the certificates of the first one, it renders and writes `nodes/` and the
+ * kubeconfigs.
+ */
 
 export interface FileOptions extends Pick<CertificateOptions, 'renewal' | 'renewBefore'> {
   /** Render in memory only. */

@@ -1,10 +1,9 @@
 import { join } from 'node:path';
 import { formatHostPort } from '../../kubernetes/values/addresses.ts';
+import { CERTIFICATE, publishedIndex } from '../../output/serve/layout.ts';
 import {
-  CERTIFICATE,
   planServed,
   publishCertificate,
-  publishedIndex,
   publishServed,
   type ServedChange,
   type WantedServed,
@@ -18,6 +17,11 @@ import { entryOf } from '../../util/json.ts';
 import { sha256 } from '../../util/sha256.ts';
 import { listed } from '../../util/text.ts';
 import type { RenderedCluster } from '../cluster-directory.ts';
+
+/**
+ * Updates `serve/` in the cluster directory, from which `bootstrap serve` gives kubelets their static pods with `via: http`.
+ * src/output/serve has the format.
+ */
 
 /** How `serve/` differs from the rendered cluster. */
 export interface ServePlan {

@@ -10,6 +10,8 @@ import { shellQuoted } from '../../util/posix-quote.ts';
 import { NUMBERS_AS_WRITTEN } from '../../util/yaml-document.ts';
 import { emitYaml } from '../../util/yaml-emit.ts';
 
+/** Merges a cluster's kubeconfig into an existing one of the user, such as `~/.kube/config`. */
+
 /**
  * Adds the entries of a kubeconfig to the user's file, and keeps its previous content as `FILE.bak`.
  * @returns warnings about entries that were replaced

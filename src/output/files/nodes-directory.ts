@@ -1,14 +1,4 @@
-import {
-  chmodSync,
-  type Dirent,
-  existsSync,
-  lstatSync,
-  mkdirSync,
-  readdirSync,
-  readFileSync,
-  rmdirSync,
-  statSync,
-} from 'node:fs';
+import { chmodSync, type Dirent, existsSync, lstatSync, mkdirSync, readdirSync, rmdirSync } from 'node:fs';
 import { basename, dirname, join } from 'node:path';
 import type { NodeFile, NodeFiles } from '../../node-files/node-files.ts';
 import { hasUnknownSecrets, hasUserSecrets } from '../../node-files/secret-files.ts';
@@ -18,77 +8,38 @@ import {
   makeDirectory,
   removeFiles,
   removeStaleTemps,
-  writeFileAtomic,
   writeFilesAtomic,
 } from '../../util/atomic-file.ts';
 import { BootstrapError, systemErrorCode } from '../../util/errors.ts';
 import { fileError } from '../../util/file-error.ts';
 import { withLf } from '../../util/line-ends.ts';
 import { sha256 } from '../../util/sha256.ts';
+import {
+  contentOf,
+  INDEX,
+  type Index,
+  nodeOf,
+  OBJECT_PREFIX,
+  type Records,
+  readIndex,
+  SECRETS_PREFIX,
+  secretsIn,
+  TEXT_PREFIX,
+  textIn,
+  withRecords,
+  writeIndex,
+} from './rendered-index.ts';
 
-/** Lists the rendered files and their hashes: only these files are ever replaced or deleted. */
-const INDEX = '.rendered.json';
+/**
+ * Plans and writes `nodes/`, which has a folder for each node with its files at their paths on the machine: `nodes/cp1/etc/kubernetes/…`.
+ * The index (rendered-index.ts) tells generated files from those that the user has added or edited.
+ */
 
 /** Earlier settings of the control plane, which `user-data` compares with. */
 export const INSTALLED = '.installed.json';
 
 /** The folder with the scripts and lists for copying the files to the nodes. */
 export const DELIVERY = '.delivery';
-
-/** Path of a file (`cp1/etc/kubernetes/…`) → SHA-256 of its rendered content. The constants below describe the other keys. */
-type Index = Readonly<Record<string, string>>;
-
-/** With the name of an API object, the key for its text. The colon prevents a clash with the name of a node. */
-const OBJECT_PREFIX = 'api:';
-/** With the path of a file, the key for the number of its secret values; 0 if it has only other secrets. */
-const SECRETS_PREFIX = 'secrets:';
-/** With a path on the nodes, the key for a file that has secrets, and keeps the mode 0644. */
-const OPEN_PREFIX = 'open:';
-/** With the path of a file that git ignores for its secrets, the key for its text without them. */
-const TEXT_PREFIX = 'text:';
-/** The key for the digest of the input. */
-const INPUT_KEY = 'input:';
-
-/** The digest of the input of the last complete run. Releases up to 0.4.0 recorded none. */
-export const recordedInput = (root: string): string | undefined => readIndex(root)[INPUT_KEY];
-
-/** After an edit of the input that changes no file: files that were rendered from the old input count as those of the new one. */
-export async function replaceRecordedInput(root: string, old: string, input: string): Promise<void> {
-  if (recordedInput(root) === old) await writeIndex(root, withRecords(readIndex(root), { input }));
-}
-
-/** The SHA-256 of each file when it was rendered, by its path: `cp1/etc/kubernetes/…`. */
-export const recordedDigests = (root: string): Index => readIndex(root);
-
-/** One digest for the files of the last run, and for its input, which has the secrets that `nodes/` may omit. Undefined without a record. */
-export function digestOfRendered(root: string): string | undefined {
-  const files = Object.entries(readIndex(root)).filter(([key]) => key === INPUT_KEY || !nodeOf(key).includes(':'));
-  return files.length ? sha256(files.map(String).sort().join('\n')) : undefined;
-}
-
-/** Returns how many secrets a file had when it was rendered, by its path: `cp1/etc/kubernetes/…`. */
-export const recordedSecrets = (root: string) => secretsIn(readIndex(root));
-
-const secretsIn = (index: Index) => (path: string) => Number(index[SECRETS_PREFIX + path]) || undefined;
-
-/** The paths on the nodes of files that were rendered without secrets (`plain`), or have kept their mode since then (`kept`). */
-export function recordedOpenFiles(root: string) {
-  const index = readIndex(root);
-  const keys = Object.keys(index);
-  const pathsOf = (chosen: readonly string[]) => chosen.map((key) => key.slice(key.indexOf('/')));
-  const secret = new Set(pathsOf(keys.filter((key) => key.startsWith(SECRETS_PREFIX))));
-  return {
-    // a file can have a secret on only some nodes
-    plain: pathsOf(keys.filter((key) => !nodeOf(key).includes(':'))).filter((path) => !secret.has(path)),
-    kept: pathsOf(keys.filter((key) => key.startsWith(OPEN_PREFIX))),
-  };
-}
-
-/** The API objects of the last run by their names; empty if none are recorded. */
-export function recordedObjects(root: string): ReadonlyMap<string, string> {
-  const entries = Object.entries(readIndex(root)).filter(([key]) => key.startsWith(OBJECT_PREFIX));
-  return new Map(entries.map(([key, text]) => [key.slice(OBJECT_PREFIX.length), String(text)]));
-}
 
 export interface DirectoryChange {
   readonly kind: 'create' | 'change' | 'remove';
@@ -133,9 +84,6 @@ export function wasRendered(root: string): boolean {
 export const renderedFile = (root: string, node: string, path: string): Buffer | undefined =>
   contentOf(join(root, node, path));
 
-const textIn = (index: Index, path: string) =>
-  index[TEXT_PREFIX + path] === undefined ? undefined : Buffer.from(index[TEXT_PREFIX + path] ?? '');
-
 /** Returns a function like {@link renderedFile} for comparisons. It undoes git's conversion of line ends, and uses recorded texts. */
 export function readerOfRendered(root: string): (node: string, path: string) => Buffer | undefined {
   const index = readIndex(root);
@@ -146,27 +94,6 @@ export function readerOfRendered(root: string): (node: string, path: string) => 
 function asRendered(content: Buffer | undefined, digest: string | undefined): Buffer | undefined {
   const converted = content && withLf(content);
   return converted && converted !== content && sha256(converted) === digest ? converted : content;
-}
-
-function readIndex(root: string): Index {
-  const text = contentOf(join(root, INDEX))?.toString() ?? '{}';
-  try {
-    return JSON.parse(text) as Index;
-  } catch {
-    return {};
-  }
-}
-
-/** @throws BootstrapError for an unreadable file: it would otherwise count as missing and be overwritten */
-function contentOf(path: string): Buffer | undefined {
-  try {
-    // callers ask for many files that a worker does not have, and an exception takes much longer than this
-    if (!statSync(path, { throwIfNoEntry: false })) return undefined;
-    return readFileSync(path);
-  } catch (error) {
-    if (['ENOENT', 'ENOTDIR'].includes(systemErrorCode(error) ?? '')) return undefined;
-    throw fileError(path, 'read', error);
-  }
 }
 
 /**
@@ -215,7 +142,7 @@ export function planDirectory(
   const { writes, unchanged, restored } = planWrites(root, chosenSets, index, editableModes);
   const foreign = writes.filter((change) => overwritesUnmanaged(change, index)).map(({ path }) => path);
 
-  const { removals, strays } = planRemovals(root, unwantedFiles(present, all, chosen), index, banned);
+  const { removals, strays } = planRemovals(root, undesiredFiles(present, all, chosen), index, banned);
   return { changes: [...writes, ...removals], strays, foreign, unchanged, restored };
 }
 
@@ -242,6 +169,7 @@ function fileAt(path: string): Pick<NodeFile, 'content' | 'mode'> | undefined {
   return content && { content, mode: modeOf(path) };
 }
 
+/** `converted`: the file differs only in its mode or line ends, as after a git checkout. */
 function stateOf(
   file: NodeFile,
   found: Pick<NodeFile, 'content' | 'mode'> | undefined,
@@ -269,28 +197,28 @@ function overwritesUnmanaged({ path, before, after }: DirectoryChange, index: In
 }
 
 /** The existing files that are in no file set, except in the directories of nodes that were not chosen. */
-function unwantedFiles(
+function undesiredFiles(
   present: readonly string[],
   all: readonly NodeFiles[],
   chosen: ReadonlySet<string>,
 ): readonly string[] {
-  const wanted = new Set<string>();
+  const desired = new Set<string>();
   const skippedNodes = new Set<string>();
   for (const { node, files } of all) {
-    for (const file of files) wanted.add(node + file.path);
+    for (const file of files) desired.add(node + file.path);
     if (!chosen.has(node)) skippedNodes.add(node);
   }
 
   const isInternal = (path: string) =>
     [INDEX, INSTALLED, '.gitignore'].includes(path) || nodeOf(path) === DELIVERY || isTemporaryName(basename(path));
-  return present.filter((path) => !wanted.has(path) && !skippedNodes.has(nodeOf(path)) && !isInternal(path));
+  return present.filter((path) => !desired.has(path) && !skippedNodes.has(nodeOf(path)) && !isInternal(path));
 }
 
 /** Only banned files, and rendered files that were not edited, are removed. */
-function planRemovals(root: string, unwanted: readonly string[], index: Index, banned: ReadonlySet<string>) {
+function planRemovals(root: string, undesired: readonly string[], index: Index, banned: ReadonlySet<string>) {
   const removals: DirectoryChange[] = [];
   const strays: string[] = [];
-  for (const path of unwanted) {
+  for (const path of undesired) {
     const isBanned = banned.has(path.slice(nodeOf(path).length));
     const isRecorded = index[path] !== undefined;
     const before = isRecorded || isBanned ? asRendered(contentOf(join(root, path)), index[path]) : undefined;
@@ -303,21 +231,7 @@ function planRemovals(root: string, unwanted: readonly string[], index: Index, b
   return { removals, strays };
 }
 
-/** `cp1/etc/kubernetes/…` → `cp1`. */
-const nodeOf = (path: string): string => path.split('/')[0] ?? '';
-
 const modeOf = (path: string): number => lstatSync(path).mode & 0o7777;
-
-/** Each replaces the previous record. */
-interface Records {
-  readonly objects?: ReadonlyMap<string, string> | undefined;
-  /** See {@link recordedInput}. */
-  readonly input?: string | undefined;
-  /** See {@link recordedOpenFiles}. */
-  readonly open?: ReadonlySet<string> | undefined;
-  /** By path, for the files that git ignores for their secrets. */
-  readonly texts?: ReadonlyMap<string, string>;
-}
 
 /**
  * Writes the file sets to the directory: each file atomically, and manifests after the files they need. Deletes rendered files that
@@ -352,16 +266,6 @@ export async function writeDirectory(
   await writeIndex(root, withRecords(index, records));
 }
 
-function withRecords(index: Index, { input, open, texts = new Map() }: Records): Index {
-  const kept = Object.entries(index).filter(([key]) => !open || !key.startsWith(OPEN_PREFIX));
-  return Object.fromEntries([
-    ...kept,
-    ...[...texts].map(([path, text]) => [TEXT_PREFIX + path, text]),
-    ...[...(open ?? [])].map((path) => [OPEN_PREFIX + path, '']),
-    ...(input === undefined ? [] : [[INPUT_KEY, input]]),
-  ]);
-}
-
 async function recordNewFiles(root: string, fileSets: readonly NodeFiles[], { changes }: DirectoryPlan): Promise<void> {
   const created = new Set(changes.filter(({ kind }) => kind === 'create').map(({ path }) => path));
   const added = fileSets.map((each) => ({
@@ -386,12 +290,6 @@ function writesInOrder(
     if (after) writes.push({ path: join(root, path), content: after, mode: modes.get(path) ?? 0o600 });
   }
   return writes.sort((a, b) => Number(isManifest(a.path)) - Number(isManifest(b.path)));
-}
-
-async function writeIndex(root: string, index: Index): Promise<void> {
-  const path = join(root, INDEX);
-  const content = `${JSON.stringify(index, Object.keys(index).sort(), 1)}\n`;
-  if (contentOf(path)?.toString() !== content) await writeFileAtomic(path, content, 0o600);
 }
 
 const isManifest = (path: string) => path.includes('/etc/kubernetes/manifests/');

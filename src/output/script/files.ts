@@ -9,6 +9,11 @@ import { readAsset } from '../../util/assets.ts';
 import { makeDirectory, removeFiles, writeFilesAtomic } from '../../util/atomic-file.ts';
 import { DELIVERY, renderedFile } from '../files/nodes-directory.ts';
 
+/**
+ * Writes what the delivery script needs next to the rendered files. With that script, users copy `nodes/` to their machines instead of
+ * running `apply`.
+ */
+
 /** Lists the names of the control-plane nodes. It exists only next to complete files. */
 export const CONTROL_PLANE_LIST = 'control-plane';
 

@@ -1,6 +1,8 @@
 import { exposition, type Sample, wholeSeconds } from '../../util/exposition.ts';
 import type { Served } from './server.ts';
-import type { DirectoryWatcher } from './snapshot.ts';
+import type { DirectoryWatcher } from './watch.ts';
+
+/** The Prometheus metrics of `bootstrap serve`. */
 
 export interface ServeMetrics {
   countRejected(): void;
@@ -32,8 +34,8 @@ export function serveMetrics(started: Date): ServeMetrics {
 
     text(watcher, connections) {
       const state = watcher.state();
-      const snapshot = watcher.last();
-      const { taken, takenAt, failed } = watcher.counts();
+      const snapshot = watcher.lastSnapshot();
+      const { loads, loadedAt, failures } = watcher.statistics();
 
       // do not report removed nodes
       const currentPolls = [...polls].filter(([node]) => snapshot?.nodes.has(node));
@@ -47,16 +49,16 @@ export function serveMetrics(started: Date): ServeMetrics {
 
       const desired = snapshot && [...snapshot.nodes].flatMap(([node, { list }]) => revisionSample(node, list?.sha256));
       const expires = snapshot && wholeSeconds(Date.parse(snapshot.notAfter));
-      const readAt = snapshot && wholeSeconds(takenAt);
-      const inDoubt = state.kind === 'doubt' ? 1 : 0;
+      const readAt = snapshot && wholeSeconds(loadedAt);
+      const inconsistent = state.kind === 'inconsistent' ? 1 : 0;
 
       const metrics: readonly Metric[] = [
         ['start_time_seconds', 'When the server started, in seconds since 1970.', wholeSeconds(started.getTime())],
-        ['in_doubt', 'Whether the server returns 503, because the files are inconsistent.', inDoubt],
+        ['in_doubt', 'Whether the server returns 503, because the files are inconsistent.', inconsistent],
         ['connections', 'Open TLS connections.', connections],
         ['failed_handshakes_total', 'Failed TLS handshakes, for example of clients without the CA.', failedHandshakes],
-        ['snapshots_total', 'How often changed files were read.', taken],
-        ['failed_reads_total', 'How often the files were inconsistent.', failed],
+        ['snapshots_total', 'How often changed files were read.', loads],
+        ['failed_reads_total', 'How often the files were inconsistent.', failures],
         ['snapshot_taken_seconds', 'When the served files were read, in seconds since 1970.', readAt],
         ['certificate_not_after_seconds', "When the server's certificate expires, in seconds since 1970.", expires],
         ['revision_info', 'The list that each node should get, by the first digits of its SHA-256.', desired],

@@ -1,6 +1,5 @@
 import { existsSync, lstatSync, readdirSync, readFileSync, rmSync } from 'node:fs';
 import { join } from 'node:path';
-import { isObjectName } from '../../kubernetes/values/names.ts';
 import { openedText } from '../../pki/age/age.ts';
 import type { KeyPair } from '../../pki/pki.ts';
 import { AGE_SUFFIX, filesToWrite, readAsItIs, readStored } from '../../pki/store.ts';
@@ -17,80 +16,24 @@ import { BootstrapError } from '../../util/errors.ts';
 import { isMap, type Json, type JsonMap, listAt, textAt } from '../../util/json.ts';
 import { type Secret, SecretText } from '../../util/secret.ts';
 import { sha256 } from '../../util/sha256.ts';
-
-/** Paths in the directory that `bootstrap serve` reads. */
-export const INDEX = 'index.json';
-export const CERTIFICATE = 'tls/server.crt';
-export const KEY = 'tls/server.key';
-const LISTS = 'nodes';
-/** For lists with secrets, if the keys are encrypted. */
-const ENCRYPTED_LISTS = 'encrypted';
-
-/** JSON, because twenty thousand lists must be parsed quickly. The kubelet accepts both JSON and YAML. */
-export function listFile(node: string): string {
-  return `${LISTS}/${node}.json`;
-}
-
-const encryptedListFile = (node: string): string => `${ENCRYPTED_LISTS}/${node}.json`;
-
-/** What must be decrypted before the directory is read: a file, and a folder. */
-export const encryptedServedFiles = (dir: string): readonly string[] => [
-  join(dir, KEY + AGE_SUFFIX),
-  join(dir, ENCRYPTED_LISTS),
-];
+import {
+  CERTIFICATE,
+  ENCRYPTED_LISTS,
+  encryptedListFile,
+  INDEX,
+  KEY,
+  LISTS,
+  listFile,
+  publishedIndex,
+  readEncryptedList,
+  type ServedIndex,
+  type ServedNodeEntry,
+} from './layout.ts';
 
 /**
- * The list of a node, if it is stored encrypted.
- * @throws BootstrapError if it was not decrypted
+ * Publishes the static pods with `via: http`: writes each node's pod list to the directory that `bootstrap serve` reads (layout.ts). A
+ * running server picks the change up, and kubelets get it with their next poll.
  */
-export const readEncryptedList = (dir: string, node: string): string | undefined =>
-  existsSync(join(dir, listFile(node))) ? undefined : readStored(join(dir, encryptedListFile(node)))?.text;
-
-/**
- * The index of that directory. It is written last and contains the hashes of all other files. If they do not match, the directory
- * is being changed and is not served.
- */
-export interface ServedIndex {
-  readonly version: 1;
-  readonly cluster: string;
-  /** `host:port` at which nodes connect to the server. */
-  readonly endpoint: string;
-  /** Seconds between two polls of a kubelet. */
-  readonly pollSeconds: number;
-  /** SHA-256 (hex) of the files. */
-  readonly tls: { readonly certificate: string; readonly key: string };
-  /** Every node with a token. */
-  readonly nodes: Readonly<Record<string, ServedNodeEntry>>;
-}
-
-interface ServedNodeEntry {
-  /** SHA-256 (hex) of the node's token. */
-  readonly token: string;
-  /** The node's list of pods; missing if it has no pods by URL. */
-  readonly list?: { readonly sha256: string; readonly pods: readonly string[] };
-}
-
-/** @throws Error with the reason why the index is invalid */
-export function parseIndex(text: string): ServedIndex {
-  const index = JSON.parse(text) as Partial<ServedIndex> | null;
-  const { version, cluster, endpoint, pollSeconds, tls, nodes = {} } = index ?? {};
-  if (version !== 1) throw new Error(`has version ${JSON.stringify(version)}, but only version 1 is supported`);
-
-  const entries = Object.values(nodes);
-  const lists = entries.flatMap(({ list }) => list ?? []);
-  const digests = [
-    tls?.certificate,
-    tls?.key,
-    ...entries.map(({ token }) => token),
-    ...lists.map((list) => list.sha256),
-  ];
-  // the names of nodes are checked, because they become parts of paths
-  const isValid =
-    digests.every((digest = '') => /^[0-9a-f]{64}$/.test(digest)) && Object.keys(nodes).every(isObjectName);
-  if (!isValid || !tls || cluster === undefined || endpoint === undefined || pollSeconds === undefined)
-    throw new Error('is incomplete');
-  return { version, cluster, endpoint, pollSeconds, tls, nodes };
-}
 
 export interface WantedServed extends Pick<ServedIndex, 'cluster' | 'endpoint' | 'pollSeconds'> {
   /** Nodes that get pods by URL. */
@@ -286,15 +229,6 @@ function withdraw(dir: string): boolean {
   if (!existsSync(join(dir, INDEX))) return false;
   for (const name of [INDEX, LISTS, ENCRYPTED_LISTS, 'tls']) rmSync(join(dir, name), { recursive: true, force: true });
   return true;
-}
-
-/** The index in `dir`; undefined if it is missing or invalid. */
-export function publishedIndex(dir: string): ServedIndex | undefined {
-  try {
-    return parseIndex(readFileSync(join(dir, INDEX), 'utf8'));
-  } catch {
-    return undefined;
-  }
 }
 
 /** The published pods of each node. Unreadable lists are left out, so that they are written again. */

@@ -7,6 +7,12 @@ import type { Socket } from 'node:net';
 import { formatHostPort, type HostPort } from '../../kubernetes/values/addresses.ts';
 import { BootstrapError } from '../../util/errors.ts';
 import type { Snapshot, SnapshotNode } from './snapshot.ts';
+import type { ServeState } from './watch.ts';
+
+/**
+ * The HTTPS server of `bootstrap serve`. Each kubelet polls it as its `staticPodURL`, with a bearer token, and gets the pod list of its
+ * node.
+ */
 
 /** A request that was answered, for logs and metrics. */
 export interface Served {
@@ -187,10 +193,6 @@ const REASONS: Readonly<Record<string, string>> = {
   ENOTFOUND: 'the name does not exist',
 };
 
-/** The state of the published files: consistent (`whole`), or not (`doubt`). */
-export type ServeState =
-  { readonly kind: 'whole'; readonly snapshot: Snapshot } | { readonly kind: 'doubt'; readonly why: string };
-
 interface Answer {
   readonly status: number;
   readonly body: Buffer;
@@ -212,13 +214,13 @@ export function answer(
   state: ServeState,
   { method, url, authorization }: Pick<Served, 'method' | 'url'> & { readonly authorization: string | undefined },
 ): Answer {
-  if (url === '/healthz') return state.kind === 'whole' ? textAnswer(200, 'ok') : textAnswer(503, state.why);
+  if (url === '/healthz') return state.kind === 'consistent' ? textAnswer(200, 'ok') : textAnswer(503, state.why);
 
   const [, name] = PODS.exec(url) ?? [];
   if (name === undefined) return textAnswer(404, 'not found');
   if (method !== 'GET' && method !== 'HEAD')
     return { ...textAnswer(405, 'GET only'), headers: { ...PLAIN, allow: 'GET, HEAD' } };
-  if (state.kind === 'doubt') return textAnswer(503, 'the published files are inconsistent');
+  if (state.kind === 'inconsistent') return textAnswer(503, 'the published files are inconsistent');
 
   const node = state.snapshot.nodes.get(name);
   // an unknown node and a wrong token must give the same response after the same time

@@ -2,11 +2,15 @@ import { createPrivateKey, X509Certificate } from 'node:crypto';
 import { readFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { readStored } from '../../pki/store.ts';
-import { errorText } from '../../util/errors.ts';
 import { below, type Json, listAt, textAt } from '../../util/json.ts';
 import { sha256 } from '../../util/sha256.ts';
-import { CERTIFICATE, INDEX, KEY, listFile, parseIndex, readEncryptedList, type ServedIndex } from './published.ts';
-import type { ServeState } from './server.ts';
+import { CERTIFICATE, INDEX, KEY, listFile, parseIndex, readEncryptedList, type ServedIndex } from './layout.ts';
+
+/**
+ * Reads the directory of `bootstrap serve` into memory. Kubelets poll that server for their pod list (`staticPodURL`), and stop every pod
+ * that is missing from it. Another command may be writing the directory, so each file is verified against its hash in `index.json`.
+ * A snapshot here is that copy in memory, and has nothing to do with etcd. `watch.ts` decides when to load a new one.
+ */
 
 /** All published files, read and verified together. Immutable: a change creates a new snapshot. */
 export interface Snapshot {
@@ -14,54 +18,58 @@ export interface Snapshot {
   /** SHA-256 (hex) of the index, which identifies the content of the snapshot. */
   readonly revision: string;
   readonly tls: { readonly cert: Buffer; readonly key: Buffer };
-  /** ISO 8601. */
+  /** When the server's certificate expires, in ISO 8601. */
   readonly notAfter: string;
+  /** By the name of the node. */
   readonly nodes: ReadonlyMap<string, SnapshotNode>;
 }
 
 export interface SnapshotNode {
-  /** SHA-256 of its token. */
+  /** SHA-256 of the bearer token with which its kubelet authenticates. */
   readonly token: Buffer;
-  /** Undefined if the node has no pods by URL. */
+  /** The PodList that its kubelet gets, as JSON. Undefined if the node has no pods with `via: http`. */
   readonly list: { readonly body: Buffer; readonly sha256: string } | undefined;
 }
 
 /**
- * Reads the directory completely or not at all. Files that are being changed do not match the index.
- * @param last the previous snapshot: unchanged lists are not read again
- * @throws Error with the reason, as text that follows the directory's name
+ * Reads and verifies all files of the directory.
+ * @param previous is returned if the index is unchanged. Otherwise, its unchanged pod lists are reused
+ * @throws Error if any file is missing, invalid or does not match the index. The message starts with the name of that file
  */
-export function loadSnapshot(dir: string, last?: Snapshot): Snapshot {
-  const text = read(dir, INDEX);
-  const revision = sha256(text);
-  if (last?.revision === revision) return last;
+export function loadSnapshot(dir: string, previous?: Snapshot): Snapshot {
+  const indexContent = read(dir, INDEX);
+  const revision = sha256(indexContent);
+  if (previous?.revision === revision) return previous;
 
-  const index = withFileInError(INDEX, () => parseIndex(text.toString()));
-  const { tls, notAfter } = tlsOf(dir, index);
+  const index = withFileInError(INDEX, () => parseIndex(indexContent.toString()));
+  const { tls, notAfter } = readTls(dir, index);
 
   const nodes = new Map<string, SnapshotNode>();
-  for (const [node, { token, list }] of Object.entries(index.nodes)) {
-    nodes.set(node, { token: Buffer.from(token, 'hex'), list: list && listOf(dir, node, list.sha256, last) });
+  for (const [node, entry] of Object.entries(index.nodes)) {
+    const list = entry.list && readPodList(dir, node, entry.list.sha256, previous);
+    nodes.set(node, { token: Buffer.from(entry.token, 'hex'), list });
   }
   return { index, revision, tls, notAfter, nodes };
 }
 
-/** Reads only the certificate and key, with which the server can at least return 503. Undefined if they are invalid too. */
+/** Reads only the certificate and key, so that the server can respond with 503 if `loadSnapshot` fails. Undefined if they are invalid too. */
 export function loadTls(dir: string): Snapshot['tls'] | undefined {
   try {
-    return tlsOf(dir, parseIndex(read(dir, INDEX).toString())).tls;
+    return readTls(dir, parseIndex(read(dir, INDEX).toString())).tls;
   } catch {
     return undefined;
   }
 }
 
-function tlsOf(dir: string, { tls }: ServedIndex): Pick<Snapshot, 'tls' | 'notAfter'> {
-  const cert = readVerified(dir, CERTIFICATE, tls.certificate);
+function readTls(dir: string, index: ServedIndex): Pick<Snapshot, 'tls' | 'notAfter'> {
+  const cert = read(dir, CERTIFICATE);
+  verifyHash(CERTIFICATE, cert, index.tls.certificate);
 
+  // `readStored` also finds an encrypted key. If it finds none, `read` reports the reason
   const stored = readStored(join(dir, KEY));
   if (stored?.isLocked) throw new Error(`${KEY} is encrypted, and was not decrypted`);
   const key = stored ? Buffer.from(stored.text) : read(dir, KEY);
-  if (sha256(key) !== tls.key) throw new Error(`${KEY} does not match ${INDEX}`);
+  verifyHash(KEY, key, index.tls.key);
 
   const leaf = withFileInError(CERTIFICATE, () => new X509Certificate(cert));
   const isPair = withFileInError(KEY, () => leaf.checkPrivateKey(createPrivateKey(key)));
@@ -69,19 +77,20 @@ function tlsOf(dir: string, { tls }: ServedIndex): Pick<Snapshot, 'tls' | 'notAf
   return { tls: { cert, key }, notAfter: new Date(leaf.validTo).toISOString() };
 }
 
-function listOf(dir: string, node: string, digest: string, last: Snapshot | undefined): SnapshotNode['list'] {
-  const known = last?.nodes.get(node)?.list;
-  if (known?.sha256 === digest) return known;
+function readPodList(dir: string, node: string, digest: string, previous: Snapshot | undefined): SnapshotNode['list'] {
+  const previousList = previous?.nodes.get(node)?.list;
+  if (previousList?.sha256 === digest) return previousList;
 
   const file = listFile(node);
   const decrypted = readEncryptedList(dir, node);
-  const body = readVerified(dir, file, digest, decrypted === undefined ? undefined : Buffer.from(decrypted));
-  withFileInError(file, () => checkList(body));
+  const body = decrypted === undefined ? read(dir, file) : Buffer.from(decrypted);
+  verifyHash(file, body, digest);
+  withFileInError(file, () => checkPodList(body));
   return { body, sha256: digest };
 }
 
 /** Rejects lists that would make the kubelet stop pods. */
-function checkList(body: Buffer): void {
+function checkPodList(body: Buffer): void {
   const list = JSON.parse(body.toString()) as Json;
   if (below(list, 'kind') !== 'PodList') throw new Error('does not contain a PodList');
 
@@ -93,9 +102,8 @@ function checkList(body: Buffer): void {
   if (!items.every(isPod)) throw new Error('contains an invalid Pod');
 }
 
-function readVerified(dir: string, file: string, digest: string, content = read(dir, file)): Buffer {
-  if (sha256(content) !== digest) throw new Error(`${file} does not match ${INDEX}`);
-  return content;
+function verifyHash(file: string, content: Buffer, expected: string): void {
+  if (sha256(content) !== expected) throw new Error(`${file} does not match ${INDEX}`);
 }
 
 function read(dir: string, file: string): Buffer {
@@ -112,88 +120,8 @@ function withFileInError<T>(file: string, work: () => T): T {
   try {
     return work();
   } catch (error) {
-    // never add details about a key
+    // an error about a key could quote a part of it
     const why = file === KEY || !(error instanceof Error) ? 'cannot be used' : error.message;
     throw new Error(`${file} ${why}`);
   }
-}
-
-/** Milliseconds for which the last valid snapshot is served while the directory is being changed. */
-const GRACE_MS = 2000;
-/** Milliseconds between two checks. An unchanged index is recognized by its hash, so this also works on network file systems. */
-const INTERVAL_MS = 250;
-/** The pause between two checks is at least this many times the duration of the last one: reading twenty thousand lists takes a second. */
-const PAUSE_FACTOR = 4;
-
-export interface DirectoryWatcher {
-  state(): ServeState;
-  /** The last valid snapshot, also if the server has stopped serving it. */
-  last(): Snapshot | undefined;
-  /**
-   * How often a new snapshot was loaded, the time of the last one in milliseconds since the epoch, and how often the directory was
-   * inconsistent.
-   */
-  counts(): Readonly<Record<'taken' | 'takenAt' | 'failed', number>>;
-  /** Checks the directory immediately. */
-  look(): void;
-  stop(): void;
-}
-
-/**
- * Checks several times a second whether the server's directory has changed, and reads it again.
- * @param onChange called with every new state
- */
-export function watchServeDirectory(dir: string, onChange: (state: ServeState) => void): DirectoryWatcher {
-  let last: Snapshot | undefined;
-  let state: ServeState = { kind: 'doubt', why: 'the files have not been read yet' };
-  let doubtSince: number | undefined;
-  let taken = 0;
-  let takenAt = 0;
-  let failed = 0;
-  let timer: NodeJS.Timeout | undefined;
-
-  const setState = (next: ServeState) => {
-    const isSame = isSameState(state, next);
-    state = next;
-    if (!isSame) onChange(next);
-  };
-
-  const reload = () => {
-    try {
-      const snapshot = loadSnapshot(dir, last);
-      if (snapshot !== last) {
-        taken += 1;
-        takenAt = Date.now();
-      }
-      last = snapshot;
-      doubtSince = undefined;
-      setState({ kind: 'whole', snapshot });
-    } catch (error) {
-      failed += 1;
-      doubtSince ??= performance.now();
-      const why = errorText(error);
-      if (!last || performance.now() - doubtSince >= GRACE_MS) setState({ kind: 'doubt', why });
-    }
-  };
-
-  const look = () => {
-    clearTimeout(timer);
-    const began = performance.now();
-    reload();
-    timer = setTimeout(look, Math.max(INTERVAL_MS, (performance.now() - began) * PAUSE_FACTOR));
-  };
-
-  look();
-  return {
-    state: () => state,
-    last: () => last,
-    counts: () => ({ taken, takenAt, failed }),
-    look,
-    stop: () => clearTimeout(timer),
-  };
-}
-
-function isSameState(a: ServeState, b: ServeState): boolean {
-  if (a.kind === 'whole') return b.kind === 'whole' && a.snapshot === b.snapshot;
-  return b.kind === 'doubt' && a.why === b.why;
 }

@@ -25,6 +25,11 @@ import { PROVIDER_ID_LINE } from './provider-id.ts';
 import { type Distribution, NO_ARP, PACKAGE_MANAGERS, PROVIDERS, type ProviderName } from './providers.ts';
 import type { InstallScripts } from './scripts.ts';
 
+/**
+ * What user-data adds to the rendered files of a node, because no `apply` runs on the machine: the installation of packages, and files
+ * for the first boot. Also reports the settings that user-data cannot provide.
+ */
+
 /** Selects the parts of templates/user-data/packages.sh to include. If the distribution is unknown, both package managers are included. */
 export function packageFeatures(
   { packages, bundle }: Cluster,

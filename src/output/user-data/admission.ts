@@ -4,6 +4,11 @@ import { portsOf } from '../../render/machine/node-ports.ts';
 import { posixQuoted } from '../../util/posix-quote.ts';
 
 /**
+ * Before a worker from user-data joins, a script checks that no firewall of the cluster blocks it. This file provides the input of that
+ * script.
+ */
+
+/**
  * The values for templates/user-data/admission.sh, as lines of shell. Only the machine knows the address of a pool's worker, and whether
  * firewalld runs on machines from user-data.
  * @returns undefined if there is nothing to check

@@ -10,6 +10,8 @@ import { isTextFile, type Payload, type PlainFiles } from './formats/payload.ts'
 import type { InstallScripts } from './scripts.ts';
 import type { Secrets, UserDataMachine } from './seal.ts';
 
+/** The files and systemd units with which a machine installs itself as a node at its first boot. */
+
 /** The directory for the files of the first boot. Only root can read it, and the machine deletes it at the end. */
 export const FIRST_BOOT_DIR = '/etc/bootstrap';
 

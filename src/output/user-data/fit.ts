@@ -15,6 +15,11 @@ import {
   upkeepChoices,
 } from './user-data.ts';
 
+/**
+ * Cloud providers limit the size of user-data. This file chooses a form that fits, or tells the user how to make it smaller. user-data.ts
+ * builds each candidate.
+ */
+
 /** User-data exceeds the provider's limit. The size depends on the content of the cluster file, so this is an error in it. */
 export class TooLarge extends BootstrapError {
   /** The smallest form of the user-data of all nodes. */
@@ -149,33 +154,35 @@ async function adviceToFit(input: UserDataInput, nodes: readonly RenderedNode[])
     return made.every((each) => isWithinLimit(input, each));
   };
 
-  const ways: string[] = [];
+  const remedies: string[] = [];
   if (!distribution && cluster.packages && (await fitsWith({ distribution: 'debian' })))
-    ways.push('it fits with `distribution: debian` or `ubuntu` in spec.userData, or as --distribution');
+    remedies.push('it fits with `distribution: debian` or `ubuntu` in spec.userData, or as --distribution');
 
   // with room for a signature
   const fetch = { secrets: { kind: 'fetch', url: EXAMPLE_URL + 'a/'.repeat(50) } } as const;
   if (secrets.kind !== 'fetch' && !isGroup && format !== 'tar' && (await fitsWith(fetch))) {
     const once = command ? `, or run\n  ${suggest(`${command} --secrets fetch --url ${EXAMPLE_URL}`)}` : '';
-    const fits = ways.length ? 'It also fits' : 'it fits';
-    ways.push(
+    const fits = remedies.length ? 'It also fits' : 'it fits';
+    remedies.push(
       `${fits} if the machines download their files, encrypted: set spec.userData.s3 to a bucket. To upload them to a web server yourself, set spec.userData.url to its address${once}`,
     );
   }
-  return ways.length ? ways.join('. ') : `most effective: ${waysToFit(cluster, settings).slice(0, 2).join(', or ')}`;
+  return remedies.length
+    ? remedies.join('. ')
+    : `most effective: ${remediesForSize(cluster, settings).slice(0, 2).join(', or ')}`;
 }
 
 /** The most effective ones come first. */
-function waysToFit({ pki }: Cluster, settings: UserDataSettings): readonly string[] {
+function remediesForSize({ pki }: Cluster, settings: UserDataSettings): readonly string[] {
   const { limit = 0, gzip } = PROVIDERS[settings.provider];
   const { own, secrets, compress } = settings;
   const isOwnTooLarge = own.some(({ content }) => content.length > limit);
 
-  const ways: string[] = [];
-  if (isOwnTooLarge) ways.push('a smaller --merge');
-  if (compress === 'none' && gzip !== 'no') ways.push('leave out --compress none');
-  if (secrets.kind !== 'fetch' && pki.algorithm.startsWith('RSA')) ways.push('spec.pki.algorithm: ECDSA-P256');
-  if (own.length && !isOwnTooLarge) ways.push('a smaller --merge');
-  ways.push('a provider with a higher limit');
-  return ways;
+  const remedies: string[] = [];
+  if (isOwnTooLarge) remedies.push('a smaller --merge');
+  if (compress === 'none' && gzip !== 'no') remedies.push('leave out --compress none');
+  if (secrets.kind !== 'fetch' && pki.algorithm.startsWith('RSA')) remedies.push('spec.pki.algorithm: ECDSA-P256');
+  if (own.length && !isOwnTooLarge) remedies.push('a smaller --merge');
+  remedies.push('a provider with a higher limit');
+  return remedies;
 }

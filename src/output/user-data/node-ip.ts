@@ -1,6 +1,11 @@
 import { makeNodeFiles, type NodeFiles } from '../../node-files/node-files.ts';
 import { KUBELET_DROP_IN, NODE_STATE } from '../../render/layout.ts';
 
+/**
+ * The workers of a pool share their user-data, so it cannot contain their addresses. Each machine finds its own address before its
+ * kubelet starts, and passes it as `--node-ip`.
+ */
+
 /** templates/user-data/node-ip.sh on a worker. */
 export const NODE_IP_SCRIPT = `${NODE_STATE}/node-ip.sh`;
 

@@ -6,6 +6,11 @@ import { listed } from '../../util/text.ts';
 import type { UserDataSettings } from './user-data.ts';
 
 /**
+ * A cloud controller matches a Node with its machine by the provider ID. That ID is only known once the machine exists, so the kubelet
+ * gets it through a variable.
+ */
+
+/**
  * The cloud controller of AWS finds a machine only by its provider ID, or by a Node name that is its instance ID or its full private DNS
  * name (cloud-provider-aws, getInstanceByNodeName). On Ubuntu and Debian, cloud-init sets the short name.
  */

@@ -1,6 +1,8 @@
 import { posixQuoted } from '../../util/posix-quote.ts';
 import type { Format } from './formats/encode.ts';
 
+/** The table of cloud providers: how much user-data each accepts, in which encodings, and how the user passes it to a machine. */
+
 /** How to pass the user-data to a machine. */
 export type HandOver =
   /** The user adds `options` to their own command of the provider's tool. */

@@ -1,6 +1,11 @@
 import { join } from 'node:path';
 import { onlyFunctions, readScript, reducedTo } from '../../util/shell-script.ts';
 
+/**
+ * Reads the shell scripts that user-data runs on a machine. To save space, it removes the code for features that the machine does not
+ * use, and minifies the rest.
+ */
+
 /** `readable`: files as text, and scripts with their lines and comments. `packed`: one compressed payload, and minified scripts. */
 export type Layout = 'readable' | 'packed';
 

@@ -7,6 +7,11 @@ import { sha256 } from '../../util/sha256.ts';
 import type { PackageInstaller } from './additions.ts';
 import type { RecordFile } from './formats/payload.ts';
 
+/**
+ * With `--secrets fetch`, user-data does not contain a node's keys. They are in an encrypted ("sealed") file, which the machine downloads
+ * and decrypts with a key from its user-data.
+ */
+
 /** The defaults of `openssl enc -pbkdf2` (OpenSSL apps/enc.c): iterations, and bytes of salt, key and IV. */
 const ROUNDS = 10_000;
 const SALT_BYTES = 8;

@@ -11,6 +11,8 @@ import { packFiles, type TarFile } from '../../util/tar.ts';
 import { encryptForOpenssl } from './seal.ts';
 import { isUpkeep, UPKEEP_KEY } from './upkeep.ts';
 
+/** Builds what `apply --objects` writes into a Node that still lacks its upkeep files. upkeep.ts explains the term. */
+
 /** What templates/user-data/upkeep.sh needs in addition to the files of the node. */
 export interface UpkeepExtras {
   readonly settings: Readonly<Record<string, string>>;

@@ -37,6 +37,11 @@ import {
 } from './seal.ts';
 import { awaitingUpkeep, isForBucket, withoutEtcdClient, withoutUpkeep } from './upkeep.ts';
 
+/**
+ * Assembles the user-data of one node from its rendered files, the first-boot scripts and the user's merged files. `formats/` writes the
+ * document, and fit.ts keeps it within the provider's limit.
+ */
+
 interface Download {
   readonly kind: 'fetch';
   /** See `urlFor`. */
@@ -120,7 +125,7 @@ export function checkSettings({ cluster, settings }: UserDataInput, { node, file
 }
 
 /**
- * The possible ways, the better one first.
+ * The possible choices for delivering the upkeep files (see upkeep.ts), the better one first.
  * @throws BootstrapError `usage` if there is none
  */
 export function upkeepChoices(

@@ -20,6 +20,11 @@ import { textAt } from '../../util/json.ts';
 import { didYouMean } from '../../util/text.ts';
 import { emitYaml } from '../../util/yaml-emit.ts';
 
+/**
+ * Turns the files of one placeholder worker into files that any number of machines can share (`user-data --workers GROUP`). Such machines
+ * join with a bootstrap token.
+ */
+
 /** The same path as with `kubeadm join`. */
 export const BOOTSTRAP_KUBECONFIG = `${KUBERNETES}/bootstrap-kubelet.conf`;
 

@@ -10,7 +10,7 @@ import { isOfControlPlane, nodeThroughApi } from '../../health/state/through-api
 import { nodeNameOf } from '../../kubernetes/api/objects.ts';
 import { foundFile, manifestEffect, type NodeFile, type NodeFiles, stateOf } from '../../node-files/node-files.ts';
 import { isOmitted } from '../../node-files/secret-files.ts';
-import { recordedSecrets } from '../../output/files/nodes-directory.ts';
+import { recordedSecrets } from '../../output/files/rendered-index.ts';
 import { listPki } from '../../pki/list.ts';
 import { currentRecord } from '../../pki/rotation/journal.ts';
 import { readJournal } from '../../pki/rotation/overlay.ts';

@@ -1,7 +1,7 @@
 import { join } from 'node:path';
 import { allNodes } from '../../config/cluster.ts';
 import type { ClusterDirectory } from '../../directory/cluster-directory.ts';
-import { recordedDigests } from '../../output/files/nodes-directory.ts';
+import { recordedDigests } from '../../output/files/rendered-index.ts';
 import { type Diagnostic, warning } from '../../util/errors.ts';
 import { withLf } from '../../util/line-ends.ts';
 import { sha256 } from '../../util/sha256.ts';

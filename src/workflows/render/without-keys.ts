@@ -8,12 +8,8 @@ import { objectChanges, objectTexts } from '../../directory/records/rendered-obj
 import type { Workspace } from '../../directory/workspace.ts';
 import type { NodeFiles } from '../../node-files/node-files.ts';
 import { isOmitted } from '../../node-files/secret-files.ts';
-import {
-  type DirectoryPlan,
-  planDirectory,
-  readerOfRendered,
-  recordedObjects,
-} from '../../output/files/nodes-directory.ts';
+import { type DirectoryPlan, planDirectory, readerOfRendered } from '../../output/files/nodes-directory.ts';
+import { recordedObjects } from '../../output/files/rendered-index.ts';
 import type { PkiChange } from '../../pki/ensure.ts';
 import { type PkiInventory, pkiInventory } from '../../pki/inventory.ts';
 import { listPki } from '../../pki/list.ts';

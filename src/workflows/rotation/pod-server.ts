@@ -4,7 +4,7 @@ import { ProbeError } from '../../clients/probe-error.ts';
 import { allNodes, type Cluster } from '../../config/cluster.ts';
 import { formatHostPort, type HostPort } from '../../kubernetes/values/addresses.ts';
 import type { Reach } from '../../machines/transport.ts';
-import { publishedIndex } from '../../output/serve/published.ts';
+import { publishedIndex } from '../../output/serve/layout.ts';
 import { nextPhase, removesTrust } from '../../pki/rotation/journal.ts';
 import type { Subject } from '../../pki/rotation/phases.ts';
 import { comesFrom } from '../../pki/trust/trust-bundles.ts';

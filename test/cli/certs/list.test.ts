@@ -235,10 +235,10 @@ test.runIf(needTool('openssl'))('certs check and OpenSSL show the same expiry da
   const dir = ha();
   const { stdout } = bootstrap(dir, 'certs', 'list', '-o', 'json');
   const row = rowOf(stdout, 'apiserver') as Row & { readonly notAfter: string };
-  const { stdout: said } = spawnSync('openssl', ['x509', '-noout', '-enddate', '-in', join(dir, row.path)], {
+  const { stdout: printed } = spawnSync('openssl', ['x509', '-noout', '-enddate', '-in', join(dir, row.path)], {
     encoding: 'utf8',
   });
-  expect(Date.parse(said.replace('notAfter=', ''))).toBe(Date.parse(row.notAfter));
+  expect(Date.parse(printed.replace('notAfter=', ''))).toBe(Date.parse(row.notAfter));
 });
 
 test('certs list shows that kube-vip reloads its certificate', () => {

@@ -2,7 +2,7 @@ import { spawnSync } from 'node:child_process';
 import { existsSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { expect, test } from 'vitest';
-import { CERTIFICATE } from '../../../src/output/serve/published.ts';
+import { CERTIFICATE } from '../../../src/output/serve/layout.ts';
 import type { Journal } from '../../../src/pki/rotation/journal.ts';
 import { readJournal } from '../../../src/pki/rotation/overlay.ts';
 import { finishRotation } from '../../../src/pki/rotation/prepare.ts';

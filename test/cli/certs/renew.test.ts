@@ -139,18 +139,18 @@ describe('certs renew', () => {
   test('shows what restarts if other files have changed too', () => {
     const dir = emptyDir();
     succeeds(bootstrap(dir, 'init', ...HA_OPTIONS));
-    const said = (...sets: readonly string[]) =>
+    const outputWith = (...sets: readonly string[]) =>
       succeeds(renew(dir, 'admin', '--dry-run', ...sets.flatMap((set) => ['--set', set]))).stdout.replace(/\s+/g, ' ');
-    expect(said('spec.scheduler.extraArgs.v=3')).toContain(
+    expect(outputWith('spec.scheduler.extraArgs.v=3')).toContain(
       'Applying it restarts kube-scheduler on cp1, cp2, cp3, one control-plane node at a time.',
     );
-    expect(said('spec.kubelet.config.maxPods=90')).toContain('restarts kubelet on cp1, cp2, cp3, one');
+    expect(outputWith('spec.kubelet.config.maxPods=90')).toContain('restarts kubelet on cp1, cp2, cp3, one');
   });
 
   test('reports wrong usage and writes nothing', () => {
     const dir = single();
     const before = snapshot(dir);
-    for (const [args, said] of [
+    for (const [args, expectedText] of [
       [['apisrver'], 'unknown certificate "apisrver"\n  did you mean "apiserver"?'],
       [['super-admin', '--node', 'cp1'], 'cp1 has no certificate super-admin\n  it belongs to the cluster directory'],
       [['--node', 'cp9'], 'node "cp9" does not exist'],
@@ -160,7 +160,7 @@ describe('certs renew', () => {
     ] as const) {
       const ran = renew(dir, ...args);
       expect(ran.status).toBe(64);
-      expect(ran.stderr).toContain(said);
+      expect(ran.stderr).toContain(expectedText);
     }
     expect(snapshot(dir)).toEqual(before);
   });

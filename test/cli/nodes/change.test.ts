@@ -61,7 +61,7 @@ test('an invalid cluster file is not written', async () => {
   const dir = emptyDir();
   const file = join(dir, 'cluster.yaml');
   writeFileSync(file, FILE);
-  for (const [args, status, said] of [
+  for (const [args, status, expectedText] of [
     [['remove', 'cp3'], 65, 'nodes'],
     [['remove', 'cp9'], 64, 'node "cp9" does not exist\n  did you mean "cp1"?'],
     [['add', 'cp3=10.0.0.14'], 64, 'cp3 is already in cluster.yaml: a control-plane node at 10.0.0.13'],
@@ -70,7 +70,7 @@ test('an invalid cluster file is not written', async () => {
     [['replace', 'cp2', '--address', '10.0.0.999'], 65, '"10.0.0.999" is not an IP address'],
   ] as const) {
     const ran = await bootstrapHere(dir, 'nodes', ...args, '--no-apply');
-    expect([args, ran.status, ran.stderr]).toEqual([args, status, expect.stringContaining(said)]);
+    expect([args, ran.status, ran.stderr]).toEqual([args, status, expect.stringContaining(expectedText)]);
   }
   expect(readFileSync(file, 'utf8')).toBe(FILE);
 });

@@ -81,8 +81,8 @@ describe.for<[string, object]>([
   }
 
   /** Follows one line of the advice. */
-  function follow(root: string, output: string, way: string) {
-    const line = output.split('\n').find((each) => each.includes(way)) ?? '';
+  function follow(root: string, output: string, advice: string) {
+    const line = output.split('\n').find((each) => each.includes(advice)) ?? '';
     for (const [, command = ''] of line.matchAll(/`([^`]+)`/g)) {
       if (command.startsWith('bootstrap '))
         run(root, command.replace('bootstrap ', '').replace(/\S*\/(\w+\/[\w.]+)$/, '$1'));
@@ -116,7 +116,7 @@ describe.for<[string, object]>([
   test.for([
     ['to keep the encrypted', 'theirs'],
     ['to replace it', 'mine'],
-  ])('stops commands if both have changed, but no renewal; the advice "%s" works', async ([way = '', version]) => {
+  ])('stops commands if both have changed, but no renewal; the advice "%s" works', async ([advice = '', version]) => {
     const { root, edit, pullChange } = decrypted();
     edit();
     pullChange();
@@ -129,7 +129,7 @@ describe.for<[string, object]>([
     expect(await withIdentity(() => openCluster({ dir: root, quiet: true }, 'keep-pods'))).toHaveProperty('cluster');
     expect(snapshot(join(root, dirname(file)))).toEqual(before);
 
-    follow(root, output, way);
+    follow(root, output, advice);
     expect(await usedIn(root)).toBe(version);
   });
 

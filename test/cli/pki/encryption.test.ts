@@ -385,13 +385,13 @@ describe('an encrypted cluster directory', () => {
     mkdirSync(folder, { recursive: true });
     writeFileSync(join(dir, 'cluster.yaml'), unprotectedFile(ONE));
     succeeds(bootstrapWith({}, dir, 'init'));
-    const whole = 'what etcd holds\n'.repeat(9000);
-    const encrypted = await encryptedByOthers(whole, ann.recipient);
+    const complete = 'what etcd holds\n'.repeat(9000);
+    const encrypted = await encryptedByOthers(complete, ann.recipient);
     const files = {
       'a-broken.db.age': encrypted.slice(0, 9000),
-      'b-half.db': whole.slice(0, 1000),
+      'b-half.db': complete.slice(0, 1000),
       'b-half.db.age': encrypted,
-      'c.db': whole,
+      'c.db': complete,
       '.d.db.tmp-0123456789ab': 'still being taken',
     };
     for (const [name, text] of Object.entries(files)) writeFileSync(join(folder, name), text);
@@ -403,7 +403,7 @@ describe('an encrypted cluster directory', () => {
     expect(filesOf(folder)).toEqual(
       ['.gitignore', ...Object.keys(files)].sort().map((name) => name.replace(/^c.db$/, 'c.db.age')),
     );
-    expect([read('b-half.db'), read('b-half.db.age')]).toEqual([whole.slice(0, 1000), encrypted]);
+    expect([read('b-half.db'), read('b-half.db.age')]).toEqual([complete.slice(0, 1000), encrypted]);
     expect(succeeds(bootstrapWith(as(ann), dir, 'render')).stderr).toMatch(
       /b-half\.db is not encrypted, although the keys are/,
     );
@@ -415,7 +415,7 @@ describe('an encrypted cluster directory', () => {
     ]);
     const pieces: Buffer[] = [];
     for await (const piece of readDecrypted(join(folder, 'c.db.age'), async () => [bob])) pieces.push(piece);
-    expect(Buffer.concat(pieces).toString()).toBe(whole);
+    expect(Buffer.concat(pieces).toString()).toBe(complete);
 
     const before = snapshot(join(dir, 'pki'));
     expect(bootstrapWith(as(ann), dir, 'pki', 'decrypt')).toMatchObject({
@@ -427,7 +427,7 @@ describe('an encrypted cluster directory', () => {
     // as `etcd snapshot --out` leaves it
     writeFileSync(join(folder, 'e.db'), encrypted);
     succeeds(bootstrapWith(as(ann), dir, 'pki', 'decrypt'));
-    expect(['b-half.db', 'c.db', 'e.db'].map(read)).toEqual([whole, whole, whole]);
+    expect(['b-half.db', 'c.db', 'e.db'].map(read)).toEqual([complete, complete, complete]);
   });
 
   test('reads an identity that was pasted with spaces around it', () => {

@@ -12,7 +12,7 @@ const ADDON = 'apiVersion: v1\nkind: Secret\nmetadata: {name: cloud, namespace: 
 const text = (spec: object = {}) => newClusterText({ nodes: THREE_NODES.slice(0, 1), ...spec });
 const tokens = (more = {}) => ({ files: [{ path: '/etc/tokens.csv', source: 'files/tokens.csv', ...more }] });
 
-function said(dir: string, ...args: readonly string[]) {
+function printedBy(dir: string, ...args: readonly string[]) {
   const { status, stdout, stderr } = bootstrap(dir, ...args);
   expect(status, stderr).toBe(0);
   return stdout + stderr;
@@ -21,7 +21,7 @@ function said(dir: string, ...args: readonly string[]) {
 /** A committed cluster with unencrypted keys. */
 function cluster(spec: object = {}, files: Record<string, string> = {}) {
   const repo = repository({ 'cluster.yaml': text(spec), ...files });
-  said(repo.root, 'init');
+  printedBy(repo.root, 'init');
   repo.commit();
   const staged = () => {
     repo.git('add', '-A');
@@ -38,8 +38,8 @@ describe('a file in a format for credentials', () => {
   ])('with %j gets the mode %i; staged: %s', ([fields, expected, isStaged]) => {
     const { root, write, staged, mode } = cluster();
     write({ 'cluster.yaml': text(tokens(fields)), 'files/tokens.csv': TOKENS });
-    expect(said(root, 'render').includes('files/tokens.csv is secret')).toBe(!isStaged);
-    said(root, 'render');
+    expect(printedBy(root, 'render').includes('files/tokens.csv is secret')).toBe(!isStaged);
+    printedBy(root, 'render');
     expect([mode('etc/tokens.csv'), staged().includes('files/tokens.csv')]).toEqual([expected, isStaged]);
   });
 
@@ -47,16 +47,16 @@ describe('a file in a format for credentials', () => {
     const { root, write, staged, mode, plan, commit } = cluster(tokens(), { 'files/tokens.csv': '# none yet\n' });
     write({ 'files/tokens.csv': TOKENS });
     const outputs = [
-      said(root, 'render', '--dry-run'),
+      printedBy(root, 'render', '--dry-run'),
       plan('--verbose').stdout,
-      said(root, 'render'),
-      said(root, 'render'),
+      printedBy(root, 'render'),
+      printedBy(root, 'render'),
     ];
     expect([mode('etc/tokens.csv'), staged()]).toEqual([0o644, expect.arrayContaining(['files/tokens.csv'])]);
 
     commit();
     write({ 'files/tokens.csv': '# none left\n' });
-    outputs.push(said(root, 'render', '--dry-run'), plan('--verbose').stdout);
+    outputs.push(printedBy(root, 'render', '--dry-run'), plan('--verbose').stdout);
     expect(outputs.join()).not.toContain('Hq4vXw82LmT7zKe5');
   });
 
@@ -64,7 +64,7 @@ describe('a file in a format for credentials', () => {
     const { root, write, staged } = cluster();
     for (const fields of [{}, { sensitive: false }]) {
       write({ 'cluster.yaml': text(tokens(fields)), 'files/tokens.csv': TOKENS });
-      said(root, 'render');
+      printedBy(root, 'render');
     }
     expect(staged()).toContain('files/tokens.csv');
   });
@@ -74,7 +74,7 @@ describe('a file in a format for credentials', () => {
     const spec = { files: [{ path: '/etc/a', source: 'files/a.hbs' }], values: { word: 'hunter' } };
     write({ 'cluster.yaml': text(spec), 'templates/files/a.hbs': 'password = {{word values.word}}\n' });
     for (const _ of [1, 2]) {
-      said(root, 'render');
+      printedBy(root, 'render');
       expect(mode('etc/a')).toBe(0o600);
     }
   });
@@ -91,7 +91,7 @@ test('git never ignores the cluster file or a profile, even if a node gets a cop
     'cluster.yaml': text({ profiles: ['team'], files }),
     'profiles/team.yaml': profileText({ values: { password: 'Hq4vXw82LmT7' } }),
   });
-  said(root, 'render');
+  printedBy(root, 'render');
   expect(staged()).toContain('profiles/team.yaml');
   expect(readFileSync(join(root, '.gitignore'), 'utf8')).not.toMatch(/cluster\.yaml|team\.yaml/);
 });
@@ -102,8 +102,8 @@ test('secret files stay out of a repository that is created later, and are named
     mkdirSync(join(dir, path, '..'));
     writeFileSync(join(dir, path), content);
   }
-  expect(said(dir, 'init')).toContain('addons/cloud.yaml is secret');
-  expect(said(dir, 'render')).not.toContain('is secret');
+  expect(printedBy(dir, 'init')).toContain('addons/cloud.yaml is secret');
+  expect(printedBy(dir, 'render')).not.toContain('is secret');
   expect(inGit(dir).filter((path) => /^(?:files|addons)\//.test(path))).toEqual([]);
 });
 
@@ -111,14 +111,14 @@ describe('an addon that git ignores', () => {
   test('is missed in a clone, which prunes nothing until the line is removed', async () => {
     const { root, write, commit, clone } = cluster();
     write({ 'addons/05 cloud.yaml': ADDON });
-    said(root, 'render');
+    printedBy(root, 'render');
     commit();
     const copy = clone();
     renameSync(join(root, 'pki'), join(copy, 'pki'));
     const prunes = async () =>
       (await openCluster({ dir: copy, prune: true, quiet: true })).config.prunes('Secret kube-system/cloud');
 
-    expect(said(copy, 'config', 'validate')).toContain('addons/05 cloud.yaml is missing here');
+    expect(printedBy(copy, 'config', 'validate')).toContain('addons/05 cloud.yaml is missing here');
     await expect(prunes()).rejects.toMatchObject({ code: 'refused' });
 
     const gitignore = join(copy, '.gitignore');
@@ -129,27 +129,27 @@ describe('an addon that git ignores', () => {
   test('can be deleted and pruned in the checkout that has it, and then in its clones', async () => {
     const { root, write, commit, clone } = cluster();
     write({ 'addons/cloud.yaml': ADDON });
-    said(root, 'render');
+    printedBy(root, 'render');
     commit();
     rmSync(join(root, 'addons/cloud.yaml'));
     expect((await openCluster({ dir: root, prune: true })).config.prunes('Secret kube-system/cloud')).toBe(true);
 
-    said(root, 'render');
+    printedBy(root, 'render');
     commit();
-    expect(said(clone(), 'config', 'validate')).not.toContain('missing');
+    expect(printedBy(clone(), 'config', 'validate')).not.toContain('missing');
   });
 
   test('is still named, and missed in a clone, after it has lost its Secret', () => {
     const { root, write, commit, clone, git } = cluster();
     for (const addon of [ADDON, ADDON.replace('Secret', 'ConfigMap').replace(/stringData.*/, '')]) {
       write({ 'addons/cloud.yaml': addon });
-      expect(said(root, 'render')).toContain('so clones lack it');
+      expect(printedBy(root, 'render')).toContain('so clones lack it');
     }
     commit();
-    expect(said(clone(), 'config', 'validate')).toContain('is missing here');
+    expect(printedBy(clone(), 'config', 'validate')).toContain('is missing here');
 
     git('add', '--force', 'addons/cloud.yaml');
-    expect(said(root, 'render')).not.toContain('clones');
+    expect(printedBy(root, 'render')).not.toContain('clones');
   });
 
   test('stays out if a new Secret joins a committed object that only has a password', () => {
@@ -157,23 +157,23 @@ describe('an addon that git ignores', () => {
     const { root, write, staged } = cluster({}, { 'addons/a.yaml': other });
     rmSync(join(root, 'addons/a.yaml'));
     write({ 'addons/b.yaml': `${other}---\n${ADDON}` });
-    said(root, 'render');
+    printedBy(root, 'render');
     expect(staged()).not.toContain('addons/b.yaml');
   });
 
   test('is committed with a ! line', () => {
     const { root, write, staged } = cluster();
     write({ 'addons/cloud.yaml': ADDON });
-    said(root, 'render');
+    printedBy(root, 'render');
     appendFileSync(join(root, '.gitignore'), '!/addons/cloud.yaml\n');
-    said(root, 'render');
+    printedBy(root, 'render');
     expect(staged()).toContain('addons/cloud.yaml');
   });
 
   test('can be in common/', () => {
     const { root, write, git } = repository({ 'a/cluster.yaml': text() });
     write({ 'common/addons/cloud.yaml': ADDON });
-    expect(said(join(root, 'a'), 'init')).toContain('move it to addons/cloud.yaml');
+    expect(printedBy(join(root, 'a'), 'init')).toContain('move it to addons/cloud.yaml');
     git('add', '-A');
     expect(git('ls-files', 'common')).toBe('common/.gitignore');
   });

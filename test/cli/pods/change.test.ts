@@ -342,7 +342,7 @@ describe('a change of static pods', () => {
   test('does not start if it cannot be confirmed, because there is no terminal', () => {
     const { dir, manifest } = site();
     const web = manifest('web.yaml', pod('web'));
-    const said =
+    const expectedText =
       'error: this must be confirmed, but stdin or stderr is not a terminal\n' +
       '  check what the command would change, then add --yes\n';
     for (const words of [
@@ -351,7 +351,7 @@ describe('a change of static pods', () => {
       ['stop', 'x'],
       ['start', 'x'],
     ]) {
-      expect(refused(dir, words, 64)).toBe(said);
+      expect(refused(dir, words, 64)).toBe(expectedText);
     }
   });
 

@@ -22,11 +22,11 @@ test('the log writer writes all lines in order', async () => {
 });
 
 test.runIf(existsSync('/dev/full'))('the log writer reports a full disk once, and continues', async () => {
-  const told: string[] = [];
-  const writer = logWriter(opened('/dev/full', 'a'), (why) => told.push(why));
+  const reasons: string[] = [];
+  const writer = logWriter(opened('/dev/full', 'a'), (why) => reasons.push(why));
   for (let i = 0; i < 100; i++) writer.write('line\n');
   await writer.end();
-  expect(told).toEqual(['no space left on device']);
+  expect(reasons).toEqual(['no space left on device']);
 });
 
 test.each([
@@ -39,11 +39,11 @@ test.each([
     expect(spawnSync('sh', ['-c', 'mkfifo "$1"', 'sh', path]).status).toBe(0);
     // opened for both: it needs no reader to be there first
     const descriptor = opened(path, constants.O_RDWR | flag);
-    const told: string[] = [];
-    const writer = logWriter(descriptor, (why) => told.push(why));
+    const reasons: string[] = [];
+    const writer = logWriter(descriptor, (why) => reasons.push(why));
     // the reader starts afterwards, so a write that waits would never end
     for (let i = 0; i < 300; i++) writer.write(`${'x'.repeat(32 * 1024)}\n`);
-    expect(told).toEqual(['the reader is too slow']);
+    expect(reasons).toEqual(['the reader is too slow']);
     const reader = spawn('head', ['-c', String(3 * 1024 * 1024), path], { stdio: ['ignore', 'pipe', 'inherit'] });
     let bytes = 0;
     for await (const part of reader.stdout) bytes += (part as Buffer).length;

@@ -108,7 +108,7 @@ describe('the check before files are copied', () => {
   });
 });
 
-describe('with the generations that a recipe has recorded', () => {
+describe('with the generations that a delivery script has recorded', () => {
   const NEXT = 'certs rotate-ca all --next-phase --yes';
   const recorded = (dir: string) =>
     `file ${readFileSync(join(dir, 'pki/generations'), 'base64')} /var/lib/bootstrap/generations\n${reportOf(dir)}`;

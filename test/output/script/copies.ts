@@ -27,7 +27,7 @@ export async function copies(more: object = {}, init = 'init') {
   return { ann, job, onDay, run };
 }
 
-/** The report of a node if it has the files of this directory, copied without a recipe. */
+/** The report of a node if it has the files of this directory, copied without a delivery script. */
 export function reportOf(dir: string, node = 'cp1'): string {
   const root = join(dir, 'nodes', node);
   const files = filesOf(root).map((path) => `file ${readFileSync(join(root, path), 'base64')} /${path}`);

@@ -9,7 +9,7 @@ const clockAt = (time: number): string => `clock ${Math.floor(time / 1000)}\n`;
 
 afterEach(() => void vi.useRealTimers());
 
-test('a recipe installs no certificates that are not valid yet on the node, and its advice works', async () => {
+test('a delivery script installs no certificates that are not valid yet on the node, and its advice works', async () => {
   const { ann, job, onDay, run } = await copies();
   const report = clockAt(Date.now() + DAY_MS) + reportOf(job);
   onDay(1.1);
@@ -22,7 +22,7 @@ test('a recipe installs no certificates that are not valid yet on the node, and 
   expect(await verdict(ann, report)).toBe('accepted');
 });
 
-test('a recipe installs no expired certificates, and its advice works', async () => {
+test('a delivery script installs no expired certificates, and its advice works', async () => {
   const { ann, onDay, run } = await copies();
   const later = clockAt(Date.now() + 370 * DAY_MS);
   const newMachine = `${later}end cp1 0`;
@@ -35,7 +35,7 @@ test('a recipe installs no expired certificates, and its advice works', async ()
   expect(await verdict(ann, newMachine)).toBe('accepted');
 });
 
-test('a recipe repairs reverted control-plane machines, unless they have had a quorum without the others', async () => {
+test('a delivery script repairs reverted control-plane machines, unless they have had a quorum without the others', async () => {
   const names = ['cp1', 'cp2', 'cp3'];
   const { ann, job, run } = await copies({ nodes: names.map((name, i) => ({ name, addresses: [`192.0.2.1${i}`] })) });
   const generations = readFileSync(join(job, 'pki/generations'), 'base64');

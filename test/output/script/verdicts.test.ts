@@ -163,8 +163,8 @@ function verdictOf({ status, stdout, stderr }: Ran): Verdict {
 const UNDECIDED_RULES = /whether it passes .*? decides/g;
 const codesIn = (text: string) => Object.keys(RULES).filter((code) => text.includes(`[${code}]`));
 const codesOf = (rejections: readonly Rejection[]) => rejections.map(({ code }) => code ?? 'no code');
-const blocking = (way: DeliveryMethod, codes: readonly string[]) =>
-  codes.filter((code) => (RULES[code as Code].blocks as readonly DeliveryMethod[]).includes(way));
+const blocking = (method: DeliveryMethod, codes: readonly string[]) =>
+  codes.filter((code) => (RULES[code as Code].blocks as readonly DeliveryMethod[]).includes(method));
 
 /** The check of the delivery script, for nodes that run the files of `before`. No API responds. */
 async function deliverCopy(before: State, { workspace, fileSets }: State): Promise<Verdict> {
@@ -266,7 +266,7 @@ const inDrawnSituations = (index: number, check: (situation: Situation) => Promi
 const OPTIONS = { timeout: 120_000 * RUNS };
 
 test.for(CHANGES.map(([edit, rule], index) => ({ title: JSON.stringify(edit), edit, rule, index })))(
-  'for each way of delivery, all commands agree on $title',
+  'for each delivery method, all commands agree on $title',
   OPTIONS,
   ({ edit, rule, index }) => inDrawnSituations(index, (situation) => checkChange(situation, edit, rule)),
 );

@@ -3,8 +3,9 @@ import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { beforeAll, describe, expect, test } from 'vitest';
 import { publishServed } from '../../../src/output/serve/published.ts';
-import { answer, type ServeState } from '../../../src/output/serve/server.ts';
+import { answer } from '../../../src/output/serve/server.ts';
 import { loadSnapshot } from '../../../src/output/serve/snapshot.ts';
+import type { ServeState } from '../../../src/output/serve/watch.ts';
 import { loopbackPair, podsPath, tokenOf, wantedFor } from '../../support/serve-fixtures.ts';
 
 let state: ServeState;
@@ -12,7 +13,7 @@ let state: ServeState;
 beforeAll(async () => {
   const dir = mkdtempSync(join(tmpdir(), 'bootstrap-answer-'));
   await publishServed(dir, wantedFor(['cp1', 'node01'], await loopbackPair(), { others: ['idle'] }));
-  state = { kind: 'whole', snapshot: loadSnapshot(dir) };
+  state = { kind: 'consistent', snapshot: loadSnapshot(dir) };
   rmSync(dir, { recursive: true });
 });
 
@@ -66,11 +67,11 @@ describe('the static pod server', () => {
   });
 
   test('returns 503 for all requests while its files are inconsistent, with the reason only in /healthz', () => {
-    const doubt = { kind: 'doubt', why: 'index.json does not exist' } as const;
-    const said = answer(doubt, { method: 'GET', url: podsPath('cp1'), authorization: bearer('cp1') });
-    expect(said).toMatchObject({ status: 503 });
-    expect(said.body.toString()).toBe('the published files are inconsistent\n');
-    const health = answer(doubt, { method: 'GET', url: '/healthz', authorization: undefined });
+    const inconsistent = { kind: 'inconsistent', why: 'index.json does not exist' } as const;
+    const response = answer(inconsistent, { method: 'GET', url: podsPath('cp1'), authorization: bearer('cp1') });
+    expect(response).toMatchObject({ status: 503 });
+    expect(response.body.toString()).toBe('the published files are inconsistent\n');
+    const health = answer(inconsistent, { method: 'GET', url: '/healthz', authorization: undefined });
     expect([health.status, health.body.toString()]).toEqual([503, 'index.json does not exist\n']);
     expect(ask('/healthz').body.toString()).toBe('ok\n');
   });

@@ -25,17 +25,17 @@ export function crowd(nodes: readonly string[], port: number, ca: string, podsEa
   const secureContext = createSecureContext({ ca });
   const agents = new Map(nodes.map((node) => [node, new Agent({ keepAlive: true, maxSockets: 1, secureContext })]));
   const poll = async (node: string): Promise<void> => {
-    const said = await ask({
+    const reply = await ask({
       port,
       path: podsPath(node),
       agent: agents.get(node),
       headers: { authorization: `Bearer ${tokenOf(node)}` },
     });
-    const key = said ? String(said.status) : 'broken';
+    const key = reply ? String(reply.status) : 'broken';
     seen.counts.set(key, (seen.counts.get(key) ?? 0) + 1);
-    if (said?.status !== 200) return;
-    const problem = problemOf(node, said.body, podsEach);
-    if (typeof problem === 'string') seen.wrong.push(`${node}: ${problem}: ${said.body.slice(0, 200)}`);
+    if (reply?.status !== 200) return;
+    const problem = problemOf(node, reply.body, podsEach);
+    if (typeof problem === 'string') seen.wrong.push(`${node}: ${problem}: ${reply.body.slice(0, 200)}`);
     else seen.generations.set(node, problem);
   };
   return {

@@ -26,10 +26,10 @@ async function started(dir: string, port = 0, ...args: readonly string[]): Promi
   return serving;
 }
 
-async function within<T>(what: string, look: () => Promise<T | undefined>, ms = 10_000): Promise<T> {
+async function within<T>(what: string, check: () => Promise<T | undefined>, ms = 10_000): Promise<T> {
   const end = performance.now() + ms;
   for (;;) {
-    const found = await look();
+    const found = await check();
     if (found !== undefined) return found;
     if (performance.now() > end) throw new Error(`not in time: ${what}`);
     await pause(50);
@@ -143,11 +143,11 @@ describe('`bootstrap serve`', { timeout: 60_000 }, () => {
     expect(await health()).toBe(503);
     expect((await asNode(port, 'cp1'))?.status).not.toBe(200);
     renameSync(join(dir, 'away'), join(dir, 'index.json'));
-    const said = await within('it serves', async () => {
+    const reply = await within('it serves', async () => {
       const answer = await asNode(port, 'cp1');
       return answer?.status === 200 ? answer : undefined;
     });
-    expect(said.body).toContain('cp1-0');
+    expect(reply.body).toContain('cp1-0');
     expect(await health()).toBe(200);
   });
 
@@ -161,8 +161,8 @@ describe('`bootstrap serve`', { timeout: 60_000 }, () => {
     expect(
       (
         await within('503', async () => {
-          const said = await asNode(port, 'cp1');
-          return said?.status === 503 ? said : undefined;
+          const reply = await asNode(port, 'cp1');
+          return reply?.status === 503 ? reply : undefined;
         })
       ).body,
     ).toBe('the published files are inconsistent\n');
@@ -178,8 +178,8 @@ describe('`bootstrap serve`', { timeout: 60_000 }, () => {
     await once(open, 'secureConnect');
     await publishServed(dir, wantedFor(['cp1'], next));
     await within('the new one is shown', async () => {
-      const said = await asNode(port, 'cp1', `${tls.certificate}${next.certificate}`);
-      return said?.certificate === new X509Certificate(next.certificate).fingerprint256 || undefined;
+      const reply = await asNode(port, 'cp1', `${tls.certificate}${next.certificate}`);
+      return reply?.certificate === new X509Certificate(next.certificate).fingerprint256 || undefined;
     });
     expect(open.destroyed).toBe(false);
   });
@@ -195,11 +195,11 @@ describe('`bootstrap serve`', { timeout: 60_000 }, () => {
     const { port } = await started(await published());
     const isKept = async (node: string, token: string) => {
       const agent = new Agent({ keepAlive: true });
-      const said = await asNode(port, node, tls.certificate, { agent, headers: { authorization: `Bearer ${token}` } });
+      const reply = await asNode(port, node, tls.certificate, { agent, headers: { authorization: `Bearer ${token}` } });
       await pause(200);
       const kept = Object.keys(agent.freeSockets).length + Object.keys(agent.sockets).length;
       agent.destroy();
-      return [said?.status, kept];
+      return [reply?.status, kept];
     };
     expect(await isKept('cp1', tokenOf('cp1'))).toEqual([200, 1]);
     expect(await isKept('cp1', 'wrong')).toEqual([401, 0]);
@@ -221,7 +221,10 @@ describe('`bootstrap serve`', { timeout: 60_000 }, () => {
     // plain HTTP; a kubelet that does not trust the certificate is logged in the same way ("unknown ca")
     const wrong = createConnection(port, '127.0.0.1', () => wrong.write('GET / HTTP/1.0\r\n\r\n'));
     wrong.on('error', () => undefined);
-    await within('it is told', async () => /handshake with 127\.0\.0\.1 failed: http request/.test(err()) || undefined);
+    await within(
+      'it is logged',
+      async () => /handshake with 127\.0\.0\.1 failed: http request/.test(err()) || undefined,
+    );
     const metrics = expectExposition(await (await fetch(`http://127.0.0.1:${metricsPort}/metrics`)).text());
     expect(metrics.get('bootstrap_serve_failed_handshakes_total')).toEqual([{ labels: {}, value: 1 }]);
   });
@@ -259,8 +262,8 @@ describe('`bootstrap serve`', { timeout: 60_000 }, () => {
     const answers = Array.from({ length: 50 }, () => asNode(serving.port, 'cp1'));
     await Promise.race(answers);
     expect(await serving.stop('SIGTERM')).toBe(0);
-    for (const said of await Promise.all(answers))
-      if (said) expect(said).toMatchObject({ status: 200, body: expect.stringContaining('cp1-0') });
+    for (const reply of await Promise.all(answers))
+      if (reply) expect(reply).toMatchObject({ status: 200, body: expect.stringContaining('cp1-0') });
     expect(serving.err()).toContain('stopping');
   });
 

@@ -6,10 +6,10 @@ export type Answer = (response: ServerResponse, request: IncomingMessage) => voi
 
 /** A server on a loopback address whose responses can be changed at any time. */
 export async function fetchServer(answer: Answer, tls?: ServerOptions, host = '127.0.0.1') {
-  const told = { answer, requests: [] as string[] };
+  const serverState = { answer, requests: [] as string[] };
   const listener = (request: IncomingMessage, response: ServerResponse): void => {
-    told.requests.push(request.url ?? '');
-    told.answer(response, request);
+    serverState.requests.push(request.url ?? '');
+    serverState.answer(response, request);
   };
   const server = tls ? createTlsServer(tls, listener) : createServer(listener);
   const sockets = new Set<Socket>();
@@ -27,10 +27,10 @@ export async function fetchServer(answer: Answer, tls?: ServerOptions, host = '1
     port,
     origin: `${tls ? 'https' : 'http'}://${host.includes(':') ? `[${host}]` : host}:${port}`,
     /** The paths of all requests so far. */
-    requests: told.requests,
+    requests: serverState.requests,
     /** Changes the response. */
     now(next: Answer): void {
-      told.answer = next;
+      serverState.answer = next;
     },
     async stop(): Promise<void> {
       for (const socket of sockets) socket.destroy();

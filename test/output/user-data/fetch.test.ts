@@ -76,10 +76,10 @@ function expectDiscreet(text: string): void {
 }
 
 /** The machine reports this error and has not changed. */
-async function expectUntouched(made: FetchBox, said: RegExp, env: NodeJS.ProcessEnv = {}): Promise<void> {
+async function expectUntouched(made: FetchBox, expectedError: RegExp, env: NodeJS.ProcessEnv = {}): Promise<void> {
   const before = made.untouchable();
   const { status, stdout, stderr } = await made.run(env);
-  expect(stderr).toMatch(said);
+  expect(stderr).toMatch(expectedError);
   expect(stderr).toMatch(/; nothing was changed\n$/);
   expect({ status, stdout }).toEqual({ status: 1, stdout: '' });
   expectDiscreet(stderr);
@@ -173,10 +173,10 @@ test.runIf(hasTools).each<readonly [string, Answer, RegExp]>([
   ['a redirect to a file of the machine', redirected('file:///etc/bootstrap/key'), /Protocol "file"/],
 ])(
   'a failed download (%s) does not change the machine, which starts correctly after the cause is fixed',
-  async (_, answer, said) => {
+  async (_, answer, expectedError) => {
     const source = await server(answer);
     const made = box(source.origin);
-    await expectUntouched(made, said);
+    await expectUntouched(made, expectedError);
     source.now(well);
     expectInPlace(made, await made.run());
   },

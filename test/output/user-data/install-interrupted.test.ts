@@ -183,8 +183,8 @@ describe('an interrupted first boot', () => {
       const { status, stderr } = boot.run(env);
       expect(calls(), `at call ${at}`).toBeGreaterThanOrEqual(at);
       // errors while the machine is prepared are only reported
-      const said = stderr.split('\n').filter((line) => line.startsWith('bootstrap: '));
-      const ours = status === 0 ? said.slice(-1) : said;
+      const ownLines = stderr.split('\n').filter((line) => line.startsWith('bootstrap: '));
+      const ours = status === 0 ? ownLines.slice(-1) : ownLines;
       expect(ours, `at call ${at}: ${stderr}`).toHaveLength(1);
       if (status === 0) ignored.add(stderr.replace(/:.*/s, ''));
       else expect(ours[0]).toMatch(/; (?:nothing was changed|the next boot retries, or run `sh \S+`)$/);

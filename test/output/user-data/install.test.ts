@@ -290,18 +290,18 @@ describe.runIf(canTrace())('at any time during a first boot', () => {
     expect(kinds.filter((kind, i) => kind !== kinds[i - 1])).toEqual(['certificate', 'other', 'manifest']);
 
     // systemd is called after all files are installed and recorded, for the kubelet last
-    const told = events.flatMap((event, i) => {
+    const verbCalls = events.flatMap((event, i) => {
       const verb = event.kind === 'ran' ? /systemctl (.*)$/.exec(event.argv)?.[1] : undefined;
       return verb === undefined ? [] : [{ verb, i }];
     });
-    expect(told.map(({ verb }) => verb)).toEqual([
+    expect(verbCalls.map(({ verb }) => verb)).toEqual([
       'show -p LoadState kubelet.service',
       'stop kubelet.service',
       ...START,
     ]);
     const at = (path: string) => events.findIndex((event) => event.kind === 'renamed' && event.path === path);
-    expect(told[1]?.i).toBeLessThan(events.indexOf(placed[0] ?? (events[0] as never)));
-    expect(told[2]?.i).toBeGreaterThan(at('/var/lib/bootstrap/current'));
+    expect(verbCalls[1]?.i).toBeLessThan(events.indexOf(placed[0] ?? (events[0] as never)));
+    expect(verbCalls[2]?.i).toBeGreaterThan(at('/var/lib/bootstrap/current'));
     expect(at('/var/lib/bootstrap/current')).toBeGreaterThan(at('/var/lib/bootstrap/revisions/1'));
     expect(at('/var/lib/bootstrap/revisions/1')).toBeGreaterThan(events.indexOf(placed.at(-1) ?? (events[0] as never)));
   }, 120_000);

@@ -31,7 +31,7 @@ function merged(body: string, ours: Parameters<typeof mergeOwn>[0] = OURS): stri
 }
 
 /** The errors for the user, or the message with its hint. */
-function told(action: () => unknown): readonly string[] {
+function errorsOf(action: () => unknown): readonly string[] {
   try {
     action();
   } catch (error) {
@@ -117,7 +117,7 @@ describe('a user-supplied cloud-config', () => {
       '/etc/ok',
     ];
     const body = `write_files:\n${paths.map((path) => `- path: ${path}\n`).join('')}`;
-    expect(told(() => merged(body))).toEqual([
+    expect(errorsOf(() => merged(body))).toEqual([
       'own.yaml:3:9: write_files[0].path: /etc/kubernetes/pki/ca.crt: the cluster provides this file; change it in the cluster file, or remove it',
       'own.yaml:4:9: write_files[1].path: /etc/bootstrap/x: only bootstrap may write to /etc/bootstrap; use a different directory',
       'own.yaml:5:9: write_files[2].path: /var/lib/bootstrap: only bootstrap may write to /var/lib/bootstrap; use a different directory',
@@ -127,7 +127,7 @@ describe('a user-supplied cloud-config', () => {
 
   it('cannot have lists of the wrong type, or be for one of several machines', () => {
     const body = 'bootcmd: x\nruncmd: [1, [a, [b]], {a: b}, exit 0]\nwrite_files: [{content: x}, a]\nlaunch-index: 1\n';
-    expect(told(() => merged(body))).toEqual([
+    expect(errorsOf(() => merged(body))).toEqual([
       'own.yaml:2:10: bootcmd: must be a list; remove it if it is empty',
       'own.yaml:3:10: runcmd[0]: must be a command: a text, or a list of words',
       'own.yaml:3:13: runcmd[1]: must be a command: a text, or a list of words',
@@ -139,7 +139,7 @@ describe('a user-supplied cloud-config', () => {
   });
 
   it('cannot write a file in place of a directory of the cluster', () => {
-    expect(told(() => merged('write_files: [{path: /etc/kubernetes}]'))[0]).toContain('cannot be installed');
+    expect(errorsOf(() => merged('write_files: [{path: /etc/kubernetes}]'))[0]).toContain('cannot be installed');
   });
 
   it.each([
@@ -240,10 +240,10 @@ describe('a user-supplied cloud-config', () => {
   });
 
   it('cannot set a different host name', () => {
-    expect(told(() => merged('hostname: cp2'))).toEqual([
+    expect(errorsOf(() => merged('hostname: cp2'))).toEqual([
       'own.yaml:2:11: hostname: is "cp2", but this machine needs "cp1"; remove it',
     ]);
-    expect(told(() => merged('hostname: any\n', {}))).toEqual([]);
+    expect(errorsOf(() => merged('hostname: any\n', {}))).toEqual([]);
   });
 });
 
@@ -278,7 +278,9 @@ describe('a user-supplied file', () => {
   );
 
   it.each(['---', '# mine'])('is rejected with the reason if %j comes before #cloud-config', (line) => {
-    expect(told(() => read(`${line}\n#cloud-config\na: 1\n`))[0]).toContain('unless its first line is #cloud-config');
+    expect(errorsOf(() => read(`${line}\n#cloud-config\na: 1\n`))[0]).toContain(
+      'unless its first line is #cloud-config',
+    );
   });
 
   it.each([
@@ -290,7 +292,7 @@ describe('a user-supplied file', () => {
   );
 
   it('is not read to its end if it is huge', () => {
-    expect(told(() => readOwnBytes('/dev/zero'))[0]).toMatch(/larger than the limit of 4.* MiB; .*download/);
+    expect(errorsOf(() => readOwnBytes('/dev/zero'))[0]).toMatch(/larger than the limit of 4.* MiB; .*download/);
   });
 
   it('is reported as not checked if it refers to other URLs', () => {
@@ -312,7 +314,7 @@ describe('a user-supplied file', () => {
     ['a MIME document', 'Content-Type: multipart/mixed; boundary=x\nMIME-Version: 1.0\n'],
     ['anything else', 'echo hello\n'],
   ])('is rejected if it is %s', (_, content) => {
-    expect(told(() => readOwn('own.yaml', Buffer.from(content)))[0]).toContain(
+    expect(errorsOf(() => readOwn('own.yaml', Buffer.from(content)))[0]).toContain(
       'own.yaml:1: does not begin with #cloud-config, #cloud-boothook, #include-once, ',
     );
   });
@@ -332,6 +334,6 @@ describe('a user-supplied file', () => {
       /alias/,
     ],
   ])('is rejected with the position of the error if it contains %j', (body, message) => {
-    expect(told(() => cloudConfig(body))[0]).toMatch(message);
+    expect(errorsOf(() => cloudConfig(body))[0]).toMatch(message);
   });
 });

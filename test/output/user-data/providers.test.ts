@@ -43,18 +43,18 @@ test('binary data is passed to aws with fileb://, because file:// is read as tex
 });
 
 test('az, which only supports text, is not recommended for binary data', () => {
-  const way = (form: Form) => PROVIDERS.azure.handOver({ file: 'cp1.yaml', form, format: 'cloud-config' });
-  expect(way('plain')).toEqual({ kind: 'tool', command: 'az vm create', options: '--custom-data cp1.yaml' });
-  expect(way('gzip')).toEqual({ kind: 'description', text: expect.stringContaining('filebase64("cp1.yaml")') });
+  const handOver = (form: Form) => PROVIDERS.azure.handOver({ file: 'cp1.yaml', form, format: 'cloud-config' });
+  expect(handOver('plain')).toEqual({ kind: 'tool', command: 'az vm create', options: '--custom-data cp1.yaml' });
+  expect(handOver('gzip')).toEqual({ kind: 'description', text: expect.stringContaining('filebase64("cp1.yaml")') });
 });
 
 test('the encoding is declared if the provider requires it, and only then', () => {
-  const way = (name: ProviderName, form: Form) =>
+  const handOver = (name: ProviderName, form: Form) =>
     variablePart(PROVIDERS[name].handOver({ file: 'f', form, format: 'cloud-config' }));
-  expect(way('gcp', 'plain')).not.toContain('encoding');
-  expect(way('gcp', 'gzip+base64')).toContain('user-data-encoding=base64');
-  expect(way('vsphere', 'plain')).not.toContain('encoding');
-  expect(way('vsphere', 'gzip+base64')).toContain('guestinfo.userdata.encoding=gzip+base64');
+  expect(handOver('gcp', 'plain')).not.toContain('encoding');
+  expect(handOver('gcp', 'gzip+base64')).toContain('user-data-encoding=base64');
+  expect(handOver('vsphere', 'plain')).not.toContain('encoding');
+  expect(handOver('vsphere', 'gzip+base64')).toContain('guestinfo.userdata.encoding=gzip+base64');
 });
 
 test('in vSphere, Ignition reads its config from a separate key', () => {

@@ -122,10 +122,10 @@ test.each([
   ['https://h:99999/?sig=SECRET', '--url: must be a valid URL'],
   ['https://[::g]/', '--url: must be a valid URL'],
 ])('--url %j is rejected', (template, message) => {
-  const said = refusal(() => urlFor(template, 'cp1', NAME));
-  expect(said.startsWith(message), said).toBe(true);
-  expect(said).not.toContain('SECRET');
-  expect(refusal(() => checkUrl(template, ['cp1']))).toBe(said);
+  const errorMessage = refusal(() => urlFor(template, 'cp1', NAME));
+  expect(errorMessage.startsWith(message), errorMessage).toBe(true);
+  expect(errorMessage).not.toContain('SECRET');
+  expect(refusal(() => checkUrl(template, ['cp1']))).toBe(errorMessage);
 });
 
 test('a single URL for several nodes is rejected, and the error lists the nodes', () => {

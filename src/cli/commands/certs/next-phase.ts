@@ -35,6 +35,8 @@ import {
 import { confirm } from '../../rollout/rollout-request.ts';
 import { printCompletely } from '../../streams.ts';
 
+/** The prompts and output of rotations without SSH: each run enters one phase, and the user then delivers the new files. */
+
 type NextPhaseOptions = RotationChoices & { readonly yes?: boolean | undefined };
 
 /** `--next-phase`: one phase of a rotation, for users who deliver `nodes/` themselves. */

@@ -11,7 +11,7 @@ import {
   externalEtcdRows,
 } from '../../../health/certificates/inventory.ts';
 import { type LiveView, liveView } from '../../../health/certificates/live.ts';
-import { CERTIFICATE } from '../../../output/serve/published.ts';
+import { CERTIFICATE } from '../../../output/serve/layout.ts';
 import { day, renewalWindow } from '../../../pki/checks/life.ts';
 import { type LeafEntry, leafName, leafNode } from '../../../pki/inventory.ts';
 import { availablePki, type ListedCertificate, type ListedPki, listPki } from '../../../pki/list.ts';
@@ -34,6 +34,8 @@ import { reportDiagnostics, wrap } from '../../output/format.ts';
 import { withRun } from '../../run.ts';
 import { unlock } from '../../unlock.ts';
 import { workspaceFor } from '../../workspace.ts';
+
+/** Collects the certificates that `certs list` and `certs check` report, and has their shared text helpers. */
 
 export type OverviewOptions = OptionsOf<typeof CERTS_LIST_OPTIONS> & OptionsOf<typeof CERTS_CHECK_OPTIONS>;
 

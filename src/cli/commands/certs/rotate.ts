@@ -46,6 +46,8 @@ import { withRun } from '../../run.ts';
 import { callerOf, workspaceFor } from '../../workspace.ts';
 import { runNextPhase, showDelivery, showPreview } from './next-phase.ts';
 
+/** The commands that rotate the CAs, the service-account key and the encryption key. src/workflows/rotation has the phases. */
+
 export function rotateCa(options: RotationOptions, which?: string): Promise<number> {
   return runRotation(options, chooseAuthorities(which));
 }

@@ -13,6 +13,8 @@ import type { InitOptions } from './init.ts';
 import { readInventory } from './inventory/read.ts';
 import { type AnswerCheck, askForOptions, withPatch } from './prompts.ts';
 
+/** Turns the options of `init`, and the answers to its prompts, into the description of a new cluster. */
+
 /**
  * Resolves aliases, reads the machines, and checks the options that describe a new cluster. Errors then refer to the options instead of a
  * cluster file that does not exist yet.

@@ -13,6 +13,8 @@ import { wrap } from '../../output/format.ts';
 import { ownToolsStep } from '../../output/render-text.ts';
 import { outOption } from '../../output/user-data-advice.ts';
 
+/** The advice at the end of the output of `init`. */
+
 const isNewCluster = ({ draft }: InitResult): boolean =>
   draft.file.kind === 'generated' && draft.origin.kind === 'created';
 

@@ -5,6 +5,8 @@ import { addressProblems, type NewNode, nodeNameProblem, readAddresses } from '.
 import { Interrupted } from '../../output/format.ts';
 import type { InitOptions } from './init.ts';
 
+/** The questions that `init` asks on a terminal. */
+
 /** Validates an answer. Returns the problem, or undefined if the answer is valid. */
 type Check = (value: string) => string | undefined;
 

@@ -18,6 +18,8 @@ import { list, machinesIn, placeData, reportDiagnostics } from '../../output/for
 import { renderedData, renderedLines } from '../../output/render-text.ts';
 import { balancerNote, nextSteps, nodeNames, protectionsNote, settingsToReview } from './next-steps.ts';
 
+/** Prints what `init` has created. */
+
 /** What the file of `--nodes` contains in addition to the machines. */
 type UnusedInventory = readonly NotCarried[] | undefined;
 

@@ -32,6 +32,8 @@ import { resetText } from '../reset.ts';
 import { replacePool } from './replace-pool.ts';
 import { replaceWithUserData } from './replace-with-user-data.ts';
 
+/** `nodes add`, `nodes replace` and `nodes remove`. They edit the cluster file, and apply the edit with `changeFile`. */
+
 type ReplaceOptions = OptionsOf<typeof NODES_REPLACE_OPTIONS>;
 
 type RemoveOptions = OptionsOf<typeof NODES_REMOVE_OPTIONS>;

@@ -29,6 +29,8 @@ import { confirm, consentFor, rejectIfCannotAsk, withRollout } from '../../rollo
 import { withRun } from '../../run.ts';
 import { type OpenedCluster, openCluster } from '../../workspace.ts';
 
+/** The commands for the maintenance of machines: `nodes drain`, `uncordon`, `reboot` and `update`. */
+
 /** `nodes drain`: evicts the pods of nodes whose machines will be shut down. */
 export async function drain(
   options: OptionsOf<typeof NODES_DRAIN_OPTIONS>,

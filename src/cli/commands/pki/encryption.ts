@@ -14,7 +14,8 @@ import { loadChecked } from '../../../directory/load/check-cluster.ts';
 import { USER_DATA } from '../../../directory/own-files.ts';
 import type { Workspace } from '../../../directory/workspace.ts';
 import { wasRendered } from '../../../output/files/nodes-directory.ts';
-import { convertServedFiles, encryptedServedFiles } from '../../../output/serve/published.ts';
+import { encryptedServedFiles } from '../../../output/serve/layout.ts';
+import { convertServedFiles } from '../../../output/serve/published.ts';
 import { identitySource } from '../../../pki/age/identities.ts';
 import { KEPT_RECIPIENTS } from '../../../pki/age/kept-recipients.ts';
 import { decryptKeys, type EncryptedKeys, encryptKeys, openCopies, rekeyKeys } from '../../../pki/age/keys.ts';
@@ -34,6 +35,11 @@ import { reportDiagnostics, wrap } from '../../output/format.ts';
 import { unlocking } from '../../unlock.ts';
 import { withLock, workspaceFor } from '../../workspace.ts';
 import { decryptFiles, encryptedUserFiles, encryptFiles } from './user-files.ts';
+
+/**
+ * The commands that encrypt, rekey and decrypt the secrets of the cluster directory with age. The encryption of Secrets in etcd is a
+ * different feature (`commands/encryption`).
+ */
 
 type EncryptOptions = OptionsOf<typeof RECIPIENT>;
 

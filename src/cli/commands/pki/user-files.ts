@@ -31,6 +31,8 @@ import { processIo } from '../../io.ts';
 import { unlock } from '../../unlock.ts';
 import { withLock, workspaceFor } from '../../workspace.ts';
 
+/** Encrypts and decrypts single files of the user, for the same recipients as the keys in `pki/`. */
+
 /** `pki encrypt FILE…`: replaces files of the user by files that are encrypted like the keys. */
 export async function encryptFiles(options: OptionsOf<typeof RECIPIENT>, names: readonly string[]): Promise<number> {
   const { io, workspace, paths } = await unlockAndResolve(options, names);

@@ -9,6 +9,8 @@ import type { PODS_ADD_OPTIONS } from '../../definitions/pods.ts';
 import { MAX_INPUT_BYTES, readStdin } from '../../io.ts';
 import { type ChangeOptions, changeFile } from '../../rollout/change-file.ts';
 
+/** `pods add`, `remove`, `start` and `stop`: the commands that change the user's static pods in the cluster file. */
+
 type AddOptions = OptionsOf<typeof PODS_ADD_OPTIONS>;
 
 export const add = (options: AddOptions, file = ''): Promise<number> =>

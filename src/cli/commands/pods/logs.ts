@@ -8,6 +8,8 @@ import { type Io, processIo } from '../../io.ts';
 import { withRun } from '../../run.ts';
 import { openPods } from './list.ts';
 
+/** `pods logs`: prints the logs of a static pod from the nodes that run it. */
+
 export type PodsLogsOptions = OptionsOf<typeof PODS_LOGS_OPTIONS>;
 
 export async function logs(options: PodsLogsOptions, name: string): Promise<number> {

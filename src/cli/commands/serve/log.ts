@@ -5,6 +5,8 @@ import type { Served } from '../../../output/serve/server.ts';
 import { pause } from '../../../util/concurrency.ts';
 import { systemErrorCode, systemErrorReason } from '../../../util/errors.ts';
 
+/** The access log of `bootstrap serve`. */
+
 /** Maximum number of characters that wait to be written; further lines are dropped. */
 const MAX_BUFFERED = 4 * 1024 * 1024;
 /** Milliseconds until the next attempt if a pipe is full. */

@@ -2,10 +2,11 @@ import { statSync } from 'node:fs';
 import { createServer } from 'node:http';
 import { dirname, resolve } from 'node:path';
 import { formatHostPort, type HostPort, parseEndpoint } from '../../../kubernetes/values/addresses.ts';
+import { encryptedServedFiles, INDEX, publishedIndex } from '../../../output/serve/layout.ts';
 import { type ServeMetrics, serveMetrics } from '../../../output/serve/metrics.ts';
-import { encryptedServedFiles, INDEX, publishedIndex } from '../../../output/serve/published.ts';
-import { answer, listen, type PodServer, type ServeState, startServer } from '../../../output/serve/server.ts';
-import { type DirectoryWatcher, loadTls, watchServeDirectory } from '../../../output/serve/snapshot.ts';
+import { answer, listen, type PodServer, startServer } from '../../../output/serve/server.ts';
+import { loadTls } from '../../../output/serve/snapshot.ts';
+import { type DirectoryWatcher, type ServeState, watchServeDirectory } from '../../../output/serve/watch.ts';
 import { openCopies } from '../../../pki/age/keys.ts';
 import { suggest } from '../../../util/advice.ts';
 import { BootstrapError } from '../../../util/errors.ts';
@@ -52,8 +53,8 @@ async function serveUntilStopped(options: ServeOptions, io: Io): Promise<number>
   let server: PodServer | undefined;
   const watcher = watchServeDirectory(dir, (state) => {
     reportState(io, dir, state);
-    // `whole`: the directory was read completely; its certificate may have been renewed
-    if (state.kind === 'whole') server?.use(state.snapshot.tls);
+    // the certificate may have been renewed
+    if (state.kind === 'consistent') server?.use(state.snapshot.tls);
   });
   // the key may be renewed at any time: decrypt it every second, so that it is ready when the directory is read again
   const keyTimer = setInterval(() => void openKey().catch(() => {}), 1000).unref();
@@ -76,7 +77,7 @@ async function serveUntilStopped(options: ServeOptions, io: Io): Promise<number>
       },
     });
 
-    const tls = watcher.last()?.tls ?? loadTls(dir);
+    const tls = watcher.lastSnapshot()?.tls ?? loadTls(dir);
     if (tls) server.use(tls);
     const closeMetrics = metricsPlace && (await serveMetricsAt(io, metricsPlace, metrics, watcher, server));
     // install the signal handlers before announcing the server: until then, SIGHUP would terminate the process
@@ -97,7 +98,7 @@ async function serveUntilStopped(options: ServeOptions, io: Io): Promise<number>
 }
 
 function reportState(io: Io, dir: string, state: ServeState): void {
-  if (state.kind === 'doubt') {
+  if (state.kind === 'inconsistent') {
     io.warn(`responding with 503: ${dir}: ${state.why}`);
     return;
   }
@@ -135,9 +136,9 @@ async function serveMetricsAt(
 }
 
 /** Resolves at SIGTERM or SIGINT. SIGHUP checks for new files immediately. */
-function untilStopped({ look }: DirectoryWatcher): Promise<void> {
+function untilStopped({ checkNow }: DirectoryWatcher): Promise<void> {
   return new Promise((stopped) => {
-    process.on('SIGHUP', look);
+    process.on('SIGHUP', checkNow);
     for (const signal of ['SIGTERM', 'SIGINT'] as const) {
       process.once(signal, () => {
         process.once(signal, () => process.exit(1));

@@ -1,6 +1,8 @@
 import { join } from 'node:path';
 import { systemdWord } from '../../../render/machine/systemd-word.ts';
 
+/** The systemd unit that `serve --unit` prints. */
+
 interface UnitInput {
   /** Program with an absolute path, and its arguments. */
   readonly argv: readonly [string, ...string[]];

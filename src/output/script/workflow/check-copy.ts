@@ -32,6 +32,11 @@ import type { InstalledFiles } from './reports.ts';
 import { type DeliverySource, readList } from './source.ts';
 import { invalidCertificateRejections, isOldMember, oldQuorumRejections } from './unusable.ts';
 
+/**
+ * The safety checks before a delivery script changes any node. They compare the rendered files with the nodes' reports, and with the API
+ * if it responds.
+ */
+
 export interface CopyRequest {
   readonly workspace: Workspace;
   readonly source: DeliverySource;
@@ -58,10 +63,11 @@ export async function checkCopy(run: Run, request: CopyRequest): Promise<void> {
   const nodes = compareNodes(request, reports);
   const trust = readClusterTrust(openPlainStore(workspace.dir));
   const hasControlPlane = nodes.some(({ wanted }) => wanted.processes.size);
-  const answer = hasControlPlane ? await askApi(run, request, store, trust) : undefined;
+  const answer = hasControlPlane ? await queryApi(run, request, store, trust) : undefined;
   const api = answer instanceof ProbeError ? undefined : answer;
   rejectMissingReports(nodes, api);
 
+  // only pods from the API have UIDs with dashes, so they show that the cluster has run
   const pods = [...reports.values()].flatMap((each) => each.pods);
   const comparison: FileComparison = {
     nodes,
@@ -129,7 +135,7 @@ function listMembers(nodes: readonly ComparedNode[], api: ApiFacts | undefined):
  * Returns the error if the API cannot be used, as before an installation or with expired certificates.
  * @throws BootstrapError `refused` if it runs with a CA that the directory does not know
  */
-async function askApi(
+async function queryApi(
   { signal }: Run,
   request: CopyRequest,
   store: PkiStore,

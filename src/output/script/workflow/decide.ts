@@ -40,9 +40,16 @@ import {
   wasRequested,
 } from './observe.ts';
 import { type NodeReport, type Progress, parseReports } from './reports.ts';
-import { awaitRollback, command, library, probeWords, type Steps, scriptOf, updateSteps, verb } from './scripts.ts';
+import { command, library, probeWords, type Steps, scriptOf, verb } from './scripts.ts';
 import { readFileSet, readList } from './source.ts';
 import { rejectStaleFiles } from './stale-files.ts';
+import { awaitRollback, updateSteps } from './update-steps.ts';
+
+/**
+ * The entry point for the delivery script (templates/delivery), which only transports files and commands. A delivery proceeds in turns:
+ * the script passes the nodes' reports to `bootstrap plan --before-copy`, gets shell code for each node, runs it, and collects new
+ * reports. `bootstrap` is started again for each turn, so its state (`Progress`) travels in the scripts and reports.
+ */
 
 export interface DeliveryRequest extends Omit<CopyRequest, 'reports'> {
   /** `begin [PROCESS_ID [TIMEOUT]]`, or the reports that the scripts of the previous decision have printed. */
@@ -99,16 +106,18 @@ export async function decide(run: Run, request: DeliveryRequest) {
   return { library: library(workspace.packageDir), scripts: new Map(scripts), turn: withInbox, asked, result };
 }
 
+/** The progress of a delivery that has no reports yet. */
 function begin({ workspace, source, chosen, input, timesFor }: DeliveryRequest): Progress {
   const [word, pid = '0', timeout] = input.trim().split(' ');
   if (word !== 'begin') rejectUnreadable(chosen);
 
+  // called only to reject an invalid timeout
   timesFor(timeout);
   rejectStaleFiles(workspace, source, chosen);
   return { token: thisHolder(Number(pid)).token, timeout, updated: [] };
 }
 
-/** As `apply` would install them. */
+/** The rendered files of a node, adjusted to its current state as `apply` would adjust them. */
 function desiredFiles({ source }: DeliveryRequest, node: string, report: NodeReport | undefined): NodeFiles {
   const installed = [...(report?.facts.files ?? [])].map(([path, { mode }]) => ({ path, mode }));
   const fileSet = keepOpen(readFileSet(source, node), openFilesIn(installed));
@@ -140,6 +149,7 @@ async function decideTurn(run: Run, request: DeliveryRequest, observed: Observed
   const { workspace, source, chosen, timesFor } = request;
   const { fileSets, reports, controlPlane, progress } = observed;
   rejectStaleFiles(workspace, source, chosen);
+
   const needed = chosen.filter((name) => (progress.asked ?? chosen).includes(name) && !progress.updated.includes(name));
   const missing = needed.filter((name) => !reports.has(name));
   const reported = fileSets.flatMap((fileSet) => {
@@ -167,16 +177,20 @@ async function decideTurn(run: Run, request: DeliveryRequest, observed: Observed
   const { turn, due } = await nextTurn({ ...observed, nodes, chosen, trust, times: timesFor(progress.timeout) }, check);
 
   const isWorker = (name: string) => !controlPlane.includes(name);
-  const isForMembers = !due.every(isWorker);
+  const isControlPlaneDue = !due.every(isWorker);
   const pending = [...due, ...(progress.pending ?? []).filter((name) => !reports.has(name))].filter(isWorker);
   const decided = { ...progress, pending, isChecked: true, wasIncomplete: false };
-  // the quorum is checked with reports that have not waited for those of workers, and the last turn needs all reports
-  const mustAskAgain = isForMembers ? [...reports.keys()].some(isWorker) : !due.length && progress.asked;
+  // Some turns first need another round of reports. A quorum check needs fresh ones, which have not waited for those of workers.
+  // The last turn needs those of all nodes.
+  const mustAskAgain = isControlPlaneDue ? [...reports.keys()].some(isWorker) : !due.length && progress.asked;
   const outcome = mustAskAgain ? {} : await describeTurn(run, request, { ...observed, progress: decided }, turn);
 
+  // choose who reports next: the control plane and the next batch of workers, or all nodes
   const next = outcome.progress ?? decided;
-  const workers = isForMembers ? [] : pending.filter((name) => !next.updated.includes(name)).slice(0, WORKERS_AT_ONCE);
-  const asksAll = !chosen.some(isWorker) || (!isForMembers && !workers.length);
+  const workers = isControlPlaneDue
+    ? []
+    : pending.filter((name) => !next.updated.includes(name)).slice(0, WORKERS_AT_ONCE);
+  const asksAll = !chosen.some(isWorker) || (!isControlPlaneDue && !workers.length);
   return { ...outcome, progress: { ...next, asked: asksAll ? undefined : [...controlPlane, ...workers] } };
 }
 
@@ -200,6 +214,7 @@ function isComplete({ locked, controlPlane, progress }: Observed, fileSet: NodeF
   return lock?.token === progress.token && hasResponses;
 }
 
+/** Converts a decision of `nextTurn` to the steps of the nodes, and to the progress after them. */
 async function describeTurn(run: Run, request: DeliveryRequest, observed: Observed, turn: Turn): Promise<Outcome> {
   const { reports } = observed;
   const progress = { ...observed.progress, waitingSince: undefined };
@@ -243,7 +258,7 @@ async function describeTurn(run: Run, request: DeliveryRequest, observed: Observ
     }
     case 'done': {
       const chosen = observed.fileSets.filter(({ node }) => request.chosen.includes(node));
-      const last = chosen.flatMap((fileSet) => tidyUp(fileSet, reports.get(fileSet.node)));
+      const last = chosen.flatMap((fileSet) => deleteUntrustedRevisions(fileSet, reports.get(fileSet.node)));
       await recordCertificates(run, request.workspace, reports);
       return { progress, turn: last, result: resultText(observed) };
     }
@@ -310,7 +325,7 @@ function resultText({ reports, controlPlane, progress: { updated, hasCleanedUp }
 }
 
 /** Deletes the revisions with a removed CA or key. */
-function tidyUp(fileSet: NodeFiles, report: NodeReport | undefined): readonly NodeTurn[] {
+function deleteUntrustedRevisions(fileSet: NodeFiles, report: NodeReport | undefined): readonly NodeTurn[] {
   if (!report) return [];
   const { facts, contents } = report;
   const read = readerOf(fileSet);
@@ -325,6 +340,7 @@ function tidyUp(fileSet: NodeFiles, report: NodeReport | undefined): readonly No
   return untrusted.size ? [{ node: fileSet.node, summary, steps: { activate: [verb('forget', ...untrusted)] } }] : [];
 }
 
+/** Records in `pki/` which nodes now have their renewed certificates. */
 async function recordCertificates(
   run: Run,
   workspace: Workspace,

@@ -31,9 +31,12 @@ import { BootstrapError } from '../../../util/errors.ts';
 import { listed } from '../../../util/text.ts';
 import { reportedObserver } from './observe.ts';
 import type { NodeReport, Progress } from './reports.ts';
-import type { Update } from './scripts.ts';
+import type { Update } from './update-steps.ts';
 
-/** Decides what a delivery does next, with the rules of `apply`. */
+/**
+ * Chooses the next turn of a delivery script, with the rules of `apply`: update some nodes, take an etcd snapshot, end an unconfirmed
+ * revision, wait, or finish. decide.ts calls this with the nodes' reports, and turns the result into shell code.
+ */
 
 export interface Delivery {
   /** The nodes that have reported. */

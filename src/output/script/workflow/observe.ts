@@ -22,7 +22,10 @@ import { readerOf } from '../../../rules/settings.ts';
 import { below, textAt } from '../../../util/json.ts';
 import type { NodeReport } from './reports.ts';
 
-/** Lets the planning of `apply` observe nodes through their reports. */
+/**
+ * With a delivery script, `bootstrap` has no connection to the nodes. Each node instead sends HTTP requests (probes) to its own components,
+ * and returns the responses in its report. This file lists these probes, and presents the reports to the planning code of `apply`.
+ */
 
 /** A request that a node sends itself (templates/node/parts/health.sh). */
 export interface Probe {
@@ -117,6 +120,7 @@ function responseTo({ records }: NodeReport, url: string): HttpAnswer | ProbeErr
   const lines = Buffer.from(data, 'base64').toString().split('\n');
   if (exitStatus === '0') return { status: Number(lines.pop()), text: lines.join('\n') };
 
+  // the exit statuses are those of curl
   if (exitStatus === '7') return new ProbeError(url, 'refused', 'connection refused');
   return new ProbeError(url, exitStatus === '28' ? 'timeout' : 'broken', lines[0] || 'it was not checked');
 }
@@ -126,7 +130,7 @@ export function hasPassed(report: NodeReport, url: string | undefined): boolean 
   return !(response instanceof ProbeError) && response.status === 200;
 }
 
-/** Has only what the planning uses: its agent can read, and only what the report contains. */
+/** A stand-in for a connected node, with only the fields that planning uses. Its agent answers from the report, and cannot change anything. */
 export function reportedNode(fileSet: NodeFiles, report: NodeReport): ManagedNode {
   const { node: name } = fileSet;
   const agent: Partial<ManagedNode['agent']> = {
@@ -140,7 +144,10 @@ export function reportedNode(fileSet: NodeFiles, report: NodeReport): ManagedNod
   return { name, nodeName: name.toLowerCase(), fileSet, digest: nodeFilesDigest(fileSet), agent, node } as ManagedNode;
 }
 
-/** @param names all control-plane nodes */
+/**
+ * Derives the state of etcd and the API servers from the reports. Call `learn` with the manifests of each node before `cluster`.
+ * @param names all control-plane nodes
+ */
 export function reportedObserver(
   reports: ReadonlyMap<string, NodeReport>,
   names: readonly string[],
@@ -148,7 +155,8 @@ export function reportedObserver(
 ) {
   const learnt = new Map<string, { readonly node: ManagedNode; readonly manifests: readonly ManifestText[] }>();
   const isApiReady = (name: string) => {
-    const [report, { node, manifests } = {}] = [reports.get(name), learnt.get(name)];
+    const report = reports.get(name);
+    const { node, manifests } = learnt.get(name) ?? {};
     const probe = node && healthProbes(node.fileSet, manifests).find((each) => each.component === 'kube-apiserver');
     return report !== undefined && hasPassed(report, probe?.url);
   };

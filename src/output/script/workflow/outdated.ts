@@ -35,6 +35,11 @@ import type { InstalledFiles } from './reports.ts';
 import type { DeliverySource } from './source.ts';
 import { renderedCertificates } from './stale-files.ts';
 
+/**
+ * Checks that a delivery script does not copy from a cluster directory that is older than the cluster, such as a checkout from before a
+ * rotation or renewal.
+ */
+
 /** Rejects a directory that predates a change of the CAs, the keys or the control-plane nodes. */
 export function outdatedTrustRejections(
   source: DeliverySource,

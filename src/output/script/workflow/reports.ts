@@ -7,6 +7,8 @@ import { ADMIN_KUBECONFIG } from '../../../render/node-files.ts';
 import { type NodeSettings, readSettings } from '../../../rules/settings.ts';
 import type { Json } from '../../../util/json.ts';
 
+/** Parses the reports in which nodes describe their state to the delivery script. See decide.ts for the turns of a delivery. */
+
 /** The files and the state of a node that the checks before a delivery need. */
 export interface InstalledFiles {
   readonly settings: NodeSettings;
@@ -22,21 +24,21 @@ export interface InstalledFiles {
 
 /** What `bootstrap` remembers during a delivery. It is part of the script of each node, whose report returns it. */
 export interface Progress {
-  /** Of the locks. */
+  /** Identifies this delivery as the holder of the nodes' locks. */
   readonly token: string;
   readonly timeout?: string | undefined;
-  /** The nodes that have had their turn. */
+  /** The nodes that are already updated. */
   readonly updated: readonly string[];
-  /** The workers that still need theirs. */
+  /** The workers that still need their update. */
   readonly pending?: readonly string[];
   /** The nodes that report next. Default: all. */
   readonly asked?: readonly string[] | undefined;
-  /** It has ended a revision of an earlier run. */
+  /** This delivery has rolled back or kept an unconfirmed revision of an earlier run. */
   readonly hasCleanedUp?: boolean;
   /** The warnings were shown. */
   readonly isChecked?: boolean;
   readonly hasSnapshot?: boolean;
-  /** The last report has allowed no decision. */
+  /** The last reports lacked something that the decision needs. */
   readonly wasIncomplete?: boolean;
   /** Since when the next node has waited for the rest of the cluster, in milliseconds since 1970. */
   readonly waitingSince?: number | undefined;
@@ -60,6 +62,7 @@ export interface NodeReport extends InstalledFiles {
 export async function parseReports(text: string): Promise<ReadonlyMap<string, NodeReport>> {
   const reports = new Map<string, NodeReport>();
   for (const part of text.replaceAll('\r', '').split(/^(?=report )/m)) {
+    // each line is the name of a section, a space, and its content
     const sections = new Map(part.split('\n').map((line) => [line.split(' ', 1)[0], line.replace(/^\S* ?/, '')]));
     const read = (name: string) => Buffer.from(sections.get(name) ?? '', 'base64');
     if (sections.has('end') && String(read('facts')).endsWith('\nend\n'))
@@ -85,13 +88,16 @@ async function reportOf(read: (section: string) => Buffer): Promise<NodeReport> 
     kubeletIdentity: String(read('identity')),
     modifiedAt: (path) => 1000 * Number.parseInt(times.find((line) => line.endsWith(`\t.${path}`)) ?? '0', 10),
     pods: String(read('pods')).match(/^[\w-]+$/gm) ?? [],
-    disks: summaryOf(String(read('disks'))),
+    disks: diskSummary(String(read('disks'))),
     records: recordsIn(`${read('processes')}${read('responses')}`),
   };
 }
 
-/** @param text a line of `stat -f` for the kubelet's directory, and one for containerd's */
-function summaryOf(text: string): Json {
+/**
+ * Converts disk usage to the form of the kubelet's `/stats/summary`.
+ * @param text a line of `stat -f` for the kubelet's directory, and one for containerd's
+ */
+function diskSummary(text: string): Json {
   const [fs = {}, imageFs = {}] = text.split('\n').map((line) => {
     const [available = 0, blocks = 0, size = 0, inodesFree = 0, inodes = 0] = line.split(' ').map(Number);
     return { availableBytes: available * size, capacityBytes: blocks * size, inodesFree, inodes };

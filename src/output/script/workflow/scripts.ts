@@ -1,48 +1,19 @@
 import { join } from 'node:path';
-import { desiredPods, kubeletConfigIn } from '../../../health/pods/desired.ts';
-import { PATHS } from '../../../kubernetes/api/objects.ts';
-import type { ActivateOptions } from '../../../machines/agent.ts';
 import { readNodeScript } from '../../../machines/node-script.ts';
-import { activationOptions } from '../../../machines/open-agent.ts';
 import type { NodeFiles } from '../../../node-files/node-files.ts';
-import { revisionIndex } from '../../../node-files/revision-index.ts';
-import { POD_COMPONENTS } from '../../../render/layout.ts';
-import { parsePodName } from '../../../render/static-pods/static-pod.ts';
-import { startingPods } from '../../../rollout/plan/has-changes.ts';
 import { stateFilesOf } from '../../../rollout/plan/kubelet-state.ts';
-import { listReplacedPods } from '../../../rollout/plan/pod-restarts.ts';
-import { ROLLBACK_TIMEOUT_SECONDS } from '../../../rollout/roll-back-node.ts';
-import { changesRuntime, startingImages } from '../../../rollout/runtime.ts';
-import {
-  buildJournalOptions,
-  getShutdownDelaySeconds,
-  hasActivationStarted,
-  listRestartScopes,
-  MIN_READY_MS,
-  type RevisionStep,
-} from '../../../rollout/step.ts';
 import { comparedPaths, readerOf } from '../../../rules/settings.ts';
-import { suggest } from '../../../util/advice.ts';
 import { readAsset } from '../../../util/assets.ts';
-import { textAt } from '../../../util/json.ts';
-import { thisUser } from '../../../util/lock.ts';
 import { posixQuoted } from '../../../util/posix-quote.ts';
 import { listed } from '../../../util/text.ts';
 import { FACTOR_VARIABLE, timeoutFactor } from '../../../util/timeouts.ts';
-import {
-  apiUrl,
-  etcdDataDirIn,
-  hasPassed,
-  healthProbes,
-  installedManifests,
-  kubeletPodsUrl,
-  leaseUrl,
-  type Probe,
-  reportProbes,
-} from './observe.ts';
+import { etcdDataDirIn, type Probe, reportProbes } from './observe.ts';
 import type { NodeReport, Progress } from './reports.ts';
 
-/** Writes what `bootstrap` has decided as shell code for templates/delivery/steps.sh. */
+/**
+ * Writes the shell code that the delivery script runs on a node in one turn: variables, and a function for each step.
+ * templates/delivery/steps.sh uses them. The commands of an update come from update-steps.ts.
+ */
 
 /** The commands of each step. A step ends at the first one that fails. `roll_back` follows a failure of `activate` or `await_health`. */
 export type Steps = Partial<
@@ -52,6 +23,7 @@ export type Steps = Partial<
   >
 >;
 
+/** A shell command with each word quoted. */
 export const command = (...words: readonly (string | number)[]): string => words.map(String).map(posixQuoted).join(' ');
 
 /** Runs a verb of node.sh that needs the lock. */
@@ -72,7 +44,10 @@ export const library = (packageDir: string): string =>
 /** Seconds before the next report, while a node waits for the rest of the cluster. */
 const PAUSE_SECONDS = 2;
 
-/** @param earlier the nodes that were updated in earlier turns */
+/**
+ * The script of one node for this turn.
+ * @param earlier the nodes that were updated in earlier turns
+ */
 export function scriptOf(
   fileSet: NodeFiles,
   report: NodeReport | undefined,
@@ -118,120 +93,3 @@ function defineStep(name: string, commands: readonly string[], canRollBack: bool
 }
 
 export const probeWords = ({ client, url, body = '' }: Probe): string => `${client} ${url} ${body}`.trimEnd();
-
-const responseCheck = (probe: Probe): string => `${probe.component} response ${probeWords(probe)}`;
-
-/** The update of a node to its desired files. */
-export interface Update extends Pick<RevisionStep, 'node' | 'plan' | 'hasBefore' | 'findGuards'> {
-  readonly report: NodeReport;
-  readonly readySeconds: number;
-  /** 0 if the node must not roll back. */
-  readonly confirmSeconds: number;
-  /** Why the rollback of a revision that an earlier run has activated would endanger the cluster now. */
-  readonly rollBackRisks?: readonly string[];
-  /** `none` if the node cannot become healthy yet; `as-before` if what has failed before may still fail. */
-  readonly checks: 'all' | 'as-before' | 'none';
-}
-
-/** The steps of `buildRevisionActions`, as verbs of node.sh. */
-export async function updateSteps(packageDir: string, update: Update): Promise<Steps> {
-  const { node, plan } = update;
-  const delay = getShutdownDelaySeconds(update);
-  const confirmSeconds = update.confirmSeconds && update.confirmSeconds + delay;
-  const revision = hasActivationStarted(plan) ? String(plan.unfinished?.revision) : '"$(newest)"';
-  const endpoint = textAt(kubeletConfigIn(node.fileSet), 'containerRuntimeEndpoint');
-  // `renew-kubelet` restarts the kubelet too
-  const kubelet = plan.givesUpIdentity && plan.kubelet === 'restart' ? 'none' : plan.kubelet;
-  const options = { kubelet, confirmSeconds, ...(await buildJournalOptions(update)) };
-  const activate = (more: Partial<ActivateOptions>) =>
-    `${verb('activate')} ${revision} ${command(...activationOptions({ ...options, ...more }))} >/dev/null`;
-
-  const index = revisionIndex(node.fileSet, readNodeScript(packageDir).complete);
-  const images = startingImages(update);
-  // an image that is missing here may still be pulled by the kubelet, with its own credentials
-  const pull = images.length
-    ? [`printf '%s\\n' ${command(...images)} | ${command('node', 'pull', endpoint)} >/dev/null || :`]
-    : [];
-  const runtime = changesRuntime(update) ? [activate({ onlyRuntime: true }), command('check_runtime', endpoint)] : [];
-  const later = listRestartScopes(update).length > 1;
-
-  const awaitHealth = (seconds: number, withKubelet: boolean) => {
-    const { checks, stableSeconds } = healthChecks(update, withKubelet);
-    return verb('await-health', node.nodeName, Math.ceil(seconds), stableSeconds, ...checks);
-  };
-  // the old kubelet may be the reason why the new pods are not ready in time
-  const podsFirst = later ? [`may_time_out ${awaitHealth(update.readySeconds / 2, false)}`, activate({})] : [];
-
-  return {
-    stage: hasActivationStarted(plan) ? [] : [command('stage_revision', index, node.digest, thisUser())],
-    activate: [...runtime, ...pull, activate({ later }), ...(plan.givesUpIdentity ? [verb('renew-kubelet')] : [])],
-    await_health: update.checks === 'none' ? [] : [...podsFirst, awaitHealth(update.readySeconds, true)],
-    commit: [`${verb('commit')} ${revision}`],
-    roll_back: rollBackSteps(update, revision),
-  };
-}
-
-export const awaitRollback = (nodeName: string, probes: readonly Probe[]): string =>
-  verb('await-health', nodeName, ROLLBACK_TIMEOUT_SECONDS, 0, ...probes.map(responseCheck));
-
-function rollBackSteps(update: Update, revision: string): readonly string[] {
-  const { node, plan } = update;
-  const hint = plan.recorded
-    ? `its settings have not changed: ${suggest('bootstrap status')} shows what is wrong with ${node.name}`
-    : `correct cluster.yaml, run ${suggest('bootstrap render')}, and deliver again`;
-  const blame = `blame ${revision}`;
-  const [blocker] = update.confirmSeconds ? (update.rollBackRisks ?? []) : ['it has no working revision to return to'];
-  if (blocker)
-    return [blame, command('echo', `${node.name} was not rolled back, because ${blocker}`), command('advise', hint)];
-
-  const previous = plan.currentRevision ? `revision ${plan.currentRevision}` : 'its previous files';
-  const isHealthy = awaitRollback(node.nodeName, passedBefore(update, installedManifests(update.report)));
-  return [blame, `undo ${revision} ${command(previous, hint)} ${isHealthy}`];
-}
-
-const passedBefore = ({ node, report }: Update, manifests?: ReturnType<typeof installedManifests>) =>
-  healthProbes(node.fileSet, manifests).filter(({ url }) => hasPassed(report, url));
-
-const COMPONENTS: readonly string[] = POD_COMPONENTS;
-
-/** The arguments of `await-health`. */
-function healthChecks(update: Update, withKubelet: boolean) {
-  const { node, plan, report } = update;
-  const { fileSet } = node;
-  const hasCurl = !report.records('no-curl').length;
-  const probes = update.checks === 'all' && hasCurl ? healthProbes(fileSet) : passedBefore(update);
-  const restartsKubelet = withKubelet && (plan.kubelet !== 'none' || plan.unfinished !== undefined);
-
-  // a worker that could not use the API before may wait for a load balancer, or for its control plane
-  const lease = leaseUrl(fileSet);
-  const hadApi = [lease, leaseUrl(fileSet, report)].some((url) => hasPassed(report, url));
-  const hasApi = hadApi || probes.some(({ component }) => component === 'kube-apiserver');
-  // the plan does not list what an earlier run has activated
-  const started = desiredPods(fileSet).filter(
-    ({ component }) => plan.unfinished !== undefined || startingPods(plan).includes(component),
-  );
-  const runsAsBefore = (pod: string) =>
-    plan.pods.some((each) => each.pod === pod && each.kind === 'restart') && !listReplacedPods(plan).includes(pod);
-
-  // before the RBAC bindings exist, a kubelet denies the request, and caches that denial (see `mirrorPods`)
-  const kubeletPods = update.hasBefore ? kubeletPodsUrl(fileSet) : undefined;
-  const whenStarted = kubeletPods ? `started ${kubeletPods}` : 'started';
-  const ofPods = started.flatMap(({ component, name: fullName, digest = '-' }) => {
-    const { namespace, name } = parsePodName(fullName);
-    // the mirror pods of these two kinds can show that they are ready a minute late
-    const isChecked = COMPONENTS.includes(component) || component === 'kube-vip';
-    // in a new cluster, other pods may wait for the pod network
-    if (!isChecked && !update.hasBefore) return [];
-    const url = hasApi && apiUrl(fileSet, PATHS.pods.named(namespace, name));
-    const state = namespace === 'kube-system' ? 'ready' : 'optional';
-    const mirror = url ? [`${component} mirror ${url} ${digest} ${isChecked ? whenStarted : state}`] : [];
-    return component === 'kube-vip' ? [...mirror, 'kube-vip process kube-vip'] : mirror;
-  });
-
-  const mayCrashLater = started.some(({ component }) => !COMPONENTS.includes(component) && !runsAsBefore(component));
-  const heartbeat = restartsKubelet && hadApi ? [`kubelet heartbeat ${lease}`] : [];
-  return {
-    checks: [...(withKubelet ? ['kubelet service'] : []), ...probes.map(responseCheck), ...ofPods, ...heartbeat],
-    stableSeconds: restartsKubelet || mayCrashLater ? MIN_READY_MS / 1000 : 0,
-  };
-}

@@ -6,8 +6,11 @@ import { suggest } from '../../../util/advice.ts';
 import { BootstrapError } from '../../../util/errors.ts';
 import { shellQuoted } from '../../../util/posix-quote.ts';
 import { sha256 } from '../../../util/sha256.ts';
-import { DELIVERY, recordedDigests, renderedFile } from '../../files/nodes-directory.ts';
+import { DELIVERY, renderedFile } from '../../files/nodes-directory.ts';
+import { recordedDigests } from '../../files/rendered-index.ts';
 import { CONTROL_PLANE_LIST } from '../files.ts';
+
+/** Reads the rendered files that a delivery script copies to the nodes, and their lists in `.delivery/`. */
 
 /** The files that a script delivers: those of `nodes/` or `render --out`, or with encrypted keys, in memory. */
 export interface DeliverySource {

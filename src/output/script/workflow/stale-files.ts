@@ -16,9 +16,12 @@ import { suggest } from '../../../util/advice.ts';
 import { nothingChanged } from '../../../util/changed.ts';
 import { BootstrapError } from '../../../util/errors.ts';
 import { listed } from '../../../util/text.ts';
-import { DELIVERY, digestOfRendered } from '../../files/nodes-directory.ts';
+import { DELIVERY } from '../../files/nodes-directory.ts';
+import { digestOfRendered } from '../../files/rendered-index.ts';
 import { COPY_OF, generationsIn } from '../files.ts';
 import { type DeliverySource, readFileSet } from './source.ts';
+
+/** Checks that the files of a delivery script match the cluster directory. outdated.ts compares them with the running cluster instead. */
 
 /**
  * Rejects files that were not rendered from the present `pki/`: it was pulled or restored afterwards, a command was killed, or a file was

@@ -11,7 +11,10 @@ import type { InstalledFiles } from './reports.ts';
 import type { DeliverySource } from './source.ts';
 import { renderedCertificates } from './stale-files.ts';
 
-/** Checks that a node can use its certificates after a delivery. */
+/**
+ * Checks of the delivery script that a node can use its certificates afterwards. An old member is an etcd member whose certificates are
+ * from before a rotation of its CA, for example because its machine was reverted to a disk snapshot.
+ */
 
 const heldInSource = (source: DeliverySource, node: string): readonly Held[] =>
   heldInFiles((path) => renderedCertificates(path, source.read(node, path)));

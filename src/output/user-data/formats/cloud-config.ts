@@ -10,6 +10,8 @@ import { sha256 } from '../../../util/sha256.ts';
 import { emitYaml, flowValue, quotedScalar } from '../../../util/yaml-emit.ts';
 import { FIRST_BOOT_DIR, type FirstBootFile, INSTALL } from '../first-boot.ts';
 
+/** Writes user-data for cloud-init: the cloud-config, and the files of a NoCloud image for machines without a cloud. */
+
 /**
  * A `bootcmd` that resumes an interrupted first boot. cloud-init marks packages and commands as done before it runs them
  * (cloudinit/helpers.py, Runners.run), so after a power failure they would never run again. `bootcmd` runs at every boot.

@@ -2,6 +2,8 @@ import { BootstrapError } from '../../../util/errors.ts';
 import type { CloudProvider, Form } from '../providers.ts';
 import { compressFully } from './gzip.ts';
 
+/** The last step for a user-data document: compression, and its size as the provider counts it. */
+
 /** A document in the form in which it is passed to the provider. */
 export interface Encoded {
   readonly content: Buffer;
@@ -48,13 +50,13 @@ function compressedForm({ gzip }: CloudProvider, format: Format): Form | undefin
 }
 
 function encodeAs(document: Buffer, form: Form, provider: CloudProvider, format: Format): Encoded {
-  const whole = encodeParts([document], form, provider, format);
+  const unsplit = encodeParts([document], form, provider, format);
   const payload = format === 'cloud-config' && form !== 'plain' ? document.lastIndexOf(GZIP_IN_BASE64) : -1;
-  if (fits(whole, provider) || payload < 0) return whole;
+  if (fits(unsplit, provider) || payload < 0) return unsplit;
 
   // text and base64 compress better apart. cloud-init reads all members of a gzip file (RFC 1952, section 2.2)
   const split = encodeParts([document.subarray(0, payload), document.subarray(payload)], form, provider, format);
-  return split.counted < whole.counted ? split : whole;
+  return split.counted < unsplit.counted ? split : unsplit;
 }
 
 /** How the packed payload starts. */

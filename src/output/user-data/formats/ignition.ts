@@ -22,6 +22,8 @@ import { type Secrets, type UserDataMachine, withoutSecretFiles } from '../seal.
 import { compressFully } from './gzip.ts';
 import { copyOf, isNumber, type Payload, type RecordFile, revisionDirectories, revisionRecords } from './payload.ts';
 
+/** Writes user-data for machines that boot with Ignition instead of cloud-init. */
+
 const VERSION = '3.4.0';
 
 interface IgnitionInput {

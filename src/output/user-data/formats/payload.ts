@@ -10,6 +10,11 @@ import { packEntries, type TarEntry } from '../../../util/tar.ts';
 import { BY, type Secrets, type UserDataMachine, withoutSecretFiles } from '../seal.ts';
 import { compressFully } from './gzip.ts';
 
+/**
+ * The payload is the part of user-data with the files of the node. This file packs it for templates/user-data/install.sh, or as a tar
+ * archive.
+ */
+
 /** The files of one machine in a single file that a POSIX shell with coreutils can unpack (templates/user-data/install.sh). */
 export interface Payload {
   readonly content: Buffer;

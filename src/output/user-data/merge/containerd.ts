@@ -3,6 +3,8 @@ import { minimumContainerd } from '../../../kubernetes/versions/containerd-relea
 import { type Diagnostic, warningAt } from '../../../util/errors.ts';
 import { type OwnLine, simpleCommands } from './lines.ts';
 
+/** Checks how a containerd that the user's merged file installs fits the cluster. */
+
 /** The command that installs one of these packages. `install -m 755 FILE /usr/bin/containerd` does not match. */
 function findInstall(lines: readonly OwnLine[], packages: RegExp): OwnLine | undefined {
   return simpleCommands(lines).find(({ text }) => {

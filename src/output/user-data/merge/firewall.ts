@@ -14,6 +14,8 @@ import { listed } from '../../../util/text.ts';
 import { asUnsafe } from '../../../util/unsafe-setting.ts';
 import { type OwnLine, simpleCommands } from './lines.ts';
 
+/** Handles a host firewall that the user's merged file sets up, so that it does not block the traffic of the cluster. */
+
 /** Patterns for the commands, and the lines of files, that concern a firewall. */
 interface Firewall {
   /** The machine has this firewall, or will have it. */

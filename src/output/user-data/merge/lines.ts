@@ -2,6 +2,11 @@ import { gunzipSync } from 'node:zlib';
 import { asList, asText, at, type MapTree, type Tree } from '../../../config/tree.ts';
 import type { Located } from '../../../util/errors.ts';
 
+/**
+ * Flattens a user's cloud-config or script into lines with their positions, so that the checks in this folder can search both kinds of
+ * file alike.
+ */
+
 /** A line of the user's file that may change the machine. */
 export interface OwnLine {
   /** Without quotes and comments. A package is the command `install NAME`. */

@@ -23,6 +23,11 @@ import { cloudConfigLines, type OwnLine, scriptLines } from './lines.ts';
 import { readLikePyYaml } from './pyyaml.ts';
 import { cloudConfigWarnings, scriptWarnings, TEMPLATE_VARIABLE } from './warnings.ts';
 
+/**
+ * Adds the user's own cloud-configs and scripts (`--merge`, `spec.userData.merge`) to the generated user-data. `Own` in the names refers
+ * to such a file.
+ */
+
 /** A file of the user that becomes a part of the user-data, unchanged. */
 export interface Own {
   /** Its name in messages. */

@@ -1,3 +1,5 @@
+/** Decides which type and value PyYAML gives an unquoted scalar. pyyaml.ts has the rest of the parser. */
+
 /** A plain scalar as PyYAML reads it. `type` is the name of its tag; `value` is undefined if PyYAML fails, and a date is a number. */
 interface Resolved {
   readonly type: string;

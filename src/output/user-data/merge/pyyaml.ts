@@ -18,6 +18,8 @@ import { errorAt } from '../../../util/errors.ts';
 import type { Problem } from '../../../util/problem.ts';
 import { resolvePlain } from './pyyaml-values.ts';
 
+/** Parses a user's cloud-config as the machine will, so that errors show up before it boots. */
+
 /** Valid YAML 1.2 that PyYAML rejects, or reads differently. */
 interface Difference extends Problem {
   readonly offset: number;

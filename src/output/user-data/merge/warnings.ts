@@ -8,6 +8,8 @@ import { asUnsafe } from '../../../util/unsafe-setting.ts';
 import { commandText, decodedContent, type OwnLine } from './lines.ts';
 import type { Own } from './merge.ts';
 
+/** Finds likely mistakes in the files that the user merges into user-data. Conflicts that are errors are in merge.ts. */
+
 /** Warnings about a cloud-config of the user that may prevent the installation of the node, or the login to it. */
 export function cloudConfigWarnings(config: MapTree): readonly Diagnostic[] {
   const commands = ['bootcmd', 'runcmd'].flatMap((key) => asList(at(config, [key])));

@@ -25,6 +25,10 @@ import { checkRequest, type UserDataRequest } from './request.ts';
 import { rejectOptions, requireCloudConfig, type UserDataChoices, userDataSettings } from './settings.ts';
 import { TO_STDOUT } from './write-files.ts';
 
+/**
+ * The start of the `user-data` workflow, for the CLI and the library. generate.ts does the work once the directory is loaded and locked.
+ */
+
 /** The options of `user-data`. */
 interface UserDataOptions extends UserDataChoices, ClusterOptions {
   readonly node?: readonly string[] | undefined;

@@ -14,13 +14,15 @@ import { withLabels, withToken } from '../worker-group.ts';
 import type { UserDataRequest } from './request.ts';
 import { findOversizedReplacement } from './room.ts';
 
+/** The step of `user-data` that builds a document for each chosen node, and checks its size. */
+
 interface Documents {
   readonly made: readonly UserData[];
   readonly warnings: readonly Diagnostic[];
 }
 
 interface Situation {
-  /** Of a pool. */
+  /** The bootstrap token of the pool, if this run is for one. */
   readonly token: CreatedToken | undefined;
   /** As `mayHaveMachines` was before this run. */
   readonly hasMachines: boolean;
@@ -45,7 +47,7 @@ export async function documentsOf(
     return fileSet ? { node, fileSet } : [];
   });
   const controlPlane = chosen.filter(({ node }) => node.role === 'control-plane');
-  const first = await ofControlPlane(source, request, input, controlPlane, hasMachines);
+  const first = await controlPlaneDocuments(source, request, input, controlPlane, hasMachines);
 
   const made = [...first.made];
   for (const { node, fileSet } of chosen) {
@@ -59,10 +61,10 @@ export async function documentsOf(
   return { made, warnings: first.warnings };
 }
 
-/** A replacement adds far less than this. */
+/** The user-data of a replacement machine is larger by far less than this, so documents with this much headroom need no check. */
 const AMPLE_BYTES = 4096;
 
-async function ofControlPlane(
+async function controlPlaneDocuments(
   source: RenderedCluster,
   { settings, dryRun }: UserDataRequest,
   input: UserDataInput,
@@ -95,7 +97,7 @@ async function ofControlPlane(
   throw new BootstrapError(oversized.code, message, { hint: oversized.hint ?? '' });
 }
 
-/** The default folder has the files with which machines are started. */
+/** Rejects `--readable` text that cannot boot a machine, if it would go to the default folder: users start machines from there. */
 function rejectUnusableText(made: readonly UserData[], { settings, isNamed, output }: UserDataRequest): void {
   const text = made.find(({ isOnlyForReading }) => isOnlyForReading);
   if (!text || isNamed || output === 'stdout') return;

@@ -7,6 +7,8 @@ import type { UserData, UserDataSettings } from '../user-data.ts';
 import { lastingOptions, readSources } from './outdated.ts';
 import { isNoCloudSeed, type UserDataRequest } from './request.ts';
 
+/** Warnings about files that earlier runs of `user-data` have written with different options. */
+
 /** Warns if files will be overwritten that were generated with options that this run lacks. Call it before writing. */
 export function replacedFiles(
   { dir, show }: Workspace,

@@ -11,6 +11,11 @@ import { isIrreplaceable } from '../../../pki/irreplaceable.ts';
 import { hasApi, machinesPlace } from '../../../render/view/common.ts';
 import { type Json, parseJson, textAt } from '../../../util/json.ts';
 
+/**
+ * Encodes the settings of a cluster's first machines as one word. A later `user-data --compare` gets it back, and checks that new
+ * machines still fit the running ones.
+ */
+
 /** What the machines of a cluster were created with. The caller stores it, for example in Terraform's state. */
 export interface FirstSettings extends InstalledSettings {
   /** `host:port` of the API, for the machines. */

@@ -24,6 +24,8 @@ import { prepareUploads, type UploadExpiry } from './uploads.ts';
 import { rejectFindings, userDataWarnings } from './warnings.ts';
 import { type Written, writeUserData } from './write-files.ts';
 
+/** The main steps of `user-data`, in their order. Most other files of this folder implement one of them. */
+
 export interface UserDataResult {
   readonly made: readonly UserData[];
   readonly written: readonly Written[];

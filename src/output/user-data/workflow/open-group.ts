@@ -25,6 +25,8 @@ import { openApiChange } from '../../../session/session.ts';
 import { textAt } from '../../../util/json.ts';
 import { scaled } from '../../../util/timeouts.ts';
 
+/** The step of `user-data --workers` that connects to the API of the running cluster. */
+
 /** What a group of workers needs from the running cluster. */
 export interface GroupAccess {
   readonly token: CreatedToken;

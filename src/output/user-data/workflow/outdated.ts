@@ -26,6 +26,8 @@ import { servesClusterKeys, type UserDataSettings } from '../user-data.ts';
 import { groupEntry, withToken } from '../worker-group.ts';
 import { previewOverridden } from './render.ts';
 
+/** Records what each user-data file was generated from, so that later commands can report the files that no longer match the cluster. */
+
 /**
  * Records a {@link Source} for each generated file, by its path relative to the cluster directory, including files written with `--out`.
  */

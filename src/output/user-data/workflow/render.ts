@@ -26,6 +26,8 @@ import { BootstrapError, ignoreBootstrapError, warning } from '../../../util/err
 import { listed } from '../../../util/text.ts';
 import type { UserDataRequest } from './request.ts';
 
+/** The step of `user-data` that renders the certificates and files of the nodes. */
+
 export interface UserDataRendering {
   /** The files for the user-data. */
   readonly rendered: RenderedDirectory;

@@ -8,6 +8,8 @@ import { shellQuoted } from '../../../util/posix-quote.ts';
 import { checkUrl } from '../seal.ts';
 import type { UserDataSettings } from '../user-data.ts';
 
+/** The input of one run of `user-data`, and the checks that it must pass. */
+
 export interface UserDataRequest {
   /** Names of nodes. A group of workers is rendered as one node with the name of the group. */
   readonly nodes: ReadonlySet<string>;

@@ -7,6 +7,11 @@ import { readInstallScripts } from '../scripts.ts';
 import type { UserDataSettings } from '../user-data.ts';
 
 /**
+ * A machine that replaces a control-plane node needs larger user-data than the first one did. This file checks that it would still fit
+ * the provider's limit.
+ */
+
+/**
  * Checks the size of the user-data with which new machines would replace these control-plane nodes.
  * @param isFuture whether the replacement is still to be planned, and may have another address and renewed certificates
  * @returns the error of the first one that is too large

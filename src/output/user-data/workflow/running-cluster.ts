@@ -36,6 +36,11 @@ import { buildNodeApiView } from '../../../workflows/apply/plan-through-api.ts';
 import { endpointOf, type FirstSettings } from './first-settings.ts';
 
 /**
+ * Checks that machines from new user-data would fit the cluster that already runs. It compares with the API, or with the settings of the
+ * first machines (first-settings.ts).
+ */
+
+/**
  * Rejects changes with which new machines would split or skew a running cluster. Its API takes precedence over the first settings,
  * because the cluster may have been changed over SSH since.
  * @returns whether the API was compared

@@ -7,6 +7,8 @@ import { type Own, readOwn } from '../merge/merge.ts';
 import type { Distribution, ProviderName } from '../providers.ts';
 import type { UserDataSettings } from '../user-data.ts';
 
+/** Combines `spec.userData` with the options of the command, and rejects combinations that cannot work. */
+
 /** What one run sets instead of `spec.userData`, or in addition to it. The names are those of the options of `user-data`. */
 export interface UserDataChoices {
   readonly provider?: ProviderName | undefined;

@@ -2,6 +2,8 @@ import type { RenderedCluster } from '../../../directory/cluster-directory.ts';
 import type { UserData, UserDataSettings } from '../user-data.ts';
 import type { UserDataRequest } from './request.ts';
 
+/** With `--secrets fetch` and a bucket, `bootstrap` itself uploads the encrypted files that machines download (see seal.ts). */
+
 export interface UploadExpiry {
   readonly expires: Date;
   readonly mayExpireEarlier: boolean;
@@ -11,7 +13,7 @@ interface PreparedUploads {
   /** With the URLs of the bucket, if there is one. */
   readonly settings: UserDataSettings;
   /** Missing without a bucket, in a dry run, and for text that is only read. */
-  readonly upload?: (made: readonly UserData[]) => Promise<UploadExpiry>;
+  readonly upload?: (documents: readonly UserData[]) => Promise<UploadExpiry>;
 }
 
 /** @throws BootstrapError `usage` if files must be uploaded, and there is no access key */
@@ -21,15 +23,15 @@ export async function prepareUploads(source: RenderedCluster, request: UserDataR
   if (secrets.kind !== 'fetch' || !secrets.bucket) return { settings };
 
   const { openUploads, uploadPrefix } = await import('../../../workflows/backup/user-data-uploads.ts');
-  const located = { ...secrets, url: secrets.url + uploadPrefix(secrets.bucket, source.rendered) };
-  if (dryRun || settings.layout === 'readable') return { settings: { ...settings, secrets: located } };
+  const withPrefix = { ...secrets, url: secrets.url + uploadPrefix(secrets.bucket, source.rendered) };
+  if (dryRun || settings.layout === 'readable') return { settings: { ...settings, secrets: withPrefix } };
 
   // an interrupt ends the process, and an incomplete upload creates no object
   const bucket = openUploads(secrets.bucket, source.rendered, new AbortController().signal);
   return {
-    settings: { ...settings, secrets: { ...located, sign: bucket.sign } },
-    async upload(made) {
-      for (const { upload } of made) if (upload) await bucket.upload(upload.name, upload.sealed.content);
+    settings: { ...settings, secrets: { ...withPrefix, sign: bucket.sign } },
+    async upload(documents) {
+      for (const { upload } of documents) if (upload) await bucket.upload(upload.name, upload.sealed.content);
       return { expires: bucket.expires, mayExpireEarlier: bucket.mayExpireEarlier };
     },
   };

@@ -28,6 +28,8 @@ import type { UserData } from '../user-data.ts';
 import { checkGroupTemplates } from '../worker-group.ts';
 import type { UserDataRequest } from './request.ts';
 
+/** Collects the warnings of a run of `user-data` from the checks in the other files. */
+
 /**
  * All warnings of a run, including those about the cluster file.
  * @throws BootstrapError if the machines cannot work, and the cluster file has no exception for that

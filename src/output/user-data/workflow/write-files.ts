@@ -10,6 +10,8 @@ import type { UserData } from '../user-data.ts';
 import { recordUserData } from './outdated.ts';
 import { isNoCloudSeed, storesDecryptedKeys, type UserDataRequest } from './request.ts';
 
+/** The step of `user-data` that writes the generated documents to disk. */
+
 export const TO_STDOUT = '-';
 
 /** The user-data of one node, and its files with paths for the user. */

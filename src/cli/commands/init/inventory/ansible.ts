@@ -5,6 +5,8 @@ import { below, isList, isMap, type Json, listAt } from '../../../../util/json.t
 import { groupByKey } from '../../../../util/text.ts';
 import { type Inventory, InventoryError, jumpHostOf, type Machine, portOf } from './inventory.ts';
 
+/** Takes the machines of a new cluster from an Ansible inventory. read.ts detects the format. */
+
 /** Kubespray connects to all other hosts through the host with this name. */
 const BASTION = 'bastion';
 

@@ -1,5 +1,10 @@
 import type { NewNode } from '../../../../workflows/init/new-node.ts';
 
+/**
+ * An inventory is a list of machines from which `init` creates the nodes of a cluster file. These are the types and helpers that the
+ * readers of all formats share.
+ */
+
 export type Machine = Omit<NewNode, 'source'>;
 
 /** What the reader of one format found. */

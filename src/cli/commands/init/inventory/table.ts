@@ -4,6 +4,8 @@ import { listed } from '../../../../util/text.ts';
 import { readAddresses } from '../../../../workflows/init/new-node.ts';
 import { type Inventory, InventoryError, type Machine, portOf } from './inventory.ts';
 
+/** Takes the machines of a new cluster from a plain list or a CSV file. read.ts detects the format. */
+
 /** The cells of the column `role`. */
 const CONTROL_PLANE = /^(?:control[ _-]?plane|master|controller|cp)s?$/i;
 const WORKER = /^(?:worker|node|agent)s?$/i;

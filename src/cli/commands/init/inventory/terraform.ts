@@ -1,6 +1,8 @@
 import { below, isMap, type Json, listAt, textAt } from '../../../../util/json.ts';
 import { type Inventory, InventoryError, type Machine } from './inventory.ts';
 
+/** Takes the machines of a new cluster from Terraform's outputs. read.ts detects the format. */
+
 const CONTROL_PLANE = ['control_plane', 'master_ips'];
 const WORKERS = ['workers', 'worker_ips'];
 
