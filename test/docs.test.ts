@@ -98,7 +98,7 @@ describe('commands', () => {
       [...ROLLOUTS, 'nodes reboot', 'nodes update', 'etcd restore', 'reset', 'preflight'],
     ],
     [/nodes\/(?:maintain|update-tests)/, ['nodes reboot', 'nodes update']],
-    [/each-cluster|session\/reader/, ['plan', 'status', 'certs list']],
+    [/each-cluster|dir-patterns|session\/reader/, ['plan', 'status', 'certs list']],
     // every command that reads the cluster file has the same options
     [/config\/|directory\/|output\/format|watch-nodes|commands\/pki/, ['config validate']],
   ];

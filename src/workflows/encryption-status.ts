@@ -1,3 +1,9 @@
+/**
+ * Encryption at rest: finds out which provider has encrypted each object in etcd, and whether the API servers can
+ * decrypt all of them. A "provider" is an entry of kube-apiserver's EncryptionConfiguration: a key, a KMS plugin, or
+ * `identity` for unencrypted data.
+ */
+
 import type { HttpClient } from '../clients/https-client.ts';
 import type { Cluster } from '../config/cluster.ts';
 import { FORMATS } from '../config/schema/formats.ts';
@@ -19,7 +25,7 @@ import type { PkiStore } from '../pki/store.ts';
 import { ENCRYPTION_PROVIDERS } from '../render/layout.ts';
 import { argValue } from '../render/manifests/flag-use.ts';
 import type { ClusterChange } from '../rollout/evidence/cluster-change.ts';
-import { ownEncryption } from '../rules/etcd.ts';
+import { ownEncryption } from '../rules/encryption.ts';
 import { runningWith } from '../rules/running.ts';
 import type { Connections } from '../session/connections.ts';
 import { suggest } from '../util/advice.ts';

@@ -1,3 +1,9 @@
+/**
+ * `config migrate`: converts a cluster file to the current `apiVersion`. That version has stricter defaults
+ * ("protections"), so the conversion writes out the previous values, and adds exceptions for settings that would now be
+ * rejected.
+ */
+
 import { join } from 'node:path';
 import { API_VERSION } from '../config/api-version.ts';
 import type { Cluster } from '../config/cluster.ts';
@@ -10,7 +16,7 @@ import { asRead, type CurrentFile, readCurrent, writeCurrent, writeEditorSchema 
 import { loadChecked } from '../directory/load/check-cluster.ts';
 import { type CheckedCluster, uncheckedSpec } from '../directory/load/load-cluster.ts';
 import type { Workspace } from '../directory/workspace.ts';
-import { replaceRecordedInput } from '../output/files/nodes-directory.ts';
+import { replaceRecordedInput } from '../output/files/rendered-index.ts';
 import { groupEntry } from '../output/user-data/worker-group.ts';
 import { exceptionsFor } from '../rules/unsafe-settings.ts';
 import { BootstrapError, type Diagnostic, ignoreBootstrapError } from '../util/errors.ts';

@@ -1,3 +1,5 @@
+/** The steps in which something goes wrong, and the recovery from them. Part of the model test: see README.md. */
+
 import type { Ran } from '../support/cli.ts';
 import { AUTHENTICATION, blocksIn, publishCas } from './api.ts';
 import { deliverFiles, deliverOverSsh, rotationIn } from './deliveries.ts';
@@ -71,7 +73,7 @@ async function applyObjects(team: Team, copy: Copy): Promise<Ran | undefined> {
 interface Reversion {
   readonly node: string;
   readonly snapshot: Snapshot;
-  readonly repair: 'ssh' | 'recipe';
+  readonly repair: 'ssh' | 'script';
 }
 
 /** A machine returns to its snapshot. The user notices that, and delivers the files. */

@@ -1,3 +1,5 @@
+/** How the simulated user runs rotations, and follows the advice of messages. Part of the model test: see README.md. */
+
 import { rmSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import type { Ran } from '../support/cli.ts';
@@ -12,7 +14,7 @@ interface PhaseRequest {
   readonly subjects: readonly Purpose[];
   readonly rollsBack?: boolean;
   readonly killAt?: number | undefined;
-  /** The number of nodes that get the new phase. With 0, the user does not start the recipe. */
+  /** The number of nodes that get the new phase. With 0, the user does not start the delivery script. */
   readonly stopsAfter?: number | undefined;
 }
 

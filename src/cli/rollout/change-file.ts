@@ -23,6 +23,8 @@ import { unlock } from '../unlock.ts';
 import { type OpenedCluster, withLock, workspaceFor } from '../workspace.ts';
 import { type ApplyOptions, rejectIfCannotAsk } from './rollout-request.ts';
 
+/** The steps that all commands share which edit the cluster file and then apply it, such as `nodes add` and `upgrade`. */
+
 /** Options of commands that change the cluster file and then apply it. */
 export type ChangeOptions = ApplyOptions & Parsed<typeof FILE_CHANGE>;
 
@@ -51,7 +53,7 @@ export async function changeFile(
 
   const { config, isEdit } = checked;
   const nodes = affectedNodes(checked);
-  const summary = `${checked.current.shown}: ${checked.said}`;
+  const summary = `${checked.current.shown}: ${checked.summary}`;
   const data = { ...checked.data, changed: isEdit, applied: false };
   const opened: OpenedCluster = { io, workspace, config, cluster: config.cluster };
   await awaitNewMachines(opened, options, withControlPlane(config.cluster, nodes));

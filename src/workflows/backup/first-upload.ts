@@ -1,3 +1,8 @@
+/**
+ * Sets up the backups to an S3 bucket for control-plane nodes that were installed from user-data, and so are not
+ * reached over SSH.
+ */
+
 import { join } from 'node:path';
 import type { ObjectApi } from '../../clients/api-retry.ts';
 import { putS3Object } from '../../clients/s3-client.ts';
@@ -12,6 +17,7 @@ import { nodesBucket } from './bucket.ts';
 import { type Instance, newInstance } from './instances.ts';
 import { type BackupSource, copyDirectory, markObject, testObject, warnOfIncompleteCopy } from './upload-directory.ts';
 
+/** Records in the API which instance (see instances.ts) this cluster is. */
 export const storeInstance = (api: ObjectApi, instance: Instance) =>
   annotateRecord(api, 'instance', instance || 'none');
 
@@ -30,7 +36,7 @@ export async function instanceThroughApi(api: ObjectApi, isFirst: boolean): Prom
 }
 
 /**
- * Begins the backups in the bucket without SSH. This machine uploads the cluster directory, which is too large for the way through the API.
+ * Starts the backups to the bucket without SSH. This machine uploads the cluster directory, which is too large to send through the API.
  * @returns what a node needs for its own uploads; undefined without a bucket
  */
 export async function prepareUploads(run: Run, source: BackupSource, instance: Instance) {
@@ -40,6 +46,7 @@ export async function prepareUploads(run: Run, source: BackupSource, instance: I
   const keys = rendered.identities.bucket;
   if (!s3) return undefined;
 
+  // variables for the script that sets up the backups on a node
   const settings: Record<string, string> = { INSTANCE: instance };
 
   // without the bucket, the nodes still get their timers, and then report this error

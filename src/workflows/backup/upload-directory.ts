@@ -1,3 +1,8 @@
+/**
+ * Uploads an encrypted copy of the cluster directory to the backup bucket, next to the snapshots that need its keys. A
+ * control-plane node sends it, with the login that it has for its snapshots.
+ */
+
 import { randomUUID } from 'node:crypto';
 import { existsSync, readFileSync } from 'node:fs';
 import { join } from 'node:path';
@@ -67,7 +72,10 @@ export function markObject({ workspace, rendered }: BackupSource) {
   return { name, content: Buffer.from('A cluster keeps its backups here.\n') };
 }
 
-/** @returns `files`: each `path` is the suffix that is appended to `name` in the bucket. `copy`: what the nodes record */
+/**
+ * Packs the cluster directory for an upload.
+ * @returns `files`: each `path` is the suffix that is appended to `name` in the bucket. `copy`: what the nodes record
+ */
 export async function copyDirectory({ workspace, config, rendered }: BackupSource, instance: Instance, time: number) {
   const { archive, missing } = await packDirectory(
     workspace,

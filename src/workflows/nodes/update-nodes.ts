@@ -1,3 +1,8 @@
+/**
+ * `nodes update` and `nodes reboot`: rolling updates of the operating system's packages, and rolling reboots, with a
+ * drain of each node.
+ */
+
 import { factsRequest, type ManagedNode } from '../../health/connect/managed-node.ts';
 import { desiredPods } from '../../health/pods/desired.ts';
 import { judgeNode } from '../../health/readiness/node.ts';
@@ -262,7 +267,7 @@ async function buildDrainingStep(
   rejectUnsettled(name, before);
 
   const evict = async (permit: Permit) => {
-    await drainNode(run, await readyApi(connections), name, { permit, seconds, force, forAWhile: true });
+    await drainNode(run, await readyApi(connections), name, { permit, seconds, force, isTemporaryCordon: true });
     run.note('is drained', name);
     await update.tests?.recordNode(node);
   };

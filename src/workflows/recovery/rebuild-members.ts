@@ -1,3 +1,8 @@
+/**
+ * Replaces damaged etcd members while the others still have the data. No snapshot is needed: the new members copy the
+ * data from those.
+ */
+
 import { disarmWhere, type EtcdAlarm } from '../../clients/etcd-client.ts';
 import type { ClusterDirectory } from '../../directory/cluster-directory.ts';
 import { unhealthyComponents } from '../../health/components/failing-processes.ts';
@@ -6,7 +11,7 @@ import { CORRUPT, type Damage, type DamagedMembers } from '../../health/etcd/dat
 import { hasRestored } from '../../machines/node-facts.ts';
 import type { Permit } from '../../machines/permit.ts';
 import { outsiders } from '../../rollout/control-plane/members.ts';
-import { askGateProgram, disruptNode, only } from '../../rollout/disrupt-node.ts';
+import { disruptNode, only, runGateProgram } from '../../rollout/disrupt-node.ts';
 import { rejectIfRestoring } from '../../rollout/plan/mode.ts';
 import type { Connections } from '../../session/connections.ts';
 import type { RolloutTimes, Run } from '../../session/run.ts';
@@ -54,7 +59,7 @@ export async function discardDamaged(run: Run, request: RebuildRequest): Promise
   await request.confirmDiscard(planned.damaged, planned.waiting);
   if (dryRun) return new Map();
   for (const name of [...planned.damaged.keys(), ...planned.waiting])
-    await askGateProgram({ gate: times.gate, signal: run.signal }, name);
+    await runGateProgram({ gate: times.gate, signal: run.signal }, name);
 
   // the prompt and the gate may have waited for hours
   const current = await planRebuild(session, request.only);
@@ -158,8 +163,8 @@ async function startMembers(run: Run, connections: Connections, names: readonly 
 /** Waits for the API servers of these nodes, because the next plan would report starting ones as problems. */
 async function awaitApiServers({ signal }: Run, { nodeClients }: Connections, names: readonly string[]): Promise<void> {
   const clients = names.flatMap((name) => nodeClients.get(name) ?? []);
-  const look = async () => checkResult(await unhealthyComponents(clients, ['kube-apiserver']));
-  await waitFor(look, { seconds: STOP_SECONDS, pauseMs: 500, signal });
+  const check = async () => checkResult(await unhealthyComponents(clients, ['kube-apiserver']));
+  await waitFor(check, { seconds: STOP_SECONDS, pauseMs: 500, signal });
 }
 
 /**
@@ -202,8 +207,8 @@ const STOP_SECONDS = scaled(60);
 async function awaitStop({ signal }: Run, client: NodeClient | undefined): Promise<void> {
   if (!client) return;
 
-  const look = async () => checkResult((await client.etcd('answers')).status ? ['etcd still runs'] : []);
-  const [pending] = await waitFor(look, { seconds: STOP_SECONDS, pauseMs: 200, signal });
+  const check = async () => checkResult((await client.etcd('answers')).status ? ['etcd still runs'] : []);
+  const [pending] = await waitFor(check, { seconds: STOP_SECONDS, pauseMs: 200, signal });
 
   const hint = 'check that the kubelet is running there, then run the same command again';
   if (pending) throw new BootstrapError('failed', pending, { node: client.node, hint });

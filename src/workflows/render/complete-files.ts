@@ -1,3 +1,8 @@
+/**
+ * If the keys of a cluster directory are encrypted, its `nodes/` lacks the secret files. This file provides the
+ * complete set, for delivery.
+ */
+
 import { join } from 'node:path';
 import {
   type ClusterDirectory,
@@ -8,7 +13,8 @@ import { recordRenderedCopy } from '../../directory/keys/key-copies.ts';
 import { prepareKeyDirectory } from '../../directory/keys/key-directory.ts';
 import { recordInstalled } from '../../directory/records/copied.ts';
 import type { NodeFiles } from '../../node-files/node-files.ts';
-import { DELIVERY, digestOfRendered, planDirectory, writeDirectory } from '../../output/files/nodes-directory.ts';
+import { DELIVERY, planDirectory, writeDirectory } from '../../output/files/nodes-directory.ts';
+import { digestOfRendered } from '../../output/files/rendered-index.ts';
 import { COPY_OF, deliveryTexts, withContentsIn, writeDeliveryTexts } from '../../output/script/files.ts';
 import { isOfPki } from '../../rules/renewal.ts';
 import { suggest } from '../../util/advice.ts';

@@ -1,3 +1,5 @@
+/** Shows what `render` would change to users who cannot read the private keys, such as reviewers and CI jobs. */
+
 import { join } from 'node:path';
 import type { RenderedCluster, RenderedDirectory } from '../../directory/cluster-directory.ts';
 import { confinedStore, PLACEHOLDER, placeholderPki, renderWithoutKeys } from '../../directory/keys/without-keys.ts';
@@ -8,12 +10,8 @@ import { objectChanges, objectTexts } from '../../directory/records/rendered-obj
 import type { Workspace } from '../../directory/workspace.ts';
 import type { NodeFiles } from '../../node-files/node-files.ts';
 import { isOmitted } from '../../node-files/secret-files.ts';
-import {
-  type DirectoryPlan,
-  planDirectory,
-  readerOfRendered,
-  recordedObjects,
-} from '../../output/files/nodes-directory.ts';
+import { type DirectoryPlan, planDirectory, readerOfRendered } from '../../output/files/nodes-directory.ts';
+import { recordedObjects } from '../../output/files/rendered-index.ts';
 import type { PkiChange } from '../../pki/ensure.ts';
 import { type PkiInventory, pkiInventory } from '../../pki/inventory.ts';
 import { listPki } from '../../pki/list.ts';

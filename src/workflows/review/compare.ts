@@ -1,3 +1,8 @@
+/**
+ * The core of `plan --base` (see review.ts): compares the cluster of a git revision (`base`) with that of the working
+ * tree (`head`). Each function named `…Part` returns one more section of the plan.
+ */
+
 import { allNodes, type Cluster } from '../../config/cluster.ts';
 import { at, toJson } from '../../config/tree.ts';
 import { type ReviewedCluster, readIfPossible } from '../../directory/load/for-review.ts';
@@ -25,10 +30,11 @@ import { reasonsText } from '../../rules/pools.ts';
 import { describeUndecided, summarizeRejections } from '../../rules/reject-changes.ts';
 import type { Rejection } from '../../rules/rejection.ts';
 import { evidenceOfFiles, evidenceOfRendered, previewRejections } from '../../rules/rules.ts';
+import { readerOf, readSettings } from '../../rules/settings.ts';
 import { isAccepted } from '../../rules/unsafe-settings.ts';
 import { findUpgradeSpan } from '../../rules/upgrade-notes.ts';
 import { type EmulationEnd, findEmulationEnd } from '../../rules/versions.ts';
-import { asProcessChange } from '../../rules/without-apply.ts';
+import { asProcessChange, type FileComparison } from '../../rules/without-apply.ts';
 import { NO_MACHINE_DATA } from '../../session/machine-losses.ts';
 import { sameJson } from '../../util/json.ts';
 import { count, listed, oneLine, textsByName } from '../../util/text.ts';
@@ -40,7 +46,7 @@ import type { BaseFiles } from './base-files.ts';
 import { comparePki, type Reissued, type Stores } from './certificates.ts';
 import { compareEncryptedPods } from './encrypted-pods.ts';
 import type { BaseCluster } from './load-base.ts';
-import { pairNodes, planMembers, planPackages, planPair, withRecreatedPods } from './nodes.ts';
+import { type NodePair, pairNodes, planMembers, planPackages, planPair, withRecreatedPods } from './nodes.ts';
 import {
   compareAddons,
   compareCharts,
@@ -51,7 +57,6 @@ import {
 } from './objects.ts';
 import type { OutdatedPool } from './pools.ts';
 import { rotationPart } from './rotation.ts';
-import { compareSettings } from './settings.ts';
 import { userDataPart } from './user-data.ts';
 
 export interface ComparisonInput {
@@ -88,6 +93,7 @@ export async function compareClusters(input: ComparisonInput): Promise<Compariso
   const headContext = { ...head.context, openFiles: openFilesIn(before.fileSets.flatMap(({ files }) => files)) };
   const after = { cluster: encrypted.head, ...renderCluster(encrypted.head, pki.after, headContext) };
   const { pairs, removed: unlisted } = pairNodes(before, after);
+  // files that git does not have may be secret, so they get no diff
   const borrowed = [...files.borrowed].flatMap((path) => files.read(path) ?? []);
   const isPrivate = ({ content }: NodeFile) => content.length > 0 && borrowed.some((each) => each.equals(content));
   const chosenPairs = pairs.filter(({ after }) => chosen.has(after.node));
@@ -98,7 +104,7 @@ export async function compareClusters(input: ComparisonInput): Promise<Compariso
 
   // API objects
   const rendered = objectChanges(objectTexts(base.config, pki.before) ?? new Map(), checkedObjects(head, pki.after));
-  const ofUser = [
+  const addonChanges = [
     ...compareAddons(workspace, base.addons, files),
     ...compareCharts(workspace, clusters.base, clusters.head, files),
   ];
@@ -106,7 +112,7 @@ export async function compareClusters(input: ComparisonInput): Promise<Compariso
   const objects = [
     ...describeRendered(rendered.filter(({ name }) => !kept.includes(name))),
     ...compareMarks(clusters.base, clusters.head, chosen),
-    ...ofUser.map((change) => ({ ...change, needsPrune: change.kind === 'delete' })),
+    ...addonChanges.map((change) => ({ ...change, needsPrune: change.kind === 'delete' })),
   ];
 
   // rules
@@ -120,7 +126,7 @@ export async function compareClusters(input: ComparisonInput): Promise<Compariso
   });
   // a rotation changes the encryption in phases, which are applied before their result is committed
   const isRotated = stores.after.read(JOURNAL) || stores.changed.some((path) => path.startsWith('encryption/'));
-  const doubtful = rejected.filter(({ field }) => isRotated && field === 'spec.encryption');
+  const possiblyRotated = rejected.filter(({ field }) => isRotated && field === 'spec.encryption');
 
   const controlPlane = new Set(clusters.head.controlPlaneNodes.map(({ name }) => name));
   // like `apply`, which plans the two kinds of nodes separately
@@ -147,7 +153,7 @@ export async function compareClusters(input: ComparisonInput): Promise<Compariso
     warnings: [
       ...warnOfNewVersion(clusters.base, clusters.head),
       ...describeUndecided([
-        ...doubtful.map((each) => ({ ...each, unless: 'a rotation has made this change' })),
+        ...possiblyRotated.map((each) => ({ ...each, unless: 'a rotation has made this change' })),
         ...undecided,
       ]),
       ...describeRestartRisks(settings.nodes),
@@ -167,30 +173,38 @@ export async function compareClusters(input: ComparisonInput): Promise<Compariso
     ],
   };
 
-  const logins = stores.changed.filter((path) => /\.login(?:\.age)?$/.test(path)).map((path) => `pki/${path}`);
-  const unchecked: string[] = [];
-  if (logins.length)
-    unchecked.push(`whether ${listed(logins)} has a new password; for a registry, containerd would restart`);
-  const sources = encryptedSources(clusters.head).filter(
-    (path) => !isSameContent(files.read(path), readIfPossible(path)),
-  );
-  if (sources.length)
-    unchecked.push(`the new content of ${listed(sources.map(workspace.show), 6)}, which is encrypted`);
-  const cilium = clusters.head.charts.find(({ isCilium }) => isCilium);
-  if (cilium && ofUser.some(({ kind, object }) => kind === 'change' && object === releaseName(cilium)))
-    unchecked.push("whether Cilium's agents restart on all nodes: they do if their configuration or version changes");
-  if (emulationEnd && clusters.head.upgradeSoak)
-    unchecked.push('whether spec.upgrade.soak has passed: until then, apply rejects this change');
+  const unchecked = listUnchecked(input, addonChanges, emulationEnd);
 
   return {
     plan,
     removed,
     packages,
     reissued: pki.reissued.filter(({ node }) => node === undefined || chosen.has(node)),
-    rejected: rejected.filter((each) => !doubtful.includes(each)),
+    rejected: rejected.filter((each) => !possiblyRotated.includes(each)),
     emulationEnd,
     unchecked,
   };
+}
+
+/** The effects of the change that cannot be predicted without keys or the running cluster, as text. */
+function listUnchecked(
+  { workspace, head: { cluster }, files, stores }: ComparisonInput,
+  addonChanges: readonly Pick<ReviewedObject, 'kind' | 'object'>[],
+  emulationEnd: EmulationEnd | undefined,
+): readonly string[] {
+  const logins = stores.changed.filter((path) => /\.login(?:\.age)?$/.test(path)).map((path) => `pki/${path}`);
+  const unchecked: string[] = [];
+  if (logins.length)
+    unchecked.push(`whether ${listed(logins)} has a new password; for a registry, containerd would restart`);
+  const sources = encryptedSources(cluster).filter((path) => !isSameContent(files.read(path), readIfPossible(path)));
+  if (sources.length)
+    unchecked.push(`the new content of ${listed(sources.map(workspace.show), 6)}, which is encrypted`);
+  const cilium = cluster.charts.find(({ isCilium }) => isCilium);
+  if (cilium && addonChanges.some(({ kind, object }) => kind === 'change' && object === releaseName(cilium)))
+    unchecked.push("whether Cilium's agents restart on all nodes: they do if their configuration or version changes");
+  if (emulationEnd && cluster.upgradeSoak)
+    unchecked.push('whether spec.upgrade.soak has passed: until then, apply rejects this change');
+  return unchecked;
 }
 
 const warnOfNewVersion = (base: Cluster, head: Cluster) =>
@@ -201,10 +215,12 @@ const isSameContent = (one: Buffer | undefined, other: Buffer | undefined) => on
 /** @throws BootstrapError if a template of API objects has an error */
 function checkedObjects(config: ReviewedCluster, pki: Pki): ReadonlyMap<string, string> {
   const texts = objectTexts(config, pki);
+  // rendering them again throws the error
   if (!texts) clusterObjects(config.cluster, pki, config.context);
   return texts ?? new Map();
 }
 
+/** Changes of the static pods that nodes fetch from `bootstrap serve`. */
 function servedPart(
   before: readonly ServedNode[],
   after: readonly ServedNode[],
@@ -279,4 +295,33 @@ function recipientsPart({ before, after }: Stores): readonly PlanPart[] {
   return [
     { label: 'keys', rows, summary: ['changes the recipients of the keys'], data: { recipients: { added, removed } } },
   ];
+}
+
+/**
+ * The input of the rules that need only files, assuming that the revision is applied.
+ * @param changing the nodes whose files change
+ */
+function compareSettings(
+  pairs: readonly NodePair[],
+  changing: ReadonlySet<string>,
+  { base, head, pki }: { readonly base: Cluster; readonly head: Cluster; readonly pki: Pki },
+): FileComparison {
+  const controlPlane = new Set(head.controlPlaneNodes.map(({ name }) => name));
+  const nodes = pairs
+    .filter(({ after: { node } }) => changing.size > 0 && (changing.has(node) || controlPlane.has(node)))
+    .map(({ before, after }) => ({
+      node: after.node,
+      now: readSettings(readerOf(before ?? { files: [] })),
+      wanted: readSettings(readerOf(after)),
+      isChosen: changing.has(after.node),
+    }));
+
+  return {
+    nodes,
+    members: base.etcd.kind === 'local' ? base.controlPlaneNodes.map(({ name }) => name) : [],
+    isInstalled: true,
+    endpointAnswers: async () => head.endpoint !== undefined,
+    endpointHost: head.endpoint?.host,
+    retired: pki.encryption?.retired ?? new Set(),
+  };
 }

@@ -1,3 +1,5 @@
+/** For `plan --base` (see review.ts): handles the user's static pods whose manifests are stored encrypted. */
+
 import { allNodes, type Cluster, type ClusterNode } from '../../config/cluster.ts';
 import { asText, at, type Tree } from '../../config/tree.ts';
 import type { PlanPart } from '../../rollout/plan/types.ts';
@@ -16,6 +18,7 @@ export function compareEncryptedPods(base: Cluster, head: Cluster, chosen: Reado
   const entries = [base, head].flatMap(allNodes).flatMap(({ staticPods }) => staticPods);
   const names = new Set(entries.filter(({ source }) => source.encrypted).map(nameOf));
 
+  // by node: everything about the entries for this manifest that can be compared without decrypting it
   const stateOn = (cluster: Cluster, name: string) =>
     new Map(
       allNodes(cluster).map((node) => [

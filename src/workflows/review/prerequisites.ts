@@ -1,3 +1,8 @@
+/**
+ * For `plan --base` (see review.ts): `apply --frozen` never writes the cluster directory, so keys, certificates and
+ * charts must be committed. This file finds the missing ones, and the commands that create them.
+ */
+
 import { basename } from 'node:path';
 import { type Cluster, s3Of } from '../../config/cluster.ts';
 import { asText } from '../../config/tree.ts';
@@ -39,6 +44,7 @@ export interface Prerequisite {
   readonly commandWithoutOptions: string;
 }
 
+/** A prerequisite before its command line is built. */
 type Need = readonly [reason: string, subcommand: string, options?: string];
 
 /**
@@ -54,6 +60,7 @@ export async function findPrerequisites(
 ): Promise<readonly Prerequisite[]> {
   const { cluster } = head;
   const needs: Need[] = [];
+  // the first case that applies: a copy of another cluster's directory; keys in this checkout; a new cluster; keys kept elsewhere
   const copied = isReadable(store) && whyTakenForCopy(workspace.dir, cluster);
   if (copied) needs.push([`${copied}. This command says how to get new keys, or to confirm a move`, 'render']);
   else if (store.read('sa.key') && isReadable(store)) needs.push(...(await missingFromPki(cluster, store)));

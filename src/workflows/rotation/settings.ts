@@ -1,3 +1,5 @@
+/** Validates the options of the rotation commands, and fills in their defaults. */
+
 import type { Cluster } from '../../config/cluster.ts';
 import type { ClusterOptions } from '../../directory/load/load-cluster.ts';
 import { reloadSeconds } from '../../kubernetes/flags/file-flags.ts';
@@ -26,7 +28,7 @@ export interface RotationChoices extends ClusterOptions, TimeOptions, NewCaOptio
   readonly lostKey?: boolean | undefined;
 }
 
-/** Selects the CAs or keys to rotate. */
+/** Selects the "subjects" of a rotation: the CAs or keys that it replaces. */
 export type SubjectChooser = (cluster: Cluster, journal: Journal | undefined) => readonly Subject[];
 
 /** @param which such as `etcd,front-proxy` or `all`; default: the CAs of the current rotation */

@@ -1,3 +1,5 @@
+/** The two kinds of waiting in a rotation: until checks pass, and until a fixed time. */
+
 import { pause } from '../../util/concurrency.ts';
 import { BootstrapError } from '../../util/errors.ts';
 import { anyTimedOut, type Pending, pendingText } from '../../util/failed-check.ts';
@@ -30,7 +32,8 @@ export async function awaitPhaseChecks(
 const NOTED_WAIT_MS = 2000;
 
 /**
- * @param end milliseconds since 1970.
+ * Waits until a fixed time, and shows a countdown.
+ * @param end milliseconds since 1970
  * @param why the reason for the wait
  */
 export async function waitUntil(run: RotationRun, end: number, why: string): Promise<void> {

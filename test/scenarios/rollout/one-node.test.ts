@@ -95,11 +95,11 @@ describe.runIf(needTool('etcd') && needTool('sshd') && needTool('openssl'))(
       expect(refused(['apply', 'early.json'], 76)).toContain('cp1: its files or its revision have changed');
 
       expect(refused(['apply', 'none.json'], 64)).toContain('none.json: file not found');
-      const whole = readFileSync(out('early.json'), 'utf8');
+      const savedPlan = readFileSync(out('early.json'), 'utf8');
       for (const [broken, why] of [
-        [whole.slice(0, 300), 'is not JSON'],
+        [savedPlan.slice(0, 300), 'is not JSON'],
         ['{"kind":"Pod"}', 'is not a plan of bootstrap'],
-        [whole.replace(/"nodes": \[/, '"nodes": 1, "x": ['), 'is damaged at /nodes'],
+        [savedPlan.replace(/"nodes": \[/, '"nodes": 1, "x": ['), 'is damaged at /nodes'],
       ] as const) {
         writeFileSync(out('broken.json'), broken);
         expect(refused(['apply', 'broken.json'], 64)).toContain(why);
@@ -184,7 +184,7 @@ describe.runIf(needTool('etcd') && needTool('sshd') && needTool('openssl'))(
       );
       expect(alive(world, 'cp1').pods).toEqual(before);
       expect(world.node('cp1').read(stray)).toBe('to do: everything\n');
-      // it is said as long as it is there
+      // it is reported as long as it exists
       const again = apply();
       expect(again.stdout).toBe('nothing to do: 1 control-plane node matches the cluster file\n');
       expect(again.stderr).toBe(`warning: cp1: the kubelet runs ${stray}, which was not installed by bootstrap\n`);
@@ -268,8 +268,8 @@ describe.runIf(needTool('etcd') && needTool('sshd') && needTool('openssl'))(
       const list = run(world.dir, ['token', 'list'], { status: 0 }).stdout;
       expect(list).toContain(id);
       expect(list).toContain('for w1');
-      const said = [list, world.node('cp1').sshd.log(), world.node('cp1').kubeletLog(), created.stderr].join('\n');
-      expect(said).not.toContain(secret);
+      const output = [list, world.node('cp1').sshd.log(), world.node('cp1').kubeletLog(), created.stderr].join('\n');
+      expect(output).not.toContain(secret);
       expect(run(world.dir, ['token', 'delete', token], { status: 0 }).stdout).toBe(
         `deleted the bootstrap token ${id}\n`,
       );

@@ -11,7 +11,7 @@ import {
   externalEtcdRows,
 } from '../../../health/certificates/inventory.ts';
 import { type LiveView, liveView } from '../../../health/certificates/live.ts';
-import { CERTIFICATE } from '../../../output/serve/published.ts';
+import { CERTIFICATE } from '../../../output/serve/layout.ts';
 import { availablePki } from '../../../pki/available.ts';
 import { day, renewalWindow } from '../../../pki/checks/life.ts';
 import { type LeafEntry, leafName, leafNode } from '../../../pki/inventory.ts';
@@ -35,6 +35,8 @@ import { reportDiagnostics, wrap } from '../../output/format.ts';
 import { withRun } from '../../run.ts';
 import { unlock } from '../../unlock.ts';
 import { workspaceFor } from '../../workspace.ts';
+
+/** Collects the certificates that `certs list` and `certs check` report, and has their shared text helpers. */
 
 export type OverviewOptions = OptionsOf<typeof CERTS_LIST_OPTIONS> & OptionsOf<typeof CERTS_CHECK_OPTIONS>;
 

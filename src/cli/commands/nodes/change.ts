@@ -32,6 +32,8 @@ import { resetText } from '../reset.ts';
 import { replacePool } from './replace-pool.ts';
 import { replaceWithUserData } from './replace-with-user-data.ts';
 
+/** `nodes add`, `nodes replace` and `nodes remove`. They edit the cluster file, and apply the edit with `changeFile`. */
+
 type ReplaceOptions = OptionsOf<typeof NODES_REPLACE_OPTIONS>;
 
 type RemoveOptions = OptionsOf<typeof NODES_REMOVE_OPTIONS>;
@@ -194,7 +196,7 @@ export async function remove(given: RemoveOptions, ...names: readonly string[]):
 
   const { workspace, cluster } = await openCluster(options);
   targets = [await resetTarget(workspace, options, cluster, { name, address })];
-  const alreadyRemoved = { said: `${name} was removed earlier`, data: { nodes: [name] }, nodes: undefined };
+  const alreadyRemoved = { summary: `${name} was removed earlier`, data: { nodes: [name] }, nodes: undefined };
   return changeFile(
     options,
     'nodes remove',

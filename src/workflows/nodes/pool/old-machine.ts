@@ -1,3 +1,11 @@
+/**
+ * Finds out whether a machine that `nodes replace --group` (see replace.ts) has removed is really gone.
+ *
+ * The Node of a machine is deleted before the program runs: a kubelet sets its labels only if it creates the Node, and
+ * the new machine may have the same name. But a running kubelet never registers again (kubernetes#71398). So the record
+ * keeps a copy of the Node, and the kubelet's Lease shows whether the machine still runs.
+ */
+
 import { isMissing, isSuccess, listPodsOn } from '../../../clients/api-client.ts';
 import { deleteObject, rejection, requestWithRetry, retryFor } from '../../../clients/api-retry.ts';
 import { leasePath, listNodes, readLease, readNode } from '../../../health/state/node-objects.ts';
@@ -14,12 +22,6 @@ import { checkResult, waitFor } from '../../../util/wait.ts';
 import { type PoolContext, readingApi, readWorkers } from './context.ts';
 import { isSameMachine } from './decide.ts';
 
-/**
- * The Node of a machine is deleted before the program runs: a kubelet sets its labels only if it creates the Node, and the new machine may
- * have the same name. But a running kubelet never registers again (kubernetes#71398). So the record keeps a copy of the Node, and the
- * kubelet's Lease shows whether the machine still runs.
- */
-
 const LEASE_NAMESPACE = 'kube-node-lease';
 /** The kubelet's default. It renews its Lease four times in this period. */
 const LEASE_SECONDS = 40;
@@ -35,8 +37,9 @@ export function copyOf({ metadata, spec = {}, status }: Node): Node {
 
 /** A kubelet creates its Lease just after its Node. */
 export async function awaitLease(context: PoolContext, name: string): Promise<void> {
-  const look = async () => checkResult((await readLease(readingApi(context), name)) ? [] : [`the Lease of ${name}`]);
-  await waitFor(look, { seconds: scaled(3), signal: context.run.signal });
+  const checkLease = async () =>
+    checkResult((await readLease(readingApi(context), name)) ? [] : [`the Lease of ${name}`]);
+  await waitFor(checkLease, { seconds: scaled(3), signal: context.run.signal });
 }
 
 /** Deletes a Node and the pods of its DaemonSets, which a new machine with its name would inherit. Its Lease is kept. */
@@ -70,7 +73,10 @@ export async function releaseLease(context: PoolContext, name: string): Promise<
   await deleteObject(api, leasePath(name), `the Lease of ${name}`, retryFor(30, run.signal));
 }
 
-/** Checks that the kubelet renews its Lease without its Node. Otherwise an expired Lease would not show that the machine has stopped. */
+/**
+ * Checks that the kubelet renews its Lease without its Node. Otherwise an expired Lease would not show that the machine has stopped.
+ * @returns when the kubelet renews it: `always`, at most `with-node`, or `never` because it had already stopped reporting
+ */
 export async function testLease(
   context: PoolContext,
   { name, node }: Removal,
@@ -78,20 +84,20 @@ export async function testLease(
   const first = await readLease(readingApi(context), name);
   if (!first || !node || hasStoppedReporting(node)) return 'never';
 
-  const look = async () => {
+  const checkLease = async () => {
     const lease = await readLease(readingApi(context), name);
     const isRenewed = lease && lease.spec?.renewTime !== first.spec?.renewTime;
     return checkResult(isRenewed ? [] : [`the Lease of ${name}`]);
   };
-  const pending = await waitFor(look, { seconds: durationOf(first) / 2, signal: context.run.signal });
+  const pending = await waitFor(checkLease, { seconds: durationOf(first) / 2, signal: context.run.signal });
   return pending.length ? 'with-node' : 'always';
 }
 
 const POLL_MS = 500;
-/** A cloud takes a while to stop a machine, and a new one may renew the Lease just before it registers. */
+/** This many renewals show that the old machine still runs. A cloud takes a while to stop a machine, and a new one may renew the Lease just before it registers. */
 const RENEWALS = 4;
 
-interface Patience {
+interface WaitLimits {
   /** How long the machine may keep running. */
   readonly seconds: number;
   /** False while a Node with its name may still turn out to be the old machine. */
@@ -99,8 +105,8 @@ interface Patience {
 }
 
 /** Whether the machine keeps renewing its Lease. False once the Lease has expired, or another machine has its name. */
-export async function keepsRenewing(context: PoolContext, removal: Removal, patience?: Patience): Promise<boolean> {
-  const { seconds = 0, isSettled = () => true } = patience ?? {};
+export async function keepsRenewing(context: PoolContext, removal: Removal, limits?: WaitLimits): Promise<boolean> {
+  const { seconds = 0, isSettled = () => true } = limits ?? {};
   const { signal } = context.run;
   const api = readingApi(context);
   const deadline = performance.now() + seconds * 1000;

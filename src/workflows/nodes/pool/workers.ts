@@ -1,3 +1,8 @@
+/**
+ * Classifies the Nodes for `nodes replace --group` (see replace.ts): whether each is in the pool, and whether its
+ * user-data is outdated.
+ */
+
 import { type Cluster, nodeNames } from '../../../config/cluster.ts';
 import type { Machine } from '../../../health/state/pool-record.ts';
 import { nameOf } from '../../../kubernetes/api/manifest.ts';
@@ -48,7 +53,7 @@ export const isInPool = ({ state }: Worker): boolean => state !== 'unlabelled' &
 /** Marks our cordon of a new worker, which is removed once that worker passes its test. */
 export const FAILED_TEST = 'bootstrap/failed-test';
 
-/** Pure. */
+/** Classifies all Nodes of the cluster, also those outside of the pool. Pure. */
 export function workersOf(nodes: readonly Node[], cluster: Cluster, desired: DesiredPool): readonly Worker[] {
   const listed = new Set(nodeNames(cluster).map((name) => name.toLowerCase()));
   const taint = replacementTaint(desired.name);

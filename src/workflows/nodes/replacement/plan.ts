@@ -1,3 +1,5 @@
+/** Plans `nodes replace --user-data` (see prepare.ts) from the current state of etcd and of the old machine. */
+
 import { hasStoppedReporting } from '../../../health/state/through-api.ts';
 import { type Blocked, nextPreparationStep, type PreparationStep } from '../../../rollout/control-plane/replacement.ts';
 import type { MachineData } from '../../../session/machine-losses.ts';
@@ -25,7 +27,7 @@ export interface ReplacementPlan {
 export interface PlanWithChange extends ReplacementPlan {
   /** The edit of the cluster file that this plan was made for. */
   readonly change: CheckedChange;
-  /** It is lost with the old machine. */
+  /** The data that is lost with the old machine. */
   readonly data: MachineData;
 }
 
