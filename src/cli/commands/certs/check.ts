@@ -170,8 +170,8 @@ function allValidText({ rows, now, live, expiresWithin }: Overview, inFiles: rea
   // by default, the lifetime of an external certificate decides when it is due
   const verdict = first.isOfExternalEtcd ? 'none is due for renewal' : `none expires within ${expiresWithin}`;
   const extended = rows.filter(({ facts }) => facts?.isExtendable).length;
-  const others = extended ? `, apart from ${extended} that nodes extend` : '';
-  return `${where}${count(rows.length + inFiles.length, 'certificate')}, ${verdict}${others}: ${end}`;
+  const others = extended ? `; nodes extend ${extended}, and of the others` : '';
+return `${where}${count(rows.length + inFiles.length, 'certificate')}${others}, ${verdict}: ${end}`;
 }
 
 function checkData(
