@@ -66,7 +66,7 @@ export function explainManifest(manifest: ChangedFile, changed: readonly Changed
   if (!after) return unexplained;
 
   const inputs = (each: JsonMap) => below(each, 'metadata', 'annotations', INPUTS_DIGEST);
-  const why = fieldReasons(before, after).map(lineWithoutSecrets);
+  const why = fieldReasons(before, after);
   if (!sameJson(inputs(before), inputs(after))) why.push(...inputReasons(pod, changed));
   return why.length ? { pod, kind: 'restart', why } : unexplained;
 }
@@ -154,7 +154,7 @@ export function describeManifests(changes: readonly ManifestChange[]): readonly 
   });
 }
 
-function fieldReasons(before: JsonMap, after: JsonMap): readonly string[] {
+function fieldReasons(before: JsonMap, after: JsonMap): string[] {
   const namesContainers = [before, after].some((manifest) => listAt(manifest, 'spec', 'containers').length > 1);
   const old = new Map(fieldsOf(before, namesContainers));
   const now = new Map(fieldsOf(after, namesContainers));
@@ -170,9 +170,9 @@ function fieldReasons(before: JsonMap, after: JsonMap): readonly string[] {
 
     const oldValue = old.get(name);
     const newValue = now.get(name);
-    if (oldValue === undefined) return `${name}=${newValue} is new`;
-    if (newValue === undefined) return `${name}=${oldValue} is removed`;
-    return `${name}: ${oldValue || 'no value'} → ${newValue || 'no value'}`;
+    if (oldValue === undefined) return lineWithoutSecrets(`${name}=${newValue} is new`);
+    if (newValue === undefined) return lineWithoutSecrets(`${name}=${oldValue} is removed`);
+    return lineWithoutSecrets(`${name}: ${oldValue || 'no value'} → ${newValue || 'no value'}`);
   });
 
   const others = changed.filter((name) => !isShown(name) && !isVariable(name));

@@ -1,57 +1,51 @@
-import { describe, expect, test } from 'vitest';
-import { program } from '../../src/cli/program.ts';
-import { bootstrap, emptyDir, HA_OPTIONS } from '../support/cli.ts';
+import { readFileSync, writeFileSync } from 'node:fs';
+import { join } from 'node:path';
+import { expect, test, vi } from 'vitest';
+import { annotateRecord } from '../../src/health/state/bootstrap-config-map.ts';
+import { scriptOf } from '../../src/output/script/workflow/scripts.ts';
+import { plainText, suggest } from '../../src/util/advice.ts';
+import { bootstrapHere, emptyDir, filesOf, HA_OPTIONS } from '../support/cli.ts';
 
-// @module-tag slow: 5 s
+const KUBEADM = `apiVersion: kubeadm.k8s.io/v1beta4
+kind: InitConfiguration
+localAPIEndpoint: {advertiseAddress: 192.0.2.11}
+nodeRegistration: {name: cp1, ignorePreflightErrors: [Swap]}
+`;
 
-const words = (line: string) => line.split(' ');
+test.for([HA_OPTIONS, ['--from-kubeadm', 'kubeadm.yaml']])(
+  'init writes commands as plain text: %s',
+  async (options) => {
+    const dir = emptyDir();
+    writeFileSync(join(dir, 'kubeadm.yaml'), KUBEADM);
+    expect((await bootstrapHere(dir, 'init', ...options)).status).toBe(0);
 
-function initialized(): string {
-  const dir = emptyDir();
-  expect(bootstrap(dir, 'init', '--dir', 'lab', ...HA_OPTIONS).status).toBe(0);
-  return dir;
-}
+    const read = (path: string) => readFileSync(join(dir, path), 'utf8');
+    expect(read('cluster.yaml')).toContain('`bootstrap ');
+    expect(filesOf(dir).filter((path) => read(path) !== plainText(read(path)))).toEqual([]);
+  },
+);
 
-describe('a habit from another tool', () => {
-  test('is accepted if its meaning is clear', () => {
-    const dir = initialized();
-    const printed = (line: string) => {
-      const ran = bootstrap(dir, ...words(line));
-      expect(ran.status, ran.stderr).toBe(0);
-      return ran.stdout;
-    };
-    expect(printed('certs renew all --dry-run -q -d lab')).toMatch(/^would renew \d\d certificates/);
-    expect(printed('-d lab -o json config show')).toBe(printed('config show -d lab -o json'));
-    expect(printed('--dir=lab certs check-expiration')).toContain('apiserver');
-  });
+test('records in the API and the scripts for nodes get commands as plain text', async () => {
+  const request = vi.fn(async () => ({ status: 200, body: Buffer.from('{}') }));
+  await annotateRecord({ request } as never, 'smoke-test', suggest('bootstrap status'));
+  expect(JSON.stringify(request.mock.calls)).toContain('"`bootstrap status`"');
+
+  const steps = { activate: [`echo ${suggest('bootstrap status')}`] };
+  const script = scriptOf({ node: 'cp1', files: [], directories: [] }, undefined, {} as never, steps, []);
+  const [, encoded = ''] = /printf %s (\S+)/.exec(script) ?? [];
+  expect(Buffer.from(encoded, 'base64').toString()).toContain('echo `bootstrap status`');
 });
 
-describe('a suggested command', () => {
-  test('keeps the directory and the profiles', () => {
-    const dir = initialized();
-    const names = program(() => {}).commands.map((each) => each.name());
-    const suggestion = new RegExp(`bootstrap (?:${names.join('|')})\\b.*?(?=\`|, | {3}|$)`, 'g');
-    for (const line of [
-      'user-data',
-      'user-data --secrets none',
-      'certs renew',
-      'upgrade',
-      'apply missing.json',
-      'nodes add w1=10.0.0.21 --role worker --no-apply',
-    ]) {
-      const { stdout, stderr } = bootstrap(dir, ...words(`${line} --dir lab -p ha --profile small`));
-      const suggested = `${stdout}${stderr}`.replaceAll(/\n */g, ' ').match(suggestion) ?? [];
-      expect(suggested.length, line).toBeGreaterThan(0);
-      for (const command of suggested) expect(command, line).toContain(' --dir lab --profile ha,small');
-    }
-  });
+test('the commands in the description of a field select the cluster, and a secret flag is named without its value', async () => {
+  const dir = emptyDir();
+  await bootstrapHere(dir, 'init', '--dir', 'prod', ...HA_OPTIONS);
 
-  test('of init keeps the profiles until the cluster file has them', () => {
-    const dir = emptyDir();
-    expect(bootstrap(dir, ...words('init --dir lab --profile ha,hardened')).stderr).toMatch(
-      /`bootstrap init --profile ha,hardened .* --dir lab`/,
-    );
-    const { stdout } = bootstrap(dir, 'init', '--dir', 'lab', ...HA_OPTIONS);
-    expect(stdout).toContain('bootstrap render --dir lab\n');
-  });
+  const { stdout } = await bootstrapHere(dir, 'explain', 'spec.pki.encryption', '--dir', 'prod');
+  const commands = stdout.match(/`bootstrap [^`]*`/g) ?? [];
+  expect(commands.length).toBeGreaterThan(1);
+  expect(commands.filter((command) => !command.endsWith(' --dir prod`'))).toEqual([]);
+
+  const token = 'spec.etcd.local.extraArgs.initial-cluster-token=abcdef';
+  const preview = await bootstrapHere(dir, 'render', '--dir', 'prod', '--dry-run', '--set', token);
+  expect(preview.stdout).toContain('etcd restarts: --initial-cluster-token changes');
 });

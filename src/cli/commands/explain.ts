@@ -23,7 +23,7 @@ import {
   type KubeletFieldExplanation,
 } from '../../render/explain.ts';
 import { KUBELET_CONFIG } from '../../render/layout.ts';
-import { suggest } from '../../util/advice.ts';
+import { readAdvice, suggest } from '../../util/advice.ts';
 import { BootstrapError, describeOrigin, type Located, type Origin } from '../../util/errors.ts';
 import type { Json, JsonMap } from '../../util/json.ts';
 import { HIDDEN } from '../../util/known-secrets.ts';
@@ -145,7 +145,7 @@ function descriptionOf({ layers }: Cluster, specPath: readonly Segment[]): strin
 async function explainValue(workspace: Workspace, cluster: Cluster, path: string, specPath: readonly Segment[]) {
   const tree = at(withCompleteLists(withHiddenSecrets(cluster.spec, cluster)), specPath);
   const description = descriptionOf(cluster, specPath);
-  const descriptionLines = description ? [`  ${description}`] : [];
+  const descriptionLines = description ? [`  ${readAdvice(description)}`] : [];
 
   if (!tree) {
     const isKubeletField = specPath[0] === 'kubelet' && specPath[1] === 'config' && specPath.length > 2;

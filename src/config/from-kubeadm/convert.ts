@@ -1,5 +1,5 @@
 import { Document, isNode, isScalar, visit } from 'yaml';
-import { suggest } from '../../util/advice.ts';
+import { plainText, suggest } from '../../util/advice.ts';
 import { describeOrigin, errorAt, type Located, warningAt } from '../../util/errors.ts';
 import { API_VERSION, type ApiVersion, OLD_API_VERSION } from '../api-version.ts';
 import { clusterFileError } from '../load.ts';
@@ -179,5 +179,5 @@ function clusterFileText(tree: Tree, head: readonly string[], values: readonly P
 
 /** Formats one line of a comment. Line breaks and other control characters become spaces. */
 function commentLine(text: string): string {
-  return ` ${text.replace(/[\p{Cc}\p{Zl}\p{Zp}]+/gu, ' ')}`;
+  return ` ${plainText(text).replace(/[\p{Cc}\p{Zl}\p{Zp}]+/gu, ' ')}`;
 }

@@ -1,3 +1,4 @@
+import { plainText } from '../../util/advice.ts';
 /** All that bootstrap stores in the ConfigMap `kube-system/bootstrap`. Other releases read it too, so no name may change. */
 
 import { apiFailure, bodyOf, isMissing, isSuccess } from '../../clients/api-client.ts';
@@ -58,7 +59,10 @@ export async function annotateRecord(
   retry = retryFor(0),
 ) {
   const { apiVersion, kind, ...object } = CONFIG_MAP;
-  const metadata = { ...object, ...(value !== undefined && { annotations: { [`bootstrap/${name}`]: value } }) };
+  const metadata = {
+    ...object,
+    ...(value !== undefined && { annotations: { [`bootstrap/${name}`]: plainText(value) } }),
+  };
   const request = {
     body: { apiVersion, kind, metadata },
     contentType: 'application/apply-patch+yaml',

@@ -1,3 +1,4 @@
+import { plainText } from '../../util/advice.ts';
 /** Drafts the cluster file of a new cluster from the options of `init`, or from the answers to its prompts. */
 
 import { Document, isCollection, isScalar } from 'yaml';
@@ -82,7 +83,7 @@ export function writtenEndpoint({ endpoint, loadBalancer }: ClusterDescription):
 }
 
 const COMMENTS = {
-  apiVersion: `with the defaults that ${suggest('bootstrap profiles show protections')} prints`,
+  apiVersion: plainText(`with the defaults that ${suggest('bootstrap profiles show protections')} prints`),
   'spec.networking.plugin': 'pod network: flannel, cilium, or none to install a different one yourself, such as Calico',
   'spec.packages.repository': 'apply installs kubelet and containerd; remove `packages` to install them yourself',
 };

@@ -3,6 +3,7 @@ import { readNodeScript } from '../../../machines/node-script.ts';
 import type { NodeFiles } from '../../../node-files/node-files.ts';
 import { stateFilesOf } from '../../../rollout/plan/kubelet-state.ts';
 import { comparedPaths, readerOf } from '../../../rules/settings.ts';
+import { plainText } from '../../../util/advice.ts';
 import { readAsset } from '../../../util/assets.ts';
 import { posixQuoted } from '../../../util/posix-quote.ts';
 import { listed } from '../../../util/text.ts';
@@ -32,7 +33,7 @@ export const verb = (name: string, ...args: readonly (string | number)[]) =>
 
 /** One line without special characters, which any tool can pass on. */
 const packed = (lines: readonly string[]): string =>
-  `eval "$(printf %s ${Buffer.from(lines.join('\n')).toString('base64')} | base64 -d)"`;
+  `eval "$(printf %s ${Buffer.from(plainText(lines.join('\n'))).toString('base64')} | base64 -d)"`;
 
 /** The part of the scripts that all nodes share. */
 export const library = (packageDir: string): string =>
