@@ -119,7 +119,10 @@ async function forwardingFindings(transport: Transport): Promise<readonly Prefli
   }
 }
 
-/** The pause image in the configuration of containerd, unless `apply` provides it under that name or changes the configuration. */
+/**
+ * The pause image that containerd is configured with, which must then be available too. Empty if `apply` will provide it
+ * from the offline bundle, or will install the packages and change that configuration.
+ */
 function pauseOfRuntime({ bundle, packages }: Cluster, { lines }: MachineReport): readonly string[] {
   const [, pause] = lines.get('containerd-images')?.[0] ?? [];
   const [, , kubeletVersion] = lines.get('kubelet')?.[0] ?? [];
@@ -137,6 +140,7 @@ async function fixAsChange(
 ): Promise<unknown> {
   const { cluster } = config;
   const namesToFix = new Set(fixable.map(({ node }) => node));
+  // "gates" are the checks that the cluster can do without a node. A machine that runs no pods needs none
   const fixWithoutGates = (names: Iterable<string>) =>
     Promise.all([...names].map((name) => fix(name, withoutGates('new'))));
 

@@ -34,9 +34,9 @@ interface NodeList {
   readonly pools: readonly PoolStatus[];
   /** What could not be compared. */
   readonly unchecked?: readonly string[];
-  /** Why the API is unavailable. */
+  /** Why the API is unavailable; undefined if it has responded. */
   readonly silent: string | undefined;
-  /** No control-plane node is reachable either. */
+  /** Neither the API nor any control-plane node is reachable. */
   readonly isUnreachable: boolean;
 }
 
@@ -62,6 +62,7 @@ export async function listNodesThroughApi(run: Run, input: ReaderInput): Promise
   await using context = await openReader(run, input);
   const observed = await observePoolsAsReader(input, context);
   const etcd = cluster.etcd.kind === 'local' ? await context.queryEtcd() : undefined;
+  // a string is the reason why etcd could not be queried
   const members = typeof etcd === 'object' ? etcd.members : [];
 
   return {

@@ -140,7 +140,7 @@ export async function openMaintenance(
   const { signal, onEvent } = run;
   const times = { gateSeconds: GATE_SECONDS, readySeconds: seconds, confirmSeconds: 0 };
   const context: ApplyContext = { observer, signal, onEvent, ...times };
-  // without SSH, an API server may serve although it cannot be checked
+  // `directApi` is set if there is no SSH connection. An API server may then be running although it cannot be checked
   const needsOtherApi = directApi !== undefined;
   const role = { context, controlPlane, nodes: controlPlaneNames, stopsEtcd: true, needsOtherApi };
   const disrupt: Maintenance['disrupt'] = (node, change, isAllowed) =>

@@ -17,7 +17,9 @@ export interface OldSnapshots {
   readonly kept: readonly string[];
 }
 
-/** It can have snapshots from before spec.etcd.backup was changed or removed. */
+/**
+ * This is searched even if it is not configured: it can have snapshots from before spec.etcd.backup was changed or removed.
+ */
 const DEFAULT_DIRECTORY = '/var/backups/etcd';
 
 /** @param remaining the control-plane nodes of the cluster. One that does not respond counts as having no snapshot */
@@ -48,16 +50,21 @@ export function sortSnapshots(node: string, own: readonly string[], others: read
     if (others.includes(path)) return false;
 
     const origin = originOf(path);
-    // a copy that a user has put there is not ours
+    // bootstrap starts the name of a snapshot with the node, or with `before`. A file with another name is a copy that a
+    // user has put there, and is kept
     const isTakenHere = [node, 'before'].some((taker) => basename(path).startsWith(`${taker}-${origin}-`));
-    // after a recovery or in a new cluster, later snapshots lack some of the earlier data
+    // only a snapshot of the same origin counts: after a recovery or in a new cluster, later snapshots lack some of the
+    // earlier data
     const isNewer = (other: string) => originOf(other) === origin && takenAt(other) > takenAt(path);
     return origin !== undefined && isTakenHere && others.some(isNewer);
   };
   return { superseded: own.filter(isSuperseded), kept: own.filter((path) => !isSuperseded(path)) };
 }
 
-/** Undefined for a snapshot that was not verified, and for other files. */
+/**
+ * The part of the file name that identifies the etcd cluster that the data comes from. Undefined for a snapshot that was
+ * not verified, and for other files.
+ */
 function originOf(path: string): string | undefined {
   const origin = originIn(path);
   return origin && originText(origin);

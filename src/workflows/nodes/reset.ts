@@ -225,7 +225,10 @@ async function resetMachines(
   }
 }
 
-/** Whether these are the last members that respond. A cluster whose etcd does not respond can be removed without a snapshot. */
+/**
+ * Whether the reset deletes the data of all etcd members that respond, so that a snapshot must be taken first. False if
+ * none responds: such a cluster can be removed without a snapshot.
+ */
 async function deletesLastCopy(run: Run, machines: readonly MachineToReset[], { observer }: Connections) {
   const deleted = machines.filter(({ found }) => found.data.size).map(({ name }) => name);
   if (!deleted.length) return false;
@@ -236,11 +239,15 @@ async function deletesLastCopy(run: Run, machines: readonly MachineToReset[], { 
   return false;
 }
 
-/** From now on, the backups of this cluster do not keep `apply` from creating an empty one. */
+/**
+ * `apply` does not create an empty cluster while backups of an earlier one exist. This record allows it after a deliberate
+ * reset.
+ */
 async function recordDataAsDiscarded({ workspace, keepData }: ResetRequest): Promise<void> {
   if (!keepData) await recordReset(openPlainStore(workspace.dir), Date.now());
 }
 
+/** The etcd data directory of a node; undefined if it does not run etcd. */
 const dataDirOf = ({ fileSet, node }: ManagedNode): string | undefined =>
   fileSet.files.some(({ path }) => path === ETCD_MANIFEST) ? node.etcd.dataDir : undefined;
 
@@ -260,7 +267,7 @@ async function inspect(
   const installed = (await agent.remains(dataDirOf(machine))) ?? (snapshots.length ? NO_FILES : undefined);
   if (!installed) return undefined;
 
-  const whyForeign = await foreignOn(agent, trust);
+  const whyForeign = await explainIfForeign(agent, trust);
   if (whyForeign !== undefined && !force && !dryRun) throw notOurs(name, whyForeign);
 
   const neededHere = async () => {
@@ -334,7 +341,7 @@ export async function resetTarget(
 }
 
 /** Why a machine does not belong to this cluster, according to its records; undefined if it does. */
-async function foreignOn(agent: NodeAgent, trust: DirectoryTrust): Promise<string | undefined> {
+async function explainIfForeign(agent: NodeAgent, trust: DirectoryTrust): Promise<string | undefined> {
   const { outdated, unreachable } = await compareWithNodeRecords([{ agent }], { trust });
   const [error] = unreachable.values();
   if (error) throw error;

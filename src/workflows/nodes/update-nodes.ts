@@ -141,7 +141,9 @@ async function updateInOrder(
     await takeSteps(group.filter(isParallel), run.signal, limit, laterNodes);
   };
 
-  // Cordoned nodes return to service first, because the tests of the others may need their pods, such as a DNS server.
+  // Cordoned nodes return to service first, because the tests of the others may need their pods, such as a DNS server. Next
+  // come the nodes whose update an earlier run has begun (they have a test record). Both are tested before any further node
+  // is changed.
   const cordoned = steps.filter(({ isCordoned }) => isCordoned);
   const recorded = steps.filter(({ isCordoned, hasRecord }) => !isCordoned && hasRecord);
   const further = steps.filter(({ isCordoned, hasRecord }) => !isCordoned && !hasRecord);

@@ -30,6 +30,7 @@ import { findClusterProblems } from '../status/observe-health.ts';
 
 /** Smoke tests for `nodes update` and `nodes reboot`. Updates cannot be rolled back, so a failure is recorded and stops the command. */
 export interface UpdateTests extends Pick<ChangeTests, 'abandon'> {
+  /** Whether this node is updated and tested before the other nodes of its kind. */
   isCanary(node: string): boolean;
   /** Whether an earlier run has begun the update of this node, and its last test is still open. */
   hasRecord(machine: ManagedNode): boolean;
@@ -74,12 +75,14 @@ interface UpdateTestsRequest {
 export async function hasFailedUpdateTest(api: Pick<ApiClient, 'get'>): Promise<boolean> {
   const record = await readTestRecord(api);
   if (!record) return false;
-  // a component that fails after an interrupted run is recorded without a change
+  // `change` names the change that a failure was recorded for. If a component fails after an interrupted run, neither the
+  // failure nor the record names one, so that counts too
   return record.failures.some(({ change }) => change === UPDATES_CHANGE || (!change && !record.change));
 }
 
 /** For --skip-work-checks: accepts all nodes as they are. A run that changes no machine keeps the failures of `apply`. */
 export async function discardUpdateTests(run: Run, api: ApiClient, changesMachines: boolean): Promise<void> {
+  // earlier releases kept the baseline of an update in the cluster-wide record, instead of on each Node
   const isOfEarlierRelease = (await readTestRecord(api))?.change === UPDATES_CHANGE;
   if (changesMachines || isOfEarlierRelease || (await hasFailedUpdateTest(api))) await discardTestRecord(run, api);
   await deleteUpdateRecords(api);
@@ -97,7 +100,10 @@ function selectConnectedRecords(run: Run, cluster: ClusterUnderTest, all: Update
   return new Map([...all].filter(([node]) => connected.has(node)));
 }
 
-/** The advice after a failed test. A node whose drain has timed out has no record, and its evicted pods may have nowhere to run. */
+/**
+ * The advice after a failed test. A cordoned node without a record is one whose drain has timed out. Its evicted pods may
+ * have nowhere to run, which can fail a test, so the advice names it. `later` leaves out the nodes that this run finishes.
+ */
 function buildHints({ machines, cordoned }: UpdateTestsRequest, all: UpdateRecords) {
   const drained = [...cordoned].filter((node) => !all.has(node));
   const selected = new Set(machines.map(({ nodeName }) => nodeName));

@@ -66,6 +66,7 @@ export async function createBundle(run: Run, request: BundleRequest): Promise<re
 
   const addons = await allAddons(config);
   const used = usedImages(config.cluster, config.context, addons);
+  // a "guessed" image is a text in an addon that only resembles an image reference, so it is skipped if its download fails
   const isGuessed = new Map(used.map(({ image, isGuessed = false }) => [fullImageName(image), isGuessed]));
   const found = await mapConcurrent([...isGuessed.keys()].sort(), (image) =>
     downloadImage(run, dir, image, architectures).catch(skipIfGuessed(run, isGuessed.get(image) === true)),
@@ -95,7 +96,10 @@ export async function createBundle(run: Run, request: BundleRequest): Promise<re
   return images;
 }
 
-/** Lists each pinned image under its tag too, which a rollback or a recovery uses if the pin has been deleted. */
+/**
+ * Lists each image that is pinned to a digest (`spec.images`) under its tag too. A rollback or a recovery uses the tag if
+ * the pin has been deleted.
+ */
 function withTags(indexes: readonly Descriptor[], used: readonly { readonly image: string }[]): readonly Descriptor[] {
   const byName = new Map(indexes.map((index) => [index.annotations?.[IMAGE_NAME], index]));
   for (const { image } of used) {

@@ -67,9 +67,11 @@ export async function planMirror(
     const upstream = isGuessed ? undefined : upstreamOf(image);
     if (upstream && image.startsWith(`${registry}/`)) return [{ from, to: taggedName, isGuessed, upstream }];
 
+    // if the name changes with spec.imageRepository, the copy simply gets the new name
     const followsImageRepository = from !== fullImageName(image);
     if (followsImageRepository) return [{ from, to: taggedName, isGuessed }];
 
+    // all other images keep their names, and are pulled through a mirror of their registry
     const host = registryOf(from);
     if (host === registryOf(registry)) return [];
     // whether a configured mirror is one that this command suggests, for the new registry or the current one

@@ -1,6 +1,8 @@
 /**
  * `images pin`: resolves the tags of the images that bootstrap installs to digests ("pins"), which are stored in
  * `spec.images`.
+ *
+ * `OwnImage` and "our images" mean those images, as opposed to the images of the user's addons and static pods.
  */
 
 import type { Cluster } from '../../config/cluster.ts';
@@ -39,6 +41,7 @@ export interface PinResult {
 export async function pinImages(run: Run, { cluster, versions, update }: PinRequest): Promise<PinResult> {
   const needed = uniqueImages(versions.flatMap(imagesToPin));
   rejectAmbiguous(needed);
+  // the images with etcdutl, unless they are pinned anyway
   const forRestores = uniqueImages(versions.flatMap(etcdutlImages)).filter(
     (image) => !needed.some(({ name, tag }) => name === image.name && tag === image.tag),
   );
@@ -98,14 +101,15 @@ async function resolvePin(
 ): Promise<ImageParts> {
   const { tag } = image;
   const earlier = pins.find((pin) => pin.tag === tag);
-  // a new tag is looked up in the repository that the user has written into spec.images
+  // if the cluster file names another repository than upstream's, use it. Otherwise use the repository of this tag's pin,
+  // or of the last pin, because the user may have written it into spec.images
   const { repository } = image.hasOwnRepository ? image : (earlier ?? pins.at(-1) ?? image);
   const tagged = joinReference({ repository, tag, digest: '' });
 
   const digest = await run.step(`looking up ${tagged}`, () => skopeoDigest(run, tagged));
   if (update || !earlier?.digest || earlier.digest === digest) return { repository, tag, digest };
 
-  // a pin exists so that a moved tag changes nothing
+  // the tag has moved. A pin exists so that this changes nothing, so keep the old digest, if the registry still has it
   const kept = { repository, tag, digest: earlier.digest };
   const hint = `to pin the image that has this tag now, run ${suggest('bootstrap images pin --update')}`;
   await skopeoDigest(run, fullImageName(joinReference(kept))).catch((error: unknown) => {

@@ -1,6 +1,9 @@
 /**
  * Collects the data that `recover` could restore ("candidates"): the databases of the members, and all snapshots.
  * choose-data.ts picks one.
+ *
+ * An "instance" is one of the clusters that were created from this directory (../backup/instances.ts), and `ownInstance` is
+ * the one that has run on the nodes. A "revision" is etcd's write counter, so a higher one means newer data.
  */
 
 import { open } from 'node:fs/promises';
@@ -74,7 +77,10 @@ async function rejectIfWriting({ signal }: Run, node: ManagedNode): Promise<void
 const revisionOn = ({ agent }: ManagedNode, path: string): Promise<number | undefined> =>
   lastRevision((offset, bytes) => agent.readPart(path, offset, bytes)).catch(ignoreBootstrapError);
 
-/** A snapshot that was not read, because a later one has at least this revision. */
+/**
+ * The result for a snapshot that is skipped. `atMost` is the highest revision that it can have; undefined if that is
+ * unknown.
+ */
 const notRead = (atMost: number | undefined): ReadData => ({
   kind: 'unreadable',
   why: 'it is older than another snapshot',
@@ -99,7 +105,7 @@ export async function withSnapshots(
   const unread = snapshots.map((each) => ({ ...each, ...originFor(each, ownInstance), data: notRead(undefined) }));
   const found = new Map(unread.map((each) => [each.source, each]));
   const [firstCluster = [], otherCluster] = clustersOf([...members, ...unread], ownInstance);
-  // with several clusters, the user must choose first
+  // if the snapshots are from several clusters, none is read: the user must choose a cluster first
   const toRead = otherCluster ? [] : firstCluster;
 
   const readIfNewer = snapshotReader(run, opened, fetched);
@@ -135,7 +141,8 @@ function snapshotReader(run: Run, opened: ConnectedCluster, fetched: Set<string>
 
   return async (snapshot: ListedSnapshot, bestRevision: number): Promise<ReadData> => {
     const uploadPrefix = snapshot.place === 'bucket' ? nameOf(snapshot).replace(TIME_SUFFIX, '') : '';
-    // with revision 0, it never counts as possibly newer than the chosen data
+    // a newer upload of this node has been handled. The revision 0 keeps this one from counting as possibly newer than the
+    // chosen data
     if (finishedUploads.has(uploadPrefix)) return notRead(0);
 
     const atMost = await peekRevision(snapshot, bestRevision);
@@ -144,7 +151,8 @@ function snapshotReader(run: Run, opened: ConnectedCluster, fetched: Set<string>
 
     const revision = highestRevision(data);
     if (revision !== undefined) revisions.set(nameOf(snapshot), revision);
-    // a time in the future comes from a wrong clock, so uploads with earlier names may still be newer
+    // the node's older uploads are skipped from now on, unless this one is damaged, or its time is in the future. That time
+    // comes from a wrong clock, so uploads with earlier names may still be newer
     if (uploadPrefix && data.kind !== 'damaged' && Date.parse(snapshot.time) <= Date.now())
       finishedUploads.add(uploadPrefix);
     return data;
@@ -214,6 +222,7 @@ async function readSnapshot(
       const { node, path } = holderOf(opened, source);
       return node.agent.giveSnapshot(path);
     }
+    // only a file that was not in the directory before counts as downloaded, and may be deleted later
     const stored = snapshotsIn(opened.workspace.dir);
     file = place === 'bucket' ? await downloadSnapshot(run, opened, source) : resolve(source);
     if (!stored.includes(file)) fetched.add(file);

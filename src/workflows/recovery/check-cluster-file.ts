@@ -46,7 +46,9 @@ export interface CheckRequest extends ClusterDirectory {
 }
 
 interface Recovery {
+  /** The state of the control-plane nodes before the recovery. */
   readonly found: Survey;
+  /** The recovery is a "move": it gives the control-plane nodes new addresses. */
   readonly isMove: boolean;
   /** The API objects in the data that will be restored; undefined if the cluster keeps its data. */
   readonly objects?: readonly StoredObject[];
@@ -133,7 +135,10 @@ export async function findEditedTags(
   return findRejections('apply', { workloads });
 }
 
-/** A recovery clears etcd's alarms, and removes the members that are no longer control-plane nodes. */
+/**
+ * The change with etcd as it will be after the recovery, which clears its alarms, and removes the members that are no
+ * longer control-plane nodes.
+ */
 function afterRecovery(change: ClusterChange, nodes: readonly string[]): ClusterChange {
   const members = change.etcd.members.filter(({ name }) => nodes.includes(name));
   return { ...change, etcd: { ...change.etcd, members: members.map((member) => ({ ...member, alarms: [] })) } };
@@ -169,7 +174,7 @@ async function checkMachines(
     return [{ ...planned, rejections, blockers: blockers.map((what) => `${node.name}: ${what}`) }];
   };
 
-  // `apply` reports or repairs a broken machine
+  // a machine that cannot be inspected is skipped here, because the final `apply` reports or repairs it
   const inspectUnlessBroken = (node: ManagedNode) =>
     inspect(node).catch((error: unknown) => {
       if (signal.aborted || !(error instanceof BootstrapError)) throw error;
@@ -188,7 +193,10 @@ async function checkMachines(
   rejectBlockedPlan([await checkMachinesForUpgrade(config.cluster, { machines: existing, signal, force })]);
 }
 
-/** Only an edit counts: a snapshot may still have the Node of a machine that was replaced since. */
+/**
+ * Compares the desired provider ID with that of the Node in the restored data, but only if the plan edits that setting.
+ * Otherwise a difference is harmless: a snapshot may still have the Node of a machine that was replaced since.
+ */
 async function findEditedProviderId(
   planned: PlannedNode,
   objects: readonly StoredObject[],
@@ -209,9 +217,11 @@ const changedLines = ({ plan }: PlannedNode, file: string): string =>
     ?.diff?.match(/^[-+].*/gm)
     ?.join('\n') ?? '';
 
-/** Judges new kubelet settings without an API. */
+/** Checks new kubelet settings with the rules that work without an API. */
 export async function findCapacityChange(planned: PlannedNode): Promise<readonly Rejection[]> {
   const { node, running, plan } = planned;
+  // `recorded` means that the node's revision already has the desired files. Its kubelet then only changes if an edit on
+  // the node is reverted
   if (!running.kubelet || (plan.recorded && !revertsKubeletEdit(planned))) return [];
 
   const recoveredKubelet = {

@@ -84,6 +84,7 @@ export async function rejectOldQuorum({ cluster, rendered, connections }: Connec
   const endpointProbes = endpoints.flatMap((place) => probe(place, isReady));
   const [atMembers, atEndpoints] = await Promise.all([placesFoundBy(oldAddressProbes), placesFoundBy(endpointProbes)]);
 
+  // an endpoint that works proves nothing if the new machines have a quorum themselves: it may lead to them
   const leadToOldMachines = atEndpoints.length > 0 && !(await hasOwnQuorum(connections));
   const places = [...new Set(leadToOldMachines ? [...atMembers, ...atEndpoints] : atMembers)];
   if (!places.length) return;

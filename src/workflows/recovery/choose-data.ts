@@ -46,6 +46,7 @@ export function chooseData(candidates: readonly Candidate[], own: Instance | und
   const isOfEarlierCluster = instance !== undefined && instance !== own && beganEmpty(own ?? '');
   if (clusters.length > 1 || isOfEarlierCluster) return { kind: 'clusters', clusters };
 
+  // candidates without a time are not snapshots, and always count
   const ours = candidates.filter((each) => each.time === undefined || each.instance === instance);
   const [best, ...others] = newestFirst(ours);
   const mayBeNewer = ({ data }: Candidate) =>
@@ -76,7 +77,7 @@ export function clustersOf<Data extends { readonly kind: string }>(
   return byInstance(isOnlyOwn ? snapshots.filter(({ instance }) => instance === own) : snapshots, own);
 }
 
-/** The intact candidates, without those that the majority contradicts or a restore has replaced. */
+/** The intact candidates, highest revision first, without those that the majority contradicts or a restore has replaced. */
 export function newestFirst(candidates: readonly Candidate[]): readonly IntactCandidate[] {
   const minority = findMinority(candidates);
   const right = candidates.filter(isIntact).filter((each) => !minority.has(each));
@@ -125,7 +126,10 @@ function isLater(one: IntactData, { revision, time }: IntactData, by: number): b
   return one.time !== undefined && time !== undefined && one.time > Math.max(time, restored) + by;
 }
 
-/** Later writes at a lower revision follow a manual restore, or come from another cluster. */
+/**
+ * Whether two candidates cannot be from the same history: their contents disagree, or the one with the lower revision has
+ * later writes. The latter happens after a manual restore, or with data from another cluster.
+ */
 const contradicts = (older: IntactCandidate, newer: IntactCandidate): boolean =>
   differ(older, newer) || isLater(older.data, newer.data, CLOCK_MS);
 

@@ -2,6 +2,13 @@
  * Decides whether the etcd members can continue with their data, or `recover` must restore some. observe-data.ts reads
  * the input. A "holder" is a node with etcd data. Data is "disputed" if members disagree and no majority shows which is
  * right, and "sound" if it is neither damaged nor disputed.
+ *
+ * During a restore, each node keeps a record with one of these states:
+ * - `awaited`: an empty etcd cluster was created, and waits for the snapshot
+ * - `prepared`: the restored data is next to the etcd data
+ * - `stopped`: like `prepared`, and etcd was stopped
+ * - `mixed`: like `stopped`, but data of another snapshot has already replaced the etcd data
+ * - `placed`: the restored data has replaced the etcd data
  */
 
 import { type Move, needsRestore } from '../../health/etcd/data/addresses.ts';
@@ -29,8 +36,12 @@ export interface ObservedEtcd extends Membership {
   readonly now: number;
 }
 
+/** `kind` names what has been lost: `none`, the `quorum`, or `all` data. */
 export type EtcdDataState =
-  /** There is a quorum, or enough members have undamaged data to form one. `canRebuild`: the damaged ones can be replaced now. */
+  /**
+   * No data must be restored: there is a quorum, or enough members have undamaged data to form one.
+   * `canRebuild`: the damaged ones can be replaced now.
+   */
   | { readonly kind: 'none'; readonly damaged: DamagedMembers; readonly canRebuild: boolean }
   /** Too few members have undamaged data and their previous address for a quorum, or it is unknown which ones do. */
   | {
@@ -89,7 +100,7 @@ export function unfinishedRestore(observed: ObservedEtcd): UnfinishedRestore | u
   const restores = [...observed.facts].flatMap(([name, { restore }]) => (restore ? [{ name, restore }] : []));
   // once a restored member is active, nodes without data join it as new members
   const isActive = restores.some(hasRestored);
-  // includes nodes that were only prepared: all must get the same data
+  // the nodes that take part in the restore. Nodes that were only prepared are included, because all must get the same data
   const begun = restores.filter(
     ({ name, restore: { state } }) =>
       holders.includes(name) || state === 'stopped' || (state === 'awaited' && !isActive),
@@ -104,11 +115,14 @@ export function unfinishedRestore(observed: ObservedEtcd): UnfinishedRestore | u
 
   const isSameEverywhere = findUnfinishedRestore(records, restore.sha256) !== undefined;
   const isPlaced = isSameEverywhere && records.every(({ state }) => state === 'placed');
+  // the restored data is in place, but on too few nodes to ever form a quorum
   const hasTooFewMembers = !alive && restore.state === 'placed' && holders.length < quorumOf(observed.nodes.length);
   const isResumable = isPlaced || (isSameEverywhere && !hasTooFewMembers);
 
   // `restore.time` has no colons in its time of day, which `Date.parse` needs
   const isRecent = observed.now - Date.parse(restore.time.replace(/T(..)(..)/, 'T$1:$2:')) < AWAITED_MS;
+  // etcd may have a quorum despite the unfinished restore. Finishing is then only safe if the quorum is the recent empty
+  // cluster that awaits the snapshot, or if the restore can go on where it has stopped
   const isSafeWithQuorum = restore.state === 'awaited' ? isRecent : isResumable;
   if (alive && !isSafeWithQuorum) throw keepsQuorum(restore);
 

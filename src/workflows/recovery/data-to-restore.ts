@@ -65,6 +65,8 @@ export async function selectData(
   if (state.kind === 'unfinished') {
     const source = from ?? workspace.show(await unfinishedSnapshot(workspace, state));
     const checked = await fetchChecked(run, opened, source, fetched);
+    // a running quorum may only be replaced by the snapshot that was being restored. The state `awaited` is exempt: that
+    // quorum is the empty cluster that was created for the restore
     const replacesQuorum = isAlive(observed) && state.restore.state !== 'awaited';
     if (replacesQuorum && checked.snapshot.sha256 !== state.restore.sha256)
       throw await snapshotRejectedError(run, request, found, source, []);
@@ -73,6 +75,7 @@ export async function selectData(
 
   await refreshAll(opened.connections);
   const holders = holdersIn(observed);
+  // members whose data is neither damaged nor disputed, and (`silent`) those of them that do not respond
   const sound = state.kind === 'quorum' ? state.holders.filter((name) => !state.disputed.includes(name)) : [];
   const silent = sound.filter((name) => !observed.found.view.etcd.answering.has(name));
   const selecting = {
@@ -88,6 +91,7 @@ export async function selectData(
   return named;
 }
 
+/** Finds the file of the snapshot that an interrupted run was restoring, by its checksum. */
 async function unfinishedSnapshot(
   { dir, ageIdentities }: Workspace,
   { begun, restore: { sha256, time } }: Unfinished,

@@ -81,7 +81,8 @@ interface ChosenRestore {
 
 /**
  * How an interrupted restore is finished.
- * @returns undefined if there is none, or if it has only created an empty cluster
+ * @returns the nodes to restore, whether to start over (`isAnew`), and whether damaged members are moved aside afterwards;
+ *   undefined if no restore was interrupted, or if it has only created an empty cluster (the state `awaited`)
  */
 export function decideResume(state: Lost, chosen: ChosenRestore) {
   if (state.kind !== 'unfinished' || state.restore.state === 'awaited') return undefined;
@@ -99,7 +100,8 @@ export function decideResume(state: Lost, chosen: ChosenRestore) {
 function mustStartOver(state: Unfinished, { sha256, isMove }: ChosenRestore): boolean {
   if (!state.isResumable || sha256 !== state.restore.sha256) return true;
 
-  // data that was only prepared may be for other addresses, also those of a move that was given up
+  // data that is not in place yet may have been prepared for other addresses, such as those of a move that was abandoned.
+  // So a move starts over unless all nodes have the data, and any other restore unless at least one has it
   if (isMove) return !state.isPlaced;
   const hasReplacedData = [...state.begun.values()].some((restore) => hasRestored({ restore }));
   return !hasReplacedData;

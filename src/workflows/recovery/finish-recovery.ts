@@ -28,8 +28,9 @@ import { requireHealthyClusterAtEnd } from '../apply/verify/result.ts';
 import { unmarkRestored } from './restored-mark.ts';
 import type { RecoverRequest, RecoverySession } from './session.ts';
 
-/** Leaves out what a recovery does not need, and what cannot be checked before it. */
+/** The edits for the second attempt of `finishRecovery`. They leave out the tasks that a recovery does not need. */
 const WITHOUT_OPTIONAL_TASKS = [
+  // `true`: a failure is only a warning
   replaceTask(testBucket, (input) => planBucketTest(input, true)),
   replaceTask(downloadAndInstallPackages, installPackagesOnlyIfMissing),
   removeTask(upgradeInstalledPackages),
@@ -39,12 +40,16 @@ const WITHOUT_OPTIONAL_TASKS = [
   removeTask(failIfChartsSkipped),
 ];
 
-/** Half way through a recovery, much is still down or starting. Its last task reports the problems that remain. */
+/**
+ * Hides the cluster's problems from the plan. Half way through a recovery, much is still down or starting; the last task
+ * reports the problems that remain.
+ */
 export const withoutInterimProblems = (request: ApplyClusterRequest): ApplyClusterRequest => ({
   ...request,
   show: (plan, unreached) => request.show({ ...plan, problems: [] }, unreached),
 });
 
+/** Wraps a task so that it continues even if data would be lost. */
 const acceptingLosses =
   (task: Task): Task =>
   async (input) => {
@@ -52,7 +57,9 @@ const acceptingLosses =
     return planned && { ...planned, losses: [] };
   };
 
-/** Neither a snapshot that fails nor the volumes of a lost machine may keep a cluster down. */
+/**
+ * For a cluster that is down: the tasks continue even if the automatic snapshot fails, or a lost machine had local volumes.
+ */
 export const withoutDelays = (tasks: PhaseListBuilder): PhaseListBuilder =>
   editTasks(
     tasks,
@@ -66,10 +73,11 @@ export const withoutDelays = (tasks: PhaseListBuilder): PhaseListBuilder =>
  * @throws BootstrapError the error of `apply`, with the state of the recovery
  */
 export async function finishRecovery(run: Run, request: ApplyClusterRequest): Promise<ApplyResult> {
-  // also in a resumed recovery: the error of the first `apply` is thrown after the second one has changed the cluster
+  // keeps errors from claiming that nothing was changed. A resumed recovery needs this too: the error of the first attempt
+  // below is thrown after the second attempt has changed the cluster
   markChanged();
 
-  // the data has changed, so it is too late to refuse
+  // the etcd data has changed, so it is too late to reject the recovery: these checks become warnings, or are left out
   const tasks = editTasks(
     requireHealthyClusterAtEnd(request.tasks),
     replaceTask(rejectLossOfPods, announceLossOfPods),
@@ -77,6 +85,7 @@ export async function finishRecovery(run: Run, request: ApplyClusterRequest): Pr
     removeTask(checkThatDaemonsCanStart),
     removeTask(rejectBlockedNodes),
     replaceTask(rejectEditedTags, warnOfEditedTags),
+    // failed checks are only warnings with --force; `false`: findings that would ask the user are warnings too
     replaceTask(runPreflightChecks, (input) => preflightTask(input, input.force === true, false)),
   );
   const complete = await applyUnlessBlocked(run, { ...request, tasks });
@@ -113,7 +122,10 @@ async function applyUnlessBlocked(run: Run, request: ApplyClusterRequest): Promi
 const withState = (error: BootstrapError, state: string): BootstrapError =>
   replaceHint(error, error.hint ? `${error.hint}\n  ${state}` : state);
 
-/** Runs the final `apply`. Once that has succeeded or failed, the same `--from` is a new request, and is not resumed. */
+/**
+ * Runs the final `apply`. Unless that is interrupted or rejected, the mark of the restore (restored-mark.ts) is then
+ * deleted, so that a later run with the same `--from` is a new request, and does not resume this one.
+ */
 export async function runFinalApply(
   { run, disconnect }: RecoverySession,
   request: RecoverRequest,

@@ -47,7 +47,7 @@ async function readCurrentNodes({ cluster, connections }: ConnectedCluster): Pro
 
 /**
  * The Nodes that `etcd restore` would lose.
- * @param instance the instance of the restored snapshot
+ * @param instance which of the clusters of this directory the snapshot is from (../backup/instances.ts); undefined if unknown
  */
 export async function readLostNodes(
   run: Run,

@@ -2,6 +2,10 @@
  * Installs the files for a "move", which gives the control-plane nodes new addresses. It is a restore that also
  * replaces their files, and installs them after the data: with the old data, members could connect to the old
  * addresses, or accept writes that the restore then discards.
+ *
+ * A "revision" is a set of files on a node. It is staged, activated, and stays unconfirmed (a `transaction`) until it is
+ * committed. `moveManifests` stops static pods by hiding their manifests from the kubelet, and starts them by showing these
+ * again.
  */
 
 import { ETCD_MANIFEST, factsRequest, type ManagedNode } from '../../health/connect/managed-node.ts';
@@ -45,6 +49,8 @@ export async function installMovedFiles(node: ManagedNode, permit: Permit): Prom
   };
   const isCommitted = facts.revisions.some((each) => each.number === facts.current && each.digest === digest);
 
+  // an interrupted run may have activated or committed the desired files already. Any other unconfirmed revision is ended
+  // first
   if (transaction?.digest === digest) return activate(transaction.to);
   if (transaction) await settleRevision(node, permit);
   else if (isCommitted) return;
@@ -69,7 +75,10 @@ export async function commitMovedFiles(node: ManagedNode): Promise<void> {
   if (former.length) await node.agent.forget(former);
 }
 
-/** A move that has replaced data, but has not committed its files. It has no members if only nodes with unchanged addresses are left. */
+/**
+ * Finds an interrupted move: one that has replaced the data, but has not committed its files. Its `members` are empty if
+ * the only unfinished nodes are those that keep their addresses.
+ */
 export async function readBegunMove(
   controlPlane: readonly ManagedNode[],
   { nodes }: Survey,

@@ -94,6 +94,8 @@ export async function startLateMembers(
     connections.controlPlane.map(async (node) => ({ node, facts: await node.agent.facts(factsRequest(node)) })),
   );
 
+  // the node has a confirmed revision and etcd data, and neither a change nor a restore is in progress, but its etcd
+  // manifest is not in place
   const isLate = (facts: NodeFacts) =>
     facts.current !== undefined &&
     facts.transaction === undefined &&

@@ -28,6 +28,10 @@ interface Preparing extends Pick<RestorePoint, 'currentRevision'> {
   readonly snapshot: SnapshotFile;
   /** Whether a failure may delete the nodes' restore records. False if an earlier restore has begun, which must still be finished. */
   readonly canCancel: boolean;
+  /**
+   * The histories of keys and nodes ("generations") that the nodes have stored. They show whether a cluster directory is
+   * outdated.
+   */
   readonly records: GenerationRecords;
 }
 
@@ -70,6 +74,7 @@ export async function prepareRestore(
 
   const installedProviders = await providersOn(controlPlane);
   const desiredProviders = rendered.identities.encryption?.providers ?? new Map();
+  // the encrypted objects of the snapshot that the installed or the desired keys cannot decrypt
   const unread = await run.step('finding its encrypted objects', () =>
     unreadable(config.cluster, rendered, snapshot, [...installedProviders, desiredProviders]),
   );
@@ -90,7 +95,8 @@ export async function prepareRestore(
     !findOutdatedDirectory({ ...rendered.trust, generations: newerGenerations }, [...records.values()])
   )
     await store.write([{ path: GENERATIONS, content: generationsText(newerGenerations) }]);
-  // kube-apiservers have the snapshot's encryption key now, but would lose it with the next `apply`
+  // the API servers may still have an encryption key that the snapshot needs, but that the next `apply` would remove: keep
+  // it
   const leaving = await keepReading(store, unread, installedProviders);
   if (leaving.length)
     run.warn(
@@ -103,6 +109,7 @@ export async function prepareRestore(
     time: timeInName(now),
     initialCluster: restored.flatMap((own) => own.peerUrls.split(',').map((url) => `${own.member}=${url}`)).join(),
     clusterToken: `restored-${now}`,
+    // the amount by which the restore raises the etcd revision
     bump: revisionAfterRestore(now, [tried.revision, currentRevision ?? 0]) - tried.revision,
   };
 

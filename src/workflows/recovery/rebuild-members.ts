@@ -93,8 +93,10 @@ async function planRebuild(
 
   const judged = await judgeData(connections, observed);
   const replaced = rendered.identities.replacement?.node;
+  // nodes that still have the data of a member that etcd no longer lists
   const removed = outsiders(connections.controlPlane, observed.found, replaced).map((name) => [name, REMOVED] as const);
-  // such a member cannot connect to the leader, so it has not noticed yet that it lacks acknowledged writes
+  // while the others have a leader, a member with certificates from before a CA rotation counts as damaged too. It cannot
+  // connect to the leader, so it has not noticed yet that it lacks acknowledged writes
   const withData = connections.controlPlane.filter(({ name }) => observed.facts.get(name)?.etcdData.length);
   const old = observed.leader === undefined ? [] : await findOldMembers(withData, workspace);
   const reverted = old.map((name) => [name, REVERTED] as const);
@@ -164,7 +166,7 @@ async function startMembers(run: Run, connections: Connections, names: readonly 
 async function awaitApiServers({ signal }: Run, { nodeClients }: Connections, names: readonly string[]): Promise<void> {
   const clients = names.flatMap((name) => nodeClients.get(name) ?? []);
   const check = async () => checkResult(await unhealthyComponents(clients, ['kube-apiserver']));
-  await waitFor(check, { seconds: STOP_SECONDS, pauseMs: 500, signal });
+  await waitFor(check, { seconds: WAIT_SECONDS, pauseMs: 500, signal });
 }
 
 /**
@@ -198,7 +200,8 @@ export function discardMembers(
   );
 }
 
-const STOP_SECONDS = scaled(60);
+/** Timeout for a member to stop, and for an API server to start. */
+const WAIT_SECONDS = scaled(60);
 
 /**
  * Waits until a discarded member no longer responds, because it would otherwise be taken for a working one. The script on the node
@@ -208,7 +211,7 @@ async function awaitStop({ signal }: Run, client: NodeClient | undefined): Promi
   if (!client) return;
 
   const check = async () => checkResult((await client.etcd('answers')).status ? ['etcd still runs'] : []);
-  const [pending] = await waitFor(check, { seconds: STOP_SECONDS, pauseMs: 200, signal });
+  const [pending] = await waitFor(check, { seconds: WAIT_SECONDS, pauseMs: 200, signal });
 
   const hint = 'check that the kubelet is running there, then run the same command again';
   if (pending) throw new BootstrapError('failed', pending, { node: client.node, hint });

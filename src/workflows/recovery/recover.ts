@@ -38,7 +38,8 @@ export async function recover(run: Run, userRequest: RecoverRequest): Promise<Ap
   const tasks = userRequest.retry
     ? userRequest.tasks
     : editTasks(userRequest.tasks, insertAfter(lockObjects, rejectRolledBackEdit));
-  // always retry repairs, because a restart that failed without a quorum may help now. Edits that were rolled back still need `--retry`
+  // `retry` is always set, so that repairs are repeated: a restart that failed without a quorum may help now. The user's
+  // own --retry moves to `repeatsRolledBack`, and decides whether edits that were rolled back are installed again
   const request = { ...userRequest, tasks, retry: true, repeatsRolledBack: userRequest.retry };
   const { workspace, config, from } = request;
   if (config.cluster.etcd.kind === 'external') return recoverWithExternalEtcd(run, request);
@@ -88,6 +89,7 @@ async function observe({ run, cluster }: RecoverySession, { config, confirmStart
 }
 
 /**
+ * Checks a "move": a recovery that gives the control-plane nodes new addresses.
  * @returns the move that a restore would make or finish.
  * @throws BootstrapError `refused` if the old cluster still has a quorum, or a node lacks its new address
  */

@@ -1,6 +1,9 @@
 /**
  * The steps of `recover` if too few etcd members have intact data for a quorum. Otherwise, it takes those of
  * rebuild-steps.ts.
+ *
+ * A "move" is a restore that also gives the control-plane nodes new addresses. `kept` maps each node to the place where its
+ * previous etcd data was moved.
  */
 
 import { recordMove } from '../../directory/records/copied.ts';
@@ -113,6 +116,7 @@ async function checkAgainAfterPrompt(session: RecoverySession, { found, source }
 
   const opened = await session.cluster();
   rejectIfImproved(found.observed, await observeMembers(opened.cluster, opened.connections));
+  // if the source is the database of a member that still accepts writes, copy it again to include them
   if (!isServed(found) || !source.endsWith(DATABASE)) return undefined;
 
   return { checked: await fetchChecked(session.run, opened, source, session.downloads) };
@@ -142,7 +146,8 @@ async function recordRestore({ run }: RecoverySession, { request, lostNodes }: R
   warnOfLostNodes(run, config.cluster, lostNodes);
   if (from === undefined) return;
 
-  // without the check for an outdated directory, which must not prevent the mark
+  // record which snapshot was restored (restored-mark.ts). `openSession` does not reject an outdated directory, which must
+  // not prevent this
   await using restored = await openSession(run, { workspace, config });
   await refreshAll(restored.connections);
   const [status] = await statusesOf(restored.connections);
@@ -170,6 +175,7 @@ async function replaceEtcdData(session: RecoverySession, restoring: Restore): Pr
   const replaced = membersToReplace(state);
   const kept = replaced.size ? await discardUnlessRestorable(session, restoring, replaced) : new Map();
   await session.disconnect();
+  // undefined means that nothing was moved aside, because the snapshot can be restored in place
   if (!kept) {
     const inPlace = await restore(run, {
       ...restoreRequest,
@@ -193,9 +199,12 @@ async function replaceEtcdData(session: RecoverySession, restoring: Restore): Pr
 }
 
 /**
- * Restoring in place keeps the workloads running, because kubelets never see an empty cluster. That is impossible if the API servers
- * need old keys first, or a node has a removed etcd CA or no confirmed revision: no change can be confirmed without etcd. Then the data is
- * moved aside.
+ * Moves the data of these members aside, unless the snapshot can be restored in place. In place is better: the kubelets
+ * never see an empty cluster, so the workloads keep running.
+ *
+ * It is impossible if the nodes need other files first, because a change of files cannot be confirmed without etcd. That is
+ * the case if the API servers lack keys for the snapshot, or a node has certificates from a removed etcd CA, or has no
+ * confirmed revision.
  * @returns by node: where its data was moved; undefined if nothing was moved, because the snapshot can be restored in place
  */
 async function discardUnlessRestorable(

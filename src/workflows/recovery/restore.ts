@@ -2,6 +2,10 @@
  * Restores a snapshot on the control-plane nodes, for `etcd restore` and `recover`. After prepare-restore.ts has copied
  * it to them, this file stops the control plane, replaces the data, starts the control plane again, and checks the
  * members.
+ *
+ * Each node keeps a record of its progress, so that an interrupted restore can be resumed. A "move" is a restore that also
+ * gives the nodes new addresses. An "instance" is one of the clusters that were created from this directory
+ * (../backup/instances.ts).
  */
 
 import { retryFor } from '../../clients/api-retry.ts';
@@ -178,6 +182,8 @@ export async function restore(run: Run, request: RestoreRequest): Promise<Restor
   const origin = originOf(file, noteOf(workspace.dir, file, snapshot.sha256));
   // etcd reports the ID 0 if there is no leader
   const lacksQuorum = statusesBefore.every(({ leaderId }) => leaderId === '0');
+  // a resumed restore does not stop the control plane again if it already has a quorum, and each node has finished or has
+  // the restored data in place
   const runsOnRestoredData =
     resumed && !lacksQuorum && restoreRecords.every((each) => !each || each.state === 'placed');
 
@@ -203,7 +209,10 @@ export async function restore(run: Run, request: RestoreRequest): Promise<Restor
   return await record(change, { lacksQuorum });
 }
 
-/** Their restored members could not be checked, so the restore would stop half way. */
+/**
+ * Rejects nodes whose etcd certificates are from before a CA rotation. Their restored members could not be checked, so the
+ * restore would stop half way.
+ */
 async function rejectOldMembers(
   { workspace, movedFiles }: RestoreRequest,
   nodes: readonly ManagedNode[],
@@ -247,7 +256,8 @@ async function removeRestoredCas(
     warnOfUnrecorded(run, found);
     if (!found.some(({ object }) => object === 'cluster-info')) return;
 
-    // a new endpoint is published only by `apply`, which checks it first
+    // cluster-info had an old CA, so it is applied again, but only if its endpoint stays the same. A new endpoint is
+    // published only by `apply`, which checks it first
     const serverIn = (info: Json | undefined) => /server: .*/.exec(textAt(info, 'data', 'kubeconfig'))?.[0];
     const server = serverIn(await api.get(CLUSTER_INFO_PATH));
     const objects = objectsOf(config, rendered).objects.filter(
@@ -265,7 +275,10 @@ async function removeRestoredCas(
   }
 }
 
-/** The members need each other before `apply` can update the firewalls. A firewall that fails may block nothing, so the restore goes on. */
+/**
+ * Opens the firewalls for the new addresses of a move, because the members must connect to each other before `apply` runs.
+ * A failure is only a warning: that firewall may block nothing.
+ */
 async function admitNewAddresses(run: Run, cluster: Cluster, nodes: readonly ManagedNode[]): Promise<void> {
   const admit = (node: ManagedNode) =>
     updateFirewall(cluster, node, 'opening').catch((error: unknown) => {

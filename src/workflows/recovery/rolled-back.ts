@@ -27,13 +27,14 @@ export const rejectRolledBackEdit: Task = async (input) => {
   return rejectRolledBackChange({ ...input, changing: input.changing.filter((_, i) => areEdits[i]) });
 };
 
-/** Whether the cluster file still has settings that this node has rolled back. It needs no API. */
+/** Returns a rejection if the cluster file still has settings that this node has rolled back. It needs no API. */
 export async function findRolledBackEdit(planned: PlannedNode): Promise<readonly Rejection[]> {
   const { node, facts } = planned;
   const current = facts.reverted && (await currentRevisionFiles(planned));
   if (!current) return [];
 
   const fileSet = keepingFirstFlags(node.fileSet, current.files.find(({ path }) => path === ETCD_MANIFEST)?.content);
+  // the desired settings are those that the node already has, so no edit is pending
   if (hasSameSettings(current, fileSet, userPaths(node))) return [];
 
   const message = await describeRollbackOfSameChange(facts, { ...planned, node: { ...node, fileSet } });

@@ -39,6 +39,7 @@ export interface Selected {
 export interface Selecting {
   readonly opened: ConnectedCluster;
   readonly members: readonly ReadCandidate[];
+  /** The cluster that has run on the nodes (../backup/instances.ts); undefined if they are new or were reinstalled. */
   readonly instance: Instance | undefined;
   /** Gets the files that are added to the cluster directory. */
   readonly fetched: Set<string>;
@@ -68,6 +69,7 @@ export async function selectNewest(run: Run, selecting: Selecting): Promise<Sele
     const hint = `fix that, and run this command again; or choose the data yourself: ${optionLine(best)}`;
     const messageOf = (each: Candidate) =>
       `the newest etcd data may be in a place that cannot be read: ${candidateLine(each)}`;
+    // throws, unless the user has accepted the loss of data. In that case, choose again without the unreadable places
     rejectLosses(
       opened.workspace,
       unread.map((each) => ({ message: messageOf(each), hint })),

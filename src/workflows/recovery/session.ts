@@ -46,6 +46,7 @@ export interface Found<State = EtcdDataState> {
   readonly state: State;
   /** Set if the restore also gives nodes new addresses. */
   readonly move: Move | undefined;
+  /** The cluster that has run on the nodes (../backup/instances.ts); undefined if they are new or were reinstalled. */
   readonly instance: Instance | undefined;
   /** The etcd cluster IDs of the members that respond. */
   readonly clusterIds: readonly string[];

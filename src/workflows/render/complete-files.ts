@@ -52,6 +52,7 @@ export async function writeCompleteFiles(source: RenderedCluster, folder: string
   await writeDirectory(folder, fileSets, plan);
 
   const texts = deliveryTexts(source, fileSets);
+  // records which state of `nodes/` this is a copy of
   texts.set(COPY_OF, digestOfRendered(join(source.workspace.dir, 'nodes')) ?? '');
   await writeDeliveryTexts(folder, texts);
 }

@@ -27,15 +27,18 @@ export function rejectionOfEdit(
 
   const state = inputState(workspace, config.input);
   if (state === 'unchanged') return undefined;
-  // If it is unknown whether the input was edited, the command fails only for this cluster's own errors, and not if a renewal is due:
-  // a pipeline must be able to commit renewed certificates, also those of its other clusters.
+  // Without a record of the last render, it is unknown whether the input was edited. The command then fails only for
+  // errors in this cluster's own files (not in shared templates), and not if a renewal is due: a CI job must be able to commit
+  // renewed certificates, also those of its other clusters.
   if (state === 'unknown' && (!config.hasOwnErrors || isRenewalDue(workspace, config, options))) return undefined;
   return clusterFileError(workspace.show(workspace.clusterFile), config.errors);
 }
 
 /**
- * A setting that needs an exception fails `render` with and without `nodes/`, unless the command is a step of a renewal, a rotation or a
- * replacement. `rejectionOfEdit` rejects an edit in any case.
+ * Decides whether settings that cannot work fail `render`. They are rejected unless `spec.exceptions` accepts them, even if
+ * the input is unchanged. But they must not block a renewal, or a rotation or replacement that has begun ("open work"). An
+ * edit that adds such a setting is rejected in any case, by `rejectionOfEdit`.
+ * @returns the error to throw; undefined if the command can continue
  */
 export function rejectionOfSettings(
   workspace: Workspace,
@@ -44,7 +47,8 @@ export function rejectionOfSettings(
 ): BootstrapError | undefined {
   const findings = config.warnings.filter(({ unsafe }) => unsafe);
   if (!findings.length || hasOpenWork(workspace) || isRenewalDue(workspace, config, options)) return undefined;
-  // with encrypted keys, only --out provides the files of an earlier renewal
+  // if the keys are encrypted, --out is the only way to get the files of an earlier renewal. So it is allowed, as long as
+  // `rejectionOfEdit` can tell whether the input was edited
   if (options.out !== undefined && inputState(workspace, config.input) !== 'unknown') return undefined;
 
   const others = config.errors.filter(({ unsafe }) => !unsafe);

@@ -7,7 +7,10 @@ import { withLf } from '../../util/line-ends.ts';
 import { sha256 } from '../../util/sha256.ts';
 import { listed } from '../../util/text.ts';
 
-/** Plain sources are installed byte for byte, so the nodes would get the line ends of this checkout. Call it before `nodes/` is written. */
+/**
+ * Warns of the user's files that had LF line ends in the last render, and have CRLF now, for example because git has
+ * converted them. They are installed byte for byte, so the nodes would get CRLF. Call it before `nodes/` is written.
+ */
 export function warnOfConvertedFiles({ workspace, config }: ClusterDirectory): readonly Diagnostic[] {
   const recorded = recordedDigests(join(workspace.dir, 'nodes'));
   const paths = allNodes(config.cluster).flatMap(({ name, files }) =>

@@ -72,15 +72,17 @@ export async function renderDirectory(
   await access.decryptKeys(config.cluster);
   if (request.publish && config.context.onlyCertificates) throw cannotPublish();
   const nodes = chosenNodes(config.cluster, request.node);
-  const ofSettings = rejectionOfSettings(workspace, request, config);
-  if (ofSettings) throw ofSettings;
+  const settingsRejection = rejectionOfSettings(workspace, request, config);
+  if (settingsRejection) throw settingsRejection;
   const rejection = rejectionOfEdit(workspace, request, config);
-  // with encrypted keys, only --out provides the files of an earlier renewal
+  // an edit with errors fails the command now, unless certificates must be renewed first, or --out needs the files of an
+  // earlier renewal. In these cases the error is returned afterwards, as `only renewed`
   if (rejection && out === undefined && !isRenewalDue(workspace, config, request)) throw rejection;
 
   return access.withLock(async () => {
     // certificates
-    // other commands accept losses for other reasons, so only this one replaces a lost key for Secrets
+    // If the key that encrypts Secrets is lost and the user accepts losses, a new one is created. Only `render` does that:
+    // in other commands, the user accepts losses for other reasons.
     const withoutEncryptionKey = workspace.acceptsLosses ? 'replace' : undefined;
     const plan = await planCertificates(directory, { ...request, withoutEncryptionKey });
     const certificates = await withCopyCheck(directory, dryRun, () => ensureCertificates(directory, plan));
@@ -132,7 +134,10 @@ function warningsOf(
   return warnings;
 }
 
-/** Plain sources are installed byte for byte, so the nodes would get the line ends of this checkout. Call it before `nodes/` is written. */
+/**
+ * Warns of the user's files that had LF line ends in the last render, and have CRLF now, for example because git has
+ * converted them. They are installed byte for byte, so the nodes would get CRLF. Call it before `nodes/` is written.
+ */
 function warnOfConvertedFiles({ workspace, config }: ClusterDirectory): readonly Diagnostic[] {
   const recorded = recordedDigests(join(workspace.dir, 'nodes'));
   const paths = allNodes(config.cluster).flatMap(({ name, files }) =>

@@ -49,9 +49,10 @@ export async function previewWithoutKeys(
     return readRendered(node, path);
   };
   const { fileSets, served, warnings } = renderWithoutKeys(config, identities, lastRendered);
+  // the files that can be compared: all but the secret ones, and certificates that are empty because they do not exist
   const placed = fileSets.map((fileSet) => ({
     ...fileSet,
-    files: fileSet.files.filter((file) => !isOmitted(file) && (file.content.length || !isOfPki(file.path))),
+    files: fileSet.files.filter((file) => !isOmitted(file) && (file.content.length || !isCertificateOrPublicKey(file.path))),
   }));
 
   const recorded = recordedObjects(root);
@@ -71,7 +72,7 @@ export async function previewWithoutKeys(
   return { workspace, config, rendered };
 }
 
-const isOfPki = (path: string): boolean => /\.(?:crt|pub)$/.test(path);
+const isCertificateOrPublicKey = (path: string): boolean => /\.(?:crt|pub)$/.test(path);
 
 /** Empty if the directory has no certificates: those of the cluster are then unknown. */
 function dueCertificates(inventory: PkiInventory, store: PkiStore, within: number | undefined): readonly PkiChange[] {
@@ -86,7 +87,10 @@ function dueCertificates(inventory: PkiInventory, store: PkiStore, within: numbe
     });
 }
 
-/** Only the contents count. */
+/**
+ * Compares `nodes/` with the files that could be rendered (`placed`), only by their contents. The other files of `all` are
+ * still desired, so they are reported neither as removed nor as unmanaged (`strays`).
+ */
 function comparePublicFiles(
   root: string,
   all: readonly NodeFiles[],

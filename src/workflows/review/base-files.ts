@@ -93,7 +93,10 @@ export async function readBaseFiles(revision: Revision, workspace: Workspace): P
   return files;
 }
 
-/** Its templates and its schema. A profile can be named after any folder, so the rest of that folder is not read. */
+/**
+ * The paths of a profile's templates and schema, which are in the folder with the profile's name. Other files in it are not
+ * read, because an unrelated folder may have that name.
+ */
 async function partsOfProfile(revision: Revision, profile: string): Promise<readonly string[]> {
   const home = profile.replace(/\.ya?ml$/, '');
   const folder = (await revision.find(home))?.entry;
@@ -142,6 +145,7 @@ async function addPath(reading: Reading, wanted: string, linksFollowed = 0): Pro
 
 function addFile(reading: Reading, path: string, stored: Buffer): void {
   const current = readIfPossible(path);
+  // git has only the output of a filter, such as the ciphertext of git-crypt, so use the readable file in the working tree
   if (current && isFilterOutput(stored) && !isFilterOutput(current)) {
     addFromWorkingTree(reading, path);
     return;
@@ -181,6 +185,7 @@ function addLink(reading: Reading, path: string, text: string): string {
   return target;
 }
 
+/** Remembers the files at a path that the revision lacks, if the working tree has them and the cluster may read them. */
 function addAbsent(reading: Reading, path: string): void {
   const { revision, workspace } = reading;
   const common = commonDir(workspace.dir);
@@ -191,7 +196,10 @@ function addAbsent(reading: Reading, path: string): void {
   else if (stat) reading.absent.push(path);
 }
 
-/** No revision has files that are ignored or outside of the repository. Any other file that it lacks is new. */
+/**
+ * Takes files that are ignored or outside of the repository from the working tree, because no revision has them. Any other
+ * file that the revision lacks is new, and counts as a difference.
+ */
 async function addIgnoredFromWorkingTree(reading: Reading): Promise<void> {
   const absent = reading.absent.splice(0);
   const isInside = (path: string) => isBelow(reading.revision.root, path);

@@ -1,6 +1,8 @@
 /**
  * For `plan --base` (see review.ts): compares the public files of `pki/`, and predicts which certificates `apply` would
  * reissue.
+ *
+ * `base` and `before` are the git revision; `head` and `after` are the working tree.
  */
 
 import { join } from 'node:path';
@@ -144,14 +146,18 @@ function differences(
 
 const namesOf = ({ dnsNames, addresses }: LeafEntry) => [...dnsNames, ...addresses];
 
-/** `apply` keeps the previous endpoint in the certificates. */
+/**
+ * The current and former API endpoints of both sides; undefined for a side without former ones. They matter because `apply`
+ * keeps a former endpoint in the certificates.
+ */
 function endpointsOf(base: Cluster, head: Cluster, stores: Stores): Record<'before' | 'after', Endpoints | undefined> {
   if (!hasApi(base) || !hasApi(head)) return { before: undefined, after: undefined };
 
   const from = apiPlace(base);
   const to = apiPlace(head);
   const recorded = readEndpoints(stores.before);
-  // a local `pki/` may already have been rendered for the working tree
+  // a local `pki/` may already have been rendered for the working tree, and then lists the revision's endpoint as a former
+  // one
   const former = recorded?.former.filter((each) => !sameEndpoint(each, from)) ?? [];
   const before = former.length ? { current: from, former } : undefined;
 

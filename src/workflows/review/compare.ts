@@ -132,7 +132,8 @@ export async function compareClusters(input: ComparisonInput): Promise<Compariso
   // like `apply`, which plans the two kinds of nodes separately
   const withDrains = (group: readonly NodePlan[]) =>
     withDrainsForMovedPods(group.map((plan) => ({ plan }))).map(({ plan }) => plan);
-  // manifests show only the minor version that they emulate
+  // `end` is set if the change would stop the emulation of an earlier version. Manifests show only its minor version, so
+  // take the complete one from spec.upgrade.from of the revision where that applies
   const emulationEnd = end && { ...end, from: (!end.untried.length && clusters.base.upgradedFrom?.text) || end.from };
   const span = findUpgradeSpan(settings.nodes, emulationEnd?.from);
   const upgradeNotes = await listUpgradeNotes(span, { workspace, cluster: clusters.head, fileSets: after.fileSets });
@@ -250,7 +251,7 @@ function poolsPart(pools: readonly OutdatedPool[]): readonly PlanPart[] {
   return [{ label: 'pools', rows, summary: [`new user-data for ${count(pools.length, 'pool')}`], data }];
 }
 
-/** The installed versions and the firewall rules are only known on the machines. */
+/** Reports only that the package settings change, because the installed versions are only known on the machines. */
 function packageSettingsPart(base: Cluster, head: Cluster): readonly PlanPart[] {
   if (!at(head.spec, ['packages']) && !head.bundle) return [];
 
@@ -260,7 +261,7 @@ function packageSettingsPart(base: Cluster, head: Cluster): readonly PlanPart[] 
   return [{ label: 'packages', rows, summary: ['packages may change'], restarts: ['kubelet'], data: {} }];
 }
 
-/** No rendered file has the rules. */
+/** Compares the sources that the firewalls admit. No rendered file contains these rules, so no diff shows them. */
 function firewallPart(base: Cluster, head: Cluster): readonly PlanPart[] {
   const [from, to] = [base, head].map(({ networking }) =>
     [networking.firewallSources ?? 'all sources'].flat().join(', '),
@@ -270,7 +271,7 @@ function firewallPart(base: Cluster, head: Cluster): readonly PlanPart[] {
   return [{ label: 'firewall', rows, summary: ['firewalls may change'], data: {} }];
 }
 
-/** No node changes, but a rule no longer protects the cluster. */
+/** Lists new entries of `spec.exceptions`. They change no node, but each accepts a setting that a rule would reject. */
 function exceptionsPart(base: Cluster, head: Cluster): readonly PlanPart[] {
   const added = head.exceptions
     .filter((each) => !isAccepted(base, each))

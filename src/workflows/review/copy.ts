@@ -20,7 +20,7 @@ import { type BaseFiles, isBelow } from './base-files.ts';
 interface CopyInput {
   /** Files keep their absolute paths below it, so that relative paths lead to the same files as in the working tree. */
   readonly temp: string;
-  /** Of the work tree. */
+  /** The top folder of the git work tree. */
   readonly root: string;
   readonly workspace: Workspace;
   readonly files: BaseFiles;
@@ -37,6 +37,7 @@ export interface WithheldFile {
   readonly placeholder: string;
 }
 
+/** What the copy gets: an empty file, the real content, or a placeholder while the content stays in memory (`withheld`). */
 type Treatment = 'empty' | 'copied' | 'withheld';
 
 /** The first rule that matches decides. */
@@ -94,7 +95,10 @@ function fileUses({ workspace, files, head }: CopyInput): FileUses {
   };
 }
 
-/** The name of the temporary directory is random, so no real file has this text. */
+/**
+ * The text in place of a secret file. It is derived from the random name of the temporary directory, so no real file has
+ * it.
+ */
 function placeholderOf(temp: string, path: string, content: Buffer): string {
   // the words PRIVATE KEY give a file the mode of a key
   const kind = secrecyOf({ kind: 'file', path, content }) === 'certain' ? 'PRIVATE KEY' : 'secret';
@@ -115,7 +119,7 @@ export function writeCopy(input: CopyInput): readonly WithheldFile[] {
   const createFile = (path: string, content: Buffer | string) =>
     create(path, (target) => writeFileSync(target, content, { mode: 0o600, flag: 'wx' }));
 
-  // profiles by path must be in a work tree
+  // the loader accepts a profile that is named by its path only inside a git work tree, so the copy must look like one
   makeFolder(join(root, '.git'));
   makeFolder(workspace.dir);
 

@@ -94,15 +94,19 @@ export async function loadBase(
   } catch (error) {
     if (!(error instanceof BootstrapError) || error.code === 'failed') throw error;
 
-    const inCopy = new RegExp(`[^\\s"]*${basename(temp)}(/[^\\s:"]*)`, 'g');
+    // messages name paths in the temporary copy; show those of the working tree instead
+    const pathInCopy = new RegExp(`[^\\s"]*${basename(temp)}(/[^\\s:"]*)`, 'g');
     const errors = diagnosticsOf(error).filter(({ severity }) => severity === 'error');
     return {
-      errors: errors.map((each) => describeDiagnostic(each).replace(inCopy, (_, path) => workspace.show(path))),
+      errors: errors.map((each) => describeDiagnostic(each).replace(pathInCopy, (_, path) => workspace.show(path))),
     };
   }
 }
 
-/** In the copy, such a path would still lead to the working tree, and hide the changes of its file. */
+/**
+ * Rejects absolute paths into the repository. From the copy, they would still lead to the working tree, and hide the
+ * changes of their files.
+ */
 function rejectAbsolutePaths(root: string, { spec, layers }: Cluster): void {
   const names = [
     ...asStrings(at(spec, ['profiles'])),
@@ -118,7 +122,10 @@ function rejectAbsolutePaths(root: string, { spec, layers }: Cluster): void {
     );
 }
 
-/** A cluster may run with settings that this version rejects, and the edit may be their correction. */
+/**
+ * Checks the base leniently: a cluster may run with settings that this version rejects, and the edit may be their
+ * correction. Errors about package files are dropped, because the copy lacks those files.
+ */
 function checkBase(workspace: Workspace, unchecked: UncheckedCluster): Promise<ReviewedCluster> {
   const diagnostics = unchecked.diagnostics.filter(
     ({ at }) => !/^spec\.packages\..*\b(?:source|key)$/.test(at?.path ?? ''),

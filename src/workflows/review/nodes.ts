@@ -34,7 +34,10 @@ export interface NodePair {
   readonly after: NodeFiles;
 }
 
-/** A new node with the address of a removed one is the same machine. */
+/**
+ * Pairs each node of the working tree with its files in the revision, and lists the removed nodes. A new node with the
+ * address of a removed one is the same machine, renamed.
+ */
 export function pairNodes(base: RenderedSide, head: RenderedSide) {
   const earlier = new Map(base.fileSets.map((fileSet) => [fileSet.node, fileSet]));
   const addresses = new Map(allNodes(head.cluster).map(({ name, addresses: [address] }) => [name, address]));
@@ -113,7 +116,7 @@ export function withRecreatedPods(plan: NodePlan, { after }: NodePair, packages:
 
 /** The plan of `apply` for a healthy node that has the files of the revision. Private files get no diff. */
 export function planPair({ before, after }: NodePair, isPrivate: (file: NodeFile) => boolean): NodePlan {
-  // `reviewWithoutSecrets` hides secret values more exactly
+  // drop the files' lists of secret values, because `reviewWithoutSecrets` hides these more exactly
   const installed = before?.files.map(({ secrets: _, ...file }) => file) ?? [];
   const secrets = new Set(
     [...installed, ...after.files].filter((file) => file.sensitive || isPrivate(file)).map(({ path }) => path),
@@ -142,13 +145,17 @@ export function planPair({ before, after }: NodePair, isPrivate: (file: NodeFile
   };
 }
 
+/** Adds the drain that a node needs if its saved kubelet state does not fit the new settings. */
 function withDrain(plan: NodePlan, before: NodeFiles, after: NodeFiles): NodePlan {
   const { kubelet: config, kubeletFlags: flags } = kubeletSetupIn(before);
   const facts = { kubelet: { active: 'active', enabled: 'enabled' } };
   return withStaleState(plan, after, { facts, config, flags, contents: new Map() });
 }
 
-/** The hashes are not those of the real files, and could help to guess a password. */
+/**
+ * Removes the hashes from a change, and the diff of a placeholder certificate. The hashes are not those of the real files,
+ * and could help to guess a password.
+ */
 function withoutPlaceholders(change: FileChange, isCertificate: boolean): FileChange {
   const { before, after, sensitive } = change;
   return {

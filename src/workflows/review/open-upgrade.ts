@@ -29,7 +29,10 @@ interface Base {
   readonly cluster: Cluster;
 }
 
-/** Whether a commit has raised the minor version, and none has finished that upgrade. No file records it. */
+/**
+ * Whether a commit has raised the minor version, and no later one has finished that upgrade. Unless spec.upgrade tells, no
+ * file records this, so the earlier commits are loaded.
+ */
 export async function findOpenUpgrade(
   base: Base,
   head: ClusterDirectory,
@@ -77,6 +80,10 @@ async function* earlierClusters(base: Base, head: ClusterDirectory, open: OpenWo
   throw new BootstrapError('failed', 'the history of the cluster cannot be read');
 }
 
+/**
+ * The parent of the last commit that may have changed the cluster's version. '' or undefined if there is no such commit or
+ * parent.
+ */
 async function commitBeforeChange({ revision: { root, commit }, files, cluster }: Base): Promise<string | undefined> {
   const git = async (...words: readonly string[]) => {
     const { stdout } = await runProgram([...readingGit(root), '--literal-pathspecs', ...words]);

@@ -36,7 +36,9 @@ export async function findOutdatedPools(
   });
 }
 
-/** The digests are only compared with each other, so any key will do. */
+/**
+ * Stand-ins for the keys and logins. The digests of the two sides are only compared with each other, so any values will do.
+ */
 function placeholders({ registries }: Cluster): PoolPki {
   const names = [...registries.hosts.values()].flatMap(({ credentials }) => asText(credentials) ?? []);
   return {

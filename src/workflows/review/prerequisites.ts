@@ -81,7 +81,7 @@ export async function findPrerequisites(
 
 const authorityIn = (store: PkiStore, path: string) => certificatesIn(store.read(`${path}.crt`)?.text ?? '')[0];
 
-/** git-crypt may have encrypted the public files too. */
+/** Whether `pki/` has its public files in plain text. git-crypt may have encrypted them too. */
 const isReadable = (store: PkiStore): boolean =>
   store.read('ca.crt') !== undefined &&
   ['ca.crt', 'sa.pub', GENERATIONS].every((path) => !isFilterOutput(Buffer.from(store.read(path)?.text ?? '')));
@@ -104,9 +104,13 @@ const certificatesFor = (entries: readonly LeafEntry[], subcommand: string): rea
     ? [[`pki/ needs new certificates for ${listed([...new Set(entries.map(ownerOf))], 6)}`, subcommand]]
     : [];
 
+/** `pki/generations` is the history of the trusted keys and of the list of control-plane nodes (the "roster"). */
 const NEW_GENERATION: Need = ['pki/generations must record the control-plane nodes and keys', 'render'];
 
-/** If the keys are not in this checkout, they are assumed to match the revision. */
+/**
+ * What `pki/` needs for the nodes that were added or removed since the revision. This is for a checkout without the keys,
+ * which are assumed to match the revision.
+ */
 function newSince(base: Cluster, head: Cluster, store: PkiStore): readonly Need[] {
   const owners = new Set(pkiInventory(base).leaves.map(ownerOf));
   const added = pkiInventory(head).leaves.filter(
@@ -147,12 +151,12 @@ async function missingFromPki(cluster: Cluster, store: PkiStore): Promise<readon
     ...certificatesFor(toRequest, 'certs csr'),
     ...certificatesFor(toIssue, 'render'),
   ];
-  // one `render` writes all of its files
+  // `render` is already needed, and also writes the tokens and the generation that are checked below
   if (toIssue.length) return needs;
 
   const tokens = inventory.tokens.filter(({ path }) => !store.read(path)).map(({ node }) => node);
   if (tokens.length) return [...needs, [`pki/ lacks the tokens of ${listed(tokens, 6)}`, 'render']];
-  // during a rotation, only the keys show what is trusted
+  // the generation is not checked during a rotation, because only the keys show what is trusted then
   return store.read(JOURNAL) || (await isGenerationRecorded(cluster, store)) ? needs : [...needs, NEW_GENERATION];
 }
 

@@ -64,29 +64,30 @@ export async function reviewCluster(revision: Revision, workspace: Workspace, re
   const { cluster, warnings } = head;
   const chosen = chosenNodes(cluster, request.node);
   const stores = await openStores(revision, workspace, cluster);
-  const foundSince = async (base: Cluster | 'new') => ({
+  // the fields that all results have. `base` is the cluster to compare with for the prerequisites
+  const commonResult = async (base: Cluster | 'new') => ({
     ...{ cluster, warnings, unchecked: listUnchecked(workspace, head.unavailable, []) },
     prerequisites: await findPrerequisites(workspace, head, stores.after, base),
   });
-  if (!files) return { ...(await foundSince('new')), state: 'new' };
-  if ('errors' in files) return { ...(await foundSince(cluster)), ...files, state: 'invalid-base' };
+  if (!files) return { ...(await commonResult('new')), state: 'new' };
+  if ('errors' in files) return { ...(await commonResult(cluster)), ...files, state: 'invalid-base' };
 
   const named = namedFiles(workspace, cluster);
   const invalid = await files.add(named).catch(asInvalidBase);
-  if (invalid) return { ...(await foundSince(cluster)), ...invalid, state: 'invalid-base' };
+  if (invalid) return { ...(await commonResult(cluster)), ...invalid, state: 'invalid-base' };
 
   const borrowed = [...files.borrowed].filter((path) => named.includes(path) || /\.(?:ya?ml|json|hbs)$/.test(path));
   const unchecked = listUnchecked(workspace, head.unavailable, borrowed);
   const isOverridden = request.set?.length || request.profile?.length || request.bundle !== undefined;
   const isUnchanged = !files.differs() && !stores.changed.length && !isOverridden;
-  if (isUnchanged) return { ...(await foundSince(cluster)), unchecked, state: 'unchanged' };
+  if (isUnchanged) return { ...(await commonResult(cluster)), unchecked, state: 'unchanged' };
 
   const { base, assumed } = await loadAppliedBase(revision, { workspace, config: head }, files, request.openWorkspace);
-  if ('errors' in base) return { ...(await foundSince(cluster)), ...base, state: 'invalid-base' };
+  if ('errors' in base) return { ...(await commonResult(cluster)), ...base, state: 'invalid-base' };
 
   const comparison = await compareKeepingEmulation({ workspace, base, head, files, stores, chosen }, request);
   return {
-    ...(await foundSince(base.config.cluster)),
+    ...(await commonResult(base.config.cluster)),
     ...comparison,
     unchecked: [...unchecked, ...assumed, ...comparison.unchecked, ...listUndecidedRules(base.config.cluster, cluster)],
     state: 'compared',
@@ -94,7 +95,9 @@ export async function reviewCluster(revision: Revision, workspace: Workspace, re
 }
 
 /**
- * The cluster of the revision as its nodes run it: `apply --frozen` starts an upgrade without writing spec.upgrade.from.
+ * Loads the cluster of the revision as its nodes run it. The nodes may be in an unfinished upgrade, and emulate the
+ * previous minor version, although the cluster file does not show it: `apply --frozen` starts an upgrade without writing
+ * spec.upgrade.from. If the edit concerns an upgrade, the git history is searched for one.
  * @returns `assumed`: what only the nodes can confirm
  */
 async function loadAppliedBase(revision: Revision, head: ClusterDirectory, files: BaseFiles, open: OpenWorkspace) {
@@ -110,14 +113,16 @@ async function loadAppliedBase(revision: Revision, head: ClusterDirectory, files
   if (before.upgradedFrom || !concernsUpgrade) return asWritten;
 
   const found = await findOpenUpgrade({ revision, files, cluster: before }, head, open);
-  // without the history, a commit that ends an upgrade is the evidence that there is one
+  // if the history is unknown, an edit that finishes an upgrade or returns to the previous minor version shows that one is
+  // open
   const endsUpgrade = minors === -1 || (minors === 0 && finishes);
   if (found.state === 'none' || (found.state === 'unknown' && !endsUpgrade)) return asWritten;
 
   const previous = minors < 0 ? after.version.text : newestVersion(before.version.minor - 1);
   const from = found.state === 'open' ? found.from : previous;
   const openQuestion = `whether the upgrade from ${from} is still unfinished on the nodes`;
-  // an upgrade that was finished before it was committed looks the same in git
+  // the edit starts the next upgrade. The last one is not assumed to be open: if it was finished before it was committed,
+  // it looks the same in git
   if (minors > 0) return { base, assumed: [`${openQuestion}: if so, apply rejects the next one`] };
 
   const emulating = await loadBase(revision, head, files, open, [`spec.upgrade.from=${from}`]);

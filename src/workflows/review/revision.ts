@@ -51,7 +51,8 @@ export async function openRevision(
       hint: `without git, ${suggest('bootstrap render --dry-run')} compares the cluster file with the last rendered files`,
     });
 
-  // as in git, a name means a commit of the current repository, which records those of its submodules
+  // if the cluster is in a submodule of the current repository, the name is looked up in the current one first, as git
+  // would do. Its commit records the commit of the submodule
   const current = workTreeRoot(cwd) ?? own;
   const open = async (root: string) => ({ root, commit: await findCommit(name, root) });
   const isInSubmodule = await isSubmoduleOf(current, own);
@@ -59,6 +60,7 @@ export async function openRevision(
   const readers: ObjectReader[] = [];
 
   const repositoryAt = (repository: string, id: string): Entry => {
+    // starts a reader, and returns a function that requests each object from it only once
     const asker = (option: ReaderOption) => {
       const reader = objectReader(repository, option);
       readers.push(reader);

@@ -34,7 +34,8 @@ export function viewPhase(store: PkiStore): PhaseView {
 
 /** @throws BootstrapError if the phase cannot be read */
 function readPhase(store: PkiStore): PhaseView | undefined {
-  // a revision has no keys. Encrypted keys are only checked for their existence, so all count as encrypted
+  // a git revision has no keys. Encrypted keys are only checked for their existence, so this view reports each key as
+  // existing and encrypted
   const isKey = (path: string) => /\.key(?:\.age)?$/.test(path);
   const locked = { text: '', mode: 0o600, isLocked: true };
   const readKey = (path: string) => (path.endsWith('.key') ? locked : undefined);

@@ -19,10 +19,12 @@ const PLACEHOLDERS = /x(19876\d{5})x|(19876\d{5})/g;
 export function newSecretValues() {
   /** The number in the placeholder of each secret. Two placeholders are equal exactly if their secrets are. */
   const numbers = new Map<string, number>();
+  /** The paths of the secret values, as JSON. */
   const paths = new Set<string>();
-  /** Their source text, such as `007`. */
+  /** The secrets as they are written in the YAML, which may differ from their values: `007` for 7. */
   const sources = new Set<string>();
   const numbersInBase = new Set<number>();
+  /** The secret for each placeholder. */
   const originals = new Map<string, string>();
 
   const numberOf = (secret: ScalarTree) =>
@@ -66,7 +68,10 @@ export function newSecretValues() {
 
     texts: (): readonly string[] => [...numbers.keys(), ...sources],
 
-    /** Writes `[secret]` for each placeholder, and `[another secret]` if it replaces those of the revision. */
+    /**
+     * Writes `[secret]` for each placeholder, or `[another secret]` if the revision has secrets and this is not one of
+     * them.
+     */
     labelPlaceholders: (text: string): string =>
       text.replace(PLACEHOLDERS, (found, inWord, alone) => {
         if (!originals.has(found)) return found;

@@ -55,7 +55,7 @@ function textsOf({ merge, s3, url, ...plain }: StatedUserData): ReadonlyMap<stri
   return new Map([
     ...Object.entries(plain),
     ['merge', merge.map(({ name }) => name).join(', ')],
-    // the query may be a signature
+    // the query of the URL is left out, because it may be a secret signature
     ['url', url?.replace(/\?.*/, '')],
     ['s3', s3 && `s3://${s3.bucket}/${s3.prefix} at ${s3.endpoint} (${s3.region})`],
   ]);

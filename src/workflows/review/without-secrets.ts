@@ -60,7 +60,10 @@ const detailsOf = ({ message, hint, diagnostics }: BootstrapError) => ({ message
 
 const NO_CONTENTS = 'the changed lines: a secret value is used in a setting that does not accept a placeholder';
 
-/** Replaces all that a review quotes from rendered files and objects. Anything that the review with placeholders lacks is not shown. */
+/**
+ * Takes the diffs and the reasons for restarts from the review with placeholders, and everything else from the real one. A
+ * diff that the review with placeholders lacks is not shown.
+ */
 function withContentsOf(withPlaceholders: Review | BootstrapError, real: Review): Review {
   if (real.state !== 'compared') return real;
 
@@ -96,7 +99,7 @@ function withNodeContentsOf(withPlaceholders: NodePlan | undefined, real: NodePl
   };
 }
 
-/** Words such as `restart` are codes, on which the output depends. */
+/** Single lower-case words, such as `restart`, are left unchanged: they are codes on which the output depends. */
 const CODE = /^[a-z-]*$/;
 
 /** Changes the texts in lists and plain objects. It skips the loaded cluster, which is not printed. */

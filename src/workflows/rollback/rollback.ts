@@ -1,3 +1,8 @@
+/**
+ * `bootstrap rollback`: chooses a stored revision (an earlier set of files) for each node, and installs it with the tasks
+ * of `../apply/rollback/earlier-revisions.ts`.
+ */
+
 import { existsSync, mkdirSync, readFileSync } from 'node:fs';
 import { dirname, join } from 'node:path';
 import type { NodeSelection } from '../../directory/select-nodes.ts';
@@ -29,11 +34,6 @@ import { definePhase, type Task } from '../apply/task.ts';
 import { verifyClusterHealthy } from '../apply/verify/result.ts';
 import { testAfterChange } from '../apply/verify/tests.ts';
 import { withRevisions } from '../read-history.ts';
-
-/**
- * `bootstrap rollback`: chooses a stored revision for each node, and installs it with the tasks of
- * `../apply/rollback/earlier-revisions.ts`.
- */
 
 export interface RollbackRequest extends Omit<ApplyRequest, 'check' | 'onConfirmed' | 'show'>, NodeSelection {
   /** The revision to roll every node back to. Default: on each node, the one before its current revision. */

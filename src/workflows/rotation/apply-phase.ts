@@ -123,8 +123,11 @@ function concernsRotation({ encryption }: Journal, { changes, unfinished }: Node
 }
 
 /**
- * A rotation may only start in a healthy cluster without other pending changes. Then any later problem is caused by the rotation,
- * and its phases change nothing else. While a missing exception prevents `apply`, changes that no phase installs may stay pending.
+ * A rotation may only start in a healthy cluster without other pending changes. Then any later problem is caused by the
+ * rotation, and its phases change nothing else.
+ *
+ * If the cluster file has a setting that needs an entry in `spec.exceptions`, the user cannot run `apply` first. Pending
+ * changes are then tolerated, unless they concern the rotation.
  * @throws BootstrapError `refused` with the reasons
  */
 export async function rejectIfUnhealthy(context: RotationContext): Promise<void> {

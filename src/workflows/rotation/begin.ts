@@ -81,10 +81,12 @@ export async function beginRotation(
   rejectOutsideTokenKeys(run);
   await rejectTrustBypasses(run);
   for (const given of settings.given) rejectSameTrust(given, store);
-  const isResumed = journal !== undefined && !isOutdated(journal, config.cluster) && !isInUse(store, journal);
+  // a rotation that is only prepared has reached no node yet. It is reused, unless its new keys no longer fit
+  const isResumed = journal !== undefined && !hasOutdatedEncryption(journal, config.cluster) && !isInUse(store, journal);
   const begun = isResumed ? journal : await prepareJournal(run, listsFiles, usesSsh);
 
-  // no node has the prepared CAs yet, so the user can still choose others
+  // no node has the prepared CAs yet, so those of --new-ca (`given`) can still replace them. Their recorded fingerprints
+  // are deleted, and `checkFiles` records the new ones
   const keys = { ...begun.keys };
   const written: string[] = [];
   for (const given of settings.given) {
@@ -122,7 +124,7 @@ async function checkFiles(run: RotationRun, from: Journal, rollback: boolean): P
     const text = `${shownOnDisk(store, path)} is lost: the rotation continues, but this CA cannot issue certificates`;
     run.warn(text, staysInUse ? hint : undefined);
   }
-  // these files are damaged
+  // if the file of a lost key still exists, it is damaged
   await store.remove(lost.map(({ path }) => path));
 
   if (!isDeepStrictEqual(journal, readJournal(store))) await writeJournal(store, journal);
@@ -170,7 +172,7 @@ export async function discardIfRejected<T>({ store }: RotationRun, work: () => P
 }
 
 async function discard(store: RotationRun['store'], { encryption, ...journal }: Journal, keepsNewFiles: boolean) {
-  // without `encryption`, the current key for Secrets stays the same
+  // `encryption` is left out of the journal, so that the current key for Secrets stays the same
   await finishRotation(store, journal, { keepsNewFiles });
 
   const unusedKey = encryption?.to && keyNameOf(encryption.to.provider);
@@ -205,7 +207,7 @@ function isInUse(store: RotationRun['store'], journal: Journal): boolean {
 }
 
 /** Whether spec.encryption has changed before any file of this rotation was applied. */
-const isOutdated = (journal: Journal, cluster: Cluster): boolean =>
+const hasOutdatedEncryption = (journal: Journal, cluster: Cluster): boolean =>
   isOnlyPrepared(journal) && !hasDesiredEncryption(journal, cluster);
 
 /** Only one rotation at a time, because each changes what the components trust. */

@@ -25,7 +25,8 @@ export async function rejectTrustBypasses(run: RotationRun): Promise<void> {
     ...draftCluster(cluster, context, true).flatMap(({ bypasses }) => bypasses),
     ...(await findPoolBypasses(run.workspace, run.config)),
   ];
-  // users can update their own files in each phase
+  // a bypass with `own` uses a file of the user, who can update it in each phase. So it blocks only if the file may depend
+  // on the rotated CA, and --accept-losses is not given. All other bypasses of a rotated CA or key block
   const breaking = all.filter(
     (each) => each.subject && subjects.includes(each.subject) && (!each.own || (!acceptLosses && isBound(run, each))),
   );
@@ -48,13 +49,15 @@ export async function rejectTrustBypasses(run: RotationRun): Promise<void> {
 
 /** Whether a file of the user may depend on the rotated CA. */
 function isBound({ store }: RotationRun, { subject, own }: TrustBypass): boolean {
+  // without certificates to inspect, assume that it does
   if (!own?.certificates.length || !subject || subject === 'service-account') return true;
 
   const read = (file: string) => certificatesIn(store.read(file)?.text ?? '');
   const ca = read(`${AUTHORITY_PATHS[subject]}.crt`);
   if (shareAuthority(own.certificates, ca) || findIssuers(own.certificates, ca).length) return true;
 
-  // the rotation keeps the CAs that the user has added to the bundle, except for the issuers of the old CA
+  // its certificates are not from that CA. If the cluster's own certificates depend on the file (`isVital`), their issuer
+  // must stay in the bundle. The rotation keeps the CAs that the user has added there, except for the issuers of the old CA
   const bundle = read(`${AUTHORITY_PATHS[subject]}-bundle.crt`);
   const removed = findIssuers(ca, [...bundle, ...read(CHAIN)]);
   const kept = bundle.filter((each) => !hasCertificate(removed, each));

@@ -95,7 +95,8 @@ export async function checkClientsDirectly(
 }
 
 /**
- * When the kept CA has certainly signed the requests of kubelets. Both limits allow for clocks that differ.
+ * The times that show which CA has signed the certificate of a kubelet: from `since` on, it was certainly the CA that the
+ * rotation keeps. All limits allow for clocks that differ.
  * @param journal in the phase that changes the signer
  */
 export function signingTime(journal: Journal, cluster: Cluster): SigningTime {
@@ -200,7 +201,10 @@ async function servingFindings(context: RotationContext): Promise<readonly Rotat
 /** Milliseconds: the default of --cluster-signing-duration of kube-controller-manager. */
 const YEAR_MS = 8760 * 3_600_000;
 
-/** If the nodes differ, the longest one: with it, a certificate seems oldest. */
+/**
+ * How long the certificates are valid that kube-controller-manager signs. If the nodes differ, the longest duration is
+ * used: it gives the earliest estimate of when a certificate was signed.
+ */
 function signingDuration({ controlPlaneNodes: nodes }: Cluster): number {
   const given = nodes.map(({ controllerManager }) => argValue(controllerManager.extraArgs, 'cluster-signing-duration'));
   return Math.max(...given.map((text) => parseDuration(text ?? '') ?? YEAR_MS));

@@ -83,10 +83,12 @@ export async function withRotation<T>(
   const command = commandOf(subjectsOf());
   const saying = request.saying?.(command);
   const result = await caller.withRun({ command, locked: workspace, saying }, async (run, followsKilledRun) => {
+    // the user may have missed the steps that a killed run has printed, so they are printed again
     if (followsKilledRun && options.nextPhase && !options.rollback) await forgetPrinted(store);
     return work(rotationOf(run, request, subjectsOf()));
   });
-  // last, even after the release of the lock
+  // the record of a finished rotation (finished.ts) is deleted last, even after the release of the lock, so that it
+  // survives a kill at any earlier point
   await forgetFinished(store);
   return result;
 }

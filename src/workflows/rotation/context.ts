@@ -19,6 +19,7 @@ import type { Pem } from '../../util/secret.ts';
 import type { ApplyRequest } from '../apply/run-tasks.ts';
 
 export interface RotationSettings {
+  /** What is rotated: CAs, the service-account key, or the key for Secrets. */
   readonly subjects: readonly Subject[];
   readonly pauseBefore: Phase | undefined;
   /** Time for processes to reload changed files. */
@@ -68,7 +69,7 @@ export type ContextWithApi = RotationContext | DirectContext;
 export const apiOf = async (context: ContextWithApi): Promise<ApiClient> =>
   'api' in context ? context.api : readyApi(context.connections);
 
-/** Workers that a rotation affects: they use only the cluster CA. */
+/** The workers that a rotation affects. There are none unless the cluster CA is rotated, because workers use no other CA. */
 export const workersOf = ({ workers }: Cluster, { subjects }: Journal): readonly string[] =>
   subjects.includes('kubernetes') ? workers.map(({ name }) => name) : [];
 
@@ -79,7 +80,10 @@ export function workersBehind(cluster: Cluster, journal: Journal): readonly stri
   return workersOf(cluster, journal).filter((name) => !done.includes(name));
 }
 
-/** Undefined if this CA is not rotated. */
+/**
+ * The certificates of the CA that the rotation removes (`old`) and keeps (`fresh`); a rollback swaps them. Undefined if
+ * this CA is not rotated.
+ */
 export function caPair({ run, journal }: PhaseContext, name: AuthorityName): CaPair | undefined {
   if (!journal.subjects.includes(name)) return undefined;
   const files = inspectFiles(run.store, journal, name);

@@ -82,7 +82,8 @@ export async function encryptionBetween(
   // throws if the nodes use a key that pki/ has lost
   if (oldKey !== undefined) readKey(store, oldKey);
 
-  // data from a restored snapshot may still be encrypted with an old key
+  // even without current or desired encryption there is work to do if old keys are still read: data from a restored
+  // snapshot may be encrypted with them
   if (!from && !settings && !decryptOnlyEncryptions(store).length)
     throw new BootstrapError('usage', 'nothing is encrypted, and the cluster file does not configure encryption', {
       hint: 'set spec.encryption, for example {provider: secretbox}, and run this again',
@@ -92,6 +93,7 @@ export async function encryptionBetween(
   const to = settings && (await writingOf(settings, store, randomBytes, key));
   const encryption = { ...(from && { from }), ...(to && { to }) };
   rejectRepeatedPlugin(encryption);
+  // if an earlier rotation has retired this provider, mark it as used again
   if (to) await takeUp(store, to);
   return encryption;
 }

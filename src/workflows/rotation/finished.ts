@@ -18,7 +18,10 @@ import type { RotationRun } from './context.ts';
  */
 const FINISHED = 'rotation-finished.json';
 
-/** A later command is a new request: reporting an old rotation instead would leave the keys in use. */
+/**
+ * After this time, the same command starts a new rotation. If it only reported the old one, the keys that the user wants to
+ * replace would stay in use.
+ */
 const REPEAT_WITHIN_MS = 24 * 3600_000;
 
 /** Call it before the journal is removed. */

@@ -9,10 +9,11 @@ import { HOUR_MS, MINUTE_MS } from '../../util/time-units.ts';
 
 /** When the CA that a rotation keeps has certainly signed the requests of kubelets, in milliseconds since 1970. */
 export interface SigningTime {
+  /** From this time on, the kept CA has signed all requests. */
   readonly since: number;
-  /** It has certainly not signed earlier. Undefined in a rollback. */
+  /** Before this time, the kept CA has signed none. Undefined in a rollback. */
   readonly notBefore?: number | undefined;
-  /** In a rollback, it has also signed until then. */
+  /** Only in a rollback, which keeps the original CA: that CA has also signed all requests before this time. */
   readonly before?: number | undefined;
   /** Milliseconds for which issued certificates are valid (--cluster-signing-duration). */
   readonly duration: number;
@@ -42,7 +43,8 @@ export function issuerOfKubelet(
   if (requested) return requested.isOld ? 'old' : 'new';
 
   const { since, before = Number.NEGATIVE_INFINITY, duration } = signing;
-  // without certificate rotation, it reports no end, and keeps the certificate with which it has started
+  // a kubelet without certificate rotation reports no expiry, and keeps the certificate with which it has started. That one
+  // is only known to be from the kept CA in a rollback, if the kubelet has started before the switch
   if (ends === undefined) return startedAt !== undefined && startedAt < before ? 'new' : 'unknown';
 
   // a certificate is shortened to the lifetime of its CA, and then does not show when it was signed
@@ -51,7 +53,7 @@ export function issuerOfKubelet(
   if (endsWith(pair.fresh)) return 'new';
 
   const signedAt = ends - duration + (duration < SHORT_LIVED_MS ? 0 : BACKDATING_MS);
-  // it was signed manually, or with another duration
+  // a time in the future means that it was signed manually, or with another duration
   if (signedAt > now + CLOCK_TOLERANCE_MS) return 'unknown';
   if (signedAt >= since || signedAt < before) return 'new';
 

@@ -51,15 +51,22 @@ export async function findRemovedKeys(run: RotationRun, journal: Journal, option
   };
 }
 
-/** Control-plane nodes get only the keys that sign the certificates of kubelets and tokens. */
+/**
+ * Whether the removed key may have been installed on nodes, and so may be in their user-data. Control-plane nodes get only
+ * the keys that sign the certificates of kubelets and tokens.
+ */
 function wasOnNodes({ journal, subject, keys }: RotationFiles): boolean {
+  // a rollback removes the new key, which nodes only got if the rotation had reached the phase in which it signs
   const hasSigned = !isRollback(journal) || journal.records.some(({ phase }) => phase === 'issue' || phase === 'sign');
-  // a key that is lost now may have been here when the user-data was generated
+  // the old key counts even if it is lost now, because it may have been here when the user-data was generated
   const wasHere = !isRollback(journal) || keys.new.hasKey;
   return hasSigned && wasHere && (subject === 'kubernetes' || subject === 'service-account');
 }
 
-/** User-data has many encodings, so all outdated files of control-plane nodes count. */
+/**
+ * The outdated user-data of control-plane nodes. It is not searched for the key, because it has many encodings: all of it
+ * counts.
+ */
 async function findUserData({ workspace, config: { cluster } }: ClusterDirectory, options: ClusterOptions) {
   const changed = cluster.controlPlaneNodes.map(({ name }) => `${name}${PKI_ON_NODES}`);
   const outdated = await findOutdatedUserData(workspace, options, changed);

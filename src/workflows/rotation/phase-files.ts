@@ -50,7 +50,10 @@ export function otherChanges(nodes: readonly string[]): BootstrapError {
   });
 }
 
-/** @throws BootstrapError `refused` if nothing was ever applied or delivered to the node */
+/**
+ * The files that a node has `now`, and those that it has after the current phase (`next`).
+ * @throws BootstrapError `refused` if nothing was ever applied or delivered to the node
+ */
 async function filesOf(node: ManagedNode, journal: Journal): Promise<Record<'now' | 'next', NodeFiles>> {
   let now = await currentFiles(node);
   if (!now && isManual(journal)) now = await deliveredFiles(node);

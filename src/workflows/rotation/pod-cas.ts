@@ -27,7 +27,8 @@ const trustRecord = ({ records }: Journal) =>
 /** Since when every namespace has both CAs, in milliseconds since 1970. */
 export function bothTrustedSince(journal: Journal): number {
   const record = trustRecord(journal);
-  // without SSH, `proven` would be too late, because the user restarts clients before confirming the phase
+  // `proven` is when the phase `trust` was verified. Without SSH (the steps were `printed`), that is too late, because the
+  // user restarts clients before confirming the phase
   const sinceDelivery = record?.printed && record.podsUpdated;
   const since = sinceDelivery ?? record?.proven;
   return since === undefined ? 0 : Date.parse(since);

@@ -62,7 +62,10 @@ async function readPools(context: ContextWithApi): Promise<readonly Pool[]> {
   return [...desired.values()].map((each) => ({ desired: each, workers: pools.get(each.name) ?? [] }));
 }
 
-/** The workers whose labels do not show the CAs of this phase. Workers with inconclusive labels are included. */
+/**
+ * The workers whose labels do not show the CAs of this phase: the trusted ones (`trust`), or the one that signs (`signer`).
+ * Workers with inconclusive labels are included.
+ */
 function workersWithout({ desired, workers }: Pool, reason: OutdatedReason): readonly Node[] {
   return workers.filter((worker) => {
     const state = workerState(worker, desired);
@@ -76,8 +79,8 @@ const uncheckedAdvice = (node: string, pool: string): string =>
   `let the API servers connect to its kubelet, which may need ${suggest('bootstrap apply --objects')} to approve its certificate. If its machine is broken, run ${suggest(`bootstrap nodes replace ${node} --group ${pool} --with PROGRAM`)}; if it no longer exists, \`kubectl delete node ${node}\``;
 
 /**
- * Turns the findings about the kubelets of each pool into one, and adds the workers whose user-data lacks the new CA. Labels only add
- * findings: a kubelet can claim any. Pure.
+ * Turns the findings about the kubelets of each pool into one, and adds the workers whose user-data lacks the new CA. The
+ * labels of a worker can add a finding, but never remove one, because a kubelet can claim any labels. Pure.
  * @param checksTrust false in a rollback, because all user-data contains the CA that it keeps
  * @returns also the UIDs of the workers in these findings
  */
@@ -98,7 +101,8 @@ export function mergePoolFindings(
       const found = ofKubelets.get(nodeObject(name)) ?? [];
       for (const finding of found) merged.delete(finding);
 
-      // a new machine would be behind the same firewall
+      // a current worker whose kubelet cannot be checked keeps its own finding. Replacing it may not help: a new machine
+      // would be behind the same firewall
       const unchecked = found.find(({ isUnchecked }) => isUnchecked && !outdated.has(worker));
       if (unchecked) merged.add({ ...unchecked, hint: uncheckedAdvice(name, pool.desired.name) });
 

@@ -40,7 +40,7 @@ export async function previewNextPhase(onDisk: RotationRun, rollback: boolean): 
   const preview = { action, journal: next, hasTrialKeys };
   if (action === 'pause' || action === 'end') return { ...preview, files: [], manifests: [] };
 
-  // the journal decides which keys for Secrets are compared, so a first one need not exist
+  // the journal names the keys for Secrets that are compared, so it is no error if `pki/` has no current key yet
   const rendering = { dryRun: true, ...(journal.encryption && { withoutEncryptionKey: 'ignore' as const }) };
   const context = { run, journal, rendered: await renderClusterDirectory(run.workspace, run.config, rendering) };
   return { ...preview, ...(action === 'enter' ? explainNextPhase(context, next) : explainPhase(context)) };

@@ -198,6 +198,7 @@ async function verifyRewritten(context: KeyContext, lists: ProviderLists): Promi
   if (cluster.etcd.kind === 'external') return;
 
   const stored = await context.stored(lists);
+  // `isPresent` marks the objects that are stored with the current provider
   const others = stored
     .filter(({ isPresent }) => !isPresent)
     .map(({ objects, resource, provider }) => `${objects.length} ${resource} with ${provider}`);

@@ -2,6 +2,10 @@
  * The last steps for each batch of `nodes replace --group` (see replace.ts): waits for the new workers, and checks
  * them. A "removal" is the record of an old machine that awaits its replacement; "arrivals" are the Nodes that have
  * registered since.
+ *
+ * "The program" is the user's program that replaces a machine (`--with`). "The record" is the progress of the command,
+ * which is stored in the API so that another run can resume. A worker is "current" if it has the desired settings of the
+ * pool, and "work" is the pods that the drain has evicted.
  */
 
 import { findSharedNodes } from '../../../health/checks/status/shared-nodes.ts';
@@ -35,7 +39,7 @@ const PAUSE_MS = 3000;
 /** Runs the program for the machines that an earlier run has removed, unless it may have created their replacements. */
 export async function resumeRemovals(context: PoolContext): Promise<void> {
   const { run, program, seconds } = context;
-  const isMissing = async ({ uid }: Removal) => {
+  const lacksReplacement = async ({ uid }: Removal) => {
     const arrivals = findArrivals(context.record(), await readWorkers(context));
     await removeReturned(context, arrivals.returned);
     await rejectWrongArrivals(context, arrivals);
@@ -46,11 +50,12 @@ export async function resumeRemovals(context: PoolContext): Promise<void> {
     const { name, step, since } = removal;
     if (step === 'ran') continue;
 
-    // a killed run does not know whether the program has finished, so its machine gets the usual time
+    // `started` means that the last run was killed while the program ran. The program may have succeeded, so the new
+    // machine gets the rest of the timeout to register. After any other step, the program is run without waiting
     const left = step === 'started' ? Math.min(seconds, seconds - (Date.now() - Date.parse(since)) / 1000) : 0;
     const text = `${program.shown} may have finished after the last run was killed; waiting up to ${secondsText(left)} for a new worker before it is repeated (--retry repeats it now)`;
     const onPending = () => left > 0 && run.note(text, name);
-    const checkArrivals = async () => checkResult((await isMissing(removal)) ? [name] : []);
+    const checkArrivals = async () => checkResult((await lacksReplacement(removal)) ? [name] : []);
     const pending = await waitFor(checkArrivals, {
       seconds: left || 0,
       pauseMs: PAUSE_MS,
@@ -92,7 +97,7 @@ export async function awaitReplacements(context: PoolContext): Promise<readonly 
   return results;
 }
 
-/** Labels that were set with kubectl do not reach a new machine. */
+/** Records the labels that the old Nodes had and the new ones lack, such as those that were set with kubectl. */
 async function recordLostLabels(
   context: PoolContext,
   replaced: readonly { readonly removal: Removal; readonly replacement: Worker }[],
@@ -201,6 +206,8 @@ async function rejectWrongArrivals(context: PoolContext, arrivals: Arrivals): Pr
   }
 
   const [stranger] = arrivals.strangers;
+  // a new Node without the labels of a pool is only suspicious if the program has been started for a machine that still has
+  // no replacement
   const isAwaited = arrivals.pairs.some(({ removal, replacement }) => !replacement && removal.step !== 'removed');
   if (!stranger || !isAwaited) return;
 
@@ -215,7 +222,8 @@ async function rejectWrongArrivals(context: PoolContext, arrivals: Arrivals): Pr
 }
 
 /**
- * Labels show only the version of the user-data, but the kubelet may come from the machine's image.
+ * Checks the kubelet version of a new worker. Its labels show only the version of the user-data, but the kubelet may come
+ * from the machine's image. A wrong version is only a warning if no other worker waits for an upgrade.
  * @throws BootstrapError `failed` if more workers would be replaced for a version that they would not get
  */
 async function checkKubelet(context: PoolContext, worker: Worker): Promise<void> {
@@ -252,6 +260,7 @@ async function runSmokeTest(context: PoolContext, worker: Worker): Promise<void>
   const onPending = (pending: readonly string[]) => run.onEvent({ kind: 'readiness', node, pending });
   const options = { seconds: Math.min(context.seconds, TEST_SECONDS), signal: run.signal, onPending };
   const unpassedStep = await run.step(`testing ${node}`, () => testNodeThroughApi(api, config.cluster, node, options));
+  // `blocked` means that a step could not be tested, which is not held against the worker
   if (!unpassedStep || unpassedStep.state === 'blocked') await accept();
   if (!unpassedStep) return run.note('is ready, and its pods reach Services', node);
 

@@ -11,7 +11,7 @@ import { findArrivals } from './decide.ts';
 import { findMissingWork, mergeWork, readWork } from './work.ts';
 import type { Worker } from './workers.ts';
 
-/** Stores what these workers run, before their drain. */
+/** Before their drain, stores which pods these workers run (their "work") in the pool's record in the API. */
 export async function recordWork(context: PoolContext, batch: readonly Worker[]): Promise<void> {
   if (context.skipWorkChecks) return;
 

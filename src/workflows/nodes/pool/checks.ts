@@ -72,8 +72,9 @@ export async function rejectIfNoWorkerCanJoin(pool: OpenedPool): Promise<void> {
 }
 
 /**
- * Connects to the API endpoint like a new kubelet. This machine may be in another network, so the endpoint that the cluster already
- * uses need not respond.
+ * Connects to the API endpoint like a new kubelet. If the cluster already uses this endpoint, getting no response is only a
+ * warning, because this computer may be in another network than the workers.
+ * @returns the error if no new worker could join
  */
 export async function endpointError(pool: OpenedPool): Promise<BootstrapError | undefined> {
   const { run, config, rendered } = pool;
@@ -89,10 +90,12 @@ export async function endpointError(pool: OpenedPool): Promise<BootstrapError | 
     .finally(() => client.close());
 
   const info = await readingApi(pool).get(PATHS.configMaps.named('kube-public', 'cluster-info'));
+  // cluster-info has the endpoint that was last applied to the cluster; `place` is the one in the cluster file
   const applied = serverIn(info?.data?.['kubeconfig'] ?? '');
   const isApplied = applied !== undefined && sameEndpoint(applied, place);
   if (!failure && isApplied) return undefined;
-  // a load balancer may have chosen the only API server that has the new name
+  // the endpoint is new and has responded. But a load balancer may have chosen the only API server that already has the new
+  // name in its certificate, so check further
   if (!failure) return rejectUnknownEndpoint(cluster, run.signal).then(() => undefined, asRefusal);
 
   const what = `the API endpoint ${formatHostPort(place)} does not work: ${failure.seen}`;
@@ -110,7 +113,11 @@ function asRefusal(error: unknown): BootstrapError {
   throw error;
 }
 
-/** The program may create a token, so a missing token only prevents the replacement of the last ready workers. */
+/**
+ * Checks that the pool has a valid bootstrap token. The user's program may still create one, so a missing token is only an
+ * error if `batch` contains the last ready workers.
+ * @param isFirst the warning is only printed for the first batch
+ */
 export async function tokenError(
   { run, api, desired: { name } }: OpenedPool,
   workers: readonly Worker[],

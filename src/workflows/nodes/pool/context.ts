@@ -35,9 +35,9 @@ export interface PoolContext extends OpenedPool, PoolSettings {
   readonly program: ReplacementProgram;
   /** The UIDs of the Nodes from before this run, and of the replacements so far. An autoscaler has added all others. */
   readonly counted: Set<string>;
-  /** The claims that the plan has named as lost, if the user has accepted that. */
+  /** The PersistentVolumeClaims whose loss the plan has announced, and the user has accepted. */
   readonly acceptedClaims: ReadonlySet<string>;
-  /** The record as it is stored in the API. */
+  /** The progress of the replacement, as it is stored in the API for a run that resumes it. */
   readonly record: () => PoolRecord;
   readonly save: (record: PoolRecord) => Promise<void>;
 }
@@ -59,6 +59,6 @@ export const withSignal = <T extends OpenedPool>(pool: T, signal = new AbortCont
   run: { ...pool.run, signal },
 });
 
-/** The advice for a template that may be old. */
+/** The advice if the template that creates new machines, such as a launch template, may contain old user-data. */
 export const templateAdvice = (pool: string): string =>
   `give new machines the output of ${suggest(`bootstrap user-data --workers ${pool}`)}`;

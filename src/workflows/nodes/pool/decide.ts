@@ -2,6 +2,9 @@
  * The decisions of `nodes replace --group` (see replace.ts), as pure functions: which workers to replace, in which
  * batches, and which new Node replaces which old one. A "removal" is the record of an old machine that awaits its
  * replacement.
+ *
+ * "The program" is the user's program that replaces a machine (`--with`). `PoolRecord` is the progress that a run stores in
+ * the API, so that the next one can resume. workers.ts defines the states of a worker, such as `current` and `foreign`.
  */
 
 import type { PoolRecord, Removal } from '../../../health/state/pool-record.ts';
@@ -38,6 +41,7 @@ export function findArrivals(
   workers: readonly Worker[],
   names: readonly string[] = [],
 ): Arrivals {
+  // `known` lists the Nodes from before the removals. Without removals, no Node counts as new
   const old = new Set(removals.length ? known : workers.map(({ uid }) => uid));
   const others = workers.filter(({ state }) => state !== 'foreign');
   const returned = others.filter((worker) => removals.some((removal) => isSameMachine(removal, worker)));
@@ -61,7 +65,10 @@ export function findArrivals(
   return { pairs, returned, outdated, strangers, namesakes };
 }
 
-/** The record without the removals that these Nodes stand for. The Nodes are remembered, so that they are replaced first. */
+/**
+ * The record after these Nodes have been rejected. It loses the removals that they belong to, as the old machine or as its
+ * replacement. The Nodes are remembered, so that they are replaced first.
+ */
 export function withRejected(record: PoolRecord, { pairs }: Arrivals, rejected: readonly Worker[]): PoolRecord {
   const uids = rejected.map(({ uid }) => uid);
   const open = pairs.filter(
@@ -95,7 +102,9 @@ export interface PlanInput {
   readonly names: readonly string[];
   /** The UIDs of the workers that an open rotation waits for. */
   readonly awaited: ReadonlySet<string>;
-  /** As in `PoolRecord`. */
+  /**
+   * Identifies the desired settings of the pool. If it differs from `record.desired`, they have changed since the last run.
+   */
   readonly desired: string;
   /** Repeats the program for machines that are missing, or whose replacements have failed. */
   readonly retry: boolean;
@@ -126,6 +135,7 @@ export function planPool(input: PlanInput): PoolPlan {
   for (const name of names) rejectInvalidName(input, name);
 
   const record = resume(input);
+  // new workers from an earlier run, which still have to pass their checks
   const underTest = findArrivals(record, workers).pairs.map(({ replacement }) => replacement);
 
   const reasonFor = (worker: Worker): string | undefined => {
@@ -148,14 +158,17 @@ export function planPool(input: PlanInput): PoolPlan {
     });
 
   const targetNamed = (name: string) => targets.find(({ worker }) => worker.name === name)?.worker;
+  // remember which Node each name meant, so that repeating the command does not replace a new machine of the same name
   const named = names.map((name) => ({ name, uid: (targetNamed(name) ?? earlierNamed(record, name))?.uid ?? '' }));
   const done = names.filter((name) => !targetNamed(name) && !record.removals.some((each) => each.name === name));
   // the command of an unfinished run must still be accepted, also if its Nodes are gone
   const isUnfinished = input.record.removals.length > 0 || input.record.rejected.length > 0;
   const kept = isUnfinished ? record.named.filter(({ name }) => !names.includes(name)) : [];
+  // forget rejected Nodes that this run neither checks again nor replaces
   const rejected = record.rejected.filter((uid) =>
     [...underTest, ...targets.map(({ worker }) => worker)].some((each) => each?.uid === uid),
   );
+  // keep waiting for the pods that an earlier run has evicted, if that was recent or its removals are still open
   const isRecent = input.now - Date.parse(record.workSince) < EVICTED_MS;
   const work = isRecent || input.record.removals.length ? record.work : [];
   return { record: { ...record, named: [...kept, ...named], rejected, work }, targets, done };
@@ -204,12 +217,15 @@ function resume(input: PlanInput): PoolRecord {
 
   const again = arrivals.pairs.flatMap(({ removal, replacement }) => {
     const oldMachine = arrivals.returned.find((worker) => isSameMachine(removal, worker));
+    // the old machine has a Node again. Start over with it, unless a new machine may be starting; with --retry, start over
+    // as long as no new machine has registered
     if (oldMachine && (!isCreating(removal) || (retry && !replacement))) return oldMachine;
     return replacement && isReplacedAgain(input, removal, replacement) ? replacement : [];
   });
 
   const closed = withRejected(record, arrivals, again);
   const isMissing = (removal: Removal) => arrivals.pairs.some((each) => each.removal === removal && !each.replacement);
+  // the step `failed` makes this run repeat the program
   const repeat = (removal: Removal): Removal =>
     retry && isMissing(removal) ? { ...removal, step: 'failed' } : removal;
   return { ...closed, desired, removals: closed.removals.map(repeat) };

@@ -37,7 +37,8 @@ export async function rejectLostVolumes(context: PoolContext, workers: readonly 
 }
 
 /**
- * Evicted pods gather on the old workers that have a label which new ones lack. So the last of these would take all of them down.
+ * Rejects a drain whose pods could run nowhere else. If pods select a label that new workers lack, each drain moves them to
+ * the remaining old workers. Draining the last of these would stop all of them.
  * @throws BootstrapError `refused`
  */
 export async function rejectStrandedPods(context: PoolContext, batch: readonly Worker[]): Promise<void> {
@@ -48,6 +49,7 @@ export async function rejectStrandedPods(context: PoolContext, batch: readonly W
   const others = (await readWorkers(context)).filter(({ uid }) => !batch.some((each) => each.uid === uid));
   for (const { name, labels } of batch) {
     const kept = Object.entries(labels).filter(([key]) => !lostLabels.includes(key));
+    // the other workers, and the replacement of this one, which will lack the lost labels
     const places = [...others, { name, labels: Object.fromEntries(kept) }];
     const pods = (await evictablePods(api, name, run.signal)).filter(isServing);
     const stranded = pods.filter(

@@ -45,7 +45,8 @@ export async function awaitLease(context: PoolContext, name: string): Promise<vo
 /** Deletes a Node and the pods of its DaemonSets, which a new machine with its name would inherit. Its Lease is kept. */
 export async function deleteNode(context: PoolContext, { name, uid }: Pick<Removal, 'name' | 'uid'>): Promise<void> {
   const { api, run } = context;
-  // Kubernetes deletes a Lease with its owner, and without an owner, a kubelet renews it only while its Node exists
+  // Kubernetes would delete the Lease with its owner, the Node. But a Lease without any owner is only renewed while the
+  // Node exists. So the namespace becomes its owner
   const namespace = await readingApi(context).get(PATHS.namespaces.named(LEASE_NAMESPACE));
   await setLeaseOwners(context, name, [
     { apiVersion: 'v1', kind: 'Namespace', name: LEASE_NAMESPACE, uid: uidOf(namespace ?? {}) },
@@ -94,7 +95,10 @@ export async function testLease(
 }
 
 const POLL_MS = 500;
-/** This many renewals show that the old machine still runs. A cloud takes a while to stop a machine, and a new one may renew the Lease just before it registers. */
+/**
+ * This many renewals of the Lease show that the old machine still runs. Fewer do not: a cloud takes a while to stop a
+ * machine, and a new machine of the same name may renew the Lease just before it registers.
+ */
 const RENEWALS = 4;
 
 interface WaitLimits {
@@ -127,13 +131,17 @@ export async function keepsRenewing(context: PoolContext, removal: Removal, limi
       node &&
       !isSameMachine(removal, { name: removal.name, uid: uidOf(node), bootID: node.status?.nodeInfo?.bootID ?? '' });
     if (isTaken && isSettled()) return false;
+    // the time is up, and the Lease was renewed in this very poll
     if (!isTaken && !silentPolls && renewals >= RENEWALS && performance.now() >= deadline) return true;
     await pause(POLL_MS, signal);
   }
   return false;
 }
 
-/** For a kubelet that renews its Lease only while its Node exists: creates that Node again, cordoned, and deletes it if nothing happens. */
+/**
+ * Whether the old machine still runs, for a kubelet that renews its Lease only while its Node exists. Creates that Node
+ * again, cordoned, and deletes it if the Lease is not renewed.
+ */
 export async function renewsWithNode(context: PoolContext, removal: Removal, seconds = 0): Promise<boolean> {
   const uid = await createNode(context, removal);
   if (uid === undefined) return false;

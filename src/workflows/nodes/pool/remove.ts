@@ -56,7 +56,9 @@ async function removeDrained(context: PoolContext, worker: Worker): Promise<void
   const carried = { node: copyOf(node), labels: node.metadata?.labels ?? {}, lostClaims };
   const removal: Removal = { ...machine, ...carried, step: 'removed', since: new Date().toISOString() };
   const record = context.record();
-  // `known` lists the Nodes that cannot be replacements, because they existed before the first open removal
+  // `known` lists the Nodes that cannot be replacements, because they existed before the first open removal. There is one
+  // special case: an earlier run has returned this machine to service because it still ran, and it has stopped since. Its
+  // deletion was only slow then, so the Nodes that have registered since its return may be its replacement
   const hasDiedSinceReturn = !worker.isReady && record.knownAtReturn.includes(uid) && record.rejected.includes(uid);
   const knownNow = hasDiedSinceReturn ? record.knownAtReturn : uids;
   const known = record.removals.length ? record.known : knownNow;
@@ -67,7 +69,8 @@ async function removeDrained(context: PoolContext, worker: Worker): Promise<void
 }
 
 async function drain({ run, api, seconds, force, gate }: PoolContext, { name, uid }: Worker): Promise<void> {
-  // also without a terminal, because a budget can block it for long
+  // report the wait as progress, which is also printed without a terminal, because a PodDisruptionBudget can block the
+  // drain for long
   const waiting = (text: string) => run.onEvent({ kind: 'progress', text });
   const evict = async (permit: Permit) => {
     const left = await drainNode({ ...run, waiting }, api, name, {
@@ -91,7 +94,10 @@ async function drain({ run, api, seconds, force, gate }: PoolContext, { name, ui
   });
 }
 
-/** @throws BootstrapError `failed` with the output of the program */
+/**
+ * Runs the user's program for a machine whose Node is deleted, and stores its start and its outcome in the pool's record.
+ * @throws BootstrapError `failed` with the output of the program
+ */
 export async function runProgramFor(context: PoolContext, removal: Removal): Promise<void> {
   const { run, program, seconds, desired } = context;
   const { name } = removal;

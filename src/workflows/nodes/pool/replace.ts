@@ -3,6 +3,9 @@
  * the same user-data, and are neither listed in the cluster file nor reached over SSH. For each batch, it drains the
  * old workers, runs the user's program that replaces their machines, and waits for the new Nodes. The progress is
  * stored in the API (the "record"), so an interrupted run can be resumed.
+ *
+ * A "checkout" is the git commit of the cluster directory. The pool's history records which checkout each version of its
+ * settings came from, so that an older checkout does not revert them.
  */
 
 import { type ClusterDirectory, renderInMemory } from '../../../directory/cluster-directory.ts';
@@ -78,7 +81,7 @@ export interface ReplacementPlan extends PoolPlan {
   /** Where the settings of the targets came from, if that is known. */
   readonly from: readonly PoolVersion[];
   readonly to: Checkout;
-  /** The settings of workers that this checkout would revert. */
+  /** Set if workers already have settings from a newer checkout, which this replacement would revert. */
   readonly newer: PoolVersion | undefined;
 }
 
@@ -130,7 +133,8 @@ async function findBlockers(pool: OpenedPool, settings: PoolSettings, plan: Repl
   if (message && hint) return [new BootstrapError('refused', message, { hint })];
 
   await rejectIfNoWorkerCanJoin(pool);
-  // the machines of an earlier run come first, and their program may create the token
+  // the first worker to be drained. There is none yet if an earlier run has left removals: they are finished first, and
+  // their program may create the token
   const first = plan.record.removals.length ? [] : plan.targets.slice(0, 1).map(({ worker }) => worker);
   const losses = pool.workspace.acceptsLosses ? [] : machineLosses(plan.losses, settings.force);
   const found = [
@@ -318,7 +322,7 @@ function noSpareWorkerError(pool: string, { unavailable }: Extract<Batch, { kind
   });
 }
 
-/** Removes the taint and the cordon that this run, or a killed one, has set. */
+/** Removes the taint and the cordon that this run, or a killed one, has set. The workers in `kept` keep both. */
 async function releaseWorkers(pool: OpenedPool, kept: readonly Worker[]): Promise<void> {
   const { run, api, desired } = pool;
   const { signal } = run;

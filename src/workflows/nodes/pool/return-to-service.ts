@@ -2,7 +2,10 @@
  * `nodes replace --group` deletes a Node before its machine is replaced. If the machine keeps running, this file
  * creates its Node again.
  *
- * A machine that was not replaced gets its Node back, and does not count. The end of the run uncordons it.
+ * Such a machine does not count as replaced, and the end of the run uncordons it.
+ *
+ * A `Removal` is the record of one old machine. Its `node` is the copy of the deleted Node, which is dropped once the machine
+ * has stopped. Its `renews` tells when the kubelet renews its Lease, the sign that the machine still runs (old-machine.ts).
  */
 
 import { forgetCommand, type Removal } from '../../../health/state/pool-record.ts';
@@ -57,8 +60,9 @@ export async function returnUnreplaced(context: PoolContext): Promise<void> {
 
   const stillRuns = (removal: Removal) => {
     const { name, step, renews, node } = removal;
+    // the user's program has not started, so nothing has stopped the machine
     if (step === 'removed') return true;
-    // nothing shows that it has stopped
+    // its Lease cannot show whether it has stopped, so go by the last state of its Node
     if (renews === 'never') return isReady(node);
 
     context.run.note('checking whether its machine still runs', name);

@@ -28,7 +28,7 @@ import { groupByKey, listed, oneLine } from '../../../util/text.ts';
 type Api = Pick<ReadingApi, 'get' | 'list'>;
 type OwnerName = Pick<PodOwner, 'kind' | 'namespace' | 'name' | 'uid'>;
 
-/** Of other kinds, such as those of operators, only the pods are known. */
+/** The kinds of owners whose objects are read. For other kinds, such as those of operators, only the pods are checked. */
 const OWNER_PATHS: Readonly<Record<string, { named(namespace: string, name: string): string }>> = {
   'apps/Deployment': PATHS.deployments,
   'apps/ReplicaSet': PATHS.replicaSets,
@@ -102,7 +102,10 @@ function countReady(owner: OwnerName, pods: readonly Pod[], nodes: readonly stri
   return nodes.filter((node) => ready.some((pod) => nodeNameOf(pod) === node)).length;
 }
 
-/** Adds what an earlier drain has recorded: it may have lowered the numbers since. Pure. */
+/**
+ * Merges the counts from before an earlier drain with the current ones. The higher count is kept, because that drain may
+ * have lowered it. If the pod template of an owner has changed since, its current count applies. Pure.
+ */
 export function mergeWork(earlier: readonly PodOwner[], current: readonly PodOwner[]): readonly PodOwner[] {
   const merged = new Map(earlier.map((owner) => [owner.uid, owner]));
   for (const owner of current) {
@@ -133,6 +136,7 @@ export async function findMissingWork(
 
     return mapConcurrent(owners, async (owner) => {
       const own = pods.get(owner.uid) ?? [];
+      // the owner itself is only read if pods are missing: it may have been scaled down or changed since
       const isBack = !judgeOwner({ ...owner, pods: own }, owner.ready, nodes);
       if (isBack) return [];
 
@@ -163,7 +167,10 @@ export function expectedPods({ kind, ready, template, pods, object }: OwnerState
   return hasEnded || isPaused ? 0 : Math.min(ready, Math.max(1, pods.length));
 }
 
-/** @returns undefined if it has enough ready pods. Pure */
+/**
+ * Describes which pods of an owner are missing, and why. Pure.
+ * @returns undefined if it has enough ready pods. Pure
+ */
 export function judgeOwner(
   state: OwnerState,
   expected: number,

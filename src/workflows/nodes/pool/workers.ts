@@ -24,15 +24,17 @@ import {
 /** A Node, as the replacement of one pool sees it. */
 export interface Worker extends Machine {
   /**
-   * - `current`, `outdated`, `unknown`: it is in the pool
+   * - `current`: it is in the pool, and new user-data would give it the same settings
+   * - `outdated`: it is in the pool, and new user-data would give it other settings
+   * - `unknown`: it is in the pool, but its labels do not record its settings
    * - `unlabelled`: it is in no pool, or its user-data is from an earlier release
-   * - `foreign`: it must never be replaced
+   * - `foreign`: a control-plane node, a node of the cluster file, or a worker of another pool. It must never be replaced
    */
   readonly state: 'current' | 'outdated' | 'unknown' | 'unlabelled' | 'foreign';
   /** The pool that it claims to be in. */
   readonly pool: string | undefined;
   readonly labels: Readonly<Record<string, string>>;
-  /** Why it is outdated or foreign. */
+  /** Why it is outdated or foreign; '' in the other states. */
   readonly why: string;
   /** What a replacement would change. */
   readonly changes: readonly LabelChange[];

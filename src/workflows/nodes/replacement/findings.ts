@@ -1,6 +1,6 @@
 /**
- * A check of `nodes replace`. An "exception" is an entry of `spec.exceptions` that accepts a setting which would
- * otherwise be rejected.
+ * A check of `nodes replace`. Some settings cannot work, and are rejected unless `spec.exceptions` accepts them (an
+ * "exception"). During a replacement they are only warnings, so that a lost machine can still be replaced.
  */
 
 import { clusterFileError } from '../../../config/load.ts';
@@ -9,8 +9,9 @@ import type { Plan } from '../../../rollout/plan/types.ts';
 import { asErrors } from '../../../rules/unsafe-settings.ts';
 
 /**
- * A replacement needs no exceptions, but it also installs the pending edits on the other nodes.
- * @throws BootstrapError `cluster-file` if it would give them a flag that needs an exception
+ * A replacement also installs the pending edits of the cluster file on the other nodes. This keeps such a setting from
+ * reaching them in that way.
+ * @throws BootstrapError `cluster-file` if the plan adds a flag that needs an exception to another node
  */
 export function rejectInstalledFindings({ workspace, config }: ClusterDirectory, plan: Plan, replaced: string): void {
   const changes = plan.nodes.filter(({ node }) => node !== replaced).flatMap(({ changes }) => changes);
@@ -19,6 +20,7 @@ export function rejectInstalledFindings({ workspace, config }: ClusterDirectory,
 
   // `unsafe` marks the warnings about settings that need an exception
   const installed = config.warnings.filter(({ unsafe }) => {
+    // for a flag, `setting` ends with a space and `--flag…`
     const flag = unsafe?.setting.match(/ (--.*)/)?.[1];
     return flag !== undefined && added.some((line) => line.includes(flag));
   });

@@ -62,9 +62,9 @@ export async function changeMembers(run: Run, access: LockedAccess, plan: Replac
 }
 
 /**
- * Deletes the Node object and the remaining pods of the old machine.
- * The new machine registers with its own provider ID, and the old mirror pods must not count as its own. The old kubelet cannot create
- * them again, because its API server has no etcd.
+ * Deletes the Node object and the remaining pods of the old machine: the new machine must register with its own provider
+ * ID, and the old mirror pods must not be mistaken for its pods. The old kubelet cannot create them again, because its API
+ * server has lost its etcd member.
  */
 async function deleteOldObjects({ node, api, signal }: LockedAccess, { objects }: ObservedReplacement): Promise<void> {
   await removeNodeObject(api, node, signal);

@@ -69,7 +69,11 @@ export async function planReplacement(run: Run, access: ReplacementAccess): Prom
   return outcome;
 }
 
-/** @throws BootstrapError `refused` if a member would be removed that the user has not seen in this state */
+/**
+ * Checks the next step against the plan that the user has confirmed.
+ * @throws BootstrapError `refused` if the step would remove another member than planned, or a member that has recovered
+ * since
+ */
 export function rejectUnconfirmed(step: PreparationStep, { step: confirmed, observed }: ReplacementPlan): void {
   if (step.kind !== 'remove') return;
   const isSame = confirmed.kind === 'remove' && confirmed.member.id === step.member.id;

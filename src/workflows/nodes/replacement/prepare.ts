@@ -130,8 +130,8 @@ async function planAndPrepare(
   const directory = resumed ? await renderInMemory({ workspace, config: resumed.config }) : initial;
 
   const access = { node, api, etcd, store, fileSets: directory.rendered.fileSets, signal };
-  const ofEtcd = await run.step('checking etcd', () => planReplacement(run, access));
-  const plan = { ...ofEtcd, change, data: await readOldData(api, directory, ofEtcd, signal) };
+  const etcdPlan = await run.step('checking etcd', () => planReplacement(run, access));
+  const plan = { ...etcdPlan, change, data: await readOldData(api, directory, etcdPlan, signal) };
   await rejectHarmfulSettings(access, directory, plan.observed);
   if (changesMembers(plan)) await checkNewUserData(run, directory, plan);
   checkWorkerBalancers(run, plan, request.force);
@@ -150,7 +150,10 @@ async function planAndPrepare(
   return plan;
 }
 
-/** Once its member is removed, the user has decided about the old machine. */
+/**
+ * The data that is lost with the old machine. Empty once its etcd member is removed, because the user has accepted the loss
+ * by then.
+ */
 const readOldData = (
   api: ApiClient,
   { config }: RenderedCluster,
@@ -183,7 +186,8 @@ async function replaceMember(
 }
 
 /**
- * The user-data of the new machine is generated after the old member is removed, when the cluster tolerates no failure.
+ * Checks in advance that the user-data of the new machine can be generated. That happens only after the old member is
+ * removed, when the cluster tolerates no further failure.
  * @throws BootstrapError `cluster-file` if it would be too large with the settings of the cluster file; others if their bucket cannot be used
  */
 async function checkNewUserData(run: Run, source: RenderedCluster, plan: ReplacementPlan): Promise<void> {

@@ -16,8 +16,11 @@ import { scaled } from '../../../util/timeouts.ts';
 import type { LockedAccess, PlanWithChange } from './plan.ts';
 
 /**
- * Records the replacement in the cluster directory and the API, and renders the files of the new machine. It adds a generation,
- * which marks other copies of the directory as outdated: they would render the old files.
+ * Records the replacement in the cluster directory and the API, and renders the files of the new machine.
+ *
+ * It also adds a "generation": an entry in the history of the cluster's CAs and nodes, which both the directory and the
+ * cluster store. Other copies of the directory lack that entry, and are thus rejected as outdated: they would render the
+ * old files.
  */
 export async function recordReplacement(
   run: Run,
@@ -26,6 +29,7 @@ export async function recordReplacement(
   { step, observed, change }: PlanWithChange,
 ): Promise<void> {
   const { own, others, recorded } = observed;
+  // the ID of the voting member that is removed: from this run, or from the record of an earlier one; empty if unknown
   let oldMemberId = recorded?.node === node ? recorded.oldMemberId : '';
   if (step.kind === 'remove' && step.member.voter) oldMemberId = step.member.id;
   const replacement: Replacement = {

@@ -52,7 +52,12 @@ export async function rejectHarmfulSettings(
   rejectAll(await findRejections('user-data', { replacement, network, firewalls }));
 }
 
-/** The API does not show the keys of the other API servers, so this reads the last applied state that it records, and the objects in etcd. */
+/**
+ * Collects the evidence that the new API server can read the encrypted objects in etcd. The API does not show the keys of
+ * the other API servers, so this returns:
+ * - `isRecorded`: false if the keys and nodes of this directory differ from the last applied state that the API records
+ * - `resources`: for each encrypted resource, the desired providers, and those that its objects in etcd are stored with
+ */
 async function observeEncryption(
   access: ReplacementAccess,
   directory: RenderedCluster,
@@ -67,6 +72,7 @@ async function observeEncryption(
   if (!desired.size || journal?.encryption) return { isRecorded: true, resources: [] };
 
   const { generations } = await readApiRecord(api);
+  // a comparison needs encryption in the cluster file, a record in the API, and no rotation in progress (`journal`)
   const isComparable = cluster.encryption.length > 0 && generations.length > 0 && !journal;
   const isRecorded =
     !isComparable || endsWithState(generations, new Set([...rendered.trust.trust, ...rosterOf(cluster)]));

@@ -179,8 +179,11 @@ const START_PRECISION_MS = 1000;
 const ESTIMATE_PRECISION_MS = 10_000;
 
 /**
- * The next run may come days after the delivery, and kubelets have got their certificates since, also those of pools. Its steps
- * restart the first kubelet of the control plane only after a wait for the controller-managers, so the new CA has signed since then.
+ * Like `signingTime`, with an earlier `since` if the restarts of the kubelets allow it.
+ *
+ * The next run may come days after the delivery, and kubelets, also those of pools, have got certificates in the meantime.
+ * The printed steps restart the control-plane kubelets only after a wait for the controller-managers to load the new CA. So
+ * that CA has signed since the first of these restarts.
  */
 export function signingTimeOfSteps(
   { run, journal }: DirectContext,

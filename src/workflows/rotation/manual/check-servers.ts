@@ -57,6 +57,8 @@ export function rejectUnknownApi({ store }: RotationRun, journal: Journal, serve
   // before the machines exist, a proxy or any other server may respond at these addresses
   const ofApis = served.filter(({ leaf }) => alternativeNames(leaf).dnsNames.includes('kubernetes.default.svc'));
   const unknown = ofApis.filter(({ leaf }) => !known.some((ca) => comesFrom(leaf, ca)));
+  // an unknown certificate is tolerated if only the endpoint presents it, and another address has a known one: a load
+  // balancer may have its own
   const isOnlyEndpoint = unknown.length < ofApis.length && !unknown.some(({ isNode }) => isNode);
   if (!unknown.length || isOnlyEndpoint) return;
 

@@ -59,7 +59,11 @@ export async function prepareFromRendered({ workspace, config, store }: Rotation
   return encryptionBetween(from, config.cluster.encryption, store);
 }
 
-/** Whether the rotation would leave out the current key of `pki/`. It is unused if `render` has created it, but not if `nodes/` was outdated. */
+/**
+ * Whether the rotation would leave out the key that `pki/` names as the current one. That is harmless if `render` has just
+ * created the key, because nothing is encrypted with it. But if `nodes/` was outdated, the API servers may use it, so the
+ * caller must check them.
+ */
 export function omitsCurrentKey(store: PkiStore, journal: Journal): boolean {
   const current = store.read(CURRENT)?.text.trim();
   if (!journal.encryption || !isOnlyPrepared(journal) || current === undefined) return false;
@@ -77,7 +81,10 @@ export function rejectSilentVersion({ version }: Cluster): void {
   throw new BootstrapError('refused', message, { hint });
 }
 
-/** Whether the current phase may only be left with evidence from the API. Until the new key encrypts, no data depends on it. */
+/**
+ * Whether the current phase may only be left with evidence from the API. A rollback needs none if the rotation has never
+ * reached the phase `encrypt`, because no data depends on the new key.
+ */
 export function needsEvidence(journal: Journal): boolean {
   if (!journal.encryption || isOnlyPrepared(journal)) return false;
   return !isRollback(journal) || journal.records.some(({ phase }) => phase === 'encrypt');

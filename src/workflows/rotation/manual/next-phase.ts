@@ -2,6 +2,9 @@
  * A rotation without SSH, one phase per run. Each run checks that the user has "delivered" the current phase (installed
  * its files from `nodes/`), enters the next one, and renders its files. The journal in `pki/` records the progress.
  * ../rotate.ts is the variant with SSH.
+ *
+ * For each phase, the journal stores when its steps were `printed`, when the control plane had its files (`placed`), and
+ * when it was verified (`proven`). A rotation is "only prepared" while its new keys exist, but no node has them.
  */
 
 import { renderClusterDirectory, renderIfPossible } from '../../../directory/cluster-directory.ts';
@@ -112,7 +115,10 @@ export async function advanceOnePhase(run: RotationRun, from: Journal, confirm: 
   return renderPhase(run, entered, unverified);
 }
 
-/** It follows the confirmation, so that no prompt delays the next phase after this check. */
+/**
+ * Rewrites all objects with the key that stays. Call it after the confirmation: no prompt may come between this and the
+ * next phase, which removes the other key.
+ */
 async function rewriteObjects(context: PhaseContext): Promise<void> {
   const { run, rendered } = context;
   await using session = await openOptionalApi(run, { ...run, rendered });
@@ -171,7 +177,10 @@ export async function forgetPrinted(store: PkiStore): Promise<void> {
   if (journal && currentRecord(journal).printed) await writeJournal(store, markNotPrinted(journal));
 }
 
-/** The delivery of the phase would also make other changes. */
+/**
+ * Rejects the run if `render` would change `nodes/`, because delivering the next phase would then install those changes
+ * too.
+ */
 function rejectOutdatedFiles({ run, journal, rendered: { nodes } }: PhaseContext): void {
   // `render` may have written the edit of spec.encryption that this rotation is about to make
   const isOfKeys = (path: string) => path.includes('/encryption/');
@@ -183,7 +192,7 @@ function rejectOutdatedFiles({ run, journal, rendered: { nodes } }: PhaseContext
 
   const message = `nodes/ is not up to date, and a rotation does not deliver other changes: ${listed(paths)}`;
   const pin = missingPins(run.config.cluster).length ? `${suggest('bootstrap images pin')} and ` : '';
-  // a missing exception stops `render`, but never a renewal, which renders the same files
+  // a setting that needs an entry in `spec.exceptions` stops `render`, but never a renewal, which renders the same files
   const render = run.config.warnings.some(({ unsafe }) => unsafe) ? 'certs renew' : 'render';
   throw new BootstrapError('refused', message, {
     hint: `run ${pin}${suggest(`bootstrap ${render}`)}, deliver the files that the nodes lack, and run the same command again`,

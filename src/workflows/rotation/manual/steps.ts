@@ -98,7 +98,10 @@ export function listDeliverySteps(
 const kubectlOf = ({ run: { workspace } }: PhaseContext): string =>
   `kubectl --kubeconfig ${shellQuoted(workspace.show(join(workspace.dir, 'super-admin.conf')))}`;
 
-/** The script gets the keys, and root on the nodes, so it must not run with whatever version is the newest. */
+/**
+ * The version of zx that this release was tested with. The script gets the keys, and root on the nodes, so it must not run
+ * with whatever version is the newest.
+ */
 function testedZx(packageDir: string): string {
   const { devDependencies } = JSON.parse(String(readAsset(join(packageDir, 'package.json'))));
   return devDependencies.zx;
@@ -122,8 +125,9 @@ const restartStaticPod = (pod: MountingPod): PlannedStep =>
   });
 
 /**
- * Waits by the start time, because the old pod has the same digest, and may still be terminating. There is no step for a pod that may lack
- * a mirror pod: on a worker, admission may reject mirror pods outside of kube-system.
+ * The step that waits for a restarted static pod. It checks the start time, because the old pod has the same digest, and
+ * may still be terminating. There is no such step for a pod that may exit, or may have no mirror pod in the API: on a
+ * worker, admission may reject mirror pods outside of kube-system.
  */
 function awaitStaticPod(context: PhaseContext, pod: MountingPod): readonly PlannedStep[] {
   const { namespace, name } = runtimeNameOf(pod);
@@ -186,7 +190,8 @@ function updateObjects(context: PhaseContext, applyFlags: string): readonly Plan
   ];
 
   const isForClients = journal.subjects.some((name) => name === 'kubernetes' || name === 'front-proxy');
-  // if this machine can connect to the API, the next run removes only the old CAs, and keeps those that the user has added
+  // the user must delete the ConfigMap only if this machine cannot connect to the API. Otherwise the next run removes just
+  // the old CAs from it, and keeps those that the user has added
   if (isForClients && !journal.hasSeenApi && removesTrust(journal, currentRecord(journal).phase)) {
     const commands = [`${kubectlOf(context)} delete configmap ${AUTHENTICATION} -n kube-system`];
     steps.push(
