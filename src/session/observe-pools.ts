@@ -28,6 +28,8 @@ export async function observePools(
   const names = unlisted.flatMap((node) => poolOf(node) ?? []);
   const desired = new Map(pki && (await desiredPools(directory, pki, names)));
 
+  // A worker also differs from the desired settings if this checkout is the older side, because a colleague's edit was not
+  // pulled yet. Such a pool is taken out of `desired`, so that its workers count as unknown, and not as outdated.
   const newer = new Map<string, string>();
   for (const { name, outdated, desired: wanted } of judgeUnlisted(unlisted, desired).pools) {
     if (!api || !wanted || !outdated.length) continue;
@@ -51,7 +53,7 @@ function unlistedIn({ config }: ClusterDirectory, nodes: readonly Node[]): reado
 }
 
 /**
- * Like `observePools`, with `--kubeconfig`.
+ * Like `observePools`, for a user who has only a kubeconfig (`--kubeconfig`), and may lack the keys of the cluster directory.
  * @returns also what could not be compared
  */
 export async function observePoolsAsReader(
@@ -64,6 +66,7 @@ export async function observePoolsAsReader(
   const pki = workers.length && !outdated ? await readPoolPki({ withSecrets }) : undefined;
   const observed = await observePools(directory, pki, nodes, api);
 
+  // without the keys, a worker counts as current although its secrets were not compared, so the result mentions its pool
   const uncompared = observed.pools
     .filter((pool) => pool.desired?.values.secrets === undefined)
     .filter((pool) => pool.workers.some(({ object, state }) => hasSecrets(object) && state.kind === 'current'))

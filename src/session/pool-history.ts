@@ -1,6 +1,9 @@
 /**
- * The labels of a worker show that its settings differ, but not whether they are older or newer. So the API remembers which checkout each
- * version of a pool's settings came from.
+ * The history of a pool's settings. A pool is a group of workers that boot from the same user-data.
+ *
+ * The labels of a worker show that its settings differ from the desired ones, but not whether they are older or newer. So the
+ * ConfigMap `bootstrap` records which checkout (a git commit, or edited files) each version of the settings came from. A command
+ * can then tell that the user's checkout is behind, before it reverts a colleague's edit.
  */
 
 import { isSuccess, messageOf } from '../clients/api-client.ts';
@@ -18,7 +21,10 @@ type Labels = Readonly<Record<string, string>>;
 
 export type PoolVersion = Checkout & { readonly labels: Labels; readonly by: string };
 
-/** The CAs are left out: the generations of the cluster directory order them, and a rollback returns to earlier ones. */
+/**
+ * The differences that count as settings. CAs are left out: `pki/generations` already shows which are newer, and a rollback may
+ * return to earlier ones.
+ */
 const SETTINGS: readonly OutdatedReason[] = ['version', 'kubelet', 'machine', 'secrets', 'endpoint'];
 
 const MAX_VERSIONS = 10;
@@ -41,7 +47,11 @@ export async function readPoolHistory(api: ObjectApi, pool: string): Promise<rea
 export const versionOf = (history: readonly PoolVersion[], labels: Labels): PoolVersion | undefined =>
   history.findLast((version) => haveSameSettings(version.labels, labels));
 
-/** The version of the first of these workers that this checkout would revert, because it lacks the edit that they have. */
+/**
+ * Finds a version that one of the workers has booted from, and that this checkout is behind. Replacing that worker would revert
+ * an edit.
+ * @param workers the labels of each worker
+ */
 export async function findNewerVersion(
   directory: ClusterDirectory,
   history: readonly PoolVersion[],
@@ -66,9 +76,11 @@ export async function recordPoolVersion(api: ObjectApi, directory: ClusterDirect
   const isSame = last !== undefined && haveSameSettings(last.labels, version.labels);
 
   if (last && isSame) {
-    // the earliest commit rejects the fewest checkouts, so it is only replaced if others cannot pull it
-    const isLost = last.isModified || (await containsCommit(directory, last)) === false;
-    if (!isLost || version.isModified || version.time < last.time) return;
+    // The settings are already recorded. Checkouts that lack the recorded commit count as behind, so the earliest commit is
+    // kept. The record is replaced only if others cannot pull it (it had uncommitted edits, or its commit is not in this
+    // history), and this checkout is a committed one that is not older.
+    const cannotBePulled = last.isModified || (await containsCommit(directory, last)) === false;
+    if (!cannotBePulled || version.isModified || version.time < last.time) return;
   }
 
   const versions = [...(isSame ? history.slice(0, -1) : history), version].slice(-MAX_VERSIONS);

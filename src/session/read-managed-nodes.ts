@@ -1,4 +1,9 @@
-/** Reads certificates and keys back from the nodes of a cluster that bootstrap manages. */
+/**
+ * Reads certificates and keys back from the nodes of a cluster that bootstrap manages.
+ *
+ * A "leaf" is a certificate that is not a CA. A "generation" is an entry in the cluster's history of CAs, keys and control-plane
+ * nodes (`pki/generations`); the nodes and the API keep copies of that history.
+ */
 
 import type { Cluster } from '../config/cluster.ts';
 import { type ManagedNode, readReachable } from '../health/connect/managed-node.ts';
@@ -100,6 +105,7 @@ export async function readPkiOnNodes(
 
   const sourceFiles: Files = filesByNode.get(sourceNode) ?? new Map();
   const others = otherPkiFiles(cluster, sourceFiles, generations);
+  // a node's token for `staticPodURL` is in an HTTP header in its kubelet configuration
   const tokens = inventory.tokens.flatMap(({ node, path }) => {
     const token = /Bearer ([\w-]+)/.exec(filesByNode.get(node)?.get(KUBELET_CONFIG) ?? '')?.[1];
     return token === undefined ? [] : [secretFile(path, token)];
@@ -123,7 +129,7 @@ export async function readPkiOnNodes(
 }
 
 /**
- * Logins, generations and encryption keys.
+ * The files of `pki/` that are not certificates: logins, generations and encryption keys.
  * @param shared the files of a control-plane node
  */
 function otherPkiFiles(cluster: Cluster, shared: Files, generations: readonly Generation[]): readonly PkiFile[] {

@@ -1,4 +1,9 @@
-/** Opens a cluster for a "reader": a user who works with a kubeconfig instead of SSH, and changes nothing. */
+/**
+ * Opens a cluster for a "reader": a user who works with a kubeconfig instead of SSH, and changes nothing.
+ *
+ * The kubeconfig may be an administrator's. The flag `isReader` is narrower: it means that the kubeconfig belongs to the
+ * read-only group `bootstrap:readers`.
+ */
 
 import { existsSync, readFileSync } from 'node:fs';
 import { basename, join } from 'node:path';
@@ -56,24 +61,29 @@ export interface ReaderContext {
   readonly fileSets: readonly NodeFiles[];
   readonly identities: Pki;
   readonly store: PkiStore;
+  /** The directory's history of CAs and keys (`pki/generations`), which is compared with the record in the API. */
   readonly trust: DirectoryTrust;
+  /** Set if that comparison shows that the cluster directory is out of date. */
   readonly outdated: OutdatedDirectory | undefined;
   /** Reads the last rendered file of a node from `nodes/`, if it exists. */
   readonly rendered: RenderedFile;
   /** Whether `nodes/` contains any files of this node. */
   readonly isRendered: (node: string) => boolean;
-  /** Files that pods read at startup and that cannot be checked. */
+  /** For the report: what could not be checked, because files that pods read at startup are not available. */
   readonly unseen: readonly string[];
   /** The kubeconfig has only the permissions of `bootstrap:readers`. Any other request would be a denial in the audit log. */
   readonly isReader: boolean;
-  /** The only Secrets that are ever read. The result lacks their secret parts. */
+  /** Lists the bootstrap tokens, without their secret parts. They are the only Secrets that are read. */
   readonly readTokens: () => Promise<readonly ListedToken[]>;
   /**
    * Queries the etcd members. That needs the permission for port-forwards, and the keys in the cluster directory.
    * @returns their state, or why it is unknown
    */
   readonly queryEtcd: () => Promise<EtcdView | string>;
-  /** What the workers of pools are compared with. `withSecrets` reads the keys like `queryEtcd`; they are left out if that fails. */
+  /**
+   * The CAs and secrets that the workers of pools are compared with. `withSecrets` also reads the private keys and registry
+   * logins; they are left out if that fails.
+   */
   readonly readPoolPki: (options: { readonly withSecrets: boolean }) => Promise<PoolPki>;
 }
 
@@ -156,7 +166,8 @@ export async function openReader(
 
   const readPoolPki: ReaderContext['readPoolPki'] = async ({ withSecrets }) => {
     const stored = availablePki(inventoryOf(workspace, config.cluster), store);
-    // a kubeconfig keeps the CAs of the day when it was created
+    // The directory has no CA certificate. The one in the kubeconfig may predate a rotation, so take the CA that the API
+    // publishes.
     if (!stored.authorities.get('kubernetes')?.certificate) return withPublishedCa(stored, api, view);
     if (!withSecrets || isReader) return stored;
 
@@ -286,6 +297,7 @@ function withAuthority(pki: Pki, ca: Pem, { pods }: ApiView): Pki {
   const managers = [...pods].filter(([name]) => name.startsWith('kube-controller-manager-')).map(([, pod]) => pod);
   const hasCaKey = !managers.length || jsonText(managers).includes('--cluster-signing-key-file=');
 
+  // only a cluster whose CA was issued by another CA has SERVER_TRUST_FILE
   const caWithIssuers = jsonText(managers).includes(SERVER_TRUST_FILE) ? certificatesIn(ca) : [];
   // split the kubeconfig's certificates into the cluster CA and the chain of its issuers
   const issuers = caWithIssuers.filter((each) => caWithIssuers.some((other) => findIssuers([other], [each]).length));

@@ -17,7 +17,11 @@ const MARGIN_SECONDS = 60;
 /** Default timeout for a new cluster, in seconds. */
 const BOOT_SECONDS = 15 * 60;
 
-/** @throws BootstrapError `usage` if a time is invalid, or the node would roll back before bootstrap can confirm */
+/**
+ * `--timeout` limits the wait for a node to become healthy. A node rolls its new files back automatically unless bootstrap
+ * confirms them within `--confirm-timeout`. `--gate` is a program of the user that checks the rollout.
+ * @throws BootstrapError `usage` if a time is invalid, or the node would roll back before bootstrap can confirm
+ */
 export function rolloutTimes(options: TimeOptions): RolloutTimes {
   const { timeout = `${scaled(5)}m`, confirmTimeout = `${scaled(10)}m` } = options;
   if (options.gate?.includes('/') && !existsSync(options.gate))
@@ -42,7 +46,7 @@ export function rolloutTimes(options: TimeOptions): RolloutTimes {
   };
 }
 
-/** `5`, or `20%` of the workers to update. */
+/** Parses `--max-unavailable`: a number such as `5`, or a share of the workers to update, such as `20%`. */
 export function maxUnavailable(text: string | undefined): MaxUnavailable | undefined {
   if (text === undefined) return undefined;
   const [, digits = '', percent] = /^([1-9]\d{0,3})(%?)$/.exec(text) ?? [];
@@ -55,7 +59,7 @@ export function maxUnavailable(text: string | undefined): MaxUnavailable | undef
 }
 
 /**
- * Seconds for control-plane nodes that start together, or from user-data.
+ * How many seconds to wait for control-plane nodes that start together, or that boot from user-data.
  * @throws BootstrapError `usage`
  */
 export function bootSeconds({ timeout }: Pick<TimeOptions, 'timeout'>): number {

@@ -104,7 +104,10 @@ export interface RunOptions {
   readonly saying?: string | undefined;
 }
 
-/** Runs a workflow that uses the network, with the lock of the directory if it changes something. */
+/**
+ * Runs a workflow that uses the network, with the lock of the directory if it changes something.
+ * @param work its `followsKilledRun` is true if the previous command was killed, and left its lock behind
+ */
 export async function runWorkflow<T>(
   { command, locked }: RunOptions,
   control: Pick<Run, 'signal' | 'onEvent'>,

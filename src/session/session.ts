@@ -68,7 +68,10 @@ export interface Generations {
   readonly unreachable: ReadonlyMap<string, BootstrapError>;
   /** Why the cluster directory must not change anything. */
   readonly outdated: OutdatedDirectory | undefined;
-  /** A renewal adds no generation, so only these show it. Undefined if they were not read. */
+  /**
+   * The certificates on the nodes. Renewing a certificate adds no generation, so only these show that a node has newer ones than
+   * the directory. Undefined if they were not read.
+   */
   readonly installed?: InstalledCertificates;
 }
 
@@ -172,7 +175,11 @@ export async function openSession(run: Pick<Run, 'signal' | 'step'>, request: Op
   return withResources({ workspace, config, cluster, rendered: kept, connections, renderWith: renderAgain }, resources);
 }
 
-/** A pipeline has no `nodes/`, so only the nodes know which files with secrets are already installed for all users. */
+/**
+ * Finds the "open" files: those that contain secrets, but are already installed readable for all users. They keep that mode. A
+ * fresh checkout, as in CI, has no `nodes/` that would show this, so the nodes are asked.
+ * @returns undefined if no connected node has a file whose mode depends on this
+ */
 async function findOpenFiles(
   { fileSets }: RenderedDirectory,
   { controlPlane, workers }: Connections,
@@ -182,7 +189,7 @@ async function findOpenFiles(
   const nodes = [...controlPlane, ...workers].filter(({ name }) => names.has(name));
   if (!nodes.length) return undefined;
 
-  // the command reports a node that fails
+  // errors are ignored here, because the command itself reports a node that fails
   const indexOf = (node: ManagedNode) =>
     node.agent.facts(factsRequest(node)).then(({ index }) => index, ignoreBootstrapError);
   const indexes = await mapConcurrent(nodes, indexOf, MACHINES_AT_ONCE);

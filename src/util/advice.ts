@@ -1,8 +1,11 @@
 /**
- * Advice names commands and pages of the manual. Only the printer knows how the user has started the program, and which cluster is
- * selected, so it completes them. Likewise, only the printer knows whether a hint is shown for one node or for several.
- * These parts travel inside messages, between noncharacters, which Unicode reserves for such uses.
- * So messages can be joined like any text, and the printer changes nothing else, such as a line of the user's file.
+ * Marks the parts of a message that only the printer in `src/cli` can complete:
+ * - a command, which gets the name by which the user has started the program, and the options that select the cluster
+ * - a page of the manual
+ * - the name of a node, which becomes `there` if one hint is shown for several nodes
+ *
+ * Each part is enclosed in Unicode noncharacters, which are reserved for such internal uses. So a message remains a string that
+ * can be joined like any other, and the printer changes nothing else in it, such as a quoted line of the user's file.
  */
 
 /** A part of a message that the printer completes. */

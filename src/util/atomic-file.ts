@@ -54,8 +54,8 @@ const sync = promisify(fsync);
  * First, all contents are flushed to disk, then the files are renamed in the given order, then their directories are synced. When the
  * promise resolves, everything survives a power failure. Directories must exist.
  *
- * @param durable false for files that can be regenerated: a killed run still leaves no partial files, but a power failure can, which the
- * next run detects and repairs
+ * @param durable false skips the flushing, for files that can be regenerated. A killed run still leaves no partial file.
+ * A power failure can leave one, and the next run repairs it.
  * @param readBack for files that replace the only copy of something: compares each one with its content before any is renamed
  * @throws BootstrapError with the file; no file has been replaced then, unless a rename failed
  */

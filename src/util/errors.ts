@@ -96,7 +96,10 @@ export interface Diagnostic extends Problem {
   readonly severity: Severity;
   readonly at?: Located;
   readonly hint?: string;
-  /** The node may have what is missing in the cluster file, such as a file or an address. Only `config validate` treats this as an error. */
+  /**
+   * Something that a setting refers to, such as a file or an address, is not in the cluster file, but may exist on the node.
+   * Only `config validate` treats this as an error.
+   */
   readonly dependsOnNode?: true;
   /** The cluster cannot work with this setting, although its programs start. */
   readonly unsafe?: UnsafeSetting;

@@ -50,12 +50,18 @@ export function pendingText(item: Pending): string {
 /** All items in one line. */
 export const pendingLine = (pending: readonly Pending[]): string => pending.map(pendingText).join('; ');
 
-/** Whether the first item is a sentence such as `cannot connect to …`, which cannot follow "waiting for". */
+/**
+ * Whether the first item is a check without a component. Its text is a sentence such as `cannot connect to …`, which cannot
+ * follow "waiting for".
+ */
 export function startsWithSentence([first]: readonly Pending[]): boolean {
   return typeof first === 'object' && first.component === undefined;
 }
 
-/** The progress line of a wait: `usual`, which names the awaited things, unless something prevents their check. */
+/**
+ * The progress line of a wait. It is normally `usual`, such as `waiting for etcd`. If the first item is a sentence such as
+ * `cannot connect to …`, the line shows the items instead.
+ */
 export const waitingText = (pending: readonly Pending[], usual: string): string =>
   startsWithSentence(pending) ? `waiting: ${pendingLine(pending)}` : usual;
 

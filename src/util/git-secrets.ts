@@ -10,12 +10,14 @@ import { groupByKey, listed } from './text.ts';
  * @param paths relative to `dir`
  */
 export async function secretFilters(dir: string, paths: readonly string[]): Promise<ReadonlyMap<string, string>> {
+  // `cluster.yaml` is asked first, as an example of a file that is not secret
   const input = ['cluster.yaml', ...paths].map((path) => `${path}\0`).join('');
   const output = String((await git(dir, ['check-attr', '-z', '--stdin', 'filter'], input)) ?? '');
   const all = [...output.matchAll(/(.*?)\0filter\0(.*?)\0/gs)].map(([, path = '', name = '']) => [path, name] as const);
-  // Git LFS is often set for `*.key`, the files of Keynote. A filter for all files may only format them
-  const others = ['', 'unspecified', 'unset', 'set', 'lfs', all[0]?.[1]];
-  return new Map(all.slice(1).filter(([, name]) => /crypt/.test(name) || !others.includes(name)));
+  // A filter counts as encryption if its name contains `crypt`, or is none of these: git's words for "no filter"; Git LFS, which
+  // is often set for `*.key`, the files of Keynote; and the filter of `cluster.yaml`, which may only format all files.
+  const notEncrypting = ['', 'unspecified', 'unset', 'set', 'lfs', all[0]?.[1]];
+  return new Map(all.slice(1).filter(([, name]) => /crypt/.test(name) || !notEncrypting.includes(name)));
 }
 
 /** Git silently skips a filter that the configuration of the clone does not define. */
@@ -56,7 +58,7 @@ export async function rejectMissingFilter(paths: readonly string[]): Promise<voi
   throw new BootstrapError('refused', message, { hint: 'set it up first, for example with `git-crypt unlock`' });
 }
 
-/** A `!` line of a .gitignore that lists what to commit by type. It says nothing about secrets. */
+/** Matches broad `!` lines of a .gitignore, such as `!*.yaml`. They do not show that the user wants to commit a secret. */
 const BY_TYPE = /^!(?:\*\*\/)?\*(?:\/|\.\*|\.(?:ya?ml|json|conf|txt|hbs))?$/;
 
 export interface GitState {
@@ -64,7 +66,10 @@ export interface GitState {
   readonly isTracked: boolean;
   /** It is not tracked, and a rule ignores it. */
   readonly isIgnored: boolean;
-  /** The user commits it on purpose: with a filter that this clone has, or with a `!` line. */
+  /**
+   * How the user has chosen to commit the file: encrypted by a filter that this clone has (`filter`), or with a `!` line in a
+   * .gitignore (`exception`). Undefined if there is no such choice.
+   */
   readonly choice: 'filter' | 'exception' | undefined;
 }
 
@@ -86,6 +91,7 @@ export async function gitStates(paths: readonly string[]): Promise<readonly GitS
     for (const name of names) {
       const path = join(root, name);
       const pattern = patterns.get(path) ?? '';
+      // if the file should be encrypted, a `!` line is no consent to commit it in plain text
       const isException = pattern.startsWith('!') && !BY_TYPE.test(pattern) && !filters.has(path);
       const isTracked = tracked.has(name);
       const isIgnored = !isTracked && /^[^!]/.test(pattern);

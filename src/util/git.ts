@@ -105,7 +105,7 @@ export async function lastVersions(
   files: readonly string[],
 ): Promise<ReadonlyMap<string, string>> {
   const deletion = String((await git(dir, ['log', '-1', '--format=%H', '--diff-filter=D', '--', marker])) ?? '').trim();
-  // the empty revision is the index
+  // the first of these that has the marker is used: the index (''), HEAD, or the commit before the marker was deleted
   const revisions = ['', 'HEAD', ...(deletion ? [`${deletion}^`] : [])];
   const markers = await readBlobs(
     dir,

@@ -10,6 +10,7 @@ export const HIDDEN = '[secret]';
 /** In a comparison, a secret that replaces another one. */
 export const HIDDEN_OTHER = '[another secret]';
 
+/** `values`: the secrets that templates can insert into files. `all`: those, and the secrets that are only hidden in output. */
 const known = { values: new Set<string>(), all: new Set<string>() };
 let searches: Partial<Record<keyof typeof known, SecretSearch>> = {};
 let hasFailed = false;
@@ -39,7 +40,10 @@ export function forgetSecrets(): void {
 
 const WITHHELD = '[text withheld: the filter for secrets has failed, which is a bug in bootstrap]';
 
-/** It never throws: the error could quote the secrets, and its report would pass through this function again. */
+/**
+ * Replaces the known secrets in a text. If that fails, it withholds the whole text instead of throwing: the error could quote
+ * the secrets, and its report would pass through this function again.
+ */
 export function hideSecrets(
   text: string,
   scope: SecretScope = 'everywhere',
@@ -56,7 +60,10 @@ export function hideSecrets(
 /** Whether {@link hideSecrets} has withheld a text. */
 export const hasFilterFailed = (): boolean => hasFailed;
 
-/** How often a text has one of the secret values. A text with fewer than it was rendered with has earlier ones, which are unknown. */
+/**
+ * Counts the occurrences of known secret values in a text. If an old file has fewer than it was rendered with, it contains
+ * earlier secrets, which are no longer known and so cannot be hidden.
+ */
 export const countSecrets = (text: Buffer | string): number =>
   known.values.size ? searchFor('values').count(text.toString(), 'asValues') : 0;
 

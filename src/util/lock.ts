@@ -1,4 +1,9 @@
-/** The lock of a directory on this machine, which keeps two commands from changing it at the same time. */
+/**
+ * The lock of a directory, which keeps two commands from changing it at the same time.
+ *
+ * The lock is a file that names its holder. If the holder's process is visible from here, the lock is valid while that process
+ * runs. Otherwise it is valid for `LEASE_MS` after its last change, so each holder renews its file regularly.
+ */
 
 import {
   closeSync,
@@ -24,10 +29,7 @@ import { fileError } from './file-error.ts';
 
 const LOCK = '.bootstrap.lock';
 
-/**
- * How long the lock of a process that is not visible is valid after its last renewal: a process in a different container, or on another
- * machine that shares the directory. Milliseconds.
- */
+/** How long a lock stays valid after its last renewal, if its holder is in another container or on another machine. */
 const LEASE_MS = 180_000;
 const RENEWAL_MS = 15_000;
 /** Temporary files that are older belong to killed commands. */

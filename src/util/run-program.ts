@@ -16,7 +16,10 @@ interface ProgramOptions {
   readonly input?: Buffer;
   /** Changes of the environment; undefined removes a variable. */
   readonly env?: NodeJS.ProcessEnv;
-  /** For the user's own programs: pass on the age identity, because they may run kubectl with an encrypted directory. */
+  /**
+   * Passes on BOOTSTRAP_AGE_IDENTITY, which decrypts the keys of the cluster directory. It is for the user's own programs, which
+   * may need it to run kubectl.
+   */
   readonly opensKeys?: boolean;
   /** Terminates the program, and kills it if that does not help; its output so far is returned. */
   readonly signal?: AbortSignal;

@@ -1,6 +1,14 @@
-/** Finds given secrets in texts, also quoted, indented, cut or in base64. One pattern for all would be too large for thousands. */
+/**
+ * Finds given secrets in texts, also if they are quoted, indented, cut off or in base64.
+ *
+ * One regular expression for thousands of secrets would be too large. So a small one finds the positions where a secret could
+ * begin, and only the secrets with those first characters are tried there.
+ */
 
-/** `everywhere` finds the distinctive secrets. `asValues` also finds the others, where they are a complete word. */
+/**
+ * `everywhere` finds only secrets that cannot be mistaken for ordinary text (see `isDistinctive`). `asValues` also finds secrets
+ * such as `admin`, but only as a complete word.
+ */
 export type SecretScope = 'everywhere' | 'asValues';
 
 /** Shorter texts, such as `eu` or `80`, are everywhere by chance. */
@@ -10,7 +18,7 @@ const CUT_LENGTH = 16;
 /** Keeps the pattern for one secret below the limit of the regular expression engine. */
 const MAX_LENGTH = 4000;
 
-/** False for texts that output has for other reasons too: `admin`, `kube-system`, `8080`, `/etc/ssl`. */
+/** False for texts that also appear in output for other reasons: `admin`, `kube-system`, `8080`, `/etc/ssl`. */
 function isDistinctive(text: string): boolean {
   if (text.length < 6) return false;
   const isLong = text.length >= 12 || /^\d{8,}$/.test(text);
@@ -19,7 +27,7 @@ function isDistinctive(text: string): boolean {
 
 const inJson = (text: string): string => JSON.stringify(text).slice(1, -1);
 
-/** As the helpers of templates, YAML, JSON, shells and systemd write a text. */
+/** The ways in which templates, YAML, JSON, shells and systemd escape a text. */
 function spellingsOf(secret: string): readonly string[] {
   if (/^[\w+/=.-]+$/.test(secret)) return [secret];
 
@@ -29,6 +37,10 @@ function spellingsOf(secret: string): readonly string[] {
   return [...new Set([...all, ...all.map(inJson)])].map((text) => text.trim());
 }
 
+/**
+ * One way in which a secret can appear. `complete`: anywhere in a text. `cut`: its beginning, followed by an ellipsis. `word`: a
+ * secret that is not distinctive, as a word of its own.
+ */
 interface Form {
   readonly kind: 'complete' | 'cut' | 'word';
   readonly text: string;
@@ -64,7 +76,7 @@ function formsOf(secrets: Iterable<string>): readonly Form[] {
   ];
 }
 
-/** The first characters, up to the first space: only those are the same wherever the text is. */
+/** The key for looking up a secret: its first characters. It ends at white space, which indentation can change. */
 const startOf = (text: string): string => text.slice(0, MIN_LENGTH).split(/\s/)[0] ?? '';
 
 export class SecretSearch {
@@ -76,6 +88,8 @@ export class SecretSearch {
     this.#byStart = Map.groupBy(formsOf(secrets), ({ text }) => startOf(text));
 
     const starts = [...this.#byStart.keys()];
+    // One character class for each of the first positions, with the characters that any secret has there. A shorter start is
+    // followed by white space; the positions after that are not restricted.
     const classes = Array.from({ length: MIN_LENGTH }, (_, i) => {
       const characters = new Set(starts.map((start) => (start.length > i ? RegExp.escape(start.charAt(i)) : '\\s')));
       return starts.some(({ length }) => length < i) ? '' : `[${[...characters].join('')}]`;

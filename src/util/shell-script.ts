@@ -29,6 +29,7 @@ const DECLARATIONS = /^(?:[A-Z_]+=(?:'[^']*'|\$\(\(.*\)\)|[^\s'"]*) ?)+\n/gm;
 /** A script for nodes with only these functions and their variables, and without comments. */
 export function reducedTo(script: string, entries: readonly string[]): string {
   const code = onlyFunctions(script, entries).replace(/^ *(?:#(?!!).*)?\n/gm, '');
+  // a variable is used if its name appears anywhere except on the left of its own declaration
   const used = new Set(code.replace(DECLARATIONS, (line) => line.replace(/[A-Z_]+=/g, '')).match(/\w+/g));
   // the shell and other programs read these
   for (const name of ['LC_ALL', 'PATH']) used.add(name);

@@ -1,3 +1,5 @@
+/** Writes YAML that all parsers read in the same way, and whose bytes depend only on the data. */
+
 /** Data that YAML and JSON can represent. Keys with the value `undefined` are omitted. */
 export type YamlValue = string | number | bigint | boolean | null | readonly YamlValue[] | YamlMap;
 
@@ -109,6 +111,7 @@ function entriesOf(map: YamlMap): readonly (readonly [string, YamlValue])[] {
     });
 }
 
+/** Whether a value is written on the line of its key: a scalar, an empty list or an empty map. */
 function isInline(value: YamlValue): boolean {
   if (value === null || typeof value !== 'object') return true;
   if (isList(value)) return value.length === 0;

@@ -1,5 +1,5 @@
 /**
- * `bootstrap audit`: runs the security checks of the benchmark, either on the rendered files or on the files that the
+ * `bootstrap audit`: runs the security checks of the CIS benchmark, either on the rendered files or on the files that the
  * nodes have now.
  */
 
@@ -183,7 +183,10 @@ function mergeByPath<T extends { readonly path: string }>(entries: readonly T[],
   return [...byPath.values()];
 }
 
-/** Nodes with the same result of a check share one finding. */
+/**
+ * Runs the checks on the current files (`seen`) and on the desired ones. Nodes with the same result of a check share one
+ * finding.
+ */
 function findingsOf(seen: CheckInput, wanted: CheckInput): readonly AuditResult[] {
   const groups = new Map<string, AuditResult>();
   for (const [i, desired] of wanted.fileSets.entries()) {

@@ -47,7 +47,10 @@ export interface Change {
   readonly nodes: readonly string[] | undefined;
   /** Write the cluster file even if the change cannot be applied now. */
   readonly staysWanted?: boolean;
-  /** Allow a new minor version without a possible downgrade, which is otherwise rejected. */
+  /**
+   * The change may move the nodes to a new minor version without keeping a downgrade possible. Otherwise such a plan is
+   * rejected.
+   */
   readonly endsEmulation?: boolean;
   /** The command to run after the cluster file was changed; default `bootstrap apply`. */
   readonly next?: string;
@@ -84,6 +87,10 @@ export interface CheckOptions extends ClusterOptions {
   readonly apply?: boolean | undefined;
 }
 
+/**
+ * How strictly the cluster is validated: `keep-pods` tolerates invalid static pods. `keep`, below, also tolerates errors in
+ * settings.
+ */
 const purposeOf = ({ keepsPods }: CheckOptions) => (keepsPods ? 'keep-pods' : 'install');
 
 /**
@@ -158,8 +165,8 @@ function atCurrentLines(error: BootstrapError, currentErrors: readonly Diagnosti
 }
 
 /**
- * Applies the changed cluster. The cluster file is written after the user has confirmed the plan. It is not reverted if `apply`
- * fails, because some nodes may already be updated.
+ * Applies the changed cluster. The cluster file is written after the user has confirmed the plan, or, with `staysWanted`, also
+ * if the plan is blocked. It is not reverted if `apply` fails, because some nodes may already be updated.
  */
 export async function applyChange(run: Run, request: ApplyClusterRequest, change: CheckedChange): Promise<ApplyResult> {
   let isWritten = false;

@@ -89,6 +89,7 @@ export async function storedInEtcd(
 
 /**
  * Returns a function that checks whether etcd still stores objects that a provider has encrypted. Each resource is read once.
+ * Its result is undefined if etcd is external, or cannot be read.
  */
 export function stillStored(
   { nodeClients }: Pick<Connections, 'nodeClients'>,

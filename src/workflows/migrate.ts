@@ -81,7 +81,10 @@ export async function migrateText(
 export const describeEdit = ([path, value = null]: Edit): string =>
   `${path.reduce(childPath, '')}: ${flowValue(value)}`;
 
-/** Only `user-data --workers` renders the settings of a pool. */
+/**
+ * The warnings about pools: groups of workers that boot from the same user-data. Loading the cluster does not check their
+ * settings, so each node group is loaded as `user-data --workers` would load it.
+ */
 async function findingsOfPools(workspace: Workspace, { text }: ClusterFileText, cluster: Cluster) {
   const findings: Diagnostic[] = [];
   for (const [group] of entriesOf(at(cluster.spec, ['nodeGroups']))) {

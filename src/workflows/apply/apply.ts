@@ -35,13 +35,16 @@ import type { PhaseListBuilder } from './task.ts';
 
 export interface PlanClusterRequest extends PlanRequest, NodeSelection {
   readonly tasks: PhaseListBuilder;
-  /** The certificates are rendered in memory, and taken from the nodes if those are newer. */
+  /**
+   * `--frozen`: certificates are not written to the cluster directory. They are rendered in memory, and taken from the nodes if
+   * those are newer.
+   */
   readonly frozen?: boolean | undefined;
   /** A previous endpoint that is removed from the certificates. */
   readonly dropEndpoint?: string | undefined;
   /** Certificates to renew although they are still valid. */
   readonly renewal?: RenderDirectoryOptions['renewal'];
-  /** A saved plan and its file. A different plan is rejected. */
+  /** The saved plan that the user has passed, and its file. The command fails if the current plan differs from it. */
   readonly kept?: { readonly file: string; readonly plan: PlanDocument } | undefined;
   /** The file to which the plan is saved. */
   readonly out?: string | undefined;
@@ -72,6 +75,7 @@ export async function applyCluster(run: Run, request: ApplyClusterRequest): Prom
   };
 
   if (savedPlan) await rejectUnplannedPkiChanges(workspace, config, rendering);
+  // `onRendered` also runs for the first rendering, before any machine is connected
   const opening = { ...request, rendering, onRendered, hasSavedPlan: savedPlan !== undefined };
   await using session = await openChange(run, opening);
   const { change } = session;

@@ -11,7 +11,10 @@ import { createRollbackState, type RollbackState } from './rollback/state.ts';
 export interface WorkloadChange extends WorkloadPlan, UnfinishedRollout {
   /** The nodes on which it worked before. */
   readonly workingNodes: ReadonlySet<string>;
-  /** A node on which it already fails. If no rollback is possible, the change must repair this node before it reaches the canary. */
+  /**
+   * A node on which the workload already fails. If no rollback is possible, the new version is tried there first, and must work
+   * there before a healthy node gets it.
+   */
   readonly failingNode?: string | undefined;
 }
 
@@ -20,7 +23,10 @@ export interface ChangeProgress {
   /** The confirmed revision of each node, in the order of the rollout. Those of `TaskContext.runMore` are recorded separately. */
   readonly revisions: Map<string, number>;
   readonly repairs: RepairLog;
-  /** `verify/tests.ts` sets it from the first test until the last one has found nothing to roll back. */
+  /**
+   * The functional tests of this change. `verify/tests.ts` sets it before the first test, and clears it when the last one has
+   * found nothing to roll back.
+   */
   test?: ApplyTests | undefined;
   readonly rollback: RollbackState;
 }
@@ -40,7 +46,10 @@ export function defineTaskState<State>(create: () => State): (change: ChangeProg
   return (change) => states.getOrInsertComputed(change, create);
 }
 
-/** Keeps a DaemonSet from replacing any pod itself, until its canaries have passed. */
+/**
+ * Sets the update strategy `OnDelete` on a changed DaemonSet whose canaries have not passed yet. Kubernetes then replaces only
+ * the pods that bootstrap deletes. Other objects are returned unchanged.
+ */
 export function pauseUntestedDaemonSet({ rollback }: ChangeProgress, object: ClusterObject): ClusterObject {
   const change = [...rollback.workloads.values()].find(({ own }) => objectName(own) === objectName(object));
   if (!change || rollback.testedWorkloads.has(change.own)) return object;

@@ -36,7 +36,10 @@ export interface ApiTaskContext extends Pick<ApplyContext, 'signal' | 'readySeco
   readonly plan: Plan;
   readonly results: TaskResults;
   readonly change: ChangeProgress;
-  /** How to wait for control-plane nodes to register. With it, nodes that do not are reported, and the run continues. */
+  /**
+   * How to wait for control-plane nodes to register. If it is set, nodes that do not register in time are passed to `onTimeout`,
+   * and the run continues.
+   */
   readonly registration?: Pick<ApplyObjectsOptions, 'registerRetry' | 'onWaiting'> & {
     readonly onTimeout: (nodes: readonly string[]) => void;
   };

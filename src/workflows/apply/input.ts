@@ -64,6 +64,10 @@ export interface NodeToUpdate extends Pick<SurveyedNode, 'running'> {
 /** The input for planning an `ApiTask`. */
 export type ApiTaskInput = ApiTaskInputWithoutReaders & { readonly read: ApiReaders };
 
+/**
+ * `access` tells how the command reaches the cluster: over `ssh` (`apply`, `plan`), through the `api` only (`apply --objects`),
+ * or `read-only` (`plan --kubeconfig`). Over SSH, `api` is undefined while no API server is ready.
+ */
 export type ApiTaskInputWithoutReaders = Pick<
   NodePlanningInput,
   'workspace' | 'config' | 'chosen' | 'signal' | 'warn' | 'objectLock'
@@ -94,6 +98,8 @@ export interface TaskInput extends NodePlanningInput, NodePlans {
   /** The names of the `machines` that have never been nodes. */
   readonly newMachines: ReadonlySet<string>;
   readonly read: ClusterReaders;
+  /** The nodes that the plan changes. */
   readonly changing: readonly NodeToUpdate[];
+  /** The current state of each machine that was read, by node name. */
   readonly surveyed: ReadonlyMap<string, SurveyedNode>;
 }

@@ -35,7 +35,8 @@ export function listDeliveredNodes(
 
 function hasCertificatesOf(installed: NodeFiles, renewed: NodeFiles): boolean {
   const contents = new Map(installed.files.map(({ path, content }) => [path, content]));
-  // a renewal installs the certificates of spec.pki.extendOnNodes, but not its timer
+  // With `spec.pki.extendOnNodes`, the node also needs the timer that extends its certificates. A renewal installs only the
+  // certificates, so the delivery is incomplete until `apply` has installed the timer.
   if (fileAt(renewed, EXTENSION_TIMER) && !contents.has(EXTENSION_TIMER)) return false;
 
   const certificates = renewed.files.filter(({ path }) => isOfPki(path) && path.endsWith('.crt'));

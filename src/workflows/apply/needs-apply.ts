@@ -15,8 +15,8 @@ import type { ReaderContext } from '../../session/reader.ts';
 import { type Json, textAt } from '../../util/json.ts';
 
 /**
- * Helpers of `plan-through-api.ts`. They run the rules on what the API shows, mainly to find the changes that need
- * `apply`, because copying files cannot make them.
+ * Helpers of `plan --kubeconfig` (`plan-through-api.ts`). They run the rules of `src/rules` on what the API shows. Their main
+ * purpose is to find the changes that only `apply` can make, because they need more than copying files to the nodes.
  */
 
 interface NodeInApi {
@@ -36,7 +36,10 @@ export const kubeletVersionsIn = ({ nodes }: ApiView): ReadonlyMap<string, strin
 
 const KUBELET_CONFIG = 'ConfigMap kube-system/kubelet-config';
 
-/** Finds new kubelet settings that need a drain. It compares with the API, because `nodes/` may already have the new settings. */
+/**
+ * Finds new kubelet settings that need a drain. The current settings come from the ConfigMap `kubelet-config`, because `nodes/`
+ * may already have the new ones.
+ */
 export async function compareKubeletConfig(
   config: CheckedCluster,
   { api, identities }: ReaderContext,

@@ -153,8 +153,9 @@ async function withResumeHint(signal: AbortSignal, work: () => Promise<void>): P
 }
 
 /**
- * Leaves out a generation (a version of the CAs and keys) that was only rendered in memory, unless the API already has a new one.
- * Otherwise, undoing the edit that has caused it would make every copy of the directory look outdated.
+ * An edit of the cluster file can add a generation (an entry in the history of CAs, keys and control-plane nodes). This command
+ * renders in memory, so `pki/generations` does not get that entry. If the API got it, and the user then undid the edit, every
+ * copy of the directory would look outdated. So the entry is left out, unless the API is already ahead of the saved history.
  */
 async function withoutUnsavedGeneration(
   api: ApiClient,

@@ -44,8 +44,9 @@ export const APPLY: PhaseListBuilder = ({ loadBalancer }) => [
 
 /** Adds the checks that `apply --objects` and `plan --kubeconfig` need instead of those on the nodes. */
 export function buildApiOnlyPhases(tasks: PhaseListBuilder, cluster: Cluster): readonly Phase[] {
-  // neither task runs without SSH, so they only mark the position of the endpoint check. It normally comes before any change,
-  // but kube-vip takes a new address only after its API objects are applied
+  // The endpoint check takes the place of a task that needs SSH, and so would not run anyway. Normally that is `prePullImages`,
+  // which comes before any change. kube-vip takes a new address only after its API objects are applied, so it needs the later
+  // position of `checkNewEndpoint`.
   const replacedTask = hasKubeVip(cluster) ? checkNewEndpoint : prePullImages;
   const edits = [
     insertAfter(lockObjects, rejectChangedNetworks),
@@ -54,7 +55,10 @@ export function buildApiOnlyPhases(tasks: PhaseListBuilder, cluster: Cluster): r
   return editTasks(tasks, ...edits)(cluster);
 }
 
-/** `apply --frozen`, which writes only to those folders of the cluster directory that exist. */
+/**
+ * `apply --frozen`, for pipelines. It records the applied git commit, and writes only to folders of the cluster directory that
+ * exist.
+ */
 export function buildFrozenApplyPhases(options: { readonly allowOlder: boolean }): PhaseListBuilder {
   const [commitBefore, commitAfter] = createGitCommitTasks(options);
   return editTasks(

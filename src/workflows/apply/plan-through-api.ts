@@ -126,7 +126,10 @@ async function compareCluster({ signal, warn }: Run, input: ApiPlanRequest, cont
   };
 }
 
-/** The API shows no files, and `nodes/` already has those of the current phase. So only the journal shows what that phase changes. */
+/**
+ * The reasons why the current phase of a CA rotation changes manifests; empty if no phase is waiting to be delivered. They come
+ * from the rotation's journal, because the API shows no files, and `nodes/` already has those of the new phase.
+ */
 function explainRotation({ workspace, config }: ReaderInput, { identities }: ReaderContext): readonly ManifestChange[] {
   const store = withoutKeys(confinedStore(workspace));
   const journal = readJournal(store);
@@ -136,6 +139,7 @@ function explainRotation({ workspace, config }: ReaderInput, { identities }: Rea
   return explainPhase({ run: { config, store }, journal, rendered: { identities, fileSets } }).manifests;
 }
 
+/** Replaces the vague reason `OTHER_INPUTS` for a pod's restart with the reasons from the rotation. */
 function withPhaseReasons(plan: NodePlan, ofPhase: readonly ManifestChange[]): NodePlan {
   const pods = plan.pods.map((change) => {
     const reasons = ofPhase.find(({ node, pod }) => node === plan.node && pod === change.pod)?.why;
@@ -188,7 +192,8 @@ export function buildNodeApiView(fileSet: NodeFiles, context: FileSources) {
 
 /**
  * Rejects changes that would break a running cluster.
- * @returns the emulation that would end, if `apply` would keep it
+ * @returns set if the desired files would stop emulating the previous minor version. `apply` would add flags that keep
+ *   that emulation, so that a downgrade stays possible
  * @throws BootstrapError `refused`
  */
 export async function rejectHarmfulChanges(

@@ -62,7 +62,8 @@ async function planPhases(planningInput: NodePlanningInput, phases: readonly Pha
   const planning = planTasksInOrder(phases, async (task, phase) => {
     if ('planNodes' in task) return nodeTasks.get(task);
 
-    // later phases parse addons, which can block the event loop until a probe times out with its response unread
+    // The slow checks probe the network in the background. Later phases wait for them, because parsing addons can block the
+    // event loop for so long that a probe times out although its response has arrived.
     if (phase !== 'check') await slowChecks;
     try {
       return await task(input);
@@ -72,6 +73,7 @@ async function planPhases(planningInput: NodePlanningInput, phases: readonly Pha
     }
   });
 
+  // let both finish, so that nothing keeps running after an error. If both fail, the error of the slow checks is thrown
   await Promise.allSettled([planning, slowChecks]);
   await slowChecks;
 

@@ -224,7 +224,7 @@ async function confirmPlan(request: ApplyRequest, planned: PlanWithTasks): Promi
   if (!planChanges(plan)) return;
 
   request.show(plan, input.unreached);
-  // before the blockers, which do not keep an edit of the cluster file from being written
+  // Losses are checked first. A command that edits the cluster file still writes its edit after a blocker, but not after a loss.
   rejectLosses(request.workspace, planned.losses);
   rejectBlockedPlan(planned.tasks);
   await request.confirm();

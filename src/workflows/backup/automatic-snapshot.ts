@@ -43,7 +43,10 @@ export const automaticSnapshotPath = (origin: BackupOrigin): string =>
 export const takeSnapshot = (run: Run, input: SnapshotInput | ApiSnapshotInput): Promise<void> =>
   takeFirstThatWorks(run, input, [() => saveInDirectory(run, input)]);
 
-/** Like `takeSnapshot`, for a directory that may be deleted after the run. It is used only if the user has created the folder. */
+/**
+ * Like `takeSnapshot`, for a pipeline, whose cluster directory may be deleted after the run. The snapshot is stored there only
+ * if the user has created the snapshot folder. Otherwise, or if that fails, it is stored on a node.
+ */
 export function takeSnapshotInPipeline(run: Run, input: SnapshotInput): Promise<void> {
   const inDirectory = existsSync(join(input.workspace.dir, FOLDER)) ? [() => saveInDirectory(run, input)] : [];
   return takeFirstThatWorks(run, input, [...inDirectory, () => saveOnNode(run, input)]);
@@ -81,7 +84,7 @@ async function saveInDirectory(run: Run, input: SnapshotInput | ApiSnapshotInput
 
   const folder = dirname(file);
   const all = readdirSync(folder).filter(takenAt);
-  // the clock of an earlier run may have been ahead
+  // the new file is always kept, even if an earlier run with a wrong clock has left files that look newer
   const others = all.filter((name) => join(folder, name) !== file);
   const old = others.toSorted((a, b) => takenAt(b).localeCompare(takenAt(a))).slice(KEPT_SNAPSHOTS - 1);
   await removeFiles(old.flatMap((name) => [join(folder, name), noteFile(join(folder, name))]));

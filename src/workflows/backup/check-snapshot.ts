@@ -131,7 +131,7 @@ async function rejectIfEmpty(reading: Promise<SnapshotContents>, shown: string):
   throw new UnusableSnapshot('is damaged, or contains no objects', shown);
 }
 
-/** Like `rejectOtherCluster`, for commands that accept no snapshot of an unknown cluster. */
+/** Like `rejectOtherCluster`, for commands without `--accept-unknown`. It finds the snapshot's metadata itself. */
 export function rejectOtherSnapshot(own: RenderedCluster, file: string, sha256: string, contents: SnapshotContents) {
   const note = noteOf(own.workspace.dir, file, sha256);
   return rejectOtherCluster(own, contents, note, 'never', originOf(file, note)?.clusterId);

@@ -36,8 +36,8 @@ export async function convertSnapshots(
   recipients: readonly string[] | undefined,
   { only, tell }: { readonly only: 'others' | 'all'; readonly tell: (what: string) => void },
 ): Promise<ConvertedSnapshots> {
-  // a recent temporary file may belong to a snapshot in progress, which takes no lock. That gives up after `PIECE_SECONDS`
-  // without data, so much older files are safe to delete
+  // A recent temporary file may belong to a snapshot that another command is taking, without a lock. Such a command gives up
+  // after `PIECE_SECONDS` without data, so much older files are safe to delete.
   for (const folder of SNAPSHOT_FOLDERS) removeStaleTemps(join(dir, folder), 4 * PIECE_SECONDS);
   const files = snapshotsIn(dir);
   // a folder that the user has created is not excluded from git yet

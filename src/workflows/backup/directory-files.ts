@@ -1,4 +1,9 @@
-/** Selects the files that belong in a backup of the cluster directory. directory.ts packs them into an archive. */
+/**
+ * Selects the files that belong in a copy of the cluster directory: `ownFiles` for the Secret in the API, and `backupFiles` for
+ * the archive in the bucket (directory.ts). "Own" files are those that the user has written, unlike the generated ones.
+ *
+ * `../common` is a folder next to the cluster directory with files that several clusters share.
+ */
 
 import { existsSync, readdirSync, readFileSync, realpathSync, statSync } from 'node:fs';
 import { dirname, join, normalize, relative, resolve, sep } from 'node:path';
@@ -53,6 +58,7 @@ export function backupFiles(workspace: Workspace, cluster: Cluster, maxBytes: nu
 
   // a symbolic link, for example from a pull request, must not add an arbitrary file of this machine to the backup
   const isAllowed = ({ name, path }: Entry) => {
+    // a link in `pki/` may lead elsewhere, but only if it is named like a key, certificate or login
     if (name.startsWith(`pki${sep}`))
       return pathBelow(join(dir, 'pki'), path) !== undefined || /\.(?:key|crt|pub|age|login|token)$/.test(name);
     const isInside = isOwnIn(dir, path) || (common !== undefined && pathBelow(common, path) !== undefined);

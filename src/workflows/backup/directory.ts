@@ -130,7 +130,10 @@ async function unpack(archive: string, identities: IdentitySource): Promise<Read
   return unpackFiles(gunzipSync(packed, { maxOutputLength: 2 * MAX_BYTES }));
 }
 
-/** Where a file of an archive is restored; undefined if it is ignored. Names are untrusted: anyone with the nodes' login can upload. */
+/**
+ * Where a file of an archive is restored; undefined if it is ignored. The names are not trusted, because anyone with the nodes'
+ * login for the bucket can upload an archive.
+ */
 function placeOf(dir: string, name: string): string | undefined {
   if (normalize(name) !== name) return undefined;
   if (name.startsWith(COMMON_FILES))

@@ -17,7 +17,10 @@ import { nodesBucket } from './bucket.ts';
 import { type Instance, newInstance } from './instances.ts';
 import { type BackupSource, copyDirectory, markObject, testObject, warnOfIncompleteCopy } from './upload-directory.ts';
 
-/** Records in the API which instance (see instances.ts) this cluster is. */
+/**
+ * Records the cluster's instance in the API: the ID that tells its backups from those of other clusters from the same directory
+ * (instances.ts). The instance '' of an old cluster is stored as `none`.
+ */
 export const storeInstance = (api: ObjectApi, instance: Instance) =>
   annotateRecord(api, 'instance', instance || 'none');
 

@@ -43,7 +43,9 @@ function instanceText(instance: Instance): string {
   return beganEmpty(instance) ? `created empty at ${time}` : `recovered at ${time}, possibly in a drill`;
 }
 
-/** The newest instance that these nodes have recorded; undefined if all of them are new. */
+/**
+ * The newest instance that these nodes have recorded. '' if they run, but have recorded none; undefined if all of them are new.
+ */
 export function instanceIn(nodes: readonly Pick<NodeFacts, 'instance' | 'current'>[]): Instance | undefined {
   const recorded = nodes.flatMap(({ instance }) => instance ?? []).sort(byStart);
   if (recorded.length) return recorded.at(-1);

@@ -95,7 +95,10 @@ async function listInBucket(run: Reading, own: ClusterDirectory): Promise<readon
     .map(({ time, bytes, url, instance }) => ({ time, bytes, place: 'bucket', source: url, instance }));
 }
 
-/** Like `listSnapshots`, without those that other clusters keep in a shared directory, and those that nodes could not verify. */
+/**
+ * Like `listSnapshots`, without two kinds of files on the nodes: snapshots of other clusters that share the backup directory,
+ * and snapshots that the node could not verify.
+ */
 export async function listOwnSnapshots(run: Reading, own: RenderedCluster, connected?: Connections) {
   const { snapshots, failures } = await listSnapshots(run, own, connected);
 

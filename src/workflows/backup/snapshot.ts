@@ -93,7 +93,10 @@ export async function writeSnapshot(dir: string, file: string, produce: (take: T
   await streamFileAtomic(file, 0o600, (write) => encrypting(write, recipients, produce));
 }
 
-/** Where a snapshot is from: the instance in its metadata, or, if that is unknown, the cluster and instance in its file name. */
+/**
+ * The cluster and instance (see instances.ts) that a snapshot is from. The file name is used if there is no metadata, or if that
+ * does not know the instance (null). Metadata without the field is from before instances existed, which means ''.
+ */
 export function originOf(file: string, note: SnapshotNote | undefined): Partial<BackupOrigin> | undefined {
   if (!note || note.instance === null) return originIn(file);
   return { instance: note.instance ?? '' };

@@ -65,7 +65,10 @@ export const testObject = (node: string) => ({
   content: Buffer.from('bootstrap apply has tested this bucket.\n'),
 });
 
-/** The object whose name depends only on the cluster directory and its last reset. */
+/**
+ * The "mark": an object that shows that a cluster keeps its backups in this bucket. Its name depends only on the cluster
+ * directory and its last reset, so a later `apply` can detect an earlier cluster without listing the bucket.
+ */
 export function markObject({ workspace, rendered }: BackupSource) {
   const lastReset = readLastReset(openPlainStore(workspace.dir))?.replaceAll(':', '');
   const name = ['test/cluster', clusterIdOf(rendered), lastReset].filter(Boolean).join('-');

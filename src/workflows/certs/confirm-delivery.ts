@@ -16,6 +16,7 @@ export function isDelivered(
   { node, certificates }: Undelivered,
   { agreements, served, notExtending }: Pick<LiveView, 'agreements' | 'served' | 'notExtending'>,
 ): boolean {
+  // the node should extend its own certificates (spec.pki.extendOnNodes), but does not
   if (notExtending.some((each) => each.node === node)) return false;
   // a node that extends its own certificates needs no delivery
   if (served.some((each) => each.node === node && each.facts.isExtendable)) return true;

@@ -58,7 +58,7 @@ export async function inspectCertificates(run: Run, request: CertificatesRequest
   };
 }
 
-/** Undefined if no API server responds. */
+/** Finds CAs that a rotation has removed, but that the API still has. Undefined if no API server responds. */
 const findRemovedOverSsh = (nodeClients: readonly NodeClient[], { cluster, trust }: CertificatesRequest) =>
   firstAnswer(nodeClients, (api) => findRemovedInApi(api, cluster, trust)).catch(ignoreBootstrapError);
 

@@ -52,7 +52,8 @@ export async function loadForCertificates(workspace: Workspace, options: Cluster
   const { cluster, input, addons, charts, renderCharts, prunes } = unchecked;
   const store = openPkiStore(workspace.dir);
   const hasCaKey = store.read('ca.key') !== undefined;
-  // a renewal renders the settings of a running cluster again, but no edit that needs an exception
+  // A setting that cannot work normally needs an entry in `spec.exceptions`. For a renewal it is only a warning, unless the user
+  // has edited the cluster file since it was last rendered.
   const isKept = () => options.allowsUnsafeSettings || inputState(workspace, input) !== 'edited';
   const judge = (diagnostics: readonly Diagnostic[]) =>
     diagnostics.some(({ unsafe }) => unsafe)
@@ -109,7 +110,7 @@ export async function loadForCertificates(workspace: Workspace, options: Cluster
   };
 }
 
-/** Adds warnings about `addons/`, and about the files that a renewal does not update. */
+/** Adds warnings about `addons/`, and one if errors limit the renewal to certificates and keys. */
 export function forRenewal(config: CertifiableCluster): CertifiableCluster {
   const consequence = 'only certificates and keys are updated, because other files cannot be rendered';
   const hint = `fix the errors that ${suggest('bootstrap config validate')} lists`;
@@ -159,13 +160,13 @@ function withoutTemplates(context: RenderContext, dropped: readonly Template[]):
 /** Whether the errors in the cluster file could lead to wrong certificates, or there are no certificates yet. */
 function affectsCertificates(workspace: Workspace, { cluster, diagnostics, omitted }: UncheckedCluster): boolean {
   const paths = errorsIn(diagnostics).map(({ at }) => at?.path ?? '');
-  const isSetting = (path: string) => effectOnCertificates(path) === 'none';
+  const cannotAffectCertificates = (path: string) => effectOnCertificates(path) === 'none';
   // `omitted` has the paths of invalid fields that were left out to load the cluster
-  if (paths.some((path) => effectOnCertificates(path) === 'keys') || !omitted.every(isSetting)) return true;
+  if (paths.some((path) => effectOnCertificates(path) === 'keys') || !omitted.every(cannotAffectCertificates)) return true;
 
   const store = openPkiStore(workspace.dir);
   if (!store.read('ca.crt')) return true;
-  if (!omitted.length && paths.every(isSetting)) return false;
+  if (!omitted.length && paths.every(cannotAffectCertificates)) return false;
 
   // if the existing certificates still match, the values with errors were not changed, or are not part of any
   // certificate

@@ -106,6 +106,8 @@ export async function renewOnNodes(run: Run, request: RolloutOfRenewal): Promise
   // the certificates are already renewed, so rendering again must not repeat that
   const renderWith = (known: RenderDirectoryOptions) => current.renderWith({ ...known, renewal: undefined });
   const resolved = await resolveEndpoints(run, { ...current, chosen, renderWith });
+  // each node is to get its current files with only the certificates replaced. If the rendered files differ from these, it also
+  // needs `apply`
   const fileSets = await readNodes(resolved.connections, remaining(), skip, async (node) => {
     const fileSet = (await renewedFiles(node)) ?? node.fileSet;
     if (!hasSameFiles(fileSet, node.fileSet)) pending.add(node.name);

@@ -110,6 +110,7 @@ async function renderForClients(
 
   // the endpoints that they need
   const now = new Date();
+  // if the clients are unknown, they are presumed to use the endpoints that the control-plane nodes are configured with
   const presumed = clients ? [] : await configuredEndpoints(connections);
   const found = endpointsFound(inDirectory, seen, desiredCertificateNames(connections), now, presumed);
   const needed = drop === undefined ? found : dropEndpoint(found, endpointReport(found, seen), drop, now);

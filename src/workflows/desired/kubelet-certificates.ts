@@ -33,9 +33,9 @@ import type { DesiredState } from './endpoints.ts';
 export type MissingServingCertificates = ReadonlyMap<string, string>;
 
 /**
- * A kube-apiserver that verifies kubelet certificates cannot provide `kubectl logs` and `exec` for nodes without a certificate
- * from the cluster CA. So this renders the files without verification until all nodes have one. It is kept for a new cluster,
- * and if any kube-apiserver already verifies them.
+ * Turns off the verification of kubelet certificates in the desired files, until all nodes have one from the cluster CA.
+ * Otherwise `kubectl logs` and `exec` would fail for the other nodes. The files are unchanged for a new cluster, and if a
+ * kube-apiserver already verifies them.
  */
 export async function withoutEarlyChecks(
   { cluster, context }: Pick<CheckedCluster, 'cluster' | 'context'>,

@@ -4,7 +4,7 @@ import { generationsObject } from '../../health/state/generations.ts';
 import { clusterObjects } from '../../render/cluster/cluster-objects.ts';
 import type { ClusterObjects } from '../../render/cluster/object.ts';
 
-/** What the cluster needs in the API, and the record of its generation. */
+/** The API objects that bootstrap manages, including the record of the cluster's history of CAs and keys (its generations). */
 export function objectsOf(
   { cluster, context }: CheckedCluster,
   { identities, trust }: Pick<RenderedDirectory, 'identities' | 'trust'>,

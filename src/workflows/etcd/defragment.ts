@@ -63,7 +63,8 @@ export async function defragmentMembers(
       compact(await etcd.client(healthyNode), { signal, seconds: DEFRAGMENT_SECONDS }),
     );
 
-  // with fewer than three members, all API servers wait during a defragmentation; with an alarm, all writes fail anyway
+  // Stopping a node's API server helps only if clients can use the others meanwhile. With fewer than three members, all API
+  // servers wait during a defragmentation. With an alarm, all writes fail anyway.
   const otherApiServersKeepWorking =
     members.filter(({ voter }) => voter).length > 2 && members.every(({ alarms }) => !alarms.length);
   const leaderLast = members

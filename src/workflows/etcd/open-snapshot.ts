@@ -129,7 +129,7 @@ export async function withOpenedSnapshot<T>(
     await agent.open(id, [pathOrSize, String(PORT), ...names], files);
     void keepOpen().catch((error: unknown) => ended.abort(error));
 
-    // a local snapshot is copied to the node, which stores it under the name in `sha256`
+    // A local snapshot is copied to the node. The node names the copy after its `sha256`, so the ID is passed there.
     if ('read' in source) await agent.takeSnapshot({ ...source, sha256: id }, sentTo(run, name, source.size));
     if ('url' in source) await agent.opened('start', id, source.url);
     else await agent.opened('start', id);

@@ -39,6 +39,7 @@ interface LoadedDraft {
 export async function loadClusterFile(workspace: Workspace, request: FileRequest): Promise<LoadedDraft> {
   const { source, pkiDir } = request;
   const keys = pkiDir === undefined ? resolve(workspace.dir, 'pki') : resolve(pkiDir);
+  // keys of an existing cluster mean that it may run, if they were imported with --pki, or if machines may have got them
   const mayBeRunning = hasKeysOfCluster(keys) && (pkiDir !== undefined || mayHaveMachines(workspace));
   const earlier = mayBeRunning && ['options', 'kubeadm'].includes(source.kind) ? earlierVersion(keys) : undefined;
 
@@ -46,6 +47,8 @@ export async function loadClusterFile(workspace: Workspace, request: FileRequest
   const draft = await keepEarlierConversion(workspace, source, first, keys);
 
   const isGenerated = draft.file.kind === 'generated';
+  // A cluster that was read from its nodes runs. One that may run is treated as running too, unless both its cluster file and
+  // its keys were already in this directory.
   const isRunning = draft.origin.kind !== 'created' || (mayBeRunning && (isGenerated || pkiDir !== undefined));
   const found = { draft, config: await loadDraft(workspace, draft, isRunning) };
   // an object is the user's own file, which is written unchanged

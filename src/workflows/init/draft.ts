@@ -122,7 +122,8 @@ export function atTheirSource(
   const shown = workspace.show(workspace.clusterFile);
   let paths: ReadonlyMap<string, string> | undefined;
 
-  // a message about a template can mention where its value is set
+  // A message can mention a position in the generated file, such as `cluster.yaml:12:9`. This replaces each such position with
+  // the option or file that the value came from.
   const inText = (text: string) => {
     const [start = '', ...rest] = text.split(`${shown}:`);
     const parts = rest.map((part) => {

@@ -53,7 +53,7 @@ export function draftFromFile(workspace: Workspace, description: ClusterDescript
   const conflicting = differing.find(({ source }) => !source.startsWith('--nodes '));
   if (conflicting) throw conflict(shown, `${conflicting.source} does not match its ${conflicting.path}`);
 
-  // the next command would render the file without them
+  // a --set or --profile that differs from the file is rejected, because the next command would render the file without it
   const unsaved = description.set?.find((each) => !sameJson(toJson(applySet(tree, each)), toJson(tree)));
   if (unsaved) throw conflict(shown, `--set ${unsaved.replace(/=(?![^[]*\]).*/s, '')} does not match it`);
   const profiles = asStrings(at(tree, ['spec', 'profiles']));

@@ -141,7 +141,7 @@ function specOf(
   spec['controlPlaneEndpoint'] = writtenEndpoint(description);
   if (loadBalancer) spec['loadBalancer'] = { type: loadBalancer };
   if (hasControlPlane && !inProfiles('networking', 'plugin')) spec['networking'] = { plugin: 'flannel' };
-  // `init` has always encrypted the Secrets of a hardened cluster
+  // a running cluster that `init` has created with the profile `hardened` encrypts its Secrets, and must keep doing so
   if (runningVersion && profileNames.includes('hardened') && !inProfiles('encryption'))
     spec['encryption'] = { provider: 'secretbox' };
   if (description.installPackages || machines.some(({ lacksKubelet }) => lacksKubelet)) spec['packages'] = {};

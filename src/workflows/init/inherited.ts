@@ -20,6 +20,7 @@ export function inheritedSpec(workspace: Workspace, description: ClusterDescript
   const json = { metadata: name ? { name } : {}, spec: { profiles: profilesForFile(profile, workspace) } };
   const document = fromJson(json, '', { kind: 'option', text: 'bootstrap init' });
 
+  // only these --set options can change what the profiles contribute
   const inputs = set.filter((each) => /^(?:metadata|spec\.(?:values|profiles))\b/.test(each));
   return specOfProfiles(workspace, inputs.reduce(applySet, document));
 }

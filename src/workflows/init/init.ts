@@ -62,7 +62,8 @@ export async function initCluster(
     if (!keys.importFrom) rejectSecondPki(workspace);
     const isNew = plan.isNewCluster && draft.origin.kind === 'created';
     if (isNew) rejectUnsafeNewCluster(workspace, config.cluster, plan.trial);
-    // saved only after the keys were imported: if the file existed after a failed import, the next run would create new CAs
+    // saved only after the keys to import were read and checked. If the file existed after a failed import, the next run would
+    // create new CAs
     if (!dryRun) await saveDraft(workspace, draft);
     // before the first key: a directory with keys, but without this record, counts as a cluster that may have machines
     if (!dryRun && isNew) await recordUnapplied(workspace, apiPlace(config.cluster));

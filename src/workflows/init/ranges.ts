@@ -77,7 +77,10 @@ export function chooseRanges(spec: Tree): Ranges {
   return ranges;
 }
 
-/** The families of the given Service ranges. Otherwise the nodes' first family, and the second one if everything supports it. */
+/**
+ * The IP families of the cluster: those of the Service ranges, if these are given. Otherwise the family of the first node's
+ * first address, and also its second family if all nodes, the pod ranges and the flags support that.
+ */
 function familiesOf(spec: Tree): readonly Family[] {
   const services = decidedRanges(spec, 'serviceSubnet');
   if (services.length) return services.map(({ family }) => family);

@@ -232,8 +232,8 @@ export function kubeletConfigDifferences(own: Tree, cluster: Json): readonly Fou
 const SET_ON_NODE: ReadonlySet<string> = new Set(['containerRuntimeEndpoint']);
 
 /**
- * Kubelet settings, as flags and as fields, that stay with their nodes: in `spec.kubelet`, every later worker would get them too. The
- * socket of a node overrides that of an annotation.
+ * Kubelet flags and fields that are written into each node's entry, even if all nodes have the same value. In `spec.kubelet`,
+ * every later worker would get them too. `criSocket` must be there to override the value from the Node's annotation.
  */
 const OF_ONE_MACHINE: ReadonlySet<string> = new Set([
   ...['criSocket', 'node-ip', 'address', 'healthz-bind-address', 'healthzBindAddress', 'pod-cidr', 'podCIDR'],

@@ -147,7 +147,7 @@ const SET_BY_BOOTSTRAP =
 const asPodSecurity = (setting: FoundSetting): FoundSetting =>
   setting.value === policyPath(POD_SECURITY) ? { ...setting, path: ['podSecurity'], value: 'baseline' } : setting;
 
-/** The setting of spec.encryption, unless a KMS plugin encrypts. */
+/** The settings of `spec.encryption` that match a node's providers. Empty if nothing is encrypted, or only by a KMS plugin. */
 function encryptionOf({ name }: ClusterNode, files: ReadonlyMap<string, string>): readonly FoundSetting[] {
   const lists = [...readProviders(files.get(ENCRYPTION_PROVIDERS) ?? '')];
   // the first provider of a resource encrypts it
@@ -190,7 +190,7 @@ function versionOf(nodes: readonly NodeFound[], configured: string): readonly Pl
   return [{ path: field, tree: { kind: 'scalar', path: field, origin, value: first, source: first } }];
 }
 
-/** The digests with which the control plane runs, as `spec.images`. */
+/** The settings of `spec.images` for the components that all nodes run from the same image with a digest. */
 function pinsOf(nodes: readonly NodeFound[]): readonly PlacedValue[] {
   return POD_COMPONENTS.flatMap((component) => {
     const images = nodes.map(({ files }) => {

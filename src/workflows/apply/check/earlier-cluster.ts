@@ -16,8 +16,11 @@ import type { TaskInput } from '../input.ts';
 import type { Task } from '../task.ts';
 
 /**
- * Prevents a first `apply` from creating an empty cluster if the user should restore a lost one. The signs of an
- * earlier cluster are its snapshots, and its "mark": an object that each cluster leaves in the backup bucket.
+ * Prevents a first `apply` from creating an empty cluster if the user should restore a lost one. The signs of an earlier cluster
+ * are its snapshots, and its "mark": an object that each cluster leaves in the backup bucket.
+ *
+ * The "instance" is an ID that the nodes record when a cluster is created. It tells apart the backups of clusters that were
+ * created one after the other from the same directory.
  */
 
 /** `isUnread`: a new cluster is created, and its bucket could not be listed. */
@@ -57,6 +60,8 @@ export const checkForEarlierCluster: Task = async (input) => {
   if (newest) return stop(earlierCluster(`there are snapshots of an earlier one, such as ${newest.source}`));
 
   if (!failures.length || !s3Of(input.config.cluster)) return undefined;
+  // The bucket could not be listed. VERSION_FILE shows that this directory has changed a cluster before, and no `reset` has
+  // removed that cluster.
   if (!lastReset && existsSync(join(input.workspace.dir, VERSION_FILE)))
     return stop(earlierCluster('this directory has changed an earlier one, whose backups may be in the bucket'));
 
@@ -71,9 +76,9 @@ export const checkForEarlierCluster: Task = async (input) => {
 };
 
 /**
- * The fallback if the bucket cannot be listed, as with the recommended access key, which can only find out whether an object exists.
- * This must run just before the nodes record
- * their instance, because it leaves the mark of the new cluster.
+ * The fallback if the bucket cannot be listed. That is so with the recommended access key, which can only find out whether an
+ * object exists. This task must run just before the nodes record their instance, because it also leaves the mark of the new
+ * cluster.
  */
 export const checkMarkInBucket: Task = (input) => ({
   run: async ({ change }) => {
@@ -82,13 +87,16 @@ export const checkMarkInBucket: Task = (input) => ({
   },
 });
 
-/** Leaves the mark of this cluster in the bucket. */
+/**
+ * Leaves the mark of this cluster in the bucket.
+ * @returns `exists` if the bucket already had the mark; undefined if it was written now, or could not be written
+ */
 export async function markBucket(input: TaskInput): Promise<'exists' | undefined> {
   const [node] = input.connections.controlPlane;
   if (!node) return undefined;
 
   const { name, content } = markObject(input);
-  // the uploads of backups report a bucket that does not work
+  // an error is ignored here, because the later uploads of backups report a bucket that does not work
   const isNew = await node.agent
     .uploadOnce(name, [...bucketSettings(node), { path: 'data', content }])
     .catch(ignoreBootstrapError);

@@ -8,7 +8,10 @@ import { ignoreBootstrapError } from '../../../util/errors.ts';
 import type { Json } from '../../../util/json.ts';
 import { defineApiTask } from '../task.ts';
 
-/** Runs the rule against edited tags of pinned images (`src/rules/pins.ts`) on the workloads that bootstrap manages. */
+/**
+ * Rejects an edited tag of a pinned image in the workloads that bootstrap manages. An image is pinned if `spec.images` gives its
+ * digest, which decides what runs, whatever the tag says. The rule is in `src/rules/pins.ts`.
+ */
 
 /**
  * Pairs the images of kube-proxy, CoreDNS and our other workloads with those that run.
@@ -25,14 +28,14 @@ export function readWorkloads(
   });
 }
 
-const checkTags = (isTooLate: boolean) =>
+const checkTags = (onlyWarns: boolean) =>
   defineApiTask(async ({ api, config, read, signal, warn }) => {
     if (!api || !config.cluster.images.size) return undefined;
 
     const workloads = await readWorkloads(read.desiredObjects()?.objects ?? [], (path) => api.get(path, { signal }));
     const rejections = await findRejections('apply', { workloads });
     const [first] = rejections;
-    if (first && !isTooLate)
+    if (first && !onlyWarns)
       throw new RuleError(rejections, 'refused', `${first.field}: ${messageWithCode(first)}`, {
         hint: first.hint ?? '',
       });
@@ -43,5 +46,8 @@ const checkTags = (isTooLate: boolean) =>
 
 export const rejectEditedTags = checkTags(false);
 
-/** For a recovery that has changed the data, and could not read the workloads before. */
+/**
+ * Only warns. It is for a recovery: that can read the workloads only after it has changed the etcd data, when it is too late to
+ * stop.
+ */
 export const warnOfEditedTags = checkTags(true);

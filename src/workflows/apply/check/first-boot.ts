@@ -9,6 +9,7 @@ export const rejectPartialFirstBoot: Task = ({ config, chosen }) => ({
     const areAllChosen = all.every(({ name }) => chosen.has(name));
     if (mode === 'rolling' || areAllChosen || !nodes.some(nodeChanges)) return;
 
+    // `renewal`: the cluster is down because certificates have expired. Only the nodes with such certificates must be chosen
     if (mode === 'renewal') {
       const expiredButNotChosen = [...expired.keys()].filter((node) => !chosen.has(node));
       if (!expiredButNotChosen.length) return;

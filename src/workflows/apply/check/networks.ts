@@ -9,21 +9,21 @@ import { rejectAll } from '../../../rules/reject-changes.ts';
 import { findRejections } from '../../../rules/rules.ts';
 import { defineApiTask } from '../task.ts';
 
-/** Rejects changes of the cluster's networks. With SSH, the plan of the control-plane nodes does that, also without an API. */
+/** Rejects changes of the cluster's networks in runs without SSH. With SSH, the planning of the control-plane nodes does that. */
 export const rejectChangedNetworks = defineApiTask(async (input) => {
   if (!input.api) return undefined;
 
   const { networking, loadBalancer } = input.config.cluster;
   const network = await readNetwork(input.api, networking);
   // a run that uses only the API cannot install HAProxy, so every node must have it already
-  const lacksBalancers = input.access === 'api' && loadBalancer.type === 'local';
-  const balancers = lacksBalancers ? await readBalancers(input.api, []) : undefined;
+  const needsInstalledBalancers = input.access === 'api' && loadBalancer.type === 'local';
+  const balancers = needsInstalledBalancers ? await readBalancers(input.api, []) : undefined;
 
   rejectAll(await findRejections('apply', { network, balancers }));
   return undefined;
 });
 
-/** Warns of IP ranges that the cluster has not adopted, also if there is nothing to do. */
+/** Warns if the running cluster does not use the pod or service ranges of the cluster file, even if the plan has no changes. */
 export const warnOfCidrMismatch = defineApiTask(async ({ access, api, config: { cluster }, warn }) => {
   if (!api) return undefined;
 

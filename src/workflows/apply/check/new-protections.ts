@@ -14,11 +14,15 @@ import { defineApiTask } from '../task.ts';
 export async function findNewProtections(api: Pick<ApiClient, 'get'>, cluster: Cluster): Promise<readonly string[]> {
   if (!cluster.addedProtections().length) return [];
 
+  // the ConfigMap `bootstrap` gets the annotation `protections` once they are applied, so the warning appears only before that
   const record = await api.get(CONFIG_MAP_PATH).catch(ignoreBootstrapError);
   return record && !annotationIn(record, 'protections') ? describeNewProtections(cluster) : [];
 }
 
-/** A rejected plan shows no warnings, although the new version may be the cause. Prints them, and throws the error again. */
+/**
+ * Handles an error of planning. A rejected plan shows no warnings, although the new protections may have caused the rejection.
+ * So this prints the warnings that `find` returns, and throws the error again.
+ */
 export async function explainRejection(
   error: unknown,
   find: () => Promise<readonly string[]>,

@@ -32,10 +32,11 @@ export const findDataOnOldMachines: Task = async ({ api, machines, surveyed, for
  */
 async function isOtherMachine({ node, agent }: ManagedNode, object: Node): Promise<boolean> {
   const registered = nodeAddresses(object, 'InternalIP');
-  // clones of one image can have the same ID
+  // the addresses are compared first, because clones of one image can have the same machine ID
   if (registered.length > 0 && !node.addresses.some((address) => registered.includes(address))) return true;
 
   const oldId = object.status?.nodeInfo?.machineID;
   const id = oldId && (await agent.read([MACHINE_ID])).get(MACHINE_ID)?.toString().trim();
+  // without IDs to compare, a Node that no longer reports is taken for that of an old machine
   return id ? id !== oldId : hasStoppedReporting(object);
 }

@@ -16,7 +16,8 @@ import { checkMirrors, runPreflightChecks } from './preflight.ts';
 import { rejectMovedContainerdDirs } from './runtime-places.ts';
 import { warnOfPodsThatNeedOldLabels } from './selected-labels.ts';
 import { checkUpgrade } from './upgrade-checks.ts';
-/** Rejects what cannot work. */
+
+/** The first phase of `apply`: rejects changes that cannot work, and warns of risky ones. */
 export const CHECK_PHASE = definePhase('check', [
   lockObjects,
   warnOfCidrMismatch,

@@ -48,6 +48,7 @@ const NEW_RESOURCE_LINE = /^\+.*\b(cpu|memory|ephemeral-storage):/m;
 
 /** Whether the node may get fewer allocatable resources, or its static pods may request more. Only then are its pods listed. */
 function mayLoseCapacity(node: NodeToUpdate): boolean {
+  // even with unchanged settings, the update can overwrite a manual edit of the kubelet's files
   if (!hasSettingsChange(node)) return revertsKubeletEdit(node);
   if (listChangedKubeletFields(node).some((field) => CAPACITY_FIELDS.test(field))) return true;
 
@@ -105,6 +106,7 @@ async function readEvictions(api: ApiClient, update: NodeToUpdate, signal: Abort
 const losesSysctls = ({ node, running, plan }: NodeToUpdate): boolean =>
   plan.kubelet !== 'start' && listRemovedSysctls(running, kubeletSetupIn(node.fileSet)).length > 0;
 
+/** A stricter topology policy can make the kubelet reject running pods, unless the node is drained or has only one NUMA node. */
 function warnOfStricterTopology({ changing, surveyed }: TaskInput): readonly string[] {
   const nodes = changing
     .filter(({ node, running }) => hasStricterTopology(asSettings(running), asSettings(kubeletSetupIn(node.fileSet))))
@@ -113,6 +115,7 @@ function warnOfStricterTopology({ changing, surveyed }: TaskInput): readonly str
   return nodes.length ? [`${listed(nodes, 10)}: ${TOPOLOGY_HARM}`] : [];
 }
 
+/** The error, with advice for one kind of loss: a shortage of resources first, then eviction thresholds, then sysctls. */
 function rejection(rows: readonly string[], overfullNode: string | undefined, evicts: boolean): BootstrapError {
   const lines = [`the new settings would make the kubelet stop running pods, so ${nothingChanged()}:`, ...rows];
   let advice = 'keep these sysctls in allowedUnsafeSysctls, or remove them from the pods first, in a separate change';

@@ -47,6 +47,7 @@ function changedFiles({ changing, config }: TaskInput): readonly JsonMap[] {
   });
 }
 
+/** The changed manifests of the pods that kubelets download from `bootstrap serve`. */
 function changedByUrl(input: TaskInput): readonly JsonMap[] {
   const { served } = input.rendered;
   if (!served.length) return [];

@@ -3,10 +3,12 @@ import { listNodes } from '../../../health/state/node-objects.ts';
 import { observePools } from '../../../session/observe-pools.ts';
 import { defineApiTask } from '../task.ts';
 
-/** `apply` never changes the workers of pools, so it reports those that it leaves outdated. */
+/**
+ * Reports the outdated workers of pools (groups that boot from the same user-data), because `apply` never changes such workers.
+ */
 export const comparePools = defineApiTask(async (input) => {
   const { api, rendered, signal } = input;
-  // `plan --kubeconfig` has the Nodes already, and may lack the certificates
+  // `plan --kubeconfig` compares the pools itself: it has already read the Nodes, and may lack the certificates
   if (!api || input.access === 'read-only') return undefined;
 
   const nodes = await listNodes(api, { signal }).catch(ignoreProbeError);

@@ -11,10 +11,10 @@ import type { PlannedTask, Task } from '../task.ts';
 
 /**
  * Checks the machines that were never set up as nodes.
- * @param onlyWarns failed checks are only warnings
- * @param asks false if findings with `isQuestion` are only warnings
+ * @param onlyWarns no finding blocks the change
+ * @param blocksOnQuestions whether findings that only ask for a setting (`isQuestion`) block it like other errors
  */
-export async function preflightTask(input: TaskInput, onlyWarns: boolean, asks = true): Promise<PlannedTask> {
+export async function preflightTask(input: TaskInput, onlyWarns: boolean, blocksOnQuestions = true): Promise<PlannedTask> {
   const { config, machines, newMachines, connections, signal } = input;
   const machinesToCheck = machines.filter(({ name }) => newMachines.has(name));
 
@@ -28,7 +28,7 @@ export async function preflightTask(input: TaskInput, onlyWarns: boolean, asks =
 
   const problems = await runPreflight(config.cluster, machinesToCheck, signal, peers);
   const failed = problems.filter(
-    ({ severity, isQuestion }) => severity === 'error' && !onlyWarns && (asks || !isQuestion),
+    ({ severity, isQuestion }) => severity === 'error' && !onlyWarns && (blocksOnQuestions || !isQuestion),
   );
   return {
     blockers: findingLines(failed),

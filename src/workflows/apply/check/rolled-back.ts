@@ -18,6 +18,7 @@ import { definePhase } from '../task.ts';
  * change.
  */
 
+/** The reasons for a rollback that do not show that the revision itself is faulty. */
 const INTERRUPTIONS: readonly RollbackCode[] = ['not-confirmed', 'node-stopped', 'etcd-data-missing', 'not-desired'];
 
 /** Whether the revision may work, although it was rolled back. */
@@ -65,6 +66,8 @@ export async function describeRollbackOfSameChange(facts: NodeFacts | undefined,
   const hasSameFiles = revisions.some(({ number, digest }) => number === reverted.revision && digest === node.digest);
   if (hasSameFiles) return message;
 
+  // The files differ from the rolled-back ones, but perhaps only in renewed certificates, so the settings are compared below.
+  // That is unnecessary if this plan changes no settings at all.
   const keepsSettings = plan.recorded || plan.changes.every(isRenewal);
   if (keepsSettings) return undefined;
 

@@ -7,7 +7,7 @@ import { findRejections } from '../../../rules/rules.ts';
 import { mapConcurrent } from '../../../util/concurrency.ts';
 import type { Task } from '../task.ts';
 
-/** Rejects settings with which containerd would forget its containers. */
+/** Rejects settings that move containerd's directories while containers run: after its restart, it would no longer know them. */
 export const rejectMovedContainerdDirs: Task = async ({ changing }) => {
   const restarting = changing.filter(({ plan }) => restartsRuntime(plan));
   const rejections = await mapConcurrent(restarting, ({ node }) => findMovedContainerdDirs(node));

@@ -10,7 +10,10 @@ import { listed } from '../../../util/text.ts';
 import { readNodes } from '../finish/node-marks.ts';
 import { defineApiTask } from '../task.ts';
 
-/** A kubelet that restarts rejects the pods that no longer match the labels of its node (kubernetes#124586). */
+/**
+ * Warns if new labels of a node no longer match the selectors of pods that run on it. The kubelet rejects such pods at its next
+ * restart (kubernetes#124586). "Marks" are the desired labels and taints of a node.
+ */
 export const warnOfPodsThatNeedOldLabels = defineApiTask(async (input) => {
   const { ofControlPlane, ofWorkers, nodes } = await input.read.marks();
   const changes = [...ofControlPlane, ...ofWorkers.map(({ marks }) => marks)].flatMap((marks) => {

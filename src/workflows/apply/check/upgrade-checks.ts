@@ -84,7 +84,7 @@ export async function checkMachinesForUpgrade(
   return { blockers, warnings: force ? overridable : [], check: () => rejectBlockedPlan([{ blockers }]) };
 }
 
-/** Whether spec.packages replaces containerd in this upgrade, although it sets no version. */
+/** Whether this run installs a newer containerd on the machine anyway, although `spec.packages` names no version for it. */
 async function willUpgradeContainerd(cluster: Cluster, machine: ManagedNode | undefined): Promise<boolean> {
   const { packages, bundle } = cluster;
   if (!packages || packages.containerdVersion || !machine?.packages) return false;

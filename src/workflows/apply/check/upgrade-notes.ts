@@ -34,7 +34,9 @@ export async function listUpgradeNotes(
   return describeNotes(selected, await readEvidence(kinds, running));
 }
 
-/** No rendered file has the settings of a pool. */
+/**
+ * The kubelet settings of a pool's workers. They come from the cluster file, because pools have no rendered files in `nodes/`.
+ */
 function setupOfPool({ kubelet: { config, extraArgs } }: ClusterNode): NodeSetup {
   const flags = extraArgs.flatMap(({ name, values }) => (values ? [[name, values] as const] : []));
   return { processes: new Map(), kubelet: isMap(config) ? config : undefined, kubeletFlags: new Map(flags) };

@@ -13,7 +13,10 @@ const replacementState = defineTaskState((): { failedNode?: string } => ({}));
 /** The node whose new machine has not joined in this run. */
 export const failedReplacementOf = (change: ChangeProgress): string | undefined => replacementState(change).failedNode;
 
-/** Postpones an error, so that the other nodes get addons and serving certificates even if the machine never joins. */
+/**
+ * Wraps a step of the replacement so that its error is postponed: the other nodes then get addons and serving certificates even
+ * if the machine never joins. After one step has failed, the later ones are skipped.
+ */
 export function deferFailure(node: string, work: (context: ApiTaskContext) => Promise<void>) {
   return async (context: ApiTaskContext): Promise<void> => {
     if (failedReplacementOf(context.change) !== undefined) return;

@@ -43,7 +43,10 @@ export interface ObservedReplacement extends ReplacementFacts {
 /** A failed webhook is not retried: another API server would respond in the same way (k8s.io/apiserver, ErrCallingWebhook). */
 const isWebhookFailure = (response: ApiAnswer): boolean => messageOf(response).includes('failed calling webhook');
 
-/** The endpoint may still lead to the API server of the old machine, which has no etcd. So reads are retried, and no connection is reused. */
+/**
+ * Wraps a client so that it retries reads, and opens a new connection for each request. The endpoint may still lead to the API
+ * server of the old machine, which has no etcd; a new connection can reach a different one.
+ */
 export function withNewConnections(api: ApiClient, signal: AbortSignal): ApiClient {
   const request: ApiClient['request'] = (method, path, options) => {
     const onNewConnection = { ...options, seconds: options?.seconds ?? 5, fresh: true };

@@ -8,6 +8,7 @@ import { finishCreatingObjects, startCreatingObjects } from './early-objects.ts'
 import { updateProviderIds } from './provider-ids.ts';
 import { promoteNewMember, warnOfDownNodes } from './replacement.ts';
 import { updateControlPlane } from './update.ts';
+
 /** Installs the new revisions of the control-plane nodes. */
 export const CONTROL_PLANE_PHASE = definePhase('control-plane', [
   warnOfDownNodes,

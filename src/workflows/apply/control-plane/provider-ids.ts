@@ -14,9 +14,11 @@ import { scaled } from '../../../util/timeouts.ts';
 import type { Task } from '../task.ts';
 
 /**
- * The provider ID of a Node cannot be changed, and only a kubelet that registers gets one from the cloud controller. So the Node of a
- * replaced machine is deleted first. The kubelet sets its own ID only when it creates the Node (pkg/kubelet/kubelet_node_status.go,
- * initialNode), so an existing Node without one gets it through the API.
+ * Makes `spec.providerID` of each Node match its machine. The ID links a Node to a cloud machine, and cannot be changed once it
+ * is set.
+ * - If a new machine replaces an old one, its Node is deleted, so that the new kubelet registers it again and gets a new ID.
+ * - If a running node has no ID, but the cluster file gives one, it is set through the API. The kubelet sets its ID only when it
+ * creates the Node (pkg/kubelet/kubelet_node_status.go, initialNode).
  */
 export const updateProviderIds: Task = async (input) => {
   const { api, machines, surveyed, connections, signal } = input;
@@ -35,6 +37,7 @@ export const updateProviderIds: Task = async (input) => {
     const facts = surveyed.get(name)?.facts;
     if (!object || !facts) return [];
 
+    // it has no revision, no unfinished installation and no running kubelet, so another machine has registered the Node
     const isNewMachine = facts.current === undefined && !facts.transaction && facts.kubelet.active !== 'active';
     const awaitsCloud = object.spec?.taints?.some(({ key }) => key === UNINITIALIZED) === true;
     return [{ name, nodeName, wanted, current: object.spec?.providerID, isNewMachine, awaitsCloud }];

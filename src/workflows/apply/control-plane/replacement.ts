@@ -153,7 +153,8 @@ export const forgetFinishedReplacement = defineApiTask(async (input) => {
 
 /** With SSH, the rollout adds the member. The replacement is over once etcd has all its members, whichever machines they run on. */
 export const finishReplacementOverSsh: Task = async ({ workspace, config, rendered, connections, read, signal }) => {
-  // a restored directory lacks the record of the replacement, but its list of generations still contains the ID
+  // A replacement is open if the directory has its record. A restored directory lacks that record, but `pki/generations` still
+  // has the ID of the last replacement, which is open unless the API lists it as finished.
   const id = lastReplacementId(rendered.trust.generations);
   const isOpen = id !== undefined && id !== (await read.annotation('finished-replacement'));
   if (!isOpen && !rendered.identities.replacement) return undefined;

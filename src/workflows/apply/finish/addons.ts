@@ -48,6 +48,7 @@ export async function loadDesiredAddons(config: OwnAddons, builtin: readonly Clu
   return { files, charts };
 }
 
+/** The desired addons, and how they differ from those in the cluster. */
 export interface AddonsComparison {
   readonly desired: DesiredAddons;
   /** Undefined without an API server that responds. */
@@ -91,6 +92,7 @@ export async function compareAddons(input: ApiTaskInput): Promise<AddonsComparis
 function checkChartsOffline(desired: DesiredAddons, { isNewCluster }: { isNewCluster: boolean }): void {
   const { charts, warn } = desired;
   for (const chart of charts.filter(({ lacksHelm }) => !lacksHelm)) {
+    // a chart that needs the cluster for rendering is expected to fail now
     if (chart.failure && isNewCluster && !chart.needsCluster) throw chart.failure;
     if (chart.failure) warn(chart.failure.message, 'it is tried again when the API server responds');
     if (isNewCluster)

@@ -94,7 +94,7 @@ async function addTaints(
   if (!observed) return;
   const { api, nodes } = observed;
 
-  // pods are only evicted if the plan has shown it
+  // a taint is added only if the plan has announced it, or if it evicts no pod
   const isShown = ({ marks }: NodeTaintChange) => planned.some((each) => each.marks === marks);
   const isHarmless = async (change: NodeTaintChange) => !(await predictPodEvictionsOnNode(api, change, signal)).length;
   const due: NodeTaintChange[] = [];

@@ -21,8 +21,12 @@ import { applyAndReportObjects } from '../objects/api-objects.ts';
 import { alwaysRun, defineApiTask } from '../task.ts';
 
 /**
- * The task that makes the labels and taints ("marks") of the Nodes match the cluster file.
- * `src/rollout/objects/mark-nodes.ts` compares them.
+ * The task that makes the labels and taints ("marks") of the Nodes match the cluster file. `src/rollout/objects/mark-nodes.ts`
+ * compares them.
+ *
+ * An annotation on each Node, its "record", lists the marks that bootstrap has set. A taint that the Node once had, but now
+ * lacks, was removed on purpose, and is not added again. If a Node has no record, the kubelet's settings show which taints it
+ * registered with.
  */
 
 const hasLabelsOrTaints = ({ labels, taints }: Marks): boolean => Object.keys(labels).length + taints.length > 0;

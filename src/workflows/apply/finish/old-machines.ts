@@ -41,7 +41,10 @@ export function removedMembers({ controlPlane, config }: TaskInput): readonly Et
   return config.cluster.controlPlaneNodes.length ? [...dead.filter((member) => !isRebuilt(member)), ...leaving] : [];
 }
 
-/** If the settings of a removed node are no longer known, it is reached like the first node, at its old address. */
+/**
+ * The settings for connecting to an old machine. If they are no longer known, it gets the SSH settings of the first
+ * control-plane node, with its own old address.
+ */
 function machineAt({ removed, config }: Input, name: string, host: string | undefined): ClusterNode | undefined {
   const known = removed.find(
     (node) => node.name.toLowerCase() === name.toLowerCase() || node.addresses.includes(host ?? ''),
@@ -114,8 +117,9 @@ export async function stopOldMachine(run: Run, input: TaskInput, machine: Cluste
 }
 
 /**
- * Stops keepalived on the leaving machines while it still has its peers, so that a remaining node takes over the address. After their
- * update, both would hold it, and the ARP caches of clients could keep the leaving machine.
+ * Stops keepalived on the leaving machines before the other nodes are updated, so that one of those takes over the API's
+ * address. After the update they would no longer be its peers, so two machines would hold the address, and the ARP caches of
+ * clients could keep pointing to the leaving one.
  */
 export const createAddressReleaseTask =
   (removed: Input['removed']): Task =>

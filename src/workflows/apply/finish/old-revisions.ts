@@ -9,7 +9,10 @@ import { count, groupByKey } from '../../../util/text.ts';
 import type { TaskInput } from '../input.ts';
 import type { PlannedTask, Task } from '../task.ts';
 
-/** Deletes revisions that contain a CA or key that is no longer trusted. */
+/**
+ * Nodes store their earlier files as revisions, for rollbacks. This deletes the revisions that contain a CA or key that is no
+ * longer trusted, or CA keys that the node should no longer have.
+ */
 export const deleteRevisionsWithOldKeys: Task = (input) => planRevisionDeletion(input);
 
 /** @param skip called for each worker on which the deletion fails; without it, the task fails */
@@ -18,7 +21,8 @@ export function planRevisionDeletion(
   skip?: SkipNode,
 ): PlannedTask | undefined {
   const updated = new Set(changing.map(({ node }) => node.name));
-  // a rotation changes no other files, so the node keeps its timer, whatever the cluster file says
+  // With `spec.pki.extendOnNodes`, a node has CA keys and a timer to extend its own certificates. The node's files are checked
+  // too, because a CA rotation leaves that timer in place even if the setting was removed from the cluster file.
   const keepsCaKeys = (name: string) =>
     config.cluster.pki.extendOnNodes !== undefined ||
     connections.controlPlane.some((node) => node.name === name && fileAt(node.fileSet, EXTENSION_TIMER));

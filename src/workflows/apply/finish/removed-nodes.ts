@@ -121,7 +121,8 @@ async function removeNodes(
     await disruptNode({ ...context, gate }, { node: member.name || member.id, begin });
   }
 
-  // before the Node objects are deleted: the next run finds the machines by them
+  // The machines are stopped before their Node objects are deleted. If this run is interrupted, the next one needs the addresses
+  // in those objects to find them.
   const objects = await mapConcurrent(nodes, (node) => readNode(api, node).catch(() => undefined));
   const stopped = new Set<string>();
   for (const machine of listOldMachines(input, objects)) {
@@ -137,7 +138,9 @@ async function removeNodes(
   }
 }
 
-/** Removes an etcd member after its API server has left service, or if its machine is unreachable. */
+/**
+ * Removes an etcd member. If its machine is reachable, its API server is stopped first, because that cannot serve without etcd.
+ */
 async function removeMember(
   context: TaskContext,
   input: TaskInput & NodeRemovalOptions,

@@ -56,7 +56,10 @@ export async function scheduleNetworkReset({ signal }: Run, connections: Connect
 
 type NetworkInput = Pick<ConnectedCluster, 'config' | 'rendered' | 'connections'>;
 
-/** Cilium's agents follow the restored objects, and a restart could give all of them an untested configuration. */
+/**
+ * The network workloads that restart after a restore. Cilium is left out: its agents adopt the restored objects without a
+ * restart, and a restart could give all of them an untested configuration.
+ */
 const restartedByRestore = (cluster: Cluster): readonly OwnWorkload[] =>
   ownWorkloads(cluster).filter((own) => own !== CILIUM);
 

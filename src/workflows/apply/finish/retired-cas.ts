@@ -26,8 +26,9 @@ import { defineApiTask } from '../task.ts';
 const OBJECT = `ConfigMap kube-system/${AUTHENTICATION}`;
 
 /**
- * Removes the CAs that a snapshot or a reverted machine has brought back to aggregated API servers. It runs after the control-plane nodes
- * are updated, because an API server with such a CA adds it again.
+ * A restored snapshot, or a machine that was reverted to an old image, can bring a retired CA back into the ConfigMap. This task
+ * removes it again. It runs after the control-plane nodes are updated, because an API server that still has the CA would add it
+ * again.
  */
 export const removeRetiredCas = defineApiTask(async (input) => {
   const { cluster } = input.config;
@@ -45,7 +46,8 @@ export const removeRetiredCas = defineApiTask(async (input) => {
     objects: fields.length ? [change] : [],
     notes: fields.length ? [`${OBJECT} trusts a CA that a rotation has removed; only that CA is removed from it`] : [],
     step: 'checking the API for removed CAs',
-    // the API may be down now, or the API server of a reverted machine may add its CAs before it is updated
+    // It also runs with any other change over SSH: the API may have been down during planning, or the API server of a reverted
+    // machine may add its CAs before it is updated.
     when: (plan) => fields.length > 0 || (input.access === 'ssh' && planChanges(plan)),
     run: async ({ run, results }) => {
       const removed = await removeRetiredFromApi(run, await openApiWithObjectLock(input), cluster, trust);
@@ -56,7 +58,10 @@ export const removeRetiredCas = defineApiTask(async (input) => {
 
 const isRemovable = ({ object, origin }: RemovedInApi): boolean => object === AUTHENTICATION && origin === 'retired';
 
-/** Reports the CAs that are not removed, because a user may have added them. */
+/**
+ * Warns of the CAs in the ConfigMap that the cluster does not trust, but that are not recorded as retired. They are kept,
+ * because a user may have added them.
+ */
 export function warnOfUnrecorded({ warn }: Pick<Run, 'warn'>, found: readonly RemovedInApi[]): void {
   const unrecorded = found.filter((each) => each.object === AUTHENTICATION && !isRemovable(each));
   for (const { message, hint } of diagnose(removedInApiFindings(unrecorded))) warn(message, hint);

@@ -66,8 +66,8 @@ export async function upgradePackages(
       : createWorkerChecks(node, workerCheckOptions);
     const upgrade = { node, change, checks, tests, force, seconds: times.readySeconds, connections };
 
-    // only a kubelet upgrade can stop etcd: a new minor version restarts all static pods. Containers keep running while containerd
-    // is replaced, so etcd's leadership is not transferred then, which could drop a write
+    // Only a kubelet upgrade can stop etcd, because a new minor version restarts all static pods. While containerd is replaced,
+    // containers keep running. So etcd's leadership is not transferred in that case, since a transfer can drop a write.
     const stopsEtcd = change.programs.some(({ program }) => program === 'kubelet');
     const role = isControlPlane ? { ...gates, context, stopsEtcd } : undefined;
     const begin = async (permit: Permit) => buildUpgradeActions(run, { ...upgrade, permit });
@@ -239,9 +239,10 @@ function buildUpgradeReadinessChecks(
 }
 
 /**
- * A kubelet of another minor version gives all static pods new UIDs. It would stop etcd below the running API server, and start the new
- * pods while the old ones still use their ports. With equal versions, an earlier run has installed the package, but the old kubelet
- * still runs.
+ * Whether the new kubelet would re-create all static pods. A kubelet of another minor version gives them new UIDs. It would stop
+ * etcd while the API server still runs, and start the new pods while the old ones still use their ports.
+ *
+ * `from === to` counts too: an interrupted run has then installed the package, but the old kubelet still runs.
  */
 export const willRecreateStaticPods = ({ program, from, to }: PackageVersionChange): boolean =>
   program === 'kubelet' && (from === to || releaseOf(from)?.minor !== releaseOf(to)?.minor);

@@ -43,7 +43,10 @@ interface SentFiles {
 
 const upkeepState = defineTaskState((): { sent?: SentFiles } => ({}));
 
-/** The chosen control-plane nodes among these that still have the label. A node that is down is reported as such. */
+/**
+ * The chosen control-plane nodes among these that still have the label. Nodes that are down are left out: another task reports
+ * them.
+ */
 function waitingAmong(input: ApiTaskInput, objects: readonly (Node | undefined)[]): readonly string[] {
   const waiting = objects.flatMap((each) =>
     each && lacksUpkeep(each) && !hasStoppedReporting(each) ? nameOf(each) : [],
@@ -92,6 +95,8 @@ async function sendFiles(context: ApiTaskContext, input: ApiTaskInput, direct: A
   if (!waiting.length) return;
 
   const api = await openApiWithObjectLock(input);
+  // Snapshots in the bucket are named after the cluster's "instance", an ID that is chosen when the cluster is created. A new
+  // one may be chosen only if no node has its timers yet. It is '' without a bucket, and undefined if it is unknown.
   const isFirst = objects.every((each) => !each || lacksUpkeep(each));
   const instance = s3Of(cluster) ? await instanceThroughApi(api, isFirst) : '';
   if (instance === undefined) {
@@ -106,6 +111,7 @@ async function sendFiles(context: ApiTaskContext, input: ApiTaskInput, direct: A
   const uploads = await prepareUploads(context.run, input, instance);
   const common = { BY: thisUser(), GENERATIONS: generationsText(rendered.trust.generations) };
 
+  // the boot ID for which each node got the script, which runs only in that boot
   const sentTo = new Map<string, string>();
   const send = async (name: string, object: Node) => {
     const bootId = object.status?.nodeInfo?.bootID ?? '';

@@ -12,7 +12,10 @@ import { openUploads, URL_LIFETIME_MS, uploadPrefix } from '../../backup/user-da
 import type { ApiTaskContext } from '../context.ts';
 import { alwaysRun, defineApiTask } from '../task.ts';
 
-/** Deletes the uploads of `user-data` whose machines have joined, or whose URLs have expired. Their keys are in the user-data. */
+/**
+ * `user-data` can upload the files of a node to a bucket, from which the machine downloads them at its first boot. This task
+ * deletes the uploads whose machines have joined, or whose URLs have expired.
+ */
 export const deleteUsedUploads = defineApiTask((input) => {
   const { api, workspace, config, rendered } = input;
   const { s3 } = config.cluster.userData.common;
@@ -20,6 +23,7 @@ export const deleteUsedUploads = defineApiTask((input) => {
 
   const isRecent = (time: number) => Date.now() - time < URL_LIFETIME_MS;
   const deleteUploads = async ({ run, signal }: ApiTaskContext) => {
+    // decides whether a denied access to the bucket is worth a warning: only if a node is new, or an upload was due for deletion
     let mayHaveUploads = true;
     try {
       const nodes = await listNodes(retryingApi(api, retryFor(scaled(60), signal)));
@@ -27,7 +31,8 @@ export const deleteUsedUploads = defineApiTask((input) => {
       const createdAt = (node: string) => created.get(node.toLowerCase()) ?? 0;
       mayHaveUploads = allNodes(config.cluster).some(({ name }) => isRecent(createdAt(name)));
 
-      // the kubelet of the old machine can register the Node again
+      // While a node is being replaced, a new Node object does not show that its new machine has joined: the kubelet of the old
+      // machine can have registered it again.
       const replaced = readReplacement(openPlainStore(workspace.dir))?.node;
       const uploads = openUploads(s3, rendered, signal);
       for (const { node, key, modified } of await uploads.list()) {
@@ -51,7 +56,7 @@ export const deleteUsedUploads = defineApiTask((input) => {
       }
     } catch (error) {
       signal.throwIfAborted();
-      // most later changes are made without an access key for this bucket
+      // most later runs of `apply` have no access key for this bucket, and nothing to delete
       if (error instanceof BucketDenied && !mayHaveUploads) return;
       run.warn(
         `the uploads of user-data in s3://${s3.bucket}/${uploadPrefix(s3, rendered)} were not deleted: ${errorText(error)}`,

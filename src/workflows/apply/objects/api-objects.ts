@@ -34,12 +34,13 @@ import { schedulePodNetworkCheck } from '../verify/pod-network.ts';
  * rules. CoreDNS has its own tasks (`coredns.ts`).
  */
 
+/** Undefined if the run uses SSH and updates no control-plane node: then no API objects change. */
 export function buildDesiredObjects({ access, controlPlane, config, rendered }: ApiTaskInput) {
   if (access === 'ssh' && !controlPlane) return undefined;
   return objectsOf(config, rendered);
 }
 
-/** Undefined without an API server that responds. */
+/** Compares the desired objects with those in the API. Undefined if no objects are desired, or no API server responds. */
 export async function compareObjects(input: ApiTaskInput) {
   const desired = input.read.desiredObjects();
   if (!desired || !input.api) return undefined;
@@ -95,12 +96,14 @@ export const labelAndTaintControlPlane = defineApiTask(async (input) => {
   const diff = await input.read.objectDiff();
   if (!desired) return undefined;
 
+  // a node whose kubelet is turned off, and is not started by this run, is not waited for
   const stayingOff = (input.controlPlane?.nodes ?? [])
     .filter(({ facts, plan }) => isTurnedOff(facts) && plan.kubelet === 'none')
     .map(({ node }) => node.name);
   const cannotRegister = (node: string) => diff?.unregistered.includes(node) && stayingOff.includes(node);
 
-  // a machine from user-data registers although none of its files change
+  // A machine that boots from user-data registers although the plan changes none of its files. Then this task must run even if
+  // no object changes.
   const awaitsNodes = input.access === 'api' || Boolean(input.controlPlane?.members.joining.length);
   return {
     step: 'labels of the control-plane nodes',

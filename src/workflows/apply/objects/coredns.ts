@@ -69,8 +69,9 @@ export async function awaitNetworkPods(input: ApiTaskInput, { run, signal, ready
 }
 
 /**
- * Updates CoreDNS. This runs after the workers are updated, because new CoreDNS pods get the name servers of their kubelet.
- * It also waits for a rollout of kube-proxy: while kube-proxy restarts on a node, the node's rules lead to the old CoreDNS pods.
+ * Updates CoreDNS. This runs after the workers are updated, because new CoreDNS pods get the name servers of their kubelet. If
+ * kube-proxy restarts too, this waits for it: while kube-proxy is down on a node, that node keeps sending DNS queries to the
+ * addresses of the old CoreDNS pods.
  */
 export const updateCoreDns = defineApiTask(async (input) => {
   const deployment = findCoreDnsDeployment(input);

@@ -68,6 +68,7 @@ export const awaitVirtualIp: Task = ({ config: { cluster }, rendered, connection
   return {
     step: 'waiting for the address of the API',
     run: async ({ run, results }) => {
+      // the wait is only for runs that have created or changed API objects
       if (!results.objects.length) return;
 
       const { nodeClients } = connections;

@@ -25,8 +25,9 @@ export const applyKubeVipObjects = defineApiTask((input) => {
 });
 
 /**
- * Grants kube-vip its access to Services before the nodes are updated. kube-vip handles Services as soon as it is allowed to.
- * If that fails, it must fail while the first node can still be rolled back, not later on all nodes at once.
+ * Grants kube-vip its access to Services before the nodes are updated. Each kube-vip starts to handle Services as soon as it has
+ * this access. If that breaks it, it then breaks on the first updated node, which can be rolled back. With a later grant, it
+ * would break on all nodes at once.
  */
 export const grantKubeVipServiceAccess: Task = (input) => {
   if (!input.api || !input.config.cluster.loadBalancer.services) return undefined;

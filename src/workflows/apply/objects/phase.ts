@@ -7,6 +7,7 @@ import { applyKubeVipObjects, removeKubeVipObjects } from './kube-vip.ts';
 import { restartPodsWithOldCa } from './restored-trust.ts';
 import { installCilium } from './workloads/cilium.ts';
 import { saveWorkloadsForRollback, testCiliumCanaryPod, testNetworkCanaryPods } from './workloads/tasks.ts';
+
 /** Applies the API objects that nodes and pods need. */
 export const OBJECTS_PHASE = definePhase('objects', [
   applyKubeVipObjects,

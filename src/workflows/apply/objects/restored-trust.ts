@@ -66,8 +66,9 @@ export function warnOfPodsWithOldCa({ warn }: Pick<Run, 'warn'>): void {
 }
 
 /**
- * Pods read the CA only at startup. They reject the API servers once it has expired, or once a reverted control plane has got the current
- * one. This task must run after the workers are updated, because it needs their kubelets.
+ * Restarts the built-in workloads whose pods would reject the API servers, because pods read the cluster CA only at startup.
+ * That happens in two cases: the CA certificate had expired, or the control plane had been reverted to a CA that a rotation has
+ * removed, and now gets the current one. This task must run after the workers are updated, because it needs their kubelets.
  */
 export const restartPodsWithUnusableCa: Task = (input) => {
   const surveyed = input.changing.flatMap(({ node }) => input.surveyed.get(node.name) ?? []);

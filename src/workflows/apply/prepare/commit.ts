@@ -78,7 +78,10 @@ async function planGitCommitCheck(
   return { when: alwaysRun, run: record };
 }
 
-/** The dates decide only if the history does not, because the clocks of committers may differ. */
+/**
+ * The git history decides if one commit is an ancestor of the other. Otherwise, as in a shallow clone, the dates decide. They
+ * come second because the clocks of committers may differ.
+ */
 async function isHeadOlder(dir: string, head: Commit, lastApplied: Commit): Promise<boolean> {
   if (head.hash === lastApplied.hash) return false;
 

@@ -82,7 +82,7 @@ export const pullNetworkImages: Task = async (input) => {
   };
 };
 
-/** Pulls only the images in the planned manifests. For changes that keep the nodes' manifests instead of rendering new ones. */
+/** Pulls only the images of the static pods that the plan starts. It is for commands that do not apply the whole cluster file. */
 export const prePullStaticPodImages: Task = (input) => {
   const byNode = new Map(input.changing.map((each) => [each.node.name, startingImages(each).map(fullImageName)]));
   // for such commands and for an automatic rollback, `force` accepts other risks, but not a missing image
@@ -90,7 +90,8 @@ export const prePullStaticPodImages: Task = (input) => {
 };
 
 /**
- * @param withoutPods machines that run no pods yet.
+ * @param needed the images that a node must have
+ * @param withoutPods machines that run no pods yet
  * @param pinned images that the kubelet must not delete
  */
 async function planImagePulls(
@@ -217,6 +218,7 @@ export async function pullImages(
     return [...missing].flatMap(([image, why]) => {
       const text = `${name}: ${image} is missing and cannot be pulled: ${why}`;
       const isDenied = needsCredentials(why);
+      // only a warning if the kubelet may have credentials for the image, the caller accepts it, or this change may fix the pull
       const isOnlyWarning = isDenied || toleratesMissingImage(machine.plan) || mayFixPodStarts(machine.plan, image);
       if (!isOnlyWarning) return [{ text, image }];
       warn(isDenied ? `${text}; the kubelet may have credentials for it` : text);

@@ -146,7 +146,8 @@ export function shouldInstallContainerd(
   const hasOtherPackage = origin.name === 'containerd.io' && containerdPackage !== origin.name;
   if (hasOtherPackage) return true;
 
-  // if no version is set and the node can choose one, containerd is replaced only if Kubernetes does not support it
+  // The version is acceptable so far. If the cluster file sets none, and the node can choose among several, containerd is still
+  // replaced if this Kubernetes version does not support it.
   const mayChooseVersion = !desired && !isBundled && origin.fallback?.apt;
   if (!mayChooseVersion) return false;
 
@@ -156,8 +157,9 @@ export function shouldInstallContainerd(
 }
 
 /**
- * While a downgrade to the previous minor version is possible, kubelets keep that version or their current one: Kubernetes does
- * not support kubelets that are newer than a kube-apiserver.
+ * The kubelet version that a node should have: normally that of the cluster. `upgradedFrom` is set during an upgrade that can
+ * still be undone, and a kubelet must never be newer than a kube-apiserver. So a node then keeps its kubelet if that works with
+ * both versions, and otherwise gets the previous version.
  */
 export function chooseKubeletVersion(
   { version, upgradedFrom }: Pick<Cluster, 'version' | 'upgradedFrom'>,

@@ -5,6 +5,7 @@ import { prePullImages } from './images.ts';
 import { downloadAndInstallPackages } from './packages.ts';
 import { checkThatPodsCanStart } from './pod-starts.ts';
 import { takeEtcdSnapshot } from './snapshot.ts';
+
 /** Gets everything onto the machines that could be unavailable later. */
 export const PREPARE_PHASE = definePhase('prepare', [
   repairContainerRuntimes,

@@ -115,9 +115,9 @@ const stopsPods = ({ plan }: NodeToUpdate): boolean =>
   plan.staleState?.drains === true || listReplacedPods(plan).length > 0;
 
 /** Checks all nodes before the first one changes, and each again just before its own change. */
-function planChecks(input: TaskInput, isRenewal: (plan: NodePlan) => boolean): PlannedTask | undefined {
+function planChecks(input: TaskInput, isExemptRenewal: (plan: NodePlan) => boolean): PlannedTask | undefined {
   const { changing, controlPlane, force } = input;
-  const due = changing.filter((each) => stopsPods(each) && !isRenewal(each.plan) && !getsNewRuntime(each));
+  const due = changing.filter((each) => stopsPods(each) && !isExemptRenewal(each.plan) && !getsNewRuntime(each));
   if (!due.length) return undefined;
 
   const check = async (context: TaskContext, nodes: readonly NodeToUpdate[], outcome: string) => {
@@ -128,11 +128,12 @@ function planChecks(input: TaskInput, isRenewal: (plan: NodePlan) => boolean): P
   const isRolling = (controlPlane?.plan.mode ?? 'rolling') === 'rolling';
   // urgent work skips the check of all nodes in advance, so that one node cannot keep the others from their repair or renewal
   const hasUrgentWork = changing.some(
-    ({ node, plan }) => plan.recorded || isRenewal(plan) || controlPlane?.plan.unhealthy.has(node.name),
+    ({ node, plan }) => plan.recorded || isExemptRenewal(plan) || controlPlane?.plan.unhealthy.has(node.name),
   );
 
   return {
     run: async (context) => {
+      // also skipped with `--force`, if the cluster is down, and if repairs are planned. The check of each node below still runs
       if (force || !isRolling || context.change.repairs.planned.length || hasUrgentWork) return;
       await check(context, due, nothingChanged());
     },

@@ -9,4 +9,5 @@ const snapshotTask =
 
 export const takeEtcdSnapshot = snapshotTask(takeSnapshot);
 
+/** The variant for `apply --frozen`. */
 export const takeEtcdSnapshotInPipeline = snapshotTask(takeSnapshotInPipeline);

@@ -104,7 +104,8 @@ export function instanceTask(how: 'created' | 'recovered'): Task {
     const facts = await recordsOn(connections.controlPlane, surveyed);
     const recorded = instanceIn([...facts.values()]);
     const isNewCluster = recorded === undefined && controlPlane.plan.mode === 'first-boot';
-    // '' means a running cluster without an instance. If it is from user-data, it has uploaded nothing yet, and can still get one
+    // `recorded` is undefined if no node is set up yet, and '' for a running cluster without an instance. If such a cluster is
+    // from user-data, it has uploaded nothing yet, so it can still get one.
     const revisions = [...facts.values()].flatMap((each) => each.revisions);
     const isFromUserData = recorded === '' && revisions.every(({ by }) => by === BY_USER_DATA);
     const beginsUploads = isFromUserData && s3Of(config.cluster) !== undefined;
@@ -123,7 +124,7 @@ export function instanceTask(how: 'created' | 'recovered'): Task {
 
 export const recordInstance = instanceTask('created');
 
-/** A machine that replaces a node from user-data gets the instance through the API. */
+/** Stores the instance in the API, so that a machine that later replaces a node without SSH can get it from there. */
 export const storeInstanceInApi: Task = ({ config, connections }) => {
   if (!s3Of(config.cluster)) return undefined;
 

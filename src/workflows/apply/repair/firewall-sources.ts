@@ -61,7 +61,7 @@ export const rejectBlockedNodes: Task = async (input) => {
   const found = observed?.then((each) => findRejections('apply', { firewalls: each }));
   // an API that fails must not prevent its repair
   const rejections = (await found?.catch(ignoreProbeError)) ?? [];
-  // not `refused`, after which `nodes add` would keep the address in the cluster file
+  // the code is `cluster-file`, because after `refused`, `nodes add` would keep the blocked address in the cluster file
   if (rejections.length)
     throw new RuleError(
       rejections,
@@ -95,7 +95,8 @@ export const closeFirewalls: Task = async (input) => {
   const { cluster } = input.config;
   const all = await input.read.firewallSources();
   const closing = all.filter((each) => isChange(each.closing));
-  // some of their rules are only kept for Nodes, which this run may remove
+  // These firewalls have rules that are needed only for currently registered Nodes. This run may remove such a Node, so they are
+  // compared again when the task runs.
   const mayClose = all.filter(({ machine, report }) =>
     isChange(firewallChanges(cluster, machine.node, report, []).closing),
   );

@@ -46,8 +46,8 @@ export async function prepareFollowUpRepairRunner(input: TaskInput, context: Tas
 
   const { planned, results } = context.change.repairs;
   const names = input.machines.map(({ name }) => name);
-  // a repair that the plan has not shown is allowed only as a follow-up, or for the network of a node that registers again or
-  // already has a planned network repair
+  // Allowed are: follow-up repairs, which need no plan; repairs that the plan has shown; and any network repair on a node that
+  // registers again, or that already has a network repair in the plan.
   const isAllowed = (each: Repair) => {
     if (each.isFollowUp) return true;
     if (getRepairStage(each) !== 'network') return planned.some((other) => getRepairId(other) === getRepairId(each));

@@ -27,6 +27,7 @@ function needsRepairOrReport(problem: DiagnosedProblem, all: readonly DiagnosedP
   if (problem.cause === 'stray') return all.some(({ causedBy }) => causedBy === problem);
   if (CAUSES_SHOWN_IN_PLAN.includes(problem.cause)) return false;
 
+  // the action `plan` means that applying the cluster file fixes the problem, so it needs no separate repair
   const hasRepair = problem.action !== undefined && problem.action !== 'plan';
   return problem.severity === 'error' || problem.hasFailedRepair || hasRepair;
 }
@@ -35,7 +36,7 @@ function needsRepairOrReport(problem: DiagnosedProblem, all: readonly DiagnosedP
 export interface HealthReport {
   readonly problems: readonly DiagnosedProblem[];
   readonly nodes: readonly NodeState[];
-  /** See `ClusterState.listUnknown`. */
+  /** The reads that have failed, so that some checks could not run. See `ClusterState.listUnknown`. */
   readonly unknown: readonly string[];
 }
 
@@ -73,13 +74,13 @@ export function selectProblemsToReport(
   });
 }
 
-/** Also checks the pod network, and looks for causes. */
+/** Runs all health checks, including the slow ones: those of the pod network, and the search for causes. */
 export const runFullHealthCheck = (input: TaskInput): Promise<HealthReport> => readFreshHealthReport(input, 'thorough');
 
 const isHealthy = ({ problems, unknown }: HealthReport): boolean =>
   !selectProblemsToReport(problems).length && !unknown.length;
 
-/** A healthy cluster only gets the quick checks. */
+/** Runs the quick checks. If they find a problem, or cannot read something, the full check follows. */
 export async function runQuickHealthCheck(input: TaskInput): Promise<HealthReport> {
   const quick = await readFreshHealthReport(input, 'quick');
   return isHealthy(quick) ? quick : runFullHealthCheck(input);
@@ -160,7 +161,7 @@ export async function failIfControlPlaneDown(input: TaskInput, { signal, times }
   const isComplete = nodeClients.size === cluster.controlPlaneNodes.length;
   if (!nodeClients.size || !isComplete) return;
 
-  const source = async () => {
+  const checkControlPlane = async () => {
     const { etcd, readyApis } = await observer.cluster();
     if (readyApis.size) return checkResult([]);
 
@@ -168,7 +169,7 @@ export async function failIfControlPlaneDown(input: TaskInput, { signal, times }
     return checkResult([lacksQuorum ? 'etcd has no quorum' : 'no API server is ready']);
   };
 
-  const [down] = await waitFor(source, {
+  const [down] = await waitFor(checkControlPlane, {
     seconds: Math.min(scaled(API_RECOVERY_TIMEOUT_SECONDS), times.readySeconds),
     signal,
   });

@@ -32,9 +32,9 @@ import {
 } from './table.ts';
 
 /**
- * Carries out the repairs that `table.ts` has chosen. Each one is checked again before it starts, passes the gates if
- * the control plane may still need the process, and is verified afterwards. The node records a repair that has not
- * helped, so that later runs do not repeat it.
+ * Carries out the repairs that `table.ts` has chosen. Each one is checked again before it starts, and is verified afterwards. If
+ * the control plane may still need the process, the repair must first pass the "gates": the checks that the other nodes keep
+ * etcd's quorum and the API. The node records a repair that has not helped, so that later runs do not repeat it.
  */
 
 /** Seconds for a restarted process to become healthy. */
@@ -92,9 +92,9 @@ export function dropObsoleteRepairs(
   repairs: readonly Repair[],
   problems: readonly DiagnosedProblem[],
 ): readonly Repair[] {
-  const now = chooseRepairs(problems, [...new Set(repairs.map(({ node }) => node))]);
+  const stillDue = chooseRepairs(problems, [...new Set(repairs.map(({ node }) => node))]);
   return repairs.flatMap((planned) => {
-    const same = now.find((each) => getRepairId(each) === getRepairId(planned));
+    const same = stillDue.find((each) => getRepairId(each) === getRepairId(planned));
     if (same) return same;
 
     const other = problems.find(({ key, isTransient }) => key === planned.problem.key && !isTransient);
@@ -139,7 +139,8 @@ export async function runRepairs(
     },
   });
 
-  // without a quorum, no member becomes healthy before another one has started
+  // "Starts" run in parallel, and are verified together afterwards. They are stopped runtimes and, if etcd has no quorum,
+  // control-plane processes that are down: no member can become healthy before another one has started.
   const lacksQuorum = problems.some(({ code, severity }) => code === 'etcd-quorum' && severity === 'error');
   const isStart = (each: NodeRepair) =>
     each.repairs.every(isRuntimeStart) || (lacksQuorum && isControlPlane(each) && each.repairs.every(isProcessDown));
@@ -293,8 +294,8 @@ function buildSafetyCheckOptions(
   const hasStaleMount = (name: string | undefined) =>
     problems.some((each) => each.node === name && each.component === 'etcd' && each.repair?.isStuck);
   const failing = problems.filter(({ code, component }) => component === 'etcd' || code === 'unreachable');
-  // a stuck member skips the quorum check, unless another member has failed differently: then the quorum may depend on the
-  // connections that the stuck one still has
+  // A "stuck" etcd member has a stale mount, and its restart skips the quorum check. That applies only if all failing members
+  // are stuck. If one has failed differently, the quorum may depend on the connections that the stuck one still has.
   const isStuck = hasStaleMount(node) && failing.every((each) => each.node === undefined || hasStaleMount(each.node));
 
   return {

@@ -5,8 +5,11 @@ import type { NodePlan } from '../../../rollout/plan/types.ts';
 import { groupByKey } from '../../../util/text.ts';
 
 /**
- * Chooses the repairs for the problems that the health checks have found, and defines what each kind of repair
- * restarts. Everything here is pure; `run.ts` carries them out.
+ * Chooses the repairs for the problems that the health checks have found, and defines what each kind of repair restarts.
+ * Everything here is pure; `run.ts` carries them out.
+ *
+ * The `state` of a repair is that of its process: `stopped` (it has exited), `frozen` (it is paused), `silent` (it runs, but
+ * does not respond) or `working`.
  */
 
 /** What `apply` does on a node in addition to installing files. None of it deletes data. */
@@ -38,7 +41,10 @@ export const getSystemdUnit = ({ problem: { evidence } }: Repair): string =>
 
 const getFailingComponent = ({ problem }: Repair): string => problem.component ?? '';
 
-/** A new kubelet creates the mirror pod before it starts etcd, and an API server without etcd blocks that for minutes. */
+/**
+ * The pods that must also stop when the kubelet restarts to bring etcd back. A restarted kubelet creates etcd's mirror pod
+ * before it starts etcd. An API server without etcd would keep that request waiting for minutes.
+ */
 const listPodsBlockingKubeletRestart = (repair: Repair): readonly string[] =>
   getFailingComponent(repair) === 'etcd' ? ['kube-apiserver'] : [];
 
@@ -102,6 +108,7 @@ export function chooseRepairs(
     const { causedBy, component, repair } = problem;
     const node = nodes.find((name) => name === problem.node);
     if (node === undefined || !repair || !(causedBy ?? problem).isAttempted) return [];
+    // a consequence of another problem needs its own repair only if it would remain after its cause is fixed
     if (causedBy && !repair.outlastsCause) return [];
     // these components fail because the API is overloaded, and recover with it; restarting them would add load
     if (isOverloaded && repair.followsOverload && component !== 'etcd') return [];

@@ -90,7 +90,10 @@ function selectPendingRepairs(context: TaskContext, repairs: readonly Repair[]):
   return repairs.filter((each) => !results.has(getRepairId(each)) || refusals.has(getRepairId(each)));
 }
 
-/** The restarts that cannot wait until the nodes have changed. */
+/**
+ * The restarts that cannot wait until the nodes have changed. On a node that changes, these are the repairs that work without
+ * its new files. On another node, only the restart of a working process with a mere warning can wait.
+ */
 async function listUrgentRepairs(input: TaskInput): Promise<readonly NodeRepair[]> {
   const byNode = groupRepairsByNode(await listRepairsForStage(input, 'processes'));
   return byNode.filter(({ node, repairs }) => {
@@ -114,6 +117,7 @@ export const restartFailingProcesses: Task = async (input) => {
     },
     onNodes: (context) => ({
       afterActivation: async (name, permit) => {
+        // after a node has got its files: its repairs that are still pending, and those that may be needed again
         const open = selectPendingRepairs(context, all);
         const own = all.filter((each) => each.node === name && (each.outlastsCause || open.includes(each)));
         if (!done.has(name)) await repairDuringNodeUpdate(createRepairContext(input, context), name, own, permit);

@@ -18,11 +18,11 @@ export interface RollbackFacts {
   readonly postponed: readonly Step[];
   /** The nodes that have confirmed the change, and still have it. */
   readonly nodes: readonly ChangedNode[];
-  /** kube-proxy, flannel or CoreDNS still has the change. */
+  /** A built-in workload, such as kube-proxy or CoreDNS, still has the change. */
   readonly hasWorkloads: boolean;
   /** What has happened since the last test. `blocked`: a rollback was unsafe, or has failed. */
   readonly sinceTest: 'nothing' | 'rolled-back' | 'blocked';
-  /** A rollback of only a part has failed. */
+  /** Rolling back only some nodes or workloads has failed, so everything must be rolled back. */
   readonly mustWiden: boolean;
 }
 
@@ -61,7 +61,7 @@ const everything = ({ nodes, hasWorkloads }: RollbackFacts) => rollBack(nodes, h
 
 function failingNodes(facts: RollbackFacts): RollbackDecision {
   const nodes = listFailingNodes(facts);
-  // kube-proxy must not be newer than any API server
+  // if a control-plane node is rolled back, so are the workloads, because kube-proxy must not be newer than any API server
   return rollBack(nodes, facts.hasWorkloads && nodes.some(({ isWorker }) => !isWorker));
 }
 

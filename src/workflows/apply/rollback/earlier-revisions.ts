@@ -72,6 +72,11 @@ export async function earlierNode<T extends ManagedNode>(
   return { node: earlier, target: { revision, newest: newestRevision(facts) } };
 }
 
+/**
+ * Makes the rollback keep the certificates that were renewed since that revision. There are two exceptions, in which the
+ * revision's own certificates return: if the renewal is all that the rollback would undo, and if the installed certificates may
+ * lack their keys. Neither applies if an interrupted rollback to this revision is resumed.
+ */
 async function keepRenewedCertificates<T extends ManagedNode>(node: T, revision: number): Promise<T> {
   const surveyed = await surveyNode(node);
   const { changes, currentRevision, unfinished } = planNodeChanges(node, surveyed, Date.now());

@@ -15,8 +15,9 @@ import type { TaskInput } from '../input.ts';
 import { alwaysRun, type Task } from '../task.ts';
 
 /**
- * Nodes and workloads record what they have rolled back, so that `apply` does not repeat a failed change. The annotation
- * `rolled-back-change` describes the entire change. Once the user corrects any part of it, their records no longer block it.
+ * Nodes and workloads each record what they have rolled back, so that `apply` does not repeat a failed change. But the fix for a
+ * failure on one node may be an edit somewhere else. So the annotation `rolled-back-change` also has digests of all parts of
+ * that change. Once the user has edited any part, the single records no longer block `apply`.
  */
 
 /**
@@ -48,7 +49,8 @@ const describeMembers = ({ config }: TaskInput): string =>
 /**
  * Whether the settings differ from those of the last run that was rolled back; false if these are unknown. An added or removed
  * node is not a correction.
- * @param rolledBackAt the times in the records of the nodes. A later rollback belongs to a run that could not record its digest
+ * @param rolledBackAt the times in the records of the nodes. If one is later than the annotation, a later run has rolled
+ *   back without recording its digests, so the settings of that run are unknown
  */
 export async function isChangeCorrected(input: TaskInput, rolledBackAt: readonly string[]): Promise<boolean> {
   const api = input.config.cluster.controlPlaneNodes.length ? await input.read.anyApi() : undefined;
@@ -81,7 +83,8 @@ export const rememberRolledBackChange: Task = (input) => {
       if (!input.config.cluster.controlPlaneNodes.length) return;
 
       rollback.rememberWith(async () => {
-        // if a restart has stopped a node's pods, only different files on that node are a correction, so the overall record is removed
+        // If the change has stopped a node's pods, an edit elsewhere cannot fix that. So the annotation is removed, and only
+        // different files on that node count as a correction.
         const record = rollback.failures.some(isAboutStoppedPods) ? undefined : await describeChange(input, aheadMs);
         await annotate(input, 'rolled-back-change', record);
       });

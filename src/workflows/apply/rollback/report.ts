@@ -13,7 +13,14 @@ export const describeRegressions = (lines: readonly string[]): string =>
   ['the change has broken what worked before:', ...lines].join('\n  ');
 
 export interface RollbackEnd {
-  /** `kept`: the step that has failed could not be undone, and has reported why. `rejected`: the rollback would do harm. */
+  /**
+   * How the rollback has ended:
+   * - `nothing`: there was nothing that could be rolled back
+   * - `kept`: the step that has failed could not be undone, and has reported why
+   * - `rejected`: the rollback would do harm
+   * - `incomplete`: the rollback has failed
+   * - `tested`: the cluster was tested again after the rollback
+   */
   readonly last: 'nothing' | 'kept' | 'rejected' | 'incomplete' | 'tested';
   /** The checks that still fail after the rollback. */
   readonly remaining: readonly CheckOutcome[];

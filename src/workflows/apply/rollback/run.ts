@@ -78,7 +78,10 @@ async function rollBackIfBlamed(input: TaskInput, context: TaskContext, error: u
   throw new BootstrapError('failed', [...lines, ...result.lines].join('\n'), { hint, cause: error });
 }
 
-/** A change that is half applied keeps its record: the run that finishes it needs the baseline for the postponed steps. */
+/**
+ * Ends the tests of a failed run that needs no rollback. Their record in the API is kept only if the change is half applied and
+ * some test steps were postponed: the run that finishes the change needs the baseline for those steps.
+ */
 async function endWithoutRollback(test: ApplyTests, hasChanged: boolean): Promise<void> {
   const isHalfApplied = hasChanged || test.hasFailureFromInterruption();
   if (!test.postponed.length || !isHalfApplied) await test.abandon();

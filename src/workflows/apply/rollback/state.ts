@@ -1,3 +1,9 @@
+/**
+ * The state of a run that its automatic rollback needs. A "workload" (`own`) is a built-in one such as kube-proxy, and its
+ * "canaries" are the nodes that get its new pod first. A "step" is the update of one node or workload, which has its own test,
+ * and rolls itself back if that fails.
+ */
+
 import type { OwnWorkload } from '../../../health/checks/network/pods.ts';
 import { type ClusterObject, objectName } from '../../../render/cluster/object.ts';
 import type { CheckWithVerdict, Failures } from '../../smoke-test/await-verdict.ts';

@@ -68,6 +68,7 @@ async function rollBackNodes(
   beforeFirstNode: Task,
 ): Promise<RollbackSummary> {
   const { run, signal, runMore } = context;
+  // a node that has only got renewed certificates keeps them
   const due = nodes.filter(({ plan: { changes } }) => !isOnlyRenewal(changes, findRenewedPaths(changes, 'after')));
   const workerNodes = due.map(({ node }) => node).filter(({ node }) => node.role === 'worker');
   const { unreachable } = await readReachable(workerNodes, (node) => node.agent.facts(factsRequest(node)));

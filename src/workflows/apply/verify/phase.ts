@@ -1,5 +1,4 @@
 import { failIfPostponed } from '../fail-later.ts';
-
 import { verifyRestoredNetwork } from '../finish/restored-network.ts';
 import { awaitUpkeep } from '../finish/upkeep.ts';
 import { awaitPolicyEnforcement } from '../objects/network-policy/tasks.ts';
@@ -9,12 +8,13 @@ import { awaitClusterReadyForPods, awaitNetworkOfNewNodes } from './pod-network.
 import { deferRejectedWriteError } from './rejected-writes.ts';
 import { checkRemainingProblems, finishRepairsIfTestIsPending } from './result.ts';
 import { testAfterChange } from './tests.ts';
-/** Exit status 0 means that the change has arrived, and works. */
+
+/** The last phase of `apply`. It waits and tests, so that exit status 0 means that the change has arrived, and works. */
 export const VERIFY_PHASE: Phase = {
   name: 'verify',
   tasks: [
     finishRollouts,
-    // all changes are made now, and the checks would only wait for what has failed
+    // throws the errors of `failLater` here: all changes are made, and the next tasks would only wait for what has failed
     failIfPostponed,
     awaitClusterReadyForPods,
     awaitNetworkOfNewNodes,

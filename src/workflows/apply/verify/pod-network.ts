@@ -156,7 +156,8 @@ interface NewNodes {
 }
 
 /**
- * @param only ignores the problems of other nodes
+ * Waits until the checks of the pod network find no error.
+ * @param only limits the wait to the problems of these new nodes, and to lost packets between any nodes
  * @throws BootstrapError `failed` with each problem
  */
 async function pollPodNetwork(

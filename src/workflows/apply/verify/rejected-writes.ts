@@ -4,9 +4,9 @@ import type { TaskInput } from '../input.ts';
 import { alwaysRun, isApiTask, type PlannedTask, type Task } from '../task.ts';
 
 /**
- * The `onPlanError` of `apply`. A task cannot plan itself if the API rejects its dry run, for example because a webhook is down. Such a
- * task is replaced with one that fails only when it runs. The nodes are
- * repaired before that, which may bring back the webhook that blocks the writes.
+ * The `onPlanError` of `apply`. A task cannot plan itself if the API rejects its dry run, for example because a webhook is down.
+ * Such a task is replaced with one that fails only when it runs. The nodes are repaired before that, which may bring the webhook
+ * back.
  * @throws BootstrapError `failed` if there is nothing to repair, or if settings change too; `error` if it has another cause
  */
 export async function deferRejectedWriteError(input: TaskInput, task: Task, error: unknown): Promise<PlannedTask> {
@@ -19,6 +19,7 @@ export async function deferRejectedWriteError(input: TaskInput, task: Task, erro
 
   const message = `the API objects cannot be compared: ${rejection.message}`;
   const hasRepairs = input.changing.length > 0 || (await input.read.repairs()).length > 0;
+  // with `recorded`, a node only gets the files of its current revision back
   const changesSettings = input.changing.some(({ plan }) => !plan.recorded);
   if (!hasRepairs || changesSettings)
     throw new BootstrapError('failed', message, { hint: rejection.hint, cause: error });

@@ -39,6 +39,7 @@ function isRepairedByPlan(input: TaskInput, problem: DiagnosedProblem): boolean 
   return action !== undefined && (node === undefined || input.chosen.has(node));
 }
 
+/** The problems that the plan does not fix. Failing Cilium agents count as fixed if the plan replaces the agents. */
 async function listUnrepairedProblems(input: TaskInput): Promise<readonly DiagnosedProblem[]> {
   const unrepaired = (await input.read.problems()).filter((each) => !isRepairedByPlan(input, each));
   const others = unrepaired.filter((each) => (each.causedBy ?? each).cause !== 'cilium-agent');

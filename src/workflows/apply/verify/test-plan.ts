@@ -25,7 +25,10 @@ import type { PackageChange } from '../prepare/package-changes.ts';
 /** Workers that join with a token, and kubeadm, read the settings of the nodes from these objects. */
 export const SETTINGS_CONFIG_MAPS = ['ConfigMap kube-system/kubelet-config', 'ConfigMap kube-system/kubeadm-config'];
 
-/** Whether the node ran before, and gets new settings. With `plan.recorded`, the files of its current revision are only restored. */
+/**
+ * Whether a node that ran before gets new settings. `plan.recorded` means that its current revision already has the desired
+ * files, so the plan at most restores files that were edited on the node.
+ */
 export const hasSettingsChange = ({ plan }: NodeToUpdate): boolean =>
   !plan.recorded && (plan.currentRevision !== undefined || plan.changes.some(({ before }) => before));
 
@@ -209,9 +212,11 @@ export function listPostponedTestSteps(
 }
 
 /**
- * Identifies the files of a run, so that the next run knows whether it resumes that one, and may use its test results. An added node
- * changes it, and so does a renewal that restarts a pod. `isChangeCorrected` asks something else: whether the user has edited a part.
- * Running clusters store this digest. With another formula, their failed tests would no longer stop the change.
+ * Identifies the files that a run installs. The next run compares it to find out whether it resumes this run, and may use its
+ * test results. Any difference counts, even an added node. `isChangeCorrected` is stricter: it needs an edit of an existing
+ * part.
+ *
+ * Do not change the formula: running clusters store this digest, and their failed tests would no longer stop the same change.
  */
 export function digestForTestRecord({ config: { cluster, context }, rendered }: TaskInput): string {
   const files = rendered.fileSets.flatMap((each) => each.files.filter(({ path }) => !isOfPki(path)));

@@ -98,7 +98,8 @@ async function runBaselineTest(
   // etcd rejects writes while it is over its quota, so the smoke test cannot run
   if (problems.some(({ cause }) => cause === 'quota-exceeded')) return undefined;
 
-  // a new pod of the network on one node can break any other node
+  // The nodes that no interrupted run has touched. There are none if it has left a workload unfinished, because a new network
+  // pod on one node can break any other node.
   const hasNetworkChanged = (await input.read.workloads()).some(({ unfinished }) => unfinished);
   const unchanged = hasNetworkChanged ? [] : input.changing.filter(({ plan }) => !plan.unfinished);
 

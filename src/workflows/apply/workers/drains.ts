@@ -38,7 +38,8 @@ function listRootDirBlockers({ changing, controlPlane, force }: TaskInput): read
 export const drainForKubeletPolicyChange: Task = async (input) => {
   const { changing, connections, force = false, signal } = input;
   const drained = changing.filter(({ plan }) => plan.staleState?.drains).map(({ node }) => node.name);
-  // an interrupted run may have drained these nodes. Once a drain has freed the reserved CPUs, the next plan has none
+  // An interrupted run may have left these nodes cordoned. That includes nodes with `cpuStateAtRisk`: once a drain has freed the
+  // reserved CPUs, the next plan no longer contains a drain.
   const resumed = changing.filter(({ plan }) => plan.unfinished || plan.cpuStateAtRisk).map(({ node }) => node.name);
   if (!drained.length && !resumed.length) return undefined;
   if (!input.config.cluster.controlPlaneNodes.length) return undefined;

@@ -32,6 +32,7 @@ export const awaitPolicyEnforcement = defineApiTask(async (input) => {
   const run = async (context: ApiTaskContext) => {
     const api = await openApiWithObjectLock(input);
     const retry = () => retryFor(scaled(60), context.signal);
+    // the annotation makes the next run wait again if this one fails or is interrupted
     await annotateRecord(api, 'network-policy', 'pending', retry());
 
     const { failures } = await awaitKubeRouterPods(api, context, isServing);

@@ -23,8 +23,8 @@ import type { WorkloadPlan } from './plan.ts';
 import { readObjectsForRollback } from './roll-back.ts';
 
 /**
- * Before a built-in workload changes, chooses the node that tests its first new pod (the canary), and reads what a
- * rollback would restore.
+ * Before a built-in workload (`own`, such as kube-proxy) changes, chooses the node that tests its first new pod, the canary, and
+ * reads what a rollback would restore. The "test nodes" are those on which the smoke test of this run takes place.
  */
 
 /** Seconds for the pod on a tested node to become ready again, after its kubelet has restarted. */
@@ -103,9 +103,11 @@ export async function chooseCanaryAndRollbackTarget(
 
   const { paused, updateStrategy } = rollout.live.spec ?? {};
   const isManual = paused || updateStrategy?.type === 'OnDelete';
-  // an earlier run also sets `OnDelete` while its change is untested. Keep its rollback target, even if the change differs now
+  // `unfinished` is the record of an interrupted run, whose rollback target must be kept. That applies if the change is the
+  // same, and also if the workload is still paused: that run sets `OnDelete` until its change is tested.
   const resumed = unfinished?.digest === digest || isManual ? unfinished : undefined;
   const state = rolloutOf(own.kind, rollout.live);
+  // the user has paused the workload, and replaces its pods manually
   if (isManual && !resumed && !chart && state.kind !== 'good') {
     run.warn(`${own.workload} keeps its pods, because it ${state.pending[0]}`);
     return undefined;

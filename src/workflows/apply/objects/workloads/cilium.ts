@@ -107,7 +107,10 @@ export function listNodesWithFailedAgent(rollout: Rollout): readonly string[] {
 /** How many of the newest revisions can be a rollback target: Helm keeps ten, and the upgrade and its rollback add two. */
 const LASTING_REVISIONS = 8;
 
-/** The revision that most of these agents have read, unless a rollback to it would delete objects of the installed one. */
+/**
+ * The Helm revision that was installed when the median agent read its configuration. Undefined if Helm no longer has it, or if a
+ * rollback to it would delete objects of the installed revision.
+ */
 async function findRevisionOfAgents(api: ApiClient, { base, revisions }: ReleaseState, agents: readonly Pod[]) {
   const median = agents.map(configuredAt).sort()[Math.floor((agents.length - 1) / 2)] ?? '';
   const stored = revisions.slice(0, LASTING_REVISIONS).find((each) => wasInstalled([each]) && each.createdAt <= median);
@@ -120,8 +123,11 @@ async function findRevisionOfAgents(api: ApiClient, { base, revisions }: Release
 }
 
 /**
- * The Helm revision to roll back to. Unless most agents have read the installed one, its values are untested, so this returns the
- * revision that the agents run. It returns nothing if such values have already broken an agent.
+ * The Helm revision to roll back to, as a list with at most one item. An agent reads its configuration only at startup, so the
+ * installed revision may never have run.
+ * - If most agents have read the installed revision, it is the target.
+ * - Otherwise the target is the older revision that the agents run, if one can be used.
+ * - There is no target if the release is not deployed, or if most agents are outdated and one agent already fails.
  */
 export async function readRevisionForRollback(
   api: ApiClient,

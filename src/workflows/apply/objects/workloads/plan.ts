@@ -17,6 +17,7 @@ import type { ApiTaskInput } from '../../input.ts';
 
 /** A change of kube-proxy, flannel, Cilium or CoreDNS that replaces their pods. */
 export interface WorkloadPlan {
+  /** The built-in workload that changes. */
   readonly own: OwnWorkload;
   /** The desired ConfigMap, and the DaemonSet or Deployment. */
   readonly objects: readonly ClusterObject[];
@@ -28,6 +29,7 @@ export interface WorkloadPlan {
   readonly needsRestart: boolean;
   /** Old and new pods may be unable to connect to each other, as with two VXLAN ports. */
   readonly splitsNetwork: boolean;
+  /** An earlier run has rolled back this same change. */
   readonly wasRolledBack: boolean;
   /** What an earlier run has begun, and not finished. */
   readonly unfinished: UnfinishedRollout | undefined;
@@ -104,7 +106,10 @@ export async function planWorkloads(input: ApiTaskInput): Promise<readonly Workl
   return cilium ? [...planned, cilium] : planned;
 }
 
-/** The changes of a DaemonSet that replace its pods. One that moves into a release may get any change. */
+/**
+ * The changed fields of a DaemonSet that replace its pods. The plan shows `moves into …` if a Helm release takes the DaemonSet
+ * over, which can change any field.
+ */
 const REPLACES_PODS = /^(spec\.template|spec\.updateStrategy\.type|moves into)/;
 
 /** Undefined if no agent restarts. */
@@ -127,7 +132,8 @@ async function planCilium(input: ApiTaskInput): Promise<WorkloadPlan | undefined
   const change = plan?.changes.find(({ kind, object }) => kind === 'change' && object === objectName(CILIUM));
   if (!unfinished && !change?.fields.some((field) => REPLACES_PODS.test(field))) return undefined;
 
-  // the release records its own rollbacks. A change that disconnects old and new agents fails its test
+  // None of these is tracked for Cilium. Its rollbacks are recorded with the Helm release, and a change that disconnects old and
+  // new agents simply fails its test.
   const traits = { wasRolledBack: false, needsRestart: false, splitsNetwork: false };
   return { own: CILIUM, objects: [], chart, digest: chart.sourceDigest.slice(0, 16), unfinished, ...traits };
 }

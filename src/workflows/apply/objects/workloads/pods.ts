@@ -125,7 +125,10 @@ async function pollRolloutUntilVerdict(
   return check?.state === 'passed' ? undefined : check;
 }
 
-/** Cordons and full nodes are not the fault of the new template. They do not stop the pods of a DaemonSet. */
+/**
+ * Matches a pod that is not scheduled because nodes are cordoned or full, which is not the fault of the new template. This can
+ * only happen to the pods of a Deployment.
+ */
 const UNSCHEDULABLE_PATTERN = /^not scheduled: .*(were unschedulable|Too many pods|Insufficient)/;
 
 async function testNewPod({ api, own, run: { signal } }: PodRolloutInput, pod: Pod): Promise<TestOutcome> {
@@ -138,8 +141,8 @@ async function testNewPod({ api, own, run: { signal } }: PodRolloutInput, pod: P
 }
 
 /**
- * Like `testNewPod`, but fails without a grace period from the second restart on; one crash may be an accident. Pods after the
- * canary keep the grace period, because a reboot of their node also restarts them.
+ * Like `testNewPod`, but a pod that has restarted more than once fails at once, without a grace period. One crash may be an
+ * accident. Later pods keep the grace period, because a reboot of their node also restarts them.
  */
 async function testCanaryPod(input: PodRolloutInput, pod: Pod): Promise<TestOutcome> {
   const outcome = await testNewPod(input, pod);

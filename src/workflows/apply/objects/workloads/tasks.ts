@@ -62,7 +62,7 @@ export const saveWorkloadsForRollback = defineApiTask(async (input) => {
       };
       if (record || each.unfinished) await writeRolloutAnnotation(api, own, record);
       if (change) context.change.rollback.saveWorkload(change);
-      // Helm may not run again, which would end the pause
+      // An interrupted run has left Cilium's DaemonSet paused. Helm would end the pause, but it may not run again.
       else if (each.chart && each.unfinished) await resumeRollout(api, each, context.signal);
     }
   };
@@ -188,8 +188,10 @@ async function testWorkersAndRelease(
   await resumeRollout(await openApiWithObjectLock(input), workload, signal);
 }
 
+/** Tests the first canary. A DaemonSet stays paused until `testNetworkPodsOnWorkers`, unless its change splits the network. */
 async function testFirstPod(input: ApiTaskInput, context: ApiTaskContext, workload: WorkloadChange): Promise<void> {
   const { failingNode, canary, previous } = workload;
+  // without a rollback target, the new pod is first tried on a node where the workload already fails, and nothing can break
   if (failingNode && !previous.length) await testCanaryOrRollBack(input, context, workload, failingNode);
 
   const pending = await testCanaryOrRollBack(input, context, workload, canary);

@@ -48,8 +48,12 @@ async function awaitSuccessors({ api, seconds, signal }: AddonsRun, deleted: rea
 }
 
 /**
- * Restarts the agents that have read an untested configuration of this rollout, and that their DaemonSet would keep. A reboot gives
- * that configuration to an old pod, whose template may return. Agents that work restart one at a time.
+ * Restarts the agents that have read their configuration since this rollout began, and that their DaemonSet would not replace.
+ *
+ * For example, a node reboots during the rollout, and its old pod reads the new ConfigMap. After a rollback, that pod matches
+ * the template again, so it would keep running with the untested settings.
+ *
+ * Failing agents restart together, and working ones one at a time.
  * @throws BootstrapError `failed`
  */
 export async function replaceUntestedAgents(run: AddonsRun, chart: LoadedChart): Promise<void> {
