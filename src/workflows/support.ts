@@ -98,7 +98,7 @@ export function specWithoutSecrets(cluster: Cluster): { readonly spec: Json; rea
     secrets.push(String(value));
     return HIDDEN;
   };
-  // only collects the secrets
+  // this first pass only fills `secrets` with the real values, which `withHiddenSecrets` has already replaced in the second
   hide(toJson(cluster.spec), false);
   return { spec: hide(toJson(withHiddenSecrets(cluster.spec, cluster)), false), secrets };
 }
@@ -137,6 +137,7 @@ export function redactor(secrets: readonly string[]): (text: string) => string {
       (left, each) => left.replaceAll(each, HIDDEN),
       hideSecrets(text),
     );
+    // then search the text itself for values that look secret, and hide those too
     const possible = [...settingsIn(hidden)].filter(
       (each) => each.kind === 'setting' && isHidden(each) && each.value.length >= 6,
     );

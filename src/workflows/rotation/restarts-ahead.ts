@@ -52,7 +52,8 @@ export async function decideOnRestarts(run: RotationRun, journal: Journal, ask: 
   }
   if (acceptLosses) return run;
 
-  // with a longer --tokens-last, the kubelets replace the tokens during the pause before `distrust`
+  // only with `--tokens-last 0`: otherwise the rotation pauses before `distrust`, and the kubelets replace the tokens in
+  // that time
   if (journal.subjects.includes('service-account') && !pauseBefore && !tokensLastMs)
     return decideOnOldTokens(run, journal, ask);
   return run;

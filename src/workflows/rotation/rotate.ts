@@ -2,6 +2,9 @@
  * The main loop of a rotation over SSH. A CA or key is replaced in phases, so that no connection breaks: trust the new
  * one, use it, and stop trusting the old one. phases.ts has the steps of each phase, and the journal in `pki/` records
  * the progress.
+ *
+ * Each phase is first placed (its files are installed on the control-plane nodes), then proven (verified), and then
+ * installed on the workers. A rotation is "only prepared" while its new keys exist, but no node has them.
  */
 
 import { type RenderedDirectory, renderIfPossible } from '../../directory/cluster-directory.ts';
@@ -93,7 +96,10 @@ export async function rotate(run: RotationRun, from: Journal): Promise<Outcome> 
   return { journal, pause: undefined };
 }
 
-/** If the checks after the installation of a phase fail, its history entry gets their error. */
+/**
+ * Completes the current phase, and enters the next one. If that fails after the files were installed, the history entry of
+ * that installation gets the error.
+ */
 async function completeAndEnterNext(context: RotationContext): Promise<Outcome> {
   try {
     return await enterNextPhase({ ...context, journal: await completePhase(context) });

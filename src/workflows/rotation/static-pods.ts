@@ -103,7 +103,7 @@ async function updatePod(
   // not restarted while the same pod is unready on another node: if restarts break it, each run would stop it on one
   // more node
   const failing = unready.find(({ name }) => name === pod.name);
-  if (failing) return failsElsewhere(finding, failing);
+  if (failing) return unreadyElsewhereFinding(finding, failing);
 
   const blocker = await findBlocker(node, pod, finding);
   if (blocker) return blocker;
@@ -112,7 +112,7 @@ async function updatePod(
   return undefined;
 }
 
-const failsElsewhere = (finding: RotationDiagnostic, other: MountingPod): RotationDiagnostic => ({
+const unreadyElsewhereFinding = (finding: RotationDiagnostic, other: MountingPod): RotationDiagnostic => ({
   ...finding,
   message: `was not restarted, because the same pod is not ready on ${other.node}`,
   hint: `${suggest('bootstrap pods list')} shows its problem`,

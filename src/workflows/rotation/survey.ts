@@ -219,8 +219,11 @@ function workerBehindFinding(node: string): RotationDiagnostic {
   return kubeletFinding(node, 'is unreachable over SSH, and was not updated yet', hint);
 }
 
-/** User-data of earlier releases sets no labels, so these Nodes appear to have joined with kubeadm. */
-const replaceMachine = (node: string): string =>
+/**
+ * The end of a hint, for a Node that has not joined with kubeadm after all. User-data of earlier releases sets no labels,
+ * so its Nodes cannot be told from those.
+ */
+const replacementAdvice = (node: string): string =>
   `. If it has booted from user-data of an earlier release instead, give new machines the output of ${suggest('bootstrap user-data --workers POOL')}, and run ${suggest(`bootstrap nodes replace ${node} --group POOL --with PROGRAM`)}`;
 
 /** Commands that add both CAs on a node that has joined with kubeadm: for client authentication, and in the kubelet's kubeconfig. */
@@ -231,7 +234,7 @@ function addBothCasCommand(node: string): string {
     'systemctl restart kubelet',
   ].join(' && ');
   // the CAs are not taken from kube-root-ca.crt, which can also contain a root that the kubelet must not trust
-  return `\`kubectl get configmap ${AUTHENTICATION} -n kube-system -o jsonpath='{.data.client-ca-file}' | ssh root@${node} '${installOnNode}'\`${replaceMachine(node)}`;
+  return `\`kubectl get configmap ${AUTHENTICATION} -n kube-system -o jsonpath='{.data.client-ca-file}' | ssh root@${node} '${installOnNode}'\`${replacementAdvice(node)}`;
 }
 
 /** Nodes whose kubelet has, or may have, a client certificate of the old CA. */
@@ -249,7 +252,7 @@ function kubeletCertificateFindings(
     if (issuer === 'new') return [];
 
     const leave = `\`kubectl drain ${node} --ignore-daemonsets\`, \`kubeadm reset\` on the node, \`kubectl delete node ${node}\``;
-    const hint = `let it join again: ${leave}, then on the node the output of ${suggest('bootstrap token create')}${replaceMachine(node)}`;
+    const hint = `let it join again: ${leave}, then on the node the output of ${suggest('bootstrap token create')}${replacementAdvice(node)}`;
     return kubeletFinding(node, describeOldCertificate(kubelet, issuer, requested), hint);
   });
 }

@@ -23,7 +23,7 @@ import { type ApiReader, listForRotation, type RotationDiagnostic } from './find
 interface TrustPlace extends Omit<RotationDiagnostic, 'message'> {
   /** Trusted certificates as PEM, by the name of the field. */
   readonly bundles: Readonly<Record<string, string | undefined>>;
-  /** Follows `trusts only the old CA`. It gets the names of the fields that lack the new one. */
+  /** The text that follows `trusts only the old CA` in the message. It gets the names of the fields that lack the new CA. */
   readonly detail: (fields: string) => string;
 }
 

@@ -25,6 +25,7 @@ export interface VerdictOptions {
   readonly run: Pick<Run, 'signal' | 'onEvent'>;
   /** Seconds for which a check may fail, unless it has its own limit. */
   readonly limitFor: (check: CheckOutcome) => number;
+  /** The facts about a check that `judgeCheck` needs, such as whether it worked before the change. */
   readonly describe: (check: CheckOutcome) => Omit<CheckFacts, 'state' | 'hasLasted'>;
   /** The nodes that have failed independently of the change. Slow, so only called before a failed connection causes a rollback. */
   readonly readFailedPeers?: () => Promise<ReadonlySet<string>>;

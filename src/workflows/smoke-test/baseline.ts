@@ -1,4 +1,10 @@
-/** Finds out what works before a change, and keeps that in the API until the change has passed its tests. */
+/**
+ * Finds out what works before a change (the "baseline"), and keeps that in the API until the change has passed its tests.
+ *
+ * This "test record" lists the keys of the checks that have `passed`, the problems that already existed (`broken`), the
+ * canaries (`nodes`), and the `failures` that earlier runs have left. earlier-runs.ts decides what a stored record means
+ * for this run.
+ */
 
 import type { ApiClient } from '../../clients/api-client.ts';
 import { retryFor, retryingApi } from '../../clients/api-retry.ts';
@@ -58,6 +64,7 @@ export interface BaselineRequest extends ClusterUnderTest, RunStartFacts {
   readonly candidates: readonly (readonly string[])[];
   /** All nodes on which the run restarts something. */
   readonly changing: readonly string[];
+  /** The steps that cannot pass until the whole change is applied, and so are only judged at the end. */
   readonly postponed: readonly Step[];
   /** The user's timeout for a node. */
   readonly readySeconds: number;
@@ -80,7 +87,7 @@ function shouldRetryCheck({ step, waitsFor = step, state, isUnread }: CheckOutco
   return state === 'delayed' || isUnread === true || awaitsNewObject;
 }
 
-/** The node is full, under pressure, not ready, or too slow. */
+/** Whether the test pod has not started because of its node, which may be full, under pressure, not ready, or too slow. */
 const isPodStartFailure = ({ step, state, node }: CheckOutcome): boolean =>
   step === 'start' && state !== 'passed' && node !== undefined;
 
@@ -184,6 +191,7 @@ export async function measureBaseline(run: Run, request: BaselineRequest): Promi
   };
 
   const progress = createTestProgress();
+  // `firstSights` has what the first test on each node has observed, such as its capacity. Later tests compare with that
   const nodeBaselines = new Map(Object.entries(allEarlier.firstSights ?? {}));
   const existingToken: ExistingToken = {};
   const tester = { inputs, baseline: { nodeBaselines, existingToken }, progress };

@@ -35,7 +35,7 @@ export interface ChangeTests {
   readonly listCanaries: () => readonly string[];
   /** What worked before the change. */
   readonly readBaseline: () => TestRecord;
-  /** Blames the failures of this node on the change, although an earlier run has changed it. */
+  /** Counts a node that an earlier run has changed as changed by this one, so that its failures are blamed on the change. */
   readonly markNodeChanged: (change: NodeChange) => void;
   /**
    * Tests a node that has passed its health checks. From now on, its failures are blamed on the change.

@@ -73,6 +73,7 @@ async function testCanary(
 
 /** Before the next node changes: whether the kubelets and pods of the canaries and the latest nodes still work. */
 export async function testEarlierNodes(test: TestSession, next: string): Promise<Failures> {
+  // `settling` has the nodes that have just passed, each with the time until which it is checked again
   const { changed, settling } = test.progress;
   const nodes = [...new Set([...test.baseline.record.nodes, ...settling.keys()])].filter(
     (name) => name !== next && isInChangeScope(changed, name),
@@ -208,5 +209,6 @@ export async function retestAfterRollback(test: TestSession, failures: Failures)
 
   const remaining = await runAllTests(test, buildRetestOptions(test, keys), listNodesOfSteps(keys), keys);
   if (!remaining.some(({ key }) => key === FAILED_READS_CHECK_KEY)) return remaining;
+  // reads still fail, so it is unknown whether the problems of the components are gone: they are reported as remaining
   return [...remaining, ...ofComponents.map((check) => ({ ...check, ...delayedOutcome(check.text) }))];
 }

@@ -31,7 +31,10 @@ const findFailedComponents = (
 ): readonly CheckOutcome[] =>
   findNewFailures(problems, new Set(baseline.record.broken), progress.changed).map(convertProblemToCheck);
 
-/** Takes a new state for each poll. A read that fails is repeated, so that it does not pass for a healthy result. */
+/**
+ * Repeats `read` until its checks have a verdict, each time with a new view of the cluster. A read that fails becomes a
+ * check of its own, so that it is repeated, and does not pass for a healthy result.
+ */
 function awaitComponentChecks(
   test: TestSession,
   verdictOptions: VerdictOptions,

@@ -1,4 +1,10 @@
-/** Decides what the test record of a failed or interrupted run means for this run. Everything here is pure. */
+/**
+ * Decides what the test record of a failed or interrupted run means for this run. Everything here is pure.
+ *
+ * A record has the digest of its `change`, the canaries (`nodes`), the keys of the steps that `passed` before the change,
+ * the keys of the problems that already existed (`broken`), and the `failures` that runs have left. `firstSights` has what
+ * the first test on each node has observed.
+ */
 
 import type { DiagnosedProblem } from '../../health/causes/diagnose.ts';
 import type { RecordedFailure, TestRecord } from '../../health/checks/smoke-test-record.ts';
@@ -96,12 +102,13 @@ export function mergeBaselineWithEarlierRun(
   const isUntouched = (key: string) => isResumed && isCheckKeyForAnyNode(key, untouched);
   const passedEarlier = earlier.passed.filter((key) => !isUntouched(key));
 
-  // a run was killed before it could notice these failures
+  // what worked for the earlier run, and fails now: that run was killed before it could notice these failures
   const unnoticed = checks
     .filter(({ state, isUnread }) => state === 'failed' || isUnread)
     .filter(({ key, step }) => (step ? passedEarlier.includes(key) : !isUntouched(key)));
 
   const passed = checks.filter(({ state }) => state === 'passed').map(({ key }) => key);
+  // a recorded failure that was not tested again stays if its problem still exists, or if failed reads may hide it
   const stillFails = ({ key }: RecordedFailure) => {
     const wasRepeated = checks.some((check) => check.key === key);
     if (wasRepeated) return !passed.includes(key);

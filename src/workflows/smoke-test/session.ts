@@ -70,7 +70,7 @@ export interface TestProgress {
   readonly undeleted: Set<string>;
   /** The UIDs of their pods. */
   readonly testPods: Set<string>;
-  /** The record in the API is what the next run must find. */
+  /** Set once the record in the API is final for this run, so that nothing overwrites it. */
   hasEnded: boolean;
 }
 

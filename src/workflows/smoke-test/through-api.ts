@@ -38,7 +38,7 @@ export async function testNodeThroughApi(
 
   const checkSteps = async (): Promise<CheckResult> => {
     const program = input?.program ?? (await chooseTestImage(api, cluster));
-    // the pods of CoreDNS may be moving, after a drain
+    // `pause` was chosen because no CoreDNS pod is ready. They may be moving after a drain, so the test waits for one
     const isDnsAwaited = program.kind === 'pause' && !cluster.dns.disabled;
     const readinessQuery = program.kind === 'coredns' ? query : undefined;
     const common = { api, otherApis: [], signal: options.signal, apiServer: undefined, onCreate: () => {} };
@@ -93,6 +93,7 @@ async function findStepOfUnreadyPod(input: TestInput, pod: Pod, node: string): P
   const isProbed = input.readinessQuery && container?.state?.running;
   if (!isProbed) return { step: 'start', ...(await testPodStart(input, pod)) };
 
+  // the startup probe passes once the pod has reached the API, and the readiness probe once DNS has responded
   const step = container.started ? 'dns-service' : 'api-service';
   const excuse = await podTraffic(input.api, input.signal).from(node, uidOf(pod));
   const explanation = excuse ? `; ${excuse.message}` : '';

@@ -51,7 +51,8 @@ export async function listUpdateRecords(api: ApiClient): Promise<UpdateRecords> 
 }
 
 /**
- * Earlier releases kept the baseline of an unfinished update in the test record, which does not show which nodes it had reached.
+ * Moves the baseline of an unfinished update to the Nodes. Earlier releases kept it in the cluster-wide test record, which
+ * does not show which nodes the update had reached.
  * @param untouched the Nodes that still need their update and are not cordoned. All others get a record
  */
 export async function migrateUpdateBaseline(api: ApiClient, untouched: readonly string[]): Promise<void> {

@@ -65,7 +65,10 @@ export function buildVerdictOptions({ inputs, baseline, progress }: TestSession,
   return { run, limitFor, describe, readFailedPeers };
 }
 
-/** For a substitute that already has the change, and so has no baseline. Only checks known to have worked before can fail. */
+/**
+ * The options for a node that replaces a canary (the node with the test pod), but already has the change, and so has no
+ * baseline. Only checks that are known to have worked before can fail.
+ */
 export function withoutOwnBaseline({ inputs }: TestSession, options: VerdictOptions): VerdictOptions {
   const describe: VerdictOptions['describe'] = (check) => {
     const facts = options.describe(check);

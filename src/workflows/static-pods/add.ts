@@ -61,13 +61,16 @@ export function addPods(input: ChangeInput, manifest: Manifest, options: AddOpti
     undo: `bootstrap pods remove ${shellQuoted(hasSeveral ? placed.source : names.join())}${nodeOptions(requested)}`,
   };
   const subject = `${names.join(', ')} ${hasSeveral ? 'are' : 'is'}`;
-  const explained = (entry: number) => (error: unknown) => addDiagnostics(error, manifest, current, entry);
+  // rewrites an error that the changed cluster file causes
+  const explained = (entry: number) => (error: unknown) => rewriteDiagnostics(error, manifest, current, entry);
 
+  // if an entry already has this manifest, it is left unchanged, or extended to the requested nodes
   const existingEntry = entries.find((each) => each.file === placed.path && each.rename === rename && each.via === via);
   if (existingEntry && coversNodes(existingEntry, requested))
     return { ...common, text: current.text, summary: `${subject} there already (${placeOf(existingEntry)})` };
   if (existingEntry) {
     const { written = [], index } = existingEntry;
+    // undefined removes the field `nodes`, so that the entry applies to all nodes
     const nodes = requested && [...written, ...requested.filter((node) => !written.includes(node))];
     return {
       ...common,
@@ -191,7 +194,7 @@ function notAddedError({ shown, text }: Manifest, diagnostics: readonly Diagnost
  * Rewrites errors about the changed cluster file. That file is not saved, so they refer to "the new entry" instead of its lines.
  * @param entry index of the entry that is added or changed
  */
-function addDiagnostics(error: unknown, manifest: Manifest, current: CurrentFile, entry: number): unknown {
+function rewriteDiagnostics(error: unknown, manifest: Manifest, current: CurrentFile, entry: number): unknown {
   if (!(error instanceof BootstrapError) || !error.diagnostics.length) return error;
 
   const diagnostics = error.diagnostics

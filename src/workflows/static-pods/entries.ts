@@ -27,11 +27,13 @@ export interface Entry {
   /** The new name for its pod. */
   readonly rename: string | undefined;
   readonly via: 'file' | 'http';
-  /** Nodes that the entry applies to, in the order of the cluster file. `written`: the field in the cluster file, if it is set. */
+  /** Nodes that the entry applies to, in the order of the cluster file. */
   readonly nodes: readonly string[];
+  /** The field `nodes` as it is written; undefined if it is not set, which means all nodes. */
   readonly written: readonly string[] | undefined;
-  /** Nodes on which the pod is stopped. `writtenStopped`: the field in the cluster file. */
+  /** Nodes on which the pod is stopped. */
   readonly stopped: readonly string[];
+  /** The field `stopped` as it is written: a list of nodes, or a boolean for all of them. */
   readonly writtenStopped: boolean | readonly string[] | undefined;
   readonly pods: readonly string[];
   /** A template can have different pods on each node. Nodes without any are left out. */
@@ -104,7 +106,7 @@ export function findEntries(
 ): { readonly podName: string; readonly entries: readonly FoundEntry[]; readonly pods: readonly string[] } {
   const bySource = entries.filter(({ source }) => source === name);
   const isSource = bySource.length > 0;
-  const podName = isSource ? name : ownPod(cluster, entries, name);
+  const podName = isSource ? name : resolveUserPod(cluster, entries, name);
   const matchingEntries = isSource ? bySource : entries.filter(({ pods }) => pods.includes(podName));
   const nodesWithPod = ({ podsByNode }: Entry) =>
     [...podsByNode].filter(([, pods]) => isSource || pods.includes(podName)).map(([node]) => node);
@@ -140,7 +142,7 @@ function rejectPodOfProfile(cluster: Cluster, name: string): void {
 }
 
 /** Resolves a name to a pod of these entries. Pods of the control plane and of profiles are rejected. */
-function ownPod(cluster: Cluster, entries: readonly Entry[], name: string): string {
+function resolveUserPod(cluster: Cluster, entries: readonly Entry[], name: string): string {
   const pods = entries.flatMap((entry) => entry.pods);
   const podName = name.replace(/^kube-system\//, '');
   if (!pods.includes(podName) && COMPONENTS.some((component) => component === podName))

@@ -75,7 +75,8 @@ export async function findDriftedObjects(
   const changed = diffs
     .filter(({ changes = [] }) => changes.some(({ kind }) => kind === 'change'))
     .map(({ object }) => object);
-  // kubeadm's fields in an adopted cluster are not edits
+  // `kept` lists the fields that another client (`manager`) has set, and that `apply` leaves. kubeadm's fields in an
+  // adopted cluster are not edits
   const edited = diffs
     .filter(({ kept = [] }) => kept.some(({ isProtected, manager }) => !isProtected && manager !== 'kubeadm'))
     .map(({ object }) => object);

@@ -1,4 +1,9 @@
-/** Reads everything that `status` reports, over SSH or through the API only. `health/checks/status/status-of.ts` judges the result. */
+/**
+ * Reads everything that `status` reports, over SSH or through the API only. `health/checks/status/status-of.ts` judges the result.
+ *
+ * The cluster directory is "outdated" if the cluster has newer keys or nodes, which another copy of the directory has
+ * installed. "Unlisted" Nodes are those that the cluster file does not list, such as the workers of a pool.
+ */
 
 import { join } from 'node:path';
 import type { ReadingApi } from '../../clients/api-client.ts';
@@ -132,7 +137,7 @@ export async function observeCluster(
   };
 }
 
-/** Reuses the Nodes that the checks of the pod network have listed. */
+/** Checks the unlisted Nodes and their pools. It reuses the Nodes that the checks of the pod network have read. */
 async function observeUnlisted(
   source: RenderedCluster,
   chosen: ReadonlySet<string>,
@@ -172,7 +177,7 @@ async function readNetworkNotes(api: ReadingApi, cluster: Cluster, signal: Abort
   return [...ofPolicies, ...((await readAgentNotes(api, cluster, signal).catch(ignoreProbeError)) ?? [])];
 }
 
-/** Undefined unless SSH has failed and no machine is connected. */
+/** The commands to suggest instead if SSH has failed and no machine is connected; otherwise undefined. */
 function commandsWithoutSsh(
   { dir, show }: Workspace,
   cluster: Cluster,
@@ -223,6 +228,7 @@ function aboutCluster({ dir }: Workspace, cluster: Cluster, upgradedOnNodes: str
       phase: currentRecord(journal).phase,
       since: journal.records[0]?.begun ?? '',
     },
+    // in milliseconds
     certValidity: cluster.pki.certValidityHours * 3.6e6,
     endpoint: getConfiguredEndpoint(cluster),
     members: cluster.controlPlaneNodes.map(({ name }) => name),
@@ -326,6 +332,7 @@ async function observeEtcdThroughApi(
   return { kind: 'pods', ready: states.filter(isUp).map(({ node }) => node), why: answer };
 }
 
+/** By node: its earlier revisions that still trust a CA or key that has been removed since. */
 function removedTrustOn(nodes: readonly NodeState[], { trust }: DirectoryTrust) {
   return new Map(
     nodes.filter(isReached).flatMap(({ node, contact, contents }) => {

@@ -201,6 +201,7 @@ async function findCauses(
   return { data: etcdData, drifted, balancerError, ...quorumData };
 }
 
+/** Names the reachable nodes that have a revision, but whose report about the machine (`machine`) is empty. */
 function describeUnreadMachines(nodes: readonly NodeState[]): readonly string[] {
   const unread = nodes
     .filter((each) => isReached(each) && each.contact.facts.current !== undefined && !each.machine.size)
@@ -287,6 +288,7 @@ async function readLoadBalancerError(
   cluster: Cluster,
   { controlPlane: [node] }: Connections,
 ): Promise<string | undefined> {
+  // the static pod that holds the virtual IP, such as kube-vip
   const holder = holderOf(cluster);
   if (!holder || !node) return undefined;
   return lastMessage(await node.agent.logs(holder, 20, 'fatal').catch(() => ''));

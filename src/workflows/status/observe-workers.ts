@@ -18,14 +18,17 @@ import { oneLine } from '../../util/text.ts';
 
 interface WorkerAccess {
   readonly api: ReadingApi;
-  /** A reader may read only the Nodes. */
+  /** The user has read-only access, which allows reading the Nodes, but not the tokens or the records of pools. */
   readonly isReader?: boolean;
   readonly readTokens: () => Promise<readonly ListedToken[]>;
 }
 
 export const NO_WORKERS = { findings: [], notes: [], unchecked: [] };
 
-/** What only `status` checks about workers, so that it cannot stop a change. */
+/**
+ * Checks for Nodes that several machines share, unfinished replacements and updates, and pools without a valid token. Only
+ * `status` runs these checks, so they cannot stop a change.
+ */
 export async function observeWorkers({ api, isReader, readTokens }: WorkerAccess, nodes: readonly Node[]) {
   const pools = [...new Set(nodes.flatMap((node) => poolOf(node) ?? []))].sort();
   const [shared, stopped, tokens] = await Promise.all([
@@ -55,6 +58,7 @@ async function findStoppedReplacements(api: ReadingApi, nodes: readonly Node[]):
 
   const taintedFor = (node: Node) => node.spec?.taints?.find(({ key }) => key === replacementTaint('').key)?.value;
   const pools = new Set([...recorded, ...nodes.flatMap((node) => taintedFor(node) ?? [])]);
+  // while the lock is held, the replacement is still running
   if (!pools.size || (await isLockHeld(api, POOLS))) return [];
 
   const found = await mapConcurrent([...pools], async (pool) => {

@@ -50,7 +50,10 @@ const updateWithoutEmulationEnd = createControlPlaneTask({
   },
 });
 
-/** If the upgrade has started in an earlier run, only the revisions of the nodes have its time and the previous patch release. */
+/**
+ * Throws `EmulationEnds` with the upgrade that the nodes record, if any. If the upgrade has started in an earlier run, only
+ * the nodes' revisions have its start time and the previous patch release.
+ */
 const updateUnlessEmulationEnds: NodeUpdateTask = {
   planNodes: (input) =>
     updateWithoutEmulationEnd.planNodes(input).catch(async (error: unknown) => {
@@ -62,7 +65,7 @@ const updateUnlessEmulationEnds: NodeUpdateTask = {
 /** For spec.upgrade.finished: the new version must have run on all control-plane nodes, and for long enough. */
 const rejectEarlyFinish: Task = async ({ config: { cluster }, controlPlane, connections }) => {
   const mustSoak = controlPlane?.plan.emulationEnd && cluster.upgradeSoak > 0;
-  // spec.upgrade.since may be left from an earlier upgrade
+  // the start of the upgrade is read from the nodes, because spec.upgrade.since may be left from an earlier upgrade
   const since = mustSoak ? (await readOpenUpgrade(connections.controlPlane))?.since : undefined;
   return {
     check: (plan) => {

@@ -12,8 +12,8 @@ import { nothingChanged } from '../../util/changed.ts';
 import { BootstrapError, uniqueDiagnostics } from '../../util/errors.ts';
 
 /**
- * The cluster at each of these versions, after `upgrade --finish`. While an upgrade is open, it has the images of the new version, and the
- * etcd image of the previous one.
+ * Loads the cluster at each of these versions, as it is after `upgrade --finish`. That also covers an unfinished upgrade,
+ * which uses the images of the new version, and the etcd image of the previous one.
  */
 export async function loadVersions(
   workspace: Workspace,

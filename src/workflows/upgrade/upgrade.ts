@@ -77,6 +77,8 @@ export function renewalOnUpgrade(workspace: Workspace, cluster: Cluster): Renewa
     const isOfKubelet = use.kind === 'node' && use.leaf.startsWith('kubelet');
     return use.kind !== 'serve' && !isOfKubelet;
   });
+  // a certificate is renewed if it expires within this time: all but those from the last day, or from the first half of a
+  // short validity
   const within = Math.max(certValidity - DAY_MS, certValidity / 2);
   return { paths: new Set(renewed.map(({ path }) => path)), named: false, within, keepKeys: false };
 }
@@ -133,7 +135,10 @@ export function finishAtNextApply(input: ChangeInput): Change {
   return { ...versionChange(input, fields, summary), endsEmulation: true };
 }
 
-/** @param since when the upgrade started; nothing is rejected if that is unknown */
+/**
+ * Rejects the end of an upgrade before the new version has run for the "soak" time of spec.upgrade.soak.
+ * @param since when the upgrade started; nothing is rejected if that is unknown
+ */
 export function rejectUnsoaked({ version, upgradeSoak }: Cluster, since: number | undefined): void {
   if (!upgradeSoak || since === undefined || since + upgradeSoak <= Date.now()) return;
   const message = `the upgrade to ${version.text} cannot be finished before ${isoSeconds(since + upgradeSoak)} (spec.upgrade.soak)`;

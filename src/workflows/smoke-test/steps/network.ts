@@ -128,12 +128,17 @@ function judgePeerConnections({ node, pods, onlySmall = [] }: NodeNetwork, untes
 /** Recorded instead of the UID of a test pod: each test has a new pod, but network policies treat them all alike. */
 const TEST_POD_SOURCE = 'test';
 
+/** The UIDs of the pods to connect from, so that this test repeats the one that has passed; undefined if none has. */
 function podsThatConnectedBefore({ first: { connection }, testPods }: NetworkTestInput): readonly string[] | undefined {
   if (!connection?.source) return undefined;
   return connection.source === TEST_POD_SOURCE ? [...testPods] : [connection.source];
 }
 
-/** Judges the connections to other nodes. A network policy is no excuse if the same pod has connected before, under the same policies. */
+/**
+ * Judges the connections to pods on other nodes. A failure that a network policy could explain normally only blocks the
+ * test. But it counts if the same pod has connected before, under the same policies.
+ * @param untested the outcome if there is no other node to connect to
+ */
 async function testPeerConnections(
   input: NetworkTestInput,
   network: NodeNetwork,
@@ -144,6 +149,7 @@ async function testPeerConnections(
   const lost = [...network.pods].filter(
     ([name, error]) => name !== input.machine.nodeName && (error || network.onlySmall?.includes(name)),
   );
+  // the first test records the nodes that were already unreachable. Any other required peer must respond
   baseline.lostPeers ??= lost.map(([name]) => name);
   const newlyLostRequired = lost.filter(
     ([name]) => input.requiredPeers?.has(name) && !baseline.lostPeers?.includes(name),
@@ -178,6 +184,7 @@ export async function testNodeNetwork(input: NetworkTestInput): Promise<readonly
   if (!network) return buildResultsStuckAtStep(NODE_NETWORK_STEPS, 'dns-service', unknown);
 
   const { dns, dnsAddress, api } = network;
+  // an undefined error means that the connection was not tested, and an empty one that it works
   const judge = (error: string | undefined, failure: TestOutcome) => {
     if (error === undefined) return unknown;
     return error ? failure : PASSED;

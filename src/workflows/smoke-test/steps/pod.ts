@@ -39,6 +39,7 @@ export function judgeScheduling(pod: Pod, node: Node, before: NodeBaseline): Tes
   const untolerated = (node.spec?.taints ?? []).filter(
     ({ key, effect }) => effect !== 'PreferNoSchedule' && !pod.spec?.tolerations?.some((each) => each.key === key),
   );
+  // any taint counts, such as that for pressure, except those of a node or network that is not ready
   const isTaintedByUsers = untolerated.some(({ key = '' }) => !NOT_READY_TAINT.test(key));
   if (isTaintedByUsers) return blockedOutcome(text);
 

@@ -154,13 +154,15 @@ async function testPodConnections(input: WorkloadTestInput, pod: Pod): Promise<r
   if (baseline.hasNetworkPolicy !== undefined && results.every(({ state }) => state !== 'failed')) return results;
 
   const traffic = podTraffic(api, signal);
+  // a NetworkPolicy that may block these connections
   const excuse = (await traffic.to([pod])) ?? (await traffic.from(machine.name, uidOf(pod)));
   baseline.hasNetworkPolicy ??= excuse !== undefined;
   if (!excuse) return results;
 
   return results.map((each) => {
     if (each.state !== 'failed') return each;
-    // an earlier success proves nothing: kube-router isolates a new pod only after a moment, and this run may have installed it
+    // if bootstrap enforces policies (with kube-router), an earlier success proves nothing: a new pod is isolated only
+    // after a moment, and this run may have installed kube-router
     if (input.cluster.networking.networkPolicy) return { ...each, ...blockedOutcome(excuse.message) };
     // only a NetworkPolicy that was added after the first test can explain a new failure
     if (!baseline.hasNetworkPolicy) return { ...each, ...delayedOutcome(excuse.message) };
