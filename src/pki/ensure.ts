@@ -57,6 +57,7 @@ export async function ensurePki(inventory: PkiInventory, store: PkiStore, option
   failWith(blockers(stored, now, store), store.directory);
 
   const authorities = await makeAuthorities(stored, inventory, options);
+  // an external CA is one whose key is not in `pki/`
   const external = [...authorities.values()].filter(({ key }) => !key);
   failWith(
     external.flatMap(({ entry }) => checkExternalCa(inventory, entry.name, store.shown(`${entry.path}.crt`))),
@@ -183,7 +184,10 @@ async function makeLeaves(
   return Promise.all(made);
 }
 
-/** Undefined if it can be derived. RSA keys cannot, so `user-data` rejects new ones. */
+/**
+ * The key for a reproducible certificate: the stored one if it has the right algorithm. Otherwise undefined, so that
+ * `issueReproducibly` derives one. RSA keys cannot be derived, so they are random, which `user-data` rejects.
+ */
 function keyToReproduce(stored: SecretPem | undefined, algorithm: KeyAlgorithm, { generateKey }: Sources) {
   if (stored && keyHasAlgorithm(stored, algorithm)) return stored;
   return algorithm.startsWith('RSA') ? generateKey(algorithm) : undefined;
@@ -197,7 +201,7 @@ function issuing(validity: number, { now, randomBytes }: Sources): Issuing {
 const newToken = ({ randomBytes }: Sources): SecretText => new SecretText(randomBytes(32).toString('base64url'));
 
 /** All certificates and keys, new and existing ones. */
-interface Made extends Pick<PkiParts, 'serviceAccount' | 'tokens'> {
+interface CompletePki extends Pick<PkiParts, 'serviceAccount' | 'tokens'> {
   readonly authorities: Authorities;
   readonly leaves: Awaited<ReturnType<typeof makeLeaves>>;
 }
@@ -209,7 +213,7 @@ interface NewFiles {
   readonly changes: PkiChange[];
 }
 
-function newFiles(stored: ParsedPki, made: Made): NewFiles {
+function newFiles(stored: ParsedPki, made: CompletePki): NewFiles {
   const files: NewFiles = { keys: [], certificates: [], changes: [] };
   addAuthorities(files, stored, made);
   addServiceAccount(files, stored, made);
@@ -218,7 +222,7 @@ function newFiles(stored: ParsedPki, made: Made): NewFiles {
   return files;
 }
 
-function addAuthorities({ keys, certificates, changes }: NewFiles, stored: ParsedPki, made: Made): void {
+function addAuthorities({ keys, certificates, changes }: NewFiles, stored: ParsedPki, made: CompletePki): void {
   for (const { entry, certificate, key } of made.authorities.values()) {
     const before = stored.authorities.get(entry.name);
     if (before?.certificate) continue;
@@ -229,7 +233,7 @@ function addAuthorities({ keys, certificates, changes }: NewFiles, stored: Parse
   }
 }
 
-function addServiceAccount({ keys, certificates, changes }: NewFiles, stored: ParsedPki, made: Made): void {
+function addServiceAccount({ keys, certificates, changes }: NewFiles, stored: ParsedPki, made: CompletePki): void {
   if (!stored.serviceAccount.key) {
     keys.push({ path: SERVICE_ACCOUNT.key, content: made.serviceAccount.key });
     changes.push(created(SERVICE_ACCOUNT.key));
@@ -241,7 +245,7 @@ function addServiceAccount({ keys, certificates, changes }: NewFiles, stored: Pa
   }
 }
 
-function addLeaves({ keys, certificates, changes }: NewFiles, made: Made): void {
+function addLeaves({ keys, certificates, changes }: NewFiles, made: CompletePki): void {
   for (const { entry, pair, verdict } of made.leaves) {
     const { change, key: existingKey, reasons } = verdict;
     if (!change) continue;
@@ -258,7 +262,7 @@ function addLeaves({ keys, certificates, changes }: NewFiles, made: Made): void 
   }
 }
 
-function addTokens({ keys, changes }: NewFiles, stored: ParsedPki, made: Made): void {
+function addTokens({ keys, changes }: NewFiles, stored: ParsedPki, made: CompletePki): void {
   for (const { entry, token } of stored.tokens) {
     const fresh = made.tokens.get(entry.node);
     if (token || !fresh) continue;

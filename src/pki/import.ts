@@ -58,7 +58,11 @@ export function pkiDirectory(directory: string): PkiSource {
   return source;
 }
 
-/** cert-manager writes tls.crt and tls.key, next to a ca.crt with the root, which looks like an external CA. cfssl writes NAME.pem and NAME-key.pem. */
+/**
+ * Rejects a directory whose CA has the file names of another tool, and suggests a command that converts it. cfssl writes
+ * NAME.pem and NAME-key.pem. cert-manager writes tls.crt and tls.key, next to a ca.crt with the root, which we would take for a
+ * CA without its key.
+ */
 function rejectOtherFileNames({ name, shown, read }: PkiSource): void {
   const hasCa = read('ca.crt') !== undefined;
   const ofCfssl = readdirSync(name)
@@ -104,7 +108,8 @@ export async function importPki(
   const files = newFilesOf(plan);
   failWith(plan.diagnostics, source.name);
 
-  // the service account key comes from an existing cluster, whose Secrets need their keys too
+  // a running cluster provides its nodes' certificates. A directory with a service-account key is from an existing cluster, so
+  // the keys that encrypt its Secrets are copied too
   const others = source.leaves ?? (given.serviceAccount.key ? copiedEncryptionFiles(source.read) : []);
   files.push(...others.filter(({ path }) => !store.read(path)));
   if (files.length) await store.write(files);

@@ -50,7 +50,7 @@ export interface LeafEntry extends KeyUsage {
   readonly dnsNames: readonly string[];
   /** Canonical, without duplicates. */
   readonly addresses: readonly string[];
-  /** Its node extends it (spec.pki.extendOnNodes). */
+  /** A timer on its node prolongs it before it expires, with the key of the CA (spec.pki.extendOnNodes). */
   readonly isExtendable?: true;
 }
 
@@ -168,7 +168,10 @@ export function leavesOfNode(
   ]);
 }
 
-/** The errors for a CA whose key is not in the cluster directory. */
+/**
+ * Call it for a CA whose key is not in the cluster directory. Returns an error if nodes need that key to extend their
+ * certificates.
+ */
 export function checkExternalCa({ leaves }: PkiInventory, name: AuthorityName, file: string): readonly Diagnostic[] {
   if (!leaves.some(({ authority, isExtendable }) => authority === name && isExtendable)) return [];
 
@@ -268,7 +271,7 @@ function localBalancerAddresses({ loadBalancer, controlPlaneNodes: [first] }: Cl
   return loadBalancer.type === 'local' && first ? ['127.0.0.1', '::1', first.addresses[0]] : [];
 }
 
-/** The address that a custom flag advertises to pods instead of the first address of the node. */
+/** The address of the user's own `--advertise-address`, which pods then use instead of the first address of the node. */
 function customAdvertiseAddress({ apiServer }: ClusterNode): readonly string[] {
   const values = apiServer.extraArgs.find(({ name }) => name === 'advertise-address')?.values ?? [];
   return values.slice(-1).filter(isAddress);

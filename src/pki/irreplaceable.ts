@@ -50,11 +50,14 @@ export interface Search {
 }
 
 interface Facts extends Search {
-  /** The subjects of a rotation. Its journal lists their files, and reading a missing one throws the same kind of error. */
+  /** The CAs and keys that a rotation in progress replaces. They are skipped here, because the rotation checks its own files. */
   readonly rotated: readonly Subject[];
   /** A clause that shows that this directory has had all its keys; undefined for a new cluster. */
   readonly inUse: string | undefined;
-  /** The keys of the last run, if the remaining files match its generation. */
+  /**
+   * The keys of the last run, as lines such as `etcd signs 3f2a…` (records/generation.ts). `pki/generations` has only a hash of
+   * them, so this is undefined unless they can be reconstructed from the remaining files.
+   */
   recorded(): Trust | undefined;
 }
 
@@ -96,15 +99,20 @@ export function findMissingFiles(search: Search): readonly MissingFile[] {
 const exists = ({ store, show }: Search, path: string): string | undefined =>
   store.read(path) && `${show(store.shown(path))} exists`;
 
-/** All keys are written before the first certificate. Only an external CA issues certificates earlier. */
+/**
+ * Evidence that this directory has had all its keys; undefined if there is none. A certificate counts as evidence, because a
+ * run writes all keys before the first certificate. That does not hold for an external CA, whose certificates are imported
+ * earlier.
+ */
 function whyInUse(search: Search): string | undefined {
   const { store, inventory, nodes, show } = search;
   if (nodes !== undefined) return `${show(nodes)} was rendered with it`;
 
-  const own = inventory.authorities.filter(({ path }) => store.read(`${path}.key`)).map(({ name }) => name);
-  return exists(search, GENERATIONS) ?? exists(search, CLUSTER_NAME) ?? whyIssued(search, own);
+  const withKey = inventory.authorities.filter(({ path }) => store.read(`${path}.key`)).map(({ name }) => name);
+  return exists(search, GENERATIONS) ?? exists(search, CLUSTER_NAME) ?? whyIssued(search, withKey);
 }
 
+/** Evidence that one of these CAs has issued a certificate. */
 function whyIssued(search: Search, authorities: readonly AuthorityName[]): string | undefined {
   const { store, inventory } = search;
   const leaf = inventory.leaves.find(
@@ -129,7 +137,10 @@ function missingOfAuthorities(facts: Facts): readonly MissingFile[] {
   });
 }
 
-/** A cluster with only workers has one CA. Its first control-plane node adds the others. */
+/**
+ * For a CA with neither certificate nor key. It is not lost if the cluster has had only workers so far: such a cluster has one
+ * CA, and its first control-plane node adds the others.
+ */
 function missingAuthority(facts: Facts, { name, path }: AuthorityEntry): readonly MissingFile[] {
   const { store, nodes, inUse, show } = facts;
   const hadOnlyWorkers = () => {
@@ -146,7 +157,10 @@ function missingAuthority(facts: Facts, { name, path }: AuthorityEntry): readonl
   return [{ subject: name, file: show(store.shown(`${path}.crt`)), evidence, restore, otherwise: NEW_CLUSTER }];
 }
 
-/** The user deletes an expired certificate to get a new one for the same key. But that one is self-signed. */
+/**
+ * For a CA with a key, but no certificate. That is normally no loss: users delete an expired certificate to get a new one for
+ * the same key. But the new one is self-signed, so it is a loss if the chain file shows that another CA had issued the old one.
+ */
 function missingCaCertificate(facts: Facts, { name, path }: AuthorityEntry): readonly MissingFile[] {
   const { store, show } = facts;
   const chain = name === 'kubernetes' ? exists(facts, CHAIN) : undefined;
@@ -163,7 +177,10 @@ function missingCaCertificate(facts: Facts, { name, path }: AuthorityEntry): rea
   ];
 }
 
-/** A CA whose key has never been here is external. */
+/**
+ * For a CA with a certificate, but no key. That is normal for an external CA, so it is a loss only if something shows that the
+ * key has been here.
+ */
 function missingCaKey(facts: Facts, { name, path }: AuthorityEntry): readonly MissingFile[] {
   const { store, show } = facts;
   const missing = { subject: name, file: show(shownOnDisk(store, `${path}.key`)) };
@@ -251,9 +268,14 @@ function missingEncryptionKeys(facts: Facts): readonly MissingFile[] {
 
 const needsKey = ({ encryption }: Cluster): boolean => encryption.some(({ kms }) => !kms);
 
-/** Without the name of the current key, a run would generate a first one, or remove the copies of the lost one from `nodes/`. */
+/**
+ * Checks a directory without the file that names the current encryption key. A run would then generate a first key, or remove
+ * the copies of the lost one from `nodes/`. Either the key itself is lost, or only that file, or the cluster has never had a
+ * key.
+ */
 function missingCurrentKey(facts: Facts): readonly MissingFile[] {
   const { store, cluster, inUse, show } = facts;
+  // the name of the key with which the API servers encrypt, according to `nodes/`
   const [rendered] = [...(renderedProviders(store)?.values() ?? [])].flatMap(
     ([writer = '']) => keyNameOf(writer) ?? [],
   );
@@ -268,6 +290,7 @@ function missingCurrentKey(facts: Facts): readonly MissingFile[] {
   const file = show(store.shown(CURRENT));
   const [name = rendered, ...others] = keysInUse(store);
   const missing = { ...common, subject: 'encryption', file, isUncertain: rendered === undefined } as const;
+  // keys exist, so only the file with the name is lost. The name is certain if `nodes/` shows it, or if there is only one key
   if (name !== undefined) {
     const known = rendered ?? (others.length ? undefined : name);
     const restore = `${FROM_BACKUP}, or write the name of the first key in ${PKI_ON_NODES}/${ENCRYPTION_CONFIG} of a control-plane node to it`;
@@ -297,6 +320,10 @@ function keysInUse(store: PkiStore): readonly string[] {
   return [...new Set(names)].filter((name) => !retired.includes(name));
 }
 
+/**
+ * Names a missing encryption key, and how to restore it. If `nodes/` still contains the key, the hint has a command that
+ * extracts it.
+ */
 function describeKey({ store, show }: Search, name: string) {
   const missing = { subject: 'encryption', file: show(shownOnDisk(store, keyFile(name))) } as const;
   const copy = readRendered(store, ENCRYPTION_CONFIG);

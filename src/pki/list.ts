@@ -32,7 +32,7 @@ export interface PkiListOptions {
 /**
  * Lists all certificates of the inventory as they are under `pki/`. Nothing is issued, and missing, damaged or expired certificates are
  * reported in the list instead of as errors.
- * @param store with the overlay of a rotation, if there is one
+ * @param store during a rotation, the files as its current phase presents them (rotation/overlay.ts)
  */
 export function listPki(inventory: PkiInventory, store: PkiStore, { now, within }: PkiListOptions): ListedPki {
   const cas = inventory.authorities.flatMap((entry) => listAuthorities(entry, store));
@@ -117,7 +117,8 @@ type Condition = Pick<ListedCertificate, 'state' | 'time' | 'problems' | 'facts'
 
 /**
  * @param endingWithin a certificate that expires within this time is `ending`, in milliseconds
- * @param isExtendable by the cluster file. If the certificate was issued so, its node has one that lasts longer
+ * @param isExtendable the cluster file lets the node extend this certificate (spec.pki.extendOnNodes). If the certificate
+ *   was also issued for that, its expiration here does not matter, because the node has a copy that lasts longer
  */
 function conditionOf(
   certificate: Certificate,
@@ -238,6 +239,7 @@ function listAuthorities(entry: AuthorityEntry, store: PkiStore): readonly Liste
   const { name: authority } = entry;
 
   const damaged: ListedAuthority[] = [];
+  // records a damaged file in `damaged`, and also the CA's own certificate if it is missing. The other files are optional
   const read = (path: string, ...roles: readonly AuthorityRole[]): readonly Certificate[] => {
     const text = store.read(path)?.text;
     const report = (error?: PemError) =>

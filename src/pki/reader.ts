@@ -9,8 +9,8 @@ export const READERS = 'bootstrap:readers';
 
 /**
  * Issues a key and a certificate for a person.
- * @param name the user, for the audit log. A reader's name gets a prefix, because RBAC could give rights to the plain name. An admin has
- *   no group: only a right that is bound to the name can be taken away.
+ * @param name the user, for the audit log. A reader's name gets a prefix, because RBAC could give rights to the plain name.
+ *   An admin gets no group: certificates cannot be revoked, but a right that is bound to the name can be removed again.
  * @throws BootstrapError `usage` for an invalid name, `failed` if the key of the cluster CA is not here
  */
 export async function issueUserCertificate(

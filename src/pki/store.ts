@@ -141,7 +141,10 @@ export function openPkiStore(directory: string): PkiStore {
   return withRotation(openPlainStore(directory));
 }
 
-/** Opens `pki/` without the overlay of a rotation. */
+/**
+ * Opens `pki/` as it is on disk. Unlike `openPkiStore`, it does not substitute the files of a rotation's phase
+ * (rotation/overlay.ts).
+ */
 export function openPlainStore(directory: string): PkiStore {
   const root = join(directory, 'pki');
   const shown = (path: string) => join(root, path);
@@ -156,6 +159,7 @@ export function openPlainStore(directory: string): PkiStore {
       if (outside) throw new BootstrapError('internal', `${outside.path} is not under ${root}`);
 
       const secrets = files.filter(({ content }) => content instanceof Secret).map(({ path }) => shown(path));
+      // unencrypted keys may rely on a git filter such as git-crypt, which must then be set up
       if (!isEncrypted(root)) await rejectMissingFilter(secrets);
 
       for (const parent of new Set(files.map(({ path }) => dirname(shown(path))))) await makeDirectory(parent, 0o700);

@@ -34,7 +34,10 @@ export interface RenderContext {
   readonly readRendered?: (node: string, path: string) => Buffer | undefined;
   /** Invalid static pods of the user are warnings, because the command must work despite them, as a recovery must. */
   readonly keepsPods?: boolean;
-  /** Missing pins are warnings, because the command adds them, repairs the cluster, or returns to an earlier version. */
+  /**
+   * Images without a pinned digest are warnings, because the command adds the pins, repairs the cluster, or returns to an
+   * earlier version.
+   */
   readonly allowsMissingPins?: boolean | undefined;
   /** All errors are warnings, because the command uses only the rendered certificates and keys. Other files may be wrong. */
   readonly onlyCertificates?: boolean;
@@ -73,7 +76,7 @@ export function inSettings(
 export const asWarnings = (diagnostics: readonly Diagnostic[]): readonly Diagnostic[] =>
   diagnostics.map((diagnostic) => ({ ...diagnostic, severity: 'warning' }));
 
-/** A static pod after overlay and patches, before it is stamped and written. */
+/** A control-plane pod with the user's settings and patches, before it gets the digest of its files (manifests/stamp.ts). */
 export interface DraftPod {
   readonly component: PodComponent;
   readonly data: JsonMap;
@@ -81,9 +84,10 @@ export interface DraftPod {
 }
 
 /**
- * Returns a test for whether this file of the node gets a protection: a safe default that is added to a list
- * of the user (`config/merge/protected-flags.ts`). A renewal must restart nothing and evict no pod, so it adds none that the previously rendered file lacks.
- * The test gets the flag or field with the list, and the name of the entry. A file without that setting has the defaults.
+ * A protection is a safe default that is added to a list of the user, in a flag or field (`config/merge/protected-flags.ts`). A
+ * renewal of certificates must restart nothing and evict no pod, so it must not add one that the node's previous file lacks.
+ * This returns the test for one file. It gets the flag or field, and the name of the entry. It is false only if the previous
+ * file has that setting, but not that entry. Outside of a renewal or rotation, there is no previous file to compare with.
  */
 export const getsProtection =
   ({ readRendered, node }: NodeInput, path: string) =>

@@ -243,7 +243,7 @@ function buildKubeletConfig({ node: { kubelet, patches: all }, catalogue }: Node
 interface StrictDraft {
   readonly draft: NodeDraft;
   readonly signs: boolean;
-  /** Whether a protection is added that the user's own list lacks; see `getsProtection`. */
+  /** Whether a safe default is added to a flag or field of the user that lacks it; see `getsProtection`. */
   readonly addsProtections: boolean;
 }
 
@@ -257,6 +257,8 @@ function strictDraftOf({ cluster, node, catalogue, templates, extensionScript }:
   if (found) return found;
 
   let addsProtections = false;
+  // `getsProtection` calls this whenever a protection could be added. So a call shows that the draft depends on the previous
+  // files
   const readRendered = () => {
     addsProtections = true;
     return undefined;
@@ -267,7 +269,10 @@ function strictDraftOf({ cluster, node, catalogue, templates, extensionScript }:
   return strict;
 }
 
-/** Like `draftNode`, but cached. The steps of a command have different contexts, which rarely matter for the draft. */
+/**
+ * Like `draftNode`, but reuses the strict draft, because the steps of a command have different contexts that rarely affect it.
+ * It drafts again if the context matters: it turns errors of this draft into warnings, or it may leave out protections.
+ */
 function draftOnce(input: NodeInput, signs: boolean): NodeDraft {
   const { draft, addsProtections } = strictDraftOf(input, signs);
   const hasErrors = draft.diagnostics.some(({ severity }) => severity === 'error');
@@ -305,7 +310,9 @@ export function draftCluster(cluster: Cluster, context: RenderContext, signs: bo
   return drafts;
 }
 
-/** A command that must work despite a missing pin uses the tag. */
+/**
+ * Reports images without a pinned digest. For a command that must work despite them, these are warnings, and the tag is used.
+ */
 function checkPins(cluster: Cluster, context: RenderContext): readonly Diagnostic[] {
   const missing = missingPins(cluster);
   if (installsSettings(context) && !context.allowsMissingPins) return missing;

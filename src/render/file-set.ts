@@ -65,7 +65,7 @@ interface NodeOutput {
   readonly servesSecrets: boolean;
 }
 
-/** The digest of the files that a pod reads at startup, if known from other sources. */
+/** Returns the digest of a pod's start files, if the caller already knows it. It is then used instead of being computed. */
 export type KnownInputs = (node: string, pod: string) => string | undefined;
 
 /** The files that each process of a node reads only at startup. */
@@ -234,7 +234,8 @@ function draftContents({ files }: NodeDraft, pki: Pki): readonly PlainFile[] {
 
 function userFiles({ input: { cluster, node } }: NodeDraft): readonly PlainFile[] {
   return node.files.map(({ path, content, mode, owner, sensitive, looksSecret, hasDefaultMode }) => {
-    // the plan can show the other lines of a filled template
+    // `looksSecret` is undefined for a template, whose filled text is checked here. A secret in it does not make the file
+    // `sensitive`, so that the plan can still show its other lines
     const hasSecret = looksSecret ?? isSecret({ kind: 'file', path, content });
     const file = markUserFile(
       cluster,
@@ -246,9 +247,9 @@ function userFiles({ input: { cluster, node } }: NodeDraft): readonly PlainFile[
 }
 
 /**
- * The files and directories on the host that a pod's process reads only at startup. Controller-manager and scheduler
- * may notice a new CA automatically, but only after five minutes, for which a rotation would have to wait; restarting
- * them causes no interruption.
+ * The files and directories on the host that a pod's process reads only at startup. For the controller-manager and the
+ * scheduler, CAs always count as such files. They may notice a new CA, but only after five minutes, for which a rotation would
+ * have to wait, and restarting them causes no interruption.
  */
 function podStartFiles(pod: DraftPod, minor: number, read: ReadData): ReadonlySet<string> {
   const reloads = pod.component === 'kube-apiserver' && minorFacts(minor).clientsReloadAuthorities;

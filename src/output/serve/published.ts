@@ -100,11 +100,13 @@ export async function publishServed(
   wanted: WantedServed | undefined,
   chosen?: ReadonlySet<string>,
 ): Promise<boolean> {
-  if (!wanted) return withdraw(dir);
+  if (!wanted) return unpublishAll(dir);
 
+  // nodes that were not chosen keep their published lists, unless they have left the cluster, and so have no token
   const kept = [...publishedLists(dir)].filter(([node]) => !isChosen(node, chosen) && wanted.tokens.has(node));
   const lists = new Map(kept);
   for (const { node, pods } of wanted.served) if (isChosen(node, chosen)) lists.set(node, pods);
+  // a kept list is secret if it was published encrypted, and so has no plain file
   const isSecret = (node: string) =>
     isChosen(node, chosen)
       ? wanted.served.some((each) => each.node === node && each.isSecret)
@@ -166,6 +168,7 @@ const servedFile = (dir: string, name: string, content: string): AtomicFile => (
 const indexFile = (dir: string, index: ServedIndex) =>
   servedFile(dir, INDEX, `${JSON.stringify(index, undefined, 1)}\n`);
 
+/** The files that are never encrypted: the certificate, the lists of the nodes that are not in `secret`, and the index. */
 function filesOf(
   dir: string,
   { cluster, endpoint, pollSeconds, tls, tokens }: WantedServed,
@@ -201,7 +204,10 @@ const listFiles = (dir: string, folders = [LISTS, ENCRYPTED_LISTS]): readonly st
     .flatMap((folder) => readdirSync(join(dir, folder)).map((name) => `${folder}/${name}`))
     .filter((file) => /\.json(?:\.age)?$/.test(file));
 
-/** Leaves out the files that are already stored encrypted. */
+/**
+ * The files to write for these secrets. Skips a secret whose encrypted file already has this content, because encrypting it
+ * again would give different bytes.
+ */
 function changedSecrets(files: readonly { path: string; content: Secret }[], { recipients }: WantedServed) {
   const changed = files.filter(({ path, content }) => {
     const encrypted = recipients && readRawFile(path + AGE_SUFFIX)?.text;
@@ -225,7 +231,7 @@ export async function convertServedFiles(dir: string, recipients: readonly strin
 }
 
 /** Deletes everything that is published. A server that still runs then reports an error. */
-function withdraw(dir: string): boolean {
+function unpublishAll(dir: string): boolean {
   if (!existsSync(join(dir, INDEX))) return false;
   for (const name of [INDEX, LISTS, ENCRYPTED_LISTS, 'tls']) rmSync(join(dir, name), { recursive: true, force: true });
   return true;

@@ -146,6 +146,7 @@ function installerCalls(cluster: Cluster, node: ClusterNode, packages: PackageSe
       args = ['prepare-file', program, version, origin.sha256, origin.place];
     }
 
+    // if no version is specified, a program that the image already has is kept
     const unlessInstalled = version ? '' : `find_program ${program} || `;
     const prepare = `sh "$here/installer.sh" ${args.map(posixQuoted).join(' ')} <"$here/packages.asc"`;
     const install = `sh "$here/installer.sh" install ${program} $prepare`;
@@ -158,10 +159,13 @@ function installerCalls(cluster: Cluster, node: ClusterNode, packages: PackageSe
 const DROP_IN = KUBELET_DROP_IN.replace(/[^/]*$/, '30-user-data.conf');
 
 interface FileAdditions {
-  /** Set if the node takes etcd snapshots: the cluster's history, whose first generation is used in the names of snapshots. */
+  /**
+   * Set if the node takes etcd snapshots: the generations of the cluster's CAs and keys (pki/records/generation.ts). The first
+   * one is used in the names of snapshots.
+   */
   readonly backup: readonly Generation[] | undefined;
   readonly extendsCertificates?: boolean;
-  /** The name of its Node, if the machine gets its timers from `apply --objects`. */
+  /** The name of its Node, if the timers do not fit into the user-data, and `apply --objects` sends them later (upkeep.ts). */
   readonly awaitingNode?: string | undefined;
   /** Addresses that pods must not connect to. */
   readonly blocked: readonly string[];
@@ -303,6 +307,7 @@ export function unsupportedSettings(cluster: Cluster, format: Format, name: Prov
 
 /** @throws BootstrapError `usage` if the cluster file asks for packages that this user-data cannot install */
 export function checkPackages({ packages, bundle }: Cluster, { format }: { readonly format: Format }): void {
+  // `field` completes the option `--set FIELD=null`, so it can contain a first option for a second field
   const reject = (what: string, instead: string, field: string) => {
     const hint = `${instead}. If the image has containerd and the kubelet, add --set ${field}=null`;
     throw new BootstrapError('usage', `the user-data cannot install ${what}`, { hint });

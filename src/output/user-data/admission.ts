@@ -17,9 +17,12 @@ export function admissionValues(cluster: Cluster, node: ClusterNode): string | u
   const { firewallSources } = cluster.networking;
   if (!firewallSources || node.role === 'control-plane') return undefined;
 
+  // the networks that the firewalls admit, if the machine must compare its own address with them. That is the case in a pool
+  // without nodeSubnets, where the address is unknown until the machine boots
   const choosesAddress = isPoolPlaceholder(node) && !node.nodeSubnets.length;
   const stated = choosesAddress && firewallSources !== 'interface' ? outermost(firewallSources) : [];
   const networks = stated.filter((network) => familyOf(network) === familyOf(node.addresses[0]));
+  // the control-plane nodes whose firewalld could block the worker, each as ADDRESS@API_PORT@KUBELET_PORT
   const peers = (cluster.packages?.openFirewalld ? cluster.controlPlaneNodes : []).map((peer) => {
     const { apiServer, kubelet } = portsOf(cluster, peer);
     return [kubelet.host, apiServer[0]?.port, kubelet.port].join('@');

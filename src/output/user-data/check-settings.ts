@@ -2,7 +2,10 @@ import { allNodes, type Cluster } from '../../config/cluster.ts';
 import { at } from '../../config/tree.ts';
 import { BootstrapError, type Diagnostic, errorAt } from '../../util/errors.ts';
 
-/** The errors that `user-data` would find in the merged files and the URL of the cluster file. */
+/**
+ * Checks spec.userData without generating user-data: the files that `merge` lists, and the `url` from which machines download
+ * their files. Returns the errors that `bootstrap user-data` would report for them.
+ */
 export async function checkStatedUserData(cluster: Cluster): Promise<readonly Diagnostic[]> {
   const { common, groups } = cluster.userData;
   const merged = new Map([common, ...groups.values()].flatMap(({ merge }) => merge.map((file) => [file.name, file])));

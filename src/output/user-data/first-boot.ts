@@ -49,6 +49,7 @@ export function firstBootFiles(
   for (const [name, content] of Object.entries(machine.packages?.files ?? {})) common.push(text(name, content));
   for (const { path, content } of machine.additional ?? []) common.push(text(`root${path}`, content.toString()));
 
+  // the readable layout writes each file of the node separately. The packed layout has them all in one payload
   if ('files' in payload) {
     const files = payload.files.map((file) => ({
       path: `${FIRST_BOOT_DIR}/files${file.path}`,
@@ -79,14 +80,15 @@ export function firstBootFiles(
 /**
  * Files and the units that read them. These units start before the first-boot script has written the files, so the script restarts them.
  */
-const READERS = [
+const UNITS_TO_RESTART = [
   [MODULES_FILE, 'systemd-modules-load.service'],
   [SYSCTLS_FILE, 'systemd-sysctl.service'],
   [CONTAINERD_DROP_IN, 'containerd.service'],
 ] as const;
 
+/** The shell variables that install.sh reads from the file `settings`. */
 function settings(machine: UserDataMachine, secrets: Secrets, payload: Payload | PlainFiles): string {
-  const readers = READERS.filter(([file]) => machine.fileSet.files.some(({ path }) => path === file));
+  const readers = UNITS_TO_RESTART.filter(([file]) => machine.fileSet.files.some(({ path }) => path === file));
   const values = {
     ...(secrets.kind !== 'inline' && { secrets: secrets.kind }),
     digest: machine.digest,
@@ -182,6 +184,8 @@ export function featuresOf(
   secrets: Secrets['kind'],
 ): Readonly<Record<Feature, boolean>> {
   const has = (path: string) => fileSet.files.some((file) => file.path.includes(path));
+  // `prepare` lists the steps that prepare the machine, as words of the form NAME or NAME=VALUE
+  // (render/machine/machine-options.ts)
   const prepares = (name: string) => prepare.split(' ').some((word) => word.replace(/=.*/, '') === name);
   const containerd = !prepares('other-runtime');
 
@@ -192,7 +196,7 @@ export function featuresOf(
     bundle: offline !== undefined,
     unit: fileSet.files.some(({ path }) => path.endsWith('/system/kubelet.service')),
     'root-dir': fileSet.files.some(({ path, content }) => path === KUBELET_DROP_IN && content.includes('--root-dir')),
-    restart: READERS.some(([file]) => has(file)),
+    restart: UNITS_TO_RESTART.some(([file]) => has(file)),
     'etcd-user': has('/etc/sysusers.d/'),
     extension: has(EXTENSION_TIMER),
     containerd,

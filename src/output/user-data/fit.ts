@@ -16,8 +16,10 @@ import {
 } from './user-data.ts';
 
 /**
- * Cloud providers limit the size of user-data. This file chooses a form that fits, or tells the user how to make it smaller. user-data.ts
- * builds each candidate.
+ * Cloud providers limit the size of user-data. This file chooses a form that fits, or tells the user how to make it smaller.
+ * user-data.ts builds each candidate. The candidates differ in:
+ * - the layout: `readable` has each file of the node as text, and `packed` has them all in one compressed payload.
+ * - the upkeep: the timers for etcd snapshots and for extending certificates, which can be delivered later (upkeep.ts).
  */
 
 /** User-data exceeds the provider's limit. The size depends on the content of the cluster file, so this is an error in it. */
@@ -40,12 +42,13 @@ export async function userDataOf(input: UserDataInput, nodes: readonly RenderedN
   for (const node of nodes) checkSettings(input, node);
   if (layout === 'readable') return readableForms(input, nodes);
 
+  // the readable layout is used only if it suits every node. Otherwise, all nodes get the packed one
   const prefersPacked = format !== 'cloud-config' || layout === 'packed' || provider === 'none';
   const readable: UserData[] = [];
   for (const node of prefersPacked ? [] : nodes) {
     const made = await withFittingUpkeep(input, node, 'readable');
     readable.push(made);
-    if (!isWithinLimit(input, made) || !(await isLikePacked(input, node, made))) break;
+    if (!isWithinLimit(input, made) || !(await matchesPackedForm(input, node, made))) break;
     if (readable.length === nodes.length) return readable;
   }
   return packedForms(input, nodes);
@@ -56,12 +59,12 @@ export async function findOversized(
   input: UserDataInput,
   nodes: readonly RenderedNode[],
 ): Promise<TooLarge | undefined> {
-  const packed = await Promise.all(nodes.map((node) => smallEnough(input, node)));
+  const packed = await Promise.all(nodes.map((node) => bestPackedForm(input, node)));
   return packed.every((each) => isWithinLimit(input, each)) ? undefined : tooLarge(input, nodes, packed);
 }
 
 async function packedForms(input: UserDataInput, nodes: readonly RenderedNode[]): Promise<readonly UserData[]> {
-  const packed = await Promise.all(nodes.map((node) => smallEnough(input, node)));
+  const packed = await Promise.all(nodes.map((node) => bestPackedForm(input, node)));
   if (!packed.every((each) => isWithinLimit(input, each))) throw await tooLarge(input, nodes, packed);
   return packed;
 }
@@ -79,6 +82,7 @@ async function readableForms(input: UserDataInput, nodes: readonly RenderedNode[
       }),
     );
 
+  // with a bucket, the real user-data only downloads the files. To show them, the text for reading has them inline
   const hasBucket = bucketOf(settings) !== undefined;
   const usable = hasBucket ? undefined : await build({});
   if (usable?.every((each) => isWithinLimit(input, each))) return usable;
@@ -87,18 +91,22 @@ async function readableForms(input: UserDataInput, nodes: readonly RenderedNode[
   return texts.map((each) => ({ ...each, isOnlyForReading: true }));
 }
 
-/** Another encoding would change the name of the file, which the user's scripts rely on. */
-async function isLikePacked(input: UserDataInput, node: RenderedNode, { document, upkeep }: UserData) {
+/**
+ * Whether readable user-data has the same encoding and upkeep as the packed form. A different encoding would change the name of
+ * the file, which the user's scripts rely on.
+ */
+async function matchesPackedForm(input: UserDataInput, node: RenderedNode, { document, upkeep }: UserData) {
   const isAlwaysCompressed = PROVIDERS[input.settings.provider].auto === 'smaller';
   if (isAlwaysCompressed && upkeep === upkeepChoices(input, node)[0]) return true;
 
-  const packed = await smallEnough(input, node);
+  const packed = await bestPackedForm(input, node);
   return document.form === packed.document.form && upkeep === packed.upkeep;
 }
 
 /** Renewed certificates and another address change the compressed size by less than this. */
 const SPARE_BYTES = 64;
 
+/** The provider's limit. User-data that will be generated again later (`isFuture`) must leave some bytes to spare. */
 function limitOf({ settings, isFuture }: UserDataInput): number {
   return (PROVIDERS[settings.provider].limit ?? Number.POSITIVE_INFINITY) - (isFuture ? SPARE_BYTES : 0);
 }
@@ -106,7 +114,7 @@ function limitOf({ settings, isFuture }: UserDataInput): number {
 const isWithinLimit = (input: UserDataInput, { document }: UserData): boolean => document.counted <= limitOf(input);
 
 /** The first packed form that fits, or else the smallest. */
-async function smallEnough(input: UserDataInput, node: RenderedNode): Promise<UserData> {
+async function bestPackedForm(input: UserDataInput, node: RenderedNode): Promise<UserData> {
   const usual = await withFittingUpkeep(input, node, 'packed');
   if (isWithinLimit(input, usual)) return usual;
 
@@ -114,7 +122,7 @@ async function smallEnough(input: UserDataInput, node: RenderedNode): Promise<Us
   const smallest = await buildUserData({ ...input, isSmallest: true }, node, usual.upkeep, 'packed');
   if (!canHavePlainText(input.settings, node)) return smallest;
 
-  // larger if the provider takes no compressed user-data
+  // also try the files as plain text. That result is larger if the provider takes no compressed user-data
   const other = await buildUserData({ ...input, isSmallest: true, hasPlainText: true }, node, usual.upkeep, 'packed');
   return other.document.counted < smallest.document.counted ? other : smallest;
 }
@@ -122,6 +130,7 @@ async function smallEnough(input: UserDataInput, node: RenderedNode): Promise<Us
 const canHavePlainText = ({ format, secrets }: UserDataSettings, { fileSet }: RenderedNode): boolean =>
   format === 'cloud-config' && secrets.kind !== 'fetch' && fileSet.files.every(isTextFile);
 
+/** Builds user-data with the preferred upkeep. If that is too large, tries the other choice, and returns the smaller result. */
 async function withFittingUpkeep(input: UserDataInput, node: RenderedNode, layout: Layout): Promise<UserData> {
   const [preferred, other] = upkeepChoices(input, node);
   const first = await buildUserData(input, node, preferred, layout);
@@ -150,7 +159,7 @@ async function adviceToFit(input: UserDataInput, nodes: readonly RenderedNode[])
   const { secrets, isGroup, format, distribution, command } = settings;
   const fitsWith = async (changed: Partial<UserDataSettings>) => {
     const other = { ...input, settings: { ...settings, ...changed } };
-    const made = await Promise.all(nodes.map((node) => smallEnough(other, node)));
+    const made = await Promise.all(nodes.map((node) => bestPackedForm(other, node)));
     return made.every((each) => isWithinLimit(input, each));
   };
 
@@ -158,7 +167,7 @@ async function adviceToFit(input: UserDataInput, nodes: readonly RenderedNode[])
   if (!distribution && cluster.packages && (await fitsWith({ distribution: 'debian' })))
     remedies.push('it fits with `distribution: debian` or `ubuntu` in spec.userData, or as --distribution');
 
-  // with room for a signature
+  // the URL is padded, because a real one may contain a signature
   const fetch = { secrets: { kind: 'fetch', url: EXAMPLE_URL + 'a/'.repeat(50) } } as const;
   if (secrets.kind !== 'fetch' && !isGroup && format !== 'tar' && (await fitsWith(fetch))) {
     const once = command ? `, or run\n  ${suggest(`${command} --secrets fetch --url ${EXAMPLE_URL}`)}` : '';

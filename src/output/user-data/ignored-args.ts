@@ -5,7 +5,8 @@ import type { Diagnostic } from '../../util/errors.ts';
 import { decodedContent } from './merge/lines.ts';
 
 /**
- * Reports kubelet flags that a merged script or cloud-config sets in kubeadm's variables.
+ * Warns about kubelet flags that a merged script or cloud-config sets in kubeadm's variables, such as KUBELET_EXTRA_ARGS, if
+ * the kubelet's command does not use them.
  * @param config the parsed text, if it is a cloud-config
  */
 export function checkKubeletVariables(file: string, text: string, config?: Tree): readonly Diagnostic[] {
@@ -14,6 +15,7 @@ export function checkKubeletVariables(file: string, text: string, config?: Tree)
     warningFrom({ path: '', origin: { kind: 'file', place: { file, line, column } } }, problem),
   );
 
+  // the search above cannot see into files that are encoded as base64
   for (const entry of asList(at(config, ['write_files']))) {
     for (const { problem } of findIgnoredArgs(decodedContent(entry) ?? '', commands))
       diagnostics.push(warningFrom(entry, problem));

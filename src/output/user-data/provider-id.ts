@@ -17,11 +17,18 @@ import type { UserDataSettings } from './user-data.ts';
 const usesAwsController = ({ hasCloudProvider }: Cluster, { provider }: UserDataSettings): boolean =>
   hasCloudProvider && provider === 'aws';
 
-/** Without secrets, the kubelet first starts with the files of `apply`, which do not use the ID. */
+/**
+ * Whether the user-data can pass the ID to the kubelet. It comes from cloud-init, so the format must be cloud-config. With
+ * `--secrets none`, the kubelet first starts with the files of `apply`, which do not use the ID.
+ */
 const canReadId = ({ format, secrets }: UserDataSettings): boolean =>
   format === 'cloud-config' && secrets.kind !== 'none';
 
-/** A name with an instance ID counts as one of an earlier machine: AWS assigns the ID only when it gets the user-data. */
+/**
+ * Whether the controller finds the machine without our help: the node has a providerID, or is named like the private DNS name
+ * of one of its addresses. An instance ID in the name does not count. It must be that of an earlier machine, because AWS
+ * assigns the ID only after it has received the user-data.
+ */
 function isFoundByController({ name, hostname, providerID, addresses }: ClusterNode): boolean {
   const address = /^ip-([\d-]+)\..+\.internal$/.exec(hostname ?? name)?.[1]?.replaceAll('-', '.');
   return Boolean(providerID) || (address !== undefined && addresses.includes(address));

@@ -73,7 +73,10 @@ const READABLE_BY_PROCESSES = `Every process on the machine that can connect to 
 /** With it, the metadata service of AWS responds to no pod without hostNetwork, also if that bypasses iptables. */
 const ONE_HOP = '--metadata-options HttpTokens=required,HttpPutResponseHopLimit=1';
 
-/** The `virtualIp` of providers whose networks deliver packets by their own tables, and ignore ARP announcements. */
+/**
+ * The `virtualIp` of providers whose networks deliver packets by their own tables, and ignore ARP announcements. It is both the
+ * end of a message, and the value by which additions.ts recognizes these providers.
+ */
 export const NO_ARP = 'does not support';
 
 /**

@@ -59,8 +59,10 @@ export function readInstallScripts(packageDir: string): InstallScripts {
     const isReadable = layout === 'readable';
     // a downloaded payload is always packed
     const hasFiles = isReadable && !wanted['fetch'];
-    // whether the scripts keep their test hooks (see `withoutTestHooks`)
+    // two switches for this function: `smallest` shortens the scripts further, and `tests` keeps the hooks that
+    // `withoutTestHooks` removes
     const { smallest = false, tests = layout === 'packed' && !smallest } = wanted;
+    // `select` keeps the lines of a feature unless it is false, so features that most machines lack are turned off by default
     const features: Features = {
       learner: false,
       upkeep: false,
@@ -176,6 +178,8 @@ function minifier(all: string, settings: string, isSmallest: boolean): (script: 
   const withUnderscore = code.match(NAME_WITH_UNDERSCORE) ?? [];
 
   const names = [...new Set([...withUnderscore, ...variables])].filter((name) => !KEPT_NAMES.includes(name));
+  // functions and variables have separate namespaces in the shell, so each kind can use the same short names. A name that is
+  // both (`shared`) comes first in both lists, so that it gets one short name
   const isOnlyVariable = (name: string) => isSmallest && !code.includes(`${name}() `);
   const isOnlyFunction = (name: string) => isSmallest && !new RegExp(`\\$\\{?${name}\\b|\\b${name}=`).test(code);
   const shared = names.filter((name) => !isOnlyVariable(name) && !isOnlyFunction(name));

@@ -111,8 +111,10 @@ function urlProblem(url: string): Pick<Diagnostic, 'message' | 'hint'> | undefin
   };
 }
 
+/** Everything that the formats need to know about one machine. */
 export interface UserDataMachine {
   readonly fileSet: NodeFiles;
+  /** Identifies `fileSet`. It is recorded in the first revision on the machine. */
   readonly digest: string;
   /** When the first of its certificates expires, in seconds since 1970; undefined if it has none. */
   readonly expires?: number | undefined;

@@ -22,8 +22,9 @@ export interface UpkeepExtras {
 /**
  * The annotations of a Node with which it installs its upkeep. Many users and pods can read or change Nodes, so the files are encrypted,
  * and the script is signed. Anyone who has the key for that can already act as any service account.
- * @param bootId the script runs only in this boot. The user-data does not identify a machine, because a replacement can have the same
- * @returns undefined if the node has no such key
+ * @param bootId the script runs only in this boot of the machine. Nothing in the user-data could tie it to one machine, because a
+ *   replacement can have the same user-data
+ * @returns undefined if the files of the node do not include `UPKEEP_KEY`
  */
 export async function upkeepAnnotations(
   packageDir: string,

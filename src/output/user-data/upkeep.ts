@@ -45,20 +45,24 @@ const isAlwaysLeftOut = (file: NodeFile): boolean =>
 /** All files that user-data can leave to `apply --objects`. */
 export const isUpkeep = (file: NodeFile): boolean => isAlwaysLeftOut(file) || isEtcdClient(file);
 
-/** The files for the first boot. They include a key that one of them refers to, as a user's static pod can. */
+/** The files for the first boot. One of the `KEYS` is kept if a remaining file mentions its path, as a user's static pod can. */
 export function withoutUpkeep({ node, directories, files }: NodeFiles): NodeFiles {
   const others = files.filter((file) => !isAlwaysLeftOut(file));
   const isUsed = ({ path }: NodeFile) => KEYS.includes(path) && others.some(({ content }) => content.includes(path));
   return makeNodeFiles(node, directories, [...others, ...files.filter(isUsed)]);
 }
 
-/** Keeps the certificate if a file has its name. A user's static pod can mount its directory at any path. */
+/**
+ * Leaves out the etcd client certificate, unless another file mentions it. Only the name is searched for, and not the path,
+ * because a user's static pod can mount the directory anywhere.
+ */
 export function withoutEtcdClient(fileSet: NodeFiles): NodeFiles {
   const others = fileSet.files.filter((file) => !isEtcdClient(file));
   const isUsed = others.some(({ content }) => content.includes(ETCD_CLIENT));
   return isUsed ? fileSet : makeNodeFiles(fileSet.node, fileSet.directories, others);
 }
 
+/** A non-empty `ExecStart=` with its continuation lines. */
 const COMMAND = /^ExecStart=.(?:.*\\\n)*.*/gm;
 
 /**

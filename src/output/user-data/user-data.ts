@@ -91,7 +91,10 @@ export interface UserData {
   readonly layout: Layout;
   /** See {@link UserDataInput}. */
   readonly isSmallest: boolean;
-  /** It shows what the provider's user-data installs, but the provider would not accept it, or it has keys that are otherwise uploaded. */
+  /**
+   * It shows what would be installed, but is not meant for machines: it is too large, or contains keys that belong in the
+   * bucket.
+   */
   readonly isOnlyForReading?: true;
 }
 
@@ -105,7 +108,7 @@ export interface UserDataInput {
   readonly scripts: InstallScripts;
   /** A last resort of fit.ts: shortens the scripts further, and leaves out more. */
   readonly isSmallest?: boolean;
-  /** Another one, for a packed cloud-config that contains its payload: see `packPayloadWithPlainText`. */
+  /** Also a last resort, for a packed cloud-config that contains its payload: see `packPayloadWithPlainText`. */
   readonly hasPlainText?: boolean;
   /** Only measures the user-data of later machines, which may have other addresses and certificates. */
   readonly isFuture?: boolean;
@@ -134,7 +137,8 @@ export function upkeepChoices(
 ): readonly [Upkeep, Upkeep?] {
   if (settings.secrets.kind === 'none') return ['ssh'];
 
-  // uploads must begin with the cluster directory, and with the ID of the running cluster
+  // a node that uploads etcd snapshots to a bucket always gets its upkeep through the API. The uploads must be set up from the
+  // cluster directory, with the ID of the running cluster, which is not known yet
   const hasBucket = fileSet.files.some(isForBucket);
   if (awaitingUpkeep(cluster, node, fileSet)) return hasBucket ? ['api'] : ['included', 'api'];
   if (!hasBucket) return ['included'];
@@ -182,6 +186,7 @@ export async function buildUserData(
   const admission = admissionValues(cluster, node);
   const replacesRuntime = mayReplaceContainerd(ownLines);
 
+  // these select the lines of the first-boot scripts (scripts.ts)
   const features = {
     ...featuresOf(withoutAdditions, settings.secrets.kind),
     ...packageFeatures(cluster, format, distribution),
@@ -228,6 +233,7 @@ export async function buildUserData(
 const knownNode = ({ settings, isFuture }: UserDataInput, node: ClusterNode) =>
   settings.isGroup || isFuture ? undefined : node;
 
+/** When the first of the node's certificates expires, in seconds since 1970. */
 function firstExpiry({ files }: NodeFiles): number | undefined {
   const paths = NODE_LEAVES.map(certificatePath);
   const leaves = files
@@ -260,7 +266,7 @@ async function documentOf(machine: UserDataMachine, input: UserDataInput, layout
     case 'cloud-config': {
       const files = layout === 'readable' && secrets.kind !== 'fetch' ? plainFiles(fileSet) : payload;
       const config = cloudConfig(machine.hostname, firstBootFiles(machine, secrets, files, scripts));
-      // text after the base64 of the payload compresses badly (encode.ts)
+      // the empty `runcmd` only moves that key to the front: text after the base64 of the payload compresses badly (encode.ts)
       const ours = isSmallest ? { runcmd: [], ...config } : config;
       return encoded(Buffer.from(settings.own.length ? mergeOwn(ours, settings.own) : cloudConfigText(ours)));
     }
@@ -276,6 +282,10 @@ async function documentOf(machine: UserDataMachine, input: UserDataInput, layout
   }
 }
 
+/**
+ * The host name that the user-data sets. Undefined if the machine keeps the name from its cloud: it is one of a group, or the
+ * user sets the kubelet's `--hostname-override`.
+ */
 function hostnameOf(node: ClusterNode, isGroup = false): string | undefined {
   const hasOverride = node.kubelet.extraArgs.some(
     ({ name, values }) => name === 'hostname-override' && values !== null,

@@ -102,7 +102,10 @@ function checkGroupName(cluster: Cluster, group: string): void {
 
 const groupNames = ({ spec }: Cluster) => entriesOf(at(spec, ['nodeGroups'])).map(([name]) => name);
 
-/** A pool needs no group, unless the cluster file has some: then its name may be a typo. */
+/**
+ * Whether the name is probably a typo. It needs no entry in spec.nodeGroups, unless the cluster file defines other groups
+ * there.
+ */
 export const lacksGroup = (cluster: Cluster, group: string): boolean =>
   groupNames(cluster).length > 0 && !groupNames(cluster).includes(group);
 
@@ -144,7 +147,7 @@ export function checkGroupTemplates(
 }
 
 /** The file with the trusted CAs on nodes in the cluster file. */
-const BUNDLE = `${PKI}/ca-bundle.crt`;
+const CA_BUNDLE = `${PKI}/ca-bundle.crt`;
 /** The file with the trusted CAs on nodes that have joined with kubeadm. */
 const KUBEADM_CA = `${PKI}/ca.crt`;
 
@@ -155,7 +158,7 @@ const KUBEADM_CA = `${PKI}/ca.crt`;
 export function withToken(fileSet: NodeFiles, token: string): NodeFiles {
   const contentOf = (path: string) => fileSet.files.find((file) => file.path === path)?.content.toString() ?? '';
   const server = textAt(parse(contentOf(KUBELET_KUBECONFIG)), 'clusters', 0, 'cluster', 'server');
-  const cluster = { 'certificate-authority-data': Buffer.from(contentOf(BUNDLE)).toString('base64'), server };
+  const cluster = { 'certificate-authority-data': Buffer.from(contentOf(CA_BUNDLE)).toString('base64'), server };
   const kubeconfig = {
     apiVersion: 'v1',
     clusters: [{ cluster, name: 'kubernetes' }],
@@ -171,8 +174,8 @@ export function withToken(fileSet: NodeFiles, token: string): NodeFiles {
         return [{ ...file, path: BOOTSTRAP_KUBECONFIG, sensitive: true, content: Buffer.from(emitYaml(kubeconfig)) }];
       case KUBELET_CONFIG:
       case KUBELET_DROP_IN:
-        return [{ ...file, content: Buffer.from(file.content.toString().replaceAll(BUNDLE, KUBEADM_CA)) }];
-      case BUNDLE:
+        return [{ ...file, content: Buffer.from(file.content.toString().replaceAll(CA_BUNDLE, KUBEADM_CA)) }];
+      case CA_BUNDLE:
         return [{ ...file, path: KUBEADM_CA }];
       case KUBELET_CLIENT_CERTIFICATE:
       case KUBELET_CLIENT_KEY:

@@ -64,14 +64,18 @@ export async function encryptBytes(content: Buffer, recipients: readonly string[
 /** A header stanza that lists all recipients of the file. Other age programs ignore unknown stanzas. */
 const RECIPIENTS_STANZA = 'bootstrap/recipients';
 
-/** @throws BootstrapError naming a recipient that is not valid */
+/**
+ * An encrypter for these recipients, which also lists them in the header of each file (see `recipientsOf`).
+ * @throws BootstrapError naming a recipient that is not valid
+ */
 export async function encrypterFor(recipients: readonly string[]) {
   const { Encrypter } = await loadAge();
   const encrypter = new Encrypter();
   for (const recipient of recipients) addRecipient(encrypter, recipient);
 
-  // The library takes a recipient with only an unknown stanza for a post-quantum one, and does not mix that with others. It
-  // does not export its own recipients, so they are taken from the encrypter, and combined with the stanza.
+  // The list cannot be added as a separate recipient: the library would take it for a post-quantum one, and refuse to mix it
+  // with others. So the parsed recipients are taken out of the encrypter, and replaced by one that returns their stanzas and
+  // the list.
   const parsed: readonly Recipient[] = encrypter['recipients'].splice(0);
   const list = { args: [RECIPIENTS_STANZA, ...recipients], body: new Uint8Array() };
   encrypter.addRecipient({

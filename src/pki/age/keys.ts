@@ -85,10 +85,11 @@ const SECRET = /\.(key|token|login)(\.tmp-[0-9a-f]+)?$/;
  * @throws BootstrapError if a secret file is not encrypted, or if no identity can decrypt a file
  */
 export async function unlockKeys(root: string, unlocking: Unlocking): Promise<void> {
-  rejectLockedClone(root, unlocking);
+  rejectLockedGitCrypt(root, unlocking);
   const recipients = readRecipients(root);
   if (!recipients) {
-    // every cluster has these two: if neither is encrypted, there is no need to list the files of thousands of nodes
+    // without a list of recipients, the directory should be unencrypted.
+    // Two keys that every cluster has are enough to check that, without listing the files of thousands of nodes
     if (!['ca.key', 'sa.key'].some((name) => existsSync(join(root, name + AGE_SUFFIX)))) return;
     throw withoutRecipients(root, unlocking);
   }
@@ -99,8 +100,11 @@ export async function unlockKeys(root: string, unlocking: Unlocking): Promise<vo
   rejectChangedRecipients(root, encrypted, recipients, unlocking);
 }
 
-/** Git would stage new keys of such a clone in plain text, and `pki encrypt` would take the ciphertext for keys. */
-function rejectLockedClone(root: string, { show }: Unlocking): void {
+/**
+ * Rejects a git clone whose keys are still encrypted by git-crypt. Git would stage new keys in plain text there, and `pki
+ * encrypt` would take the ciphertext for keys.
+ */
+function rejectLockedGitCrypt(root: string, { show }: Unlocking): void {
   if (!readRawFile(join(root, 'sa.key'))?.text.startsWith('\0GITCRYPT\0')) return;
   throw new BootstrapError('failed', `the keys in ${show(root)} are encrypted by git-crypt`, {
     hint: 'run `git-crypt unlock` first',
@@ -131,13 +135,15 @@ export async function encryptKeys(
   options: EncryptionOptions,
   earlierCopies?: (files: readonly string[]) => Promise<ReadonlyMap<string, string>>,
 ): Promise<EncryptedKeys> {
-  rejectLockedClone(root, options);
+  rejectLockedGitCrypt(root, options);
   await checkRecipients(options.recipients);
   await makeDirectory(root, 0o700);
   removeStaleTemps(root);
   const { plain, encrypted } = secretsIn(root);
 
   const identityFile = join(root, OWN_IDENTITY);
+  // a user without an identity gets a new one, protected by a passphrase, unless the directory already has one or has encrypted
+  // keys
   const needsIdentity = options.identity === undefined && !existsSync(identityFile) && !encrypted.length;
   const userIdentities = needsIdentity
     ? { identities: [await newIdentity()], others: [] }
@@ -157,6 +163,7 @@ export async function encryptKeys(
     });
   }
 
+  // the recipients from before an earlier `pki decrypt` become recipients again
   const kept = readKeptRecipients(root, allOf(userIdentities));
   const approvedRecipients = [...options.recipients, ...kept.verified];
   if (plain.length)
@@ -329,7 +336,10 @@ function rejectDifferentCopies(plain: readonly string[], { show }: { show(path: 
 
 const decryptedTextOf = (file: string): string | undefined => openedText(readRawFile(file + AGE_SUFFIX)?.text ?? '');
 
-/** The copy of a leaf's key that does not match its certificate, if the other one does. Keys of CAs cannot be issued again. */
+/**
+ * Of the plain and the encrypted copy of a key, the one that the user can delete: it does not match the certificate, and the
+ * other one does. Empty for a CA, whose key could not be generated again after a mistake.
+ */
 function unusedCopyOf(file: string): readonly string[] {
   const [certificate] = certificatesIn(readRawFile(file.replace(/\.key$/, '.crt'))?.text ?? '');
   if (!certificate || certificate.x509.ca) return [];
@@ -354,14 +364,14 @@ async function encryptFiles(
   const encrypt = async (file: string): Promise<AtomicFile> => {
     const path = file + AGE_SUFFIX;
     const text = readStored(file)?.text ?? '';
-    const isRight = async (copy: string) =>
+    const isUpToDate = async (copy: string) =>
       isSameSet(recipientsOf(copy), recipients) && (await open(copy, identities)) === text;
 
     const earlier = earlierCopy?.(path);
-    if (earlier && (await isRight(earlier))) return { path, content: earlier, mode: 0o600 };
+    if (earlier && (await isUpToDate(earlier))) return { path, content: earlier, mode: 0o600 };
 
     const [content = ''] = await encryptTexts([text], recipients);
-    if (!(await isRight(content))) throw notWrittenCorrectly(path);
+    if (!(await isUpToDate(content))) throw notWrittenCorrectly(path);
     return { path, content, mode: 0o600 };
   };
 

@@ -11,7 +11,10 @@ import type { EncryptionOptions } from './keys.ts';
 
 const HEAD = '# Recipients who can decrypt these keys, one per line. After a change, run: bootstrap pki rekey\n';
 
-/** Without the list, the current recipients are unknown: writing a new one would silently remove them. */
+/**
+ * The error for encrypted keys whose `recipients.txt` is missing. Writing a new list would silently remove the current
+ * recipients.
+ */
 export function withoutRecipients(root: string, { show }: Unlocking): BootstrapError {
   return new BootstrapError('refused', `${show(join(root, RECIPIENTS))} is missing, though keys are encrypted`, {
     hint: 'restore it from git or a backup: without it, new keys would be written unencrypted',
@@ -86,7 +89,11 @@ export function rejectUnknownRecipients(
   });
 }
 
-/** Writes the list of recipients for new keys; it always includes the caller. */
+/**
+ * Updates `recipients.txt`: adds `others` and the caller, and removes the `retired` identities. Comments in the file are kept.
+ * @param initial the text to start from if the file does not exist
+ * @returns all recipients in the new list
+ */
 export async function writeRecipients(
   root: string,
   others: readonly string[],
@@ -95,14 +102,14 @@ export async function writeRecipients(
 ): Promise<readonly string[]> {
   const path = join(root, RECIPIENTS);
   const before = readRawFile(path)?.text;
-  const isGivenUp = (line: string) => retired.some(({ recipient }) => recipient === line.trim());
-  const keptLines = (before ?? initial).split('\n').filter((line) => !isGivenUp(line));
+  const isRetired = (line: string) => retired.some(({ recipient }) => recipient === line.trim());
+  const keptLines = (before ?? initial).split('\n').filter((line) => !isRetired(line));
 
-  const isNamed = (recipient: string) => keptLines.some((line) => line.trim() === recipient);
+  const isListed = (recipient: string) => keptLines.some((line) => line.trim() === recipient);
   const [first] = userIdentities;
-  const caller = first && !userIdentities.some(({ recipient }) => isNamed(recipient)) ? [first.recipient] : [];
+  const caller = first && !userIdentities.some(({ recipient }) => isListed(recipient)) ? [first.recipient] : [];
   const added = [...new Set([...caller, ...others])].filter(
-    (recipient) => !isNamed(recipient) && !isGivenUp(recipient),
+    (recipient) => !isListed(recipient) && !isRetired(recipient),
   );
   const text = `${[keptLines.join('\n').trimEnd(), ...added].join('\n')}\n`;
 

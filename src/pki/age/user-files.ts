@@ -60,7 +60,10 @@ export async function openUserFiles(paths: readonly string[], identities: Identi
 /** Enough for a copy that was forgotten for years. */
 const MAX_VERSIONS = 50;
 
-/** Whether git has an encrypted file with the content of this copy. That shows the age of a copy without a record. */
+/**
+ * Whether the decrypted copy at `path` equals a version of its encrypted file in git. If so, it has no edits that could be
+ * lost. This is for a copy that lacks the record of `writeDecryptedCopy`.
+ */
 export async function isEarlierVersion(path: string, identities: IdentitySource): Promise<boolean> {
   const [folder, name] = [dirname(path), basename(path) + AGE_SUFFIX];
   const log = await git(folder, ['log', `-${MAX_VERSIONS}`, '--format=%H', '--', name]);

@@ -35,13 +35,13 @@ export function blockers(stored: ParsedPki, now: Date, store: PkiStore): readonl
 /**
  * Why a CA certificate cannot be used now.
  * @param file its name for messages.
- * @param isOwn whether the CA is in `pki/` with its key; this only selects the hint
+ * @param hasKey whether the CA is in `pki/` with its key; this only selects the hint
  */
-export function lifeProblems(certificate: Certificate, file: string, now: Date, isOwn = false): readonly Diagnostic[] {
+export function lifeProblems(certificate: Certificate, file: string, now: Date, hasKey = false): readonly Diagnostic[] {
   const state = lifeState(certificate, now.getTime());
   if (state === 'expired') {
     const message = `${file}: the CA expired on ${day(certificate.notAfter)}`;
-    return [error(message, isOwn && isSelfIssued(certificate) ? EXPIRED_CA_ADVICE : RENEWED_CA_ADVICE)];
+    return [error(message, hasKey && isSelfIssued(certificate) ? EXPIRED_CA_ADVICE : RENEWED_CA_ADVICE)];
   }
 
   if (state !== 'not-yet-valid') return [];
@@ -67,7 +67,7 @@ export function assessLeaf(
 
   if (!issuer.key) {
     const whyNeeded = isDue && renewal.named ? 'should be renewed' : whyUnusable(leaf, reasons);
-    // a working certificate is better than none if it cannot be reissued here
+    // without the CA's key, nothing can be issued here. So a certificate that works is kept, even with harmless mismatches
     if (whyNeeded === undefined) return keep;
 
     const file = store.shown(`${entry.path}.crt`);
@@ -92,7 +92,10 @@ function reusableKey(key: SecretPem | undefined, { algorithm }: CertificateRequi
   return key && keyHasAlgorithm(key, algorithm) ? key : undefined;
 }
 
-/** `certs import` rejects unsupported certificates. A cluster that already runs with one must stay manageable. */
+/**
+ * Whether a mismatch makes a certificate unusable. The kind `unsupported` does not count: `certs import` rejects such
+ * certificates, but a cluster that already runs with one must stay manageable.
+ */
 export const preventsRendering = ({ kind, harmful }: Mismatch): boolean => harmful && kind !== 'unsupported';
 
 /**
@@ -132,7 +135,10 @@ export interface Renewal {
   readonly keepKeys: boolean;
 }
 
-/** Missing certificates are issued anyway. A certificate that expires with its CA would not last longer if it were renewed. */
+/**
+ * Whether this renewal applies to a certificate. It skips missing ones, which are issued anyway. With `within`, it also skips
+ * those that expire with their CA, because they would not last longer.
+ */
 function isSelected({ paths, within }: Renewal, { entry, certificate }: StoredLeaf, issuer: Certificate, now: Date) {
   if (!certificate || !paths.has(entry.path)) return false;
   if (within === undefined) return true;

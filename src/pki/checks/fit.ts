@@ -45,6 +45,7 @@ export function findMismatches(
     const objections = judgeCertificate(leaf, { issuer, usages: entry.usages }).map(({ kind, message }) =>
       harmful(kind, message),
     );
+    // a certificate from a different CA must be replaced in any case, so further differences do not matter
     if (objections.some(({ kind }) => kind === 'issuer')) return objections;
 
     const found: (Mismatch | undefined)[] = [
@@ -67,6 +68,7 @@ interface Content {
   readonly groups: readonly string[];
   readonly names: readonly AltName[];
   readonly algorithm: string | undefined;
+  /** It is marked as a certificate that the node may extend itself before it expires (spec.pki.extendOnNodes). */
   readonly isExtendable: boolean;
 }
 
@@ -227,6 +229,7 @@ function algorithmMismatch({ algorithm: actual }: Content, required: KeyAlgorith
   return actual === required ? undefined : harmless('algorithm', `has a key of type ${actual} instead of ${required}`);
 }
 
+/** The mark in the certificate must follow spec.pki.extendOnNodes, so a change of that setting reissues it. */
 function extendableMismatch({ isExtendable }: Content, entry: LeafEntry): Mismatch | undefined {
   if (isExtendable === (entry.isExtendable ?? false)) return undefined;
   return harmless('usage', `was issued ${isExtendable ? 'with' : 'without'} spec.pki.extendOnNodes`);

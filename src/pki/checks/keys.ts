@@ -17,9 +17,9 @@ export interface KeyFault {
 }
 
 /**
- * The signing keys that are damaged or do not match their certificates, and the files that a rotation lacks. Outside of a rotation, a CA
- * without a key is external.
- * @param store without the overlay of a rotation
+ * The signing keys that are damaged or do not match their certificates, and the files that a rotation in progress lacks.
+ * Outside of a rotation, a missing key is not reported: a CA without its key is an external CA.
+ * @param store the files as they are on disk, and not as `rotation/overlay.ts` presents them during a rotation
  */
 export function findKeyFaults(store: PkiStore): readonly KeyFault[] {
   const journal = readJournal(store);
@@ -29,6 +29,7 @@ export function findKeyFaults(store: PkiStore): readonly KeyFault[] {
   return faults.map(({ path, ...fault }) => ({ ...fault, file: shownOnDisk(store, path) }));
 }
 
+/** Checks a CA or the service-account key that is not being rotated. Its files have the paths that a rotation calls `old`. */
 function checkKey(store: PkiStore, subject: Rotated) {
   const { key, certificate } = pathsOf(subject);
   const {

@@ -27,7 +27,8 @@ export function renewalWindow(validity: number): number {
 }
 
 /**
- * When a node extends its own certificates, in milliseconds.
+ * With spec.pki.extendOnNodes, a timer on each control-plane node extends its certificates. This is its schedule, in
+ * milliseconds.
  * @param validity `spec.pki.certValidity`
  */
 export function extensionSchedule(validity: number) {
@@ -60,7 +61,7 @@ export function caRenewalWindow({ notBefore, notAfter }: Life, certValidity: num
 }
 
 /**
- * Whether a certificate has expired or expires soon. All commands use this function.
+ * Whether a certificate has expired or expires soon.
  * @param within certificates that expire within this time are `ending`, in milliseconds. Default: depends on the certificate's own
  * lifetime, for CAs and certificates of other issuers
  */

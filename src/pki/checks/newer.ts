@@ -12,14 +12,15 @@ import { unlessDamaged } from '../x509/pem-blocks.ts';
 import { expiresWithCa, type Life, lifeState } from './life.ts';
 
 /**
- * Compares the certificate on a node with the one in the cluster directory, so that an outdated copy of the directory never undoes a
- * renewal.
+ * Compares the certificate on a node (`installed`) with the one in the cluster directory (`own`), so that an outdated copy of
+ * the directory never undoes a renewal.
  */
 
 /**
  * - `replace`: the directory's certificate may be installed.
  * - `keep`: the installed certificate is newer, and matches the cluster file.
- * - `reissue`: the installed certificate is newer, but has other names or another type of key, or both have expired. Only a new one is a step forward.
+ * - `reissue`: the installed certificate is newer, but has other names or another type of key, or both have expired.
+ *   Neither certificate can be used, so a new one must be issued.
  */
 export type InstalledVerdict = 'replace' | 'keep' | 'reissue';
 
@@ -52,7 +53,10 @@ export function isCutShort({ installed, own, issuer, now }: Comparison): boolean
   return isIssuedBy(installed, issuer) && isValid(installed, now) && hasSameIdentity(installed, own);
 }
 
-/** Whether a node has made the installed certificate from the directory's, by extending it. */
+/**
+ * Whether a node has made the installed certificate by extending the directory's (spec.pki.extendOnNodes). That keeps the key
+ * and the start of the validity.
+ */
 export const isExtensionOf = (installed: Certificate, own: Certificate): boolean =>
   installed.isExtendable && installed.notBefore === own.notBefore && hasSameKey(installed, own);
 

@@ -56,7 +56,7 @@ export interface Accepted {
 interface AcceptedLeaf {
   readonly entry: LeafEntry;
   readonly certificate: Certificate;
-  /** The key that the certificate was requested for; undefined if that is the key in use. */
+  /** The key in `pki/pending/` for which `certs csr` has requested the certificate; undefined if it is for the key in use. */
   readonly pendingKey: SecretPem | undefined;
   /** The same certificate is already installed. */
   readonly isThere: boolean;
@@ -100,10 +100,11 @@ export function acceptGiven(
 
   const authorities = keys.flatMap((key) => acceptKey(key, stored, store, report));
 
-  // unused CA certificates are errors only if the files contain nothing else
+  // a CA certificate that was not used normally gets only a note. It is an error if the files contain nothing else
   const unused = cas.flatMap((ca) => explainUnusedAuthority(ca, stored));
   const isEverythingUnused = unused.length === certificates.length + keys.length;
-  // a file with a chain also contains known certificates, which must not hide that the new one is ignored
+  // it is also an error if the user evidently wanted to import a reissued CA. The file may contain its chain too, and those
+  // certificates are already known, so they do not count as unused above
   const isReissueIgnored =
     !renewed.length && !signed.length && !keys.length && cas.some(({ content }) => isReissued(content, stored));
   if (isEverythingUnused || isReissueIgnored) report.diagnostics.push(...unused);
@@ -173,7 +174,9 @@ const HINTS: Partial<Record<Mismatch['kind'], string>> = {
   subject: 'the CA must keep the subject of the request; with Vault, use sign-verbatim',
 };
 
-/** Selects the usable certificate with the latest expiration for each key. */
+/**
+ * Selects the usable certificate with the latest expiration for each key. `strangers` are certificates that match no key here.
+ */
 function acceptLeaves(
   certificates: readonly Given<Certificate>[],
   stored: ParsedPki,

@@ -81,9 +81,13 @@ export function acceptRenewedAuthorities(
   return { renewed, files, diagnostics };
 }
 
-/** A CA can also be reissued with a shorter life, for example before its current certificate is revoked. */
+/**
+ * The given certificate that replaces the current one of a CA, for the same key. It was either issued later, or lasts longer. A
+ * later one may have a shorter life, for example if the current certificate is about to be revoked.
+ */
 function findReissued(current: Certificate, longestFirst: readonly GivenCertificate[]): GivenCertificate | undefined {
-  // files with both certificates must not alternate between them
+  // a file can contain both an older, longer certificate and the current, shorter one. The older one is then skipped: otherwise
+  // each import of that file would switch between the two
   const isCurrentGiven = longestFirst.some(({ certificate }) => certificate.fingerprint === current.fingerprint);
   return longestFirst.find(({ certificate }) => {
     if (certificate.notBefore > current.notBefore) return hasSameKey(certificate, current);

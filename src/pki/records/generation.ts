@@ -61,7 +61,7 @@ export const endsWithState = (generations: readonly Generation[], trust: Trust):
 
 const subjectOf = (line: string): string => line.slice(0, line.indexOf(' '));
 
-/** The state if the keys of these CAs were here. */
+/** What `trust` would be if the keys of these CAs were in `pki/`: their lines lose the mark of an external CA. */
 export const withCaKeys = (trust: Trust, names: readonly string[]): Trust =>
   new Set([...trust].map((line) => (names.includes(subjectOf(line)) ? line.replace(EXTERNAL, '') : line)));
 

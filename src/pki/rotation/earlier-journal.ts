@@ -8,6 +8,7 @@ import { currentRecord, isOnlyPrepared, isRollback, type Journal } from './journ
  * @param removesIssuers whether the last phase removes more than the old CAs
  */
 export function convertJournal(stored: Journal, removesIssuers: (journal: Journal) => boolean): Journal {
+  // only the versions with a separate phase `sign` wrote journals without `settings`
   const hasSignPhase =
     stored.subjects.includes('kubernetes') && stored.settings === undefined && !isOnlyPrepared(stored);
   const journal = hasSignPhase ? mergeSignIntoIssue(stored) : stored;

@@ -22,12 +22,14 @@ import { fingerprintsIn, PKI_ON_NODES, probeFile, readRendered, shownOnDisk } fr
 import { commandOf, hasReached, type Phase, phasesOf, rotatedIn } from './phases.ts';
 
 /**
- * A "fault" is a missing or damaged file that a rotation needs. `files.ts` finds all files with problems; this file decides which of
- * them block the remaining phases, and tells the user how to restore them or to continue without them.
+ * A "fault" is a missing or damaged file that a rotation needs. `files.ts` finds all files with problems; this file decides
+ * which of them block the remaining phases, and tells the user how to restore them or to continue without them.
+ * A "side" is the old or the new CA or key. phases.ts describes the phases, and overlay.ts the view of `pki/` in each of them.
  */
 
 /** The side whose private key signs in a phase. */
 export function signerIn(files: RotationFiles, phase: Phase): Side {
+  // a new certificate for the same key has no key file of its own, so the old file keeps signing
   const usesOldKey = keepsKey(files) && !files.keys.new.hasKey;
   // the service-account key has no phase `issue`: the condition is true from its phase `sign` on
   return hasReached(phase, 'issue') && !usesOldKey ? 'new' : 'old';
@@ -39,7 +41,8 @@ export function faultsIn(files: RotationFiles, phase: Phase): readonly string[] 
   const needed = [paths.key[signerIn(files, phase)]];
   needed.push(...(subject === 'service-account' ? neededPublicKeys(files, phase) : neededCertificates(files, phase)));
 
-  // without a fingerprint, only a file shows which of the trusted keys is the old one
+  // `distrust` must remove the old key from the trusted ones. If its fingerprint is unknown, and other keys are trusted too,
+  // only the old key or certificate file shows which one that is
   const trustsOthers = keys.lists[paths.trusted]?.some((each) => each !== keys.new.fingerprint);
   if (phase === 'distrust' && !keys.old.fingerprint && trustsOthers)
     needed.push(subject === 'service-account' ? paths.key.old : paths.certificate.old);
@@ -55,7 +58,10 @@ function neededCertificates({ journal, paths }: RotationFiles, phase: Phase): re
   return needed;
 }
 
-/** A public key can be derived from its private key. */
+/**
+ * Like `neededCertificates`, for the service-account key. A public key is needed only if it cannot be derived from its private
+ * key.
+ */
 function neededPublicKeys(files: RotationFiles, phase: Phase): readonly string[] {
   const { paths, problems, missing } = files;
   const needed: string[] = [];
@@ -64,6 +70,7 @@ function neededPublicKeys(files: RotationFiles, phase: Phase): readonly string[]
   return needed;
 }
 
+/** Whether a lost `sa.pub` can be rebuilt: it had no keys except the old one, and that is readable or no longer needed. */
 function canDeriveAccepted({ paths, keys, problems }: RotationFiles, phase: Phase): boolean {
   const acceptsOthers = keys.lists[paths.trusted]?.some((each) => each !== keys.old.fingerprint);
   return !acceptsOthers && (phase === 'distrust' || !problems.has(paths.key.old));
@@ -101,8 +108,11 @@ function needsOldKeyElsewhere(store: PkiStore, journal: Journal): boolean {
   return hasIssued && inspectAll(store, journal).some(({ keys }) => !keys.old.hasKey);
 }
 
-/** Whether `--lost-key` applies to a file: it is the key of a CA that signs now, and no rollback avoids it. */
-function isDispensable(files: RotationFiles, path: string): boolean {
+/**
+ * Whether `--lost-key` can continue without a file. It must be the key of a CA that signs in the current phase. If that is the
+ * new key, a rollback is preferred, unless it cannot be finished here.
+ */
+function canBeDeclaredLost(files: RotationFiles, path: string): boolean {
   const { store, journal, subject, paths, keys } = files;
   const signer = signerIn(files, currentRecord(journal).phase);
   if (subject === 'service-account' || path !== paths.key[signer]) return false;
@@ -110,13 +120,16 @@ function isDispensable(files: RotationFiles, path: string): boolean {
   return signer === 'old' || !canFinishRollback(store, journal) || needsOldKeyElsewhere(store, journal);
 }
 
-/** The missing or unreadable CA keys without which `--lost-key` continues. A valid key of something else is not among them. */
+/**
+ * The missing or unreadable CA keys without which `--lost-key` continues. A file with a valid, but different key is not
+ * included.
+ */
 export function findLostKeys(store: PkiStore, journal: Journal) {
   return inspectAll(store, journal).flatMap((files) => {
     const side = signerIn(files, currentRecord(journal).phase);
     const path = files.paths.key[side];
     const isLost = files.problems.has(path) && probeFile(store, path).state !== 'intact';
-    return isLost && isDispensable(files, path) ? [{ files, side, path }] : [];
+    return isLost && canBeDeclaredLost(files, path) ? [{ files, side, path }] : [];
   });
 }
 
@@ -179,6 +192,7 @@ function hintFor(files: RotationFiles, path: string): string {
   const { store, journal, paths, problems } = files;
   const phase = currentRecord(journal).phase;
 
+  // the same file on the other side. If that has the content that belongs here, the two were swapped
   const partner = path.startsWith(NEW) ? path.slice(NEW.length + 1) : `${NEW}/${path}`;
   const [inPartner = ''] = problems.has(partner) ? probeFile(store, partner).fingerprints : [];
   if (expectedIn(files, path).includes(inPartner))
@@ -201,7 +215,10 @@ function isOfIntactPair({ store, paths }: RotationFiles, path: string): boolean 
   return pair.includes(path) && key.some((each) => certified.includes(each));
 }
 
-/** Such a key may be the one that the cluster uses now, so nothing must overwrite it. */
+/**
+ * The hint for a key and a certificate that match each other, but not the journal. The cluster may be using this key now, so
+ * the hint must not tell the user to overwrite it.
+ */
 function hintForPair(files: RotationFiles, path: string): string {
   const { store, journal, paths } = files;
   const side = sideOfFile(path);
@@ -228,7 +245,7 @@ function hintsIfLost(files: RotationFiles, path: string): readonly string[] {
   const mustBeMoved = !missing.has(path) && path.endsWith('.key');
   const ifLost = `If it is lost, ${mustBeMoved ? 'move the file out of pki/, and ' : ''}run`;
   if (!faultsAhead(files).includes(path)) return [`${ifLost} ${command(...direction)}, which finishes without it`];
-  if (isDispensable(files, path)) return [`${ifLost} ${command(...direction, '--lost-key')}`];
+  if (canBeDeclaredLost(files, path)) return [`${ifLost} ${command(...direction, '--lost-key')}`];
 
   const canStartAgain = sideOfFile(path) === 'new' && !isRollback(journal) && canFinishRollback(store, journal);
   return canStartAgain ? [`${ifLost} ${command('--rollback')}; then you can start again`] : [];
@@ -278,6 +295,7 @@ function copyCommand(files: RotationFiles, path: string): string | undefined {
   const sources = path.endsWith('.key') ? [paths.key.old] : [paths.trusted, CHAIN];
   for (const { file, text } of sources.flatMap((source) => readRendered(store, source) ?? [])) {
     const blocks = fingerprintsIn(text);
+    // the positions of the expected PEM blocks in the copy, from 1, as awk counts them
     const numbers = expected.map((each) => blocks.indexOf(each) + 1).filter(Boolean);
     if (!numbers.length) continue;
 

@@ -12,6 +12,7 @@ import { type Rotated, rotatedIn } from './phases.ts';
 /**
  * During a rotation, `pki/` has the old and the new files of a CA or key. `inspectFiles` compares them with the fingerprints in the
  * journal, so that no step uses a missing, damaged or exchanged file.
+ * "Old" and "new" are the two sides. A rotation is "only prepared" while the new files exist, but no node has received them.
  */
 
 /** The files of a rotated CA or key, relative to `pki/`. */
@@ -82,6 +83,10 @@ interface Source extends Pick<RotationFiles, 'store' | 'journal' | 'subject' | '
   probe(path: string): Probe;
 }
 
+/**
+ * The keys that the files should contain. They are those of the journal, except that either side can still change while the
+ * rotation is only prepared.
+ */
 function expectedKeys(source: Source): RotatedKeys {
   const { journal, subject, paths, probe } = source;
   const inJournal = journal.keys?.[subject];
@@ -91,7 +96,8 @@ function expectedKeys(source: Source): RotatedKeys {
   const recorded = withKeyInUse(source, inJournal);
   if (subject === 'service-account') return recorded;
 
-  // until a node has the new CA, `--new-ca` may replace it. Its files are written before the journal gets their fingerprints
+  // until a node has the new CA, `--new-ca` may replace it. Its files are written before the journal gets their fingerprints.
+  // So if the new certificate differs from the journal, and no key file contradicts it, the files are right
   const [certificate = recorded.new.fingerprint] = probe(paths.certificate.new).fingerprints;
   const key = probe(paths.key.new);
   const isPair = key.state === 'missing' || key.state === 'locked' || key.fingerprints.includes(certificate);
@@ -99,7 +105,10 @@ function expectedKeys(source: Source): RotatedKeys {
   return { ...deriveKeys(source), old: recorded.old };
 }
 
-/** A rotation that is only prepared replaces whatever is in use now: another copy of the directory may have finished its own since. */
+/**
+ * Updates the old side of a rotation that is only prepared. Another copy of the directory may have finished its own rotation
+ * since. If `pki/` now has a different, consistent pair, and no trace of the recorded old key, that pair is the one to replace.
+ */
 function withKeyInUse(source: Source, recorded: RotatedKeys): RotatedKeys {
   const { paths, probe } = source;
   const certified = probe(paths.certificate.old).fingerprints;
@@ -131,7 +140,8 @@ function deriveTokenKeys(source: Source): Omit<RotatedKeys, 'lists'> {
   const accepted = probe(paths.trusted).fingerprints;
   const others = accepted.filter((each) => each !== fresh);
 
-  // the end of a rotation replaces sa.pub first, and then sa.key
+  // the end of a rotation replaces sa.pub first, and then sa.key. So sa.key may already be the new key. The old one is then the
+  // only other key in sa.pub, or unknown
   const [inKeyFile] = probe(paths.key.old).fingerprints;
   const isOldKey = inKeyFile !== undefined && (inKeyFile !== fresh || accepted.includes(fresh));
   const onlyOther = others.length === 1 ? others[0] : undefined;
@@ -156,6 +166,7 @@ function deriveAuthorities(source: Source): Omit<RotatedKeys, 'lists'> {
     return rendered !== undefined && fingerprintsIn(rendered.text).includes(fingerprint);
   };
   const hasOldKey = hasKey('old', old);
+  // a missing new key counts as lost, and not as external, if the rotation seems to have generated that CA
   const hasNewKey = old !== fresh && (hasKey('new', fresh) || (hasOldKey && wasGenerated(source)));
 
   const read = (...files: readonly string[]) => files.flatMap((file) => certificatesIn(store.read(file)?.text ?? ''));
@@ -183,6 +194,7 @@ function wasGenerated({ store, journal, paths }: Source): boolean {
   if (!ca) return true;
   if (isOnlyPrepared(journal) || !isSelfIssued(ca)) return false;
 
+  // a generated CA was issued just before the first record of the journal. A rebuilt journal does not have that time
   const age = Date.parse(journal.records[0]?.begun ?? '') - (ca.notBefore + BACKDATED_MS);
   return journal.isRebuilt === true || (age >= 0 && age < PREPARATION_MS);
 }
@@ -193,9 +205,9 @@ function findProblems(source: Source, keys: RotatedKeys): ReadonlyMap<string, st
   const report = (path: string, problem: string | undefined) => problem && problems.set(path, problem);
 
   for (const side of SIDES) {
-    report(paths.key[side], checkOwnFile(source, keys, side, 'key'));
+    report(paths.key[side], checkKeyOrCertificate(source, keys, side, 'key'));
     if (paths.certificate[side] !== paths.trusted)
-      report(paths.certificate[side], checkOwnFile(source, keys, side, 'certificate'));
+      report(paths.certificate[side], checkKeyOrCertificate(source, keys, side, 'certificate'));
   }
   // the new public key is optional, because it can be derived from the private key
   const isDerivable = subject === 'service-account' && !problems.has(paths.key.new);
@@ -206,7 +218,7 @@ function findProblems(source: Source, keys: RotatedKeys): ReadonlyMap<string, st
   return problems;
 }
 
-function checkOwnFile(source: Source, keys: RotatedKeys, side: Side, kind: 'key' | 'certificate'): string | undefined {
+function checkKeyOrCertificate(source: Source, keys: RotatedKeys, side: Side, kind: 'key' | 'certificate'): string | undefined {
   const { store, journal, subject, paths, probe } = source;
   const { state, fingerprints, damage } = probe(paths[kind][side]);
   const { fingerprint, hasKey } = keys[side];
@@ -220,7 +232,10 @@ function checkOwnFile(source: Source, keys: RotatedKeys, side: Side, kind: 'key'
   return `is not the ${side} ${kind === 'key' || subject === 'service-account' ? 'key' : kind} of this rotation`;
 }
 
-/** The user may add and remove other CAs or keys. */
+/**
+ * Checks the bundle or `sa.pub`. It must contain the old key, or in the last phase the new one. The user may change its other
+ * entries.
+ */
 function checkTrusted({ store, journal, subject, paths, probe }: Source, keys: RotatedKeys): string | undefined {
   const { state, fingerprints, damage } = probe(paths.trusted);
   const isExpected = subject === 'service-account' || paths.trusted in keys.lists;

@@ -31,6 +31,7 @@ export async function finishRotation(
   journal: Journal,
   { keepsNewFiles = false, report }: FinishOptions = {},
 ): Promise<void> {
+  // stores which keys encrypt Secrets from now on
   if (journal.encryption) await settle(store, journal);
   if (currentRecord(journal).phase === 'distrust') await adoptNewKeys(store, journal);
 
@@ -69,7 +70,7 @@ async function retireNewKeys(store: PkiStore, journal: Journal): Promise<void> {
   }
 }
 
-/** The bundle or `sa.pub` has the new key only if the user has restored it from a node. */
+/** Removes the new key from the bundle or `sa.pub` on disk. It is there only if the user has restored that file from a node. */
 async function untrustNew(files: RotationFiles): Promise<void> {
   const { store, subject, paths, keys } = files;
   if (!probeFile(store, paths.trusted).fingerprints.includes(keys.new.fingerprint)) return;

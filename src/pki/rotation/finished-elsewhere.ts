@@ -6,7 +6,10 @@ import { currentRecord, isOnlyPrepared, JOURNAL, type Journal } from './journal.
 import { probeFile } from './key-file.ts';
 import { type Rotated, rotatedIn, subjectsText } from './phases.ts';
 
-/** Copying a newer `pki/` over an older one leaves the journal of a rotation that has ended. */
+/**
+ * Detects a leftover journal. If a rotation was finished in another copy of the cluster directory, and the user copies that
+ * `pki/` over this one, the keys are replaced, but the journal of this copy remains.
+ */
 
 export const removalAdvice = (store: PkiStore): string =>
   `remove ${store.shown(JOURNAL)} and ${store.shown('rotation')}/, then run ${suggest('bootstrap render')}`;
@@ -19,6 +22,8 @@ export function rejectFinishedElsewhere(store: PkiStore, journal: Journal): void
   const { phase, proven } = currentRecord(journal);
   const mayBeFinishing = journal.isFinishing || (phase === 'distrust' && proven !== undefined);
   const subjects = rotatedIn(journal.subjects);
+  // if this directory is finishing the rotation itself, the new keys are expected. A prepared rotation adapts to them
+  // (files.ts)
   if (mayBeFinishing || isOnlyPrepared(journal) || !subjects.length) return;
   if (!subjects.every((subject) => isReplaced(store, journal, subject))) return;
 
@@ -27,6 +32,7 @@ export function rejectFinishedElsewhere(store: PkiStore, journal: Journal): void
   throw new BootstrapError('refused', message, { hint: removalAdvice(store) });
 }
 
+/** Whether the files at the usual paths have the new key, and no certificate file has the old one. */
 function isReplaced(store: PkiStore, journal: Journal, subject: Rotated): boolean {
   const keys = journal.keys?.[subject];
   if (!keys) return false;
@@ -34,7 +40,7 @@ function isReplaced(store: PkiStore, journal: Journal, subject: Rotated): boolea
   const { key, certificate } = pathsOf(subject);
   const has = (path: string, { fingerprint }: typeof keys.old) =>
     probeFile(store, path).fingerprints.includes(fingerprint);
-  // also if the old and the new files were exchanged
+  // if the old key is still in either file, the old and the new files may only have been swapped
   if (!has(certificate.old, keys.new) || Object.values(certificate).some((path) => has(path, keys.old))) return false;
   return !keys.new.hasKey || has(key.old, keys.new) || probeFile(store, key.old).state === 'locked';
 }

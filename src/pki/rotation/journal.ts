@@ -172,10 +172,9 @@ export function enterPhase(journal: Journal, phase: Phase, now: Date): Journal {
 }
 
 /**
- * Prepares a journal for another run. An earlier run verified that no resource uses the encryption that will be removed
- * next, but since then a node may have been rolled back or etcd restored from a snapshot. So the phase that rewrites
- * all resources is repeated, which changes nothing if this did not happen. It is not repeated once all nodes work
- * without the old encryption.
+ * Prepares the journal of a rotation of the encryption key for another run. Before the old key is removed, an earlier phase
+ * rewrites all resources with the new one. But since then, a node may have been rolled back, or etcd restored from a snapshot.
+ * So that phase is entered again if the removal is next, or has not reached all nodes. Repeating it does no harm.
  */
 export function markResumed(journal: Journal, now: Date): Journal {
   if (!journal.encryption) return journal;

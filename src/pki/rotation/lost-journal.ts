@@ -19,7 +19,10 @@ import {
   subjectsText,
 } from './phases.ts';
 
-/** Detects and rebuilds a lost or outdated journal. Each phase that was rendered has added a generation that names it. */
+/**
+ * Detects and rebuilds a lost or outdated journal of a rotation. That is possible because each phase that was rendered has
+ * added an entry with its name to the history in `pki/generations` (records/generation.ts).
+ */
 
 /** A phase of a rotation of CAs or the service-account key. */
 interface RenderedPhase extends RecordedPhase {
@@ -78,7 +81,10 @@ export function rebuildJournal(store: PkiStore, cluster: Cluster | undefined): J
   return { ...stored, ...journal, direction: last.direction, settings: '', isRebuilt: true };
 }
 
-/** A rollback that was rejected leaves a generation, but no record. */
+/**
+ * Whether the journal lacks the last rendered phase of the same rotation. Only the forward direction counts, because a rollback
+ * that was rejected also leaves a generation without a record in the journal.
+ */
 function isBehind({ subjects, records }: Journal, last: RenderedPhase): boolean {
   const hasSameSubjects = `${subjects}` === `${last.subjects}`;
   return hasSameSubjects && last.direction === 'forward' && !records.some(({ phase }) => phase === last.phase);
@@ -94,18 +100,21 @@ function isInPhase(
 ): boolean {
   const states = possibleStates(store, cluster);
   const endsWithOwnKeys = (history: readonly Generation[]) => states.some((state) => endsWithState(history, state));
-  // the end of a rotation adds no generation
+  // the end of a rotation adds no generation. So if the keys on disk already give the last generation, the rotation has
+  // finished
   if ((!stored || isOnlyPrepared(stored)) && endsWithOwnKeys(generations)) return false;
 
   const rotated = subjects.map((subject) => inspectFiles(store, stored ?? beginJournal(subjects, since), subject));
   const hasNewFiles = rotated.some(({ paths }) => store.read(paths.certificate.new) ?? store.read(paths.key.new));
-  // such a journal has no key to put into use: it only prevents a return to the keys of an earlier generation
+  // the new files are lost too, so a rebuilt journal could not put them into use. It is still needed, to prevent a return to
+  // old keys. In the last phase, that is a risk only if the keys on disk are those of an earlier generation
   if (!stored && !hasNewFiles)
     return phase !== 'distrust' || generations.some((_, i) => endsWithOwnKeys(generations.slice(0, i)));
 
+  // the phase is proven if the keys on disk, changed as that phase changes them, give the last generation
   const changes = rotated.map((files) => changeOf(files, phase));
   if (states.some((state) => endsWithState(generations, stateIn(phase, state, changes)))) return true;
-  // no state matches if other files of pki/ were lost or changed too
+  // no state matches if other files of pki/ were lost or changed too. Then `nodes/` is the evidence: it trusts both keys
   return phase !== 'distrust' && rotated.every(isRenderedWithBoth);
 }
 

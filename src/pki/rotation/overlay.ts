@@ -83,6 +83,7 @@ function readInPhase(files: RotationFiles, path: string): StoredFile | undefined
   const signingKey = pathOnDisk(files, paths.key.old);
   const isKey = path === paths.key.old;
   const faults = faultsIn(files, phase);
+  // a fault of the signing key makes only that key unreadable. A fault of any other file makes all public files unreadable
   if (faults.some((each) => (each === signingKey) === isKey)) return unreadable(files, faults, isKey);
 
   if (path === paths.trusted) return readTrusted(files, phase);
@@ -93,6 +94,7 @@ function readInPhase(files: RotationFiles, path: string): StoredFile | undefined
   return files.read(pathOnDisk(files, path));
 }
 
+/** A file that exists, but throws the error about these faults when its text is read. */
 function unreadable(files: RotationFiles, faults: readonly string[], isKey: boolean): StoredFile {
   return {
     mode: 0o600,
@@ -107,10 +109,12 @@ function unreadable(files: RotationFiles, faults: readonly string[], isKey: bool
 function readTrusted(files: RotationFiles, phase: Phase): StoredFile | undefined {
   const { journal, subject, paths } = files;
   const stored = files.read(paths.trusted);
-  // a rollback removes the new key even if the user has restored the file from a node
+  // in `prepare`, the file is used unchanged. A rollback also ends in that phase, and must remove the new key, which the file
+  // has if the user has restored it from a node
   if (phase === 'prepare' && (!stored || !isRollback(journal))) return stored;
   if (subject !== 'service-account') return { text: trustedBundle(files, phase), mode: 0o644 };
 
+  // if a public key must be derived from a private key that was not decrypted, the result is locked too
   const sources = [publicKeyFile(files, 'old'), publicKeyFile(files, 'new')];
   const locked = sources.find((file) => file?.isLocked);
   return locked ?? { text: acceptedKeys(files, phase), mode: 0o644 };

@@ -51,7 +51,10 @@ export function changeOf(files: RotationFiles, phase: Phase): KeyChange {
   return { name, old: shortened(keys.old.fingerprint), fresh: shortened(keys.new.fingerprint), issuers };
 }
 
-/** The keys that the cluster would trust and sign with in this phase. */
+/**
+ * The keys that the cluster would trust and sign with in this phase.
+ * @param own the state of `pki/` without the rotation
+ */
 export function stateIn(phase: Phase, own: Trust, changes: readonly KeyChange[]): Trust {
   const unchanged = [...own].filter((line) => !changes.some((change) => isChangedByRotation(line, change)));
   return new Set([...unchanged, ...changes.flatMap((change) => linesIn(phase, own, change))]);
@@ -129,6 +132,9 @@ export function renderedProviders(store: PkiStore): ProviderLists | undefined {
 
 const digestsIn = (store: PkiStore, path: string) => probeFile(store, path).fingerprints.map(shortened);
 
+/**
+ * Two alternatives for a CA: with its key in `pki/`, and external (` elsewhere`). `[[]]` is one alternative without any lines.
+ */
 function authorityLines(store: PkiStore, name: Rotated): Alternatives {
   const { certificate, trusted } = pathsOf(name);
   const [own] = digestsIn(store, certificate.old);
@@ -138,6 +144,7 @@ function authorityLines(store: PkiStore, name: Rotated): Alternatives {
   return ['', ' elsewhere'].map((where) => [...trusts, `${name} issues ${own}`, `${name} signs ${own}${where}`]);
 }
 
+/** If `sa.key` cannot be read, each accepted public key may be the one that signs. */
 function tokenLines(store: PkiStore): Alternatives {
   const signer = digestsIn(store, 'sa.key');
   const accepted = [...signer, ...digestsIn(store, 'sa.pub')];

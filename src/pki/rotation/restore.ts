@@ -59,6 +59,8 @@ export function restoreJournal(store: PkiStore, own: Trust, onNodes: TrustOnNode
   const subjects = changes.map(({ name }) => name);
   if (!subjects.length) return 'the nodes trust no CA or key that this copy does not have';
 
+  // find the phase whose keys give the last generation of the nodes. Nodes that were updated manually record none: see
+  // `phaseInFiles`
   const isRecorded = (each: Phase) => endsWithState(onNodes.generations, stateIn(each, own, changes));
   const recorded = onNodes.generations.length ? phasesOf(subjects).find(isRecorded) : 'prepare';
   if (!recorded)
@@ -69,6 +71,7 @@ export function restoreJournal(store: PkiStore, own: Trust, onNodes: TrustOnNode
   if (phase === 'distrust' && files.length)
     return 'the nodes no longer trust the CA or key of this copy, and it lacks the new one';
 
+  // add a generation for each phase that the nodes have reached without recording it
   const reached = phasesOf(subjects).filter((each) => each !== 'prepare' && hasReached(phase, each));
   let generations = onNodes.generations.length
     ? onNodes.generations

@@ -13,7 +13,7 @@ import { MERGE_CONFLICT, RESOLVE_CONFLICT } from '../x509/pem-blocks.ts';
 
 /**
  * The keys with which API servers encrypt resources in etcd (`spec.encryption`): which one writes, and which others are still needed to
- * read.
+ * read. A "writing" is an encryption that API servers write with; a rotation has two, the old and the new one.
  */
 
 /**
@@ -68,7 +68,8 @@ export async function makeKey(store: PkiStore, randomBytes: (size: number) => Bu
 const nameOfKey = (text: string): string => sha256(text).slice(0, 8);
 
 /**
- * The journal names the keys, and the name of a generated key is its fingerprint.
+ * Checks the key files of a rotation. The name of a generated key is its fingerprint, so a file with the wrong content is
+ * detected too.
  * @param used the names of the keys that the current phase needs
  * @throws BootstrapError if one is missing, invalid or another key
  */
@@ -337,7 +338,8 @@ export async function takeUp(store: PkiStore, { provider }: ResourceEncryption):
 export async function rollBackEncryption(store: PkiStore, rollback: Journal): Promise<void> {
   const { kept } = sidesOf(rollback);
   if (kept) await takeUp(store, kept);
-  // nothing was written with the new encryption yet, or everything was rewritten since then
+  // in the last phase of a rollback, the new encryption is retired: nothing was written with it, or everything was rewritten
+  // since. If the rotation was only prepared, no node has ever had it
   if (currentRecord(rollback).phase === 'prepare' && !isOnlyPrepared(rollback)) await retire(store, rollback);
 }
 

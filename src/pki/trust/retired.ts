@@ -32,7 +32,7 @@ interface RetiredCa {
   readonly subject: string;
 }
 
-/** What `pki/` knows of the CAs for one purpose. */
+/** What `pki/` knows of the CAs for one purpose: `kubernetes`, `etcd` or `front-proxy`. */
 export interface CaTrust {
   readonly trusted: readonly Certificate[];
   /** Removed by a finished rotation or rollback. */
@@ -81,7 +81,7 @@ function readRetired(store: PkiStore, name: AuthorityName): readonly RetiredCa[]
 }
 
 /**
- * The lines of all CAs that the cluster trusts or has trusted, as far as `pki/` records them.
+ * All CAs that the cluster trusts or has trusted, as far as `pki/` records them, as lines such as `etcd trusts 3f2a…`.
  * @param plainStore without the overlay of a rotation
  */
 export function knownCas(plainStore: PkiStore): Trust {
@@ -114,7 +114,8 @@ export function readClusterTrust(plainStore: PkiStore): ClusterTrust {
       const recorded = parseRecordedPhase(what);
       return recorded?.subjects.includes(name) ? [{ removes: isRemoval(recorded), at: Date.parse(since) }] : [];
     });
-    // a phase can add several generations, and the last one belongs to an unfinished rotation
+    // counts each finished removal once. A phase can add several generations, so only the last in a row counts. If that is the
+    // last of all, and this CA is being rotated, the removal is not finished
     const removals = phases.filter(({ removes }, i) => removes && !(phases[i + 1]?.removes ?? rotated));
     const isRecordComplete = removals.length <= retired.length;
     return { trusted, retired, unrecordedUntil: isRecordComplete ? 0 : (removals.at(-1)?.at ?? 0) };

@@ -24,8 +24,9 @@ export interface Certificate extends CertificateFields {
 }
 
 /**
- * The comment in certificates that are issued with spec.pki.extendOnNodes. It is delivered together with the timer, so it shows without
- * SSH that a machine has the timer, and not only the cluster file the field. Kubernetes ignores it.
+ * The comment in certificates that are issued with spec.pki.extendOnNodes, which a timer on the node prolongs. Such a
+ * certificate is delivered together with that timer. So a client that sees the comment knows without SSH that the machine has
+ * the timer. Kubernetes ignores it.
  */
 export const EXTENDABLE = 'extended by its node';
 /** The OID of the extension "Netscape Comment" in DER. */

@@ -19,7 +19,7 @@ export interface CertificateFacts extends Life {
   readonly serial: string;
   /** SHA-256 of the DER, hex. */
   readonly fingerprint: string;
-  /** Its node extends it. */
+  /** A timer on its node prolongs it before it expires (spec.pki.extendOnNodes). */
   readonly isExtendable?: true;
 }
 

@@ -6,6 +6,11 @@ import type { KeyPair } from '../pki.ts';
 import { ownPublicKeyInfo } from './keys.ts';
 import { type Issuing, issueLeaf, type Signer } from './x509.ts';
 
+/**
+ * `user-data --set` needs certificates that are not saved in `pki/`. The same command must still give the same user-data, so
+ * these certificates are issued without randomness: their keys and serial numbers are derived from the key of the CA.
+ */
+
 type Library = typeof import('./curves-library.ts');
 
 /** Secret bytes that are the same for the same label. */
@@ -13,7 +18,10 @@ type Derive = (label: string, length: number) => Buffer;
 
 interface Reproducing extends Pick<Issuing, 'now' | 'validity'> {
   readonly algorithm: KeyAlgorithm;
-  /** If undefined, an ECDSA key is derived from the CA key (RFC 5869). That gives its owner no new rights. */
+  /**
+   * If undefined, an ECDSA key is derived from the CA key (RFC 5869). That is safe: with the CA key, one can issue any
+   * certificate.
+   */
   readonly key: SecretPem | undefined;
 }
 

@@ -71,6 +71,10 @@ export function policiesOf(input: NodeInput): readonly Policy[] {
   });
 }
 
+/**
+ * Adds the OIDC issuers of spec.access.oidc to the authentication file, and returns it together with a copy without any
+ * issuers.
+ */
 function withIssuers({ access, spec }: Cluster, filled: JsonMap): readonly Policy[] {
   // if the flag was added only for OIDC, the file must not also restrict anonymous requests, which load balancers may send
   const existsOnlyForIssuers = at(spec, ['apiServer', 'extraArgs', 'authentication-config'])?.origin.kind === 'default';
@@ -86,7 +90,8 @@ function withIssuers({ access, spec }: Cluster, filled: JsonMap): readonly Polic
 
   return [
     { path: AUTHENTICATION_CONFIG, data: withEntries(data, { jwt: [...listAt(filled, 'jwt'), ...jwt] }) },
-    // kube-apiserver reloads the issuers. Only a change of this copy, which lacks them, restarts it
+    // kube-apiserver reloads the issuers while it runs, but reads the rest only at startup. So only a change of this copy
+    // restarts it
     { path: AUTHENTICATION_AT_START, data },
   ];
 }

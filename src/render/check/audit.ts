@@ -136,7 +136,7 @@ function verdictOn(check: CisCheck, subject: Subject): AuditResult {
 
 interface Observation {
   readonly found: string;
-  /** Undefined if it is in a file that is not read here. */
+  /** Whether the setting passes the check. Undefined if that depends on a file that is not read here. */
   readonly isRight: boolean | undefined;
 }
 
@@ -185,6 +185,7 @@ function auditPod(check: CisCheck, pod: AuditedPod): Observation {
   const fromFile = auditOverridingFile(check, pod);
   if (fromFile) return fromFile;
 
+  // the `anonymous` section of an authentication file takes the place of --anonymous-auth
   const authentication = flag === 'anonymous-auth' ? readManifest(pod.text('authentication-config')) : undefined;
   return auditAnonymousAccess(below(authentication, 'anonymous')) ?? auditFlags(check, pod.flags, flag.split(','));
 }
@@ -215,14 +216,16 @@ function auditKubelet(
   const { flags, config, serves } = kubelet;
   // a flag with other feature gates does not override the ones in the configuration
   const gate = flag === 'feature-gates' ? (value.split('=')[0] ?? '') : '';
+  // a flag overrides the field of the configuration, so the flag is checked if it is given, or if the check has no field
   const isFlag = field === undefined || names.some((name) => flags.get(name)?.some((each) => each.includes(gate)));
+  // the files in --config-dir can override the configuration, but not a flag
   const configDir = isFlag ? '' : flags.get('config-dir')?.at(-1);
   const unread = kubelet.unread ?? (configDir && `--config-dir=${configDir}`);
 
   const observe = (): Observation => {
     if (check.serves && !serves) return { found: 'its server is disabled', isRight: true };
     if (isFlag) return auditFlags(check, flags, names);
-    // a configuration that contains the token for the static pod server is not read from the node
+    // if the configuration contains the token for the static pod server, it is secret, and was not read from the node
     if (!config) return { found: 'its configuration cannot be read', isRight: undefined };
     return auditField(check, config, field);
   };

@@ -14,8 +14,9 @@ import type { SettingPlace } from './place.ts';
 /** Reports the cause of a problem instead of its consequences: a template of the user, or a patch that replaces a list. */
 
 /**
- * Checks report a wrong value at the field that could set it. If that field is not set and a template of the user causes the
- * problem, this moves the report to the template.
+ * Checks report a wrong value at the field of the cluster file that could set it. If the user has not set that field, one of
+ * the user's templates may be the cause. To find out, this repeats the checks with the built-in template instead. If the
+ * problem disappears, its report is moved to the user's template.
  * @param check returns the problems of the node with other templates
  */
 export function blameTemplates(

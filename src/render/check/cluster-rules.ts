@@ -125,7 +125,7 @@ const NEEDED_AUTHORIZERS = [
   ['RBAC', 'rbac-authorizer', 'the controller-manager, the scheduler and admin.conf have no permissions'],
 ] as const;
 
-/** A webhook or the user's own role bindings can grant the same permissions; such a cluster needs an exception. */
+/** A webhook or the user's own role bindings can grant the same permissions; such a cluster accepts this in spec.exceptions. */
 function missingAuthorizers(types: readonly string[]): readonly Violation[] {
   if (!types.length || types.includes('AlwaysAllow')) return [];
 
@@ -185,11 +185,12 @@ function etcdChecks({ cluster, node }: NodeInput, flags: readonly FlagUse[]): Fl
         ),
       ),
 
-    // containers have no journal socket, and may only lock little memory
+    // a container has no journal socket, unless the user mounts it
     'log-outputs': (value) =>
       value === 'systemd/journal' &&
       !node.etcd.extraVolumes.some(({ mountPath }) => isWithin(JOURNAL, mountPath)) &&
       nodeDependent(withHint(`etcd does not start without ${JOURNAL}`, 'write stderr, or mount its directory')),
+    // a container may lock only little memory. Any patch of etcd may have added the capability
     'memory-mlock': (_, settings, flag) =>
       settings.isOn(flag) &&
       !node.patches.some(({ target }) => target === 'etcd') &&
@@ -210,6 +211,7 @@ function etcdChecks({ cluster, node }: NodeInput, flags: readonly FlagUse[]): Fl
       );
     }),
 
+    // both flags can cause the same problem. It is reported once: at --name if the user has set that
     name: memberProblem,
     'initial-cluster': (_, settings) => !isSetByUser(flags, 'name') && memberProblem(settings.text('name'), settings),
 

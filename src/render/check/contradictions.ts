@@ -35,8 +35,8 @@ interface Kubelet {
 }
 
 /**
- * Reports settings of one component that contradict those of another. Every process starts, and in most cases something outside of the
- * cluster file may resolve the contradiction.
+ * Reports settings of one component that contradict those of another. They are warnings, because every process still starts,
+ * and something outside of the cluster file may resolve most of them.
  */
 export function* checkContradictions(cluster: Cluster, drafts: readonly NodeDraft[]): Generator<Diagnostic> {
   const pods = drafts.flatMap((draft) => draft.pods);
@@ -92,6 +92,7 @@ function* checkHeartbeat(managerFlags: readonly FlagUse[], { config, warn }: Kub
   const renewal = (numberAt(config, 'nodeLeaseDurationSeconds') || DEFAULT_SECONDS.lease) / 4;
   const update = secondsOf(textAt(config, 'nodeStatusUpdateFrequency'));
   const report = secondsOf(textAt(config, 'nodeStatusReportFrequency')) || update || DEFAULT_SECONDS.statusReport;
+  // the status is sent at the slower of its two frequencies. The faster of status and Lease determines the heartbeat
   const heartbeat = Math.min(renewal, Math.max(update || DEFAULT_SECONDS.statusUpdate, report));
 
   const flag = lastFlag(managerFlags, 'node-monitor-grace-period');
@@ -106,7 +107,7 @@ function* checkHeartbeat(managerFlags: readonly FlagUse[], { config, warn }: Kub
 }
 
 function* checkDns(cluster: Cluster, { config, warn }: Kubelet): Generator<Diagnostic> {
-  // a copied template that lacks these fields has its own warning
+  // if both fields are missing, the user's copy of the kubelet template lacks them, which a separate warning reports
   if (cluster.dns.disabled || !('clusterDNS' in config || 'clusterDomain' in config)) return;
 
   const address = clusterDNS(cluster);

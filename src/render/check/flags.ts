@@ -97,7 +97,10 @@ function findingsOf(
   return findings;
 }
 
-/** An unknown default means that the template does not match the version of Kubernetes or of etcd's image. */
+/**
+ * Where to report an error in a flag that a template sets. A place in the user's template or in spec.values is kept. Otherwise,
+ * the built-in template does not match the version, so an error of etcd is reported at its image tag.
+ */
 function placeOfDefault(input: NodeInput, component: PodComponent | 'kubelet', use: FlagUse) {
   const placed = placeOfFlag(input, component, use);
   if (placed.path === '' || placed.path.startsWith('spec.values')) return placed;

@@ -121,7 +121,10 @@ function placeOfHostPath(pod: JsonMap, tree: Tree, volume: string): Located {
   return locate(tree, ['spec', 'volumes', index, 'hostPath', 'path']);
 }
 
-/** kubeadm embeds the certificates in the kubeconfigs of components, so pods that were written for it mount only that file. */
+/**
+ * Warns if a container mounts one of our kubeconfigs, but not the certificate files that it refers to. kubeadm embeds the
+ * certificates, so pods that were written for it mount only the kubeconfig.
+ */
 function* checkReferences(pod: JsonMap, container: Json, { path, data }: ProcessKubeconfig, place: Located) {
   const mounts = containerMounts(pod, container);
   const missing = [

@@ -17,7 +17,7 @@ const HEAD = '`apiVersion: kubelet.config.k8s.io/v1beta1` and `kind: KubeletConf
 
 /**
  * Checks the files in the kubelet's `--config-dir`, which override its configuration (cmd/kubelet/app/server.go,
- * mergeKubeletConfigurations). A cluster that already has a wrong one may keep it.
+ * mergeKubeletConfigurations). A wrong one is reported as an unsafe setting, which a cluster can accept in spec.exceptions.
  */
 export function checkKubeletDropIns(input: NodeInput, kubelet: DraftKubelet, known: KnownFiles): readonly Diagnostic[] {
   const directory = lastFlag(kubelet.flags, 'config-dir')?.value?.replace(/\/+$/, '');
@@ -61,6 +61,8 @@ function checkMerged(input: NodeInput, kubelet: DraftKubelet, known: KnownFiles,
 
   let merged = kubelet.config;
   let findings = findingsOf(merged);
+  // the first file after which each finding appears. Undefined: the finding exists without any of them, and is reported
+  // elsewhere
   const addedBy = new Map<string, UserFile | undefined>(findings.map(({ message }) => [message, undefined]));
   for (const { file, config } of dropIns) {
     merged = input.catalogue.canonicalKubeletConfig(mergePatch(merged, config)) as JsonMap;

@@ -106,6 +106,7 @@ function checkMount(
     return errorAt(placeOfFlag(input, component, use), message, 'use a hostPath volume');
   }
 
+  // a mount of a single file keeps showing the old content after that file was replaced on the host
   const isReloaded =
     flag.access === 'read' && !readsFileOnlyAtStart(component, use.name, input.cluster.version.minor, values);
   if (isReloaded && mount.mountPath === path && flag.is !== 'directory') {
@@ -132,6 +133,7 @@ export function checkDelivered(
   const installed = new Set([...rendered, ...input.node.files.map(({ path }) => normalPath(path))]);
   const systemDirs = [SSL_CERTS, ...input.cluster.hostCACertDirs.map(normalPath)];
 
+  // only flags that the user has set (`use.at`), with a file that the process reads from the host
   const isMissing = ({ use, flag, mount, source }: FlagFile): boolean => {
     if (!use.at || flag.access !== 'read' || flag.is !== 'file' || !mount?.hostPath) return false;
     // before 1.36, a missing file is only logged
@@ -156,6 +158,7 @@ function notInstalled(pod: DraftPod, { use, source }: FlagFile): Diagnostic {
     message,
     `add to spec.files: ${filesEntryFor(source)}; or install it by other means`,
   );
+  // with `dependsOnNode`, `config validate` treats the warning as an error
   return isWithin(source, KUBERNETES) && !isReadLate ? { ...warning, dependsOnNode: true } : warning;
 }
 

@@ -188,19 +188,19 @@ export function checkEtcdImage({ cluster, node }: NodeInput): readonly Diagnosti
 }
 
 /** Directories of the system or of other programs, which etcd must not use. */
-const FOREIGN = `/bin /boot /dev /etc /lib /lib32 /lib64 /libx32 /proc /sbin /sys /usr /var/log /opt/cni ${NODE_STATE}
+const FOREIGN_DIRS = `/bin /boot /dev /etc /lib /lib32 /lib64 /libx32 /proc /sbin /sys /usr /var/log /opt/cni ${NODE_STATE}
   /var/lib/kubelet /var/lib/containerd /var/lib/containers /var/lib/crio /var/lib/docker /var/lib/cni /var/lib/dpkg /var/lib/rpm
   /var/lib/systemd`.split(/\s+/);
 
 /** Deleted when the machine boots. */
-const VOLATILE = ['/run', '/tmp', '/var/run', '/var/tmp', '/var/cache'];
+const VOLATILE_DIRS = ['/run', '/tmp', '/var/run', '/var/tmp', '/var/cache'];
 
 /** Shared directories: etcd may use a subdirectory, but would change the owner and mode of the directory itself. */
-const SHARED = '/ /home /media /mnt /opt /root /srv /var /var/lib /var/local /var/spool'.split(' ');
+const SHARED_DIRS = '/ /home /media /mnt /opt /root /srv /var /var/lib /var/local /var/spool'.split(' ');
 
 /** Whether a volume must not replace this directory of the host, or mount it completely. */
 export function isSystemDirectory(path: string): boolean {
-  return [...SHARED, ...FOREIGN, ...VOLATILE].includes(normalPath(path));
+  return [...SHARED_DIRS, ...FOREIGN_DIRS, ...VOLATILE_DIRS].includes(normalPath(path));
 }
 
 /** etcd needs its own data directory, which other programs do not use or delete. */
@@ -217,13 +217,13 @@ export function checkDataDir({ cluster, node }: NodeInput): readonly Diagnostic[
 }
 
 function whyNotForEtcd(path: string): string | undefined {
-  const foreign = FOREIGN.find((dir) => isWithin(path, dir));
+  const foreign = FOREIGN_DIRS.find((dir) => isWithin(path, dir));
   if (foreign) return `${foreign} belongs to ${foreign.startsWith('/var/lib/') ? 'another program' : 'the system'}`;
 
-  const volatile = VOLATILE.find((dir) => isWithin(path, dir));
+  const volatile = VOLATILE_DIRS.find((dir) => isWithin(path, dir));
   if (volatile) return `${volatile} is deleted at every boot, or earlier`;
 
-  return SHARED.includes(path) ? `${path} is not only used by etcd` : undefined;
+  return SHARED_DIRS.includes(path) ? `${path} is not only used by etcd` : undefined;
 }
 
 /** Settings that are valid one by one, but cannot work with the other files of their node. */
@@ -231,6 +231,7 @@ export function checkCombinations(input: NodeInput, pods: readonly DraftPod[]): 
   return [...pods.flatMap((pod) => checkPinnedImage(input, pod)), ...checkEtcdClientCertificate(input)];
 }
 
+/** Finds a patch that sets the image of a component to an older release, which an upgrade would then leave behind. */
 function checkPinnedImage({ cluster, node }: NodeInput, { component, data }: DraftPod): readonly Diagnostic[] {
   const patch = node.patches.findLast(({ target }) => target === component);
   if (!patch || component === 'etcd') return [];

@@ -60,7 +60,8 @@ export function checkHidingVolumes(input: NodeInput, pod: DraftPod): readonly Di
     if (isWithin(`${PROGRAMS}/${pod.component}`, path))
       return errorAt(at, `${subject} hides the program ${PROGRAMS}/${pod.component} of the image`);
 
-    // a different host directory that is mounted above a PKI directory would get the mount point of that directory
+    // our PKI directories are mounted inside this volume. If it is a different directory of the host, the runtime would create
+    // their mount points in it
     const inner = [PKI, ETCD_PKI].filter((dir) => dir !== path && isWithin(dir, path) && hostPath !== path);
     const hidden = inner.find((dir) => mounts.some((mount) => mount.mountPath === dir)) ?? inner[0];
     if (!hidden || path === PKI) return [];
@@ -82,6 +83,7 @@ export function checkSources(input: NodeInput, pod: DraftPod): readonly Diagnost
   const userFiles = new Set(node.files.map((file) => file.path));
 
   const problemOf = ({ use, path, source }: FlagFile, mount: Mount): Diagnostic | undefined => {
+    // with spec.leastPrivilege, a pod mounts its own copy of the PKI directory, which has only rendered files
     const isInOwnPkiCopy = [PKI_PARTS, ETCD_PART].some((parts) => isWithin(source, parts));
     if (isInOwnPkiCopy) {
       if (rendered.has(path)) return undefined;

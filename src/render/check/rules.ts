@@ -205,6 +205,7 @@ function settingsOf(
 
   const find = (path: string) => files(onHost(mounts, path));
   const isUnmounted = (path: string) => mountFor(mounts, path) === undefined;
+  // a file counts as missing only below /etc/kubernetes, where we know the files, or if the container has no mount for it
   const isMissing = (path: string) => {
     if (find(path)) return false;
     return isWithin(onHost(mounts, path), KUBERNETES) || (component !== 'kubelet' && isUnmounted(path));

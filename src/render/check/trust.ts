@@ -23,6 +23,14 @@ import { mountsOf, onHost } from './mounts.ts';
 import { patchOfField, placedAtField, placeOfFlag } from './place.ts';
 import { findHiddenName, readSni, SNI_ADVICE, SNI_FLAG } from './sni.ts';
 
+/**
+ * A rotation of a CA or key updates the certificate files that bootstrap renders, such as `ca-bundle.crt`. This file finds
+ * settings that make a component use other files, or a rendered file that does not suit the purpose, so that a rotation would
+ * break it.
+ * It collects the settings that name files, from flags and from the documents that these refer to. It then compares each with
+ * its role in `ROLES`. "Own" files are those that the user installs with spec.files.
+ */
+
 /** A setting with which a component trusts or presents something other than the files that a rotation updates. */
 export interface TrustBypass {
   /** The rotation that it affects; undefined if it affects none. */
@@ -38,7 +46,7 @@ interface Role {
   readonly subject: Rotated;
   /** The rendered file for that purpose. */
   readonly path: string;
-  /** The cluster's own certificates depend on it. Otherwise, both ends of the connection may use a separate PKI. */
+  /** The other end of the connection uses the cluster's certificates. If false, both ends may use a separate PKI of the user. */
   readonly isVital: boolean;
 }
 
@@ -204,6 +212,7 @@ function documentSettings(view: View, { value: path, at: parentAt }: Setting, se
   if (seen.has(onNode)) return [];
   seen.add(onNode);
 
+  // only files that may refer to other files are parsed
   const own = view.node.files
     .filter((file) => isWithin(file.path, onNode) && /file|certificate|config|caBundle|path/i.test(`${file.content}`))
     .map((file) => ({ ...file, data: readDocument(file.content.toString()) }));
@@ -237,7 +246,7 @@ function textsIn(data: Json | undefined, at: readonly Segment[] = []): readonly 
 function roleOf({ cluster, node, component }: View, name: string): Role | undefined {
   const role = ROLES[component].find(([pattern]) => pattern.test(name))?.[1];
   if (role?.subject === 'etcd' && cluster.etcd.kind !== 'local') return undefined;
-  // otherwise, nothing verifies the kubelet with the cluster CA
+  // without spec.kubelet.serverCertificates, nothing verifies the kubelet's serving certificate with the cluster CA
   const isUnverified = role?.path === `${PKI}/kubelet/server.crt` && !node.kubelet.serverCertificates;
   return isUnverified ? undefined : role;
 }
@@ -250,17 +259,22 @@ function judgeSetting(view: View, setting: Setting): TrustBypass | undefined {
 
   const path = view.hostPath(value);
   const file = view.ownFile(value);
-  // a worker has no ca.crt of bootstrap, except in a pool, where that file is the bundle
+  // ca.crt is kubeadm's name for the trusted CAs. Here, it has only the signing CA, and is missing on workers. The exception is
+  // a worker that joins with a token: its ca.crt is the bundle, so the setting is right
   const isKubeadmCa = path === `${PKI}/ca.crt` && !file;
   if (isKubeadmCa && view.node.role === 'worker' && argValue(view.node.kubelet.extraArgs, 'bootstrap-kubeconfig'))
     return undefined;
   if (isKubeadmCa || view.rendered.includes(path)) return renderedFileBypass(view, setting, role, path);
 
-  // the fields of a known kubeconfig are judged instead, and `checkDelivered` reports a volume that hides a rendered file
+  // two cases are reported elsewhere: for a kubeconfig of the user, its fields are judged instead; and `checkSources` reports a
+  // volume that hides a rendered file
   if (!role || (file ? role.kind === 'kubeconfig' : view.rendered.includes(value))) return undefined;
   return ownFileBypass(view, setting, role, file?.content);
 }
 
+/**
+ * Judges a setting that trusts one of our CA files. That must be the bundle, and not only the signing CA, and for the right CA.
+ */
 function renderedFileBypass(view: View, setting: Setting, role: Role | undefined, path: string) {
   const [ca] = BUNDLES.find(([, each]) => each === path) ?? [];
   if (!ca || (role && role.kind !== 'trust')) return undefined;
@@ -277,6 +291,7 @@ function renderedFileBypass(view: View, setting: Setting, role: Role | undefined
   return { subject: isSigner ? ca : undefined, warning };
 }
 
+/** The warning for a setting that uses a file or embedded data of the user instead of the rendered file. */
 function ownFileBypass(view: View, setting: Setting, role: Role, content: Buffer | undefined): TrustBypass {
   const { kind, subject, path, isVital } = role;
   const isEmbedded = setting.name.endsWith('-data');

@@ -86,9 +86,13 @@ const CILIUM_RESTARTS = {
   hubble: { relay: { rollOutPods: true }, ui: { rollOutPods: true } },
 };
 
-/** The values for Helm. `CILIUM_RESTARTS` is in no digest, so a release that lacks it stays unchanged until its next upgrade. */
+/**
+ * The values for Helm. For Cilium, it adds `CILIUM_RESTARTS`. These are not part of the chart's digests, so they alone cause no
+ * upgrade of an existing release.
+ */
 export function valuesForHelm({ isCilium, values }: Pick<Chart, 'isCilium' | 'values'>): JsonMap {
-  // agents with another name or namespace cannot be paused, so they would restart untested
+  // `apply` pauses the rollout of Cilium's agents to test them, but only finds them under the usual name and namespace. Others
+  // would all restart without a test
   const agents = `${values['namespaceOverride'] || 'kube-system'}/${values['name'] || 'cilium'}`;
   return isCilium && agents === 'kube-system/cilium' ? mergeValues(CILIUM_RESTARTS, values) : values;
 }

@@ -61,6 +61,8 @@ export function* checkNetworkAddons(
     yield errorAt(undefined, message, 'keep one; for a plugin of your own, set spec.networking.plugin to none');
   }
 
+  // without kube-proxy, Cilium must implement Services. That is only checked if Cilium is installed, and none of its values are
+  // encrypted
   const areCiliumSettingsKnown = ciliumChart ? !ciliumChart.locked.length : ciliumConfigMap !== undefined;
   const isReplaced = /^(?:true|strict)$/.test(String(ciliumSetting('kube-proxy-replacement', 'kubeProxyReplacement')));
   const hasOwnKubeProxy = workloads.some(({ name }) => name === 'kube-proxy');

@@ -79,7 +79,8 @@ export function nodeMarks(cluster: Cluster): readonly NodeMarks[] {
       node: name,
       once: { labels: LABELS, taints: isDefault ? taints : [] },
       always: { labels, taints: isDefault ? [] : taints },
-      // the user's own list replaces the default, also on a node that has it already
+      // if the user lists the taints, the default taint counts as set by an earlier cluster file. So it is removed from a
+      // running node, unless the list has it too
       ...(!isDefault && kind !== 'profile' && { previous: { labels: {}, taints: CONTROL_PLANE_TAINT } }),
     };
   });

@@ -22,7 +22,10 @@ import { advertiseAddress } from '../view/common.ts';
 import { leafPath } from './pki-files.ts';
 import { originalOf } from './pki-parts.ts';
 
-/** The files with which a control-plane node extends its own certificates (templates/node/parts/extend.sh). */
+/**
+ * With spec.pki.extendOnNodes, a timer on each control-plane node signs its certificates again before they expire, with the
+ * same keys. This file renders the script and the systemd units for that (templates/node/parts/extend.sh).
+ */
 
 /** The script for nodes with only the verb `extend`. Nodes that get their files without `apply` lack the complete one. */
 export function readExtensionScript(packageDir: string): string {
@@ -73,6 +76,8 @@ export function extensionFiles(
   const seconds = (milliseconds: number) => String(Math.floor(milliseconds / 1000));
   const files = [...paths].flat(2).map((path) => relative(KUBERNETES, path));
 
+  // the script also restarts an API server whose internal certificate is about to expire (`renew_loopback`). For that,
+  // API_SERVERS has this node's position in the order of names, the number of nodes, and their API servers, its own first
   const others = controlPlaneNodes.filter(({ name }) => name !== node.name);
   const position = others.filter(({ name }) => name < node.name).length;
   const apiServers = [position, others.length + 1, ...[node, ...others].map(apiServerOf)];

@@ -135,8 +135,8 @@ export function certificatesOf(
 }
 
 /**
- * kube-apiserver verifies the members with `--etcd-cafile`, not its own certificate. If their issuers are unknown, every CA counts,
- * except for expired ones: a bundle may contain unused CAs.
+ * Selects the CA of a bundle whose expiry matters: the one that has issued a member's certificate. If that is unknown, it is
+ * the valid CA that expires first, because expired ones are probably unused. If all have expired, it is the last one.
  */
 function authorityOf(bundle: readonly Certificate[], { members, now }: Evidence): Certificate | undefined {
   const cas = byExpiry(longestPerKey(bundle));

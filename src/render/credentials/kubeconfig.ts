@@ -125,7 +125,8 @@ export function oidcLogins(cluster: Cluster, fileSets: readonly NodeFiles[]): re
   return listAt(file && readManifest(file.content), 'jwt').map((entry, i) => {
     const username = below(entry, 'claimMappings', 'username');
     const claim = textAt(username, 'claim') || /claims\.(\w+)/.exec(textAt(username, 'expression'))?.[1];
-    // the prefix names the context, but is optional here, and need not be unique
+    // the prefix of user names becomes the name of the context. In the user's own file, it may be missing or the same for
+    // several issuers, so it gets a default, and a number if needed
     const name = /\w[\w.-]*(?=\W*$)/.exec(textAt(username, 'prefix'))?.[0] ?? 'oidc';
     const prefix = taken.has(name) ? `${name}-${i + 1}:` : `${name}:`;
     taken.add(name);

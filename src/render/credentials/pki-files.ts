@@ -127,5 +127,6 @@ function authority(path: string, name: 'kubernetes' | 'etcd' | 'front-proxy'): r
   ];
 }
 
+/** If `content` returns undefined, as for the key of an external CA, the node does not get the file. */
 const publicFile = (path: string, content: DraftFile['content']) => draftFile(path, 0o644, content);
 const secretFile = (path: string, content: DraftFile['content']) => draftFile(path, 0o600, content, true);

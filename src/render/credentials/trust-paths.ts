@@ -19,6 +19,8 @@ export const BUNDLES: readonly (readonly [AuthorityName, string])[] = [
 
 export const TOKEN_KEYS = `${PKI}/sa.pub`;
 
+/** The files that show which CAs and keys a node trusts. They contain no secrets. */
 export const TRUST_PATHS: readonly string[] = [...BUNDLES.map(([, path]) => path), TOKEN_KEYS, ENCRYPTION_PROVIDERS];
 
+/** These files, and the node's list of generations. */
 export const RECORD_PATHS: readonly string[] = [NODE_GENERATIONS_FILE, ...TRUST_PATHS];

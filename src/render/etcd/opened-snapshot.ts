@@ -3,7 +3,11 @@ import type { NodeFiles } from '../../node-files/node-files.ts';
 import { posixQuoted } from '../../util/posix-quote.ts';
 import { type Mount, onHost } from '../check/mounts.ts';
 
-/** The processes of `etcd open` run in a directory of their own, and in an empty network namespace (templates/node/parts/open.sh). */
+/**
+ * `etcd open` lets the user browse an etcd snapshot. It starts a separate etcd and API server on a node, in their own directory
+ * and in an empty network namespace (templates/node/parts/open.sh). This file derives their start scripts from the node's
+ * manifests.
+ */
 
 interface ProcessSettings {
   readonly flags: readonly Flag[];

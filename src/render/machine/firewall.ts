@@ -6,7 +6,11 @@ import { haproxyPlaces } from '../load-balancer/load-balancer.ts';
 import { advertiseAddress } from '../view/common.ts';
 import { portsOf } from './node-ports.ts';
 
-/** The ports and sources of every firewall that bootstrap configures, or prints commands for. */
+/**
+ * The ports and sources of every firewall that bootstrap configures, or prints commands for.
+ * With spec.networking.firewallSources, all ports except those of the API are "restricted" to the cluster's own networks. That
+ * field is a list of networks, or `interface`: then each machine looks up the networks of its own interface.
+ */
 
 export const SOURCES_FIELD = 'spec.networking.firewallSources';
 
@@ -99,7 +103,7 @@ export const openFirewalldArguments = (cluster: Cluster, node: ClusterNode): rea
   ...cluster.networking.podSubnets.map((subnet) => `source=${subnet}`),
 ];
 
-/** All arguments of `open_firewalld`. */
+/** All arguments of `open_firewalld`. The ports in `only=` admit just the sources in `from=`, and the networks of `own=`. */
 export function firewalldArguments(cluster: Cluster, node: ClusterNode): readonly string[] {
   const ports = restrictedPorts(cluster, node);
   if (!ports.length) return openFirewalldArguments(cluster, node);

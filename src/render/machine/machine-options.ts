@@ -46,11 +46,17 @@ export function prepareArguments(cluster: Cluster, node: ClusterNode, disablesSw
 /** bootstrap does not manage other container runtimes. */
 export const usesContainerd = ({ kubelet }: ClusterNode): boolean => kubelet.criSocket.includes('containerd');
 
-/** Whether the node's revision has settings for containerd. Then they include its directory for registries and the pause image. */
+/**
+ * Whether the node's files include settings for containerd. These then also set the registry directory and the pause image, so
+ * `prepare_machine` need not.
+ */
 export const managesContainerd = ({ registries, images }: Cluster, node: ClusterNode): boolean =>
   usesContainerd(node) && (registries.hosts.size + node.containerdConfigs.length > 0 || images.has('pause'));
 
-/** For containerd's settings. It stores an image with a digest without its tag, and compares this setting with that name. */
+/**
+ * The pause image as containerd's settings must name it. containerd stores an image that has a digest without its tag, and
+ * compares the setting with that stored name.
+ */
 export function sandboxImage(cluster: Cluster): string {
   const image = imageOf(cluster, 'pause');
   return image.includes('@') ? fullImageName(image) : image;

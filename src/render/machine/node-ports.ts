@@ -6,7 +6,11 @@ import { haproxyPlaces } from '../load-balancer/load-balancer.ts';
 import { argValue, portArg } from '../manifests/flag-use.ts';
 import { advertiseAddress, securePort } from '../view/common.ts';
 
-/** The ports that a node's processes listen on, and the addresses that other nodes connect to. */
+/**
+ * The ports of a node. `kubelet`, `apiServer` and the `etcd…` fields have the addresses and ports that other nodes connect to.
+ * `controllers` has the ports of the controller-manager and the scheduler, and `own` those that the node's main processes
+ * listen on. `hasMember`: the node runs etcd.
+ */
 export function portsOf(cluster: Cluster, node: ClusterNode) {
   const isControlPlane = node.role === 'control-plane';
   const hasMember = isControlPlane && cluster.etcd.kind === 'local';

@@ -46,7 +46,8 @@ export function ufwPortCommands(cluster: Cluster, node: ClusterNode, options: Uf
 
   return traffic.flatMap((each) => {
     const [, port, protocol] = /^port=(\d+)\/(\w+)$/.exec(each) ?? [];
-    // ufw knows the protocol VRRP only since 0.36.2, and Ubuntu 22.04 has 0.36.1
+    // traffic without a port is keepalived's VRRP. ufw knows that protocol only since 0.36.2, and Ubuntu 22.04 has 0.36.1,
+    // so the fallback allows everything from the peer
     if (!port)
       return cluster.controlPlaneNodes.map(
         ({ addresses: [peer] }) => `{ ufw allow from ${peer} proto vrrp || ufw allow from ${peer}; }`,
@@ -69,6 +70,7 @@ const canonicalRange = (text: string): string => outermost([text])[0] ?? text;
 /** Whether a rule is about this port or protocol. `8472/tcp` is not about UDP. */
 export function namesTraffic(rule: string, traffic: string): boolean {
   const [, port, protocol] = /^port=(\d+)\/(\w+)$/.exec(traffic) ?? [];
+  // traffic without a port is keepalived's VRRP, which has the protocol number 112
   if (!port) return /\b(?:vrrp|112)\b/.test(rule);
 
   const protocols: readonly string[] = rule.match(/\b(?:tcp|udp)\b/g) ?? [];

@@ -65,6 +65,7 @@ export function attempt<T>(plan: () => Checked<T>): Checked<T | undefined> {
 function draftPod(input: NodeInput, component: PodComponent, signs: boolean): Checked<PatchedPod> {
   const block = BLOCK_OF[component];
   const own = input.node[block];
+  // safe defaults are added to some of the user's flags, except for those that would make a renewal restart the pod
   const mayAdd = getsProtection(input, `${MANIFESTS}/${component}.yaml`);
   const settings = { ...own, extraArgs: argsWithProtections(input.cluster, block, own, mayAdd) };
   const filled = fillAndParse(input, `manifests/${component}.yaml`, VIEWS[component]({ ...input, signs }));

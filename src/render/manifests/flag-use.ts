@@ -13,7 +13,9 @@ export interface FlagUse extends Flag {
   readonly at: Located | undefined;
 }
 
-/** All flags of a component's container, in order. */
+/**
+ * All flags of a component's container, in order. A flag that the unpatched pod lacks is attributed to the last applied patch.
+ */
 export function podFlags(
   pod: JsonMap,
   component: string,

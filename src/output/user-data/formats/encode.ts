@@ -51,11 +51,11 @@ function compressedForm({ gzip }: CloudProvider, format: Format): Form | undefin
 
 function encodeAs(document: Buffer, form: Form, provider: CloudProvider, format: Format): Encoded {
   const unsplit = encodeParts([document], form, provider, format);
-  const payload = format === 'cloud-config' && form !== 'plain' ? document.lastIndexOf(GZIP_IN_BASE64) : -1;
-  if (fits(unsplit, provider) || payload < 0) return unsplit;
+  const payloadStart = format === 'cloud-config' && form !== 'plain' ? document.lastIndexOf(GZIP_IN_BASE64) : -1;
+  if (fits(unsplit, provider) || payloadStart < 0) return unsplit;
 
   // text and base64 compress better apart. cloud-init reads all members of a gzip file (RFC 1952, section 2.2)
-  const split = encodeParts([document.subarray(0, payload), document.subarray(payload)], form, provider, format);
+  const split = encodeParts([document.subarray(0, payloadStart), document.subarray(payloadStart)], form, provider, format);
   return split.counted < unsplit.counted ? split : unsplit;
 }
 

@@ -2,7 +2,11 @@ import type { ClusterNode } from '../../../config/cluster.ts';
 import { type Diagnostic, uniqueDiagnostics, warningAt } from '../../../util/errors.ts';
 import { asUnsafe } from '../../../util/unsafe-setting.ts';
 
-/** Directories of Flatcar and Fedora CoreOS in which a file from Ignition does not work. The first match counts. */
+/**
+ * Directories of Flatcar and Fedora CoreOS in which a file from Ignition does not work. The first match counts.
+ * `isCertain`: both systems have the problem. `onlyBeforeBoot`: it does not affect a file that a script installs after the
+ * boot.
+ */
 const DIRECTORIES = [
   {
     // on Fedora CoreOS, it is a link to /var/usrlocal

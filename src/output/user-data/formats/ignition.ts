@@ -43,7 +43,7 @@ interface IgnitionInput {
 /**
  * Generates an Ignition config. Ignition runs once in the initramfs: either everything is written before systemd starts any unit,
  * or the machine does not boot. So the files are included directly, and the kubelet is only enabled. The first-boot script is
- * used only for a downloaded payload, because Ignition cannot decrypt.
+ * used only for a downloaded payload, because Ignition cannot decrypt, and with `packed`.
  * Ignition supports compressed user-data only on Akamai (internal/providers/akamai, since 2.20), but it supports compressed
  * configs that another config refers to. So the outer config only contains the compressed one as a data URL, which needs neither
  * the network nor a hash.
@@ -72,19 +72,25 @@ const NO_REBOOTS = {
   '/etc/zincati/config.d/90-off.toml': '[updates]\nenabled = false\n',
 };
 
-const decidesReboots = (files: readonly { readonly path: string }[]) =>
+const configuresReboots = (files: readonly { readonly path: string }[]) =>
   files.some(({ path }) => REBOOT_SETTINGS.test(path));
 
-/** Machines that were created together get their updates together, so etcd would lose its quorum. */
+/**
+ * Turns off the automatic reboots of a machine with an etcd member, unless the user's files configure them. Machines that were
+ * created together get their updates together, so they would reboot at the same time, and etcd would lose its quorum.
+ */
 function rebootEntries({ fileSet, etcdDataDir }: UserDataMachine): readonly Entry[] {
-  if (etcdDataDir === undefined || decidesReboots(fileSet.files)) return [];
+  if (etcdDataDir === undefined || configuresReboots(fileSet.files)) return [];
   return Object.entries(NO_REBOOTS).map(([path, text]) => fileEntry({ path, content: Buffer.from(text), mode: 0o644 }));
 }
 
-/** Warns about other nodes, which keep the reboots of their image: without them, they would get no security updates. */
+/**
+ * Warns that nodes without an etcd member reboot automatically. We do not turn that off, because they would then get no
+ * security updates.
+ */
 export function rebootWarnings({ etcd }: Cluster, nodes: readonly ClusterNode[]): readonly Diagnostic[] {
   const hasMember = ({ role }: ClusterNode) => role === 'control-plane' && etcd.kind === 'local';
-  const rebooting = nodes.filter((node) => !hasMember(node) && !decidesReboots(node.files));
+  const rebooting = nodes.filter((node) => !hasMember(node) && !configuresReboots(node.files));
   if (!rebooting.length) return [];
 
   const names = listed(rebooting.map(({ name }) => name));
@@ -144,7 +150,10 @@ function nodeFileContents(
   };
 }
 
-/** Like the check in install.sh. `stop` cancels the start of the kubelet, which waits for this script. With logs of pods, it has run before. */
+/**
+ * A line of shell that rejects expired user-data, like the check in install.sh. `stop` cancels the start of the kubelet, which
+ * waits for this script. A machine with pod logs is exempt: its kubelet has run before, so it is already a node.
+ */
 function expiryCheck({ expires }: UserDataMachine): string {
   const stop = `systemctl stop --no-block kubelet.service; echo 'bootstrap: this user-data has expired: generate it again' | tee /dev/console`;
   return expires

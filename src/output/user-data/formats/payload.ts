@@ -71,6 +71,7 @@ export function plainFiles(fileSet: NodeFiles): PlainFiles {
   return { list: head, files: [...inPlacingOrder(fileSet.files)].reverse(), sha256 };
 }
 
+/** Builds the list that `packPayload` describes (`head`). Also returns the segments of all files, and the checksum. */
 function listOf(fileSet: NodeFiles, split: (content: Buffer) => readonly Segment[]) {
   const files = inPlacingOrder(fileSet.files).map((file) => ({ file, segments: split(file.content) }));
   const directories = fileSet.directories.map(({ path, mode, owner }) => ['d', mode.toString(8), owner, path]);
@@ -101,6 +102,7 @@ interface Segment {
   readonly bytes: Buffer;
 }
 
+/** The kinds of segments that are stored as DER, except for `key`. */
 const OTHER_DER = ['pem', 'part', 'data'] as const;
 
 const bytesOf = (segments: readonly Segment[], kinds: readonly Segment['kind'][]): Buffer =>
@@ -155,7 +157,7 @@ function pemOf({ label, bytes }: Segment): string {
   return [`-----BEGIN ${label}-----`, ...lines, `-----END ${label}-----`, ''].join('\n');
 }
 
-/** The first revision on a machine (templates/node/node.sh). */
+/** A revision is a set of files that was applied to a node, and that it keeps for rollbacks (templates/node/node.sh). */
 const FIRST_REVISION = `${NODE_STATE}/revisions/1`;
 
 /** A file in a machine's state directory; all belong to root. */
@@ -173,6 +175,7 @@ export function revisionRecordFiles(machine: UserDataMachine): readonly RecordFi
   return [...inPlacingOrder(machine.fileSet.files).map(copyOf), ...revisionRecords(machine)];
 }
 
+/** The copy of a file that the first revision keeps. */
 export function copyOf({ path, content }: NodeFile): RecordFile {
   return { path: `${FIRST_REVISION}/files${path}`, content, mode: 0o600 };
 }

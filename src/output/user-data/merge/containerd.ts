@@ -10,6 +10,7 @@ function findInstall(lines: readonly OwnLine[], packages: RegExp): OwnLine | und
   return simpleCommands(lines).find(({ text }) => {
     const words = text.split(' ');
     const start = words.indexOf('install');
+    // a line that starts with `install` is an item of the cloud-config's `packages` (lines.ts), unless an option follows
     const isPackageManager = start === 0 ? !words[1]?.startsWith('-') : /\b(?:apt|apt-get|dnf|yum) /.test(text);
     return start >= 0 && isPackageManager && words.slice(start).some((word) => packages.test(word));
   });

@@ -14,7 +14,13 @@ import { listed } from '../../../util/text.ts';
 import { asUnsafe } from '../../../util/unsafe-setting.ts';
 import { type OwnLine, simpleCommands } from './lines.ts';
 
-/** Handles a host firewall that the user's merged file sets up, so that it does not block the traffic of the cluster. */
+/**
+ * Handles a host firewall that a file of the user (`--merge`) sets up, so that it does not block the traffic of the cluster.
+ * For ufw, the user-data adds the missing rules. For firewalld, it does so only with spec.packages.openFirewalld. Other cases
+ * get a warning.
+ * The user's commands are only matched against patterns, so the results are estimates. A "restricted port" is one that only the
+ * cluster's networks should reach, such as those of etcd and the kubelet.
+ */
 
 /** Patterns for the commands, and the lines of files, that concern a firewall. */
 interface Firewall {
@@ -59,16 +65,18 @@ function findFirewall(lines: readonly OwnLine[], { uses, stops }: Firewall): Own
 }
 
 /**
- * The traffic that a node needs, and that the user's rules do not accept from all nodes. They say nothing about the `unmentioned`
- * traffic. They accept the `restricted` traffic only from other sources, or from sources that only the machine knows.
+ * The traffic that a node needs, and that the user's rules do not accept from all nodes:
+ * - `unmentioned`: no rule is about this traffic.
+ * - `restricted`: a rule denies it, or accepts it only from other sources, or from sources that only the machine knows.
  */
 function missingTraffic(cluster: Cluster, node: ClusterNode, lines: readonly OwnLine[], firewall: Firewall) {
   const texts = simpleCommands(lines).map(({ text }) => text);
   const rules = texts.filter((text) => firewall.rule.test(text));
   const forAllPorts = rules.filter((rule) => accepts(rule) && !FOR_SOME_PORTS.test(rule));
+  // a rule for all ports that admits all nodes leaves nothing to add. If its source is unknown, it may or may not admit them
   const isOpen = forAllPorts.some((rule) => FOR_ALL_SOURCES.test(rule)) || admitsAllNodes(cluster, forAllPorts);
   const mayBeOpen = forAllPorts.some((rule) => HAS_UNKNOWN_SOURCE.test(rule) && !HAS_SOURCE.test(rule));
-  // `for port in 2379 2380; do ufw allow $port; done`
+  // if a rule uses a variable, the ports can be on another line: `for port in 2379 2380; do ufw allow $port; done`
   const loops = rules.some((rule) => rule.includes('$')) ? texts.filter((text) => /^for |^\w+=/.test(text)) : [];
 
   const unmentioned: string[] = [];
@@ -104,6 +112,7 @@ function admitsAllNodes(cluster: Cluster, rules: readonly string[]): boolean {
     const [subnet] = node.nodeSubnets;
     if (!isPoolPlaceholder(node))
       return isInRange(address) || sources.some((source) => isAddress(source) && sameAddress(source, address));
+    // the addresses of a pool's workers are unknown. Without a subnet, assume that they are in a range with another node
     return subnet ? isInRange(subnet.replace(/\/.*/, '')) : nodes.some(({ addresses: [first] }) => isInRange(first));
   });
 }
@@ -126,16 +135,18 @@ export function ufwScript(
     ...ufwPortCommands(cluster, node, { traffic, addresses }),
     ...ufwPodCommands(cluster.networking.podSubnets),
   ];
+  // if ufw is enabled, the node records which networks it admits
   if (restrictsUfw(cluster, node, lines))
     commands.push(
       `! grep -qs ^ENABLED=yes /etc/ufw/ufw.conf || echo ${admittedSources(cluster).join(' ')} >/var/log/${SOURCES_RECORD}`,
     );
+  // the script runs all commands, and fails at the end if one of them has failed
   return ['command -v ufw >/dev/null || exit 0', 's=0', ...commands.map((each) => `${each} || s=1`), 'exit $s\n'].join(
     '\n',
   );
 }
 
-/** Whether the user's rules leave a restricted port to ours. */
+/** Whether the user-data adds a ufw rule for a restricted port, because the user's rules do not mention that port. */
 function restrictsUfw(cluster: Cluster, node: ClusterNode, lines: readonly OwnLine[]): boolean {
   const { unmentioned } = missingTraffic(cluster, node, lines, UFW);
   return restrictedPorts(cluster, node).some((port) => unmentioned.includes(`port=${port}`));

@@ -48,7 +48,7 @@ export function scriptLines(script: string, placeOf: (line: number) => Located):
   return lines;
 }
 
-/** Keeps the patterns fast on lines of data. */
+/** Longer commands are cut to this many characters, so that the patterns stay fast on lines of embedded data. */
 const MAX_COMMAND = 2000;
 
 /** Splits lines at the operators of the shell. */
@@ -57,7 +57,10 @@ export const simpleCommands = (lines: readonly OwnLine[]): readonly OwnLine[] =>
     line.text.split(/[;&|]+/).map((text) => ({ ...line, text: text.slice(0, MAX_COMMAND).trim() })),
   );
 
-/** The content of a `write_files` entry that is base64, optionally of gzip (cloudinit/config/cc_write_files.py); '' if it is invalid. */
+/**
+ * Decodes the content of a `write_files` entry that is base64, optionally of gzip (cloudinit/config/cc_write_files.py).
+ * @returns undefined if the entry is not encoded, and '' if it cannot be decompressed
+ */
 export function decodedContent(entry: Tree): string | undefined {
   const encoding = asText(at(entry, ['encoding'])) ?? '';
   if (!/b(?:ase)?64|^gz/i.test(encoding)) return undefined;

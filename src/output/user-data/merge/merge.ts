@@ -36,6 +36,7 @@ export interface Own {
   readonly content: string;
   readonly warnings: readonly Diagnostic[];
   readonly lines: readonly OwnLine[];
+  /** The parsed file, if it is a cloud-config. */
   readonly config?: MapTree;
 }
 
@@ -81,7 +82,8 @@ export function readOwnBytes(file: string): Buffer {
  * @throws BootstrapError `usage` with the position of the error and what to do
  */
 export function readOwn(file: string, content: Buffer): Own {
-  // within a line, a script may mean its CR, as in `tr -d`
+  // the pattern matches the line ends to convert. A single CR counts only in a file without LF: a script may need it, as in `tr
+  // -d`
   const text = textOf(content, file, MAX_BYTES, content.includes('\n') ? /\r\n/g : /\r/g);
   const [beginning = ''] = /^(?:#!|#[a-z-]+)/i.exec(text.trimStart()) ?? [];
   const type = TYPES.get(beginning.toLowerCase());
@@ -203,7 +205,10 @@ export function ownWarnings(own: readonly Own[]): readonly Diagnostic[] {
   return [...own.flatMap(({ warnings }) => warnings), ...lost];
 }
 
-/** With {@link mergeType}, the last text wins, but the first boolean or number (cloudinit/mergers/m_dict.py). */
+/**
+ * Warns about a setting that two cloud-configs give different values, because cloud-init uses only one. With {@link mergeType},
+ * the last text wins, but the first boolean or number (cloudinit/mergers/m_dict.py).
+ */
 function lostSettings(earlier: Tree | undefined, later: Tree): readonly Diagnostic[] {
   if (!earlier || (earlier.kind === 'list' && later.kind === 'list')) return [];
   if (earlier.kind === 'map' && later.kind === 'map')
@@ -218,7 +223,10 @@ function lostSettings(earlier: Tree | undefined, later: Tree): readonly Diagnost
 /** Directories that are reserved for bootstrap. */
 const OUR_DIRS = [FIRST_BOOT_DIR, NODE_STATE];
 
-/** The machines of a group register with their host names, so these must differ. */
+/**
+ * Errors for a fixed host name in user-data that a group of workers shares. They register with their host names, so these must
+ * differ.
+ */
 function fixedNames(config: MapTree): readonly Diagnostic[] {
   const names = ['hostname', 'fqdn'].flatMap((field) => at(config, [field]) ?? []);
   return names.map((name) => {

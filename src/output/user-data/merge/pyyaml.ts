@@ -156,6 +156,7 @@ function readNodes(document: Document, text: string) {
 
       const value = role === 'key' ? keyOf(node, text) : scalarValue(node, text);
       if (value === undefined) add(node, 'this value', node.tag ? 'remove its tag' : QUOTE);
+      // a key with an anchor is recorded too, because an alias can use it as a value
       if (role !== 'key' || node.anchor) values.set(offsetOf(node), value);
     },
     Seq(_, node) {

@@ -32,6 +32,7 @@ export function* conflictsWithCluster(
   own: readonly Own[],
 ): Generator<Diagnostic> {
   const lines = own.flatMap((file) => file.lines);
+  // with `manage_etc_hosts: true` or `template`, cloud-init rewrites /etc/hosts from its template at each boot
   const managed = own
     .map(({ config }) => at(config, ['manage_etc_hosts']))
     .find((each) => asBoolean(each) || asText(each) === 'template');
@@ -56,7 +57,10 @@ export function* conflictsWithCluster(
   }
 }
 
-/** What the user adds to /etc/hosts, but not to cloud-init's template for that file. */
+/**
+ * Describes what the user adds to /etc/hosts, but not to cloud-init's template for that file: either the complete file, from
+ * the cluster file, or an entry for the API endpoint. Undefined if nothing would be lost.
+ */
 function findLostHosts(endpoint: string | undefined, nodes: readonly ClusterNode[], lines: readonly OwnLine[]) {
   const paths = nodes.flatMap(({ files }) => files.map(({ path }) => path));
   const mentions = (file: string) => lines.some(({ text, path }) => `${path} ${text}`.includes(file));
@@ -70,7 +74,9 @@ function findLostHosts(endpoint: string | undefined, nodes: readonly ClusterNode
   return hasEntry ? `the entry for ${endpoint}` : undefined;
 }
 
-/** Or with a variable, also after the command that prints the line. */
+/**
+ * A line that looks like an entry of /etc/hosts: it starts with an address or a variable, optionally after `echo` or `printf`.
+ */
 const BEGINS_WITH_ADDRESS = /^(?:(?:echo|printf) (?:-e )?)?(?:\d+\.\d|[\da-f]*:|\$)/;
 
 const HOSTS_TEMPLATE = '/etc/cloud/templates/hosts';
@@ -152,6 +158,7 @@ function* fileWarnings(file: Tree): Generator<Diagnostic> {
   if (content && INSTANCE_DATA.pattern.test(text) && !INSTANCE_DATA.except.test(text))
     yield warningAt(content, INSTANCE_DATA.message, INSTANCE_DATA.hint);
 
+  // the remaining problems occur only if the file is written early. With `defer`, it is written in cloud-init's last stage
   if (asBoolean(at(file, ['defer']))) return;
   const owner = at(file, ['owner']);
   const names = asText(owner)?.split(':') ?? [];
@@ -174,6 +181,9 @@ const CONNECTS_TO_API =
   /(?:\b(?:curl|wget|nc|wait-for-it\S{0,3}) |\/dev\/tcp\/)[^;&|]{0,200}(?:\b6443\b|\/(?:readyz|livez)\b|:8443\/(?:healthz|version))/;
 const WAITS_FOR_NODE =
   /(?:\b(?:until|while) |\b(?:curl|wget|nc) (?=.{0,200}(?:--retry|&& break))).{0,200}(?:\b(?:6443|1025\d|1024[89]|kube-apiserver)\b|(?<!\/bin\/\S{0,30})\bkubectl |is-active .{0,20}kubelet|\/etc\/kubernetes\/|\/run\/flannel\/)/;
+/**
+ * Lines that do not block the first boot: commands in the background, and commands that are only printed or written to a unit.
+ */
 const IN_BACKGROUND = /\bsystemd-run\b|[^&]&\s{0,9}$|^\s{0,99}(?:echo [^|;&]*$|Exec\w+=)/;
 
 interface ScriptRule extends Problem {

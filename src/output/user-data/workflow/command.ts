@@ -73,9 +73,11 @@ export async function makeUserData(
   const selected = given.workers === undefined ? given : withGroup(workspace, given, given.workers);
   const onlyWorkers = selected.node?.length ? selected.node : undefined;
   const isPool = given.workers !== undefined;
+  // unsafe settings must not block work that has already begun, such as the replacement of workers
   const allowsUnsafeSettings = replacesWorkers(given) || (await continuesOpenWork(workspace));
   const options = { ...selected, onlyWorkers, allowsMissingPins: isPool, allowsUnsafeSettings };
-  // this command also extends the token of a pool, which must not expire. So pins and exceptions are checked after that
+  // for a pool, this command also extends the bootstrap token, which must not expire because of a problem in the cluster file.
+  // So missing image pins and unsafe settings are tolerated here, and checked after the token was extended
   const config = await loadChecked(workspace, { ...options, allowsUnsafeSettings: allowsUnsafeSettings || isPool });
   await unlockFor(caller, workspace, config.cluster);
 
@@ -94,7 +96,10 @@ export async function makeUserData(
   return { request, result };
 }
 
-/** `nodes replace --group` sets this variable for its program. */
+/**
+ * Whether `nodes replace --group` has started this run, through the user's program that creates machines. It sets this
+ * variable.
+ */
 const replacesWorkers = ({ workers }: UserDataOptions): boolean =>
   workers !== undefined && process.env['BOOTSTRAP_GROUP'] === workers;
 
@@ -135,6 +140,7 @@ function hooksOf(caller: Caller, options: UserDataOptions, progress: UserDataPro
   return {
     onKey: progress.onKey,
     onRendered: progress.onRendered,
+    // returns whether the settings were compared with the running cluster, and match
     async compare(source, hasWarnings) {
       const checksWarnings = workers !== undefined && hasWarnings;
       if (!first && workers === undefined && mayHaveMachines(source.workspace)) progress.onNotCompared();

@@ -24,7 +24,7 @@ interface Documents {
 interface Situation {
   /** The bootstrap token of the pool, if this run is for one. */
   readonly token: CreatedToken | undefined;
-  /** As `mayHaveMachines` was before this run. */
+  /** Whether machines may have been created from the cluster directory before this run. */
   readonly hasMachines: boolean;
 }
 
@@ -52,6 +52,7 @@ export async function documentsOf(
   const made = [...first.made];
   for (const { node, fileSet } of chosen) {
     if (node.role === 'control-plane') continue;
+    // only the workers of a pool have a token. They also get labels that record their settings
     const pool = token && (await desiredPools({ workspace, config }, rendered.identities, [node.name])).get(node.name);
     const labelled = pool ? withLabels(fileSet, poolLabels(pool), context) : fileSet;
     const worker = { node, fileSet: token ? withToken(labelled, token.token) : fileSet };
@@ -78,11 +79,14 @@ async function controlPlaneDocuments(
     made = await userDataOf(input, nodes);
   } catch (error) {
     if (!(error instanceof TooLarge && dryRun && isRotating)) throw error;
-    // each plan of Terraform has this dry run, also the plan that replaces a pool for the rotation
+    // during a CA rotation, the nodes trust two sets of keys, which makes user-data larger. Terraform runs this dry run for each
+    // plan, so an error would also block the plan that replaces the workers of a pool for the rotation
     const message = `no control-plane machine can be created while the nodes trust two sets of keys: ${error.message}`;
     return { made: error.smallest, warnings: [warning(message, error.hint)] };
   }
 
+  // the rest checks that a machine could later replace one of these nodes (room.ts). That needs at least three etcd members,
+  // and is not checked while a rotation or a replacement is in progress
   const { limit = Number.POSITIVE_INFINITY } = PROVIDERS[settings.provider];
   const { etcd, controlPlaneNodes } = config.cluster;
   const hasReplacements = etcd.kind === 'local' && controlPlaneNodes.length >= 3;

@@ -49,8 +49,9 @@ export function replacedFiles(
   ];
 }
 
+/** Whether this run lacks an option of the earlier run, and has no deliberate replacement for it. */
 function isDropped(option: string, settings: UserDataSettings): boolean {
-  // these are deliberate choices, which add no keys
+  // `--secrets none` adds no keys, and a different distribution was chosen on purpose
   if (option.startsWith('--secrets') && settings.secrets.kind === 'none') return false;
   if (option.startsWith('--distribution') && settings.distribution) return false;
   return !lastingOptions(settings).includes(option);

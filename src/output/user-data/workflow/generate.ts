@@ -88,14 +88,16 @@ export async function generateUserData(
   const rendering = await renderForUserData({ workspace, config }, request, hooks.onKey);
   const { rendered, saved } = rendering;
   const desired = { workspace, config, rendered };
-  // a pipeline or another copy of the directory may have applied the change
+  // the warnings are dropped if the running cluster matches: a pipeline or another copy of the directory may have applied the
+  // change
   const needsApply = (await hooks.compare(desired, rendering.needsApply.length > 0)) ? [] : rendering.needsApply;
   const bootsControlPlane = !dryRun && config.cluster.controlPlaneNodes.some(({ name }) => nodes.has(name));
   if (bootsControlPlane && mayHaveMachines(workspace)) rejectSecondEtcd(needsApply);
   hooks.onRendered({ ...rendering, needsApply });
   if (hasMachines && restrictsListedWorkers(config.cluster, request)) await hooks.checkFirewalls(desired);
 
-  // the token of a pool is extended first, if the API responds
+  // a pool (`--workers GROUP`) needs a bootstrap token. It is extended before unsafe settings are rejected, so that they cannot
+  // make it expire. They are also rejected if the API does not respond
   const openGroup = (name: string) =>
     hooks.openGroup(name, desired).finally(() => rejectFindings(config.warnings, request));
   const { token, isDue = false, oldestApi } = group === undefined ? NO_GROUP : await openGroup(group);
@@ -113,6 +115,7 @@ export async function generateUserData(
   const written = await writeUserData(source, request, made);
   // with --set, the keys were created by another rendering than that of the user-data
   const newKeys = (saved?.newKeys ?? []).filter((each) => !rendered.warnings.includes(each));
+  // only a dry run reports this: see `Review`
   const needsRun = isDue || bucketOf(settings) !== undefined || needsSaving(source, rendering);
   return {
     made,
@@ -146,15 +149,20 @@ function rejectUnpinnedWorkers(cluster: Cluster, desired: Cluster): void {
     throw new BootstrapError('cluster-file', 'the workers would run an image without its pin', { diagnostics });
 }
 
-/** @throws BootstrapError `refused` if a replacement would lack a file of the machine that it replaces */
+/**
+ * Warns about files that earlier user-data has merged, and that this run lacks.
+ * @throws BootstrapError `refused` instead if the user-data is for a replacement, which would lack a file of the old machine
+ */
 function checkEarlierMerges({ workspace, rendered }: RenderedCluster, request: UserDataRequest): readonly Diagnostic[] {
   const replaced = rendered.identities.replacement?.node ?? '';
+  // the nodes whose machines are being replaced: one control-plane node, the workers of a pool, or none
   const nodes = request.nodes.has(replaced) ? new Set([replaced]) : request.replacesWorkers ? request.nodes : undefined;
   const [first] = nodes ? findForgottenMerges(workspace, { ...request, nodes }) : [];
   if (first) throw new BootstrapError('refused', first.message, { hint: first.hint ?? '' });
   return findForgottenMerges(workspace, request);
 }
 
+/** Rejects user-data for a new etcd member of a running cluster, because the existing members do not expect it. */
 function rejectSecondEtcd(needsApply: UserDataRendering['needsApply']): void {
   const found = needsApply.find(({ rejection }) => rejection.code === 'new-etcd-member');
   if (found) throw new RuleError([found.rejection], 'refused', found.message, found.hint ? { hint: found.hint } : {});

@@ -61,7 +61,10 @@ export async function openGroup(
   };
 }
 
-/** The firewalls of pools only cause a warning, because their workers are replaced with this user-data. */
+/**
+ * Rejects a pool whose workers the firewalls of existing nodes would block. A firewall on the workers of a pool only causes a
+ * warning, because only new user-data can change its rules.
+ */
 async function rejectBlockedPool(run: Run, api: ApiClient, { config: { cluster } }: RenderedCluster, group: string) {
   const pool = cluster.workers.find(({ name }) => name === group);
   if (!pool) return;
@@ -83,7 +86,8 @@ async function compareWithHistory(run: Run, api: ApiClient, source: RenderedClus
   const latest = history.slice(-1).map(({ labels }) => labels);
   const newer = ofWorkers ?? (await findNewerVersion(source, history, desired, latest));
   if (newer) run.warn(...newerPoolTexts(pool, newer));
-  // the latest settings may be those of an experiment, from which no machine has booted
+  // record these settings, unless running workers have newer ones. A newer entry in the history alone does not prevent that: it
+  // may be from an experiment, from which no machine has booted
   if (!ofWorkers && !dryRun) await recordPoolVersion(api, source, desired);
 }
 
@@ -129,6 +133,7 @@ async function versionOfPod(api: ApiClient, node: string, signal: AbortSignal) {
   return asEmulated(releaseOfImage(image), emulatedMinor(emulated));
 }
 
+/** The release that a server behaves like. With `--emulated-version`, that is the newest patch of the emulated minor version. */
 function asEmulated(release: Release | undefined, minor: number | undefined): Release | undefined {
   if (minor === undefined || minor === release?.minor) return release;
   return { major: 1, minor, patch: newestPatch(minor) ?? 0 };

@@ -39,7 +39,10 @@ interface Source {
   readonly name: string;
   readonly isGroup: boolean;
   readonly canInstallPackages: boolean;
-  /** spec.networking.blockMetadata decides about its rule. In earlier versions, which did not record this, it did only for workers. */
+  /**
+   * Whether spec.networking.blockMetadata decides if the metadata service is blocked. False if it is always blocked, because it
+   * serves the keys of the cluster. If the record lacks this field, it is true for workers only.
+   */
   readonly followsBlockMetadata?: boolean;
   /** Earlier versions did not record it. */
   readonly provider?: string;
@@ -125,7 +128,7 @@ async function currentDigest(
   { profile, set = [] }: ClusterOptions,
 ): Promise<string | undefined> {
   if (!source.isGroup) return sourceDigest(cluster, source);
-  // only the labels show a new version without spec.packages, or another signing CA
+  // some changes affect the labels of a pool, but not its files: a new version without spec.packages, or another signing CA
   if (source.labels !== undefined && source.labels !== (await labelsText(cluster, source.name))) return undefined;
 
   const withGroup = await tryRendering(cluster.workspace, () => ({
@@ -160,7 +163,7 @@ function sourceDigest(
   const initialCluster = members.flatMap(({ entries }) => entries);
   fileSet = joining(fileSet, initialCluster);
 
-  // `apply --objects` installs the current files for the bucket
+  // the files for uploading snapshots are never in user-data (upkeep.ts), so a change of them does not make it outdated
   const files = fileSet.files.filter((file) => !isForBucket(file));
   const parts: unknown[] = [
     nodeFilesDigest({ ...fileSet, files }),
@@ -250,6 +253,7 @@ function* filesByName(folder: string): Generator<readonly [path: string, name: s
 /** Files that groups of workers have too. */
 const OF_ALL_KUBELETS = /\/(?:pki\/ca-bundle\.crt|kubelet\.conf|kubelet\/config\.yaml)$/;
 
+/** Estimates from the changed paths in `nodes/` whether the user-data of this node or group is outdated. */
 function isAffected({ dir }: Workspace, name: string, changed: readonly string[]): boolean {
   if (changed.some((path) => path.startsWith(`${name}/`))) return true;
 

@@ -5,7 +5,10 @@ import { desiredPools } from '../../../directory/pools.ts';
 import { OUTDATED_REASONS, reasonsText } from '../../../rules/pools.ts';
 import { type Diagnostic, ignoreBootstrapError, warning } from '../../../util/errors.ts';
 
-/** The labels of a pool record the effects of `--set` and `--profile`, so commands without these options find its workers outdated. */
+/**
+ * Warns if `--set` or `--profile` changes the workers of a pool. Their labels record the settings that they were created with,
+ * so later commands without these options would report them as outdated.
+ */
 export async function warnOfPoolOverrides(
   { workspace, config, rendered }: RenderedCluster,
   pool: string | undefined,
@@ -18,11 +21,11 @@ export async function warnOfPoolOverrides(
     valuesIn({ ...config, ...(await prepareRendering(workspace, load(workspace, {}).cluster)) });
   const given = await valuesIn(config);
   // the cluster file may be valid only with the options
-  const own = await withoutOptions().catch(ignoreBootstrapError);
-  if (!given || !own) return [];
+  const ofClusterFile = await withoutOptions().catch(ignoreBootstrapError);
+  if (!given || !ofClusterFile) return [];
 
   // `user-data` itself sets an older version while the API servers have not been upgraded
-  const reasons = OUTDATED_REASONS.filter((reason) => reason !== 'version' && given[reason] !== own[reason]);
+  const reasons = OUTDATED_REASONS.filter((reason) => reason !== 'version' && given[reason] !== ofClusterFile[reason]);
   if (!reasons.length) return [];
 
   const message = `--set or --profile changes the workers of ${pool}, so they will count as outdated (${reasonsText(reasons)})`;

@@ -26,7 +26,11 @@ import { BootstrapError, ignoreBootstrapError, warning } from '../../../util/err
 import { listed } from '../../../util/text.ts';
 import type { UserDataRequest } from './request.ts';
 
-/** The step of `user-data` that renders the certificates and files of the nodes. */
+/**
+ * The step of `user-data` that renders the certificates and files of the nodes.
+ * "Overrides" are `--set` and `--profile`. They apply only to this run, so their effects normally stay in memory. A rendering's
+ * `markApplied` records in the cluster directory that machines may exist; the caller calls it once the user-data is built.
+ */
 
 export interface UserDataRendering {
   /** The files for the user-data. */
@@ -102,6 +106,7 @@ async function renderOverridden(
       : undefined;
   if (saved) rendered = await renderReproducibly(directory, withoutOverrides?.cluster, options);
 
+  // keys that only the overrides need, and that cannot be generated again, such as a key for Secrets. Then everything is saved
   const secrets = rendered.unsaved.filter(isIrreplaceable);
   if (secrets.length && options.dryRun) return { rendered, saved: rendered, needsApply };
   if (secrets.length) {
@@ -111,7 +116,8 @@ async function renderOverridden(
     return { rendered: { ...all, warnings }, saved: all, needsApply };
   }
 
-  // the same input must give the same user-data. After a dry run, the next one may find that the keys were saved
+  // the same input must give the same user-data, which random keys that are not saved would prevent. A dry run that has left
+  // keys unsaved is exempt: the real run saves them, and may then need no others
   if (rendered.hasRandomKeys && !(saved && options.dryRun && changesPki(saved)))
     throw new BootstrapError('usage', '--set and --profile need new RSA keys, which would differ in each run', {
       hint: 'put these nodes and settings into the cluster file',
@@ -140,7 +146,8 @@ export async function previewOverridden(directory: ClusterDirectory): Promise<Re
 async function loadWithoutOverrides({ workspace, config }: ClusterDirectory): Promise<CheckedCluster | undefined> {
   const options = { onlyWorkers: config.context.onlyWorkers, allowsUnsafeSettings: true };
   const plain = await loadChecked(workspace, options).catch(ignoreBootstrapError);
-  // its files may be saved with renewed certificates, but not with an edit that needs an exception
+  // the caller may save the files of this cluster, to renew certificates. That must not happen if the user has edited the
+  // cluster file, and it has an unsafe setting that spec.exceptions does not accept
   const isRejected = plain?.warnings.some(({ unsafe }) => unsafe) && inputState(workspace, plain.input) === 'edited';
   return isRejected ? undefined : plain;
 }
@@ -156,8 +163,8 @@ async function renderReproducibly(
   const endpoints = withoutOverrides && overriddenEndpoints(withoutOverrides, config.cluster, store, reproducibleAt);
   let hasRandomKeys = false;
   const onKey = () => (hasRandomKeys = true);
-  const unsaved = { ...options, dryRun: true, hasOverrides: true, reproducibleAt, endpoints, onKey };
-  return { ...(await renderClusterDirectory(workspace, config, unsaved)), hasRandomKeys };
+  const withoutSaving = { ...options, dryRun: true, hasOverrides: true, reproducibleAt, endpoints, onKey };
+  return { ...(await renderClusterDirectory(workspace, config, withoutSaving)), hasRandomKeys };
 }
 
 /** When the stored certificates were issued, so that unsaved ones expire with them. The current time if that is too long ago. */

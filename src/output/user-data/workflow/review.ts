@@ -26,7 +26,8 @@ function digestObjects({ config, rendered }: RenderedCluster): string {
   const { objects, nodes } = clusterObjects(cluster, rendered.identities, context);
   const addons = (config.addons() ?? []).map((addon) => [addon.name, addon.objects.map(({ data }) => data)]);
   const entries = at(cluster.spec, ['charts']);
-  // the digest of a chart from a repository would change when `apply` downloads it
+  // a local archive is identified by its digest. The digest of a chart from a repository would change when `apply` downloads
+  // it, so only its values count, in addition to its entry in spec.charts
   const charts = config.charts().map(({ chart, digest, values }) => (isArchive(chart) ? digest : values));
   return sha256(JSON.stringify([objects.map(({ data }) => data), nodes, addons, entries && toJson(entries), charts]));
 }

@@ -32,10 +32,10 @@ export async function findOversizedReplacement(
 
   const replacements = nodes
     .filter(({ node }) => names.includes(node.name))
-    .map((own) => {
-      // in the order of `recordReplacement`
-      const members = [...nodes.filter((each) => each !== own), own].flatMap(({ entries }) => entries);
-      return { node: own.node, fileSet: joining(own.fileSet, members) };
+    .map((replaced) => {
+      // the replaced member comes last, as in `recordReplacement`
+      const members = [...nodes.filter((each) => each !== replaced), replaced].flatMap(({ entries }) => entries);
+      return { node: replaced.node, fileSet: joining(replaced.fileSet, members) };
     });
   const scripts = readInstallScripts(workspace.packageDir);
   const input = { cluster, scripts, isFuture, settings: { ...settings, generations: rendered.trust.generations } };

@@ -102,6 +102,7 @@ export async function compareWithApi(
   const hasApiServers = [...view.pods.keys()].some((name) => name.startsWith('kube-apiserver-'));
   if (!hasApiServers || !published) return undefined;
 
+  // for each node, the settings that the API shows (`now`), and those in the rendered files (`wanted`)
   const nodes = rendered.fileSets.map((fileSet) => {
     const { wanted, files } = buildNodeApiView(fileSet, { view, rendered: () => undefined, isRendered: () => false });
     const now = readSettings(readerOf({ files }));
@@ -128,7 +129,9 @@ export async function compareWithApi(
 }
 
 /**
- * The API does not show the encryption keys, but it records a digest of them and of the control-plane nodes.
+ * Whether the running cluster has the same keys for encrypting Secrets as the cluster directory. The API does not show these
+ * keys, but it records a digest of them together with the list of control-plane nodes (the roster). So both the desired and the
+ * running nodes are tried.
  * @param running the control-plane nodes that exist
  */
 function isEncryptionRecorded(
@@ -136,7 +139,8 @@ function isEncryptionRecorded(
   { generations }: GenerationRecord,
   running: readonly string[],
 ): boolean {
-  // the files of each phase of a rotation work with those of the previous phase
+  // nothing to compare without encryption or without a record. During a rotation, the keys may differ, because the files of
+  // each phase work with those of the previous one
   if (!cluster.encryption.length || !generations.length || readJournal(openPkiStore(workspace.dir))) return true;
 
   const isRecorded = (roster: readonly string[]) =>

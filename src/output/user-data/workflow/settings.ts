@@ -71,15 +71,19 @@ function readMerged({ name, content, errors }: MergedFile): Own {
   });
 }
 
+/**
+ * The settings that the cluster file has for the user-data of the chosen nodes: spec.userData, or those of their node group.
+ * @throws BootstrapError `usage` if they differ between these nodes
+ */
 function statedFor(cluster: Cluster, chosen: ReadonlySet<string>): StatedUserData {
   const { common, groups } = cluster.userData;
   const nodes = allNodes(cluster).filter(({ name }) => chosen.has(name));
-  const kinds = Map.groupBy(nodes, ({ group = '' }) => groups.get(group) ?? common);
-  const [stated = common, other] = kinds.keys();
+  const nodesBySettings = Map.groupBy(nodes, ({ group = '' }) => groups.get(group) ?? common);
+  const [stated = common, other] = nodesBySettings.keys();
   if (!other) return stated;
 
   const ofGroup = stated === common ? other : stated;
-  const members = kinds.get(ofGroup) ?? [];
+  const members = nodesBySettings.get(ofGroup) ?? [];
   const names = members.map(({ name }) => name);
   return rejectOptions(
     `spec.nodeGroups.${members[0]?.group}.userData gives ${listed(names)} other settings than the remaining nodes`,

@@ -4,6 +4,7 @@ import type { UserDataRequest } from './request.ts';
 
 /** With `--secrets fetch` and a bucket, `bootstrap` itself uploads the encrypted files that machines download (see seal.ts). */
 
+/** When the signed URLs in the user-data stop working. */
 export interface UploadExpiry {
   readonly expires: Date;
   readonly mayExpireEarlier: boolean;
@@ -26,7 +27,7 @@ export async function prepareUploads(source: RenderedCluster, request: UserDataR
   const withPrefix = { ...secrets, url: secrets.url + uploadPrefix(secrets.bucket, source.rendered) };
   if (dryRun || settings.layout === 'readable') return { settings: { ...settings, secrets: withPrefix } };
 
-  // an interrupt ends the process, and an incomplete upload creates no object
+  // the signal is never aborted: an interrupt ends the process, and an incomplete upload creates no object
   const bucket = openUploads(secrets.bucket, source.rendered, new AbortController().signal);
   return {
     settings: { ...settings, secrets: { ...withPrefix, sign: bucket.sign } },

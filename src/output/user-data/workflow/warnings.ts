@@ -28,7 +28,10 @@ import type { UserData } from '../user-data.ts';
 import { checkGroupTemplates } from '../worker-group.ts';
 import type { UserDataRequest } from './request.ts';
 
-/** Collects the warnings of a run of `user-data` from the checks in the other files. */
+/**
+ * Collects the warnings of a run of `user-data` from the checks in the other files. A warning that is marked `unsafe` is about
+ * a setting that cannot work. It becomes an error, unless the user has accepted it with an entry in spec.exceptions.
+ */
 
 /**
  * All warnings of a run, including those about the cluster file.
@@ -59,6 +62,7 @@ export function userDataWarnings(
 
   // the findings about the control plane's machines do not concern a worker
   const hasControlPlane = nodes.some(({ role }) => role === 'control-plane');
+  // unsafe settings of the control plane must not block user-data that is only for workers. Its other warnings are still shown
   const relevant = warnings.filter((each) => hasControlPlane || !each.unsafe || !ofControlPlane.includes(each));
   const judged = [...config.warnings, ...rendered.warnings, ...judgeSettings(cluster, relevant, 'warning')];
   rejectFindings(judged, request);
@@ -72,7 +76,10 @@ export function rejectFindings(warnings: readonly Diagnostic[], { clusterOptions
     throw new BootstrapError('cluster-file', 'machines with this user-data would not work', { diagnostics });
 }
 
-/** `apply` rejects these too; see `servedCertificate`. */
+/**
+ * Finds an SNI certificate of the API server that the cluster's own clients would get, but do not trust. `apply` rejects it
+ * too.
+ */
 function untrustedCertificates({ config: { cluster }, rendered }: RenderedCluster): readonly Diagnostic[] {
   const node = cluster.controlPlaneNodes.find(({ apiServer }) => argValue(apiServer.extraArgs, SNI_FLAG));
   const fileSet = rendered.fileSets.find((each) => each.node === node?.name);

@@ -35,6 +35,7 @@ export async function writeUserData(
 ): Promise<readonly Written[]> {
   const { settings, output, folder } = request;
   if (request.dryRun) return planFiles(source, request, all).written;
+  // `markApplied` is set if the files are those of this cluster directory, from which machines can now be created
   if (source.rendered.markApplied) await recordInstalled(source.workspace);
   if (output === 'stdout' && !all.some((made) => uploadOf(made, request)))
     return all.map((made) => ({ made, file: TO_STDOUT }));
