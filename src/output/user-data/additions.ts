@@ -165,7 +165,7 @@ interface FileAdditions {
    */
   readonly backup: readonly Generation[] | undefined;
   readonly extendsCertificates?: boolean;
-  /** The name of its Node, if the timers do not fit into the user-data, and `apply --objects` sends them later (upkeep.ts). */
+  /** The name of its Node, if the user-data leaves out the timers, and `apply --objects` sends them later (upkeep.ts). */
   readonly awaitingNode?: string | undefined;
   /** Addresses that pods must not connect to. */
   readonly blocked: readonly string[];
