@@ -1,5 +1,6 @@
 /**
- * Reads everything that `status` reports, over SSH or through the API only. `health/checks/status/status-of.ts` judges the result.
+ * Reads everything that `status` reports, over SSH or through the API only. `health/checks/status/status-of.ts` judges
+ * the result.
  *
  * The cluster directory is "outdated" if the cluster has newer keys or nodes, which another copy of the directory has
  * installed. "Unlisted" Nodes are those that the cluster file does not list, such as the workers of a pool.
