@@ -35,7 +35,8 @@ const SEPARATE_MODULES: Readonly<Record<string, { readonly imported: RegExp; rea
 /** Exports of a separate module in addition to those that `export *` provides. */
 const MORE_EXPORTS: Readonly<Record<string, string>> = {
   handlebars: "export { default } from 'handlebars';",
-  // code-cache.ts calls the first, and library.ts the second. With `require`, commands do not load the library's modules
+  // code-cache.ts calls `startProgram`, and the entry that library.ts writes calls `library`.
+  // `library` uses `require`, so that commands do not load the library's modules.
   main: `export { startProgram } from './src/util/run-program.ts';
     export const library = () => require('./src/library/library.ts');`,
 };
@@ -133,6 +134,7 @@ for (const [name, { source }] of Object.entries(SEPARATE_MODULES)) {
     // the program reads its source map only after an internal error
     sourcemap: name === 'main' && 'external',
     sourcesContent: false,
+    // CommonJS has no `import.meta.url`. `options.define` replaces it with this variable, which these two modules need.
     banner: {
       js: ['main', 'deflate'].includes(name)
         ? "const importMetaUrl=require('node:url').pathToFileURL(__filename).href;"

@@ -42,7 +42,7 @@ export async function writeHistories(root: string, out: string): Promise<void> {
 /**
  * Kind → name → its history, or only its type or state if it never changed.
  * @param minors oldest first
- * @param removed the names that no table has
+ * @param removed names that were removed too early to appear in any of these tables
  */
 function historiesOf(minors: readonly MinorTables[], removed: Removed = {}) {
   const found: Record<string, Record<string, History>> = {};

@@ -27,7 +27,10 @@ export async function packagesIn(layer: Buffer): Promise<readonly (readonly [nam
   ]);
 }
 
-/** A compressed layer with ssh, git, the libraries of the program and what CI jobs need, from Debian packages. No program in it is run, so any architecture works. */
+/**
+ * A compressed layer with ssh, git, the libraries of the program and the tools that CI jobs need, from Debian packages.
+ * No program in it is run, so any architecture works.
+ */
 export function debianLayer(architecture: string, sourceDateEpoch: string): Buffer {
   const packages =
     '--include=openssh-client,git,ca-certificates,coreutils,grep,sed,tar,gzip,libstdc++6,libatomic1,dash,base-files';

@@ -32,6 +32,7 @@ Object.defineProperty(BootstrapError, 'name', { value: 'BootstrapError' });
 
 ${functions.map((name) => `export const ${name} = withOwnStack('${name}');\n`).join('')}`;
 
+  // api.ts has only declarations. Point its import to the file next to it in dist/, and drop its first `//` paragraph.
   const types = api.replace('../generated/cluster-file.ts', './cluster-file.js').replace(/^\/\/ .*\n\n/m, '');
   const stdin = { contents: entry, resolveDir: root };
   await build({

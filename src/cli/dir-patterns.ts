@@ -28,7 +28,9 @@ export function clusterDirs(given: readonly string[], entries: readonly string[]
   throw new BootstrapError('usage', `--dir ${given.join(' ')}: no directory contains a cluster.yaml`);
 }
 
-/** `clusters/*` does not select `clusters/prod/asia`, and a pipeline would silently skip it. */
+/**
+ * Warns of clusters one level below a pattern: `clusters/*` misses `clusters/prod/asia`, which a pipeline would silently skip.
+ */
 export function warnOfSkippedClusters(given: readonly string[], selected: readonly string[], io: Io): void {
   const isCluster = (dir: string) => existsSync(join(dir, 'cluster.yaml'));
   for (const pattern of given.filter(isPattern).map((each) => each.replace(/\/+$/, ''))) {
@@ -43,7 +45,7 @@ export function warnOfSkippedClusters(given: readonly string[], selected: readon
   }
 }
 
-/** A pattern can also match folders of other users, and links to files. */
+/** Empty if the folder cannot be listed: a pattern can also match folders of other users, and links to files. */
 function subfoldersOf(folder: string): readonly string[] {
   try {
     return namesMatching('*', folder);

@@ -44,6 +44,7 @@ export async function runForEach(
   given: readonly string[],
   options: SharedOptions,
 ): Promise<number> {
+  // `plan --base` needs no keys or machines, and reviews all clusters in this process
   if (options.base !== undefined) {
     rejectOptionsForOneCluster(command, options);
     return (await import('./commands/plan-base.ts')).planBaseForEach(options.base, given, options);
@@ -156,6 +157,7 @@ interface Result {
   readonly error?: { readonly code: string; readonly message: string };
 }
 
+/** Parses the JSON that the process of one cluster has printed: its result, or its error. */
 function resultIn(stdout: string, exitStatus: number): Result {
   try {
     const found = JSON.parse(stdout);
@@ -205,6 +207,7 @@ function summarizePlan({ changes, outdated, nodes, objects }: Results['bootstrap
   return parts.join('; ');
 }
 
+/** For each command, turns the result of one cluster into its line in the table. */
 const SUMMARIES: { readonly [name in keyof Results]: (found: Results[name]) => string } = {
   'bootstrap status': ({ problems: [first, ...more] }) => {
     if (!first) return 'no problems';

@@ -14,7 +14,7 @@ const MAX_UNGROUPED = 12;
 const isIn = (table: OptionTable, { long = '' }: Option): boolean =>
   Object.keys(table).some((flags) => flags.split(' ').includes(long));
 
-/** In long lists of a command and its subcommands, gives the options that many commands share their own headings. */
+/** If a command has many options, moves the shared ones below their own headings. Does the same for all its subcommands. */
 export function groupSharedOptions(command: Command): void {
   for (const below of command.commands) groupSharedOptions(below);
   if (command.options.length <= MAX_UNGROUPED) return;
@@ -46,7 +46,7 @@ export const COMPLETE_HELP: HelpConfiguration = {
   subcommandTerm: (command) => [pathOf(command).replace('bootstrap ', ''), ...command.aliases()].join('|'),
 };
 
-/** `--help`: only names the commands and options that are rarely needed. */
+/** `--help`: lists rarely needed commands only by name, and so the rollout options of `init` and `pods`. */
 export const SHORT_HELP: HelpConfiguration = {
   showGlobalOptions: true,
   groupItems: ownGroupsFirst,

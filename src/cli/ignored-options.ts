@@ -32,7 +32,7 @@ export function overriddenOptions(given: readonly GivenOption[]): readonly strin
 /** The text before the first `=` that is not in brackets. */
 const keyOf = (entry: string): string => entry.replace(/=(?![^[]*\]).*/s, '');
 
-/** A path also replaces the fields below it, unless it appends to a list. */
+/** Whether a later `KEY=VALUE` replaces an earlier one: it has the same path or one above it, and does not append to a list. */
 function replaces(later: string, earlier: string): boolean {
   if (/\.append=|=\{\s*append:/.test(later)) return false;
   return ['=', '.', '['].some((next) => earlier.startsWith(keyOf(later) + next));
@@ -57,7 +57,7 @@ const ROTATIONS = /^(?:certs rotate-|encryption rotate)/;
 const PHASES = ['--pause-before', '--settle', '--tokens-last', '--restart-workloads', '--accept-losses', '--force'];
 const ROTATING = ['--apply', '--rollback', '--new-ca', '--new-ca-key', '--lost-key', ...PHASES, ...NODE_BY_NODE];
 
-/** Scripts may pass `--yes` to every command, and a dry run takes the options of the real one, so neither has a rule. */
+/** No rule covers `--yes`, which scripts may pass to every command, or a dry run, which accepts the options of the real run. */
 export const IGNORED_OPTIONS: readonly Rule[] = [
   { commands: /^(?:init|certs renew)$/, without: ['--apply'], ignored: APPLYING, instead: 'apply' },
   {

@@ -7,7 +7,10 @@ import { redactor } from '../workflows/support.ts';
 /** `at async Lge (main.cjs:65:2119)`, or `at main.cjs:65:2119`. */
 const FRAME = /^\s+at (async |new )?(?:.+ \()?main\.cjs:(\d+):(\d+)\)?$/;
 
-/** Node.js quotes the input in these messages, and the input can be part of a key. */
+/**
+ * The input that Node.js quotes in errors about invalid JSON or invalid arguments. It is removed, because it can be part of a
+ * key.
+ */
 const QUOTED_INPUT = /(?<=^Unexpected token ).*(?= is not valid JSON$)|(?<=Received (?:type string \()?)['"`<].*/s;
 
 /** Writes a bug to the log. Returns it without secrets, and with the lines of the source code in its stack trace. */

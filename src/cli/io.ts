@@ -37,6 +37,7 @@ export interface Io extends Required<TextOptions> {
   result(data: Data, text: () => string | readonly string[]): void;
   /** Like `result`, for output that delivers a secret or that a program runs: nothing in it is hidden. */
   exactResult(data: Data, text: () => string | readonly string[]): void;
+  /** Whether the result is printed as data, with `-o json` or `-o yaml`. */
   readonly isData: boolean;
   /** Prints lines of the result in text format. */
   out(text: string): void;
@@ -141,7 +142,7 @@ export function processIo(options: IoOptions, proc: ProcessLike = process): Io {
 
 /** Functions that add the ANSI codes of each colour, or that leave the text unchanged. */
 export function createColors(isEnabled: boolean): TextOptions['color'] {
-  // `showsColors` decides, because it checks both streams
+  // `styleText` need not check the stream: `showsColors` has checked both stdout and stderr
   const painter = (name: (typeof COLORS)[number]) => (text: string) =>
     isEnabled ? styleText(name, text, { validateStream: false }) : text;
   return Object.fromEntries(COLORS.map((name) => [name, painter(name)])) as TextOptions['color'];

@@ -13,9 +13,11 @@ import { reportDiagnostics } from './output/format.ts';
 import { promptSecret, unlock } from './unlock.ts';
 import { withLock, workspaceFor } from './workspace.ts';
 
+/** A login for `images login` or `etcd login`. It is stored as `USER:SECRET`. */
 interface Login {
   /** Relative to `pki/`. */
   readonly file: string;
+  /** The name by which the cluster file refers to a registry login. */
   readonly name?: string;
   readonly user: string;
   /** What the secret is called: `password`. */

@@ -13,7 +13,7 @@ import { program } from './program.ts';
 import { endOnClosedStreams, hasLostOutput } from './streams.ts';
 
 /**
- * Runs a command line. Only this function turns errors into messages and an exit status.
+ * Runs a command line, prints the error if the command throws one, and sets the exit status.
  * @param typed the arguments without the program name
  */
 export async function main(typed: readonly string[], keyPool?: KeyPool): Promise<void> {
@@ -47,7 +47,7 @@ export async function main(typed: readonly string[], keyPool?: KeyPool): Promise
     status = await reportFailure(convertFileError(firstError(error)), argv, io);
   }
 
-  // a command whose output could not be written has failed
+  // a command has failed after all if a text was withheld because its secrets could not be hidden, or if output was lost
   const hasCompleted = status === 0 || status === EXIT_STATUS.difference;
   if (hasCompleted && hasFilterFailed()) status = EXIT_STATUS.internal;
   else if (hasCompleted && hasLostOutput()) status = EXIT_STATUS.failed;

@@ -38,7 +38,11 @@ export function checkSshOptions(options: SshOptions, whyUnusable?: string | fals
 export const withControlPlane = ({ controlPlaneNodes }: Cluster, names: readonly string[]): readonly string[] =>
   names.length ? [...controlPlaneNodes.map(({ name }) => name), ...names] : [];
 
-/** Waits for sshd and records host keys, if the options request it. The command itself reports machines that are still unreachable. */
+/**
+ * Waits for sshd and records host keys, if the options request it. The command itself reports machines that are still
+ * unreachable.
+ * @param names the nodes to wait for; all nodes if the list is empty or undefined
+ */
 export async function awaitNewMachines(
   { io, cluster }: Pick<OpenedCluster, 'io' | 'cluster'>,
   options: SshOptions & NodeOptions,

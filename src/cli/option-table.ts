@@ -22,8 +22,10 @@ interface OptionDetails {
 /** Options by their flags, such as `-n, --node <name>`, with their help texts. Parser, help and types are made from it. */
 export type OptionTable = Readonly<Record<string, string | OptionDetails>>;
 
+/** Parses a repeatable option: each use adds one value. */
 export const collect = (value: string, all: readonly string[] = []): readonly string[] => [...all, value];
 
+/** Like `collect`, but one use can add several values, separated by commas. */
 export const collectList = (value: string, all: readonly string[] = []): readonly string[] => {
   const names = value.split(',').map((name) => name.trim());
   if (names.includes('')) throw new InvalidArgumentError('One of the names is empty.');

@@ -8,6 +8,7 @@ import { outlivingStreams } from './streams.ts';
 /**
  * Runs a workflow that uses the network, and stops it gracefully. The first signal aborts it, so that it can release its
  * locks; the second one exits immediately. A closed stdout or stderr does not stop it.
+ * @param work gets `followsKilledRun`: whether an earlier command was killed while it held the directory's lock
  * @throws Interrupted after a signal, with the message of the workflow; otherwise the errors of the workflow
  */
 export async function withRun<T>(
@@ -15,6 +16,7 @@ export async function withRun<T>(
   options: RunOptions,
   work: (run: Run, followsKilledRun: boolean) => Promise<T>,
 ): Promise<T> {
+  // the message at the first signal
   const { saying = 'stopping' } = options;
   // imported here, because commands that only generate files must not load src/machines
   const { closeAllNow } = await import('../machines/open-transport.ts');

@@ -112,6 +112,7 @@ export const FILE_CHANGE = {
   ...APPLYING,
 } as const;
 
+/** For commands that put new keys into use. */
 export const NEW_KEYS = {
   '--force': 'use the new keys even if they cannot be uploaded to the bucket for backups',
 } as const;

@@ -26,16 +26,22 @@ export const keyReaderOf = (io: Io): KeyReader => ({
   report: (diagnostics) => reportDiagnostics(diagnostics, io),
 });
 
+/** Decrypts the keys in `pki/`, if they are encrypted. */
 export const unlock = (io: Io, workspace: Space, cluster?: Cluster) => unlockFor(keyReaderOf(io), workspace, cluster);
 
+/** Decrypts the encrypted addons and values files. */
 export const unlockAddons = (io: Io, workspace: Space) => unlockAddonsFor(keyReaderOf(io), workspace);
 
+/** Decrypts only these encrypted files, or those in these directories, such as the copies from `certs export`. */
 export const unlockCopies = (io: Io, workspace: Space, paths: readonly string[]) =>
   unlockCopiesFor(keyReaderOf(io), workspace, paths);
 
+/** Whether the user has no keys of this cluster, or no way to decrypt them. */
 export const hasNoKeys = (io: Io, workspace: Pick<Workspace, 'dir'>) => hasNoKeysFor(keyReaderOf(io), workspace);
 
-/** One for the process, because a command may open its cluster directory several times. */
+/**
+ * The age identities that are decrypted already. One cache for the process, because a command may open its directory repeatedly.
+ */
 const identityCache: IdentityCache = new Map();
 
 /** How to decrypt: with an age identity, or with a passphrase that the user is prompted for. */

@@ -27,7 +27,10 @@ export interface OpenedCluster extends ClusterDirectory {
 }
 
 /**
- * @param use `keep` for commands that install no settings, which must also work if a running cluster has errors in them
+ * Loads and checks the cluster file, and decrypts the keys if the command needs them.
+ * @param use how strict the checks are. `install`: for commands that install the settings. `keep`: for commands that install
+ * none, so errors in the settings are only warnings. `keep-pods`: only invalid static pods of the user, and settings that need an
+ * entry in `spec.exceptions`, are warnings.
  * @throws BootstrapError with all errors in the cluster file, or if encrypted keys cannot be decrypted
  */
 export async function openCluster(
@@ -61,7 +64,7 @@ export async function withLock<T>(dir: string, command: string, io: Io, work: ()
   return withLockFor(callerOf(io), dir, command, work);
 }
 
-/** Runs workflows on this terminal. */
+/** What workflows need from their caller, for this terminal: prompts, warnings, and the handling of Ctrl-C. */
 export const callerOf = (io: Io): Caller => ({
   ...keyReaderOf(io),
   holding: (lock, command, work) => runAndRelease(lock, command, io, work),

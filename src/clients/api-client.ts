@@ -8,6 +8,7 @@ import { type Connectable, type HttpAnswer, type HttpClient, linesOf, openHttp }
 import { ProbeError } from './probe-error.ts';
 
 export interface ApiOptions {
+  /** The address or socket to connect to. It may be the local end of a forwarded port. */
   readonly reach: Reach;
   /** IP address or name that the API server's certificate must be valid for. */
   readonly identity: string;
@@ -49,6 +50,7 @@ export type ListOptions = CallOptions & Pick<ApiRequest, 'query' | 'metadataOnly
 
 /** Kubernetes objects as JSON, by their API paths. With a path from `PATHS`, the result has the type of that resource. */
 export interface ApiClient extends Connectable {
+  /** The server's name in messages. */
   readonly what: string;
   /**
    * Returns the response, whatever its status.
@@ -69,7 +71,7 @@ export interface ApiClient extends Connectable {
   close(): void;
 }
 
-/** The API with read-only access, whatever the kubeconfig allows. */
+/** The API for code that only reads. The type does not enforce that: `request` accepts any method. */
 export type ReadingApi = Pick<ApiClient, 'what' | 'request' | 'get' | 'list'>;
 
 const PAGE_ITEMS = 500;
@@ -204,6 +206,10 @@ export function messageOf(answer: ApiAnswer): string {
   return bodyOf<ApiStatus>(answer)?.message || answer.text.trim().slice(0, 200);
 }
 
+/**
+ * The error for a response that the caller cannot use.
+ * @param call such as `GET /api/v1/nodes`
+ */
 export function apiFailure(what: string, call: string, answer: ApiAnswer): ProbeError {
   if (isSuccess(answer)) return new ProbeError(what, 'answer', `its response to ${call} is not a JSON object`);
 

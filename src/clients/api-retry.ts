@@ -35,6 +35,7 @@ export interface RetryOptions {
   readonly pause: (ms: number, signal: AbortSignal | undefined) => Promise<void>;
 }
 
+/** Options that retry for this many seconds, with the real clock. */
 export function retryFor(seconds: number, signal?: AbortSignal): RetryOptions {
   return { seconds, now: () => performance.now(), pause, ...(signal && { signal }) };
 }
@@ -88,7 +89,10 @@ const isTemporaryError = (error: unknown): boolean =>
 export const retryingApi = (api: ObjectApi, retry: RetryOptions): ReadingApi =>
   buildApi(api.what, (method, path, request = {}) => requestWithRetry(api, method, path, request, retry));
 
-/** For an object that does not match its schema, the API server always responds with 500 (apimachinery, managedfields). */
+/**
+ * Whether an applied object does not match its schema. The API server reports that with 500 (apimachinery, managedfields), but a
+ * retry cannot help.
+ */
 function isMistyped(answer: ApiAnswer): boolean {
   const message = bodyOf<ApiStatus>(answer)?.message ?? '';
   return answer.status === 500 && message.includes('failed to create typed patch object');

@@ -72,12 +72,14 @@ export function watchObjects(
         await api?.then((client) => watch(client, selection)).catch(() => undefined);
 
         const wasActive = activeWatches.delete(selection);
+        // the watch has ended, and may have missed an event
         if (wasActive) onChange();
         await pause(Math.min(FIRST_PAUSE_MS * 2 ** tries, LONGEST_PAUSE_MS), signal);
       }
     };
 
     for (const target of targets) void keepWatching(typeof target === 'string' ? selectionOf(target) : target);
+    // tells `waitFor` whether all targets are being watched at the moment
     return () => activeWatches.size === targets.length;
   };
 }

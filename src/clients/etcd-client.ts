@@ -142,6 +142,7 @@ function rangeEnd(prefix: string): string {
   return prefix.slice(0, -1) + String.fromCharCode(lastCode + 1);
 }
 
+/** All keys that begin with `prefix`, without their values. */
 export async function keysBelow(etcd: HttpClient, prefix: string, options?: CallOptions): Promise<readonly string[]> {
   const range = { range_end: base64(rangeEnd(prefix)), keys_only: true, limit: PAGE_KEYS };
   const found: string[] = [];
@@ -187,7 +188,7 @@ export async function keysHolding(
   return found;
 }
 
-/** A nested transaction that succeeds if the value of the key has this prefix. */
+/** A nested transaction that succeeds if the value of the key begins with this prefix, and is longer than it. */
 function prefixComparison(key: string, prefix: string): Json {
   const compared = { key: base64(key), target: 'VALUE' };
   return {
@@ -225,6 +226,7 @@ export async function promoteMember(etcd: HttpClient, memberId: string): Promise
   await call(etcd, 'cluster/member/promote', { ID: memberId });
 }
 
+/** Changes the peer URLs of a member. */
 export async function updateMember(etcd: HttpClient, memberId: string, peerUrls: readonly string[]): Promise<void> {
   await call(etcd, 'cluster/member/update', { ID: memberId, peerURLs: peerUrls });
 }
@@ -249,6 +251,7 @@ export async function compact(etcd: HttpClient, options?: CallOptions): Promise<
   });
 }
 
+/** Clears an alarm of one member. */
 export async function disarm(etcd: HttpClient, { memberId, alarm }: EtcdAlarm, options?: CallOptions): Promise<void> {
   await call(etcd, 'maintenance/alarm', { action: 'DEACTIVATE', memberID: memberId, alarm }, options);
 }

@@ -36,6 +36,7 @@ const failure = (code: number, reason: string, message: string): OwnResponse => 
 
 const NOT_FOUND = failure(404, 'NotFound', 'not found');
 
+/** Adds the update strategy `OnDelete` to Helm's patch of a DaemonSet (see `HelmGuard.paused`). */
 function withOnDeleteStrategy(body: Buffer): Buffer {
   const patch = parseJson(body.toString());
   if (!isMap(patch)) return body;
@@ -56,6 +57,7 @@ function withOnDeleteStrategy(body: Buffer): Buffer {
  */
 export async function startProxy(api: ApiClient, guard: HelmGuard | undefined) {
   const secretPrefix = `/${randomBytes(24).toString('hex')}`;
+  // the paths of objects that exist, but that Helm must regard as deleted
   const hidden = new Set(guard?.hidden?.map(decodeURIComponent));
 
   /** @returns undefined if the request may be forwarded */
@@ -78,6 +80,7 @@ export async function startProxy(api: ApiClient, guard: HelmGuard | undefined) {
     return NOT_FOUND;
   }
 
+  /** If Helm creates a hidden object, it gets the existing one, which is no longer hidden afterwards. */
   async function interceptCreate(path: string, body: Buffer): Promise<OwnResponse | undefined> {
     const name = textAt(parseJson(body.toString()), 'metadata', 'name');
     const wasHidden = hidden.delete(`${path}/${name}`);

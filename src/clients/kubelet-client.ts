@@ -9,7 +9,7 @@ export interface KubeletObservation {
   readonly node: string;
   /** Why the metrics could not be read. */
   readonly problem: string | undefined;
-  /** Milliseconds since 1970, by the clock of the node. */
+  /** When the kubelet started, in milliseconds since 1970, by the clock of the node. */
   readonly startedAt: number | undefined;
   /** When its client certificate expires; undefined if unknown. */
   readonly certificateEnds: number | undefined;
@@ -24,7 +24,7 @@ export const REFUSED = 'refused';
 export const CUT_OFF = 'it cannot connect to the API';
 
 /**
- * Queries a node's kubelet through the API server. Never fails.
+ * Queries a node's kubelet through the API server. A failed request is returned as `problem`, not thrown.
  * @param now milliseconds since 1970
  */
 export async function askKubelet(

@@ -27,7 +27,7 @@ export interface Bucket {
 
 /**
  * All objects whose keys begin with the prefix.
- * @throws BootstrapError, like all functions here
+ * @throws BootstrapError, like all requests here
  */
 export async function listObjects(bucket: Bucket, prefix: string) {
   const objects: { readonly key: string; readonly bytes: number; readonly modified: number }[] = [];

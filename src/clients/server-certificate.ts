@@ -7,7 +7,7 @@ import { pemOf } from '../pki/x509/pem-blocks.ts';
 /**
  * Verifies the server of a connection as kubectl does. OpenSSL verifies it first, but rejects some certificates of company CAs that Go
  * accepts, such as those with anyExtendedKeyUsage, or with name constraints for subjects.
- * @returns why it is rejected, with the code that Node.js would report
+ * @returns undefined if the server is accepted; otherwise an error with the code that Node.js would report
  */
 export function verifyServer(
   socket: TLSSocket,
@@ -24,7 +24,7 @@ function isAcceptedByGo(der: Buffer | undefined, trustedPem: string): boolean {
   if (!leaf || !isValidNow(leaf)) return false;
 
   const usages = ['serverAuth'] as const;
-  // what the CA must be allowed to issue: any server certificate
+  // The CA must be allowed to issue server certificates. The names are left empty, because this check is only about the CA.
   const issues = [{ path: '', usages, dnsNames: [], addresses: [] }];
   return certificatesIn(trustedPem)
     .filter((issuer) => isValidNow(issuer) && !judgeCertificate(issuer, { issues }).length)

@@ -86,9 +86,11 @@ export function buildCluster(
     profiles: layers.map(({ name, file, isByPath }) => (isByPath ? file : name)),
     layers,
     version,
+    // a field that is not set is read as '', which does not parse; that gives undefined here, and for `endpoint`
     upgradedFrom: 'error' in previousVersion ? undefined : previousVersion,
     upgradedAt: Date.parse(text('upgrade', 'since')) || undefined,
     upgradeSoak: duration('upgrade', 'soak'),
+    // `spec.upgrade.finished` counts only if it names the current minor version
     isUpgradeFinished: text('upgrade', 'finished').replace(/^v/, '').startsWith(`1.${version.minor}.`),
     endpoint: 'host' in endpoint ? endpoint : undefined,
     loadBalancer: {
@@ -148,6 +150,7 @@ export function buildCluster(
   };
 }
 
+/** The `.hbs` sources of files, patches and static pods. Only a file has a `path`, its place on the node. */
 function sourceTemplates({ files, patches, staticPods }: SpecContents): Cluster['sourceTemplates'] {
   const entries = [...files, ...patches, ...staticPods.map(({ source }) => source)];
   return entries.flatMap((entry) => {
@@ -157,7 +160,7 @@ function sourceTemplates({ files, patches, staticPods }: SpecContents): Cluster[
   });
 }
 
-/** Everything that a node connects to directly. */
+/** The entries of NO_PROXY: everything that a node connects to directly, without the HTTP proxy. */
 function noProxy(spec: Tree, endpoint: ReturnType<typeof parseEndpoint>, nodes: readonly ClusterNode[]): string[] {
   // curl does not support `*.example.com`, only `.example.com`
   const configured = asStrings(at(spec, ['httpProxy', 'noProxy'])).map((host) => host.replace(/^\*/, ''));
@@ -220,6 +223,7 @@ function buildPackages(
   if (!packages) return undefined;
 
   const text = (...path: readonly string[]) => asText(at(packages, path)) ?? '';
+  // repositories for machines whose own package sources have no suitable containerd
   const fallback = {
     dnf: text('containerd', 'dnfRepository'),
     apt: text('containerd', 'aptRepository').replace(/\/+$/, ''),

@@ -39,11 +39,13 @@ import {
  * such as `spec.apiServer`, which a node can override.
  */
 
+/** @param base the directory of the cluster file, against which relative paths are resolved */
 export function buildNode(node: Tree, index: number, spec: MapTree, contents: SpecContents, base: string): ClusterNode {
   const name = asText(at(node, ['name'])) ?? '';
   const [first = '', ...others] = asStrings(at(node, ['addresses']));
   const blocks = blocksOf(spec, node);
   const group = groupOf(spec, node);
+  // an entry without `nodes` applies to all nodes
   const appliesToNode = ({ nodes }: ForNodes) => nodes?.includes(name) ?? true;
 
   return {
@@ -76,7 +78,9 @@ export function buildNode(node: Tree, index: number, spec: MapTree, contents: Sp
   };
 }
 
-/** A Node's first address must be of the family of the first service subnet. */
+/**
+ * The group's `nodeSubnet`, with the IP family of the first service subnet first, because a Node's first address must have it.
+ */
 function nodeSubnetsOf(spec: MapTree, group: Tree | undefined): readonly string[] {
   const [services] = cidrsIn(asText(at(spec, ['networking', 'serviceSubnet'])) ?? '');
   const subnets = cidrsIn(asText(at(group, ['nodeSubnet'])) ?? '');
@@ -173,6 +177,7 @@ function extraArgs(tree: Tree | undefined): readonly ExtraArg[] {
   }));
 }
 
+/** A list repeats the flag. Returns null for `null` in the cluster file, which removes the default flag. */
 function argValues(value: Tree): readonly string[] | null {
   if (value.kind === 'list') return value.items.map((item) => (item.kind === 'scalar' ? item.source : ''));
   return value.kind === 'scalar' && value.value !== null ? [value.source] : null;

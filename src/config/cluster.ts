@@ -24,20 +24,20 @@ interface ProfileLayer extends ProfileFile {
   readonly extends: readonly ProfileRequest[];
   readonly schema: ValuesSchema | undefined;
   readonly template: ProfileText | undefined;
-  /** With the result of `template`. */
+  /** The profile's settings, including those that its `template` generates. */
   readonly spec: Tree;
 }
 
-/** A setting that `bootstrap/v1beta1` changes. */
+/** A protection, or safe default, that a cluster has only because its apiVersion is `bootstrap/v1beta1`. */
 export interface AddedProtection {
   /** Below `spec`. */
   readonly path: readonly Segment[];
   readonly value: Json;
-  /** The value for the cluster file with which the cluster stays as it is. */
+  /** The value to write in the cluster file to keep the behaviour of `bootstrap/v1alpha1`. */
   readonly keep: Json;
 }
 
-/** An entry of `spec.exceptions`. */
+/** An entry of `spec.exceptions`: the user accepts a `setting` that the rule with this `code` would reject. */
 export interface RuleException {
   readonly code: string;
   readonly setting: string;
@@ -50,7 +50,7 @@ export interface Cluster {
   readonly apiVersionAt: Located;
   /** The settings that would be different with `bootstrap/v1alpha1`. */
   readonly addedProtections: () => readonly AddedProtection[];
-  /** The PodSecurity level of namespaces without a label. */
+  /** Whether namespaces without a label get the PodSecurity level `baseline`. */
   readonly enforcesBaseline: boolean;
   readonly exceptions: readonly RuleException[];
   /** In a review, the secret for each placeholder in `values`. Templates compare with it, but never insert it. */
@@ -67,7 +67,7 @@ export interface Cluster {
   readonly upgradedAt: number | undefined;
   /** How long a downgrade must stay possible, in milliseconds; 0 if not configured. */
   readonly upgradeSoak: number;
-  /** `apply` ends the emulation of the previous minor version. */
+  /** The user has finished the upgrade to this minor version, so `apply` ends the emulation of the previous one. */
   readonly isUpgradeFinished: boolean;
   /** Where clients connect to the API: the load balancer, or undefined for the address of the only node. */
   readonly endpoint: HostPort | undefined;
@@ -201,7 +201,7 @@ export interface S3Settings {
 export const s3Of = ({ etcd }: Pick<Cluster, 'etcd'>): S3Settings | undefined =>
   etcd.kind === 'local' ? etcd.backup?.s3 : undefined;
 
-/** The bucket is the first part of the path, unless the endpoint has it in its host name. */
+/** The URL of a bucket. Its name replaces `{bucket}` in the endpoint, or else becomes the first part of the path. */
 export function bucketUrl({ endpoint, bucket }: Pick<S3Settings, 'endpoint' | 'bucket'>): string {
   const base = endpoint.replace(/\/$/, '');
   return base.includes('{bucket}') ? base.replace('{bucket}', bucket) : `${base}/${bucket}`;
@@ -227,6 +227,7 @@ export interface PackageSettings {
   readonly containerd: PackageOrigin;
   /** A version prefix; '' = any. */
   readonly containerdVersion: string;
+  /** `spec.packages.drain`; true unless it is turned off. */
   readonly drain: boolean;
   /** Whether preparing a machine opens the cluster's ports in firewalld. */
   readonly openFirewalld: boolean;
@@ -271,7 +272,7 @@ interface PkiSettings {
   readonly serviceAccountAlgorithm: KeyAlgorithm;
   readonly caValidityHours: number;
   readonly certValidityHours: number;
-  /** Left out if it is off. */
+  /** Control-plane nodes extend their own certificates before they expire. Left out if it is off. */
   readonly extendOnNodes?: true;
   /** Whether unencrypted keys in the cluster directory are rejected. */
   readonly mustBeEncrypted: boolean;
@@ -367,7 +368,7 @@ export interface Taint {
 export interface ExtraArg {
   readonly name: string;
   readonly values: readonly string[] | null;
-  /** Written as `{replace: […]}`, so no protections are added. */
+  /** Written as `{replace: […]}`: these are all values, and the protections add none. */
   readonly isComplete?: true;
   readonly at: Located;
 }
@@ -542,7 +543,10 @@ export function runsHaproxy(
   return loadBalancer.type === 'local' && nodes.length > 0;
 }
 
-/** The worker that stands for a pool has an address for documentation (src/output/user-data/worker-group.ts). */
+/**
+ * Whether this is the made-up worker for which the user-data of a pool is rendered. It is recognized by its address, which is
+ * reserved for documentation (src/output/user-data/worker-group.ts).
+ */
 export const isPoolPlaceholder = ({
   role,
   addresses,

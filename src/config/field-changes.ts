@@ -40,7 +40,8 @@ export function fieldChange(
   const fullPath = fieldOf(segments);
   const pathAndParents = segments.map((_, i) => fieldOf(segments.slice(0, segments.length - i)));
 
-  // the entry for adding and removing list items does not apply to the fields of an item
+  // The most specific entry wins. An entry that ends in `[]` is about adding and removing items, so it does not apply to the
+  // fields of an item. A field of a node falls back to the same field of the spec, and a flag to its equivalent field.
   const field = [`${fullPath}[]`, ...pathAndParents]
     .filter((path) => !path.endsWith('[]') || path.length >= fullPath.length)
     .flatMap((path) => [path, path.replace(/^spec\.nodes\[\]\./, 'spec.')])
@@ -52,10 +53,13 @@ export function fieldChange(
   return change && { field, change };
 }
 
-/** What a component's block has besides its own fields. */
+/** The settings that all components have, such as flags. Certificates do not depend on them. */
 const PROGRAM_SETTING = /\.(?:extraArgs|extraEnvs|extraVolumes|resources|config)\b/;
 
-/** @param path of an error: `spec.nodes[0].labels.zone`. See `Field.certificates` */
+/**
+ * What an error in a field means for a renewal of certificates; see `Field.certificates`.
+ * @param path of the error, such as `spec.nodes[0].labels.zone`
+ */
 export function effectOnCertificates(path: string): Field['certificates'] {
   const field = path.replaceAll(/\[\d+\]/g, '[]');
   const isIn = (parent: string) => [field, field.replace('.nodes[].', '.')].some((each) => isAtOrBelow(each, parent));

@@ -43,7 +43,10 @@ export interface FieldChange {
   };
 }
 
-/** What the schema does not say about a field. Except for `default` and `sample`, the fields below inherit it. */
+/**
+ * What the schema does not say about a field. Except for `default` and `sample`, it also applies to the fields nested in that
+ * one.
+ */
 export interface Field extends Partial<FieldChange> {
   /** The value, and the reason that `explain` shows. A function sees the defaults of earlier fields. */
   readonly default?: readonly [value: Json | DefaultRule, reason: string];

@@ -47,7 +47,8 @@ export function flagsOf(programs: Programs, program: ProgramName, help: string):
   function describe(name: string, defaultValue: string) {
     const { word, usage } = inHelp.get(name) ?? {};
     const printed = word === undefined ? undefined : (TYPE_BY_HELP_WORD[word] ?? word);
-    // a word of the description in backquotes replaces the type in the help
+    // If a flag's description has a word in backquotes, the help prints that word in place of the type. So an unknown word that
+    // also occurs in the description is not a type, and the type must be probed.
     const isType = printed !== undefined && (isKnownType(printed) || !usage?.includes(printed));
     const type = isType ? printed : probedType(name);
 

@@ -32,7 +32,8 @@ export function gatesOfSomePrograms(helps: ReadonlyMap<string, string>): { state
 
 /**
  * Gate → stage, default, and whether it is locked.
- * @param metrics of an API server without gates. They decide, because the help shows defaults that need `--min-compatibility-version`
+ * @param metrics of an API server that runs without `--feature-gates`. They take precedence over the help, which shows defaults
+ *   that need `--min-compatibility-version`
  */
 export function featureGates(programs: Programs, help: string, metrics: string): Table {
   const rows = expectAll(
@@ -42,7 +43,7 @@ export function featureGates(programs: Programs, help: string, metrics: string):
   );
 
   const inMetrics = rows
-    // gates of later versions
+    // the stage PRE_ALPHA marks gates that only later versions have
     .filter(([, stage]) => stage !== 'PRE_ALPHA')
     .map(([name, stage = '', on]) => [name, `${stage.toLowerCase() || 'GA'} ${on === '1' ? 'on' : 'off'}`]);
   const gates = Object.entries<string>({ ...gatesInHelp(help), ...Object.fromEntries(inMetrics) });

@@ -27,6 +27,7 @@ const MARSHALED: Table = {
 
 type TypeReader = ReturnType<typeof typeReader>;
 
+/** Looks up the structs of the Go program at `path` by name. */
 export function goTypes(path: string) {
   const types = typeReader(path);
   const byName = groupByKey(types.structs.map((struct) => [types.nameOf(struct), struct] as const));
@@ -48,6 +49,7 @@ function typeReader(path: string) {
   const kindOf = (type: number) => memory.readUInt8(type + IN_TYPE.kind) & KIND_MASK;
   const elementOf = (type: number) =>
     pointer(type + (kindOf(type) === KIND.map ? IN_TYPE.mapElement : IN_TYPE.element));
+  // follows pointers: `**T` → `T`
   const target = (type: number): number => (kindOf(type) === KIND.pointer ? target(elementOf(type)) : type);
   const fieldsOf = (struct: number) =>
     Array.from({ length: wordAt(memory, struct + IN_TYPE.fieldCount) }, (_, i) => {
@@ -111,8 +113,8 @@ function paths(
     if (!field.isExported || key === '-') return [];
 
     const name = key || field.name;
-    const own = path ? `${path}.${name}` : name;
-    return [[own, typeText(types, field.type)] as const, ...paths(types, field.type, own, [...parents, type])];
+    const fieldPath = path ? `${path}.${name}` : name;
+    return [[fieldPath, typeText(types, field.type)] as const, ...paths(types, field.type, fieldPath, [...parents, type])];
   });
 }
 

@@ -73,6 +73,7 @@ async function writeData(programs: Programs, directory: string) {
 
   const minors = readdirSync(directory).flatMap((name) => /^1\.(\d+)\.json$/.exec(name)?.slice(1).map(Number) ?? []);
   minors.sort((a, b) => a - b);
+  // the previous minor version, or the next one if this is the oldest
   const nearest = minors.findLast((one) => one < minor) ?? minors.find((one) => one > minor);
   if (nearest === undefined) throw new Error(`${directory} has no file of another minor version: copy one there`);
   const nearestData = read(nearest);

@@ -23,7 +23,8 @@ export async function measure(programs: Programs, version: string, other: MinorD
   function flags(program: ProgramName): Table {
     const widened: string[] = [];
     const rows = Object.entries(flagsOf(programs, program, help(program))).map(([name, text]) => {
-      // the programs print and parse int64 like int, and `config validate` treats both the same
+      // A program prints and parses int64 like int, so the two cannot be told apart here. Keep int64 if the other minor version
+      // has it. `config validate` treats both the same.
       const wide = text.replace(/^u?int\b/, '$&64');
       const isWideInOther = other[program][name]?.split(' ')[0] === wide.split(' ')[0];
       if (wide === text || !isWideInOther) return [name, text];
@@ -86,7 +87,7 @@ function listIn(help: string, title: string) {
   return list.split(', ');
 }
 
-/** The help omits the short names, which only older controllers have. */
+/** The candidates that kube-controller-manager accepts. This finds the short names of older controllers, which its help omits. */
 function acceptedControllers(programs: Programs, candidates: readonly string[]) {
   // `none` is not a controller, so there is always at least one error to match
   const errors = programs.validate('kube-controller-manager', `--controllers=${[...candidates, 'none'].join()}`);

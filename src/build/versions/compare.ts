@@ -34,6 +34,7 @@ export async function compare(ours: DefaultVersions, upstream: Upstream, now: nu
       rows.push({ name, ours: current, theirs, decision });
   };
 
+  /** Takes the newest patch of our minor version. If the registry lists only older ones, or none, a person must decide. */
   const followPatch = (name: string, current: string, tags: readonly string[]): string => {
     const newest = releasesLike(current, tags).findLast((tag) => minorOf(tag) === minorOf(current)) ?? '';
     if (byVersion(newest, current) >= 0) return follow(name, current, newest);

@@ -10,6 +10,7 @@ export const VERSIONS_FILE = 'src/kubernetes/versions.json';
 /** A default version in files that cannot import it: the text that the pattern matches, and what it must be. */
 type Copy = readonly [files: readonly string[], pattern: RegExp, value: string | undefined];
 
+/** Every place that repeats a version. If the value is undefined, the text there is kept. */
 export function copiesOf(versions: DefaultVersions): readonly Copy[] {
   const { default: minor, kubernetes, containerd, etcd, cilium, helm } = versions;
   const minors = Object.keys(kubernetes);

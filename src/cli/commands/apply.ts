@@ -82,7 +82,8 @@ export async function applyOpened(
   const { io, config } = opened;
   const { frozen, dropEndpoint, force, retry, renewal } = options;
   const warnings = new Set<string>();
-  // pools are replaced once, after the last step
+  // `isStep`: a command such as `upgrade` has several steps, and this is not the last. Worker pools are replaced only once, after
+  // the last step, so the plans of earlier steps do not list them.
   const toShow = (plan: Plan): Plan => (options.isStep ? { ...plan, pools: [] } : plan);
   const rollout = rolloutRequest(opened, options);
   const request: ApplyClusterRequest = {

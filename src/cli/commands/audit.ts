@@ -53,7 +53,7 @@ export async function audit(options: AuditOptions): Promise<number> {
   return findings.some(({ verdict }) => verdict === 'fail') ? EXIT_STATUS.difference : 0;
 }
 
-/** Undefined if the user can read the keys. */
+/** Opens the cluster for a user who has no access to its keys. Undefined if the user can read them. */
 async function openWithoutKeys(options: AuditOptions): Promise<OpenedCluster | undefined> {
   const io = processIo(options);
   const workspace = workspaceFor(options);
@@ -80,7 +80,8 @@ const FOREIGN_DROP_IN_REMEDY = `remove the files from ${dirname(KUBELET_DROP_IN)
 function linesOf(opened: OpenedCluster, finding: AuditResult): readonly AuditLine[] {
   const { check, nodes, wanted, isFixedByApply } = finding;
   const remedyOn = (node: string) => remedyFor(check, flagOf(opened, finding, node)?.values);
-  // `wanted` is set if the files on the node differ from the rendered ones, so no setting explains the finding
+  // `wanted` is the result of the same check on the rendered files. It is set only if the node differs from them, and then no
+  // setting of the cluster file explains the finding.
   if (wanted) {
     const isForeign = wanted.verdict === 'pass' && check.path === undefined;
     let remedy = isForeign ? FOREIGN_DROP_IN_REMEDY : remedyOn(nodes[0] ?? '');

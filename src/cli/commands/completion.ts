@@ -46,6 +46,7 @@ export function completion(options: CommonOptions, shell = ''): number {
 
 /** `__complete`: prints the words that may follow on a command line, with descriptions. The last word is incomplete. */
 export function complete(options: CommonOptions, ...line: readonly string[]): number {
+  // `line` is the command line without the program's name
   const [typed = '', previous = ''] = line.toReversed();
   let command = program(() => undefined);
   for (const word of line.slice(0, -1)) command = command.commands.find((each) => each.name() === word) ?? command;

@@ -19,6 +19,8 @@ export async function migrate(options: GlobalOptions & Parsed<typeof MIGRATE_OPT
   const { current, migration, write } = await migrateClusterFile(workspace);
   if (migration && !dryRun) await withLock(workspace.dir, 'bootstrap config migrate', io, write);
 
+  // `migration` is undefined if the file already has the current version. `stated` are the settings that it writes into the file
+  // to keep the nodes unchanged, and `overridden` those of them that take precedence over a profile.
   const { text = current.text, stated = [], overridden = [], exceptions = [], accepted = [] } = migration ?? {};
   const hint = 'to follow that profile again, move the new line there';
   const warnings = overridden.map(({ field, profile }) =>

@@ -18,7 +18,7 @@ import { workspaceFor } from '../workspace.ts';
 /** `config validate`: finds all errors that can be found without keys or nodes. */
 export async function validate(options: CommonOptions): Promise<number> {
   const io = processIo(options);
-  // it never prompts for a passphrase
+  // validation never prompts for a passphrase, so it decrypts the user's files only if an age identity is given
   const workspace = { ...workspaceFor(options), decryptsSources: () => givenIdentity() !== undefined };
   const found = await loadChecked(workspace, options, undefined, 'validate')
     .then(withAddonWarnings)
@@ -71,6 +71,7 @@ export function showConfig(options: CommonOptions): number {
   return 0;
 }
 
+/** `config schema`: prints the JSON schema of the cluster file, for editors. */
 export function schema(options: CommonOptions): number {
   processIo(options).out(editorSchemaText());
   return 0;

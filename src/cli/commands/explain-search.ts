@@ -11,6 +11,7 @@ import { BLOCK_OF } from '../../render/layout.ts';
 
 /** The search of `explain WORD`. */
 
+/** `set`: the merged cluster file has a value at this path. */
 export type Match = { readonly path: string; readonly set: boolean };
 
 /** The fields, values and flags whose names contain a word, then the fields whose descriptions do. Works without a cluster file. */
@@ -20,24 +21,24 @@ export async function search(workspace: Workspace, options: ClusterOptions, give
   const set = new Set(cluster ? pathsIn(cluster.spec) : []);
   const fields = fieldsOf(CLUSTER_SCHEMA as SchemaNode, '');
 
-  const isNamed = (path: string) =>
+  const nameHasWord = (path: string) =>
     path
       .slice(path.lastIndexOf('.') + 1)
       .toLowerCase()
       .includes(word);
-  const isDescribed = (description: string) =>
+  const descriptionHasWord = (description: string) =>
     description
       .toLowerCase()
       .split(/[^a-z\d-]+/)
       .includes(word);
   const paths = [
-    ...[...set, ...fields.map(({ path }) => path), ...(await flagPaths(cluster))].filter(isNamed),
-    ...fields.filter(({ description }) => isDescribed(description)).map(({ path }) => path),
+    ...[...set, ...fields.map(({ path }) => path), ...(await flagPaths(cluster))].filter(nameHasWord),
+    ...fields.filter(({ description }) => descriptionHasWord(description)).map(({ path }) => path),
   ];
   return [...new Set(paths)].map((path) => ({ path, set: set.has(path) }));
 }
 
-/** Without the items of lists. */
+/** The paths of all values in the tree, without the items of lists. */
 const pathsIn = (tree: Tree): readonly string[] =>
   entriesOf(tree).flatMap(([, value]) => [value.path, ...pathsIn(value)]);
 

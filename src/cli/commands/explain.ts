@@ -71,6 +71,7 @@ const shown = (value: Json): string => (typeof value === 'string' ? value : JSON
 
 const schemaOf = (path: readonly Segment[]) => schemaAt(CLUSTER_SCHEMA as SchemaNode, path);
 
+/** A single argument: searches for a plain word, and otherwise, or if nothing matches, explains it as the path of a field. */
 async function explainOne(workspace: Workspace, options: CommonOptions, text: string): Promise<Explanation> {
   const isWord = /^[\w-]{2,}$/.test(text) && !schemaOf([text]);
   const matches = isWord ? await search(workspace, options, text) : [];
@@ -110,7 +111,10 @@ async function explainField(workspace: Workspace, options: CommonOptions, path: 
   };
 }
 
-/** The effect of changing a value depends on the templates that use it. */
+/**
+ * For an entry of `spec.values`, which only templates read: the template lines that use it, the fields of the cluster file that
+ * these lines set, and the effects of changing it.
+ */
 function explainUsers(workspace: Workspace, cluster: Cluster, specPath: readonly Segment[]) {
   const name = specPath.slice(specPath.indexOf('values')).join('.');
   const { lines, fields } = usersOfValue(workspace, cluster, name);
@@ -119,6 +123,7 @@ function explainUsers(workspace: Workspace, cluster: Cluster, specPath: readonly
     const change = fieldChange(parsePath(field))?.change;
     return change ? `for ${field}, ${changeSentences(change)[0]}` : [];
   });
+  // whether only the profiles' templates for the cluster file use it, so that `effects` is complete
   const isOnlyInFields = lines.every((line) =>
     cluster.layers.some(({ template }) => line.startsWith(`${template?.file}:`)),
   );
@@ -131,7 +136,9 @@ function explainUsers(workspace: Workspace, cluster: Cluster, specPath: readonly
   return { data: { usedIn: lines, sets: fields }, lines: lines.map((line) => `  used in ${line}`), effects };
 }
 
-/** A value has the description that the schema of a profile gives it. */
+/**
+ * The description of a field in the schema. For an entry of `spec.values`, that is the schema of the last profile that has one.
+ */
 function descriptionOf({ layers }: Cluster, specPath: readonly Segment[]): string {
   const isValue = specPath[0] === 'values' && specPath.length > 1;
   if (!isValue) return schemaOf(['spec', ...specPath])?.description ?? '';

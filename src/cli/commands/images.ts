@@ -34,7 +34,10 @@ import { withRun } from '../run.ts';
 import { unlockAddons } from '../unlock.ts';
 import { openCluster, workspaceFor } from '../workspace.ts';
 
-/** These commands must work before `images pin` has added a missing pin. */
+/**
+ * Options for the commands that only edit the cluster file. A *pin* is the digest of an image in `spec.images`. These commands
+ * must work while a pin is missing, before `images pin` has added it.
+ */
 const ONLY_EDITS = { apply: false, allowsMissingPins: true } as const;
 
 /** `images list`: prints one image per line, for scripts that copy them. */
@@ -113,7 +116,7 @@ export function mirrorImages(options: OptionsOf<typeof IMAGES_MIRROR_OPTIONS>, r
       `On machines that already have containerd, run ${suggest('bootstrap preflight --fix')}: it makes containerd use this registry.`,
     );
 
-    // the registry now has these images, so the warning about them does not apply
+    // The registry now has the third-party images too. `spec.thirdPartyImages: mirrored` records that, and ends the warning.
     const thirdPartyImages = unconfirmedImages(cluster.spec).length ? 'mirrored' : undefined;
     const images = count(copies.length, 'image');
     const text = withPins(current, cluster, pins);
@@ -132,7 +135,7 @@ export function pin(options: OptionsOf<typeof IMAGES_PIN_OPTIONS>): Promise<numb
   return changeFile({ ...options, ...ONLY_EDITS }, 'images pin', async ({ current, workspace, cluster }) => {
     const { version, upgradedFrom } = cluster;
     const upgradePath = options.to === undefined ? [] : upgradePathTo(cluster, options.to);
-    // `upgrade --undo` and `upgrade --finish` need images too
+    // during an unfinished upgrade, `upgrade --undo` and `upgrade --finish` need the images of its two versions
     const ofOpenUpgrade = upgradedFrom ? [upgradedFrom.text, version.text] : [];
     const versions = [
       await loadChecked(workspace, options, undefined, 'keep'),

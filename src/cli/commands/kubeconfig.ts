@@ -41,6 +41,7 @@ export async function kubeconfig(options: KubeconfigOptions, name?: string): Pro
   const { io, workspace, config, rendered } = opened;
   reportDiagnostics([...config.warnings, ...rendered.warnings], io);
 
+  // after `checkOptions`, only `--oidc` has no name
   const { text, data, what, advice } =
     name === undefined ? forOidcLogin(opened) : await forPerson(opened, name, options);
   if (merge) {
@@ -75,7 +76,7 @@ function checkOptions({ out, merge, oidc, admin }: KubeconfigOptions, name: stri
 
 /**
  * Adds a kubeconfig to `~/.kube/config`.
- * @returns the file, the added context, and in `next` the command that selects that context
+ * @returns the added context, and in `next` the command that selects that context
  */
 async function mergeIntoDefault(file: string, text: string, io: Io) {
   const added = readManifest(text) ?? {};
@@ -106,6 +107,7 @@ function forOidcLogin({ config: { cluster }, rendered }: RenderedCluster) {
   return { text, data: { issuers }, what: `login at ${listed(issuers)}`, advice };
 }
 
+/** A kubeconfig with a new client certificate: for read-only access, or with `--admin` for a user in `spec.access.admins`. */
 async function forPerson(
   { config, rendered }: RenderedCluster,
   name: string,

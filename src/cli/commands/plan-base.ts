@@ -72,17 +72,17 @@ export async function planBaseForEach(base: string, given: readonly string[], op
     return all;
   });
 
-  reportDiagnostics(findTwins(outcomes), io);
+  reportDiagnostics(warnOfSharedMachines(outcomes), io);
   const details = detailsOf(outcomes, io, options);
   const clusters = outcomes.map(({ dir, exitStatus, data }) => ({ dir, exitStatus, ...data }));
   io.result({ clusters }, () => withSummary(details, clusterTable(outcomes, io)));
   return worstStatus(outcomes.map(({ exitStatus }) => exitStatus));
 }
 
-/** More than this many characters may be cut, as in the comment of a pull request. */
+/** A text with more characters may be cut off, for example in the comment of a pull request. */
 const LONG_TEXT = 20_000;
 
-/** A long text also begins with its summary. */
+/** Puts the summary after the details. A long text also begins with it, in case its end is cut off. */
 function withSummary(details: readonly string[], summary: string): string {
   const text = [...details, summary].join('\n\n');
   return withoutFences(text.length > LONG_TEXT ? `${summary}\n\n${text}` : text);
@@ -95,10 +95,12 @@ function detailsOf(outcomes: readonly Outcome[], io: Io, options: BaseOptions): 
   const reviewed = outcomes.flatMap(({ dir, review }) => (review ? [{ dir, review }] : []));
   const groups = groupByKey(reviewed.map((each) => [sectionsOf(each.review, io, options).join('\n\n'), each]));
 
+  // diff → the place where it was first printed, to which later occurrences refer
   const shownDiffs = new Map<string, string>();
   const details: string[] = [];
   for (const [ownText, [first, ...others]] of groups) {
     if (!ownText || !first) continue;
+    // `sectionsOf` adds its diffs to this copy; the new ones then get the name of their cluster
     const shown = new Map(shownDiffs);
     const text = sectionsOf(first.review, io, options, shown).join('\n\n');
     for (const [diff, place] of shown) if (!shownDiffs.has(diff)) shownDiffs.set(diff, `${place} of ${first.dir}`);
@@ -110,7 +112,7 @@ function detailsOf(outcomes: readonly Outcome[], io: Io, options: BaseOptions): 
 }
 
 /** Warns of clusters with the same endpoint and a common address. Addresses alone can repeat in separate networks. */
-function findTwins(outcomes: readonly Outcome[]): readonly Diagnostic[] {
+function warnOfSharedMachines(outcomes: readonly Outcome[]): readonly Diagnostic[] {
   const places = outcomes.flatMap(({ dir, review }) => {
     if (!review || review.state === 'deleted' || !hasApi(review.cluster)) return [];
     const { host, port } = apiPlace(review.cluster);
@@ -130,7 +132,7 @@ function findTwins(outcomes: readonly Outcome[]): readonly Diagnostic[] {
   );
 }
 
-/** Prints the warnings and errors of one of several clusters. */
+/** Reviews one of several clusters, and prints its warnings and errors below its name. An error does not stop the others. */
 async function outcomeOf(dir: string, revisionOf: RevisionOf, options: BaseOptions) {
   const io = processIo(options);
   const messages: string[] = [];
@@ -158,6 +160,7 @@ async function outcomeOf(dir: string, revisionOf: RevisionOf, options: BaseOptio
   }
 }
 
+/** The changes that `apply` would reject. Only a cluster that exists on both sides has any. */
 const rejectedIn = (review: Review) => (review.state === 'compared' ? review.rejected : []);
 
 function sectionsOf(
@@ -182,7 +185,10 @@ async function reviewDirectory(revisionOf: RevisionOf, options: BaseOptions) {
   return { revision, review: await reviewWithoutSecrets(revision, workspace, { ...options, openWorkspace }) };
 }
 
-/** Ends the git processes afterwards, and removes the copy of the revision if the user interrupts. */
+/**
+ * Runs `work` with a function that opens the revision `base`, once for each repository. Ends the git processes afterwards, and
+ * removes the copy of the revision if the user interrupts.
+ */
 async function withRevisions<T>(base: string, io: Io, work: (revisionOf: RevisionOf) => Promise<T>): Promise<T> {
   const signalHandlers = onSignal((status) => {
     removeRunDirsNow();
@@ -226,6 +232,7 @@ async function findClusters(given: readonly string[], revisionOf: RevisionOf): P
 
 type EntryAt = (path: string) => Promise<Entry | undefined>;
 
+/** The directories in the git revision that match a pattern, which is expanded one path segment at a time. */
 async function expandInRevision(pattern: string, entryAt: EntryAt): Promise<readonly string[]> {
   // each path ends with a slash
   let found = [''];

@@ -43,6 +43,7 @@ export async function plan({ kubeconfig, ...options }: PlanOptions): Promise<num
   return planOpened(opened, options, (run, request) => planKeepingEmulation(run, request, options));
 }
 
+/** `plan --kubeconfig`: uses only the API, without SSH and keys. */
 async function planWithKubeconfig(kubeconfig: string, options: PlanOptions): Promise<number> {
   const { io, workspace, config, cluster } = await openCluster({ ...options, kubeconfig });
   reportDiagnostics(config.warnings, io);
@@ -53,7 +54,7 @@ async function planWithKubeconfig(kubeconfig: string, options: PlanOptions): Pro
 
   showPlan(found, [], { io, workspace });
   for (const text of found.needsApply ?? []) io.warn(`copying files cannot change ${text}`);
-  // a CI job must not stay green if some nodes could not be checked
+  // an outdated cluster directory counts as a difference too, so that a CI job does not stay green
   return planChanges(found) || found.outdated ? EXIT_STATUS.difference : 0;
 }
 
@@ -78,6 +79,7 @@ export async function planOpened(opened: OpenedCluster, options: PlanOptions, wo
 
   const showRendered = ({ warnings, pki }: RenderedDirectory) => {
     reportDiagnostics([...config.warnings, ...warnings], io);
+    // `pki` lists the certificates and keys that `apply` would issue first; a plan creates them only in memory
     if (!pki.length || frozen) return;
     const what = `${count(pki.length, 'certificate or key', 'certificates or keys')} must be issued first`;
     const hint = `run ${suggest('bootstrap render')}, then plan again`;
@@ -110,7 +112,7 @@ export async function planOpened(opened: OpenedCluster, options: PlanOptions, wo
   return exitStatusWithSkipped(io, found.input.unreached, planChanges(found.plan) ? EXIT_STATUS.difference : 0);
 }
 
-/** Old endpoints found in the cluster are only written to the cluster directory by `apply`. */
+/** The plan depends on old API endpoints that were found in the cluster, and only `apply` adds these to the cluster directory. */
 function cannotSaveError(): BootstrapError {
   const what =
     'the cluster has old API endpoints that this cluster directory does not list, so this plan cannot be saved';

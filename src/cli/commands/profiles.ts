@@ -51,6 +51,7 @@ export function showProfile(options: CommonOptions, name = ''): number {
 
   const { profiles, diagnostics } = resolveProfiles([{ name }], workspace);
   reportDiagnostics(asWarnings(diagnostics), io);
+  // the profile and those that it extends; only the profile itself if they cannot be resolved
   const chain = diagnostics.length ? [profile] : profiles;
   const values = listValues(chain);
 
@@ -67,7 +68,7 @@ export function showProfile(options: CommonOptions, name = ''): number {
   return 0;
 }
 
-/** As comments, so that the output is still a profile. */
+/** A table of the values that a profile accepts. It is written as YAML comments, so that the output is still a valid profile. */
 function valueComments(values: readonly DeclaredValue[]): readonly string[] {
   const rows = values.map((value) => {
     const withoutDefault = value.required ? 'required' : '-';

@@ -44,6 +44,7 @@ export async function recover(options: RecoverOptions): Promise<number> {
     await makeDirectory(workspace.dir, 0o755);
     await withRun(io, { command: COMMAND, locked: workspace }, (run) => restoreDirectory(run, workspace, from));
   }
+  // `--address`: write the new addresses of the machines to the cluster file first
   if (address.length) {
     const change = await checkChange(workspace, { ...options, keepsPods: true }, (input) => moveNodes(input, address));
     await withLock(workspace.dir, COMMAND, io, change.write);
@@ -101,6 +102,7 @@ async function verifyBackup(io: Io, workspace: Workspace, options: RecoverOption
     workspace: (dir: string) => workspaceFor({ ...optionsFor(dir), profile: [] }),
     cluster: (dir: string) => openCluster(optionsFor(dir), 'keep-pods'),
   };
+  // a backup in a bucket can be checked without a local cluster directory
   const opened = isS3Url(from) && !existsSync(workspace.clusterFile) ? undefined : await openCluster(options, 'keep');
   const backups = await withRun(io, { command: COMMAND }, async (run): Promise<readonly ProvenBackup[]> => {
     if (!opened || isS3Url(from)) return proveBucket(run, opened, from, opener);
@@ -123,7 +125,10 @@ async function verifyBackup(io: Io, workspace: Workspace, options: RecoverOption
 const damageLines = (damaged: DamagedMembers) =>
   [...damaged].map(([node, damage]) => `${node}: etcd: ${damageText(damage)}`);
 
-/** What happens to damaged members while the others have a quorum. */
+/**
+ * What happens to damaged members while the others have a quorum.
+ * @param waiting the nodes with correct data whose etcd must start again
+ */
 export function discardText(damaged: DamagedMembers, waiting: readonly string[]): string {
   const lines = damageLines(damaged);
   lines.push(
@@ -136,6 +141,7 @@ export function discardText(damaged: DamagedMembers, waiting: readonly string[])
   return lines.join('\n');
 }
 
+/** Describes a recovery in which the control-plane nodes have new addresses. */
 function moveLines(state: EtcdDataState, move: Move): readonly string[] {
   const what =
     state.kind === 'unfinished' ? 'The cluster is moving to new addresses.' : `${capitalized(moveText(move))}.`;
@@ -155,7 +161,7 @@ function moveLines(state: EtcdDataState, move: Move): readonly string[] {
   ];
 }
 
-/** Describes the state of the etcd data. The kinds `quorum` and `all` name what is lost. */
+/** Describes the state of the etcd data. Its kind names what is lost: the `quorum`, `all` usable data, or `none`. */
 function stateLines(state: EtcdDataState): readonly string[] {
   switch (state.kind) {
     case 'quorum':

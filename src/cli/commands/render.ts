@@ -30,6 +30,7 @@ export async function render(options: OptionsOf<typeof RENDER_OPTIONS>): Promise
   const access = directoryAccess(callerOf(io), workspace, 'bootstrap render', options);
   const out = options.out === undefined ? undefined : resolve(options.out);
   const request = { ...options, out, dryRun, renewBefore, onKey: keyProgress(io) };
+  // a user without access to the keys, such as a reviewer, can still do a dry run
   const isKeyless = dryRun && hasNoKeys(io, workspace);
   const result = await (isKeyless ? renderForReview(workspace, request) : renderDirectory(workspace, request, access));
 
@@ -42,7 +43,8 @@ export async function render(options: OptionsOf<typeof RENDER_OPTIONS>): Promise
   }
   reportDiagnostics([...result.warnings, ...result.needsApply], io);
   if (isKeyless) io.note(noteWithoutKeys(result));
-  if (mayHaveMachines(workspace)) io.note(UNDECIDED);
+  if (mayHaveMachines(workspace)) io.note(NOT_COMPARED);
+  // `objects` is undefined if they were not compared; that matters only if files were rendered before
   if (dryRun && !rendered.objects && rendered.nodes.unchanged)
     io.note(`API objects were not compared; ${suggest(`bootstrap plan${io.clusterFlags}`)} shows their changes`);
   const copy = out && workspace.show(out);
@@ -51,8 +53,10 @@ export async function render(options: OptionsOf<typeof RENDER_OPTIONS>): Promise
   return 0;
 }
 
-/** `nodes/` may be missing, or already have an edit that no node has. */
-const UNDECIDED = `the nodes were not compared: ${suggest('bootstrap apply')} or the delivery script decides on changes`;
+/**
+ * `render` compares only with `nodes/`. That says little about the machines: it may be missing, or have an edit that no node has.
+ */
+const NOT_COMPARED = `the nodes were not compared: ${suggest('bootstrap apply')} or the delivery script decides on changes`;
 
 function noteWithoutKeys({ workspace }: Rendered): string {
   const text = 'no keys can be read here, so secret files are left out';

@@ -172,7 +172,7 @@ function foundText(name: string, found: FoundOnNode, keepData: boolean, io: Text
   return lines.join('\n');
 }
 
-/** The directory of a copy, unless that has files of other programs. */
+/** Shortens the path of a copy of the user-data to the directory of cloud-init or bootstrap. Other paths are shown in full. */
 const placeOfCopy = (path: string): string =>
   /^\/(?:var\/lib\/cloud|run\/cloud-init|etc\/bootstrap)/.exec(path)?.[0] ?? path;
 

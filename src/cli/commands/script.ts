@@ -23,7 +23,10 @@ type CopyOptions = OptionsOf<typeof PLAN_OPTIONS>;
 
 const MAX_REPORT_BYTES = 256 * 1024 * 1024;
 
-/** `plan --before-copy`, which the delivery scripts run before each turn. Its output can contain keys. */
+/**
+ * `plan --before-copy`, which the delivery scripts run before each *turn*, the update of the next nodes. It reads the nodes'
+ * reports from stdin, and prints what to do next. Its output can contain keys.
+ */
 export async function planCopy(options: CopyOptions): Promise<number> {
   const { node: chosen = [], kubeconfig } = options;
   if (kubeconfig === undefined || !chosen.length || process.stdin.isTTY || process.stdout.isTTY)
@@ -44,7 +47,9 @@ export async function planCopy(options: CopyOptions): Promise<number> {
   return 0;
 }
 
-/** A node rolls back five minutes after the timeout, as with the defaults of `apply`. */
+/**
+ * The times for a script's `--timeout`. An unconfirmed node rolls back five minutes after it, as with the defaults of `apply`.
+ */
 function timesFor(timeout: string | undefined) {
   const confirmTimeout = timeout && `${Math.ceil(parseTime('--timeout', timeout) / 1000) + scaled(300)}s`;
   return rolloutTimes(timeout && confirmTimeout ? { timeout, confirmTimeout } : {});
@@ -59,7 +64,7 @@ function asJson({ scripts, turn, ...rest }: Decision): string {
   return JSON.stringify({ ...rest, scripts: Object.fromEntries(scripts), turn: withContents });
 }
 
-/** For deliver.sh. */
+/** The decision for deliver.sh, which cannot parse JSON: one line for each item, beginning with its kind. */
 const asLines = ({ library, scripts, turn, asked, result }: Decision): string =>
   [
     `library ${library}`,
@@ -73,6 +78,7 @@ const asLines = ({ library, scripts, turn, asked, result }: Decision): string =>
     `done ${result}`,
   ].join('\n');
 
+/** The files to deliver. With encrypted keys, `nodes/` lacks the secret files, so the complete set is then built in memory. */
 async function openSource(workspace: Workspace, options: CopyOptions): Promise<DeliverySource> {
   const root = options.from === undefined ? join(workspace.dir, 'nodes') : resolve(options.from);
   if (isComplete(root) || !isEncrypted(join(workspace.dir, 'pki'))) return sourceOnDisk(workspace, root);

@@ -32,7 +32,7 @@ export async function status(options: OptionsOf<typeof STATUS_OPTIONS>): Promise
   // with a kubeconfig, the workflow does not call `onRendered`, so the warnings of the cluster file are reported here
   if (kubeconfig !== undefined) onRendered({ warnings: [] });
 
-  // with a kubeconfig, the keys are optional, and not worth a prompt
+  // with a kubeconfig, the keys are optional, so they are decrypted only if an age identity is given; no passphrase is asked for
   const unlockKeys = givenIdentity() ? () => unlock(io, workspace) : undefined;
   const observed = await withRun(io, { command: 'bootstrap status' }, async (run) => {
     const observe = (request: Pick<OpenRequest, 'config' | 'onRendered'>) =>
@@ -42,7 +42,8 @@ export async function status(options: OptionsOf<typeof STATUS_OPTIONS>): Promise
     const first = await observe({ config, onRendered });
     if (!first.upgradedFrom || cluster.upgradedFrom || cluster.isUpgradeFinished) return first;
 
-    // `apply` would keep the emulation, so the nodes are compared with those files
+    // The nodes are in an unfinished upgrade, in which they emulate the previous Kubernetes version, but the cluster file does
+    // not record that. `apply` would keep the emulation, so observe again, and compare the nodes with files that have it too.
     const set = [...(options.set ?? []), `spec.upgrade.from=${first.upgradedFrom}`];
     const emulating = await loadChecked(workspace, { ...options, set }, undefined, 'keep').catch(() => undefined);
     return emulating ? observe({ config: emulating }) : first;

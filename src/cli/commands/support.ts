@@ -45,6 +45,7 @@ export async function support(options: OptionsOf<typeof SUPPORT_OPTIONS>): Promi
   const secrets: string[] = [];
   const opened = await openCluster(options, 'keep')
     .then(renderInMemory)
+    // an invalid cluster file is worth a report too; a missing one probably means the wrong directory
     .catch((error: unknown) => {
       if (!(error instanceof BootstrapError) || !existsSync(workspace.clusterFile)) throw error;
       files.push(['cluster.yaml.error', diagnosticsOf(error).map(describeDiagnostic).join('\n')]);

@@ -62,9 +62,10 @@ export async function showTemplate(options: CommonOptions, given = ''): Promise<
   const values = config ? valueNames(config.cluster) : [];
   const names = [...new Set([...viewNames.sort(), ...sharedNamesOf(name), ...values])];
 
+  // a built-in template, or that of a profile, gets a note of its origin, because the user may save it as an override
   const text = source === 'cluster' ? read() : withOrigin(source, read());
   if (io.isData) io.result({ name: `${name}.hbs`, source, file, names, text }, () => text);
-  // not as a result, in which the commands in comments would be adapted to this run
+  // not through `io.result`, which would adapt the `bootstrap` commands in the template's comments to this run
   else io.out(text.replace(/\n$/, ''));
 
   if (!io.isData && process.stdout.isTTY)

@@ -87,7 +87,7 @@ async function upgradeToVersion(to: string, options: UpgradeOptions): Promise<nu
   return status;
 }
 
-/** Without a plan, the upgrade notes are printed here, and added to the result. */
+/** With `--no-apply`, there is no plan that would show the upgrade notes. So they are printed here, and added to the result. */
 async function withUpgradeNotes(
   step: UpgradeStep,
   opened: OpenedCluster,
@@ -104,6 +104,7 @@ async function withUpgradeNotes(
   return { ...step, edit };
 }
 
+/** `--finish`: the components stop emulating the previous minor version, so the upgrade can no longer be undone. */
 async function finish(options: UpgradeOptions): Promise<number> {
   const { apply: willApply = true, dryRun } = options;
   const { cluster } = await loadChecked(workspaceFor(options), options);
@@ -117,6 +118,7 @@ async function finish(options: UpgradeOptions): Promise<number> {
   return status;
 }
 
+/** `--undo`: returns to the version before an unfinished upgrade. */
 async function undo(given: UpgradeOptions): Promise<number> {
   const options = { ...given, allowsMissingPins: true };
   const { cluster } = await loadChecked(workspaceFor(options), options);
@@ -149,6 +151,7 @@ function noteEndOfLife(io: Io, version: string): void {
   if (note) io.note(note);
 }
 
+/** `--rehearse`: tries the next version on an etcd snapshot, and changes nothing. Returns 2 if a check fails. */
 async function rehearse(options: UpgradeOptions): Promise<number> {
   if (options.to === undefined) throw new BootstrapError('usage', '--rehearse needs --to VERSION');
   const { io, workspace, cluster } = await openCluster(options);
@@ -177,8 +180,9 @@ async function rehearse(options: UpgradeOptions): Promise<number> {
 }
 
 /**
- * The edit of `--finish` or `--undo`. If the cluster file records no upgrade, either an earlier run has edited it and has not finished, or
- * `apply --frozen` has started the upgrade.
+ * Chooses how `--finish` or `--undo` edits the cluster file: normally with `edit`. If the file records no upgrade, the cluster is
+ * asked. Either an earlier run of `command` has edited the file and was interrupted, and is now resumed. Or `apply --frozen`,
+ * which writes no files, has started the upgrade, and `edit` gets it from the nodes.
  */
 async function chooseEdit(
   cluster: Cluster,
@@ -204,6 +208,7 @@ async function chooseEdit(
   }
 }
 
+/** `upgrade` without options: lists the possible upgrades, and what must be fixed before each. */
 async function listVersions(options: UpgradeOptions): Promise<number> {
   const { io, workspace, cluster } = await openCluster(options);
   const { version, upgradedFrom } = cluster;

@@ -19,11 +19,12 @@ import { callerOf, keyProgress, workspaceFor } from '../workspace.ts';
 
 type UserDataOptions = OptionsOf<typeof USER_DATA_OPTIONS>;
 
-/** `nodes/` may be missing, or already have an edit that no machine has. */
+/** A comparison with `nodes/` says little about the machines: it may be missing, or have an edit that no machine has. */
 const UNDECIDED = `no running cluster was compared: ${suggest('bootstrap user-data --dry-run --compare FILE')} decides on changes`;
 
 /** `user-data`: writes user-data for the first boot of each machine. */
 export async function userData(given: UserDataOptions): Promise<number> {
+  // the settings with which the machines were first created, from `--compare`
   const first = await readCompared(given);
   const io = processIo(given);
   const workspace = workspaceFor(given);

@@ -8,7 +8,7 @@ import { clusterOptions, DIRECTORY, DRY_RUN } from '../shared-options.ts';
  * and is loaded only when a command runs.
  */
 
-// options that override the cluster file would change what is written
+// `config migrate` has no --profile and no --set: they override the cluster file, and would change what is written
 const { '-p, --profile <name>': _, '--set <path=value>': __, ...FILE_OPTIONS } = clusterOptions('migrate');
 export const MIGRATE_OPTIONS = { ...DIRECTORY, ...FILE_OPTIONS, ...DRY_RUN } as const satisfies OptionTable;
 

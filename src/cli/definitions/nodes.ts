@@ -147,7 +147,6 @@ export function nodesCommand(root: CliCommand): void {
 export const TOKEN_CREATE_OPTIONS = {
   '--ttl <time>': { text: 'lifetime of the token; 0 = never expires', default: '24h' },
   '--description <text>': 'what the token is for',
-  // accepted for users who are used to kubeadm, which prints the join command only with this option
 } as const satisfies OptionTable;
 
 export function tokenCommand(root: CliCommand): void {

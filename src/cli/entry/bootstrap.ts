@@ -33,7 +33,7 @@ if (prebuilt !== undefined) {
 }
 
 async function run(): Promise<void> {
-  // not imported above, because the prebuilt output needs none of the modules of Node.js that they load
+  // imported only here, because these two files load modules of Node.js that the prebuilt output does not need
   const { loadProgram } = await import('./load-program.ts');
   const { delayOptimization } = await import('./v8-settings.ts');
   const program = loadProgram(__dirname);
@@ -44,13 +44,16 @@ async function run(): Promise<void> {
   const hasFailed = () => !isRunning && process.exitCode !== 0 && process.exitCode !== EXIT_STATUS.difference;
   program.willRun(commandName(), hasFailed);
   const command = main(argv);
-  // only now, because `main` begins by loading the modules of Node.js for its streams
+  // Change V8's settings only now: `main` begins by loading the modules of Node.js for its streams, and V8 accepts their compiled
+  // code only with the default settings.
   delayOptimization();
   await command;
   isRunning = false;
 }
 
-/** Such as `certs renew`. It never contains an argument, which could be a secret. */
+/**
+ * The command on the command line, such as `certs renew`. It is stored in the cache, so it has no arguments, which may be secret.
+ */
 function commandName(): string {
   let name = '';
   for (const word of argv) {

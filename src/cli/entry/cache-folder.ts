@@ -6,7 +6,7 @@ import { basename, dirname, isAbsolute, join } from 'node:path';
  * change it or a folder above it. That also keeps root out of a home directory that sudo has left in HOME.
  */
 
-/** The path of the folder, or `off`. */
+/** The absolute path of the folder. Any other value, such as `off`, turns the cache off. */
 const VARIABLE = 'BOOTSTRAP_CACHE_DIR';
 
 const WRITABLE_BY_OTHERS = 0o022;
@@ -22,7 +22,7 @@ export function cacheFolderPath(env: NodeJS.ProcessEnv): string | undefined {
 }
 
 /**
- * Returns the path without links, which nobody else can then redirect.
+ * Checks that only this user and root can change the folder, and returns its path without links, so that nobody can redirect it.
  * @param creates how many missing levels to create: the folder and `.cache`, but never a home directory
  * @throws Error if the folder is missing, or another user could change it
  */
@@ -36,6 +36,7 @@ export function privateFolder(path: string, creates = 0): string {
 export const isPrivate = ({ uid, mode }: { readonly uid: number; readonly mode: number }): boolean =>
   uid === process.geteuid?.() && !(mode & WRITABLE_BY_OTHERS);
 
+/** Like `privateFolder`, but also accepts a folder of root, or a sticky one such as /tmp, as its parents may be. */
 function protectedFolder(path: string, creates: number): string {
   if (creates && !lstatSync(path, { throwIfNoEntry: false })) {
     const parent = protectedFolder(dirname(path), creates - 1);

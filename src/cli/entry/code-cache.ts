@@ -15,7 +15,9 @@ import { cacheFolderPath, isPrivate, privateFolder } from './cache-folder.ts';
 export interface CodeCache {
   /** The commands and functions of the library whose code it contains. */
   readonly tasks: readonly string[];
-  /** By the SHA-256 of its source. V8 compares only the lengths, and would run the code of another build. */
+  /**
+   * The compiled code of each file, by the SHA-256 of its source. V8 compares only lengths, and would run another build's code.
+   */
   readonly code: ReadonlyMap<string, Buffer>;
 }
 
@@ -24,13 +26,15 @@ interface Header {
   readonly lengths: Readonly<Record<string, number>>;
 }
 
-/** Enough for several installations and versions of Node.js side by side. Each has about 5 MB. */
+/** How many caches are kept: enough for several installations and versions of Node.js side by side. Each has about 5 MB. */
 const KEPT_FILES = 4;
 
-/** Also the temporary files of killed runs. The folder may be the user's own, and contain other files. */
+/**
+ * The files that may be deleted: caches, and the temporary files of killed runs. The folder may also contain files of the user.
+ */
 const OWN_FILE = /^code-[\da-f]{32}\.cache(?:\.\d+)?$/;
 
-/** The SHA-256 of the rest of the file, in hexadecimal digits. V8 does not check its data, and crashes if it is damaged. */
+/** A cache begins with the SHA-256 of its remaining bytes, in hex. V8 does not check its data, and crashes if it is damaged. */
 const CHECKSUM_LENGTH = 64;
 
 /**
@@ -44,7 +48,7 @@ export function cacheName(digest: string): string {
   return `code-${sha256(JSON.stringify([digest, node])).slice(0, 32)}.cache`;
 }
 
-/** Inside an executable, the program and Node.js cannot change. */
+/** The name of the cache inside a single executable. It can be fixed, because the program and Node.js cannot change there. */
 export const EMBEDDED_CACHE = 'main.cache';
 
 /** The user's cache, or else the one from the build. */

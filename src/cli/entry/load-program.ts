@@ -80,9 +80,10 @@ const SAVE_AFTER_MS = 5000;
 
 export interface CachingProgram extends Pick<Program, 'exports'> {
   /**
-   * Adds the code that runs from now on to the user's cache, unless it has that of this task.
+   * Announces a task. The code that it compiles is later added to the user's cache, unless the cache already covers this task.
    * @param task a command, or a function of the library
-   * @param hasFailed a task that fails can have skipped most of its code, so its next run adds the rest
+   * @param hasFailed a failed task may have skipped most of its code, so it does not count as covered, and its next run adds the
+   * rest
    */
   willRun(task: string, hasFailed?: () => boolean): void;
 }
@@ -101,6 +102,7 @@ export function loadProgram(dist: string): CachingProgram {
   function save(): void {
     const known = tasks.size;
     for (const [task, hasFailed] of started) if (!hasFailed()) tasks.add(task);
+    // without a new task, the cache is written only once, and only if it was missing or V8 has rejected some of its code
     if (tasks.size === known && (isSaved || program.isCached())) return;
 
     isSaved = true;

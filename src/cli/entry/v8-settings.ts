@@ -5,7 +5,9 @@ import { setFlagsFromString } from 'node:v8';
  * less during the first second of a command. The library never changes these settings, because the process is its caller's.
  */
 
-/** The values below are for this version, that of Node.js 26. With other defaults, they could not be restored. */
+/**
+ * The V8 of Node.js 26. Other versions are left alone: they may have other defaults than `FLAGS`, which could not be restored.
+ */
 export const V8_VERSION = '14.6.';
 
 /** The default of each flag, and its value for the start. */
@@ -28,13 +30,17 @@ function setDelayed(delayed: boolean): void {
 
 export function delayOptimization(): void {
   if (!process.versions.v8.startsWith(V8_VERSION)) return;
-  // the log needs it, and Node.js loads its module at the first use
+  // The log uses `performance`, whose module Node.js loads at the first use. Load it now, while V8 still accepts its compiled
+  // code.
   performance.now();
   setDelayed(true);
   setTimeout(() => setDelayed(false), START_MS).unref();
 }
 
-/** For loading and saving compiled code, also that of Node's own modules: V8 rejects code that was saved with other settings. */
+/**
+ * Runs `work` with V8's default flags. Use it to load or save compiled code, also that of Node's own modules, because V8 rejects
+ * code that was saved with other flags.
+ */
 export function withDefaultSettings<T>(work: () => T): T {
   const wasDelayed = isDelayed;
   setDelayed(false);

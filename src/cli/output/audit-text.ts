@@ -35,7 +35,7 @@ const isFailure = ({ verdict }: AuditLine) => verdict === 'fail';
 const isProblem = ({ verdict }: AuditLine) => verdict === 'fail' || verdict === 'warn';
 
 /**
- * All checks that do not pass; with `verbose` all checks.
+ * The checks that fail or warn, or with `verbose` all checks, and a summary.
  * @param nodeCount how many nodes were checked
  */
 export function auditText(
@@ -140,7 +140,7 @@ const ENTITIES: Readonly<Record<string, string>> = { '&': '&amp;', '<': '&lt;', 
 
 const escapeXml = (text: string) => text.replace(/[&<>"]/g, (char) => ENTITIES[char] ?? char);
 
-/** SARIF 2.1.0: all checks that do not pass, each at the line of the setting that causes it, or else at the cluster file. */
+/** SARIF 2.1.0: the checks that fail or warn, each at the line of the setting that causes it, or else at the cluster file. */
 export function sarifText(lines: readonly AuditLine[], { clusterFile, show, profileFolders }: Workspace): string {
   // The last profile folder is the built-in one. Its files are not the user's, so their findings point to the cluster file.
   const builtinFolder = profileFolders.at(-1)?.shown ?? '';

@@ -49,6 +49,7 @@ export function detailedStepLines(steps: readonly DeliveryStep[], io: TextOption
   ]);
 }
 
+/** One line for each step, without its commands. Steps without a summary are left out. */
 export const shortStepLines = (steps: readonly PlannedStep[], io: TextOptions): readonly string[] =>
   steps
     .filter(({ summary }) => summary)

@@ -5,6 +5,11 @@ import { count, listed } from '../../util/text.ts';
 import type { TextOptions } from '../io.ts';
 import { printable, wrap } from './format.ts';
 
+/**
+ * Formats the state of a change of the API endpoint. An old (`former`) endpoint stays in the API servers' certificates until the
+ * user drops it, so that its clients keep working. `gone` lists the endpoints that are being removed from them.
+ */
+
 const LABEL = 'endpoint ';
 const INDENT = ' '.repeat(LABEL.length);
 

@@ -6,20 +6,24 @@ import { openPlainStore } from '../../pki/store.ts';
 import { certificatesIn } from '../../pki/x509/certificate.ts';
 import { suggest } from '../../util/advice.ts';
 
-/** When a new cluster would stop, and how to prevent that. */
+/**
+ * Tells the user of a new cluster when its certificates expire, and what to do before that. With `spec.pki.extendOnNodes`, the
+ * control-plane nodes extend their own certificates, so only the CAs and the workers' serving certificates matter.
+ * @param flags the options that select the cluster, such as ` --dir prod`
+ */
 export function expiryLines({ dir }: Workspace, cluster: Cluster, flags = ''): readonly string[] {
   const [node] = cluster.controlPlaneNodes;
   if (!node) return [];
 
   const store = openPlainStore(dir);
-  const firstEnd = (paths: readonly string[]) => {
+  const firstExpiry = (paths: readonly string[]) => {
     const ends = paths.flatMap((path) => certificatesIn(store.read(`${path}.crt`)?.text ?? '')[0]?.notAfter ?? []);
     return ends.length ? day(Math.min(...ends)) : undefined;
   };
   const renew = `run ${suggest(`bootstrap certs renew --apply${flags}`)} before`;
 
   const { extendOnNodes } = cluster.pki;
-  const date = firstEnd(
+  const date = firstExpiry(
     extendOnNodes ? pkiInventory(cluster).authorities.map(({ path }) => path) : [`nodes/${node.name}/apiserver`],
   );
   if (!date) return [];
@@ -30,10 +34,10 @@ export function expiryLines({ dir }: Workspace, cluster: Cluster, flags = ''): r
       'or let the nodes extend them: set spec.pki.extendOnNodes to true.',
     ];
 
-  const ofWorkers = firstEnd(cluster.workers.map(({ name }) => `nodes/${name}/kubelet-server`));
+  const workersDate = firstExpiry(cluster.workers.map(({ name }) => `nodes/${name}/kubelet-server`));
   return [
     '',
     `Control-plane nodes extend their certificates until a CA expires, on ${date}.`,
-    ...(ofWorkers ? [`The serving certificates of workers expire on ${ofWorkers}: ${renew}.`] : []),
+    ...(workersDate ? [`The serving certificates of workers expire on ${workersDate}: ${renew}.`] : []),
   ];
 }

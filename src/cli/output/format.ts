@@ -112,7 +112,10 @@ export function printable(text: string): string {
   );
 }
 
-/** Pipelines post reviews and their errors in a code block of Markdown, which a line from a user's text must not end. */
+/**
+ * Escapes Markdown fences (``` and ~~~) at the start of a line. Pipelines post reviews and their errors inside a code block, and
+ * a line from a user's file must not end that block.
+ */
 export const withoutFences = (text: string): string =>
   text.replace(/(?<=^ {0,3})([`~])(?=\1{2})/gm, (char) => `\\u00${char.charCodeAt(0).toString(16)}`);
 
@@ -124,6 +127,7 @@ export function paintedDiff(lines: readonly string[], color: TextOptions['color'
   });
 }
 
+/** Prints warnings and errors to stderr. A command prints each of them only once, except with `--verbose`. */
 export function reportDiagnostics(diagnostics: readonly Diagnostic[], io: Io): void {
   for (const diagnostic of uniqueDiagnostics(diagnostics)) {
     const label = diagnostic.severity === 'warning' ? io.color.yellow('warning:') : io.color.red('error:');
@@ -163,7 +167,7 @@ export function errorData(error: unknown): Json {
   };
 }
 
-/** Those of a `RuleError`, also after its hint was replaced. */
+/** The rejected changes of a `RuleError`. If its hint was replaced, the `RuleError` is the cause of the given error. */
 function rejectionsIn(error: unknown): readonly Rejection[] {
   if (!(error instanceof BootstrapError)) return [];
   return 'rejections' in error ? (error as RuleError).rejections : rejectionsIn(error.cause);
@@ -211,4 +215,5 @@ export function declined(): Interrupted {
   return new Interrupted(`${capitalized(nothingChanged())}.`);
 }
 
+/** The sign before a file or an object in a list of changes. */
 export const MARK = { create: '+', change: '~', remove: '-' } as const;

@@ -9,7 +9,11 @@ import { count, groupByKey, isoTime } from '../../util/text.ts';
 import type { TextOptions } from '../io.ts';
 import { MARK, paintedDiff, wrap } from './format.ts';
 
-/** The part of a plan's text that lists the changes on each node. plan-text.ts has the rest. */
+/**
+ * The part of a plan's text that lists the changes on each node. plan-text.ts has the rest. In a node's plan, `drift` lists the
+ * files that were changed on the machine since its last revision, and `strays` the manifests that bootstrap did not install. A
+ * file is `rewritten` if its content changes, and not only its mode or owner.
+ */
 
 const PAINT = { create: 'green', change: 'yellow', remove: 'red' } as const;
 /** If a node has more new files, they are counted instead of listed. */
@@ -43,6 +47,7 @@ function shownParts(plan: NodePlan, verbose = false): readonly unknown[] {
 function revisionText(plan: NodePlan, isThroughApi: boolean): string {
   const { currentRevision, changes } = plan;
   if (isThroughApi && !nodeChanges(plan)) return 'nothing to change';
+  // through the API, a node counts as new only if all its files are new and its kubelet has not started
   if (isThroughApi && !(changes.every(isNew) && plan.kubelet === 'start')) return 'changes';
   if (currentRevision === undefined) return 'first revision';
   return `revision ${currentRevision}${nodeChanges(plan) ? ' → new' : ', nothing to change'}`;
@@ -187,6 +192,7 @@ function restartTexts(plan: NodePlan): readonly string[] {
   const lines: string[] = [];
   if (restartsRuntime(plan)) lines.push('containerd restarts: its settings change; pods keep running');
 
+  // on a new node, the pods that start are listed in one line, without reasons
   const isFresh = ({ kind }: PodChange) => currentRevision === undefined && kind === 'start';
   const fresh = pods.filter(isFresh).map(({ pod }) => pod);
   if (fresh.length) {

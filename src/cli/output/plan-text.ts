@@ -64,7 +64,10 @@ function clusterRows(plan: Plan, io: PlanTextOptions): readonly string[] {
   return rows;
 }
 
-/** These programs use only the API server of their node, and exit if they cannot renew their Lease for 10 s. */
+/**
+ * A note if the controller-manager or the scheduler may restart although the plan does not change them. They use only the API
+ * server of their node, and the leader exits if it cannot renew its Lease for 10 s while that server restarts.
+ */
 function leaderRestarts({ nodes }: Plan): readonly string[] {
   const restarts = ({ pods }: NodePlan, name: string) =>
     pods.some(({ pod, kind }) => pod === name && kind === 'restart');
@@ -74,7 +77,7 @@ function leaderRestarts({ nodes }: Plan): readonly string[] {
   return affected.length ? [`a leading ${affected.join(' or ')} may restart with the API server of its node`] : [];
 }
 
-/** If the cluster directory is out of date, that is more important than the changes. */
+/** The summary at the end. If the cluster directory is out of date, it reports that instead of the changes. */
 function lastLine(plan: Plan, clusterFile: string): string {
   if (plan.outdated)
     return `${outdatedDirectoryLines(plan.outdated).join('; ')}. This directory cannot change the cluster: ${outdatedDirectoryHint(plan.outdated)}`;
@@ -83,7 +86,7 @@ function lastLine(plan: Plan, clusterFile: string): string {
   return `${text}${outdatedPoolsText(plan.pools)}${remainingProblems(plan.problems)}`;
 }
 
-/** Leaves out objects that the plan itself switches to the new endpoint. */
+/** The users of old API endpoints after this plan: without the objects that the plan itself switches to the new endpoint. */
 function endpointsAfter({ endpoints, objects }: Plan): Plan['endpoints'] {
   if (!endpoints) return undefined;
   const changed = new Set(objects?.map(({ object }) => object));
@@ -158,6 +161,7 @@ export function memberLines({ members }: Plan): readonly string[] {
   );
 }
 
+/** A warning if the plan finishes an upgrade: it ends the emulation of the previous version, which `upgrade --undo` needs. */
 export function noDowngradeWarnings({ emulationEnd }: Plan): readonly string[] {
   return emulationEnd === undefined
     ? []
@@ -244,6 +248,7 @@ function restartSummaries(nodes: readonly NodePlan[], hasOtherRestarts: boolean)
     if (list) texts.push(`${PODS_DO[kind]}: ${list}`);
   }
 
+  // nodes that must be drained, or whose pods must be restarted, because the kubelet's saved state no longer fits its settings
   const emptied = nodes.filter(({ staleState }) => staleState?.drains || staleState?.podDirs).map(({ node }) => node);
   if (emptied.length) return [...texts, `pods are evicted or restarted ${where(emptied)}`];
   if (!nodes.length || hasOtherRestarts) return texts;

@@ -10,7 +10,9 @@ export function poolLines(pools: readonly PoolStatus[], io: TextOptions): readon
   return [...pools.map(poolText), ...pools.flatMap(poolAdvice)].flatMap((text) => wrap(text, io, 'pool  ', 2));
 }
 
-/** The pools that a change leaves behind, each with the command that replaces its workers. */
+/**
+ * The pools whose workers are outdated after a change, because `apply` does not update them, with the command that replaces them.
+ */
 export function leftBehindLines(
   pools: readonly PoolStatus[] = [],
   io: TextOptions,
@@ -25,6 +27,9 @@ export function outdatedPoolsText(pools: readonly PoolStatus[] = []): string {
   return names.length ? `; \`apply\` does not update the outdated workers of ${listed(names)}` : '';
 }
 
-/** Workers that get the current API endpoint when they are replaced, so that they need no advice for SSH. */
+/**
+ * Pool workers that still use an old API endpoint. Their replacements get the current one, so no SSH commands are printed for
+ * them.
+ */
 export const workersWithOldEndpoint = (pools: readonly PoolStatus[] = []): readonly string[] =>
   pools.flatMap(({ outdated, reasons }) => (reasons.includes('endpoint') ? outdated.map(({ name }) => name) : []));

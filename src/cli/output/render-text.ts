@@ -48,7 +48,7 @@ function equalOnNodes<T extends DirectoryChange>(changes: readonly T[], keyOf: (
 /** By node name: one line, instead of one for each file, for a node that is entirely new or was removed. */
 function newOrRemovedNodeLines({ nodes, placed }: RenderedDirectory, dryRun: boolean): ReadonlyMap<string, string> {
   const lines = new Map<string, string>();
-  const fileCounts = new Map(placed.map(({ node, files: countOf }) => [node, countOf.length]));
+  const fileCounts = new Map(placed.map(({ node, files: nodeFiles }) => [node, nodeFiles.length]));
   for (const [node, kinds] of groupByKey(nodes.changes.map((change) => [nodeOf(change), change.kind]))) {
     const countOf = (kind: DirectoryChange['kind']) => kinds.filter((each) => each === kind).length;
     if (!fileCounts.has(node))
@@ -104,6 +104,7 @@ function changeLines(rendered: RenderedDirectory, dryRun: boolean, groupsNodes: 
 
 function totalLine({ nodes, kubeconfigs, objects = [] }: RenderedDirectory, dryRun: boolean): string {
   const total = nodes.changes.length + kubeconfigs.length;
+  // API objects are counted in a dry run, and otherwise only if no file has changed
   const countsObjects = objects.length > 0 && (dryRun || !total);
   if (!total && !countsObjects) return `nothing to change (${count(nodes.unchanged, 'file')})`;
 
@@ -131,7 +132,10 @@ export function deliverySteps(
   return lines;
 }
 
-/** Suggests copying `nodes/` only if it is complete. It lacks encrypted keys, so a copy would break the nodes. */
+/**
+ * Suggests copying `nodes/` only if it is complete. If the keys are encrypted, it lacks them, and a copy would break the nodes.
+ * `placed` are the files in `nodes/`, and `fileSets` all files of the nodes.
+ */
 export function ownToolsStep({ placed, fileSets }: RenderedDirectory): readonly string[] {
   const isComplete = placed.every(({ files }, i) => files.length === fileSets[i]?.files.length);
   return isComplete
@@ -156,6 +160,7 @@ export async function renderedDiff(
     const [old = '', next = ''] = [before, after].map((content) =>
       withoutDigests(certificateText(String(content ?? ''))),
     );
+    // without access to the keys, a new certificate cannot be issued, and has only a placeholder
     if (next.startsWith(PLACEHOLDER)) return `--- ${path}\n(a new certificate)`;
     if (old === next && String(before ?? '') !== String(after ?? ''))
       return `--- ${path}\n(only the digest of the files that it reads)`;

@@ -20,13 +20,13 @@ interface ReviewOptions extends TextOptions {
   readonly prunes: boolean;
 }
 
-/** A cluster that cannot be compared counts as changed. */
+/** A cluster that is new, deleted, or has errors in the base revision cannot be compared, and counts as changed. */
 export function hasChanges(review: Review): boolean {
   if (review.state !== 'compared') return review.state !== 'unchanged';
   return planChanges(review.plan) || review.reissued.length > 0;
 }
 
-/** The keys of `plan`, and those of the comparison. */
+/** The result for `-o json`: the same keys as for `plan`, and further ones for the comparison. */
 export function reviewData(review: Review, { name, commit }: Revision) {
   const compared = review.state === 'compared' ? review : undefined;
   const plan = compared?.plan ?? { ...emptyPlan(review.state === 'deleted' ? '' : review.cluster.name), objects: [] };
@@ -124,6 +124,7 @@ function briefChanges(comparison: Comparison): readonly string[] {
 
 /** The summary of `plan`, without the members and nodes that `dangersOf` names. */
 function otherChanges({ plan, reissued }: Comparison): readonly string[] {
+  // the part with `departs` lists the removed nodes
   const parts = plan.parts.map((part) => ('departs' in part.data ? { ...part, summary: [] } : part));
   const certificates = reissued.length ? [`${count(reissued.length, 'certificate')} to reissue`] : [];
   return [planSummary({ ...plan, members: [], parts }), ...certificates];
@@ -167,6 +168,7 @@ function prerequisiteRows({ prerequisites }: Review): readonly string[] {
   );
 }
 
+/** One row for the certificates that are reissued on the same nodes for the same reasons: `apiserver of cp1, cp2: REASONS`. */
 function certificateRows(reissued: readonly Reissued[]): readonly string[] {
   const nodesByChange = groupByKey(reissued.map(({ name, node, reasons }) => [`${name}\n${reasons.join('; ')}`, node]));
   const namesByRest = groupByKey(
@@ -188,7 +190,7 @@ function notesOf({ plan }: Comparison, prunes: boolean): readonly string[] {
   return needsPrune && !prunes ? [...notes, 'removed addons and charts are only deleted by apply --prune'] : notes;
 }
 
-/** These objects repeat the settings of the nodes. */
+/** These ConfigMaps repeat the settings of the nodes, so their diffs are shown only with `--verbose`. */
 const REPEATS_SETTINGS = /^ConfigMap kube-system\/kube(?:adm|let)-config$/;
 
 function objectRows(
@@ -197,10 +199,11 @@ function objectRows(
   shownDiffs: Map<string, string>,
 ): readonly string[] {
   const rows = objects.flatMap((change) => {
-    const isShown =
+    // if the object's lines already list what is added or removed, it needs no diff
+    const showsDiff =
       change.diff && !change.added && !change.removed && (io.verbose || !REPEATS_SETTINGS.test(change.object));
     const [_heading, ...lines] = objectLines([change], io);
-    if (!isShown) return lines;
+    if (!showsDiff) return lines;
 
     const diffLines = (change.diff ?? '').trimEnd().split('\n');
     const key = JSON.stringify([change.object, diffLines.filter((line) => /^[+-]/.test(line))]);

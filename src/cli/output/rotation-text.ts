@@ -15,7 +15,10 @@ import type { KeyCopies } from '../../workflows/rotation/old-keys.ts';
 import type { Outcome } from '../../workflows/rotation/rotate.ts';
 import type { TextOptions } from '../io.ts';
 
-/** Formats the progress and the result of a rotation of CAs or keys, as text and for `-o json`. */
+/**
+ * Formats the progress and the result of a rotation of CAs or keys, as text and for `-o json`. The journal has a record for each
+ * phase, with the times at which it was `begun`, `placed` on all control-plane nodes, and `proven` by the checks.
+ */
 
 export function outcomeText({ journal, pause }: Outcome, io: TextOptions): string {
   if (pause !== undefined) return [pause, '', rotationText(journal, io)].join('\n');
@@ -28,7 +31,7 @@ export function outcomeText({ journal, pause }: Outcome, io: TextOptions): strin
   return `${subject} is replaced. The old one is no longer trusted.`;
 }
 
-/** What the end of a rotation has left of the removed keys; empty if nothing was found. */
+/** Lists where copies of the removed keys remain: the old keys after a rotation, the new ones after a rollback. */
 export function keyCopiesLines(journal: Journal, { files, isInGit }: KeyCopies): readonly string[] {
   const age = isRollback(journal) ? 'new' : 'old';
   const lines: string[] = [];

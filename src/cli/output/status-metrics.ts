@@ -81,7 +81,9 @@ export function metricsText(
     .trimEnd();
 }
 
+/** An ISO time in seconds since 1970; 0 if there is none. */
 const secondsOf = (time = ''): number => wholeSeconds(Date.parse(time) || 0);
+/** Undefined, and so left out, if the node was checked only through the API. */
 const isUp = ({ isThroughApi, unreachable }: NodeStatus) => (isThroughApi ? undefined : unreachable === undefined);
 const driftedFiles = ({ unreachable, drift }: NodeStatus) => (unreachable === undefined ? drift.length : undefined);
 const isOutdated = ({ code }: Status['problems'][number]): boolean => code === 'outdated';

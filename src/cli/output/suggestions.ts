@@ -51,6 +51,11 @@ const ONLY_DIRECTORY = /^(?:serve|version|pki credential)\b/;
 /** `--file` or `--profile` with its value, which may be quoted. */
 const FILE_OR_PROFILE = / (--file|--profile) ((?:'[^']*'|[^\s'])+)/g;
 
+/**
+ * The part of `flags` that a suggested command needs in order to select the same cluster.
+ * @param args the command without `bootstrap`
+ * @param flags such as ` --dir prod --profile ha`
+ */
 function neededClusterFlags(args: string, flags: string): string {
   const words = args.split(/\s+/);
   const selectsCluster = ['--dir', '-d', '--file', '-f'].some((option) => words.includes(option));
@@ -67,13 +72,19 @@ function neededClusterFlags(args: string, flags: string): string {
   );
 }
 
+/**
+ * ` --out DIR` if a suggested `user-data` command with options writes keys, and `outOption` requires a directory; otherwise ''.
+ */
 function neededOutOption(args: string, dir = '.'): string {
   const [name, ...options] = args.split(/\s+/);
   const writesFiles = name === 'user-data' && options.length > 0 && !options.includes('--workers');
   return writesFiles && !options.includes('--out') ? outOption(dir) : '';
 }
 
-/** @param script the started file: `dist/bootstrap.cjs` of the package, or a link to it */
+/**
+ * The path at which the user finds a page of the manual, such as `docs/guides/certs.md`.
+ * @param script the started file: `dist/bootstrap.cjs` of the package, or a link to it
+ */
 function pageOnThisMachine(page: string, script = ''): string {
   // the single executable contains no manual
   if (isSea()) return `the source package's ${page}`;

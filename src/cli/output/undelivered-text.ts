@@ -28,7 +28,8 @@ export function reportRenewal(io: Io, undelivered: readonly Undelivered[]): void
     return;
   }
 
-  // certificates from the same day expire with their successors
+  // If the previous certificates are less than a day old, they expire at about the same time as the renewed ones, so nothing is
+  // reported.
   const older = undelivered.filter(({ notBefore }) => notBefore < Date.now() - DAY_MS);
   if (older.length) io.err([`${undeliveredText(older)}, if these machines exist`, ...steps].join('\n  '));
 }

@@ -4,7 +4,11 @@ import { isEncrypted } from '../../pki/store.ts';
 import { shellQuoted } from '../../util/posix-quote.ts';
 import { shownPath } from '../../util/shown-path.ts';
 
-/** With encrypted keys, `user-data` writes files with keys only to a directory that the command names. */
+/**
+ * The option ` --out DIR/user-data` for a suggested `user-data` command, or '' if it needs none. If the keys in `pki/` are
+ * encrypted, that command writes them unencrypted only to a directory that the user has named.
+ * @param dir the cluster directory
+ */
 export function outOption(dir: string): string {
   return isEncrypted(join(dir, 'pki')) ? ` --out ${shellQuoted(shownPath(resolve(dir, USER_DATA)))}` : '';
 }

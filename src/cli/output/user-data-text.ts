@@ -62,6 +62,7 @@ export function userDataData(
   };
 }
 
+/** The warning of a dry run whose user-data would not work. */
 export const NEEDS_RUN =
   'do not start a machine with this user-data: only a run without --dry-run saves the keys and records, provides the token, or uploads the files';
 
@@ -101,6 +102,7 @@ function* aboutUploads({ uploaded }: UserDataResult): Generator<string> {
 /** What the second set of CAs adds to the user-data of a control-plane node, compressed. */
 const ROTATION_BYTES = 600;
 
+/** Warns if the smallest form of a control-plane node's user-data is so close to the limit that a CA rotation would exceed it. */
 function* aboutRoom(
   { made, contents }: UserDataResult,
   { provider, distribution }: UserDataSettings,
@@ -191,6 +193,7 @@ function stepAfterBoot(
     return [`${when}, install the secrets:`, suggestLine(`bootstrap apply${flags}`)];
   if (contents.replacement)
     return ['wait for the new machine, and finish the replacement:', suggestLine(`bootstrap apply --objects${flags}`)];
+  // `upkeep` is `api` if the user-data had no room for the node's timers, which `apply --objects` then installs
   if (written.some(({ made }) => made.upkeep === 'api'))
     return [`${when}, install their timers and the API objects:`, suggestLine(`bootstrap apply --objects${flags}`)];
   if (contents.controlPlane)

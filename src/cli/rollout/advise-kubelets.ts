@@ -8,17 +8,19 @@ import type { OpenedCluster } from '../workspace.ts';
 /** If spec.packages is not set, shows how to upgrade kubelets that are older than the control plane. */
 export async function adviseKubelets({ io, workspace, config, cluster }: OpenedCluster): Promise<void> {
   const { packages, upgradedFrom, version } = cluster;
+  // with `spec.packages`, bootstrap upgrades the kubelets itself; the advice also waits until the upgrade is finished
   if (packages || upgradedFrom) return;
 
   const { nodes, silent } = await withRun(io, { command: 'bootstrap upgrade' }, (run) =>
     listNodes(run, { workspace, config }),
   );
+  // `silent` is the reason why the API did not respond
   if (silent !== undefined)
     io.warn(
       `the versions of the kubelets are unknown: ${silent}; run ${suggest('bootstrap nodes list')} when the API is available`,
     );
 
-  // the result already explains how to replace the workers of pools
+  // workers of pools are left out, because the result of the command already explains how to replace them
   const behind = nodes.filter(({ api, unlisted }) => {
     const kubelet = releaseOf(api?.version ?? '');
     return !unlisted?.pool && kubelet && kubelet.minor < version.minor;

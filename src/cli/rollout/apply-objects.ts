@@ -26,6 +26,7 @@ export async function objectsAlone(options: ApplyOptions, tasks: PhaseListBuilde
   const { dryRun = false, yes } = options;
   // a dry run does not wait for the API, unless --timeout is set
   const seconds = dryRun && options.timeout === undefined ? 0 : bootSeconds(options);
+  // a setting that needs an entry in `spec.exceptions` must not block a rotation or a replacement that is in progress
   const allowsUnsafeSettings = await continuesOpenWork(workspaceFor(options));
   const { io, workspace, config, cluster } = await openCluster({ ...options, allowsUnsafeSettings });
 

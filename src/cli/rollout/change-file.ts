@@ -32,6 +32,7 @@ export type ChangeOptions = ApplyOptions & Parsed<typeof FILE_CHANGE>;
  * Changes the cluster file and applies it. Nothing is written before all checks pass and the user confirms. With
  * `--no-apply` only the file is written, with `--dry-run` nothing.
  * @param name the command that holds the lock on the directory: `pods stop`
+ * @param decide returns the edit, given the current cluster file
  * @param carryOut applies the changed file, and may do more
  */
 export async function changeFile(
@@ -90,7 +91,8 @@ export async function changeFile(
 
 /** The nodes that get the change; empty = all. */
 function affectedNodes({ nodes = [], staysWanted, config }: CheckedChange): readonly string[] {
-  // only changes of `spec.nodes` stay wanted
+  // `staysWanted` is set only by changes of `spec.nodes`. If one of the user's templates lists all nodes, such a change can alter
+  // the files of every node.
   return staysWanted && listsNodes(config.context) ? [] : nodes;
 }
 

@@ -76,6 +76,7 @@ export type RolloutOptions = OptionsOf<typeof ROLLOUT & typeof NODES & typeof DR
 /** The options of `apply`, and what other commands add when they apply a change. */
 export type ApplyOptions = RolloutOptions &
   Parsed<typeof APPLY_OPTIONS> & {
+    /** Certificates to renew with the change. */
     readonly renewal?: Renewal | undefined;
     /** Default: all tasks. */
     readonly tasks?: PhaseListBuilder | undefined;
@@ -120,7 +121,7 @@ export async function confirm(io: Io, question: string, consent: Consent): Promi
 }
 
 /**
- * Needs a terminal.
+ * Asks a question whose default answer is no. The caller must check that there is a terminal.
  * @throws Interrupted if the user cancels
  */
 export async function askYesOrNo(question: string): Promise<boolean> {
@@ -158,6 +159,7 @@ export function rejectIfCannotAsk(io: Io, consent: Consent): void {
 const reasons = (unreached: ReadonlyMap<string, BootstrapError>): readonly string[] =>
   [...unreached].map(([node, error]) => `${node}: ${errorTextOn(node, error)}`);
 
+/** Warns once about each node that is skipped because it is unreachable. */
 export function warnAboutSkipped(io: Io, unreached: ReadonlyMap<string, BootstrapError>): void {
   for (const reason of reasons(unreached)) if (isNews(io, reason)) io.warn(reason);
 }

@@ -7,7 +7,13 @@ import { PROTECTIONS_PROFILE } from '../merge/protections.ts';
 import type { ProfileRequest } from '../profiles/find.ts';
 import { at, type Tree } from '../tree.ts';
 
-/** What the cluster file itself must state, and what its version allows. */
+/**
+ * Checks three rules: only the cluster file can have `spec.exceptions`; the current apiVersion requires `kubernetesVersion`; and
+ * the old apiVersion cannot use the built-in profile `protections`.
+ * @param spec merged with the profiles and defaults
+ * @param requests the profiles that were asked for
+ * @param profiles the profiles that were loaded
+ */
 export function* checkApiVersion(
   document: Tree,
   spec: Tree,
@@ -24,6 +30,7 @@ export function* checkApiVersion(
     return;
   }
 
+  // the old apiVersion: `protections` was asked for, but is not among the loaded profiles
   const request = requests.find(({ name }) => name === PROTECTIONS_PROFILE);
   if (request && !profiles.some(({ name }) => name === PROTECTIONS_PROFILE))
     yield errorAt(

@@ -48,7 +48,9 @@ function* checkTunnelFamilies(spec: MapTree, list: Tree): Generator<Diagnostic> 
   }
 }
 
-/** A list must contain all nodes and pools, because firewalls would block the others. */
+/**
+ * If `firewallSources` is a list of networks, it must cover all nodes and worker pools, because firewalls would block the others.
+ */
 function* checkFirewallSources(spec: MapTree): Generator<Diagnostic> {
   const list = at(spec, ['networking', 'firewallSources']);
   const sources = asStrings(list);
@@ -73,6 +75,7 @@ function* checkFirewallSources(spec: MapTree): Generator<Diagnostic> {
   yield errorAt(list, `does not contain ${names}, which firewalls would block`, hint);
 }
 
+/** Checks each `spec.nodeGroups.NAME.nodeSubnet`: the network in which the workers of that group's pool find their addresses. */
 function* checkGroupSubnets(spec: MapTree, services: readonly Cidr[], pods: readonly Cidr[]): Generator<Diagnostic> {
   for (const [name, group] of entriesOf(at(spec, ['nodeGroups']))) {
     const tree = at(group, ['nodeSubnet']);
@@ -104,7 +107,10 @@ function* checkNodeSubnet(
   yield* checkHostBits(tree, subnet);
 }
 
-/** @param pods the subnets whose families kube-router needs on each node */
+/**
+ * A group's `nodeSubnet` needs a range for the IP family of the first service subnet, and for each family in `pods`.
+ * @param pods the pod subnets if kube-router runs, which needs their families on each node; otherwise empty
+ */
 function* checkNodeFamilies(
   tree: Tree,
   subnets: readonly Cidr[],
@@ -120,7 +126,7 @@ function* checkNodeFamilies(
   yield errorAt(tree, `has no IPv${missing.family} range, which ${reason} needs (${missing.text})`, hint);
 }
 
-/** Other settings for the addresses of a group with `nodeSubnet`. */
+/** Reports settings that contradict the `nodeSubnet` of a group: the flag `node-ip`, and addresses of its nodes outside of it. */
 function* checkOtherAddresses(spec: MapTree, group: string, subnets: readonly Cidr[]): Generator<Diagnostic> {
   const flag = at(spec, ['nodeGroups', group, 'kubelet', 'extraArgs', 'node-ip']);
   if (flag) yield errorAt(flag, "conflicts with the group's nodeSubnet, which sets this flag", 'remove one of them');
@@ -163,7 +169,8 @@ function* checkNetworkPolicy(spec: MapTree, pods: readonly Cidr[]): Generator<Di
     const families = familiesOf(node);
     const missing = pods.find(({ family }) => !families.includes(family));
     if (!list || !families.length || !missing) continue;
-    // `checkNodes` reports this, and turning the policies off would not help
+    // Skip a control-plane node whose first address has another family than the first such node's. `checkNodes` reports that, and
+    // the advice below would not help.
     if (!isWorker(node) && families[0] !== clusterFamily) continue;
 
     const message = `has no IPv${missing.family} address, which spec.networking.networkPolicy needs for the pods in ${missing.text}`;
@@ -226,6 +233,7 @@ function* checkOverlap(tree: Tree, pod: Cidr, service: Cidr): Generator<Diagnost
   yield warningAt(tree, message, 'for a new cluster, choose separate ranges');
 }
 
+/** Warns of a CIDR such as 10.0.0.5/24, whose address is not the first one of its network. */
 function* checkHostBits(tree: Tree, cidr: Cidr): Generator<Diagnostic> {
   const network = `${addressText(cidr.first, cidr.family)}/${cidr.bits}`;
   const [address = ''] = cidr.text.split('/');
@@ -250,7 +258,8 @@ function* checkNode(node: Tree, services: readonly Cidr[], pods: readonly Cidr[]
     const effect = 'a service or pod can get the same address, which makes the node unreachable';
     const hint = 'give the node another address; a new cluster can also use other ranges in spec.networking';
     const problem = warningAt(tree, `is in ${network}: ${effect}`, hint);
-    // a pod network may assign its own ranges
+    // Only an address in the service subnet is an unsafe setting, which needs an entry in `spec.exceptions`. One in the pod
+    // subnet stays a warning, because a network plugin may assign its own ranges.
     yield services.includes(clash) ? asUnsafe('node-in-service-subnet', name, problem) : problem;
   }
 

@@ -5,7 +5,8 @@ import { asList, asStrings, asText, at, locate, type MapTree, type Tree } from '
 
 /**
  * Names and addresses of the nodes: unique, usable, with matching IP families.
- * @param hasTooFew a profile already reports their number, and other advice would contradict it
+ * @param hasTooFew a profile already reports too few nodes, so the number of etcd members is not checked: that advice could
+ * contradict the profile's
  */
 export function* checkNodes(spec: MapTree, hasTooFew = false): Generator<Diagnostic> {
   const list = at(spec, ['nodes']);
@@ -46,7 +47,7 @@ function* duplicates(values: readonly Tree[], what: string): Generator<Diagnosti
   }
 }
 
-/** The ID may also be set as a kubelet setting, for all nodes or for a group. */
+/** Reports nodes with the same provider ID. Besides `providerID`, a kubelet setting can set it: for all nodes, or for a group. */
 function* duplicateProviderIds(spec: MapTree, nodes: readonly Tree[]): Generator<Diagnostic> {
   const idIn = (owner: Tree) =>
     at(owner, ['kubelet', 'extraArgs', 'provider-id']) ?? at(owner, ['kubelet', 'config', 'providerID']);

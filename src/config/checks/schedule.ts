@@ -17,6 +17,10 @@ export function* checkSchedule(spec: MapTree): Generator<Diagnostic> {
   yield asUnsafe('backup-schedule', words.join(' '), warningAt(tree, message, hint));
 }
 
+/**
+ * A word of a schedule is a time zone, weekdays (`Mon..Fri`), a time (`02:30`), or a date (`*-*-01`; `~` counts from a month's
+ * end).
+ */
 function problemsIn(word: string, isFirst: boolean): readonly string[] {
   if (/^(?:UTC$|[a-z_]+\/)/i.test(word)) return isFirst ? ['it has only a time zone'] : checkZone(word);
   if (/^[a-z]/i.test(word)) return word.split(',').flatMap(checkWeekdays);
@@ -84,9 +88,11 @@ function checkItem(item: string, { min, max, isBackwards }: Limits): string | un
   if (step === 0) return `${item} has a step of 0`;
   if (end !== undefined && end < start) return `${item} ends before it starts; write two ranges, such as 22..23,0..6`;
 
+  // the last value that the steps reach
   const last = end === undefined ? start : end - ((end - start) % (step ?? 1));
   if (start < min || last > max) return `${item} is not between ${min} and ${max}`;
 
+  // `START/STEP` without an end must have a second value within the limits
   if (end !== undefined || step === undefined) return undefined;
   const second = isBackwards ? start - step : start + step;
   return second < min || second > max ? `${item} never repeats; leave out /${stepText}` : undefined;

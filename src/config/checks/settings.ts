@@ -71,7 +71,8 @@ function* checkVersion(spec: MapTree): Generator<Diagnostic> {
 function* checkUpgrade(spec: MapTree): Generator<Diagnostic> {
   const [fromTree, soak, since] = ['from', 'soak', 'since'].map((name) => at(spec, ['upgrade', name]));
   if (!fromTree) return;
-  // an option adds `from` for an upgrade whose start only the nodes know
+  // If an option sets `from`, bootstrap has added it for an upgrade that only the nodes know about. The file is not to blame
+  // then, so this error and the warning about `finished` are skipped.
   if (soak && !since && fromTree.origin.kind !== 'option')
     yield errorAt(soak, 'has no effect: spec.upgrade.since is missing', 'set it to the start time of the upgrade');
 
@@ -191,6 +192,7 @@ function* checkBgp(spec: MapTree, bgp: Tree, host: string): Generator<Diagnostic
   for (const router of ofOtherFamily) yield report(router, message, `use the router's ${family} address`);
 }
 
+/** Reports each control-plane node that has no address of this IP family. */
 function* nodesWithout(spec: MapTree, family: 4 | 6, message: string): Generator<Diagnostic> {
   for (const node of controlPlaneTrees(spec)) {
     const hasAddress = asStrings(at(node, ['addresses'])).some((address) => familyOf(address) === family);
@@ -318,6 +320,7 @@ function* checkValidity(spec: MapTree): Generator<Diagnostic> {
   const certText = asText(certTree);
   const longer = `certificates would be valid for ${certText}, longer than the CA that signs them (${caText})`;
   const days = Math.round(caMs / DAY_MS);
+  // if certValidity is only the default, the error points to the field that the user has set
   if (certMs > caMs) yield errorAt(certTree?.origin.kind === 'default' ? caTree : certTree, longer);
   else if (days > MAX_CA_DAYS) yield errorAt(caTree, `is ${days} days, longer than the maximum of 100 years`);
   else if (certMs < HOUR_MS)

@@ -19,7 +19,10 @@ import { at, itemsOf, LIST_FORMS, type Segment, type Tree } from '../tree.ts';
 
 /**
  * Edits the text of the user's cluster file, for commands that add or remove nodes, pods and images. Comments and formatting are
- * preserved.
+ * preserved, so the functions splice the text at the offsets that the YAML parser reports. `edited` then checks the result.
+ *
+ * "Flow" is YAML in brackets (`[a, b]`, `{a: 1}`), and "block" has one item on each line. A "list form" is `{append: […]}` or
+ * `{replace: […]}`, which decides how a list is merged with that of the profiles.
  */
 
 /** The exact text of a cluster file on disk, including byte-order mark and line endings, and its name in messages. */
@@ -140,10 +143,12 @@ function withReferences(text: string, edit: Edit): string {
   const images = collectionAt(text, parent);
   const isFlow = images?.items.length ? images.isFlow : collectionAt(text, ['spec'])?.isFlow;
   const entry = images?.items.find(({ key }) => key === name);
+  // flow style, and a single reference for an existing entry, need no special handling
   if (isFlow || (entry && !isList(value))) return withValue(text, edit);
 
   const items = isList(value) ? value.map((each) => `  - ${each}`) : [];
   const lines = isList(value) ? [`${name}:`, ...items] : [`${name}: ${value}`];
+  // `spec.images` is missing or empty: write it anew at the end of the spec
   if (!images?.items.length)
     return withItem(without(text, parent), ['spec'], ['images:', ...lines.map((line) => `  ${line}`)]);
   if (!entry) return withItem(text, parent, lines);
@@ -232,7 +237,7 @@ export function itemsInFile(list: List, spec: Tree, clusterFile: string): readon
   const tree = at(spec, [list]);
   if (tree?.kind !== 'list') return [];
 
-  // the file can append to the entries of profiles
+  // A list that the file appends to also has entries of profiles. These are skipped instead of rejected, except for nodes.
   const mayAppend = list !== 'nodes' && tree.origin.kind === 'file';
   const items = tree.items.filter(({ origin }) => !(mayAppend && origin.kind === 'profile'));
 
@@ -286,6 +291,7 @@ function edited(
   // compared as JSON, which omits undefined fields
   if (isDeepStrictEqual(dataOf(result), JSON.parse(JSON.stringify(intended ?? null)))) return result;
 
+  // the error points to the first field of the spec whose edit has failed
   const isLost = ([path]: Edit) =>
     !sameJson(below(dataOf(result), ...path.slice(0, 2)), below(intended, ...path.slice(0, 2)));
   const [failedPath] = edits.find(isLost) ?? edits.at(-1) ?? [];
@@ -329,15 +335,16 @@ function withValue(text: string, [path, value]: Edit): string {
   const parent = path.slice(0, -1);
   const key = path.at(-1);
   if (value === undefined || key === undefined) return without(text, path);
+  // an index means a new entry at the end of a list
   if (typeof key === 'number') {
     const fields = fieldsOf(value as JsonMap, text);
     return hasListForm(parent) ? withItem(text, parent, fields) : withListEntry(text, String(parent.at(-1)), fields);
   }
 
-  const { items = [], isMap: isBlock } = collectionAt(text, parent) ?? {};
+  const { items = [], isMap: hasParentMap } = collectionAt(text, parent) ?? {};
   const [field = ''] = fieldsOf({ [key]: value }, text);
-  // a missing block is created with its first field
-  if (!isBlock) return withFirstField(text, parent, field) ?? withValue(text, [parent, { [key]: value }]);
+  // the parent is missing or has no value yet: give it this first field, or create it
+  if (!hasParentMap) return withFirstField(text, parent, field) ?? withValue(text, [parent, { [key]: value }]);
 
   const existing = items.find((item) => item.key === key);
   if (!existing) return withItem(text, parent, [field]);
@@ -397,6 +404,7 @@ function without(text: string, path: readonly Segment[]): string {
   const item = items[index];
   if (!item) return text;
 
+  // `spec` itself is never removed
   const isOnlyItem = items.length === 1 && parent.length > 1;
   if (isFlow && isOnlyItem) return without(text, parent);
   if (isFlow) {
@@ -419,7 +427,10 @@ function without(text: string, path: readonly Segment[]): string {
   return owner ? spliced(rest, owner.start - owner.column, text.indexOf('\n', owner.start) + 1) : rest;
 }
 
-/** The map or list at a path, and the offsets of its items; undefined if the path contains an alias. */
+/**
+ * The map or list at a path; undefined if there is none, or if the path contains an alias. Each item has offsets in the text:
+ * `start`, `textEnd` after its value, and `end`, which in block style is after its last line and the comments that belong to it.
+ */
 function collectionAt(text: string, path: readonly Segment[]) {
   const found = parseDocument(text, { keepSourceTokens: true }).getIn(path, true);
   if (!isCollection(found)) return undefined;

@@ -6,7 +6,9 @@ import { maskedTexts, withoutLogin } from './masked.ts';
 
 /** Hides secrets in the texts of files: those that `secrecy/` finds, known ones, and the rest of a line after a secret name. */
 
-/** What precedes a secret. It reaches to the end of its line. */
+/**
+ * The texts that announce a secret. The rest of the line is then hidden, unless it is `true`, `false`, or starts a YAML block.
+ */
 const BEFORE_SECRET = [
   // `--token=…`, `password = …`, `token: …`
   String.raw`${NAME}["']?[ \t]{0,20}[=:][ \t]*`,
@@ -24,7 +26,11 @@ const SECRET_FLAG = new RegExp(`(?<![\\w.-])--${NAME}$`, 'i');
 /** @param name with its dashes, and optionally the name of its container: `app: --token` */
 export const isSecretFlag = (name: string): boolean => SECRET_FLAG.test(name);
 
-/** @param placeholderOf gets the secret */
+/**
+ * Hides three things: the rest of a line after a secret name, passwords in URLs, and the values that `secrecy/` finds in the
+ * text.
+ * @param placeholderOf returns the text that is shown instead of a secret
+ */
 function replaceSecrets(text: string, placeholderOf: (secret: string) => string): string {
   const lines = text
     .replace(SECRET, (_, before: string, secret: string) => {
@@ -56,6 +62,7 @@ export function textsWithoutSecrets(before: string, after: string): readonly [st
   const masked = maskedTexts(before, after);
   if (!masked) return undefined;
 
+  // the secrets that were hidden in the old text
   const known = new Set<string>();
   const hide = (text: string, placeholderOf: (secret: string) => string) =>
     hideSecrets(replaceSecrets(text, placeholderOf), 'asValues', placeholderOf);
@@ -63,12 +70,15 @@ export function textsWithoutSecrets(before: string, after: string): readonly [st
     known.add(secret);
     return HIDDEN;
   });
+  // If the old text has fewer of the cluster's current secrets than the new one, it may have an earlier value of one of them.
   const hasEarlierSecret = before !== '' && countSecrets(before) < countSecrets(after);
-  const isFirst = !known.size && !hasEarlierSecret;
-  const next = hide(masked[1], (secret) => (known.has(secret) || isFirst ? HIDDEN : HIDDEN_OTHER));
+  // if the old text had no secret at all, a secret in the new one is not "another" one
+  const hadNoSecret = !known.size && !hasEarlierSecret;
+  const next = hide(masked[1], (secret) => (known.has(secret) || hadNoSecret ? HIDDEN : HIDDEN_OTHER));
   if (!hasEarlierSecret) return [old, next];
 
-  // any line that disappears may have the value that a secret had before
+  // The earlier value cannot be recognized, so every line that only the old text has is hidden. Its key is still shown if the new
+  // text has the same key.
   const kept = new Set(next.split('\n'));
   const keys = new Set([...kept].map((line) => KEY.exec(line)?.[0]));
   const lines = old.split('\n').map((line) => {

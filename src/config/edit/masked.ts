@@ -42,7 +42,10 @@ export function show(value: Tree | undefined): string {
   return typeof value.value === 'string' ? quote(withoutLogin(value.value)) : value.source.slice(0, 80);
 }
 
-/** Like `show`, for a part of `spec.values`. */
+/**
+ * Like `show`, for a part of `spec.values`. It is hidden if it is marked as secret, or its name suggests a secret. `show` decides
+ * by the path, so the value gets one that is always hidden (`spec.values`), or never ('').
+ */
 export function showValue(value: Tree, isMarked: boolean): string {
   return show(isMarked || mayNameSecret(value.path) ? { ...value, path: 'spec.values' } : { ...value, path: '' });
 }
@@ -96,7 +99,9 @@ function* secretsIn(tree: Tree, where = '', isEnv = false): Generator<Secret> {
   }
 }
 
+/** Besides variables, the `content` of a secret file counts. Variables of the Go runtime, such as GOGC, are never secret. */
 function* secretsInMap(tree: MapTree, where: string, isEnv: boolean): Generator<Secret> {
+  // an operation of a JSON patch, such as `{op: add, path: /spec/containers/0/env/-, value: …}`
   const isEnvPatch = /\/env(?:\/|$)/.test(asText(at(tree, ['path'])) ?? '');
   for (const [key, value] of tree.entries) {
     const below = `${where}/${key}`;
@@ -109,6 +114,7 @@ function* secretsInMap(tree: MapTree, where: string, isEnv: boolean): Generator<
 /** A quick check for possible secrets, because parsing takes much longer. */
 const SUSPICIOUS = /\b(?:env|extraEnvs|sensitive)\b|PRIVATE KEY|\bcontent:/;
 
+/** The secrets in a YAML text; undefined if it may have some, but cannot be parsed. */
 function secretsOf(text: string): readonly Secret[] | undefined {
   if (!SUSPICIOUS.test(text)) return [];
   const { documents, diagnostics } = readYaml({ file: '', text });

@@ -1,6 +1,7 @@
 import { createTwoFilesPatch, FILE_HEADERS_ONLY, OMIT_HEADERS } from 'diff';
 import { textsWithoutSecrets } from './hide-secrets.ts';
 
+/** For the header of a diff: the file, and a label for each side, such as `now` and `new`. */
 interface DiffNames {
   readonly path: string;
   readonly before: string;
@@ -14,8 +15,8 @@ const MAX_DIFFERENCES = 4000;
 
 /**
  * Compares two texts: hunks with three lines of context, after `---` and `+++` lines if `names` is given. Secrets such
- * as values of environment variables are hidden. Returns '' for equal texts, and undefined if they are too long or too
- * different to compare.
+ * as values of environment variables are hidden. Without `names`, equal texts give ''. Returns undefined if the texts
+ * are too long or too different to compare, or if one may contain secrets but cannot be parsed.
  */
 export function unifiedDiff(before: string, after: string, names?: DiffNames): string | undefined {
   if (before === after && !names) return '';

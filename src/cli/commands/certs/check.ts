@@ -157,7 +157,13 @@ function messageOf(found: CertificateFinding, localTime: number): string {
   }
 }
 
+/**
+ * The summary if nothing needs attention. It names the certificate that expires first. Extendable certificates are only counted,
+ * because the nodes extend them before they expire (`spec.pki.extendOnNodes`).
+ * @param inFiles the certificates in `spec.files`
+ */
 function allValidText({ rows, now, live, expiresWithin }: Overview, inFiles: readonly CertificateFinding[]): string {
+  // certificates in `spec.files` are marked like those of an external etcd: neither kind is issued by bootstrap
   const external = [...(live?.externalEtcd ?? []), ...inFiles].map((each) => ({ ...each, isOfExternalEtcd: true }));
   const [first] = [...rows, ...external]
     .flatMap(({ facts, ...row }) => (facts && !facts.isExtendable ? [{ ...row, facts }] : []))

@@ -33,9 +33,11 @@ export async function certsCsr(options: CsrOptions, ...names: readonly string[])
 
   const createRequests = async (): Promise<Requests> => {
     const store = openPkiStore(workspace.dir);
-    // it creates only the service-account key of a new cluster, and records no generation
-    const keys = { founding: true, removesKeys: true, withoutEncryptionKey: 'ignore' } as const;
-    guardPki({ workspace, config }, inventory, openPlainStore(workspace.dir), keys);
+    // Check pki/ as for a command that may start a new cluster. Of the cluster's shared keys, this command creates only the
+    // service-account key, so a missing encryption key does not matter.
+    const guardOptions = { founding: true, removesKeys: true, withoutEncryptionKey: 'ignore' } as const;
+    guardPki({ workspace, config }, inventory, openPlainStore(workspace.dir), guardOptions);
+    // without a service-account key, here or elsewhere, this is a new cluster
     if (hasApi(cluster) && !store.read('sa.pub') && !hasKeysElsewhere(workspace.dir))
       rejectUnsafeNewCluster(workspace, cluster, store);
     const done = await makeRequests(inventory, store, {
@@ -54,6 +56,7 @@ export async function certsCsr(options: CsrOptions, ...names: readonly string[])
   io.progress('');
   reportDiagnostics(config.warnings, io);
 
+  // the selected certificates whose CA key is in pki/
   const { issuedHere } = result;
   if (!result.requests.length && issuedHere.length) {
     const renewArguments = [...names, ...(options.node ?? []).map((node) => `--node ${node}`)];
@@ -63,6 +66,7 @@ export async function certsCsr(options: CsrOptions, ...names: readonly string[])
     });
   }
 
+  // `founded`: the service-account key was created
   if (result.founded || result.requests.some(({ keptKey }) => !keptKey))
     io.warn(
       `new keys were created in ${workspace.show(join(workspace.dir, 'pki'))}/: keep them, or the signed certificates are useless`,

@@ -42,7 +42,7 @@ export async function certsExport(options: ExportOptions, ...names: readonly str
   const exportAndRemove = async () => {
     const store = openPkiStore(workspace.dir);
     rejectDuringRotation(store, 'exported');
-    // the files are rendered after the removal
+    // rendering follows the removal of the keys, so check now that pki/ has all that it needs
     if (removesKeys) guardPki({ workspace, config }, inventory, store, { removesKeys });
 
     const authorities = inventory.authorities.filter(({ name }) => chosen.includes(name));

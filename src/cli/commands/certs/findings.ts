@@ -58,7 +58,11 @@ export function keyFindings({ workspace: { dir } }: Overview): readonly Certific
   }));
 }
 
-/** One certificate, valid or not, for each of the user's files. Those for an external etcd have their own rows. */
+/**
+ * The certificate that expires first in each file of `spec.files`, whether it is valid or not. The files for an external etcd are
+ * skipped, because `overview.rows` has them.
+ * @param chosen the values of `--node`; worker pools are included only without it
+ */
 export async function certificatesInFiles(
   { workspace, cluster, now, within, clusterFlags }: Overview,
   chosen: readonly string[] | undefined,
@@ -111,6 +115,7 @@ function fixFor(row: CertificateRow, overview: Overview): Fix {
   const issuer = rows.find(
     ({ kind, name, roles }) => kind === 'authority' && name === row.authority && roles.includes('issues'),
   );
+  // an expired CA must be fixed first, both for its own row and for the certificates that it has issued
   const dependsOnIssuer = row.kind !== 'authority' || row === issuer;
   if (issuer?.time === 'expired' && dependsOnIssuer)
     return { hint: isOwnRoot(issuer) ? EXPIRED_CA_ADVICE : RENEWED_CA_ADVICE };
@@ -155,6 +160,7 @@ function fixForLeaf(
   return cluster.pki.extendOnNodes ? { command, hint: 'without SSH, leave out --apply' } : { command };
 }
 
+/** Whether bootstrap can replace this CA without the user's help: it is a root CA, and pki/ has its key. */
 const isOwnRoot = ({ hasKey, isIntermediate }: CertificateRow) => hasKey && !isIntermediate;
 
 function rotateCa({ authority }: CertificateRow, clusterFlags: string): Fix {
@@ -170,7 +176,7 @@ function renewOrReplaceCa({ authority }: CertificateRow, issuer: CertificateRow,
 
 const WITHOUT_SSH = `without SSH, see ${manualPage('docs/guides/certs.md')}#renew-without-ssh`;
 
-/** Certificates that are on the nodes or in use there, but no longer in the cluster directory. */
+/** The problems that only `--live` finds: in the files of the nodes, in the certificates that processes serve, and in the API. */
 function findingsOnNodes({ live, clusterFlags }: Overview): readonly CertificateFinding[] {
   if (!live) return [];
 
@@ -178,6 +184,7 @@ function findingsOnNodes({ live, clusterFlags }: Overview): readonly Certificate
   const files: readonly CertificateFinding[] = live.differing
     .filter(({ state }) => state !== 'ok')
     .map(({ node, row, facts, state, now }) => {
+      // if the node has the same certificate as pki/, its state can only differ because the clocks do
       const isDueToClock = state === 'not-yet-valid' || facts.fingerprint === row.facts?.fingerprint;
       const fix = isDueToClock ? { ...apply, hint: 'first check the clocks of the node and of this machine' } : apply;
       return { node, name: row.name, state, facts, now, where: 'on the node', ...fix };
@@ -190,7 +197,7 @@ function findingsOnNodes({ live, clusterFlags }: Overview): readonly Certificate
   return [...ofCas, ...files, ...served, ...kubeletFindings(live, apply), ...externalEtcdFindings(live, apply)];
 }
 
-/** One finding for each CA of a node. */
+/** Certificates on nodes whose CA pki/ does not trust. Reports only the first one for each node and CA. */
 function untrustedFindings(
   { untrusted }: LiveView,
   apply: { readonly command: string },
@@ -216,6 +223,7 @@ function apiFindings({ removedInApi }: LiveView): readonly CertificateFinding[] 
   );
 }
 
+/** Nodes whose systemd timer does not extend their certificates (`spec.pki.extendOnNodes`). */
 function timerFindings({ notExtending }: LiveView): readonly CertificateFinding[] {
   return diagnose(notExtending).map(({ node, message, hint }) => ({
     ...{ node, name: 'timer', state: 'misfit', facts: undefined, where: 'on the node' },
@@ -227,11 +235,13 @@ function timerFindings({ notExtending }: LiveView): readonly CertificateFinding[
 function servedFindings(live: LiveView, apply: Fix & { readonly command: string }): readonly CertificateFinding[] {
   const findings: CertificateFinding[] = [];
   for (const { node, server, port, facts, state, now, row } of live.served) {
-    // the row of the directory reports it, unless that relies on the node to extend it
+    // If pki/ has the same certificate, `findingsInDirectory` reports it. That is not so for an extendable one, which the node
+    // should extend before it expires (`spec.pki.extendOnNodes`): only the served copy shows whether it did.
     const isInDirectory = row?.facts?.fingerprint === facts.fingerprint && !facts.isExtendable;
     // clients do not verify self-signed certificates of a process, and the process regenerates them
     if (state === 'ok' || facts.issuedBy === 'itself' || isInDirectory) continue;
 
+    // how the node's file compares with pki/; `unseen` if it was not checked, as without SSH
     const fileOnNode = row && live.agreements.get(row)?.node;
     let fix: Fix = apply;
     if (fileOnNode === 'unseen') fix = { ...apply, hint: WITHOUT_SSH };

@@ -144,6 +144,7 @@ function isDirectory(path: string): boolean {
 }
 
 function importedLines(accepted: Accepted, verb: string, { columns }: TextOptions): readonly string[] {
+  // `isThere`: pki/ already has it
   const leaves = accepted.leaves.filter(({ isThere }) => !isThere);
   const caKeys = accepted.authorities.filter(({ isThere }) => !isThere);
   if (!leaves.length && !caKeys.length && !accepted.renewed.length)

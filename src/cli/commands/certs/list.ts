@@ -90,6 +90,7 @@ function rowData(row: CertificateRow, now: Date, live: LiveView | undefined): Da
   };
 }
 
+/** `why` is the reason why the node could not be checked, and undefined if it was checked. */
 export const nodeData = ({ name, why }: LiveView['nodes'][number]): Data => ({
   name,
   reachable: why === undefined,
@@ -137,7 +138,7 @@ function liveData({ nodes, served, differing, foreign, silent, externalEtcd }: L
 /** A table by node, then the problems of single certificates. With `verbose` all data, as YAML. */
 function listText(overview: Overview, io: TextOptions): string {
   if (io.verbose) return yamlText(listData(overview));
-  const notes = [...problemTexts(overview), ...restartTexts(overview), ...liveOnly(overview)];
+  const notes = [...problemTexts(overview), ...restartTexts(overview), ...liveNotes(overview)];
   return [certificateTable(overview, io.color), ...notes.flatMap((text) => wrap(text, io.columns, '', 2))].join('\n');
 }
 
@@ -173,8 +174,9 @@ function certificateTable(overview: Overview, color: TextOptions['color']): stri
 function cellsOf(row: CertificateRow, { now, live }: Overview): readonly string[] {
   const { facts, state } = row;
   const time = facts ? [day(facts.notAfter), `${daysLeft(facts.notAfter, now.getTime())}d`] : ['-', '-'];
-  const isExtended = state === 'ok' && facts?.isExtendable && facts.notAfter < now.getTime();
-  const common = [`  ${labelOf(row)}`, ...time, isExtended ? 'left to the node' : STATES[state]];
+  // with `spec.pki.extendOnNodes`, the node extends its own copy, so the copy in pki/ may expire without harm
+  const isLeftToNode = state === 'ok' && facts?.isExtendable && facts.notAfter < now.getTime();
+  const common = [`  ${labelOf(row)}`, ...time, isLeftToNode ? 'left to the node' : STATES[state]];
 
   if (live) return [...common, live.agreements.get(row)?.text ?? '-'];
   if (row.isOfExternalEtcd) return [...common, '-', 'external'];
@@ -235,8 +237,8 @@ function restartTexts({ rows }: Overview): readonly string[] {
   return [...groupByKey(restarts)].map(([what, names]) => `renewing ${names.join(', ')} restarts ${what}`);
 }
 
-/** Certificates that are on the nodes or in use there, but not in the cluster directory. */
-function liveOnly({ live, now }: Overview): readonly string[] {
+/** Notes from `--live`: the nodes and ports that could not be checked, and certificates that are not in the cluster directory. */
+function liveNotes({ live, now }: Overview): readonly string[] {
   if (!live) return [];
   const expiryText = ({ facts }: { readonly facts: CertificateFacts }) =>
     `until ${day(facts.notAfter)}, ${leftInWords(facts.notAfter, now.getTime())}`;

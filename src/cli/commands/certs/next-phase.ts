@@ -42,7 +42,7 @@ type NextPhaseOptions = RotationChoices & { readonly yes?: boolean | undefined }
 /** `--next-phase`: one phase of a rotation, for users who deliver `nodes/` themselves. */
 export function runNextPhase(run: RotationRun, io: Io, options: NextPhaseOptions): Promise<number> {
   const { yes } = options;
-  // the first step of a delivery gives the same advice
+  // if the delivery steps are printed, the workflow need not give its advice (`advises`), because the first step repeats it
   const showsSteps = !io.quiet && !io.isData && options.pauseBefore !== 'trust';
 
   return runOnePhase(run, options, {
@@ -86,6 +86,10 @@ async function printFinished(journal: Journal, copies: KeyCopies, io: Io, unveri
   return 0;
 }
 
+/**
+ * Asks whether the user has delivered the current phase, before the next one begins.
+ * @param unverified what bootstrap could not check itself
+ */
 async function confirmDelivery(
   journal: Journal,
   unverified: readonly string[],
@@ -168,7 +172,7 @@ function phaseTitle(journal: Journal): string {
   return `Phase "${phase}" (${progress}): ${currentPhaseText(journal)}.`;
 }
 
-/** '' if the next run only enters a phase. */
+/** Announces that the next run rewrites objects or deletes keys. Returns '' if it does neither. */
 function announceNextRun(journal: Journal): string {
   if (journal.encryption)
     return mustRewrite(journal) ? 'The next run rewrites all encrypted objects through the API.' : '';

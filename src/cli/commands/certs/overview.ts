@@ -152,6 +152,7 @@ function withStaleCopyProblem(
   { controlPlaneNodes: nodes }: Cluster,
   dir: string,
 ): ListedCertificate {
+  // only the certificates that belong to no node have such a copy
   if (row.kind !== 'leaf' || row.node !== undefined || !row.facts) return row;
 
   const isServer = row.name === 'serve';

@@ -159,6 +159,7 @@ function headline({ rendered, renewed, leaves, renewal, dryRun }: RenewalResult)
   const { within, paths } = renewal;
   const expiry = (entry: LeafEntry) => expiryOf(rendered.identities, entry);
   if (!renewed.length) {
+    // `within` is `--expires-within`; `elsewhere` lists the certificates that an external CA must renew
     if (within === undefined || rendered.elsewhere.length) return 'nothing was renewed';
     const [due] = rendered.expiring;
     if (due) return `nothing was renewed: no renewal extends ${due.name}, whose expiry is on ${day(due.notAfter)}`;

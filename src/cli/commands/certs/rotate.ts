@@ -46,7 +46,10 @@ import { withRun } from '../../run.ts';
 import { callerOf, workspaceFor } from '../../workspace.ts';
 import { runNextPhase, showDelivery, showPreview } from './next-phase.ts';
 
-/** The commands that rotate the CAs, the service-account key and the encryption key. src/workflows/rotation has the phases. */
+/**
+ * The commands that rotate the CAs, the service-account key and the encryption key. src/workflows/rotation has the phases.
+ * The *subjects* of a rotation are the CAs or keys that it replaces. Its *journal*, in pki/, records the current phase.
+ */
 
 export function rotateCa(options: RotationOptions, which?: string): Promise<number> {
   return runRotation(options, chooseAuthorities(which));
@@ -87,6 +90,7 @@ async function runRotation(options: RotationOptions, chooseSubjects: SubjectChoo
   if (options.dryRun) return showPreview(workspace, await previewRotation(caller, request), io);
 
   if (!options.nextPhase) await awaitNewMachines({ io, cluster: config.cluster }, options);
+  // `--from-nodes` restores a rotation in an older copy of the cluster directory, and then shows its journal
   if (options.fromNodes) {
     const run = { command: 'bootstrap certs rotate-ca --from-nodes', locked: workspace };
     const restored = await withRun(io, run, async (started) => {
@@ -98,6 +102,7 @@ async function runRotation(options: RotationOptions, chooseSubjects: SubjectChoo
 
   if (options.apply) rejectWithoutTerminal(io, consentToRotate({ workspace, config }, options));
   const flags = `${io.clusterFlags}${options.rollback ? ' --rollback' : ''} ${options.nextPhase ? '--next-phase' : '--apply'}`;
+  // the message at the first Ctrl-C
   const saying = (command: string) =>
     `stopping; run ${suggest(`${command}${flags}`)} to resume; press Ctrl-C again to exit immediately`;
   return withRotation(caller, { ...request, saying }, (rotation) =>
@@ -137,6 +142,7 @@ async function beginOrResume(rotation: RotationRun, options: RotationOptions, io
 }
 
 async function printOutcome(rotation: RotationRun, outcome: Outcome, options: RotationOptions, io: Io) {
+  // once the rotation has ended, and is not just paused, list the remaining copies of the removed keys
   const copies = outcome.pause === undefined ? await findRemovedKeys(rotation, outcome.journal, options) : undefined;
   io.result({ ...outcomeData(outcome), ...(copies && keyCopiesData(copies)) }, () => [
     outcomeText(outcome, io),

@@ -5,7 +5,10 @@ import { awaitNewMachines, type SshOptions } from '../../new-machines.ts';
 import { withRun } from '../../run.ts';
 import { type OpenedCluster, openCluster } from '../../workspace.ts';
 
-/** Connects to the etcd of the cluster. */
+/**
+ * Connects to the etcd of the cluster, runs `work`, and disconnects.
+ * @param command the name of the command without `bootstrap`, such as `etcd defrag`
+ */
 export async function onEtcd<T>(
   options: CommonOptions & SshOptions,
   command: string,
@@ -19,6 +22,7 @@ export async function onEtcd<T>(
   return withRun(opened.io, { command: `bootstrap ${command}` }, async (run) => {
     await using etcd = await openEtcdSession(run, { ...opened, ...use });
     const carryOut = () => work(run, etcd, opened);
+    // for a change, `record` also writes the command to the cluster's history
     return await (etcd.record ? etcd.record(carryOut) : carryOut());
   });
 }

@@ -5,6 +5,7 @@ import { pick } from '../../io.ts';
 import { table } from '../../output/format.ts';
 import { onEtcd } from './connect.ts';
 
+/** `etcd members`: lists the members with their role, health and database size. */
 export function etcdMembers(options: CommonOptions): Promise<number> {
   return onEtcd(options, 'etcd members', { isChange: false, fallsBackToApi: true }, async (_run, { readView }, { io }) => {
     const { members } = await readView();

@@ -74,7 +74,10 @@ async function serveUntilStopped(
   }
 }
 
-/** kubectl needs a TCP port, but ssh forwards to a Unix socket. */
+/**
+ * Listens on a local TCP port, and passes each connection on. kubectl needs a TCP port, but ssh forwards to a Unix socket.
+ * @param reach returns the address at which the snapshot's API server can be reached from here
+ */
 async function forwardPort(reach: OpenedSnapshot['reach']) {
   const sockets = new Set<Socket>();
   const server = createServer(async (socket) => {

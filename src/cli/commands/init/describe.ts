@@ -94,6 +94,8 @@ export function sshKeyProblems({ sshKey }: InitOptions): readonly Diagnostic[] {
 
 /**
  * Completes the options for a new cluster: with prompts on a terminal, or with this machine.
+ * @param check validates the answers to the prompts
+ * @param inheritsEndpoint the profiles make `--endpoint` unnecessary
  * @throws BootstrapError `usage` with all missing options and a command that works
  */
 export async function describeCluster(
@@ -108,6 +110,7 @@ export async function describeCluster(
   const profile = givenProfiles.length ? givenProfiles : defaultProfiles(controlPlaneCount);
   const known = { ...given, profile };
 
+  // workers without a profile are standalone kubelets, which need no further options
   const hasOnlyWorkers = machines.length > 0 && controlPlaneCount === 0;
   if (hasOnlyWorkers && !profile.length) return known;
   if (profile.includes('single') && controlPlaneCount === 0) {

@@ -48,7 +48,7 @@ export async function init(given: InitOptions): Promise<number> {
   reportDiagnostics(sshKeyProblems(options), io);
   if (options.apply) reportBeforeApply(result, options.notCarried, io);
   else reportInit(result, options.notCarried, io);
-  // the prompts choose this by default, unlike the options
+  // the prompts make the control-plane nodes schedulable by default, so tell a user who did not pass --schedulable
   if (source.description.schedulable && !options.schedulable)
     io.note(
       `note: ordinary pods can run on the control-plane nodes; to prevent that, remove \`taints: []\` from ${workspace.show(workspace.clusterFile)}`,

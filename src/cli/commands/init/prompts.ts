@@ -108,6 +108,7 @@ async function askForMachines(
   else if (profile.includes('single')) await add(1);
   else await add(Number(await ask.select('Number of control-plane nodes', { '3': '', '5': '', '7': '' })));
 
+  // ask for workers, unless the options or the file of `--nodes` have decided on them
   if (machines.every(isControlPlane) && soFar.nodes === undefined) {
     const countProblem: Check = (value) => (/^\d{1,2}$/.test(value) ? undefined : 'Enter a number from 0 to 99.');
     const workers = Number(await ask.text('Number of workers', '0', countProblem));
@@ -174,6 +175,7 @@ const withDefaults = (ask: Prompts): Prompts => ({
   confirm: async (_, initialValue) => initialValue,
 });
 
+/** Only workers have a role. */
 const isControlPlane = ({ role }: NewNode): boolean => role === undefined;
 
 const controlPlaneFirst = (all: readonly NewNode[]): readonly NewNode[] => [
@@ -208,6 +210,7 @@ async function askForEndpoint(
 }
 
 async function askForSsh(ask: Prompts, given: InitOptions, machines: readonly NewNode[]) {
+  // does not ask if every machine has its own value
   const unlessKnown = (key: 'user' | 'identityFile' | 'jumpHost', message: string, format: string) =>
     machines.every(({ ssh }) => ssh?.[key] !== undefined) ? undefined : ask.optional(message, FORMATS[format]);
   return {

@@ -54,7 +54,7 @@ function warningsOf(result: InitResult): readonly Diagnostic[] {
   );
 }
 
-/** The user has not asked for two IP families, and a running cluster cannot change its ranges. */
+/** Warns if `init` has chosen two IP families: the user did not ask for that, and a running cluster cannot change its ranges. */
 function warnOfDualStack({ workspace, draft }: InitResult): readonly Diagnostic[] {
   const [first, second] = cidrsIn(draft.ranges?.serviceSubnet ?? '');
   if (!first || !second) return [];

@@ -38,6 +38,7 @@ type ReplaceOptions = OptionsOf<typeof NODES_REPLACE_OPTIONS>;
 
 type RemoveOptions = OptionsOf<typeof NODES_REMOVE_OPTIONS>;
 
+/** `nodes add NAME=ADDRESS…` */
 export function add(options: OptionsOf<typeof NODES_ADD_OPTIONS>, ...described: readonly string[]): Promise<number> {
   const { nodes, diagnostics: syntaxErrors } = readNodes(described);
   const diagnostics = [...syntaxErrors, ...nodeFaults(nodes)];
@@ -76,6 +77,7 @@ export function add(options: OptionsOf<typeof NODES_ADD_OPTIONS>, ...described: 
 /** `nodes replace`: sets a node up again, or replaces the workers of a pool. */
 export async function replace(given: ReplaceOptions, ...names: readonly string[]): Promise<number> {
   if (given.group !== undefined) return replacePool(given, given.group, names);
+  // a missing image digest, or a setting that needs an entry in `spec.exceptions`, must not block the replacement of a node
   const options = { ...given, allowsMissingPins: true, allowsUnsafeSettings: true };
 
   const [name, second] = names;
@@ -88,6 +90,7 @@ export async function replace(given: ReplaceOptions, ...names: readonly string[]
     });
 
   const addresses = options.address?.split(',').filter(Boolean);
+  // returns the edit of the cluster file
   const decide = (input: ChangeInput, isResumed = false) => {
     if (!options.userData) return replaceNode(input, name, addresses, options.providerId);
     // when a replacement is resumed, the ID in the cluster file is already that of the new machine
@@ -116,7 +119,8 @@ async function replaceOverSsh(
   const discardDamagedData = async (run: Run, { workspace, config }: ClusterDirectory, isEdit: boolean) => {
     const { cluster } = config;
     const controlPlaneNames = new Set(cluster.controlPlaneNodes.map((node) => node.name));
-    // an edit of the cluster file (a new address or provider ID) means a different machine
+    // Only a control-plane node with a local etcd that stays on its machine has data to discard. An edit of the cluster file (a
+    // new address or provider ID) means a different machine.
     if (isEdit || cluster.etcd.kind !== 'local' || !controlPlaneNames.has(name)) return undefined;
 
     const confirmDiscard = async (damaged: DamagedMembers, waiting: readonly string[]) => {

@@ -15,7 +15,7 @@ export async function list(options: ReaderOptions): Promise<number> {
   const opened = await openCluster(options, 'keep');
   const { io, workspace, config } = opened;
   const { kubeconfig } = options;
-  // with a kubeconfig, the keys are optional, and not worth a prompt
+  // with a kubeconfig, the keys are optional, so they are decrypted only if an age identity is given; no passphrase is asked for
   const unlockKeys = givenIdentity() ? () => unlock(io, workspace) : undefined;
   const found = await withRun(io, { command: 'bootstrap nodes list' }, (run) =>
     kubeconfig === undefined
@@ -48,6 +48,10 @@ export async function list(options: ReaderOptions): Promise<number> {
   return found.isUnreachable ? EXIT_STATUS.unreachable : 0;
 }
 
+/**
+ * The cells for one node. `node` is its entry in the cluster file, and `api` its Node object. `unlisted` describes a Node that
+ * the cluster file does not list, such as a worker of a pool.
+ */
 function row({ name, node, api, etcd, unlisted }: ListedNode, file: string, isApiUp: boolean): readonly string[] {
   const states = [api?.state ?? (isApiUp ? 'not in the API' : 'unknown')];
   if (!node) states.push(unlisted?.pool ? `pool ${unlisted.pool}` : `not in ${file}`);

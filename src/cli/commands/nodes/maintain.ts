@@ -91,6 +91,7 @@ export async function update(options: UpdateOptions, ...names: readonly string[]
     reboot: dryRun ? reboots : restarted.includes(node),
   }));
 
+  // `--all` covers only the nodes of the cluster file, so warn about each worker pool
   const leftOut = options.all ? pools : [];
   io.result({ nodes }, () => {
     if (!pending.length)
@@ -107,7 +108,10 @@ export async function update(options: UpdateOptions, ...names: readonly string[]
 const poolUpdateHint = (pool: string, nodes: readonly string[]): string =>
   `a pool gets OS updates with new machines: give them a new image or new user-data, and run ${suggest(replaceCommand(pool, nodes))}`;
 
-/** Queries the API only for names that are not in the cluster file. If that fails, they are reported as unknown later. */
+/**
+ * Rejects workers of a pool, because they are replaced instead of updated. The cluster file does not list them, so the API is
+ * queried for the names that it lacks. If that query fails, these names are reported as unknown later.
+ */
 async function rejectPoolWorkers(opened: OpenedCluster, names: readonly string[]): Promise<void> {
   const { io, cluster } = opened;
   const unlisted = names.filter((name) => !allNodes(cluster).some((node) => node.name === name));
@@ -129,6 +133,7 @@ async function rejectPoolWorkers(opened: OpenedCluster, names: readonly string[]
   }
 }
 
+/** The shared steps of `nodes reboot` and `nodes update`: checks the options, asks for confirmation, and runs the workflow. */
 async function maintain(verb: 'reboot' | 'update', options: UpdateOptions, names: readonly string[]) {
   const { all = false, ifNeeded = false, dryRun = false } = options;
   const hint = 'name the nodes, or use --all';

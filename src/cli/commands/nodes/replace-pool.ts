@@ -25,7 +25,11 @@ import { openCluster } from '../../workspace.ts';
 
 type ReplaceOptions = OptionsOf<typeof NODES_REPLACE_OPTIONS>;
 
-/** `nodes replace --group NAME --with PROGRAM`: replaces the outdated workers of a pool, or the named ones. */
+/**
+ * `nodes replace --group NAME --with PROGRAM`: replaces the outdated workers of a pool, or the named ones. A *pool* is a group of
+ * workers that boot from the same user-data, and that the cluster file does not list. The user's program replaces their machines.
+ * @param given the names of workers; if empty, all outdated ones
+ */
 export async function replacePool(options: ReplaceOptions, pool: string, given: readonly string[]): Promise<number> {
   const { dryRun = false, yes } = options;
   const settings = settingsOf(options, pool);
@@ -51,6 +55,7 @@ export async function replacePool(options: ReplaceOptions, pool: string, given: 
   if (isPending) return EXIT_STATUS.difference;
   if (dryRun || names.length || !result.outdated.length) return 0;
 
+  // this run should have replaced all outdated workers, so those that remain have joined from old user-data
   const message = `outdated workers have joined in the meantime: ${listed(result.outdated)}`;
   const hint = `check that all new machines get the output of ${suggest(`bootstrap user-data --workers ${pool}`)}, and run the same command again`;
   reportError(new BootstrapError('failed', message, { hint }), io);
@@ -96,7 +101,7 @@ function planLines(plan: ReplacementPlan, pool: string, program: string, io: Io)
   const isAlone = rows.length === 1 && workers.filter(isInPool).length <= 1;
   const outage = isAlone ? ' The pool has no other worker for its pods.' : '';
   const hasBroken = targets.some(({ worker }) => !worker.isReady);
-  const stale = hasBroken
+  const advice = hasBroken
     ? ' If an autoscaler has already deleted a machine, first run `kubectl delete node NAME`.'
     : '';
 
@@ -106,7 +111,7 @@ function planLines(plan: ReplacementPlan, pool: string, program: string, io: Io)
     ...machineDataLines(losses).flatMap((text) => wrap(text, io, 'loses   ')),
     '',
     ...wrap(
-      `${count(rows.length, 'worker')} of ${pool} to replace${rows.length > 1 ? `, ${pace}` : ''}. ${steps}${outage}${stale}`,
+      `${count(rows.length, 'worker')} of ${pool} to replace${rows.length > 1 ? `, ${pace}` : ''}. ${steps}${outage}${advice}`,
       io,
     ),
   ];

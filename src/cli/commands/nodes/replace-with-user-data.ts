@@ -66,6 +66,7 @@ export async function replaceWithUserData(
       }),
   );
 
+  // a dry run that has found work to do
   const isPending = dryRun && changesMembers(plan);
   const data = {
     ...plan.change.data,
@@ -89,6 +90,7 @@ function planLines(
   { loadBalancer, userData }: Cluster,
   io: TextOptions,
 ): readonly string[] {
+  // `observed.own` is the etcd member that the new machine will run, and `observed.others` are those of the other nodes
   const { node, peerUrls } = observed.own;
   const actions = ['take a snapshot of etcd'];
   if (drains) actions.push(`drain ${node}`);

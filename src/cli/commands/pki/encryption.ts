@@ -100,6 +100,7 @@ export async function rekey(options: EncryptOptions): Promise<number> {
   return report(io, workspace, result, heading, hasRemoved ? [advice] : []);
 }
 
+/** `pki decrypt`: stores the keys and snapshots unencrypted again. With file names, it only writes decrypted copies of these. */
 export async function decrypt(options: CommonOptions, ...fileNames: readonly string[]): Promise<number> {
   if (fileNames.length) return decryptFiles(options, fileNames);
   const { io, workspace, ageOptions, config, snapshots: rewriteSnapshots, change } = await prepareKeyChange(options);
@@ -185,7 +186,10 @@ function rejectWrongDirectory({ dir, clusterFile, show }: Workspace): void {
   });
 }
 
-/** The common start of `pki encrypt`, `rekey` and `decrypt`. Errors in the cluster file are reported before any key is changed. */
+/**
+ * The common start of `pki encrypt`, `rekey` and `decrypt`. Errors in the cluster file are reported before any key is changed.
+ * @returns among other things `change`, which carries the command out, and `snapshots`, which rewrites the etcd snapshots
+ */
 async function prepareKeyChange(options: EncryptOptions) {
   const io = processIo(options);
   const workspace = workspaceFor(options);
@@ -214,7 +218,11 @@ async function prepareKeyChange(options: EncryptOptions) {
     return written;
   };
 
-  /** Changes the keys, then the files with copies of them, and finally the snapshots, which take longest. */
+  /**
+   * Changes the keys, then the files with copies of them, and finally the snapshots, which take longest.
+   * @param name `encrypt`, `rekey` or `decrypt`
+   * @returns the result of `changeKeys` in `done`, and that of `changeSnapshots` in `after`
+   */
   const change = async <T>(
     name: string,
     changeKeys: (root: string) => Promise<T>,
@@ -226,13 +234,14 @@ async function prepareKeyChange(options: EncryptOptions) {
       // decrypts the files of the static pod server; a failure is ignored here, because `changeKeys` then fails too and reports why
       await openCopies(root, encryptedServedFiles(serveDir), ageOptions).catch(() => {});
 
-      const ofUser = name === 'rekey' ? encryptedUserFiles(workspace, config?.cluster) : [];
-      const undecryptable = await openUserFiles(ofUser, identitySource(root, ageOptions));
+      // only `rekey` also encrypts the user's own encrypted files for the new recipients
+      const userFiles = name === 'rekey' ? encryptedUserFiles(workspace, config?.cluster) : [];
+      const undecryptable = await openUserFiles(userFiles, identitySource(root, ageOptions));
 
       if (name !== 'decrypt') await watchEncryptedKeys(workspace.dir);
       const done = await changeKeys(root);
 
-      await rekeyUserFiles(ofUser, readRecipients(root) ?? []);
+      await rekeyUserFiles(userFiles, readRecipients(root) ?? []);
       reportDiagnostics(
         [...undecryptable.keys()].map((file) =>
           warningAt(undefined, `${workspace.show(file)} cannot be decrypted, and keeps its recipients`),

@@ -67,7 +67,10 @@ export async function encryptFiles(options: OptionsOf<typeof RECIPIENT>, names: 
   return 0;
 }
 
-/** @throws BootstrapError `refused` if a forgotten copy would replace a newer secret */
+/**
+ * Checks the files that exist both as `FILE` and as `FILE.age`. `FILE` is usually a copy that `pki decrypt` wrote for editing.
+ * @throws BootstrapError `refused` if a forgotten copy would replace a newer secret
+ */
 async function rejectOutdatedCopies({ ageIdentities, show }: Workspace, paths: readonly string[]): Promise<void> {
   const copies = paths.filter((path) => existsSync(path) && existsSync(path + AGE_SUFFIX));
   await openUserFiles(
@@ -81,7 +84,8 @@ async function rejectOutdatedCopies({ ageIdentities, show }: Workspace, paths: r
     const message = `${show(path)}${AGE_SUFFIX} has changed since ${show(path)} was written`;
     if (state === 'outdated') throw new BootstrapError('refused', message, { hint: howToChoose(path, state, show) });
 
-    // a file that the user has written without `pki decrypt` is meant to replace the encrypted one
+    // An `unrelated` file was not written by `pki decrypt`. It is meant to replace the encrypted one, and is rejected only if it
+    // equals an earlier version of that file.
     if (state !== 'unrelated' || !(await isEarlierVersion(path, ageIdentities))) continue;
     const hint =
       'the copy is an earlier version, so delete it. To return to that version, decrypt the file, and edit the new copy';
@@ -123,6 +127,7 @@ async function decryptFile({ dir, show }: Workspace, path: string): Promise<void
 /** The files that `pki rekey` encrypts again, besides the keys. Those in `files/` may not be in the cluster file yet. */
 export function encryptedUserFiles(workspace: Workspace, cluster: Cluster | undefined): readonly string[] {
   const inFiles = filesIn(workspace, 'files', /\.age$/).map(({ path }) => path);
+  // `plain`: the cluster file names the `.age` file itself, so the nodes get it unchanged
   const forNodes = cluster?.sources.filter(({ state }) => state === 'plain').map(({ path }) => path) ?? [];
   const all = [...encryptedAddonFiles(workspace.dir), ...(cluster ? encryptedSources(cluster) : []), ...inFiles];
   return [...new Set(all)].filter((path) => !forNodes.includes(path));

@@ -19,6 +19,11 @@ import { problemLines } from '../../output/problem-text.ts';
 import { withRun } from '../../run.ts';
 import { openCluster } from '../../workspace.ts';
 
+/**
+ * `pods list` and `pods show`. A row compares three views of a static pod on one node: `declared` is its entry in the cluster
+ * file, `run` its state in the container runtime, and `mirror` the mirror pod that the kubelet creates for it in the API.
+ */
+
 /** `pods list`: the state of the user's static pods, and differences from the cluster file. Returns 2 if there are any. */
 export async function list(options: NodeOptions): Promise<number> {
   const { io, comparison, exitStatus } = await observePods(options);
@@ -36,6 +41,7 @@ function listData({ rows, problems, notes }: PodComparison): Data {
       ...rowData(row),
       problems: problemsOf(row, problems),
     })),
+    // a problem without a `component` concerns the whole node, not one pod
     nodes: problems
       .filter(({ component }) => component === undefined)
       .map((problem) => ({ node: problem.node, ...problemData(problem) })),

@@ -46,7 +46,7 @@ export function readAnsible(inventory: Json | undefined): Inventory {
   };
 }
 
-/** Those that begin with `kube` are Kubespray's. */
+/** The names of the groups for each role. Names that begin with `kube` are Kubespray's. */
 const CONTROL_PLANE = /^(?:kube[_-]control[_-]plane|kube-master|control[_-]plane|masters)$/;
 const WORKERS = /^(?:kube[_-]node|workers)$/;
 
@@ -54,7 +54,8 @@ function findRoles(inventory: Json | undefined) {
   const groupsNamed = (names: RegExp) => groupsOf(inventory).filter((group) => names.test(group));
   const inGroups = (names: RegExp) => new Set(groupsNamed(names).flatMap((group) => hostsIn(inventory, group)));
 
-  // control-plane nodes run ordinary pods if they are also in a worker group, but `nodes` may simply list all machines
+  // A control-plane node runs ordinary pods if it is also in a worker group. Without such a group, the group `nodes` has the
+  // workers. It does not count for `runPods`, because it may simply list all machines.
   const runPods = inGroups(WORKERS);
   return { controlPlane: inGroups(CONTROL_PLANE), workers: runPods.size ? runPods : inGroups(/^nodes$/), runPods };
 }

@@ -15,6 +15,7 @@ export interface Inventory {
   readonly unused: readonly {
     readonly names: readonly string[];
     readonly why: string;
+    /** These names could be machines that were not recognized. */
     readonly mayBeMachines?: true;
   }[];
 }

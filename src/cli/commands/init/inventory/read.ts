@@ -45,7 +45,7 @@ export async function readInventory(file: string): Promise<Machines> {
   const unusedEntries = unused
     .filter(({ names }) => names.length)
     .map(({ names, why }) => ({ path: names.join(', '), why }));
-  // a cluster of only workers is valid, but not if the control plane may be among what was left out
+  // Only workers have a role. A cluster of only workers is valid, but not if the unused entries may contain the control plane.
   const hasNoControlPlane = machines.every(({ role }) => role);
   if (
     hasNoControlPlane &&
@@ -101,7 +101,8 @@ async function parse(bytes: Buffer, file: string): Promise<Inventory> {
   if (TERRAFORM_TEXT.test(text))
     throw new InventoryError("is Terraform's output for people", 'use `terraform output -json`');
 
-  // a line with only words may be the heading of a spreadsheet
+  // The first line with a separator or an address decides between a list and CSV. Lines with only words are skipped, because they
+  // may be the heading of a spreadsheet.
   const [first = ''] = text.split('\n').filter((line) => !/^\s*(?:#|$)/.test(line) && /[,;\t]|\d\.\d|:/.test(line));
   const hasSeparator = /[,;\t]/.test(first);
   const isList = !hasSeparator || NAME_AND_ADDRESS.test(first);

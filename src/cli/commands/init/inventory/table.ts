@@ -132,6 +132,7 @@ const titlesOf = (columns: readonly FileColumn[]): readonly string[] => columns.
 /** Finds the columns by their titles. `others` are the remaining non-empty columns. */
 function identifyColumns(columns: readonly FileColumn[]) {
   const titled = (column: Column) => {
+    // several columns may match: prefer those with content, and accept more than one only if their cells are equal
     const all = columns.filter(({ key, cells }) => COLUMNS[column].test(key) && cells.some(Boolean));
     const [first = columns.find(({ key }) => COLUMNS[column].test(key))] = all;
     if (all.some(({ cells }) => !sameJson([...cells], [...(first?.cells ?? [])])))
@@ -152,10 +153,11 @@ function identifyColumns(columns: readonly FileColumn[]) {
   for (const column of ['name', 'address'] as const)
     if (!byTitle[column]) throw new InventoryError(`has no column "${column}"`, CSV_FORM);
 
-  const ofSwitch = byTitle.port?.key === 'port' && columns.find(({ key }) => /switch|panel|vlan/.test(key));
-  if (ofSwitch)
+  // next to a column such as "switch", a column "port" may mean the port of a network switch
+  const switchColumn = byTitle.port?.key === 'port' && columns.find(({ key }) => /switch|panel|vlan/.test(key));
+  if (switchColumn)
     throw new InventoryError(
-      `the column ${byTitle.port?.title} could belong to SSH or to ${ofSwitch.title}`,
+      `the column ${byTitle.port?.title} could belong to SSH or to ${switchColumn.title}`,
       'rename it to "SSH port", or to something else',
     );
 

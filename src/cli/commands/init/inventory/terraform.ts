@@ -3,6 +3,7 @@ import { type Inventory, InventoryError, type Machine } from './inventory.ts';
 
 /** Takes the machines of a new cluster from Terraform's outputs. read.ts detects the format. */
 
+/** The names of the outputs for each role. The first one that lists machines is used. */
 const CONTROL_PLANE = ['control_plane', 'master_ips'];
 const WORKERS = ['workers', 'worker_ips'];
 
