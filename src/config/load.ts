@@ -60,7 +60,10 @@ import {
 } from './tree.ts';
 
 /**
- * The entry point of this folder: reads the cluster file, merges it with its profiles and defaults, checks it, and builds the `Cluster`.
+ * The entry point of this folder: reads the cluster file, merges it with its profiles and defaults, checks it, and builds the
+ * `Cluster`. A "layer" is the `spec` of one profile or of the cluster file; later layers override earlier ones. To "fill" a
+ * profile is to run its template `cluster.yaml.hbs` with `spec.values`. "Protections" are the secure defaults in
+ * `profiles/protections.yaml`.
  */
 
 export interface LoadOptions {
@@ -134,10 +137,12 @@ export function inspectCluster(options: LoadOptions): InspectedCluster {
   const filled = fillProfiles(document, unfilled, options.fillProfile);
   const { profiles } = filled;
   const spec = effectiveSpec(document, filled, search);
+  // `spec` may contain values that violate the schema; `validSpec` leaves them out, for code that relies on the types
   const validSpec = schemaProblems.length
     ? effectiveSpec(withoutInvalid(document, schemaProblems), filled, search)
     : spec;
 
+  // register the secrets early, so that messages hide them
   const { values, others } = findSecrets(spec, schemasOf(profiles));
   noteSecrets(values.flatMap(textsOf), others);
 
@@ -178,6 +183,7 @@ export function inspectCluster(options: LoadOptions): InspectedCluster {
   ];
 
   const omitted = schemaProblems.map((diagnostic) => diagnostic.at?.path ?? '');
+  // if a profile is invalid, or its template failed or got invalid values, the cluster may lack settings of that profile
   const isWronglyFilled = hasInvalidValues && profiles.some(({ template }) => template);
   if (profileProblems.length || filled.hasFailed || isWronglyFilled) omitted.push('spec.profiles');
 
@@ -188,6 +194,7 @@ export function inspectCluster(options: LoadOptions): InspectedCluster {
     apiVersionAt: locate(document, ['apiVersion']),
     metadata: withName(at(document, ['metadata'])),
     layers: profiles,
+    // the protections that the file gets only through its apiVersion: compare with the same file under the old apiVersion
     addedProtections: once(() =>
       apiVersion === API_VERSION
         ? findAddedProtections(withDefaults(mergedSpec(filled, asOldVersion(document))), spec)
@@ -208,7 +215,11 @@ export function inspectCluster(options: LoadOptions): InspectedCluster {
 const encryptedPatches = ({ patches, sources }: SpecContents) =>
   patches.filter((patch) => sources.some((source) => source.at === patch.at && source.state !== 'plain'));
 
-/** Any random word of a secret file counts. A pod or a patch has other words too, such as the digests of images. */
+/**
+ * The secrets in the files that the cluster file refers to. In a file that is secret as a whole, every random-looking word is a
+ * secret. Other sources, such as pods and patches, also contain harmless random words (image digests), so they are searched more
+ * narrowly.
+ */
 function secretsInContents({ files, sources }: SpecContents): readonly string[] {
   const secretFiles = [
     ...files.filter(({ looksSecret, isLocked, template }) => looksSecret && !isLocked && !template),
@@ -302,6 +313,7 @@ function chosenProfiles(document: Tree, file: string, options: readonly string[]
   return options.map((name) => ({ name, at: fromJson(name, '', { kind: 'option', text: `--profile ${name}` }) }));
 }
 
+/** Merges the layers, without the defaults. A `null` in a layer removes the value of earlier layers. */
 function mergedSpec(profiles: FilledProfiles, document: Tree, protections?: Tree): MapTree {
   const empty = fromJson({}, 'spec', document.origin);
   const withNulls = layersOf(document, profiles).reduce<Tree>((base, over) => mergeTrees(base, over) ?? base, empty);

@@ -11,10 +11,16 @@ import { asText, at, fromJson, mapValues, type ScalarTree, type Segment, type Tr
 
 /** Finds the secrets in the settings of a cluster. `secrecy/` decides about each. */
 
-/** Shorter texts, such as `eu` or `80`, are equal by chance. */
+/**
+ * A text that equals a secret counts as a copy of it only from this length on. Shorter ones, such as `eu`, can be equal by
+ * chance.
+ */
 export const MIN_COPY_LENGTH = 6;
 
-/** Changes the texts and numbers. `true`, `false` and empty values hide nothing, and conditions depend on them. */
+/**
+ * Applies `change` to the texts and numbers of a tree. Booleans and empty values are skipped: they cannot contain a secret, and
+ * the conditions of templates depend on them.
+ */
 export function mapScalars(
   tree: Tree,
   change: (scalar: ScalarTree, path: readonly Segment[], parent: Tree | undefined) => Tree,
@@ -36,7 +42,10 @@ function belowValues(path: readonly Segment[]): readonly Segment[] | undefined {
 /** Maps whose keys the user chooses. The names of our own fields, such as `credentials`, say nothing about their values. */
 const FREE_FORM = ['extraArgs', 'values', 'config', 'manifest', 'patch'];
 
-/** Undefined for our own fields, except for the argument of a flag in a command. */
+/**
+ * Describes a value for `secrecy.ts`: as an environment variable, as the argument of the preceding flag in a command, or as an
+ * entry of a free-form map. Undefined for all other values, which belong to fields of bootstrap's own schema.
+ */
 function subjectOf(
   scalar: ScalarTree,
   path: readonly Segment[],
@@ -65,9 +74,15 @@ const isPublicField = ({ origin }: ScalarTree, path: readonly Segment[]): boolea
   !path.some((segment) => [...FREE_FORM, 'content', 'value', 'labels', 'annotations'].includes(String(segment)));
 
 /**
+ * Finds the secrets in a spec, which need not be valid. Returns:
+ * - `values`: the secret template values.
+ * - `others`: the texts of all other secrets.
+ * - `hidden`: the settings whose values must not be shown.
+ * The first two are searched for in all output. So they leave out a text that a public field contains too, such as a node's name:
+ * hiding it everywhere would make the output useless.
  * @param spec need not be valid
- * @returns `values`: those that templates can insert. `others`: the texts of other secrets. Both lack texts that public fields have too,
- * because no output could do without those. `hidden`: the settings that are not shown
+ * @returns `values`: those that templates can insert. `others`: the texts of other secrets. Both lack texts that public fields
+ * have too, because no output could do without those. `hidden`: the settings that are not shown
  */
 export function findSecrets(spec: Tree, schemas: readonly ValuesSchema[]) {
   const values: ScalarTree[] = [];
@@ -82,15 +97,16 @@ export function findSecrets(spec: Tree, schemas: readonly ValuesSchema[]) {
     const subject = subjectOf(scalar, path, parent);
     if (subject && isHidden(subject)) hidden.push(scalar);
     else if (isPublicField(scalar, path)) publicTexts.push(String(scalar.value));
+    // the contents of files are searched separately, after they have been read (`load.ts`)
     if (path.at(-1) !== 'content') others.push(...secretTextsOf(scalar, subject));
     return scalar;
   });
 
   const known = values.length + others.length ? settingWithoutSecrets(publicTexts.map(withoutLogin).join('\n')) : '';
-  const isSearched = (text: unknown) => !known.includes(String(text));
+  const isNotPublic = (text: unknown) => !known.includes(String(text));
   return {
-    values: values.filter(({ value }) => isSearched(value)),
-    others: others.filter(isSearched),
+    values: values.filter(({ value }) => isNotPublic(value)),
+    others: others.filter(isNotPublic),
     hidden: [...values, ...hidden],
   };
 }

@@ -190,7 +190,10 @@ export function setAt(tree: Tree | undefined, segments: readonly Segment[], valu
   return { kind: 'map', path: ownPath, origin, entries, ...keys };
 }
 
-/** These functions read trees that match the schema; for a missing value they return undefined or an empty list. */
+/**
+ * The functions below read a value of one type. If it is missing or has another type, they return undefined, false or an empty
+ * result.
+ */
 
 export function asText(tree: Tree | undefined): string | undefined {
   return tree?.kind === 'scalar' && typeof tree.value === 'string' ? tree.value : undefined;

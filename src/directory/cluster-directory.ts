@@ -25,11 +25,13 @@ export type RenderDirectoryOptions = CertificateOptions & FileOptions;
 
 /** The rendered files, or with `dryRun` what would be written. */
 export interface RenderedDirectory extends Certificates {
+  /** All files of each node, including the secret ones. */
   readonly fileSets: readonly NodeFiles[];
   /** `fileSets` as they are written to `nodes/`: without secrets if the keys of the directory are encrypted. */
   readonly placed: readonly NodeFiles[];
   /** What `bootstrap serve` should publish. */
   readonly served: readonly ServedNode[];
+  /** What this run changes in `nodes/`. */
   readonly nodes: DirectoryPlan;
   /** The API objects that have changed since the last run. Only set with `comparesObjects`, and if that run has recorded its objects. */
   readonly objects?: readonly ObjectChange[] | undefined;
@@ -39,7 +41,10 @@ export interface RenderedDirectory extends Certificates {
   readonly kubeconfigs: readonly string[];
   /** The CAs and other certificates that expire soon, and that no renewal extends; `warnings` names them too. */
   readonly expiring: readonly Expiring[];
-  /** Call this before the files leave the directory: clients may then use their endpoint. Undefined in a dry run. */
+  /**
+   * Call this before the files are installed anywhere. It records their API endpoint as one that clients may use from then on.
+   * Undefined in a dry run.
+   */
   readonly markApplied?: () => void;
   /**
    * Call this after a rollout, with the nodes that have got their renewed certificates. Undefined in a dry run.

@@ -37,7 +37,8 @@ export async function warnOfCopying(source: RenderedCluster): Promise<readonly R
 
 /**
  * Like {@link warnOfCopying}, for machines that boot with new user-data. Nothing checks user-data later, so every run warns.
- * @param before the result of `readInstalled` before the rendering, which deletes that file if the change was undone
+ * @param before the result of `readInstalled` before the rendering. That record has the settings that the cluster is assumed to
+ * run with. The rendering deletes it if the user has undone the change.
  */
 export async function warnOfBooting(
   source: RenderedCluster,
@@ -67,6 +68,7 @@ export function warnOfKubeletRestarts(source: RenderedCluster): readonly Diagnos
   return describeRestartRisks(nodes.filter(({ node }) => changed.has(node))).map((text) => warning(text));
 }
 
+/** Whether this rendering has changed the files of a node or an API object. A run that only issues certificates has not. */
 const hasChanges = ({ config, rendered }: RenderedCluster): boolean =>
   !config.context.onlyCertificates && (rendered.nodes.changes.length > 0 || Boolean(rendered.objects?.length));
 

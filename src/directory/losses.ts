@@ -29,7 +29,7 @@ export class LossError extends BootstrapError {
 }
 
 /**
- * Every command calls this before its first change, with everything that it would lose.
+ * Call this before a command's first change, with everything that the command would lose.
  * @throws LossError unless there is nothing, or the user has accepted losses
  */
 export function rejectLosses({ acceptsLosses }: Pick<Workspace, 'acceptsLosses'>, losses: readonly Loss[]): void {
@@ -37,7 +37,8 @@ export function rejectLosses({ acceptsLosses }: Pick<Workspace, 'acceptsLosses'>
 }
 
 /**
- * The check just before the step, because a prompt can wait for hours. The user has accepted only what the plan has named.
+ * Call this again just before the destructive step: the prompt may have waited for hours, and the user has accepted only the
+ * losses that the plan showed.
  * @throws LossError
  */
 export function rejectUnplannedLosses(planned: readonly Loss[], current: readonly Loss[]): void {

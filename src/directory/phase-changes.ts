@@ -23,8 +23,9 @@ import type { RenderedDirectory } from './cluster-directory.ts';
 import type { CheckedCluster } from './load/load-cluster.ts';
 
 /**
- * Finds out which files of the nodes a phase of a CA or key rotation changes. It renders the cluster with the keys of two phases, and
- * compares the results. The journal in `pki/` records the current phase.
+ * Finds out which files of the nodes a phase of a CA or key rotation changes. It renders the cluster with the keys of two phases,
+ * and compares the results. The journal in `pki/` records the current phase. Its `subjects` are the CAs or keys that are rotated.
+ * A phase changes either which of them signs, or which are trusted. "Leaves" are the certificates that a CA has issued.
  */
 
 /** The current phase of a rotation. */
@@ -135,7 +136,7 @@ function readPhase(context: PhaseContext, other: Journal): Pki {
   const { run } = context;
   const inventory = pkiInventory(run.config.cluster);
   const store = inMemory(run.store, new Map([[JOURNAL, { path: JOURNAL, content: JSON.stringify(other) }]]));
-  // the last phase works without the certificate or public key that it removes
+  // the last phase must work even if the old certificate or public key that it removes is already missing; use placeholders then
   return unlessInvalid(() => availablePki(inventory, withRotation(store))) ?? withPlaceholders(context);
 }
 
@@ -166,6 +167,7 @@ function identitiesIn(context: PhaseContext, other: Journal, hasOtherSigner: boo
   return { ...identities, authorities, nodes: hasOtherSigner ? replaceLeaves(context) : identities.nodes };
 }
 
+/** The nodes' certificates, with a placeholder for each one that a rotated CA has issued. */
 function replaceLeaves({ run, journal, rendered: { identities } }: PhaseContext): Pki['nodes'] {
   const nodes = new Map([...identities.nodes].map(([name, pairs]) => [name, new Map(pairs)]));
   for (const { use, authority } of pkiInventory(run.config.cluster).leaves)

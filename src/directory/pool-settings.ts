@@ -17,11 +17,11 @@ import { jsonText, sameJson } from '../util/json.ts';
 import type { Workspace } from './workspace.ts';
 
 /**
- * What the user has set for the workers of a pool, as data for the digests in their labels. It contains no built-in template, default or
- * value of a built-in profile, because a new release of `bootstrap` must not outdate any worker.
- *
- * Running workers have these digests, so the shape of the data must not change. Empty values are not digested, so a new setting can be
- * added if it is empty unless the user sets it.
+ * A pool is a node group whose workers boot from the same user-data. Their labels have digests of their settings, which show
+ * whether a worker is outdated (`pools.ts`). This is the data for those digests: what the user has set. It contains no built-in
+ * template, default or value of a built-in profile, because a new release of `bootstrap` must not outdate any worker.
+ * Running workers have these digests, so the shape of the data must not change. Empty values are not digested, so a new setting
+ * can be added if it is empty unless the user sets it.
  */
 export interface PoolSettings {
   readonly kubelet: object;
@@ -29,7 +29,10 @@ export interface PoolSettings {
   readonly endpoint: object;
 }
 
-/** A value that only a digest with a secret key may depend on. */
+/**
+ * Marks a secret value. It is left out of the plain digests, against which anyone could test guesses, and goes into an HMAC
+ * instead.
+ */
 export class Confidential {
   readonly value: unknown;
 
@@ -54,7 +57,10 @@ export function poolSettings(input: PoolInput): PoolSettings {
   return { kubelet: kubeletSettings(input), machine: machineSettings(input), endpoint: endpointSettings(input) };
 }
 
-/** The fields of a group that are read from its node. Any other field is a setting of the kubelet, such as the range of its address. */
+/**
+ * The fields of a group that the functions here read from `node`, which has inherited them. All other fields of the group count
+ * as kubelet settings, such as the range from which a worker takes its address.
+ */
 const NODE_FIELDS = ['labels', 'taints', 'kubelet', 'values', 'sysctls', 'kernelModules', 'files', 'containerd'];
 
 function kubeletSettings(input: PoolInput): object {

@@ -94,24 +94,31 @@ export async function poolWorkers(workspace: Workspace, cluster: Cluster): Promi
   return filled.map(({ node }) => node);
 }
 
-/** The settings of the {@link poolWorkers} that a rotation would not update. */
+/**
+ * Finds "bypasses" among the settings of the {@link poolWorkers}: those with their own CAs or keys, which a rotation would not
+ * update.
+ */
 export async function findPoolBypasses(
   workspace: Workspace,
   { cluster, context }: Pick<CheckedCluster, 'cluster' | 'context'>,
 ): Promise<readonly TrustBypass[]> {
   const joins = { name: 'bootstrap-kubeconfig', values: [BOOTSTRAP_KUBECONFIG], at: cluster.spec };
   return (await poolWorkers(workspace, cluster)).flatMap((worker) => {
-    // as in `groupEntry`
+    // the kubelet settings that `groupEntry` gives to every worker of a pool, which joins with a bootstrap token
     const kubelet = { ...worker.kubelet, serverCertificates: false, extraArgs: [...worker.kubelet.extraArgs, joins] };
     return draftNode({ ...context, cluster, node: { ...worker, kubelet } }, true).bypasses;
   });
 }
 
-/** A worker for each pool, built from the settings that are already merged. A pool without a group has the settings of an empty one. */
+/**
+ * A placeholder worker for each pool, built from the settings that are already merged. A pool without a group in the cluster file
+ * has the settings of an empty group.
+ */
 function placeholders(workspace: Workspace, cluster: Cluster, names: readonly string[]) {
   const entries = names.map((name) => ({ name, group: name, role: 'worker', addresses: ['192.0.2.1'] }));
   const nodes = fromJson(entries, 'spec.nodes', cluster.spec.origin);
-  // files without `nodes` go to the control-plane nodes, but to all nodes if there are none
+  // A placeholder control-plane node is needed too: in a cluster without one, the workers would get all files without `nodes`,
+  // which otherwise go only to the control plane.
   const controlPlane = fromJson({ name: '-', addresses: ['192.0.2.2'] }, 'spec.nodes', cluster.spec.origin);
   const spec = withGroups(setAt(cluster.spec, ['nodes'], setAt(nodes, [names.length], controlPlane)) as MapTree);
 
@@ -122,7 +129,10 @@ function placeholders(workspace: Workspace, cluster: Cluster, names: readonly st
   return buildCluster(cluster, spec, contents, base);
 }
 
-/** The manifests of static pods that are already read. `pods add` writes a new one only after its plan. */
+/**
+ * The manifests of static pods that are already in memory. They are reused, because a file may not exist yet: `pods add` writes a
+ * new one only after it has shown its plan.
+ */
 function manifestsOf({ spec, controlPlaneNodes: [first] }: Cluster, base: string): GivenSources {
   const manifests = new Map<string, { readonly file: string; readonly text: string }>();
   for (const entry of asList(at(spec, ['staticPods']))) {
@@ -144,6 +154,7 @@ async function withWorker(cluster: Cluster, unfilled: ClusterNode, partials: Par
   return { cluster: filled, node: filled.workers.at(-1) ?? unfilled, error };
 }
 
+/** What the user must do before user-data can be generated for this pool; undefined if nothing prevents that. */
 function blockerOf(cluster: Cluster, name: string, templateError: Diagnostic | undefined): string | undefined {
   if (lacksGroup(cluster, name)) return `add \`${name}: {}\` to spec.nodeGroups, which lacks this group`;
   if (templateError) return `fix this error first: ${describeDiagnostic(templateError)}`;
@@ -157,7 +168,7 @@ function blockerOf(cluster: Cluster, name: string, templateError: Diagnostic | u
   }
 }
 
-/** 40 bits: labels are short, and an accidental match only hides a note. */
+/** Hexadecimal digits. 40 bits are enough: labels must be short, and an accidental match only hides that a worker is outdated. */
 const DIGEST_LENGTH = 10;
 
 const digest = (text: string): string => sha256(text).slice(0, DIGEST_LENGTH);
@@ -196,7 +207,10 @@ function canonical(data: unknown, secrets?: unknown[]): string | undefined {
   return texts.length ? `{${texts.join()}}` : undefined;
 }
 
-/** Also hides the next line, because a value can be below its name. */
+/**
+ * Moves the lines that look secret from a text to `secrets`. It also moves the line after each, because a value can be below its
+ * name.
+ */
 function withoutSecretLines(text: string, secrets: unknown[]): string {
   const lines = text.split('\n');
   const isSecret = (i: number) => LOOKS_SECRET.test(lines[i] ?? '') || LOOKS_SECRET.test(lines[i - 1] ?? '');

@@ -84,6 +84,7 @@ export function openWorkspace(
     trusted: trustClusterFile,
     acceptsLosses: acceptLosses,
     ageIdentities: userIdentitiesFor(caller, { dir: root, show: shownPath }),
+    // decrypt if the user has given an identity, or if the command has to decrypt the keys anyway, and can
     decryptsSources: () =>
       givenIdentity() !== undefined ||
       (needsKeys({ show: shownPath }, kubeconfig) && !hasNoKeysFor(caller, { dir: root })),
@@ -94,7 +95,10 @@ export function openWorkspace(
   return workspace;
 }
 
-/** For renewals and rotations, which bring no protection back; see `getsProtection`. */
+/**
+ * Lets rendering read the previous files in `nodes/`. Renewals and rotations use this, so that they do not add a protection (a
+ * secure default) that the rendered files lack; see `getsProtection`.
+ */
 export const withRenderedFiles = <T extends CheckedCluster>({ dir }: Workspace, config: T): T => ({
   ...config,
   context: { ...config.context, readRendered: readerOfRendered(join(dir, 'nodes')) },
@@ -152,9 +156,9 @@ export interface Workspace {
   readonly ageIdentities: IdentitySource;
   /** Whether encrypted sources are decrypted with them, which may prompt. */
   readonly decryptsSources?: (() => boolean) | undefined;
-  /** Only in a review. */
+  /** Set only by `plan --base`, which replaces secret values by placeholders. */
   readonly valuesEditor?: ValuesEditor | undefined;
   readonly keyPool?: KeyPool | undefined;
-  /** Called whenever `nodes/` was written, with the paths there that have changed. */
+  /** Called just before `nodes/` is written, with the paths there that change. */
   readonly onNodesWritten?: ((workspace: Workspace, changed: readonly string[]) => void) | undefined;
 }

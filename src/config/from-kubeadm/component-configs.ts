@@ -23,7 +23,10 @@ interface KubeadmValues {
 /** kubeadm's value on machines with systemd-resolved (componentconfigs/kubelet_unix.go); bootstrap detects the file on each node. */
 export const KUBEADM_RESOLV_CONF = '/run/systemd/resolve/resolv.conf';
 
-/** The fields of a KubeletConfiguration that bootstrap does not render anyway. */
+/**
+ * The fields of a KubeletConfiguration that the cluster file must state: those that differ from what bootstrap renders by
+ * default.
+ */
 export function kubeletConfig(document: MapTree, values: KubeadmValues, outcome: Conversion): MapTree {
   const [first] = cidrsIn(values.serviceSubnet);
   // bootstrap renders the same values as kubeadm's defaults (componentconfigs/kubelet.go, Default)
@@ -46,7 +49,7 @@ export function kubeletConfig(document: MapTree, values: KubeadmValues, outcome:
   return changedFields(document, fields, outcome);
 }
 
-/** The fields of a KubeProxyConfiguration that bootstrap does not render anyway. */
+/** The fields of a KubeProxyConfiguration that differ from what bootstrap renders by default. */
 export function proxyConfig(document: MapTree, { podSubnet }: KubeadmValues, outcome: Conversion): MapTree {
   const kubeconfig = '/var/lib/kube-proxy/kubeconfig.conf';
   const rendered = { 'clientConnection.kubeconfig': kubeconfig, mode: 'iptables', clusterCIDR: podSubnet };
@@ -55,8 +58,8 @@ export function proxyConfig(document: MapTree, { podSubnet }: KubeadmValues, out
   return changedFields(document, fields, outcome);
 }
 
-/** Settings for which kubeadm and bootstrap support only one value. */
-const FIXED: ReadonlyMap<string, string> = new Map([
+/** Settings for which bootstrap supports only one value, with the message that reports any other value. */
+const FIXED_FIELD_MESSAGES: ReadonlyMap<string, string> = new Map([
   ['rotateCertificates', 'kubeadm always sets it to true'],
   ['staticPodPath', 'the static pods are always in /etc/kubernetes/manifests'],
 ]);
@@ -81,7 +84,8 @@ function changedFields(map: MapTree, fields: ConfigFields, outcome: Conversion, 
     const path = childPath(parent, key);
     if (path === 'apiVersion' || path === 'kind' || sameJson(toJson(value), entryOf(fields.rendered, path))) continue;
 
-    const message = fields.types.has(path) ? FIXED.get(path) : unknownField(key, parent, fields);
+    // only an unknown field or a fixed setting has a message; all other fields can go into the cluster file
+    const message = fields.types.has(path) ? FIXED_FIELD_MESSAGES.get(path) : unknownField(key, parent, fields);
     if (message !== undefined) {
       outcome.notCarried.push({ at: placeOfField(map, key, value), message });
       continue;

@@ -53,7 +53,9 @@ export function convertKubeadm(input: KubeadmInput) {
     input.isNewCluster ? API_VERSION : OLD_API_VERSION,
   );
   const fitted = fitToSchema(assembled, CLUSTER_SCHEMA, outcome);
+  // protections are bootstrap's secure defaults; a cluster that already runs must keep kubeadm's behavior
   const tree = input.isNewCluster ? fitted : withoutNewProtections(fitted);
+  // the comment on a value would be false if `--set` replaces that value
   const notOverridden = placed.filter(({ path }) => setBy(path) === undefined);
 
   return {
@@ -72,7 +74,7 @@ export function convertKubeadm(input: KubeadmInput) {
   };
 }
 
-/** The `--set` option that sets a field or a block that contains it. */
+/** Returns a function that finds the last `--set` option that sets a field, or a block that contains the field. */
 function optionFor(sets: readonly string[]): Conversion['setBy'] {
   const options = sets.map((option) => ({
     path: parseSet(option).segments.reduce<string>(childPath, ''),
@@ -88,6 +90,7 @@ function warningsOf({ cluster, init, proxy }: KubeadmDocuments, start: Located, 
   if (!cluster) return [warningAt(start, "contains no ClusterConfiguration; kubeadm's defaults are used")];
 
   const path = 'spec.proxy.disabled';
+  // each of these sources shows whether the cluster runs kube-proxy; an InitConfiguration does so through `skipPhases`
   const isProxyKnown = init || proxy || setBy(path) !== undefined || at(cluster.tree, ['proxy', 'disabled']);
   if (isProxyKnown) return [];
 

@@ -9,7 +9,7 @@ import { type Conversion, type FieldValues, sortFields, textTree, withoutValue }
 
 /**
  * Combines the documents of a kubeadm configuration and the command-line options into the values of a cluster file. Used by
- * `convert.ts`.
+ * `convert.ts`. Each `settle…` function decides on values that cannot simply be copied from one field.
  */
 
 /** Command-line options that complete or override a kubeadm configuration. */
@@ -74,6 +74,7 @@ export function resolveDocuments(
     ...settleComponentConfigs(documents, values, outcome),
     ...[values, ...nodeDocuments.map((node) => node.values)]
       .flatMap((fields) => [...fields.values()])
+      // all remaining fields are copied, except those of single nodes, which are already in `nodes.placed`
       .filter(({ to }) => !to.startsWith('spec.nodes[]'))
       .map(({ to, tree }) => ({ path: to, tree })),
   ];
@@ -126,7 +127,7 @@ function settleComponentConfigs(
   const config = new Map(kubelet && kubeletConfig(kubelet, context, outcome).entries);
   const socket = config.get('containerRuntimeEndpoint');
   config.delete('containerRuntimeEndpoint');
-  // kubeadm overwrites it with the criSocket of the node, if set
+  // kubeadm overwrites the kubelet's `containerRuntimeEndpoint` with the `criSocket` of the node, if that is set
   const nodeSockets = [init, ...joins].flatMap(
     (node) => asText(at(node?.tree, ['nodeRegistration', 'criSocket'])) || [],
   );

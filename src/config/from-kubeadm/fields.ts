@@ -2,7 +2,7 @@ import { suggest } from '../../util/advice.ts';
 
 /**
  * For each field of a kubeadm configuration: where it goes in the cluster file, or the reason why it is not carried over.
- * `sort-fields.ts` applies this table.
+ * `sort-fields.ts` applies this table. A field is "carried over" if the new cluster file gets its value.
  */
 
 interface CarriedField {
@@ -10,7 +10,7 @@ interface CarriedField {
   readonly to: string;
   /** How the value is converted. `args`: to a map of flags. `lowercase`: to lower case, as kubeadm does (GetHostname, LowercaseSANs). `tag`: without a digest. */
   readonly as?: 'args' | 'lowercase' | 'tag';
-  /** Values that are skipped without a report, because bootstrap behaves that way anyway. */
+  /** The values that mean the same as bootstrap's own behavior. A field with such a value is skipped without a report. */
   readonly same?: string | number | boolean | readonly string[];
 }
 
@@ -20,7 +20,7 @@ export type Field = CarriedField | (Pick<CarriedField, 'same'> & { readonly mess
 /** The fields of a kubeadm document, by their paths. One table serves all API versions, and lists the fields of all of them. */
 type Fields = Readonly<Record<string, Field>>;
 
-/** Fields with the same path in the cluster file, below `spec`. */
+/** Table entries for fields that have the same path in the cluster file, below `spec`. White space separates the `paths`. */
 function atSamePath(paths: string, details: Omit<CarriedField, 'to'> = {}): Fields {
   return Object.fromEntries(paths.split(/\s+/).map((path) => [path, { to: `spec.${path}`, ...details }]));
 }

@@ -14,6 +14,7 @@ export interface ExtraNode {
   readonly addresses: readonly string[];
 }
 
+/** An InitConfiguration or JoinConfiguration. `name` and `address` are undefined if kubeadm would detect them on the machine. */
 export interface NodeDocument {
   readonly document: KubeadmDocument;
   readonly values: FieldValues;
@@ -76,6 +77,7 @@ export function readNode(document: KubeadmDocument, outcome: Conversion): NodeDo
 function takeSecondAddress(values: FieldValues, address: string): readonly Tree[] {
   const flags = values.get(FLAGS);
   const flag = at(flags?.tree, ['node-ip']);
+  // the flag is replaced only if it has exactly two addresses: the node's address, and then one of the other family
   const [first = '', second = '', ...others] = (asText(flag) ?? '').split(',').map((part) => part.trim());
   if (flags?.tree.kind !== 'map' || !flag || others.length || !isAddress(second)) return [];
   if (!sameAddress(first, address) || familyOf(first) === familyOf(second)) return [];
@@ -152,6 +154,10 @@ function matchExtras(documents: readonly NodeDocument[], extras: readonly ExtraN
   });
 }
 
+/**
+ * The fields of the node that a document describes; name and addresses of its `--node` option (`extra`) take precedence.
+ * Undefined for a JoinConfiguration that has no name, no address and no such option.
+ */
 function describedNode(
   { document, values, name, address }: NodeDocument,
   extra: ExtraNode | undefined,

@@ -40,7 +40,7 @@ export function sortDocuments(trees: readonly Tree[]) {
     const kind = asText(at(tree, ['kind'])) ?? '';
     const place = { path: kind, origin: tree.origin };
     const message = UNSUPPORTED_KINDS.get(kind);
-    const problem = kindProblem(tree);
+    const problem = findKindOrVersionProblem(tree);
     if (problem) diagnostics.push(problem);
     else if (documents.has(kind)) diagnostics.push(errorAt(place, `is a second ${kind}`));
     else if (message !== undefined) notCarried.push({ at: place, message });
@@ -64,7 +64,7 @@ export function sortDocuments(trees: readonly Tree[]) {
   };
 }
 
-function kindProblem(tree: MapTree): Diagnostic | undefined {
+function findKindOrVersionProblem(tree: MapTree): Diagnostic | undefined {
   const versionTree = at(tree, ['apiVersion']);
   const kindTree = at(tree, ['kind']);
   const version = asText(versionTree);

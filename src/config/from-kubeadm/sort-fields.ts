@@ -39,7 +39,7 @@ export interface NotCarried {
 export interface Conversion {
   readonly notCarried: NotCarried[];
   readonly diagnostics: Diagnostic[];
-  /** The command-line option that overrides a field of the cluster file. */
+  /** The `--set` option that overrides this field of the cluster file; undefined if none does. */
   readonly setBy: (path: string) => string | undefined;
 }
 
@@ -56,6 +56,8 @@ export function sortFields({ kind, tree }: KubeadmDocument, outcome: Conversion)
     if (path === 'apiVersion' || path === 'kind') return;
 
     const at = placeOfField(map, key, value);
+    // The table lists full paths, such as `etcd.local.dataDir`. A path that it does not list is either a block with listed fields
+    // below it, such as `etcd`, or unknown.
     const field = fields.get(path);
     if (field) {
       sortKnownField(field, path, value, at);
@@ -93,7 +95,10 @@ function whyNotCarried(field: Field, { setBy }: Conversion): string | undefined 
   return option && `${option} is used instead`;
 }
 
-/** Whether a value means the same as no value. An empty list of taints does not: it means no taints. */
+/**
+ * Whether a value can be skipped: it is empty, zero, or one of `field.same`. An empty list of taints cannot, because it removes
+ * the default taint.
+ */
 function isDefault(value: Tree, field: Field): boolean {
   const isTaints = 'to' in field && field.to.endsWith('.taints');
   if (value.kind === 'list') return value.items.length === 0 && !isTaints;

@@ -30,9 +30,12 @@ const fieldAt = (spec: Tree, path: string) =>
 
 export const fieldText = (path: string) => (spec: Tree) => asText(fieldAt(spec, path));
 
+/** A rule that gives the default `value` only if the field at `path` is set. */
 export const ifSet = (path: string, value: Json) => (spec: Tree) => (fieldAt(spec, path) ? value : undefined);
 
-/** A value for the minor of the Kubernetes version at this path, if that is valid. */
+/**
+ * A rule that computes a default from the minor of the Kubernetes version at `path`. It gives no default for an invalid version.
+ */
 const forMinor = (path: string, convert: (minor: number) => string) => (spec: Tree) => {
   const version = parseVersion(fieldText(path)(spec) ?? '');
   return 'error' in version ? undefined : convert(version.minor);
@@ -41,7 +44,7 @@ const forMinor = (path: string, convert: (minor: number) => string) => (spec: Tr
 export const emulatedVersion = forMinor('upgrade.from', (minor) => `1.${minor}`);
 export const defaultCoreDnsTag = forMinor('kubernetesVersion', (minor) => minorFacts(minor).coreDnsTag);
 
-/** Downgrading etcd by a minor version is difficult. */
+/** While `spec.upgrade.from` is set, etcd keeps the version of that older Kubernetes, because etcd is difficult to downgrade. */
 export const defaultEtcdTag: DefaultRule = (spec) =>
   forMinor('upgrade.from', etcdImageTag)(spec) ?? forMinor('kubernetesVersion', etcdImageTag)(spec);
 
@@ -50,6 +53,7 @@ export const defaultServiceSubnet: DefaultRule = (spec) => {
   return SERVICE_SUBNETS[isAddress(address) ? familyOf(address) : 4];
 };
 
+/** One range for each IP family of the service subnet. Only flannel and Cilium get a default. */
 export const defaultPodSubnet: DefaultRule = (spec) => {
   const plugin = fieldText('networking.plugin')(spec);
   if (plugin !== 'flannel' && plugin !== 'cilium') return undefined;

@@ -41,11 +41,13 @@ export function withName(metadata: Tree | undefined): Tree {
   return setAt(metadata?.kind === 'map' ? metadata : undefined, ['name'], name, 'metadata');
 }
 
+/** Sets a default unless the field has a value. A list that the user wrote as `{append: […]}` is appended to the default. */
 function setDefault(spec: Tree, path: readonly Segment[], value: Json | undefined, rule: string): Tree {
   const own = at(spec, path);
   const appends = own?.kind === 'list' && own.form === 'append';
   if (value === undefined || (own && !appends)) return spec;
 
+  // a scalar in place of a block is the user's mistake; keep it, so that it is not silently replaced
   const parent = at(spec, path.slice(0, -1));
   if (parent?.kind === 'scalar') return spec;
 

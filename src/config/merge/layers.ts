@@ -18,8 +18,10 @@ import {
 import { groupOf } from './node-groups.ts';
 
 /**
- * A layer is a profile or the cluster file; later layers override earlier ones. This file handles how their lists combine, and reports
- * overrides that are probably mistakes.
+ * A layer is a profile or the cluster file; later layers override earlier ones. This file handles how their lists combine, and
+ * reports overrides that are probably mistakes. A list replaces the list of an earlier layer, unless it is written as `{append:
+ * […]}`. `{replace: […]}` says that replacing is intended. These two spellings are the "forms" of a list.
+ * Below, `base` is the earlier value, and `over` or `own` the value that overrides it. An `owner` is a node or a node group.
  */
 
 /**
@@ -38,6 +40,7 @@ function convertLists(tree: Tree, schema: SchemaNode | undefined): Tree {
 
   return mapValues(converted, (value, key) => {
     if (key !== 'values') return convertLists(value, schema && schemaChild(schema, key));
+    // `spec.values` and other fields named `values` are left to `mergeTrees`
     const isOfNodeOrGroup = isTemplateValue(value.path) && value.path !== 'spec.values';
     return isOfNodeOrGroup ? convertLists(value, undefined) : value;
   });
@@ -131,9 +134,11 @@ function* compareLayers(base: Tree | undefined, over: Tree | undefined): Generat
   if (!base || !over) return;
   if (over.path.endsWith('.values') && isTemplateValue(over.path)) yield* compareTypes(base, over);
 
+  // without `append` or `replace`, the user may not know that the earlier entries are lost
   const replacesSilently = isNull(over) || (over.kind === 'list' && !over.form);
   if (base.kind === 'list' && replacesSilently) yield* reportDropped(base, over);
 
+  // a null in place of a map also drops all lists inside that map
   if (isNull(over)) for (const [, value] of entriesOf(base)) yield* compareLayers(value, over);
   for (const [key, value] of entriesOf(over)) yield* compareLayers(child(base, key), value);
 }
@@ -194,6 +199,7 @@ const TYPE_HINTS: Readonly<Record<string, string>> = {
   'a map': 'write `name: value` pairs',
 };
 
+/** Warns about values whose type differs from that of the profile's default, including the values in maps and lists. */
 function* compareTypes(base: Tree | undefined, given: Tree | undefined): Generator<Diagnostic> {
   if (!base || !given || isNull(base) || isNull(given)) return;
 

@@ -2,8 +2,8 @@ import { type Diagnostic, errorAt } from '../../util/errors.ts';
 import { didYouMean } from '../../util/text.ts';
 import { asList, asText, at, entriesOf, type MapTree, mapValues, mergeTrees, setAt, type Tree } from '../tree.ts';
 
-/** The fields that a node can have too, and override. */
-const SHARED: ReadonlySet<unknown> = new Set(['labels', 'taints', 'kubelet']);
+/** The fields that a node inherits from its group, and can override. */
+const INHERITED_FIELDS: ReadonlySet<unknown> = new Set(['labels', 'taints', 'kubelet']);
 
 /** The entry in `spec.nodeGroups` of a node. */
 export const groupOf = (spec: Tree, node: Tree): Tree | undefined =>
@@ -18,12 +18,13 @@ export function withGroups(spec: MapTree): MapTree {
     const group = groupOf(spec, node);
     if (!group) return node;
 
-    const inherited = mapValues(group, (value, field) => (SHARED.has(field) ? value : undefined));
+    const inherited = mapValues(group, (value, field) => (INHERITED_FIELDS.has(field) ? value : undefined));
     return mergeTrees(inherited, node);
   });
   return setAt(spec, ['nodes'], merged) as MapTree;
 }
 
+/** Reports nodes whose group does not exist, and files of a group that have their own `nodes` field. */
 export function* checkGroups(spec: MapTree): Generator<Diagnostic> {
   const groups = entriesOf(at(spec, ['nodeGroups']));
   const names = groups.map(([name]) => name);

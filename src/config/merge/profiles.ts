@@ -53,7 +53,9 @@ export function requestsIn(list: Tree | undefined, from: string): readonly Profi
   });
 }
 
-/** Checked on the text, so that a profile with a syntax error is recognized too. */
+/**
+ * The two lines that every profile has. They are searched in the text, so that a profile with a syntax error is recognized too.
+ */
 const HEAD = [/\bapiVersion["']?\s*:\s*["']?bootstrap\//, /\bkind["']?\s*:\s*["']?Profile\b/];
 
 /**
@@ -105,7 +107,8 @@ const MAX_PROFILES = 100;
 
 /**
  * Resolves a list of profiles to the profiles in merge order: a profile comes after the ones that it extends, and each one is
- * listed once. Invalid profiles are left out, and so are the built-in protections, about which `apiVersion` decides.
+ * listed once. Invalid profiles are left out, and so are the built-in protections, about which `apiVersion` decides. Protections
+ * are the secure defaults that `protections.ts` adds separately.
  */
 export function resolveProfiles(
   requests: readonly ProfileRequest[],

@@ -3,14 +3,20 @@ import { below, isMap, type Json, type JsonMap, mapOf, withEntries } from '../..
 import type { Cluster, ClusterNode, ExtraArg } from '../cluster.ts';
 import { asStrings, asText, at, child, fromJson, mapValues, setAt, type Tree, toJson } from '../tree.ts';
 
-/** What the user adds to a list or a map of protections is added to them, although other values replace their defaults. */
+/**
+ * Normally, the user's value for a flag replaces its default. For a few flags, that would silently turn off a protection, which
+ * is a default entry that keeps the cluster safe: `enable-admission-plugins: X` would drop `NodeRestriction`. This file adds such
+ * entries back, unless the user's settings mention them. It does the same for the kubelet's field `evictionHard`.
+ */
 
 interface ProtectedFlag {
-  /** Of the component's block in the spec. */
+  /** The path of the component's block in the spec. */
   readonly path: readonly string[];
   readonly flag: string;
   readonly defaults: readonly string[];
-  /** Another flag in which the user can decide about a protection. */
+  /**
+   * The protections that the user explicitly turns on or off with `arg`, a different flag of the component. They are not added.
+   */
   readonly decides: (arg: ExtraArg) => readonly string[];
 }
 
@@ -46,11 +52,18 @@ const isProtected = (block: string): block is keyof typeof PROTECTED_FLAGS => bl
 /** Whether the protection with this name may be added to this flag or field. */
 type Filter = (setting: string, name: string) => boolean;
 
-/** With this policy, reservedMemory must add up to the thresholds exactly. */
-const isFixed = (signal: string, config: Json | undefined): boolean =>
+/**
+ * With the memory manager policy `Static`, `reservedMemory` must match the memory threshold exactly, so no threshold may be
+ * added.
+ */
+const isThresholdFixed = (signal: string, config: Json | undefined): boolean =>
   signal === 'memory.available' && below(config, 'memoryManagerPolicy') === 'Static';
 
-/** The flags of a component, with the protections of the default, the profiles and the cluster that they do not mention. */
+/**
+ * The flags of a component. Its protected flag also gets the entries that the user's value does not mention: those of the
+ * default, of the profiles, and of the cluster-wide setting.
+ * @param block the component's field in the spec, such as `apiServer`
+ */
 export function argsWithProtections(
   cluster: Cluster,
   block: string,
@@ -61,12 +74,13 @@ export function argsWithProtections(
 
   const { path, flag, defaults, decides }: ProtectedFlag = PROTECTED_FLAGS[block];
   const own = args.find(({ name }) => name === flag);
-  // an empty value turns all of them off on purpose
+  // Nothing is added if the flag is unset or null, if an empty value turns all protections off on purpose, or if the value is
+  // written as `{replace: […]}` (`isComplete`).
   if (!own?.values || !itemsIn(own.values).length || own.isComplete) return args;
 
   const ofProfiles = cluster.layers.flatMap(({ spec }) => valuesIn(at(spec, [...path, 'extraArgs', flag])));
   const ofCluster = cluster.common[block].extraArgs.find(({ name }) => name === flag)?.values ?? [];
-  // the kubelet's flag replaces its field
+  // the kubelet ignores its field `evictionHard` if it has the flag, so the flag must repeat the field's thresholds
   const ofField = Object.entries(below(config, 'evictionHard') ?? {}).map(
     ([name, value]) => `${name}<${value ?? '0%'}`,
   );
@@ -75,7 +89,7 @@ export function argsWithProtections(
   for (const item of [...itemsIn(own.values), ...args.flatMap(decides)]) inherited.delete(nameIn(item));
 
   const missing = [...inherited]
-    .filter(([name]) => mayAdd(flag, name) && !isFixed(name, config))
+    .filter(([name]) => mayAdd(flag, name) && !isThresholdFixed(name, config))
     .map(([, item]) => item);
   if (!missing.length) return args;
 
@@ -104,7 +118,7 @@ export function configWithProtections(
   const given = config['evictionHard'];
   const missing = listLostSignals(config).filter(
     (signal) =>
-      below(own, 'evictionHard', signal) !== null && !isFixed(signal, config) && mayAdd('evictionHard', signal),
+      below(own, 'evictionHard', signal) !== null && !isThresholdFixed(signal, config) && mayAdd('evictionHard', signal),
   );
   if (!missing.length || !isMap(given)) return config;
 
@@ -112,7 +126,10 @@ export function configWithProtections(
   return withEntries(config, { evictionHard: withEntries(given, added) });
 }
 
-/** A cluster file that was converted from kubeadm's configuration, with the words that keep off what was off there. */
+/**
+ * For a cluster file that was converted from kubeadm's configuration: prevents the additions above, so that the cluster keeps its
+ * behavior. It writes the affected flags as `{replace: […]}`, and sets `mergeDefaultEvictionSettings: false`.
+ */
 export function withoutNewProtections(document: Tree): Tree {
   const isMerged = at(document, ['spec', 'kubelet', 'config', 'mergeDefaultEvictionSettings']) !== undefined;
   const convert = (owner: Tree): Tree => {

@@ -18,16 +18,19 @@ import {
   toJson,
 } from '../tree.ts';
 
-/** All that `bootstrap/v1beta1` adds to the settings of a cluster, and the lines that undo it. */
+/**
+ * Protections are secure defaults, such as encrypted Secrets, that a cluster file gets with `apiVersion: bootstrap/v1beta1`. This
+ * file adds them to the merged layers (the profiles and the cluster file), and computes the settings that turn them off again.
+ */
 
-/** The built-in profile with the values. */
+/** The name of the built-in profile that contains the values of the protections. */
 export const PROTECTIONS_PROFILE = 'protections';
 
 interface Protection {
   readonly path: readonly string[];
   /** The value that turns it off. */
   readonly off: Json;
-  /** Default: for every cluster with a control plane. */
+  /** Whether this cluster gets the protection. Default: every cluster with a control plane does. */
   readonly applies?: (spec: Tree) => boolean;
 }
 
@@ -113,14 +116,17 @@ export function withProtections(spec: MapTree, withNulls: Tree, profile: Tree): 
   return result as MapTree;
 }
 
-/** A key without a value, such as a block whose lines are commented out, turns nothing off. */
+/**
+ * Whether the user has spelled out `null`, which turns a protection off. YAML also reads a key without a value as null, such as a
+ * block whose lines are commented out, but that turns nothing off.
+ */
 function isWrittenNull(tree: Tree | undefined): boolean {
   if (tree?.kind !== 'scalar' || !isNull(tree)) return false;
   const [start = 0, end = tree.source.length] = tree.range ?? [];
   return end > start;
 }
 
-/** Their places in the spec and in each control-plane node. */
+/** The paths of `ADDITIVE_FLAGS`, in the spec and in each control-plane node. */
 function additiveFlagsIn(spec: Tree) {
   const nodes = asList(at(spec, ['nodes'])).flatMap((node, i) => (isWorker(node) ? [] : [['nodes', i]]));
   return [[], ...nodes].flatMap((owner) =>
@@ -132,6 +138,7 @@ const valuesOf = (tree: Tree | undefined): readonly string[] =>
   tree?.kind === 'list' ? asStrings(tree) : [asText(tree) ?? ''];
 
 function withEntriesAdded(flag: Tree, entries: readonly (readonly string[])[]): Tree {
+  // with `append` or `replace`, the user has already decided about the built-in entries
   if (flag.kind === 'list' && flag.form) return flag;
 
   const given = valuesOf(flag).flatMap((value) => value.split(',').map((item) => item.trim().replace(/^-/, '')));
@@ -142,14 +149,17 @@ function withEntriesAdded(flag: Tree, entries: readonly (readonly string[])[]): 
   return fromJson([...valuesOf(flag), ...missing].join(), flag.path, flag.origin);
 }
 
-/** The spec with the lines that merging has removed, and without which a copy of it would get these protections again. */
+/**
+ * The merged spec, with explicit settings for the protections that are off. Merging removes `null` and `replace`, so a cluster
+ * file that was copied from the merged spec would otherwise get these protections again.
+ */
 export function withProtectionsOff({ apiVersion, spec }: Pick<Cluster, 'apiVersion' | 'spec'>): Tree {
   if (apiVersion !== API_VERSION || !controlPlaneTrees(spec).length) return spec;
 
   const off = PROTECTIONS.filter(({ path, applies = () => true }) => applies(spec) && !at(spec, path));
   const lists = [RESOURCES, ...additiveFlagsIn(spec).map(({ path }) => path)].flatMap((path) => {
     const list = at(spec, path);
-    return list?.kind === 'list' && list.form === 'replace' ? { path, off: exactly(toJson(list)) } : [];
+    return list?.kind === 'list' && list.form === 'replace' ? { path, off: asReplacement(toJson(list)) } : [];
   });
   return [...off, ...lists].reduce<Tree>(
     (all, { path, off }) => setAt(all, path, fromJson(off, '', spec.origin)),
@@ -157,7 +167,10 @@ export function withProtectionsOff({ apiVersion, spec }: Pick<Cluster, 'apiVersi
   );
 }
 
-/** Compares two specs, each merged with its profiles and the defaults. */
+/**
+ * The protections that `after` has and `before` lacks. `keep` is the setting that preserves the old behavior. Both specs are
+ * merged with their profiles and the defaults.
+ */
 export function findAddedProtections(before: Tree, after: Tree): readonly AddedProtection[] {
   const jsonAt = (spec: Tree, path: readonly Segment[]) => {
     const tree = at(spec, path);
@@ -169,17 +182,17 @@ export function findAddedProtections(before: Tree, after: Tree): readonly AddedP
     if (!isMap(old) || !isMap(value)) return sameJson(old, value) ? [] : [{ path, value, keep: old }];
 
     const changed = Object.keys(old).filter((key) => !hasSameItems(old[key], value[key]));
-    return changed.map((key) => ({ path: [...path, key], value: value[key] ?? null, keep: exactly(old[key] ?? null) }));
+    return changed.map((key) => ({ path: [...path, key], value: value[key] ?? null, keep: asReplacement(old[key] ?? null) }));
   });
 
   const ofFlags = additiveFlagsIn(before).flatMap(({ path }) => {
     const [old, value] = [valuesOf(at(before, path)), valuesOf(at(after, path))];
-    return old.join() === value.join() ? [] : { path, value: value.join(), keep: exactly(old) };
+    return old.join() === value.join() ? [] : { path, value: value.join(), keep: asReplacement(old) };
   });
   return [...ofFields, ...ofFlags];
 }
 
-const exactly = (value: Json): Json => (Array.isArray(value) ? { replace: value } : value);
+const asReplacement = (value: Json): Json => (Array.isArray(value) ? { replace: value } : value);
 
 function hasSameItems(one: Json | undefined, other: Json | undefined): boolean {
   const asSet = (value: Json | undefined) => (Array.isArray(value) ? [...new Set(value)].sort() : value);

@@ -48,7 +48,10 @@ export function parsePath(text: string): readonly Segment[] {
   return segments;
 }
 
-/** A path or a value with a field that takes any text. These words are also parts of flag names: `kube-api-content-type`. */
+/**
+ * Matches the names of fields that take any text, and so may contain secrets. Only entire words match, so that a flag such as
+ * `kube-api-content-type` does not.
+ */
 const FREE_TEXT = /(?<![\w-])(?:env|extraEnvs|content|credentials|values)(?![\w-])/i;
 
 /** The `=` between the path and the value: the first one that is not followed by the `]` of an open bracket. */
@@ -67,7 +70,8 @@ function mayContainSecret(path: string, raw: string): boolean {
 
   const outer = path.match(/[\w-]+/g)?.filter((name) => !/^\d+$/.test(name)) ?? [];
   const name = outer.pop() ?? '';
-  // `config show` prints the values of templates too
+  // A single template value, such as `spec.values.logLevel=4`, is not hidden just because its path contains `values`:
+  // `config show` prints such values too.
   const isOneValue = isTemplateValue(path) && name !== 'values' && !/^[[{]/.test(raw);
   if (FREE_TEXT.test(`${isOneValue ? path.replace('.values', '') : path}=${raw}`)) return true;
 
@@ -141,13 +145,13 @@ function setOrAppend(document: Tree, segments: readonly Segment[], value: Tree):
   const changed = setAt(document, segments, value);
   const place = isListForm(segments.at(-1)) ? segments.slice(0, -1) : segments;
   const old = at(document, place);
-  const now = at(changed, place);
-  if (!old || !now || !readListForm(now)) return changed;
+  const updated = at(changed, place);
+  if (!old || !updated || !readListForm(updated)) return changed;
 
   const oldList = readListForm(old) ?? old;
   if (oldList.kind !== 'list') return changed;
 
-  const merged = mergeTrees(oldList, now) ?? now;
+  const merged = mergeTrees(oldList, updated) ?? updated;
   return setAt(changed, place, copyToPath(merged, oldList.path));
 }
 

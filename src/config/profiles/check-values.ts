@@ -65,9 +65,11 @@ export function checkValues(schema: ValuesSchema, checking: Checking): readonly 
   const groups = entriesOf(child(spec, 'nodeGroups')).map(([, group]) => group);
   // the groups and nodes that override values
   const owners = [...groups, ...asList(child(spec, 'nodes'))].filter((owner) => child(owner, 'values')?.kind === 'map');
+  // the values that apply to a group or node, from general to specific
   const layersOf = (owner: Tree) => [spec, groupOf(spec, owner), owner].flatMap((each) => child(each, 'values') ?? []);
 
   const largest = owners.reduce((most, owner) => Math.max(most, sizeOf(child(owner, 'values'))), 0);
+  // an upper estimate: a node's values are merged with those of its group, so the largest override counts twice
   const pairs = schema.size * (sizeOf(child(spec, 'values')) + 2 * largest);
   const { validate, running, warnings } = compileSchema(schema, pairs <= MOST_PAIRS);
   const others = { declarations: checking.otherSchemas.map(declarationOf), values: checking.otherValues };
@@ -109,6 +111,7 @@ export function checkValues(schema: ValuesSchema, checking: Checking): readonly 
 /** The path below `values`, which is the same for the spec, a group and a node. */
 const nameOf = (place: Located | undefined) => place?.path.replace(/^.*?\.values\b/, '');
 
+/** Whether the invalid value is written in this group or node, and not inherited. */
 const isSetBy = (owner: Tree, { diagnostic, isMissing }: ValueError): boolean =>
   !isMissing && diagnostic.at?.path.startsWith(`${owner.path}.`) === true;
 
@@ -120,7 +123,7 @@ function withTimeLimit<T>(timeout: number, work: () => T): T | undefined {
       return runInNewContext('work()', { work }, { timeout });
     } catch (error) {
       if ((error as { code?: string }).code !== 'ERR_SCRIPT_EXECUTION_TIMEOUT') throw error;
-      // a process that was suspended, or has hardly got the CPU, tries again
+      // The limit is wall-clock time. If the work got at most 0.2 s of CPU time, the process was suspended or starved: try again.
       if (process.cpuUsage(before).user > 200_000) return undefined;
     }
   }
@@ -132,7 +135,10 @@ interface Others {
   readonly values: readonly Tree[];
 }
 
-/** The values that a schema checks: null counts as missing, and a closed map does not reject the values of other profiles. */
+/**
+ * Converts the values to the data that ajv checks. Nulls are left out, so they count as missing. If the schema forbids undeclared
+ * keys in a map (the map is "closed"), keys that belong to other profiles are left out too, so that it does not reject them.
+ */
 function toData(tree: Tree, declaration: Declaration, others: Others): unknown {
   if (tree.kind === 'scalar') return tree.value;
 
@@ -158,7 +164,10 @@ const namesOfOthers = ({ declarations, values }: Others): readonly string[] => [
   ...values.flatMap(entriesOf).map(([name]) => name),
 ];
 
-/** The errors of single alternatives contradict each other, and `if` repeats those of `then`. */
+/**
+ * Leaves out errors that would confuse: those inside the alternatives of `anyOf` and `oneOf` contradict each other, and `if` and
+ * the details of `propertyNames` repeat another error.
+ */
 const isReported = ({ keyword, schemaPath }: ErrorObject): boolean =>
   keyword !== 'if' && !/\/(?:anyOf|oneOf)\/\d+\/|\/propertyNames\//.test(schemaPath);
 
@@ -176,16 +185,16 @@ function explain(error: ErrorObject, values: Tree, schema: ValuesSchema, checkin
   const { keyword, params } = error;
   const segments = segmentsOf(error.instancePath, values);
   const value = at(values, segments) ?? values;
-  if (keyword === 'required') return missing(params['missingProperty'], { value, segments, schema }, checking);
+  if (keyword === 'required') return missingValueError(params['missingProperty'], { value, segments, schema }, checking);
 
   const extra = params['additionalProperty'] ?? params['unevaluatedProperty'];
-  if (extra !== undefined) return unknown(extra, { value, segments, schema }, checking);
+  if (extra !== undefined) return unknownValueError(extra, { value, segments, schema }, checking);
 
   const [message, hint] = describe(error, value, isSecretValue(segments, value, [schema, ...checking.otherSchemas]));
   return errorAt(value, message, hint ?? `see ${schema.file}`);
 }
 
-function missing(name: string, { value, segments, schema }: Spot, { own }: Checking): Diagnostic {
+function missingValueError(name: string, { value, segments, schema }: Spot, { own }: Checking): Diagnostic {
   const description = asText(keywordOf(declarationAt(schema, [...segments, name]), 'description'));
   const purpose = description ? ` (${oneLine(description).replace(/\.$/, '')})` : '';
   const path = childPath(value.path, name);
@@ -196,7 +205,7 @@ function missing(name: string, { value, segments, schema }: Spot, { own }: Check
   return errorAt({ path, origin }, `is missing; profile "${schema.profile}" requires it${purpose}`, hint);
 }
 
-function unknown(name: string, { value, segments, schema }: Spot, { otherSchemas }: Checking): Diagnostic {
+function unknownValueError(name: string, { value, segments, schema }: Spot, { otherSchemas }: Checking): Diagnostic {
   const known = [
     ...new Set([schema, ...otherSchemas].flatMap((each) => propertiesOf(declarationAt(each, segments)))),
   ].sort();

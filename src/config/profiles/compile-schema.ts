@@ -24,9 +24,9 @@ const FORMATS = {
   uri: (text: string) => URL.canParse(text) && !/\s/.test(text),
 };
 
-const ALWAYS: Options = { strictTypes: false, strictTuples: false, inlineRefs: false, ownProperties: true };
+const COMMON_OPTIONS: Options = { strictTypes: false, strictTuples: false, inlineRefs: false, ownProperties: true };
 
-/** Compiling a meta-schema takes longer than compiling most schemas. */
+/** One checker of schemas for each draft of JSON Schema. They are kept, because their meta-schemas are slow to compile. */
 const metaCheckers = new Map<unknown, Ajv>();
 
 /** The clusters of a fleet share their schemas. */
@@ -49,7 +49,7 @@ function compile({ root, file }: ValuesSchema, allErrors: boolean): CompiledSche
   // a copy with prototypes, which ajv needs to compare maps
   const json = structuredClone(toJson(withoutIds(root))) as object;
 
-  const checker = metaCheckers.get(Draft) ?? new Draft({ ...ALWAYS, code: { optimize: false } });
+  const checker = metaCheckers.get(Draft) ?? new Draft({ ...COMMON_OPTIONS, code: { optimize: false } });
   metaCheckers.set(Draft, checker);
   const [problem] = checker.validateSchema(json) ? [] : (checker.errors ?? []);
   if (problem) {
@@ -62,7 +62,7 @@ function compile({ root, file }: ValuesSchema, allErrors: boolean): CompiledSche
   const logged: string[] = [];
   const log = (message: unknown) => logged.push(String(message));
   const ajv = new Draft({
-    ...ALWAYS,
+    ...COMMON_OPTIONS,
     allErrors,
     verbose: true,
     meta: false,
@@ -110,7 +110,9 @@ const unknownFormats = (root: Tree): readonly Tree[] =>
     return format && !Object.hasOwn(FORMATS, format) ? [value] : [];
   });
 
-/** JSON Schema ignores them, so a misspelt `required` would check nothing. */
+/**
+ * Warns about the unknown keywords that ajv has logged. JSON Schema ignores them, so a misspelled `required` would check nothing.
+ */
 function unknownKeywords(root: Tree, logged: readonly string[], keywords: readonly string[]): readonly Diagnostic[] {
   const names = new Set(logged.flatMap((message) => /unknown keyword: "(?!x-)(.*)"/.exec(message)?.[1] ?? []));
   const entries = entriesBelow(root);
@@ -125,6 +127,7 @@ export const placeOfPattern = (root: Tree, pattern: string): Tree =>
   entriesBelow(root).find(([key, value]) => key === pattern || (key === 'pattern' && asText(value) === pattern))?.[1] ??
   root;
 
+/** A regular expression for ajv that records its pattern in `running` while it runs, so that a timeout can report the pattern. */
 function watched(pattern: string, root: Tree, running: CompiledSchema['running']) {
   const expression = parsePattern(pattern, 'u') ?? parsePattern(pattern, '');
   if (!expression) throw placedError(placeOfPattern(root, pattern), `${quote(pattern)} is not a regular expression`);

@@ -91,7 +91,7 @@ export function pathFrom(dir: string, path: string): string {
   return text.startsWith('../') ? text : `./${text}`;
 }
 
-/** Converts the values of `--profile` to entries of `spec.profiles`. */
+/** Converts the values of `--profile` to entries of `spec.profiles`: a path becomes relative to the cluster file. */
 export function profilesForFile(names: readonly string[], { profileFolders, clusterFile }: ProfileSearch): string[] {
   return names.map((name) => {
     if (!isProfilePath(name, profileFolders)) return name;

@@ -43,6 +43,11 @@ export function listValues(profiles: readonly Profile[]): readonly DeclaredValue
   return valuesBelow('', declarations, fillProfiles(noCluster, profiles).values);
 }
 
+/**
+ * Lists the values inside one map, recursively.
+ * @param parent the name of the map; empty for `spec.values` itself
+ * @param parents the map's declaration in each schema, starting with the last profile, which takes precedence
+ */
 function valuesBelow(parent: string, parents: readonly Declaration[], defaults: Tree | undefined): DeclaredValue[] {
   const declared = parents.toReversed().flatMap(propertiesOf);
   // the keys of a map without declared fields, such as labels, are part of its default

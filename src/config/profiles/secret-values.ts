@@ -3,6 +3,10 @@ import { asBoolean, asList, at, child, entriesOf, type Segment, type Tree } from
 import { targetOf, type ValuesSchema } from './values-schema.ts';
 
 /**
+ * Decides which of the user's variables in `spec.values` are secret. A profile can mark one with `writeOnly` in its JSON Schema.
+ */
+
+/**
  * Whether a template value is secret.
  * @param path below `values`
  */
@@ -15,7 +19,10 @@ export function isSecretValue(path: readonly Segment[], tree: Tree, schemas: rea
   });
 }
 
-/** A mark counts in every schema that may apply to the value, whatever the conditions are. */
+/**
+ * Whether the value at `path`, or a map or list around it, is marked `writeOnly`. Conditions such as `if` and `oneOf` are not
+ * evaluated: a mark in any branch counts.
+ */
 function isWriteOnly(root: Tree, schema: Tree, path: readonly Segment[]): boolean {
   if (asBoolean(child(schema, 'writeOnly'))) return true;
   if (alternativesOf(root, schema).some((other) => isWriteOnly(root, other, path))) return true;

@@ -1,6 +1,11 @@
 import type { Located } from '../../util/errors.ts';
 import { locate, type Tree } from '../tree.ts';
 
+/**
+ * Finds the variables that a Handlebars template uses, by searching its text, so that messages can point to where they are set.
+ */
+
+/** A tag that is not a comment. Captures the sign that opens (`#`, `^`) or closes (`/`) a block, and the rest of the tag. */
 const TAG = /\{\{(?!~?!)~?\s*([#^/]?)(.*?)\}\}/g;
 const VARIABLE = /(?<![\w-])(?:clusterName|values(?:\.[A-Za-z][\w-]*)*)(?![\w-])/g;
 
@@ -10,6 +15,7 @@ export const variablesIn = (line: string): readonly string[] =>
 
 /** For each line of a template, the variables in its tags, then those of the blocks around it. */
 export function variablesByLine(template: string): readonly (readonly string[])[] {
+  // The variables of each open block, outermost first. `{{else if …}}` adds to those of the innermost block.
   const blocks: (readonly string[])[] = [];
   return template.split('\n').map((line) => {
     const found = [...variablesIn(line), ...blocks.toReversed().flat()];

@@ -54,6 +54,9 @@ export function readValuesSchema(profile: string, source: ProfileText): ValuesSc
   return { ...source, profile, root, size: expandedSize(root) };
 }
 
+/**
+ * Counts the values of a schema as if each `$ref` were replaced by its target. Throws for recursion, and if a limit is exceeded.
+ */
 function expandedSize(root: Tree): number {
   let size = 0;
   const visit = (tree: Tree, ancestors: readonly Tree[]): void => {
@@ -153,6 +156,11 @@ export function withValueDefaults(values: Tree, schema: ValuesSchema): Tree {
   return complete(values, declarationOf(schema), values.path, count) ?? values;
 }
 
+/**
+ * One value with its defaults, recursively.
+ * @param given undefined if the value is not set; the result is then undefined too, unless defaults can create it
+ * @param count is told the amount of work, and throws if the total is too large
+ */
 function complete(
   given: Tree | undefined,
   declaration: Declaration,

@@ -20,8 +20,8 @@ import type { ProfileText } from './find.ts';
 import { type ValuesSchema, withValueDefaults } from './values-schema.ts';
 
 /**
- * A profile can compute a part of its settings from `spec.values`, with a template `cluster.yaml.hbs`. This file fills these templates
- * before the profiles are merged.
+ * A profile can compute a part of its settings from `spec.values`, with a template `cluster.yaml.hbs`. This file fills these
+ * templates before the profiles are merged. To "fill" a template is to run it with these values.
  */
 
 /** What `cluster.yaml.hbs` can use. No template can change these, so the results do not depend on each other. */
@@ -29,7 +29,7 @@ export interface ProfileView {
   readonly values: Tree;
   /** `metadata.name` */
   readonly name: Tree;
-  /** Their template folders contain the partials. */
+  /** All profiles of the cluster. The template can include partials from their template folders. */
   readonly profiles: readonly Profile[];
 }
 
@@ -108,8 +108,8 @@ function mergedValues(document: Tree, profiles: readonly Profile[]): Tree {
   return merged?.kind === 'map' ? merged : empty;
 }
 
-/** Fields that decide how templates are filled. */
-const INPUTS = [
+/** Fields that the result of a template must not set, because they are the input of the templates. */
+const TEMPLATE_INPUTS = [
   { path: ['metadata'], hint: 'only the cluster file can set it' },
   { path: ['spec', 'values'], hint: 'set defaults in spec.values of the profile, or in its values.schema.json' },
   { path: ['spec', 'profiles'], hint: 'use `extends` in the profile' },
@@ -140,7 +140,7 @@ function readResult(profile: string, file: string, { text, sourceOf }: FilledPro
       setAt(document, ['spec'], spec),
       asText(child(document, 'kind')) === 'Profile' ? 'Profile' : 'Cluster',
     ),
-    ...INPUTS.flatMap(({ path, hint }) => {
+    ...TEMPLATE_INPUTS.flatMap(({ path, hint }) => {
       const field = at(document, path);
       return field
         ? errorAt(field, 'cannot be set by a template, because it decides how templates are filled', hint)

@@ -59,6 +59,7 @@ export function whyNotProfile(path: string, dir: string, base: string) {
 export function whyNotInProfile(path: string, root: string): string | undefined {
   const real = realPath(path);
   if (real !== root && !real.startsWith(root + sep)) return 'is a link that leads out of the files of its profile';
+  // no cluster directory is given, so only directories with the typical files of one are recognized
   return isSecret(real, '') ? OWN_SECRET : undefined;
 }
 
@@ -113,7 +114,11 @@ function isSecret(path: string, dir: string): boolean {
 
 const isPublic = (path: string): boolean => /\.(?:crt|pub)$/.test(path);
 
-/** @param path relative to a cluster directory */
+/**
+ * Whether this is a place for secrets: a generated file other than a certificate or public key, an admin kubeconfig, or an etcd
+ * snapshot.
+ * @param path relative to a cluster directory
+ */
 function isSecretBelow(path: string): boolean {
   // some file systems are case-insensitive
   const below = path.toLowerCase();

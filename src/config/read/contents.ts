@@ -63,6 +63,7 @@ function readPatches(spec: Tree, reading: Reading): SpecContents['patches'] {
   const controlPlane = namesOf(controlPlaneTrees(spec));
   return readEntries(at(spec, ['patches']), 'patch', reading, (entry) => {
     const target = asText(at(entry.entry, ['target'])) as PatchTarget;
+    // by default, a patch for the kubelet applies to all nodes (undefined), and any other patch to the control-plane nodes
     const nodes = nodesOf(entry.entry) ?? (target === 'kubeletconfiguration' ? undefined : controlPlane);
     return { target, nodes, at: entry.content, ...readPatchContent(entry, reading) };
   });
@@ -75,6 +76,7 @@ function readPatchContent(
   const type = asText(at(entry, ['type'])) === 'json' ? 'json' : 'merge';
   const read = source === undefined ? undefined : readTextSource(content, reading);
   const empty = { type, patch: type === 'json' ? [] : {} } as const;
+  // "locked": the source is encrypted, and was not decrypted in this run
   if (read?.encrypted?.state === 'locked') return empty;
   // `fillSources` fills the template for each node
   if (read?.template?.isFilled) return { ...empty, template: read.template };
@@ -155,7 +157,10 @@ function readManifests(name: Tree, reading: Reading): Pick<StaticPodSource, 'fro
   return { from: { kind: 'file', file, text }, ...(template && { template }), ...(encrypted && { encrypted }) };
 }
 
-/** Stands for settings that cannot be decrypted. Like them, it counts as secret in the digests of pools. */
+/**
+ * The placeholder for containerd settings that were not decrypted. The digests that detect outdated pools of workers treat it as
+ * secret, as they do the real settings.
+ */
 const LOCKED_SETTINGS = '# secret settings that were not decrypted\n';
 
 function readContainerd(field: Tree, reading: Reading): string {
@@ -163,10 +168,11 @@ function readContainerd(field: Tree, reading: Reading): string {
   return encrypted?.state === 'locked' ? LOCKED_SETTINGS : readContainerdConfig(text, field);
 }
 
+/** Reads the files of `userData.merge`. Their errors are returned with them, and do not make the cluster file invalid. */
 function readMergedFiles(spec: Tree, reading: Reading): SpecContents['merged'] {
   return mergeFields(spec).map((field) => {
     const errors: Diagnostic[] = [];
-    // they are never templates
+    // these files are never templates; a target that ends with `.hbs` makes `readFileSource` leave them unfilled
     const [file] = readOrReport(field, { ...reading, diagnostics: errors }, () =>
       readFileSource(field, '.hbs', reading),
     );
@@ -175,6 +181,9 @@ function readMergedFiles(spec: Tree, reading: Reading): SpecContents['merged'] {
   });
 }
 
+/**
+ * Reads and checks the ssh configuration files, which could run commands. With `--trust-cluster-file`, ssh reads them unchecked.
+ */
 function readSshConfigs(spec: Tree, reading: Reading): SpecContents['sshConfigs'] {
   if (reading.trusted) return new Map();
 
@@ -299,7 +308,10 @@ function readNamed(fields: readonly Tree[], read: (field: Tree) => string, readi
   return contents;
 }
 
-/** Reports template tags in the values files of charts. Only commands that need a chart report the errors of these files. */
+/**
+ * Reports template tags in the values files of charts. A file that cannot be read is skipped here: commands that need the chart
+ * report that.
+ */
 function checkValuesFiles(spec: Tree, sources: Sources): readonly Diagnostic[] {
   const names = asList(at(spec, ['charts'])).flatMap((chart) => asList(at(chart, ['valuesFiles'])));
   return names.flatMap((name) => {

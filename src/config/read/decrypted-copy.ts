@@ -6,8 +6,9 @@ import { shellQuoted } from '../../util/posix-quote.ts';
 import { sha256 } from '../../util/sha256.ts';
 
 /**
- * Decides between an encrypted file of the user and the decrypted copy next to it. `pki decrypt FILE` records what both contained, so
- * their contents show which one has changed since. All paths are absolute, and those of the copy.
+ * Decides between an encrypted file of the user (`FILE.age`) and the decrypted copy next to it (`FILE`), which the user may edit.
+ * `pki decrypt FILE` writes a record with the digests of both, which later shows which one has changed. Every `path` in this file
+ * is the absolute path of the copy.
  */
 
 /**
@@ -22,11 +23,14 @@ export const recordOfCopy = (path: string): string => join(dirname(path), `.${ba
 
 export const isRecordOfCopy = (path: string): boolean => /^\..+\.decrypted$/.test(basename(path));
 
-/** The digest of the ciphertext serves commands that decrypt nothing. `pki rekey` changes only that one. */
+/**
+ * The record: the digest of the decrypted content, and that of the encrypted file. Commands that cannot decrypt compare the
+ * second one. The others compare the first, which stays the same when `pki rekey` encrypts the file again.
+ */
 export const recordText = (path: string, decrypted: Buffer): string =>
   `${sha256(decrypted)} ${sha256(readFileSync(`${path}.age`))}\n`;
 
-/** A link must not lead to a file that the cluster file may not read. */
+/** Undefined for anything but a regular file: a symbolic link could lead to a file that the cluster file may not read. */
 const readRegular = (path: string) =>
   lstatSync(path, { throwIfNoEntry: false })?.isFile() ? readFileSync(path) : undefined;
 
@@ -48,7 +52,7 @@ export function stateOfCopy(path: string, decrypted: Buffer | undefined): CopySt
 
 type Show = (path: string) => string;
 
-/** Undefined if it is clear which of the two files counts. */
+/** The error for a copy if the user must choose between the two files; otherwise undefined. */
 export function copyError(path: string, state: CopyState | undefined, show: Show): BootstrapError | undefined {
   if (state !== 'conflict' && state !== 'unrelated') return undefined;
 
@@ -69,7 +73,7 @@ export function howToChoose(path: string, state: CopyState, show: Show): string 
   ].join('\n  ');
 }
 
-/** Reminds the user of a copy that does not stop the command. */
+/** Warns that a current copy is used, or that an outdated one is ignored. */
 export function copyWarnings(path: string, state: CopyState | undefined, show: Show, at?: Diagnostic['at']) {
   const copy = show(path);
   if (state === 'outdated')

@@ -28,7 +28,11 @@ export function withFileModes(tree: Tree): Tree {
   });
 }
 
-/** Reports numbers in configurations, patches and template values that would be rounded, lose their spelling, or not be read as octal. */
+/**
+ * Reports numbers in configurations, patches and template values that would be rounded, lose their spelling, or not be read as
+ * octal.
+ * @param isForKubernetes whether `tree` is inside such a field, which is passed on unchanged; numbers elsewhere are not checked
+ */
 export function* checkNumbers(tree: Tree, isForKubernetes = false): Generator<Diagnostic> {
   const isForTemplates = isTemplateValue(tree.path);
   // Helm reads the values of charts
@@ -42,6 +46,7 @@ export function* checkNumbers(tree: Tree, isForKubernetes = false): Generator<Di
     yield errorAt(tree, 'is too large, and would be rounded', `use at most ${Number.MAX_SAFE_INTEGER}`);
 
   const { value, inYaml11 = value } = tree;
+  // Kubernetes reads YAML 1.1, where `0644` is octal; bootstrap reads YAML 1.2, where it is decimal
   const isMisreadOctal = isOctal(tree) && inYaml11 !== value;
   const losesSpelling = typeof value === 'number' && String(value) !== tree.source;
   if (isForTemplates && losesSpelling && !isRounded(tree) && !isMisreadOctal)

@@ -161,6 +161,7 @@ function kubernetesTrees(text: string, at: At): YamlResult {
 export const duplicateKeyWarning = (at: Located, key: string): Diagnostic =>
   warningAt(at, `duplicate key ${quote(key)}: the last one applies`);
 
+/** Marked as an unsafe setting, which a later check rejects unless `spec.exceptions` accepts it. */
 export const ignoredTextWarning = (at: Located): Diagnostic =>
   asUnsafe(
     'ignored-yaml',
@@ -237,6 +238,7 @@ export const NO_SPACE = 'a space is missing after the colon';
 export function withSpace(text: string): string | undefined {
   const [, key, value = ''] = /^([A-Za-z][\w-]*):([^\s/].*)/.exec(text) ?? [];
   if (key === undefined) return undefined;
+  // the value is shown only if it is a simple word, and the key is a known field that cannot contain a secret
   const isPublic = /^[\w.-]+$/.test(value) && fieldPaths(key).length > 0 && !FREE_TEXT.test(key);
   return `\`${key}: ${isPublic ? value : '…'}\``;
 }
@@ -261,6 +263,8 @@ function yamlMessage(code: string, message: string): string {
 
 /**
  * Converts parsed documents. The last of duplicate keys applies.
+ * @param targets the node that each alias refers to
+ * @param forPython follow the rules of PyYAML; see `readYamlForPython`
  * @throws BootstrapError with the first problem
  */
 function treesOf(
@@ -376,6 +380,7 @@ function treesOf(
       throw placedError({ path, origin }, `is ${HIDDEN}, which bootstrap prints instead of secrets`, hint);
     }
 
+    // YAML reads `password: &abc` as an anchor on an empty value; if no alias uses it, the user has meant a text
     const isEmptyAnchor = node.anchor && node.source === '' && value === null;
     if (isEmptyAnchor && !aliased.has(node))
       throw placedError(

@@ -7,7 +7,10 @@ import { asBoolean, at, type Tree, toJson } from '../tree.ts';
 import { decodeText } from './read-file.ts';
 import type { SpecContents } from './spec-contents.ts';
 
-/** Marks the secret ones among the user's files and their sources. That needs all of them, because one can name another as a credential. */
+/**
+ * Decides which entries of `spec.files`, and which source files in the cluster directory, are secret. This needs all of them
+ * together: a file is also secret if the spec or another file refers to it as a credential, such as a token file.
+ */
 
 type File = SpecContents['files'][number];
 
@@ -23,6 +26,7 @@ export function markSecretContents(spec: Tree, read: Pick<SpecContents, 'files' 
     const { path, content, template } = file;
     const sensitive = statedSensitive(file.at as Tree);
     const isCredential = credentials.has(path);
+    // the content of a template is not known yet, so only `sensitive` or a use as a credential can decide here
     if (template?.isFilled && sensitive === undefined && !isCredential) return file;
     return { ...file, looksSecret: isSecret({ kind: 'file', path, content, sensitive, isCredential }) };
   });
@@ -42,12 +46,14 @@ function isSecretSource({ path, content }: SourceFile, file: File | undefined): 
   if (!file) return isSecret({ kind: 'file', path, content, isForApi: true });
   if (!file.template?.isFilled) return file.looksSecret === true;
 
-  // the template of a secret file may only insert its secrets
+  // A template can produce a secret file without containing a secret itself, if it only inserts values. So `sensitive: true` does
+  // not carry over to the template, and it counts as a credential only if its own text looks random.
   const sensitive = statedSensitive(file.at as Tree) === false ? false : undefined;
   const isCredential = file.looksSecret && looksRandom(content.toString());
   return isSecret({ kind: 'file', path, content, sensitive, isCredential });
 }
 
+/** All texts that could refer to a credential file. Files that were not decrypted ("locked") are left out. */
 function textsOf(spec: Tree, { files, sources }: Pick<SpecContents, 'files' | 'sources'>): readonly string[] {
   const readable = [...sources.filter(({ state }) => state !== 'locked'), ...files.filter(({ isLocked }) => !isLocked)];
   const contents = new Set(readable.map(({ content }) => content));

@@ -9,7 +9,11 @@ import { checkSize, decodeText, readBytes, readTextFile, textOf } from './read-f
 import type { YamlSource } from './read-yaml.ts';
 import { checkTagsInFile, isOwnTemplate, USE_TEMPLATE } from './template-tags.ts';
 
-/** Finds and reads the files that a cluster file names: next to it or in a template folder, as templates or encrypted. */
+/**
+ * Finds and reads the files that a cluster file names: next to it or in a template folder, as templates or encrypted.
+ * A file with the extension `.hbs` is not always bootstrap's template: it may be meant for a program on the node. `isOwn` tests
+ * its text for that, and `isFilled` means that bootstrap fills it. An encrypted file that was not decrypted is "locked".
+ */
 
 /** etcd's own limit for a value, and far more than fits into user-data. */
 const MAX_FILE_BYTES = 1024 * 1024;
@@ -96,6 +100,7 @@ function readTemplate(
   const found = sources.finder?.template(name, path);
   if (found) return found;
 
+  // a file that bootstrap does not fill need not be valid UTF-8
   const lenient = decodeText(readBytes(path, source, MAX_FILE_BYTES));
   const isFilled = isOwn(lenient);
   return { file: source, text: isFilled ? readTextFile(path, source) : lenient, isFilled };
@@ -142,7 +147,7 @@ export function readFileSource(name: Tree, target: string, reading: Reading) {
 const pathOfPlain = (name: Tree, template: SourceTemplate | undefined, sources: Sources): string =>
   template ? (template.path ?? referencedPath(name, sources)) : findFile(name, sources);
 
-/** `markSecretContents` finds the secret ones. */
+/** Records an unencrypted source. `isSecret` is preliminary: `markSecretContents` decides it later. */
 function notePlain(name: Tree, path: string, content: Buffer, reading: Reading): void {
   reading.sources.push({ path, state: 'plain', isSecret: false, content, at: name });
 }
@@ -153,10 +158,12 @@ function readEncrypted(name: Tree, reading: Reading): SourceFile | undefined {
   const source = asText(name) ?? '';
   const plainName = source.replace(/\.age$/, '');
   const named = referencedPath(name, reading);
-  const besides = `${named.replace(/\.age$/, '')}.age`;
-  if (existsSync(besides)) referencedPath(fromJson(`${plainName}.age`, name.path, name.origin), reading);
-  const isInFolder = !existsSync(besides) && !existsSync(named);
-  const file = isInFolder ? finder?.encryptedFile(name) : besides;
+  const encryptedPath = `${named.replace(/\.age$/, '')}.age`;
+  // called only for its check: it throws if the encrypted file must not be read
+  if (existsSync(encryptedPath)) referencedPath(fromJson(`${plainName}.age`, name.path, name.origin), reading);
+  // if neither file exists next to the cluster file, search the template folders
+  const isInFolder = !existsSync(encryptedPath) && !existsSync(named);
+  const file = isInFolder ? finder?.encryptedFile(name) : encryptedPath;
   if (file === undefined || !existsSync(file)) return undefined;
 
   const path = file.replace(/\.age$/, '');

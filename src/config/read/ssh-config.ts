@@ -49,6 +49,7 @@ export function sshLineProblem(line: string): string | undefined {
   const isBlankOrComment = /^[ \t]*(?:#.*)?$/.test(line);
   if (isBlankOrComment) return undefined;
 
+  // a line that does not match `LINE` gets an empty value, and is rejected below; its first word names it in the message
   const word = /[A-Za-z0-9]+/.exec(line)?.[0] ?? '';
   const [, keyword = word, value = ''] = LINE.exec(line) ?? [];
   const name = keyword.toLowerCase();

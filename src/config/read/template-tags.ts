@@ -1,7 +1,10 @@
 import { type Diagnostic, type Located, warningAt } from '../../util/errors.ts';
 import { asText, at, itemsOf, type Tree } from '../tree.ts';
 
-/** Warns about `{{…}}` tags in places where nothing fills them, and distinguishes bootstrap's templates from those for other programs. */
+/**
+ * Warns about `{{…}}` tags in places where nothing fills them, and distinguishes bootstrap's templates from those for other
+ * programs. "Own" and "our" mean bootstrap's: the variables and helpers that it offers to templates.
+ */
 
 /** The variables of our templates. */
 const OWN_VARIABLES = String.raw`values\.|node(?:Name|Address)|isControlPlane|clusterName|imageRepository|(?:kubernetes|emulated)Version`;
@@ -67,5 +70,6 @@ export function* checkTags(tree: Tree): Generator<Diagnostic> {
   yield unfilledTags(tree, /^spec\.(?:patches|staticPods)\[/.test(path) ? USE_TEMPLATE : WRITE_VALUE);
 }
 
+/** The path of a setting of a Kubernetes component, for the whole cluster, a node or a group. */
 const COMPONENT =
   /^spec(?:\.nodes\[\d+\]|\.nodeGroups\.[^.]+)?\.(?:apiServer|controllerManager|scheduler|etcd|kubelet)\./;

@@ -33,7 +33,10 @@ interface FullNode extends SchemaNode {
 /** The JSON Schema of the cluster file as users write it: it accepts every valid file. */
 export const editorSchemaText = (): string => JSON.stringify(forEditors(CLUSTER_SCHEMA), null, 2);
 
-/** @param isOptional `field:` without a value means the default */
+/**
+ * Converts one node of the schema, recursively.
+ * @param isOptional also allow null, because `field:` without a value means the default
+ */
 function forEditors({ format = '', ...node }: FullNode, isOptional = false): object {
   const { $defs, properties, additionalProperties, propertyNames, items, required = [], type } = node;
   const result: Record<string, unknown> = { ...node, ...PATTERNS[format] };

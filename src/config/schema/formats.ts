@@ -22,6 +22,7 @@ import { quote } from '../../util/text.ts';
 /** Checks a value; returns what is wrong with `text`, or undefined. */
 type FormatCheck = (text: string) => string | undefined;
 
+/** A check from a test. `what` describes a valid value, and completes the message `"x" is not …`. */
 const satisfying =
   (fits: (text: string) => boolean, what: string): FormatCheck =>
   (text) =>
@@ -196,7 +197,7 @@ export const FORMATS: Readonly<Record<string, FormatCheck>> = {
     const [namespace = '', ...name] = text.split('/');
     return isDnsLabel(namespace) && isObjectName(name.join('/'));
   }, 'the namespace and name of a ServiceAccount, such as monitoring/prometheus'),
-  // it is inserted into command lines, also by ssh_config (ProxyCommand with %h)
+  // strict, because the host name is inserted into command lines, also by ssh_config (ProxyCommand with %h)
   'ssh-host': matching(/^[A-Za-z0-9_:[][A-Za-z0-9._:%[\]-]*$/, 'a host name'),
   'ssh-jump-host': satisfying((text) => parseJumpHost(text) !== undefined, 'a jump host such as ubuntu@203.0.113.9:22'),
   'ssh-user': matching(/^[A-Za-z0-9_][A-Za-z0-9_.@-]*$/, 'a user name'),
@@ -212,7 +213,7 @@ export const FORMATS: Readonly<Record<string, FormatCheck>> = {
     return 'error' in parsed ? parsed.error : undefined;
   },
   ip: satisfying(isAddress, 'an IP address'),
-  // ssh expands variables and host names in it
+  // ssh would expand `%h` and `${NAME}` in the file name
   'local-file': matching(/^[^\p{Cc}%$"'`\\;&|<>]+$/u, 'a file name without special characters of ssh or a shell'),
   mode: matching(/^0?[0-7]{3}$/, 'a file mode such as "0644"'),
   name: matching(
@@ -221,12 +222,12 @@ export const FORMATS: Readonly<Record<string, FormatCheck>> = {
   ),
   owner: matching(/^[a-z_][a-z0-9_-]*:[a-z_][a-z0-9_-]*$/, 'an owner of the form user:group'),
   'package-name': matching(/^[a-z0-9][a-z0-9+.-]*$/, 'the name of a package'),
-  // written to its own line in the package configuration
+  // strict, because the URL is written unquoted into a line of the package manager's configuration
   'package-repository': matching(
     /^https?:\/\/[\w.:[\]~%/+@-]+$/,
     'the URL of a repository such as https://pkgs.k8s.io/core:/stable:',
   ),
-  // the scripts of the first boot pass it to curl or tar
+  // strict, because the scripts of the first boot pass the value to curl or tar
   'bundle-url': matching(/^(?:https?:\/)?\/[\w.:[\]~%/+@-]+$/, 'an http(s) URL, or an absolute path on the machine'),
   'package-version': matching(/^[0-9][A-Za-z0-9.+~-]*$/, 'a package version or its beginning'),
   path: (text) => checkPath(text),

@@ -93,6 +93,7 @@ function shortestPaths(): ReadonlyMap<string, readonly string[]> {
   const found = new Map<string, readonly string[]>();
   let level: readonly (readonly [path: string, node: SchemaNode])[] = [['', root]];
   for (let depth = 0; depth < MAX_DEPTH; depth++) {
+    // top-level fields, such as `spec` and `kind`, are left out
     const nested = level.map(([path]) => path).filter((path) => path.includes('.'));
     const byName = groupByKey(nested.map((path) => [path.slice(path.lastIndexOf('.') + 1), path]));
     for (const [name, paths] of byName) if (!found.has(name)) found.set(name, paths);

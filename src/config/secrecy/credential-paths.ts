@@ -5,7 +5,8 @@ import { namesCredentialFile } from './names.ts';
 import { settingsIn } from './settings-in-text.ts';
 
 /**
- * The paths on the nodes that flags, fields and variables name as files with credentials.
+ * The paths of files with credentials on the nodes, as named by settings such as `token-auth-file`. A setting can name a path
+ * inside a container, so the host path that is mounted there is included too.
  * @param texts the settings of a cluster as JSON, and the files that they refer to
  */
 export function credentialPaths(texts: readonly string[]): ReadonlySet<string> {
@@ -33,7 +34,10 @@ function mapsIn(data: Json): readonly Json[] {
   return isMap(data) ? [data, ...Object.values(data).flatMap(mapsIn)] : [];
 }
 
-/** An entry of `extraVolumes` has both paths. In a pod, a mount and its volume have the same name. */
+/**
+ * Pairs each `mountPath` with the `hostPath` of the volume that has the same name. In a pod, these are two maps. An entry of
+ * `extraVolumes` has both paths, so it is paired with itself.
+ */
 function mountsIn(maps: readonly Json[]) {
   const hostPathOf = (map: Json) => (textAt(map, 'hostPath') || textAt(map, 'hostPath', 'path')).replace(/\/+$/, '');
   const volumes = maps.filter(hostPathOf);

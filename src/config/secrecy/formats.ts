@@ -1,9 +1,11 @@
 import { basename } from 'node:path';
 import { isNamedLikeSecret } from './names.ts';
 
-/** Credentials that their format gives away, whatever their name is. `secrecy.ts` draws the conclusions. */
+/** Recognizes credentials by their format, regardless of the name of their setting. `secrecy.ts` makes the final decision. */
 
-/** Whether a text has a part that a generator has made: letters and digits, or the two cases, alternate more often than in words. */
+/**
+ * Whether a part of a text looks randomly generated: letters and digits, or the two cases, alternate more often than in words.
+ */
 export function looksRandom(text: string): boolean {
   return (text.match(/[A-Za-z\d+/]{10,}|[\da-f-]{36}/g) ?? []).some((part) => {
     const withDigits = part.match(/[A-Za-z](?=\d)|\d(?=[A-Za-z])/g)?.length ?? 0;
@@ -13,7 +15,7 @@ export function looksRandom(text: string): boolean {
   });
 }
 
-/** The first group of each is the secret. */
+/** Patterns that are enough to identify a secret. The first capture group of each is the secret. */
 const FORMATS = [
   // a password in a URL, unless a variable or a template inserts it
   /:\/\/[^\s/:@"']{0,100}:(?!\$[{(A-Z]|\{\{|<|\[secret)([^\s/@"']{1,500})@/g,
@@ -27,7 +29,7 @@ const FORMATS = [
   /(\$(?:[156y]|2[aby]|apr1|argon2id?)\$(?:[\w./=,+]+\$){1,3}[\w./+]{20,})/g,
 ];
 
-/** Words can have these forms too. */
+/** Patterns that ordinary words can match too, so a match counts only if it looks random. */
 const IF_RANDOM = [
   // after a keyword, as in the settings of FRR and strongSwan
   /\b(?:Bearer|Basic|password|secret|token|PSK) +["']?([^\s"'=:$]{10,}=*)/g,
@@ -57,7 +59,10 @@ export function credentialsByFormat(text: string): readonly string[] {
 const CREDENTIAL_FILES =
   /(?:^|\.)(?:netrc|pgpass|git-credentials|htpasswd|keytab|p12|pfx|(?<!trust.*)jks|keystore)$|^g?shadow$|^(?:ipsec\.secrets|[cp]h?ap-secrets|sasl_passwd|\.?passwd-s3fs)$/;
 
-/** A file of a type that exists only for credentials, or a single word in a file such as `token` or `luks.key`. */
+/**
+ * A file of a type that exists only for credentials, or a single word in a file such as `token` or `luks.key`. Binary content
+ * counts like a single word.
+ */
 export function isCredentialFile(path: string, text: string): boolean {
   const name = basename(path);
   if (CREDENTIAL_FILES.test(name)) return true;
@@ -66,6 +71,7 @@ export function isCredentialFile(path: string, text: string): boolean {
     return true;
 
   const isNamed = isNamedLikeSecret(name.replace(/\.(?:txt|bin)$/, '')) || /(?:^|[_.-])key(?:file)?$/.test(name);
+  // U+FFFD replaces the bytes that could not be decoded as text
   const isBinary = text.includes('\ufffd');
   return isNamed && (isBinary || /^\S+$/.test(text.trim()));
 }

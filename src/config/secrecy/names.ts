@@ -3,10 +3,16 @@
 const SECRET_END =
   '(?:password|passwd|passphrase|[_-]pass|[_-]pwd|secret|token|credentials?|url-?header|(?:api|access|secret|private|preshared|account|auth|license|encryption|signing)[-_]?key|key-data)';
 
-/** As a part of patterns. It matches `discovery-password` and `clientSecret`, but not `token-auth-file`. */
+/**
+ * A regular expression for the name of a secret, to embed in other patterns. It matches `discovery-password` and `clientSecret`,
+ * but not `token-auth-file`.
+ */
 export const SECRET_WORD = String.raw`[\w.-]{0,60}${SECRET_END}`;
 
-/** Tests a name also with its words separated: `db_Pass` for `dbPass`. A large file repeats its names thousands of times. */
+/**
+ * Creates a test that also tries a name with its words separated: `db_Pass` for `dbPass`. The results are cached, because a large
+ * file repeats its names thousands of times.
+ */
 function matcher(pattern: RegExp): (name: string) => boolean {
   const results = new Map<string, boolean>();
   const matches = (name: string) => pattern.test(name) || pattern.test(name.replace(/([a-z\d])([A-Z])/g, '$1_$2'));
@@ -23,12 +29,17 @@ export const mayNameSecret = matcher(
   /(?:^|[_.-])(?:keys?|auth|authorization|secret|token|password|salt|seed|dsn|sas|webhook)(?:$|[_.-])/i,
 );
 
-/** References to secrets, public keys, identifiers and checksums. */
+/**
+ * Names whose values are not secret, even if they contain a word such as `secret` or `key`: references to secrets, public keys,
+ * identifiers and checksums.
+ */
 export const namesNoSecret = matcher(
   /^existing|pull_?secrets?$|^nopasswd$|^(?:load|import)credential$|pub(?:lic)?[-_]?keys?$|(?:authorized|host|gpg)[-_]?keys?$|(?:^|[_.-])(?:name|ref|(?<!secret[-_])id|uu?id|sha\d*|(?:check|sha\d*)?sum|digest|commit|revision|fingerprint|image|tag|ca|cert|crt|certificate)$/i,
 );
 
-/** In API objects and charts, these may name a Secret, or a key in it. */
+/**
+ * Whether a field of an API object or a chart may contain only the name of a Secret, or of a key in it: `secret: webhook-cert`.
+ */
 export const mayNameObject = (name: string): boolean =>
   /(?<!client.?|jwt.?|shared.?)secrets?(?:[-_]?key)?$|credentials?$/i.test(name);
 
@@ -38,7 +49,7 @@ export const GO_RUNTIME = /^GO(?:DEBUG|GC|MAXPROCS|MEMLIMIT)$/;
 const PLAIN_VARIABLE =
   /(?:^|_)(?:LOG_?LEVEL|LEVEL|LOG|FORMAT|VERBOSE|VERBOSITY|DEBUG|MODE|ENABLED?|DISABLED?|PORT|TIMEOUT|INTERVAL|SECONDS|RETRIES|LIMIT|SIZE|COUNT|THREADS|WORKERS|DIR|PATH|FILE|NAMESPACE|REGION|ZONE|VERSION|ENV|ENVIRONMENT|TZ|LANG|LC_ALL|NO_PROXY)$/i;
 
-/** Any other variable may be a password. */
+/** Whether an environment variable is known to be harmless, such as `LOG_LEVEL`. Any other variable may contain a password. */
 export const isPlainVariableName = (name: string): boolean =>
   GO_RUNTIME.test(name) || (PLAIN_VARIABLE.test(name) && !/pass|secret|token|key|cred|auth/i.test(name));
 

@@ -6,7 +6,7 @@ import { credentialsByFormat, isCredentialFile, isPublicPem, looksRandom } from 
 import { isNamedLikeSecret, isPlainVariableName, mayNameObject, mayNameSecret, namesNoSecret } from './names.ts';
 import { settingsIn } from './settings-in-text.ts';
 
-/** Decides what is secret, for modes, git, API objects and all output (docs/reference/templates.md#secrets). */
+/** Decides what is secret. File modes, git, API objects and all output depend on this (docs/reference/templates.md#secrets). */
 
 /**
  * - `certain`: the user has marked it, or it is a private key.
@@ -42,7 +42,7 @@ interface TemplateValue {
   /** Its name, after those of the maps and lists around it. */
   readonly names: readonly string[];
   readonly value: string;
-  /** A schema marks it. */
+  /** The schema of a profile marks it as secret, with `writeOnly`. */
   readonly isWriteOnly: boolean;
 }
 
@@ -51,7 +51,9 @@ interface File {
   /** On the node, or otherwise in the cluster directory. */
   readonly path: string;
   readonly content: Buffer | string;
-  /** The field `sensitive`. */
+  /**
+   * The field `sensitive` in the cluster file; undefined if it is not set. False overrides every guess, but not a private key.
+   */
   readonly sensitive?: boolean | undefined;
   /** A flag or a variable for credentials names it. */
   readonly isCredential?: boolean | undefined;
@@ -94,7 +96,10 @@ export function secretsInText(text: string, isForApi = false): readonly string[]
   return [...new Set([...named.map(({ value }) => value), ...credentialsByFormat(text)])];
 }
 
-/** Of a URL with a login, only the password is secret, and `credentialsByFormat` finds it. */
+/**
+ * Like `isSecret`, without the search for known formats. That search would mark an entire URL with a login, although only its
+ * password is secret; `secretsInText` adds the password separately.
+ */
 const isSecretByName = (found: Setting | Variable): boolean =>
   (found.kind === 'setting' ? ofSetting(found) : ofVariable(found)) === 'likely';
 
@@ -109,7 +114,10 @@ function ofFile({ path, content, sensitive, isCredential, isForApi }: File): Sec
   return secretsInText(text, isForApi).length ? 'likely' : 'none';
 }
 
-/** The comments in the values of charts show how to write keys, logins and password hashes. A token in a comment is still a token. */
+/**
+ * Removes comment lines, because those in the values of charts show examples of keys, logins and password hashes. A comment with
+ * a random-looking part is kept, since that may be a real token, unless it is a password hash (`$2y$…`).
+ */
 const withoutExamples = (text: string): string =>
   text.replace(/^[ \t]*#.*/gm, (comment) => (looksRandom(comment) && !/\$\w+\$/.test(comment) ? comment : ''));
 
@@ -118,7 +126,7 @@ function ofObject(data: JsonMap): Secrecy {
   if (data['kind'] === 'SealedSecret') return 'none';
   if (data['kind'] === 'Secret' && (data['data'] || data['stringData'])) return 'certain';
 
-  // the files in a ConfigMap have their own lines
+  // the files in a ConfigMap are also checked one by one, with their own names and without YAML's quoting
   const files = Object.entries(isMap(data['data']) ? data['data'] : {}).filter(([, text]) => typeof text === 'string');
   const texts = [['', emitYaml(data)], ...files];
   const hasSecret = texts.some(([path, text]) =>
@@ -142,6 +150,7 @@ function ofSetting({ name, value, outer = [], isProse, isForApi }: Setting): Sec
 /** Programs take passwords from variables with any name. */
 function ofVariable({ name, value, isForApi = false }: Variable): Secrecy {
   if (ofSetting({ kind: 'setting', name, value, isForApi }) === 'likely') return 'likely';
+  // a value with `@` may contain a login, as in `user:password@host`
   if (isPlainVariableName(name) && !value.includes('@')) return 'none';
   return isGenerated(name, value) ? 'likely' : 'possible';
 }

@@ -8,7 +8,10 @@ import type { Setting, Variable } from './secrecy.ts';
 /** In quotes, or up to a separator. */
 const VALUE = String.raw`(?:"(?<double>(?:[^"\\]|\\.){0,4000})"|'(?<single>[^']{0,4000})'|(?<bare>(?![={[])(?:[^\s"',;\]}]|[,;\]}](?=[\w!#%&*+/=?@^~-])){1,4000})|(?<none>))`;
 
-/** The values are only inspected, because they can contain further settings: `Environment="TOKEN=…"`. */
+/**
+ * The ways to write a name before its value. `ASSIGNMENT` matches the value in a lookahead, so the search continues inside it: a
+ * value can contain further settings, as in `Environment="TOKEN=…"`.
+ */
 const FORMS = [
   // `name: value`, `"name": ["value"]`, `--name=value`
   String.raw`(?<![\w.$-])-{0,2}(?<name>[A-Za-z_][\w.-]{0,100})["']?[ \t]{0,40}(?<sign>[=:])(?!\/\/)[ \t]*(?:\[ ?(?!(?:another )?secret\]|hidden\]))?`,
@@ -28,7 +31,7 @@ const PASSWORD_DIRECTIVES = ['requirepass', 'masterauth', 'stats auth'];
 const OPENS = /^[\s-]*["']?([A-Za-z_][\w.-]*)["']?\s*[:=]\s*(?:[|>][-+\d]*|[[{])?\s*$/;
 const FLAG_ITEM = /^\s*(?:- )?["']?--([a-z][\w-]*)["']?,?\s*$/;
 
-/** Lines without one of these have no secret, and no path of one. */
+/** Parts of words that speed up the search: a line is skipped if neither it nor a name above it contains one. */
 const STEMS = /pass|pw|psk|secret|token|cred|key|auth|header|salt|seed|dsn|sas|webhook|name|value|config/i;
 
 interface Assignment {
@@ -43,7 +46,10 @@ interface Parent {
   readonly hasStem: boolean;
 }
 
-/** A command can continue in the next line, and a JSON string can hold an entire file. */
+/**
+ * The lines that are not blank. Joins a line that ends with `\` to the next one, and splits a JSON string that contains an entire
+ * file into that file's lines.
+ */
 function linesOf(text: string): readonly string[] {
   const unquoted = (line: string) => line.replace(/\\+(["n])/g, (_, character) => (character === 'n' ? '\n' : '"'));
   return text
@@ -53,6 +59,7 @@ function linesOf(text: string): readonly string[] {
     .filter((line) => line.trim());
 }
 
+/** Yields the settings of a text. Two consecutive ones called `name` and `value` also yield an environment variable. */
 export function* settingsIn(text: string): Generator<Setting | Variable> {
   let previous: Assignment | undefined;
   for (const { found, outer } of STEMS.test(text) ? readLines(text) : []) {
@@ -83,13 +90,17 @@ function* readLines(text: string) {
   }
 }
 
-/** @param flag the previous line has only this flag */
+/**
+ * The names and values in one line.
+ * @param flag the name of a flag that is alone in the previous line, so that this line may be its value
+ */
 function assignmentsIn(line: string, parent: Parent | undefined, flag: string | undefined): readonly Assignment[] {
   const found = [...line.matchAll(ASSIGNMENT)].flatMap(({ groups = {}, index }) => {
     const { name = '', sign, element, double, single, bare } = groups;
     const value = element ?? double ?? single ?? bare ?? '';
     if (!value || /^[|>][-+\d]*$/.test(value)) return [];
 
+    // prose is a comment, or a sentence such as "enter your password: …"
     const before = line.slice(Math.max(0, index - 200), index);
     const isProse = /(?:^|\s)(?:#|\/\/)|^\s*;/.test(before) || (sign === ':' && /[A-Za-z] $/.test(before));
     return { name: PASSWORD_DIRECTIVES.includes(name) ? 'password' : name, value, isProse };

@@ -113,7 +113,10 @@ function hasOwnLogins(spec: Tree): boolean {
 /** The profile `hardened` sets an authentication file without logins. */
 const isFromHardened = ({ origin }: Tree) => origin.kind === 'profile' && origin.profile === 'hardened';
 
-/** `bootstrap kubeconfig --admin` issues certificates without a group and without a prefix; all other admins need an issuer. */
+/**
+ * Warns about admins that no OIDC login can produce. A user without a prefix is not checked, because it can log in with a
+ * certificate from `bootstrap kubeconfig --admin`. Those certificates have no group, so every group needs an issuer.
+ */
 function* checkAdmins(spec: Tree, issuers: readonly Tree[]): Generator<Diagnostic> {
   for (const user of asList(at(spec, ['access', 'admins', 'users']))) {
     const hasPrefix = asText(user)?.includes(':');

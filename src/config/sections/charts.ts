@@ -32,13 +32,13 @@ export interface Chart {
   readonly namespace: string;
   /** A name in `repository`, an `oci://` URL, or the path of an archive. */
   readonly chart: string;
-  /** '' if `chart` needs none. */
+  /** The URL of the Helm repository; '' for an archive or an `oci://` URL. */
   readonly repository: string;
   /** '' if it is left to a local archive. */
   readonly version: string;
   readonly values: JsonMap;
   readonly valuesFiles: readonly Tree[];
-  /** `updates: never` */
+  /** `updates: never`: `apply` installs the chart, but does not update it later. */
   readonly isInstalledOnce: boolean;
   /** Its `crds/` is not applied. */
   readonly skipsDefinitions: boolean;
@@ -102,7 +102,7 @@ export function withHelmValues(spec: MapTree): MapTree {
 const helmValue = ({ value, inYaml11 = value, source }: ScalarTree) =>
   typeof inYaml11 === 'number' && !Number.isFinite(inYaml11) ? source : inYaml11;
 
-/** Warns about scalars that Helm reads differently than they look. It omits numbers, which may be passwords. */
+/** Warns about scalars that Helm reads differently than they look. The messages do not quote numbers, which may be passwords. */
 function* checkValues(tree: Tree): Generator<Diagnostic> {
   for (const item of itemsOf(tree)) yield* checkValues(item);
   if (tree.kind !== 'scalar') return;
@@ -150,6 +150,7 @@ function* checkSource({ chart, repository, at: entry }: Chart): Generator<Diagno
 function* checkRelease(chart: Chart, charts: readonly Chart[]): Generator<Diagnostic> {
   const { release, namespace } = chart;
   const place = locate(chart.at, ['name']);
+  // the schema has already reported a name that is not a DNS label
   if (release.length > MAX_RELEASE_LENGTH && isDnsLabel(release))
     yield errorAt(place, `is longer than the ${MAX_RELEASE_LENGTH} characters that Helm allows`);
 

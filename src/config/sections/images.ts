@@ -3,6 +3,10 @@ import type { ImageName } from '../../kubernetes/versions/default-versions.ts';
 import { type Diagnostic, errorAt } from '../../util/errors.ts';
 import { asList, asText, at, entriesOf, type Tree } from '../tree.ts';
 
+/**
+ * `spec.images` pins the images that bootstrap selects: a "pin" is a full reference with a digest, `REGISTRY/NAME:TAG@sha256:…`.
+ */
+
 /** The keys of `spec.images`: the images that bootstrap itself selects. */
 export type OwnImageName =
   | ImageName

@@ -49,11 +49,18 @@ export function buildRegistries(spec: Tree, cas: ReadonlyMap<string, string>): R
   return { mirrors, hosts: new Map(hosts) };
 }
 
-/** @param place a registry or a mirror */
+/**
+ * The URL of a registry or a mirror, which `place` gives without a protocol.
+ * @param place a registry or a mirror
+ */
 export const urlOf = ({ hosts }: Registries, place: string): string =>
   `${hosts.get(registryOf(place))?.isPlain ? 'http' : 'https'}://${place}`;
 
-/** The hosts to which the settings of each entry apply: its mirrors, or otherwise the registry. A login never goes to both. */
+/**
+ * The hosts to which the settings of each entry of `spec.registries` apply: its mirrors, or otherwise the registry itself. So the
+ * login for a mirror is not sent to the registry. `url` is as the user has written it; `place` is `host[:port]` with the API
+ * path, if any.
+ */
 function targetsOf(spec: Tree) {
   return entriesOf(at(spec, ['registries'])).flatMap(([name, entry]) => {
     const mirrors = asStrings(at(entry, ['mirrors']));
@@ -97,7 +104,10 @@ export function unconfirmedImages(spec: Tree): readonly ImageName[] {
   return images;
 }
 
-/** As with kubeadm, `imageRepository` is often a mirror of only registry.k8s.io. The nodes of an offline bundle pull nothing. */
+/**
+ * Warns if the nodes would pull third-party images from a custom `imageRepository`. As with kubeadm, that is often a mirror of
+ * only registry.k8s.io, which lacks them. With an offline bundle, the nodes pull nothing, so there is no warning.
+ */
 function* checkThirdPartyImages(spec: Tree): Generator<Diagnostic> {
   const repository = at(spec, ['imageRepository']);
   const images = unconfirmedImages(spec);

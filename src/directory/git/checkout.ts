@@ -22,7 +22,10 @@ export type Checkout = {
   readonly files?: string;
 };
 
-/** The submodule that has this file, but not the cluster directory. Commits only record its version. */
+/**
+ * The folder of the git submodule that contains this file, unless that submodule also contains the cluster directory. Git must be
+ * asked about the folder, because the commits of the outer repository record only the version of a submodule, not its files.
+ */
 function submoduleOf(path: string, clusterDir: string): string | undefined {
   const parent = dirname(path);
   if (!relative(parent, clusterDir).startsWith('..')) return undefined;
@@ -80,13 +83,16 @@ export async function containsCommit(directory: ClusterDirectory, other: Checkou
 
   const log = await queryInputs(...LOG, `-${MAX_CANDIDATES}`);
   const commits = (log ?? '').split('\n').filter(Boolean).map(parseCommit);
-  // an even earlier commit with the same files would hide that the other one has reverted a change
+  // Search back only to the last commit before the other one was written. If the other commit has reverted a change, an older
+  // commit has the same files, and would be mistaken for it.
   const lastBefore = commits.find(({ time }) => time < (other.authored ?? 0));
   for (const each of commits) {
+    // a rebase keeps the author date, and sets a later commit date; a squash keeps only the files
     if (each.authored === other.authored && each.time > other.time) return true;
     if ((await digestOfInputs(each.commit)) === other.files) return true;
     if (each === lastBefore) break;
   }
+  // not found: that is certain only if the clone has its complete history
   return (await query('rev-parse', '--is-shallow-repository')) === 'false' && log ? false : undefined;
 }
 
@@ -94,6 +100,7 @@ export async function containsCommit(directory: ClusterDirectory, other: Checkou
 export async function isBehind(directory: ClusterDirectory, other: Checkout): Promise<boolean> {
   const contains = await containsCommit(directory, other);
   if (contains === false) return true;
+  // uncommitted edits of the other checkout are in no commit, so for them only the times can tell
   if (contains && !other.isModified) return false;
   return (await readCheckout(directory)).time < other.time;
 }

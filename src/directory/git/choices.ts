@@ -4,8 +4,11 @@ import { git, ignoringRules, trackedFiles } from '../../util/git.ts';
 import { isFilterInstalled, secretFilters } from '../../util/git-secrets.ts';
 
 /**
- * What the user has chosen to commit of `pki/` and `nodes/`. A checkout, stash or pull can replace .gitignore, so a missing rule is a
- * choice only if git cannot have removed it.
+ * Finds out what the user has chosen to commit of `pki/` and `nodes/`. By default, bootstrap ignores both folders with the lines
+ * `/pki/` and `/nodes/` in .gitignore ("our rules"). A user can commit them anyway: with an "exception", which is a line such as
+ * `!/pki/`, or with a "filter", such as git-crypt, which .gitattributes sets to encrypt files when git stages them.
+ * A checkout, stash or pull can replace .gitignore, so a missing rule counts as the user's choice only if git cannot have removed
+ * it.
  */
 
 export const FOLDERS = ['pki', 'nodes'] as const;
@@ -39,13 +42,16 @@ export type Choices = Readonly<Record<Folder, FolderChoice>>;
 /** The first line of our rules in every release. */
 export const MADE_BY_INIT = '# made by bootstrap init';
 
-/** A key first, and then other places that can have a secret. */
+/** Example paths, which need not exist, for asking git which filter applies: a key first, and then other places for secrets. */
 const SAMPLES = {
   pki: ['pki/sa.key', 'pki/etcd/ca.key', 'pki/nodes/a/b.key', 'pki/nodes/a/b.token', 'pki/s3.login'],
   nodes: ['nodes/a/etc/kubernetes/pki/sa.key', 'nodes/a/etc/kubernetes/admin.conf', 'nodes/a/etc/b'],
 } as const;
 
-/** An exception for some files of `pki/`, such as the certificates, says nothing about its keys. */
+/**
+ * The `!` lines that include a folder. For `pki/`, the line must cover all files: one for only the certificates says nothing
+ * about keys.
+ */
 const EXCEPTIONS = { pki: /^!(\/|\*\*\/)?pki(\/\**|\/\*\*\/\*)? *$/, nodes: /^!(\/|\*\*\/)?nodes(\/| *$)/ } as const;
 
 /** @param lines of the cluster directory's .gitignore */
@@ -83,7 +89,8 @@ async function readChoice(folder: Folder, tracked: readonly string[], facts: Fac
   const hasException = exception > lines.lastIndexOf(`/${folder}/`);
   const tracksKey = tracked.some((file) => /\/[cs]a\.key$/.test(file));
 
-  // a filter does not overrule our line for the folder: another branch may have the line without the filter
+  // A filter alone is not a choice to commit the keys while our rule still ignores the folder and git has no key: another branch
+  // may have the rule without the filter.
   const isIgnored = lines.includes(`/${folder}/`) && !hasException;
   if (filterWorks && !uncovered.length && (tracksKey || !isIgnored)) return { commits: 'with keys', isFiltered: true };
   if (facts.isDecrypted) return { commits: 'encrypted' };
@@ -101,7 +108,10 @@ async function readChoice(folder: Folder, tracked: readonly string[], facts: Fac
   return { commits: withKeys ? 'with keys' : withoutKeys, ...details };
 }
 
-/** For a team that commits `pki/` without a filter. If git has certificates but no key, that may be all that the team wants. */
+/**
+ * Whether a team that commits `pki/` without a filter wants its unencrypted keys in git too. It does not if git already has the
+ * CA certificate without a key, or if a .gitignore ignores the keys and no later exception overrides that rule.
+ */
 async function wantsPlainKeys(dir: string, tracked: readonly string[], overridesOurRule: boolean): Promise<boolean> {
   return !tracked.includes(join(dir, 'pki/ca.crt')) && (overridesOurRule || !(await ignoresKeys(dir)));
 }
@@ -113,13 +123,14 @@ async function isIncluded(
   { hasException, isTracked }: { readonly hasException: boolean; readonly isTracked: boolean },
 ): Promise<boolean> {
   if (lines.includes(`/${folder}/`)) return hasException;
-  // a stash or checkout may have restored the file from before `init`
+  // without any trace of our rules, a stash or checkout may have restored the file from before `init`
   if (!hasException && !lines.some((line) => line.startsWith(MADE_BY_INIT))) return false;
   if ((await ignoringRules(dir, [folder])).some(({ source }) => source.endsWith('.gitignore'))) return false;
-  // rules for encrypted keys have both of these lines, or neither
+  // Our rules for encrypted keys lack `/pki/` and `/nodes/`, but have both of the following lines, or neither. So a file with
+  // only the first one was written for unencrypted keys, and the user has removed the folder's line.
   if (lines.includes('snapshots/**/*.db') && !lines.includes('pki/**/*.key')) return true;
 
-  // the rules for encrypted keys lack both folders
+  // if the keys were ever committed encrypted, the missing line may be left from that time, and is not a choice
   const wasEncrypted = Boolean((await git(dir, ['log', '-1', '--format=%H', '--', `pki/${RECIPIENTS}`]))?.length);
   return !wasEncrypted && (hasException || isTracked || FOLDERS.some((each) => lines.includes(`/${each}/`)));
 }

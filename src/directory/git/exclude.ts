@@ -9,8 +9,9 @@ import { groupByKey } from '../../util/text.ts';
 import { type Choices, FOLDERS, type Folder } from './choices.ts';
 
 /**
- * Repeats the rules for secrets in `.git/info/exclude`. A committed .gitignore is not enough: `git restore`, `stash`, `checkout` and
- * `pull` replace it with the rules for another state of the directory, and leave the unencrypted files where they are.
+ * Repeats the rules for secrets in `.git/info/exclude`. A committed .gitignore is not enough: `git restore`, `stash`, `checkout`
+ * and `pull` replace it with the rules for another state of the directory, and leave the unencrypted files where they are.
+ * `choices.ts` explains what the user can choose to commit, and what a filter is.
  */
 
 /** Names that only unencrypted secrets have, so these rules are right whether the keys are encrypted or not. */
@@ -47,9 +48,11 @@ export async function updateExcludeFile(
   { gitignore, keepsKeyRules }: { readonly gitignore: readonly string[]; readonly keepsKeyRules: boolean },
 ): Promise<readonly string[]> {
   const isListed = (rule: string) => gitignore.includes(rule) || gitignore.includes(`/${rule}`);
+  // a user who commits the keys decides about the other secrets too, so only those that .gitignore lists are excluded
   const others = choices.pki.commits === 'with keys' ? OTHER_SECRETS.filter(isListed) : OTHER_SECRETS;
   const roots = await allWorkTrees(tree);
   const prefix = pathBelow(tree.root, dir) ?? '';
+  // all work trees share the exclude file, and a rule for a whole folder would hide the encrypted keys of another work tree
   const isEncryptedElsewhere = roots.some((root) => isEncrypted(join(root, prefix, 'pki')));
   const inFolders = FOLDERS.flatMap((folder) => {
     const { commits } = choices[folder];
@@ -60,8 +63,10 @@ export async function updateExcludeFile(
 
   const inDir = (rule: string) => ruleIn(tree, dir, rule);
   const wanted = [...new Set([...inFolders, ...rulesForUnfiltered(choices), ...others, TEMPORARY_COPIES])].map(inDir);
+  // every standard rule that we may have written for this directory
   const known = [...ALL_BY_NAME, 'pki/', 'nodes/'].map(inDir);
   const committed = FOLDERS.filter((folder) => choices[folder].commits === 'with keys');
+  // a rule that hides keys which the user wants to commit: any rule in `pki/`, but in `nodes/` only a standard one
   const isOnCommittedKey = (line: string) =>
     committed.some((folder) => line.startsWith(inDir(`${folder}/`)) && (folder === 'pki' || known.includes(line)));
 
@@ -111,7 +116,7 @@ export async function removeFromExcludeFile(dir: string, files: readonly string[
   return files.filter((file) => before.includes(ruleOf(file)) && !readRules(tree).includes(ruleOf(file)));
 }
 
-/** The lines above our heading are the user's. */
+/** Removes obsolete rules below our heading. The lines above it are the user's. */
 function removeRules(tree: WorkTree, isObsolete: (line: string) => boolean): void {
   editRules(tree, (lines) => {
     const start = lines.indexOf(HEADING);

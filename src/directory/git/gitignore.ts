@@ -22,16 +22,19 @@ import {
 } from './exclude.ts';
 
 /**
- * Maintains the .gitignore files that keep unencrypted keys and other secrets out of git. exclude.ts repeats the rules where a checkout
- * cannot remove them, and choices.ts finds out what the user wants to commit.
+ * Maintains the .gitignore files that keep unencrypted keys and other secrets out of git. exclude.ts repeats the rules where a
+ * checkout cannot remove them, and choices.ts finds out what the user wants to commit. That file also explains "filter" and
+ * "exception". "Our" lines are those that bootstrap writes.
  */
 
 const HOW_TO_COMMIT = '# these folders contain unencrypted keys; to commit one anyway, put ! before its line';
 
 /**
- * For a team with a filter, removing `/pki/` takes effect immediately, whereas a checkout that removes the whole file leaves the keys
- * excluded. It must come before `/pki/`. Without the brackets, a script that deletes all lines with `pki` would delete this one too, and
- * silently commit a cluster without its CAs.
+ * Lines for a team that has a filter such as git-crypt. `!/pk[i]/` overrides the rule for `pki/` in `.git/info/exclude`, and is
+ * itself overridden by `/pki/`, which must come after it. So when the user deletes `/pki/`, git stages the keys immediately. But
+ * if a checkout removes the whole .gitignore, the keys stay excluded.
+ * The brackets protect the line from a script that deletes all lines with `pki`, which would silently commit a cluster without
+ * its CAs.
  */
 const OVERRIDE_OF_EXCLUDE = [
   '# keep the next line: with it, git stages the keys as soon as you delete their rule below. Set up your filter first',
@@ -59,7 +62,10 @@ const RULES = [
 /** If keys are encrypted, `pki/` and `nodes/` contain no secrets. */
 const ONLY_FOR_PLAIN_KEYS = [HOW_TO_COMMIT, '/pki/', '/nodes/'];
 
-/** The .gitignore of `nodes/`, whose secrets can have any name. It ignores itself, so it stays, moves and goes with them. */
+/**
+ * The .gitignore inside `nodes/`. It ignores everything, because the secrets there can have any name. That includes itself, so
+ * git never replaces it, and it is moved and deleted together with the secrets.
+ */
 const RULES_IN_NODES = '# added by bootstrap while this folder contains unencrypted keys\n*\n';
 
 interface Protection extends Choices {
@@ -98,6 +104,7 @@ export async function protectKeysFromCheckouts(
   if (!pathBelow(dir, nodes) || !(rendersNodes || existsSync(nodes))) return protection;
 
   const inNodes = join(nodes, '.gitignore');
+  // if the keys are meant to be encrypted, git tracks `nodes/`; hide that folder for as long as it has unencrypted keys
   const hidesNodes = choices.nodes.commits === 'encrypted' && (!encrypted || plainKeysIn(nodes).length > 0);
   if (!hidesNodes && textOf(inNodes) === RULES_IN_NODES) rmSync(inNodes);
   if (hidesNodes && !existsSync(inNodes)) {
@@ -156,6 +163,7 @@ async function warnOfIgnoredKeys(
   const { commits, hasFilter } = choices.pki;
   if (!existsSync(join(dir, 'pki'))) return [];
   const hasOurRule = linesOf(textOf(join(dir, '.gitignore'))).includes('/pki/');
+  // the default: nothing suggests that the user wants to commit `pki/`
   if (commits === 'nothing' && hasOurRule && !hasFilter) return [];
   // while there are unencrypted keys next to encrypted ones, our rule is right
   if (commits === 'encrypted' && hasOurRule && existsSync(join(dir, 'nodes/.gitignore'))) return [];
@@ -164,10 +172,11 @@ async function warnOfIgnoredKeys(
   const names = readdirSync(join(dir, 'pki'), { recursive: true, encoding: 'utf8' });
   const keys = names.filter((name) => isKey.test(name)).map((name) => `pki/${name}`);
   const ignored = await ignoringRules(dir, keys.sort());
-  // a rule such as `nodes/` also matches in `pki/`
+  // Any ignored key is a mistake if the user commits the keys, or if only some of the encrypted ones are ignored. That happens by
+  // accident, because a rule such as `nodes/` also matches `pki/nodes/`.
   const needsAll = commits === 'with keys' || (commits === 'encrypted' && ignored.length < keys.length);
   const rules = ignored.filter(
-    // otherwise the user's own rule is the choice
+    // in all other cases, report only our rules and those of the exclude file: the user's own rule is intended
     ({ source, pattern }) =>
       needsAll || source.endsWith('info/exclude') || ['/pki/', ...PLAIN_KEYS.pki].includes(pattern),
   );
@@ -215,19 +224,22 @@ export async function writeGitignore(
   const path = join(dir, '.gitignore');
   const before = textOf(path);
   const lines = linesOf(before);
-  // the rules of a team that commits these folders are its own
+  // once a team commits one of these folders, it maintains the rules itself
   const isCommitted = Object.values(choices ?? {}).some(({ commits }) =>
     ['with keys', 'without keys'].includes(commits),
   );
   if (isCommitted && lines.some((line) => line.startsWith(MADE_BY_INIT))) return plainKeyFiles;
 
-  // `/pki/` covers its keys, and is the only line that a user must change to commit them
+  // `unwanted` are the lines of `RULES` that this file must not have. With unencrypted keys, the rules for single keys in `pki/`
+  // are left out: `/pki/` covers them, and should be the only line that a user must change to commit them.
   let unwanted = [...PLAIN_KEYS.pki, ...linesAgainst(choices).filter((line) => !lines.includes(line))];
   if (encrypted) unwanted = plainKeyFiles.length ? [HOW_TO_COMMIT] : ONLY_FOR_PLAIN_KEYS;
+  // `OVERRIDE_OF_EXCLUDE` is added only together with `/pki/`, if a filter is set; a file that already has it keeps it
   const isNewWithFilter = choices?.pki.commits === 'nothing' && choices.pki.hasFilter && !lines.includes('/pki/');
   const hasOverride = OVERRIDE_OF_EXCLUDE.every((line) => lines.includes(line));
   if (encrypted || !(isNewWithFilter || hasOverride)) unwanted = [...unwanted, ...OVERRIDE_OF_EXCLUDE];
 
+  // a file without lines of the user is rewritten from the start, which restores the order of the rules
   const kept = hasOnlyOurLines(lines) ? '' : withoutLines(before, unwanted);
   const missing = RULES.filter((line) => !unwanted.includes(line) && !linesOf(kept).includes(line));
   const after = missing.length ? appendLines(kept, missing) : kept;
@@ -267,6 +279,7 @@ export async function ignoreSecretFiles(dir: string, ...files: readonly string[]
   const before = textOf(path);
   const patterns = files.flatMap((file) => pathBelow(dir, file) ?? []).map(patternFor);
   const present = rulesInEffect(before);
+  // the .gitignore already ignores everything, and all files are in its directory
   if (present.includes('*') && patterns.length === files.length) return;
 
   await addToExcludeFile(files);

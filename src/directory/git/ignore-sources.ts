@@ -18,7 +18,11 @@ import type { Workspace } from '../workspace.ts';
 import { isExcluded, patternFor } from './exclude.ts';
 import { ignoreSecretFiles, stopIgnoring } from './gitignore.ts';
 
-/** Keeps the user's secret files out of git: sources, addons and the values of charts. */
+/**
+ * Keeps the user's secret files out of git: sources (files that the cluster file refers to), addons, and the values of charts. A
+ * file's `choice` shows that the user commits it on purpose: through a `filter` such as git-crypt, or an `exception`, which is a
+ * `!` line in .gitignore. Its "home" is the directory whose .gitignore has its rule: the cluster directory, or `common/`.
+ */
 
 interface OwnFile extends GitState {
   readonly kind: 'source' | 'values' | 'addon';
@@ -30,34 +34,38 @@ export async function ignorePlainSources(workspace: Workspace, cluster: Cluster)
   const { dir } = workspace;
   const files = await listOwnFiles(workspace, cluster);
 
+  // remove our rule for a file that a filter now encrypts, or that the cluster file marks with `sensitive: false`
   const statedPublic = cluster.sources.filter(({ isStatedPublic }) => isStatedPublic).map(({ path }) => path);
   const isWanted = ({ path, choice, isSecret }: OwnFile) =>
     choice === 'filter' || (!isSecret && statedPublic.includes(path));
   const wanted = files.filter((each) => each.isIgnored && isWanted(each));
   for (const [home, paths] of byHome(dir, wanted)) await stopIgnoring(home, paths);
 
-  const staged = files.filter(
+  const newlyIgnored = files.filter(
     ({ isSecret, choice, isIgnored, isTracked }) => isSecret && !choice && !isIgnored && !isTracked,
   );
-  for (const [home, paths] of byHome(dir, staged)) await ignoreSecretFiles(home, ...paths);
+  for (const [home, paths] of byHome(dir, newlyIgnored)) await ignoreSecretFiles(home, ...paths);
 
+  // record the ignored addons, so that a clone can notice that it lacks them
   const untracked = files.filter(({ isTracked, choice }) => !isTracked && choice !== 'exception');
-  const listed = untracked.filter(({ path }) => hasOwnRule(dir, path));
+  const withOurRule = untracked.filter(({ path }) => hasOwnRule(dir, path));
   const addons = byHome(
     dir,
-    listed.filter(({ kind }) => kind === 'addon'),
+    withOurRule.filter(({ kind }) => kind === 'addon'),
   );
   for (const home of addonHomes(dir)) await noteIgnoredAddons(home, addons.get(home) ?? []);
 
-  // with encrypted keys, the directory is meant to be complete in git
+  // Each file is reported when it gets its rule. With encrypted keys, the directory is meant to be complete in git, so the
+  // warning is repeated in every run.
   const hasRecipients = isEncrypted(join(dir, 'pki'));
   const isExposed = ({ kind, isSecret, isTracked, choice }: OwnFile) =>
     isSecret && !choice && !(kind === 'addon' && isTracked);
-  const reported = files.filter((each) => staged.includes(each) || (hasRecipients && isExposed(each)));
-  // only the user knows that a file has lost its secret: it may be one that was decrypted
-  const tree = listed.length ? await workTreeOf(dir) : undefined;
+  const reported = files.filter((each) => newlyIgnored.includes(each) || (hasRecipients && isExposed(each)));
+  // A file that no longer looks secret keeps its rule, and is only reported: it may have been decrypted, and only the user knows
+  // whether it still has a secret.
+  const tree = withOurRule.length ? await workTreeOf(dir) : undefined;
   const wasSecret = ({ path, isSecret }: OwnFile) => !isSecret && tree !== undefined && isExcluded(tree, path);
-  const needless = listed.filter((each) => each.choice === 'filter' || wasSecret(each));
+  const needless = withOurRule.filter((each) => each.choice === 'filter' || wasSecret(each));
   return [
     ...reported.map((each) => notEncrypted(workspace, each)),
     ...needless.map((each) => stillIgnored(workspace, each)),
@@ -67,7 +75,7 @@ export async function ignorePlainSources(workspace: Workspace, cluster: Cluster)
 /** The files that are not encrypted. */
 async function listOwnFiles(workspace: Workspace, cluster: Cluster): Promise<readonly OwnFile[]> {
   const { dir, clusterFile } = workspace;
-  // the cluster file and the profiles are the whole truth, even if a node gets a copy of one
+  // the cluster file and the profiles must stay in git, even if one of them is also the source of a file for a node
   const settings = [clusterFile, ...cluster.layers.map(({ path }) => path)];
   const sources = cluster.sources.filter(({ state, path }) => state === 'plain' && !settings.includes(path));
   const values = valuesPaths(workspace, cluster).filter(isPlain);
@@ -123,8 +131,9 @@ const isPlain = (path: string): boolean => existsSync(path) && !existsSync(path 
 const readIfValid = (path: string) => unlessInvalid(() => readBytes(path, path, MAX_ADDON_BYTES));
 
 /**
- * A file with a Secret of the last commit must stay in git: after a rename, a pipeline would otherwise prune them. Other objects with
- * secrets keep it there only if none of them is new.
+ * The untracked addons that git should ignore because of their secrets. A file that looks like a renamed, committed addon is left
+ * out: if git ignored it, clones would lack its objects, and `apply` in a CI pipeline would delete them from the cluster. It
+ * looks renamed if one of its Secrets is in the last commit, or if all its objects with secrets are.
  */
 async function addonsWithNewSecrets(dir: string, untracked: readonly GitState[]): Promise<readonly string[]> {
   const files = untracked

@@ -18,6 +18,7 @@ export async function convertedAmong(paths: readonly string[]): Promise<Readonly
     // each entry is `i/lf w/crlf attr/text eol=crlf<TAB>PATH`
     for (const entry of listing.split('\0')) {
       const [, attributes, name] = /^i\/(?:lf|none) +w\/\S* +attr\/([^\t]*?) *\t(.*)$/s.exec(entry) ?? [];
+      // .gitattributes decides if it has an entry for the file; otherwise `core.autocrlf` does
       if (name && (attributes ? attributes !== '-text' : isAutomatic)) converted.add(join(root, name));
     }
   }

@@ -11,10 +11,13 @@ import type { CheckedCluster } from '../load/load-cluster.ts';
 import type { Workspace } from '../workspace.ts';
 import { trackedError } from './gitignore.ts';
 
-/** Secrets in files that git tracks. No ignore rule applies to those. */
+/**
+ * Handles the files that git tracks when the keys are decrypted. Ignore rules cannot protect them, because git applies none to
+ * tracked files.
+ */
 
 /**
- * Call this when the keys are decrypted in memory.
+ * Call this before the keys are written unencrypted, when they are decrypted only in memory.
  * @throws BootstrapError `refused` if git tracks files that would get an unencrypted secret
  */
 export async function rejectTrackedSecrets(workspace: Workspace, config: CheckedCluster | undefined): Promise<void> {

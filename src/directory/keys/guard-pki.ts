@@ -43,9 +43,11 @@ export interface KeyOptions {
 /** The keys that have disappeared since the last run, and without which this one continues. */
 export interface AbsentKeys {
   readonly ofCas: readonly MissingFile[];
-  /** The user has made these CAs external. Otherwise the keys are still expected back. */
+  /**
+   * The user has decided to keep these CA keys outside of the directory ("external CA"). Otherwise they are missing by mistake.
+   */
   readonly areExternal: boolean;
-  /** A temporary key stands for the one for Secrets. */
+  /** The key that encrypts Secrets is missing, and this run uses a temporary key in its place. */
   readonly hasPlaceholder: boolean;
 }
 
@@ -71,14 +73,17 @@ export function guardPki(
   const missing = findMissingFiles({ store, cluster, inventory, nodes, show: workspace.show });
 
   const areExternal = Boolean(importFrom || options.removesKeys || workspace.acceptsLosses);
-  // a renewal or a recovery must not wait for the key of another CA, unless the nodes get that key
+  // A command that installs no new settings, such as a renewal or a recovery, may continue without the key of a CA. That does not
+  // apply with `extendOnNodes`, where the nodes need the CA keys to extend their own certificates.
   const skipsCaKeys = areExternal || (!installsSettings(context) && !cluster.pki.extendOnNodes);
+  // `alternative` is what could replace a missing file; a file without one always stops the command
   const isSkipped = ({ alternative, isUncertain }: MissingFile) => {
     if (alternative === 'external CA') return skipsCaKeys;
     if (alternative !== 'new key') return false;
     // a cluster that has never booted can do without encryption
     const isUnneeded = !cluster.encryption.length && !mayHaveMachines(workspace);
     if (isUnneeded || withoutEncryptionKey === 'replace' || withoutEncryptionKey === 'ignore') return true;
+    // if it is not certain that the key has ever existed, the nodes or the imported files can settle that later
     return isUncertain && (withoutEncryptionKey === 'ask the nodes' || importFrom?.leaves !== undefined);
   };
   rejectMissingFiles(missing.filter((file) => !isSkipped(file)));
@@ -105,7 +110,7 @@ function rejectMissingFiles(missing: readonly MissingFile[]): void {
     const names = files.map(({ file }) => file);
     return `${listed(names, 7)} ${names.length > 1 ? 'are' : 'is'} missing, but ${evidence}`;
   });
-  // the advice for a whole CA covers all of pki/
+  // if a CA certificate is missing, its advice restores all of pki/, so the advice for single keys is left out
   const first = missing.filter(({ file }) => file.endsWith('.crt'));
   const advised = first.length ? first : missing;
   const advice = new Set([...advised.map(({ restore }) => restore), ...advised.map(({ otherwise }) => otherwise)]);

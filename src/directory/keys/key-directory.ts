@@ -8,7 +8,9 @@ import { trackedFiles } from '../../util/git.ts';
 import { count } from '../../util/text.ts';
 import type { Workspace } from '../workspace.ts';
 
-type Space = Pick<Workspace, 'dir' | 'clusterFile' | 'show'>;
+/** Prepares the directory that the user names with `--out` for files with unencrypted keys, so that git cannot stage them. */
+
+type WorkspacePaths = Pick<Workspace, 'dir' | 'clusterFile' | 'show'>;
 
 /** Folders of the cluster directory with files that belong in git, or that other commands manage. */
 const RESERVED = ['pki', 'nodes', 'serve', 'snapshots', 'profiles', 'templates', 'addons', 'charts', 'files'];
@@ -20,7 +22,7 @@ const USE_ANOTHER = 'give --out a new directory that is only for these files';
  * @param folder an absolute path
  * @throws BootstrapError `refused` if git would then ignore files of the user; see also {@link checkKeyDirectory}
  */
-export async function prepareKeyDirectory(workspace: Space, folder: string): Promise<void> {
+export async function prepareKeyDirectory(workspace: WorkspacePaths, folder: string): Promise<void> {
   await checkKeyDirectory(workspace, folder);
   await makeDirectory(folder, 0o700);
 
@@ -45,7 +47,7 @@ export const hasFiles = (folder: string): boolean =>
  * The checks of {@link prepareKeyDirectory}, for use before a command changes anything.
  * @throws BootstrapError `usage` if it is not a directory; `refused` if git tracks files in it, or must not ignore it
  */
-export async function checkKeyDirectory(workspace: Space, folder: string): Promise<void> {
+export async function checkKeyDirectory(workspace: WorkspacePaths, folder: string): Promise<void> {
   const option = `--out ${workspace.show(folder)}`;
   if (!canBeDirectory(folder))
     throw new BootstrapError('usage', `${option}: is not a directory`, { hint: USE_ANOTHER });
@@ -66,7 +68,8 @@ export async function checkKeyDirectory(workspace: Space, folder: string): Promi
 const canBeDirectory = (path: string): boolean =>
   existsSync(path) ? statSync(path).isDirectory() : canBeDirectory(dirname(path));
 
-function otherUse({ dir, clusterFile, show }: Space, folder: string): string | undefined {
+/** What else the folder is used for, as the end of a sentence; undefined if git may ignore it entirely. */
+function otherUse({ dir, clusterFile, show }: WorkspacePaths, folder: string): string | undefined {
   const contains = (outer: string, inner: string) => pathBelow(outer, inner) !== undefined;
   if (contains(folder, dir))
     return contains(dir, folder) ? 'is the cluster directory' : 'contains the cluster directory';

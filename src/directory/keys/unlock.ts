@@ -50,7 +50,7 @@ export async function unlockFor(
   await unlockKeys(root, caller.unlocking(workspace)).catch(async (error: unknown) => {
     // the cause may be unencrypted keys that git has left next to the encrypted ones; a failure must not hide the error
     await protectKeysFromCheckouts(workspace.dir, true).catch(() => {});
-    // a rotation knows better what to do about one of its keys
+    // during a rotation, prefer the rotation's error for one of its keys, which has more specific advice
     const store = openPlainStore(workspace.dir);
     const journal = readJournal(store);
     if (journal) rejectUndecryptable(store, journal);
@@ -59,7 +59,7 @@ export async function unlockFor(
   await unlockAddonsFor(caller, workspace);
   if (!isEncrypted(root)) return;
   await watchEncryptedKeys(workspace.dir);
-  // `apply` replaces a file that cannot be decrypted
+  // a failure is ignored, because `apply` replaces a file in `serve/` that cannot be decrypted
   await unlockCopiesFor(caller, workspace, encryptedServedFiles(join(workspace.dir, 'serve'))).catch(
     ignoreBootstrapError,
   );
@@ -71,7 +71,7 @@ export async function unlockFor(
 export const hasNoKeysFor = (caller: KeyReader, workspace: Pick<Workspace, 'dir'>): boolean =>
   lacksKeys(workspace, { hasIdentity: givenIdentity() !== undefined, canPrompt: caller.canPrompt });
 
-/** Whether a command needs the keys with this `--kubeconfig`. */
+/** Whether a command needs the keys in `pki/`: it has no `--kubeconfig`, or that kubeconfig takes its key from there. */
 export const needsKeys = ({ show }: Pick<Workspace, 'show'>, kubeconfig: string | undefined): boolean =>
   kubeconfig === undefined || usesStoredKey(kubeconfig, show(kubeconfig));
 

@@ -37,7 +37,9 @@ export function lacksKeys({ dir }: Pick<Workspace, 'dir'>, { hasIdentity, canPro
   const keys = ['ca.key', 'sa.key'];
   if (keys.some(has)) return false;
 
+  // encrypted keys need the user's age identity, or the passphrase for the identity that is stored in `pki/`
   if (keys.some((key) => has(key + AGE_SUFFIX))) return !hasIdentity && !(has(OWN_IDENTITY) && canPrompt());
+  // rendered nodes without even a CA certificate mean a damaged directory, not a clone without keys
   return has('ca.crt') || !wasRendered(join(dir, 'nodes'));
 }
 
@@ -57,7 +59,7 @@ const isSecretPkiFile = (path: string): boolean => /\.(?:key|token|login)$/.test
 /** Begins the text that stands for a certificate. */
 export const PLACEHOLDER = 'placeholder of a certificate';
 
-/** Has the size of an encryption key. */
+/** The placeholder for every secret: zeros, with the size of an encryption key. */
 const NO_KEY = Buffer.alloc(32);
 
 /**
@@ -77,7 +79,7 @@ export async function placeholderPki(
     if (text !== undefined) texts.set(`${entry.path}.crt`, text).set(`${entry.path}.key`, text);
   }
 
-  // only a directory with keys shows that the key of a CA is external
+  // a missing CA key means an external CA only if the directory has other keys; a clone may have none at all
   const exists = (path: string) => ['', AGE_SUFFIX].some((suffix) => existsSync(store.shown(path) + suffix));
   const hasKeys = exists('sa.key');
   const authorityKeys = new Set(inventory.authorities.map(({ path }) => `${path}.key`));
@@ -110,9 +112,10 @@ export const inputsDigestOf = (pod: ReturnType<typeof readManifest>) =>
   textAt(pod, 'metadata', 'annotations', INPUTS_DIGEST) || undefined;
 
 /**
- * Renders the desired files as far as possible without keys. Some pods read keys at startup, so the digest of their files cannot
- * be calculated. It is taken from the last rendered files if the pod's other files have not changed.
- * @param assumedDigest for a pod without a rendered manifest
+ * Renders the desired files as far as possible without keys. A manifest contains a digest of the files that its pod reads at
+ * startup, and that digest cannot be calculated if they include keys. So it is copied from the manifest in `nodes/`, unless one
+ * of the pod's public files has changed since.
+ * @param assumedDigest the digest for a pod that has no manifest in `nodes/`
  */
 export function renderWithoutKeys(
   { cluster, context }: Pick<CheckedCluster, 'cluster' | 'context'>,

@@ -39,7 +39,10 @@ import type { Workspace } from '../workspace.ts';
 import { readChartVersion, storedDigest } from './chart-archives.ts';
 import type { CheckedCluster } from './load-cluster.ts';
 
-/** Reads the user's addons (files with API objects) and the values of Helm charts. src/rollout/addons applies them. */
+/**
+ * Reads the user's addons (files with API objects) and the values of Helm charts. src/rollout/addons applies them. An encrypted
+ * file that could not be decrypted is "locked".
+ */
 
 /**
  * Reads `addons/` and `common/addons/`, and checks them together with the charts.
@@ -133,11 +136,11 @@ function readFile(workspace: Workspace, name: string, path: string, file: string
   return { ...addon, warnings: [...addon.warnings, unencrypted] };
 }
 
-/** The schemas of CustomResourceDefinitions only describe passwords. */
+/** The objects with secrets. CustomResourceDefinitions are skipped: their schemas mention passwords, but contain none. */
 const secretsIn = ({ objects }: Addon) =>
   objects.filter((object) => !isDefinition(object) && isSecret({ kind: 'object', data: object.data }));
 
-/** Most files need not be parsed. */
+/** A quick test on the text, so that most files need not be parsed and searched object by object. */
 function mayHaveSecrets(content: Buffer): boolean {
   const documents = decodeText(content).split(/^---/m);
   const text = documents.filter((each) => !/^kind: *["']?CustomResourceDefinition/m.test(each)).join('---');
@@ -182,6 +185,8 @@ export function loadCharts(workspace: Workspace, cluster: Cluster, isRetried = f
       : join(workspace.dir, 'charts', `${chartName(chart)}-${chart.version}.tgz`);
 
     const archiveDigest = storedDigest(chart, archive);
+    // Three digests: `digest` covers all values, and `publicDigest` only the unencrypted ones. `sourceDigest` adds the encrypted
+    // files to the latter, so it shows a change of them without decrypting.
     const digestOf = (values: JsonMap) =>
       sha256(`${archiveDigest}${jsonText(values)}${chart.skipsDefinitions ? 'skipCRDs' : ''}`);
     const publicDigest = digestOf(valuesWith(files.filter(({ encrypted }) => !encrypted)));
@@ -216,7 +221,7 @@ interface ValuesFile {
   readonly warnings: readonly Diagnostic[];
 }
 
-/** Like a source, it may be named with or without `.age`. */
+/** Reads an entry of `valuesFiles`. The cluster file may name an encrypted file with or without `.age`. */
 function readValuesFile(workspace: Workspace, place: Tree): ValuesFile {
   const name = asText(place) ?? '';
   const named = pathOfFile(workspace, place);
@@ -252,7 +257,7 @@ export function rejectLocked(config: OwnAddons): void {
 }
 
 /**
- * The files and the rendered charts, for their images.
+ * All addon files and rendered charts, for callers that need the images in them.
  * @throws BootstrapError if one cannot be read
  */
 export async function allAddons(config: OwnAddons) {

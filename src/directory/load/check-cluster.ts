@@ -17,9 +17,12 @@ import { type BrokenPart, rejectBroken } from './templates.ts';
 
 /**
  * Loads the cluster and also runs the checks that need rendering: flags, patches, files, ports.
- * @param purpose with `validate`, files that the cluster file does not install count as missing. With `keep`, the command installs no
- * settings, so errors in them are only warnings. With `keep-pods`, that applies only to invalid static pods of the user, and to
- * settings that need an exception.
+ * @param purpose what the command does, which decides how strict the checks are:
+ * - `install`: it installs the settings.
+ * - `validate`: stricter; a path that the cluster file does not install counts as missing, although a node may have it.
+ * - `keep`: it installs no settings, so errors in them are only warnings.
+ * - `keep-pods`: only two kinds of errors become warnings: invalid static pods of the user, and unsafe settings, which otherwise
+ * need an entry in `spec.exceptions`.
  * @throws BootstrapError with all errors from loading and from these checks
  */
 export async function loadChecked(
@@ -37,7 +40,8 @@ export async function loadChecked(
   } = await loadUnchecked(workspace, options, newFile);
   // an error in the cluster file can be the reason why a template is unknown or lacks a value
   const errors = diagnostics.filter(({ severity }) => severity === 'error');
-  // a recovery or a backup can do with the encrypted file, which is what the team has
+  // A broken `copy` is a decrypted copy that conflicts with its encrypted file. Commands such as a recovery or a backup can use
+  // the encrypted file instead. Other broken parts are tolerated only with `keep`, and only if they affect no file of a node.
   const isTolerated = ({ kind, changesFiles }: BrokenPart) =>
     kind === 'copy' ? purpose === 'keep' || purpose === 'keep-pods' : purpose === 'keep' && !changesFiles;
   const fatal = broken.filter((part) => !isTolerated(part));

@@ -55,6 +55,7 @@ export async function checkAvailableParts(workspace: Workspace, unchecked: Unche
   const { diagnostics, broken, omitted: _, ...config } = unchecked;
   const base = dirname(workspace.clusterFile);
   const pathAt = (diagnostic: Diagnostic) => resolve(base, fileNameAt(diagnostic) ?? '');
+  // the files that errors refer to; those that the cluster file may not read keep their error, and are not opened here
   const named = diagnostics.filter((each) => each.severity === 'error' && fileNameAt(each)).map(pathAt);
   const allowed = named.filter((path) => workspace.trusted || !whyNotRead(path, workspace.dir, base));
   const unavailable = await unavailableAmong(allowed);

@@ -31,7 +31,7 @@ export function inputDigest(workspace: Workspace, document: Tree, cluster: Clust
   const profiles = ownProfiles(workspace, cluster);
   for (const { name, path } of profiles) parts.push(name, hashOf(path));
 
-  // those of other profiles are listed with their folders
+  // for profiles that are chosen by name, `otherInputs` finds these two files, because it lists their entire folders
   for (const { schema, template } of profiles.filter(({ isByPath }) => isByPath))
     parts.push(schema?.text, template?.text);
 
@@ -40,7 +40,7 @@ export function inputDigest(workspace: Workspace, document: Tree, cluster: Clust
   return sha256(JSON.stringify(parts));
 }
 
-/** The paths of the same files. */
+/** The paths of the existing files that `inputDigest` covers. */
 export function inputPaths(workspace: Workspace, cluster: Cluster): readonly string[] {
   const others = [...otherInputs(workspace, cluster)].filter(({ isAllowed }) => isAllowed);
   const paths = [...ownProfiles(workspace, cluster), ...others].map(({ path }) => path);
@@ -58,6 +58,7 @@ export function optionalInputPaths(workspace: Workspace, cluster: Cluster): read
   return [...profiles, ...templates];
 }
 
+/** The cluster's profiles that the user has written, as opposed to the built-in ones. */
 const ownProfiles = ({ packageDir }: Workspace, { layers }: Cluster) =>
   layers.filter(({ folder }) => folder.path !== join(packageDir, 'profiles'));
 

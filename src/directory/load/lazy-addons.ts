@@ -9,7 +9,10 @@ import { storeCharts } from './chart-archives.ts';
 import type { ClusterOptions } from './load-cluster.ts';
 import { renderCharts } from './render-charts.ts';
 
-/** Most commands need neither `addons/` nor charts, so they are read on first use. */
+/**
+ * Functions that read `addons/` and the charts on first use, because most commands need neither.
+ * @param missing one error for each addon that this clone lacks, because git ignores it
+ */
 export function lazyAddons(
   workspace: Workspace,
   cluster: Cluster,
@@ -45,6 +48,7 @@ export function lazyAddons(
     return rendered;
   };
 
+  // whether an object that is in no file may be deleted; if a file is missing from this clone, the object may still be in it
   const prunes = (object: string) => {
     const [first] = missing;
     if (!options.prune || !first) return options.prune === true;

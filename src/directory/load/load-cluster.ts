@@ -137,6 +137,7 @@ export async function loadUnchecked(
   const missing = await missingAddons(workspace);
   const input = inputDigest(workspace, document, unfilled);
   const isValid = !broken.length && ![...diagnostics, ...warnings].some(({ severity }) => severity === 'error');
+  // warnings about pools, which are groups of workers that boot from shared user-data; see `pools.ts`
   const ofPools = isValid ? await findPoolBypasses(workspace, { cluster, context }) : [];
 
   const current = { input, cluster: { ...cluster, packages }, templates: context.templates };
@@ -176,7 +177,10 @@ type DraftSources = Pick<CheckedCluster, 'input' | 'cluster'> & Pick<RenderConte
 
 const lastLoaded = new WeakMap<Workspace, DraftSources>();
 
-/** Only with `reusesDrafts`, because an edit with the same digest can still have moved the lines that messages refer to. */
+/**
+ * Returns the objects of the previous load if the input is the same, so that their cached drafts are used. This needs
+ * `reusesDrafts`, because an edit with the same digest can still have moved the lines that messages refer to.
+ */
 function sameAsLastLoaded(workspace: Workspace, current: DraftSources, { reusesDrafts }: ClusterOptions): DraftSources {
   const last = lastLoaded.get(workspace);
   if (reusesDrafts && last?.input === current.input) return last;

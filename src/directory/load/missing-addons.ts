@@ -21,7 +21,10 @@ export const addonHomes = (dir: string): readonly string[] => [dir, commonDir(di
 const gitignoreOf = (home: string): string =>
   existsSync(join(home, '.gitignore')) ? readFileSync(join(home, '.gitignore'), 'utf8') : '';
 
-/** A checkout that had the file has a rule for it in its own exclude file: there, the user has deleted it. */
+/**
+ * The recorded addons that this clone lacks. A file with a rule in this clone's `.git/info/exclude` is not counted: the clone
+ * once had it, so the user has deleted it on purpose.
+ */
 async function missingIn(home: string): Promise<readonly string[]> {
   const absent = gitignoreOf(home)
     .split(/\r?\n/)

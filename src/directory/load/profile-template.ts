@@ -40,9 +40,13 @@ export function fillProfile(workspace: Workspace, { file, text }: ProfileText, v
   };
 }
 
+/** The most variables that a message lists for one line of the template. */
 const MOST_USES = 10;
 
-/** The other variables of templates depend on the result of this one. As conditions, they would silently count as missing. */
+/**
+ * Rejects the variables that other templates can use, but `cluster.yaml.hbs` cannot, such as the list of nodes: they are computed
+ * from its result. Without this check, `{{#if …}}` would silently treat them as false.
+ */
 function rejectLaterNames(names: readonly string[], sources: readonly TemplateText[]): void {
   const used = new Set(names.map((name) => name.replace(/[.[].*/, '')));
   const later = sharedNamesOf('').filter((name) => name !== 'clusterName' && used.has(name));

@@ -27,6 +27,7 @@ export async function renderCharts(
   const firstPass = await mapConcurrent(charts, async (chart) => {
     const { files } = await openChart(chart);
     const rendered = await helmTemplate(chart, cluster, fileApis, !chart.skipsDefinitions);
+    // a failed rendering returns no CustomResourceDefinitions, but other charts may need them
     const lacksDefinitions = rendered.failure && !chart.skipsDefinitions;
     const definitions = lacksDefinitions ? await definitionsIn(files, chart, cluster) : rendered.definitions;
 

@@ -8,8 +8,9 @@ import { listed } from '../../util/text.ts';
 import type { Workspace } from '../workspace.ts';
 
 /**
- * A source is a file that the cluster file refers to, for a node's file, a static pod, a patch or containerd's settings. The user may
- * encrypt it as `FILE.age`. This file decrypts such sources, and reports those that stay locked.
+ * A source is a file that the cluster file refers to, for a node's file, a static pod, a patch or containerd's settings. The user
+ * may encrypt it as `FILE.age`. This file decrypts such sources, and reports those that stay locked. "Locked" means not
+ * decrypted.
  */
 
 /** Absolute paths with `.age`. */

@@ -16,8 +16,9 @@ import { filesIn, referencesIn, rejectOutsidePaths } from '../own-files.ts';
 import type { Workspace } from '../workspace.ts';
 
 /**
- * Finds the user's template files in the folders of the cluster, of `common/` and of its profiles, and warns about files there that have
- * no effect.
+ * Finds the user's template files in the folders of the cluster, of `common/` and of its profiles, and warns about files there
+ * that have no effect. A "source" is a file that an entry of `spec.files`, `spec.staticPods` or `spec.patches` refers to. The
+ * field `source` of a `TemplateFile` is something else: the owner of its folder.
  */
 
 /** A folder with templates of the user. */
@@ -255,6 +256,7 @@ export function checkSourceFiles(
 
   return {
     warnings,
+    // a profile has a template for a source that this cluster does not fill
     hasIdleSources: files.some(({ source, file }) => source.startsWith('profile') && !filled.has(file)),
   };
 }
@@ -294,7 +296,7 @@ export function unusedFiles(
     const paths = ['profiles', 'templates'].flatMap((folder) => filesBelow(dir, join(dir, folder)));
     return paths.flatMap((path) => {
       if (referencedPaths.has(path) || isOfProfileByPath(path)) return [];
-      const hint = whyUnused(dir, relative(dir, path).split(sep), chosen, dir === workspace.dir);
+      const hint = hintIfUnused(dir, relative(dir, path).split(sep), chosen, dir === workspace.dir);
       return hint ? [warningAt(undefined, `${workspace.show(path)} is not used`, hint)] : [];
     });
   });
@@ -338,18 +340,18 @@ function filesBelow(dir: string, path: string): readonly string[] {
  * What to do with a file that is not read; undefined if it is read.
  * @param chosen the profiles of the cluster that are in `dir`
  */
-function whyUnused(
+function hintIfUnused(
   dir: string,
   pathSegments: readonly string[],
   chosen: readonly string[],
   isInClusterDir: boolean,
 ): string | undefined {
   const [top, profile = '', folder, ...below] = pathSegments;
-  if (top === 'templates') return whyNoTemplate(pathSegments.slice(1).join('/'), isInClusterDir);
-  if (folder === undefined) return whyNoProfile(profile, chosen, isInClusterDir);
+  if (top === 'templates') return hintIfUnusedTemplate(pathSegments.slice(1).join('/'), isInClusterDir);
+  if (folder === undefined) return hintIfUnusedProfile(profile, chosen, isInClusterDir);
 
   if (chosen.includes(profile)) {
-    if (folder === 'templates') return whyNoTemplate(below.join('/'), true);
+    if (folder === 'templates') return hintIfUnusedTemplate(below.join('/'), true);
     if (folder === 'cluster.yaml.hbs' || folder === 'values.schema.json') return undefined;
     return `the templates of this profile belong in profiles/${profile}/templates/`;
   }
@@ -359,14 +361,14 @@ function whyUnused(
 }
 
 /** @param file directly in `profiles/` */
-function whyNoProfile(file: string, chosen: readonly string[], isInClusterDir: boolean): string | undefined {
+function hintIfUnusedProfile(file: string, chosen: readonly string[], isInClusterDir: boolean): string | undefined {
   const name = file.replace(/\.[^.]*$/, '');
   if (!file.endsWith('.yaml'))
     return isInClusterDir || file.endsWith('.yml') ? `if it is a profile, rename it to ${name}.yaml` : undefined;
   return isInClusterDir && !chosen.includes(name) ? `add ${name} to spec.profiles, or remove the file` : undefined;
 }
 
-function whyNoTemplate(name: string, reportsAnyFile: boolean): string | undefined {
+function hintIfUnusedTemplate(name: string, reportsAnyFile: boolean): string | undefined {
   // an unknown name is reported when the template is loaded
   if (name.endsWith('.hbs')) return undefined;
 

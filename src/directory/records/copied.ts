@@ -23,9 +23,10 @@ import type { Certificates } from '../write/certificates.ts';
 import { mayHaveMachines } from './endpoints.ts';
 
 /**
- * Detects a cluster directory that was copied to create another cluster. Both clusters would share their CAs and keys, and trust each
- * other's admins. `pki/` therefore records its `Owner`: the name and hosts of the cluster. `sharedKeys` in that record is empty unless
- * the directory counts as a copy.
+ * Detects a cluster directory that was copied to create another cluster. Both clusters would share their CAs and keys, and trust
+ * each other's admins. `pki/` therefore records its `Owner`: the name and hosts of the cluster. `sharedKeys` in that record is
+ * empty unless the directory counts as a copy. Its `hosts` are those of the files that were last installed or handed out. They
+ * may be empty, and the API servers' certificates then show them.
  */
 
 /**
@@ -45,7 +46,7 @@ export async function withCopyCheck(
 
   const store = openPlainStore(workspace.dir);
   const owner = rejectCopy(directory, ignoresEndpoint);
-  // recorded first, because the new certificates replace the only evidence of the previous hosts
+  // the owner is recorded before the certificates are issued, because they replace the only evidence of the previous hosts
   const mustRecord = readOwner(store) !== undefined || owner.hosts.length > 0 || owner.sharedKeys.length > 0;
   if (mustRecord && !dryRun) await writeOwner(store, owner);
   const certificates = await issue();
@@ -80,8 +81,10 @@ export function whyTakenForCopy(dir: string, cluster: Cluster): string | undefin
 export async function recordInstalled(workspace: Place): Promise<void> {
   const store = openPlainStore(workspace.dir);
   const recorded = readOwner(store);
-  // with the hosts, the record itself shows that files have left
+  // Usually the hosts are left empty, because the certificates now show them. They are recorded if the directory is still marked
+  // as never applied: a record with hosts then proves that files have left it.
   const hosts = mayHaveMachines(workspace) ? [] : apiServerHosts(store);
+  // the record of a copy must stay; without old or new hosts, there is nothing to update
   if (recorded?.sharedKeys.length || !(recorded?.hosts.length || hosts.length)) return;
 
   const name = renderedName(workspace.dir) || (recorded?.name ?? '');
@@ -127,23 +130,29 @@ function currentOwner(workspace: Place, cluster: Cluster, ignoresEndpoint = fals
   const hasNewMachines = !addressesOf(cluster).some((address) => hosts.includes(address));
   const differences = [isRenamed, hasNewEndpoint, hasNewMachines].filter(Boolean).length;
   if (differences < 2) {
+    // still the same cluster; remember its installed name and hosts, so that two separate edits also add up to a copy
     const isEdited = isRenamed || recorded.hosts.length > 0 || hostsOf(cluster).some((host) => !hosts.includes(host));
     return wasHandedOut && isEdited ? { name, hosts, sharedKeys: [] } : notCopied;
   }
 
+  // it looks like another cluster, and counts as a copy until a rotation has replaced all the keys that it shares
   const keys = keysIn(store);
   const sharedKeys = recorded.sharedKeys.length ? recorded.sharedKeys.filter((key) => keys.includes(key)) : keys;
   const isSeparate = !sharedKeys.length || isNameConfirmed(workspace, recorded, cluster);
   return isSeparate ? { ...notCopied, hosts: hostsOf(cluster) } : { name, hosts, sharedKeys };
 }
 
+/** The hosts that the cluster was last installed with: the recorded ones, or otherwise those in the API servers' certificates. */
 function installedHosts(store: PkiStore, { hosts, sharedKeys }: Owner, isRenamed: boolean): readonly string[] {
   // earlier releases recorded a copy without its hosts, and then replaced the certificates
   const isEvidenceLost = sharedKeys.length > 0 && isRenamed;
   return hosts.length || isEvidenceLost ? hosts.map(canonicalHost) : apiServerHosts(store);
 }
 
-/** Whether the user has just written only the new name to the record. */
+/**
+ * Whether the user has confirmed a rename by writing only the new name into the record, while the kubeconfigs still have the old
+ * one.
+ */
 function isNameConfirmed({ dir }: Place, { name, hosts }: Owner, cluster: Cluster): boolean {
   return name === cluster.name && !hosts.length && ![name, ''].includes(renderedName(dir));
 }

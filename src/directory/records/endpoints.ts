@@ -86,8 +86,10 @@ export function knownEndpoints(
 }
 
 /**
- * The endpoints for a run that overrides the cluster file. They do not depend on files that git ignores.
- * @returns undefined if the endpoint is the same
+ * The endpoints for a run whose options, such as `--set`, override the cluster file. They do not depend on files that git
+ * ignores.
+ * @param plain the cluster without the overrides
+ * @returns undefined if the endpoint is the same, or the API server's certificate is not valid for the previous one
  */
 export function overriddenEndpoints(
   plain: Cluster,
@@ -112,7 +114,10 @@ function isServed({ host }: HostPort, { controlPlaneNodes: [node] }: Cluster, st
 
 export const isMarkedUnapplied = ({ dir }: Pick<Workspace, 'dir'>): boolean => existsSync(join(dir, UNAPPLIED));
 
-/** False if no files have left this directory since its cluster was initialized. */
+/**
+ * Whether machines may run this cluster. False only if its endpoint was never applied, and no earlier endpoint is recorded
+ * either.
+ */
 export const mayHaveMachines = (workspace: Pick<Workspace, 'dir'>): boolean =>
   !isMarkedUnapplied(workspace) || existsSync(join(workspace.dir, 'pki', ENDPOINTS));
 

@@ -55,6 +55,8 @@ export async function keepInstalled(
 ): Promise<void> {
   const { workspace, config, rendered } = source;
   const root = join(workspace.dir, 'nodes');
+  // the earlier state is known from `nodes/`, or from `pki/` if this run adds a generation: a recorded change of its keys or
+  // nodes
   const hasEvidence = wasRendered(root) || rendered.isNewGeneration;
   if (config.context.onlyCertificates || !hasEvidence || !mayHaveMachines(workspace)) return;
 
@@ -97,6 +99,7 @@ export function previousSettings(source: RenderedCluster): InstalledSettings {
     else objects.set(name, before);
   }
   const nodes = new Map([...names].map((node) => [node, settingsOf(node)]));
+  // `processes` are the control-plane components of a node, so it is empty for a worker or a node without files
   const hasControlPlane = nodes.values().some(({ processes }) => processes.size);
   return { nodes: hasControlPlane ? nodes : new Map([...nodes, ...membersInPki(source)]), objects };
 }
@@ -117,7 +120,8 @@ function membersInPki({ workspace, rendered }: RenderedCluster): readonly (reado
   };
   const kept = controlPlane.filter(({ node }) => wasMember(node));
 
-  // the certificates of a removed node stay in pki/, so only the previous generation shows whether it was removed just now
+  // The certificates of a removed node stay in `pki/`, so it may have been removed long ago. Each generation in `pki/` has a
+  // digest of the CAs and nodes at that time: if the previous one matches with these nodes, this run has removed them.
   const former = [...rendered.former].filter(wasMember);
   const roster = [...kept.map(({ node }) => node), ...former].map(rosterEntry);
   const { generations, trust } = rendered.trust;
@@ -125,7 +129,7 @@ function membersInPki({ workspace, rendered }: RenderedCluster): readonly (reado
   const removed = isJustRemoved ? former : [];
 
   const etcd = manifestPath('etcd');
-  // this flag would list the new nodes as initial members
+  // `--initial-cluster` is removed from the rendered manifest, because it would list the new nodes as if they had been members
   const earlierEtcd = (fileSet: NodeFiles) =>
     Buffer.from(String(readerOf(fileSet)(etcd) ?? '').replace(/^.*--initial-cluster=.*\n/m, ''));
   const settingsOf = (fileSet: NodeFiles, others = readerOf(fileSet)) =>
@@ -157,7 +161,8 @@ export function compareSettings(
   const { cluster } = config;
   const renderedNames = new Set(fileSets.map(({ node }) => node));
   const currentNames = new Set(allNodes(cluster).map(({ name }) => name));
-  // a worker that this run has not rendered still exists, but no longer as a control-plane node
+  // A former control-plane node counts as removed if this run has not rendered it. A worker counts as removed only if the cluster
+  // file lacks it, because a run may render only some workers.
   const removed = new Map(
     [...installed.nodes].filter(([node, { processes }]) => !(processes.size ? renderedNames : currentNames).has(node)),
   );

@@ -32,7 +32,8 @@ export function readOpenFiles(dir: string, cluster: Cluster, input: string): Rea
   const root = join(dir, 'nodes');
   const { plain, kept } = recordedOpenFiles(root);
   if (recordedInput(root) !== input) {
-    // no program depends on the mode of a generated file, so it becomes private with the edit that gives it a secret
+    // After an edit, a file that had no secret (`plain`) stays open only if it is one of the user's `files`. No program depends
+    // on the mode of a generated file, so that becomes private with the edit that gives it a secret.
     const own = new Set(allNodes(cluster).flatMap(({ files }) => files.map(({ path }) => path)));
     return new Set([...plain.filter((path) => own.has(path)), ...kept]);
   }

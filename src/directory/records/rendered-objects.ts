@@ -62,12 +62,12 @@ function expanded(configMap: JsonMap): JsonMap {
 /** The differences between two results of {@link objectTexts}. */
 export function objectChanges(
   old: ReadonlyMap<string, string>,
-  now: ReadonlyMap<string, string>,
+  current: ReadonlyMap<string, string>,
 ): readonly ObjectChange[] {
   const changes: ObjectChange[] = [];
-  for (const name of new Set([...now.keys(), ...old.keys()])) {
+  for (const name of new Set([...current.keys(), ...old.keys()])) {
     const before = old.get(name);
-    const after = now.get(name);
+    const after = current.get(name);
     if (before !== after) changes.push({ kind: kindOfChange(before, after), name, before, after });
   }
   return changes;

@@ -55,8 +55,10 @@ import { trackNewKeys } from './new-keys.ts';
 import { trackRenewals } from './renewals.ts';
 
 /**
- * The first step of `renderClusterDirectory`: brings `pki/` up to date with the cluster file. It plans first, so that errors are found
- * before anything is written.
+ * The first step of `renderClusterDirectory`: brings `pki/` up to date with the cluster file. It plans first, so that errors are
+ * found before anything is written.
+ * Each change of the CAs, keys or control-plane nodes is recorded in `pki/` as a "generation". Comparing generations with those
+ * of the cluster shows whether this copy of the directory is outdated.
  */
 
 export interface CertificateOptions extends KeyOptions {
@@ -94,7 +96,7 @@ interface CertificatePlan {
 /** The state of `pki/` after a run. */
 export interface Certificates {
   readonly pki: readonly PkiChange[];
-  /** Files in `pki/` that a dry run did not write, except for those that the nodes keep. */
+  /** Files in `pki/` that a dry run did not write, and that a real run would have to keep; see `mustBeKept`. */
   readonly unsaved: readonly string[];
   /** Certificates that are due for renewal, but whose CA key is external. */
   readonly elsewhere: readonly string[];
@@ -159,7 +161,7 @@ export async function ensureCertificates(
   // a dry run reads `given` in preference to the files on disk, and its writes end up in `unsaved`
   const store = options.dryRun ? inMemory(inMemory(onDisk, given), unsaved) : onDisk;
   const now = new Date();
-  // the first `init` says itself that all of pki/ must be kept
+  // the first `init` needs no warning about new keys, because its output already says that all of pki/ must be kept
   const isFirstInit = options.founding && !onDisk.read('sa.pub');
 
   const inGit = options.dryRun
@@ -178,7 +180,7 @@ export async function ensureCertificates(
     isNew: !mayHaveMachines(workspace),
   });
   const sources = { now, randomBytes, generateKey, reproducibleAt };
-  // once a certificate exists, a missing key for Secrets counts as lost
+  // create the key for Secrets before the first certificate: once a certificate exists, a later run would take that key for lost
   const beforeWriting = () =>
     ensureEncryption(config.cluster.encryption, readJournal(onDisk), created.store, randomBytes);
   const ensured = await ensurePki(inventory, renewals.store, { ...sources, renewBefore, renewal, beforeWriting });
@@ -193,6 +195,7 @@ export async function ensureCertificates(
   const trust = new Set([...state].filter((line) => !roster.includes(line)));
   const change = { since: new Date().toISOString(), by: thisUser(), what: whatHasChanged(onDisk, removedKeys) };
   const isNewGeneration = differsFromRecord(store, state);
+  // a temporary key for Secrets must not be recorded as a new generation
   const generations = plan.absentKeys.hasPlaceholder
     ? readGenerations(store.read(GENERATIONS)?.text ?? '')
     : await noteGeneration(store, state, change);
@@ -223,7 +226,10 @@ function differsFromRecord(store: PkiStore, state: Trust): boolean {
   return recorded.length > 0 && !endsWithState(recorded, state);
 }
 
-/** The generation to record. A renewal or a recovery continues without the key of a CA, but only the user makes that CA external. */
+/**
+ * The state to record as a generation if keys of CAs are missing. A renewal or a recovery continues without them, but the state
+ * then still lists them, with a warning. They are recorded as removed only if the user has chosen to keep them outside of `pki/`.
+ */
 function stateToRecord(
   { absentKeys: { ofCas: files, areExternal }, inventory, onDisk }: CertificatePlan,
   state: Trust,
@@ -272,8 +278,9 @@ function pathsToKeep(onDisk: PkiStore, files: readonly PkiFile[]): readonly stri
 }
 
 /**
- * False for files in `pki/` that can be read from the nodes, or issued again without any effect. The first certificates of a node must
- * be kept: only nodes with a directory in `pki/nodes` are ever removed from the cluster.
+ * Whether the user must keep a newly written file of `pki/`. False for files that can be read from the nodes, or issued again
+ * without any effect. The first certificates of a node must be kept: only nodes with a directory in `pki/nodes` are ever removed
+ * from the cluster.
  */
 export function mustBeKept({ directory }: PkiStore, path: string): boolean {
   const [, node] = /^(nodes\/[^/]+)\/.+\.(?:crt|key)$/.exec(path) ?? [];

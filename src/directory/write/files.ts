@@ -130,8 +130,9 @@ export async function renderFiles(
 }
 
 /**
- * With encrypted keys, `nodes/` is committed. Files of the control plane that get secrets stay in it, but leave git.
- * @returns their texts without the secrets, with which clones compare
+ * With encrypted keys, `nodes/` is committed. A file there that contains secret settings of the user is still written, but git
+ * must not have it: this function removes it from the index, and ignores it.
+ * @returns the texts of these files with digests in place of the secrets; clones, which lack the files, compare with these
  */
 async function ignoreSecretSettings(
   { workspace, config }: ClusterDirectory,
@@ -153,7 +154,8 @@ async function ignoreSecretSettings(
     leaving.map(({ name, content }) => [name, withSecretDigests(config.cluster, content.toString())]),
   );
 
-  // even if git ignores them now: `pki encrypt` is about to remove the rule for the whole folder
+  // Each file gets its own rule, even if git ignores it now: `pki encrypt` may be about to remove the rule for the whole folder.
+  // A file that the user commits on purpose (`choice`) gets none.
   const paths = leaving.map(({ name }) => join(root, name)).filter((path) => !states.get(path)?.choice);
   const tracked = paths.filter((path) => states.get(path)?.isTracked);
   if (tracked.length)

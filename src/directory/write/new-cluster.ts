@@ -10,7 +10,8 @@ import { asUnsafe } from '../../util/unsafe-setting.ts';
 import type { Workspace } from '../workspace.ts';
 
 /**
- * Call this before the first keys of a cluster are created. An existing cluster may keep what it rejects.
+ * Rejects a new cluster that has the old `apiVersion`, or whose etcd would trust the cluster CA. Existing clusters may keep both,
+ * so call this only before the first keys of a cluster are created.
  * @param store with the CAs that are prepared or imported
  * @throws BootstrapError `cluster-file`
  */

@@ -6,9 +6,10 @@ import { listed } from '../../util/text.ts';
 import type { Workspace } from '../workspace.ts';
 
 /**
- * Notices the keys that a run creates, so that the user does not lose them with the checkout of a job.
+ * Notices the keys that a run creates, and warns that they must be kept: a CI job, for example, would delete them with its
+ * checkout.
  * @param mustBeKept whether a file matters to later runs; it is called before the file is written
- * @returns `store`: write through it
+ * @returns `store`: use it for all writes, so that it sees the new keys. `warnings`: call it afterwards
  */
 export function trackNewKeys(store: PkiStore, mustBeKept: (path: string) => boolean) {
   const encrypted = isEncrypted(store.directory);

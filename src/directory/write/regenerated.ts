@@ -18,6 +18,8 @@ export function explainRegenerated({ fileSets, placed, nodes }: RenderedDirector
       if (change?.after)
         return [{ file: { ...file, content: change.after }, before: previousOf(change), isSecret: change.sensitive }];
 
+      // With encrypted keys, `nodes/` lacks the secret files, so it is unknown whether they have changed. A key is the exception
+      // if its certificate is there, because that shows the change.
       const certificate = node + file.path.replace(/\.key$/, '.crt');
       const isCompared = placedPaths.has(node + file.path) || placedPaths.has(certificate);
       return isCompared ? [] : [{ file, before: 'unknown', isSecret: true }];
@@ -25,11 +27,16 @@ export function explainRegenerated({ fileSets, placed, nodes }: RenderedDirector
 
   return fileSets.flatMap((fileSet) => {
     const changed = changedIn(fileSet);
+    // a node is new if none of its files has a previous content; `before` is then a word such as 'missing'
     const isNew = changed.length === fileSet.files.length && changed.every(({ before }) => typeof before === 'string');
     return isNew ? [] : explainManifests(fileSet.node, changed);
   });
 }
 
+/**
+ * The previous content of a file. If that is not available: `missing` for a new file; `unread` if it has certainly changed; and
+ * `unknown` if it may have.
+ */
 function previousOf({ before, after, recorded }: DirectoryChange): ChangedFile['before'] {
   if (before || !recorded) return before ?? 'missing';
 

@@ -13,6 +13,12 @@ import { draftCluster, selfRotatingKubelets } from '../../render/draft-node.ts';
 import { DAY_MS } from '../../util/time-units.ts';
 import type { CheckedCluster } from '../load/load-cluster.ts';
 
+/**
+ * Tracks renewed certificates until they are delivered, because a node keeps using the old one until then. An "extendable"
+ * certificate is one that its node extends itself, with a systemd timer (`spec.pki.extendOnNodes`). The timer is installed
+ * together with the node's first extendable certificates.
+ */
+
 interface TrackingOptions {
   readonly now: Date;
   readonly dryRun?: boolean | undefined;
@@ -50,13 +56,14 @@ export function trackRenewals(store: PkiStore, config: CheckedCluster, options: 
     const key = keyOf(overwritten);
     // a CA rotation is in progress. It verifies the delivery of its certificates itself, so they need no record
     if (hasNewIssuer(overwritten) && store.read(JOURNAL)) {
-      // the record of an extendable certificate means that its node lacks the timer, which no rotation delivers
+      // An earlier record is removed too, unless the stored certificate is extendable. That record then means that the node still
+      // lacks the timer, which a rotation does not install.
       if (!before.isExtendable) replaced.delete(key);
       return;
     }
 
     // after two renewals without a delivery, the node still has the oldest certificate
-    if (replaced.has(key) || !isRenewal(overwritten, options)) return;
+    if (replaced.has(key) || !needsDelivery(overwritten, options)) return;
     if (name === 'kubelet' && renewsItself(node, config, store)) return;
 
     replaced.set(key, { node, name, notBefore: before.notBefore, notAfter: before.notAfter });
@@ -89,11 +96,15 @@ const issuerKeyOf = ({ extensions }: Certificate) => extensions.get(AUTHORITY_KE
 
 const hasNewIssuer = ({ before, after }: Overwritten): boolean => issuerKeyOf(before) !== issuerKeyOf(after);
 
-/** False for a reissue that hardly changes the expiry date, for example with another name on the certificate's first day. */
-function isRenewal({ before, after }: Overwritten, { now, isRequested, isNew }: TrackingOptions): boolean {
-  // the node does not depend on the delivery
+/**
+ * Whether the node will be in trouble if it does not get the new certificate. False for a reissue that hardly changes the expiry
+ * date, for example with another name on the certificate's first day.
+ */
+function needsDelivery({ before, after }: Overwritten, { now, isRequested, isNew }: TrackingOptions): boolean {
+  // the node extends its current certificate itself, so that one does not expire
   if (before.isExtendable) return false;
-  // until the delivery, the node lacks the timer too
+  // A renewal that the user has asked for always counts. So does the first extendable certificate of an existing node, because
+  // the node has no timer until the delivery.
   if (isRequested || (after.isExtendable && !isNew)) return true;
 
   const wasDue = lifeState(before, now.getTime()) !== 'ok';

@@ -38,8 +38,8 @@ export const serveFolder = ({ workspace }: Pick<RenderedCluster, 'workspace'>): 
 /** @param selected nodes whose pods may change. Those with an invalid pod keep their published list. */
 export function planServeFolder(directory: RenderedCluster, selected: ReadonlySet<string>): ServePlan {
   const invalid = directory.rendered.served.filter(({ isInvalid }) => isInvalid).map(({ node }) => node);
-  const held = invalid.filter((node) => selected.has(node));
-  const chosen = new Set([...selected].filter((node) => !held.includes(node)));
+  const blocked = invalid.filter((node) => selected.has(node));
+  const chosen = new Set([...selected].filter((node) => !blocked.includes(node)));
 
   const root = serveFolder(directory);
   const index = publishedIndex(root);
@@ -64,7 +64,7 @@ export function planServeFolder(directory: RenderedCluster, selected: ReadonlySe
     outdated,
     warnings: [
       ...describeMove(index?.endpoint, wanted?.endpoint),
-      ...(held.length ? [`the pods by URL of ${listed(held)} are not updated, because one of them is invalid`] : []),
+      ...(blocked.length ? [`the pods by URL of ${listed(blocked)} are not updated, because one of them is invalid`] : []),
     ],
     publish: async (nodes) => {
       const changing = new Set([...nodes].filter((node) => chosen.has(node)));

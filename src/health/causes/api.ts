@@ -80,7 +80,10 @@ function partsBehindEndpoint({ hasVirtualIp, hasResponded }: EndpointFailure): r
   return parts;
 }
 
-/** Nodes that the cluster file does not list. Their machines may have no SSH. */
+/**
+ * Nodes that are not ready, and that the cluster file does not list, such as the workers of a pool. Their machines may have no
+ * SSH.
+ */
 interface UnlistedDown {
   /** The one that has been down for the longest time is the first. */
   readonly nodes: readonly string[];

@@ -167,7 +167,10 @@ export interface ProblemPlace {
 /** A fixed value, or one that depends on the evidence: the facts that a check has recorded about the problem. */
 type ByEvidence<Evidence, T> = T | ((evidence: Evidence, place: Pick<ProblemPlace, 'component'>) => T);
 
-/** `action` is set if `apply` repairs the cause. Only then may the hint advise `apply` as the first step. */
+/**
+ * How a cause is repaired. `action` is set if `apply` repairs it; only then may the hint advise `apply` as the first step. Every
+ * action except `plan` restarts or renews something, and also requires `needs`.
+ */
 type Repaired<Evidence> =
   | { readonly action?: ByEvidence<Evidence, 'plan' | undefined>; readonly needs?: undefined }
   | {

@@ -73,6 +73,7 @@ export const CERTIFICATE_CAUSES = {
     action: (evidence) => (needsExternalCa(evidence) ? undefined : 'plan'),
     breaks: ({ external }) => (external ? ['etcd'] : CERTIFICATE_USERS),
   }),
+  // With `spec.pki.extendOnNodes`, a timer on each control-plane node extends the validity of that node's certificates.
   'extension-failed': cause<{ readonly why: string }>({
     code: 'certificate-extension',
     message: ({ why }) => `it cannot extend its certificates: ${why}`,

@@ -39,7 +39,7 @@ const NEEDS: Readonly<Record<string, readonly Part[]>> = {
 /** Components with a leader election use the API server of their own node, and exit if they cannot renew their Lease. */
 const LEADER_NEEDS: readonly Part[] = ['runtime', 'kubelet', 'etcd', 'quorum', 'kube-apiserver', 'writes'];
 
-/** The parts that fail with a component. The kubelet takes everything with it that it starts. */
+/** The parts that fail with a component. For the kubelet, these include everything that it starts. */
 function ownParts(_: unknown, { component }: Pick<ProblemPlace, 'component'>): readonly Part[] {
   if (component === 'kubelet') return WHOLE_NODE.filter((part) => part !== 'runtime');
   return OWN_PODS.filter((pod) => pod === component);
@@ -51,7 +51,9 @@ function ownAndNeededParts(evidence: unknown, place: Pick<ProblemPlace, 'compone
   return [...own, ...needs];
 }
 
-/** A symptom, which can have any cause in the component or in what it needs. */
+/**
+ * Shared fields of the rows that describe only a symptom: its cause can be in the component itself, or in a part that it needs.
+ */
 const SYMPTOM = { code: 'component', message: detail, breaks: ownParts, follows: ownAndNeededParts } as const;
 
 /** The panic of etcd 3.7.0 to 3.7.3 when they apply a log entry of 3.5, as they log it and as Go prints it. */
@@ -83,7 +85,10 @@ const COMMON_ADVICE = {
     `check the connection of the kubelets to the API: ${logCommand({ node, component: 'kubelet' })} shows more. After an outage of the API, they report within five minutes`,
 };
 
-/** Causes in the kubelet, or in a static pod that is not the user's. Those that are certain come first. */
+/**
+ * Causes in the kubelet, or in a static pod that is not the user's. Specific causes come before mere symptoms, because the order
+ * of the rows decides which of two findings is the root cause.
+ */
 export const COMPONENT_CAUSES = {
   'kubelet-missing': cause<Detail>({
     code: 'component',

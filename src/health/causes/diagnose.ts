@@ -28,7 +28,7 @@ export type DiagnosedProblem = Finding &
     readonly code: ProblemCode;
     /** How `apply` repairs it; undefined if it does not. */
     readonly action: RepairAction | undefined;
-    /** Whether `apply` does something about it, if it is a cause. */
+    /** Whether `apply` tries to repair it, provided that it is a root cause. */
     readonly isAttempted: boolean;
     /** The restart that repairs it; undefined if there is none, or if that restart has already failed to help. */
     readonly repair: RepairKind | undefined;
@@ -52,6 +52,9 @@ export type Advice = (node: string | undefined) => Omit<ProblemPlace, 'node' | '
 
 const PLAIN_ADVICE: Advice = () => ({ apply: suggest('bootstrap apply'), kubectl: 'kubectl' });
 
+/**
+ * Parts that a problem on a worker cannot break, because they are on the control-plane nodes. A worker can have its own HAProxy.
+ */
 const NOT_ON_WORKERS: readonly Part[] = [...OWN_PODS.filter((pod) => pod !== 'haproxy'), 'peers', 'endpoint'];
 
 /** Looks up a finding in the table of causes, and evaluates the fields of that row with the finding's evidence. */
@@ -66,6 +69,7 @@ function entryOf(found: Finding, isWorker: boolean) {
   const action = value<RepairAction | undefined>(row.action);
   const isInBackOff = row.hasExited !== undefined && found.component !== 'kubelet';
   const ownRepair = action && action !== 'plan' && row.needs ? { ...row.needs, action } : undefined;
+  // restarting the kubelet ends the delay (back-off) before it starts a crashed container again
   const repair: RepairKind | undefined = isInBackOff ? { ...IN_BACK_OFF, action: 'restart-kubelet' } : ownRepair;
 
   return {
@@ -121,8 +125,8 @@ function rootsOf(entries: readonly Entry[]): ReadonlyMap<Entry, Entry> {
   for (const entry of entries.toReversed()) {
     const { node } = entry.found;
     const candidates = entries.filter((each) => explains(each, entry) && rootOf(each) !== entry);
-    // Prefer the deepest cause on the same node, which is the first in the table. Otherwise take the most direct cause, which is
-    // the last: a cause need not have broken all that it can.
+    // The table lists deeper causes first. On the same node, take the deepest one. Otherwise take the most direct one, which is
+    // the last: `breaks` lists what a problem can break, and a deep cause on another node may not have broken it.
     const onOwnNode = candidates.find(({ found }) => node !== undefined && found.node === node);
     const parent = onOwnNode ?? candidates.at(-1);
     if (parent) parents.set(entry, parent);
@@ -258,7 +262,7 @@ function rootProblemOf(root: Entry, effects: readonly Entry[], diagnosis: Diagno
 }
 
 /**
- * Sorts findings into causes and consequences, and adds their sentences. Pure.
+ * Sorts findings into causes and consequences, and adds their messages and hints. It performs no I/O.
  * @returns each cause followed by its consequences; errors first. A cause is as severe as its worst consequence.
  */
 export function diagnose(

@@ -75,6 +75,7 @@ export const ETCD_CAUSES = {
     breaks: ['etcd'],
     follows: ['agreement'],
   }),
+  // `hasRevision`: `bootstrap` has installed files on this machine. Without a revision, the machine is new, or was created again.
   'etcd-data-missing': cause<{
     /** The nodes that do have etcd data. */
     readonly others: readonly string[];

@@ -1,6 +1,7 @@
 /**
- * Rows of the table of causes (`table.ts`) about the cluster directory, and the files and revisions of nodes. Each row turns the evidence
- * of a check into a message and a hint; `cause.ts` explains the fields.
+ * Rows of the table of causes (`table.ts`) about the cluster directory, and the files and revisions of nodes. Each row turns the
+ * evidence of a check into a message and a hint; `cause.ts` explains the fields. A revision is one version of a node's files,
+ * which the node stores for rollbacks.
  */
 
 import { onNode, suggest } from '../../util/advice.ts';
@@ -42,7 +43,9 @@ export const FILE_CAUSES = {
     readonly names: readonly string[];
     /** A rotation has removed the CA. */
     readonly isRemoved: boolean;
-    /** Its etcd certificates are among them. `alone`: the other members have a quorum. */
+    /**
+     * Set if the node's etcd certificates are among them: `alone` if the other members have a quorum, otherwise `without-quorum`.
+     */
     readonly oldMember: 'alone' | 'without-quorum' | undefined;
   }>({
     code: 'untrusted-ca',

@@ -76,6 +76,7 @@ function brokenByDisk({ users }: FileSystem): readonly Part[] {
   return parts;
 }
 
+/** For each port that is checked between nodes: its name in messages, and the parts that fail if it is blocked. */
 const PORT_USERS = {
   'etcd-peer': { name: 'etcd peers', breaks: ['etcd'] },
   'etcd-client': { name: 'etcd clients', breaks: [] },
@@ -85,6 +86,7 @@ const PORT_USERS = {
 
 export type PortUser = keyof typeof PORT_USERS;
 
+/** The parts that fail if a machine does not meet a requirement of the preflight checks, by the area of that requirement. */
 const BROKEN_BY_AREA = {
   runtime: WHOLE_NODE,
   kernel: ['kubelet', 'pod-network', 'services', 'dns'],

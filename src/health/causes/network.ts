@@ -248,7 +248,7 @@ export const NETWORK_CAUSES = {
     readonly pool: string;
     readonly workers: readonly { readonly node: string; readonly address: string }[];
     readonly network: string;
-    /** Packets to other nodes are not lost. */
+    /** All lost packets, if any, were sent to such workers, so their addresses explain the losses. */
     readonly explainsLosses: boolean;
     readonly vxlanPort: number | undefined;
   }>({

@@ -1,6 +1,7 @@
 /**
- * Rows of the table of causes (`table.ts`) about the user's static pods, and mirror pods. Each row turns the evidence of a check into a
- * message and a hint; `cause.ts` explains the fields.
+ * Rows of the table of causes (`table.ts`) about the user's static pods, and mirror pods. Each row turns the evidence of a check
+ * into a message and a hint; `cause.ts` explains the fields. A mirror pod is the object with which a kubelet shows a static pod
+ * in the API.
  */
 
 import type { Problem } from '../../util/problem.ts';

@@ -44,7 +44,8 @@ const BEFORE_NODE_REPAIRS = {
 
 /**
  * Everything that `status` can find, with its repair; docs/reference/troubleshooting.md lists the same.
- * If several findings explain a problem, the first one in this order is its cause. A key that is spread twice keeps its first position.
+ * Deeper causes come first: if several findings on a node explain a problem there, the first one is its cause (`rootsOf` in
+ * `diagnose.ts`). A key that is spread twice keeps its first position.
  */
 export const CAUSES = {
   ...OF_WHOLE_CLUSTER,

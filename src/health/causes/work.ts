@@ -78,6 +78,7 @@ export const WORK_CAUSES = {
     code: 'work',
     message: ({ user, action }) => `the user ${user} may not ${action}`,
     hint: ({ role }) => `that needs the ClusterRole ${role}, its binding and the authorizer RBAC; ${RESTORE_DEFAULTS}`,
+    // a finding without a component is about kube-proxy
     breaks: (evidence, place) => (place.component ? stopsWork(evidence, place) : ['services']),
     follows: (_, { component }) => (component ? ['rights'] : ['rights', 'services']),
     identity: ({ user }) => user,

@@ -78,6 +78,7 @@ export function compareAuthority(row: CertificateRow, input: AgreementInput): Ag
   if (!expectedOn.length || !facts) return undefined;
 
   const reached = expectedOn.filter(({ state }) => isReached(state));
+  // without SSH, the files cannot be read, so there is no result
   if (expectedOn.some(({ state }) => state.contact.kind === 'api')) return undefined;
   if (!reached.length) return agreement('unreachable');
 
@@ -119,6 +120,7 @@ export function compareCertificate(known: CertificateFacts | undefined, found: C
   if (!known) return 'other';
   if (found.fingerprint === known.fingerprint) return 'same';
 
+  // compare the start of the validity; if that is equal, its end
   const newerByMs = found.notBefore - known.notBefore || found.notAfter - known.notAfter;
   if (newerByMs < 0) return 'older';
   return newerByMs > 0 ? 'newer' : 'other';
@@ -131,7 +133,10 @@ const DIFFERENCE_WORDS = {
   absent: 'none',
 } as const;
 
-/** @param servesNodeFile whether the process serves the certificate in the node's file */
+/**
+ * Combines the comparison of the node's file and that of the served certificate.
+ * @param servesNodeFile whether the process serves the certificate in the node's file
+ */
 function agreement(node: Agreement['node'], process?: Agreement['process'], servesNodeFile = false): Agreement {
   return { node, process, text: agreementText(node, process, servesNodeFile) };
 }

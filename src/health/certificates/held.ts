@@ -1,6 +1,6 @@
 /**
- * The check that nodes and the API hold only certificates of the CAs that `pki/` trusts. It compares no certificate with that of the
- * directory, so a node may have a later one. `lifeState` judges the validity, with the clock of the node.
+ * Checks that nodes and the API have ("hold") only certificates of the CAs that `pki/` trusts. It does not compare them with the
+ * certificates in the directory, so a node may have a newer one, and it does not check whether they have expired.
  */
 
 import type { ReadingApi } from '../../clients/api-client.ts';
@@ -54,7 +54,8 @@ export function findUntrusted(held: readonly Held[], trust: ClusterTrust): reado
     const origin = own ? originOf(certificate, own) : 'trusted';
     if (!own || origin === 'trusted') return [];
 
-    // a kubelet may get its certificate from the user's signer, whose CA is in a `client-ca-file` of the user
+    // A kubelet may get its client certificate from the user's own signer, whose CA is in the user's `client-ca-file`. That is
+    // assumed if the CA is not a former one of the cluster, does not have the name of a trusted one, and is not among `held`.
     const hasOtherSigner =
       place === KUBELET_OWN &&
       origin === 'foreign' &&
@@ -87,7 +88,10 @@ export function findUntrustedInRendered(
 
 export const PEER_CERTIFICATE = `${ETCD_PKI}/peer.crt`;
 
-/** Whether the etcd member is from before a rotation. It then connects only to members that are as old, and not to this program. */
+/**
+ * Whether the node's etcd member has a certificate of a CA that a rotation has removed. It can then connect only to members with
+ * equally old certificates, and `bootstrap` cannot connect to it.
+ */
 export const hasOldMember = (untrusted: readonly Untrusted[]): boolean =>
   untrusted.some(({ place, origin }) => place === PEER_CERTIFICATE && isRemoved(origin));
 
@@ -106,6 +110,7 @@ export function bundlesInClusterInfo(configMap: ConfigMap | undefined): readonly
   return clusters.map((each) => decodeBase64(textAt(each, 'cluster', 'certificate-authority-data')));
 }
 
+/** Whether a rotation has removed a CA, or may have done so without a record. */
 export const hasRotated = (trust: ClusterTrust): boolean =>
   [...trust.values()].some(({ retired, unrecordedUntil }) => retired.length > 0 || unrecordedUntil > 0);
 

@@ -46,7 +46,7 @@ export interface CertificateRow extends ListedCertificate {
 export interface CertificateInventory extends Pick<ListedPki, 'issuerOf'> {
   readonly rows: readonly CertificateRow[];
   readonly keys: ListedPki['serviceAccount'] & { readonly change: OnChange };
-  /** The drafts of all nodes. */
+  /** The manifests and settings of each node, rendered without keys. */
   readonly drafts: readonly NodeDraft[];
   readonly placement: Placement;
   /** The files that processes read, by node. */
@@ -256,7 +256,10 @@ function markedPki(inventory: PkiInventory, mark: (place: string, part: string) 
   return makePki({ authorities: new Map(authorities), serviceAccount, leaves, tokens });
 }
 
-/** The certificates of the members and on the nodes. For a file that was not read, `spec.files` is used. */
+/**
+ * The certificates of an external etcd: those that its members serve, and those in the files of the control-plane nodes. For a
+ * file that was not read from its node, the content in `spec.files` is used.
+ */
 export function seenExternalCertificates(
   { files, endpoints }: ExternalEtcd,
   nodes: readonly NodeState[],

@@ -12,7 +12,7 @@ export const LOOPBACK_NAME = 'apiserver-loopback-client';
 /** How long before the restart or the expiration it is reported. */
 const NOTICE_MS = 60 * DAY_MS;
 
-/** False if a proxy has answered instead. */
+/** Whether this is really the loopback certificate. A proxy in front of the API server would present a different one. */
 const isLoopback = (certificate: Certificate | undefined): certificate is Certificate =>
   certificate?.x509.subject.includes(LOOPBACK_NAME) === true;
 
@@ -23,7 +23,11 @@ export function loopbackFindings({ node, loopback }: NodeState, now: number): re
   ];
 }
 
-/** Announces the restart of a cluster's only API server by `renew_loopback` (templates/node/parts/extend.sh). */
+/**
+ * Announces that a node will restart its API server, when a third of the loopback certificate's validity is left. Nodes that
+ * extend their own certificates (`isExtendable`) do so in `renew_loopback` (templates/node/parts/extend.sh). It is meant for a
+ * cluster's only API server, whose restart interrupts the API.
+ */
 export function loopbackNotes({ node, loopback, certificates }: NodeState, now: number): readonly string[] {
   if (!isLoopback(loopback) || !certificates.some(({ isExtendable }) => isExtendable)) return [];
 

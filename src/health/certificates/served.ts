@@ -32,7 +32,7 @@ export interface ServedCertificate {
 }
 
 /**
- * The certificates of all servers of a control-plane node.
+ * The certificates of all servers that run on a node.
  * @param kubeletPort HTTPS port of the kubelet
  */
 export async function allServed(

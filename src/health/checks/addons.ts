@@ -48,7 +48,10 @@ export interface AddonRecord {
   readonly crds?: readonly string[] | undefined;
   /** Helm was started, and has not succeeded. */
   readonly isUnfinished?: boolean | undefined;
-  /** The revision before an upgrade that has not been seen ready. Later runs only conclude that the release has worked before. */
+  /**
+   * The Helm revision before an upgrade that has not been seen ready. A later run uses it only as proof that the release has
+   * worked before.
+   */
   readonly fallback?: { readonly revision: number; readonly digest: string | undefined } | undefined;
   /** Objects that existed before that upgrade, as lines of the inventory. A rollback does not delete them. */
   readonly adopted?: readonly string[] | undefined;
@@ -74,7 +77,10 @@ const WORKLOADS = ['Deployment', 'DaemonSet', 'StatefulSet'] as const;
 export const workloadKind = (object: Pick<ObjectRef, 'kind' | 'apiVersion'>) =>
   WORKLOADS.find((kind) => kind === object.kind && object.apiVersion === 'apps/v1');
 
-/** Whether a node, ready or not, accepts these pods: a new cluster has no worker yet. */
+/**
+ * Whether any node, ready or not, could run the pods of this workload. A new cluster may have no worker yet, and nothing waits
+ * for one.
+ */
 const hasNode = (workload: WorkloadObject | undefined, nodes: readonly Node[]): boolean =>
   hasSchedulableNode(nodes, workload?.spec?.template?.spec?.tolerations ?? []);
 

@@ -10,6 +10,7 @@ import { sha256 } from '../../util/sha256.ts';
  * because then files of two revisions are on the node.
  */
 export function driftOf({ index, files, transaction, shutOut }: PlanFacts): readonly Drift[] {
+  // `index` lists the files of the current revision, and `files` has their actual state; while `preparing`, none is replaced yet
   if (transaction && transaction.state !== 'preparing') return [];
 
   const drifted = index.flatMap(({ path, sha256, mode, owner }): readonly Drift[] => {
@@ -36,7 +37,11 @@ export function driftOf({ index, files, transaction, shutOut }: PlanFacts): read
 export const isOnNode = (file: NodeFile, { files }: Pick<PlanFacts, 'files'>): boolean =>
   files.get(file.path)?.sha256 === (file.sha256 ?? sha256(file.content));
 
-/** Like `driftOf`, without desired files that a rollback has kept. They work, and `apply` would not restore them. */
+/**
+ * Like `driftOf`, but accepts a changed file that already has the desired content, if a rollback can have left it there: the node
+ * has rolled back automatically (`reverted`), or the file is a certificate, a key or admin.conf. `apply` would not restore such a
+ * file.
+ */
 export function findUnwantedDrift(
   desired: NodeFiles,
   facts: PlanFacts & Pick<NodeFacts, 'reverted'>,

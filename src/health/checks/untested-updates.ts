@@ -5,8 +5,8 @@ import { suggest } from '../../util/advice.ts';
 import { listed } from '../../util/text.ts';
 
 /**
- * What worked on a node before its OS update or reboot. It is stored on the Node, so it is deleted with the Node.
- * It does not expire: an old record can only make a test stricter, and the node has still not passed that test.
+ * The annotation that records what worked on a node before its OS update or reboot. It is deleted with the Node. It does not
+ * expire: an old record can only make a test stricter, and the node has still not passed that test.
  */
 export const UPDATE_ANNOTATION = 'bootstrap/before-update';
 

@@ -30,7 +30,10 @@ const inApi =
   async ({ api }) =>
     api && read(api);
 
-/** Finding nothing counts only if all Nodes were inspected, also those of pools. */
+/**
+ * A reader for facts about machines. If it finds nothing, the result is unknown unless all Nodes were inspected, also those of
+ * pools.
+ */
 const onMachines =
   (find: (machines: InspectedMachines) => readonly string[]): Reader =>
   async ({ api, inspect }) => {
@@ -50,7 +53,10 @@ const reporting = (keyword: string) =>
 /** kube-apiserver's own access to the kubelets. */
 const API_SERVER_BINDING = 'kubeadm:apiserver-kubelet-client';
 
-/** The ClusterRoleBindings that were added for a role with such a rule. Roles that allow everything say nothing about their use. */
+/**
+ * A reader for the ClusterRoleBindings to roles that explicitly grant a matching resource or URL. Roles with wildcards do not
+ * count, and the default bindings of Kubernetes and kubeadm are left out.
+ */
 const bindingsTo = (field: 'resources' | 'nonResourceURLs', granted: RegExp) =>
   inApi(async (api) => {
     const [roles, bindings] = await Promise.all([

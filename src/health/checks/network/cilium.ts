@@ -45,7 +45,8 @@ export async function agentFindings(input: NetworkInput, withoutNetwork: readonl
     const node = oneLine(name, 63);
     const pod = agents.get(name);
     if (!pod || isTerminating(pod)) {
-      // the DaemonSet may leave this node out, and the node may have another pod network
+      // An agent is on its way if the old one is terminating, or the DaemonSet has too few pods. Otherwise the DaemonSet leaves
+      // this node out, which is a problem only if the node has no other pod network.
       const isStarting = pod !== undefined || agents.size < desiredNumberScheduled;
       if (!isStarting && !withoutNetwork.includes(name)) return [];
       return [finding('error', 'cilium-agent', { why: '', isStarting, pod: '' }, { node })];
@@ -68,7 +69,9 @@ function awaitsProbe(pod: Pod): boolean {
 const checksumOf = (pod: Json | undefined): string =>
   textAt(pod, 'metadata', 'annotations', 'cilium.io/cilium-configmap-checksum');
 
-/** An init container copies the configuration. It only runs again for a new pod, or after a reboot. */
+/**
+ * When an agent has read its configuration. An init container copies that, and only runs again for a new pod, or after a reboot.
+ */
 export const configuredAt = (pod: Pod): string =>
   textAt(pod, 'status', 'initContainerStatuses', 0, 'state', 'terminated', 'finishedAt') ||
   textAt(pod, 'metadata', 'creationTimestamp');
@@ -80,7 +83,8 @@ export const configuredAt = (pod: Pod): string =>
 export async function listOutdatedAgents(api: Api, daemonSet: DaemonSet, agents: readonly Pod[]) {
   const config = await api.get(PATHS.configMaps.named(CILIUM.namespace, CILIUM.config));
   const checksum = checksumOf(below(daemonSet, 'spec', 'template'));
-  // for Helm's changes, the checksum is more exact: after a rollback, most agents have the right configuration
+  // `managedFields` shows when each client has last changed the data. Helm's time is ignored if there is a checksum, which is
+  // more exact: after a rollback, the time is new, but most agents have the right configuration.
   const changeTimes = listAt(config, 'metadata', 'managedFields')
     .filter((each) => below(each, 'fieldsV1', 'f:data') && !(checksum && textAt(each, 'manager') === 'helm'))
     .map((each) => textAt(each, 'time'));

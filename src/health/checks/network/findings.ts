@@ -118,6 +118,7 @@ async function networkFindings(input: NetworkInput, nodes: readonly NodeNetwork[
   const withoutServices = withoutApi.flatMap((each) =>
     serviceFindings(cluster, each, proxyErrors.get(each.node.toLowerCase())),
   );
+  // a broken Cilium agent explains every other failure on its node, so only the agent is reported there
   const withoutAgent = new Set(ofAgents.map(({ node }) => node));
   const hasAgent = (node = '') => !withoutAgent.has(node.toLowerCase());
   const ofOtherNodes = [...withoutNetwork, ...withoutSandbox, ...withoutServices].filter(({ node }) => hasAgent(node));
@@ -173,6 +174,7 @@ async function dnsFindings(
     (each) => each !== undefined,
   );
   const error = errors.find(({ isStarting }) => !isStarting) ?? errors[0];
+  // a pod that is only starting is reported only if no DNS pod is up
   if (error && (isDown || !error.isStarting)) {
     const [first] = unexplained;
     const hasUnscheduled = unexplained.some((pod) => !nodeNameOf(pod));
@@ -232,7 +234,7 @@ function lostPackets(cluster: Cluster, nodesLosingPackets: readonly NodeNetwork[
   });
 }
 
-/** Pods that wait for a sandbox, by node: their kubelet reports why in an event. */
+/** For each node where a pod still waits for its sandbox (its network and namespaces), the error from the kubelet's event. */
 async function podsWithoutSandbox({ api, signal }: NetworkInput): Promise<ReadonlyMap<string, string>> {
   const query = { fieldSelector: 'reason=FailedCreatePodSandBox' };
   const events = await api.list(PATHS.events.all, { query, seconds: 5, signal }).catch(() => []);

@@ -62,6 +62,7 @@ function outsidersOf(cluster: Cluster, objects: readonly Node[]): readonly Outsi
     if (names.has(nameOf(object)) || !isReady(object) || !isAddress(address) || contains(network, address)) return [];
 
     const pool = poolOf(object);
+    // an address in the `nodeSubnet` of its pool is what the user has asked for
     if (rangesOf(pool).some((range) => contains(range, address))) return [];
     return { node: oneLine(nameOf(object), 253), address, pool, network: network.text };
   });
@@ -81,5 +82,6 @@ async function isCutOff({ api, signal }: NetworkInput, node: string): Promise<bo
     (answer) => answer.status >= 500 && /i\/o timeout|no route to host|network is unreachable/.test(messageOf(answer)),
     (error: unknown) => failureIn(error).problem === 'timeout',
   );
+  // silence proves nothing if a network policy may drop the connection
   return isSilent && !(await podTraffic(api, signal).to([pod]));
 }

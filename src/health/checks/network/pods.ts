@@ -137,6 +137,7 @@ export async function startingNetworkPods(input: PodsInput & Pick<NetworkInput, 
 /** kube-proxy has no readiness probe, but records this event just before it writes its rules. */
 const PROXY_STARTED = { fieldSelector: 'reason=Starting,reportingComponent=kube-proxy' };
 
+/** `WORKLOAD on NODE` for each of these nodes where the pod of this DaemonSet is missing or still starting. */
 async function startingPodsOf(input: PodsInput, own: OwnWorkload, nodes: readonly string[]) {
   const { api, signal } = input;
   const isProxy = own.workload === 'kube-proxy';
@@ -163,6 +164,7 @@ async function startingPodsOf(input: PodsInput, own: OwnWorkload, nodes: readonl
 export const runsPods = (node: Node): boolean =>
   node.metadata?.labels?.['kubernetes.io/os'] !== 'windows' && (isReady(node) || withoutPodNetwork([node]).length > 0);
 
+/** Whether the node still waits for a cloud controller manager, which removes this taint. */
 export const isUninitialized = ({ spec }: Node): boolean =>
   spec?.taints?.some(({ key }) => key === UNINITIALIZED) === true;
 
@@ -267,7 +269,8 @@ async function errorAfterStart(input: PodsInput, pod: Pod, container: ContainerS
   const { api, signal } = input;
   const { restarts, lastTermination } = mirrorPodOf(pod);
   const running = container.state?.running;
-  // a restarted kubelet reports running containers as not ready until it has probed them
+  // It is crashing if it has restarted, and has not run for a minute since. A container that has run longer is not: a restarted
+  // kubelet reports running containers as not ready until it has probed them. A restart by a reboot is no crash either.
   const isCrashing = restarts > 0 && !isLongAgo(running?.startedAt) && !wasStoppedByReboot(pod);
   // a startup probe has its own time limit
   const awaitsStartupProbe = running !== undefined && container.started === false;
@@ -278,7 +281,8 @@ async function errorAfterStart(input: PodsInput, pod: Pod, container: ContainerS
   const previous = isCrashing && running !== undefined;
   const query = { container: container.name ?? '', tailLines: 20, previous };
   const log = await api.request('GET', path, { query, seconds: 5, signal }).catch(() => undefined);
-  // the kubelet returns this text for a container that it has just removed. Cilium's pods keep the end of their log in their status
+  // The kubelet returns this text for a container that it has just removed. The termination message is used instead, in which
+  // Cilium's pods keep the end of their log.
   const hasLog = log && isSuccess(log) && !log.text.startsWith('unable to retrieve container logs');
   const text = hasLog ? log.text : (isCrashing && lastTermination?.message) || '';
   const message = lastMessage(text.replace(HARMLESS_PROXY_ERROR, ''));

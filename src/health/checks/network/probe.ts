@@ -1,6 +1,8 @@
 /**
- * Tests the pod network from each node. It chooses the targets (cluster DNS, the API's Service and other pods), lets the node connect to
- * them from one of its pods, and judges each result with `verdict.ts`. `findings.ts` then looks for the causes.
+ * Tests the pod network from each node. It chooses the targets (cluster DNS, the API's Service and other pods), lets the node
+ * connect to them from one of its pods, and judges each result with `verdict.ts`. `findings.ts` then looks for the causes.
+ * If no pod can be used, the node itself connects. An "excuse" is a reason why a connection can fail in a healthy cluster; the
+ * result is then inconclusive, and reported as a "gap" instead of a failure.
  */
 
 import type { ApiClient } from '../../../clients/api-client.ts';
@@ -276,7 +278,8 @@ function dnsCheck({ cluster, dnsPods }: NetworkInput, node: ManagedNode, address
 
 /** An API server responds to plain HTTP, too: with status 400. */
 function apiCheck({ cluster, dnsPods }: NetworkInput): NetworkCheck {
-  // CoreDNS is ready only after it has connected to this address
+  // Without kube-proxy, its replacement may serve pods, but not the node itself. A ready CoreDNS shows that it does serve pods,
+  // because CoreDNS becomes ready only after it has connected to this address.
   const isReplaced = cluster.proxy.disabled && dnsPods.some(isServing);
   const replacementExcuse = `the replacement of kube-proxy may serve only pods, and ${NO_POD}`;
   return {
@@ -332,8 +335,8 @@ function peersOf(
 const DNS_METRICS_PORT = 9153;
 
 /**
- * The target for the check with large packets. A kubelet responds with only a few bytes, so without a pod of CoreDNS, the other node
- * checks the opposite direction.
+ * The target for the check with large packets. CoreDNS sends a large response. If the peer has no pod of CoreDNS, the target is
+ * its kubelet, whose response is small; the peer's own probe then covers the opposite direction.
  */
 const largeTarget = (peer: string, { address, port, servers }: NetworkCheck) =>
   ({ peer, protocol: 'tcp', address, port: servers.length ? DNS_METRICS_PORT : port, isLarge: true }) as const;

@@ -55,7 +55,11 @@ export async function verdictOf(
   return { kind: 'failed', error, worksFromNode: fromNode.kind === 'passed' };
 }
 
-/** A pod can connect to itself through a Service only in hairpin mode, which other pods do not need. */
+/**
+ * Whether the failure may only mean that the probing pod was sent back to itself by its own Service. That works only in hairpin
+ * mode, which other pods do not need. It is assumed if the node can connect, or if that is unknown and the pod is the only
+ * server.
+ */
 function mayOnlyLackHairpin({ servers }: NetworkCheck, uid: string, fromNode: NetworkVerdict): boolean {
   const isOwnService = servers.some((pod) => uidOf(pod) === uid);
   if (!isOwnService) return false;

@@ -24,7 +24,10 @@ export function backupFindings({ backup }: NodeStatus, { contact }: ReachedNode)
 const newest = <T extends { readonly time: number }>(copies: readonly T[]): T | undefined =>
   copies.toSorted((a, b) => b.time - a.time)[0];
 
-/** The copy of the cluster directory in the bucket, according to the nodes that upload there. */
+/**
+ * The state of the copy of the cluster directory in the bucket, according to the nodes that upload there. A "generation"
+ * identifies the CAs, keys and control-plane nodes of a directory; `generationForBucket` is the one that the copy should have.
+ */
 export function directoryStatus({ nodes, generationForBucket }: ClusterObservation): {
   readonly status: Status['uploadedDirectory'];
   readonly findings: readonly Finding[];

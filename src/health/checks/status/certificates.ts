@@ -40,7 +40,8 @@ export function certificateStatuses(
     const key = `${seen.fingerprint} ${servedBy ?? ''}`;
     const before = found.get(key);
     const clock = clockOf(nodes, node, now);
-    // a certificate that `render` issues counts as expiring within its renewal window
+    // A certificate that `render` issues, or that its node extends itself (`isExtendable`), counts as expiring within its renewal
+    // window. All others, such as CAs, use the default window.
     const isIssuedHere =
       !externalRenewal && seen.path.startsWith(`${PKI}/`) && !AUTHORITY_NAME.test(certificateName(seen.path));
     const state = lifeState(
@@ -114,17 +115,17 @@ export function certificateFindings(
   ];
 }
 
-/** Shared certificates belong to no node. */
+/** The node that has this certificate; undefined if several nodes share it. */
 const ownerOf = ({ nodes }: CertificateStatus): string | undefined => (nodes.length > 1 ? undefined : nodes[0]);
 
 /** False for a certificate that a process still serves although its file was replaced: that gets a separate finding. */
 const countsForExpiry = ({ servedBy, path }: CertificateStatus): boolean => servedBy === undefined || path === '';
 
-/** Certificates that expired together with their CA are a different problem. */
+/** Whether it has expired, and is not a CA. */
 const isExpiredLeaf = (each: CertificateStatus): boolean =>
   each.state === 'expired' && !isAuthority(each) && countsForExpiry(each);
 
-/** If certificates have expired on several nodes, this is reported as one problem. */
+/** If certificates have expired on several nodes, this is reported as one problem, unless a CA is among them. */
 function expiredOnSeveral(
   statuses: readonly CertificateStatus[],
   all: readonly NodeState[],
@@ -196,6 +197,7 @@ export function untrustedFindings(
   cluster: Cluster,
   trust: ClusterTrust,
 ): readonly Finding[] {
+  // a member is only healthy if its cluster has a quorum
   const hasQuorum = etcd.kind === 'seen' && etcd.view.healthyVoters > 0;
   const oldMember = hasQuorum ? ('alone' as const) : ('without-quorum' as const);
   return nodes.flatMap((state) => {
@@ -215,7 +217,8 @@ export function untrustedFindings(
 }
 
 export function removedInApiFindings(removed: readonly RemovedInApi[]): readonly Finding[] {
-  // `apply` writes all of cluster-info, so it needs no proof there
+  // `retired`: pki/ has a record that a rotation has removed the CA. Without one, the user may have added it. That does not
+  // matter for cluster-info, which `apply` overwrites completely.
   const isCertain = ({ object, origin }: RemovedInApi) => origin === 'retired' || object === 'cluster-info';
   const groups = groupByKey(removed.map((each) => [`${each.object} ${isCertain(each)}`, each]));
   return [...groups.values()].flatMap(([first, ...others]) => {

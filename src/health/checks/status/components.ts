@@ -1,6 +1,9 @@
 /**
- * Decides the state of the kubelet and of each control-plane component of a node, for `status`. It combines the component's own health
- * check, its mirror pod in the API, its containers and its log. `processes.ts` turns the verdicts into findings.
+ * Decides the state of the kubelet and of each control-plane component of a node, for `status`. It combines the component's own
+ * health check, its mirror pod in the API, its containers and its log. `processes.ts` turns the verdicts into findings.
+ * A mirror pod is the object with which a kubelet shows a static pod in the API. `own` is the verdict of a component's own health
+ * check, and `reported` that of its mirror pod. `contact.kind` is `reached` if the machine was read, and `api` if only the API
+ * was used.
  */
 
 import type { NodeFacts } from '../../../machines/node-facts.ts';
@@ -66,7 +69,8 @@ function findServiceProblem(
   if (active === 'inactive' || active === 'deactivating') return failing(service, 'kubelet-stopped');
   if (kubeletProcess && keepsExiting(kubeletProcess)) return failing(exitText(kubeletProcess, log), 'crashes');
 
-  // systemd restarts it every ten seconds, so it is active in between
+  // systemd restarts a crashing kubelet every ten seconds, so its service can be active; a failed health check then shows the
+  // crash
   const isDown = active === 'failed' || (!health?.ok && health?.problem !== 'timeout');
   const fatal = fatalMessage(log);
   if (fatal && isDown) return failing(`it crashes: "${fatal}"`, 'crashes');
@@ -127,12 +131,12 @@ function judgeComponent(evidence: Evidence): ComponentVerdict {
 /** For a node that is unreachable, or was only observed through the API. */
 function judgeWithoutMachine({ node, component, own, reported }: Evidence): ComponentVerdict {
   if (node.contact.kind === 'api' && node.health.kubelet?.ok) {
-    // the member itself is more current than its pod
+    // what the etcd member reports itself is more current than the state of its pod
     if (component === 'etcd' && own && (reported?.state === 'ok' || MEMBER_CAUSES.includes(own.cause))) return own;
     return reported ?? { state: 'absent', detail: 'the API has no pod of it', cause: 'unhealthy' };
   }
   if (own?.state === 'ok') return own;
-  // the API reports pods of a dead machine as ready for a while
+  // the API shows the pods of a dead machine as ready for a while, so only a failure can be believed
   return reported?.state === 'failing' ? reported : unknown('');
 }
 
@@ -148,13 +152,14 @@ function judgeHealthyProcess({ node, component, reported, isApiCurrent }: Eviden
 
   if (!reported) return starting('responds, but the kubelet has not reported its pod to the API');
   const isFirstStart = reported.cause === 'starting' && !node.pods?.get(component)?.restarts;
-  // the kubelet probes the same /readyz, and reports its result seconds later
+  // an API server that has just become ready is fine: the kubelet probes the same /readyz, and reports its result seconds later
   return component === 'kube-apiserver' && isFirstStart ? OK : reported;
 }
 
 const judgeContainers = ({ node, component, digest }: Evidence) =>
   judgePod({ name: nameOnNode(component, node.node), digest, containers: [] }, node);
 
+/** A failure from the runtime's error in starting the pod; undefined if there is none, or the mirror pod explains it better. */
 function findStartError(evidence: Evidence): ComponentVerdict | undefined {
   const { node, component, reported, isApiCurrent } = evidence;
   const error = node.startErrors.get(component);
@@ -184,6 +189,7 @@ function judgeUnhealthyProcess(evidence: Evidence, own: ComponentVerdict, facts:
   if (reported?.state === 'failing') return reported.cause === 'unhealthy' && own.cause === 'hangs' ? own : reported;
 
   const crash = findCrash(evidence);
+  // while a revision is being installed, processes restart on purpose, and count as starting
   if (crash && !isInstalling(facts)) return crash;
 
   if (isApiCurrent) {
@@ -211,6 +217,7 @@ function healthVerdict(health: Health | undefined, node: NodeState): ComponentVe
 /** The kubelet reports to the API server of its own node: while that accepts no writes, the state in the API is old. */
 function canKubeletReport(apiserver: Health | undefined): boolean {
   if (!apiserver || apiserver.ok) return true;
+  // an API server that responds with failed checks still accepts writes, unless etcd is among them
   return apiserver.failing.length > 0 && !apiserver.failing.includes('etcd');
 }
 

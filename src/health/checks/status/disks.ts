@@ -70,6 +70,7 @@ function fileSystemsOf({ machine, contact }: ReachedNode): readonly FileSystem[]
 /** File systems that are read-only, full or almost full. */
 export function diskFindings(seen: ReachedNode, desired: NodeFiles | undefined): readonly Finding[] {
   const eviction = textAt(desired && kubeletConfigIn(desired), 'evictionHard', 'nodefs.available');
+  // a limit that is not a percentage, such as `1Gi`, gives 0, which leaves only the general reserve
   const evictionPercent = eviction ? Number(/^([\d.]+)%$/.exec(eviction)?.[1] ?? 0) : EVICTION_PERCENT;
 
   return fileSystemsOf(seen).flatMap((fileSystem) => judgeFileSystem(fileSystem, evictionPercent));

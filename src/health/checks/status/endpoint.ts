@@ -10,7 +10,10 @@ import type { EndpointReport } from '../../endpoints/report.ts';
 import { addressesOf } from './flannel.ts';
 import type { ClusterObservation } from './observe.ts';
 
-/** A kubelet keeps its connections, so a name that is missing in a new certificate only causes errors after a restart. */
+/**
+ * Reports workers whose endpoint is missing in an API server's certificate (`cutOff`), and workers that have already lost the API
+ * (`lost`). The former still work: a kubelet keeps its connections, and fails only after a restart.
+ */
 export function clientFindings({ cutOff, lost, current }: EndpointReport): readonly Finding[] {
   const byEndpoint = groupByKey(cutOff.map((each) => [each.endpoint, each]));
   const found = [...byEndpoint].map(([endpoint, all]) => {

@@ -8,6 +8,9 @@ import type { NodeState } from '../../state/node-state.ts';
 import { type ComponentVerdict, failing, hangsOrSlow, OK, starting, unknown } from './component-verdict.ts';
 import type { EtcdObservation } from './observe.ts';
 
+/**
+ * The failure of a member according to the comparison of all members' data; undefined if that has found nothing for this node.
+ */
 export function dataVerdict(node: string, { damaged, blocked, disputed }: DataVerdict): ComponentVerdict | undefined {
   const damage = damaged.get(node);
   if (damage) return failing(damageText(damage), 'etcd-damaged');
@@ -44,7 +47,10 @@ export function etcdVerdict(seen: NodeState, etcd: EtcdObservation): ComponentVe
   return healthy ? judgeHealthyMember(member) : judgeUnhealthyMember(member, seen, etcd.view);
 }
 
-/** A node with data was removed if a cluster with a leader has no member that could be its own. */
+/**
+ * A node with data was removed if a cluster with a leader has no member that could be its own. A member without a name has not
+ * started yet, and could be that of any node.
+ */
 function wasRemoved({ node, contact }: NodeState, { members, leader }: EtcdView): boolean {
   const hasData = contact.kind === 'reached' && contact.facts.etcdData.length > 0;
   const mayBeListed = members.some(({ name, endpointNode }) => name === '' || endpointNode === node);

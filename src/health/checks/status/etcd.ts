@@ -21,6 +21,7 @@ export function etcdStatus({ etcd, members, nodes }: ClusterObservation): EtcdSt
   const healthyVoters = etcd.kind === 'pods' ? etcd.ready.length : view.healthyVoters;
   const needed = quorumOf(voters);
   const spare = healthyVoters - needed;
+  // a member that could not be asked is not known to be unhealthy: its node is unreachable, or it did not respond through the API
   const isUnknown = ({ name, healthy, version }: EtcdMemberView) =>
     isThroughApi(etcd) ? version === undefined : !healthy && unreached.has(name);
 
@@ -54,7 +55,8 @@ const OF_ETCD = { component: 'etcd' };
 
 /** Findings about etcd as a whole, and about the size of its databases; an unhealthy member is a finding of its node. */
 export function etcdFindings(etcd: EtcdStatus, observed: ClusterObservation): readonly Finding[] {
-  // While a node is replaced, its new learner has no name until the machine starts, so it only looks foreign.
+  // A member is `foreign` if no node of the cluster file has its name. While a node is replaced, its new learner has no name
+  // until the machine starts, so it is not reported.
   const isNodeDown = observed.findings?.some(({ cause }) => cause === 'node-down');
   const unknown = etcd.members
     .filter(({ foreign, learner }) => foreign && !(learner && isNodeDown))
@@ -89,7 +91,8 @@ function missingVotersFinding({ members, healthyVoters, voters, needed }: EtcdSt
   const serving = members.filter(({ healthy, learner }) => healthy && !learner).map(({ name }) => name);
   if (!serving.length) return finding('error', 'no-quorum', { healthy: healthyVoters, voters, needed });
 
-  // a member that serves has a quorum: recovering the missing ones would create a second cluster
+  // A member that serves requests proves a quorum, so the other members must be running somewhere. This must not be reported as a
+  // lost quorum: a recovery would then create a second cluster.
   const slow = etcd.kind === 'seen' ? etcd.view.slowNodes : [];
   const isSlow = members.every(({ name, healthy }) => healthy || slow.includes(name));
   return finding('error', 'members-moved', { serving, voters, isSlow });

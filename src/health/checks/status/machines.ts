@@ -105,7 +105,7 @@ function settingFindings(seen: ReachedNode, observed: ClusterObservation): reado
   const found = [
     ...addressFindings(machine, address),
     ...brokenRequirements(cluster, node, machine),
-    ...blameCilium(forwardingFindings(seen, cluster), seen, observed),
+    ...adjustForCilium(forwardingFindings(seen, cluster), seen, observed),
     ...flannelFindings(seen, observed),
   ];
   if (lacksServiceRoute(machine, observed))
@@ -122,8 +122,11 @@ function addressFindings(machine: Records, address: string): readonly Finding[] 
   return [finding('warning', 'address-missing', { address, others })];
 }
 
-/** Cilium's agent enables IP forwarding, so `forwarding` only explains a problem once the agent is known to run. */
-function blameCilium(
+/**
+ * Cilium's agent enables IP forwarding when it starts. So with Cilium, the findings about disabled forwarding are kept only if
+ * the agent is known to run. If it has not started yet, that is reported instead.
+ */
+function adjustForCilium(
   forwarding: readonly Finding[],
   { node, machine }: ReachedNode,
   { cluster, podNetwork }: ClusterObservation,

@@ -40,7 +40,7 @@ function ufwFindings({ cluster, nodes }: ClusterObservation, failures: readonly 
   const withUfw = nodes
     .filter(({ node, machine }) => ends.has(node.toLowerCase()) && machine.get('firewall')?.[0]?.[0] === 'ufw')
     .map(({ node }) => node);
-  // control-plane nodes come first, and need all ports of workers
+  // one list of commands serves all nodes: control-plane nodes come first, and their ports include all those of a worker
   const first = cluster && allNodes(cluster).find(({ name }) => withUfw.includes(name));
   if (!first) return [];
 
@@ -66,7 +66,8 @@ function outsiderFindings(observed: ClusterObservation, failures: readonly Findi
   const { outsiders = [] } = podNetwork ?? {};
   if (!outsiders.length) return [];
 
-  // the machines know their network, which can be larger than their addresses show
+  // The network of the listed nodes was guessed from their addresses. Their interfaces show the real one, which can be larger,
+  // and a worker in it is not an outsider.
   const listed = cluster ? allNodes(cluster).map(({ addresses: [first] }) => first) : [];
   const attached = attachedNetworks(nodes, listed);
   const outside = outsiders.filter(({ address }) => !attached.some((network) => contains(network, address)));

@@ -1,6 +1,9 @@
 /**
- * Collects the findings of `status` about one node: its revision, files, etcd data and Node object, and the results of the checks for its
- * processes, machine and backups.
+ * Collects the findings of `status` about one node: its revision, files, etcd data and Node object, and the results of the checks
+ * for its processes, machine and backups.
+ * A revision is one version of the node's files. "Drift" is a file that differs from the current revision, and a "stray" is a
+ * manifest that bootstrap has not installed. A lock or an unfinished revision is `live` while a command is still working on the
+ * node.
  */
 
 import { basename } from 'node:path/posix';
@@ -54,6 +57,10 @@ export function nodeFindings(
   return found.map((each) => ({ ...each, node: status.node }));
 }
 
+/**
+ * "Upkeep" is the setup of snapshots and timers that did not fit into the node's user-data, and that `apply --objects` adds
+ * later.
+ */
 const upkeepFindings = ({ object }: NodeState): readonly Finding[] =>
   typeof object === 'object' && lacksUpkeep(object) ? [finding('warning', 'upkeep-pending', undefined)] : [];
 
@@ -85,7 +92,8 @@ function ownFindings(
     found.push(...processes, ...objectFindings(seen, desired));
   }
 
-  // A node without etcd data holds the etcd manifest back at boot, so that is not drift.
+  // At boot, a node without etcd data removes the etcd manifest from its folder ("holds it back") on purpose, so that is not
+  // drift.
   const drift = lostData.length ? status.drift.filter(({ path }) => path !== ETCD_MANIFEST) : status.drift;
   return [
     ...found,
@@ -125,7 +133,8 @@ function dataFindings(
   const reached = nodes.filter(isReached).filter(({ node }) => members.includes(node));
   const others = reached.filter(hasData).map(({ node }) => node);
   const hasRevision = revision.current !== undefined;
-  // If no node has data, etcd may never have started. A manifest that the node has held back shows that data was lost.
+  // If no node has data, etcd may simply never have started. But a node that has held its etcd manifest back has lost its data.
+  // That is reported only if all members were read, because another one may still have the data.
   const isHeldBack = etcd.state === 'absent' && hasRevision && reached.length === members.length;
   if (!others.length && !isHeldBack) return [];
 
@@ -172,7 +181,7 @@ function fileFindings(
 /** What can fail because of a changed file. */
 function readersOf({ path, what }: Drift, desired: NodeFiles | undefined): readonly Part[] {
   const { effect } = desired?.files.find((file) => file.path === path) ?? {};
-  // only etcd can run as a different user than root
+  // root can read any file, so a wrong owner or mode can only harm etcd, which may run as a different user
   if (what === 'owner' || what === 'mode') return !effect || path.includes('/etcd/') ? ['etcd'] : [];
 
   if (path.startsWith(`${MANIFESTS}/`)) return ownPodsAmong([basename(path, '.yaml')]);

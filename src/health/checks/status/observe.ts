@@ -147,7 +147,8 @@ export async function observeDamage(
 }
 
 /**
- * Whether enough members have their data and their address for a quorum. Nodes that cannot be read are reported separately.
+ * Finds out whether too few members have their data for a quorum (`needsRecovery`), and which members have a new address
+ * (`moved`). Nodes that cannot be read are reported separately.
  * @param controlPlaneNames the names of all control-plane nodes
  * @returns undefined if all members work, or etcd was not checked
  */

@@ -38,11 +38,14 @@ export interface PoolStatus {
   readonly name: string;
   readonly workers: readonly UnlistedNode[];
   readonly outdated: readonly UnlistedNode[];
-  /** Those of all outdated workers. */
+  /** Why the outdated workers are outdated, without duplicates. */
   readonly reasons: readonly OutdatedReason[];
   /** Undefined if the cluster directory is out of date, so that nothing was compared. */
   readonly desired: DesiredPool | undefined;
-  /** Set if its workers are newer than this checkout, so that nothing was compared: that fact, and what to do. */
+  /**
+   * Set if its workers were created from a newer git checkout than this one, so that nothing was compared: a text that says so,
+   * and what to do.
+   */
   readonly newer?: string | undefined;
 }
 

@@ -21,7 +21,7 @@ interface Blocked {
 export const failsWith = ({ machine }: NodeState, failure: 'silent' | 'refused', { host, port }: HostPort): boolean =>
   machine.get(failure)?.some((fields) => fields[0] === host && fields[1] === String(port)) === true;
 
-/** The connections that `preflight` has checked, and that no longer work. */
+/** Reports the connections between nodes that fail. They are the same ones that `preflight` tests. */
 export function portFindings(observed: ClusterObservation): readonly Finding[] {
   const { cluster, nodes } = observed;
   const suspects = nodes.filter(({ machine }) => machine.has('silent') || machine.has('refused'));

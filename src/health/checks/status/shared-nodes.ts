@@ -42,7 +42,7 @@ export async function findSharedNodes(
   return found.flat();
 }
 
-/** Newest first. */
+/** The recent versions of a Node object, newest first. It stops as soon as they show several machines. */
 async function readVersions(api: Pick<ReadingApi, 'list'>, node: Node): Promise<readonly Node[]> {
   const versions = [node];
   for (let oldest = node; versions.length < MAX_VERSIONS && !isShared(versions.map(bootOf));) {

@@ -76,9 +76,10 @@ export async function staticPodFindings(
 }
 
 function downFinding({ node, pod, declared, run }: PodRow, { code, message, hint }: PodProblem): Finding | undefined {
-  // Files that are not applied are reported with the revision of the node. A copy of the cluster directory may lack `serve/`.
+  // A pod whose file is not applied is reported with the revision of its node, so only pods by URL count here. And only if they
+  // do not run: this copy of the cluster directory may just lack `serve/`.
   const isUnpublished = code === 'not-applied' && declared?.via === 'http' && run.state === 'absent';
-  // If another copy has published the current manifest, only `serve/` is outdated.
+  // A pod that runs the desired manifest is fine, even if it differs from `serve/` here: another copy has then published it.
   const isOlder = code === 'older' && digestIn(run.pod?.annotations) !== declared?.digest;
   if (code !== 'not-running' && !isOlder && !isUnpublished) return undefined;
 

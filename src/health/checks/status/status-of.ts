@@ -94,6 +94,10 @@ export function statusOf(
   };
 }
 
+/**
+ * The desired files. A node's current etcd manifest counts as desired if it differs only in flags for the first start of a
+ * member.
+ */
 function desiredFilesByNode(
   { nodes }: ClusterObservation,
   fileSets: readonly NodeFiles[],
@@ -147,7 +151,10 @@ function apiFindings({ endpoints, podNetwork, findings = [] }: ClusterObservatio
   return [...ofClients, ...ofNetwork, ...findings.filter((each) => !isReportedBy(ofNetwork, each))];
 }
 
-/** A cluster from user-data may have no SSH at all. */
+/**
+ * One finding if no node accepts a login, with the commands that work without SSH: a cluster from user-data may have no SSH at
+ * all.
+ */
 function loginFindings({ nodes, commandsWithoutSsh: commands }: ClusterObservation): readonly Finding[] {
   const [first] = nodes;
   if (!commands || first?.contact.kind !== 'unreachable' || nodes.some(isReached)) return [];
@@ -280,7 +287,10 @@ function revisionStatus({ contact, contents }: NodeState, fileSet: NodeFiles | u
   };
 }
 
-/** Compares only pods; undefined if none were found. */
+/**
+ * Whether the manifests that were seen through the API are the desired ones, and none of the control plane is missing. Undefined
+ * if none were seen.
+ */
 function runsAsDesired({ files }: NodeFiles, seen: ReadonlyMap<string, Buffer>): boolean | undefined {
   if (!seen.size) return undefined;
 

@@ -108,7 +108,10 @@ interface BackupStatus {
 }
 
 export interface RevisionStatus {
-  /** The last confirmed revision; undefined if there is none, or the node is unreachable. */
+  /**
+   * The number of the last confirmed revision (a version of the node's files); undefined if there is none, or the node was not
+   * read.
+   */
   readonly current: number | undefined;
   readonly at: string | undefined;
   readonly by: string | undefined;
@@ -132,7 +135,7 @@ export interface EtcdStatus {
   readonly members: readonly MemberStatus[];
   readonly voters: number;
   readonly healthyVoters: number;
-  /** Voting members on unreachable nodes. */
+  /** Voting members whose health is unknown: their node is unreachable, or they did not respond through the API. */
   readonly unknownVoters: number;
   /** The number of healthy voting members that a quorum needs. */
   readonly needed: number;

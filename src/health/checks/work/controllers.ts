@@ -41,7 +41,10 @@ function sinceChange({ metadata }: ApiObject, now: number): number {
   return now - Math.max(...[metadata?.creationTimestamp ?? '', ...changes].map(Date.parse));
 }
 
-/** The scheduler sets the condition PodScheduled with each decision. It does not for pods that wait for a gate, a device or a volume. */
+/**
+ * Whether a pod has waited too long for the scheduler, which sets the condition PodScheduled with each decision. Pods that may
+ * wait for a gate, a device, a volume or a preemption can lack that condition for good reason, and do not count.
+ */
 export const awaitsDecision = (pod: Pod, now: number): boolean =>
   !conditionOf(pod, 'PodScheduled') &&
   !isTerminating(pod) &&

@@ -36,7 +36,7 @@ export interface KubeletReport {
   readonly error: string;
 }
 
-/** Whether a kubelet reports through the API, and its Node is ready and without pressure. Pure. */
+/** Findings if a kubelet does not report to the API, or its Node is not ready or is short of a resource. */
 export function reportFindings(report: KubeletReport): readonly Finding[] {
   const pressures = Object.entries(PRESSURES)
     .filter(([type]) => conditionOf(report.object, type)?.status === 'True')

@@ -64,6 +64,7 @@ function neededBy(candidate: Candidate): readonly Needed[] {
   const base = { user, component, role: user, verb: 'create' };
   if (component === 'kube-scheduler') return [{ ...base, resource: '/pods/binding' }];
 
+  // with this flag, each controller acts as its own ServiceAccount, for which the manager must create tokens
   const hasAccounts = isTrue(flagOf(candidate, 'use-service-account-credentials'));
   return [
     ...(hasAccounts ? [{ ...base, resource: '/serviceaccounts/token' }] : []),
@@ -118,7 +119,7 @@ function defaultSubject(role: string): string | undefined {
   return role === 'system:kube-scheduler' || role === 'system:kube-controller-manager' ? `--user=${role}` : undefined;
 }
 
-/** The default roles of the scheduler and of all controllers that are bound to no user. */
+/** Reports the default roles of the scheduler, the controller manager and its controllers that have no binding with a subject. */
 export async function checkDefaultBindings(api: Pick<ApiClient, 'list'>, signal: AbortSignal) {
   // from the cache of the API server
   const options = { query: { resourceVersion: 0 }, metadataOnly: true, signal };

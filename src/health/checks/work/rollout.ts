@@ -60,7 +60,7 @@ export async function readRollout(
   return { live, nodes, current: pods.filter(isCurrent), outdated: pods.filter((pod) => !isCurrent(pod)) };
 }
 
-/** A pod of a DaemonSet that is not scheduled yet names its node in its affinity. */
+/** The node of a pod. A pod of a DaemonSet that is not scheduled yet names its node in its affinity. */
 export function targetOf(pod: Pod): string {
   const required = pod.spec?.affinity?.nodeAffinity?.requiredDuringSchedulingIgnoredDuringExecution;
   const byAffinity = required?.nodeSelectorTerms?.[0]?.matchFields?.[0]?.values?.[0] ?? '';
@@ -76,7 +76,8 @@ export function listWaitingPods(rollout: Rollout): readonly Pod[] {
 }
 
 /**
- * A DaemonSet waits for these nodes before it replaces another pod. Pure.
+ * The nodes that block a rollout: their pod is not ready, and no new one will start there. The DaemonSet waits for them before it
+ * replaces another pod.
  * @param running the nodes on which a new pod will start
  */
 export function listBlockingNodes(
